@@ -18,6 +18,8 @@ pub struct FreeMap {
     any_free: Vec<u64>,
     /// Bit set = all cells of the slot are free.
     all_free: Vec<u64>,
+    /// How many these are: where there is none, every new block would search the whole disk for one.
+    whole_slots: usize,
     free: u64,
     /// Where the next run begins, if that cell is free.
     next_run: u64,
@@ -37,6 +39,7 @@ impl FreeMap {
             used: vec![0; slots],
             any_free: vec![0; slots.div_ceil(64)],
             all_free: vec![0; slots.div_ceil(64)],
+            whole_slots: 0,
             free: cells.cells,
             next_run: cells.first,
             next_slot: 0,
@@ -90,14 +93,14 @@ impl FreeMap {
 
     /// First cell of a slot that nobody uses. It is the caller's only as far as cells are taken.
     pub fn whole_slot(&mut self) -> Option<u64> {
-        let slot = next_set(&self.all_free, self.next_slot).or(next_set(&self.all_free, 0))?;
+        let slot = next_set(self.whole(), self.next_slot).or_else(|| next_set(self.whole(), 0))?;
         self.next_slot = slot + 1;
         Some((self.first_slot + slot as u64) * SLOT_CELLS)
     }
 
     /// A run of at most `want` cells, as long as a short search finds; `None` if none is free.
     pub fn allocate(&mut self, want: u64) -> Option<(u64, u64)> {
-        let found = self.behind_last_run(want).or_else(|| self.search(&self.all_free, want));
+        let found = self.behind_last_run(want).or_else(|| self.search(self.whole(), want));
         let (slot, bit, len) = found.or_else(|| self.search(&self.any_free, want))?;
         let first = (self.first_slot + slot as u64) * SLOT_CELLS + u64::from(bit);
         for cell in first..first + len {
@@ -106,6 +109,10 @@ impl FreeMap {
         self.cursor = self.locate(first + len - 1).0;
         self.next_run = first + len;
         Some((first, len))
+    }
+
+    fn whole(&self) -> &[u64] {
+        if self.whole_slots == 0 { &[] } else { &self.all_free }
     }
 
     /// As long as that slot is its own, and there is room for all.
@@ -177,6 +184,8 @@ impl FreeMap {
     }
 
     fn summarize(&mut self, slot: usize) {
+        self.whole_slots += usize::from(self.used[slot] == 0);
+        self.whole_slots -= usize::from(is_set(&self.all_free, slot));
         let (word, bit) = (slot / 64, 1 << (slot % 64));
         let put = |bits: &mut u64, is_set: bool| if is_set { *bits |= bit } else { *bits &= !bit };
         put(&mut self.any_free[word], self.used[slot] != u32::MAX);

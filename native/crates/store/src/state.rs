@@ -24,6 +24,8 @@ pub struct State {
     pub unsettled: Unsettled,
     /// Data cells that the index holds, per layer number.
     pub layer_blocks: BTreeMap<u32, u64>,
+    /// Not in a store of an older format: the program that made it must be able to read it again.
+    pub has_spaced_pieces: bool,
 }
 
 /// Newest known state of a block.

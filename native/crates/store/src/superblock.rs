@@ -12,14 +12,16 @@ pub const MAGIC: [u8; 8] = *b"SHOAL\x01SB";
 /// Stands in copy 0 while a format is under way: nothing on the disk counts any more, or yet.
 pub const FORMATTING: [u8; 8] = *b"SHOAL\x01FM";
 pub const FORMAT_MAJOR: u16 = 1;
-/// 1: the store keeps the cluster state.
-pub const FORMAT_MINOR: u16 = 1;
+/// 1: the store keeps the cluster state. 2: spaced pieces.
+pub const FORMAT_MINOR: u16 = 2;
 /// Blocks of one chunk: what a u32 mask can name, and the only value this version holds.
 pub const CHUNK_BLOCKS: u32 = shoal_types::geometry::CHUNK_BLOCKS_DEFAULT;
 /// CRC-32C over the stored bytes, then layer and block.
 const CHECKSUM_CRC32C: u16 = 1;
 /// Incompatible features that this version knows.
-const INCOMPAT_KNOWN: u64 = 0;
+const INCOMPAT_KNOWN: u64 = INCOMPAT_SPACED;
+/// The index may have spaced pieces. WHO DOES NOT KNOW THEM WOULD TAKE THEM FOR DAMAGE.
+const INCOMPAT_SPACED: u64 = 1;
 /// Features that forbid writing to who does not know them, and that this version knows.
 const READ_ONLY_KNOWN: u64 = 0;
 /// Compatible feature: a region for the cluster state. Who does not know it leaves it alone.
@@ -31,6 +33,7 @@ pub struct Superblock {
     pub identity: Identity,
     pub generation: u64,
     pub compat_features: u64,
+    pub has_spaced_pieces: bool,
     pub layout: Layout,
 }
 
@@ -53,7 +56,7 @@ pub enum Parsed {
 impl Superblock {
     pub fn new(identity: Identity, layout: Layout) -> Self {
         let compat_features = if layout.map.cells > 0 { COMPAT_MAP } else { 0 };
-        Self { identity, generation: 1, compat_features, layout }
+        Self { identity, generation: 1, compat_features, has_spaced_pieces: true, layout }
     }
 
     pub fn encode(&self) -> Bytes {
@@ -62,7 +65,7 @@ impl Superblock {
         out.put_u32_le(0);
         out.put_u16_le(FORMAT_MAJOR);
         out.put_u16_le(FORMAT_MINOR);
-        out.put_u64_le(INCOMPAT_KNOWN);
+        out.put_u64_le(if self.has_spaced_pieces { INCOMPAT_SPACED } else { 0 });
         out.put_u64_le(READ_ONLY_KNOWN);
         out.put_u64_le(self.compat_features);
         out.put_slice(&self.identity.cluster_id);
@@ -109,7 +112,7 @@ fn parse_fields(bytes: &[u8]) -> Option<Parsed> {
     let (major, _minor) = (r.u16()?, r.u16()?);
     let incompat = r.u64()?;
     if major != FORMAT_MAJOR || incompat & !INCOMPAT_KNOWN != 0 {
-        return Some(Parsed::Newer { major, incompat });
+        return Some(Parsed::Newer { major, incompat: incompat & !INCOMPAT_KNOWN });
     }
     let (read_only, compat_features) = (r.u64()?, r.u64()?);
     if read_only & !READ_ONLY_KNOWN != 0 {
@@ -135,7 +138,9 @@ fn parse_fields(bytes: &[u8]) -> Option<Parsed> {
         return Some(Parsed::Damaged);
     }
     let identity = Identity { cluster_id, disk, store_uuid, incarnation };
-    Some(Parsed::Ours(Superblock { identity, generation, compat_features, layout }))
+    let has_spaced_pieces = incompat & INCOMPAT_SPACED != 0;
+    let found = Superblock { identity, generation, compat_features, has_spaced_pieces, layout };
+    Some(Parsed::Ours(found))
 }
 
 fn region(r: &mut Reader<'_>) -> Option<Region> {

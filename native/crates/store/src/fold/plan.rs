@@ -105,13 +105,17 @@ fn place_blocks(
             Content::Inline { data, crc } => {
                 let cell = match entry.places[*bit] {
                     Place::Cell(cell) => cell,
-                    _ => cell_for(&mut state.space, entry, *bit),
+                    _ if state.has_spaced_pieces => cell_for(&mut state.space, entry, *bit),
+                    _ => next_cell(&mut state.space),
                 };
                 crcs.push((cell, *crc));
                 writes.push((cell, data.clone()));
                 Place::Cell(cell)
             }
         };
+    }
+    if state.has_spaced_pieces {
+        entry.choose_pieces();
     }
     crcs
 }
@@ -128,7 +132,11 @@ fn cell_for(space: &mut Space, entry: &Entry, bit: usize) -> u64 {
         space.take_if_free(cell).then_some(cell)
     };
     let found = beside.or_else(in_slot);
-    found.unwrap_or_else(|| space.allocate(1).expect("admission set cells aside").0)
+    found.unwrap_or_else(|| next_cell(space))
+}
+
+fn next_cell(space: &mut Space) -> u64 {
+    space.allocate(1).expect("admission set cells aside").0
 }
 
 /// Blocks above the watermark keep their own version and stamp. The settled ones share one, and those

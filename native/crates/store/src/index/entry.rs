@@ -77,13 +77,22 @@ pub struct Entry {
     pub base: Stamp,
     pub exact: bool,
     pub places: [Place; BLOCKS],
+    /// How its pieces are encoded: only stores that say so in their superblock have spaced ones.
+    is_spaced: bool,
     pub groups: Vec<Group>,
 }
 
 impl Entry {
     pub fn new(key: ChunkKey) -> Self {
         let places = [Place::Absent; BLOCKS];
-        Self { key, base: Stamp::default(), exact: false, places, groups: Vec::new() }
+        let (base, groups) = (Stamp::default(), Vec::new());
+        Self { key, base, exact: false, places, is_spaced: false, groups }
+    }
+
+    /// Spaced pieces from now on, if fewer of them say where its blocks lie.
+    pub fn choose_pieces(&mut self) {
+        let plain = side_by_side(&self.places).len();
+        self.is_spaced = plain > 1 && spaced(&self.places).len() < plain;
     }
 
     pub fn found(&self, bit: usize) -> Found {
@@ -127,7 +136,7 @@ impl Entry {
         let count_at = out.len();
         out.put_u8(0);
         out.put_u8(self.groups.len() as u8);
-        let pieces = encode_pieces(&self.places, out);
+        let pieces = encode_pieces(&self.places, self.is_spaced, out);
         out[count_at] = pieces;
         for group in &self.groups {
             out.put_u32_le(group.mask);
@@ -166,6 +175,7 @@ impl Entry {
         if mask == 0 || mask & self.present_mask() != 0 {
             return None;
         }
+        self.is_spaced |= enc == ENC_SPACED;
         let first = mask.trailing_zeros() as usize;
         for (rank, bit) in bits(mask).enumerate() {
             self.places[bit] = match enc {
@@ -182,15 +192,14 @@ impl Entry {
 /// Of blocks that have cells: mask, cell of the first one.
 type Pieces = Vec<(u32, u64)>;
 
-/// One for the zeros, then as few as say where the others lie; returns how many.
-fn encode_pieces(places: &[Place; BLOCKS], out: &mut Vec<u8>) -> u8 {
+/// One for the zeros, then those that say where the others lie; returns how many.
+fn encode_pieces(places: &[Place; BLOCKS], is_spaced: bool, out: &mut Vec<u8>) -> u8 {
     let zeros = mask_of(places, |p| p == Place::Zero);
     if zeros != 0 {
         put_piece(out, zeros, 0, ENC_ZERO);
     }
-    let (plain, spaced) = (side_by_side(places), spaced(places));
     let (pieces, encoding) =
-        if spaced.len() < plain.len() { (spaced, ENC_SPACED) } else { (plain, ENC_PLAIN) };
+        if is_spaced { (spaced(places), ENC_SPACED) } else { (side_by_side(places), ENC_PLAIN) };
     for (mask, cell) in &pieces {
         put_piece(out, *mask, *cell, encoding);
     }

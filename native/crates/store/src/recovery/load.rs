@@ -100,6 +100,7 @@ pub(super) async fn load_pages(
         dirty: Dirty::default(),
         unsettled: Unsettled::default(),
         layer_blocks: Default::default(),
+        has_spaced_pieces: superblock.has_spaced_pieces,
     };
     Ok(Replay::new(state, root.data))
 }

@@ -148,6 +148,23 @@ fn superblock_of_the_first_version() {
 }
 
 #[test]
+fn superblock_from_before_spaced_pieces() {
+    let kept = std::fs::read(path("superblock-1.1")).expect("a golden file");
+    let Parsed::Ours(old) = Superblock::parse(&kept) else { panic!("it is ours") };
+    assert!(!old.has_spaced_pieces && old.layout.map.cells > 0);
+}
+
+#[test]
+fn spaced_entry() {
+    let mut entry = entry();
+    entry.places[17] = Place::Cell(0xab_cdef_0123 + 14);
+    entry.choose_pieces();
+    let mut bytes = Vec::new();
+    entry.encode(&mut bytes);
+    assert_eq!(Entry::decode(&mut Reader::new(&golden("spaced-entry", &bytes))), Some(entry));
+}
+
+#[test]
 fn map_slot() {
     let (order, body) = (MapOrder { incarnation: 3, index: 0x0102_0304 }, b"a cluster state");
     let kept = golden("map", &crate::map::encode(order, body, Seal::new(&UUID)));

@@ -26,7 +26,7 @@ fn layout() -> Layout {
     Layout::choose(DISK_BYTES).expect("large enough")
 }
 
-fn start(image: Image, rng: &mut Rng) -> Rig {
+pub(super) fn start(image: Image, rng: &mut Rng) -> Rig {
     let (disk, outcome) = recover(Disk::new(image), rng, |_, _| {});
     Rig::new(disk, outcome.expect("a store").0, Default::default())
 }
