@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use shoal_engine::head::{Head, HeadCommand, OpTrace};
+use shoal_engine::head::{Head, OpTrace};
 use shoal_types::VolumeId;
 
 use super::action::Completed;
@@ -16,8 +16,8 @@ pub struct Host {
     pub name: String,
     pub head: Head,
     metrics: Arc<VolumeMetrics>,
-    /// Orders of the head, not carried out yet.
-    pub commands: Vec<HeadCommand>,
+    /// Its thread looks at it then, at the latest.
+    pub alarm_us: Option<u64>,
 }
 
 impl Host {
@@ -27,8 +27,14 @@ impl Host {
             name: new.name,
             head: Head::new(new.config),
             metrics: new.metrics,
-            commands: Vec::new(),
+            alarm_us: None,
         }
+    }
+
+    /// The alarm to be set, if the head cannot wait for the one that it has.
+    pub fn earlier_alarm(&mut self) -> Option<u64> {
+        let due_us = self.head.next_deadline_us()?;
+        self.alarm_us.is_none_or(|at_us| due_us < at_us).then(|| *self.alarm_us.insert(due_us))
     }
 
     pub fn report(&self, key: HeadKey, nbd_clients: u32) -> HeadReport {

@@ -4,6 +4,7 @@
 mod action;
 mod exports;
 mod host;
+mod hosts;
 mod load_front;
 mod message;
 mod nbd_client;
@@ -11,7 +12,6 @@ mod nbd_front;
 mod translate;
 mod ublk_front;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use shoal_types::buffer::BufferPool;
 use action::{Completed, FrontAction};
 pub use exports::{ExportDirectory, Served};
 use host::Host;
+use hosts::Hosts;
 use load_front::LoadFront;
 pub use load_front::{Load, LoadError, LoadOrder, LoadReport};
 pub use message::{HeadNotice, HeadReport, IoMessage, MovedClient, NewHead};
@@ -50,7 +51,7 @@ pub struct IoThread {
     inbox: Mailbox<IoMessage>,
     /// All I/O threads, this one among them, by index.
     threads: Vec<Sender<IoMessage>>,
-    hosts: HashMap<HeadKey, Host>,
+    hosts: Hosts,
     nbd: NbdFront,
     ublk: UblkFront,
     load: LoadFront,
@@ -64,7 +65,6 @@ pub struct IoThread {
     conn_events: Vec<ConnEvent>,
     link_events: Vec<LinkEvent>,
     actions: Vec<FrontAction>,
-    commands: Vec<HeadCommand>,
 }
 
 /// Everything an I/O thread is made of.
@@ -86,7 +86,7 @@ impl IoThread {
             reactor: parts.reactor,
             inbox: parts.inbox,
             threads: parts.threads,
-            hosts: HashMap::new(),
+            hosts: Hosts::default(),
             nbd: NbdFront::new(parts.index, parts.directory, parts.pool.clone()),
             ublk: UblkFront::new(parts.pool),
             load: LoadFront::default(),
@@ -100,7 +100,6 @@ impl IoThread {
             conn_events: Vec::new(),
             link_events: Vec::new(),
             actions: Vec::new(),
-            commands: Vec::new(),
         }
     }
 
@@ -124,10 +123,9 @@ impl IoThread {
     }
 
     fn timeout(&self) -> Option<Duration> {
-        let heads = self.hosts.values().filter_map(|host| host.head.next_deadline_us());
         let (links, nbd) = (self.links.next_deadline_us(), self.nbd.next_deadline_us());
-        let others = [links, nbd, self.load.next_deadline_us()];
-        let due_us = heads.chain(others.into_iter().flatten()).min()?;
+        let all = [self.hosts.next_deadline_us(), links, nbd, self.load.next_deadline_us()];
+        let due_us = all.into_iter().flatten().min()?;
         Some(Duration::from_micros(due_us.saturating_sub(self.now_us).max(1)))
     }
 
@@ -135,11 +133,7 @@ impl IoThread {
         self.links.tick(self.now_us);
         self.nbd.tick(self.now_us, &mut self.reactor);
         self.load.tick(self.now_us);
-        let now_us = self.now_us;
-        let due = |host: &&mut Host| host.head.next_deadline_us().is_some_and(|at| at <= now_us);
-        for host in self.hosts.values_mut().filter(due) {
-            host.head.handle(now_us, HeadEvent::Tick, &mut host.commands);
-        }
+        self.hosts.tick(self.now_us);
     }
 
     fn on_completion(&mut self, tag: Tag, result: i32) {
@@ -172,23 +166,16 @@ impl IoThread {
             IoMessage::Head { key, event } => self.tell_head(key, event),
             IoMessage::Lease { valid_until_us } => {
                 self.lease_until_us = valid_until_us;
-                for host in self.hosts.values_mut() {
-                    let event = HeadEvent::Lease { valid_until_us };
-                    host.head.handle(self.now_us, event, &mut host.commands);
-                }
+                self.tell_all(&HeadEvent::Lease { valid_until_us });
             }
-            IoMessage::Rename { key, name } => {
-                if let Some(host) = self.hosts.get_mut(&key) {
-                    host.name = name;
-                }
-            }
+            IoMessage::Rename { key, name } => self.hosts.rename(key, name),
             IoMessage::RemoveHead { key } => {
                 // What is on its way to it, or from it, gets there first.
                 self.take_actions();
                 // One that was never granted has answered nothing yet.
                 self.tell_head(key, HeadEvent::Close { deadline_us: 0 });
                 self.run_heads();
-                self.hosts.remove(&key);
+                self.hosts.remove(key);
                 self.nbd.head_gone(key);
                 self.ublk.head_gone(key);
                 self.load.head_gone(key, self.now_us);
@@ -197,7 +184,7 @@ impl IoThread {
             IoMessage::EndExport { key } => self.nbd.end_export(key),
             IoMessage::Listen(listener) => self.nbd.listen(listener, &mut self.reactor),
             IoMessage::AdoptNbd(client) => {
-                let has_head = self.hosts.contains_key(&client.head);
+                let has_head = self.hosts.has(client.head);
                 self.nbd.adopt(*client, has_head, &mut self.actions);
             }
             IoMessage::Link(message) => self.links.on_message(
@@ -214,8 +201,7 @@ impl IoThread {
             }
             IoMessage::Load(order) => self.start_load(*order),
             IoMessage::Status(answer) => {
-                let report =
-                    |(key, host): (&HeadKey, &Host)| host.report(*key, self.nbd.count(*key));
+                let report = |(key, host): (HeadKey, &Host)| host.report(key, self.nbd.count(key));
                 let _nobody_waits = answer.send(self.hosts.iter().map(report).collect());
             }
             IoMessage::Stop => {
@@ -231,13 +217,13 @@ impl IoThread {
         if order.load.writes && self.is_used(order.head) {
             return order.answer(Err(LoadError::InUse));
         }
-        let has_head = self.hosts.contains_key(&order.head);
+        let has_head = self.hosts.has(order.head);
         self.load.start(order, has_head, self.now_us, &mut self.actions);
     }
 
     /// By an NBD client, or by a device, whether or not it has asked for anything yet.
     fn is_used(&self, head: HeadKey) -> bool {
-        let volume = self.hosts.get(&head).map(|host| host.volume);
+        let volume = self.hosts.get(head).map(|host| host.volume);
         self.nbd.has_clients(head) || volume.is_some_and(|volume| self.ublk.has_device(volume))
     }
 
@@ -257,9 +243,7 @@ impl IoThread {
         for disk in views.iter().flat_map(PgView::targets) {
             self.links.hasten(self.now_us, disk);
         }
-        if let Some(host) = self.hosts.get_mut(&key) {
-            host.head.handle(self.now_us, event, &mut host.commands);
-        }
+        self.hosts.tell(self.now_us, key, event);
     }
 
     /// Carry everything to the end: connection events to the heads, requests to the heads, the
@@ -283,7 +267,7 @@ impl IoThread {
 
     fn start_devices(&mut self) {
         let hosts = &self.hosts;
-        let head_of = |volume| hosts.iter().find(|(_, h)| h.volume == volume).map(|(key, _)| *key);
+        let head_of = |volume| hosts.iter().find(|(_, h)| h.volume == volume).map(|(key, _)| key);
         self.ublk.start(&mut self.reactor, head_of);
     }
 
@@ -291,7 +275,7 @@ impl IoThread {
         self.conn_events.is_empty()
             && self.link_events.is_empty()
             && self.actions.is_empty()
-            && self.hosts.values().all(|host| host.commands.is_empty())
+            && self.hosts.commands.is_empty()
     }
 
     fn take_conn_events(&mut self) {
@@ -320,9 +304,7 @@ impl IoThread {
     }
 
     fn tell_all(&mut self, event: &HeadEvent) {
-        for host in self.hosts.values_mut() {
-            host.head.handle(self.now_us, event.clone(), &mut host.commands);
-        }
+        self.hosts.tell_all(self.now_us, event);
     }
 
     fn take_actions(&mut self) {
@@ -330,20 +312,23 @@ impl IoThread {
         if self.load.writes_to().is_some_and(|head| self.is_used(head)) {
             self.load.give_way(self.now_us);
         }
-        for action in std::mem::take(&mut self.actions) {
+        let mut actions = std::mem::take(&mut self.actions);
+        for action in actions.drain(..) {
             match action {
                 FrontAction::Move { thread, client } => {
                     self.threads[thread].send(IoMessage::AdoptNbd(client));
                 }
-                FrontAction::Ask { head, op_id, op } => match self.hosts.get_mut(&head) {
-                    Some(host) if !self.load.is_void(op_id) => {
-                        let event = HeadEvent::Request { op_id, op };
-                        host.head.handle(self.now_us, event, &mut host.commands);
+                FrontAction::Ask { head, op_id, op } => {
+                    if self.hosts.has(head) && !self.load.is_void(op_id) {
+                        self.hosts.tell(self.now_us, head, HeadEvent::Request { op_id, op });
+                    } else {
+                        self.complete(op_id, Err(ClientError::Closed));
                     }
-                    _ => drop(self.complete(op_id, Err(ClientError::Closed))),
-                },
+                }
             }
         }
+        actions.append(&mut self.actions);
+        self.actions = actions;
     }
 
     /// None: nobody waits for it any more.
@@ -362,21 +347,9 @@ impl IoThread {
     }
 
     fn run_heads(&mut self) {
-        let mut commands = std::mem::take(&mut self.commands);
-        let keys: Vec<HeadKey> = self
-            .hosts
-            .iter()
-            .filter(|(_, host)| !host.commands.is_empty())
-            .map(|(key, _)| *key)
-            .collect();
-        for key in keys {
-            let host = self.hosts.get_mut(&key).expect("listed above");
-            commands.append(&mut host.commands);
-            for command in commands.drain(..) {
-                self.carry_out(key, command);
-            }
+        while let Some((key, command)) = self.hosts.commands.pop_front() {
+            self.carry_out(key, command);
         }
-        self.commands = commands;
     }
 
     fn carry_out(&mut self, key: HeadKey, command: HeadCommand) {
@@ -388,7 +361,7 @@ impl IoThread {
             HeadCommand::Complete { op_id, result, trace } => {
                 let failed = result.is_err();
                 let completed = self.complete(op_id, result);
-                if let (Some(completed), Some(host)) = (completed, self.hosts.get(&key)) {
+                if let (Some(completed), Some(host)) = (completed, self.hosts.get(key)) {
                     // The clock is read anew: the request took part of this turn, too.
                     host.measure(&completed, failed, &trace, clock::now_us(), &self.slow);
                 }
@@ -396,7 +369,7 @@ impl IoThread {
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Slow }
                 if self.links.hears(disk, self.now_us) => {}
             command => {
-                let Some(host) = self.hosts.get(&key) else { return };
+                let Some(host) = self.hosts.get(key) else { return };
                 (self.notices)(HeadNotice { key, volume: host.volume, command });
             }
         }

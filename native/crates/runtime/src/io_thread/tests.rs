@@ -109,7 +109,7 @@ fn to_ask(thread: &IoThread) -> Vec<u64> {
 }
 
 fn ops_of_head(thread: &IoThread) -> u32 {
-    thread.hosts[&HEAD].head.status().ops_in_flight
+    thread.hosts.get(HEAD).unwrap().head.status().ops_in_flight
 }
 
 #[test]
@@ -148,8 +148,7 @@ fn a_head_may_go_while_a_load_has_another_request_for_it() {
     let op_id = to_ask(&thread)[0];
     thread.take_actions();
     let (result, trace) = (Ok(ClientReply::Written), OpTrace::default());
-    let commands = &mut thread.hosts.get_mut(&HEAD).unwrap().commands;
-    commands.push(HeadCommand::Complete { op_id, result, trace });
+    thread.hosts.commands.push_back((HEAD, HeadCommand::Complete { op_id, result, trace }));
     thread.on_message(IoMessage::RemoveHead { key: HEAD });
     assert_eq!(answer.try_recv().unwrap(), Err(LoadError::Failed(ClientError::Closed)));
     assert_eq!(to_ask(&thread).len(), 1, "nobody is there to be asked");
@@ -196,6 +195,25 @@ fn a_slow_request_is_told_under_the_name_that_its_volume_has_now() {
     thread.on_message(IoMessage::Rename { key: HEAD, name: "b".to_owned() });
     let (read, trace) =
         (Completed { kind: OpKind::Read, offset: 0, length: 4096 }, OpTrace::default());
-    thread.hosts[&HEAD].measure(&read, false, &trace, 3_600_000_000, &thread.slow);
+    thread.hosts.get(HEAD).unwrap().measure(&read, false, &trace, 3_600_000_000, &thread.slow);
     assert_eq!(thread.slow.slowest(1)[0].volume, "b");
+}
+
+#[test]
+fn a_head_that_waits_is_woken_each_time_and_one_that_is_gone_is_not() {
+    let mut thread = thread();
+    assert_eq!(thread.hosts.next_deadline_us(), None);
+    let _answer = start(&mut thread, false);
+    thread.take_actions();
+    let (mut now_us, hosts) = (thread.now_us, &mut thread.hosts);
+    for _ in 0..3 {
+        let due_us = hosts.next_deadline_us().expect("requests wait");
+        assert!(due_us > now_us);
+        assert_eq!(hosts.get(HEAD).unwrap().head.next_deadline_us(), Some(due_us));
+        now_us = due_us;
+        hosts.tick(now_us);
+    }
+    hosts.remove(HEAD);
+    hosts.tick(u64::MAX);
+    assert_eq!(hosts.next_deadline_us(), None);
 }
