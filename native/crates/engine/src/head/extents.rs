@@ -125,6 +125,12 @@ impl Head {
         self.try_finish_read(key);
     }
 
+    /// The member is too old to tell: any extent may hold something.
+    pub(super) fn take_no_extents(&mut self, key: Key, disk: DiskId) {
+        self.extents.bits.fill(u64::MAX);
+        self.take_extents(key, disk, Vec::new(), None);
+    }
+
     /// Where the extents end that hold nothing, from byte `at` on; `at` itself: there may be something.
     pub(super) fn hole_end(&self, at: u64, end: u64) -> u64 {
         let extent_bytes = self.extent_bytes();

@@ -120,6 +120,9 @@ impl Head {
             Reply::Blocks { blocks } => self.take_blocks(key, disk, blocks),
             Reply::Entry { state } => self.take_blocks(key, disk, vec![state]),
             Reply::Extents { extents, after } => self.take_extents(key, disk, extents, after),
+            Reply::Refused(Refusal::NotFound) if matches!(piece.work, Work::List(_)) => {
+                self.take_no_extents(key, disk);
+            }
             Reply::Refused(Refusal::BadBlock) => self.copy_is_bad(key, disk, None),
             Reply::Refused(refusal) => {
                 piece.answered(disk, now);

@@ -154,3 +154,12 @@ fn a_volume_that_grew_is_looked_at_anew() {
     bench.answer_all(|r| extents(r, &[70]));
     assert_eq!(zeros_sent(&bench), [70 * 32]);
 }
+
+#[test]
+fn where_a_member_cannot_tell_everything_is_sent() {
+    let mut bench = Bench::active(ReadMode::Lease);
+    bench.request(1, ALL);
+    bench.answer_all(|r| extents(r, &[]).map(|_| Reply::Refused(Refusal::NotFound)));
+    assert_eq!(zeros_sent(&bench).first(), Some(&0));
+    assert!(bench.done.is_empty());
+}

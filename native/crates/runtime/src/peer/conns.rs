@@ -3,6 +3,7 @@
 use shoal_types::{DiskId, Reply, Request};
 use shoal_wire::frame::{Kind, Outgoing};
 use shoal_wire::hello::Greeting;
+use shoal_wire::older;
 use slab::Slab;
 
 use super::Established;
@@ -69,6 +70,8 @@ impl PeerConns {
         self.conns.get(conn).map(|conn| conn.greeting)
     }
 
+    /// Gives the answer at once where the other side is too old to be asked.
+    #[must_use]
     pub fn send_request(
         &mut self,
         conn: usize,
@@ -76,9 +79,14 @@ impl PeerConns {
         owner: u64,
         request_id: u64,
         request: &Request,
-    ) {
-        self.conns[conn].request(disk, owner, request_id, request);
-        self.touched.push(conn);
+    ) -> Option<Reply> {
+        let to = &mut self.conns[conn];
+        let answer = older::answer_for(to.greeting.protocol, request);
+        if answer.is_none() {
+            to.request(disk, owner, request_id, request);
+            self.touched.push(conn);
+        }
+        answer
     }
 
     /// Answers are dropped when their connection is gone: the asker knows it by then.
@@ -150,8 +158,8 @@ impl PeerConns {
 mod tests {
     use std::net::{TcpListener, TcpStream};
 
-    use shoal_types::PeerId;
     use shoal_types::buffer::BufferPool;
+    use shoal_types::{PeerId, PgEpoch, PgId};
     use shoal_wire::hello::{Greeter, Purpose};
     use shoal_wire::identity::SecretKey;
     use shoal_wire::session::{Endpoint, SessionLimits};
@@ -188,6 +196,22 @@ mod tests {
         let (socket, _) = listener.accept().unwrap();
         let accepted = Handshake::accept(socket, &trust, &own, |_| true).unwrap();
         (accepted.finish().unwrap(), dialling.join().unwrap())
+    }
+
+    #[test]
+    fn an_older_peer_is_not_sent_what_it_does_not_know() {
+        let (_, inbox) = mailbox::<()>().unwrap();
+        let mut reactor = Reactor::new(64, inbox.wake_fd()).unwrap();
+        let mut conns = PeerConns::new();
+        let (mut older, newest) = established();
+        older.greeting.protocol = 1;
+        let (pg, join_at, until) = (PgId::new(1, 0), PgEpoch(3), PgEpoch(1));
+        let recent = Request::CopyRecent { pg, join_at, until, above: vec![], after: None };
+        for (end, is_sent) in [(older, false), (newest, true)] {
+            let key = conns.adopt(end, &mut reactor, &mut Vec::new());
+            assert_eq!(conns.send_request(key, DiskId(1), 0, 1, &recent).is_none(), is_sent);
+            assert_eq!(conns.outgoing(key).unwrap().is_empty(), !is_sent);
+        }
     }
 
     #[test]

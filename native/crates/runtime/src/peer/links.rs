@@ -119,7 +119,11 @@ impl Links {
                 request,
             }),
             State::Dialling { waiting } => waiting.push((owner, request_id, request)),
-            State::Up { conn } => conns.send_request(*conn, disk, owner, request_id, &request),
+            State::Up { conn } => {
+                if let Some(reply) = conns.send_request(*conn, disk, owner, request_id, &request) {
+                    events.push(LinkEvent::Reply { disk, owner, request_id, reply });
+                }
+            }
             State::Down { .. } => events.push(LinkEvent::Disconnected { disk }),
         }
     }
@@ -247,7 +251,7 @@ impl Links {
                 link.backoff_us = BACKOFF_FIRST_US;
                 events.push(LinkEvent::Connected { disk });
                 for (owner, request_id, request) in waiting {
-                    conns.send_request(conn, disk, owner, request_id, &request);
+                    self.send(disk, owner, request_id, request, conns, events);
                 }
             }
             // It became local meanwhile.
