@@ -1,11 +1,14 @@
 // `npm run bench`: raw disk and replicated volume in one run, by fio. Prints JSON; `--doc` writes the
 // table into docs/performance.md; `--part ublk` or `--part io` measures and writes that part alone.
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { cpus, release, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import type { BenchView } from '../../../src/volume/bench.ts'
 import { DemoCluster, tool } from '../../helpers/demo-cluster.ts'
+import { sleep } from '../../helpers/sleep.ts'
 import { dataMemoryPeak, readCosts } from './costs.ts'
 import { type Figures, measure, type Shape, shapes } from './fio-result.ts'
 import { causesHeading, performancePage, withKept } from './page.ts'
@@ -15,6 +18,8 @@ import { measureUblk, type UblkRow, ublkHeading, withUblkSection } from './ublk.
 export interface Row {
   shape: string
   raw: Figures
+  /** The same file behind `qemu-nbd`: what NBD costs without copies, checksums and network. */
+  plain: Figures
   /** Requests made up inside the peer: the path of the volume without NBD. */
   head: Figures
   nbd: Figures
@@ -42,7 +47,7 @@ const fileBytes = 2 ** 30
 const budgetBytes = 512 * 2 ** 20
 const say = (text: string) => process.stderr.write(`${text}\n`)
 
-async function measureRaw(seconds: number): Promise<Figures[]> {
+async function measureRaw(seconds: number): Promise<Pick<Row, 'raw' | 'plain'>[]> {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-bench-'))
   const file = join(dir, 'raw')
   try {
@@ -55,16 +60,33 @@ async function measureRaw(seconds: number): Promise<Figures[]> {
       '--direct=1',
       `--size=${fileBytes}`,
     )
-    const found: Figures[] = []
+    const found = []
     for (const shape of shapes) {
       say(`raw disk: ${shape.name}`)
       const sync = shape.rw.endsWith('write') ? ['--sync=dsync'] : []
       const target = ['--ioengine=io_uring', '--direct=1', `--filename=${file}`, ...sync]
-      found.push(await measure(shape, target, seconds, fileBytes))
+      const raw = await measure(shape, target, seconds, fileBytes)
+      found.push({ raw, plain: await measurePlain(file, shape, seconds) })
     }
     return found
   } finally {
     rmSync(dir, { recursive: true })
+  }
+}
+
+async function measurePlain(file: string, shape: Shape, seconds: number): Promise<Figures> {
+  say(`qemu-nbd: ${shape.name}`)
+  const socket = `${file}.sock`
+  const how = ['--format=raw', '--cache=directsync', '--aio=io_uring', '--persistent']
+  const server = spawn('qemu-nbd', [...how, `--socket=${socket}`, file], { stdio: 'ignore' })
+  const ended = once(server, 'exit')
+  try {
+    while (!existsSync(socket) && server.exitCode === null) await sleep(50)
+    const target = ['--ioengine=nbd', `--uri=nbd+unix:///?socket=${socket}`]
+    return await measure(shape, target, seconds, fileBytes)
+  } finally {
+    server.kill()
+    await ended
   }
 }
 
@@ -84,7 +106,7 @@ async function measureVolume(
   demo: DemoCluster,
   shape: Shape,
   seconds: number,
-): Promise<Omit<Row, 'raw' | 'share'>> {
+): Promise<Omit<Row, 'raw' | 'plain' | 'share'>> {
   say(`three peers, in the head: ${shape.name}`)
   const head = await measureHead(demo, shape, seconds)
   say(`three peers, NBD: ${shape.name}`)
@@ -126,7 +148,7 @@ async function bench(seconds: number, withUblk: boolean): Promise<Report> {
     )
     for (const [index, shape] of shapes.entries()) {
       const row = await measureVolume(demo, shape, seconds)
-      rows.push({ ...row, raw: raw[index]!, share: row.nbd.iops / raw[index]!.iops })
+      rows.push({ ...row, ...raw[index]!, share: row.nbd.iops / raw[index]!.raw.iops })
     }
     peakBytes = dataMemoryPeak(demo.peers)
   } finally {

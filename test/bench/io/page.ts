@@ -9,10 +9,11 @@ Written by \`npm run bench -- --doc\`: fio for ${report.seconds} s each, on one 
 ${report.cores} cores (${report.processor}, Linux ${report.kernel}). Raw disk: io_uring, O_DIRECT, and
 O_DSYNC for writes. Volume: three peers on that same machine and disk, three copies, through NBD on a unix
 socket; every write is on stable media of all three before it is acknowledged. Head: the same volume and
-requests, made up inside the peer by \`shoal bench\`, so without client and NBD.
+requests, made up inside the peer by \`shoal bench\`, so without client and NBD. For comparison, \`qemu-nbd\` serves the
+raw disk's file with the same flags: one copy, no checksums, no network.
 
-| | raw disk | head | volume | share | p50 | p99 | p99.9 | CPU per I/O | bytes written per byte |
-|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|
+| | raw disk | qemu-nbd | head | volume | share | p50 | p99 | p99.9 | CPU per I/O | bytes written per byte |
+|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|
 ${report.rows.map(tableRow).join('\n')}
 
 IOPS, or MB/s for 1 MiB. Share: the volume's of the raw disk's. Times are the volume's, as the client sees
@@ -48,7 +49,7 @@ function startRates([empty, replayed]: StartRow[]): string {
   const gib = ((empty.index_memory_bytes / empty.index_entries) * chunksPerTib) / 2 ** 30
   return (
     `That is ${index} s for each GiB of index and ${log} s for each GiB of log. A TiB of whole chunks takes\n` +
-    `${gib.toFixed(2)} GiB of memory for its index.`
+    `${gib.toFixed(2)} GiB of memory for its index, in whatever order their blocks came.`
   )
 }
 
@@ -63,6 +64,7 @@ function tableRow(row: Row): string {
     '',
     row.shape,
     rate(row.raw),
+    rate(row.plain),
     rate(row.head),
     rate(row.nbd),
     row.share.toFixed(2),

@@ -26,6 +26,7 @@ bench('the page has one row for each shape', () => {
   const rows = shapes.map(shape => ({
     shape: shape.name,
     raw: figures,
+    plain: { ...figures, iops: 6 },
     head: { ...figures, iops: 8 },
     nbd: figures,
     share: 1,
@@ -44,7 +45,7 @@ bench('the page has one row for each shape', () => {
   assert.match(page, '| a store | 7 | 100 µs |')
   assert.match(page, '| a start | 7 ms | 1 MiB | 3 | 0 MiB | 0 | 2 MiB |')
   assert.match(page, /hold\n512 MiB .* was\n256 MiB/)
-  assert.match(page, '| 4 KiB random write, QD 1 | 7 | 8 | 7 | 1.00 | 100 µs |')
+  assert.match(page, '| 4 KiB random write, QD 1 | 7 | 6 | 8 | 7 | 1.00 | 100 µs |')
 })
 
 bench('the rows of ublk replace their section, and nothing else', () => {
