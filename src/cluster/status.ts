@@ -11,6 +11,7 @@ import {
 } from '../data/state.ts'
 import { closedStoreFindings } from './closed-stores.ts'
 import { togetherFindings } from './copies-together.ts'
+import { cutOffFindings, cutOffVolumes } from './cut-off.ts'
 import type { Hold } from './flapping.ts'
 import { heldFindings } from './flapping-finding.ts'
 import { stateWithWaits, waitFindings, waitsFor } from './io-waits.ts'
@@ -90,6 +91,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...(input.ownFindings ?? []),
     ...peerFindings(state),
     ...waitFindings(state, input.presenceOf),
+    ...cutOffFindings(state),
     ...silenceFindings(input),
     ...missingFindings(state),
     ...unheardFindings(state),
@@ -104,12 +106,6 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...heldFindings(state, input.held),
     ...movementFindings(input.movement),
   ]
-  const volumeStates = state.policies.map((policy, i) => ({
-    count: volumesOf(state, policy.id).length,
-    state: stateWithWaits(state, policy, input.presenceOf, reaches[i]!.state),
-  }))
-  const count = (wanted: PolicyState[]) =>
-    volumeStates.reduce((sum, one) => sum + (wanted.includes(one.state) ? one.count : 0), 0)
   return {
     health: worst(findings.map(finding => finding.health)),
     reasons: findings.map(({ code, message, next }) => ({ code, message, next })),
@@ -131,11 +127,7 @@ export function clusterStatus(input: StatusInput): StatusView {
       total: state.disks.reduce((sum, disk) => sum + disk.size_bytes, 0),
       used: state.disks.reduce((sum, disk) => sum + (usedBytes.get(disk.id) ?? 0), 0),
     },
-    volumes: {
-      total: count(['ok', 'degraded', 'blocked', 'empty']),
-      degraded: count(['degraded']),
-      blocked: count(['blocked', 'empty']),
-    },
+    volumes: volumeCounts(input, reaches),
     tasks: [
       ...input.movement,
       ...input.tasks.map(taskView),
@@ -143,6 +135,16 @@ export function clusterStatus(input: StatusInput): StatusView {
       ...scrubTasks(state, input.scrubs),
     ],
   }
+}
+
+function volumeCounts({ state, presenceOf }: StatusInput, reaches: Reach[]): StatusView['volumes'] {
+  const cutOff = cutOffVolumes(state)
+  const states = state.policies.flatMap((policy, i) => {
+    const usual = stateWithWaits(state, policy, presenceOf, reaches[i]!.state)
+    return volumesOf(state, policy.id).map(({ id }) => (cutOff.has(id) ? 'blocked' : usual))
+  })
+  const count = (...wanted: PolicyState[]) => states.filter(one => wanted.includes(one)).length
+  return { total: states.length, degraded: count('degraded'), blocked: count('blocked', 'empty') }
 }
 
 function worst(healths: Health[]): Health {

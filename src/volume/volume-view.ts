@@ -1,9 +1,11 @@
 // What the API shows of a volume: a plain function of the cluster state.
+import { cutOffVolumes } from '../cluster/cut-off.ts'
 import { stateWithWaits } from '../cluster/io-waits.ts'
 import type { PolicyState, PresenceOf } from '../cluster/views.ts'
 import {
   type ClusterState,
   type ExportRecord,
+  type PolicyRecord,
   peerName,
   pgsOf,
   policyName,
@@ -44,10 +46,7 @@ export interface ExportView {
 
 /** Every volume there is; those of one policy are in the same state, which takes a look at all its groups. */
 export function volumeViews(state: ClusterState, presenceOf: PresenceOf): VolumeView[] {
-  const states = new Map(
-    state.policies.map(policy => [policy.id, stateWithWaits(state, policy, presenceOf)]),
-  )
-  const stateOf = (policy: number) => states.get(policy)
+  const stateOf = statesOf(state, state.policies, presenceOf)
   return state.volumes.map(volume => viewOf(state, volume, null, stateOf))
 }
 
@@ -57,15 +56,23 @@ export function volumeView(
   used: Used | null,
   presenceOf: PresenceOf,
 ): VolumeView {
-  const policy = state.policies.find(one => one.id === volume.policy)
-  return viewOf(state, volume, used, () => policy && stateWithWaits(state, policy, presenceOf))
+  const policies = state.policies.filter(one => one.id === volume.policy)
+  return viewOf(state, volume, used, statesOf(state, policies, presenceOf))
+}
+
+type StateOf = (volume: VolumeRecord) => PolicyState
+
+function statesOf(state: ClusterState, policies: PolicyRecord[], presenceOf: PresenceOf): StateOf {
+  const states = new Map(policies.map(one => [one.id, stateWithWaits(state, one, presenceOf)]))
+  const cutOff = cutOffVolumes(state)
+  return ({ id, policy }) => (cutOff.has(id) ? 'blocked' : (states.get(policy) ?? 'empty'))
 }
 
 function viewOf(
   state: ClusterState,
   volume: VolumeRecord,
   used: Used | null,
-  stateOf: (policy: number) => PolicyState | undefined,
+  stateOf: StateOf,
 ): VolumeView {
   const { attachment } = volume
   return {
@@ -76,7 +83,7 @@ function viewOf(
     used_is_estimate: used?.isEstimate ?? false,
     block_size: volume.block_size,
     policy: policyName(state, volume.policy),
-    state: volume.state === 'active' ? (stateOf(volume.policy) ?? 'empty') : 'deleting',
+    state: volume.state === 'active' ? stateOf(volume) : 'deleting',
     attached: attachment && {
       peer: peerName(state, attachment.peer),
       via: attachment.via,

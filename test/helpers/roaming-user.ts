@@ -43,6 +43,10 @@ export class RoamingUser {
     this.#patienceMs = init.patienceMs ?? 6_000
   }
 
+  get base(): number {
+    return this.#init.base
+  }
+
   start(at: number): void {
     this.#at = at
     this.#isOver = false

@@ -39,11 +39,11 @@ const SHOWS_IN: &[(Bug, u64)] = &[
     (Bug::LeaseNotWaitedOut, 370),
     // With the production record.
     (Bug::SoundVoterGoesFirst, 123),
-    (Bug::OrphansKept, 33),
+    (Bug::OrphansKept, 340),
     (Bug::DeletedLayerKept, 9),
     // Where everything aims at who leads, who has the head, and resyncs that begin anew.
     (Bug::FencedTakenBack, 33),
-    (Bug::LeaseUnconfirmed, 526),
+    (Bug::LeaseUnconfirmed, 1),
     (Bug::FencedNotGivenBack, 78),
     (Bug::GenerationUnchecked, 77),
     (Bug::OlderLeasesForgotten, 33),
@@ -53,7 +53,7 @@ const SHOWS_IN: &[(Bug, u64)] = &[
     // Where the last good copy of a block is away.
     (Bug::LossGoesOverAll, 414),
     // Where the voters are lost, and the cluster goes on from a survivor.
-    (Bug::EpochsNotSkipped, 7473),
+    (Bug::EpochsNotSkipped, 14225),
     (Bug::OlderCopyCounts, 113),
     // Where groups move, peers stop in order, and disks die.
     (Bug::LeftUnasked, 374),

@@ -46,6 +46,8 @@ pub struct Evidence<'a> {
     pub prober: Option<PeerId>,
     /// Peers that could report at all: alive, not the owner.
     pub possible_reporters: usize,
+    /// Peers that do not complain have volumes with copies on it.
+    pub serves_others: bool,
     pub now_ms: u64,
 }
 
@@ -73,8 +75,10 @@ pub enum Verdict {
 const REPORTERS_MIN: usize = 2;
 /// Where the leader reaches the disk, several have to say so again after so long: a full line moves on.
 const SEVERAL_WAIT_MS: u64 = 1_500;
-/// One alone is given in to after so long: its writes would wait for ever.
+/// One alone is given in to after so long, if it has a connection: then its network is not at fault.
 const ONE_WAITS_MS: u64 = 15_000;
+/// One alone that has no connection is cut off after so long.
+const CUT_OFF_MS: u64 = 10_000;
 
 /// Removal is safe whoever asks for it (an in-sync set only shrinks to holders of every
 /// acknowledged write); this decides whether it is *wise*.
@@ -87,14 +91,20 @@ pub fn judge(evidence: &Evidence<'_>) -> Verdict {
     }
     let reporters = distinct_reporters(evidence, |_| true);
     let Some(first) = reporters.first().copied() else { return Verdict::Wait };
-    if distinct_reporters(evidence, |report| !report.is_connected).len() >= REPORTERS_MIN {
+    let unconnected = distinct_reporters(evidence, |report| !report.is_connected).len();
+    if unconnected >= REPORTERS_MIN {
         return Verdict::Remove(RemovalReason::IndependentReports);
     }
     // The leader's own eyes are a second pair unless it is the reporter itself; then a third pair is
     // waited for, except in clusters too small to have one.
     let are_several = reporters.len() >= REPORTERS_MIN;
     let are_others = are_several || evidence.prober.is_some_and(|prober| prober != first);
-    let patience_ms = if are_several { SEVERAL_WAIT_MS } else { ONE_WAITS_MS };
+    let patience_ms = match (are_several, unconnected) {
+        (false, 0) => ONE_WAITS_MS,
+        // NOBODY ELSE LOSES A COPY for one broken way (docs/decisions/0011).
+        (false, _) if evidence.serves_others => u64::MAX,
+        _ => SEVERAL_WAIT_MS,
+    };
     match evidence.probe {
         // Seen from both sides: it takes no connection, and says nothing on its own.
         Probe::Refused if evidence.is_overdue => Verdict::Remove(RemovalReason::LeaderProbe),
@@ -106,6 +116,15 @@ pub fn judge(evidence: &Evidence<'_>) -> Verdict {
         Probe::Reached if evidence.reported_for_ms >= patience_ms => Verdict::Spare,
         Probe::Reached if !are_several => Verdict::BlameReporter(first),
         Probe::Reached | Probe::Failed | Probe::Refused | Probe::Unknown => Verdict::Wait,
+    }
+}
+
+/// The peer that alone, and for long, has no way to a disk which the leader reaches.
+pub fn cut_off(evidence: &Evidence<'_>) -> Option<PeerId> {
+    let lasts = evidence.probe == Probe::Reached && evidence.reported_for_ms >= CUT_OFF_MS;
+    match distinct_reporters(evidence, |report| !report.is_connected)[..] {
+        [peer] if lasts => Some(peer),
+        _ => None,
     }
 }
 

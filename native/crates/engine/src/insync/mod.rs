@@ -8,7 +8,7 @@ mod judge;
 mod record;
 
 pub use compare::{Compared, Held};
-pub use judge::{Evidence, Probe, RemovalReason, Report, Verdict, judge};
+pub use judge::{Evidence, Probe, RemovalReason, Report, Verdict, cut_off, judge};
 pub use record::{InsyncError, JoiningRecord, MemberRecord, PgRecord, RECOVERY_JUMP};
 
 #[cfg(test)]

@@ -152,6 +152,7 @@ fn evidence(reports: &[Report]) -> Evidence<'_> {
         reported_for_ms: 500,
         probe: Probe::Unknown,
         prober: Some(PeerId(2)),
+        serves_others: true,
         possible_reporters: 4,
         now_ms: 5000,
     }
@@ -208,14 +209,24 @@ fn silence_under_load_is_no_loss_while_the_leader_reaches_the_disk() {
 }
 
 #[test]
-fn one_who_waits_for_ever_is_given_in_to() {
-    for one in [[silent(2, 4900)], [report(2, 4900)]] {
-        let reached = Evidence { probe: Probe::Reached, ..evidence(&one) };
-        assert_eq!(judge(&reached), Verdict::BlameReporter(PeerId(2)));
-        let after = |reported_for_ms| judge(&Evidence { reported_for_ms, ..reached });
-        assert_eq!(after(14_999), Verdict::BlameReporter(PeerId(2)));
-        assert_eq!(after(15_000), Verdict::Spare);
-    }
+fn one_who_waits_on_a_connection_is_given_in_to() {
+    let one = [silent(2, 4900)];
+    let after =
+        |reported_for_ms| Evidence { probe: Probe::Reached, reported_for_ms, ..evidence(&one) };
+    assert_eq!(judge(&after(14_999)), Verdict::BlameReporter(PeerId(2)));
+    assert_eq!(judge(&after(15_000)), Verdict::Spare);
+    assert_eq!(cut_off(&after(15_000)), None);
+}
+
+#[test]
+fn one_without_a_way_costs_nobody_else_a_copy() {
+    let one = [report(2, 4900)];
+    let after =
+        |reported_for_ms| Evidence { probe: Probe::Reached, reported_for_ms, ..evidence(&one) };
+    assert_eq!(judge(&after(3_600_000)), Verdict::BlameReporter(PeerId(2)));
+    assert_eq!((cut_off(&after(9_999)), cut_off(&after(10_000))), (None, Some(PeerId(2))));
+    assert_eq!(cut_off(&Evidence { probe: Probe::Failed, ..after(10_000) }), None);
+    assert_eq!(judge(&Evidence { serves_others: false, ..after(1_500) }), Verdict::Spare);
 }
 
 #[test]

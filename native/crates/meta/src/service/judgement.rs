@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use shoal_engine::insync::{Evidence, Probe, RemovalReason as Because, Report, Verdict, judge};
-use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
+use shoal_engine::insync::{
+    Evidence, Probe, RemovalReason as Because, Report, Verdict, cut_off, judge,
+};
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId};
 
 use super::api::Output;
 use super::guard::losses_with;
@@ -41,11 +43,14 @@ struct Case {
     /// Proposed, not yet decided.
     removal: Option<ProposalId>,
     blamed_ms: Option<u64>,
+    cut_off: Option<PeerId>,
 }
 
 #[derive(Debug, Default)]
 pub struct Judge {
     cases: BTreeMap<DiskId, Case>,
+    /// When it is looked next whether the events say who is cut off.
+    pub look_at_ms: u64,
 }
 
 impl Case {
@@ -75,6 +80,15 @@ impl Judge {
 
     pub fn is_judged(&self, disk: DiskId) -> bool {
         self.cases.contains_key(&disk)
+    }
+
+    pub fn is_reported(&self, by: PeerId, disk: DiskId) -> bool {
+        self.cases.get(&disk).is_some_and(|case| case.reports.contains_key(&by))
+    }
+
+    /// Who alone has no way to which disk.
+    pub fn cut_off(&self) -> impl Iterator<Item = (PeerId, DiskId)> {
+        self.cases.iter().filter_map(|(disk, case)| Some((case.cut_off?, *disk)))
     }
 
     pub fn note_report(&mut self, reporter: PeerId, disk: DiskId, kind: ReportKind, now_ms: u64) {
@@ -230,7 +244,8 @@ impl<S: LogStore> MetaService<S> {
         uncertain && self.sessions.is_starting(self.now.boot_ms)
     }
 
-    fn verdict(&self, disk: DiskId, owner: PeerId) -> Verdict {
+    /// Notes who is cut off, too.
+    fn verdict(&mut self, disk: DiskId, owner: PeerId) -> Verdict {
         let (now_ms, case) = (self.now.boot_ms, &self.judge.cases[&disk]);
         let report_age_ms_max = self.config.report_age_ms;
         let report = |(reporter, (at, kind)): (&PeerId, &(u64, ReportKind))| Report {
@@ -242,7 +257,7 @@ impl<S: LogStore> MetaService<S> {
         let reports: Vec<Report> = case.reports.iter().map(report).collect();
         let alive = |peer: &&PeerId| !self.sessions.is_over(**peer, now_ms) && **peer != owner;
         let state = self.state().expect("a leader has a state");
-        judge(&Evidence {
+        let evidence = Evidence {
             disk,
             owner,
             session_lapsed: self.sessions.is_over(owner, now_ms),
@@ -254,8 +269,14 @@ impl<S: LogStore> MetaService<S> {
             probe: case.proven(now_ms, report_age_ms_max),
             prober: Some(self.config.peer),
             possible_reporters: state.peers().keys().filter(alive).count(),
+            serves_others: users_of(state, disk).any(|peer| !case.reports.contains_key(&peer)),
             now_ms,
-        })
+        };
+        // Between two probes it stays as it was.
+        if evidence.probe != Probe::Unknown {
+            self.judge.cases.get_mut(&disk).expect("being judged").cut_off = cut_off(&evidence);
+        }
+        judge(&evidence)
     }
 
     fn remove(&mut self, disk: DiskId, command: Command) -> Result<(), Fatal> {
@@ -293,6 +314,22 @@ impl<S: LogStore> MetaService<S> {
 
 /// In sync or joining somewhere: otherwise nobody waits for it.
 fn takes_part(state: &ClusterState, disk: DiskId) -> bool {
-    let mut records = state.tables().values().flat_map(|table| table.records());
-    records.any(|r| r.is_in_sync(disk) || r.joining.is_some_and(|j| j.disk == disk))
+    policies_on(state, disk).next().is_some()
+}
+
+pub(super) fn policies_on(state: &ClusterState, disk: DiskId) -> impl Iterator<Item = PolicyId> {
+    state.tables().iter().filter_map(move |(policy, table)| {
+        let mut records = table.records();
+        let counts =
+            records.any(|r| r.is_in_sync(disk) || r.joining.is_some_and(|j| j.disk == disk));
+        counts.then_some(*policy)
+    })
+}
+
+/// Peers that have a volume of these policies.
+fn users_of(state: &ClusterState, disk: DiskId) -> impl Iterator<Item = PeerId> {
+    policies_on(state, disk).flat_map(|policy| {
+        let volumes = state.volumes().values().filter(move |volume| volume.policy == policy);
+        volumes.filter_map(|volume| Some(volume.attachment?.peer))
+    })
 }

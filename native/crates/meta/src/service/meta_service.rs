@@ -172,6 +172,7 @@ impl<S: LogStore> MetaService<S> {
         self.drive_judgement()?;
         self.drive_held()?;
         self.drive_slow_disks()?;
+        self.drive_cut_off()?;
         self.drive_hearing()?;
         self.drive_voters()?;
         self.drive_silence()?;

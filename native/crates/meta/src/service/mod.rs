@@ -13,6 +13,7 @@
 
 mod api;
 mod authority;
+mod cut_off;
 mod following;
 mod guard;
 mod hearing;
@@ -39,6 +40,8 @@ pub use meta_service::MetaService;
 pub use pace::Pace;
 pub use succession::Rival;
 
+#[cfg(test)]
+mod cut_off_tests;
 #[cfg(test)]
 mod following_tests;
 #[cfg(test)]

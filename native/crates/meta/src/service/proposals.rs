@@ -283,16 +283,19 @@ impl<S: LogStore> MetaService<S> {
         self.propose_as_leader(from, Proposal { id, time_ms: self.now.wall_ms, command })
     }
 
-    /// An attachment whose peer has no lease any more is no obstacle: it is fenced as if that had
+    /// An attachment whose peer has no lease any more, or is cut off, is no obstacle: it is fenced as if that had
     /// been asked for. Only the leader knows; the generation is compared where it is applied.
     fn free_if_over(&self, command: &mut Command) {
         let Command::Attach { volume, peer, takeover: takeover @ None, .. } = command else {
             return;
         };
-        let held = self.state().and_then(|s| s.volumes().get(volume)).and_then(|v| v.attachment);
-        let held = held.filter(|a| a.peer != *peer && self.is_leader());
-        *takeover =
-            held.filter(|a| self.sessions.is_over(a.peer, self.now.boot_ms)).map(|a| a.generation);
+        let Some(volume) = self.state().and_then(|s| s.volumes().get(volume)) else { return };
+        let held = volume.attachment.filter(|a| a.peer != *peer && self.is_leader());
+        let is_over = |holder| {
+            self.sessions.is_over(holder, self.now.boot_ms)
+                || self.is_cut_off(holder, volume.policy)
+        };
+        *takeover = held.filter(|a| is_over(a.peer)).map(|a| a.generation);
     }
 
     /// A promotion throws away what every member in sync has: not while one of them may be served. WHAT

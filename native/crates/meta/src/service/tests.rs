@@ -147,14 +147,14 @@ fn a_log_without_a_promise_is_no_voters_log() {
 }
 
 /// Every lease that an earlier leader may have granted is over.
-const SETTLED_MS: u64 = 5_000;
+pub(super) const SETTLED_MS: u64 = 5_000;
 
-fn in_sync(world: &World, disk: u64) -> usize {
+pub(super) fn in_sync(world: &World, disk: u64) -> usize {
     let table = world.state(1).table(PolicyId(1)).unwrap();
     table.records().filter(|r| r.is_in_sync(DiskId(disk))).count()
 }
 
-fn report(world: &mut World, peer: u64, disk: u64, kind: ReportKind) {
+pub(super) fn report(world: &mut World, peer: u64, disk: u64, kind: ReportKind) {
     tell(world, peer, disk, kind);
     world.run_ms(300);
 }
@@ -182,7 +182,7 @@ fn two_reporters_prove_a_loss_and_one_does_not() {
     assert_eq!(in_sync(&world, 3), 0);
 }
 
-fn probed(world: &mut World, disk: u64, probe: Probe) {
+pub(super) fn probed(world: &mut World, disk: u64, probe: Probe) {
     let now = world.now();
     world.services.get_mut(&1).unwrap().probed(DiskId(disk), probe, now).unwrap();
     world.collect(1);

@@ -216,6 +216,7 @@ impl World {
             reported_for_ms: now_ms - first_ms.unwrap_or(now_ms),
             probe: if reached && alive { Probe::Reached } else { Probe::Failed },
             prober: None,
+            serves_others: true,
             possible_reporters: self.plan.peers as usize - 1,
             now_ms,
         };
