@@ -53,7 +53,7 @@ const SHOWS_IN: &[(Bug, u64)] = &[
     // Where the last good copy of a block is away.
     (Bug::LossGoesOverAll, 414),
     // Where the voters are lost, and the cluster goes on from a survivor.
-    (Bug::EpochsNotSkipped, 14225),
+    (Bug::EpochsNotSkipped, 4),
     (Bug::OlderCopyCounts, 113),
     // Where groups move, peers stop in order, and disks die.
     (Bug::LeftUnasked, 374),

@@ -197,6 +197,16 @@ impl World {
         volumes.into_iter().for_each(|volume| self.on_fenced(peer, volume));
     }
 
+    /// No epoch is used twice, also none that the survivor never heard of.
+    fn check_epochs_are_new(&mut self, recovered: &ClusterState) {
+        let mut records = self.cluster.records.iter();
+        let again =
+            records.find(|(pg, old)| recovered.pg(**pg).is_some_and(|new| new.epoch <= old.epoch));
+        if let Some((pg, old)) = again {
+            self.fail(format!("{pg} was at {:?} already, and uses an epoch again", old.epoch));
+        }
+    }
+
     fn begin_incarnation(&mut self, peer: u64, state: ClusterState, term: u64) {
         let (survivor, time_ms) = (id_of(peer), self.now_of(peer).wall_ms);
         let records = state.tables().values().flat_map(|table| table.records());
@@ -204,6 +214,7 @@ impl World {
         let state = state.recovered(survivor, key(98), time_ms);
         let incarnation = state.incarnation();
         self.note(|| format!("recovered by peer {peer}, as incarnation {incarnation}"));
+        self.check_epochs_are_new(&state);
         self.doubt(&known, incarnation - 1);
         let mut log = DirLog::open(self.station(peer).dir.clone(), CLUSTER, survivor.0);
         if let Err(error) = refound(&mut log, &state, term) {
