@@ -7,7 +7,7 @@ use shoal_sim::report::Report;
 use shoal_sim::run;
 
 /// Seeds that found something once.
-const ONCE_FAILED: [u64; 71] = [
+const ONCE_FAILED: [u64; 73] = [
     0,
     2,
     10,
@@ -131,6 +131,10 @@ const ONCE_FAILED: [u64; 71] = [
     80065432,
     // A person had taken a disk out, and the only other copy died: nobody had heard of it yet.
     82010038,
+    // A take-over gave a block up without its checksum, and that went over the good copy when it came back.
+    90075102,
+    // A learner with an empty log kept nothing of what it followed: after a restart it knew only a removed peer.
+    90095222,
 ];
 
 /// Seeds of a run of all tests that nobody played before.

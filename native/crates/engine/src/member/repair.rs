@@ -145,12 +145,13 @@ impl Member {
         let BlockAt { pg, layer, block } = at;
         self.out.push(MemberOutput::RepairEnded { pg, layer, block, outcome });
         for job in repair.askers {
-            match outcome {
-                RepairOutcome::Postponed => self.refuse_job(&job, Refusal::BadBlock),
-                // The block as it is now, or that it is lost.
-                RepairOutcome::Repaired | RepairOutcome::Lost => {
-                    self.submit(job, StoreOp::Describe { pg, layer, block });
-                }
+            // A TAKE-OVER GIVES THE BLOCK UP BY ITSELF in the end. Without its checksum that would go over the
+            // good bytes of a disk that comes back.
+            if outcome == RepairOutcome::Postponed && !matches!(job, Job::Entry { .. }) {
+                self.refuse_job(&job, Refusal::BadBlock);
+            } else {
+                // The block as it is now, or what it should be.
+                self.submit(job, StoreOp::Describe { pg, layer, block });
             }
         }
     }

@@ -45,9 +45,9 @@ impl Keeper {
         Self { dir, writer, kept_index: 0, kept_voters: Voters::default(), next_ms: 0 }
     }
 
-    /// Keep `state` if it is newer, and the last one is old enough. Beside a log only the voters count.
-    pub fn offer(&mut self, state: &ClusterState, has_log: bool, now_ms: u64) {
-        let is_news = match has_log {
+    /// Keep `state` if it is newer, and the last one is old enough. Of one that is in the log only the voters count.
+    pub fn offer(&mut self, state: &ClusterState, is_logged: bool, now_ms: u64) {
+        let is_news = match is_logged {
             true => *state.voters() != self.kept_voters,
             false => state.index() > self.kept_index,
         };

@@ -178,7 +178,7 @@ impl MetaThread {
         self.shared.update(|slot| {
             let Some(service) = slot.as_deref() else { return };
             if let Some(state) = service.state() {
-                keeper.offer(state, service.node().is_some(), now_ms);
+                keeper.offer(state, service.is_state_logged(), now_ms);
             }
         });
     }

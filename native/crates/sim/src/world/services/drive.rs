@@ -171,9 +171,9 @@ impl World {
         let station = self.station(peer);
         let Some(service) = &station.process.service else { return };
         let Some(state) = service.state() else { return };
-        let is_news = match service.node() {
-            Some(_) => may_be_lost && *state.voters() != station.process.kept_voters,
-            None => true,
+        let is_news = match service.is_state_logged() {
+            true => may_be_lost && *state.voters() != station.process.kept_voters,
+            false => true,
         };
         if is_news && now_ms >= station.kept_at_ms + KEEP_MS {
             let voters = state.voters().clone();
