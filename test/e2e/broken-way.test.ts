@@ -10,6 +10,8 @@ import type { RoamingUser } from '../helpers/roaming-user.ts'
 import { sleep } from '../helpers/sleep.ts'
 
 const limitMs = 60_000
+/** For so long the leader goes by a complaint. */
+const reportAgeMs = 5_000
 /** Nobody goes elsewhere unasked. */
 const patienceMs = 600_000
 
@@ -38,6 +40,7 @@ broken('else all copies stay, status says who waits, and volumes can go elsewher
   const [leader, one, other] = await roles()
   const { api } = net.peer(leader)
   const [leaves, bystander] = [await use(1, other), await use(2, leader)]
+  await untilWhole(leader)
   net.cutBoth(one, other)
   for (const end = Date.now() + limitMs; ; await bystander.untilAnswered(100, limitMs)) {
     assert.equal(await net.outOfSync('v2', leader), [])
@@ -57,6 +60,15 @@ broken('else all copies stay, status says who waits, and volumes can go elsewher
   await Promise.all(bench.users.map(user => user.stop()))
   await bench.history.expectLinearizable()
 })
+
+/** A head finds a mended way only with its next dial: until then what it said may put the disk out once more. */
+async function untilWhole(leader: string): Promise<void> {
+  await net.waitHealthy(limitMs, leader)
+  await bench.untilAnswered(100)
+  await sleep(reportAgeMs)
+  await net.waitHealthy(limitMs, leader)
+  await bench.untilAnswered(100)
+}
 
 /** The leader, then the others. */
 async function roles(): Promise<[string, string, string]> {
