@@ -61,7 +61,7 @@ broken('else all copies stay, status says who waits, and volumes can go elsewher
   await bench.history.expectLinearizable()
 })
 
-/** A head finds a mended way only with its next dial: until then what it said may put the disk out once more. */
+/** Until a head has dialled again, its complaints may put the disk out once more. */
 async function untilWhole(leader: string): Promise<void> {
   await net.waitHealthy(limitMs, leader)
   await bench.untilAnswered(100)

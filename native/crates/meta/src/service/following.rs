@@ -88,6 +88,12 @@ impl<S: LogStore> MetaService<S> {
         true
     }
 
+    /// Whether a restart finds the state in the log. A LOG MAY LAG FOR GOOD: that of a learner which was given up.
+    pub fn is_state_logged(&self) -> bool {
+        let logged = self.node.as_ref().and_then(|node| node.state());
+        logged.map(|state| state.index()) == self.state().map(|state| state.index())
+    }
+
     /// By consensus, or somebody holds this peer's question.
     pub(super) fn hears_news(&self) -> bool {
         let is_held = |(_, until)| until > self.now.boot_ms;

@@ -122,12 +122,6 @@ impl<S: LogStore> MetaService<S> {
         }
     }
 
-    /// Whether a restart finds that state in the log. A LOG MAY LAG FOR GOOD: that of a learner which was given up.
-    pub fn is_state_logged(&self) -> bool {
-        let logged = self.node.as_ref().and_then(RaftNode::state);
-        logged.map(ClusterState::index) == self.state().map(ClusterState::index)
-    }
-
     pub fn is_leader(&self) -> bool {
         self.node.as_ref().is_some_and(RaftNode::is_settled_leader)
     }
