@@ -61,6 +61,19 @@ faulty('a disk that answers nothing is out in time, and comes back by itself', a
   assert.ok(events.some(event => event.code === 'disk_stalled'))
 })
 
+// FUSE asks for a file's attributes within the very call that submits a read, once they are a second old.
+faulty('so is one that falls silent before a read', async () => {
+  await sleep(1_500)
+  disk!.stall()
+  try {
+    await demo.json('p1', 'volume', 'scrub', 'demo')
+    await demo.waitFor('a warning', status => status.health === 'warn', 10_000)
+  } finally {
+    disk!.resume()
+  }
+  await demo.waitHealthy(90_000)
+})
+
 /** Every 32nd cell of the data log's second half (docs/formats/store.md): any longer log write fails. */
 function logSectors() {
   const cells = (512 * 2 ** 20) / 4096

@@ -29,6 +29,9 @@ pub struct DiskFile {
     /// False where the file system has no O_DIRECT (tmpfs): then the page cache is in the way and
     /// `RWF_DSYNC` still makes writes durable.
     pub direct: bool,
+    /// The call that submits a command may itself wait for the disk. So it is with FUSE: io_uring takes a
+    /// file that can be polled for one that does not block.
+    pub blocks: bool,
 }
 
 impl DiskFile {
@@ -44,8 +47,7 @@ impl DiskFile {
         if kind == DiskKind::File {
             lock(&file)?;
         }
-        let size = size_of_disk(&file, kind)? & !4095;
-        Ok(Self { file, kind, size, direct })
+        Self::of(file, kind, direct)
     }
 
     /// For reading alone, whoever else has it.
@@ -53,8 +55,7 @@ impl DiskFile {
         let kind = kind_of(path)?;
         let (file, direct) =
             or_buffered(|flags| OpenOptions::new().read(true).custom_flags(flags).open(path))?;
-        let size = size_of_disk(&file, kind)? & !4095;
-        Ok(Self { file, kind, size, direct })
+        Self::of(file, kind, direct)
     }
 
     /// The same, and waits a second while the disk is busy: what held it may have been this program.
@@ -72,6 +73,12 @@ impl DiskFile {
         }
     }
 
+    fn of(file: File, kind: DiskKind, direct: bool) -> io::Result<Self> {
+        let size = size_of_disk(&file, kind)? & !4095;
+        let blocks = kind == DiskKind::File && is_on_fuse(&file);
+        Ok(Self { file, kind, size, direct, blocks })
+    }
+
     pub fn fd(&self) -> RawFd {
         self.file.as_raw_fd()
     }
@@ -87,6 +94,15 @@ fn or_buffered(open: impl Fn(i32) -> io::Result<File>) -> io::Result<(File, bool
         Ok(file) => Ok((file, true)),
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok((open(0)?, false)),
         Err(error) => Err(error),
+    }
+}
+
+fn is_on_fuse(file: &File) -> bool {
+    let mut found = std::mem::MaybeUninit::<libc::statfs>::uninit();
+    // SAFETY: the kernel has filled `found` where it succeeds.
+    unsafe {
+        libc::fstatfs(file.as_raw_fd(), found.as_mut_ptr()) == 0
+            && found.assume_init().f_type == libc::FUSE_SUPER_MAGIC
     }
 }
 

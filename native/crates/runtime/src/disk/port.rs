@@ -31,19 +31,21 @@ pub fn prepare(
     io: DiskIo,
 ) -> Result<(squeue::Entry, DiskOp), DiskDone> {
     let (id, fd) = (io.id, disk.fd());
-    match io.kind {
-        IoKind::Read { offset, len } => Ok(read(fd, pool, id, offset, len as usize)),
+    let (entry, op) = match io.kind {
+        IoKind::Read { offset, len } => read(fd, pool, id, offset, len as usize),
         IoKind::Write { offset, bufs, durable } => {
             let bufs = if disk.direct { aligned(bufs) } else { bufs };
-            Ok(write(fd, id, offset, bufs, durable))
+            write(fd, id, offset, bufs, durable)
         }
         IoKind::Sync => {
             let entry =
                 opcode::Fsync::new(types::Fd(fd)).flags(types::FsyncFlags::DATASYNC).build();
-            Ok((entry, DiskOp::Sync { id }))
+            (entry, DiskOp::Sync { id })
         }
-        IoKind::Discard { .. } => Err((id, Ok(None))),
-    }
+        IoKind::Discard { .. } => return Err((id, Ok(None))),
+    };
+    // A worker of the kernel waits then: THIS THREAD HAS TO NOTICE A DISK THAT ANSWERS NOTHING.
+    Ok((if disk.blocks { entry.flags(squeue::Flags::ASYNC) } else { entry }, op))
 }
 
 fn read(
