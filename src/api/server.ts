@@ -4,6 +4,7 @@ import fastify, { type FastifyBaseLogger, type FastifyError, type FastifyInstanc
 import { ShoalError, toProblem, toShoalError } from '../common/errors.ts'
 import { routes } from './contract.ts'
 import { eventStream } from './event-stream.ts'
+import { compileSchemasLazily } from './lazy-schemas.ts'
 import { type RouteTable, register } from './route.ts'
 import type { Services } from './services.ts'
 
@@ -21,8 +22,8 @@ export async function createServer(
     logController: new fastify.LogController({ disableRequestLogging: true }),
     forceCloseConnections: true,
     ...(log ? { loggerInstance: log } : {}),
-    ajv: { customOptions: { coerceTypes: false, removeAdditional: false } },
   })
+  compileSchemasLazily(app)
   app.setErrorHandler((error: FastifyError, request, reply) => {
     const known = fromFastify(error)
     if (known.code === 'internal') request.log.error({ err: error, url: request.url })

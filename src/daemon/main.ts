@@ -1,4 +1,5 @@
 // `shoal daemon run`: settings, signals, the service manager.
+import { flushCompileCache } from 'node:module'
 import { systemClock } from '../common/clock.ts'
 import { type ConfigOverrides, loadConfig } from '../common/config.ts'
 import { createLog, type Log } from '../common/log.ts'
@@ -56,6 +57,8 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
     forget()
     notify('READY=1', log)
     log.info({ dir: paths.dir }, 'ready')
+    // Node would keep it at an orderly end only: a start after a crash is to be fast, too.
+    flushCompileCache()
   })
   await control.start()
   const signal = await ended
