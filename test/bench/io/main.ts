@@ -58,6 +58,7 @@ async function measureRaw(seconds: number): Promise<Pick<Row, 'raw' | 'plain'>[]
       '--rw=write',
       '--bs=1M',
       '--direct=1',
+      '--end_fsync=1',
       `--size=${fileBytes}`,
     )
     const found = []

@@ -26,11 +26,15 @@ async function main(): Promise<void> {
   const bench = new StallBench({ explainMs: Number(values.explain ?? Number.POSITIVE_INFINITY) })
   try {
     await bench.up()
+    const rows = chosen.map(one => ({ ...one, samples: [] as Sample[] }))
+    // In turns: cases are compared with one another, and a machine's speed drifts.
+    for (let trial = 0; trial < trials; trial++) {
+      console.error(`trial ${trial + 1} of ${trials}`)
+      for (const { measure, samples } of rows) samples.push(await measure(bench, trial))
+    }
     console.log('| | trials | p50 | p99 | max | p99.9 of all writes | aim |')
     console.log('|---|---|---|---|---|---|---|')
-    for (const { name, aim, measure } of chosen) {
-      const samples: Sample[] = []
-      for (let trial = 0; trial < trials; trial++) samples.push(await measure(bench, trial))
+    for (const { name, aim, samples } of rows) {
       console.log(`| ${name}${partsOf(samples)} | ${trials} | ${figures(samples)} | ${aim} |`)
     }
   } finally {
