@@ -5,6 +5,11 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::{Arc, Mutex};
 
+/// Messages of one part. Fewer cost more system calls than they gain.
+const PART_LEAST: usize = 8;
+/// A long queue goes in larger parts, so that long turns of the receiver do not bound its rate.
+const PARTS: usize = 4;
+
 struct Queue<M> {
     messages: Vec<M>,
     /// The receiver waits, or is about to: the next message has to wake it.
@@ -83,6 +88,18 @@ impl<M> Mailbox<M> {
         let mut queue = self.shared.queue.lock().expect("mailbox poisoned");
         queue.asleep = false;
         std::mem::replace(&mut queue.messages, std::mem::take(&mut self.spare))
+    }
+
+    /// The same, but of many that `may_wait` only the oldest few; the rest keeps the receiver awake. WHAT IS
+    /// HANDED ON IN ONE LOT COMES BACK IN ONE: client, threads and disk would work in turns, not side by side.
+    pub fn take_part(&mut self, may_wait: impl Fn(&M) -> bool) -> Vec<M> {
+        let mut queue = self.shared.queue.lock().expect("mailbox poisoned");
+        queue.asleep = false;
+        let messages = &mut queue.messages;
+        let part = PART_LEAST.max(messages.len() / PARTS).min(messages.len());
+        let left = messages[part..].iter().rev().take_while(|message| may_wait(message)).count();
+        self.spare.extend(messages.drain(..messages.len() - left));
+        std::mem::take(&mut self.spare)
     }
 
     pub fn recycle(&mut self, mut drained: Vec<M>) {

@@ -25,6 +25,22 @@ fn a_message_from_another_thread_wakes_the_reactor() {
 }
 
 #[test]
+fn what_may_wait_is_taken_in_parts_and_holds_nothing_else_back() {
+    let (sender, mut inbox) = mailbox::<u32>().unwrap();
+    let mut reactor = Reactor::<()>::new(8, inbox.wake_fd()).unwrap();
+    let urgent = 40;
+    (0..60).for_each(|i| sender.send(i));
+    let mut parts: Vec<Vec<u32>> = Vec::new();
+    while parts.concat().len() < 60 {
+        // Nobody wakes it for what was left.
+        reactor.wait_with(&inbox, None, &mut Vec::new()).unwrap();
+        parts.push(inbox.take_part(|message| *message != urgent));
+    }
+    assert!(parts.concat().into_iter().eq(0..60));
+    assert!(parts[0].contains(&urgent) && parts.len() > 2, "{parts:?}");
+}
+
+#[test]
 fn more_operations_than_queue_entries_all_complete() {
     let (_sender, inbox) = mailbox::<()>().unwrap();
     let mut reactor = Reactor::<u32>::new(4, inbox.wake_fd()).unwrap();

@@ -61,6 +61,12 @@ pub enum StoreMessage {
     Stop(SyncSender<()>),
 }
 
+impl StoreMessage {
+    pub fn is_read(&self) -> bool {
+        matches!(self, Self::Request { request: Request::Read { .. }, .. })
+    }
+}
+
 /// A store as an observer sees it.
 #[derive(Clone, Debug)]
 pub struct StoreReport {

@@ -211,7 +211,8 @@ impl StoreThread {
     }
 
     fn take_messages(&mut self) {
-        let mut batch = self.inbox.take();
+        // Reads alone: writes share a commit, and what the cluster says comes before what sockets bring later.
+        let mut batch = self.inbox.take_part(StoreMessage::is_read);
         for message in batch.drain(..) {
             self.on_message(message);
         }
