@@ -99,7 +99,8 @@ export const configKeys = {
     max: '1TiB',
     doc:
       'Memory for the index, checksums and dirty blocks of all disks of this peer together. Default: ' +
-      '512 MiB, or 0.75 GiB for each TiB of its disks, at most half of what the machine has.',
+      '512 MiB, or 0.75 GiB for each TiB of its disks, at most half of what the machine has. ' +
+      'What NBD clients have in flight takes up to a quarter more, and one request for each connection.',
   },
   'data.lease': {
     kind: 'duration',

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../src/common/clock.ts'
+import { dataMemoryPeak } from '../bench/io/costs.ts'
 import { apiOf } from '../helpers/api.ts'
 import { before } from '../helpers/before.ts'
 import { DemoCluster, fio, tool } from '../helpers/demo-cluster.ts'
@@ -61,6 +62,24 @@ nbd('odd offsets and lengths are merged, zeroes and discards read as zeroes', as
   assert.not.match(read, /failed|error/i)
 })
 
+nbd('the map calls a hole only what reads as zeros, and finds those that there are', async () => {
+  const mib = 2 ** 20
+  const commands = ['write 512M 8M', 'write 600M 4k', 'discard 514M 4M']
+  await tool('qemu-io', '-f', 'raw', ...commands.flatMap(one => ['-c', one]), demo.uri)
+  const map: { offset: number; length: number; type: number }[] = JSON.parse(
+    await tool('nbdinfo', '--map', '--json', demo.uri),
+  )
+  const data = map.filter(({ offset, type }) => type === 0 && offset >= 512 * mib)
+  assert.equal(
+    data.map(({ offset, length }) => [offset / mib, length]),
+    [
+      [512, 2 * mib],
+      [518, 2 * mib],
+      [600, 4096],
+    ],
+  )
+})
+
 nbd('random writes verify, in flight up to 32', async () => {
   const more = ['--size=64M', '--bs=4k', '--iodepth=32', '--io_size=32M']
   await fio({ uri: demo.uri, rw: 'randwrite', more })
@@ -69,6 +88,15 @@ nbd('random writes verify, in flight up to 32', async () => {
 nbd('mixed block sizes verify', async () => {
   const more = ['--size=64M', '--bsrange=512-256k', '--bs_unaligned=1', '--iodepth=8']
   await fio({ uri: demo.uri, rw: 'randwrite', more: [...more, '--io_size=24M'] })
+})
+
+nbd('many deep clients stay within the memory of the peer', async () => {
+  // They ask for 1 GiB at once, of a peer that has 128 MiB.
+  const deep = ['--size=64M', '--bs=1M', '--iodepth=64', '--numjobs=16', '--thread']
+  await tool('fio', '--name=deep', '--ioengine=nbd', `--uri=${demo.uri}`, '--rw=read', ...deep)
+  const peak = dataMemoryPeak([demo.peer('p1')])
+  console.log(`      peak ${peak >> 20} MiB`)
+  assert.ok(peak < 400 * 2 ** 20, `${peak >> 20} MiB, code and stacks included`)
 })
 
 nbd('bench measures without a client, and writes over nobody', async () => {

@@ -4,6 +4,7 @@
 //! there is none; `reply_*` as answers come; send `slices`, call `advance`; stop when `finished`.
 
 mod replies;
+mod room;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,7 @@ use bytes::{BufMut, Bytes};
 use shoal_types::buffer::BufferPool;
 
 use crate::admission::{Admission, Session};
+use crate::allowance::{Allowance, Loan};
 use crate::constants::{
     FLAG_C_FIXED_NEWSTYLE, FLAG_C_NO_ZEROES, FLAG_FIXED_NEWSTYLE, FLAG_NO_ZEROES, IHAVEOPT,
     NBDMAGIC, cmd,
@@ -32,6 +34,7 @@ use crate::request::{Event, Header, Request};
 
 pub struct Connection {
     limits: Limits,
+    loan: Option<Loan>,
     exports: Arc<dyn Exports + Send + Sync>,
     input: Input,
     phase: Phase,
@@ -79,6 +82,11 @@ impl Connection {
         Self::in_phase(Phase::Transmission(session), Arc::new(NoExports), limits, pool)
     }
 
+    /// Beside its own limits, it keeps to what it shares with others.
+    pub fn within(self, allowance: Arc<Allowance>) -> Self {
+        Self { loan: Some(Loan::new(allowance)), ..self }
+    }
+
     fn in_phase(
         phase: Phase,
         exports: Arc<dyn Exports + Send + Sync>,
@@ -87,6 +95,7 @@ impl Connection {
     ) -> Self {
         Self {
             limits,
+            loan: None,
             exports,
             input: Input::new(pool),
             phase,
@@ -210,6 +219,7 @@ impl Connection {
     }
 
     fn resume(&mut self) {
+        self.note_held(0);
         if std::mem::take(&mut self.stalled) {
             self.pump();
         }
@@ -304,6 +314,7 @@ impl Connection {
         if !self.has_room(cost) {
             return Ok(Step::Stalled);
         }
+        self.note_held(cost);
         self.input.consume(Header::BYTES);
         match admission {
             Admission::Accept if header.command == cmd::WRITE => {
@@ -322,13 +333,6 @@ impl Connection {
             Admission::Close(violation) => return Err(violation),
         }
         Ok(Step::Again)
-    }
-
-    fn has_room(&self, cost: u64) -> bool {
-        let held = self.flights.cost() + self.out.cost();
-        let idle = self.flights.is_empty() && self.out.is_empty();
-        let fits = held.saturating_add(cost) <= self.limits.bytes_max;
-        self.flights.len() < self.limits.requests_max && (fits || idle)
     }
 
     fn payload(&mut self) -> Step {

@@ -2,6 +2,7 @@
 //! kernel's nbd client over netlink (`kernel`). Formats and refusals: docs/formats/nbd.md.
 
 mod admission;
+mod allowance;
 mod connection;
 mod constants;
 mod error;
@@ -16,6 +17,7 @@ mod outbox;
 mod reply;
 mod request;
 
+pub use allowance::Allowance;
 pub use connection::Connection;
 pub use error::{CloseReason, Errno, Violation};
 pub use export::{BlockSizes, Export, ExportEntry, Exports, LookupError};

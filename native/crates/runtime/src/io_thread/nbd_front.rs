@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use io_uring::{opcode, types};
 use shoal_engine::head::{ClientError, ClientOp, ClientReply};
-use shoal_nbd::{Connection, Event, Limits, Request, Tag as NbdTag};
+use shoal_nbd::{Allowance, Connection, Event, Limits, Request, Tag as NbdTag};
 use shoal_types::buffer::BufferPool;
 use slab::Slab;
 
@@ -72,6 +72,8 @@ pub struct NbdFront {
     thread: usize,
     directory: Arc<ExportDirectory>,
     pool: BufferPool,
+    /// Of all clients that it accepts, whichever thread they are on by now.
+    allowance: Arc<Allowance>,
     listener: Option<UnixListener>,
     /// Ring key of the accept in flight.
     accepting: Option<usize>,
@@ -92,6 +94,8 @@ impl NbdFront {
         Self {
             thread,
             directory,
+            // As much as the pool keeps at hand: a part of the peer's memory.
+            allowance: Allowance::new(pool.idle_bytes_max() as u64),
             pool,
             listener: None,
             accepting: None,
@@ -130,7 +134,7 @@ impl NbdFront {
         if Arc::strong_count(&self.seats) <= CLIENTS_MAX {
             let exports = self.directory.clone();
             let connection = Connection::new(exports, Limits::default(), self.pool.clone());
-            let key = self.insert(socket, connection);
+            let key = self.insert(socket, connection.within(self.allowance.clone()));
             self.clients[key].seat = Some(self.seats.clone());
             self.clients[key].accepted_at_us = Some(now_us);
             self.accepted.push_back((now_us, key));

@@ -40,6 +40,10 @@ impl BufferPool {
         }
     }
 
+    pub fn idle_bytes_max(&self) -> usize {
+        self.shelf.idle_bytes_max
+    }
+
     pub fn idle_bytes(&self) -> usize {
         self.shelf.lock().bytes
     }

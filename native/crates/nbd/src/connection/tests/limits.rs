@@ -33,6 +33,30 @@ fn payloads_wait_for_room_but_one_always_fits() {
 }
 
 #[test]
+fn clients_share_their_memory_and_none_waits_for_another() {
+    const READ_BYTES: u32 = 512 << 10;
+    let allowance = Allowance::new(8 * u64::from(READ_BYTES));
+    let greedy = || {
+        let mut connection = open("db0", false, Limits::default()).within(allowance.clone());
+        connection.feed(&request(cmd::READ, 0, 1, 0, READ_BYTES).repeat(20));
+        connection
+    };
+    let (first, mut second) = (greedy(), greedy());
+    assert_eq!((first.in_flight(), second.in_flight()), (8, 1));
+    let serve_one = |connection: &mut Connection| {
+        let tag = next_request(connection).tag;
+        connection.reply_read(tag, vec![ReadPart::Hole(READ_BYTES)]);
+        sent(connection);
+        connection.in_flight()
+    };
+    assert_eq!(serve_one(&mut second), 1, "one after the other");
+    drop(first);
+    assert_eq!(serve_one(&mut second), 8, "what the other one held is free");
+    while serve_one(&mut second) > 0 {}
+    assert_eq!(greedy().in_flight(), 8, "who rests holds nothing");
+}
+
+#[test]
 fn a_client_that_never_reads_its_refusals_is_not_read_either() {
     let limits = Limits { bytes_max: 100_000, ..Limits::default() };
     let mut connection = open("db0", false, limits);
