@@ -20,6 +20,8 @@ export const lastCopyAdvice =
 const brokenStates: readonly (string | undefined)[] = ['failed', 'fenced']
 /** One that waits for others is tried again and again. */
 const closedStates: readonly (string | undefined)[] = [...brokenStates, 'opening']
+/** Its peer holds it back: it is not to be filled, nor counted on. */
+const heldStates: readonly (string | undefined)[] = [...brokenStates, 'stalled', 'slow']
 
 function isBroken(seen: Seen, disk: number): boolean {
   return brokenStates.includes(seen.storeState(disk))
@@ -48,7 +50,7 @@ export function goneDisks(state: ClusterState, seen: Seen): ReadonlySet<number> 
   const isGone = (disk: DiskRecord) =>
     away.has(disk.id) ||
     silent.has(disk.peer) ||
-    (isLeft(disk.state) && isBroken(seen, disk.id)) ||
+    (isLeft(disk.state) && heldStates.includes(seen.storeState(disk.id))) ||
     (state.given_up.includes(disk.id) && told.has(disk.id))
   return new Set(state.disks.filter(isGone).map(disk => disk.id))
 }

@@ -1,5 +1,6 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { apiOf } from '../helpers/api.ts'
 import { before } from '../helpers/before.ts'
 import { DemoCluster, fio } from '../helpers/demo-cluster.ts'
 import { FaultyDisk } from '../helpers/faulty-disk.ts'
@@ -59,6 +60,8 @@ faulty('a disk that answers nothing is out in time, and comes back by itself', a
   await demo.waitHealthy(90_000)
   const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
   assert.ok(events.some(event => event.code === 'disk_stalled'))
+  const slow = await apiOf(demo.peer('p1').server).text('/v1/slow')
+  assert.match(slow, new RegExp(`"waited_disk":\\s*${(await diskOf('p3')).id}\\b`))
 })
 
 // FUSE asks for a file's attributes within the very call that submits a read, once they are a second old.
@@ -72,6 +75,19 @@ faulty('so is one that falls silent before a read', async () => {
     disk!.resume()
   }
   await demo.waitHealthy(90_000)
+})
+
+faulty('and one that drains: it is not filled again while it hangs', async () => {
+  await demo.json('p1', 'disk', 'drain', String((await diskOf('p3')).id))
+  const load = Load.writes(demo.uri, 12)
+  await sleep(1_000)
+  disk!.stall()
+  try {
+    const longest = (await load.latency()).maxMs
+    assert.ok(longest < 7_000, `the longest write took ${longest} ms`)
+  } finally {
+    disk!.resume()
+  }
 })
 
 /** Every 32nd cell of the data log's second half (docs/formats/store.md): any longer log write fails. */
