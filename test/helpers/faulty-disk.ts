@@ -36,8 +36,11 @@ export class FaultyDisk {
       `--object=throttle-group,id=pace,x-iops-total=${iopsMax}`,
       '--blockdev=driver=throttle,node-name=disk,throttle-group=pace,file=faulty',
       `--export=type=fuse,id=fuse,node-name=disk,mountpoint=${path},writable=on`,
+      '--chardev=stdio,id=orders',
+      '--monitor=chardev=orders',
     ]
-    const daemon = spawn('qemu-storage-daemon', args, { stdio: ['ignore', 'ignore', 'pipe'] })
+    const daemon = spawn('qemu-storage-daemon', args, { stdio: ['pipe', 'ignore', 'pipe'] })
+    daemon.stdin.write('{"execute":"qmp_capabilities"}\n')
     let said = ''
     daemon.stderr?.on('data', chunk => {
       said += String(chunk)
@@ -60,6 +63,12 @@ export class FaultyDisk {
 
   resume(): void {
     this.#daemon.kill('SIGCONT')
+  }
+
+  /** From now on it does so many reads and writes in a second, evenly; 0: all that it can. */
+  limit(iopsMax: number): void {
+    const to = { path: '/objects/pace', property: 'limits', value: { 'iops-total': iopsMax } }
+    this.#daemon.stdin!.write(`${JSON.stringify({ execute: 'qom-set', arguments: to })}\n`)
   }
 
   /** From now on every command takes up to `ms`, and nothing stalls. Call what it gives to end it. */

@@ -13,6 +13,7 @@ import {
   readPidFile,
   signalProcess,
 } from '../../src/common/process-identity.ts'
+import type { DiskClass } from '../../src/data/state.ts'
 import { apiOf, retried } from './api.ts'
 import { clearDeadRuns, tagOf } from './dead-runs.ts'
 import { shoalPath } from './run-shoal.ts'
@@ -38,6 +39,9 @@ export interface NetOptions {
   diskBytes?: number
   /** Peers that get no disk. */
   diskless?: string[]
+  /** Of those, who joins as a witness. */
+  witness?: string
+  diskClass?: DiskClass
   /** Copies that have to take a write; one less than there are when not given. */
   minInSync?: number
   /** Put before the command of a peer: `faketime` and the like. */
@@ -114,7 +118,9 @@ export class NetCluster {
   async join(peer: NetPeer, through = this.peers[0]!): Promise<void> {
     const ask = async () => {
       const { token } = await through.api.call('cluster.token', { body: { ttl_ms: 600_000 } })
-      return peer.api.call('cluster.join', { body: { token, witness: false } })
+      return peer.api.call('cluster.join', {
+        body: { token, witness: peer.name === this.#options.witness },
+      })
     }
     await retried(startMs, ask)
   }
@@ -122,7 +128,7 @@ export class NetCluster {
   async addDisk({ api, dir }: NetPeer, name = 'disk1'): Promise<void> {
     const path = join(peerPaths(dir).diskDir, name)
     const size = this.#options.diskBytes ?? diskBytesUsual
-    const body = { path, size, class: null, wipe: false, reserve: true } as const
+    const body = { path, size, class: this.#options.diskClass ?? null, wipe: false, reserve: true }
     await retried(startMs, () => api.call('disk.add', { body }))
   }
 

@@ -36,6 +36,8 @@ pub enum Bug {
     H12CopyAlways,
     /// Reads are confirmed by the in-sync members alone.
     H13ConfirmWithoutJoiner,
+    /// A block is rolled forward under the version that it had.
+    H14RollKeepsVersion,
     /// A joiner that is cancelled counts as having been in sync.
     H15OutAtOfJoiner,
     /// A wiped store comes back as if nothing had happened.
@@ -119,7 +121,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Self; 56] = [
+    pub const ALL: [Self; 57] = [
         Self::H1AckWithoutJoiner,
         Self::AckWithoutAll,
         Self::DuplicateCounted,
@@ -136,6 +138,7 @@ impl Bug {
         Self::H11SessionWithoutHeads,
         Self::H12CopyAlways,
         Self::H13ConfirmWithoutJoiner,
+        Self::H14RollKeepsVersion,
         Self::H15OutAtOfJoiner,
         Self::H18WipeUnnoticed,
         Self::LeaseIgnored,

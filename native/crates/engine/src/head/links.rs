@@ -25,6 +25,8 @@ pub(super) struct Disk {
     pub(super) reported_at_us: Option<u64>,
     /// When it last answered anything.
     pub(super) heard_us: u64,
+    /// It left a read waiting: until then others are read from first.
+    pub(super) late_until_us: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +51,7 @@ impl Default for Disk {
             promised_blocks: 0,
             reported_at_us: None,
             heard_us: 0,
+            late_until_us: 0,
         }
     }
 }
@@ -80,6 +83,10 @@ impl Head {
 
     pub(super) fn is_connected(&self, disk: DiskId) -> bool {
         self.disks.get(&disk).is_none_or(|d| d.connected)
+    }
+
+    pub(super) fn is_late(&self, disk: DiskId) -> bool {
+        self.disks.get(&disk).is_some_and(|d| self.now_us < d.late_until_us)
     }
 
     /// Sends now, or when the disk is connected again.

@@ -1,4 +1,4 @@
-//! Reads: from one in-sync member, the local one first; every block is verified here, and a bad
+//! Reads: from one in-sync member, the local one first unless it is late; every block is verified here, and a bad
 //! copy is passed over (rules 27, 28).
 
 use shoal_types::message::EntryKind;
@@ -48,7 +48,7 @@ impl Head {
         let local = |d: &&DiskId| self.config.local_disks.contains(d);
         let turn = (piece.block >> 5) as usize % copies.len().max(1);
         let spread = || copies[turn..].iter().chain(&copies[..turn]).filter(may);
-        let chosen = spread().find(local).or_else(|| spread().next()).copied();
+        let chosen = spread().min_by_key(|d| (self.is_late(**d), !local(d))).copied();
         let all_bad = copies.iter().all(|d| piece.fetch.bad.contains(d));
         match chosen {
             Some(disk) => self.ask_copy(key, disk),

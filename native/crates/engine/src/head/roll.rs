@@ -162,8 +162,13 @@ impl Head {
     /// The value is there: write it to everyone.
     pub(super) fn roll_value(&mut self, key: Key, state: BlockState) {
         let piece = self.pieces.get_mut(key).expect("it was just fetched");
-        piece.work = Work::Write(body_of(state));
-        self.send_new_version(key);
+        let rolled = std::mem::replace(&mut piece.work, Work::Write(body_of(state)));
+        self.give_version(key);
+        if let (true, Work::Roll(holders)) = (is_planted(Bug::H14RollKeepsVersion), rolled) {
+            let write = &mut self.pieces.get_mut(key).expect("just seen").write;
+            write.version.head_epoch = newest_of(&holders).unwrap_or(write.version).head_epoch;
+        }
+        self.send_to_all(key);
     }
 
     pub(super) fn roll_piece_done(&mut self, slot: Slot) {

@@ -138,6 +138,8 @@ impl Head {
         }
         for (request, piece, disk) in hedge {
             self.forget_sent(request);
+            // As long as it takes to put out one that has stalled.
+            self.disk(disk).late_until_us = self.now_us + self.config.timing.report_after_us;
             self.refetch(piece, disk);
         }
         for (disk, reason) in complaints {

@@ -1,5 +1,5 @@
-//! The leader's judgement of a removal (DESIGN: a head that alone cannot reach what others reach
-//! must not shrink in-sync sets).
+//! The leader's judgement of a removal: a head that alone cannot reach what others reach must not
+//! shrink in-sync sets.
 
 use shoal_types::{DiskId, PeerId};
 

@@ -1,6 +1,7 @@
 //! Whom a head reports for its silence, and when.
 
 use shoal_engine::head::*;
+use shoal_types::{BlockState, Reply, Request};
 
 use super::common::*;
 
@@ -73,4 +74,28 @@ fn a_write_that_a_silent_member_leaves_waiting_is_overdue() {
     }
     assert_eq!(reasons.first(), Some(&ReportReason::Slow));
     assert_eq!(reasons.last(), Some(&ReportReason::Overdue));
+}
+
+#[test]
+fn after_one_read_that_waited_the_next_ones_go_elsewhere_at_once() {
+    let timing = config().timing;
+    let mut bench = Bench::active(ReadMode::Lease);
+    let asked_for = |bench: &mut Bench, op_id| {
+        bench.sent.clear();
+        let op = ClientOp::Read { offset: 0, len: 4096 };
+        bench.event(HeadEvent::Request { op_id, op });
+        bench.sent.retain(|(.., request)| matches!(request, Request::Read { .. }));
+        bench.sent_to()
+    };
+    let answer = |bench: &mut Bench| {
+        let blocks = || Reply::Blocks { blocks: vec![BlockState::Absent] };
+        bench.answer_of(|disk, _| (disk != B).then(blocks));
+    };
+    assert_eq!(asked_for(&mut bench, 1), [B], "the local copy");
+    bench.later(timing.read_retry_us);
+    answer(&mut bench);
+    assert_eq!(asked_for(&mut bench, 2), [A]);
+    answer(&mut bench);
+    bench.later(timing.report_after_us);
+    assert_eq!(asked_for(&mut bench, 3), [B], "it is tried again");
 }

@@ -15,7 +15,7 @@ const WRITE_PARTS_MAX: usize = 512;
 /// A command in flight; owns the memory that the kernel works on.
 pub enum DiskOp {
     Read { id: IoId, buffer: AlignedBuf, length: usize },
-    Write { id: IoId, bufs: Vec<Bytes>, parts: Box<[libc::iovec]>, length: usize },
+    Write { id: IoId, bufs: Vec<Bytes>, parts: Box<[libc::iovec]>, length: usize, durable: bool },
     Sync { id: IoId },
 }
 
@@ -78,7 +78,7 @@ fn write(
         .offset(offset)
         .rw_flags(flags)
         .build();
-    (entry, DiskOp::Write { id, bufs, parts, length })
+    (entry, DiskOp::Write { id, bufs, parts, length, durable })
 }
 
 /// O_DIRECT takes only whole aligned parts: copy what is not, keep what is.

@@ -5,6 +5,7 @@ use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
 use shoal_engine::member::JoinFailure;
+use shoal_meta::state::DiskClass;
 use shoal_store::{BadBlock, Budget, MapOrder, MapRefused, Stats};
 use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, Request, StoreError, VolumeId};
 
@@ -32,6 +33,8 @@ pub enum StoreMessage {
     Worthless(Vec<PgId>),
     /// How fast it may be filled.
     Pace(PaceOrder),
+    /// What may be expected of its disk.
+    Class(DiskClass),
     /// Its memory from now on.
     Budget(Budget),
     Scrub(ScrubOrder),

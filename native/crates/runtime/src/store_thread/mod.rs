@@ -1,6 +1,8 @@
 //! The thread of one store: it owns the disk, the member that guards it, and the sockets of the
 //! heads that write to it. Receive, decrypt, append, acknowledge: no other thread in between.
 
+mod disk_watch;
+mod fast_disk;
 mod join_clock;
 mod latency;
 mod lost;
@@ -22,6 +24,7 @@ use shoal_store::{BadBlock, DiskIo, Output, Store};
 use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, Reply};
 
+use fast_disk::FastDisk;
 use join_clock::JoinClock;
 pub use join_clock::RunningJoin;
 use latency::Latency;
@@ -66,6 +69,7 @@ pub struct StoreThread {
     latency: Latency,
     pace: Pace,
     slowness: Slowness,
+    fast_disk: Option<FastDisk>,
     join_clock: JoinClock,
     stopping: Option<std::sync::mpsc::SyncSender<()>>,
     /// When this turn began.
@@ -115,6 +119,7 @@ impl StoreThread {
             latency: Latency::default(),
             pace: Pace::new(parts.disk, parts.peer_pace),
             slowness: Slowness::default(),
+            fast_disk: None,
             join_clock: JoinClock::default(),
             stopping: None,
             now_us: clock::now_us(),
@@ -176,26 +181,15 @@ impl StoreThread {
     fn tick(&mut self) {
         self.store.tick(self.now_us / 1_000);
         self.links.tick(self.now_us);
-        if self.stall.look(self.now_us) {
-            self.tell(StoreNotice::Stalled);
-        }
-        if self.slowness.look(self.now_us) {
-            let limit_ms = self.slowness.limit_us() / 1_000;
-            let is_very = self.slowness.is_very();
-            self.tell(StoreNotice::Slow { limit_ms, is_very });
-        }
+        self.look_at_disk();
     }
 
     fn on_completion(&mut self, tag: Tag, result: i32) {
         match tag {
             Tag::Timed(op, issued_us) => {
-                let now_us = self.now_us;
-                self.latency.answered(&op, issued_us, now_us);
-                if self.stall.answered(now_us) {
-                    self.tell(StoreNotice::Moving);
-                }
+                self.note_answer(&op, issued_us);
                 let (id, result) = port::finish(op, result);
-                self.slowness.answered(id.0, now_us);
+                self.slowness.answered(id.0, self.now_us);
                 self.store.on_io(id, result);
             }
             Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
@@ -237,6 +231,7 @@ impl StoreThread {
                 self.member_events.extend(pgs.into_iter().map(worthless));
             }
             StoreMessage::Pace(order) => self.pace.set(order),
+            StoreMessage::Class(class) => self.watch_as(class),
             StoreMessage::Budget(budget) => self.store.set_budget(budget),
             StoreMessage::Views(views) => {
                 self.join_clock.note(self.disk, &views, clock::now_ms());

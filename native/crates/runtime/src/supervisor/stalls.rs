@@ -12,6 +12,8 @@ use shoal_types::DiskId;
 use super::Supervisor;
 use super::stores::{StoreEntry, StoreState};
 use crate::clock;
+use crate::ring::Sender;
+use crate::store_thread::StoreMessage;
 
 /// Held back after the first stall, doubled with each further one, at most; in milliseconds.
 const HOLD_MS: u64 = 3_000;
@@ -22,6 +24,11 @@ const FORGET_MS: u64 = 3_600_000;
 const SLOW_FRESH_MS: u64 = 2_000;
 
 impl Supervisor {
+    pub(super) fn tell_class(&self, disk: DiskId, store: &Sender<StoreMessage>) {
+        let class = self.context.meta.read(|state| Some(state.disks().get(&disk)?.class));
+        class.flatten().into_iter().for_each(|class| store.send(StoreMessage::Class(class)));
+    }
+
     pub(super) fn on_stalled(&mut self, disk: DiskId) {
         let now_ms = clock::now_ms();
         let Some(entry) = self.stores.get_mut(&disk) else { return };

@@ -246,6 +246,7 @@ impl Supervisor {
         self.forget_scrubs_of(disk);
         self.tell_local(disk, Some(&sender));
         self.tell_pace(&sender);
+        self.tell_class(disk, &sender);
         self.share_memory();
         self.kept_map.tell_again(disk);
         let views = self.context.meta.read(|state| local::views_to_tell(state, None)).flatten();
