@@ -6,6 +6,8 @@ import type { DiskView } from '../../src/disk/disks.ts'
 import { before } from '../helpers/before.ts'
 import { DemoCluster, fio, type StatusResult } from '../helpers/demo-cluster.ts'
 import { flipBits } from '../helpers/disk-damage.ts'
+import { pause, wake } from '../helpers/pause.ts'
+import { sleep } from '../helpers/sleep.ts'
 
 /** A disk is drained beyond 20,000 bad blocks. */
 const badBlocks = 24_000
@@ -26,17 +28,28 @@ failing('a few bad blocks leave it in, with too many it is drained', async () =>
   assert.is((await disk())?.state, before.state)
   await folded()
   flipBits(before.path, badBlocks, 2)
-  await check(before.id)
+  await checkWhileNobodyDecides(before.id)
+  await demo.waitFor('a drain', status => status.reasons.some(isBlocked), 60_000)
   const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
   assert.ok(events.some(event => event.code === 'disk_failing'))
-  const isBlocked = (status: StatusResult) =>
-    status.reasons.some(reason => reason.code === 'placement_blocked')
-  const { volumes } = await demo.waitFor('a drain with nowhere to go', isBlocked, 30_000)
+  const isWhole = (status: StatusResult) => status.volumes.degraded === 0
+  await demo.waitFor('all copies, for there is no other disk', isWhole, 60_000)
   const after = (await disk())!
   assert.equal([after.state, after.groups], ['draining', before.groups])
-  assert.is(volumes.degraded, 0, 'there is no other disk for its copies')
   await fio({ uri: demo.uri, rw: 'read', more: data })
 })
+
+/** With nowhere to go. */
+const isBlocked = ({ code }: { code: string }) => code === 'placement_blocked'
+
+/** For longer than a proposal lives. */
+async function checkWhileNobodyDecides(id: number): Promise<void> {
+  await demo.json('p3', 'disk', 'check', String(id))
+  const others = ['p1', 'p2'].map(name => demo.peer(name).data_pid!)
+  await pause(others)
+  await sleep(20_000)
+  wake(others)
+}
 
 async function check(id: number): Promise<void> {
   await demo.json('p3', 'disk', 'check', String(id), '--wait')
@@ -49,7 +62,7 @@ async function disk(): Promise<DiskView | undefined> {
 
 /** Data leaves the logs when nobody writes for two seconds. */
 async function folded(): Promise<void> {
-  await new Promise(resolve => setTimeout(resolve, 3_500))
+  await sleep(3_500)
 }
 
 failing.run()

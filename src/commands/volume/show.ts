@@ -14,7 +14,10 @@ export default class VolumeShow extends ShoalCommand {
 
   static override flags = {
     layout: Flags.boolean({ description: 'show on which disks its data lies' }),
-    damage: Flags.boolean({ description: 'name what has no good copy left' }),
+    damage: Flags.boolean({
+      description:
+        'name what has no good copy left; a scrub finds up to 16 MiB for each disk at a time',
+    }),
   }
 
   async run(): Promise<void> {

@@ -57,7 +57,7 @@ impl Store {
         (self.state.space.free() + coming_back).saturating_sub(taken)
     }
 
-    fn soft_reserve(&self) -> u64 {
+    pub(crate) fn soft_reserve(&self) -> u64 {
         self.layout.cells.cells / SOFT_RESERVE_SHARE
     }
 

@@ -31,6 +31,8 @@ pub struct BadBlock {
 pub struct ScrubFigures {
     /// Stored when it began.
     pub blocks_total: u64,
+    /// About so many were checked by the scrub that this one resumes.
+    pub blocks_passed: u64,
     pub blocks_checked: u64,
     pub bad_blocks: u64,
     pub bad_metadata: u64,
@@ -61,6 +63,8 @@ struct Run {
     layer: LayerId,
     block: u64,
     blocks: u32,
+    /// The cursor before it was listed.
+    after: Option<(u32, u64)>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -115,9 +119,10 @@ impl Scrub {
         self.cursor = Some(cursor);
     }
 
-    /// How far it has come in the index, for `resume`.
+    /// How far ALL IS READ in the index, for `resume`: what is only listed does not count.
     pub fn cursor(&self) -> Option<(u32, u64)> {
-        self.cursor
+        let unread = self.queue.iter().chain(self.reads.values());
+        unread.map(|run| run.after).min().unwrap_or(self.cursor)
     }
 
     pub fn figures(&self) -> ScrubFigures {
@@ -153,6 +158,11 @@ impl Scrub {
             None => store.stats().blocks_stored,
             Some(layers) => layers.iter().map(|layer| store.layer_usage(*layer)).sum(),
         };
+        if let Some(cursor) = self.cursor {
+            let index = &store.state.index;
+            let (passed, all) = (index.pages_until(cursor), index.page_count().max(1));
+            self.figures.blocks_passed = self.figures.blocks_total * passed / all;
+        }
         if self.layers.is_some() {
             self.phase = Phase::Data;
             return ScrubStep::Wait { until_us: Some(0) };
@@ -174,7 +184,7 @@ impl Scrub {
         self.next_at_us = self.next_at_us.max(now_us) + pause_us;
         let token = self.token();
         self.reads.insert(token, run);
-        let Run { pg, layer, block, blocks } = run;
+        let Run { pg, layer, block, blocks, .. } = run;
         ScrubStep::Read { token, op: StoreOp::Read { pg, layer, block, blocks } }
     }
 
@@ -196,7 +206,7 @@ impl Scrub {
             self.phase = Phase::Data;
             return None;
         };
-        let Run { pg, layer, block, blocks } = run;
+        let Run { pg, layer, block, blocks, .. } = run;
         let bad = matches!(result, Err(StoreError::BadBlock { .. }));
         if bad && blocks > 1 {
             // One of them: find out which.
@@ -215,7 +225,7 @@ impl Scrub {
             let Some((pg, layer)) = self.wanted(key, store) else { continue };
             let data = chunk.iter().filter(|(_, block)| block.content.is_data());
             let mask = data.fold(0u32, |mask, (bit, _)| mask | 1 << bit);
-            self.queue.extend(runs_of(mask, key, pg, layer));
+            self.queue.extend(runs_of(mask, key, (pg, layer), self.cursor));
             listed.insert(key, mask);
         }
         self.unfolded = Some(listed);
@@ -227,13 +237,13 @@ impl Scrub {
             self.listed = true;
             return;
         };
-        self.cursor = Some((page.pg(), page.last()));
+        let after = self.cursor.replace((page.pg(), page.last()));
         for entry in page.entries() {
             let key = DirtyKey { pg: page.pg(), chunk: entry.key };
             let Some((pg, layer)) = self.wanted(key, store) else { continue };
             let known = self.unfolded.as_ref().and_then(|listed| listed.get(&key));
             let mask = cells_of(&entry) & !known.copied().unwrap_or(0);
-            self.queue.extend(runs_of(mask, key, pg, layer));
+            self.queue.extend(runs_of(mask, key, (pg, layer), after));
         }
     }
 
@@ -253,14 +263,19 @@ fn cells_of(entry: &Entry) -> u32 {
 }
 
 /// Neighbouring blocks in one run.
-fn runs_of(mask: u32, key: DirtyKey, pg: PgId, layer: LayerId) -> Vec<Run> {
+fn runs_of(
+    mask: u32,
+    key: DirtyKey,
+    (pg, layer): (PgId, LayerId),
+    after: Option<(u32, u64)>,
+) -> Vec<Run> {
     let first = u64::from(key.chunk.chunk) * CHUNK;
     let mut runs: Vec<Run> = Vec::new();
     for bit in bits(mask) {
         let block = first + bit as u64;
         match runs.last_mut().filter(|run| run.block + u64::from(run.blocks) == block) {
             Some(run) => run.blocks += 1,
-            None => runs.push(Run { pg, layer, block, blocks: 1 }),
+            None => runs.push(Run { pg, layer, block, blocks: 1, after }),
         }
     }
     runs

@@ -10,6 +10,8 @@ pub struct Stats {
     pub cells_quarantined: u64,
     /// Blocks that clients may still write (`Store::free_blocks_soft`).
     pub blocks_writable: u64,
+    /// Cells that new blocks of clients leave free, for copies and for the index.
+    pub cells_kept_free: u64,
     /// Data blocks that the index places.
     pub blocks_stored: u64,
     pub data_log_bytes: u64,

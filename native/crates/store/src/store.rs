@@ -323,6 +323,7 @@ impl Store {
             cells_free: state.space.free(),
             cells_quarantined: state.space.waiting(),
             blocks_writable: self.free_blocks_soft(),
+            cells_kept_free: self.soft_reserve(),
             blocks_stored: state.blocks_stored(),
             data_log_bytes: self.data_log.cells() * 4096,
             data_log_used: self.data_log.used() * 4096,

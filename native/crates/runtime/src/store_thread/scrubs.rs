@@ -151,7 +151,8 @@ impl Scrubs {
     pub fn progress(&self, now_us: u64) -> Option<ScrubProgress> {
         let running = self.running.as_ref()?;
         let figures = running.scrub.figures();
-        let left = figures.blocks_total.saturating_sub(figures.blocks_checked);
+        let left =
+            figures.blocks_total.saturating_sub(figures.blocks_passed + figures.blocks_checked);
         let spent_us = now_us - running.started_us;
         let eta_s = (left * spent_us).checked_div(figures.blocks_checked * 1_000_000);
         Some(ScrubProgress { order: running.order.id, figures, eta_s })
@@ -159,10 +160,11 @@ impl Scrubs {
 
     /// Where one that runs by itself is in the data, every now and then.
     fn place_to_keep(&mut self, now_us: u64) -> Option<(u32, u64)> {
-        let running = self.running.as_mut().filter(|running| running.order.id == 0)?;
-        let at = running.scrub.cursor().filter(|_| now_us >= running.kept_us + KEEP_EVERY_US)?;
+        let is_due = |running: &&mut Running| now_us >= running.kept_us + KEEP_EVERY_US;
+        let running =
+            self.running.as_mut().filter(|running| running.order.id == 0).filter(is_due)?;
         running.kept_us = now_us;
-        Some(at)
+        running.scrub.cursor()
     }
 
     fn start_next(&mut self, now_us: u64) {
@@ -285,7 +287,8 @@ impl StoreThread {
 
 impl ScrubProgress {
     pub fn bytes_done(&self) -> u64 {
-        self.figures.blocks_checked * BLOCK_BYTES as u64
+        let ScrubFigures { blocks_total, blocks_passed, blocks_checked, .. } = self.figures;
+        (blocks_passed + blocks_checked).min(blocks_total) * BLOCK_BYTES as u64
     }
 
     pub fn bytes_total(&self) -> u64 {

@@ -206,6 +206,7 @@ fn stats_json(report: &StoreReport) -> Value {
         "repaired_blocks": stats.repaired_blocks,
         "refused_no_space": stats.refused_no_space,
         "writable_bytes": stats.blocks_writable * 4096,
+        "kept_free_bytes": stats.cells_kept_free * 4096,
         "root_bytes": stats.root_bytes,
         "root_bytes_max": stats.root_bytes_max,
         "tables_full": u64::from(stats.tables_full),

@@ -39,6 +39,8 @@ pub(super) struct Scrubs {
     seen: u64,
     /// Checks of disks that are under way.
     checks: BTreeMap<u64, DiskId>,
+    /// Disks that fail too often, of which the cluster has still to hear.
+    undrained: BTreeSet<DiskId>,
     pub(super) findings: Findings,
     pub(super) lost: LostBlocks,
 }
@@ -84,6 +86,9 @@ impl Scrubs {
 
 impl Supervisor {
     pub(super) fn schedule_scrubs(&mut self) {
+        for disk in std::mem::take(&mut self.scrubs.undrained) {
+            self.drain_failing(disk);
+        }
         let now_ms = clock::wall_ms();
         let open = |s: &super::stores::StoreEntry| matches!(s.state, StoreState::Open);
         let stores: Vec<DiskId> =
@@ -265,10 +270,22 @@ impl Supervisor {
             "{disk} fails too often ({read_errors} read errors, {bad_blocks} bad blocks) and is \
              drained: replace it"
         );
-        self.note(Severity::Error, "disk_failing", message, format!("disk:{}", disk.0));
+        let subject = format!("disk:{}", disk.0);
+        let event = self.tell_event(Severity::Error, "disk_failing", message, subject);
+        self.scrubs.findings.add(event, None);
+        self.tell_findings();
+        self.drain_failing(disk);
+    }
+
+    /// ITS STORE SAYS SO ONCE, and nobody may lead just then: asked until it is decided.
+    fn drain_failing(&mut self, disk: DiskId) {
         let drain = self.context.meta.read(|state| local::leave_failing(state, disk));
         if let Some(Some(command)) = drain {
-            self.propose(command, |_, _| {});
+            self.propose(command, move |supervisor, result| {
+                if result.is_err() {
+                    supervisor.scrubs.undrained.insert(disk);
+                }
+            });
         }
     }
 }

@@ -134,6 +134,12 @@ impl Index {
         id.map(|id| &self.page_ref(*id).page)
     }
 
+    /// Those that `page_behind` has passed at this place.
+    pub fn pages_until(&self, (pg, hash): (u32, u64)) -> u64 {
+        let before: usize = self.pgs.range(..pg).map(|(_, pages)| pages.len()).sum();
+        (before + self.pgs.get(&pg).map_or(0, |pages| pages.range(..=hash).count())) as u64
+    }
+
     /// The stored image of this page is worth nothing: the next checkpoint writes another one.
     pub fn write_anew(&mut self, id: u32) {
         self.mark_dirty(id);

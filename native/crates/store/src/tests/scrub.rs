@@ -42,8 +42,14 @@ fn scrub(rig: &mut Rig, rng: &mut Rng) -> (BTreeSet<BadBlock>, ScrubFigures) {
 }
 
 fn play(mut scrub: Scrub, rig: &mut Rig, rng: &mut Rng) -> (BTreeSet<BadBlock>, ScrubFigures) {
+    let bad = play_until(&mut scrub, u64::MAX, rig, rng);
+    (bad, scrub.figures())
+}
+
+/// Until its end, or until it has checked so many blocks.
+fn play_until(scrub: &mut Scrub, blocks: u64, rig: &mut Rig, rng: &mut Rng) -> BTreeSet<BadBlock> {
     let mut bad = BTreeSet::new();
-    loop {
+    while scrub.figures().blocks_checked < blocks {
         match scrub.step(0, &mut rig.store) {
             ScrubStep::CheckMetadata { token } => rig.store.check_metadata(token),
             ScrubStep::Read { token, op } => rig.store.submit(token, op),
@@ -58,7 +64,27 @@ fn play(mut scrub: Scrub, rig: &mut Rig, rng: &mut Rng) -> (BTreeSet<BadBlock>, 
         }
     }
     rig.settle(rng);
-    (bad, scrub.figures())
+    bad
+}
+
+#[test]
+fn a_scrub_that_is_resumed_leaves_nothing_out_and_says_how_far_it_was() {
+    let mut resumed = 0;
+    for seed in 0..20 {
+        let mut rng = Rng::new(seed);
+        let mut rig = worked(seed, &mut rng);
+        let total = rig.store.stats().blocks_stored;
+        let mut first = Scrub::new(None, 0, SCRUB_TOKENS);
+        play_until(&mut first, total * (seed + 1) / 21, &mut rig, &mut rng);
+        let Some(cursor) = first.cursor() else { continue };
+        let mut second = Scrub::new(None, 0, 2 * SCRUB_TOKENS);
+        second.resume(cursor);
+        let (_, rest) = play(second, &mut rig, &mut rng);
+        assert!(first.figures().blocks_checked + rest.blocks_checked >= total, "seed {seed}");
+        assert!(rest.blocks_checked < total && rest.blocks_passed > 0, "seed {seed}: {rest:?}");
+        resumed += 1;
+    }
+    assert!(resumed >= 5, "{resumed}");
 }
 
 /// What a cell holds for the store.
