@@ -64,7 +64,7 @@ export function forceDetach(deviceDir: string, volume: string): string {
     if (thrown instanceof ShoalError) throw thrown
     throw new ShoalError('io', thrown instanceof Error ? thrown.message : String(thrown), {
       why: 'no daemon answers, so the device was to be taken down without one',
-      next: 'as root, with --server of the peer that has it; or start its daemon: shoal daemon run',
+      next: 'as root, with --server or --dir of the peer that has it; or start its daemon: shoal daemon run',
     })
   }
 }

@@ -1,5 +1,6 @@
 // Which daemon a command talks to: --server, else SHOAL_SERVER, else the one of this machine.
 import { existsSync } from 'node:fs'
+import { dirname } from 'node:path'
 import { ShoalError } from '../common/errors.ts'
 import { peerPaths } from '../common/paths.ts'
 
@@ -16,4 +17,11 @@ export function serverSocket(server: string | undefined): string {
   throw new ShoalError('usage', `"${server}" is no address of a daemon`, {
     next: 'write --server unix:/path/to/shoal.sock',
   })
+}
+
+/** DIR/run of the peer with this socket, which `api.socket` may have moved out of it. */
+export function runDirOf(socket: string, dir: string | undefined): string {
+  const isInPlace = peerPaths(dirname(dirname(socket))).apiSocket === socket
+  const named = dir ?? (socket === systemSocket ? defaultDir : undefined)
+  return isInPlace || named === undefined ? dirname(socket) : peerPaths(named).run
 }

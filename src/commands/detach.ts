@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
+import { runDirOf } from '../cli/server-address.ts'
 import { ShoalError } from '../common/errors.ts'
 
 export default class Detach extends ShoalCommand {
@@ -16,6 +17,10 @@ export default class Detach extends ShoalCommand {
   }
   static override flags = {
     force: Flags.boolean({ description: 'also while it is in use, also with no daemon running' }),
+    dir: Flags.string({
+      description: 'directory of the peer, where no daemon answers and api.socket lies elsewhere',
+      env: 'SHOAL_DIR',
+    }),
   }
 
   async run(): Promise<void> {
@@ -27,7 +32,7 @@ export default class Detach extends ShoalCommand {
     } catch (thrown) {
       if (!flags.force || !isWithoutDaemon(thrown)) throw thrown
       const { detachWithoutDaemon } = await import('../ublk/force-detach.ts')
-      await detachWithoutDaemon(api.socketPath, args.volume)
+      await detachWithoutDaemon(runDirOf(api.socketPath, flags.dir), args.volume)
     }
     this.show(flags.json, { detached: args.volume }, () => `detached ${args.volume}`)
   }

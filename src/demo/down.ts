@@ -2,6 +2,7 @@
 import { rm, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ShoalError } from '../common/errors.ts'
+import { peerPaths } from '../common/paths.ts'
 import { demoFiles, requireDemo, withDemoLock } from './demo-file.ts'
 import { awaitExports } from './exports-back.ts'
 import { askMembers } from './members.ts'
@@ -28,7 +29,11 @@ async function removeDemo(dir: string, demo: Demo): Promise<void> {
 /** Devices outlive their processes: without this they would wait for a daemon that never comes. */
 async function detachAll(peer: DemoPeer): Promise<void> {
   const api = apiOf(peer)
-  const devices = await api.call('device.list').catch(() => [])
+  const devices = await api.call('device.list').catch(() => null)
+  if (devices === null) {
+    const { detachAllWithoutDaemon } = await import('../ublk/force-detach.ts')
+    return detachAllWithoutDaemon(peerPaths(peer.dir).run)
+  }
   for (const device of devices) {
     if (device.kind === 'export') continue
     const params = { volume: device.volume }

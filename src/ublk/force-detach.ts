@@ -2,7 +2,7 @@
 // it owes the kernel answers, and it would go on with a device that is gone. With none, the device goes by
 // the files that describe it.
 
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { type Clock, systemClock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { DataClient } from '../data/client.ts'
@@ -13,21 +13,28 @@ import { DeviceLinks } from './links.ts'
 const linkDir = '/dev/shoal'
 
 /**
- * `apiSocket`: DIR/run/shoal.sock of the peer that had the volume; its device files lie beside it.
+ * `run`: DIR/run of the peer that had the volume, where its device files lie.
  * `name`: of the volume, or the path of its device.
  */
 export async function detachWithoutDaemon(
-  apiSocket: string,
+  run: string,
   name: string,
   links = new DeviceLinks(linkDir),
   clock: Clock = systemClock,
 ): Promise<void> {
-  const run = dirname(apiSocket)
   const data = await connectData(join(run, 'data.sock'), clock)
   const device = data
     ? await detachBy(data, name).finally(() => data.close())
     : forceDetach(join(run, 'devices'), name)
   if (device !== null) await links.removeAll(device)
+}
+
+/** Every device of that peer which has a name; those of other peers of this machine stay. */
+export async function detachAllWithoutDaemon(run: string): Promise<void> {
+  const links = new DeviceLinks(linkDir)
+  for (const { device } of await links.list()) {
+    await detachWithoutDaemon(run, device, links).catch(() => undefined)
+  }
 }
 
 async function connectData(socketPath: string, clock: Clock): Promise<DataClient | null> {

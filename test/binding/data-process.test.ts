@@ -155,7 +155,7 @@ data(
     const dir = mkdtempSync(join(tmpdir(), 'shoal-data-'))
     const run = join(dir, 'run')
     const saidOf = (volume: string) =>
-      detachWithoutDaemon(join(run, 'shoal.sock'), volume).then(
+      detachWithoutDaemon(run, volume).then(
         () => 'detached',
         (thrown: Error) => thrown.message,
       )

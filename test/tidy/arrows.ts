@@ -37,6 +37,7 @@ const exceptions: Record<string, readonly string[]> = {
   'src/commands/daemon/run.ts': ['daemon'],
   'src/commands/detach.ts': ['ublk'],
   'src/commands/doctor.ts': ['doctor'],
+  'src/demo/down.ts': ['ublk'],
 }
 
 export interface Import {

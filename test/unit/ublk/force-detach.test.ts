@@ -26,7 +26,7 @@ async function leftAfter(name: string): Promise<string[]> {
     const shown = new DeviceLinks(links)
     await shown.set('new', '/dev/nbd0')
     symlinkSync('/dev/ublkb0', join(links, 'web'))
-    await detachWithoutDaemon(join(dir, 'shoal.sock'), name, shown)
+    await detachWithoutDaemon(dir, name, shown)
     return readdirSync(links).sort()
   } finally {
     await data.close()

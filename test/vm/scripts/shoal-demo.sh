@@ -156,4 +156,10 @@ answers $links/demo || die "not attached anew"
 step "demo down leaves nothing behind"
 ok demo down --dir $dir
 ! ls /dev/ublkc* $links/* 2>/dev/null || die "devices left"
+
+step "nor does it when the peer with the device is dead"
+up
+ok demo kill p1 --dir $dir
+ok demo down --dir $dir
+! ls /dev/ublkc* $links/* 2>/dev/null || die "devices left"
 step "done"
