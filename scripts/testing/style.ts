@@ -1,4 +1,5 @@
 // Formatting, types and lints: each tool counts as one test.
+import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { runLimited } from './process.ts'
 import { failedOne, passedOne, type Result } from './result.ts'
@@ -22,10 +23,13 @@ export function runLints(root: string): AsyncGenerator<Result> {
 function checks(root: string): Check[] {
   const native = join(root, 'native')
   const tool = (name: string) => join(root, 'node_modules/.bin', name)
+  const man = join(root, 'man')
+  const lint = ['-Tlint', '-W', 'warning', ...readdirSync(man)]
   return [
     { name: 'tsc', command: tool('tsc'), args: ['-p', root], cwd: root },
     { name: 'biome', command: tool('biome'), args: ['check', '--error-on-warnings'], cwd: root },
     { name: 'rustfmt', command: 'cargo', args: ['fmt', '--all', '--check'], cwd: native },
+    { name: 'mandoc', command: 'mandoc', args: lint, cwd: man },
   ]
 }
 

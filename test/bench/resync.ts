@@ -4,7 +4,8 @@ import { DemoCluster, type StatusResult, tool } from '../helpers/demo-cluster.ts
 import { Load, type WriteLatency } from '../helpers/load.ts'
 
 const volumeMiB = 1024
-const percents = [1, 5, 25]
+/** The first one shows what coming back takes by itself. */
+const percents = [0, 1, 5, 25, 50]
 const loadSeconds = 10
 /** Clients write meanwhile, in the first 64 MiB: enough is to be copied beyond it. */
 const underLoadPercent = 50
@@ -43,6 +44,7 @@ async function away(percent: number): Promise<void> {
   await demo.waitHealthy(300_000)
   await demo.act('kill', 'p3')
   await demo.waitFor('p3 lost', isAway, 60_000)
+  if (percent === 0) return
   const changed = Math.round((volumeMiB * percent) / 100)
   await fio(
     '--rw=randwrite',

@@ -1,8 +1,9 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../helpers/before.ts'
-import { DemoCluster } from '../helpers/demo-cluster.ts'
+import { DemoCluster, tool } from '../helpers/demo-cluster.ts'
 import { Load } from '../helpers/load.ts'
+import { pause, wake } from '../helpers/pause.ts'
 import { sleep } from '../helpers/sleep.ts'
 
 const control = suite('control process')
@@ -16,11 +17,14 @@ control('killed and frozen under load: I/O goes on, and control attaches again',
   const { pid, data_pid } = demo.peer('p1')
   const before = await served()
   const load = Load.verified(demo.uri, 18)
-  const frozen = demo.peer('p2').pid!
-  process.kill(frozen, 'SIGSTOP')
-  process.kill(pid!, 'SIGKILL')
+  const frozen = [pid!, demo.peer('p2').pid!]
+  await pause(frozen)
+  await writeAndRead(7)
   await sleep(10_000)
-  process.kill(frozen, 'SIGCONT')
+  await writeAndRead(8)
+  wake(frozen)
+  process.kill(pid!, 'SIGKILL')
+  await writeAndRead(9)
   await demo.act('start', 'p1')
   assert.is.not(demo.peer('p1').pid, pid)
   assert.is(demo.peer('p1').data_pid, data_pid, 'the data process was not the same one')
@@ -38,6 +42,12 @@ control('a data process that dies is started again, and the volume comes back', 
   assert.is.not(up.peers[0]!.data_pid, data_pid)
   assert.ok(up.volume?.uri)
 })
+
+/** A new client, behind what the load uses: it is served while no control process is there. */
+async function writeAndRead(pattern: number): Promise<void> {
+  const commands = ['write', 'read'].flatMap(op => ['-c', `${op} -P ${pattern} 64M 1M`])
+  await tool('qemu-io', '-f', 'raw', ...commands, demo.uri)
+}
 
 interface Served {
   volume: string

@@ -7,6 +7,8 @@ import { sleep } from '../helpers/sleep.ts'
 
 const kill = suite('kill a replica')
 const demo = new DemoCluster()
+/** Written while p3 is away. */
+const missed = ['--offset=64M', '--size=32M', '--bs=64k', '--iodepth=4']
 before(kill, async () => {
   await demo.up()
 })
@@ -19,20 +21,17 @@ kill('no client sees an error, status warns, and health returns with the peer', 
   const warned = await demo.waitFor('a warning', status => status.health === 'warn', 30_000)
   assert.ok(warned.reasons.every(reason => reason.next.length > 0))
   await load.end()
+  await fio({ uri: demo.uri, rw: 'write', more: missed })
   await demo.act('start', 'p3')
   await demo.waitHealthy(90_000)
 })
 
 kill('the replica that came back holds what was written without it', async () => {
-  // Only p2 and p3 are left to read from once the reader must do without its own copy; the head
-  // verifies every checksum, so that a stale copy would show as a mismatch.
-  const more = ['--size=32M', '--bs=64k', '--iodepth=4']
-  await fio({ uri: demo.uri, rw: 'write', more })
-  await demo.act('kill', 'p2')
-  await demo.waitFor('a warning', status => status.health === 'warn', 30_000)
-  await fio({ uri: demo.uri, rw: 'read', more })
-  await demo.act('start', 'p2')
-  await demo.waitHealthy(90_000)
+  // A head reads the copy on its own peer.
+  const [{ id }] = await demo.json<[{ id: number }]>('p1', 'export', 'list')
+  await demo.json('p1', 'export', 'delete', String(id))
+  const { uri } = await demo.json<{ uri: string }>('p3', 'export', 'create', 'demo', '--nbd')
+  await fio({ uri, rw: 'read', more: missed })
 })
 
 kill.run()

@@ -1,9 +1,12 @@
 import { createHash } from 'node:crypto'
+import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { poll } from '../../src/common/clock.ts'
 import type { ShoalError } from '../../src/common/errors.ts'
+import { peerPaths } from '../../src/common/paths.ts'
 import { readDemo } from '../../src/demo/demo-file.ts'
 import { apiOf } from '../../src/demo/peer-process.ts'
 import type { DemoPeer } from '../../src/demo/plan.ts'
@@ -26,8 +29,17 @@ stranger.after(async () => {
 
 const port = () => readDemo(demo.dir)!.peers[0]!.data_port
 
-stranger('who speaks no TLS gets nothing back', async () => {
-  const bytes = await new Promise<number>(resolve => {
+stranger('who speaks no TLS gets nothing back, and is logged once', async () => {
+  for (let times = 0; times < 3; times++) {
+    assert.is(await bytesForPlainText(), 0, 'only a TLS alert may come back')
+  }
+  const log = () => readFileSync(peerPaths(demo.peer('p1').dir).dataLog, 'utf8')
+  const said = await poll(10_000, 50, () => log().match(/refused a connection/g) ?? undefined)
+  assert.is(said?.length, 1)
+})
+
+function bytesForPlainText(): Promise<number> {
+  return new Promise<number>(resolve => {
     const socket = connect(port(), '127.0.0.1')
     let received = 0
     socket.on('data', chunk => {
@@ -37,8 +49,7 @@ stranger('who speaks no TLS gets nothing back', async () => {
     socket.on('close', () => resolve(received))
     socket.write('GET / HTTP/1.0\r\n\r\n')
   })
-  assert.is(bytes, 0, 'only a TLS alert may come back')
-})
+}
 
 stranger('who has no identity is refused in the handshake', async () => {
   const outcome = await new Promise<string>(resolve => {

@@ -26,9 +26,16 @@ before(takeover, async () => {
   await demo.up('--no-volume')
   // Few groups come back soon, so that there are many rounds.
   await demo.json('p1', 'policy', 'delete', 'default')
-  await demo.json('p1', 'policy', 'create', 'few', '--groups', '8')
-  for (const name of volumes)
-    await demo.json('p1', 'volume', 'create', name, '--size', '16MiB', '--policy', 'few')
+  // Half of the volumes read by the lease, half ask their members.
+  const policies = ['lease', 'confirmed']
+  for (const reads of policies) {
+    await demo.json('p1', 'policy', 'create', reads, '--groups', '8')
+    await demo.json('p1', 'policy', 'set', reads, '--reads', reads)
+  }
+  for (const [at, name] of volumes.entries()) {
+    const policy = policies[at % 2]!
+    await demo.json('p1', 'volume', 'create', name, '--size', '16MiB', '--policy', policy)
+  }
 })
 takeover.after(() => demo.down())
 

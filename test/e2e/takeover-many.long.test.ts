@@ -1,9 +1,10 @@
-// A thousand volumes of one peer: taken over together when it is killed, served again after a
-// restart of all, and what they cost meanwhile. SHOAL_VOLUMES chooses how many.
+// A thousand volumes of one peer: taken over together when it is killed, paused or cut off, served
+// again after a restart of all, and what they cost meanwhile. SHOAL_VOLUMES chooses how many.
 import { readFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import { before } from '../helpers/before.ts'
 import { ManyVolumes } from '../helpers/many-volumes.ts'
+import { pause, wake } from '../helpers/pause.ts'
 import { sleep } from '../helpers/sleep.ts'
 
 const count = Number(process.env.SHOAL_VOLUMES ?? 1_000)
@@ -24,11 +25,24 @@ takeover('many volumes of a killed peer are taken over together', async () => {
   await net.waitHealthy(limitMs)
 })
 
+takeover('and those of a peer that stands still, and of one that is cut off', async () => {
+  const { control, data } = net.pids('p2')
+  await pause([data!, control!])
+  await many.timed('writable elsewhere after a pause', () => many.use('p3'))
+  wake([data!, control!])
+  await net.waitHealthy(limitMs)
+  net.split(['p3'], ['p1', 'p2'])
+  await many.timed('writable elsewhere after a partition', () => many.use('p1'))
+  net.heal()
+  await net.waitHealthy(limitMs)
+  await many.expectRight()
+})
+
 takeover('they are served again after the death of all', async () => {
   await Promise.all(net.names.map(name => net.kill(name)))
   await many.timed('writable after a restart of all', async () => {
     await Promise.all(net.names.map(name => net.start(name)))
-    await many.use('p2')
+    await many.use('p1')
   })
   await net.waitHealthy(limitMs)
   await many.expectRight()
