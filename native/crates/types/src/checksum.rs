@@ -1,7 +1,7 @@
 //! The one checksum of the data path: CRC-32C over a block's stored bytes, then its address.
 //!
 //! The address (layer, block) is part of the sum, so a misdirected write shows; the sum is kept
-//! apart from the bytes, so a lost write shows (DESIGN 1, promise 3).
+//! apart from the bytes, so a lost write shows.
 
 use crc_fast::{CrcAlgorithm, Digest};
 

@@ -1,4 +1,4 @@
-//! Ids are counters handed out by the cluster state and never used twice (DESIGN 10).
+//! Ids are counters handed out by the cluster state and never used twice.
 
 use std::fmt;
 

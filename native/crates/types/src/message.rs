@@ -15,7 +15,7 @@ pub enum Role {
     Joining { join_at: PgEpoch },
 }
 
-/// How a block's bytes are stored. Reserved from the start (DESIGN 10): anything but `PLAIN` is
+/// How a block's bytes are stored. Reserved from the start: anything but `PLAIN` is
 /// refused until compression and encryption exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Encoding {

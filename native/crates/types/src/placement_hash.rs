@@ -1,4 +1,4 @@
-//! From a chunk to its PG there is only arithmetic (DESIGN 4, step 3).
+//! From a chunk to its PG there is only arithmetic (docs/ARCHITECTURE.md, step 3 of a write).
 //!
 //! 32-bit multiply, xor and shift only, so that TypeScript (`Math.imul`) computes the same bits;
 //! `test/golden/placement-hash.json` holds both sides to one table.
