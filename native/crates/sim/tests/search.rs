@@ -3,7 +3,8 @@
 
 use shoal_engine::planted::{Bug, plant};
 use shoal_sim::search::{
-    PREPARED, STARTS, explore, large_configurations, small_configurations, walk, walk_from,
+    Configuration, PREPARED, STARTS, explore, large_configurations, small_configurations, walk,
+    walk_from,
 };
 
 fn is_long() -> bool {
@@ -29,23 +30,37 @@ fn all_orders_of_small_configurations_are_clean() {
     if is_long() {
         configurations.extend(large_configurations());
     }
-    let (mut states, mut complete, mut all) = (0, 0, 0);
+    let found: Vec<(usize, usize)> = std::thread::scope(|scope| {
+        let spawn = |one| scope.spawn(move || search(one, states_max));
+        let threads: Vec<_> = configurations.iter().map(spawn).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+    });
+    let states: usize = found.iter().map(|one| one.0).sum();
+    let ended: usize = found.iter().map(|one| one.1).sum();
+    let whole = found.iter().filter(|one| one.1 == SEARCHES).count();
+    let all = found.len() * SEARCHES;
+    println!("{states} states in all orders, {ended} of {all} searches to their end");
+    assert!(3 * ended >= all, "{ended} of {all}");
+    assert!(!is_long() || whole >= 6, "only {whole} configurations were searched whole");
+}
+
+/// Of one configuration: from each start, with both kinds of reads.
+const SEARCHES: usize = 2 * STARTS.len();
+
+/// How many states were seen, and how many of its searches came to their end.
+fn search(configuration: &Configuration, states_max: usize) -> (usize, usize) {
+    let (mut states, mut ended) = (0, 0);
     for start in 0..STARTS.len() {
         for lease in [true, false] {
-            for one in &configurations {
-                let found = explore(start, lease, one, states_max);
-                let what = format!("start {start}, lease {lease}, {}", one.name);
-                assert!(found.broken.is_none(), "{what}: {:#?}", found.broken);
-                all += 1;
-                states += found.states;
-                complete += usize::from(found.complete);
-            }
+            let found = explore(start, lease, configuration, states_max);
+            let what = format!("start {start}, lease {lease}, {}", configuration.name);
+            assert!(found.broken.is_none(), "{what}: {:#?}", found.broken);
+            states += found.states;
+            ended += usize::from(found.complete);
         }
     }
-    println!(
-        "{states} states in all orders, {complete} of {all} configurations searched to their end"
-    );
-    assert!(3 * complete >= all, "{complete} of {all}");
+    println!("{}: {ended} of {SEARCHES} ended, {states} states", configuration.name);
+    (states, ended)
 }
 
 /// Walks that failed once, with what was found by them.
