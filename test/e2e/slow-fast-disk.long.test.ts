@@ -52,6 +52,9 @@ slow('is put out, held back while it lasts, and comes back', async () => {
   console.log(`      usual ${write_us} us, out after ${outMs} ms`)
   console.log(`      p99 ${usual.p99Ms} ms before, ${after.p99Ms} ms in the minute after`)
   assert.equal(await net.outOfSync('v0', 'p1').then(out => out.filter(name => name !== 'p3')), [])
+  const events = await api.call('event.list', { query: {} })
+  const holds = events.filter(event => event.code === 'disk_slow').length
+  assert.ok(holds >= 3, `each time that it is tried again it is found out: ${holds} times`)
   disk!.limit(0)
   await net.waitHealthy(limitMs)
 })

@@ -26,7 +26,7 @@ impl StoreThread {
         }
         let fast_disk = self.fast_disk.as_mut();
         if let Some(limit_us) = fast_disk.and_then(|disk| disk.answered(op, issued_us, now_us)) {
-            // Its load is allowed for: being filled is no excuse.
+            // Whether being filled excuses it was judged already.
             self.tell(StoreNotice::Slow { limit_ms: limit_us / 1_000, is_very: true });
         }
     }

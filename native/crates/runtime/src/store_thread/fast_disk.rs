@@ -25,6 +25,8 @@ const LEARNED: u32 = 24;
 const NEW_SHARE: f64 = 1.0 / 16.0;
 /// Slow windows in a row until it is said.
 const STREAK: u32 = 4;
+/// Good windows until one that was slow is believed again.
+const PROBATION: u32 = 4;
 
 #[derive(Default)]
 pub(super) struct FastDisk {
@@ -46,13 +48,17 @@ struct Kind {
     /// By the load of the window before.
     limit_us: f64,
     streak: u32,
+    /// Good windows that it still owes. UNTIL THEN NO QUEUE IS AN EXCUSE: it is being filled again, and
+    /// writes wait for it.
+    probation: u32,
 }
 
 #[derive(Default)]
 struct Window {
     count: u32,
     slow: u32,
-    sum_us: u64,
+    /// For the geometric mean, which a few long ones hardly move.
+    sum_of_logs: f64,
 }
 
 impl FastDisk {
@@ -85,25 +91,30 @@ impl Kind {
     fn add(&mut self, took_us: u64) {
         self.window.count += 1;
         self.window.slow += u32::from(took_us as f64 > self.limit_us);
-        self.window.sum_us += took_us;
+        self.window.sum_of_logs += (took_us.max(1) as f64).log2();
     }
 
     fn judge(&mut self, load: f64) -> Option<u64> {
-        let Window { count, slow, sum_us } = std::mem::take(&mut self.window);
+        let Window { count, slow, sum_of_logs } = std::mem::take(&mut self.window);
         let (is_known, exceeded_us) = (self.learned >= LEARNED, self.limit_us as u64);
         let is_slow = is_known && load >= LOAD_LEAST && slow * 4 > count * 3;
         self.streak = if is_slow { self.streak + 1 } else { 0 };
         if count == 0 {
             return None;
         }
-        let mean_us = sum_us as f64 / f64::from(count);
+        let mean_us = (sum_of_logs / f64::from(count)).exp2();
         // WHAT MAY BE THE FAULT NEVER BECOMES USUAL, whatever load excuses it now.
         if !is_known || mean_us <= FLOOR_US.max(self.usual_us * FACTOR) {
             self.learn(mean_us, load.max(1.0));
+            self.probation = self.probation.saturating_sub(1);
         }
-        let queue = (load / self.usual_load).max(1.0);
+        let is_told = self.streak >= STREAK || (is_slow && self.probation > 0);
+        if is_told {
+            self.probation = PROBATION;
+        }
+        let queue = if self.probation > 0 { 1.0 } else { (load / self.usual_load).max(1.0) };
         self.limit_us = FLOOR_US.max(self.usual_us * FACTOR * queue);
-        (self.streak >= STREAK).then_some(exceeded_us)
+        is_told.then_some(exceeded_us)
     }
 
     fn learn(&mut self, mean_us: f64, load: f64) {
@@ -166,10 +177,12 @@ mod tests {
         for (op, usual_us) in [(read(), 50), (read(), 1_900), (write(4096), 100)] {
             let mut disk = Disk::usual(usual_us, usual_us);
             assert!(disk.work(&op, 1, (usual_us * 50, 0), 1_500_000), "{usual_us} us");
-            disk.work(&op, 64, (usual_us * 50, 0), 60 * SECOND_US);
-            assert!(disk.work(&op, 1, (usual_us * 50, 0), 1_750_000), "it was not learned");
+            disk.now_us += 60 * SECOND_US;
+            assert!(disk.work(&op, 64, (usual_us * 50, 0), SECOND_US / 2), "while it is filled");
             disk.work(&op, 1, (usual_us, 0), SECOND_US / 2);
             assert!(!disk.work(&op, 1, (usual_us, 0), 20 * SECOND_US), "it recovered");
+            assert!(!disk.work(&op, 64, (usual_us * 50, 0), 60 * SECOND_US), "and is believed");
+            assert!(disk.work(&op, 1, (usual_us * 50, 0), 1_750_000), "that was not learned");
         }
     }
 
