@@ -159,7 +159,7 @@ life('down ends every process and removes the directory', async () => {
   const peers = (JSON.parse(status.stdout) as { peers: PeerInfo[] }).peers
   const pids = peers.flatMap(peer => [peer.pid, peer.data_pid]).filter(pid => pid !== null)
   assert.is(pids.filter(pid => identifyProcess(pid)).length, 6)
-  await demo.down()
+  await runShoal(['demo', 'down', '--dir', demo.dir])
   assert.equal(
     pids.filter(pid => identifyProcess(pid)),
     [],

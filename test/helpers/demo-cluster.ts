@@ -9,6 +9,7 @@ import { systemRandom } from '../../src/common/random.ts'
 import { freePorts } from '../../src/demo/free-port.ts'
 import { startPeer, stopPeer } from '../../src/demo/peer-process.ts'
 import type { DemoPeer } from '../../src/demo/plan.ts'
+import { unmountBelow } from './faulty-disk.ts'
 import { type Ran, runShoal } from './run-shoal.ts'
 
 const run = promisify(execFile)
@@ -134,6 +135,9 @@ export class DemoCluster {
     await Promise.all(this.strangers.map(stopPeer))
     for (const { dir } of this.strangers) rmSync(dir, { recursive: true, force: true })
     await runShoal(['demo', 'down', '--dir', this.dir], { limitMs: upLimitMs })
+    // What tests put there is theirs to remove.
+    unmountBelow(this.dir)
+    rmSync(this.dir, { recursive: true, force: true })
   }
 }
 

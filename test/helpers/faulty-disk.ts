@@ -93,13 +93,21 @@ export class FaultyDisk {
 
   /** The file alone again; nobody may have it open. */
   async end(): Promise<void> {
-    this.resume()
-    if (this.#daemon.exitCode === null) {
+    if (this.#daemon.exitCode === null && this.#daemon.signalCode === null) {
       const ended = new Promise(resolve => this.#daemon.once('exit', resolve))
-      this.#daemon.kill('SIGTERM')
+      // It may miss a SIGTERM that comes as it wakes up from a stall, and run on for ever.
+      this.#daemon.kill('SIGKILL')
       await ended
     }
     if (isMounted(this.path)) execFileSync('umount', ['-l', this.path])
+  }
+}
+
+/** Of a directory that is to be removed. */
+export function unmountBelow(dir: string): void {
+  const points = readFileSync('/proc/self/mounts', 'utf8').match(/ \/\S+ fuse /g) ?? []
+  for (const path of points.map(point => point.split(' ')[1]!)) {
+    if (path.startsWith(`${dir}/`)) execFileSync('umount', ['-l', path])
   }
 }
 
