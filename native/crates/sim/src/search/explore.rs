@@ -104,6 +104,7 @@ pub fn small_configurations() -> Vec<Configuration> {
     let one = |name, budget| Configuration { name, blocks: 1, budget };
     vec![
         one("a write and a take-over", Budget { writes: 1, take_overs: 1, ..Budget::default() }),
+        one("a read and a take-over", Budget { reads: 1, take_overs: 1, ..Budget::default() }),
         one("a write and a removal", Budget { writes: 1, removals: 1, ..Budget::default() }),
         one("a join", Budget { joins: 1, ..Budget::default() }),
         one("a write and a join", Budget { writes: 1, joins: 1, ..Budget::default() }),
