@@ -86,6 +86,6 @@ export function disksThere(state: ClusterState, seen: Seen): ReadonlySet<number>
   return new Set(state.disks.filter(isThere).map(disk => disk.id))
 }
 
-function isLeft(state: Standing): boolean {
+export function isLeft(state: Standing): boolean {
   return state === 'draining' || state === 'out'
 }

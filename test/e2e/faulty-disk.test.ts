@@ -88,6 +88,7 @@ faulty('and one that drains: it is not filled again while it hangs', async () =>
   } finally {
     disk!.resume()
   }
+  await demo.waitFor('its copies are back', status => status.volumes.degraded === 0, 90_000)
 })
 
 /** Every 32nd cell of the data log's second half (docs/formats/store.md): any longer log write fails. */

@@ -8,7 +8,7 @@ import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command } from '../../data/command.ts'
-import { closedDisks, disksAway } from '../../data/presence.ts'
+import { closedDisks, disksAway, isLeft } from '../../data/presence.ts'
 import type { DataStatus } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Batch } from '../../placement/index.ts'
@@ -120,10 +120,11 @@ export class ReconcileLoop {
     const { holdBackMsMax } = this.#init.limits
     const withoutRoom = disksWithoutRoom(state, nowMs, holdBackMsMax)
     const held = holds(state, nowMs, holdBackMsMax).length + withoutRoom.size
-    const seen = [state.index, ...live, lateAbsences(state, absences), held].join(' ')
+    const left = await this.#storesBeingLeft(state)
+    const seen = [state.index, ...live, lateAbsences(state, absences), held, ...left].join(' ')
     const isTimeForFills = this.#isTimeForFills()
     if (seen === this.#settled && !isTimeForFills)
-      return held === 0 && isNobodyMissed(state, status)
+      return held + left.length === 0 && isNobodyMissed(state, status)
     const storeStates = await this.#init.storeStates()
     const batch = await this.#batch(state, presentDisks(state, sessions, storeStates), withoutRoom)
     const usedBytes = isTimeForFills ? await this.#init.usedBytes() : null
@@ -136,6 +137,14 @@ export class ReconcileLoop {
     this.#settled = commands.length === 0 && !awaitsStore ? seen : ''
     if (await this.#proposeAll(commands)) this.#pauseMs = this.#busyPauseMs()
     return false
+  }
+
+  /** That one of these stalls, or is back, changes nothing in the cluster state: only its peer says it. */
+  async #storesBeingLeft(state: ClusterState): Promise<(string | undefined)[]> {
+    const left = state.disks.filter(disk => isLeft(disk.state))
+    if (left.length === 0) return []
+    const states = await this.#init.storeStates()
+    return left.map(disk => states.get(disk.id))
   }
 
   /**

@@ -36,7 +36,7 @@ impl Bench {
     /// A new, empty store in the file.
     pub fn format(path: &Path) -> Result<(), Box<dyn Error>> {
         prepare_file(path, DISK_BYTES, DISK_BYTES, |_, _| {})?;
-        let disk = DiskFile::open(path)?;
+        let disk = DiskFile::open_when_free(path)?;
         let identity =
             Identity { cluster_id: [1; 16], disk: DiskId(1), store_uuid: [2; 16], incarnation: 1 };
         let params = FormatParams { identity, device_bytes: disk.size, log_beyond: 0 };
@@ -45,7 +45,7 @@ impl Bench {
     }
 
     pub fn open(path: &Path, budget: Budget) -> Result<(Self, Figures), Box<dyn Error>> {
-        let disk = DiskFile::open(path)?;
+        let disk = DiskFile::open_when_free(path)?;
         let (_sender, inbox) = mailbox::<()>()?;
         let mut reactor = Reactor::new(RING_ENTRIES, inbox.wake_fd())?;
         let params = Params {
