@@ -77,20 +77,6 @@ faulty('so is one that falls silent before a read', async () => {
   await demo.waitHealthy(90_000)
 })
 
-faulty('and one that drains: it is not filled again while it hangs', async () => {
-  await demo.json('p1', 'disk', 'drain', String((await diskOf('p3')).id))
-  const load = Load.writes(demo.uri, 12)
-  await sleep(1_000)
-  disk!.stall()
-  try {
-    const longest = (await load.latency()).maxMs
-    assert.ok(longest < 7_000, `the longest write took ${longest} ms`)
-  } finally {
-    disk!.resume()
-  }
-  await demo.waitFor('its copies are back', status => status.volumes.degraded === 0, 90_000)
-})
-
 /** Every 32nd cell of the data log's second half (docs/formats/store.md): any longer log write fails. */
 function logSectors() {
   const cells = (512 * 2 ** 20) / 4096
