@@ -97,6 +97,10 @@ endless "$device" /mnt/v/file
 kill_peer p2
 sleep 1
 kill -0 $endless || die "a write ended with no data process"
+# What another daemon kept of a device that had this number before a reboot.
+cp -r "$cluster/p2/run/devices" /run/stale && rm /run/stale/owner
+! "$peer_program" detach /run/stale vol 2>/dev/null || die "another daemon's device was taken"
+kill -0 $endless || die "another daemon ended its I/O"
 "$peer_program" detach "$cluster/p2/run/devices" vol >/run/forced || die "forced detach"
 [ "$(cat /run/forced)" = "$device" ] || die "it took $(cat /run/forced)"
 ended_by_error "$device"

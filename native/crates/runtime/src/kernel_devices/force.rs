@@ -8,6 +8,7 @@ use shoal_types::VolumeId;
 use shoal_ublk::DeviceDir;
 
 use super::nbd::{self, NbdDevice};
+use super::owner::Owner;
 use super::{TakeDownError, detached, ublk, ublk_path};
 
 /// A rename reaches the links, but not what the kernel keeps with an nbd device: THE NAME THERE MAY BE
@@ -66,7 +67,8 @@ pub fn force_detach(dir: &Path, name: &str) -> Result<String, String> {
 fn candidates(dir: &Path) -> std::io::Result<Vec<Candidate>> {
     let files = DeviceDir::open(dir)?;
     let records = files.devices()?.into_iter().filter_map(|number| files.read(number).ok()?);
-    let ublk = records.map(|record| Candidate {
+    let owner = Owner::of(dir)?;
+    let ublk = records.filter(|record| !is_foreign(record.device, owner)).map(|record| Candidate {
         name: record.name,
         path: ublk_path(record.device),
         volume: record.volume,
@@ -75,6 +77,12 @@ fn candidates(dir: &Path) -> std::io::Result<Vec<Candidate>> {
     });
     let nbd = nbd::sweep(dir)?.into_iter().filter(|device| !device.is_doubtful);
     Ok(ublk.chain(nbd.map(Candidate::nbd)).collect())
+}
+
+/// A FILE OUTLIVES ITS DEVICE, at a reboot: the number may be another daemon's by now.
+fn is_foreign(number: u32, owner: Owner) -> bool {
+    let info = ublk::control().and_then(|control| control.info(number));
+    info.is_ok_and(|info| ![Some(owner.tag), Some(owner.former)].contains(&info.owner))
 }
 
 /// Names, and where they lead.
