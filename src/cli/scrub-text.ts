@@ -49,17 +49,16 @@ export function checkText(disk: number, check: Check): string {
   return `disk ${disk} is being checked; shoal event list tells what it found`
 }
 
-/** `scrub`: the newest one. A scrub names only so many blocks, and the cluster keeps only so many events. */
-export function damageText(ranges: Reply<'volume.damage'>, scrub: Scrub | null): string {
-  const lines = ranges.map(
+/** `scrub`: the newest one. */
+export function damageText(damage: Reply<'volume.damage'>, scrub: Scrub | null): string {
+  const lines = damage.ranges.map(
     one =>
       `bytes ${one.offset}..${one.offset + one.length}: no good copy (${formatSize(one.length)})`,
   )
-  const named = ranges.reduce((sum, one) => sum + one.length / blockBytes, 0)
-  const lost = Math.max(0, ...(scrub?.disks ?? []).map(one => one.result?.lost ?? 0))
-  if (lost > named)
+  if (damage.unnamed_bytes > 0)
     lines.push(
-      `the newest scrub found ${lost} lost blocks, ${lost - named} more than are named here`,
+      `a disk found ${formatSize(damage.unnamed_bytes)} more than one scrub names: ` +
+        'once what is named is written anew, the next scrub names more',
     )
   if (lines.length === 0) lines.push('no damage is known')
   return [...lines, lookedText(scrub)].join('\n')

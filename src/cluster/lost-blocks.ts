@@ -14,41 +14,55 @@ export interface DamageRange {
   length: number
 }
 
-/** Empty where the last complete scrub found nothing, and no read has since. */
-export function damageOf(state: ClusterState, volume: VolumeRecord): DamageRange[] {
-  const subject = `volume:${volume.id} blocks:`
-  const told = state.events.filter(event => event.subject.startsWith(subject))
-  if (!told.some(isLoss)) return []
+export interface Damage {
+  ranges: DamageRange[]
+  /** The most that one disk found lost beyond what a scrub names; 0: the ranges are all that is known. */
+  unnamed_bytes: number
+}
+
+/** None where the last complete scrub found nothing, and no read has since. */
+export function damageOf(state: ClusterState, volume: VolumeRecord): Damage {
+  const told = state.events.filter(event => event.subject.startsWith(`volume:${volume.id} `))
+  if (!told.some(isLoss)) return { ranges: [], unnamed_bytes: 0 }
   const from = lastComplete(state, volume)
   const lost = new Set<number>()
-  for (const event of told.filter(one => one.id > from)) {
-    const ranges = rangesOf(event.subject.slice(subject.length))
-    if (isLoss(event)) for (const range of ranges) addAll(lost, range)
-    else if (event.code === 'block_readable') deleteAll(lost, ranges)
+  let unnamed = 0
+  for (const { code, subject } of told.filter(one => one.id > from)) {
+    const said = subject.slice(subject.lastIndexOf(':') + 1)
+    if (code === 'block_lost') for (const range of rangesOf(said)) addAll(lost, range)
+    else if (code === 'block_readable') deleteAll(lost, rangesOf(said))
+    else if (code === 'blocks_unnamed') unnamed = Math.max(unnamed, Number(said))
   }
-  return joined([...lost].sort((a, b) => a - b))
+  return { ranges: joined([...lost].sort((a, b) => a - b)), unnamed_bytes: unnamed * blockBytes }
 }
 
 export function lostBlockFindings(state: ClusterState): Finding[] {
   const told = new Set(state.events.filter(isLoss).map(event => event.subject.split(' ')[0]))
   const volumes = state.volumes.filter(one => isActive(one) && told.has(`volume:${one.id}`))
-  return volumes.flatMap(volume => {
-    const bytes = damageOf(state, volume).reduce((sum, range) => sum + range.length, 0)
-    return bytes === 0 ? [] : [findingOf(volume, bytes)]
-  })
+  return volumes.flatMap(volume => findingsOf(volume, damageOf(state, volume)))
 }
 
-function findingOf({ name }: VolumeRecord, bytes: number): Finding {
-  return {
-    health: 'warn',
-    code: 'blocks_lost',
-    message: `volume ${name}: no good copy is left of ${formatSize(bytes)}, and reads of that fail`,
-    next: `shoal volume show ${name} --damage names it; write it anew, as from a backup, or discard it`,
+function findingsOf({ name }: VolumeRecord, { ranges, unnamed_bytes }: Damage): Finding[] {
+  const bytes = ranges.reduce((sum, range) => sum + range.length, 0)
+  const warning = (message: string, next: string): Finding[] => [
+    { health: 'warn', code: 'blocks_lost', message: `volume ${name}: ${message}`, next },
+  ]
+  if (bytes > 0) {
+    const size = formatSize(bytes) + (unnamed_bytes > 0 ? ' and more' : '')
+    return warning(
+      `no good copy is left of ${size}, and reads of that fail`,
+      `shoal volume show ${name} --damage names it; write it anew, as from a backup, or discard it`,
+    )
   }
+  if (unnamed_bytes === 0) return []
+  return warning(
+    'more was lost than one scrub names, and reads of that may still fail',
+    `shoal volume scrub ${name} --wait finds what is left of it`,
+  )
 }
 
-function isLoss(event: EventRecord): boolean {
-  return event.code === 'block_lost'
+function isLoss({ code }: EventRecord): boolean {
+  return code === 'block_lost' || code === 'blocks_unnamed'
 }
 
 function lastComplete(state: ClusterState, volume: VolumeRecord): number {

@@ -120,8 +120,8 @@ export const configKeys = {
     min: 1,
     max: 1024,
     doc:
-      'Placement groups of the whole cluster that are brought up to date at the same time, at most; ' +
-      'shoal task set bounds them by disk and peer.',
+      'Placement groups of the whole cluster that are filled at the same time, at most; eight that ' +
+      'only catch up count as one. shoal task set bounds them by disk and peer.',
   },
   'reconcile.hold_back_max': {
     kind: 'duration',

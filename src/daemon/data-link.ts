@@ -10,6 +10,8 @@ import { Backoff, dataBackoff } from './backoff.ts'
 /** Between two tries to reach a data process that is starting. */
 const retryMs = 25
 const exitPollMs = 20
+/** A process that was killed still holds its disks for a moment. */
+const killedMs = 400
 /** Several times within the silence after which the data process takes control for dead. */
 const signOfLifeMs = 5_000
 
@@ -79,10 +81,11 @@ export class DataLink implements DataPort {
     const { process, log } = this.#init
     const asked = this.#client?.request('shutdown', { deadline_ms: limitMs }).catch(() => undefined)
     if (!asked) process.signal('SIGTERM')
-    const isGone = await poll(limitMs, exitPollMs, () => (process.isAlive() ? undefined : true))
-    if (!isGone) {
+    const endsWithin = (ms: number) => poll(ms, exitPollMs, () => !process.isAlive() || undefined)
+    if (!(await endsWithin(limitMs))) {
       log.warn('the data process did not end in time and is killed')
       process.signal('SIGKILL')
+      await endsWithin(killedMs)
     }
     this.#client?.close()
     await this.#running

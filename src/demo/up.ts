@@ -29,6 +29,7 @@ import { type DemoView, demoView, type VolumeView } from './view.ts'
 export type Say = (text: string) => void
 
 const settleMs = 15_000
+const electionMs = 4_000
 const readyMsPerPeer = 1_000
 const pollMs = 50
 
@@ -54,7 +55,11 @@ export async function demoUp(request: DemoRequest, say: Say): Promise<DemoView> 
 async function resume(request: DemoRequest, say: Say): Promise<Demo | undefined> {
   const present = readDemo(request.dir)
   if (!present?.peers.some(peer => peer.id !== null)) return present
-  const demo = (await askMembers(present)) ?? (await wake(present, request, say))
+  const running = members(present).filter(peer => findProcesses(peer).control)
+  // Where most run, somebody leads in a moment: a peer that was removed is not started for lack of an answer.
+  const waitMs = 2 * running.length > members(present).length ? electionMs : 0
+  const asked = await poll(waitMs, pollMs, () => askMembers(present))
+  const demo = asked ?? (await wake(present, request, say))
   for (const peer of demo.peers) {
     if (peer.removed !== 'gone' || !findProcesses(peer).control) continue
     say(`${peer.name}: stopping it, for it was removed from the cluster`)

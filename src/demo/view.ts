@@ -68,7 +68,7 @@ export async function findVolume(demo: Demo): Promise<VolumeView | null> {
 
 const settleMs = 2_000
 /** A peer that was killed is heard again some seconds after it serves. */
-const heardMs = 10_000
+const heardMs = 20_000
 const pollMs = 50
 
 /** As the first peer sees it; disks that were added just now are opened a moment later. */

@@ -1,5 +1,5 @@
 // Scrubs of volumes and checks of disks: asked of the data process, read off the cluster's events.
-import { type DamageRange, damageOf } from '../cluster/lost-blocks.ts'
+import { type Damage, damageOf } from '../cluster/lost-blocks.ts'
 import { resultsOf, type ScrubResult } from '../cluster/scrub-events.ts'
 import type { RunningScrub } from '../cluster/scrub-tasks.ts'
 import { ShoalError } from '../common/errors.ts'
@@ -45,7 +45,7 @@ export class Scrubs {
     return scrubOf(state, findVolume(state, name), { id, running })
   }
 
-  async damage(name: string): Promise<DamageRange[]> {
+  async damage(name: string): Promise<Damage> {
     const state = await this.#cluster.state()
     return damageOf(state, findVolume(state, name))
   }

@@ -19,6 +19,8 @@ needRoot('a network namespace for each peer')
 const broken = suite('one broken way')
 const net = new NetCluster({ peers: 3 })
 const bench = new PartitionBench(net)
+/** Where each volume is used. */
+const usedAt: string[] = []
 before(broken, async () => {
   await net.up()
   for (const volume of ['v0', 'v1', 'v2']) await bench.addUser(volume, patienceMs)
@@ -37,25 +39,31 @@ broken('where nobody else has a volume, writes go on without that copy', async (
 })
 
 broken('else all copies stay, status says who waits, and volumes can go elsewhere', async () => {
+  for (const name of net.names) if (!usedAt.includes(name)) await use(usedAt.length, name)
+  await untilWhole(await net.leader())
+  // Only now: on a busy machine another one may lead by now.
   const [leader, one, other] = await roles()
   const { api } = net.peer(leader)
-  const [leaves, bystander] = [await use(1, other), await use(2, leader)]
-  await untilWhole(leader)
+  const userAt = (name: string) => bench.users[usedAt.indexOf(name)]!
+  const volumeAt = (name: string) => `v${usedAt.indexOf(name)}`
+  const [leaves, bystander] = [userAt(other), userAt(leader)]
   net.cutBoth(one, other)
   for (const end = Date.now() + limitMs; ; await bystander.untilAnswered(100, limitMs)) {
-    assert.equal(await net.outOfSync('v2', leader), [])
+    assert.equal(await net.outOfSync(volumeAt(leader), leader), [])
     const { health, volumes } = await api.call('status.show')
     if (health === 'error' && volumes.blocked === 2) break
     assert.ok(Date.now() < end, 'status does not say that two volumes wait')
   }
   await leaves.stop()
-  const { uri } = await api.call('export.create', { body: { volume: 'v1', kind: 'nbd' } })
+  const { uri } = await api.call('export.create', {
+    body: { volume: volumeAt(other), kind: 'nbd' },
+  })
   const client = bench.history.client((await NbdSocket.open(uri))!, leaves.base)
   assert.ok((await client.read(0)) !== null && (await client.write(0)))
   client.socket.close()
 
   net.heal()
-  await bench.users[0]!.untilAnswered(100, limitMs)
+  await userAt(one).untilAnswered(100, limitMs)
   await net.waitHealthy(limitMs, leader)
   await Promise.all(bench.users.map(user => user.stop()))
   await bench.history.expectLinearizable()
@@ -79,6 +87,7 @@ async function roles(): Promise<[string, string, string]> {
 
 async function use(volume: number, at: string): Promise<RoamingUser> {
   const user = bench.users[volume]!
+  usedAt[volume] = at
   user.start(net.names.indexOf(at))
   await user.untilAnswered(100, limitMs)
   return user

@@ -1,5 +1,6 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { apiOf, untilServed } from '../helpers/api.ts'
 import { before } from '../helpers/before.ts'
 import { DemoCluster, tool } from '../helpers/demo-cluster.ts'
 import { Load } from '../helpers/load.ts'
@@ -15,7 +16,8 @@ control.after(() => demo.down())
 
 control('killed and frozen under load: I/O goes on, and control attaches again', async () => {
   const { pid, data_pid } = demo.peer('p1')
-  const before = await served()
+  await untilServed(apiOf(demo.peer('p1').server), 'demo', 60_000)
+  const [before, downsBefore] = [await served(), await downs()]
   const load = Load.verified(demo.uri, 18)
   const frozen = [pid!, demo.peer('p2').pid!]
   await pause(frozen)
@@ -31,7 +33,7 @@ control('killed and frozen under load: I/O goes on, and control attaches again',
   await load.end()
   await demo.waitHealthy()
   assert.equal(await served(), before, 'it was not attached anew')
-  assert.equal(await downs(), [], 'nobody was taken for dead')
+  assert.equal(await downs(), downsBefore, 'nobody was taken for dead')
 })
 
 control('a data process that dies is started again, and the volume comes back', async () => {

@@ -16,6 +16,11 @@ interface Exported {
   uri: string
 }
 
+interface Head {
+  state: string
+  ops_in_flight?: number
+}
+
 const limitMs = 10_000
 const pollMs = 20
 /** Before the restart, which is to meet requests in flight. */
@@ -59,25 +64,26 @@ move('a peer that stops answers what is in flight, and the rest without an error
   const others = ['p1', 'p3'].map(name => demo.peer(name).data_pid!)
   await pause(others)
   const written = client.write(0, Buffer.alloc(blockBytes, 0x77))
-  const stopped = demo.act('stop', 'p2')
-  await untilHeadCloses('p2')
+  await untilHead('p2', 'has the write', head => (head.ops_in_flight ?? 0) > 0)
+  process.kill(demo.peer('p2').pid!, 'SIGTERM')
+  await untilHead('p2', 'closes', head => head.state === 'closing')
   const late = client.read(9)
   wake(others)
   assert.equal(await written, { errno: 0, data: null })
   assert.is(await late, 'gone')
-  await stopped
+  await demo.act('stop', 'p2')
 })
 
-async function untilHeadCloses(peer: string): Promise<void> {
+async function untilHead(peer: string, what: string, isSo: (head: Head) => boolean): Promise<void> {
   const socketPath = peerPaths(demo.peer(peer).dir).dataSocket
   const init = { socketPath, clock: systemClock, onEvent: () => {}, onClose: () => {} }
   const { client } = await DataClient.connect(init)
-  const isClosing = await poll(limitMs, pollMs, async () => {
+  const came = await poll(limitMs, pollMs, async () => {
     const served = await client.request('device.list', {})
-    return served.some(one => one.state === 'closing') || undefined
+    return served.some(isSo) || undefined
   })
   client.close()
-  assert.ok(isClosing, 'it goes on')
+  assert.ok(came, `the head ${what}`)
 }
 
 move('a virtual machine notices nothing of a restart but a pause', async () => {

@@ -3,13 +3,13 @@
 import { randomBytes } from 'node:crypto'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { Damage } from '../../src/cluster/lost-blocks.ts'
 import { poll, systemClock } from '../../src/common/clock.ts'
 import { peerPaths } from '../../src/common/paths.ts'
 import { DataClient } from '../../src/data/client.ts'
 import { before } from '../helpers/before.ts'
 import { DemoCluster, fio } from '../helpers/demo-cluster.ts'
 import { flipBits, spoilRoots } from '../helpers/disk-damage.ts'
-import { sleep } from '../helpers/sleep.ts'
 
 interface Disk {
   peer: string
@@ -24,8 +24,7 @@ const data = ['--size=8M', '--bs=64k', '--iodepth=8']
 before(lost, async () => {
   await demo.up()
   await fio({ uri: demo.uri, rw: 'write', more: data })
-  // Data leaves the logs when nobody writes for two seconds.
-  await sleep(3_500)
+  await demo.folded()
 })
 lost.after(() => demo.down())
 
@@ -88,7 +87,7 @@ async function fillEvents(): Promise<void> {
 }
 
 async function damage(): Promise<number> {
-  const ranges = await demo.json<{ length: number }[]>('p1', 'volume', 'show', 'demo', '--damage')
+  const { ranges } = await demo.json<Damage>('p1', 'volume', 'show', 'demo', '--damage')
   return ranges.reduce((sum, range) => sum + range.length, 0)
 }
 

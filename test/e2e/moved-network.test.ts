@@ -1,10 +1,12 @@
 // All peers get other addresses at once: nobody finds anybody, and no leader can be told. They say so,
 // and find each other once they are told where to look.
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../src/common/clock.ts'
 import { retried } from '../helpers/api.ts'
 import { before } from '../helpers/before.ts'
+import { until } from '../helpers/command-trial.ts'
 import { needRoot } from '../helpers/need-root.ts'
 import { NetCluster } from '../helpers/net-cluster.ts'
 import { sleep } from '../helpers/sleep.ts'
@@ -39,11 +41,17 @@ moved(
     const all = net.names.map(newAddress)
     await Promise.all(net.names.map(name => net.move(name, newAddress(name), all)))
     await net.waitHealthy(limitMs)
+    await until('all know the new addresses', areKnown)
     // Of no use any more.
     await Promise.all(net.names.map(name => net.move(name, newAddress(name))))
     await net.waitHealthy(limitMs)
   },
 )
+
+async function areKnown(): Promise<boolean> {
+  const lists = await Promise.all(net.peers.map(({ api }) => api.call('peer.list')))
+  return lists.flat().every(one => one.addresses.includes(`${newAddress(one.name)}:7440`))
+}
 
 async function reasonsOf(name: string) {
   const { api } = net.peer(name)

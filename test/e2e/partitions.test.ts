@@ -24,6 +24,8 @@ short.after(() => net.down())
 for (const name of ["the head's peer is alone", 'head from one member, both ways']) {
   short(name, async () => {
     const partition = partitions.find(one => one.name === name)!
+    // Somebody has to stay with the head until it complains.
+    if (partition.out) await bench.addUser(`v${bench.users.length}`, 60_000)
     const { operations } = await bench.cell(partition, steady, brokenMs)
     assert.ok(operations > 200)
   })

@@ -1,5 +1,6 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { Damage } from '../../src/cluster/lost-blocks.ts'
 import type { ScrubResult } from '../../src/cluster/scrub-events.ts'
 import { poll } from '../../src/common/clock.ts'
 import { before } from '../helpers/before.ts'
@@ -36,7 +37,7 @@ scrub('what flipped while the peer served is found, repaired, and gone the next 
   assert.equal([found.repaired, found.lost, found.postponed], [found.bad, 0, 0])
   const check = await checked('p2')
   assert.equal([check.bad, check.lost], [0, 0])
-  await folded()
+  await demo.folded()
   assert.is((await scrubbed('p2')).bad, 0)
   await readBack()
 })
@@ -51,7 +52,7 @@ scrub('what flipped while the peer was down is repaired, too', async () => {
   const check = await checked('p3')
   assert.equal([check.lost, check.postponed], [0, 0])
   assert.is(check.repaired, check.bad)
-  await folded()
+  await demo.folded()
   const again = await checked('p3')
   assert.equal([again.bad, again.metadata], [0, 0])
   await readBack()
@@ -62,11 +63,10 @@ scrub('a store whose metadata is damaged is filled anew from the others', async 
   await demo.act('kill', 'p3')
   spoilRoots(path)
   await demo.act('start', 'p3')
-  await demo.waitFor('a warning', status => status.health === 'warn', 30_000)
+  await demo.event('store_rebuilt')
   await demo.waitHealthy(90_000)
   const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
-  assert.ok(events.some(event => event.code === 'store_rebuilt'))
-  await folded()
+  await demo.folded()
   const check = await checked('p3')
   assert.ok(check.blocks >= 24 * 256, `${check.blocks} blocks came back`)
   assert.equal([check.bad, check.metadata], [0, 0])
@@ -84,11 +84,10 @@ scrub('a client that meets a bad copy gets a good one, and the copy is repaired'
   // The head reads from the disk of its own peer first.
   flipBits((await diskOf('p1')).path, 100, 3)
   await readBack()
-  await folded()
+  await demo.folded()
   const left = await checked('p1')
   assert.equal([left.lost, left.postponed], [0, 0])
-  const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
-  assert.ok(events.some(event => event.code === 'blocks_repaired'))
+  await demo.event('blocks_repaired')
   await readBack()
 })
 
@@ -96,14 +95,8 @@ scrub('blocks that are bad everywhere are named, and are sound once they are wri
   const volume = demo.uri.replace(/^.*\/\/\/([^?]*).*$/, '$1')
   for (const peer of ['p1', 'p2', 'p3']) flipEvery((await diskOf(peer)).path)
   await demo.json<Scrub>('p1', 'volume', 'scrub', volume, '--wait')
-  const damage = await demo.json<{ offset: number; length: number }[]>(
-    'p1',
-    'volume',
-    'show',
-    volume,
-    '--damage',
-  )
-  const lost = damage.reduce((sum, range) => sum + range.length, 0)
+  const damage = await demo.json<Damage>('p1', 'volume', 'show', volume, '--damage')
+  const lost = damage.ranges.reduce((sum, range) => sum + range.length, 0)
   assert.ok(lost > 0 && lost % 4096 === 0, `${lost} bytes are lost`)
   const read = await fio({ uri: demo.uri, rw: 'read', more: data }).then(
     () => 'read',
@@ -111,16 +104,11 @@ scrub('blocks that are bad everywhere are named, and are sound once they are wri
   )
   assert.match(read, /Input\/output error|EIO|error=5|err= 5/)
   await fio({ uri: demo.uri, rw: 'write', more: data })
-  await folded()
+  await demo.folded()
   await demo.json<Scrub>('p1', 'volume', 'scrub', volume, '--wait')
-  assert.equal(await demo.json('p1', 'volume', 'show', volume, '--damage'), [])
+  assert.equal((await demo.json<Damage>('p1', 'volume', 'show', volume, '--damage')).ranges, [])
   await readBack()
 })
-
-/** Data leaves the logs when nobody writes for two seconds. */
-async function folded(): Promise<void> {
-  await new Promise(resolve => setTimeout(resolve, 3_500))
-}
 
 async function readBack(): Promise<void> {
   await fio({ uri: demo.uri, rw: 'read', more: data })

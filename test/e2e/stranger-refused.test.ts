@@ -70,12 +70,12 @@ stranger('a token works once, in its time, as it was given; who is removed stays
   assert.match(await refusal(first, twisted), /mistyped; make a new one on a member/)
   assert.is((await apiOf(first).call('cluster.join', { body: { token: made } })).peer, 'p8')
   // Without an open token a stranger is turned away before it can show one.
-  assert.match(await refusal(second, made), /no open token: this one was used.*make a new one/)
+  assert.match(await shutOut(second, made), /no open token: this one was used.*make a new one/)
   const brief = await token('--ttl', '1s')
   // A token ends at a whole second: up to two after it was made.
   await sleep(2_100)
   assert.match(await refusal(second, brief), /expired/)
-  assert.match(await refusal(second, made), /no open token/, 'an expired one keeps no door open')
+  assert.match(await shutOut(second, made), /no open token/, 'an expired one keeps no door open')
   await token()
   assert.match(await refusal(second, made), /was used before/)
   assert.match(await refusal(second, invented(made)), /does not know this token/)
@@ -121,6 +121,15 @@ function refusal(peer: DemoPeer, token: string): Promise<string> {
       () => 'it was admitted',
       (thrown: ShoalError) => `${thrown.message}; ${thrown.next}`,
     )
+}
+
+/** Each peer closes its door by itself: one that is late lets it show the token, and refuses that. */
+async function shutOut(peer: DemoPeer, token: string): Promise<string> {
+  const said = await poll(30_000, 200, async () => {
+    const one = await refusal(peer, token)
+    return /was used before/.test(one) ? undefined : one
+  })
+  return said ?? 'the door stays open'
 }
 
 async function untilCutOff(peer: DemoPeer): Promise<void> {

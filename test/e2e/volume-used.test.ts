@@ -1,6 +1,8 @@
 // Nobody has a copy of everything: whoever is asked how much a volume uses asks the others.
+
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { poll } from '../../src/common/clock.ts'
 import { before } from '../helpers/before.ts'
 import { DemoCluster, fio } from '../helpers/demo-cluster.ts'
 
@@ -22,8 +24,12 @@ used.after(() => demo.down())
 
 used('every peer says the same', async () => {
   for (const { name } of demo.peers) {
-    const { used, used_is_estimate } = await demo.json<Shown>(name, 'volume', 'show', 'demo')
-    assert.equal([used, used_is_estimate], [mebibytes * 2 ** 20, false], name)
+    // Where another peer answers late it is an estimate, and says so.
+    const exact = await poll(60_000, 200, async () => {
+      const shown = await demo.json<Shown>(name, 'volume', 'show', 'demo')
+      return shown.used_is_estimate ? undefined : (shown.used ?? undefined)
+    })
+    assert.is(exact, mebibytes * 2 ** 20, name)
   }
 })
 

@@ -1,14 +1,17 @@
 // A demo cluster for end-to-end tests: real peers, real sockets, files as disks. It is taken down when
 // the test file ends, however it ends.
+
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { poll } from '../../src/common/clock.ts'
 import { systemRandom } from '../../src/common/random.ts'
 import { freePorts } from '../../src/demo/free-port.ts'
 import { startPeer, stopPeer } from '../../src/demo/peer-process.ts'
 import type { DemoPeer } from '../../src/demo/plan.ts'
+import { apiOf } from './api.ts'
 import { unmountBelow } from './faulty-disk.ts'
 import { type Ran, runShoal } from './run-shoal.ts'
 
@@ -120,6 +123,25 @@ export class DemoCluster {
 
   waitHealthy(limitMs = 60_000): Promise<StatusResult> {
     return this.waitFor('health ok', status => status.health === 'ok', limitMs)
+  }
+
+  /** Until the cluster has one of this code: events are told a moment after what they tell of. */
+  async event(code: string, peer = 'p1'): Promise<void> {
+    const api = apiOf(this.peer(peer).server)
+    const find = async () => (await api.call('event.list')).find(event => event.code === code)
+    if (!(await poll(60_000, pollMs, find))) throw new Error(`no event says ${code}`)
+  }
+
+  /** Until what was written has left the logs of these peers, two seconds after the last write. */
+  async folded(...peers: string[]): Promise<void> {
+    for (const peer of peers.length > 0 ? peers : this.peers.map(one => one.name)) {
+      const isFolded = async () => {
+        const all = await apiOf(this.peer(peer).server).call('disk.list')
+        const own = all.filter(disk => disk.peer === peer)
+        return own.every(disk => disk.stats?.data_log_used === 0) || undefined
+      }
+      if (!(await poll(60_000, pollMs, isFolded))) throw new Error(`${peer} does not fold its log`)
+    }
   }
 
   /** A peer beside the demo's that runs and belongs to no cluster yet. */

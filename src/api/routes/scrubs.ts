@@ -50,12 +50,18 @@ const CheckSchema = Type.Object({
   result: Nullable(ScrubResult),
 })
 
-const DamageSchema = Type.Array(
-  Type.Object({
-    offset: Type.Integer({ description: 'bytes' }),
-    length: Type.Integer({ description: 'bytes' }),
+const DamageSchema = Type.Object({
+  ranges: Type.Array(
+    Type.Object({
+      offset: Type.Integer({ description: 'bytes' }),
+      length: Type.Integer({ description: 'bytes' }),
+    }),
+  ),
+  unnamed_bytes: Type.Integer({
+    description:
+      'the most that one disk found lost beyond what a scrub names; 0: the ranges are all',
   }),
-)
+})
 
 const ByName = Type.Object({ name: Name })
 const WhichOne = Type.Object({ id: Type.Optional(Type.Integer({ minimum: 1 })) })

@@ -10,7 +10,8 @@ export default class TaskSet extends ShoalCommand {
   static override summary = 'Set how much data moves at once, and how fast'
   static override description =
     'A member is one copy of one placement group. The limits count members that fill up at the same ' +
-    'time; the setting reconcile.joins_max of the peer that leads is an upper bound for all of them. ' +
+    'time; eight that were away and only catch up count as one. The setting reconcile.joins_max of ' +
+    'the peer that leads is an upper bound for all of them. ' +
     'Rates are what groups that have all their copies may move; those that lack copies are never held back.'
   static override examples = [
     '<%= config.bin %> task set rebalance --per-disk 1 --total 8',

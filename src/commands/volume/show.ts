@@ -16,7 +16,7 @@ export default class VolumeShow extends ShoalCommand {
     layout: Flags.boolean({ description: 'show on which disks its data lies' }),
     damage: Flags.boolean({
       description:
-        'name what has no good copy left; a scrub finds up to 16 MiB for each disk at a time',
+        'name what has no good copy left; a scrub names up to 16 MiB for each disk at a time',
     }),
   }
 

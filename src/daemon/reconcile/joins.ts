@@ -4,9 +4,14 @@ import { type ClusterState, isWorthless, type PgRecord } from '../../data/state.
 
 /** A head writes to at most so many members, those in sync and the one that joins. */
 const targetsMax = 8
+/**
+ * So many members that only catch up count as one that is filled. They copy little: the two
+ * decisions of the cluster for each take the time. What a store copies at once, it bounds itself.
+ */
+const catchUpsPerFill = 8
 
 export interface JoinLimits {
-  /** Placement groups that are joining at the same time, in the whole cluster. */
+  /** Members that are filled at the same time, in the whole cluster. */
   joinsMax: number
   /** Longest time that one who was lost again and again is held back. */
   holdBackMsMax: number
@@ -48,7 +53,7 @@ export function planJoins(
       }),
     )
     .sort((a, b) => a.inSync - b.inSync || a.policy - b.policy || a.pg.index - b.pg.index)
-    .filter(one => load.admit(one.disk))
+    .filter(one => load.admit(one.pg, one.disk))
   if (candidates.length === 0) return []
   const items = candidates.map(({ policy, pg, disk }) => ({
     pg: { policy, index: pg.index },
@@ -95,30 +100,37 @@ class JoinLoad {
     const { per_disk, per_peer, total } = state.movement
     this.#peerOf = new Map(state.disks.map(disk => [disk.id, disk.peer]))
     // A limit of nothing would leave data without its copies for ever.
-    const atLeastOne = (limit: number) => Math.max(1, limit)
+    const bound = (limit: number) => Math.max(1, limit) * catchUpsPerFill
     this.#bounds = {
-      disk: atLeastOne(per_disk),
-      peer: atLeastOne(per_peer),
-      total: atLeastOne(Math.min(total, limits.joinsMax)),
+      disk: bound(per_disk),
+      peer: bound(per_peer),
+      total: bound(Math.min(total, limits.joinsMax)),
     }
-    for (const { pgs } of state.policies) {
-      for (const { joining } of pgs) if (joining) this.#add(joining.disk)
+    for (const pg of state.policies.flatMap(policy => policy.pgs)) {
+      if (pg.joining) this.#add(pg.joining.disk, costOf(pg, pg.joining.disk))
     }
   }
 
-  admit(disk: number): boolean {
+  /** What has any room left takes one more: catch-ups that keep coming never keep a fill waiting. */
+  admit(pg: PgRecord, disk: number): boolean {
     const ofDisk = this.#ofDisk.get(disk) ?? 0
     const ofPeer = this.#ofPeer.get(this.#peerOf.get(disk) ?? 0) ?? 0
     const { disk: perDisk, peer: perPeer, total } = this.#bounds
     if (this.#total >= total || ofDisk >= perDisk || ofPeer >= perPeer) return false
-    this.#add(disk)
+    this.#add(disk, costOf(pg, disk))
     return true
   }
 
-  #add(disk: number): void {
+  #add(disk: number, cost: number): void {
     const peer = this.#peerOf.get(disk) ?? 0
-    this.#ofDisk.set(disk, (this.#ofDisk.get(disk) ?? 0) + 1)
-    this.#ofPeer.set(peer, (this.#ofPeer.get(peer) ?? 0) + 1)
-    this.#total++
+    this.#ofDisk.set(disk, (this.#ofDisk.get(disk) ?? 0) + cost)
+    this.#ofPeer.set(peer, (this.#ofPeer.get(peer) ?? 0) + cost)
+    this.#total += cost
   }
+}
+
+/** In catch-ups: of a member that was in sync once, and has kept what it had. */
+function costOf(pg: PgRecord, disk: number): number {
+  const catchesUp = pg.out.some(one => one.disk === disk && one.out_at > 0 && !one.full)
+  return catchesUp ? 1 : catchUpsPerFill
 }

@@ -34,6 +34,7 @@ function placed(inSync: number[]) {
 function lagging(accepts: boolean) {
   const clock = new SteppedClock(10)
   const { state, policy } = placed([1, 2])
+  for (const pg of policy.pgs) pg.out = [{ disk: 3, out_at: 0, full: false }]
   const proposed: number[] = []
   const propose = (command: Command) => {
     if (command.type !== 'pg_join') throw new Error(`it proposes ${command.type}`)

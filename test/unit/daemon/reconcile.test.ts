@@ -338,6 +338,25 @@ reconcile('joins are bounded by disk and by peer', () => {
   assert.is(items(), 1)
 })
 
+reconcile('eight members that only catch up count as one that is filled', () => {
+  const joining = (out: { out_at: number; full: boolean }) => {
+    const state = settled(one => {
+      const policy = one.policies[0]!
+      const lacking = { ...policy.pgs[0]!, in_sync: [1, 2], out: [{ disk: 3, ...out }] }
+      policy.pgs = Array.from({ length: 32 }, (_, index) => ({ ...lacking, index }))
+      policy.pgs[0]!.joining = { disk: 3, join_at: 9 }
+      one.movement.per_disk = 2
+    })
+    const held = { withoutRoom: new Set<number>(), flapping: new Set<number>() }
+    const [join] = planJoins(state, new Set([1, 2, 3]), held, { ...limits, joinsMax: 9 })
+    assert.ok(join?.type === 'pg_join')
+    return join.items.length + 1
+  }
+  assert.is(joining({ out_at: 5, full: false }), 16)
+  assert.is(joining({ out_at: 5, full: true }), 2, 'its data is worth nothing')
+  assert.is(joining({ out_at: 0, full: false }), 2, 'it never was in sync')
+})
+
 reconcile('who was lost again and again waits, unless a group cannot do without', () => {
   const state = settled(one => {
     for (const pg of one.policies[0]!.pgs) pg.in_sync = [1, 2]

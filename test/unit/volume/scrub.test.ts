@@ -108,15 +108,16 @@ scrub('damage that is not named is counted, and it is said when somebody looked 
   const result = { blocks: 9, bad: 5, repaired: 0, lost: 5, postponed: 0, metadata: 0 }
   const disk = { disk: 1, peer: 'p1', result, running: null, is_away: false }
   const done = { id: 4, asked_at: 'then', is_done: true, disks: [disk] }
-  const named = [{ offset: 8192, length: 3 * 4096 }]
+  const named = { ranges: [{ offset: 8192, length: 3 * 4096 }], unnamed_bytes: 8192 }
+  const none = { ranges: [], unnamed_bytes: 0 }
   assert.equal(damageText(named, done).split('\n'), [
     'bytes 8192..20480: no good copy (12KiB)',
-    'the newest scrub found 5 lost blocks, 2 more than are named here',
+    'a disk found 8KiB more than one scrub names: once what is named is written anew, the next scrub names more',
     'all copies were read by scrub 4 of then',
   ])
-  assert.match(damageText([], null), /^no damage is known\nno scrub is on record/)
+  assert.match(damageText(none, null), /^no damage is known\nno scrub is on record/)
   assert.match(
-    damageText([], { ...done, is_done: false, disks: [] }),
+    damageText(none, { ...done, is_done: false, disks: [] }),
     /scrub 4 of then is not done$/,
   )
 })
@@ -127,7 +128,7 @@ scrub('lost blocks are damage until a complete scrub does not find them', async 
   tell(context, 'block_lost', 'volume:7 blocks:4+2,9+1')
   tell(context, 'block_lost', 'volume:7 blocks:5+1')
   tell(context, 'block_lost', 'volume:71 blocks:1+1')
-  const look = () => api.call('volume.damage', { params })
+  const look = async () => (await api.call('volume.damage', { params })).ranges
   const found = await until(look, ranges => ranges.length > 0)
   assert.equal(found, [
     { offset: 4 * 4096, length: 2 * 4096 },
@@ -147,7 +148,7 @@ scrub('lost blocks are damage until a complete scrub does not find them', async 
 
 scrub('lost blocks are damage, and warned of, until they can be read again', async context => {
   const { api } = context.fixture
-  const look = () => api.call('volume.damage', { params })
+  const look = async () => (await api.call('volume.damage', { params })).ranges
   const reason = async () => {
     const { health, reasons } = await api.call('status.show')
     return health === 'ok' ? null : reasons.find(one => one.code === 'blocks_lost')
@@ -166,6 +167,24 @@ scrub('lost blocks are damage, and warned of, until they can be read again', asy
   assert.is((await reason()) ?? undefined, undefined)
   tell(context, 'block_lost', 'volume:7 blocks:4+1')
   assert.equal((await until(look, ranges => ranges.length > 0)).length, 1, 'once more')
+})
+
+scrub('what was too much to be named is warned of until a scrub has looked again', async it => {
+  const { api } = it.fixture
+  const look = () => api.call('volume.damage', { params })
+  const reason = async () =>
+    (await api.call('status.show')).reasons.find(one => one.code === 'blocks_lost')
+  tell(it, 'block_lost', 'volume:7 blocks:4+2')
+  for (const blocks of [5, 3]) tell(it, 'blocks_unnamed', `volume:7 unnamed:${blocks}`)
+  await until(look, damage => damage.unnamed_bytes === 5 * 4096)
+  assert.match((await reason())!.message, 'no good copy is left of 8KiB and more')
+  tell(it, 'block_readable', 'volume:7 blocks:4+2')
+  await until(look, damage => damage.ranges.length === 0)
+  assert.match((await reason())!.next, /^shoal volume scrub db --wait/)
+  const { id, disks } = await api.call('volume.scrub', { params })
+  for (const { disk } of disks) tell(it, 'scrub_done', `scrub:${id} disk:${disk} blocks:1 bad:0`)
+  await until(look, damage => damage.unnamed_bytes === 0)
+  assert.is(await reason(), undefined)
 })
 
 scrub('a disk is checked by the peer that holds it', async ({ fixture, state }) => {

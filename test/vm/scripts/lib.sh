@@ -16,8 +16,9 @@ show_failure() { cat /run/server.log; }
 # serve COUNT ARGS...: starts the server and waits until COUNT devices are ready.
 serve() {
   wanted=$1; shift
+  : >/run/server.out
   # Never in a pipeline: the server outlives this line.
-  "$server" serve --dir "$dir" --back "$back" "$@" </dev/null >/run/server.out 2>>/run/server.log &
+  "$server" serve --dir "$dir" --back "$back" "$@" </dev/null >>/run/server.out 2>>/run/server.log &
   server_pid=$!
   until_true 60 ready_or_ended "$wanted" || die "server is not ready: $*"
   all_ready "$wanted" || die "server ended: $*"

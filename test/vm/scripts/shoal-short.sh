@@ -19,11 +19,14 @@ say_returns
 
 step "what a removed file took is given back, and the file system is sound"
 dd if=/dev/urandom of=/mnt/v/big bs=1M count=8 oflag=direct status=none
-full=$(written p1 vol)
+# A store that answers late says nothing.
+has_big() { full=$(written p1 vol); [ "${full:-0}" -ge 8388608 ]; }
+gave_back() { now=$(written p1 vol); [ "${now:-$full}" -lt $((full - 8000000)) ]; }
+until_true 60 has_big || die "written: $full"
 rm /mnt/v/big
 sync -f /mnt/v
 fstrim /mnt/v
-[ "$(written p1 vol)" -lt $((full - 8000000)) ] || die "of $full: $(written p1 vol) after fstrim"
+until_true 60 gave_back || die "of $full: $now after fstrim"
 umount /mnt/v
 e2fsck -fn "$device" >/run/fsck.log || die "$(cat /run/fsck.log)"
 

@@ -112,6 +112,8 @@ pub enum Bug {
     LossGoesOverAll,
     /// A recovery of the cluster skips no epochs of groups.
     EpochsNotSkipped,
+    /// A recovery of the cluster skips no ids: those of volumes that the survivor never heard of are used again.
+    IdsNotSkipped,
     /// After a recovery a copy counts that lacks what others have settled.
     OlderCopyCounts,
     /// A copy leaves without asking whether those that are left serve.
@@ -121,7 +123,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Self; 57] = [
+    pub const ALL: [Self; 58] = [
         Self::H1AckWithoutJoiner,
         Self::AckWithoutAll,
         Self::DuplicateCounted,
@@ -176,6 +178,7 @@ impl Bug {
         Self::OrphansKept,
         Self::LossGoesOverAll,
         Self::EpochsNotSkipped,
+        Self::IdsNotSkipped,
         Self::OlderCopyCounts,
         Self::LeftUnasked,
         Self::AnewTakesAll,

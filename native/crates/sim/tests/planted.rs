@@ -55,7 +55,8 @@ const SHOWS_IN: &[(Bug, u64)] = &[
     (Bug::LossGoesOverAll, 766),
     // Where the voters are lost, and the cluster goes on from a survivor.
     (Bug::EpochsNotSkipped, 4),
-    (Bug::OlderCopyCounts, 113),
+    (Bug::IdsNotSkipped, 4),
+    (Bug::OlderCopyCounts, 17),
     // Where groups move, peers stop in order, and disks die.
     (Bug::LeftUnasked, 374),
     (Bug::AnewTakesAll, 2),

@@ -4,6 +4,7 @@
 //! ever given out again, every number jumps: incarnation, index, epochs and ids.
 
 use shoal_engine::insync::RECOVERY_JUMP;
+use shoal_engine::planted::{Bug, is_planted};
 use shoal_types::{HeadEpoch, MapEpoch, PeerId};
 
 use super::branch::Branch;
@@ -40,7 +41,9 @@ impl ClusterState {
         let Upkeep { voted, never_vote, .. } = &mut self.upkeep;
         voted.insert(survivor);
         never_vote.remove(&survivor);
-        self.jump_ids();
+        if !is_planted(Bug::IdsNotSkipped) {
+            self.jump_ids();
+        }
         self.jump_epochs();
         let name = &self.peers[&survivor].name;
         let message = format!(

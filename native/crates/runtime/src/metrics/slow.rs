@@ -10,8 +10,10 @@ use crate::io_thread::OpKind;
 
 /// Operations below this are never slow, in microseconds.
 const SLOW_US: u64 = 10_000;
-/// Remembered operations; the oldest goes first.
+/// Remembered operations.
 const KEPT_MAX: usize = 256;
+/// For so long, in milliseconds, one is not pushed out by faster ones.
+const OF_LATE_MS: u64 = 600_000;
 
 /// One slow operation. All times in microseconds.
 #[derive(Clone, Debug, Serialize)]
@@ -52,7 +54,9 @@ impl SlowLog {
     pub fn note(&self, op: SlowOp) {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         if kept.len() == KEPT_MAX {
-            kept.pop_front();
+            let is_old = kept[0].at_ms.abs_diff(op.at_ms) > OF_LATE_MS;
+            let fastest = (0..kept.len()).min_by_key(|at| kept[*at].total_us);
+            kept.remove(fastest.filter(|_| !is_old).unwrap_or(0));
         }
         kept.push_back(op);
     }
@@ -93,5 +97,25 @@ impl SlowOp {
             waited_us: trace.waited_us,
             resends: trace.resends,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_wait_outlives_many_short_ones_until_it_is_old() {
+        let log = SlowLog::default();
+        let note = |total_us, at_ms| {
+            let trace = OpTrace::default();
+            log.note(SlowOp::new("v", OpKind::Write, (0, 4096), &trace, (total_us, at_ms)));
+        };
+        note(2_000_000, 0);
+        (0..2 * KEPT_MAX).for_each(|_| note(SLOW_US, OF_LATE_MS));
+        assert_eq!(log.slowest(1)[0].total_us, 2_000_000);
+        note(SLOW_US, OF_LATE_MS + 1);
+        assert_eq!(log.slowest(1)[0].total_us, SLOW_US);
+        assert_eq!(log.slowest(usize::MAX).len(), KEPT_MAX);
     }
 }

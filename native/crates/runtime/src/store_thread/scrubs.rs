@@ -44,8 +44,8 @@ pub struct ScrubResult {
     /// Bad, and could not be repaired now.
     pub postponed: u64,
     pub lost: Vec<BadBlock>,
-    /// Lost as well.
-    pub unnamed: u64,
+    /// How many more are lost.
+    pub unnamed: BTreeMap<LayerId, u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +61,7 @@ struct Tally {
     repaired: u64,
     postponed: u64,
     lost: Vec<BadBlock>,
-    unnamed: u64,
+    unnamed: BTreeMap<LayerId, u64>,
 }
 
 struct Running {
@@ -102,7 +102,7 @@ impl Tally {
             RepairOutcome::Repaired => self.repaired += 1,
             RepairOutcome::Postponed => self.postponed += 1,
             RepairOutcome::Lost if self.lost.len() < LOST_MAX => self.lost.push(block),
-            RepairOutcome::Lost => self.unnamed += 1,
+            RepairOutcome::Lost => *self.unnamed.entry(block.layer).or_default() += 1,
         }
     }
 }

@@ -63,6 +63,20 @@ impl Supervisor {
         }
     }
 
+    /// Of more than a scrub names, each volume hears how many.
+    pub(super) fn note_unnamed(&mut self, disk: DiskId, unnamed: &BTreeMap<LayerId, u64>) {
+        for (layer, blocks) in unnamed {
+            let Some(VolumeId(volume)) = self.volume_of(*layer) else { continue };
+            let message = format!(
+                "{disk} found {blocks} more lost blocks of volume {volume} than a scrub names: the \
+                 next scrub names more, once the named ones are written again"
+            );
+            let subject = format!("volume:{volume} unnamed:{blocks}");
+            let event = self.tell_event(Severity::Error, "blocks_unnamed", message, subject);
+            self.scrubs.findings.add(event, None);
+        }
+    }
+
     fn volume_of(&self, layer: LayerId) -> Option<VolumeId> {
         let owner = self.context.meta.read(|state| {
             let mut volumes = state.volumes().values();

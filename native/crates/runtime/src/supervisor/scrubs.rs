@@ -218,7 +218,8 @@ impl Supervisor {
 
     pub(super) fn on_scrub_done(&mut self, disk: DiskId, result: &ScrubResult) {
         let ScrubResult { order, figures, repaired, postponed, lost, unnamed } = result;
-        let (bad, lost_blocks) = (figures.bad_blocks, lost.len() as u64 + unnamed);
+        let (bad, lost_blocks) =
+            (figures.bad_blocks, lost.len() as u64 + unnamed.values().sum::<u64>());
         let severity = match () {
             () if !lost.is_empty() => Severity::Error,
             () if bad > 0 || figures.bad_metadata > 0 => Severity::Warn,
@@ -235,6 +236,7 @@ impl Supervisor {
             order.id, disk.0, figures.blocks_checked, figures.bad_metadata
         );
         self.note_lost(lost);
+        self.note_unnamed(disk, unnamed);
         // By itself and nothing found: nobody needs to hear of it.
         if order.id != 0 || severity != Severity::Info {
             let event = self.tell_event(severity, DONE, message, subject);

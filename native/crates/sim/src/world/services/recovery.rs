@@ -39,6 +39,8 @@ pub struct Recovery {
     attended_at_us: u64,
     /// Of the newest state that anybody had.
     incarnation: u32,
+    /// The highest id that any volume had.
+    pub volume_max: u64,
 }
 
 impl Recovery {
@@ -69,6 +71,7 @@ impl World {
         }
         if after > 0 {
             self.change_groups(spared, self.now_us + after);
+            self.propose_unused_volume((spared + 1) % self.plan.peers);
         }
         let due_us = self.now_us + after;
         let recovery = &mut self.services().recovery;
@@ -207,6 +210,14 @@ impl World {
         }
     }
 
+    /// Nor the id of a volume: a new one would find what the disks hold of the other.
+    fn check_ids_are_new(&mut self, recovered: &ClusterState) {
+        let (next, had) = (recovered.counters().volume + 1, self.services().recovery.volume_max);
+        if next <= had {
+            self.fail(format!("the next volume is number {next}, and there was one of {had}"));
+        }
+    }
+
     fn begin_incarnation(&mut self, peer: u64, state: ClusterState, term: u64) {
         let (survivor, time_ms) = (id_of(peer), self.now_of(peer).wall_ms);
         let records = state.tables().values().flat_map(|table| table.records());
@@ -215,6 +226,7 @@ impl World {
         let incarnation = state.incarnation();
         self.note(|| format!("recovered by peer {peer}, as incarnation {incarnation}"));
         self.check_epochs_are_new(&state);
+        self.check_ids_are_new(&state);
         self.doubt(&known, incarnation - 1);
         let mut log = DirLog::open(self.station(peer).dir.clone(), CLUSTER, survivor.0);
         if let Err(error) = refound(&mut log, &state, term) {

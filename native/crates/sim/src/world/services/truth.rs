@@ -9,6 +9,7 @@ use shoal_meta::state::{ClusterState, Volume, VolumeState};
 use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, VolumeId};
 
 use super::number_of;
+use super::users::UNUSED;
 use crate::world::World;
 use crate::world::cluster::VolumeRecord;
 
@@ -36,6 +37,8 @@ struct News {
     map_epoch: MapEpoch,
     records: Vec<PgRecord>,
     volumes: Vec<(VolumeId, HeadEpoch, Option<u64>, u64)>,
+    /// The highest id of one that is there.
+    volume_max: u64,
     grants: Vec<Grant>,
     deleting: Vec<VolumeId>,
     positions: Vec<(DiskId, u64)>,
@@ -48,7 +51,8 @@ struct News {
 impl News {
     fn of(state: &ClusterState, told: Option<MapEpoch>) -> Self {
         let changed = local::changed_views(state, told);
-        let active = state.volumes().values().filter(|v| v.is_active());
+        let is_used = |v: &&Volume| v.is_active() && !v.name.starts_with(UNUSED);
+        let active = state.volumes().values().filter(is_used);
         let deleting = |v: &&Volume| v.state != VolumeState::Active;
         let owner = |v: &Volume| v.head.owner.map(|o| number_of(o.peer));
         Self {
@@ -56,6 +60,7 @@ impl News {
             map_epoch: state.map_epoch(),
             records: changed.iter().filter_map(|view| state.pg(view.pg).cloned()).collect(),
             volumes: active.map(|v| (v.id, v.head.epoch, owner(v), v.size_bytes)).collect(),
+            volume_max: state.volumes().keys().next_back().map_or(0, |id| id.0),
             grants: state.volumes().values().map(Grant::of).collect(),
             deleting: state.volumes().values().filter(deleting).map(|v| v.id).collect(),
             positions: state.disks().values().map(|d| (d.id, d.store_session)).collect(),
@@ -82,6 +87,7 @@ impl World {
         let news = News::of(state, told);
         let services = self.services();
         (services.index, services.map_epoch) = (news.index, Some(news.map_epoch));
+        services.recovery.volume_max = services.recovery.volume_max.max(news.volume_max);
         // A recovery skips more than anybody decides.
         let decided = news.index - index;
         if decided > DECIDED_MAX {

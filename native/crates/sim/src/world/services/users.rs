@@ -15,6 +15,9 @@ pub(super) struct Seen {
     size_bytes: u64,
 }
 
+/// The names of volumes that nobody attaches begin so.
+pub(super) const UNUSED: &str = "unused";
+
 impl World {
     pub(super) fn users_turn(&mut self) {
         self.press_contest();
@@ -142,12 +145,21 @@ impl World {
 
     /// Another one, under a name that nobody had.
     pub fn propose_volume(&mut self) {
+        let peer = self.some_peer();
+        self.propose_named("v", peer);
+    }
+
+    /// One that nobody attaches: a recovery may forget it, and no disk is left with its blocks.
+    pub(super) fn propose_unused_volume(&mut self, by: u64) {
+        self.propose_named(UNUSED, by);
+    }
+
+    fn propose_named(&mut self, prefix: &str, peer: u64) {
         self.services().names += 1;
-        let name = format!("v{}", self.services().names);
+        let name = format!("{prefix}{}", self.services().names);
         let size_bytes = self.plan.blocks_between(self.plan.blocks) * 4096;
         let (block_size, policy) = (512, PolicyId(1));
         let command = Command::CreateVolume { name, size_bytes, block_size, policy };
-        let peer = self.some_peer();
         self.propose(peer, command, After::Nothing);
     }
 
