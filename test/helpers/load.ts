@@ -5,6 +5,7 @@ import * as assert from 'uvu/assert'
 
 /** What clients waited for their writes, in milliseconds. */
 export interface WriteLatency {
+  p50Ms: number
   p99Ms: number
   maxMs: number
 }
@@ -41,8 +42,8 @@ export class Load {
   }
 
   /** Writes of 4 KiB; `latency` tells how long they took. */
-  static writes(uri: string, seconds: number): Load {
-    return new Load(uri, seconds, writing)
+  static writes(uri: string, seconds: number, more: readonly string[] = []): Load {
+    return new Load(uri, seconds, [...writing, ...more])
   }
 
   assertRunning(): void {
@@ -65,12 +66,18 @@ export class Load {
   /** Of the writes, at their end. */
   async latency(): Promise<WriteLatency> {
     await this.end()
+    return this.latencySoFar()
+  }
+
+  /** Of the writes, after `stop`. */
+  latencySoFar(): WriteLatency {
     // What comes before is for people.
     const { jobs } = JSON.parse(this.#text.slice(this.#text.indexOf('{'))) as {
       jobs: { write: { clat_ns: { max: number; percentile: Record<string, number> } } }[]
     }
     const { max, percentile } = jobs[0]!.write.clat_ns
-    return { p99Ms: percentile['99.000000']! / 1e6, maxMs: max / 1e6 }
+    const ms = (percent: number) => percentile[`${percent}.000000`]! / 1e6
+    return { p50Ms: ms(50), p99Ms: ms(99), maxMs: max / 1e6 }
   }
 
   kill(): void {

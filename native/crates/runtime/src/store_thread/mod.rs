@@ -13,6 +13,8 @@ mod routes;
 mod scrubs;
 mod slowness;
 mod stall;
+mod supply;
+mod turns;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +24,7 @@ use bytes::Bytes;
 use shoal_engine::member::{Member, MemberEvent, MemberOutput, ReplyTo};
 use shoal_store::{BadBlock, DiskIo, Output, Store};
 use shoal_types::buffer::BufferPool;
-use shoal_types::{DiskId, Reply};
+use shoal_types::{DiskId, Reply, Request};
 
 use fast_disk::FastDisk;
 use join_clock::JoinClock;
@@ -39,6 +41,7 @@ use scrubs::Scrubs;
 pub use scrubs::{SCRUB_EVERY_MS, ScrubOrder, ScrubProgress, ScrubResult};
 use slowness::Slowness;
 use stall::Stall;
+use supply::Supply;
 
 use crate::clock;
 use crate::disk::{DiskFile, port};
@@ -68,6 +71,7 @@ pub struct StoreThread {
     stall: Stall,
     latency: Latency,
     pace: Pace,
+    supply: Supply,
     slowness: Slowness,
     fast_disk: Option<FastDisk>,
     join_clock: JoinClock,
@@ -118,6 +122,7 @@ impl StoreThread {
             stall: Stall::default(),
             latency: Latency::default(),
             pace: Pace::new(parts.disk, parts.peer_pace),
+            supply: Supply::default(),
             slowness: Slowness::default(),
             fast_disk: None,
             join_clock: JoinClock::default(),
@@ -173,6 +178,7 @@ impl StoreThread {
             .chain(self.scrubs.wake_us())
             .chain(self.stall.due_us())
             .chain(self.pace.due_us(self.member.copying_bytes()))
+            .chain(self.supply.due_us())
             .chain(self.slowness.due_us());
         let due_us = store_us.into_iter().chain(others).min()?;
         Some(Duration::from_micros(due_us.saturating_sub(self.now_us).max(1)))
@@ -217,7 +223,7 @@ impl StoreThread {
         match message {
             StoreMessage::Request { port, owner, request_id, request } => {
                 let to = self.routes.insert(Route::Local { port, owner, request_id });
-                self.member_events.push(MemberEvent::Request { to, request });
+                self.on_request(to, request);
             }
             StoreMessage::Accepted(established) => {
                 self.conns.adopt(*established, &mut self.reactor, &mut self.conn_events);
@@ -249,6 +255,7 @@ impl StoreThread {
                 self.member_events.push(MemberEvent::DeleteLayer { volume, layer });
             }
             StoreMessage::Left { pg, epoch } => {
+                self.pace.forget(pg);
                 self.member_events.push(MemberEvent::Left { pg, epoch });
             }
             StoreMessage::ForgetLayer(layer) => {
@@ -282,6 +289,7 @@ impl StoreThread {
             self.ask_on();
             self.take_conn_events();
             self.take_link_events();
+            self.supply_on();
             let before = self.member_events.len();
             self.run_member();
             let moved = self.run_store();
@@ -300,13 +308,31 @@ impl StoreThread {
             match self.links.on_conn(self.now_us, event, &mut self.link_events) {
                 Some(ConnEvent::Request { conn, wire_id, request, .. }) => {
                     let to = self.routes.insert(Route::Remote { conn, wire_id });
-                    self.member_events.push(MemberEvent::Request { to, request });
+                    self.on_request(to, request);
                 }
                 Some(ConnEvent::Closed { conn, .. }) => self.routes.forget(conn),
                 Some(ConnEvent::Reply { .. } | ConnEvent::Service { .. }) | None => {}
             }
         }
         self.conn_events = events;
+    }
+
+    fn on_request(&mut self, to: ReplyTo, request: Request) {
+        if pace::copied_bytes(&request) > 0 {
+            return self.supply.push(to, request);
+        }
+        let is_of_client = matches!(request, Request::Write(_) | Request::Read { .. });
+        if is_of_client && self.pace.note_client(self.now_us) {
+            self.supply.note_client(self.now_us);
+        }
+        self.member_events.push(MemberEvent::Request { to, request });
+    }
+
+    /// Hands on what resyncs of others read here, as far as it may go now.
+    fn supply_on(&mut self) {
+        while let Some((to, request)) = self.supply.pop(self.now_us) {
+            self.member_events.push(MemberEvent::Request { to, request });
+        }
     }
 
     fn take_link_events(&mut self) {
@@ -367,6 +393,7 @@ impl StoreThread {
     }
 
     fn answer(&mut self, to: ReplyTo, reply: Reply) {
+        self.supply.answered(to, self.now_us);
         match self.routes.take(to) {
             Route::Local { port, owner, request_id } => {
                 let disk = self.disk;

@@ -1,11 +1,14 @@
 //! Holds back what a resync asks for. All groups of a store together copy so much at once: a client's write
 //! waits behind it, here and at the source. Data that only moves also goes at so many bytes per
-//! second into this disk, and into all disks of its peer; GROUPS THAT LACK COPIES DO NOT WAIT FOR THAT.
+//! second into this disk, and into all disks of its peer; GROUPS THAT LACK COPIES DO NOT WAIT FOR THAT. Beside
+//! clients both copy in [`Turns`].
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use shoal_types::{BLOCK_BYTES, DiskId, PgId, PgView, PolicyId, Request};
+use shoal_types::{BLOCK_BYTES, DiskId, PgEpoch, PgId, PgView, PolicyId, Request};
+
+use super::turns::Turns;
 
 /// What may go at once after a rest, in time at the set rate.
 const BURST_US: u64 = 100_000;
@@ -48,7 +51,7 @@ pub(super) struct Pace {
     peer: PeerPace,
     /// Groups that are filled here and have all their copies without it.
     moving: HashSet<PgId>,
-    /// What brings no blocks: nothing holds it back, for clients may wait until a session is open.
+    /// What copies no blocks: nothing holds it back, for clients may wait until a session is open.
     free: VecDeque<Ask>,
     /// Blocks of groups that lack copies.
     lacking: VecDeque<Ask>,
@@ -60,6 +63,9 @@ pub(super) struct Pace {
     under_way: (u64, u64),
     /// Of these, what does not count any more.
     stuck_bytes: u64,
+    turns: Turns,
+    /// Groups here that are being filled, and lack two copies or more.
+    urgent: HashSet<PgId>,
 }
 
 impl PeerPace {
@@ -104,6 +110,8 @@ impl Pace {
             held_bytes: 0,
             under_way: (0, 0),
             stuck_bytes: 0,
+            turns: Turns::default(),
+            urgent: HashSet::new(),
         }
     }
 
@@ -116,6 +124,11 @@ impl Pace {
     pub fn note(&mut self, views: &[PgView]) {
         for view in views {
             let width = self.widths.get(&view.pg.policy).copied().unwrap_or(u8::MAX);
+            let is_short = view.in_sync.len() + 2 <= usize::from(width);
+            match is_short && view.joining.is_some() && view.members.contains(&self.own) {
+                true => self.urgent.insert(view.pg),
+                false => self.urgent.remove(&view.pg),
+            };
             let joins = view.joining.is_some_and(|joining| joining.disk == self.own);
             if joins && view.in_sync.len() >= usize::from(width) {
                 self.moving.insert(view.pg);
@@ -126,16 +139,29 @@ impl Pace {
         }
     }
 
+    /// This disk is no member of it any more.
+    pub fn forget(&mut self, pg: PgId) {
+        self.urgent.remove(&pg);
+    }
+
+    /// Whether copies give way to it. NOT WHILE A GROUP IS CLOSE TO BEING LOST: that is worse than waiting.
+    pub fn note_client(&mut self, now_us: u64) -> bool {
+        if self.urgent.is_empty() {
+            self.turns.note_client(now_us);
+        }
+        self.urgent.is_empty()
+    }
+
     pub fn push(&mut self, ask: Ask) {
-        self.held_bytes += bytes(&ask.request);
+        self.held_bytes += copied_bytes(&ask.request);
         self.enqueue(ask);
     }
 
     fn enqueue(&mut self, ask: Ask) {
         let queue = match &ask.request {
+            request if copied_bytes(request) == 0 => &mut self.free,
             Request::CopyRead { pg, .. } if self.moving.contains(pg) => &mut self.spare,
-            Request::CopyRead { .. } => &mut self.lacking,
-            _ => &mut self.free,
+            _ => &mut self.lacking,
         };
         queue.push_back(ask);
     }
@@ -151,7 +177,8 @@ impl Pace {
             return None;
         }
         let ask = self.lacking.pop_front().or_else(|| self.pop_spare(now_us))?;
-        self.held_bytes -= bytes(&ask.request);
+        self.held_bytes -= copied_bytes(&ask.request);
+        self.turns.take(now_us, copied_bytes(&ask.request));
         Some(ask)
     }
 
@@ -164,11 +191,14 @@ impl Pace {
         } else if now_us >= since_us + STUCK_US {
             self.stuck_bytes = bytes;
         }
+        if bytes <= self.stuck_bytes {
+            self.turns.end(now_us);
+        }
     }
 
     fn pop_spare(&mut self, now_us: u64) -> Option<Ask> {
         let ask = self.spare.pop_front()?;
-        let cost = bytes(&ask.request);
+        let cost = copied_bytes(&ask.request);
         self.bucket.take(now_us, cost);
         self.peer.with(|bucket| bucket.take(now_us, cost));
         Some(ask)
@@ -187,15 +217,17 @@ impl Pace {
             return Some(self.under_way.1 + STUCK_US);
         }
         if !self.lacking.is_empty() {
-            return Some(0);
+            return Some(self.turns.due_us());
         }
-        Some(self.bucket.free_at_us().max(self.peer.with(|bucket| bucket.free_at_us())))
+        let rates_us = self.bucket.free_at_us().max(self.peer.with(|bucket| bucket.free_at_us()));
+        Some(rates_us.max(self.turns.due_us()))
     }
 }
 
-/// That the answer brings, for each block that is copied.
-fn bytes(request: &Request) -> u64 {
+/// That the answer brings to a resync. The repair of a block is none.
+pub(super) fn copied_bytes(request: &Request) -> u64 {
     match request {
+        Request::CopyRead { join_at: PgEpoch::ZERO, .. } => 0,
         Request::CopyRead { blocks, .. } => u64::from(*blocks) * BLOCK_BYTES as u64,
         _ => 0,
     }
@@ -203,8 +235,8 @@ fn bytes(request: &Request) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use shoal_types::LayerId;
     use shoal_types::pg::Joining;
-    use shoal_types::{LayerId, PgEpoch};
 
     use super::*;
 
@@ -309,6 +341,32 @@ mod tests {
         (0..20).for_each(|i| pace.push(ask(i, 32)));
         let mut open = |now_us| (0..20).filter(|_| pace.pop(now_us, copying).is_some()).count();
         assert_eq!([open(5), open(STUCK_US - 1), open(2 * STUCK_US)], [8, 0, 8]);
+    }
+
+    #[test]
+    fn beside_clients_it_copies_in_turns_unless_a_group_lacks_two_copies() {
+        let mut pace = pace(0, &PeerPace::default());
+        let ask_bytes = 32 * BLOCK_BYTES as u64;
+        (0..20).for_each(|_| pace.push(ask(2, 32)));
+        let open = |pace: &mut Pace, now_us, stored: u64| {
+            pace.note_client(now_us);
+            (0..20).filter(|_| pace.pop(now_us, (20 - stored) * ask_bytes).is_some()).count()
+        };
+        assert_eq!(open(&mut pace, 1_000, 0), 2);
+        assert_eq!(open(&mut pace, 3_000, 2), 0, "it rests");
+        assert_eq!(open(&mut pace, 5_000, 2), 2);
+        pace.note(&[PgView { members: vec![DiskId(1), DiskId(2), OWN], ..view(2, 1) }]);
+        assert_eq!(open(&mut pace, 100_000, 4), 8);
+    }
+
+    #[test]
+    fn a_repair_waits_behind_no_resync() {
+        let mut pace = pace(0, &PeerPace::default());
+        (0..20).for_each(|_| pace.push(ask(2, 32)));
+        let (pg, join_at, layer) = (pg(2), PgEpoch::ZERO, LayerId(1));
+        let request = Request::CopyRead { pg, join_at, layer, block: 0, blocks: 1 };
+        pace.push(Ask { disk: DiskId(1), request_id: 99, request });
+        assert_eq!(pace.pop(0, 0).unwrap().request_id, 99);
     }
 
     #[test]
