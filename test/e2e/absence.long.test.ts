@@ -3,7 +3,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../helpers/before.ts'
-import { fio, type StatusResult, tool } from '../helpers/demo-cluster.ts'
+import { fio, tool } from '../helpers/demo-cluster.ts'
 import { MovingCluster, membersByDisk } from '../helpers/moving.ts'
 import { openClient } from '../helpers/nbd-client.ts'
 import { sleep } from '../helpers/sleep.ts'
@@ -23,7 +23,7 @@ before(absence, async () => {
   await demo.up('--peers', '4')
   await demo.json('p1', 'cluster', 'set', '--rebuild-after', `${rebuildAfterMs}ms`)
   await fio({ uri: demo.uri, rw: 'write', more: [...kept, '--do_verify=0'] })
-  await whole()
+  await demo.waitHealthy(limitMs)
 })
 absence.after(() => demo.down())
 
@@ -103,7 +103,7 @@ absence('ok-to-stop and safe-to-remove say what comes true', async () => {
   assert.is(await waiting, true)
   client.close()
   await demo.act('start', 'p3')
-  await whole()
+  await demo.waitHealthy(limitMs)
   const reads = blocksOfAll.flatMap(block => ['-c', `read -P 9 ${block * 4096} 4k`])
   await tool('qemu-io', '-f', 'raw', ...reads, demo.uri)
 })
@@ -119,7 +119,7 @@ absence('a disk whose copies are the last ones is never said to be safe', async 
   const refused = await demo.shoal('p1', 'disk', 'remove', `${last}`, '--confirm', `${last}`)
   assert.is.not(refused.code, 0)
   for (const name of ['p3', 'p4']) await demo.act('start', name)
-  await whole()
+  await demo.waitHealthy(limitMs)
   await fio({ uri: demo.uri, rw: 'read', more: ['--offset=16M', '--size=16M', '--bs=256k'] })
 })
 
@@ -129,13 +129,6 @@ const blocksOfAll = Array.from({ length: 256 }, (_, index) => index * 16)
 async function writeAll(client: Awaited<ReturnType<typeof openClient>>): Promise<boolean> {
   for (const block of blocksOfAll) if (!(await client.write(block * 4096, 9))) return false
   return true
-}
-
-/** A loaded machine may have made one disk slower than the others, and that stays to be seen. */
-function whole() {
-  const isWell = (code: string) => code === 'disk_slower_than_class'
-  const allWell = ({ reasons }: StatusResult) => reasons.every(reason => isWell(reason.code))
-  return demo.waitFor('all is well', allWell, limitMs)
 }
 
 async function untilLeft(disk: number): Promise<void> {
@@ -151,7 +144,7 @@ async function takenBack(name: string, disk: number): Promise<void> {
     return membersByDisk(await demo.map()).get(disk)! > 0
   })
   await demo.settle(limitMs, 2)
-  await whole()
+  await demo.waitHealthy(limitMs)
 }
 
 async function okToStop(name: string): Promise<Check> {

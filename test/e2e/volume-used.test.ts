@@ -5,6 +5,7 @@ import * as assert from 'uvu/assert'
 import { poll } from '../../src/common/clock.ts'
 import { before } from '../helpers/before.ts'
 import { DemoCluster, fio } from '../helpers/demo-cluster.ts'
+import { isWell } from '../helpers/is-well.ts'
 
 interface Shown {
   used: number | null
@@ -35,7 +36,7 @@ used('every peer says the same', async () => {
 
 used('what is counted without a peer that is away is called an estimate', async () => {
   await demo.act('kill', 'p5')
-  await demo.waitFor('a warning', ({ health }) => health !== 'ok', 30_000)
+  await demo.waitFor('a warning', status => !isWell(status), 30_000)
   const shown = await demo.json<Shown>('p1', 'volume', 'show', 'demo')
   assert.ok(shown.used! > 0 && shown.used_is_estimate)
 })

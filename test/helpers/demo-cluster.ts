@@ -13,6 +13,7 @@ import { startPeer, stopPeer } from '../../src/demo/peer-process.ts'
 import type { DemoPeer } from '../../src/demo/plan.ts'
 import { apiOf } from './api.ts'
 import { unmountBelow } from './faulty-disk.ts'
+import { isWell } from './is-well.ts'
 import { type Ran, runShoal } from './run-shoal.ts'
 
 const run = promisify(execFile)
@@ -122,7 +123,7 @@ export class DemoCluster {
   }
 
   waitHealthy(limitMs = 60_000): Promise<StatusResult> {
-    return this.waitFor('health ok', status => status.health === 'ok', limitMs)
+    return this.waitFor('health ok', isWell, limitMs)
   }
 
   /** Until the cluster has one of this code: events are told a moment after what they tell of. */
@@ -138,7 +139,7 @@ export class DemoCluster {
       const isFolded = async () => {
         const all = await apiOf(this.peer(peer).server).call('disk.list')
         const own = all.filter(disk => disk.peer === peer)
-        return own.every(disk => disk.stats?.data_log_used === 0) || undefined
+        return own.every(disk => disk.stats?.memory_dirty === 0) || undefined
       }
       if (!(await poll(60_000, pollMs, isFolded))) throw new Error(`${peer} does not fold its log`)
     }

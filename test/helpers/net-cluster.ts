@@ -1,5 +1,6 @@
 // Peers in network namespaces of their own, joined by a bridge: what a test cuts is cut by the
 // kernel, in one direction or in both. Needs root. It is taken down however the test ends.
+
 import { execFileSync, spawn } from 'node:child_process'
 import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -16,6 +17,7 @@ import {
 import type { DiskClass } from '../../src/data/state.ts'
 import { apiOf, retried } from './api.ts'
 import { clearDeadRuns, tagOf } from './dead-runs.ts'
+import { isWell } from './is-well.ts'
 import { shoalPath } from './run-shoal.ts'
 import { sleep } from './sleep.ts'
 
@@ -218,7 +220,7 @@ export class NetCluster {
     const end = Date.now() + limitMs
     for (;;) {
       const status = await retried(limitMs, () => api.call('status.show'))
-      if (status.health === 'ok') return
+      if (isWell(status)) return
       if (Date.now() > end)
         throw new Error(`not healthy after ${limitMs} ms: ${JSON.stringify(status)}`)
       await sleep(200)

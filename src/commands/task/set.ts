@@ -12,7 +12,7 @@ export default class TaskSet extends ShoalCommand {
     'A member is one copy of one placement group. The limits count members that fill up at the same ' +
     'time; eight that were away and only catch up count as one. The setting reconcile.joins_max of ' +
     'the peer that leads is an upper bound for all of them. ' +
-    'Rates are what groups that have all their copies may move; those that lack copies are never held back.'
+    'Rates are what groups that have all their copies may move; they never hold back those that lack copies.'
   static override examples = [
     '<%= config.bin %> task set rebalance --per-disk 1 --total 8',
     '<%= config.bin %> task set rebalance --disk-rate 50MiB --peer-rate 200MiB',

@@ -7,6 +7,8 @@ use crate::disk::port::DiskOp;
 const SAMPLES: usize = 127;
 /// Fewer say nothing.
 const SAMPLES_MIN: usize = 32;
+/// Once there are enough, from one to the next: a busy moment is not what is usual, and would be shown for long.
+const APART_US: u64 = 100_000;
 /// Larger commands measure the bandwidth.
 const SMALL_BYTES: usize = 64 << 10;
 /// What the disk did longer ago says nothing of today.
@@ -54,6 +56,9 @@ impl Latency {
 
 impl Window {
     fn add(&mut self, took_us: u64, now_us: u64) {
+        if self.taken >= SAMPLES_MIN && now_us < self.newest_us + APART_US {
+            return;
+        }
         self.samples[self.taken % SAMPLES] = u32::try_from(took_us).unwrap_or(u32::MAX);
         self.taken += 1;
         self.newest_us = now_us;
@@ -77,20 +82,17 @@ mod tests {
     #[test]
     fn the_middle_of_the_newest() {
         let mut window = Window::default();
-        for i in 0..SAMPLES_MIN as u64 - 1 {
-            window.add(100, i);
-        }
+        let at = |i: u64| i * APART_US;
+        (0..SAMPLES_MIN as u64 - 1).for_each(|i| window.add(100, i));
         assert_eq!(window.median(31), 0, "too few");
-        for i in 31..200 {
-            window.add(if i % 3 == 0 { 50_000 } else { 200 }, i);
-        }
-        assert_eq!(window.median(200), 200, "outliers do not move it");
-        for i in 200..400 {
-            window.add(10_000, i);
-        }
-        assert_eq!(window.median(400), 10_000);
-        assert_eq!(window.median(400 + STALE_US), 0, "too long ago");
-        window.add(u64::MAX, 500);
-        assert_eq!(window.median(500), 10_000);
+        (31..200).for_each(|i| window.add(if i % 3 == 0 { 50_000 } else { 200 }, at(i)));
+        assert_eq!(window.median(at(200)), 200, "outliers do not move it");
+        (0..1_000).for_each(|i| window.add(3_000, at(200) + i * 1_000));
+        assert_eq!(window.median(at(210)), 200, "nor does one bad second");
+        (210..400).for_each(|i| window.add(10_000, at(i)));
+        assert_eq!(window.median(at(400)), 10_000);
+        assert_eq!(window.median(at(400) + STALE_US), 0, "too long ago");
+        window.add(u64::MAX, at(500));
+        assert_eq!(window.median(at(500)), 10_000);
     }
 }

@@ -35,7 +35,7 @@ use lost::LostCopies;
 pub use message::{StoreMessage, StoreNotice, StoreReport};
 pub use open::{RING_ENTRIES, begin, format, recover};
 use pace::{Ask, Pace};
-pub use pace::{PaceOrder, PeerPace};
+pub use pace::{PaceOrder, PeerPace, Width};
 use routes::{Route, Routes};
 use scrubs::Scrubs;
 pub use scrubs::{SCRUB_EVERY_MS, ScrubOrder, ScrubProgress, ScrubResult};
@@ -255,7 +255,6 @@ impl StoreThread {
                 self.member_events.push(MemberEvent::DeleteLayer { volume, layer });
             }
             StoreMessage::Left { pg, epoch } => {
-                self.pace.forget(pg);
                 self.member_events.push(MemberEvent::Left { pg, epoch });
             }
             StoreMessage::ForgetLayer(layer) => {

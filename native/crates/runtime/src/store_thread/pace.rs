@@ -23,7 +23,25 @@ pub struct PaceOrder {
     /// Bytes per second; 0: no bound.
     pub disk_rate: u64,
     pub peer_rate: u64,
-    pub widths: BTreeMap<PolicyId, u8>,
+    pub widths: BTreeMap<PolicyId, Width>,
+}
+
+/// Of a policy's groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Width {
+    pub whole: u8,
+    pub min_in_sync: u8,
+}
+
+impl Width {
+    /// Of a policy that is not known yet: nothing is held back.
+    const UNKNOWN: Self = Self { whole: u8::MAX, min_in_sync: 1 };
+
+    /// Writes wait for a group with so few in sync, or it is down to its last copy, or lacks two.
+    fn is_urgent(self, in_sync: usize) -> bool {
+        let lacks = usize::from(self.whole).saturating_sub(in_sync);
+        in_sync < usize::from(self.min_in_sync) || lacks >= 2 || (lacks == 1 && in_sync == 1)
+    }
 }
 
 /// One bound for all stores of a process.
@@ -46,7 +64,7 @@ pub(super) struct Ask {
 
 pub(super) struct Pace {
     own: DiskId,
-    widths: BTreeMap<PolicyId, u8>,
+    widths: BTreeMap<PolicyId, Width>,
     bucket: Bucket,
     peer: PeerPace,
     /// Groups that are filled here and have all their copies without it.
@@ -64,7 +82,7 @@ pub(super) struct Pace {
     /// Of these, what does not count any more.
     stuck_bytes: u64,
     turns: Turns,
-    /// Groups here that are being filled, and lack two copies or more.
+    /// Groups here that are being filled, and cannot wait.
     urgent: HashSet<PgId>,
 }
 
@@ -117,20 +135,21 @@ impl Pace {
 
     pub fn set(&mut self, order: PaceOrder) {
         self.widths = order.widths;
+        self.urgent.retain(|pg| self.widths.contains_key(&pg.policy));
         self.bucket.set(order.disk_rate);
     }
 
     /// A group that lost a copy meanwhile stops waiting.
     pub fn note(&mut self, views: &[PgView]) {
         for view in views {
-            let width = self.widths.get(&view.pg.policy).copied().unwrap_or(u8::MAX);
-            let is_short = view.in_sync.len() + 2 <= usize::from(width);
-            match is_short && view.joining.is_some() && view.members.contains(&self.own) {
+            let width = self.widths.get(&view.pg.policy).copied().unwrap_or(Width::UNKNOWN);
+            let is_urgent = width.is_urgent(view.in_sync.len());
+            match is_urgent && view.joining.is_some() && view.members.contains(&self.own) {
                 true => self.urgent.insert(view.pg),
                 false => self.urgent.remove(&view.pg),
             };
             let joins = view.joining.is_some_and(|joining| joining.disk == self.own);
-            if joins && view.in_sync.len() >= usize::from(width) {
+            if joins && view.in_sync.len() >= usize::from(width.whole) {
                 self.moving.insert(view.pg);
             } else if self.moving.remove(&view.pg) {
                 let spare = std::mem::take(&mut self.spare);
@@ -139,12 +158,7 @@ impl Pace {
         }
     }
 
-    /// This disk is no member of it any more.
-    pub fn forget(&mut self, pg: PgId) {
-        self.urgent.remove(&pg);
-    }
-
-    /// Whether copies give way to it. NOT WHILE A GROUP IS CLOSE TO BEING LOST: that is worse than waiting.
+    /// Whether copies give way to it. NOT WHILE A GROUP IS URGENT: its loss is worse than a wait.
     pub fn note_client(&mut self, now_us: u64) -> bool {
         if self.urgent.is_empty() {
             self.turns.note_client(now_us);
@@ -189,6 +203,9 @@ impl Pace {
             self.under_way = (bytes, now_us);
             self.stuck_bytes = self.stuck_bytes.min(bytes);
         } else if now_us >= since_us + STUCK_US {
+            self.stuck_bytes = bytes;
+        }
+        if self.turns.give_up_late(now_us) {
             self.stuck_bytes = bytes;
         }
         if bytes <= self.stuck_bytes {
@@ -261,7 +278,7 @@ mod tests {
 
     fn pace(disk_rate: u64, peer: &PeerPace) -> Pace {
         let mut pace = Pace::new(OWN, peer.clone());
-        let widths = [(PolicyId(1), 3)].into();
+        let widths = [(PolicyId(1), Width { whole: 3, min_in_sync: 2 })].into();
         pace.set(PaceOrder { disk_rate, peer_rate: 0, widths });
         pace.note(&[view(1, 3), view(2, 2)]);
         pace
@@ -357,6 +374,26 @@ mod tests {
         assert_eq!(open(&mut pace, 5_000, 2), 2);
         pace.note(&[PgView { members: vec![DiskId(1), DiskId(2), OWN], ..view(2, 1) }]);
         assert_eq!(open(&mut pace, 100_000, 4), 8);
+    }
+
+    #[test]
+    fn what_writes_wait_for_is_urgent_and_so_is_a_last_copy() {
+        let urgent = |whole, min_in_sync, in_sync| Width { whole, min_in_sync }.is_urgent(in_sync);
+        assert!(urgent(3, 3, 2) && urgent(2, 1, 1) && urgent(5, 2, 3));
+        assert!(!urgent(3, 2, 2) && !urgent(1, 1, 1));
+    }
+
+    #[test]
+    fn a_source_that_stands_still_makes_one_turn_long_and_not_all() {
+        let mut pace = pace(0, &PeerPace::default());
+        let ask_bytes = 32 * BLOCK_BYTES as u64;
+        (0..20).for_each(|_| pace.push(ask(2, 32)));
+        let mut open = |now_us, stored: u64| {
+            pace.note_client(now_us);
+            (0..20).filter(|_| pace.pop(now_us, (20 - stored) * ask_bytes).is_some()).count()
+        };
+        assert_eq!([open(1_000, 0), open(6_000, 1), open(1_001_000, 1)], [2, 0, 2]);
+        assert_eq!([open(1_002_000, 3), open(1_003_000, 3)], [0, 2]);
     }
 
     #[test]

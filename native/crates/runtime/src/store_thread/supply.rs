@@ -30,8 +30,12 @@ impl Supply {
     pub fn pop(&mut self, now_us: u64) -> Option<(ReplyTo, Request)> {
         self.due_us().filter(|due_us| *due_us <= now_us)?;
         let (to, request) = self.held.pop_front()?;
-        if self.turns.take(now_us, copied_bytes(&request)) {
-            self.served.push(to);
+        if self.turns.give_up_late(now_us) {
+            self.served.clear();
+        }
+        match self.turns.take(now_us, copied_bytes(&request)) {
+            true => self.served.push(to),
+            false => self.served.clear(),
         }
         Some((to, request))
     }
@@ -76,10 +80,10 @@ mod tests {
         assert_eq!(served(&mut supply, 1_000), [0, 1]);
         supply.answered(ReplyTo(0), 2_000);
         supply.answered(ReplyTo(77), 2_500);
-        assert_eq!(served(&mut supply, 9_000), [], "the turn is not over");
+        assert!(served(&mut supply, 9_000).is_empty(), "the turn is not over");
         supply.answered(ReplyTo(1), 9_000);
         assert_eq!(supply.due_us(), Some(17_000));
-        assert_eq!(served(&mut supply, 16_999), []);
+        assert!(served(&mut supply, 16_999).is_empty());
         assert_eq!(served(&mut supply, 17_000), [2, 3]);
     }
 
@@ -95,11 +99,13 @@ mod tests {
 
     #[test]
     fn a_turn_that_never_ends_starves_nobody() {
-        let mut supply = asked(4);
+        let mut supply = asked(6);
         let mut at = |now_us| {
             supply.note_client(now_us);
             served(&mut supply, now_us).len()
         };
         assert_eq!([at(1_000), at(900_000), at(1_001_000)], [2, 0, 2]);
+        [2, 3].into_iter().for_each(|to| supply.answered(ReplyTo(to), 1_002_000));
+        assert_eq!(supply.due_us(), Some(1_003_000), "nor does it hold up later ones");
     }
 }

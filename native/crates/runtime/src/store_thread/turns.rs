@@ -36,9 +36,13 @@ impl Turns {
         due_us.min(self.clients_until_us)
     }
 
+    /// Whether a turn was given up: what it still waits for must not hold up the next ones.
+    pub fn give_up_late(&mut self, now_us: u64) -> bool {
+        self.turn.take_if(|turn| now_us >= turn.begun_us + TURN_US_MAX).is_some()
+    }
+
     /// Whether that is part of a turn: not without clients.
     pub fn take(&mut self, now_us: u64, bytes: u64) -> bool {
-        self.turn.take_if(|turn| now_us >= turn.begun_us + TURN_US_MAX);
         self.turn.get_or_insert(Turn { begun_us: now_us, bytes: 0 }).bytes += bytes;
         self.turn.take_if(|_| now_us >= self.clients_until_us);
         self.turn.is_some()
@@ -47,7 +51,7 @@ impl Turns {
     /// Nothing is under way any more.
     pub fn end(&mut self, now_us: u64) {
         if let Some(Turn { begun_us, .. }) = self.turn.take() {
-            self.rest_until_us = now_us + now_us.saturating_sub(begun_us);
+            self.rest_until_us = now_us + now_us.saturating_sub(begun_us).min(TURN_US_MAX);
         }
     }
 }

@@ -4,7 +4,7 @@ use shoal_meta::state::ClusterState;
 
 use super::Supervisor;
 use crate::ring::Sender;
-use crate::store_thread::{PaceOrder, PeerPace, StoreMessage};
+use crate::store_thread::{PaceOrder, PeerPace, StoreMessage, Width};
 
 #[derive(Default)]
 pub struct PaceBook {
@@ -33,7 +33,9 @@ impl Supervisor {
 
 fn order_of(state: &ClusterState) -> PaceOrder {
     let rates = state.move_rates();
-    let width = |policy: &shoal_meta::state::Policy| (policy.id, policy.redundancy.width());
+    let width = |policy: &shoal_meta::state::Policy| {
+        (policy.id, Width { whole: policy.redundancy.width(), min_in_sync: policy.min_in_sync })
+    };
     let widths = state.policies().values().map(width).collect();
     PaceOrder { disk_rate: rates.disk_rate, peer_rate: rates.peer_rate, widths }
 }
