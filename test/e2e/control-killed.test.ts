@@ -17,7 +17,7 @@ control.after(() => demo.down())
 control('killed and frozen under load: I/O goes on, and control attaches again', async () => {
   const { pid, data_pid } = demo.peer('p1')
   await untilServed(apiOf(demo.peer('p1').server), 'demo', 60_000)
-  const [before, downsBefore] = [await served(), await downs()]
+  const before = await served()
   const load = Load.verified(demo.uri, 18)
   const frozen = [pid!, demo.peer('p2').pid!]
   await pause(frozen)
@@ -33,7 +33,7 @@ control('killed and frozen under load: I/O goes on, and control attaches again',
   await load.end()
   await demo.waitHealthy()
   assert.equal(await served(), before, 'it was not attached anew')
-  assert.equal(await downs(), downsBefore, 'nobody was taken for dead')
+  assert.equal(await downs(), [], 'nobody was taken for dead')
 })
 
 control('a data process that dies is started again, and the volume comes back', async () => {

@@ -96,7 +96,7 @@ for (const signal of ['SIGTERM', 'SIGINT'] as const) {
     const since = performance.now()
     assert.equal(await ended, [0, null])
     // Nothing is left to do, however busy the machine: a library's timer kept it for up to 5 s once.
-    assert.ok(performance.now() - since < 3_000, `${performance.now() - since} ms`)
+    assert.ok(performance.now() - since < 1_000, `${performance.now() - since} ms`)
     assert.not(isAlive(data))
     await demo.act('start', 'p3')
   })

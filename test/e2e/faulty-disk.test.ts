@@ -60,8 +60,8 @@ faulty('a disk that answers nothing is out in time, and comes back by itself', a
   ])
   disk!.resume()
   const longest = (await load.latency()).maxMs
-  // Clients wait for its detection, not for its return; how long that is, `npm run bench:stalls` measures.
-  assert.ok(longest < 8_000, `the longest write took ${longest} ms`)
+  // What clients wait for is its detection, with room for a machine that is busy with other tests.
+  assert.ok(longest < 5_000, `the longest write took ${longest} ms`)
   await demo.waitHealthy(90_000)
   await demo.event('disk_stalled')
   const slow = await apiOf(demo.peer('p1').server).text('/v1/slow')

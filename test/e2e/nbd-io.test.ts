@@ -107,7 +107,7 @@ nbd('bench measures without a client, and writes over nobody', async () => {
     )
   for (const rw of ['randread', 'read']) {
     const read = await bench('--rw', rw, '--depth', '8')
-    assert.ok(read.requests >= 8 && read.p50_us > 0 && read.p50_us <= read.max_us, rw)
+    assert.ok(read.requests > 8 && read.p50_us > 0 && read.p50_us <= read.max_us, rw)
   }
   const write = ['--rw', 'write', '--block-size', '1MiB', '--depth', '4', '--confirm', 'copy']
   const { uri } = await demo.json<{ uri: string }>('p1', 'export', 'create', 'copy', '--nbd')
@@ -115,8 +115,8 @@ nbd('bench measures without a client, and writes over nobody', async () => {
   const refused = await bench(...write).then(() => 'written', String)
   client.close()
   assert.match(refused, /has NBD clients/)
-  const written = await poll(60_000, 100, () => bench(...write).catch(() => undefined))
-  assert.ok(written!.requests >= 4)
+  const written = await poll(10_000, 100, () => bench(...write).catch(() => undefined))
+  assert.ok(written!.requests > 4)
 })
 
 nbd('a bench that writes ends when a client comes, or when it is interrupted', async () => {
@@ -141,7 +141,7 @@ nbd('a bench that writes ends when a client comes, or when it is interrupted', a
   const interrupted = spawn(shoalPath, args, { env, stdio: 'ignore' })
   assert.ok(await poll(30_000, 20, isRunning))
   interrupted.kill('SIGINT')
-  assert.ok(await poll(60_000, 100, async () => (await bench(1)) === 'measured' || undefined))
+  assert.ok(await poll(10_000, 100, async () => (await bench(1)) === 'measured' || undefined))
 })
 
 nbd('what was done is counted, for each volume and disk', async () => {

@@ -62,6 +62,7 @@ scrub('a store whose metadata is damaged is filled anew from the others', async 
   const { path } = await diskOf('p3')
   await demo.act('kill', 'p3')
   spoilRoots(path)
+  await demo.waitFor('a warning', status => status.health === 'warn', 30_000)
   await demo.act('start', 'p3')
   await demo.event('store_rebuilt')
   await demo.waitHealthy(90_000)

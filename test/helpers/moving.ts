@@ -54,7 +54,7 @@ export class MovingCluster extends DemoCluster {
     let atRest = 0
     while (Date.now() < end) {
       const map = (await api.call('cluster.map')) as unknown as MapView
-      await this.#look(map, copies, peer)
+      this.#look(map, copies)
       left = (await api.call('task.list')).filter(task => task.kind === 'rebalance' || isOpen(task))
       const isWhole = map.policies.every(policy => policy.pgs.every(pg => isSettled(pg, width)))
       atRest = left.length === 0 && isWhole ? atRest + 1 : 0
@@ -64,31 +64,12 @@ export class MovingCluster extends DemoCluster {
     throw new Error(`it did not come to rest within ${limitMs} ms: ${JSON.stringify(left)}`)
   }
 
-  /** On a busy machine a disk may stall, and is rightly put out: no move gave that copy up. */
-  async #look(map: MapView, copies: number, peer: string): Promise<void> {
-    const short = map.policies.flatMap(one => one.pgs).filter(pg => pg.in_sync.length < copies)
-    if (short.length === 0) return
-    const failed = await this.#failedDisks(map, peer)
-    for (const { index, members, in_sync } of short) {
-      const lost = members.filter(disk => !in_sync.includes(disk) && failed.includes(disk))
-      assert.ok(
-        in_sync.length + lost.length >= copies,
-        `group ${index} was left with disks ${in_sync}`,
-      )
+  #look(map: MapView, copies: number): void {
+    for (const policy of map.policies) {
+      for (const { index, in_sync } of policy.pgs) {
+        assert.ok(in_sync.length >= copies, `group ${index} was left with disks ${in_sync}`)
+      }
     }
-  }
-
-  async #failedDisks(map: MapView, peer: string): Promise<number[]> {
-    const events = await apiOf(this.peer(peer).server).call('event.list')
-    const faults = events.filter(
-      one => one.code === 'member_removed' && !one.message.endsWith('as ordered'),
-    )
-    const subjects = new Set(faults.map(one => one.subject))
-    const idOf = (name: string) => map.peers.find(one => one.name === name)?.id
-    const failed = map.disks.filter(
-      ({ id, peer }) => subjects.has(`disk ${id}`) || subjects.has(`peer ${idOf(peer)}`),
-    )
-    return failed.map(disk => disk.id)
   }
 }
 
