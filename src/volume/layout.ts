@@ -23,6 +23,7 @@ export interface GroupLayout {
   extents: number
   disks: number[]
   in_sync: number[]
+  joining: number | null
 }
 
 export interface VolumeLayout {
@@ -41,11 +42,12 @@ export async function layoutOf(state: ClusterState, volume: VolumeRecord): Promi
   const counts = await countExtents(volume.lineage, extents, volume.pg_count)
   const groups = policy.pgs
     .filter(pg => counts[pg.index]! > 0)
-    .map(({ index, members, in_sync }) => ({
+    .map(({ index, members, in_sync, joining }) => ({
       index,
       extents: counts[index]!,
       disks: members,
       in_sync,
+      joining: joining?.disk ?? null,
     }))
   return {
     volume: volume.name,

@@ -1,18 +1,24 @@
 // What it costs to bring a peer up to date that was away while part of a volume changed: the time by
-// what changed, and what clients wait for meanwhile. `bin/with-node test/bench/resync.ts`
+// what changed, and what clients wait for meanwhile.
+// `bin/with-node test/bench/resync.ts [time] [writes] [reads] [apart]`
+import { mkdtempSync, rmSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
 import { poll } from '../../src/common/clock.ts'
 import { envName } from '../../src/common/config.ts'
 import { apiOf } from '../helpers/api.ts'
 import { DemoCluster, type StatusResult, tool } from '../helpers/demo-cluster.ts'
-import { Load, type WriteLatency } from '../helpers/load.ts'
+import { type Latency, Load } from '../helpers/load.ts'
+import { StealWatch } from './steal-watch.ts'
 
 const volumeMiB = 1024
 /** The first one shows what coming back takes by itself. */
 const percents = [0, 1, 5, 25, 50, 100]
 const quietSeconds = 8
 const underLoadPercent = 25
-const rounds = 3
+const rounds = 5
 const demo = new DemoCluster()
+const memory = mkdtempSync('/dev/shm/shoal-bench-')
+let isApart = false
 
 interface Resync {
   seconds: number
@@ -26,31 +32,91 @@ async function main(): Promise<void> {
   await demo.up('--disk-size', '3GiB', '--fill-disks')
   await fio('--rw=write', '--bs=1M', `--size=${volumeMiB}M`)
   console.log(`${volumeMiB} MiB written, three peers; one is away while blocks of 4 KiB change`)
+  if (isWanted('time')) await timeByChange()
+  if (isWanted('writes')) await beside('writes')
+  if (isWanted('reads')) await beside('reads')
+  if (isWanted('apart')) {
+    await setApart()
+    await beside('reads')
+  }
+}
+
+function isWanted(part: string): boolean {
+  return process.argv.length === 2 || process.argv.includes(part)
+}
+
+async function timeByChange(): Promise<void> {
   for (const percent of percents) {
     await away(percent)
     const { seconds, writtenMiB } = await back()
     console.log(`${percent} % changed: up to date after ${seconds} s, ${writtenMiB} MiB written`)
   }
-  console.log(`writes of 4 KiB, 4 in flight, before and while ${underLoadPercent} % are copied`)
-  for (let round = 0; round < rounds; round++) {
-    const quiet = await writes(quietSeconds).latency()
-    await away(underLoadPercent)
-    await demo.act('start', 'p3')
-    const load = writes(600)
-    const seconds = await untilHealthy()
-    await load.stop()
-    console.log(`${text(quiet)}; for ${seconds} s: ${text(load.latencySoFar())}`)
-  }
 }
 
-function text({ p50Ms, p99Ms, maxMs }: WriteLatency): string {
+async function beside(kind: 'reads' | 'writes'): Promise<void> {
+  console.log(`${kind} of 4 KiB, 4 in flight, before and while ${underLoadPercent} % are copied`)
+  const [watch, log] = [new StealWatch(isApart ? 'cpu0' : 'cpu'), join(memory, 'requests')]
+  const settings = [`--size=${volumeMiB}M`, '--thread', ...StealWatch.settings(log)]
+  if (isApart) settings.push('--cpus_allowed=0')
+  let [calmBefore, calmDuring]: [number[], number[]] = [[], []]
+  for (let round = 0; round < rounds; round++) {
+    await demo.folded()
+    const quiet = await Load[kind](demo.uri, quietSeconds, settings).latency()
+    calmBefore = calmBefore.concat(watch.undisturbed(log))
+    await away(underLoadPercent)
+    await demo.folded('p1', 'p2')
+    await demo.act('start', 'p3')
+    if (isApart) await pin()
+    const load = Load[kind](demo.uri, 600, settings)
+    const seconds = await untilHealthy(500)
+    await load.stop()
+    calmDuring = calmDuring.concat(watch.undisturbed(log))
+    const during = load.latencySoFar()
+    const times = (during.p99Ms / quiet.p99Ms).toFixed(1)
+    console.log(`${text(quiet)}; for ${seconds} s: ${text(during)}: ${times} times`)
+  }
+  watch.stop()
+  console.log(`while the host took no time: ${p99Text(calmBefore)}; during: ${p99Text(calmDuring)}`)
+}
+
+function p99Text(latenciesMs: number[]): string {
+  const p99 = latenciesMs.sort((a, b) => a - b)[Math.floor(latenciesMs.length * 0.99)]
+  return `p99 ${p99?.toFixed(2) ?? 'unknown'} ms of ${latenciesMs.length} requests`
+}
+
+/** As on a host of their own, the client and its data process share neither core nor disk with others. */
+async function setApart(): Promise<void> {
+  console.log('from here on the client and p1 have a core and the disk to themselves')
+  const disks = await apiOf(demo.peer('p1').server).call('disk.list')
+  for (const { peer, path } of disks.filter(disk => disk.peer !== 'p1')) {
+    await demo.act('stop', peer)
+    await tool('mv', path, join(memory, peer))
+    symlinkSync(join(memory, peer), path)
+    await demo.act('start', peer)
+    await demo.waitHealthy()
+  }
+  isApart = true
+  await pin()
+}
+
+async function pin(): Promise<void> {
+  const pids = demo.peers.flatMap(peer => [peer.pid, peer.data_pid])
+  for (const pid of [...pids, process.pid])
+    await tool('taskset', '-apc', pid === demo.peer('p1').data_pid ? '0' : '1', String(pid))
+}
+
+function text({ p50Ms, p99Ms, maxMs }: Latency): string {
   return `p50 ${p50Ms.toFixed(2)}, p99 ${p99Ms.toFixed(2)}, most ${maxMs.toFixed(0)} ms`
 }
 
 /** Seconds. */
-async function untilHealthy(): Promise<number> {
+async function untilHealthy(everyMs = 100): Promise<number> {
   const [api, begun] = [apiOf(demo.peer('p1').server), performance.now()]
-  await poll(300_000, 100, async () => (await api.call('status.show')).health === 'ok' || undefined)
+  await poll(
+    300_000,
+    everyMs,
+    async () => (await api.call('status.show')).health === 'ok' || undefined,
+  )
   return Math.round((performance.now() - begun) / 100) / 10
 }
 
@@ -85,10 +151,6 @@ async function back(): Promise<Resync> {
   return { seconds, writtenMiB: Math.round((committed_bytes + direct_bytes) / 2 ** 20) }
 }
 
-function writes(seconds: number): Load {
-  return Load.writes(demo.uri, seconds, [`--size=${volumeMiB}M`, '--thread'])
-}
-
 function fio(...settings: string[]): Promise<string> {
   return tool('fio', '--name=bench', '--ioengine=nbd', `--uri=${demo.uri}`, ...settings)
 }
@@ -97,4 +159,7 @@ function isAway(status: StatusResult): boolean {
   return status.peers.some(peer => peer.name === 'p3' && peer.state === 'down')
 }
 
-await main().finally(() => demo.down())
+await main().finally(async () => {
+  await demo.down()
+  rmSync(memory, { recursive: true })
+})

@@ -3,6 +3,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { DiskView } from '../../src/disk/disks.ts'
 import { before } from '../helpers/before.ts'
+import { assertSameAt } from '../helpers/copies.ts'
 import { DemoCluster } from '../helpers/demo-cluster.ts'
 import { FaultyDisk } from '../helpers/faulty-disk.ts'
 import { Load } from '../helpers/load.ts'
@@ -35,6 +36,7 @@ draining('is not filled again while it hangs, and is once it answers', async () 
   // Filled again, it held writes for 15 s and more.
   assert.ok(maxMs < 10_000, `the longest write took ${maxMs} ms`)
   await demo.waitFor('its copies are back', status => status.volumes.degraded === 0, 90_000)
+  await assertSameAt(demo, 'p3')
 })
 
 draining.run()

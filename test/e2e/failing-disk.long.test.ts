@@ -2,10 +2,12 @@
 // Nothing is lost: where no other disk may take its copies, it keeps them.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { poll } from '../../src/common/clock.ts'
 import type { DiskView } from '../../src/disk/disks.ts'
 import { before } from '../helpers/before.ts'
-import { DemoCluster, fio, type StatusResult } from '../helpers/demo-cluster.ts'
-import { flipBits } from '../helpers/disk-damage.ts'
+import { DemoCluster, fio, type StatusResult, tool } from '../helpers/demo-cluster.ts'
+import { cellsOf, flipBits } from '../helpers/disk-damage.ts'
+import { FaultyDisk } from '../helpers/faulty-disk.ts'
 import { pause, wake } from '../helpers/pause.ts'
 import { sleep } from '../helpers/sleep.ts'
 
@@ -14,10 +16,14 @@ const badBlocks = 24_000
 const data = ['--size=112M', '--bs=256k', '--iodepth=4']
 const failing = suite('failing disk')
 const demo = new DemoCluster()
+let unreadable: FaultyDisk | undefined
 before(failing, async () => {
   await demo.up()
 })
-failing.after(() => demo.down())
+failing.after(async () => {
+  await demo.down()
+  await unreadable?.end()
+})
 
 failing('a few bad blocks leave it in, with too many it is drained', async () => {
   await fio({ uri: demo.uri, rw: 'write', more: data })
@@ -39,6 +45,27 @@ failing('a few bad blocks leave it in, with too many it is drained', async () =>
   await fio({ uri: demo.uri, rw: 'read', more: data })
 })
 
+failing('so is one with more than 200 read errors', async () => {
+  await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x5a 0 64M', demo.uri)
+  await demo.folded('p2')
+  const { id, path } = (await disk('p2'))!
+  await demo.act('stop', 'p2')
+  const bad = cellsOf(path, 0x5a).filter((_, at) => at % 64 === 0)
+  unreadable = await FaultyDisk.over(
+    path,
+    bad.map(offset => ({ iotype: 'read', offset })),
+  )
+  await demo.act('start', 'p2')
+  await demo.waitFor('all copies', status => status.volumes.degraded === 0, 60_000)
+  await demo.json('p1', 'volume', 'scrub', 'demo', '--wait')
+  const isDrained = async () => (await disk('p2'))?.state === 'draining' || undefined
+  assert.ok(await poll(60_000, 200, isDrained), `disk ${id} stays in`)
+  assert.not.match(
+    await tool('qemu-io', '-f', 'raw', '-c', 'read -P 0x5a 0 64M', demo.uri),
+    /failed/,
+  )
+})
+
 /** With nowhere to go. */
 const isBlocked = ({ code }: { code: string }) => code === 'placement_blocked'
 
@@ -55,9 +82,9 @@ async function check(id: number): Promise<void> {
   await demo.json('p3', 'disk', 'check', String(id), '--wait')
 }
 
-async function disk(): Promise<DiskView | undefined> {
+async function disk(peer = 'p3'): Promise<DiskView | undefined> {
   const disks = await demo.json<DiskView[]>('p1', 'disk', 'list')
-  return disks.find(one => one.peer === 'p3')
+  return disks.find(one => one.peer === peer)
 }
 
 /** Data leaves the logs when nobody writes for two seconds. */

@@ -3,6 +3,7 @@ import * as assert from 'uvu/assert'
 import { poll } from '../../src/common/clock.ts'
 import { apiOf } from '../helpers/api.ts'
 import { before } from '../helpers/before.ts'
+import { assertSameAt } from '../helpers/copies.ts'
 import { DemoCluster, fio } from '../helpers/demo-cluster.ts'
 import { FaultyDisk } from '../helpers/faulty-disk.ts'
 import { Load } from '../helpers/load.ts'
@@ -48,6 +49,7 @@ faulty('an error of a log write fences the store, and the rest goes on', async (
   disk = await FaultyDisk.over(path)
   await demo.act('start', 'p3')
   await demo.waitHealthy(90_000)
+  await assertSameAt(demo, 'p3')
 })
 
 faulty('a disk that answers nothing is out in time, and comes back by itself', async () => {
@@ -66,6 +68,7 @@ faulty('a disk that answers nothing is out in time, and comes back by itself', a
   await demo.event('disk_stalled')
   const slow = await apiOf(demo.peer('p1').server).text('/v1/slow')
   assert.match(slow, new RegExp(`"waited_disk":\\s*${(await diskOf('p3')).id}\\b`))
+  await assertSameAt(demo, 'p3')
 })
 
 // FUSE asks for a file's attributes within the very call that submits a read, once they are a second old.

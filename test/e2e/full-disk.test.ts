@@ -34,6 +34,8 @@ full('a full pool says so, takes overwrites and discards, and goes on after a de
   const { reasons } = await demo.waitFor('a full disk is named', isSaid, 30_000)
   const reason = reasons.find(({ code }) => code === 'disk_full')
   assert.match(reason!.message, 'is full: writes of new blocks fail')
+  const shown = await demo.shoal('p1', 'disk', 'show', await ownDisk())
+  assert.match(shown.stdout, /^kept_free_bytes:? +[1-9]/m, 'what is left is for overwrites')
 
   const again = await writes(uri, 0x44, '1M', large.taken)
   assert.equal(again.taken, large.taken, `overwrites on a full pool: ${again.text.slice(-400)}`)
@@ -55,6 +57,11 @@ full('a full pool says so, takes overwrites and discards, and goes on after a de
   assert.is(deleted.code, 0, deleted.stderr)
   await writeUntilTaken(demo.uri, 'write -P 0x55 0 16M')
 })
+
+async function ownDisk(): Promise<string> {
+  const disks = await demo.json<{ id: number; peer: string }[]>('p1', 'disk', 'list')
+  return String(disks.find(one => one.peer === 'p1')!.id)
+}
 
 /** Offsets in bytes. */
 function steps(from: number, count: number, unit: 'k' | 'M', every = 1): number[] {

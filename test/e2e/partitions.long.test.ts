@@ -13,7 +13,7 @@ const brokenMs = 8_000
 const only = process.env.SHOAL_ONLY ?? ''
 
 const matrix = suite('partition matrix')
-const net = new NetCluster({ peers: 4 })
+const net = new NetCluster({ peers: 4, holdsBack: false })
 const bench = new PartitionBench(net)
 before(matrix, async () => {
   await net.up()

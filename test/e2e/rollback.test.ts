@@ -13,4 +13,11 @@ rollback('an older image is recognised, and the disk filled anew with what was w
   disk.ofTheSameRun(0x11, 0x12, 1),
 )
 
+rollback('so is a disk that was wiped', async () => {
+  await disk.write(0x13)
+  await disk.demo.act('kill', 'p3')
+  disk.wipe()
+  await disk.startAndExpect(0x13, 2)
+})
+
 rollback.run()

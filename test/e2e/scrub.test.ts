@@ -1,11 +1,14 @@
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Damage } from '../../src/cluster/lost-blocks.ts'
 import type { ScrubResult } from '../../src/cluster/scrub-events.ts'
 import { poll } from '../../src/common/clock.ts'
+import { apiOf } from '../helpers/api.ts'
 import { before } from '../helpers/before.ts'
-import { DemoCluster, fio } from '../helpers/demo-cluster.ts'
-import { flipBits, spoilRoots } from '../helpers/disk-damage.ts'
+import { DemoCluster, fio, tool } from '../helpers/demo-cluster.ts'
+import { cellsOf, flipAt, flipBits, spoilRoots } from '../helpers/disk-damage.ts'
 
 interface Scrub {
   is_done: boolean
@@ -55,6 +58,28 @@ scrub('what flipped while the peer was down is repaired, too', async () => {
   await demo.folded()
   const again = await checked('p3')
   assert.equal([again.bad, again.metadata], [0, 0])
+  await readBack()
+})
+
+scrub('when its time has come a disk is scrubbed, though nobody asks', async () => {
+  const { id, path } = await diskOf('p2')
+  await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x5a 32M 256k', demo.uri)
+  await demo.folded('p2')
+  await demo.act('stop', 'p2')
+  flipAt(path, cellsOf(path, 0x5a))
+  const plan = join(demo.peer('p2').dir, 'scrubs.json')
+  writeFileSync(plan, readFileSync(plan, 'utf8').replace(/("next_at_ms": *)\d+/, '$11'))
+  await demo.act('start', 'p2')
+  const api = apiOf(demo.peer('p1').server)
+  const isOwn = ({ subject }: { subject: string }) => subject.startsWith(`scrub:0 disk:${id} `)
+  const done = await poll(60_000, 200, async () => (await api.call('event.list')).find(isOwn))
+  assert.match(done?.subject ?? 'no scrub', / bad:64 repaired:\d+ lost:0 /, done?.message)
+  // So soon after a start others may not be reached yet: what is left does not wait for a week.
+  const hours = / postponed:0 /.test(done!.subject) ? 7 * 24 : 1
+  const { disks } = JSON.parse(readFileSync(plan, 'utf8')) as { disks: { next_at_ms: number }[] }
+  assert.is(Math.round((disks[0]!.next_at_ms - Date.now()) / 3_600_000), hours, done!.message)
+  await demo.waitHealthy(90_000)
+  await tool('qemu-io', '-f', 'raw', '-c', 'discard 32M 256k', demo.uri)
   await readBack()
 })
 

@@ -3,6 +3,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../helpers/before.ts'
+import { assertSameAt } from '../helpers/copies.ts'
 import { DemoCluster } from '../helpers/demo-cluster.ts'
 import { FaultyDisk } from '../helpers/faulty-disk.ts'
 import { Load } from '../helpers/load.ts'
@@ -40,6 +41,25 @@ slow('is put out while the others go on, and comes back', async () => {
   await slowDown()
   const holds = (await slowEvents()).map(event => /held back for (\d+) s/.exec(event.message)?.[1])
   assert.equal(holds.map(Number), [3])
+  await assertSameAt(demo, 'p3')
+})
+
+slow('one that stands still for 30 s, twice, takes nothing with it', async () => {
+  const load = Load.verified(demo.uri, 600)
+  for (let stalls = 0; stalls < 2; stalls++) {
+    await sleep(2_000)
+    disk!.stall()
+    try {
+      await sleep(5_000)
+      const { maxMs } = await Load.writes(demo.uri, 25, ['--offset=64M']).latency()
+      assert.ok(maxMs < 2_000, `the longest write took ${maxMs} ms`)
+    } finally {
+      disk!.resume()
+    }
+    await demo.waitHealthy(180_000)
+  }
+  await load.stop()
+  await assertSameAt(demo, 'p3')
 })
 
 /** Until it is put out; then it is as fast as ever, and comes back. */

@@ -3,11 +3,17 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import * as assert from 'uvu/assert'
 
-/** What clients waited for their writes, in milliseconds. */
-export interface WriteLatency {
+/** What clients waited for their requests, in milliseconds. */
+export interface Latency {
   p50Ms: number
   p99Ms: number
   maxMs: number
+}
+
+/** As fio reports it. */
+interface Timed {
+  total_ios: number
+  clat_ns: { max: number; percentile: Record<string, number> }
 }
 
 const verified = [
@@ -18,7 +24,7 @@ const verified = [
   '--verify_fatal=1',
   '--verify_state_save=0',
 ]
-const writing = ['--rw=randwrite', '--bs=4k', '--iodepth=4', '--output-format=json']
+const timed = ['--bs=4k', '--iodepth=4', '--output-format=json']
 
 export class Load {
   readonly #fio: ChildProcess
@@ -43,7 +49,12 @@ export class Load {
 
   /** Writes of 4 KiB; `latency` tells how long they took. */
   static writes(uri: string, seconds: number, more: readonly string[] = []): Load {
-    return new Load(uri, seconds, [...writing, ...more])
+    return new Load(uri, seconds, ['--rw=randwrite', ...timed, ...more])
+  }
+
+  /** The same of reads. */
+  static reads(uri: string, seconds: number, more: readonly string[] = []): Load {
+    return new Load(uri, seconds, ['--rw=randread', ...timed, ...more])
   }
 
   assertRunning(): void {
@@ -63,19 +74,20 @@ export class Load {
     await this.#closed
   }
 
-  /** Of the writes, at their end. */
-  async latency(): Promise<WriteLatency> {
+  /** Of `writes` or `reads`, at their end. */
+  async latency(): Promise<Latency> {
     await this.end()
     return this.latencySoFar()
   }
 
-  /** Of the writes, after `stop`. */
-  latencySoFar(): WriteLatency {
+  /** Of `writes` or `reads`, after `stop`. */
+  latencySoFar(): Latency {
     // What comes before is for people.
     const { jobs } = JSON.parse(this.#text.slice(this.#text.indexOf('{'))) as {
-      jobs: { write: { clat_ns: { max: number; percentile: Record<string, number> } } }[]
+      jobs: Record<'read' | 'write', Timed>[]
     }
-    const { max, percentile } = jobs[0]!.write.clat_ns
+    const { read, write } = jobs[0]!
+    const { max, percentile } = (write.total_ios > 0 ? write : read).clat_ns
     const ms = (percent: number) => percentile[`${percent}.000000`]! / 1e6
     return { p50Ms: ms(50), p99Ms: ms(99), maxMs: max / 1e6 }
   }

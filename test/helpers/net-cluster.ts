@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ApiClient } from '../../src/api/client.ts'
 import { votersWanted } from '../../src/cluster/voters.ts'
+import { envName } from '../../src/common/config.ts'
 import { peerPaths } from '../../src/common/paths.ts'
 import {
   isAlive,
@@ -46,6 +47,8 @@ export interface NetOptions {
   diskClass?: DiskClass
   /** Copies that have to take a write; one less than there are when not given. */
   minInSync?: number
+  /** False: who is lost again and again is brought up to date at once all the same. */
+  holdsBack?: boolean
   /** Put before the command of a peer: `faketime` and the like. */
   prefix?: string[]
 }
@@ -164,7 +167,11 @@ export class NetCluster {
     const { dir, namespace, api } = this.peer(name)
     const log = openSync(peerPaths(dir).controlLog, 'a')
     const inside = ['netns', 'exec', namespace, ...prefix, shoalPath, 'daemon', 'run', '--dir', dir]
-    spawn('ip', inside, { stdio: ['ignore', log, log], detached: true }).unref()
+    const atOnce = this.#options.holdsBack === false && {
+      [envName('reconcile.hold_back_max')]: '0s',
+    }
+    const env = { ...process.env, ...atOnce }
+    spawn('ip', inside, { env, stdio: ['ignore', log, log], detached: true }).unref()
     closeSync(log)
     await retried(startMs, () => api.text('/readyz'))
   }

@@ -2,7 +2,8 @@
 import { constants, copyFileSync, readFileSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import * as assert from 'uvu/assert'
-import { apiOf, exportAt, retried } from './api.ts'
+import { apiOf, retried } from './api.ts'
+import { moveHead } from './copies.ts'
 import { DemoCluster, tool } from './demo-cluster.ts'
 import { pause, wake } from './pause.ts'
 import { sleep } from './sleep.ts'
@@ -61,6 +62,10 @@ export class OlderImage {
   /** p3 is down. Its disk is filled anew, and then gives what was written last. */
   async putBackAndExpect(byte: number, times: number): Promise<void> {
     copyFileSync(this.#saved, this.#path, constants.COPYFILE_FICLONE)
+    await this.startAndExpect(byte, times)
+  }
+
+  async startAndExpect(byte: number, times: number): Promise<void> {
     await this.demo.act('start', 'p3')
     await this.untilUnfit(times)
     await this.demo.waitHealthy(limitMs)
@@ -101,13 +106,7 @@ export class OlderImage {
   /** The volume's head goes to this peer, which reads its own disk first. */
   async #readAt(name: string, byte: number): Promise<void> {
     const { demo } = this
-    for (const peer of demo.peers) {
-      const api = this.#api(peer.name)
-      const exports = await retried(limitMs, () => api.call('export.list'))
-      for (const { id } of exports.filter(one => one.peer === peer.name))
-        await retried(limitMs, () => api.call('export.delete', { params: { id }, query: {} }))
-    }
-    demo.uri = (await exportAt(this.#api(name), 'demo', { limitMs })).uri
+    await moveHead(demo, name)
     const read = await tool('qemu-io', '-f', 'raw', '-c', `read -P ${byte} 0 32M`, demo.uri)
     assert.not.match(read, /verification failed/)
   }

@@ -13,8 +13,8 @@ const blocksBetween = 1_000
 
 export interface Moment {
   name: string
-  /** Begins something that the cut falls into. */
-  begin: (head: string, others: string[]) => Promise<unknown>
+  /** Begins something that the cut falls into; what it gives is called after the cut. */
+  begin: (head: string, others: string[]) => Promise<(() => void) | undefined>
   /** After the network is whole again. */
   end?: (others: string[]) => Promise<unknown>
 }
@@ -55,8 +55,9 @@ export class PartitionBench {
     const begun = Date.now()
     for (const user of users) user.start(net.names.indexOf(head))
     await this.untilAnswered(100)
-    await moment.begin(head, others)
+    const goOn = await moment.begin(head, others)
     partition.cut(net, head, others)
+    goOn?.()
     const out = moment === steady ? partition.out?.(head, others) : undefined
     if (out) await this.#expectOut(out, brokenMs)
     else await sleep(brokenMs)

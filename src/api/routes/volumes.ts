@@ -60,6 +60,7 @@ const LayoutSchema = Type.Object({
       extents: Type.Integer(),
       disks: Type.Array(Type.Integer()),
       in_sync: Type.Array(Type.Integer()),
+      joining: Nullable(Type.Integer({ description: 'the disk that is being brought up to date' })),
     }),
   ),
 })

@@ -10,6 +10,9 @@ const targetsMax = 8
  */
 const catchUpsPerFill = 8
 
+/** Epochs that `cluster recover` skips (`RECOVERY_JUMP`): who was out before it copies everything. */
+const recoveryJump = 2 ** 16
+
 export interface JoinLimits {
   /** Members that are filled at the same time, in the whole cluster. */
   joinsMax: number
@@ -131,6 +134,7 @@ class JoinLoad {
 
 /** In catch-ups: of a member that was in sync once, and has kept what it had. */
 function costOf(pg: PgRecord, disk: number): number {
-  const catchesUp = pg.out.some(one => one.disk === disk && one.out_at > 0 && !one.full)
+  const isRecent = (outAt: number) => outAt > 0 && pg.epoch - outAt < recoveryJump
+  const catchesUp = pg.out.some(one => one.disk === disk && isRecent(one.out_at) && !one.full)
   return catchesUp ? 1 : catchUpsPerFill
 }

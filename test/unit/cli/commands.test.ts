@@ -11,7 +11,7 @@ import { loadCommands } from '../../../src/cli/main.ts'
 import { packageRoot } from '../../../src/common/version.ts'
 import { type ApiFixture, startApi } from '../../helpers/api-fixture.ts'
 import { before } from '../../helpers/before.ts'
-import { threePeers } from '../../helpers/cluster-fixture.ts'
+import { addPeer, threePeers } from '../../helpers/cluster-fixture.ts'
 import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
 
 /** Commands that run side by side; most of their time is Node's start. */
@@ -39,6 +39,37 @@ cli('a token is read from stdin, where no other user sees it', async () => {
     assert.match((await join(args, 'shoal1-x\n')).stderr, /the token has expired/)
   }
   assert.match((await join(['shoal1-x'], '')).stderr, /the token has expired/)
+  await fixture.close()
+})
+
+cli('init and join say what the loss of the only voter means', async () => {
+  const [first, second] = await Promise.all([startApi(), startApi()])
+  assert.match((await shoal(first, 'cluster', 'init')).stderr, /p1 decides alone: while it is away/)
+  second.data.overrides.set('cluster.join', ({ witness }) => {
+    assert.is(witness, true)
+    const state = first.data.state!
+    Object.assign(second.data, { state, selfId: addPeer(state, 'p2') })
+    return { cluster_id: state.cluster_id, peer_id: second.data.selfId }
+  })
+  const joined = await shoal(second, 'cluster', 'join', 'shoal1-x', '--witness')
+  assert.match(joined.stderr, /decides alone: while it is away/)
+  await Promise.all([first.close(), second.close()])
+})
+
+cli('a volume that another peer has is attached only with --takeover', async () => {
+  const fixture = await startApi(data => {
+    data.state = threePeers()
+    data.selfId = 1
+    data.hasKernel = true
+  })
+  await shoal(fixture, 'volume', 'create', 'db', '--size', '1GiB')
+  await fixture.mutate(({ volumes }) => {
+    volumes[0]!.attachment = { peer: 2, generation: 1, via: 'ublk', read_only: false, queues: 0 }
+  })
+  assert.match((await shoal(fixture, 'attach', 'db')).stderr, /p2/)
+  const taken = await shoal(fixture, 'attach', 'db', '--takeover')
+  assert.is(taken.code, 0, taken.stderr)
+  assert.is(fixture.data.state!.volumes[0]!.attachment?.peer, 1)
   await fixture.close()
 })
 

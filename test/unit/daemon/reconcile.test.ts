@@ -339,10 +339,10 @@ reconcile('joins are bounded by disk and by peer', () => {
 })
 
 reconcile('eight members that only catch up count as one that is filled', () => {
-  const joining = (out: { out_at: number; full: boolean }) => {
+  const joining = (out: { out_at: number; full: boolean }, epoch = 9) => {
     const state = settled(one => {
       const policy = one.policies[0]!
-      const lacking = { ...policy.pgs[0]!, in_sync: [1, 2], out: [{ disk: 3, ...out }] }
+      const lacking = { ...policy.pgs[0]!, epoch, in_sync: [1, 2], out: [{ disk: 3, ...out }] }
       policy.pgs = Array.from({ length: 32 }, (_, index) => ({ ...lacking, index }))
       policy.pgs[0]!.joining = { disk: 3, join_at: 9 }
       one.movement.per_disk = 2
@@ -355,6 +355,7 @@ reconcile('eight members that only catch up count as one that is filled', () => 
   assert.is(joining({ out_at: 5, full: false }), 16)
   assert.is(joining({ out_at: 5, full: true }), 2, 'its data is worth nothing')
   assert.is(joining({ out_at: 0, full: false }), 2, 'it never was in sync')
+  assert.is(joining({ out_at: 5, full: false }, 9 + 2 ** 16), 2, 'the cluster was recovered since')
 })
 
 reconcile('who was lost again and again waits, unless a group cannot do without', () => {

@@ -120,10 +120,12 @@ pub enum Bug {
     LeftUnasked,
     /// A store that was made anew is written to by whoever takes it for an in-sync member.
     AnewTakesAll,
+    /// A block's checksum is of its bytes alone.
+    CrcWithoutAddress,
 }
 
 impl Bug {
-    pub const ALL: [Self; 58] = [
+    pub const ALL: [Self; 59] = [
         Self::H1AckWithoutJoiner,
         Self::AckWithoutAll,
         Self::DuplicateCounted,
@@ -182,6 +184,7 @@ impl Bug {
         Self::OlderCopyCounts,
         Self::LeftUnasked,
         Self::AnewTakesAll,
+        Self::CrcWithoutAddress,
     ];
 }
 
@@ -194,6 +197,7 @@ thread_local! {
 #[cfg(feature = "planted")]
 pub fn plant(bug: Option<Bug>) {
     PLANTED.with(|planted| planted.set(bug));
+    shoal_types::checksum::WITHOUT_ADDRESS.set(bug == Some(Bug::CrcWithoutAddress));
 }
 
 #[cfg(feature = "planted")]

@@ -30,7 +30,7 @@ pub enum Snapshot {
 impl AnyStore {
     pub fn new(plan: &Plan, disk: DiskId) -> Self {
         match plan.production_store {
-            true => Self::Disk(Box::new(DiskStore::new(disk))),
+            true => Self::Disk(Box::new(DiskStore::new(disk, plan.growth.device_bytes))),
             false => Self::Model(Box::new(ModelStore::new(disk, plan.capacity))),
         }
     }

@@ -19,7 +19,6 @@ use crate::medium::Medium;
 use crate::model_image::Key;
 use crate::rng::Rng;
 
-const DEVICE_BYTES: u64 = 16 << 20;
 const CLUSTER: [u8; 16] = [7; 16];
 /// Token of a read that the checker makes.
 const CHECKER: u64 = u64::MAX;
@@ -35,6 +34,7 @@ const CELLS_OF_START: u64 = 4;
 type Done = (u64, Result<StoreReply, StoreError>);
 
 pub struct DiskStore {
+    device_bytes: u64,
     medium: Medium,
     /// Before the last start, where the medium was damaged then.
     before_start: Option<Medium>,
@@ -59,8 +59,9 @@ pub struct DiskStore {
 }
 
 impl DiskStore {
-    pub fn new(disk: DiskId) -> Self {
+    pub fn new(disk: DiskId, device_bytes: u64) -> Self {
         let mut fresh = Self {
+            device_bytes,
             medium: Medium::default(),
             before_start: None,
             cached: Vec::new(),
@@ -89,7 +90,7 @@ impl DiskStore {
         self.formats += 1;
         let identity =
             Identity { cluster_id: CLUSTER, disk, store_uuid: [self.formats; 16], incarnation: 1 };
-        let params = FormatParams { identity, device_bytes: DEVICE_BYTES, log_beyond };
+        let params = FormatParams { identity, device_bytes: self.device_bytes, log_beyond };
         let mut format = Format::new(params).expect("the disk is large enough");
         loop {
             while let Some(io) = format.poll() {
@@ -109,7 +110,7 @@ impl DiskStore {
         let params = Params {
             cluster_id: CLUSTER,
             disk: Some(disk),
-            device_bytes: DEVICE_BYTES,
+            device_bytes: self.device_bytes,
             start_id: self.starts,
             budget: Budget { dirty_bytes: 1 << 20, ..Budget::default() },
         };
@@ -167,9 +168,8 @@ impl DiskStore {
     }
 
     fn note_lost(&mut self, op: &StoreOp) {
-        let mut set = |key, is_lost| {
-            let _ = if is_lost { self.lost.insert(key) } else { self.lost.remove(&key) };
-        };
+        let lost = &mut self.lost;
+        let mut set = |key, is_lost| _ = if is_lost { lost.insert(key) } else { lost.remove(&key) };
         match op {
             StoreOp::Write { pg, layer, block, body, .. } => {
                 let is_lost = matches!(body, Body::Lost { .. });

@@ -10,6 +10,8 @@ use crate::rng::Rng;
 #[derive(Clone, Debug)]
 pub struct Growth {
     pub disks_per_peer: u64,
+    /// Of a disk with the production store.
+    pub device_bytes: u64,
     /// Of a hundred changes, so many are told to a peer at once.
     pub told_percent: u64,
     /// So often (of a hundred turns) a peer is told some view anew.
@@ -70,6 +72,8 @@ pub struct GrowthWeights {
     pub newcomer: u64,
     /// One is taken out for good.
     pub goodbye: u64,
+    /// Two blocks of an answer change places, each with its checksum.
+    pub mixed_answer: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +86,10 @@ enum Kind {
     Untold,
     /// Disks as good as full.
     Tight,
+    /// The same of production stores.
+    Brimming,
+    /// Members take one block for another.
+    Mixing,
     /// The record is kept by the peers themselves.
     Services,
     /// The same, and everything aims at who leads and who has the head.
@@ -102,6 +110,7 @@ impl Default for Growth {
     fn default() -> Self {
         Self {
             disks_per_peer: 1,
+            device_bytes: 16 << 20,
             told_percent: 80,
             retold_percent: 25,
             services: false,
@@ -119,7 +128,9 @@ fn kind_of(seed: u64) -> Option<Kind> {
         8 | 12 => Some(Kind::Large),
         18 => Some(Kind::CutOff),
         24 => Some(Kind::Untold),
+        26 if seed % 128 == 90 => Some(Kind::Brimming),
         26 => Some(Kind::Tight),
+        16 if seed % 128 == 80 => Some(Kind::Mixing),
         11 | 20 | 27 => Some(Kind::Services),
         1 | 14 => Some(Kind::Contested),
         29 => Some(Kind::Rejoining),
@@ -141,6 +152,8 @@ impl Plan {
             Some(Kind::CutOff) => self.cut_off(&mut rng),
             Some(Kind::Untold) => self.untold(&mut rng),
             Some(Kind::Tight) => self.tight(&mut rng),
+            Some(Kind::Brimming) => self.tight(&mut rng).brimming(),
+            Some(Kind::Mixing) => self.mixing(),
             Some(Kind::Services) => self.services(&mut rng),
             Some(Kind::Contested) => self.contested(&mut rng),
             Some(Kind::Rejoining) => self.rejoining(&mut rng),
@@ -288,6 +301,26 @@ impl Plan {
                 weights: growth,
                 ..Growth::default()
             },
+            ..self
+        }
+    }
+
+    fn mixing(self) -> Self {
+        let weights = GrowthWeights { mixed_answer: 20, ..GrowthWeights::default() };
+        Self { lies: true, growth: Growth { weights, ..Growth::default() }, ..self }
+    }
+
+    /// Volumes of about twice what the smallest store holds.
+    fn brimming(self) -> Self {
+        let blocks = 3_000 / self.volumes;
+        let growth = Growth { device_bytes: 8 << 20, ..self.growth };
+        Self {
+            production_store: true,
+            blocks,
+            blocks_per_extent: 64,
+            think_us: 15_000,
+            commit_us_max: 1_000,
+            growth,
             ..self
         }
     }

@@ -60,6 +60,8 @@ const SHOWS_IN: &[(Bug, u64)] = &[
     // Where groups move, peers stop in order, and disks die.
     (Bug::LeftUnasked, 374),
     (Bug::AnewTakesAll, 2),
+    // Where blocks change places in an answer.
+    (Bug::CrcWithoutAddress, 80),
 ];
 
 /// Left to walks.

@@ -1,7 +1,7 @@
 //! The one checksum of the data path: CRC-32C over a block's stored bytes, then its address.
 //!
-//! The address (layer, block) is part of the sum, so a misdirected write shows; the sum is kept
-//! apart from the bytes, so a lost write shows.
+//! The address (layer, block) is part of the sum, so a block shows that is taken for another
+//! one, sum and all; the sum is kept apart from the bytes, so a lost or misdirected write shows.
 
 use crc_fast::{CrcAlgorithm, Digest};
 
@@ -20,8 +20,18 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
+#[cfg(feature = "planted")]
+thread_local! {
+    /// A bug on purpose, which `shoal_engine::planted::plant` switches on.
+    pub static WITHOUT_ADDRESS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
 /// Checksum of one block as stored: CRC-32C(bytes | layer u64 LE | block u64 LE).
 pub fn block_crc(layer: LayerId, block: u64, stored: &[u8]) -> u32 {
+    #[cfg(feature = "planted")]
+    if WITHOUT_ADDRESS.get() {
+        return crc32c(stored);
+    }
     let mut address = [0u8; 16];
     address[..8].copy_from_slice(&layer.0.to_le_bytes());
     address[8..].copy_from_slice(&block.to_le_bytes());

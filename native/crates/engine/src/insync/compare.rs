@@ -2,6 +2,8 @@
 //! what stores hold is not. EVERY ACKNOWLEDGED WRITE IS, WITH ITS STAMP, ON ALL THAT WERE IN SYNC THEN: a store that was
 //! not used as one in sync up to the newest stamp anywhere may lack writes, and one that was has all of them.
 
+use std::cmp::Reverse;
+
 use shoal_types::{DiskId, PgEpoch};
 
 use super::record::{MemberRecord, PgRecord, RECOVERY_JUMP};
@@ -55,6 +57,7 @@ impl PgRecord {
             member.full |= held(member.disk) == Held::Worthless;
         }
         self.sort_in_sync();
+        self.rank_stale(&held);
         let is_same = self.in_sync == before;
         if !is_same {
             self.joining = None;
@@ -64,6 +67,27 @@ impl PgRecord {
             (true, _) => Compared::Waits,
             (false, true) => Compared::Same,
             (false, false) => Compared::Changed,
+        }
+    }
+
+    /// Of two stale copies people go on from the one with the later `out_at`, which the survivor may have known the
+    /// other way round, or not at all. IT IS ONLY EVER LOWERED: then more is copied, never less.
+    fn rank_stale(&mut self, held: &impl Fn(DiskId) -> Held) {
+        let is_stale = |member: &&mut MemberRecord| {
+            let joins = self.joining.is_some_and(|joining| joining.disk == member.disk);
+            !member.full && !joins && !self.in_sync.contains(&member.disk)
+        };
+        let heard = |member: &MemberRecord| match held(member.disk) {
+            Held::Whole { until, .. } => Some(until),
+            Held::Unheard | Held::Worthless => None,
+        };
+        let stale = self.members.iter_mut().filter(is_stale);
+        let mut stale: Vec<_> = stale.filter_map(|member| Some((heard(member)?, member))).collect();
+        stale.sort_by_key(|(until, member)| Reverse((*until, member.out_at)));
+        for at in 1..stale.len() {
+            let is_older = stale[at].0 < stale[at - 1].0;
+            let most = PgEpoch(stale[at - 1].1.out_at.0.saturating_sub(u32::from(is_older)));
+            stale[at].1.out_at = stale[at].1.out_at.min(most);
         }
     }
 

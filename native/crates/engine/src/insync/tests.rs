@@ -258,6 +258,18 @@ fn recovered() -> PgRecord {
 }
 
 #[test]
+fn of_two_that_left_unheard_of_the_newer_one_left_later() {
+    for (of_b, of_c, newer, older) in [(2, 3, C, B), (3, 2, B, C)] {
+        let mut pg = recovered();
+        for _ in 0..2 {
+            compare(&mut pg, [whole(5, 5), whole(of_b, of_b), whole(of_c, of_c)]);
+            let out_at = |disk| pg.member(disk).unwrap().out_at;
+            assert_eq!((out_at(newer), out_at(older)), (PgEpoch(1), PgEpoch::ZERO));
+        }
+    }
+}
+
+#[test]
 fn who_lacks_what_others_wrote_since_the_survivors_word_leaves() {
     let mut pg = recovered();
     let before = pg.epoch;

@@ -82,6 +82,21 @@ fn a_leader_that_is_cut_off_steps_down_and_another_goes_on() {
     assert!(has(kept) && !has(lost));
 }
 
+/// Pre-vote: it asks whether it could win before it raises its term.
+#[test]
+fn a_follower_that_was_cut_off_unseats_nobody() {
+    let mut world = three();
+    world.run(5);
+    let leader = world.leader().unwrap();
+    let term = world.node(leader).term();
+    let follower = if leader == 2 { 3 } else { 2 };
+    world.isolated = vec![follower];
+    world.run(200);
+    assert_eq!(world.node(follower).term(), term);
+    world.heal_and_compare();
+    assert_eq!((world.leader(), world.node(leader).term()), (Some(leader), term));
+}
+
 #[test]
 fn reads_come_back_only_from_a_leader_that_others_confirm() {
     let mut world = three();

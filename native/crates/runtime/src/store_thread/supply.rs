@@ -9,12 +9,15 @@ use shoal_types::Request;
 use super::pace::copied_bytes;
 use super::turns::Turns;
 
+/// Read in one turn. Less than is stored in one: a client's read is short, and shows every wait.
+const TURN_BYTES: u64 = 32 << 10;
+
 #[derive(Default)]
 pub(super) struct Supply {
     held: VecDeque<(ReplyTo, Request)>,
     /// Those of this turn that have no answer yet.
     served: Vec<ReplyTo>,
-    turns: Turns,
+    turns: Turns<TURN_BYTES>,
 }
 
 impl Supply {
@@ -63,7 +66,7 @@ mod tests {
 
     fn asked(count: u64) -> Supply {
         let (pg, join_at, layer) = (PgId::new(1, 0), PgEpoch(2), LayerId(1));
-        let request = Request::CopyRead { pg, join_at, layer, block: 0, blocks: 32 };
+        let request = Request::CopyRead { pg, join_at, layer, block: 0, blocks: 4 };
         let mut supply = Supply::default();
         (0..count).for_each(|to| supply.push(ReplyTo(to), request.clone()));
         supply

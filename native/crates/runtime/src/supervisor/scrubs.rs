@@ -22,6 +22,8 @@ use crate::store_thread::{SCRUB_EVERY_MS, ScrubOrder, ScrubResult, StoreMessage}
 
 /// One that a stop cut short goes on so long after the start, in milliseconds.
 const RESUME_AFTER_MS: u64 = 60_000;
+/// One of a whole disk that could not repair all it found is followed by another so soon.
+const AGAIN_AFTER_MS: u64 = 3_600_000;
 /// Numbers of checks of disks, far above those of events, which name the other scrubs.
 const CHECKS_FROM: u64 = 1 << 48;
 const ASKED: &str = "scrub_asked";
@@ -235,6 +237,11 @@ impl Supervisor {
              postponed:{postponed} metadata:{}",
             order.id, disk.0, figures.blocks_checked, figures.bad_metadata
         );
+        if order.layers.is_none() && *postponed > 0 {
+            let next_at_ms = clock::wall_ms() + AGAIN_AFTER_MS;
+            self.scrub_lines().insert(disk, ScrubLine { disk_id: disk.0, next_at_ms, at: None });
+            self.save_scrubs();
+        }
         self.note_lost(lost);
         self.note_unnamed(disk, unnamed);
         // By itself and nothing found: nobody needs to hear of it.

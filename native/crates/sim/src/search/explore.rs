@@ -125,6 +125,12 @@ pub fn large_configurations() -> Vec<Configuration> {
             2,
             Budget { writes: 1, removals: 1, take_overs: 1, ..Budget::default() },
         ),
+        of(
+            "two blocks: a write and a removal",
+            2,
+            Budget { writes: 1, removals: 1, ..Budget::default() },
+        ),
+        of("a write and two removals", 1, Budget { writes: 1, removals: 2, ..Budget::default() }),
         of("a join and a take-over", 1, Budget { joins: 1, take_overs: 1, ..Budget::default() }),
         of("a join and a removal", 1, Budget { joins: 1, removals: 1, ..Budget::default() }),
         of("a join and a crash", 1, Budget { joins: 2, member_crashes: 1, ..Budget::default() }),

@@ -11,7 +11,7 @@ use crate::plan::Plan;
 /// Says whether there was anything to hit.
 type Apply = fn(&mut World) -> bool;
 
-fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 43] {
+fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 44] {
     let (w, more) = (&plan.weights, &plan.growth.weights);
     [
         (w.crash, "crash", World::fault_crash),
@@ -59,6 +59,7 @@ fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 43] {
         (more.lost_voters, "lost voters", World::fault_lost_voters),
         (more.newcomer, "newcomer", World::fault_newcomer),
         (more.goodbye, "goodbye", World::fault_goodbye),
+        (more.mixed_answer, "mixed answer", World::fault_mixed_answer),
     ]
 }
 

@@ -13,6 +13,10 @@ impl World {
         from != to
     }
 
+    pub fn fault_mixed_answer(&mut self) -> bool {
+        !std::mem::replace(&mut self.net.mixes, true)
+    }
+
     /// What the voters say to a head's peer comes late; then the peer is cut off, but for that.
     pub fn fault_cut_off(&mut self) -> bool {
         let heads: Vec<u64> = self.heads.values().map(|h| h.peer).collect();

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::head::HeadEvent;
 use shoal_engine::member::MemberEvent;
-use shoal_types::{DiskId, Reply, Request};
+use shoal_types::{BlockState, DiskId, Reply, Request};
 
 use super::World;
 use super::event::{Asker, Event};
@@ -22,6 +22,8 @@ pub struct Net {
     /// Of each disk's member as it runs now: links that are older led to another process.
     first_links: BTreeMap<DiskId, u64>,
     pub voters: u64,
+    /// In the next answer with two blocks of data they change places, as by a fault of memory or code.
+    pub mixes: bool,
 }
 
 #[derive(Debug)]
@@ -44,7 +46,15 @@ impl Net {
     pub fn new(peers: u64) -> Self {
         let (blocked, connections) = (BTreeSet::new(), BTreeMap::new());
         let (clogged, first_links) = (BTreeMap::new(), BTreeMap::new());
-        Self { blocked, clogged, connections, next_link: 1, first_links, voters: peers }
+        Self {
+            blocked,
+            clogged,
+            connections,
+            next_link: 1,
+            first_links,
+            voters: peers,
+            mixes: false,
+        }
     }
 
     /// A process begins: what was on its way to the one before it is lost.
@@ -85,6 +95,17 @@ impl Net {
 
     pub fn forget(&mut self, asker: Asker) {
         self.connections.retain(|(a, _), _| *a != asker);
+    }
+
+    fn mix(&mut self, mut reply: Reply) -> Reply {
+        if let Reply::Blocks { blocks } = &mut reply
+            && let [one @ BlockState::Data { .. }, .., other @ BlockState::Data { .. }] =
+                &mut blocks[..]
+            && std::mem::take(&mut self.mixes)
+        {
+            std::mem::swap(one, other);
+        }
+        reply
     }
 
     fn is_current(&self, asker: Asker, disk: DiskId, link: u64) -> bool {
@@ -161,6 +182,7 @@ impl World {
     }
 
     pub fn send_reply(&mut self, asker: Asker, disk: DiskId, link: u64, id: u64, reply: Reply) {
+        let reply = self.net.mix(reply);
         self.counts.messages += 1;
         let copies = 1 + u64::from(self.rng.permille(self.plan.duplicate_permille));
         for _ in 0..copies {

@@ -11,14 +11,15 @@ use crate::planted::{Bug, plant};
 /// Crashes during recoveries, one inside the other.
 const DEPTH: u32 = 3;
 
-struct Crashes {
-    states: u64,
-    failure: Option<String>,
+#[derive(Default)]
+pub struct Crashes {
+    pub states: u64,
+    pub failure: Option<String>,
 }
 
 impl Crashes {
     /// Recovers from this disk and compares; goes on with what it finds.
-    fn check(&mut self, disk: Disk, before: &Rig, rng: &mut Rng, depth: u32) -> Option<Rig> {
+    pub fn check(&mut self, disk: Disk, before: &Rig, rng: &mut Rng, depth: u32) -> Option<Rig> {
         self.states += 1;
         let mut cuts: Vec<Disk> = Vec::new();
         let (disk, outcome) = recover(disk, rng, |disk, rng| {
@@ -101,7 +102,7 @@ fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
 
 #[test]
 fn every_crash_state_keeps_what_was_acknowledged() {
-    let mut crashes = Crashes { states: 0, failure: None };
+    let mut crashes = Crashes::default();
     let only = std::env::var("SHOAL_STORE_SEED").ok().and_then(|s| s.parse::<u64>().ok());
     for seed in only.map_or(0..60 * effort(), |s| s..s + 1) {
         run(seed, 400, &mut crashes);
@@ -120,7 +121,7 @@ fn finds(bug: Bug, seeds: impl Iterator<Item = u64>) {
     let mut found = None;
     for seed in seeds {
         let result = std::panic::catch_unwind(|| {
-            let mut crashes = Crashes { states: 0, failure: None };
+            let mut crashes = Crashes::default();
             run(seed, 400, &mut crashes);
             crashes.failure
         });

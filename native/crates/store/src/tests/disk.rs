@@ -9,6 +9,8 @@ use crate::io::{DiskIo, IoId, IoKind};
 
 const CELL: usize = 4096;
 const SECTOR: usize = 512;
+/// Bytes that are left of a cell that is kept, lost, torn.
+const SURVIVING: [usize; 3] = [CELL, 0, SECTOR];
 type Cell = Arc<[u8; CELL]>;
 
 /// Cheap to copy: cells are shared until written.
@@ -227,14 +229,35 @@ impl Disk {
     pub fn power_cut(&self, rng: &mut Rng) -> Image {
         let mut image = self.stable.clone();
         let mood = rng.below(5);
+        self.unstable().for_each(|write| survive(&mut image, write, mood, rng));
+        image
+    }
+
+    /// All that a power cut may leave where each cell that is not stable is kept, lost or torn. Where
+    /// there are more than `parts_max`, neighbours share their fate.
+    pub fn every_power_cut(&self, parts_max: usize) -> impl Iterator<Item = Image> {
+        let cells = self
+            .unstable()
+            .flat_map(|write| (write.offset..).step_by(CELL).zip(write.data.chunks(CELL)));
+        let cells: Vec<(u64, &[u8])> = cells.collect();
+        let parts = cells.len().min(parts_max);
+        (0..SURVIVING.len().pow(parts as u32)).map(move |fates| {
+            let mut image = self.stable.clone();
+            for (at, (offset, bytes)) in cells.iter().enumerate() {
+                let part = (at * parts / cells.len()) as u32;
+                let fate = fates / SURVIVING.len().pow(part) % SURVIVING.len();
+                image.write_sector(*offset, &bytes[..SURVIVING[fate]]);
+            }
+            image
+        })
+    }
+
+    fn unstable(&self) -> impl Iterator<Item = &Write> {
         let flying = self.out.iter().filter_map(|(_, out)| match out {
             Out::Write { write, .. } => Some(write),
             _ => None,
         });
-        for write in self.cached.iter().map(|c| &c.write).chain(flying) {
-            survive(&mut image, write, mood, rng);
-        }
-        image
+        self.cached.iter().map(|cached| &cached.write).chain(flying)
     }
 
     /// The process is killed: what it had issued still reaches the cache, in order.

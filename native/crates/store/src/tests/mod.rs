@@ -6,6 +6,7 @@ mod changed;
 mod corrupt;
 mod crash;
 mod disk;
+mod every_crash;
 mod format;
 mod full;
 mod golden;
