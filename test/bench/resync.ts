@@ -16,6 +16,8 @@ const percents = [0, 1, 5, 25, 50, 100]
 const quietSeconds = 8
 const underLoadPercent = 25
 const rounds = 5
+/** The own one should be that which gets the interrupts of the disk (/proc/interrupts). */
+const [ownCore, otherCore] = ['1', '0']
 const demo = new DemoCluster()
 const memory = mkdtempSync('/dev/shm/shoal-bench-')
 let isApart = false
@@ -55,9 +57,9 @@ async function timeByChange(): Promise<void> {
 
 async function beside(kind: 'reads' | 'writes'): Promise<void> {
   console.log(`${kind} of 4 KiB, 4 in flight, before and while ${underLoadPercent} % are copied`)
-  const [watch, log] = [new StealWatch(isApart ? 'cpu0' : 'cpu'), join(memory, 'requests')]
+  const [watch, log] = [new StealWatch(isApart ? `cpu${ownCore}` : 'cpu'), join(memory, 'requests')]
   const settings = [`--size=${volumeMiB}M`, '--thread', ...StealWatch.settings(log)]
-  if (isApart) settings.push('--cpus_allowed=0')
+  if (isApart) settings.push(`--cpus_allowed=${ownCore}`)
   let [calmBefore, calmDuring]: [number[], number[]] = [[], []]
   for (let round = 0; round < rounds; round++) {
     await demo.folded()
@@ -102,7 +104,12 @@ async function setApart(): Promise<void> {
 async function pin(): Promise<void> {
   const pids = demo.peers.flatMap(peer => [peer.pid, peer.data_pid])
   for (const pid of [...pids, process.pid])
-    await tool('taskset', '-apc', pid === demo.peer('p1').data_pid ? '0' : '1', String(pid))
+    await tool(
+      'taskset',
+      '-apc',
+      pid === demo.peer('p1').data_pid ? ownCore : otherCore,
+      String(pid),
+    )
 }
 
 function text({ p50Ms, p99Ms, maxMs }: Latency): string {

@@ -73,11 +73,13 @@ scrub('when its time has come a disk is scrubbed, though nobody asks', async () 
   const api = apiOf(demo.peer('p1').server)
   const isOwn = ({ subject }: { subject: string }) => subject.startsWith(`scrub:0 disk:${id} `)
   const done = await poll(60_000, 200, async () => (await api.call('event.list')).find(isOwn))
-  assert.match(done?.subject ?? 'no scrub', / bad:64 repaired:\d+ lost:0 /, done?.message)
+  assert.ok(done, 'no scrub')
+  const count = (what: string) => Number(new RegExp(` ${what}:(\\d+)`).exec(done.subject)![1])
+  assert.equal([count('bad'), count('repaired') + count('postponed')], [64, 64], done.message)
   // So soon after a start others may not be reached yet: what is left does not wait for a week.
-  const hours = / postponed:0 /.test(done!.subject) ? 7 * 24 : 1
+  const hours = count('postponed') === 0 ? 7 * 24 : 1
   const { disks } = JSON.parse(readFileSync(plan, 'utf8')) as { disks: { next_at_ms: number }[] }
-  assert.is(Math.round((disks[0]!.next_at_ms - Date.now()) / 3_600_000), hours, done!.message)
+  assert.is(Math.round((disks[0]!.next_at_ms - Date.now()) / 3_600_000), hours, done.message)
   await demo.waitHealthy(90_000)
   await tool('qemu-io', '-f', 'raw', '-c', 'discard 32M 256k', demo.uri)
   await readBack()

@@ -37,12 +37,24 @@ fn all_orders_of_small_configurations_are_clean() {
     });
     let states: usize = found.iter().map(|one| one.0).sum();
     let ended: usize = found.iter().map(|one| one.1).sum();
-    let whole = found.iter().filter(|one| one.1 == SEARCHES).count();
     let all = found.len() * SEARCHES;
     println!("{states} states in all orders, {ended} of {all} searches to their end");
     assert!(3 * ended >= all, "{ended} of {all}");
-    assert!(!is_long() || whole >= 6, "only {whole} configurations were searched whole");
+    let named = configurations.iter().zip(&found).filter(|(_, one)| one.1 == SEARCHES);
+    let whole: Vec<&str> = named.map(|(configuration, _)| configuration.name).collect();
+    assert!(!is_long() || WHOLE.iter().all(|name| whole.contains(name)), "only {whole:?} ended");
 }
+
+/// These come to their end from every start, and with both kinds of reads.
+const WHOLE: [&str; 7] = [
+    "a join",
+    "a write and a take-over",
+    "a read and a take-over",
+    "a write and a removal",
+    "two blocks: a write and a removal",
+    "a join and a removal",
+    "a join and a crash",
+];
 
 /// Of one configuration: from each start, with both kinds of reads.
 const SEARCHES: usize = 2 * STARTS.len();

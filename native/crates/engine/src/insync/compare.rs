@@ -75,7 +75,9 @@ impl PgRecord {
     fn rank_stale(&mut self, held: &impl Fn(DiskId) -> Held) {
         let is_stale = |member: &&mut MemberRecord| {
             let joins = self.joining.is_some_and(|joining| joining.disk == member.disk);
-            !member.full && !joins && !self.in_sync.contains(&member.disk)
+            // One that is the last anyway, as who is distrusted, must not pull the others down to it.
+            let has_rank = !member.full && member.out_at != PgEpoch::ZERO;
+            has_rank && !joins && !self.in_sync.contains(&member.disk)
         };
         let heard = |member: &MemberRecord| match held(member.disk) {
             Held::Whole { until, .. } => Some(until),

@@ -270,6 +270,16 @@ fn of_two_that_left_unheard_of_the_newer_one_left_later() {
 }
 
 #[test]
+fn a_distrusted_copy_stays_behind_a_sound_one_whatever_it_says() {
+    let mut pg = record();
+    pg.remove(B, None).unwrap();
+    pg.distrust(B).unwrap();
+    pg.jump();
+    compare(&mut pg, [whole(9, 9), whole(8, 8), whole(3, 3)]);
+    assert!(!pg.is_in_sync(C) && pg.member(C).unwrap().out_at > pg.member(B).unwrap().out_at);
+}
+
+#[test]
 fn who_lacks_what_others_wrote_since_the_survivors_word_leaves() {
     let mut pg = recovered();
     let before = pg.epoch;

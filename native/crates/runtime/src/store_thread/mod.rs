@@ -323,6 +323,9 @@ impl StoreThread {
         let is_of_client = matches!(request, Request::Write(_) | Request::Read { .. });
         if is_of_client && self.pace.note_client(self.now_us) {
             self.supply.note_client(self.now_us);
+            if matches!(request, Request::Read { .. }) {
+                self.supply.note_reader(self.now_us);
+            }
         }
         self.member_events.push(MemberEvent::Request { to, request });
     }
@@ -392,7 +395,7 @@ impl StoreThread {
     }
 
     fn answer(&mut self, to: ReplyTo, reply: Reply) {
-        self.supply.answered(to, self.now_us);
+        let Some(reply) = self.supply.answered(to, reply, self.now_us) else { return };
         match self.routes.take(to) {
             Route::Local { port, owner, request_id } => {
                 let disk = self.disk;

@@ -14,8 +14,6 @@ use super::turns::Turns;
 const BURST_US: u64 = 100_000;
 /// Copied at once into one store: asked for, or on its way to the disk.
 const WINDOW_BYTES: u64 = 1 << 20;
-/// Stored in one turn, with one commit.
-const TURN_BYTES: u64 = 256 << 10;
 /// What has come no further for so long waits for a source that stands still, and holds up no other.
 const STUCK_US: u64 = 1_000_000;
 
@@ -83,7 +81,7 @@ pub(super) struct Pace {
     under_way: (u64, u64),
     /// Of these, what does not count any more.
     stuck_bytes: u64,
-    turns: Turns<TURN_BYTES>,
+    turns: Turns,
     /// Groups here that are being filled, and cannot wait.
     urgent: HashSet<PgId>,
 }

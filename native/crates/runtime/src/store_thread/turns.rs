@@ -2,13 +2,14 @@
 //! took. So it is as considerate on a slow disk or network as on a fast one, and never starves.
 
 /// Clients that asked nothing for so long are gone, in microseconds.
-const GONE_US: u64 = 50_000;
+pub(super) const GONE_US: u64 = 50_000;
+/// Copied in one turn: what a request of a client may wait behind.
+pub(super) const TURN_BYTES: u64 = 256 << 10;
 /// A turn that takes longer waits for somebody who stands still: the next one begins.
 const TURN_US_MAX: u64 = 1_000_000;
 
-/// A turn is full with `BYTES`: what a request of a client may wait behind.
 #[derive(Default)]
-pub(super) struct Turns<const BYTES: u64> {
+pub(super) struct Turns {
     /// Until then clients are taken to be there.
     clients_until_us: u64,
     turn: Option<Turn>,
@@ -20,7 +21,7 @@ struct Turn {
     bytes: u64,
 }
 
-impl<const BYTES: u64> Turns<BYTES> {
+impl Turns {
     pub fn note_client(&mut self, now_us: u64) {
         self.clients_until_us = now_us + GONE_US;
     }
@@ -28,7 +29,7 @@ impl<const BYTES: u64> Turns<BYTES> {
     /// When more may be copied, unless the turn ends before.
     pub fn due_us(&self) -> u64 {
         let due_us = match &self.turn {
-            Some(turn) if turn.bytes < BYTES => 0,
+            Some(turn) if turn.bytes < TURN_BYTES => 0,
             Some(turn) => turn.begun_us + TURN_US_MAX,
             None => self.rest_until_us,
         };
