@@ -12,6 +12,8 @@ use super::pace::copied_bytes;
 use super::turns::{GONE_US, TURN_BYTES, Turns};
 
 const PIECE_BLOCKS: u32 = 8;
+/// No resync asks for more. A longer request goes on whole: in pieces it would pass every bound.
+const RUN_BLOCKS_MAX: u32 = 32;
 
 #[derive(Default)]
 pub(super) struct Supply {
@@ -66,13 +68,13 @@ impl Supply {
     /// Leaves its first piece.
     fn part(&mut self, to: ReplyTo, request: &mut Request) {
         let Request::CopyRead { pg, join_at, layer, block, blocks } = *request else { return };
-        let Some(behind) = blocks.checked_sub(PIECE_BLOCKS).filter(|left| *left > 0) else {
+        if blocks <= PIECE_BLOCKS || blocks > RUN_BLOCKS_MAX {
             return;
-        };
+        }
         let Some(next) = block.checked_add(u64::from(PIECE_BLOCKS)) else { return };
         let run = |block, blocks| Request::CopyRead { pg, join_at, layer, block, blocks };
         *request = run(block, PIECE_BLOCKS);
-        let rest = Some(run(next, behind));
+        let rest = Some(run(next, blocks - PIECE_BLOCKS));
         match self.parted.iter_mut().find(|parted| parted.to == to) {
             Some(parted) => parted.rest = rest,
             None => self.parted.push(Parted { to, read: Vec::new(), rest }),
@@ -167,6 +169,16 @@ mod tests {
             assert_eq!((sizes, heard), (pieces, vec![whole]));
             assert!(supply.parted.is_empty());
         }
+    }
+
+    #[test]
+    fn a_request_of_hostile_length_is_not_gathered() {
+        let (pg, join_at, layer) = (PgId::new(1, 0), PgEpoch(2), LayerId(1));
+        let request = Request::CopyRead { pg, join_at, layer, block: 0, blocks: u32::MAX };
+        let mut supply = Supply::default();
+        supply.note_reader(1_000);
+        supply.push(ReplyTo(0), request.clone());
+        assert_eq!(supply.pop(1_000), Some((ReplyTo(0), request)));
     }
 
     #[test]
