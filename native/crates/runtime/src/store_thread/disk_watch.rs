@@ -16,6 +16,7 @@ impl StoreThread {
             DiskClass::Hdd => false,
         };
         self.fast_disk = is_fast.then(FastDisk::default);
+        self.supply.is_rotating = class == DiskClass::Hdd;
     }
 
     pub(super) fn note_answer(&mut self, op: &DiskOp, issued_us: u64) {

@@ -22,6 +22,8 @@ pub(super) struct Supply {
     served: Vec<ReplyTo>,
     turns: Turns,
     readers_until_us: u64,
+    /// Its disk seeks: a piece would take as long as a whole turn, and win readers nothing.
+    pub is_rotating: bool,
     parted: Vec<Parted>,
 }
 
@@ -39,7 +41,10 @@ impl Supply {
     }
 
     pub fn note_reader(&mut self, now_us: u64) {
-        self.readers_until_us = now_us + GONE_US;
+        if !self.is_rotating {
+            self.readers_until_us = now_us + GONE_US;
+            self.turns.lengthen_rest(now_us);
+        }
     }
 
     pub fn push(&mut self, to: ReplyTo, request: Request) {
@@ -169,6 +174,35 @@ mod tests {
             assert_eq!((sizes, heard), (pieces, vec![whole]));
             assert!(supply.parted.is_empty());
         }
+    }
+
+    /// After a first turn of `turn_us`, with a read every `read_us`.
+    fn rest_us(turn_us: u64, read_us: usize) -> u64 {
+        let mut supply = asked(2);
+        supply.note_client(0);
+        supply.note_reader(0);
+        assert_eq!(served(&mut supply, 0), [0]);
+        supply.end_served(ReplyTo(0), turn_us);
+        for now_us in (turn_us..30_000).step_by(read_us) {
+            supply.note_client(now_us);
+            supply.note_reader(now_us);
+        }
+        supply.due_us().unwrap() - turn_us
+    }
+
+    #[test]
+    fn the_more_is_read_the_longer_it_rests_within_bounds() {
+        assert_eq!([10_000, 500, 50].map(|read_us| rest_us(300, read_us)), [600, 900, 2_100]);
+        assert_eq!([2_000, 20_000].map(|turn_us| rest_us(turn_us, 50)), [5_000, 20_000]);
+    }
+
+    #[test]
+    fn a_disk_that_seeks_reads_whole_turns_beside_readers() {
+        let mut supply = Supply { is_rotating: true, ..asked(6) };
+        supply.note_client(1_000);
+        supply.note_reader(1_000);
+        assert_eq!(served(&mut supply, 1_000), [0, 1]);
+        assert!(supply.parted.is_empty());
     }
 
     #[test]

@@ -7,13 +7,24 @@ pub(super) const GONE_US: u64 = 50_000;
 pub(super) const TURN_BYTES: u64 = 256 << 10;
 /// A turn that takes longer waits for somebody who stands still: the next one begins.
 const TURN_US_MAX: u64 = 1_000_000;
+/// A rest grows to so many times its turn, and to so long: a resync always keeps a share, and a rate.
+const REST_TURNS_MAX: u64 = 7;
+const REST_US_MAX: u64 = 5_000;
 
 #[derive(Default)]
 pub(super) struct Turns {
     /// Until then clients are taken to be there.
     clients_until_us: u64,
     turn: Option<Turn>,
-    rest_until_us: u64,
+    rest: Rest,
+}
+
+#[derive(Default)]
+struct Rest {
+    until_us: u64,
+    /// That the turn before it took.
+    turn_us: u64,
+    latest_us: u64,
 }
 
 struct Turn {
@@ -26,12 +37,20 @@ impl Turns {
         self.clients_until_us = now_us + GONE_US;
     }
 
+    /// A rest that is made use of grows by a turn: who keeps a store busy would queue behind a half of it.
+    pub fn lengthen_rest(&mut self, now_us: u64) {
+        let Rest { until_us, turn_us, latest_us } = self.rest;
+        if now_us < until_us && until_us < latest_us {
+            self.rest.until_us = latest_us.min(until_us + turn_us);
+        }
+    }
+
     /// When more may be copied, unless the turn ends before.
     pub fn due_us(&self) -> u64 {
         let due_us = match &self.turn {
             Some(turn) if turn.bytes < TURN_BYTES => 0,
             Some(turn) => turn.begun_us + TURN_US_MAX,
-            None => self.rest_until_us,
+            None => self.rest.until_us,
         };
         due_us.min(self.clients_until_us)
     }
@@ -51,7 +70,9 @@ impl Turns {
     /// Nothing is under way any more.
     pub fn end(&mut self, now_us: u64) {
         if let Some(Turn { begun_us, .. }) = self.turn.take() {
-            self.rest_until_us = now_us + now_us.saturating_sub(begun_us).min(TURN_US_MAX);
+            let turn_us = now_us.saturating_sub(begun_us).min(TURN_US_MAX);
+            let latest_us = now_us + REST_US_MAX.min(REST_TURNS_MAX * turn_us);
+            self.rest = Rest { until_us: now_us + turn_us, turn_us, latest_us };
         }
     }
 }
