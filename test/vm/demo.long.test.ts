@@ -14,8 +14,8 @@ before(demo, () => {
 })
 demo.after(() => program.remove())
 
-const guest = (script: string) => runInGuest(script, { SHOAL_VM_PROGRAM: program.dir }, options)
-
-demo('demo up, attach, detach, detach --force, device list, nbd, kills', () => guest('shoal-demo'))
+demo('demo up, attach, detach, detach --force, device list, nbd, kills', () => {
+  runInGuest('shoal-demo', { SHOAL_VM_PROGRAM: program.dir }, options)
+})
 
 demo.run()

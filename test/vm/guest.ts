@@ -52,20 +52,25 @@ export function serverOf(
 export interface GuestOptions {
   limitSeconds?: number
   memoryMib?: number
+  /** One CPU, whose clock goes a nanosecond for each instruction. */
+  countsInstructions?: boolean
   /** Of the script. */
   args?: string[]
 }
 
-/** Runs a script in a guest of its own, with `env` there; fails unless it ends with 0. */
+/** Runs a script in a guest of its own, with `env` there; gives what it said, unless it fails. */
 export function runInGuest(
   script: string,
   env: Record<string, string>,
-  { limitSeconds = guestLimitSeconds, memoryMib = 2048, args = [] }: GuestOptions = {},
-): void {
+  options: GuestOptions = {},
+): string {
+  const { limitSeconds = guestLimitSeconds, memoryMib = 2048, args = [] } = options
   const pairs = Object.entries(env).flatMap(([name, value]) => ['--env', `${name}=${value}`])
   const sizes = ['--limit', String(limitSeconds), '--memory', String(memoryMib)]
-  const command = [script, ...sizes, ...pairs, '--', ...args]
+  const clock = options.countsInstructions ? ['--icount'] : []
+  const command = [script, ...sizes, ...clock, ...pairs, '--', ...args]
   const result = spawnSync(join(root, 'test', 'vm', 'run'), command, { encoding: 'utf8' })
   const output = `${result.stdout}${result.stderr}`
   if (result.status !== 0) throw new Error(`${script} ended with ${result.status}\n${output}`)
+  return output
 }

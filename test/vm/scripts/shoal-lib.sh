@@ -6,6 +6,8 @@
 peer_program=$SHOAL_VM_PEER
 cluster=$SHOAL_VM_CLUSTER
 peers=
+# Seconds pass quickly where instructions are emulated: nobody is to be taken for dead.
+lease_ms=10000
 
 show_failure() { show_peers; }
 show_peers() {
@@ -20,8 +22,7 @@ unpack_cluster() {
   mount --bind "$cluster" "$cluster.made"
   mount -t tmpfs -o size=80% tmpfs "$cluster"
   tar -xSf "$cluster.made/peers.tar" -C "$cluster"
-  # Seconds pass quickly where instructions are emulated: nobody is to be taken for dead.
-  sed -i "s/\"lease_ms\": [0-9]*/\"lease_ms\": 10000/" "$cluster"/p?/run/data.json
+  sed -i "s/\"lease_ms\": [0-9]*/\"lease_ms\": $lease_ms/" "$cluster"/p?/run/data.json
 }
 
 # Everything up to the peers that answer.
@@ -98,6 +99,12 @@ detach() {
 }
 
 shows() { call "$1" device.list '{}' | grep -q "$2"; }
+
+# How many groups have how many copies in sync: "3" alone is all of them.
+copies() {
+  call p1 state.get '{}' | grep -o '"in_sync":\[[^]]*\]' | awk -F, '{ n[NF]++ } END { for (c in n) print c }'
+}
+all_three() { [ "$(copies)" = 3 ]; }
 
 # CPU of a peer's process so far, in hundredths of a second: its own and the kernel's.
 cpu_of() { awk '{ print $14, $15 }' "/proc/$(pid_of "$1")/stat"; }

@@ -4,12 +4,6 @@
 kills=${SHOAL_VM_KILLS:-20}
 size=${SHOAL_VM_SIZE:-8m}
 
-# How many groups have how many copies in sync: "3" alone is all of them.
-copies() {
-  call p1 state.get '{}' | grep -o '"in_sync":\[[^]]*\]' | awk -F, '{ n[NF]++ } END { for (c in n) print c }'
-}
-all_three() { [ "$(copies)" = 3 ]; }
-
 step "three peers, all in sync"
 bring_up
 until_true 300 all_three || die "copies in sync: $(copies)"

@@ -25,8 +25,10 @@ const LEARNED: u32 = 24;
 const NEW_SHARE: f64 = 1.0 / 16.0;
 /// Slow windows in a row until it is said.
 const STREAK: u32 = 4;
-/// Good windows until one that was slow is believed again.
-const PROBATION: u32 = 4;
+/// Commands in good windows until one that was slow is believed again, and how many of one window count.
+/// NOT WINDOWS: a throttled disk answers a lone command at once.
+const PROBATION: u32 = 64;
+const PROBATION_OF_WINDOW: u32 = 16;
 
 #[derive(Default)]
 pub(super) struct FastDisk {
@@ -48,8 +50,8 @@ struct Kind {
     /// By the load of the window before.
     limit_us: f64,
     streak: u32,
-    /// Good windows that it still owes. UNTIL THEN NO QUEUE IS AN EXCUSE: it is being filled again, and
-    /// writes wait for it.
+    /// Commands that it still owes. UNTIL THEN NO QUEUE IS AN EXCUSE, and nothing is learned: it is being
+    /// filled again, and writes wait for it.
     probation: u32,
 }
 
@@ -105,8 +107,10 @@ impl Kind {
         let mean_us = (sum_of_logs / f64::from(count)).exp2();
         // WHAT MAY BE THE FAULT NEVER BECOMES USUAL, whatever load excuses it now.
         if !is_known || mean_us <= FLOOR_US.max(self.usual_us * FACTOR) {
-            self.learn(mean_us, load.max(1.0));
-            self.probation = self.probation.saturating_sub(1);
+            if self.probation == 0 {
+                self.learn(mean_us, load.max(1.0));
+            }
+            self.probation = self.probation.saturating_sub(count.min(PROBATION_OF_WINDOW));
         }
         let is_told = self.streak >= STREAK || (is_slow && self.probation > 0);
         if is_told {
@@ -183,6 +187,19 @@ mod tests {
             assert!(!disk.work(&op, 1, (usual_us, 0), 20 * SECOND_US), "it recovered");
             assert!(!disk.work(&op, 64, (usual_us * 50, 0), 60 * SECOND_US), "and is believed");
             assert!(disk.work(&op, 1, (usual_us * 50, 0), 1_750_000), "that was not learned");
+        }
+    }
+
+    #[test]
+    fn a_throttled_disk_is_not_believed_for_lone_commands_nor_is_its_border_learned() {
+        let op = write(4096);
+        for (times_us, for_us) in [((200, SECOND_US), 8 * SECOND_US), ((3_900, 0), SECOND_US / 2)] {
+            let mut disk = Disk::usual(200, 200);
+            assert!(disk.work(&op, 1, (10_000, 0), 1_500_000));
+            disk.work(&op, 1, times_us, for_us);
+            let limit_us = disk.judge.durable_writes.limit_us;
+            assert!(limit_us < 4_100.0, "{limit_us} after {times_us:?}");
+            assert!(disk.work(&op, 32, (90_000, 0), SECOND_US), "filled after {times_us:?}");
         }
     }
 

@@ -241,7 +241,7 @@ impl Pace {
     }
 }
 
-/// That the answer brings to a resync. The repair of a block is none.
+/// That the answer brings to a resync. The repair of a block is none, unless it asks a joiner.
 pub(super) fn copied_bytes(request: &Request) -> u64 {
     match request {
         Request::CopyRead { join_at: PgEpoch::ZERO, .. } => 0,

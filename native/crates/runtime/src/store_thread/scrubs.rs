@@ -18,6 +18,8 @@ const BACKGROUND_RATE: u64 = 16 << 20;
 pub const SCRUB_EVERY_MS: u64 = 7 * 24 * 3600 * 1000;
 /// How often the place of a scrub is kept for the next start.
 const KEEP_EVERY_US: u64 = 30_000_000;
+/// Beside a scrub other repairs are told so often at most: scrubs of other disks may cause thousands.
+const TELL_EVERY_US: u64 = 10_000_000;
 /// Lost blocks that one result names; more are counted.
 const LOST_MAX: usize = 4096;
 /// Blocks that are remembered as told; beyond that some are told again.
@@ -70,19 +72,32 @@ struct Running {
     started_us: u64,
     kept_us: u64,
     all_read: bool,
+    findings: Findings,
+}
+
+/// Of one scrub. What reads of clients meet meanwhile is not among them, and does not wait for its end.
+#[derive(Default)]
+struct Findings {
+    /// Bad, and their repairs have not ended.
+    open: BTreeSet<BadBlock>,
     tally: Tally,
+    /// So many of the lost were told before the end.
+    told: usize,
 }
 
 #[derive(Default)]
 pub(super) struct Scrubs {
     queue: VecDeque<ScrubOrder>,
     running: Option<Running>,
+    /// Of one that runs by itself and was put aside.
+    aside: Findings,
     /// Found, not yet with the member.
     found: VecDeque<BadBlock>,
     wake_us: Option<u64>,
     next_token: u64,
-    /// What reads of clients found.
+    /// What is told as soon as no repair is under way.
     tally: Tally,
+    tell_from_us: u64,
     /// What was told of blocks that could not be repaired: a client may read them again and again.
     told: BTreeMap<BadBlock, RepairOutcome>,
     failing_told: bool,
@@ -107,6 +122,15 @@ impl Tally {
     }
 }
 
+impl Findings {
+    /// A pass by itself takes days, and whoever goes on at its place does not come by these again.
+    fn tell_lost(&mut self, to: &mut Tally) {
+        let untold = &self.tally.lost[self.told..];
+        untold.iter().for_each(|block| to.add(*block, RepairOutcome::Lost));
+        self.told = self.tally.lost.len();
+    }
+}
+
 impl Scrubs {
     /// One that someone asked for goes before one that nobody did, which begins anew where it was.
     pub fn add(&mut self, order: ScrubOrder) {
@@ -114,7 +138,9 @@ impl Scrubs {
             return self.queue.push_back(order);
         }
         self.queue.push_front(order);
-        if let Some(running) = self.running.take_if(|running| running.order.id == 0) {
+        if let Some(mut running) = self.running.take_if(|running| running.order.id == 0) {
+            running.findings.tell_lost(&mut self.tally);
+            self.aside = running.findings;
             let resume = running.scrub.cursor();
             self.queue.push_back(ScrubOrder { resume, ..running.order });
         }
@@ -125,11 +151,23 @@ impl Scrubs {
     }
 
     pub fn repair_ended(&mut self, block: BadBlock, outcome: RepairOutcome) {
-        if let Some(running) = &mut self.running {
-            running.tally.add(block, outcome);
-        } else if self.is_news(block, outcome) {
+        if let Some(Running { findings, .. }) = &mut self.running
+            && findings.open.remove(&block)
+        {
+            return findings.tally.add(block, outcome);
+        }
+        if self.aside.open.remove(&block) {
+            self.aside.tally.add(block, outcome);
+        }
+        if self.is_news(block, outcome) {
             self.tally.add(block, outcome);
         }
+    }
+
+    fn note_bad(&mut self, bad: BadBlock) {
+        let Some(running) = &mut self.running else { return };
+        running.findings.open.insert(bad);
+        self.found.push_back(bad);
     }
 
     /// It can be read again: the next loss of it is news.
@@ -153,8 +191,7 @@ impl Scrubs {
         let figures = running.scrub.figures();
         let left =
             figures.blocks_total.saturating_sub(figures.blocks_passed + figures.blocks_checked);
-        let spent_us = now_us - running.started_us;
-        let eta_s = (left * spent_us).checked_div(figures.blocks_checked * 1_000_000);
+        let eta_s = eta_s(left, figures.blocks_checked, now_us - running.started_us);
         Some(ScrubProgress { order: running.order.id, figures, eta_s })
     }
 
@@ -164,6 +201,7 @@ impl Scrubs {
         let running =
             self.running.as_mut().filter(|running| running.order.id == 0).filter(is_due)?;
         running.kept_us = now_us;
+        running.findings.tell_lost(&mut self.tally);
         running.scrub.cursor()
     }
 
@@ -176,10 +214,17 @@ impl Scrubs {
         if let Some(cursor) = order.resume {
             scrub.resume(cursor);
         }
-        let (tally, all_read) = (Tally::default(), false);
-        let (started_us, kept_us) = (now_us, now_us);
-        self.running = Some(Running { order, scrub, started_us, kept_us, all_read, tally });
+        let findings =
+            if order.id == 0 { std::mem::take(&mut self.aside) } else { Findings::default() };
+        let (started_us, kept_us, all_read) = (now_us, now_us, false);
+        self.running = Some(Running { order, scrub, started_us, kept_us, all_read, findings });
     }
+}
+
+/// Of blocks: so many are left, so many took `spent_us`.
+fn eta_s(left: u64, done: u64, spent_us: u64) -> Option<u64> {
+    let left_us = (u128::from(left) * u128::from(spent_us)).checked_div(u128::from(done))?;
+    u64::try_from(left_us / 1_000_000).ok()
 }
 
 impl StoreThread {
@@ -229,8 +274,9 @@ impl StoreThread {
         if !running.scrub.is_own(token) {
             return;
         }
-        let bad = running.scrub.on_done(token, result, &mut self.store);
-        self.scrubs.found.extend(bad);
+        if let Some(bad) = running.scrub.on_done(token, result, &mut self.store) {
+            self.scrubs.note_bad(bad);
+        }
     }
 
     /// As many at a time as the member repairs at once.
@@ -255,14 +301,15 @@ impl StoreThread {
         if self.is_repairing() || self.scrubs.running.as_ref().is_none_or(|r| !r.all_read) {
             return false;
         }
-        let Running { order, scrub, tally, .. } = self.scrubs.running.take().expect("just seen");
+        let Running { order, scrub, findings, .. } = self.scrubs.running.take().expect("just seen");
         // What was repaired goes over the bad cells now, not at the next fold that comes.
         self.store.fold();
-        let Tally { repaired, postponed, lost, unnamed } = tally;
+        let Tally { repaired, postponed, lost, unnamed } = findings.tally;
         let figures = scrub.figures();
         if order.layers.is_none() {
             // Whoever asked for it, all was read: what waits to do so by itself is done.
             self.scrubs.queue.retain(|waiting| waiting.id != 0);
+            self.scrubs.aside = Findings::default();
             self.tell(StoreNotice::ScrubAt(None));
         }
         let result = ScrubResult { order, figures, repaired, postponed, lost, unnamed };
@@ -277,9 +324,11 @@ impl StoreThread {
         if failing && !std::mem::replace(&mut self.scrubs.failing_told, true) {
             self.tell(StoreNotice::Failing { read_errors, bad_blocks });
         }
-        if self.scrubs.tally.is_empty() || self.is_repairing() {
+        let is_early = self.scrubs.running.is_some() && self.now_us < self.scrubs.tell_from_us;
+        if self.scrubs.tally.is_empty() || is_early || self.is_repairing() {
             return;
         }
+        self.scrubs.tell_from_us = self.now_us + TELL_EVERY_US;
         let Tally { repaired, postponed, lost, .. } = std::mem::take(&mut self.scrubs.tally);
         self.tell(StoreNotice::Repairs { repaired, postponed, lost });
     }
@@ -316,12 +365,67 @@ mod tests {
         assert_eq!(place(0, None), None, "metadata takes as long as it takes");
     }
 
+    fn block(block: u64) -> BadBlock {
+        BadBlock { pg: PgId::new(1, 0), layer: LayerId(1), block }
+    }
+
+    fn running(id: u64) -> Scrubs {
+        let mut scrubs = Scrubs::default();
+        scrubs.add(ScrubOrder { id, layers: None, resume: Some((1, 5)) });
+        scrubs.start_next(0);
+        scrubs
+    }
+
+    #[test]
+    fn what_clients_meet_beside_a_scrub_does_not_wait_for_its_end() {
+        for mut scrubs in [running(0), running(7)] {
+            scrubs.note_bad(block(1));
+            scrubs.repair_ended(block(1), RepairOutcome::Repaired);
+            assert!(scrubs.tally.is_empty(), "the scrub's own waits for its end");
+            scrubs.repair_ended(block(2), RepairOutcome::Repaired);
+            (0..3).for_each(|_| scrubs.repair_ended(block(3), RepairOutcome::Lost));
+            assert_eq!((scrubs.tally.repaired, scrubs.tally.lost), (1, vec![block(3)]));
+        }
+    }
+
+    #[test]
+    fn a_scrub_by_itself_tells_of_lost_blocks_when_it_keeps_its_place() {
+        let mut scrubs = running(0);
+        scrubs.note_bad(block(1));
+        scrubs.repair_ended(block(1), RepairOutcome::Lost);
+        for times in [1, 2] {
+            scrubs.place_to_keep(times * KEEP_EVERY_US).unwrap();
+            assert_eq!(scrubs.tally.lost, [block(1)]);
+        }
+    }
+
+    #[test]
+    fn a_scrub_that_is_put_aside_forgets_nothing() {
+        let mut scrubs = running(0);
+        (1..=3).for_each(|at| scrubs.note_bad(block(at)));
+        scrubs.repair_ended(block(1), RepairOutcome::Lost);
+        scrubs.repair_ended(block(2), RepairOutcome::Postponed);
+        scrubs.add(ScrubOrder { id: 7, layers: Some(BTreeSet::new()), resume: None });
+        scrubs.start_next(0);
+        scrubs.repair_ended(block(3), RepairOutcome::Lost);
+        assert_eq!(scrubs.tally.lost, [block(1), block(3)]);
+        assert!(scrubs.running.take().unwrap().findings.tally.is_empty(), "not of the other one");
+        scrubs.start_next(0);
+        assert_eq!(scrubs.running.unwrap().findings.tally.postponed, 1);
+    }
+
+    #[test]
+    fn half_of_a_large_disk_is_left_for_as_long_as_the_first_took() {
+        let (half, days_s) = (10 << 28, 8 * 24 * 3600);
+        assert_eq!(eta_s(half, half, days_s * 1_000_000), Some(days_s));
+        assert_eq!(eta_s(half, 0, 1), None);
+    }
+
     #[test]
     fn a_block_that_is_read_again_and_again_is_told_once() {
-        let block = BadBlock { pg: PgId::new(1, 0), layer: LayerId(1), block: 5 };
         let mut scrubs = Scrubs::default();
         let mut told = |outcome| {
-            scrubs.repair_ended(block, outcome);
+            scrubs.repair_ended(block(5), outcome);
             !std::mem::take(&mut scrubs.tally).is_empty()
         };
         use RepairOutcome::{Lost, Postponed, Repaired};

@@ -224,7 +224,7 @@ impl Supervisor {
             (figures.bad_blocks, lost.len() as u64 + unnamed.values().sum::<u64>());
         let severity = match () {
             () if !lost.is_empty() => Severity::Error,
-            () if bad > 0 || figures.bad_metadata > 0 => Severity::Warn,
+            () if bad + repaired + postponed + figures.bad_metadata > 0 => Severity::Warn,
             () => Severity::Info,
         };
         let message = format!(

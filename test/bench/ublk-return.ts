@@ -1,0 +1,15 @@
+// From kill -9 of a data process to the first answer of its ublk device, on a real kernel whose clock
+// counts instructions. `bin/with-node test/bench/ublk-return.ts [TRIALS]` (root)
+import { makeCluster } from '../vm/cluster.ts'
+import { needGuest, runInGuest, serverOf } from '../vm/guest.ts'
+
+needGuest()
+const SHOAL_VM_PEER = serverOf('SHOAL_VM_PEER', 'shoal-runtime', 'data-peer', 'release')
+const args = [process.argv[2] ?? '50']
+const options = { limitSeconds: 3_600, memoryMib: 3072, countsInstructions: true, args }
+const cluster = await makeCluster({ peers: 3, disks: 1, volumeSize: '64MiB' })
+try {
+  console.log(runInGuest('shoal-return', { SHOAL_VM_PEER, SHOAL_VM_CLUSTER: cluster.dir }, options))
+} finally {
+  cluster.remove()
+}
