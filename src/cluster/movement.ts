@@ -80,6 +80,11 @@ export class Movement {
     return (await this.#cluster.state()).movement
   }
 
+  /** On the average. */
+  async memberBytes(): Promise<number> {
+    return bytesPerMember(await this.#cluster.state(), await this.#usedBytes())
+  }
+
   async limits(): Promise<MovementRecord> {
     return (await this.#cluster.state()).movement
   }
@@ -98,8 +103,9 @@ export class Movement {
     const running = Math.max(0, batch.running - behind)
     const members = running + batch.waiting
     const nowMs = this.#clock.monotonicMs()
-    const { done, total, perSecond } = this.#meter.look(nowMs, members)
+    const { done, total, ...measured } = this.#meter.look(nowMs, members)
     if (members === 0) return []
+    const perSecond = state.movement.paused && running === 0 ? null : measured.perSecond
     const size = bytesPerMember(state, used)
     const rate = perSecond === null ? null : Math.round(perSecond * size)
     return [

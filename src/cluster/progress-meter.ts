@@ -2,6 +2,8 @@
 
 const windowMs = 60_000
 const samplesMax = 64
+/** Fewer in the window say little: one may be the work of an hour. */
+const doneMin = 8
 
 interface Sample {
   atMs: number
@@ -17,6 +19,8 @@ export interface Progress {
 
 export class ProgressMeter {
   #samples: Sample[] = []
+  /** Since there last came more to do. */
+  #first: Sample | undefined
   #done = 0
   #lastLeft = 0
 
@@ -25,7 +29,7 @@ export class ProgressMeter {
     if (left === 0) return this.#rest()
     if (left < this.#lastLeft) this.#done += this.#lastLeft - left
     // More to do than before: what was measured until now says nothing of it.
-    else if (left > this.#lastLeft) this.#samples = []
+    else if (left > this.#lastLeft) [this.#samples, this.#first] = [[], { atMs: nowMs, left }]
     this.#lastLeft = left
     this.#samples = this.#samples.filter(one => nowMs - one.atMs <= windowMs).slice(-samplesMax)
     const perSecond = this.#rate(nowMs, left)
@@ -41,7 +45,8 @@ export class ProgressMeter {
   }
 
   #rate(nowMs: number, left: number): number | null {
-    const first = this.#samples[0]
+    const recent = this.#samples[0]
+    const first = recent && recent.left - left >= doneMin ? recent : this.#first
     if (!first || nowMs <= first.atMs || left >= first.left) return null
     return ((first.left - left) * 1000) / (nowMs - first.atMs)
   }

@@ -1,6 +1,6 @@
 // How the cluster is: a pure function of what this peer knows.
 import { disksAway } from '../data/presence.ts'
-import type { Address, DataStatus, JoinLine, TaskProgress } from '../data/protocol.ts'
+import type { Address, DataStatus, TaskProgress } from '../data/protocol.ts'
 import {
   type ClusterState,
   isMissed,
@@ -15,8 +15,10 @@ import { cutOffFindings, cutOffVolumes } from './cut-off.ts'
 import type { Hold } from './flapping.ts'
 import { heldFindings } from './flapping-finding.ts'
 import { stateWithWaits, waitFindings, waitsFor } from './io-waits.ts'
+import { joinTasks } from './join-tasks.ts'
 import { lostBlockFindings } from './lost-blocks.ts'
 import { lostWritesFinding } from './lost-writes.ts'
+import { bytesPerMember } from './movement.ts'
 import { type RunningScrub, scrubTasks } from './scrub-tasks.ts'
 import { slowFindings } from './slow-disks.ts'
 import { type Fullness, fillingFindings, spaceFindings } from './space.ts'
@@ -131,7 +133,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     tasks: [
       ...input.movement,
       ...input.tasks.map(taskView),
-      ...joinTasks(input.data),
+      ...joinTasks(input.data, bytesPerMember(state, usedBytes)),
       ...scrubTasks(state, input.scrubs),
     ],
   }
@@ -331,26 +333,4 @@ function movementFindings(movement: readonly TaskView[]): Finding[] {
           ? 'add disks where the policies allow them, or take the drain back'
           : 'correct the rack and zone of the peers it names: shoal peer set --domain',
     }))
-}
-
-/** Members on disks of this peer that fill up. */
-export function joinTasks(data: Pick<DataStatus, 'joins'>): TaskView[] {
-  return data.joins.map(join => ({
-    id: `join-${join.policy}.${join.index}-${join.disk}`,
-    kind: 'resync',
-    state: 'running',
-    done: join.done,
-    total: join.total,
-    unit: 'bytes',
-    message: `placement group ${join.policy}.${join.index} to disk ${join.disk}`,
-    ...pace(join),
-    members_left: 1,
-  }))
-}
-
-/** On the average since it began. */
-function pace({ done, total, running_ms = 0 }: JoinLine): Pick<TaskView, 'rate' | 'eta_seconds'> {
-  if (done === 0 || running_ms === 0) return { rate: null, eta_seconds: null }
-  const perSecond = (done * 1000) / running_ms
-  return { rate: Math.round(perSecond), eta_seconds: Math.ceil((total - done) / perSecond) }
 }

@@ -1,6 +1,7 @@
 // Builds what the API calls, over the link to the data process.
 import type { Services } from '../api/services.ts'
 import { type Hold, holds } from '../cluster/flapping.ts'
+import { joinTasks } from '../cluster/join-tasks.ts'
 import { Membership, noCluster, type Self } from '../cluster/membership.ts'
 import { Movement } from '../cluster/movement.ts'
 import { Peers } from '../cluster/peers.ts'
@@ -9,7 +10,7 @@ import { placesWithout } from '../cluster/places.ts'
 import { Policies } from '../cluster/policies.ts'
 import { type RunningScrub, runningScrubOf, scrubTasks } from '../cluster/scrub-tasks.ts'
 import { type Fullness, fullnessOf } from '../cluster/space.ts'
-import { clusterStatus, joinTasks, taskView } from '../cluster/status.ts'
+import { clusterStatus, taskView } from '../cluster/status.ts'
 import type { TaskView } from '../cluster/task-view.ts'
 import type { PresenceOf } from '../cluster/views.ts'
 import type { Clock } from '../common/clock.ts'
@@ -215,7 +216,9 @@ async function allTasks(
     cluster.data.request('status.get', { elsewhere: true }).catch(() => ({ joins: [] })),
     allScrubTasks(cluster, peer).catch(() => []),
   ])
-  return [...moving, ...joinTasks(data), ...own, ...scrubs]
+  const isGuessed = data.joins.some(join => join.lists_more)
+  const memberBytes = isGuessed ? await movement.memberBytes().catch(() => 0) : 0
+  return [...moving, ...joinTasks(data, memberBytes), ...own, ...scrubs]
 }
 
 async function allScrubTasks(cluster: ClusterPort, peer: PeerState): Promise<TaskView[]> {

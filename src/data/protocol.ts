@@ -95,6 +95,8 @@ export interface JoinLine {
   disk: number
   done: number
   total: number
+  /** `total` is only what its source has listed so far. */
+  lists_more?: boolean | undefined
   /** Since the data process knows of it; one of the version before does not say. */
   running_ms?: number | undefined
 }

@@ -21,7 +21,15 @@ meter('the rate is that of the last minute', () => {
   one.look(30_000, 400)
   assert.is(one.look(59_000, 410 - 10).perSecond, 600 / 59)
   assert.is(one.look(90_000, 340).perSecond, 1)
-  assert.is(one.look(200_000, 330).perSecond, null)
+  assert.is(one.look(200_000, 330).perSecond, 670 / 200, 'or of all, if nobody looked then')
+})
+
+meter('of what takes an hour each, one that ends makes no rate by itself', () => {
+  const [one, hourMs] = [new ProgressMeter(), 3_600_000]
+  one.look(0, 100)
+  assert.is(one.look(hourMs - 1_000, 100).perSecond, null)
+  assert.is(one.look(hourMs, 99).perSecond, 1 / 3_600)
+  assert.is(one.look(2 * hourMs, 99).perSecond, 1 / 7_200)
 })
 
 meter('many looks at once cost no memory', () => {

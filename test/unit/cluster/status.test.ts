@@ -1,7 +1,8 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { joinTasks } from '../../../src/cluster/join-tasks.ts'
 import { type Fullness, fullnessOf } from '../../../src/cluster/space.ts'
-import { joinTasks, type StatusInput } from '../../../src/cluster/status.ts'
+import type { StatusInput } from '../../../src/cluster/status.ts'
 import { safety, votersView } from '../../../src/cluster/voters.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 
@@ -452,6 +453,9 @@ status('a member that fills up has a rate and an end, once something was copied'
   const { running_ms, ...before } = { ...join, done: 1_000 }
   const [untold] = joinTasks({ joins: [before] })
   assert.equal([untold!.rate, untold!.eta_seconds], [null, null], `not ${running_ms}`)
+  const large = { ...join, done: 1_000, lists_more: true }
+  const [guessed, listed] = joinTasks({ joins: [large, { ...large, lists_more: false }] }, 501_000)
+  assert.equal([guessed!.total, guessed!.eta_seconds, listed!.total], [501_000, 1_000, 4_000])
 })
 
 status('who is lost again and again is held back, and named', () => {

@@ -14,8 +14,8 @@ use crate::map::MapOrder;
 use crate::root::{Root, RootHeader};
 use crate::store::{IoUse, Store};
 
-/// Parts read at once.
-const DEPTH: u32 = 8;
+/// Parts read at once. Few: a large disk has millions, and clients wait behind them.
+const DEPTH: u32 = 2;
 
 /// What one disk command of a check was for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,12 +54,16 @@ pub(crate) struct MetadataCheck {
 
 impl Store {
     /// Reads and verifies all metadata; `Done` when it is over. What it found is in
-    /// `Stats::bad_metadata`, and is mended by the checkpoints that it asks for.
+    /// `Stats::bad_metadata`, and is mended by the checkpoints that it asks for. One that runs ends
+    /// with `Unsupported`, and this one has what it found.
     pub fn check_metadata(&mut self, token: u64) {
-        if self.is_fenced() || self.check.is_some() {
-            let error = if self.is_fenced() { StoreError::Fenced } else { StoreError::Unsupported };
-            return self.done(token, Err(error));
+        if self.is_fenced() {
+            return self.done(token, Err(StoreError::Fenced));
         }
+        let (out, bad) = self.check.take().map_or((0, 0), |running| {
+            self.done(running.token, Err(StoreError::Unsupported));
+            (running.out, running.bad)
+        });
         let mut parts: VecDeque<Checked> =
             (0..2).map(|copy| Checked::Superblock { copy }).collect();
         let generation = self.root_generation;
@@ -69,7 +73,7 @@ impl Store {
         let pages = self.state.crcs.pages();
         parts.extend(pages.map(|(number, stored)| Checked::CrcPage { number, stored }));
         parts.extend(self.newest_map_slot().map(|(slot, order)| Checked::Map { slot, order }));
-        self.check = Some(MetadataCheck { token, parts, out: 0, bad: 0 });
+        self.check = Some(MetadataCheck { token, parts, out, bad });
         self.check_on();
     }
 
@@ -161,10 +165,7 @@ impl Store {
         match part {
             Checked::Superblock { .. } | Checked::SuperblockMended => true,
             Checked::Root { generation, .. } => generation == self.root_generation,
-            Checked::IndexPage { id, stored } => {
-                let mut pages = self.state.index.all();
-                pages.any(|(other, page)| other == id && page.stored == Some(stored))
-            }
+            Checked::IndexPage { id, stored } => self.state.index.image_of(id) == Some(stored),
             Checked::CrcPage { number, stored } => self.state.crcs.page(number) == Some(stored),
             Checked::Map { slot, order } => self.newest_map_slot() == Some((slot, order)),
         }

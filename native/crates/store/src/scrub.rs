@@ -12,11 +12,14 @@ use shoal_types::{LayerId, PgId, StoreError, StoreOp, StoreReply};
 use crate::dirty::DirtyKey;
 use crate::index::entry::{BLOCKS, bits};
 use crate::index::{Entry, Place};
+use crate::layout::CELL_BYTES;
 use crate::state::CHUNK;
 use crate::store::Store;
 
 /// Reads out at once; each of at most a chunk.
 const READS_MAX: usize = 4;
+/// Pages of the index looked through at once: a large one may hold nothing of the layers for millions.
+pub(crate) const PAGES_AT_ONCE: u64 = 16;
 
 /// A block whose stored copy is bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,7 +117,7 @@ impl Scrub {
         }
     }
 
-    /// Goes on where an earlier one of the same kind was (see `cursor`), metadata aside.
+    /// Goes on where an earlier one of the same kind was (see `cursor`): that one was through with metadata.
     pub fn resume(&mut self, cursor: (u32, u64)) {
         self.cursor = Some(cursor);
     }
@@ -137,20 +140,34 @@ impl Scrub {
         if self.phase == Phase::Metadata || self.reads.len() >= READS_MAX {
             return ScrubStep::Wait { until_us: None };
         }
-        if self.unfolded.is_none() {
-            self.list_unfolded(store);
-        }
-        while self.queue.is_empty() && !self.listed {
-            self.list_page(store);
-        }
-        if self.queue.is_empty() {
-            let over = self.reads.is_empty();
-            return if over { ScrubStep::Done } else { ScrubStep::Wait { until_us: None } };
-        }
         if now_us < self.next_at_us {
             return ScrubStep::Wait { until_us: Some(self.next_at_us) };
         }
-        self.read(now_us)
+        self.list_on(store);
+        if !self.queue.is_empty() {
+            return self.read(now_us);
+        }
+        if !self.listed {
+            self.pause_for(now_us, PAGES_AT_ONCE * CELL_BYTES);
+            return ScrubStep::Wait { until_us: Some(self.next_at_us) };
+        }
+        if self.reads.is_empty() { ScrubStep::Done } else { ScrubStep::Wait { until_us: None } }
+    }
+
+    fn list_on(&mut self, store: &Store) {
+        if self.unfolded.is_none() {
+            self.list_unfolded(store);
+        }
+        for _ in 0..PAGES_AT_ONCE {
+            if self.queue.is_empty() && !self.listed {
+                self.list_page(store);
+            }
+        }
+    }
+
+    fn pause_for(&mut self, now_us: u64, bytes: u64) {
+        let pause_us = (bytes * 1_000_000).checked_div(self.rate).unwrap_or(0);
+        self.next_at_us = self.next_at_us.max(now_us) + pause_us;
     }
 
     fn start(&mut self, store: &mut Store) -> ScrubStep {
@@ -163,7 +180,7 @@ impl Scrub {
             let (passed, all) = (index.pages_until(cursor), index.page_count().max(1));
             self.figures.blocks_passed = self.figures.blocks_total * passed / all;
         }
-        if self.layers.is_some() {
+        if self.layers.is_some() || self.cursor.is_some() {
             self.phase = Phase::Data;
             return ScrubStep::Wait { until_us: Some(0) };
         }
@@ -179,9 +196,7 @@ impl Scrub {
 
     fn read(&mut self, now_us: u64) -> ScrubStep {
         let run = self.queue.pop_front().expect("just seen");
-        let bytes = u64::from(run.blocks) * shoal_types::BLOCK_BYTES as u64;
-        let pause_us = (bytes * 1_000_000).checked_div(self.rate).unwrap_or(0);
-        self.next_at_us = self.next_at_us.max(now_us) + pause_us;
+        self.pause_for(now_us, u64::from(run.blocks) * shoal_types::BLOCK_BYTES as u64);
         let token = self.token();
         self.reads.insert(token, run);
         let Run { pg, layer, block, blocks, .. } = run;
@@ -238,11 +253,11 @@ impl Scrub {
             return;
         };
         let after = self.cursor.replace((page.pg(), page.last()));
-        for entry in page.entries() {
-            let key = DirtyKey { pg: page.pg(), chunk: entry.key };
+        for at in 0..page.len() {
+            let key = DirtyKey { pg: page.pg(), chunk: page.key_at(at) };
             let Some((pg, layer)) = self.wanted(key, store) else { continue };
             let known = self.unfolded.as_ref().and_then(|listed| listed.get(&key));
-            let mask = cells_of(&entry) & !known.copied().unwrap_or(0);
+            let mask = cells_of(&page.entry_at(at)) & !known.copied().unwrap_or(0);
             self.queue.extend(runs_of(mask, key, (pg, layer), after));
         }
     }

@@ -174,6 +174,8 @@ pub struct JoinProgress {
     pub bytes_copied: u64,
     /// Blocks known so far to be needed; grows while the source's list is read.
     pub blocks_listed: u64,
+    /// The source said that its list goes on.
+    pub lists_more: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -252,6 +252,7 @@ impl Session {
             blocks_copied: self.blocks_copied,
             bytes_copied: self.bytes_copied,
             blocks_listed: self.blocks_listed,
+            lists_more: self.list_after.is_some() && !self.list_done,
         }
     }
 }

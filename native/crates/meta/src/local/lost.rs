@@ -12,7 +12,7 @@ use crate::state::{ClusterState, Volume};
 pub const BLOCK_LOST: &str = "block_lost";
 pub const BLOCK_READABLE: &str = "block_readable";
 /// An event with so many behind it is told again.
-const FADES_AFTER: u64 = EVENTS_MAX as u64 * 3 / 4;
+pub const FADES_AFTER: u64 = EVENTS_MAX as u64 * 3 / 4;
 /// Blocks of one range; no loss is told with more.
 const RANGE_MAX: u64 = 1 << 16;
 

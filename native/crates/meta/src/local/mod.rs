@@ -15,7 +15,9 @@ pub use heads::{
     attached_to, gone_devices, head_config, head_reads, is_remembered_as_fenced, is_taken_over,
     orphaned_heads,
 };
-pub use lost::{BLOCK_LOST, BLOCK_READABLE, LostBlocks, fading, lost_blocks, lost_copies};
+pub use lost::{
+    BLOCK_LOST, BLOCK_READABLE, FADES_AFTER, LostBlocks, fading, lost_blocks, lost_copies,
+};
 pub use rejoins::Rejoins;
 pub use stores::{
     Forgotten, admitted, blocked_by, bring_up_to_date, cancel_join, doomed_on, has_changed,

@@ -195,9 +195,11 @@ impl Scrubs {
         Some(ScrubProgress { order: running.order.id, figures, eta_s })
     }
 
-    /// Where one that runs by itself is in the data, every now and then.
+    /// Where one that runs by itself is in the data, every now and then: when all before it is judged.
     fn place_to_keep(&mut self, now_us: u64) -> Option<(u32, u64)> {
-        let is_due = |running: &&mut Running| now_us >= running.kept_us + KEEP_EVERY_US;
+        let is_due = |running: &&mut Running| {
+            now_us >= running.kept_us + KEEP_EVERY_US && running.findings.open.is_empty()
+        };
         let running =
             self.running.as_mut().filter(|running| running.order.id == 0).filter(is_due)?;
         running.kept_us = now_us;
@@ -264,6 +266,7 @@ impl StoreThread {
             moved = true;
         }
         if let Some(at) = self.scrubs.place_to_keep(now_us) {
+            self.tell_tally();
             self.tell(StoreNotice::ScrubAt(Some(at)));
         }
         self.end_scrub() || moved
@@ -325,7 +328,13 @@ impl StoreThread {
             self.tell(StoreNotice::Failing { read_errors, bad_blocks });
         }
         let is_early = self.scrubs.running.is_some() && self.now_us < self.scrubs.tell_from_us;
-        if self.scrubs.tally.is_empty() || is_early || self.is_repairing() {
+        if !(self.scrubs.tally.is_empty() || is_early || self.is_repairing()) {
+            self.tell_tally();
+        }
+    }
+
+    fn tell_tally(&mut self) {
+        if self.scrubs.tally.is_empty() {
             return;
         }
         self.scrubs.tell_from_us = self.now_us + TELL_EVERY_US;
@@ -392,6 +401,7 @@ mod tests {
     fn a_scrub_by_itself_tells_of_lost_blocks_when_it_keeps_its_place() {
         let mut scrubs = running(0);
         scrubs.note_bad(block(1));
+        assert_eq!(scrubs.place_to_keep(KEEP_EVERY_US), None, "it may be lost");
         scrubs.repair_ended(block(1), RepairOutcome::Lost);
         for times in [1, 2] {
             scrubs.place_to_keep(times * KEEP_EVERY_US).unwrap();

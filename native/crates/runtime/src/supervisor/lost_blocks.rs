@@ -15,8 +15,9 @@ use crate::store_thread::StoreMessage;
 
 /// Bytes of an event's subject.
 const SUBJECT_BYTES_MAX: usize = 255;
-/// Events by which one volume's losses are kept alive. THE OTHERS NEED ROOM, TOO: beyond that some are forgotten.
-const KEPT_MAX: usize = 200;
+/// Events by which the losses of all volumes are kept alive; beyond that some are forgotten. FAR FEWER THAN
+/// MAKE ONE FADE, or telling them would never end.
+const KEPT_MAX: usize = 400;
 /// Events between two looks at what fades.
 const LOOK_EVERY: u64 = 100;
 /// What can be read again is collected for so long, in milliseconds.
@@ -59,7 +60,7 @@ impl Supervisor {
                 told.into_iter().filter(|(_, event)| *event > since).collect::<BTreeMap<_, _>>()
             });
             blocks.retain(|block| told.as_ref().is_none_or(|told| !told.contains_key(block)));
-            self.tell_lost(volume, &blocks, usize::MAX);
+            self.tell_lost(volume, subjects_of(volume, &ranges_of(&blocks)));
         }
     }
 
@@ -85,9 +86,8 @@ impl Supervisor {
         owner.flatten()
     }
 
-    fn tell_lost(&mut self, volume: VolumeId, blocks: &BTreeSet<u64>, events_max: usize) {
-        for (subject, list) in subjects_of(volume, &ranges_of(blocks)).into_iter().take(events_max)
-        {
+    fn tell_lost(&mut self, volume: VolumeId, subjects: Subjects) {
+        for (subject, list) in subjects {
             let message = format!(
                 "no good copy is left of blocks {list} of volume {}: reads of them fail until they \
                  are written again",
@@ -105,9 +105,10 @@ impl Supervisor {
         let found = self.context.meta.read(|state| {
             let lost = local::lost_blocks(state);
             let copies = disks.iter().map(|disk| (*disk, local::lost_copies(state, &lost, *disk)));
-            (copies.collect::<Vec<_>>(), local::fading(state, &lost), state.counters().event)
+            let (copies, fading) = (copies.collect::<Vec<_>>(), local::fading(state, &lost));
+            (copies, (!fading.is_empty()).then_some(lost), state.counters().event)
         });
-        let Some((copies, fading, newest)) = found else { return };
+        let Some((copies, to_renew, newest)) = found else { return };
         for (disk, copies) in copies {
             let bad = |(pg, layer, block)| BadBlock { pg, layer, block };
             self.watch_lost(disk, copies.into_iter().map(bad).collect());
@@ -117,8 +118,8 @@ impl Supervisor {
             return;
         }
         self.scrubs.lost.looked = newest;
-        for (volume, blocks) in fading {
-            self.tell_lost(volume, &blocks, KEPT_MAX);
+        for (volume, subjects) in to_renew.iter().flat_map(kept_of) {
+            self.tell_lost(volume, subjects);
         }
         self.tell_findings();
     }
@@ -167,8 +168,22 @@ impl Supervisor {
     }
 }
 
-/// Subjects of events that name all of the ranges, and the list in each.
-fn subjects_of(volume: VolumeId, ranges: &[(u64, u64)]) -> Vec<(String, String)> {
+/// Of events, and the list of blocks in each.
+type Subjects = Vec<(String, String)>;
+
+/// What is told anew, all of it, when any fades: each volume has its share.
+fn kept_of(lost: &local::LostBlocks) -> Vec<(VolumeId, Subjects)> {
+    let share = KEPT_MAX.checked_div(lost.len()).unwrap_or(0).max(1);
+    let kept = |(volume, blocks): (&VolumeId, &BTreeMap<u64, u64>)| {
+        let mut subjects = subjects_of(*volume, &ranges_of(&blocks.keys().copied().collect()));
+        subjects.truncate(share);
+        (*volume, subjects)
+    };
+    lost.iter().take(KEPT_MAX).map(kept).collect()
+}
+
+/// Those that name all of the ranges.
+fn subjects_of(volume: VolumeId, ranges: &[(u64, u64)]) -> Subjects {
     let start = format!("volume:{} blocks:", volume.0);
     let lists = lists_of(ranges, SUBJECT_BYTES_MAX - start.len());
     lists.into_iter().map(|list| (format!("{start}{list}"), list)).collect()
@@ -236,6 +251,17 @@ mod tests {
         assert_eq!(spans(&[1, 5, 90, 91], &[1, 5, 90, 91]), [(1, 91)]);
         assert_eq!(spans(&[1, 5, 7, 90, 91], &[1, 5, 6, 90]), [(1, 5), (90, 1)]);
         assert_eq!(spans(&[3], &[4]), []);
+    }
+
+    #[test]
+    fn however_much_is_lost_telling_it_anew_makes_none_of_it_fade() {
+        for (volumes, blocks, told) in [(1, 3, 1), (5, 9_000, 5), (900, 1, KEPT_MAX)] {
+            let scattered: BTreeMap<u64, u64> = (0..blocks).map(|at| (at * 7_919, 1)).collect();
+            let kept = kept_of(&(0..volumes).map(|id| (VolumeId(id), scattered.clone())).collect());
+            assert_eq!(kept.iter().filter(|(_, subjects)| !subjects.is_empty()).count(), told);
+            let events: usize = kept.iter().map(|(_, subjects)| subjects.len()).sum();
+            assert!(events as u64 + LOOK_EVERY < local::FADES_AFTER, "{events}");
+        }
     }
 
     #[test]

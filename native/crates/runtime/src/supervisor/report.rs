@@ -171,6 +171,7 @@ pub(super) fn join_json(disk: DiskId, join: &RunningJoin) -> Value {
         "disk": disk.0,
         "done": join.bytes_copied,
         "total": join.blocks_listed * 4096,
+        "lists_more": join.lists_more,
         "running_ms": running_ms,
         "join_at": join.join_at.0,
         "source": join.source.0,

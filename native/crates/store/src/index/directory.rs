@@ -150,6 +150,11 @@ impl Index {
         self.pages.iter().enumerate().filter_map(|(i, p)| Some((i as u32, p.as_ref()?)))
     }
 
+    /// Where the image of this page lies, if there still is such a page.
+    pub fn image_of(&self, id: u32) -> Option<(u64, u32)> {
+        self.pages.get(id as usize)?.as_ref()?.stored
+    }
+
     pub fn page_ref(&self, id: u32) -> &PageRef {
         self.pages[id as usize].as_ref().expect("the directory names live pages")
     }

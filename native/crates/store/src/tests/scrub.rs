@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
-use shoal_types::{StoreError, StoreOp};
+use shoal_types::{LayerId, PgEpoch, PgId, StoreError, StoreOp, Version, VolumeId};
 
 use super::disk::{Disk, Image};
 use super::model::{Model, Value, fill};
 use super::rig::{DISK_BYTES, Rig, formatted, recover};
 use super::rng::{Rng, effort};
 use super::snapshot::identify;
-use super::workload::{Workload, pg_of};
+use super::workload::{Workload, data, pg_of};
 use crate::index::Place;
+use crate::scrub::PAGES_AT_ONCE;
 use crate::{BadBlock, Scrub, ScrubFigures, ScrubStep};
 
 /// Tokens of scrubs, far above those of a rig's reads.
@@ -85,6 +86,45 @@ fn a_scrub_that_is_resumed_leaves_nothing_out_and_says_how_far_it_was() {
         resumed += 1;
     }
     assert!(resumed >= 5, "{resumed}");
+}
+
+#[test]
+fn a_scrub_of_what_is_not_here_looks_through_the_index_in_steps() {
+    let mut rng = Rng::new(1);
+    let mut rig = Rig::fresh(&mut rng);
+    let (volume, layer, stamp) = (VolumeId(3), LayerId(99), PgEpoch(1));
+    rig.submit(StoreOp::OpenLayer { volume, layer });
+    // Each group has pages of its own.
+    for index in 0..40 {
+        let (pg, block) = (PgId::new(9, index), u64::from(index) * 32);
+        let (version, body) = (Version::new(1, block + 1), data(layer, block, &[block + 1]));
+        let watermark = Some(version);
+        rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
+    }
+    rig.settle(&mut rng);
+    rig.store.fold();
+    rig.settle(&mut rng);
+    let pages = rig.store.state.index.page_count();
+    assert!(pages > PAGES_AT_ONCE, "{pages}");
+    let mut scrub = Scrub::new(Some(BTreeSet::new()), 1 << 20, SCRUB_TOKENS);
+    let (mut now_us, mut rests) = (0, 0);
+    while let ScrubStep::Wait { until_us: Some(until_us) } = scrub.step(now_us, &mut rig.store) {
+        rests += u64::from(until_us > now_us);
+        now_us = until_us;
+    }
+    assert_eq!(scrub.step(now_us, &mut rig.store), ScrubStep::Done);
+    assert_eq!(rests, pages / PAGES_AT_ONCE);
+}
+
+#[test]
+fn a_scrub_that_begins_in_the_check_of_another_sees_bad_metadata() {
+    let mut rng = Rng::new(3);
+    let mut rig = worked(3, &mut rng);
+    let (_, bad_metadata) = damage(&mut rig, 600, &mut rng);
+    assert!(bad_metadata > 0);
+    rig.store.check_metadata(SCRUB_TOKENS - 1);
+    let (_, figures) = scrub(&mut rig, &mut rng);
+    assert!(figures.bad_metadata >= bad_metadata, "{figures:?}");
 }
 
 /// What a cell holds for the store.
