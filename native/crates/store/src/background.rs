@@ -145,6 +145,7 @@ impl Store {
     /// Before a stop, for good: what the log holds is folded, if that is soon done. Nothing else goes on, but
     /// for ops that wait: THE REST IS THE NEXT START'S, as after a crash.
     pub fn close(&mut self) {
+        self.give_up_check();
         self.background.want_fold = true;
         self.background.closing = Some(self.now_ms() + CLOSING_FOLD_MS);
     }

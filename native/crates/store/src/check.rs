@@ -77,6 +77,11 @@ impl Store {
         self.check_on();
     }
 
+    /// It ends with what is on its way: that of a large disk takes hours.
+    pub(crate) fn give_up_check(&mut self) {
+        self.check.iter_mut().for_each(|check| check.parts.clear());
+    }
+
     /// Keeps a few parts on their way; ends when there are none.
     fn check_on(&mut self) {
         while let Some(check) = &mut self.check

@@ -151,13 +151,13 @@ impl Scrubs {
     }
 
     pub fn repair_ended(&mut self, block: BadBlock, outcome: RepairOutcome) {
+        if self.aside.open.remove(&block) {
+            self.aside.tally.add(block, outcome);
+        }
         if let Some(Running { findings, .. }) = &mut self.running
             && findings.open.remove(&block)
         {
             return findings.tally.add(block, outcome);
-        }
-        if self.aside.open.remove(&block) {
-            self.aside.tally.add(block, outcome);
         }
         if self.is_news(block, outcome) {
             self.tally.add(block, outcome);
@@ -422,6 +422,18 @@ mod tests {
         assert!(scrubs.running.take().unwrap().findings.tally.is_empty(), "not of the other one");
         scrubs.start_next(0);
         assert_eq!(scrubs.running.unwrap().findings.tally.postponed, 1);
+    }
+
+    #[test]
+    fn one_repair_ends_what_two_scrubs_found() {
+        let mut scrubs = running(0);
+        scrubs.note_bad(block(1));
+        scrubs.add(ScrubOrder { id: 7, layers: Some(BTreeSet::new()), resume: None });
+        scrubs.start_next(0);
+        scrubs.note_bad(block(1));
+        scrubs.repair_ended(block(1), RepairOutcome::Repaired);
+        scrubs.start_next(0);
+        assert!(scrubs.place_to_keep(KEEP_EVERY_US).is_some());
     }
 
     #[test]

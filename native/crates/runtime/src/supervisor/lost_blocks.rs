@@ -27,7 +27,7 @@ const COLLECT_MS: u64 = 1_000;
 pub(super) struct LostBlocks {
     /// What each store was told to watch.
     watched: BTreeMap<DiskId, BTreeSet<BadBlock>>,
-    /// Newest event at the last look at what fades.
+    /// Newest event at the last look at what fades, and those that it told.
     looked: u64,
     readable: BTreeMap<VolumeId, BTreeSet<u64>>,
     tell_at_ms: u64,
@@ -119,6 +119,8 @@ impl Supervisor {
         }
         self.scrubs.lost.looked = newest;
         for (volume, subjects) in to_renew.iter().flat_map(kept_of) {
+            // No look while they are on their way.
+            self.scrubs.lost.looked += subjects.len() as u64;
             self.tell_lost(volume, subjects);
         }
         self.tell_findings();
@@ -173,13 +175,18 @@ type Subjects = Vec<(String, String)>;
 
 /// What is told anew, all of it, when any fades: each volume has its share.
 fn kept_of(lost: &local::LostBlocks) -> Vec<(VolumeId, Subjects)> {
-    let share = KEPT_MAX.checked_div(lost.len()).unwrap_or(0).max(1);
-    let kept = |(volume, blocks): (&VolumeId, &BTreeMap<u64, u64>)| {
-        let mut subjects = subjects_of(*volume, &ranges_of(&blocks.keys().copied().collect()));
-        subjects.truncate(share);
-        (*volume, subjects)
+    let whole = |(volume, blocks): (&VolumeId, &BTreeMap<u64, u64>)| {
+        (*volume, subjects_of(*volume, &ranges_of(&blocks.keys().copied().collect())))
     };
-    lost.iter().take(KEPT_MAX).map(kept).collect()
+    let mut kept: Vec<_> = lost.iter().take(KEPT_MAX).map(whole).collect();
+    // What the small ones leave goes to the others.
+    kept.sort_by_key(|(_, subjects)| subjects.len());
+    let (mut left, volumes) = (KEPT_MAX, kept.len());
+    for (at, (_, subjects)) in kept.iter_mut().enumerate() {
+        subjects.truncate(left / (volumes - at));
+        left -= subjects.len();
+    }
+    kept
 }
 
 /// Those that name all of the ranges.
@@ -262,6 +269,15 @@ mod tests {
             let events: usize = kept.iter().map(|(_, subjects)| subjects.len()).sum();
             assert!(events as u64 + LOOK_EVERY < local::FADES_AFTER, "{events}");
         }
+    }
+
+    #[test]
+    fn nothing_is_forgotten_while_there_is_room() {
+        let scattered = |count: u64| (0..count).map(|at| (at * 7_919, 1)).collect();
+        let lost = (0..10).map(|id| (VolumeId(id), scattered(if id == 0 { 4_000 } else { 1 })));
+        let kept = kept_of(&lost.collect());
+        let lists = kept.iter().flat_map(|(_, subjects)| subjects).map(|(_, list)| list);
+        assert_eq!(lists.map(|list| list.split(',').count()).sum::<usize>(), 4_009);
     }
 
     #[test]
