@@ -10,6 +10,8 @@ import { Progress } from '../common/progress.ts'
 import { formatSize, parseSize } from '../common/units.ts'
 
 const redrawMs = 250
+/** In a log no line can be taken back: a refusal that is slow to come follows none of progress. */
+const unloggedSeconds = 5
 const blockBytes = 4096
 const blockSizeMax = 4 * 2 ** 20
 const runtimeMsMax = 3_600_000
@@ -63,6 +65,7 @@ async function withTime<T>(work: Promise<T>, volume: string, seconds: number): P
   for (let isDone = false; !isDone; ) {
     isDone = await Promise.race([ended, sleep(redrawMs).then(() => false)])
     const passed = Math.floor((systemClock.monotonicMs() - startedMs) / 1000)
+    if (!isDone && !process.stderr.isTTY && passed < unloggedSeconds) continue
     progress.update(isDone ? seconds : Math.min(passed, seconds - 1), seconds)
   }
   return work
