@@ -1,4 +1,4 @@
-// What the events of the cluster say of scrubs (docs/formats/control.md, "Scrubs").
+// What the events of the cluster say of scrubs (docs/internals/formats/control.md, "Scrubs").
 import { type ClusterState, type EventRecord, pgsOf, type VolumeRecord } from '../data/state.ts'
 
 export interface ScrubResult {

@@ -2,7 +2,7 @@
 import { ShoalError } from './errors.ts'
 import { formatSize } from './units.ts'
 
-/** Smaller ones have no room for a store (docs/formats/store.md). */
+/** Smaller ones have no room for a store (docs/internals/formats/store.md). */
 export const diskBytesMin = 8 * 2 ** 20
 
 export function checkDiskSize(size: number): void {

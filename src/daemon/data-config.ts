@@ -1,4 +1,4 @@
-// What the data process is told at its start (docs/formats/data-config.md): complete, no defaults
+// What the data process is told at its start (docs/internals/formats/data-config.md): complete, no defaults
 // left to fill in. It is written to a file, so that a data process that is started again gets the
 // same.
 import { readFile, rename, writeFile } from 'node:fs/promises'

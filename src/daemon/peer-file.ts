@@ -1,4 +1,4 @@
-// The small files that the data process keeps in a peer's directory (docs/formats/peer.md), as far as the
+// The small files that the data process keeps in a peer's directory (docs/internals/formats/peer.md), as far as the
 // control process has to know them.
 import { isUtf8 } from 'node:buffer'
 

@@ -1,5 +1,5 @@
 // Commands to the cluster state that the control plane proposes, and what comes of them
-// (docs/formats/meta.md). The data process knows more; these are the ones we send.
+// (docs/internals/formats/meta.md). The data process knows more; these are the ones we send.
 import type {
   DiskClass,
   Domains,

@@ -1,4 +1,4 @@
-// Frames of the control socket (docs/formats/control.md): `u32 LE length | JSON object`. A message that
+// Frames of the control socket (docs/internals/formats/control.md): `u32 LE length | JSON object`. A message that
 // does not fit into one comes as several; bit 31 of the length says that it goes on in the next.
 import { ShoalError } from '../common/errors.ts'
 

@@ -1,4 +1,4 @@
-// The methods of the control socket and what they take and give (docs/formats/control.md).
+// The methods of the control socket and what they take and give (docs/internals/formats/control.md).
 import type { Command, Outcome } from './command.ts'
 import type { AddressRole, ClusterState, DiskClass, Domains } from './state.ts'
 

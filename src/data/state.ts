@@ -1,4 +1,4 @@
-// The cluster state as the data process shows it (docs/formats/meta.md), and look-ups in it.
+// The cluster state as the data process shows it (docs/internals/formats/meta.md), and look-ups in it.
 
 export type Standing = 'in' | 'draining' | 'out' | 'down'
 export type AddressRole = 'data' | 'control' | 'gossip'

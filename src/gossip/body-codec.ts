@@ -1,4 +1,4 @@
-// The bytes of what records say (docs/formats/gossip.md). What follows the last known field was
+// The bytes of what records say (docs/internals/formats/gossip.md). What follows the last known field was
 // added by a later version and is skipped.
 import type { ByteReader, ByteWriter } from './bytes.ts'
 import { RecordFault } from './faults.ts'

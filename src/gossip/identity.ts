@@ -1,4 +1,4 @@
-// The key file of a peer (docs/formats/wire.md, section 5): read here, written by the data process.
+// The key file of a peer (docs/internals/formats/wire.md, section 5): read here, written by the data process.
 import { createHash } from 'node:crypto'
 import { open } from 'node:fs/promises'
 import { ShoalError } from '../common/errors.ts'

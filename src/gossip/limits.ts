@@ -1,4 +1,4 @@
-// Every bound of gossip, in one place (docs/formats/gossip.md).
+// Every bound of gossip, in one place (docs/internals/formats/gossip.md).
 
 /** One record, signature included. */
 export const recordBytesMax = 16 * 1024

@@ -1,4 +1,4 @@
-// The two messages of a sync (docs/formats/gossip.md): what I know, and what you lack.
+// The two messages of a sync (docs/internals/formats/gossip.md): what I know, and what you lack.
 import { kindNumber, kindOf } from './body-codec.ts'
 import { ByteReader, ByteWriter } from './bytes.ts'
 import { RecordFault } from './faults.ts'

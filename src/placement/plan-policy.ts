@@ -120,7 +120,7 @@ interface Settled {
   readonly chainChecks: number
 }
 
-/** Steps 4 to 9 of docs/placement.md. `free`: members that come to PGs without data. */
+/** Steps 4 to 9 of docs/internals/placement.md. `free`: members that come to PGs without data. */
 function settleBoard(board: Board, windows: Windows, policy: CheckedPolicy, free: number): Settled {
   const seed = hashText(String(policy.name))
   const order = hashOrder(board.pgs, seed)

@@ -1,4 +1,4 @@
-// Measures the placement and writes the figures into docs/placement.md and docs/img/.
+// Measures the placement and writes the figures into docs/internals/placement.md and docs/internals/img/.
 // `npm run bench:placement`; with `-- --print` it only prints.
 
 import { execFileSync } from 'node:child_process'
@@ -26,8 +26,8 @@ import { curves, dots, ratioBars } from './svg.ts'
 
 const SIZES = [10, 100, 1000, 10_000]
 const COPIES = 3
-const PAGE = new URL('../../docs/placement.md', import.meta.url)
-const IMAGES = new URL('../../docs/img/', import.meta.url)
+const PAGE = new URL('../../docs/internals/placement.md', import.meta.url)
+const IMAGES = new URL('../../docs/internals/img/', import.meta.url)
 const BEGIN = '<!-- measured: written by test/bench/placement.ts -->'
 const END = '<!-- end of measured -->'
 

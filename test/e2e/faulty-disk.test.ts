@@ -84,7 +84,7 @@ faulty('so is one that falls silent before a read', async () => {
   await demo.waitHealthy(90_000)
 })
 
-/** Every 32nd cell of the data log's second half (docs/formats/store.md): any longer log write fails. */
+/** Every 32nd cell of the data log's second half (docs/internals/formats/store.md): any longer log write fails. */
 function logSectors() {
   const cells = (512 * 2 ** 20) / 4096
   const roots = Math.max(16, Math.floor(cells / 512)) * 4

@@ -1,4 +1,4 @@
-// What control says on its socket, and how it understands the data process (docs/formats/control.md).
+// What control says on its socket, and how it understands the data process (docs/internals/formats/control.md).
 // The other side reads and writes the same two files: native/crates/runtime,
 // supervisor/control_golden_tests.rs.
 import { once } from 'node:events'

@@ -1,4 +1,4 @@
-// The two messages of a sync (docs/formats/gossip.md, section 4).
+// The two messages of a sync (docs/internals/formats/gossip.md, section 4).
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { SummaryEntry } from '../../src/gossip/record-store.ts'

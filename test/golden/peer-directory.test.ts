@@ -1,4 +1,4 @@
-// What TypeScript keeps in the directories of peers and demos (docs/formats/peer.md, data-config.md).
+// What TypeScript keeps in the directories of peers and demos (docs/internals/formats/peer.md, data-config.md).
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -3,7 +3,7 @@ import { closeSync, fstatSync, fsyncSync, openSync, readSync, writeSync } from '
 
 const cellBytes = 4096
 const emptyCell = Buffer.alloc(cellBytes)
-/** Of a superblock, where it names the regions (docs/formats/store.md). */
+/** Of a superblock, where it names the regions (docs/internals/formats/store.md). */
 const regionsAt = 116
 
 interface Region {

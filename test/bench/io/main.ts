@@ -1,5 +1,5 @@
 // `npm run bench`: raw disk and replicated volume in one run, by fio. Prints JSON; `--doc` writes the
-// table into docs/performance.md; `--part ublk` or `--part io` measures and writes that part alone.
+// table into docs/internals/performance.md; `--part ublk` or `--part io` measures and writes that part alone.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -176,7 +176,7 @@ const { values } = parseArgs({
     part: { type: 'string', default: 'all' },
   },
 })
-const path = join(import.meta.dirname, '../../../docs/performance.md')
+const path = join(import.meta.dirname, '../../../docs/internals/performance.md')
 const isAll = values.part === 'all'
 const report =
   values.part === 'ublk'

@@ -1,4 +1,4 @@
-// docs/performance.md from a report.
+// docs/internals/performance.md from a report.
 import type { Report, Row } from './main.ts'
 import type { StartRow, StoreRow } from './store-alone.ts'
 

@@ -1,5 +1,5 @@
 // The golden files of the placement in Rust, compiled for arm64 and run there: on an arm64 machine as it
-// is, elsewhere under QEMU. docs/placement.md says what has to be installed.
+// is, elsewhere under QEMU. docs/internals/placement.md says what has to be installed.
 import { execFileSync } from 'node:child_process'
 import { arch } from 'node:os'
 import { join } from 'node:path'

@@ -1,7 +1,7 @@
 //! Bugs planted on purpose, each a rule left out; compiled only with the feature `planted`, and
 //! switched on per thread. The simulator must find them: else it would not find real ones.
 
-/// Names as in docs/protocol.md, "What goes wrong".
+/// Names as in docs/internals/protocol.md, "What goes wrong".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Bug {
     /// A write is acknowledged without the joiner.

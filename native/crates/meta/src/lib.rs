@@ -10,7 +10,7 @@
 //! * [`voting`]: who shall vote.
 //! * [`service`]: what a runtime drives: sessions, judgements, forwarding, reads.
 //!
-//! Formats are drawn in docs/formats/meta.md. Nothing here reads a clock or draws a random number.
+//! Formats are drawn in docs/internals/formats/meta.md. Nothing here reads a clock or draws a random number.
 
 pub mod codec;
 pub mod follow;

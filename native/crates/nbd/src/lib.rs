@@ -1,5 +1,5 @@
 //! NBD without I/O: the server's side of one connection (`Connection`), and the set-up of the
-//! kernel's nbd client over netlink (`kernel`). Formats and refusals: docs/formats/nbd.md.
+//! kernel's nbd client over netlink (`kernel`). Formats and refusals: docs/internals/formats/nbd.md.
 
 mod admission;
 mod allowance;

@@ -11,13 +11,13 @@ use shoal_meta::state::limits::{LEASE_MS_MAX, LEASE_MS_MIN};
 pub struct DataConfig {
     /// The peer's directory: identity, cluster state, list of disks.
     pub dir: PathBuf,
-    /// The control socket; see docs/formats/control.md.
+    /// The control socket; see docs/internals/formats/control.md.
     pub control_socket: PathBuf,
     /// The socket that NBD clients connect to.
     pub nbd_socket: PathBuf,
     /// Mode of the NBD socket, e.g. 0o660.
     pub nbd_socket_mode: u32,
-    /// Where the device files lie; see docs/formats/ublk.md.
+    /// Where the device files lie; see docs/internals/formats/ublk.md.
     pub device_dir: PathBuf,
     /// `host:port` to listen on for other peers; port 0 takes a free one.
     pub listen: String,

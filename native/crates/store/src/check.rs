@@ -130,7 +130,7 @@ impl Store {
         let Some(check) = &mut self.check else { return };
         check.out -= 1;
         let image = match (part, result) {
-            // Rule 7 of docs/store.md holds for this write, too.
+            // Rule 7 of docs/internals/store.md holds for this write, too.
             (Checked::SuperblockMended, Err(_)) => return self.fence(),
             (Checked::SuperblockMended, Ok(_)) => return self.check_on(),
             (_, result) => result.ok().flatten(),

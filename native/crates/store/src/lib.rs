@@ -1,5 +1,5 @@
-//! The store of one disk: logs, packed pieces, paged index, checkpoints (docs/store.md; formats
-//! field by field in docs/formats/store.md). A synchronous state machine: it neither blocks nor
+//! The store of one disk: logs, packed pieces, paged index, checkpoints (docs/internals/store.md; formats
+//! field by field in docs/internals/formats/store.md). A synchronous state machine: it neither blocks nor
 //! reads a clock, and the driver carries out its disk commands.
 //!
 //! ```text

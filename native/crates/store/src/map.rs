@@ -2,7 +2,7 @@
 //! of all peers are lost and the disks are there. The store does not look into it.
 //!
 //! Two slots. THE SLOT THAT HOLDS THE NEWEST WHOLE ONE IS NEVER WRITTEN: a write that was torn, or
-//! lost, leaves the one before. docs/formats/store.md draws the fields.
+//! lost, leaves the one before. docs/internals/formats/store.md draws the fields.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

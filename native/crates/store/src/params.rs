@@ -49,7 +49,7 @@ pub struct Budget {
     pub index_bytes: u64,
     /// Disk writes of a fold or checkpoint in flight at once.
     pub background_depth: u32,
-    /// Of them while there is room (docs/store.md).
+    /// Of them while there is room (docs/internals/store.md).
     pub gentle_depth: u32,
 }
 

@@ -1,5 +1,5 @@
 //! The superblock: 4 KiB, first and last cell of the disk. Written by format alone (and by
-//! administration later): copy 0, sync, copy 1. docs/formats/store.md draws the fields.
+//! administration later): copy 0, sync, copy 1. docs/internals/formats/store.md draws the fields.
 
 use bytes::{BufMut, Bytes};
 use shoal_types::{DiskId, checksum::crc32c};

@@ -1,6 +1,6 @@
 //! Replication messages between heads and members, and between members (resync).
 //!
-//! Rule numbers are those of docs/protocol.md. How they look on the wire: crate `wire`.
+//! Rule numbers are those of docs/internals/protocol.md. How they look on the wire: crate `wire`.
 
 use std::fmt;
 
@@ -296,7 +296,7 @@ pub enum Reply {
         heads: Vec<(VolumeId, HeadEpoch)>,
         layers: Vec<(VolumeId, LayerId)>,
         /// S's watermark and newest version of each volume in this PG: the joiner takes them over
-        /// once nothing is left of what it held unsettled itself (docs/protocol.md rules 5, 31).
+        /// once nothing is left of what it held unsettled itself (docs/internals/protocol.md rules 5, 31).
         marks: Vec<(VolumeId, Version, Version)>,
         /// Of volumes behind those that are named here, too.
         more: bool,

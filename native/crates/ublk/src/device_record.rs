@@ -1,5 +1,5 @@
 //! The device file: what a device is, for whoever must take it back or remove it when its server
-//! is gone. 160 bytes, little-endian, drawn in docs/formats/ublk.md.
+//! is gone. 160 bytes, little-endian, drawn in docs/internals/formats/ublk.md.
 
 use std::fmt;
 

@@ -3,7 +3,7 @@
 //! `Control` makes, starts, stops and recovers devices by blocking commands of a control thread.
 //! `Queue` holds no ring and no thread: it makes the entries that its owner puts into his own ring,
 //! and turns their completions into requests. `DeviceDir` remembers on /run what a device is, so
-//! that another process can take it back or remove it. Sequences and formats: docs/formats/ublk.md.
+//! that another process can take it back or remove it. Sequences and formats: docs/internals/formats/ublk.md.
 
 pub mod aligned_buffer;
 pub mod claim;

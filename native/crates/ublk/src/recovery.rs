@@ -1,5 +1,5 @@
 //! Taking a device back whose server died. The steps, and why in this order, are drawn in
-//! docs/formats/ublk.md: begin → open → fetch all (one call) → map → END_USER_RECOVERY.
+//! docs/internals/formats/ublk.md: begin → open → fetch all (one call) → map → END_USER_RECOVERY.
 
 use crate::control::Control;
 use crate::control_error::ControlError;

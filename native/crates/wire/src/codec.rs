@@ -1,6 +1,6 @@
 //! Replication messages as frames: what is small and variable lies in meta, block data in the
 //! payload. Every list is bounded by the bytes that hold it, every tag is checked, and nothing may
-//! be left over. The layouts are drawn in docs/formats/wire.md.
+//! be left over. The layouts are drawn in docs/internals/formats/wire.md.
 
 mod fields;
 mod reply;

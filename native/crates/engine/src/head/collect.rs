@@ -237,7 +237,7 @@ impl Head {
     }
 
     /// An in-sync member stored every write up to any other's watermark; one whose newest version
-    /// is older lost some (docs/protocol.md, "A store that went back").
+    /// is older lost some (docs/internals/protocol.md, "A store that went back").
     fn loser_of_writes(&self, slot: Slot) -> Option<(DiskId, Version)> {
         let PgPhase::Collecting(collect) = &self.pgs[slot].phase else { return None };
         let in_sync = || collect.asks.iter().filter(|a| a.role == Role::InSync);

@@ -1,5 +1,5 @@
 //! Members decide whether there is space. Who may lack it, by its last word, is asked alone first:
-//! if it says no, nobody holds the write and nothing has to be undone (docs/protocol.md, "No
+//! if it says no, nobody holds the write and nothing has to be undone (docs/internals/protocol.md, "No
 //! space").
 
 use std::cmp::Reverse;
@@ -58,7 +58,7 @@ impl Head {
         if is_read { without == in_sync.len() } else { without > 0 }
     }
 
-    /// An in-sync member without space: if others were asked, the write is undone (docs/protocol.md, "No
+    /// An in-sync member without space: if others were asked, the write is undone (docs/internals/protocol.md, "No
     /// space"), one of a roll-forward too: the member lacks it, so nobody was told that it happened. A
     /// joiner must not decide that; and an undo is tried until it gets through.
     pub(super) fn on_no_space(&mut self, key: Key, target: u8, disk: DiskId) {

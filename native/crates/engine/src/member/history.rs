@@ -10,7 +10,7 @@ use super::job::Job;
 use super::session::JoinStep;
 use super::{Member, Recovered};
 
-/// No volume has this number: its marks are the PG's own (docs/formats/store.md).
+/// No volume has this number: its marks are the PG's own (docs/internals/formats/store.md).
 const OF_PG: VolumeId = VolumeId(0);
 
 #[derive(Clone, Copy, Debug, Default)]

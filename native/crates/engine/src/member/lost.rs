@@ -1,7 +1,7 @@
 //! A block that others could not read is written, or copied, as *lost*: a checksum without bytes. THE LAST
 //! GOOD ONES MAY BE HERE: this disk was away, or out of reach for whoever looked for them. So the store is
 //! asked for its own block first, and if that has the checksum, only version and stamp are new
-//! (docs/protocol.md, "Bad blocks").
+//! (docs/internals/protocol.md, "Bad blocks").
 
 use shoal_types::message::{Encoding, WriteRequest};
 use shoal_types::{BlockState, Body, PgEpoch, StoreOp, Version};

@@ -3,7 +3,7 @@
 //! The bytes come from any in-sync member, and the store takes them only if they fit the checksum
 //! that it recorded for the block when it was written: so neither the asked member's epochs nor the
 //! order of anything else matters, and versions and stamps stay what they are. A block that is
-//! written meanwhile keeps the newer content (docs/protocol.md, "Bad blocks").
+//! written meanwhile keeps the newer content (docs/internals/protocol.md, "Bad blocks").
 
 use shoal_types::{
     BlockState, DiskId, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreError,

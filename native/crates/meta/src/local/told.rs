@@ -45,7 +45,7 @@ impl StoreTold {
         now_ms: u64,
     ) -> StoreNews {
         let pgs = || views.iter().map(|view| view.pg);
-        // It was found to have lost writes while it served, by a head's take-over (docs/protocol.md rule
+        // It was found to have lost writes while it served, by a head's take-over (docs/internals/protocol.md rule
         // 30): where it is the last one in sync, nobody else stops it.
         let blocked = blocked_by(state, disk, pgs());
         self.admitted.retain(|pg| !blocked.contains(pg));

@@ -28,7 +28,7 @@ pub struct Disk {
     /// Incarnation of the cluster in which the store was made.
     pub incarnation: u32,
     /// Newest start number that the store announced. A store that comes with an older one was
-    /// rolled back, and is not in sync again without a full rebuild (docs/protocol.md rule 30).
+    /// rolled back, and is not in sync again without a full rebuild (docs/internals/protocol.md rule 30).
     pub store_session: u64,
 }
 

@@ -53,5 +53,5 @@ pub const VOTERS_MAX: usize = 8;
 pub const LEASE_MS_MIN: u64 = 500;
 pub const LEASE_MS_MAX: u64 = 60_000;
 /// The newest cluster level that this program runs. WHO ADDS A COMMAND, or changes what `apply` does with one, or the
-/// snapshot, raises it (docs/formats/meta.md, "Levels").
+/// snapshot, raises it (docs/internals/formats/meta.md, "Levels").
 pub const LEVEL_NEWEST: u32 = 1;

@@ -67,7 +67,7 @@ pub enum FailureDomain {
     Zone,
 }
 
-/// How reads stay linearizable when a head was taken over (docs/protocol.md rules 28, 29).
+/// How reads stay linearizable when a head was taken over (docs/internals/protocol.md rules 28, 29).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReadMode {

@@ -39,7 +39,7 @@ pub enum VolumeState {
     },
 }
 
-/// Rule 1 of docs/protocol.md. The epoch outlives owners; it is never used twice.
+/// Rule 1 of docs/internals/protocol.md. The epoch outlives owners; it is never used twice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Head {
     pub epoch: HeadEpoch,

@@ -1,4 +1,4 @@
-//! The control socket: what the control process asks of the data process (docs/formats/control.md).
+//! The control socket: what the control process asks of the data process (docs/internals/formats/control.md).
 
 mod client;
 mod frame;

@@ -1,4 +1,4 @@
-//! What lies beside the device files, and what the kernel keeps of an nbd device (docs/formats/ublk.md).
+//! What lies beside the device files, and what the kernel keeps of an nbd device (docs/internals/formats/ublk.md).
 
 use std::fs;
 

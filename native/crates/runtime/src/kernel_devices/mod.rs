@@ -1,6 +1,6 @@
 //! Blocking work on the kernel's block devices: added, started, taken back, taken down. Each call is
 //! made on a thread of its own, never on one that serves I/O: some of them return only after I/O of
-//! theirs was answered (docs/formats/ublk.md). Nothing is decided here.
+//! theirs was answered (docs/internals/formats/ublk.md). Nothing is decided here.
 
 mod cut;
 pub mod detached;

@@ -1,4 +1,4 @@
-//! Devices of the ublk driver. Sequences: docs/formats/ublk.md.
+//! Devices of the ublk driver. Sequences: docs/internals/formats/ublk.md.
 
 use std::io;
 use std::path::Path;

@@ -2,7 +2,7 @@
 //! belongs after a restart, also while no voter can be reached. One that votes has all of that in its
 //! log, and keeps WHO ELSE VOTES for when the log is damaged: its oldest snapshot may name itself alone.
 //!
-//! `known` in the directory of the cluster state is a snapshot (docs/formats/meta.md), replaced
+//! `known` in the directory of the cluster state is a snapshot (docs/internals/formats/meta.md), replaced
 //! whole. It may be old, and nothing rests on its age: what may be served is governed by epochs and
 //! leases. One that cannot be read is as good as none.
 

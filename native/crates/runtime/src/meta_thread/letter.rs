@@ -1,5 +1,5 @@
 //! What one data process says to another: of the cluster state, or a question about the peer and its answer
-//! (docs/formats/wire.md).
+//! (docs/internals/formats/wire.md).
 
 use serde::Serialize;
 use shoal_wire::frame::{Header, Kind, flags};

@@ -32,7 +32,7 @@ pub(super) enum Standing {
 }
 
 /// BEFORE A STORE IS WRITTEN TO, the cluster says what it heard of it last: one that is not the disk's,
-/// or ends before that, is not believed (docs/protocol.md rule 30).
+/// or ends before that, is not believed (docs/internals/protocol.md rule 30).
 pub(super) fn ask(
     disk: DiskId,
     path: &Path,

@@ -1,5 +1,5 @@
 //! What control and data process say to each other, as `test/golden/control.test.ts` has control say and
-//! hear it (docs/formats/control.md).
+//! hear it (docs/internals/formats/control.md).
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,4 @@
-//! Requests of the control process, by method (docs/formats/control.md).
+//! Requests of the control process, by method (docs/internals/formats/control.md).
 
 use serde_json::{Value, json};
 use shoal_meta::hex::Hex;

@@ -3,7 +3,7 @@
 //!
 //! ORDER: the cluster takes the disk out of all in-sync sets and marks it `full`, DURABLY; only then
 //! is the store formatted, under its own name and with a log that begins beyond all that the one
-//! before may have reached, for its disk may come back (docs/protocol.md rule 30).
+//! before may have reached, for its disk may come back (docs/internals/protocol.md rule 30).
 
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,7 @@
 //! Scrubs of this peer's disks: by themselves every week, or because someone asked. What is asked of
 //! a volume concerns many peers, so the request is an event of the cluster, and so is each answer:
 //! every peer sees it, a restart forgets nothing, and peers of an older version pass it over
-//! (docs/formats/control.md, "Scrubs").
+//! (docs/internals/formats/control.md, "Scrubs").
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -13,7 +13,7 @@ impl Small {
         let end = self.tick();
         let effect = match (doing.value, result) {
             (Some(value), Some(_)) => {
-                // Zeros need not leave anything (docs/protocol.md rule 31).
+                // Zeros need not leave anything (docs/internals/protocol.md rule 31).
                 if value != 0 {
                     self.note_acked(&doing, value);
                 }

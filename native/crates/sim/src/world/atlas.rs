@@ -125,7 +125,7 @@ impl World {
             || self.cluster.records[&key.0].in_sync.iter().all(lacks)
     }
 
-    /// What a start finds on the disk, and what the cluster makes of it (docs/protocol.md, "Damaged
+    /// What a start finds on the disk, and what the cluster makes of it (docs/internals/protocol.md, "Damaged
     /// stores"). `None`: it is another disk's store, which stays out.
     pub fn open_store(&mut self, id: DiskId) -> Option<Recovered> {
         let known = self.cluster.positions.get(&id).copied().unwrap_or(0);

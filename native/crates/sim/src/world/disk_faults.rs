@@ -41,7 +41,7 @@ impl World {
         true
     }
 
-    /// docs/protocol.md, "Disks that fail".
+    /// docs/internals/protocol.md, "Disks that fail".
     pub fn stall_seen(&mut self, id: DiskId, life: u64) {
         let disk = self.disk(id);
         let until = disk.stalled_until_us;

@@ -216,7 +216,7 @@ impl World {
         }
     }
 
-    /// Its own peer takes it out, and starts it again some time (docs/protocol.md, "Disks that
+    /// Its own peer takes it out, and starts it again some time (docs/internals/protocol.md, "Disks that
     /// fail").
     fn store_lost(&mut self, id: DiskId) {
         self.disk(id).failed = true;

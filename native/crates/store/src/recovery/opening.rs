@@ -12,7 +12,7 @@ use crate::store::Store;
 use crate::task::{Disk, DiskTask};
 
 /// A store as it lies on its disk. NOTHING WAS WRITTEN: whoever opens a disk in vain, however often,
-/// leaves its log as long as it was, and an older image stays an older one (docs/protocol.md, "Disks
+/// leaves its log as long as it was, and an older image stays an older one (docs/internals/protocol.md, "Disks
 /// that fail").
 pub struct Found {
     pub(super) store: Box<Store>,

@@ -164,7 +164,7 @@ impl Snapshot {
         self.match_lists(model)
     }
 
-    /// Its layers were deleted, perhaps with a batch that was lost (`docs/store.md`), and its watermarks with them.
+    /// Its layers were deleted, perhaps with a batch that was lost (`docs/internals/store.md`), and its watermarks with them.
     fn is_gone(&self, volume: &VolumeId, all: &Model) -> bool {
         let mut layers = all.layers.iter().filter(|(_, of)| *of == volume).map(|(layer, _)| layer);
         let has_lost = layers.clone().any(|layer| all.deleted.contains(layer));

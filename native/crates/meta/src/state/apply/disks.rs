@@ -20,7 +20,7 @@ use super::super::volume::VolumeState;
 use crate::hex::StoreUuid;
 
 /// Positions of one log are nearer to each other; a store that is made anew begins its log farther away
-/// (docs/formats/store.md).
+/// (docs/internals/formats/store.md).
 pub(super) const SAME_LOG_CELLS: u64 = 1 << 45;
 
 impl ClusterState {

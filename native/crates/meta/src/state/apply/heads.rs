@@ -1,4 +1,4 @@
-//! Who orders a volume's I/O (docs/protocol.md rules 11, 28).
+//! Who orders a volume's I/O (docs/internals/protocol.md rules 11, 28).
 
 use shoal_engine::planted::{Bug, is_planted};
 use shoal_types::{HeadEpoch, PeerId, VolumeId};

@@ -34,7 +34,7 @@ impl UblkFront {
     }
 
     /// THE FETCHES OF ALL QUEUES ENTER IN ONE CALL, AND THE DESCRIPTORS ARE MAPPED AFTER IT
-    /// (docs/formats/ublk.md). False: not now.
+    /// (docs/internals/formats/ublk.md). False: not now.
     fn fetch(
         &mut self,
         new: &NewDevice,

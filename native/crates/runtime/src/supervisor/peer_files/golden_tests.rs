@@ -1,5 +1,5 @@
 //! The files of a peer's directory, and what peers tell each other about themselves when one joins
-//! (docs/formats/peer.md, docs/formats/wire.md).
+//! (docs/internals/formats/peer.md, docs/internals/formats/wire.md).
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

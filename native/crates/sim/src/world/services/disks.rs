@@ -1,5 +1,5 @@
 //! The disks of a peer whose record is kept by services: opened, announced, made anew
-//! (docs/protocol.md rule 30, "Damaged stores").
+//! (docs/internals/protocol.md rule 30, "Damaged stores").
 
 use shoal_engine::insync::PgRecord;
 use shoal_engine::member::{Member, MemberConfig};
