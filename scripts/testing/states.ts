@@ -26,7 +26,7 @@ export const crashes: Subject[] = [
 export const searches: Subject[] = [
   {
     name: 'replication',
-    tests: ['-p', 'shoal-sim', '--test', 'search', '--test', 'planted'],
+    tests: ['-p', 'shoal-sim', '--test', 'search', '--test', 'mutants'],
     unit: 'states in all orders',
     statesMin: 1_000_000,
     limitMs: 120 * 60_000,

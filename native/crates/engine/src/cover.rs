@@ -1,4 +1,4 @@
-//! Branches worth taking, by name. With the feature `planted` a simulator sees which of them its
+//! Branches worth taking, by name. With the feature `mutants` a simulator sees which of them its
 //! runs took; without it nothing of this is in the code.
 
 /// Every name that `cover!` is called with.
@@ -52,34 +52,34 @@ pub const POINTS: &[&str] = &[
     "write of an older epoch refused",
 ];
 
-#[cfg(feature = "planted")]
+#[cfg(feature = "mutants")]
 thread_local! {
     static HIT: std::cell::RefCell<std::collections::BTreeMap<&'static str, u64>> =
         const { std::cell::RefCell::new(std::collections::BTreeMap::new()) };
 }
 
 /// This thread took the branch.
-#[cfg(feature = "planted")]
+#[cfg(feature = "mutants")]
 pub fn hit(point: &'static str) {
     debug_assert!(POINTS.contains(&point), "{point} is not listed");
     HIT.with_borrow_mut(|hit| *hit.entry(point).or_default() += 1);
 }
 
 /// What this thread took since the last call.
-#[cfg(feature = "planted")]
+#[cfg(feature = "mutants")]
 pub fn take() -> std::collections::BTreeMap<&'static str, u64> {
     HIT.take()
 }
 
 /// Nothing, in a build that cannot tell.
-#[cfg(not(feature = "planted"))]
+#[cfg(not(feature = "mutants"))]
 pub fn take() -> std::collections::BTreeMap<&'static str, u64> {
     std::collections::BTreeMap::new()
 }
 
 macro_rules! cover {
     ($point:literal) => {
-        #[cfg(feature = "planted")]
+        #[cfg(feature = "mutants")]
         $crate::cover::hit($point);
     };
 }

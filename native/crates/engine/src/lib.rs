@@ -13,4 +13,4 @@ pub mod head;
 pub mod insync;
 pub mod lease;
 pub mod member;
-pub mod planted;
+pub mod mutants;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::message::{CopyEntry, EntryInfo, EntryKind};
 use shoal_types::{
     BLOCK_BYTES, BlockState, Body, CopyItem, HeadEpoch, LayerId, PgEpoch, PgId, Raise, StoreError,
@@ -255,7 +255,7 @@ impl Image {
         match self.blocks.get_mut(&key) {
             Some(old) if old.version > entry.version => {}
             Some(old) if old.version == entry.version && !lacks(old, &entry) => {
-                if !is_planted(Bug::H5StampNotStored) {
+                if !is_enabled(Mutant::H5StampNotStored) {
                     old.stamp = old.stamp.max(entry.stamp);
                 }
             }

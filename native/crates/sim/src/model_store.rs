@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use shoal_engine::member::Recovered;
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::{
     BlockState, Body, DiskId, LayerId, PgId, StoreError, StoreOp, StoreReply, Version, VolumeId,
 };
@@ -130,7 +130,7 @@ impl ModelStore {
                 let keys = || (*block..block + u64::from(*blocks)).map(|b| (*pg, *layer, b));
                 let lost = keys().find(|key| self.newest.is_lost(key));
                 let bad = lost.or_else(|| keys().find(|key| self.bad.contains(key)));
-                if is_planted(Bug::ChecksumIgnored) {
+                if is_enabled(Mutant::ChecksumIgnored) {
                     return None;
                 }
                 let failed = keys().find(|key| self.newest.holds_data(key)).filter(|_| {
@@ -174,7 +174,7 @@ impl ModelStore {
         let failing = self.armed.iter().position(|f| *f == DiskFault::WriteError);
         if let Some(at) = failing.filter(|_| self.pending.iter().any(|p| p.changes)) {
             self.armed.remove(at);
-            if !is_planted(Bug::WriteErrorIgnored) {
+            if !is_enabled(Mutant::WriteErrorIgnored) {
                 return self.fence(rng);
             }
             let pending = std::mem::take(&mut self.pending);

@@ -21,8 +21,8 @@ pub struct Options {
     pub every: u64,
     pub start: Option<u64>,
     pub states_max: usize,
-    #[cfg(feature = "planted")]
-    bug: Option<shoal_engine::planted::Bug>,
+    #[cfg(feature = "mutants")]
+    bug: Option<shoal_engine::mutants::Mutant>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl Options {
             every: 1,
             start: None,
             states_max: 2_000_000,
-            #[cfg(feature = "planted")]
+            #[cfg(feature = "mutants")]
             bug: None,
         };
         while let Some(name) = args.next() {
@@ -65,7 +65,7 @@ impl Options {
                 "--from" => options.start = Some(number(&value()?)?),
                 "--states" => options.states_max = number(&value()?)? as usize,
                 "--for" => options.limit = Some(duration(&value()?)?),
-                #[cfg(feature = "planted")]
+                #[cfg(feature = "mutants")]
                 "--bug" => options.bug = Some(bug_named(&value()?)?),
                 other => return Err(format!("{other}: no such option")),
             }
@@ -75,13 +75,13 @@ impl Options {
     }
 
     /// Switches the planted bug on in this thread, if one was asked for.
-    #[cfg(feature = "planted")]
-    pub fn plant(&self) {
-        shoal_engine::planted::plant(self.bug);
+    #[cfg(feature = "mutants")]
+    pub fn enable(&self) {
+        shoal_engine::mutants::enable(self.bug);
     }
 
-    #[cfg(not(feature = "planted"))]
-    pub fn plant(&self) {}
+    #[cfg(not(feature = "mutants"))]
+    pub fn enable(&self) {}
 }
 
 fn set(task: &mut Option<Task>, to: Task) -> Result<(), String> {
@@ -126,9 +126,9 @@ fn duration(text: &str) -> Result<Duration, String> {
     seconds.map(Duration::from_secs).ok_or(format!("{text}: no time; 40s, 10m or 2h"))
 }
 
-#[cfg(feature = "planted")]
-fn bug_named(name: &str) -> Result<shoal_engine::planted::Bug, String> {
-    let all = shoal_engine::planted::Bug::ALL;
+#[cfg(feature = "mutants")]
+fn bug_named(name: &str) -> Result<shoal_engine::mutants::Mutant, String> {
+    let all = shoal_engine::mutants::Mutant::ALL;
     let named = all.iter().find(|bug| format!("{bug:?}") == name);
     named.copied().ok_or_else(|| format!("{name}: no such bug; there are {all:?}"))
 }

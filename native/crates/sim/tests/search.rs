@@ -1,7 +1,7 @@
 //! All orders of the smallest world, and walks through it: a tiny form here, more with
 //! `npm run test:long -- --only search`.
 
-use shoal_engine::planted::{Bug, plant};
+use shoal_engine::mutants::{Mutant, enable};
 use shoal_sim::search::{
     Configuration, PREPARED, STARTS, explore, large_configurations, small_configurations, walk,
     walk_from,
@@ -101,22 +101,22 @@ fn walks_from_prepared_starts_are_clean() {
 }
 
 /// Each with a walk below 1,000 in which it shows: what the large worlds meet too seldom.
-const SHOWS_IN: &[(Bug, u64)] = &[
-    (Bug::H3JoinerLeftOut, 14),
-    (Bug::H4StampsOnly, 56),
-    (Bug::H11SessionWithoutHeads, 261),
-    (Bug::JoinerServesReads, 129),
+const SHOWS_IN: &[(Mutant, u64)] = &[
+    (Mutant::H3JoinerLeftOut, 14),
+    (Mutant::H4StampsOnly, 56),
+    (Mutant::H11SessionWithoutHeads, 261),
+    (Mutant::JoinerServesReads, 129),
 ];
 
 /// Each with a prepared start, and a walk from there.
-const SHOWS_FROM: &[(Bug, usize, u64)] = &[
-    (Bug::H10SourceLeaves, 6, 5),
-    (Bug::H13ConfirmWithoutJoiner, 7, 14),
-    (Bug::H7JoinerMovesWatermark, 9, 2),
-    (Bug::H9SessionOutlivesRestart, 10, 30),
-    (Bug::SessionUnchecked, 11, 21),
-    (Bug::H5StampNotStored, 11, 141),
-    (Bug::TracelessAlways, 13, 0),
+const SHOWS_FROM: &[(Mutant, usize, u64)] = &[
+    (Mutant::H10SourceLeaves, 6, 5),
+    (Mutant::H13ConfirmWithoutJoiner, 7, 14),
+    (Mutant::H7JoinerMovesWatermark, 9, 2),
+    (Mutant::H9SessionOutlivesRestart, 10, 30),
+    (Mutant::SessionUnchecked, 11, 21),
+    (Mutant::H5StampNotStored, 11, 141),
+    (Mutant::TracelessAlways, 13, 0),
 ];
 
 #[test]
@@ -125,9 +125,9 @@ fn rare_bugs_show_in_walks() {
     let prepared = SHOWS_FROM.iter().map(|(bug, start, seed)| (*bug, Some(*start), *seed));
     for (bug, start, seed) in any.chain(prepared) {
         let play = || start.map_or_else(|| walk(seed), |start| walk_from(start, seed));
-        plant(Some(bug));
+        enable(Some(bug));
         let broken = play().broken;
-        plant(None);
+        enable(None);
         assert!(broken.is_some(), "{bug:?} does not show in walk {seed} from {start:?}");
         assert!(play().broken.is_none(), "walk {seed} from {start:?} is clean");
     }

@@ -7,8 +7,8 @@ use crate::batch::header_cells;
 use crate::commit::{Draft, PendingOp};
 use crate::io::IoKind;
 use crate::layout::CELL_BYTES;
+use crate::mutants::planted;
 use crate::op::{Assign, Change, DIRECT_BLOCKS_MIN, PendingBody, PendingRun};
-use crate::planted::planted;
 use crate::root::{CRC_REF_BYTES, INDEX_REF_BYTES};
 use crate::store::{IoUse, Store};
 

@@ -12,7 +12,7 @@ use crate::background::Job;
 use crate::batch::LogPoint;
 use crate::io::{IoKind, READ_AGAIN_MS};
 use crate::layout::CELL_BYTES;
-use crate::planted::planted;
+use crate::mutants::planted;
 use crate::root::{CrcRef, IndexRef, Root};
 use crate::store::{IoUse, Store};
 

@@ -12,9 +12,9 @@ use shoal_types::{HeadEpoch, PgEpoch, PgId, StoreError, StoreReply, VolumeId};
 use crate::admission::Admission;
 use crate::batch::{BatchDraft, LogKind, LogPoint};
 use crate::io::IoKind;
+use crate::mutants::planted;
 use crate::need::takes_cells;
 use crate::op::Change;
-use crate::planted::planted;
 use crate::store::{IoUse, Store};
 
 /// An op that is not durable yet.

@@ -7,8 +7,8 @@
 use crate::admission::CHUNKS_PER_PAGE;
 use crate::dirty::Content;
 use crate::index::Place;
+use crate::mutants::planted;
 use crate::op::{Assign, Change, PendingBody, PendingRun};
-use crate::planted::planted;
 use crate::state::{BlockAt, CHUNK, Newest};
 use crate::store::Store;
 

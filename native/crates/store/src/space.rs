@@ -7,8 +7,8 @@
 use crate::free_map::FreeMap;
 use crate::index::entry::bits;
 use crate::layout::Region;
+use crate::mutants::planted;
 use crate::named_cells::NamedCells;
-use crate::planted::planted;
 
 pub struct Space {
     map: FreeMap,

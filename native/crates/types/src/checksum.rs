@@ -20,15 +20,15 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
-#[cfg(feature = "planted")]
+#[cfg(feature = "mutants")]
 thread_local! {
-    /// A bug on purpose, which `shoal_engine::planted::plant` switches on.
+    /// A bug on purpose, which `shoal_engine::mutants::plant` switches on.
     pub static WITHOUT_ADDRESS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
 /// Checksum of one block as stored: CRC-32C(bytes | layer u64 LE | block u64 LE).
 pub fn block_crc(layer: LayerId, block: u64, stored: &[u8]) -> u32 {
-    #[cfg(feature = "planted")]
+    #[cfg(feature = "mutants")]
     if WITHOUT_ADDRESS.get() {
         return crc32c(stored);
     }

@@ -7,9 +7,11 @@ pub mod epoch;
 pub mod geometry;
 pub mod id;
 pub mod message;
+mod mutant;
 pub mod pg;
 pub mod placement_hash;
 pub mod placement_shards;
+pub mod rng;
 pub mod store_op;
 
 pub use buffer::AlignedBuf;

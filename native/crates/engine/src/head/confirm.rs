@@ -10,7 +10,7 @@ use super::pg::Slot;
 use super::piece::{Confirmation, Piece};
 use crate::common::Key;
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Confirm {
@@ -65,7 +65,7 @@ impl Head {
                 continue;
             }
             let mut targets = &self.pgs[slot].targets[..];
-            if is_planted(Bug::H13ConfirmWithoutJoiner) {
+            if is_enabled(Mutant::H13ConfirmWithoutJoiner) {
                 targets = self.pgs[slot].in_sync();
             }
             missing.insert(slot, targets.len() as u32);

@@ -11,7 +11,7 @@ use super::piece::{Confirmation, Owner, Piece, Stage, Work};
 use super::refusal::Next;
 use crate::common::Key;
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 impl Head {
     pub(super) fn begin_fetch(&mut self, key: Key) {
@@ -29,7 +29,7 @@ impl Head {
     }
 
     fn lease_holds(&self) -> bool {
-        let valid = self.now_us < self.lease_until_us || is_planted(Bug::LeaseIgnored);
+        let valid = self.now_us < self.lease_until_us || is_enabled(Mutant::LeaseIgnored);
         self.reads == ReadMode::Lease && valid
     }
 
@@ -70,7 +70,7 @@ impl Head {
         match &piece.work {
             Work::Undo(undo) => vec![undo.holder],
             Work::Roll(holders) => self.roll_copies(piece, holders),
-            Work::Read if is_planted(Bug::JoinerServesReads) => {
+            Work::Read if is_enabled(Mutant::JoinerServesReads) => {
                 self.pgs[piece.pg].targets.iter().rev().copied().collect()
             }
             _ => in_sync.to_vec(),
@@ -212,7 +212,7 @@ impl Head {
         }
         if matches!(piece.work, Work::Read | Work::Merge(_)) {
             let joins = self.pgs[piece.pg].view.as_ref().is_some_and(|v| v.joining.is_some());
-            if joins && !is_planted(Bug::DamageOfOldView) && !self.knows_newest(key) {
+            if joins && !is_enabled(Mutant::DamageOfOldView) && !self.knows_newest(key) {
                 cover!("bad block everywhere, and one joins");
                 return self.starve(key);
             }
@@ -302,7 +302,7 @@ impl Piece {
 /// A lost, torn or misdirected write, or a flipped bit, shows here.
 fn is_sound(layer: shoal_types::LayerId, block: u64, state: &BlockState) -> bool {
     match state {
-        BlockState::Data { .. } if is_planted(Bug::ChecksumIgnored) => true,
+        BlockState::Data { .. } if is_enabled(Mutant::ChecksumIgnored) => true,
         BlockState::Data { data, crc } => {
             data.len() == BLOCK_BYTES && checksum::block_crc(layer, block, data) == *crc
         }

@@ -12,7 +12,7 @@ use super::pg::{PgPhase, Slot};
 use super::piece::{Fetch, Owner, Piece, Stage, Work};
 use crate::common::Key;
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 /// Blocks of one PG rolled forward at once.
 const ROLL_WINDOW: u32 = 32;
@@ -43,7 +43,7 @@ impl Head {
         watermarks: Vec<(DiskId, Version)>,
     ) {
         let mut roll = Roll { queue: items.into_iter().collect(), in_flight: 0, watermarks };
-        if is_planted(Bug::NoRollForward) {
+        if is_enabled(Mutant::NoRollForward) {
             roll.queue.clear();
         }
         self.pgs[slot].phase = PgPhase::Rolling(Box::new(roll));
@@ -164,7 +164,7 @@ impl Head {
         let piece = self.pieces.get_mut(key).expect("it was just fetched");
         let rolled = std::mem::replace(&mut piece.work, Work::Write(body_of(state)));
         self.give_version(key);
-        if let (true, Work::Roll(holders)) = (is_planted(Bug::H14RollKeepsVersion), rolled) {
+        if let (true, Work::Roll(holders)) = (is_enabled(Mutant::H14RollKeepsVersion), rolled) {
             let write = &mut self.pieces.get_mut(key).expect("just seen").write;
             write.version.head_epoch = newest_of(&holders).unwrap_or(write.version).head_epoch;
         }

@@ -13,7 +13,7 @@ use super::piece::{Alone, Owner, Work};
 use super::write_path::traceless;
 use crate::common::Key;
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 impl Head {
     /// Sends a write that was sent to nobody yet: to all, or first to the member that may lack room.
@@ -66,7 +66,7 @@ impl Head {
         self.disk(disk).refused_at_us = self.now_us;
         let piece = self.pieces.get_mut(key).expect("its answer just came");
         let role = self.pgs[piece.pg].role(disk);
-        if is_planted(Bug::NoSpaceNotUndone) && piece.owner != Owner::Roll {
+        if is_enabled(Mutant::NoSpaceNotUndone) && piece.owner != Owner::Roll {
             self.finish_seqs(key);
             return self.finish_piece(key, Err(ClientError::NoSpace));
         }

@@ -14,7 +14,7 @@ use super::pg::Slot;
 use super::piece::{Owner, Patch, Piece, Work};
 use crate::common::{FastMap, Key};
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -124,7 +124,7 @@ impl Head {
                 self.extents.add(block / u64::from(self.config.blocks_per_extent));
             }
             let key = self.pieces.insert(piece);
-            let passes = !exclusive && is_planted(Bug::ReadPassesWrite);
+            let passes = !exclusive && is_enabled(Mutant::ReadPassesWrite);
             if self.locks.acquire(key, block, blocks, exclusive) || passes {
                 held.push(key);
             }

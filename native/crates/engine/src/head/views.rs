@@ -10,7 +10,7 @@ use super::pg::{PgPhase, Slot};
 use super::piece::{Confirmation, Stage, TARGETS_MAX, Work};
 use crate::common::Key;
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 /// A question for a view that is not answered is asked again after so many `retry_us`.
 pub(super) const PATIENCE_RETRIES: u64 = 10;
@@ -121,7 +121,7 @@ impl Head {
                     piece.times.resends += 1;
                     let acked = piece.write.pending;
                     self.send_to_all(key);
-                    if is_planted(Bug::H6AcksAcrossEpochs) {
+                    if is_enabled(Mutant::H6AcksAcrossEpochs) {
                         self.keep_acks(key, before, acked);
                     }
                 }

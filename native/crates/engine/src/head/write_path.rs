@@ -12,7 +12,7 @@ use super::piece::{Owner, Piece, Stage, Work};
 use super::refusal::Next;
 use crate::common::Key;
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 impl Head {
     /// A piece holds its blocks: begin, or wait for the PG.
@@ -153,10 +153,10 @@ impl Head {
     pub(super) fn watermark(&self, slot: Slot) -> Version {
         let pg = &self.pgs[slot];
         let seq = pg.seqs.watermark();
-        if pg.is_active() && is_planted(Bug::WatermarkTooHigh) {
+        if pg.is_active() && is_enabled(Mutant::WatermarkTooHigh) {
             return Version { head_epoch: self.head_epoch, seq: Seq(self.next_seq - 1) };
         }
-        if !pg.is_active() && is_planted(Bug::H8WatermarkInRollForward) {
+        if !pg.is_active() && is_enabled(Mutant::H8WatermarkInRollForward) {
             return Version { head_epoch: self.head_epoch, seq: Seq(self.next_seq - 1) };
         }
         if !pg.is_active() || seq == Seq::ZERO {
@@ -176,7 +176,7 @@ impl Head {
                 let has_room = fits && write.alone.take().is_some();
                 if fits {
                     write.pending &= !(1 << target);
-                    if is_planted(Bug::DuplicateCounted) && piece.times.resends > 0 {
+                    if is_enabled(Mutant::DuplicateCounted) && piece.times.resends > 0 {
                         write.pending &= write.pending.wrapping_sub(1);
                     }
                     piece.answered(disk, now);
@@ -218,10 +218,10 @@ impl Head {
         let Some(piece) = self.pieces.get(key) else { return };
         let enough = self.pgs[piece.pg].in_sync().len() >= self.config.min_in_sync as usize;
         let mut pending = piece.write.pending;
-        if is_planted(Bug::H1AckWithoutJoiner) {
+        if is_enabled(Mutant::H1AckWithoutJoiner) {
             pending &= (1 << self.pgs[piece.pg].in_sync().len()) - 1;
         }
-        if is_planted(Bug::AckWithoutAll) && self.pgs[piece.pg].targets.len() > 1 {
+        if is_enabled(Mutant::AckWithoutAll) && self.pgs[piece.pg].targets.len() > 1 {
             pending &= pending.wrapping_sub(1);
         }
         if piece.stage != Stage::Writing || pending != 0 {
@@ -296,5 +296,5 @@ impl Head {
 pub(super) fn traceless(pg: &Pg, role: Role, piece: &Piece) -> Option<Body> {
     let Work::Write(Body::Zero { blocks }) = piece.work else { return None };
     let may = pg.is_whole() || (piece.write.traceless && role == Role::InSync);
-    (may || is_planted(Bug::TracelessAlways)).then_some(Body::Clear { blocks })
+    (may || is_enabled(Mutant::TracelessAlways)).then_some(Body::Clear { blocks })
 }

@@ -8,7 +8,7 @@ use shoal_types::{DiskId, PgEpoch};
 
 use super::record::{MemberRecord, PgRecord, RECOVERY_JUMP};
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 /// What the store of one member says of the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,7 +106,7 @@ impl PgRecord {
 
     /// `None`: nobody has the data, and nobody is left who may.
     fn best(&self, held: &impl Fn(DiskId) -> Held) -> Option<Vec<DiskId>> {
-        if is_planted(Bug::OlderCopyCounts) {
+        if is_enabled(Mutant::OlderCopyCounts) {
             return Some(self.in_sync.clone());
         }
         let whole = |member: &MemberRecord| match held(member.disk) {

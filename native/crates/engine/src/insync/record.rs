@@ -3,7 +3,7 @@
 use shoal_types::pg::Joining;
 use shoal_types::{DiskId, PgEpoch, PgId, PgView};
 
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 /// Epochs of one PG, or of one head, that lost voters may have given out beyond what a survivor knows.
 pub const RECOVERY_JUMP: u32 = 1 << 16;
@@ -144,7 +144,7 @@ impl PgRecord {
         self.in_sync.retain(|d| *d != disk);
         let member = self.member_mut(disk).expect("in sync is a member");
         member.out_at = member.sure_until(epoch);
-        if is_planted(Bug::RemovalWithoutEpoch) {
+        if is_enabled(Mutant::RemovalWithoutEpoch) {
             return Ok(());
         }
         self.advance();
@@ -180,7 +180,8 @@ impl PgRecord {
         if self.joining != Some(JoiningRecord { disk, join_at }) {
             return Err(InsyncError::NoSession);
         }
-        let any_source = is_planted(Bug::H10SourceLeaves) || is_planted(Bug::SourceByPresence);
+        let any_source =
+            is_enabled(Mutant::H10SourceLeaves) || is_enabled(Mutant::SourceByPresence);
         let source_left = !self.is_in_sync(source) && !any_source;
         if source_left || self.member(source).is_none_or(|m| m.full) {
             return Err(InsyncError::BadSource);
@@ -223,7 +224,7 @@ impl PgRecord {
             return Err(InsyncError::NoSession);
         }
         self.joining = None;
-        if is_planted(Bug::H15OutAtOfJoiner) {
+        if is_enabled(Mutant::H15OutAtOfJoiner) {
             let epoch = self.epoch;
             self.member_mut(disk).expect("joiner is a member").out_at = epoch;
         }
@@ -299,7 +300,7 @@ impl PgRecord {
             member.out_at = member.sure_until(epoch);
         }
         self.joining = None;
-        let skipped = if is_planted(Bug::EpochsNotSkipped) { 1 } else { RECOVERY_JUMP };
+        let skipped = if is_enabled(Mutant::EpochsNotSkipped) { 1 } else { RECOVERY_JUMP };
         self.epoch = PgEpoch(epoch.0.checked_add(skipped).expect("epochs exhausted"));
     }
 

@@ -11,7 +11,7 @@ use super::api::{JoinFailure, JoinPhase};
 use super::session::{AskedWhat, CopyRun, GROUP_BLOCKS, JoinStep};
 use super::{Member, MemberOutput};
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 /// Chunks of this store listed at once.
 const PAGE_CHUNKS: u32 = 1024;
@@ -129,7 +129,7 @@ impl Member {
             let wanted = run.mask & (1 << (block % GROUP_BLOCKS)) != 0;
             // WRITTEN LIVE UNDER THIS SESSION WINS: a later write of the block is on its way here
             // too, for every head's view names this joiner, so no copy can be the newer one.
-            let live = session.is_live(run.layer, block) && !is_planted(Bug::H12CopyAlways);
+            let live = session.is_live(run.layer, block) && !is_enabled(Mutant::H12CopyAlways);
             if wanted && live {
                 cover!("copy passed over a live write");
                 session.await_live();
@@ -143,7 +143,7 @@ impl Member {
                     *data = AlignedBuf::from_slice(data).freeze();
                 }
                 let data = matches!(state, BlockState::Data { .. });
-                if !data && is_planted(Bug::DiscardsMissed) {
+                if !data && is_enabled(Mutant::DiscardsMissed) {
                     continue;
                 }
                 items.push(CopyItem { block, version, stamp, state });

@@ -12,7 +12,7 @@ use super::repair::BlockAt;
 use super::session::JoinStep;
 use super::{Member, MemberOutput, RepairOutcome, ReplyTo};
 use crate::common::Key;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 #[derive(Clone, Debug)]
 pub(super) enum Job {
@@ -275,7 +275,7 @@ impl Member {
             matches!(job, Job::Write { volume: v, pg: p, version: n, stamp: s, .. }
                 if (*v, *p, *n, *s) == (volume, pg, version, stamp))
         };
-        self.jobs.iter().any(|(_, job)| same(job)) && !is_planted(Bug::RefusedComesBack)
+        self.jobs.iter().any(|(_, job)| same(job)) && !is_enabled(Mutant::RefusedComesBack)
     }
 
     /// The epochs of a write that found no room are installed all the same, and durably, for this

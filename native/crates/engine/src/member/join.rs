@@ -13,7 +13,7 @@ use super::session::{Asked, AskedWhat, CopyRun, GROUP_BLOCKS, JoinStep, Session}
 use super::{Member, MemberOutput};
 use crate::common::Key;
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 /// Entries of this store listed at once.
 const PAGE_ENTRIES: u32 = 1024;
@@ -191,7 +191,7 @@ impl Member {
             let is_deleted = self.is_deleted();
             volumes.retain(|(volume, he)| *he > self.head_epoch(*volume) && !is_deleted(*volume));
         }
-        if is_planted(Bug::H11SessionWithoutHeads) {
+        if is_enabled(Mutant::H11SessionWithoutHeads) {
             volumes.clear();
         }
         volumes.iter().for_each(|(volume, he)| self.raise_head(*volume, *he));
@@ -263,7 +263,7 @@ impl Member {
         let known = self.marks.keys().filter(|(of, _)| *of == pg).map(|(_, volume)| *volume);
         let mut volumes: Vec<VolumeId> = known.collect();
         volumes.sort_unstable();
-        if is_planted(Bug::H4StampsOnly) {
+        if is_enabled(Mutant::H4StampsOnly) {
             volumes.clear();
         }
         for volume in &volumes {
@@ -300,7 +300,7 @@ impl Member {
         session.clean = true;
         let marks = std::mem::take(&mut session.marks);
         self.take_over_marks(pg, marks);
-        if self.sessions[&pg].full || is_planted(Bug::H4StampsOnly) {
+        if self.sessions[&pg].full || is_enabled(Mutant::H4StampsOnly) {
             self.sessions.get_mut(&pg).expect("current").own_done = true;
         } else {
             self.list_own(pg, None);

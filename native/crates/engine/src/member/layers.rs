@@ -5,7 +5,7 @@ use shoal_types::{HeadEpoch, LayerId, Raise, Refusal, StoreOp, VolumeId};
 use super::job::Job;
 use super::{Member, ReplyTo};
 use crate::common::FastSet;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 impl Member {
     pub(super) fn on_open_layer(
@@ -95,5 +95,5 @@ impl Member {
 }
 
 fn unless_kept(op: StoreOp) -> StoreOp {
-    if is_planted(Bug::DeletedLayerKept) { StoreOp::Raise(Raise::default()) } else { op }
+    if is_enabled(Mutant::DeletedLayerKept) { StoreOp::Raise(Raise::default()) } else { op }
 }

@@ -9,7 +9,7 @@ use shoal_types::{BlockState, Body, PgEpoch, StoreOp, Version};
 use super::job::Job;
 use super::{Member, ReplyTo};
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 impl Member {
     /// Until the answer is there the write counts as not yet come: `loss_looked_at` judges it anew.
@@ -37,7 +37,7 @@ impl Member {
 pub(super) fn kept_of(own: Vec<(Version, PgEpoch, BlockState)>, lost: u32) -> BlockState {
     match own.into_iter().next() {
         Some((_, _, BlockState::Data { data, crc }))
-            if crc == lost && !is_planted(Bug::LossGoesOverAll) =>
+            if crc == lost && !is_enabled(Mutant::LossGoesOverAll) =>
         {
             cover!("bytes kept that others lost");
             BlockState::Data { data, crc }

@@ -38,7 +38,7 @@ pub use api::{
 };
 
 use crate::common::{FastMap, FastSet, Key, Slab};
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 use gone::Gone;
 use history::History;
 use job::Job;
@@ -260,7 +260,7 @@ impl Member {
         if self.fenced {
             return Err(Refusal::Fenced);
         }
-        let anew = is_planted(Bug::AnewTakesAll);
+        let anew = is_enabled(Mutant::AnewTakesAll);
         let is_known = self.config.fit || self.readmitted.contains(&pg) || anew;
         let is_fit = is_known && !self.worthless.contains(&pg);
         if is_fit { Ok(()) } else { Err(Refusal::Unfit) }
@@ -268,7 +268,7 @@ impl Member {
 
     fn check_head(&self, volume: VolumeId, head_epoch: HeadEpoch) -> Result<(), Refusal> {
         let installed = self.head_epoch(volume);
-        let known = is_planted(Bug::StaleHeadAccepted);
+        let known = is_enabled(Mutant::StaleHeadAccepted);
         if head_epoch < installed && !known {
             Err(Refusal::StaleHead { installed })
         } else {
@@ -278,7 +278,7 @@ impl Member {
 
     fn check_pg(&self, pg: PgId, pg_epoch: PgEpoch) -> Result<(), Refusal> {
         let seen = self.pg_epoch(pg);
-        let known = is_planted(Bug::StalePgAccepted);
+        let known = is_enabled(Mutant::StalePgAccepted);
         if pg_epoch < seen && !known { Err(Refusal::StalePg { seen }) } else { Ok(()) }
     }
 

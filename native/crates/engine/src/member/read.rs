@@ -11,7 +11,7 @@ use super::job::Job;
 use super::repair::BlockAt;
 use super::{Member, ReplyTo};
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 /// Consecutive blocks of one layer.
 #[derive(Clone, Copy, Debug)]
@@ -166,7 +166,7 @@ impl Member {
     /// Never by a joiner, nor by one that knows that it is out.
     fn check_in_sync(&self, pg: PgId, pg_epoch: PgEpoch) -> Result<(), Refusal> {
         let Some(view) = self.pgs.get(&pg).and_then(|p| p.view.as_ref()) else { return Ok(()) };
-        if is_planted(Bug::JoinerServesReads)
+        if is_enabled(Mutant::JoinerServesReads)
             || view.epoch < pg_epoch
             || view.is_in_sync(self.config.disk)
         {

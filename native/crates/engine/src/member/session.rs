@@ -13,7 +13,7 @@ use super::repair::BlockAt;
 use crate::common::{FastMap, FastSet, Key};
 use crate::cover::cover;
 use crate::insync::RECOVERY_JUMP;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 /// Blocks in one unit of a copy: as many as a copy list's mask has bits.
 pub(super) const GROUP_BLOCKS: u64 = 32;
@@ -232,7 +232,7 @@ impl Session {
 
     /// The first epoch of which this member may lack something (rule 23).
     pub(super) fn changed_since(&self) -> PgEpoch {
-        if is_planted(Bug::ResyncSkipsAnEpoch) {
+        if is_enabled(Mutant::ResyncSkipsAnEpoch) {
             return self.out_at.next().next();
         }
         self.out_at.next()

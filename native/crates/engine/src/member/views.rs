@@ -10,7 +10,7 @@ use super::job::Job;
 use super::session::Session;
 use super::{Member, MemberOutput};
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 impl Member {
     pub(super) fn on_view(&mut self, view: PgView) {
@@ -42,7 +42,7 @@ impl Member {
             return self.check_source_left(pg);
         }
         self.end_session(pg);
-        let again = is_planted(Bug::H9SessionOutlivesRestart);
+        let again = is_enabled(Mutant::H9SessionOutlivesRestart);
         if joining.join_at <= self.pgs[&pg].seen_before && !again {
             // One session per joining epoch, and it may have been this one (rule 25).
             cover!("join failed: restarted");
@@ -62,7 +62,7 @@ impl Member {
         let state = &self.pgs[&pg];
         let view = state.view.as_ref()?;
         let turn = (pg.index.wrapping_add(state.failures)) as usize % view.in_sync.len();
-        if is_planted(Bug::SourceByPresence) {
+        if is_enabled(Mutant::SourceByPresence) {
             return view.members.iter().copied().rfind(|d| *d != self.config.disk);
         }
         let spread = || view.in_sync[turn..].iter().chain(&view.in_sync[..turn]).copied();
@@ -74,7 +74,7 @@ impl Member {
     fn check_source_left(&mut self, pg: PgId) {
         let source = self.sessions[&pg].source;
         let view = self.pgs[&pg].view.as_ref().expect("just set");
-        if !view.is_in_sync(source) && !is_planted(Bug::H10SourceLeaves) {
+        if !view.is_in_sync(source) && !is_enabled(Mutant::H10SourceLeaves) {
             cover!("join failed: source left");
             self.fail_join(pg, JoinFailure::SourceLeft { source });
         }

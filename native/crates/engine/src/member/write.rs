@@ -7,7 +7,7 @@ use shoal_types::{BLOCK_BYTES, Body, Refusal, Reply, Request, Role, StoreOp, Ver
 use super::job::Job;
 use super::{Member, ReplyTo};
 use crate::cover::cover;
-use crate::planted::{Bug, is_planted};
+use crate::mutants::{Mutant, is_enabled};
 
 impl Member {
     pub(super) fn on_write(&mut self, to: ReplyTo, write: WriteRequest) {
@@ -35,7 +35,7 @@ impl Member {
             let Some(session) = self.sessions.get_mut(&write.pg) else {
                 return self.refuse(to, Refusal::NoSession);
             };
-            if session.join_at != join_at && !is_planted(Bug::SessionUnchecked) {
+            if session.join_at != join_at && !is_enabled(Mutant::SessionUnchecked) {
                 return self.refuse(to, Refusal::NoSession);
             }
             if !session.accepts {
@@ -46,7 +46,7 @@ impl Member {
             }
             session.written_live(write.layer, write.block, write.body.blocks());
             // A joiner that still holds leftovers must not call them settled (H7).
-            let may = session.clean || is_planted(Bug::H7JoinerMovesWatermark);
+            let may = session.clean || is_enabled(Mutant::H7JoinerMovesWatermark);
             watermark = watermark.filter(|_| may);
             if watermark.is_some() {
                 cover!("joiner moves its watermark");
@@ -66,7 +66,7 @@ impl Member {
         let data = body.data_blocks() > 0;
         let job = Job::Write { to, volume, pg, version, stamp, data };
         let op = StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body };
-        if is_planted(Bug::AckBeforeDurable) {
+        if is_enabled(Mutant::AckBeforeDurable) {
             let free_blocks = self.free_blocks;
             self.reply(to, Reply::Written { version, pg_epoch: stamp, free_blocks });
             self.submit(Job::Silent, op);
@@ -79,7 +79,7 @@ impl Member {
     }
 
     fn was_refused(&self, write: &WriteRequest) -> bool {
-        if self.refused.is_empty() || is_planted(Bug::RefusedComesBack) {
+        if self.refused.is_empty() || is_enabled(Mutant::RefusedComesBack) {
             return false;
         }
         let refused = self.refused.get(&(write.pg, write.volume));

@@ -2,7 +2,7 @@
 //! when it fails. A PEER WITHOUT ITS LOG GOES ON WITHOUT A VOTE: its disks and heads need none, and what
 //! was not durable was never promised.
 
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::PeerId;
 
 use super::api::Output;
@@ -92,7 +92,7 @@ impl<S: LogStore> MetaService<S> {
         let learns = state.voters().learners.contains(&peer);
         let votes = state.voters().voters.contains(&peer);
         let incarnation = state.incarnation();
-        let may_forget = self.log_is_empty && !is_planted(Bug::LostLogVotes);
+        let may_forget = self.log_is_empty && !is_enabled(Mutant::LostLogVotes);
         // WHO HAS VOTED AND FORGOT IT COULD VOTE TWICE: never again under this id.
         let forgot = may_forget && state.upkeep().voted.contains(&peer);
         self.lost_log = self.node.is_none() && (votes || learns) && forgot;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::lease::Granter;
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::PeerId;
 
 use super::api::Now;
@@ -101,7 +101,7 @@ impl Sessions {
         let Some((_, granter)) = self.granter.as_mut() else { return };
         if self.settling_ms.is_none() {
             self.settling_ms = Some(longest_ms.max(own_ms));
-            let forgets = is_planted(Bug::OlderLeasesForgotten);
+            let forgets = is_enabled(Mutant::OlderLeasesForgotten);
             granter.inherit(if forgets { 0 } else { self.led_since_ms }, longest_ms);
         }
     }
@@ -326,7 +326,7 @@ impl<S: LogStore> MetaService<S> {
             return Ok(());
         }
         let renewals = std::mem::take(&mut self.sessions.renewals);
-        if is_planted(Bug::LeaseUnconfirmed) {
+        if is_enabled(Mutant::LeaseUnconfirmed) {
             self.grant(renewals);
             return Ok(());
         }
@@ -379,7 +379,7 @@ impl<S: LogStore> MetaService<S> {
             .sessions
             .grants
             .iter()
-            .partition(|(index, ..)| *index <= applied || is_planted(Bug::GrantBeforeState));
+            .partition(|(index, ..)| *index <= applied || is_enabled(Mutant::GrantBeforeState));
         self.sessions.grants = later;
         for (_, sent_ms, duration_ms) in usable {
             self.holder.granted(sent_ms, duration_ms);

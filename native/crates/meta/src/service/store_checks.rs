@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::{PgRecord, Probe};
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::{DiskId, PgEpoch, PgId};
 
 use super::api::Output;
@@ -100,7 +100,7 @@ impl<S: LogStore> MetaService<S> {
         losses: Vec<Loss>,
         since_ms: u64,
     ) -> Option<Vec<(PgId, PgEpoch)>> {
-        if is_planted(Bug::LeftUnasked) {
+        if is_enabled(Mutant::LeftUnasked) {
             let borne = losses.iter().filter(|loss| loss.others.len() >= loss.needed);
             return Some(borne.map(|loss| (loss.pg, loss.epoch)).collect());
         }

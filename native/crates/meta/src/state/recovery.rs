@@ -4,7 +4,7 @@
 //! ever given out again, every number jumps: incarnation, index, epochs and ids.
 
 use shoal_engine::insync::RECOVERY_JUMP;
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::{HeadEpoch, MapEpoch, PeerId};
 
 use super::branch::Branch;
@@ -41,7 +41,7 @@ impl ClusterState {
         let Upkeep { voted, never_vote, .. } = &mut self.upkeep;
         voted.insert(survivor);
         never_vote.remove(&survivor);
-        if !is_planted(Bug::IdsNotSkipped) {
+        if !is_enabled(Mutant::IdsNotSkipped) {
             self.jump_ids();
         }
         self.jump_epochs();

@@ -2,7 +2,7 @@
 
 use shoal_engine::insync::PgRecord;
 use shoal_engine::member::Recovered;
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::placement_hash::pg_index;
 use shoal_types::{BlockState, DiskId, LineageId, PgId, VolumeId};
 
@@ -133,7 +133,7 @@ impl World {
         let store = &self.disks[&id].store;
         let why = match found {
             Ok(_) if store.may_have_lost() => None,
-            Ok(_) if store.position() < known && !is_planted(Bug::RollbackUnnoticed) => {
+            Ok(_) if store.position() < known && !is_enabled(Mutant::RollbackUnnoticed) => {
                 Some("an older image".to_owned())
             }
             Ok(recovered) => return Some(self.store_opened(id, recovered)),
@@ -178,7 +178,7 @@ impl World {
         let disk = self.disk(id);
         (disk.kept, disk.old) = (None, None);
         disk.store.format(id, known);
-        let unnoticed = is_planted(Bug::H18WipeUnnoticed);
+        let unnoticed = is_enabled(Mutant::H18WipeUnnoticed);
         disk.replaced |= !unnoticed;
         for pg in self.pgs() {
             let record = self.cluster.records.get_mut(&pg).expect("listed");

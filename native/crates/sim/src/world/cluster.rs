@@ -7,7 +7,7 @@ use shoal_engine::head::ReportReason;
 use shoal_engine::insync::{Evidence, PgRecord, Probe, Report, Verdict, judge};
 use shoal_engine::lease::Granter;
 use shoal_engine::member::JoinFailure;
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::{DiskId, HeadEpoch, PeerId, PgId, PgView, VolumeId};
 
 use super::World;
@@ -325,7 +325,7 @@ impl World {
         let record = &self.cluster.volumes[&volume];
         if let Some((peer, life)) = record.owner {
             let lapsed = !self.cluster.is_live(peer, now_ms)
-                || (is_planted(Bug::LeaseNotWaitedOut)
+                || (is_enabled(Mutant::LeaseNotWaitedOut)
                     && (self.rng.permille(20) || !self.net.both_ways(peer, self.net.voters)));
             let reborn = self.cluster.sessions.get(&peer).is_some_and(|l| *l > life);
             let epoch = record.head_epoch;
@@ -350,7 +350,7 @@ impl World {
         // THE PROCESS THAT WILL HEAR OF IT, which may be newer than the one that was heard last.
         let life = self.peers[peer as usize].life;
         let Some(record) = self.cluster.volumes.get_mut(&volume) else { return };
-        if record.head_epoch == HeadEpoch::ZERO || !is_planted(Bug::SameHeadEpoch) {
+        if record.head_epoch == HeadEpoch::ZERO || !is_enabled(Mutant::SameHeadEpoch) {
             record.head_epoch = record.head_epoch.next();
         }
         record.owner = Some((peer, life));

@@ -2,7 +2,7 @@
 
 use shoal_engine::head::HeadEvent;
 use shoal_engine::lease::Holder;
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::PgView;
 
 use super::World;
@@ -122,7 +122,7 @@ impl World {
                 // A LEASE THAT IS RENEWED AFTER IT LAPSED COVERS NO HEAD THAT WAS GIVEN AWAY.
                 self.end_heads_before(peer, &heads);
                 let p = &mut self.peers[peer as usize];
-                let sent_ms = match is_planted(Bug::LeaseFromReply) {
+                let sent_ms = match is_enabled(Mutant::LeaseFromReply) {
                     true => p.clock.local_us(self.now_us) / 1000,
                     false => sent_ms,
                 };

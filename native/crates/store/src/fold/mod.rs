@@ -9,7 +9,7 @@ use crate::background::{Job, RecordQueue};
 use crate::batch::LogPoint;
 use crate::dirty::DirtyKey;
 use crate::meta_record::MetaRecord;
-use crate::planted::planted;
+use crate::mutants::planted;
 use crate::store::Store;
 
 pub(crate) use plan::Plan;

@@ -8,7 +8,7 @@ use crate::dirty::{Content, DirtyBlock, DirtyKey};
 use crate::index::entry::BLOCKS;
 use crate::index::{Entry, Group, Place, Stamp};
 use crate::meta_record::MetaRecord;
-use crate::planted::planted;
+use crate::mutants::planted;
 use crate::space::Space;
 use crate::state::State;
 use crate::store::Store;

@@ -6,7 +6,7 @@
 
 use super::directory::{Index, PageRef, fingerprint};
 use super::page::{Marks, Page};
-use crate::planted::planted;
+use crate::mutants::planted;
 
 impl Index {
     /// Halves a page's range. The lower half keeps the number.

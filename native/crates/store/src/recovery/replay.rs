@@ -10,7 +10,7 @@ use crate::dirty::{Content, DirtyBlock, DirtyKey};
 use crate::error::{Damage, RecoveryError};
 use crate::index::Place;
 use crate::meta_record::MetaRecord;
-use crate::planted::planted;
+use crate::mutants::planted;
 use crate::recovery::load::damaged;
 use crate::recovery::scan::Batch;
 use crate::state::{BlockAt, State};

@@ -9,7 +9,7 @@ use crate::codec::{Reader, Seal};
 use crate::data_record::{DataRecord, RunBody};
 use crate::error::{Damage, RecoveryError};
 use crate::layout::{Region, batch_cells_max};
-use crate::planted::planted;
+use crate::mutants::planted;
 use crate::recovery::cells::LogCells;
 use crate::superblock::Superblock;
 use crate::task::Disk;

@@ -10,7 +10,7 @@ use super::model::{Value, seed_of};
 use super::rig::Rig;
 use super::rng::{Rng, effort};
 use super::workload::data;
-use crate::planted::{Bug, plant};
+use crate::mutants::{Mutant, enable};
 
 const VOLUME: VolumeId = VolumeId(1);
 const LAYER: LayerId = LayerId(10);
@@ -244,8 +244,8 @@ fn at_the_brink_no_fold_lacks_a_cell_and_no_overwrite_is_refused() {
 /// The walk is worth something if it finds the bug that it is there for.
 #[test]
 fn the_walk_finds_space_that_is_promised_twice() {
-    plant(Some(Bug::OverCommit));
+    enable(Some(Mutant::OverCommit));
     let found = (0..8).find(|seed| std::panic::catch_unwind(|| random_walk(*seed)).is_err());
-    plant(None);
+    enable(None);
     assert!(found.is_some(), "over-commit goes unnoticed");
 }

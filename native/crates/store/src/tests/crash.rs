@@ -6,7 +6,7 @@ use super::rig::{DISK_BYTES, Rig, recover};
 use super::rng::{Rng, effort};
 use super::snapshot::identify;
 use super::workload::Workload;
-use crate::planted::{Bug, plant};
+use crate::mutants::{Mutant, enable};
 
 /// Crashes during recoveries, one inside the other.
 const DEPTH: u32 = 3;
@@ -116,8 +116,8 @@ fn every_crash_state_keeps_what_was_acknowledged() {
 }
 
 /// The enumeration is worth something if it finds bugs that are there.
-fn finds(bug: Bug, seeds: impl Iterator<Item = u64>) {
-    plant(Some(bug));
+fn finds(bug: Mutant, seeds: impl Iterator<Item = u64>) {
+    enable(Some(bug));
     let mut found = None;
     for seed in seeds {
         let result = std::panic::catch_unwind(|| {
@@ -130,7 +130,7 @@ fn finds(bug: Bug, seeds: impl Iterator<Item = u64>) {
             break;
         }
     }
-    plant(None);
+    enable(None);
     eprintln!("{bug:?}: seed {found:?}");
     assert!(found.is_some(), "{bug:?} goes unnoticed");
 }
@@ -139,7 +139,7 @@ macro_rules! found {
     ($($name:ident: $bug:ident $seeds:expr,)*) => {$(
         #[test]
         fn $name() {
-            finds(Bug::$bug, $seeds);
+            finds(Mutant::$bug, $seeds);
         }
     )*};
 }

@@ -9,7 +9,7 @@ use super::disk::Disk;
 use super::rig::Rig;
 use super::rng::{Rng, effort};
 use super::workload::{data, pg_of};
-use crate::planted::{Bug, plant};
+use crate::mutants::{Mutant, enable};
 
 const VOLUME: VolumeId = VolumeId(1);
 const LAYER: LayerId = LayerId(101);
@@ -114,15 +114,15 @@ fn all_crash_states_of_short_sequences_keep_what_was_acknowledged() {
 #[test]
 fn they_show_bugs_that_are_there() {
     for bug in [
-        Bug::AckEarly,
-        Bug::NoDataCrc,
-        Bug::DirectNotDurable,
-        Bug::NoSyncBeforeSet,
-        Bug::RootBeforePages,
+        Mutant::AckEarly,
+        Mutant::NoDataCrc,
+        Mutant::DirectNotDurable,
+        Mutant::NoSyncBeforeSet,
+        Mutant::RootBeforePages,
     ] {
-        plant(Some(bug));
+        enable(Some(bug));
         let outcome = std::panic::catch_unwind(|| enumerate(2, 3));
-        plant(None);
+        enable(None);
         assert!(!matches!(outcome, Ok(Ok(_))), "{bug:?} goes unnoticed");
     }
 }

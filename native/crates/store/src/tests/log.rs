@@ -12,7 +12,7 @@ use crate::batch::{BatchDraft, LogKind, LogPoint};
 use crate::codec::Seal;
 use crate::data_record::DataRecord;
 use crate::dirty::Content;
-use crate::planted::{Bug, plant};
+use crate::mutants::{Mutant, enable};
 use crate::ring::Ring;
 use crate::{Damage, RecoveryError};
 
@@ -81,9 +81,9 @@ fn a_batch_of_another_chain_is_not_taken() {
     let (mut image, log) = written(&mut rng);
     append(&mut image, &log, LogPoint { chain: log.head.chain ^ 1, ..log.head });
     assert!(!knows_77(&image, &mut rng));
-    plant(Some(Bug::NoChain));
+    enable(Some(Mutant::NoChain));
     assert!(knows_77(&image, &mut rng), "the planted bug shows, so the test can fail");
-    plant(None);
+    enable(None);
     append(&mut image, &log, log.head);
     assert!(knows_77(&image, &mut rng));
 }

@@ -10,7 +10,7 @@ use super::rig::{Rig, recover};
 use super::rng::Rng;
 use crate::codec::Seal;
 use crate::index::{ChunkKey, Entry, Group, Index, Page, Place, Stamp};
-use crate::planted::{Bug, plant};
+use crate::mutants::{Mutant, enable};
 
 const UUID: [u8; 16] = [3; 16];
 
@@ -190,12 +190,12 @@ fn gaps_between_pages_are_seen() {
 #[test]
 fn joined_pages_outlive_a_power_cut() {
     assert_eq!(entries_after_a_join(None), Some(true));
-    let broken = entries_after_a_join(Some(Bug::JoinUnwritten));
+    let broken = entries_after_a_join(Some(Mutant::JoinUnwritten));
     assert_ne!(broken, Some(true), "the planted bug shows, so the test can fail");
 }
 
 /// Are all there? None: the store does not open.
-fn entries_after_a_join(bug: Option<Bug>) -> Option<bool> {
+fn entries_after_a_join(bug: Option<Mutant>) -> Option<bool> {
     let mut rng = Rng::new(1);
     let mut rig = Rig::fresh(&mut rng);
     let (volume, layer, pg) = (VolumeId(1), LayerId(10), PgId::new(1, 0));
@@ -225,12 +225,12 @@ fn entries_after_a_join(bug: Option<Bug>) -> Option<bool> {
     let high = rig.store.state.index.all().last().expect("two pages").1;
     let keys: Vec<u32> = high.page.keys().map(|key| key.chunk).collect();
     let mut gone = keys.iter();
-    plant(bug);
+    enable(bug);
     while rig.store.state.index.page_count() == 2 {
         let chunk = gone.next().expect("they are joined before one is empty");
         keep(&mut rig, &[*chunk], BlockState::Absent, &mut rng);
     }
-    plant(None);
+    enable(None);
     let kept = chunks as usize - (keys.len() - gone.len());
     rig.store.checkpoint();
     rig.settle(&mut rng);

@@ -9,7 +9,7 @@ use super::model::seed_of;
 use super::rig::{Rig, recover};
 use super::rng::Rng;
 use super::workload::data;
-use crate::planted::{Bug, plant};
+use crate::mutants::{Mutant, enable};
 use crate::ring::Ring;
 
 const VOLUME: VolumeId = VolumeId(1);
@@ -97,7 +97,7 @@ fn a_root_names_the_tail_that_is_durable() {
 
 /// A fold runs while a write over an acknowledged block is on its way to the log, and is lost with the power:
 /// true if some crash takes the acknowledged one along.
-fn loses_what_was_superseded(bug: Option<Bug>) -> bool {
+fn loses_what_was_superseded(bug: Option<Mutant>) -> bool {
     let mut rng = Rng::new(1);
     let mut rig = Rig::fresh(&mut rng);
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
@@ -108,13 +108,13 @@ fn loses_what_was_superseded(bug: Option<Bug>) -> bool {
     let (volume, pg, layer, block, watermark) = (VOLUME, PG, LAYER, 3, None);
     let (version, stamp) = (Version::new(2, 9), PgEpoch(1));
     rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
-    plant(bug);
+    enable(bug);
     rig.store.fold();
     for _ in 0..200 {
         rig.drain();
         rig.step(&mut rng);
     }
-    plant(None);
+    enable(None);
     (0..20).any(|_| {
         let cut = Disk::new(rig.disk.power_cut(&mut rng));
         let (disk, store) = recover(cut, &mut rng, |_, _| {});
@@ -128,5 +128,5 @@ fn loses_what_was_superseded(bug: Option<Bug>) -> bool {
 #[test]
 fn a_tail_waits_for_writes_that_superseded_what_the_fold_left_out() {
     assert!(!loses_what_was_superseded(None));
-    assert!(loses_what_was_superseded(Some(Bug::TailUnwaiting)), "or this test proves nothing");
+    assert!(loses_what_was_superseded(Some(Mutant::TailUnwaiting)), "or this test proves nothing");
 }

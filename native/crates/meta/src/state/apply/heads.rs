@@ -1,6 +1,6 @@
 //! Who orders a volume's I/O (docs/internals/protocol.md rules 11, 28).
 
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::{HeadEpoch, PeerId, VolumeId};
 
 use super::super::cluster::ClusterState;
@@ -22,7 +22,7 @@ impl ClusterState {
         let volume = self.active(*id)?;
         let held = |a: &super::super::Attachment| a.peer == *peer && a.generation == *generation;
         let held = volume.attachment.as_ref().is_some_and(held);
-        if !held && !is_planted(Bug::GenerationUnchecked) {
+        if !held && !is_enabled(Mutant::GenerationUnchecked) {
             return Err(Rejection::NotAttached { volume: *id, generation: volume.generation });
         }
         if volume.head.epoch != *expected {

@@ -2,7 +2,7 @@
 //! supervisor of a data process does it.
 
 use shoal_engine::head::{HeadEvent, HeadTiming};
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_meta::local;
 use shoal_meta::service::Unavailable;
 use shoal_meta::state::{Applied, ClusterState, Outcome, Rejection};
@@ -63,7 +63,7 @@ impl World {
         let newest = |s: &ClusterState| s.volumes().get(&volume).map(|v| v.generation);
         let newest = self.read(peer, newest).flatten();
         let Some(entry) = self.process(peer).heads.get_mut(&volume) else { return };
-        let taken_back = newest.filter(|_| is_planted(Bug::FencedTakenBack));
+        let taken_back = newest.filter(|_| is_enabled(Mutant::FencedTakenBack));
         let generation = taken_back.unwrap_or(entry.generation);
         (entry.state, entry.asked_as) = (EntryState::Taking, generation);
         let key = entry.key;
@@ -200,7 +200,7 @@ impl World {
             EntryState::Closing => drop(process.heads.remove(&volume)),
             _ => entry.state = EntryState::Fenced,
         }
-        if !is_planted(Bug::FencedNotGivenBack) {
+        if !is_enabled(Mutant::FencedNotGivenBack) {
             self.tell_cluster(peer, ToCluster::Released { volume, head_epoch });
         }
     }

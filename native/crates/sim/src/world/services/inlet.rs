@@ -1,7 +1,7 @@
 //! What the service said, dealt with in order.
 
 use shoal_engine::head::HeadEvent;
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_meta::local;
 use shoal_meta::service::Unavailable;
 use shoal_meta::state::{Command, InSyncItem, Outcome};
@@ -53,7 +53,7 @@ impl World {
                     self.sync_standings(peer);
                 }
             }
-            After::Restarted { .. } if is_planted(Bug::JoinRestartedOnce) => {}
+            After::Restarted { .. } if is_enabled(Mutant::JoinRestartedOnce) => {}
             After::Restarted { disk, pg, join_at } => self.restart_join(peer, disk, pg, join_at),
             After::Cancelled { disk, pg, join_at } => self.cancel_join(peer, disk, pg, join_at),
             After::Left => self.on_left(peer),

@@ -3,7 +3,7 @@
 
 use shoal_engine::head::HeadEvent;
 use shoal_engine::member::MemberEvent;
-use shoal_engine::planted::{Bug, is_planted};
+use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_meta::local::{self, Forgotten, StoreNews};
 use shoal_meta::state::ClusterState;
 use shoal_types::{DiskId, HeadEpoch, LayerId, PgView, VolumeId};
@@ -106,7 +106,7 @@ impl World {
     /// Heads that the cluster counts as its, and nobody there has. Repeated until it knows.
     pub(super) fn give_back_orphans(&mut self, peer: u64) {
         let (nonce, asked) = (self.process(peer).nonce, self.process(peer).giving_back);
-        if asked > 0 || is_planted(Bug::OrphansKept) {
+        if asked > 0 || is_enabled(Mutant::OrphansKept) {
             return;
         }
         let services = self.record.services().expect("asked for in worlds that have them");
@@ -118,7 +118,7 @@ impl World {
                 let is_asked_for = entry.state == EntryState::Taking;
                 is_asked_for || entry.head.and_then(of) == Some(head_epoch)
             });
-            has || is_planted(Bug::FencedNotGivenBack)
+            has || is_enabled(Mutant::FencedNotGivenBack)
         };
         let orphans = self.read(peer, |s| local::orphaned_heads(s, id_of(peer), nonce, has));
         for command in orphans.unwrap_or_default() {
@@ -131,7 +131,7 @@ impl World {
         let Some(entry) = self.process(peer).heads.get(&volume).cloned() else { return };
         if entry.generation != generation {
             let is_asked = entry.asked_as == generation;
-            match is_planted(Bug::FencedTakenBack) && (is_asked || entry.head.is_none()) {
+            match is_enabled(Mutant::FencedTakenBack) && (is_asked || entry.head.is_none()) {
                 true if is_asked => {}
                 true => self.take(peer, volume),
                 false => self.on_fenced(peer, volume),

@@ -1,9 +1,9 @@
-//! Bugs planted on purpose, each a rule left out; compiled only with the feature `planted`, and
+//! Bugs planted on purpose, each a rule left out; compiled only with the feature `mutants`, and
 //! switched on per thread. The simulator must find them: else it would not find real ones.
 
 /// Names as in docs/internals/protocol.md, "What goes wrong".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Bug {
+pub enum Mutant {
     /// A write is acknowledged without the joiner.
     H1AckWithoutJoiner,
     /// A write is acknowledged while one of its targets has not answered.
@@ -124,7 +124,7 @@ pub enum Bug {
     CrcWithoutAddress,
 }
 
-impl Bug {
+impl Mutant {
     pub const ALL: [Self; 59] = [
         Self::H1AckWithoutJoiner,
         Self::AckWithoutAll,
@@ -188,26 +188,26 @@ impl Bug {
     ];
 }
 
-#[cfg(feature = "planted")]
+#[cfg(feature = "mutants")]
 thread_local! {
-    static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+    static ENABLED: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
 }
 
 /// Switches one bug on in this thread, or all off.
-#[cfg(feature = "planted")]
-pub fn plant(bug: Option<Bug>) {
-    PLANTED.with(|planted| planted.set(bug));
-    shoal_types::checksum::WITHOUT_ADDRESS.set(bug == Some(Bug::CrcWithoutAddress));
+#[cfg(feature = "mutants")]
+pub fn enable(bug: Option<Mutant>) {
+    ENABLED.with(|planted| planted.set(bug));
+    shoal_types::checksum::WITHOUT_ADDRESS.set(bug == Some(Mutant::CrcWithoutAddress));
 }
 
-#[cfg(feature = "planted")]
-pub fn is_planted(bug: Bug) -> bool {
-    PLANTED.with(|planted| planted.get() == Some(bug))
+#[cfg(feature = "mutants")]
+pub fn is_enabled(bug: Mutant) -> bool {
+    ENABLED.with(|planted| planted.get() == Some(bug))
 }
 
 /// Without the feature there are no bugs, and nothing of this is left in the code.
-#[cfg(not(feature = "planted"))]
+#[cfg(not(feature = "mutants"))]
 #[inline(always)]
-pub const fn is_planted(_bug: Bug) -> bool {
+pub const fn is_enabled(_bug: Mutant) -> bool {
     false
 }

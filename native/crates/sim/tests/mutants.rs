@@ -3,86 +3,86 @@
 //! Each has a seed here in which it shows; `scripts/sim --bug NAME --seeds 0..1000` looks for others.
 //! Those that hardly any meets are left to walks (`search.rs`).
 
-use shoal_engine::planted::{Bug, plant};
+use shoal_engine::mutants::{Mutant, enable};
 use shoal_sim::run;
 
 /// Each with a seed in which it shows, of the first 1,000 or, where it is rare there, of the next.
-const SHOWS_IN: &[(Bug, u64)] = &[
-    (Bug::H1AckWithoutJoiner, 5),
-    (Bug::AckWithoutAll, 0),
-    (Bug::DuplicateCounted, 1),
-    (Bug::H8WatermarkInRollForward, 5),
-    (Bug::H6AcksAcrossEpochs, 494),
-    (Bug::H12CopyAlways, 16),
-    (Bug::ResyncSkipsAnEpoch, 6),
-    (Bug::H14RollKeepsVersion, 0),
-    (Bug::H15OutAtOfJoiner, 58),
-    (Bug::H18WipeUnnoticed, 2),
-    (Bug::LeaseIgnored, 33),
-    (Bug::ReadPassesWrite, 1),
-    (Bug::AckBeforeDurable, 0),
-    (Bug::StalePgAccepted, 18),
-    (Bug::StaleHeadAccepted, 18),
-    (Bug::NoRollForward, 10),
-    (Bug::RollbackUnnoticed, 5),
-    (Bug::RemovalWithoutEpoch, 10),
-    (Bug::SourceByPresence, 5),
-    (Bug::DiscardsMissed, 4),
-    (Bug::SameHeadEpoch, 0),
-    (Bug::ChecksumIgnored, 0),
-    (Bug::WriteErrorIgnored, 3),
-    (Bug::WatermarkTooHigh, 0),
-    (Bug::DamageOfOldView, 376),
-    (Bug::H2AnswersOutliveEpoch, 26),
-    (Bug::NoSpaceNotUndone, 26),
-    (Bug::RefusedComesBack, 956),
-    (Bug::LeaseFromReply, 556),
-    (Bug::LeaseNotWaitedOut, 213),
+const SHOWS_IN: &[(Mutant, u64)] = &[
+    (Mutant::H1AckWithoutJoiner, 5),
+    (Mutant::AckWithoutAll, 0),
+    (Mutant::DuplicateCounted, 1),
+    (Mutant::H8WatermarkInRollForward, 5),
+    (Mutant::H6AcksAcrossEpochs, 494),
+    (Mutant::H12CopyAlways, 16),
+    (Mutant::ResyncSkipsAnEpoch, 6),
+    (Mutant::H14RollKeepsVersion, 0),
+    (Mutant::H15OutAtOfJoiner, 58),
+    (Mutant::H18WipeUnnoticed, 2),
+    (Mutant::LeaseIgnored, 33),
+    (Mutant::ReadPassesWrite, 1),
+    (Mutant::AckBeforeDurable, 0),
+    (Mutant::StalePgAccepted, 18),
+    (Mutant::StaleHeadAccepted, 18),
+    (Mutant::NoRollForward, 10),
+    (Mutant::RollbackUnnoticed, 5),
+    (Mutant::RemovalWithoutEpoch, 10),
+    (Mutant::SourceByPresence, 5),
+    (Mutant::DiscardsMissed, 4),
+    (Mutant::SameHeadEpoch, 0),
+    (Mutant::ChecksumIgnored, 0),
+    (Mutant::WriteErrorIgnored, 3),
+    (Mutant::WatermarkTooHigh, 0),
+    (Mutant::DamageOfOldView, 376),
+    (Mutant::H2AnswersOutliveEpoch, 26),
+    (Mutant::NoSpaceNotUndone, 26),
+    (Mutant::RefusedComesBack, 956),
+    (Mutant::LeaseFromReply, 556),
+    (Mutant::LeaseNotWaitedOut, 213),
     // With the production record.
-    (Bug::SoundVoterGoesFirst, 123),
-    (Bug::OrphansKept, 182),
-    (Bug::DeletedLayerKept, 9),
+    (Mutant::SoundVoterGoesFirst, 123),
+    (Mutant::OrphansKept, 182),
+    (Mutant::DeletedLayerKept, 9),
     // Where everything aims at who leads, who has the head, and resyncs that begin anew.
-    (Bug::FencedTakenBack, 1),
-    (Bug::LeaseUnconfirmed, 289),
-    (Bug::FencedNotGivenBack, 78),
-    (Bug::GenerationUnchecked, 493),
-    (Bug::OlderLeasesForgotten, 33),
-    (Bug::GrantBeforeState, 302),
-    (Bug::LostLogVotes, 36),
-    (Bug::JoinRestartedOnce, 93),
+    (Mutant::FencedTakenBack, 1),
+    (Mutant::LeaseUnconfirmed, 289),
+    (Mutant::FencedNotGivenBack, 78),
+    (Mutant::GenerationUnchecked, 493),
+    (Mutant::OlderLeasesForgotten, 33),
+    (Mutant::GrantBeforeState, 302),
+    (Mutant::LostLogVotes, 36),
+    (Mutant::JoinRestartedOnce, 93),
     // Where the last good copy of a block is away.
-    (Bug::LossGoesOverAll, 766),
+    (Mutant::LossGoesOverAll, 766),
     // Where the voters are lost, and the cluster goes on from a survivor.
-    (Bug::EpochsNotSkipped, 4),
-    (Bug::IdsNotSkipped, 4),
-    (Bug::OlderCopyCounts, 17),
+    (Mutant::EpochsNotSkipped, 4),
+    (Mutant::IdsNotSkipped, 4),
+    (Mutant::OlderCopyCounts, 17),
     // Where groups move, peers stop in order, and disks die.
-    (Bug::LeftUnasked, 374),
-    (Bug::AnewTakesAll, 2),
+    (Mutant::LeftUnasked, 374),
+    (Mutant::AnewTakesAll, 2),
     // Where blocks change places in an answer.
-    (Bug::CrcWithoutAddress, 80),
+    (Mutant::CrcWithoutAddress, 80),
 ];
 
 /// Left to walks.
-const IN_WALKS: &[Bug] = &[
-    Bug::H3JoinerLeftOut,
-    Bug::H4StampsOnly,
-    Bug::H5StampNotStored,
-    Bug::H7JoinerMovesWatermark,
-    Bug::H9SessionOutlivesRestart,
-    Bug::H10SourceLeaves,
-    Bug::H11SessionWithoutHeads,
-    Bug::H13ConfirmWithoutJoiner,
-    Bug::JoinerServesReads,
-    Bug::SessionUnchecked,
-    Bug::TracelessAlways,
+const IN_WALKS: &[Mutant] = &[
+    Mutant::H3JoinerLeftOut,
+    Mutant::H4StampsOnly,
+    Mutant::H5StampNotStored,
+    Mutant::H7JoinerMovesWatermark,
+    Mutant::H9SessionOutlivesRestart,
+    Mutant::H10SourceLeaves,
+    Mutant::H11SessionWithoutHeads,
+    Mutant::H13ConfirmWithoutJoiner,
+    Mutant::JoinerServesReads,
+    Mutant::SessionUnchecked,
+    Mutant::TracelessAlways,
 ];
 
 #[test]
 fn none_is_left_out() {
-    let kept = |bug: &Bug| IN_WALKS.contains(bug) || SHOWS_IN.iter().any(|(b, _)| b == bug);
-    let left: Vec<Bug> = Bug::ALL.into_iter().filter(|bug| !kept(bug)).collect();
+    let kept = |bug: &Mutant| IN_WALKS.contains(bug) || SHOWS_IN.iter().any(|(b, _)| b == bug);
+    let left: Vec<Mutant> = Mutant::ALL.into_iter().filter(|bug| !kept(bug)).collect();
     assert!(left.is_empty(), "found nowhere: {left:?}");
 }
 
@@ -91,9 +91,9 @@ fn each_planted_bug_is_found() {
     let hidden: Vec<String> = SHOWS_IN
         .iter()
         .filter(|(bug, seed)| {
-            plant(Some(*bug));
+            enable(Some(*bug));
             let broken = run(*seed, false);
-            plant(None);
+            enable(None);
             broken.failure.is_none()
         })
         .map(|(bug, seed)| format!("{bug:?} in seed {seed}"))
@@ -116,9 +116,9 @@ fn the_same_seeds_are_clean_without_them() {
 #[test]
 fn a_sound_run_and_a_broken_one_are_told_apart() {
     let sound = run(0, false);
-    plant(Some(Bug::AckBeforeDurable));
+    enable(Some(Mutant::AckBeforeDurable));
     let broken = run(0, false);
-    plant(None);
+    enable(None);
     assert_eq!(sound.failure, None);
     assert!(broken.failure.is_some(), "the canary lives: nothing would be found");
     assert!(sound.is_counted(), "and the sound one saw enough: {:?}", sound.counts);
@@ -130,12 +130,12 @@ fn each_planted_bug_is_found_within_a_thousand_seeds() {
     let is_long = std::env::var_os("SHOAL_SIM_LONG").is_some();
     let bugs = if is_long { SHOWS_IN } else { &SHOWS_IN[..2] };
     for (bug, _) in bugs {
-        plant(Some(*bug));
+        enable(Some(*bug));
         // Only a world whose voters are lost can show it: one in 16 is.
-        let step = if *bug == Bug::EpochsNotSkipped { 32 } else { 1 };
+        let step = if *bug == Mutant::EpochsNotSkipped { 32 } else { 1 };
         let mut seeds = (0..1_000).map(|count| 17 % step + count * step);
         let found = seeds.find(|seed| run(*seed, false).failure.is_some());
-        plant(None);
+        enable(None);
         let seed = found.unwrap_or_else(|| panic!("{bug:?} does not show in 1,000 seeds"));
         assert_eq!(run(seed, false).failure, None, "{seed} is clean without {bug:?}");
     }

@@ -3,7 +3,7 @@
 
 #[cfg(test)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bug {
+pub enum Mutant {
     /// Cells that a live log record names are reused at once.
     FreeNamed,
     /// Folded data is not synced before the metadata log names it.
@@ -42,24 +42,24 @@ pub enum Bug {
 
 #[cfg(test)]
 thread_local! {
-    static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+    static ENABLED: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
 }
 
 #[cfg(test)]
-pub fn plant(bug: Option<Bug>) {
-    PLANTED.set(bug);
+pub fn enable(bug: Option<Mutant>) {
+    ENABLED.set(bug);
 }
 
 #[cfg(test)]
-pub fn is_planted(bug: Bug) -> bool {
-    PLANTED.get() == Some(bug)
+pub fn is_enabled(bug: Mutant) -> bool {
+    ENABLED.get() == Some(bug)
 }
 
 /// True while a test has planted this bug.
 #[cfg(test)]
 macro_rules! planted {
     ($bug:ident) => {
-        $crate::planted::is_planted($crate::planted::Bug::$bug)
+        $crate::mutants::is_enabled($crate::mutants::Mutant::$bug)
     };
 }
 
