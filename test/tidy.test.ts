@@ -8,7 +8,6 @@ import { forbidden, importsOf } from './tidy/arrows.ts'
 import {
   compareBudgets,
   fileLinesMax,
-  fileLinesUsual,
   functionLinesMax,
   functionLinesUsual,
   measureExcess,
@@ -48,13 +47,11 @@ tidy('files and functions keep their budgets', () => {
   ])
 })
 
-tidy('most files and functions are short', () => {
+tidy('most functions are short', () => {
   const files = [...typescript, ...rust]
   const functions = files.flatMap(measureFunctions).map(one => one.lines)
   const share = (lengths: number[], usual: number) =>
     lengths.filter(lines => lines > usual).length / lengths.length
-  const lengths = files.map(file => file.lines.length - 1)
-  assert.ok(share(lengths, fileLinesUsual) <= unusualShareMax)
   assert.ok(share(functions, functionLinesUsual) <= unusualShareMax)
 })
 

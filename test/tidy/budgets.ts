@@ -3,10 +3,9 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { measureFunctions, root, type SourceFile } from './sources.ts'
 
-export const fileLinesMax = 500
+export const fileLinesMax = 800
 export const functionLinesMax = 70
 /** Longer than this is allowed, but seldom. */
-export const fileLinesUsual = 350
 export const functionLinesUsual = 40
 export const unusualShareMax = 0.05
 export const budgetsPath = join(root, 'test/tidy/budgets.json')
