@@ -47,7 +47,7 @@ fn say(text: &str) {
 }
 
 fn one(seed: u64, options: &Options) -> ExitCode {
-    options.plant();
+    options.enable_mutant();
     let outcome = run(seed, true);
     say(&format!("{outcome:#?}"));
     if outcome.failure.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
@@ -66,7 +66,7 @@ fn many(from: u64, to: u64, options: &Options) -> ExitCode {
         for _ in 0..options.jobs {
             let (send, next, stop) = (send.clone(), &next, &stop);
             scope.spawn(move || {
-                options.plant();
+                options.enable_mutant();
                 while !stop.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(options.every, Ordering::Relaxed);
                     if seed >= to || send.send(run(seed, false)).is_err() {
@@ -100,7 +100,7 @@ fn many(from: u64, to: u64, options: &Options) -> ExitCode {
 }
 
 fn walks(from: u64, to: u64, options: &Options) -> ExitCode {
-    options.plant();
+    options.enable_mutant();
     std::panic::set_hook(Box::new(|_| {}));
     let starts = STARTS.len() + PREPARED.len();
     if options.start.is_some_and(|start| start >= starts as u64) {
@@ -124,7 +124,7 @@ fn walks(from: u64, to: u64, options: &Options) -> ExitCode {
 }
 
 fn all(start: u64, options: &Options) -> ExitCode {
-    options.plant();
+    options.enable_mutant();
     if start >= STARTS.len() as u64 {
         eprintln!("error: there are starts 0 to {}: {STARTS:?}", STARTS.len() - 1);
         return ExitCode::from(2);

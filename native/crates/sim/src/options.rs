@@ -76,12 +76,12 @@ impl Options {
 
     /// Switches the planted bug on in this thread, if one was asked for.
     #[cfg(feature = "mutants")]
-    pub fn enable(&self) {
+    pub fn enable_mutant(&self) {
         shoal_engine::mutants::enable(self.bug);
     }
 
     #[cfg(not(feature = "mutants"))]
-    pub fn enable(&self) {}
+    pub fn enable_mutant(&self) {}
 }
 
 fn set(task: &mut Option<Task>, to: Task) -> Result<(), String> {
