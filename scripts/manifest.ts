@@ -2,7 +2,7 @@
 // Usage: scripts/manifest.ts [DIR]   a directory with package.json and dist; this one
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { manifestOf } from '../src/cli/command-list.ts'
+import { manifestOf } from '../src/cli/manifest-cache.ts'
 import { loadCommands } from '../src/cli/main.ts'
 
 const root = process.argv[2] ?? join(import.meta.dirname, '..')

@@ -3,7 +3,7 @@ import { request } from 'node:http'
 import { fromProblem, type Problem, ShoalError } from '../common/errors.ts'
 import type { Contract } from './contract.ts'
 import { type EndpointName, endpoint, isQuickRead } from './endpoints.ts'
-import { explainNoRoute } from './older-daemon.ts'
+import { explainNoRoute } from './version-mismatch.ts'
 
 const replyBytesMax = 256 * 1024 * 1024
 /** Longer than the daemon itself waits for its data process: what it says of that is worth more. */

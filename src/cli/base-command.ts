@@ -2,7 +2,7 @@
 import { Command, Flags } from '@oclif/core'
 import { ApiClient } from '../api/client.ts'
 import { confirm } from './confirm.ts'
-import { type ListOptions, renderJson } from './output.ts'
+import { type ListOptions, renderJson } from './format/output.ts'
 import { serverSocket } from './server-address.ts'
 
 export const jsonFlag = Flags.boolean({ description: 'print JSON', helpGroup: 'GLOBAL' })

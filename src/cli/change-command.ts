@@ -4,7 +4,7 @@ import type { CallInput } from '../api/client.ts'
 import { ShoalError } from '../common/errors.ts'
 import { formatSize, parseSize } from '../common/units.ts'
 import { ShoalCommand } from './base-command.ts'
-import { durationText, planText, warningTexts } from './placement-text.ts'
+import { durationText, planText, warningTexts } from './format/placement.ts'
 
 export type Change = NonNullable<CallInput<'placement.plan'>['body']>['change']
 export type PolicyChange = Extract<Change, { type: 'policy_set' }>['change']

@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { Config, type Interfaces, run, settings } from '@oclif/core'
 import { ShoalError } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
-import { nearest } from '../common/nearest.ts'
-import { loadCheckout } from './command-list.ts'
-import { reportError, wantsJson } from './report.ts'
+import { nearest } from '../common/text/nearest.ts'
+import { loadCheckout } from './manifest-cache.ts'
+import { reportError, wantsJson } from './errors/report.ts'
 
 export async function main(root: string, isSource: boolean): Promise<void> {
   const argv = asFlag(process.argv.slice(2))

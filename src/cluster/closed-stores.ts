@@ -1,5 +1,5 @@
 // Disks that the cluster counts on while their stores do not serve yet, or not any more.
-import { shellWord } from '../common/shell-word.ts'
+import { shellWord } from '../common/text/shell-quote.ts'
 import { type ClusterState, type DiskRecord, peerName } from '../data/state.ts'
 import type { Finding } from './status.ts'
 

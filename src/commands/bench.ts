@@ -1,12 +1,12 @@
 import { Args, Flags } from '@oclif/core'
 import type { Reply } from '../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../cli/base-command.ts'
-import { renderFields } from '../cli/output.ts'
+import { renderFields } from '../cli/format/output.ts'
 import { sleep, systemClock } from '../common/clock.ts'
 import { parseDuration } from '../common/duration.ts'
 import { ShoalError } from '../common/errors.ts'
 import { isWriting, type Pattern, patterns } from '../common/io-pattern.ts'
-import { Progress } from '../common/progress.ts'
+import { Progress } from '../common/text/progress.ts'
 import { formatSize, parseSize } from '../common/units.ts'
 
 const redrawMs = 250

@@ -1,6 +1,6 @@
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
-import { statusText } from '../cli/status-text.ts'
+import { statusText } from '../cli/format/status.ts'
 import { exitCode } from '../common/exit-code.ts'
 
 export default class Status extends ShoalCommand {

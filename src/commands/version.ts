@@ -1,5 +1,5 @@
 import { ShoalCommand } from '../cli/base-command.ts'
-import { renderFields } from '../cli/output.ts'
+import { renderFields } from '../cli/format/output.ts'
 import type { ShoalError } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
 import { programVersion } from '../common/version.ts'

@@ -6,7 +6,7 @@ import { type ConfigKey, type ConfigKeyName, configKeys } from './config-keys.ts
 import { parseDuration } from './duration.ts'
 import { ShoalError } from './errors.ts'
 import { parseHostPort } from './host-port.ts'
-import { nearest } from './nearest.ts'
+import { nearest } from './text/nearest.ts'
 import { parseSize } from './units.ts'
 
 type Value<K extends ConfigKeyName> = (typeof configKeys)[K] extends { kind: infer Kind }

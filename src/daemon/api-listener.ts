@@ -4,7 +4,7 @@ import { createConnection } from 'node:net'
 import { dirname } from 'node:path'
 import type { FastifyInstance } from 'fastify'
 import { ShoalError } from '../common/errors.ts'
-import { makeDir } from '../common/make-dir.ts'
+import { makeDir } from '../common/os/make-dir.ts'
 import { socketPathBytesMax } from '../common/paths.ts'
 import { setAccess } from './socket-access.ts'
 

@@ -9,7 +9,7 @@ import {
   readPidFile,
   signalProcess,
   writePidFile,
-} from '../common/process-identity.ts'
+} from '../common/os/process-identity.ts'
 import { packageRoot } from '../common/version.ts'
 import { native } from '../native.ts'
 

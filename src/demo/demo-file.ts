@@ -12,8 +12,8 @@ import {
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { ShoalError } from '../common/errors.ts'
-import { makeDir } from '../common/make-dir.ts'
-import { readPidFile, writePidFile } from '../common/process-identity.ts'
+import { makeDir } from '../common/os/make-dir.ts'
+import { readPidFile, writePidFile } from '../common/os/process-identity.ts'
 import { type Demo, type DemoPeer, peerName } from './plan.ts'
 
 /** In the directory of a demo, beside one directory for each peer. */

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { ApiClient } from '../api/client.ts'
 import { poll } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
-import { makeDir } from '../common/make-dir.ts'
+import { makeDir } from '../common/os/make-dir.ts'
 import { peerPaths } from '../common/paths.ts'
 import {
   isAlive,
@@ -14,7 +14,7 @@ import {
   readPidFile,
   signalProcess,
   writePidFile,
-} from '../common/process-identity.ts'
+} from '../common/os/process-identity.ts'
 import { packageRoot } from '../common/version.ts'
 import { type DemoPeer, peerSettings } from './plan.ts'
 

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { checkDiskSize } from '../common/disk-size.ts'
 import { ShoalError } from '../common/errors.ts'
 import { peerPaths, socketPathBytesMax } from '../common/paths.ts'
-import { shellWord } from '../common/shell-word.ts'
+import { shellWord } from '../common/text/shell-quote.ts'
 
 export const peersMax = 32
 const peersUsual = 3

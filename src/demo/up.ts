@@ -2,10 +2,10 @@
 // done again.
 import { poll } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
-import { makeDir } from '../common/make-dir.ts'
+import { makeDir } from '../common/os/make-dir.ts'
 import { type Random, systemRandom } from '../common/random.ts'
 import { makeDemoDir, readDemo, requireEmpty, withDemoLock, writeDemo } from './demo-file.ts'
-import { awaitExports } from './exports-back.ts'
+import { awaitExports } from './await-exports.ts'
 import { freePorts } from './free-port.ts'
 import { askMembers } from './members.ts'
 import { apiOf, findProcesses, readyMsUsual, startPeer, stopPeer } from './peer-process.ts'

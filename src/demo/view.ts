@@ -1,7 +1,7 @@
 // What the demo commands print.
 import type { Reply } from '../api/contract.ts'
 import { poll } from '../common/clock.ts'
-import { isInPath, programWord } from '../common/program-word.ts'
+import { isInPath, programWord } from '../common/os/program-path.ts'
 import { apiOf, findProcesses } from './peer-process.ts'
 import { type Demo, members, nextCommands, serverOf, volumeName } from './plan.ts'
 

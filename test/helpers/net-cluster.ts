@@ -14,7 +14,7 @@ import {
   type ProcessIdentity,
   readPidFile,
   signalProcess,
-} from '../../src/common/process-identity.ts'
+} from '../../src/common/os/process-identity.ts'
 import type { DiskClass } from '../../src/data/state.ts'
 import { apiOf, retried } from './api.ts'
 import { clearDeadRuns, tagOf } from './dead-runs.ts'

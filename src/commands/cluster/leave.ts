@@ -1,6 +1,6 @@
 import type { Reply } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
-import { shellWord } from '../../common/shell-word.ts'
+import { shellWord } from '../../common/text/shell-quote.ts'
 
 export default class ClusterLeave extends ShoalCommand {
   static override summary = 'Forget the cluster on this peer, after it was removed'

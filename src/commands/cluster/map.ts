@@ -1,7 +1,7 @@
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { treeText } from '../../cli/tree-text.ts'
-import { renderTable } from '../../common/table.ts'
+import { treeText } from '../../cli/format/tree.ts'
+import { renderTable } from '../../common/text/table.ts'
 import type { TreeNode } from '../../placement/index.ts'
 
 interface MapView {

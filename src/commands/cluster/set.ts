@@ -1,6 +1,6 @@
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { renderFields } from '../../cli/output.ts'
+import { renderFields } from '../../cli/format/output.ts'
 import { formatDuration, parseDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 

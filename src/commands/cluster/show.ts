@@ -1,5 +1,5 @@
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { renderFields } from '../../cli/output.ts'
+import { renderFields } from '../../cli/format/output.ts'
 import { formatDuration } from '../../common/duration.ts'
 
 export default class ClusterShow extends ShoalCommand {

@@ -1,7 +1,7 @@
 import { resolve } from 'node:path'
 import { Flags } from '@oclif/core'
 import { jsonFlag, PrintingCommand } from '../../cli/base-command.ts'
-import { reportError } from '../../cli/report.ts'
+import { reportError } from '../../cli/errors/report.ts'
 import { defaultDir } from '../../cli/server-address.ts'
 import { exitCode } from '../../common/exit-code.ts'
 

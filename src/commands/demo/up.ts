@@ -1,6 +1,6 @@
 import { Flags } from '@oclif/core'
 import { DemoCommand } from '../../cli/demo-command.ts'
-import { statusText } from '../../cli/status-text.ts'
+import { statusText } from '../../cli/format/status.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { parseSize } from '../../common/units.ts'
 import { requireDemo } from '../../demo/demo-file.ts'

@@ -1,6 +1,6 @@
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
-import { renderList } from '../../cli/output.ts'
-import { deviceColumns } from '../../cli/show.ts'
+import { renderList } from '../../cli/format/output.ts'
+import { deviceColumns } from '../../cli/format/resources.ts'
 
 export default class DeviceList extends ShoalCommand {
   static override summary = 'List what the peer serves: devices and exports'

@@ -3,10 +3,10 @@ import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { confirmFlags } from '../../cli/base-command.ts'
 import { type Change, ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { diskText } from '../../cli/show.ts'
+import { diskText } from '../../cli/format/resources.ts'
 import { sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { Progress } from '../../common/progress.ts'
+import { Progress } from '../../common/text/progress.ts'
 import { parseSize } from '../../common/units.ts'
 
 const progressEveryMs = 500

@@ -1,5 +1,5 @@
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { numberArg } from '../../cli/number-arg.ts'
+import { numberArg } from '../../cli/parse/id-arg.ts'
 
 export default class DiskDrain extends ChangeCommand {
   static override summary =

@@ -1,6 +1,6 @@
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
-import { renderList } from '../../cli/output.ts'
-import { diskColumns } from '../../cli/show.ts'
+import { renderList } from '../../cli/format/output.ts'
+import { diskColumns } from '../../cli/format/resources.ts'
 
 export default class DiskList extends ShoalCommand {
   static override summary = 'List disks'

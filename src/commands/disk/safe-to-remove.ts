@@ -1,5 +1,5 @@
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { numberArg } from '../../cli/number-arg.ts'
+import { numberArg } from '../../cli/parse/id-arg.ts'
 import { exitCode } from '../../common/exit-code.ts'
 
 export default class DiskSafeToRemove extends ShoalCommand {

@@ -1,5 +1,5 @@
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
-import { renderList, sizeText } from '../../cli/output.ts'
+import { renderList, sizeText } from '../../cli/format/output.ts'
 
 export default class DiskScan extends ShoalCommand {
   static override summary = 'List the block devices of the peer, and why one cannot be added'

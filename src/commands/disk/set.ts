@@ -1,7 +1,7 @@
 import { Flags } from '@oclif/core'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { numberArg } from '../../cli/number-arg.ts'
-import { parseNames } from '../../cli/pairs.ts'
+import { numberArg } from '../../cli/parse/id-arg.ts'
+import { parseNames } from '../../cli/parse/lists.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseSize } from '../../common/units.ts'
 

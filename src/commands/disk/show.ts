@@ -1,6 +1,6 @@
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { numberArg } from '../../cli/number-arg.ts'
-import { diskText } from '../../cli/show.ts'
+import { numberArg } from '../../cli/parse/id-arg.ts'
+import { diskText } from '../../cli/format/resources.ts'
 
 export default class DiskShow extends ShoalCommand {
   static override summary = 'Show a disk; on its own peer also how it is used'

@@ -1,5 +1,5 @@
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { numberArg } from '../../cli/number-arg.ts'
+import { numberArg } from '../../cli/parse/id-arg.ts'
 
 export default class DiskUndrain extends ChangeCommand {
   static override summary = 'Take a drain back: what has not left yet stays, and new data comes'

@@ -1,7 +1,7 @@
 import { Flags } from '@oclif/core'
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
-import { aboutText } from '../../cli/event-text.ts'
-import { renderList } from '../../cli/output.ts'
+import { aboutText } from '../../cli/format/events.ts'
+import { renderList } from '../../cli/format/output.ts'
 import { systemClock } from '../../common/clock.ts'
 import { parseDuration } from '../../common/duration.ts'
 

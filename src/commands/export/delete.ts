@@ -1,6 +1,6 @@
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { numberArg } from '../../cli/number-arg.ts'
+import { numberArg } from '../../cli/parse/id-arg.ts'
 
 export default class ExportDelete extends ShoalCommand {
   static override summary = 'End an export of the peer'

@@ -2,7 +2,7 @@ import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { confirmFlags } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { lossText } from '../../cli/show.ts'
+import { lossText } from '../../cli/format/resources.ts'
 import { poll } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 

@@ -1,6 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { parseNames, parsePairs } from '../../cli/pairs.ts'
+import { parseNames, parsePairs } from '../../cli/parse/lists.ts'
 
 export default class PeerSet extends ChangeCommand {
   static override summary = 'Say in which rack and zone peers are'

@@ -1,6 +1,6 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { peerText } from '../../cli/show.ts'
+import { peerText } from '../../cli/format/resources.ts'
 
 export default class PeerShow extends ShoalCommand {
   static override summary = 'Show a peer'

@@ -1,6 +1,6 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { policyText } from '../../cli/show.ts'
+import { policyText } from '../../cli/format/resources.ts'
 
 export default class PolicyShow extends ShoalCommand {
   static override summary = 'Show a policy'

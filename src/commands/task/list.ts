@@ -1,6 +1,6 @@
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
-import { renderList } from '../../cli/output.ts'
-import { taskColumns } from '../../cli/task-text.ts'
+import { renderList } from '../../cli/format/output.ts'
+import { taskColumns } from '../../cli/format/tasks.ts'
 
 export default class TaskList extends ShoalCommand {
   static override summary = 'List long work: what moves in the cluster, and what this peer does'

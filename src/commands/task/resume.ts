@@ -1,6 +1,6 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { limitsText } from '../../cli/task-text.ts'
+import { limitsText } from '../../cli/format/tasks.ts'
 
 export default class TaskResume extends ShoalCommand {
   static override summary = 'Go on with what was paused'

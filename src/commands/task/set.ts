@@ -1,6 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { limitsText } from '../../cli/task-text.ts'
+import { limitsText } from '../../cli/format/tasks.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { formatSize, parseSize } from '../../common/units.ts'
 

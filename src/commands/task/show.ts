@@ -1,6 +1,6 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { taskText } from '../../cli/task-text.ts'
+import { taskText } from '../../cli/format/tasks.ts'
 
 export default class TaskShow extends ShoalCommand {
   static override summary = 'Show a task: how far, how fast, how long'

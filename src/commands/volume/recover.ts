@@ -1,6 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
-import { sizeText } from '../../cli/output.ts'
+import { sizeText } from '../../cli/format/output.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 const rangesShown = 20

@@ -1,6 +1,6 @@
 import { Args } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { volumeText } from '../../cli/show.ts'
+import { volumeText } from '../../cli/format/resources.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class VolumeResize extends ShoalCommand {

@@ -1,10 +1,10 @@
 import { Args, Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { scrubProgress, scrubText, waitText } from '../../cli/scrub-text.ts'
+import { scrubProgress, scrubText, waitText } from '../../cli/format/scrub.ts'
 import { sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
-import { Progress } from '../../common/progress.ts'
+import { Progress } from '../../common/text/progress.ts'
 
 const pollMs = 300
 

@@ -1,7 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { damageText } from '../../cli/scrub-text.ts'
-import { layoutText, volumeText } from '../../cli/show.ts'
+import { damageText } from '../../cli/format/scrub.ts'
+import { layoutText, volumeText } from '../../cli/format/resources.ts'
 
 export default class VolumeShow extends ShoalCommand {
   static override summary = 'Show a volume'

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { durationText } from '../../../src/cli/placement-text.ts'
+import { durationText } from '../../../src/cli/format/placement.ts'
 import { before } from '../../helpers/before.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 

@@ -10,7 +10,7 @@ import {
   toShoalError,
 } from '../../../src/common/errors.ts'
 import { exitCodeMeanings } from '../../../src/common/exit-code.ts'
-import { nearest } from '../../../src/common/nearest.ts'
+import { nearest } from '../../../src/common/text/nearest.ts'
 
 const errors = suite('errors')
 

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { makeDir } from '../../../src/common/make-dir.ts'
+import { makeDir } from '../../../src/common/os/make-dir.ts'
 
 const directories = suite('make directory')
 const base = mkdtempSync(join(tmpdir(), 'shoal-make-dir-'))

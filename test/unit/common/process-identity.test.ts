@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import * as identity from '../../../src/common/process-identity.ts'
+import * as identity from '../../../src/common/os/process-identity.ts'
 
 const processes = suite('process identity')
 const path = join(mkdtempSync(join(tmpdir(), 'shoal-pid-')), 'x.pid')

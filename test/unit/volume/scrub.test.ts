@@ -1,6 +1,6 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { damageText, scrubProgress, scrubText, waitText } from '../../../src/cli/scrub-text.ts'
+import { damageText, scrubProgress, scrubText, waitText } from '../../../src/cli/format/scrub.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'

@@ -1,9 +1,9 @@
 // Tasks for people.
-import type { Reply } from '../api/contract.ts'
-import type { Column } from '../common/table.ts'
-import { formatSize } from '../common/units.ts'
+import type { Reply } from '../../api/contract.ts'
+import type { Column } from '../../common/text/table.ts'
+import { formatSize } from '../../common/units.ts'
 import { renderFields } from './output.ts'
-import { durationText } from './placement-text.ts'
+import { durationText } from './placement.ts'
 
 export type Task = Reply<'task.show'>
 export type Limits = Reply<'task.limits'>

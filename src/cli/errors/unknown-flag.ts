@@ -1,6 +1,6 @@
 // A flag that a command does not have: what was meant by it, by the names that there are.
-import { nearest } from '../common/nearest.ts'
-import { shellWord } from '../common/shell-word.ts'
+import { nearest } from '../../common/text/nearest.ts'
+import { shellWord } from '../../common/text/shell-quote.ts'
 
 /** What oclif's parser throws, as far as it is used here. */
 interface UnknownFlags {

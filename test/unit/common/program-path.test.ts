@@ -1,6 +1,6 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { isInPath, programWord } from '../../../src/common/program-word.ts'
+import { isInPath, programWord } from '../../../src/common/os/program-path.ts'
 
 const word = suite('program word')
 

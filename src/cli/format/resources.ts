@@ -1,6 +1,6 @@
 // How things are shown to people: the columns of lists and the fields of single things.
-import type { Reply } from '../api/contract.ts'
-import { type Column, renderTable } from '../common/table.ts'
+import type { Reply } from '../../api/contract.ts'
+import { type Column, renderTable } from '../../common/text/table.ts'
 import { renderFields, sizeText } from './output.ts'
 
 export type Volume = Reply<'volume.show'>

@@ -1,7 +1,7 @@
 // How scrubs, checks and damage are shown to people.
-import type { Reply } from '../api/contract.ts'
-import { formatSize } from '../common/units.ts'
-import { durationText } from './placement-text.ts'
+import type { Reply } from '../../api/contract.ts'
+import { formatSize } from '../../common/units.ts'
+import { durationText } from './placement.ts'
 
 type Scrub = Reply<'volume.scrub'>
 type Check = Reply<'disk.check'>

@@ -1,9 +1,9 @@
 // Shows an error: to people what, why and what next; under --json one object as well. Never a
 // stack.
-import { describe, ShoalError, toProblem, toShoalError } from '../common/errors.ts'
-import { type ExitCode, exitCode } from '../common/exit-code.ts'
+import { describe, ShoalError, toProblem, toShoalError } from '../../common/errors.ts'
+import { type ExitCode, exitCode } from '../../common/exit-code.ts'
 import { meantByFlag } from './unknown-flag.ts'
-import { whatNext } from './what-next.ts'
+import { whatNext } from './default-hints.ts'
 
 /** The flags may not have been parsed yet, so the words themselves are asked. */
 export function wantsJson(argv: readonly string[]): boolean {

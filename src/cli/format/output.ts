@@ -1,7 +1,7 @@
 // What a command prints on stdout: a table or text for people, JSON for programs.
 
-import { type Column, renderTable } from '../common/table.ts'
-import { formatSize } from '../common/units.ts'
+import { type Column, renderTable } from '../../common/text/table.ts'
+import { formatSize } from '../../common/units.ts'
 
 export const schemaVersion = 1
 

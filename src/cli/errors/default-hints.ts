@@ -1,5 +1,5 @@
 // An error that comes from deep below may not know what helps; its kind always does.
-import type { ErrorCode } from '../common/errors.ts'
+import type { ErrorCode } from '../../common/errors.ts'
 
 const usage = 'add --help to see how the command is used'
 const look = 'shoal status shows how the cluster is'

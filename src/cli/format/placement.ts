@@ -1,8 +1,8 @@
 // A plan of the placement for people: what moves, from where to where, for how long, how even it
 // is, and what may fail then.
-import { renderTable } from '../common/table.ts'
-import { formatSize } from '../common/units.ts'
-import type { CapacityOutput, PolicyOutput, Spread } from '../placement/index.ts'
+import { renderTable } from '../../common/text/table.ts'
+import { formatSize } from '../../common/units.ts'
+import type { CapacityOutput, PolicyOutput, Spread } from '../../placement/index.ts'
 import { renderFields } from './output.ts'
 
 /** Pairs of peers, and disks, that are shown; `--json` has them all. */

@@ -1,8 +1,8 @@
 // `shoal status` for people.
-import type { Reply } from '../api/contract.ts'
-import { formatSize } from '../common/units.ts'
+import type { Reply } from '../../api/contract.ts'
+import { formatSize } from '../../common/units.ts'
 import { renderFields } from './output.ts'
-import { durationText } from './placement-text.ts'
+import { durationText } from './placement.ts'
 
 export function statusText(status: Reply<'status.show'>): string {
   const { cluster, capacity, volumes, disks } = status

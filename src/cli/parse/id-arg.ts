@@ -1,6 +1,6 @@
 // The argument that names a disk or an export: a number.
 import { Args } from '@oclif/core'
-import { ShoalError } from '../common/errors.ts'
+import { ShoalError } from '../../common/errors.ts'
 
 export function numberArg(of: string, list: string) {
   return Args.integer({

@@ -1,6 +1,6 @@
 // Bounds per failure domain, as people write them: `peer=1,rack=2`.
-import { ShoalError } from '../common/errors.ts'
-import { parsePairs } from './pairs.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { parsePairs } from './lists.ts'
 
 export const domains = ['disk', 'peer', 'rack', 'zone'] as const
 

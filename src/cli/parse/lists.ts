@@ -1,5 +1,5 @@
 // Lists that people write in one word: `a,b` and `rack=r1,zone=z1`.
-import { ShoalError } from '../common/errors.ts'
+import { ShoalError } from '../../common/errors.ts'
 
 export function parseNames(text: string): string[] {
   return text

@@ -1,7 +1,7 @@
 // What a person types to run this program from where they are.
 import { accessSync, constants } from 'node:fs'
 import { delimiter, join, sep } from 'node:path'
-import { packageRoot } from './version.ts'
+import { packageRoot } from '../version.ts'
 
 /** An installed package is on the PATH; a checkout is not. */
 export function programWord(root = packageRoot, cwd = process.cwd()): string {

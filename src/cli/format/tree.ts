@@ -1,6 +1,6 @@
 // The tree of zones, racks, peers and disks.
-import { type Column, renderTable } from '../common/table.ts'
-import type { TreeNode } from '../placement/index.ts'
+import { type Column, renderTable } from '../../common/text/table.ts'
+import type { TreeNode } from '../../placement/index.ts'
 
 interface Line {
   depth: number

@@ -1,8 +1,8 @@
 // Progress of long work, on stderr: a bar with rate and time left on a terminal, else a line now
 // and then.
-import { systemClock } from './clock.ts'
-import { formatDuration } from './duration.ts'
-import { formatSize } from './units.ts'
+import { systemClock } from '../clock.ts'
+import { formatDuration } from '../duration.ts'
+import { formatSize } from '../units.ts'
 
 const barWidth = 24
 const redrawMs = 100
