@@ -202,7 +202,10 @@ tidy('every package is pinned to one version', () => {
   const reasons = readFileSync(join(root, 'docs/internals/dependencies.md'), 'utf8')
   for (const [name, version] of Object.entries(pinned as Record<string, string>)) {
     assert.match(version, /^\d+\.\d+\.\d+$/, name)
-    assert.ok(reasons.includes(`\`${name}\``), `docs/internals/dependencies.md does not say why ${name}`)
+    assert.ok(
+      reasons.includes(`\`${name}\``),
+      `docs/internals/dependencies.md does not say why ${name}`,
+    )
   }
   assert.not(Object.keys(manifest.scripts).some(name => /install|prepare/.test(name)))
 })

@@ -5,8 +5,8 @@ import { Config, type Interfaces, run, settings } from '@oclif/core'
 import { ShoalError } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
 import { nearest } from '../common/text/nearest.ts'
-import { loadCheckout } from './manifest-cache.ts'
 import { reportError, wantsJson } from './errors/report.ts'
+import { loadCheckout } from './manifest-cache.ts'
 
 export async function main(root: string, isSource: boolean): Promise<void> {
   const argv = asFlag(process.argv.slice(2))

@@ -22,11 +22,11 @@ export async function loadCheckout(root: string, pjson: Interfaces.PJSON): Promi
   const base = sourcesOf(dir) === sources ? dir : root
   pjson.oclif.commands = { strategy: 'pattern', target: relative(base, commands) }
   const config = await Config.load({ root: base, pjson })
-  if (base === root) keep(dir, { ...movedTo(dir, root, manifestOf(config)), sources })
+  if (base === root) keep(dir, { ...movedTo(dir, root, getManifest(config)), sources })
   return config
 }
 
-export function manifestOf(config: Config): Interfaces.Manifest {
+export function getManifest(config: Config): Interfaces.Manifest {
   const plugin = config.plugins.get(config.pjson.name) as unknown as Record<
     'manifest',
     Interfaces.Manifest

@@ -1,5 +1,5 @@
 // Disks that the cluster counts on while their stores do not serve yet, or not any more.
-import { shellWord } from '../common/text/shell-quote.ts'
+import { shellQuote } from '../common/text/shell-quote.ts'
 import { type ClusterState, type DiskRecord, peerName } from '../data/state.ts'
 import type { Finding } from './status.ts'
 
@@ -31,7 +31,7 @@ function sentences(state: ClusterState, disk: DiskRecord, told: string) {
   if (told === 'missing') {
     return {
       message: `${name} is not served: it is not in that peer's list of disks`,
-      next: `on ${peerName(state, disk.peer)}: shoal disk add ${shellWord(disk.path)} --existing`,
+      next: `on ${peerName(state, disk.peer)}: shoal disk add ${shellQuote(disk.path)} --existing`,
     }
   }
   return {

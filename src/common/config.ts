@@ -36,7 +36,7 @@ const names = Object.keys(configKeys) as ConfigKeyName[]
 export interface ConfigSources {
   file?: string
   /** Someone asked for this very file: it has to be there. */
-  isFileNamed?: boolean
+  isFileRequired?: boolean
   env?: NodeJS.ProcessEnv
   flags?: ConfigOverrides
 }
@@ -45,7 +45,7 @@ export function loadConfig(sources: ConfigSources): Config {
   const values: Record<string, unknown> = {}
   for (const name of names) values[name] = readDefault(name)
   const layers: [string, Record<string, unknown>][] = [
-    [sources.file ?? 'shoal.toml', readFileLayer(sources.file, sources.isFileNamed ?? false)],
+    [sources.file ?? 'shoal.toml', readFileLayer(sources.file, sources.isFileRequired ?? false)],
     ['the environment', readEnvLayer(sources.env ?? {})],
     ['the command line', sources.flags ?? {}],
   ]

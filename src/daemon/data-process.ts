@@ -2,7 +2,6 @@
 // started.
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 import { join } from 'node:path'
-import type { PeerPaths } from '../common/paths.ts'
 import {
   isAlive,
   type ProcessIdentity,
@@ -10,6 +9,7 @@ import {
   signalProcess,
   writePidFile,
 } from '../common/os/process-identity.ts'
+import type { PeerPaths } from '../common/paths.ts'
 import { packageRoot } from '../common/version.ts'
 import { native } from '../native.ts'
 

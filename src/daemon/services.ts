@@ -24,7 +24,7 @@ import { type Address, type LocalDisk, protocolMax } from '../data/protocol.ts'
 import type { ClusterState } from '../data/state.ts'
 import { Disks } from '../disk/disks.ts'
 import { whatRemovalLoses } from '../disk/removal.ts'
-import { examine } from '../doctor/doctor.ts'
+import { runDoctor } from '../doctor/doctor.ts'
 import { Devices } from '../ublk/devices.ts'
 import { loadDriver } from '../ublk/drivers.ts'
 import { DeviceLinks } from '../ublk/links.ts'
@@ -98,7 +98,7 @@ export function buildServices(init: ServicesInit): Services {
     devices,
     exports: new Exports(cluster, { socketPath: paths.nbdSocket, selfId }),
     status,
-    doctor: () => examine({ cluster, dir: paths.dir, selfId, versions, status }),
+    doctor: () => runDoctor({ cluster, dir: paths.dir, selfId, versions, status }),
     placement: new PlacementService(cluster, usedBytes, self.peerName),
     movement,
     tasks: () => allTasks(cluster, peer, movement),

@@ -8,7 +8,7 @@ const portMin = 20_000
 const portMax = 32_000
 const triesMax = 200
 
-export async function freePorts(count: number, random: Random): Promise<number[]> {
+export async function findFreePorts(count: number, random: Random): Promise<number[]> {
   const ports = new Set<number>()
   for (let tries = 0; ports.size < count; tries++) {
     if (tries >= triesMax + count)

@@ -7,7 +7,6 @@ import { ApiClient } from '../api/client.ts'
 import { poll } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { makeDir } from '../common/os/make-dir.ts'
-import { peerPaths } from '../common/paths.ts'
 import {
   isAlive,
   type ProcessIdentity,
@@ -15,6 +14,7 @@ import {
   signalProcess,
   writePidFile,
 } from '../common/os/process-identity.ts'
+import { peerPaths } from '../common/paths.ts'
 import { packageRoot } from '../common/version.ts'
 import { type DemoPeer, peerSettings } from './plan.ts'
 

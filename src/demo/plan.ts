@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { checkDiskSize } from '../common/disk-size.ts'
 import { ShoalError } from '../common/errors.ts'
 import { peerPaths, socketPathBytesMax } from '../common/paths.ts'
-import { shellWord } from '../common/text/shell-quote.ts'
+import { shellQuote } from '../common/text/shell-quote.ts'
 
 export const peersMax = 32
 const peersUsual = 3
@@ -160,11 +160,11 @@ export function nextCommands(demo: Demo, uri: string | null, shoal: string): str
   const first = members(demo)[0]!
   const last = members(demo).at(-1)!
   return [
-    `export SHOAL_SERVER=${shellWord(serverOf(first))}`,
+    `export SHOAL_SERVER=${shellQuote(serverOf(first))}`,
     `${shoal} status`,
     `${shoal} volume create db0 --size 512MiB`,
-    uri ? `nbdinfo ${shellWord(uri)}` : `${shoal} volume list`,
+    uri ? `nbdinfo ${shellQuote(uri)}` : `${shoal} volume list`,
     // Nobody calls a peer lost at once.
-    `${shoal} demo kill ${last.name} --dir ${shellWord(demo.dir)} && sleep 5 && ${shoal} status`,
+    `${shoal} demo kill ${last.name} --dir ${shellQuote(demo.dir)} && sleep 5 && ${shoal} status`,
   ]
 }

@@ -4,9 +4,9 @@ import { poll } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { makeDir } from '../common/os/make-dir.ts'
 import { type Random, systemRandom } from '../common/random.ts'
-import { makeDemoDir, readDemo, requireEmpty, withDemoLock, writeDemo } from './demo-file.ts'
 import { awaitExports } from './await-exports.ts'
-import { freePorts } from './free-port.ts'
+import { makeDemoDir, readDemo, requireEmpty, withDemoLock, writeDemo } from './demo-file.ts'
+import { findFreePorts } from './free-port.ts'
 import { askMembers } from './members.ts'
 import { apiOf, findProcesses, readyMsUsual, startPeer, stopPeer } from './peer-process.ts'
 import {
@@ -90,7 +90,7 @@ async function prepare(
   random: Random,
 ): Promise<Demo> {
   if (!present) requireEmpty(request.dir)
-  const ports = await freePorts(2 * missingPeers(request, present), random)
+  const ports = await findFreePorts(2 * missingPeers(request, present), random)
   const demo = planDemo(request, present, () => ports.pop()!)
   writeDemo(demo)
   return demo

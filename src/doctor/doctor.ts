@@ -14,7 +14,7 @@ export interface DoctorInit {
   status: () => Promise<{ health: Check['result']; reasons: readonly unknown[] }>
 }
 
-export async function examine(init: DoctorInit): Promise<Check[]> {
+export async function runDoctor(init: DoctorInit): Promise<Check[]> {
   const machine = readMachine(init.dir)
   const checks = [...machineChecks(machine), version(init)]
   const self = init.selfId()

@@ -7,11 +7,11 @@ import type { Readable } from 'node:stream'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../src/common/clock.ts'
-import { peerPaths } from '../../src/common/paths.ts'
 import { identifyProcess, isAlive, readPidFile } from '../../src/common/os/process-identity.ts'
+import { peerPaths } from '../../src/common/paths.ts'
 import { systemRandom } from '../../src/common/random.ts'
 import { readDemo, writeDemo } from '../../src/demo/demo-file.ts'
-import { freePorts } from '../../src/demo/free-port.ts'
+import { findFreePorts } from '../../src/demo/free-port.ts'
 import { DemoCluster, type PeerInfo, tool } from '../helpers/demo-cluster.ts'
 import { runShoal, shoalPath } from '../helpers/run-shoal.ts'
 
@@ -105,7 +105,7 @@ for (const signal of ['SIGTERM', 'SIGINT'] as const) {
 life('a peer that comes back at other addresses is found there', async () => {
   await demo.act('stop', 'p3')
   const plan = readDemo(demo.dir)!
-  const [data_port, gossip_port] = await freePorts(2, systemRandom)
+  const [data_port, gossip_port] = await findFreePorts(2, systemRandom)
   Object.assign(plan.peers[2]!, { data_port, gossip_port })
   writeDemo(plan)
   await demo.act('start', 'p3')

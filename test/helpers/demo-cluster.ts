@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { poll } from '../../src/common/clock.ts'
 import { systemRandom } from '../../src/common/random.ts'
-import { freePorts } from '../../src/demo/free-port.ts'
+import { findFreePorts } from '../../src/demo/free-port.ts'
 import { startPeer, stopPeer } from '../../src/demo/peer-process.ts'
 import type { DemoPeer } from '../../src/demo/plan.ts'
 import { apiOf } from './api.ts'
@@ -147,7 +147,7 @@ export class DemoCluster {
 
   /** A peer beside the demo's that runs and belongs to no cluster yet. */
   async stranger(name: string, folder = name): Promise<DemoPeer> {
-    const [data_port, gossip_port] = (await freePorts(2, systemRandom)) as [number, number]
+    const [data_port, gossip_port] = (await findFreePorts(2, systemRandom)) as [number, number]
     const peer = { name, id: null, dir: join(this.dir, folder), data_port, gossip_port }
     this.strangers.push(peer)
     await startPeer(peer)

@@ -8,13 +8,13 @@ import { join } from 'node:path'
 import type { ApiClient } from '../../src/api/client.ts'
 import { votersWanted } from '../../src/cluster/voters.ts'
 import { envName } from '../../src/common/config.ts'
-import { peerPaths } from '../../src/common/paths.ts'
 import {
   isAlive,
   type ProcessIdentity,
   readPidFile,
   signalProcess,
 } from '../../src/common/os/process-identity.ts'
+import { peerPaths } from '../../src/common/paths.ts'
 import type { DiskClass } from '../../src/data/state.ts'
 import { apiOf, retried } from './api.ts'
 import { clearDeadRuns, tagOf } from './dead-runs.ts'

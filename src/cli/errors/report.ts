@@ -2,8 +2,8 @@
 // stack.
 import { describe, ShoalError, toProblem, toShoalError } from '../../common/errors.ts'
 import { type ExitCode, exitCode } from '../../common/exit-code.ts'
-import { meantByFlag } from './unknown-flag.ts'
 import { whatNext } from './default-hints.ts'
+import { meantByFlag } from './unknown-flag.ts'
 
 /** The flags may not have been parsed yet, so the words themselves are asked. */
 export function wantsJson(argv: readonly string[]): boolean {

@@ -1,6 +1,6 @@
 // A flag that a command does not have: what was meant by it, by the names that there are.
 import { nearest } from '../../common/text/nearest.ts'
-import { shellWord } from '../../common/text/shell-quote.ts'
+import { shellQuote } from '../../common/text/shell-quote.ts'
 
 /** What oclif's parser throws, as far as it is used here. */
 interface UnknownFlags {
@@ -45,7 +45,7 @@ function asArguments({ input, output }: UnknownFlags['parse']): string {
   }
   const typed = Object.keys(input.args).map(name => {
     const value = given.get(name) ?? others.shift()
-    return value === undefined ? name.toUpperCase() : shellWord(value)
+    return value === undefined ? name.toUpperCase() : shellQuote(value)
   })
   return ['shoal', ...(input.context?.id ?? '').split(':'), ...typed].join(' ')
 }

@@ -9,7 +9,7 @@ type Result = NonNullable<Check['result']>
 
 const blockBytes = 4096
 
-export function scrubText(scrub: Scrub): string {
+export function formatScrub(scrub: Scrub): string {
   const lines = scrub.disks.map(one => {
     const text = one.result ? resultText(one.result) : one.is_away ? 'away' : runningText(one)
     return `disk ${one.disk} on ${one.peer}: ${text}`
@@ -38,7 +38,7 @@ export function scrubProgress(scrub: Scrub): { done: number; total: number } | n
 }
 
 /** Nobody else reads a disk that is away: the scrub goes on when it is back. */
-export function waitText(scrub: Scrub): string {
+export function formatWaitingDisks(scrub: Scrub): string {
   const away = scrub.disks.filter(one => one.result === null && one.is_away)
   if (away.length === 0) return ''
   return `waiting for ${away.map(one => `disk ${one.disk} on ${one.peer}`).join(', ')}, away now`
@@ -50,7 +50,7 @@ export function checkText(disk: number, check: Check): string {
 }
 
 /** `scrub`: the newest one. */
-export function damageText(damage: Reply<'volume.damage'>, scrub: Scrub | null): string {
+export function formatDamage(damage: Reply<'volume.damage'>, scrub: Scrub | null): string {
   const lines = damage.ranges.map(
     one =>
       `bytes ${one.offset}..${one.offset + one.length}: no good copy (${formatSize(one.length)})`,

@@ -1,6 +1,6 @@
 import type { Reply } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
-import { shellWord } from '../../common/text/shell-quote.ts'
+import { shellQuote } from '../../common/text/shell-quote.ts'
 
 export default class ClusterLeave extends ShoalCommand {
   static override summary = 'Forget the cluster on this peer, after it was removed'
@@ -25,7 +25,7 @@ export default class ClusterLeave extends ShoalCommand {
     const left = await api.call('cluster.leave')
     this.show(flags.json, left, () => `this peer has left cluster ${left.cluster}`)
     this.say('next: join with a new token: shoal cluster join')
-    for (const path of left.disks.map(shellWord))
+    for (const path of left.disks.map(shellQuote))
       this.say(`to use its disk again after that: shoal disk add ${path} --wipe --confirm ${path}`)
   }
 }

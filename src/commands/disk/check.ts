@@ -1,8 +1,8 @@
 import { Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { numberArg } from '../../cli/parse/id-arg.ts'
 import { checkText } from '../../cli/format/scrub.ts'
+import { numberArg } from '../../cli/parse/id-arg.ts'
 import { sleep } from '../../common/clock.ts'
 import { Progress } from '../../common/text/progress.ts'
 

@@ -1,8 +1,8 @@
 import { Flags } from '@oclif/core'
 import { confirmFlags } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { numberArg } from '../../cli/parse/id-arg.ts'
 import { lossText } from '../../cli/format/resources.ts'
+import { numberArg } from '../../cli/parse/id-arg.ts'
 
 export default class DiskRemove extends ChangeCommand {
   static override summary = 'Take a disk out of the cluster for good'

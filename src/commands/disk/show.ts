@@ -1,6 +1,6 @@
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { numberArg } from '../../cli/parse/id-arg.ts'
 import { diskText } from '../../cli/format/resources.ts'
+import { numberArg } from '../../cli/parse/id-arg.ts'
 
 export default class DiskShow extends ShoalCommand {
   static override summary = 'Show a disk; on its own peer also how it is used'

@@ -1,8 +1,8 @@
 import { Flags } from '@oclif/core'
 import { jsonFlag, PrintingCommand } from '../../cli/base-command.ts'
-import { readJsonFile, writeJsonFile } from '../../cli/json-file.ts'
 import { renderJson } from '../../cli/format/output.ts'
 import { planText } from '../../cli/format/placement.ts'
+import { readJsonFile, writeJsonFile } from '../../cli/json-file.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseSize } from '../../common/units.ts'
 import {

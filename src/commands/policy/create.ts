@@ -1,8 +1,8 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { policyText } from '../../cli/format/resources.ts'
 import { domains, parseBounds } from '../../cli/parse/domain-limits.ts'
 import { parseNames } from '../../cli/parse/lists.ts'
-import { policyText } from '../../cli/format/resources.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class PolicyCreate extends ShoalCommand {

@@ -1,7 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { confirmFlags } from '../../cli/base-command.ts'
-import { domains, parseBounds } from '../../cli/parse/domain-limits.ts'
 import { ChangeCommand, changeFlags, type PolicyChange } from '../../cli/change-command.ts'
+import { domains, parseBounds } from '../../cli/parse/domain-limits.ts'
 import { parseNames } from '../../cli/parse/lists.ts'
 import { ShoalError } from '../../common/errors.ts'
 

@@ -1,7 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { scrubProgress, scrubText, waitText } from '../../cli/format/scrub.ts'
+import { formatScrub, formatWaitingDisks, scrubProgress } from '../../cli/format/scrub.ts'
 import { sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { Progress } from '../../common/text/progress.ts'
@@ -31,13 +31,13 @@ export default class VolumeScrub extends ShoalCommand {
       const now = await api.call('volume.scrubbed', { params, query: { id: scrub.id } })
       if (!now) throw forgotten(scrub.id, args.name)
       scrub = now
-      const waits = waitText(scrub)
+      const waits = formatWaitingDisks(scrub)
       if (waits !== said && waits !== '') this.say(waits)
       said = waits
       const sum = scrubProgress(scrub)
       if (sum?.total && !flags.json) progress.update(sum.done, sum.total)
     }
-    this.show(flags.json, scrub, () => scrubText(scrub))
+    this.show(flags.json, scrub, () => formatScrub(scrub))
   }
 }
 

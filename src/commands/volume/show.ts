@@ -1,7 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { damageText } from '../../cli/format/scrub.ts'
 import { layoutText, volumeText } from '../../cli/format/resources.ts'
+import { formatDamage } from '../../cli/format/scrub.ts'
 
 export default class VolumeShow extends ShoalCommand {
   static override summary = 'Show a volume'
@@ -31,7 +31,7 @@ export default class VolumeShow extends ShoalCommand {
     if (flags.damage) {
       const damage = await this.client(flags).call('volume.damage', { params })
       const scrub = await this.client(flags).call('volume.scrubbed', { params, query: {} })
-      this.show(flags.json, damage, () => damageText(damage, scrub))
+      this.show(flags.json, damage, () => formatDamage(damage, scrub))
       return
     }
     const volume = await this.client(flags).call('volume.show', { params })

@@ -71,7 +71,10 @@ config('listens on addresses of both families', () => {
 config('does without a file, unless someone named one', () => {
   const missing = join(dir, 'missing.toml')
   assert.is(loadConfig({ file: missing })['log.level'], 'info')
-  assert.match(failure({ file: missing, isFileNamed: true }).message, 'missing.toml cannot be read')
+  assert.match(
+    failure({ file: missing, isFileRequired: true }).message,
+    'missing.toml cannot be read',
+  )
 })
 
 config('says where a damaged file is damaged', () => {

@@ -1,8 +1,8 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { checkName, isName } from '../../../src/common/names.ts'
-import { renderProgress } from '../../../src/common/text/progress.ts'
 import { seededRandom } from '../../../src/common/random.ts'
+import { renderProgress } from '../../../src/common/text/progress.ts'
 import { renderTable } from '../../../src/common/text/table.ts'
 
 const text = suite('text')

@@ -17,7 +17,7 @@ import { loadConfig } from '../../../src/common/config.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { makeDemoDir, readDemo, withDemoLock, writeDemo } from '../../../src/demo/demo-file.ts'
 import { demoDown, demoStatus } from '../../../src/demo/down.ts'
-import { freePorts } from '../../../src/demo/free-port.ts'
+import { findFreePorts } from '../../../src/demo/free-port.ts'
 import {
   demoPolicy,
   diskPath,
@@ -191,7 +191,7 @@ demo('one command at a time changes it; a dead holder does not keep it locked', 
 })
 
 demo('ports are different and free', async () => {
-  const found = await freePorts(20, seededRandom(5))
+  const found = await findFreePorts(20, seededRandom(5))
   assert.is(new Set(found).size, 20)
   for (const port of found) assert.ok(port >= 20_000 && port < 32_000)
 })

@@ -7,7 +7,7 @@ import * as assert from 'uvu/assert'
 import { type Clock, systemClock } from '../../../src/common/clock.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { seededRandom, systemRandom } from '../../../src/common/random.ts'
-import { freePorts } from '../../../src/demo/free-port.ts'
+import { findFreePorts } from '../../../src/demo/free-port.ts'
 import { GossipHost, type GossipView } from '../../../src/gossip/gossip-host.ts'
 import { clusterId, digestOf, eventually, identityOf, keyFileOf } from './world.ts'
 
@@ -62,7 +62,7 @@ function viewOf(self: number, ports: readonly number[]): GossipView {
 async function inDirectory(work: (dir: string, ports: number[]) => Promise<void>): Promise<void> {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-gossip-'))
   try {
-    await work(dir, await freePorts(2, systemRandom))
+    await work(dir, await findFreePorts(2, systemRandom))
   } finally {
     rmSync(dir, { recursive: true })
   }

@@ -1,6 +1,11 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { damageText, scrubProgress, scrubText, waitText } from '../../../src/cli/format/scrub.ts'
+import {
+  formatDamage,
+  formatScrub,
+  formatWaitingDisks,
+  scrubProgress,
+} from '../../../src/cli/format/scrub.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
@@ -79,8 +84,8 @@ scrub('shows how far each disk is, its own and as the others told', async contex
   const look = async () => (await api.call('volume.scrubbed', { params, query: { id } }))!
   const partly = await look()
   assert.equal(partly.disks[0]!.running, { done: 2 ** 28, ...line })
-  assert.match(scrubText(partly), 'on p1: under way, 256MiB of 1GiB read, 1m 30s left')
-  assert.match(scrubText(partly), 'on p2: under way, 512MiB of 1GiB read')
+  assert.match(formatScrub(partly), 'on p1: under way, 256MiB of 1GiB read, 1m 30s left')
+  assert.match(formatScrub(partly), 'on p2: under way, 512MiB of 1GiB read')
   assert.is(scrubProgress(partly), null, 'p3 told nothing yet')
   peer.digested(3, { ...digest, disks: [], scrubs: [{ ...scrubs[0]!, disk: disks[2]!.disk }] })
   assert.equal(scrubProgress(await look()), { done: 2 ** 28 + 2 * 2 ** 29, total: 3 * 2 ** 30 })
@@ -100,8 +105,8 @@ scrub('whoever is away is named, and still has to answer', async context => {
   )
   const disksAll = disks.map(one => ({ ...one, result: null }))
   const view = { id, is_done, asked_at: '', disks: disksAll }
-  assert.is(waitText(view), `waiting for disk ${disks.at(-1)!.disk} on p3, away now`)
-  assert.match(scrubText(view), /on p1: under way\n.*on p3: away/s)
+  assert.is(formatWaitingDisks(view), `waiting for disk ${disks.at(-1)!.disk} on p3, away now`)
+  assert.match(formatScrub(view), /on p1: under way\n.*on p3: away/s)
 })
 
 scrub('damage that is not named is counted, and it is said when somebody looked last', () => {
@@ -110,14 +115,14 @@ scrub('damage that is not named is counted, and it is said when somebody looked 
   const done = { id: 4, asked_at: 'then', is_done: true, disks: [disk] }
   const named = { ranges: [{ offset: 8192, length: 3 * 4096 }], unnamed_bytes: 8192 }
   const none = { ranges: [], unnamed_bytes: 0 }
-  assert.equal(damageText(named, done).split('\n'), [
+  assert.equal(formatDamage(named, done).split('\n'), [
     'bytes 8192..20480: no good copy (12KiB)',
     'a disk found 8KiB more than one scrub names: once what is named is written anew, the next scrub names more',
     'all copies were read by scrub 4 of then',
   ])
-  assert.match(damageText(none, null), /^no damage is known\nno scrub is on record/)
+  assert.match(formatDamage(none, null), /^no damage is known\nno scrub is on record/)
   assert.match(
-    damageText(none, { ...done, is_done: false, disks: [] }),
+    formatDamage(none, { ...done, is_done: false, disks: [] }),
     /scrub 4 of then is not done$/,
   )
 })
