@@ -1,7 +1,7 @@
 // Disks that the cluster counts on while their stores do not serve yet, or not any more.
 import { shellQuote } from '../common/text/shell-quote.ts'
 import { type ClusterState, type DiskRecord, peerName } from '../data/state.ts'
-import type { Finding } from './status.ts'
+import type { Finding } from './health/status.ts'
 
 /** These serve; one that is unfit is being filled, and its groups are shown as degraded. */
 const serving: ReadonlySet<string> = new Set(['open', 'unfit'])

@@ -1,7 +1,7 @@
 // What `status` says of peers and disks that are lost again and again.
 import { type ClusterState, peerName } from '../data/state.ts'
-import type { Hold } from './flapping.ts'
-import type { Finding } from './status.ts'
+import type { Hold } from './health/resync-backoff.ts'
+import type { Finding } from './health/status.ts'
 
 export function heldFindings(state: ClusterState, held: readonly Hold[]): Finding[] {
   return held.map(hold => ({

@@ -1,7 +1,7 @@
 // Where one copy of everything is wanted, as people write it.
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterState, PolicyRecord } from '../data/state.ts'
-import { findPeer } from './peers.ts'
+import { findPeer } from './membership/peers.ts'
 
 /** `peer:NAME`, `zone:NAME` or `none`. */
 export function localizeOf(state: ClusterState, text: string): PolicyRecord['localize'] {

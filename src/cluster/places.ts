@@ -1,7 +1,7 @@
 // Whether there is room elsewhere for what lies on some disks: answered by the placement itself.
 import type { ClusterState, PolicyRecord } from '../data/state.ts'
 import { PlacementError, placesIn } from '../placement/index.ts'
-import { placementPolicy, topologyOf } from './table-plan.ts'
+import { placementPolicy, topologyOf } from './planning/placement-input.ts'
 
 /** For how many members of one group there are places, at most its width, when `gone` are gone. */
 export function placesWithout(

@@ -1,7 +1,7 @@
 // Disks that take much longer for a write than others of their class do.
 import type { ClusterState } from '../data/state.ts'
 import { slowDisks } from '../placement/index.ts'
-import type { Finding } from './status.ts'
+import type { Finding } from './health/status.ts'
 
 /** `writeUs`: by disk, as far as the peers told. */
 export function slowFindings(state: ClusterState, writeUs: ReadonlyMap<number, number>): Finding[] {

@@ -11,7 +11,7 @@ import {
   type VolumeRecord,
   width,
 } from '../data/state.ts'
-import { suitedPgCount } from './suited-groups.ts'
+import { suitedPgCount } from './policies/pg-count.ts'
 
 /** What this peer has heard of another one lately. A guess: the cluster state decides. */
 export type Presence = 'unknown' | 'up' | 'suspect' | 'down'

@@ -3,7 +3,7 @@
 // is followed by a longer wait, for a join that is begun and given up is work for every voter, and for the
 // heads of its group.
 import type { ClusterState, EventRecord } from '../data/state.ts'
-import { countTimes } from './flapping.ts'
+import { countTimes } from './health/resync-backoff.ts'
 
 /** The first wait; twice as long each time. */
 const firstWaitMs = 5_000

@@ -9,8 +9,8 @@ import { programVersion } from '../common/version.ts'
 import { native } from '../native.ts'
 import { isSystemStopping } from '../ublk/unmount.ts'
 import { Control } from './control.ts'
-import { DataProcess } from './data-process.ts'
-import { makeGossip } from './gossip-port.ts'
+import { DataProcess } from './data-process/process.ts'
+import { makeGossip } from './gossip/port.ts'
 import { gossipListen } from './self.ts'
 
 export interface DaemonOptions {

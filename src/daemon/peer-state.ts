@@ -3,7 +3,7 @@ import type { Clock } from '../common/clock.ts'
 import type { Hello } from '../data/protocol.ts'
 import type { Presence } from '../gossip/presence.ts'
 import type { DigestScrub, Fullness } from '../gossip/record.ts'
-import type { Digest } from './gossip-port.ts'
+import type { Digest } from './gossip/port.ts'
 import { TaskBoard } from './task-board.ts'
 
 export class PeerState {

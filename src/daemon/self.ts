@@ -1,6 +1,6 @@
 // Who this peer is, as its settings say.
 import { hostname, networkInterfaces } from 'node:os'
-import type { Self } from '../cluster/membership.ts'
+import type { Self } from '../cluster/membership/membership.ts'
 import type { Config } from '../common/config.ts'
 import { ShoalError } from '../common/errors.ts'
 import { isName } from '../common/names.ts'

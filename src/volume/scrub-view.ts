@@ -1,6 +1,6 @@
 // What people see of a scrub: a plain function of the cluster state.
-import { isAskedOf, isComplete, resultsOf, type ScrubResult } from '../cluster/scrub-events.ts'
-import type { RunningScrub } from '../cluster/scrub-tasks.ts'
+import { isAskedOf, isComplete, resultsOf, type ScrubResult } from '../cluster/health/scrub-events.ts'
+import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import { disksAway } from '../data/presence.ts'
 import { type ClusterState, peerName, pgsOf, type VolumeRecord } from '../data/state.ts'
 

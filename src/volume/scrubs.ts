@@ -1,7 +1,7 @@
 // Scrubs of volumes and checks of disks: asked of the data process, read off the cluster's events.
-import { type Damage, damageOf } from '../cluster/lost-blocks.ts'
-import { resultsOf, type ScrubResult } from '../cluster/scrub-events.ts'
-import type { RunningScrub } from '../cluster/scrub-tasks.ts'
+import { type Damage, damageOf } from '../cluster/health/lost-blocks.ts'
+import { resultsOf, type ScrubResult } from '../cluster/health/scrub-events.ts'
+import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { LocalDisk } from '../data/protocol.ts'

@@ -1,6 +1,6 @@
 // What the API shows of a volume: a plain function of the cluster state.
-import { cutOffVolumes } from '../cluster/cut-off.ts'
-import { stateWithWaits } from '../cluster/io-waits.ts'
+import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
+import { stateWithWaits } from '../cluster/health/blocked-io.ts'
 import type { PolicyState, PresenceOf } from '../cluster/views.ts'
 import {
   type ClusterState,

@@ -20,9 +20,9 @@ import { createLog } from '../../src/common/log.ts'
 import { peerPaths } from '../../src/common/paths.ts'
 import { seededRandom } from '../../src/common/random.ts'
 import { Control } from '../../src/daemon/control.ts'
-import type { DataRunner } from '../../src/daemon/data-link.ts'
-import { DataProcess } from '../../src/daemon/data-process.ts'
-import { noGossip } from '../../src/daemon/gossip-port.ts'
+import type { DataRunner } from '../../src/daemon/data-process/link.ts'
+import { DataProcess } from '../../src/daemon/data-process/process.ts'
+import { noGossip } from '../../src/daemon/gossip/port.ts'
 import { failure } from '../helpers/api-fixture.ts'
 
 const control = suite('control')

@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { Damage } from '../../src/cluster/lost-blocks.ts'
+import type { Damage } from '../../src/cluster/health/lost-blocks.ts'
 import { poll, systemClock } from '../../src/common/clock.ts'
 import { peerPaths } from '../../src/common/paths.ts'
 import { DataClient } from '../../src/data/client.ts'

@@ -1,7 +1,7 @@
 // More blocks are lost than one scrub names: it says so, and by scrubs and writes in turns all are found.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { Damage } from '../../src/cluster/lost-blocks.ts'
+import type { Damage } from '../../src/cluster/health/lost-blocks.ts'
 import type { DiskView } from '../../src/disk/disks.ts'
 import { before } from '../helpers/before.ts'
 import { DemoCluster, tool } from '../helpers/demo-cluster.ts'

@@ -6,7 +6,7 @@ import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync } fr
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ApiClient } from '../../src/api/client.ts'
-import { votersWanted } from '../../src/cluster/voters.ts'
+import { votersWanted } from '../../src/cluster/membership/voters.ts'
 import { envName } from '../../src/common/config.ts'
 import {
   isAlive,

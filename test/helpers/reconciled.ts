@@ -1,6 +1,6 @@
 // A small cluster, looked at again and again by the leader's control plane.
 import * as assert from 'uvu/assert'
-import { planInput, policiesNow, topologyOf } from '../../src/cluster/table-plan.ts'
+import { planInput, policiesNow, topologyOf } from '../../src/cluster/planning/placement-input.ts'
 import {
   decide as decideFrom,
   type Knowledge,

@@ -1,6 +1,6 @@
 import { Type } from 'typebox'
-import { rebalanceId, refuseOther } from '../../cluster/movement.ts'
-import type { TaskView } from '../../cluster/task-view.ts'
+import { rebalanceId, refuseOther } from '../../cluster/tasks/movement.ts'
+import type { TaskView } from '../../cluster/tasks/task-view.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { define } from '../route.ts'
 import type { Services } from '../services.ts'

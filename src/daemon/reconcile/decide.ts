@@ -1,17 +1,17 @@
 // What the leader's control plane proposes next: a pure function of what it knows. It may be late
 // or ask twice; every command is a compare-and-set, so that a wrong guess changes nothing.
-import { heldDisks, holds } from '../../cluster/flapping.ts'
+import { heldDisks, holds } from '../../cluster/health/resync-backoff.ts'
 import { disksWithoutRoom } from '../../cluster/without-room.ts'
 import type { Command } from '../../data/command.ts'
 import { disksThere } from '../../data/presence.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Batch } from '../../placement/index.ts'
 import { type AbsenceTimes, planAbsences } from './absences.ts'
-import { planFillFactors } from './fills.ts'
-import { planGrowth } from './growth.ts'
+import { planFillFactors } from './fill-factors.ts'
+import { planGrowth } from './pg-growth.ts'
 import { type JoinLimits, planCancels, planJoins } from './joins.ts'
 import { planEvictions, planRemovals } from './removals.ts'
-import { planStanding, type SessionView } from './standing.ts'
+import { planStanding, type SessionView } from './liveness.ts'
 import { afterTables, planTableChanges, type TableLimits } from './tables.ts'
 
 export interface Knowledge {

@@ -1,7 +1,7 @@
 // The edge of the reconciler: reads, asks `decide`, proposes. Runs on a change and, while this peer
 // leads and somebody is away or held back, at an interval, because time passing is no event.
-import { holds } from '../../cluster/flapping.ts'
-import { byTopology, Planner } from '../../cluster/planner.ts'
+import { holds } from '../../cluster/health/resync-backoff.ts'
+import { byTopology, Planner } from '../../cluster/planning/planner.ts'
 import { disksWithoutRoom } from '../../cluster/without-room.ts'
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -15,7 +15,7 @@ import type { Batch } from '../../placement/index.ts'
 import { AbsenceWatch } from './absence-watch.ts'
 import { lateAbsences } from './absences.ts'
 import { decide, type Limits, presentDisks } from './decide.ts'
-import { fillIntervalMs } from './fills.ts'
+import { fillIntervalMs } from './fill-factors.ts'
 import { Sessions } from './sessions.ts'
 import { batchOf } from './tables.ts'
 

@@ -1,7 +1,7 @@
 // Who is there, from one look to the next. A peer that just joined, or a leader that just started, has
 // no session for a moment: only one that stays without is away.
 import type { DataStatus } from '../../data/protocol.ts'
-import type { SessionView } from './standing.ts'
+import type { SessionView } from './liveness.ts'
 
 /** Looks in a row without a session after which a peer counts as away. */
 export const lapsedLooksMin = 2

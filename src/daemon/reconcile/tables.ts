@@ -1,6 +1,6 @@
 // Tables of placement groups follow the topology in small steps: who has no place gets one, who is
 // to leave does so once its successor is in sync.
-import { algorithmVersion, olderCopies, policiesNow, topologyOf } from '../../cluster/table-plan.ts'
+import { algorithmVersion, olderCopies, policiesNow, topologyOf } from '../../cluster/planning/placement-input.ts'
 import type { Command, PgMembers } from '../../data/command.ts'
 import type { ClusterState, PgRecord, PolicyRecord } from '../../data/state.ts'
 import {

@@ -1,6 +1,6 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { voterFindings } from '../../../src/cluster/status-voters.ts'
+import { voterFindings } from '../../../src/cluster/health/voter-findings.ts'
 import type { Address } from '../../../src/data/protocol.ts'
 import { threePeers } from '../../helpers/cluster-fixture.ts'
 

@@ -1,6 +1,6 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { ProgressMeter } from '../../../src/cluster/progress-meter.ts'
+import { ProgressMeter } from '../../../src/cluster/tasks/progress-meter.ts'
 
 const meter = suite('progress meter')
 

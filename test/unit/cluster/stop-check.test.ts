@@ -1,7 +1,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { placesWithout } from '../../../src/cluster/places.ts'
-import { okToStop } from '../../../src/cluster/stop-check.ts'
+import { okToStop } from '../../../src/cluster/membership/stop-check.ts'
 import { disksThere, nothingSeen, type Seen } from '../../../src/data/presence.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { safeToRemove } from '../../../src/disk/safe-to-remove.ts'

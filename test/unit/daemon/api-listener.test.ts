@@ -15,8 +15,8 @@ import { join } from 'node:path'
 import Fastify from 'fastify'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { listen } from '../../../src/daemon/api-listener.ts'
-import { findGroup } from '../../../src/daemon/socket-access.ts'
+import { listen } from '../../../src/daemon/api/listener.ts'
+import { findGroup } from '../../../src/daemon/api/socket-access.ts'
 import { failure } from '../../helpers/api-fixture.ts'
 
 const listener = suite('api listener')

@@ -1,7 +1,7 @@
 // Members that leave an in-sync set because their disks went out, or are worth nothing.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { SessionView } from '../../../src/daemon/reconcile/standing.ts'
+import type { SessionView } from '../../../src/daemon/reconcile/liveness.ts'
 import { addDisk, addPeer } from '../../helpers/cluster-fixture.ts'
 import {
   allLive,

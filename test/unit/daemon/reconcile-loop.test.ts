@@ -1,6 +1,6 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { planInput } from '../../../src/cluster/table-plan.ts'
+import { planInput } from '../../../src/cluster/planning/placement-input.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { ReconcileLoop } from '../../../src/daemon/reconcile/loop.ts'

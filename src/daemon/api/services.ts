@@ -1,0 +1,234 @@
+// Builds what the API calls, over the link to the data process.
+import type { Services } from '../api/services.ts'
+import { type Hold, holds } from '../../cluster/health/resync-backoff.ts'
+import { joinTasks } from '../../cluster/tasks/join-tasks.ts'
+import { Membership, noCluster, type Self } from '../../cluster/membership/membership.ts'
+import { Movement } from '../../cluster/tasks/movement.ts'
+import { Peers } from '../../cluster/membership/peers.ts'
+import { PlacementService } from '../../cluster/planning/placement-service.ts'
+import { placesWithout } from '../../cluster/places.ts'
+import { Policies } from '../../cluster/policies/policies.ts'
+import { type RunningScrub, runningScrubOf, scrubTasks } from '../../cluster/tasks/scrub-tasks.ts'
+import { type Fullness, fullnessOf } from '../../cluster/health/disk-findings.ts'
+import { clusterStatus, taskView } from '../../cluster/health/status.ts'
+import type { TaskView } from '../../cluster/tasks/task-view.ts'
+import type { PresenceOf } from '../../cluster/views.ts'
+import type { Clock } from '../../common/clock.ts'
+import type { Config } from '../../common/config.ts'
+import type { PeerPaths } from '../../common/paths.ts'
+import { programVersion } from '../../common/version.ts'
+import { DataClient } from '../../data/client.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { Seen } from '../../data/presence.ts'
+import { type Address, type LocalDisk, protocolMax } from '../../data/protocol.ts'
+import type { ClusterState } from '../../data/state.ts'
+import { Disks } from '../../disk/disks.ts'
+import { whatRemovalLoses } from '../../disk/removal.ts'
+import { runDoctor } from '../../doctor/doctor.ts'
+import { Devices } from '../../ublk/devices.ts'
+import { loadDriver } from '../../ublk/drivers.ts'
+import { DeviceLinks } from '../../ublk/links.ts'
+import { Bench } from '../../volume/bench.ts'
+import { Exports } from '../../volume/exports.ts'
+import { Scrubs } from '../../volume/scrubs.ts'
+import { Volumes } from '../../volume/volumes.ts'
+import { diskListFault, diskListFindings } from '../directory/disk-list.ts'
+import { controlMetrics } from './metrics.ts'
+import type { PeerState } from '../peer-state.ts'
+import { addressesOf } from '../self.ts'
+import { topologyMap } from './topology-map.ts'
+
+export interface ServicesInit {
+  cluster: ClusterPort
+  config: Config
+  paths: PeerPaths
+  self: Self
+  peer: PeerState
+  clock: Clock
+}
+
+export function buildServices(init: ServicesInit): Services {
+  const { cluster, config, paths, self, peer, clock } = init
+  const selfId = () => peer.peerId
+  const devices = new Devices({
+    cluster,
+    links: new DeviceLinks(config['device.link_dir']),
+    selfId,
+    loadDriver,
+  })
+  const version = programVersion()
+  const usedBytes = () => readUsedBytes(cluster, peer)
+  const movement = new Movement(cluster, usedBytes, clock)
+  const held = (state: ClusterState) =>
+    holds(state, clock.nowMs(), config['reconcile.hold_back_max'])
+  const status = () => readStatus(cluster, peer, movement, held, ownFacts(config, paths))
+  const seen = async (): Promise<Seen> => {
+    const states = await readStoreStates(cluster, peer)
+    return {
+      self: peer.peerId,
+      isPeerAway: id => peer.presences.get(id) === 'down',
+      storeState: id => states.get(id),
+    }
+  }
+  const presenceOf: PresenceOf = id => peer.presenceOf(id)
+  const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
+  return {
+    membership: new Membership(cluster, self, presenceOf, peer),
+    peers: new Peers(cluster, {
+      whatRemovalLoses: (state, disks, there) =>
+        whatRemovalLoses(state, disks, there, placesWithout),
+      presenceOf,
+      seen,
+      nowMs: () => clock.nowMs(),
+    }),
+    disks: new Disks(cluster, {
+      used: () => peer.digestedUse(),
+      writes: () => peer.digestedWrites(),
+      seen,
+      placesWithout,
+      selfId,
+      listFault: () => diskListFault(paths.dir)?.why ?? null,
+    }),
+    policies: new Policies(cluster, presenceOf),
+    volumes: new Volumes(cluster, seen, presenceOf),
+    scrubs: new Scrubs(cluster, async () => {
+      return runningScrubs(peer, await cluster.data.request('disk.list', {}))
+    }),
+    bench: new Bench(cluster, selfId, () => connectAnew(paths.dataSocket, clock)),
+    devices,
+    exports: new Exports(cluster, { socketPath: paths.nbdSocket, selfId }),
+    status,
+    doctor: () => runDoctor({ cluster, dir: paths.dir, selfId, versions, status }),
+    placement: new PlacementService(cluster, usedBytes, self.peerName),
+    movement,
+    tasks: () => allTasks(cluster, peer, movement),
+    map: async () => topologyMap(await cluster.state()),
+    events: async ({ after, limit }) =>
+      (await cluster.state()).events.filter(event => event.id > after).slice(-limit),
+    slow: limit => cluster.data.request('slow.list', { limit }),
+    metrics: () => controlMetrics(cluster, peer, version, status),
+    versions,
+    requireCluster: () => {
+      if (peer.isConnected && peer.peerId === null) throw noCluster()
+    },
+    isReady: () => peer.isConnected,
+    onChange: call => peer.onChange(call),
+  }
+}
+
+function ownFacts(config: Config, paths: PeerPaths) {
+  return { addresses: addressesNow(config), ownFindings: diskListFindings(paths.dir) }
+}
+
+/** None when the kernel does not say, as without a free file descriptor. */
+function addressesNow(config: Config): Address[] {
+  try {
+    return addressesOf(config)
+  } catch {
+    return []
+  }
+}
+
+/** For one request, whose end may be that of its connection. */
+async function connectAnew(socketPath: string, clock: Clock): Promise<DataClient> {
+  const ignored = () => undefined
+  const init = { socketPath, clock, onEvent: ignored, onClose: ignored }
+  return (await DataClient.connect(init)).client
+}
+
+async function readStatus(
+  cluster: ClusterPort,
+  peer: PeerState,
+  movement: Movement,
+  held: (state: ClusterState) => Hold[],
+  own: ReturnType<typeof ownFacts>,
+) {
+  const [state, data, local, moving] = await Promise.all([
+    cluster.state(),
+    cluster.data.request('status.get', { elsewhere: true }),
+    cluster.data.request('disk.list', {}),
+    movement.tasks(),
+  ])
+  return clusterStatus({
+    state,
+    data,
+    usedBytes: usedBytesOf(peer, local),
+    writeUs: writeUsOf(peer, local),
+    fullness: new Map([
+      ...peer.digestedFullness(),
+      ...local.map((disk): [number, Fullness] => [disk.disk_id, fullnessOf(disk)]),
+    ]),
+    storeStates: storeStatesOf(peer, local),
+    self: peer.peerId,
+    ...own,
+    presenceOf: id => peer.presenceOf(id),
+    tasks: peer.tasks.list(),
+    scrubs: runningScrubs(peer, local),
+    movement: moving,
+    held: held(state),
+  })
+}
+
+/** Of every disk whose peer told; of the own ones by asking. */
+export async function readUsedBytes(
+  cluster: ClusterPort,
+  peer: PeerState,
+): Promise<Map<number, number>> {
+  return usedBytesOf(peer, await cluster.data.request('disk.list', {}))
+}
+
+function usedBytesOf(peer: PeerState, local: readonly LocalDisk[]): Map<number, number> {
+  const used = new Map(peer.digestedUse())
+  for (const disk of local) used.set(disk.disk_id, disk.stats.used_bytes ?? 0)
+  return used
+}
+
+export async function readStoreStates(
+  cluster: ClusterPort,
+  peer: PeerState,
+): Promise<ReadonlyMap<number, string>> {
+  return storeStatesOf(peer, await cluster.data.request('disk.list', {}))
+}
+
+function storeStatesOf(peer: PeerState, local: readonly LocalDisk[]): Map<number, string> {
+  const states = new Map(peer.digestedStates())
+  for (const disk of local) states.set(disk.disk_id, disk.state)
+  return states
+}
+
+/** Median write time of every disk that is known to have one. */
+function writeUsOf(peer: PeerState, local: readonly LocalDisk[]): Map<number, number> {
+  const times = new Map(peer.digestedWrites())
+  for (const disk of local) if (disk.stats.write_us) times.set(disk.disk_id, disk.stats.write_us)
+  return times
+}
+
+/** Without a cluster, or nobody who knows its state, what this peer itself does. */
+async function allTasks(
+  cluster: ClusterPort,
+  peer: PeerState,
+  movement: Movement,
+): Promise<TaskView[]> {
+  const own = peer.tasks.list().map(taskView)
+  if (peer.peerId === null) return own
+  const [moving, data, scrubs] = await Promise.all([
+    movement.tasks().catch(() => []),
+    cluster.data.request('status.get', { elsewhere: true }).catch(() => ({ joins: [] })),
+    allScrubTasks(cluster, peer).catch(() => []),
+  ])
+  const isGuessed = data.joins.some(join => join.lists_more)
+  const memberBytes = isGuessed ? await movement.memberBytes().catch(() => 0) : 0
+  return [...moving, ...joinTasks(data, memberBytes), ...own, ...scrubs]
+}
+
+async function allScrubTasks(cluster: ClusterPort, peer: PeerState): Promise<TaskView[]> {
+  const [state, local] = await Promise.all([cluster.state(), cluster.data.request('disk.list', {})])
+  return scrubTasks(state, runningScrubs(peer, local))
+}
+
+/** Of the own disks by asking, of the others as their peers told. */
+function runningScrubs(peer: PeerState, local: readonly LocalDisk[]): RunningScrub[] {
+  const own = new Set(local.map(disk => disk.disk_id))
+  const others = [...peer.digestedScrubs()].filter(scrub => !own.has(scrub.disk))
+  return [...others, ...local.flatMap(runningScrubOf)]
+}

@@ -1,0 +1,86 @@
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { loadConfig } from '../../../src/common/config.ts'
+import { createLog } from '../../../src/common/log.ts'
+import { seededRandom } from '../../../src/common/random.ts'
+import { watchAddresses } from '../../../src/daemon/address-watch.ts'
+import { LocalUpkeep } from '../../../src/daemon/reconcile/local-maintenance.ts'
+import { PeerState } from '../../../src/daemon/peer-state.ts'
+import { addressesOf } from '../../../src/daemon/self.ts'
+import type { DataPort } from '../../../src/data/client.ts'
+import { ClusterPort } from '../../../src/data/cluster-port.ts'
+import type { Command } from '../../../src/data/command.ts'
+import type { Address } from '../../../src/data/protocol.ts'
+import type { Devices } from '../../../src/ublk/devices.ts'
+import { threePeers } from '../../helpers/cluster-fixture.ts'
+import { SteppedClock } from '../../helpers/stepped-clock.ts'
+
+const upkeep = suite('local upkeep')
+
+/** The third of three peers, on a host with these addresses. */
+function thirdPeer(flags: Record<string, string>, hosts: string[]) {
+  const clock = new SteppedClock()
+  const state = threePeers()
+  const told: string[][] = []
+  const propose = (command: Command) => {
+    if (command.type !== 'update_peer') throw new Error(`it proposes ${command.type}`)
+    state.peers[2]!.addresses = command.addresses as Address[]
+    told.push(command.addresses!.map(one => one.address))
+    return { outcome: { applied: {} } }
+  }
+  const data = {
+    request: async (method: string, params: { command: Command }) =>
+      method === 'propose' ? propose(params.command) : structuredClone(state),
+  } as unknown as DataPort
+  const peer = new PeerState(clock)
+  peer.joined(3)
+  const config = loadConfig({ flags })
+  const addresses = () => addressesOf(config, hosts)
+  const made = new LocalUpkeep({
+    cluster: new ClusterPort(data, { clock, random: seededRandom(1) }),
+    devices: { syncLinks: async () => undefined } as unknown as Devices,
+    peer,
+    log: createLog('error'),
+    addresses,
+    diskList: { run: async () => undefined },
+  })
+  return { clock, told, made, addresses }
+}
+
+upkeep('a peer that starts before its network tells no address until it has one', async () => {
+  const hosts: string[] = []
+  const { made, told } = thirdPeer({}, hosts)
+  await made.run()
+  assert.equal(told, [])
+  hosts.push('10.0.0.33')
+  await made.run()
+  await made.run()
+  assert.equal(told, [['10.0.0.33:7440', '10.0.0.33:7441']])
+  hosts.pop()
+  await made.run()
+  assert.is(told.length, 1)
+})
+
+upkeep('an address that the settings name is told, be it of the host alone', async () => {
+  const { made, told } = thirdPeer({ 'net.listen': '127.0.0.1:7450' }, [])
+  await made.run()
+  assert.equal(told, [['127.0.0.1:7450', '127.0.0.1:7451']])
+})
+
+upkeep('another address of the host is noticed, once', async () => {
+  const hosts = ['10.0.0.3']
+  const { clock, addresses } = thirdPeer({}, hosts)
+  let changes = 0
+  const end = watchAddresses({ clock, addresses, onChange: () => changes++ })
+  await clock.pass(30_000)
+  assert.is(changes, 0)
+  hosts[0] = '10.0.0.4'
+  await clock.pass(30_000)
+  assert.is(changes, 1)
+  end()
+  hosts.pop()
+  await clock.pass(30_000)
+  assert.is(changes, 1)
+})
+
+upkeep.run()
