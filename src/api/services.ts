@@ -1,11 +1,11 @@
 // What the routes call. The daemon builds it; tests build it over a data process of their own.
 
+import type { StatusView } from '../cluster/health/status.ts'
 import type { Membership } from '../cluster/membership/membership.ts'
-import type { Movement } from '../cluster/tasks/movement.ts'
 import type { Peers } from '../cluster/membership/peers.ts'
 import type { PlacementService } from '../cluster/planning/placement-service.ts'
 import type { Policies } from '../cluster/policies/policies.ts'
-import type { StatusView } from '../cluster/health/status.ts'
+import type { Movement } from '../cluster/tasks/movement.ts'
 import type { TaskView } from '../cluster/tasks/task-view.ts'
 import type { DataMethods } from '../data/protocol.ts'
 import type { EventRecord } from '../data/state.ts'

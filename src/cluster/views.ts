@@ -11,17 +11,17 @@ import {
   type VolumeRecord,
   width,
 } from '../data/state.ts'
-import { suitedPgCount } from './policies/pg-count.ts'
+import { recommendedPgCount } from './policies/pg-count.ts'
 
 /** What this peer has heard of another one lately. A guess: the cluster state decides. */
 export type Presence = 'unknown' | 'up' | 'suspect' | 'down'
 export type PresenceOf = (peer: number) => Presence | undefined
-export type ShownState = 'up' | 'suspect' | 'down' | 'draining' | 'out'
+export type DisplayState = 'up' | 'suspect' | 'down' | 'draining' | 'out'
 
 export interface PeerView {
   name: string
   id: number
-  state: ShownState
+  state: DisplayState
   addresses: string[]
   rack: string
   zone: string
@@ -65,11 +65,11 @@ export type PolicyState = 'ok' | 'degraded' | 'blocked' | 'empty'
  * A peer that the leader counts on is at worst suspect here: its data process serves, or the leader
  * would have taken it out. Without a leader nobody judges, and what was heard has to do.
  */
-export function shownState(
+export function displayState(
   state: ClusterState,
   peer: PeerRecord,
   presence: Presence | undefined,
-): ShownState {
+): DisplayState {
   if (peer.state !== 'in') return peer.state
   if (presence === 'down') return state.reachable ? 'suspect' : 'down'
   return presence === 'suspect' ? 'suspect' : 'up'
@@ -85,7 +85,7 @@ export function peerView(
   return {
     name: peer.name,
     id: peer.id,
-    state: shownState(state, peer, presence),
+    state: displayState(state, peer, presence),
     addresses: peer.addresses.map(one => one.address),
     rack: peer.domains.rack,
     zone: peer.domains.zone,
@@ -118,7 +118,7 @@ export function policyView(
     labels: policy.labels,
     localize: localizeText(state, policy.localize),
     pg_count: policy.pg_count,
-    pg_count_wanted: suitedPgCount(state, policy),
+    pg_count_wanted: recommendedPgCount(state, policy),
     // A data process of the version before does not say.
     follows_disks: policy.follows_disks === true,
     blocks_per_extent: policy.blocks_per_extent,
@@ -144,7 +144,7 @@ export function volumesOf(state: ClusterState, policy: number): VolumeRecord[] {
 }
 
 /** How many copies of a policy's groups are in sync and there. */
-export interface Reach {
+export interface Availability {
   state: PolicyState
   /** Groups with fewer than the policy wants. */
   short: number
@@ -153,14 +153,14 @@ export interface Reach {
 }
 
 export function policyState(state: ClusterState, policy: PolicyRecord): PolicyState {
-  return reachOf(policy, disksAway(state)).state
+  return availabilityOf(policy, disksAway(state)).state
 }
 
 /**
  * A copy that went away while nobody wrote to its group stays in sync until somebody does, and is not
  * there. Groups that have just been added hold nothing, and say nothing about volumes that are there.
  */
-export function reachOf(policy: PolicyRecord, away: ReadonlySet<number>): Reach {
+export function availabilityOf(policy: PolicyRecord, away: ReadonlySet<number>): Availability {
   const { pgs, min_in_sync } = policy
   const wanted = width(policy)
   let [fewest, short, unread] = [wanted, 0, 0]

@@ -19,22 +19,21 @@ import { ClusterPort } from '../data/cluster-port.ts'
 import type { DataEvent } from '../data/protocol.ts'
 import type { Devices } from '../ublk/devices.ts'
 import { unmountAll } from '../ublk/unmount.ts'
-import { watchAddresses } from './address-watch.ts'
 import { listen } from './api/listener.ts'
-import { dataConfig, writeDataConfig } from './data-process/config.ts'
-import { DataLink, type DataRunner } from './data-process/link.ts'
-import { lockDirectory } from './directory/lock.ts'
-import { DiskListMender } from './directory/disk-list-repair.ts'
-import { GossipFeed } from './gossip/feed.ts'
-import type { Gossip } from './gossip/port.ts'
-import { LocalUpkeep } from './reconcile/local-maintenance.ts'
-import { keepNewerScrubs } from './directory/newer-scrubs.ts'
-import { PeerState } from './peer-state.ts'
-import { ReconcileLoop } from './reconcile/loop.ts'
-import { tableLimits } from './reconcile/tables.ts'
-import { addressesOf, selfOf } from './self.ts'
 import { buildServices, readStoreStates, readUsedBytes } from './api/services.ts'
 import { findGroup, setAccess } from './api/socket-access.ts'
+import { dataConfig, writeDataConfig } from './data-process/config.ts'
+import { DataLink, type DataRunner } from './data-process/link.ts'
+import { DiskListRepair } from './directory/disk-list-repair.ts'
+import { lockDirectory } from './directory/lock.ts'
+import { preserveNewerScrubFile } from './directory/newer-scrubs.ts'
+import { GossipFeed } from './gossip/feed.ts'
+import type { Gossip } from './gossip/port.ts'
+import { PeerState } from './peer-state.ts'
+import { LocalMaintenance } from './reconcile/local-maintenance.ts'
+import { ReconcileLoop } from './reconcile/loop.ts'
+import { tableLimits } from './reconcile/tables.ts'
+import { addressesOf, selfOf, watchAddresses } from './self.ts'
 
 export interface ControlInit {
   config: Config
@@ -88,7 +87,7 @@ export class Control {
       },
       onDisconnect: () => this.peer.disconnected(),
       onEvent: event => this.#onEvent(cluster, event),
-      onStart: () => keepNewerScrubs(paths.dir, log),
+      onStart: () => preserveNewerScrubFile(paths.dir, log),
     })
     const cluster = new ClusterPort(link, { clock, random })
     const self = selfOf(config)
@@ -150,15 +149,22 @@ export class Control {
     const { config, paths, clock, log } = this.#init
     const { devices } = services
     const addresses = () => addressesOf(config)
-    const diskList = new DiskListMender({ dir: paths.dir, cluster, clock, log })
-    const upkeep = new LocalUpkeep({ cluster, devices, peer: this.peer, log, addresses, diskList })
+    const diskList = new DiskListRepair({ dir: paths.dir, cluster, clock, log })
+    const upkeep = new LocalMaintenance({
+      cluster,
+      devices,
+      peer: this.peer,
+      log,
+      addresses,
+      diskList,
+    })
     return new ReconcileLoop(cluster, {
       clock,
       log,
       limits: {
         ...tableLimits,
         joinsMax: config['reconcile.joins_max'],
-        holdBackMsMax: config['reconcile.hold_back_max'],
+        backoffMsMax: config['reconcile.hold_back_max'],
       },
       intervalMs: config['reconcile.interval'],
       usedBytes: () => readUsedBytes(cluster, this.peer),
@@ -169,7 +175,7 @@ export class Control {
 
   #feedGossip(cluster: ClusterPort): GossipFeed {
     const { config, clock, log, gossip } = this.#init
-    gossip.onDigest((peer, digest) => this.peer.digested(peer, digest))
+    gossip.onDigest((peer, digest) => this.peer.recordDigest(peer, digest))
     // A hint: the data process follows by itself, but what was read before is old now.
     gossip.onMapEpoch(() => cluster.invalidate())
     gossip.onEvent((peer, event) => log.info({ ...event, peer }, event.message))

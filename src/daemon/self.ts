@@ -1,6 +1,7 @@
 // Who this peer is, as its settings say.
 import { hostname, networkInterfaces } from 'node:os'
 import type { Self } from '../cluster/membership/membership.ts'
+import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
 import { ShoalError } from '../common/errors.ts'
 import { isName } from '../common/names.ts'
@@ -67,4 +68,34 @@ export function ownHosts(interfaces = networkInterfaces()): string[] {
     .flatMap(list => list ?? [])
     .filter(one => !one.internal && !one.address.startsWith('fe80:'))
     .map(one => (one.family === 'IPv6' ? `[${one.address}]` : one.address))
+}
+
+export interface AddressWatchInit {
+  clock: Clock
+  addresses: () => readonly Address[]
+  onChange: () => void
+}
+
+const lookMs = 10_000
+
+/** Gives what ends it. */
+export function watchAddresses(init: AddressWatchInit): () => void {
+  let known = read(init)
+  let cancel = init.clock.after(lookMs, look)
+  function look(): void {
+    cancel = init.clock.after(lookMs, look)
+    const now = read(init) ?? known
+    if (now !== known) init.onChange()
+    known = now
+  }
+  return () => cancel()
+}
+
+/** Undefined when the kernel does not say, as without a free file descriptor. */
+function read({ addresses }: AddressWatchInit): string | undefined {
+  try {
+    return JSON.stringify(addresses())
+  } catch {
+    return undefined
+  }
 }

@@ -12,8 +12,7 @@ import { disksLeftBy, disksThere, lastCopyAdvice, type Seen } from '../data/pres
 import type { DiskProbe, LocalDisk } from '../data/protocol.ts'
 import { type ClusterState, type DiskClass, type DiskRecord, peerName } from '../data/state.ts'
 import { type BlockDevice, listBlockDevices } from './lsblk.ts'
-import { type PlacesQuestion, whatRemovalLoses } from './removal.ts'
-import { type RemoveCheck, safeToRemove } from './safe-to-remove.ts'
+import { assessRemoval, type MaxReplicasQuery, type RemoveCheck, safeToRemove } from './removal.ts'
 
 /** Of stores here that do not serve: their disk may be there under another name. */
 const waitingStates = ['opening', 'failed', 'fenced']
@@ -30,7 +29,7 @@ export interface NewDisk {
   reserve?: boolean | undefined
 }
 
-export interface RemovalWish {
+export interface RemovalOptions {
   /** With its data on it. */
   force: boolean
   /** Although some copies cannot be made anew. */
@@ -68,7 +67,7 @@ export interface Elsewhere {
   used: () => Iterable<[number, number]>
   writes: () => Iterable<[number, number]>
   seen: () => Promise<Seen>
-  placesWithout: PlacesQuestion
+  maxReplicasWithout: MaxReplicasQuery
   /** Of the peer that is asked. */
   selfId: () => number | null
   /** Why that one cannot read which disks it has; null: it can. */
@@ -162,29 +161,29 @@ export class Disks {
       state,
       findDisk(state, id),
       disksThere(state, seen),
-      this.#elsewhere.placesWithout,
+      this.#elsewhere.maxReplicasWithout,
     )
   }
 
   /** Takes the disk out; its data is made anew elsewhere, and then the disk is forgotten. */
-  async remove(id: number, how: RemovalWish): Promise<DiskView> {
+  async remove(id: number, how: RemovalOptions): Promise<DiskView> {
     const { state, disk } = await this.#removable(id, how)
     await this.#cluster.propose(setDisk(id, { state: 'out' }))
     return diskView(this.#known(state, await this.#local()), { ...disk, state: 'out' })
   }
 
   /** Refused as the removal itself would be; nothing is changed. */
-  async checkRemoval(id: number, how: RemovalWish): Promise<null> {
+  async checkRemoval(id: number, how: RemovalOptions): Promise<null> {
     await this.#removable(id, how)
     return null
   }
 
-  async #removable(id: number, how: RemovalWish) {
+  async #removable(id: number, how: RemovalOptions) {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#elsewhere.seen()])
     const disk = findDisk(state, id)
     const there = disksThere(state, seen)
     const left = disksLeftBy([id], state, seen)
-    const losses = whatRemovalLoses(state, new Set([id]), left, this.#elsewhere.placesWithout)
+    const losses = assessRemoval(state, new Set([id]), left, this.#elsewhere.maxReplicasWithout)
     if (losses.lost > 0) {
       throw new ShoalError('would_lose_data', `disk ${id} holds the last copy of data`, {
         why: `${losses.lost} placement groups have no other copy that is in sync`,

@@ -1,11 +1,17 @@
 // What would be lost if disks went away: a question to the cluster state, asked before the act.
-import { type ClusterState, type PgRecord, type PolicyRecord, width } from '../data/state.ts'
+import {
+  type ClusterState,
+  type DiskRecord,
+  type PgRecord,
+  type PolicyRecord,
+  width,
+} from '../data/state.ts'
 
 /**
  * For how many members of one group of a policy there are places, when some disks are gone. Asked of
  * the placement, which this room may not import.
  */
-export type PlacesQuestion = (
+export type MaxReplicasQuery = (
   state: ClusterState,
   gone: ReadonlySet<number>,
 ) => (policy: PolicyRecord) => number
@@ -21,16 +27,16 @@ export interface RemovalLoss {
 }
 
 /** `there`: disks whose copies can be had now, as `disksThere` finds them. */
-export function whatRemovalLoses(
+export function assessRemoval(
   state: ClusterState,
   disks: ReadonlySet<number>,
   there: ReadonlySet<number>,
-  placesWithout: PlacesQuestion,
+  maxReplicasWithout: MaxReplicasQuery,
 ): RemovalLoss {
   const loss: RemovalLoss = { lost: 0, degraded: 0, stuck: 0, policies: [] }
   const away = state.disks.map(disk => disk.id).filter(id => !there.has(id))
   // Nothing is filled on a disk that is away.
-  const placesOf = placesWithout(state, new Set([...disks, ...away]))
+  const placesOf = maxReplicasWithout(state, new Set([...disks, ...away]))
   const out = state.disks.filter(disk => disk.state === 'out').map(disk => disk.id)
   const going = new Set([...disks, ...out])
   for (const policy of state.policies) {
@@ -67,4 +73,35 @@ function losesNewest(
   if (in_sync.some(isLeft)) return false
   const older = out.filter(one => !one.full).map(one => one.disk)
   return [...in_sync, ...older].some(disk => disks.has(disk))
+}
+
+export interface RemoveCheck {
+  safe: boolean
+  /** What would be lost or missing, in sentences; empty when it is safe. */
+  reasons: string[]
+}
+
+/** `there`: disks whose copies can be had now. */
+export function safeToRemove(
+  state: ClusterState,
+  disk: DiskRecord,
+  there: ReadonlySet<number>,
+  maxReplicasWithout: MaxReplicasQuery,
+): RemoveCheck {
+  const loss = assessRemoval(state, new Set([disk.id]), there, maxReplicasWithout)
+  const { lost, degraded, stuck } = loss
+  const reasons: string[] = []
+  if (!state.reachable) reasons.push('no leader can be reached: what lies on it may have changed')
+  if (lost > 0) reasons.push(`${lost} placement groups have no other copy that is in sync`)
+  if (lost > 0) return { safe: false, reasons }
+  if (stuck > 0)
+    reasons.push(
+      `${stuck} placement groups have a copy on it, and no other disk may take its place`,
+    )
+  if (degraded > stuck)
+    reasons.push(
+      `${degraded - stuck} placement groups have a copy on it: ` +
+        `shoal disk drain ${disk.id} moves them first`,
+    )
+  return { safe: reasons.length === 0, reasons }
 }

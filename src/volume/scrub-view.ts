@@ -1,5 +1,10 @@
 // What people see of a scrub: a plain function of the cluster state.
-import { isAskedOf, isComplete, resultsOf, type ScrubResult } from '../cluster/health/scrub-events.ts'
+import {
+  isComplete,
+  isScrubRequestFor,
+  resultsOf,
+  type ScrubResult,
+} from '../cluster/health/scrub-events.ts'
 import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import { disksAway } from '../data/presence.ts'
 import { type ClusterState, peerName, pgsOf, type VolumeRecord } from '../data/state.ts'
@@ -34,7 +39,7 @@ export function scrubOf(
   { id, running }: WhichScrub,
 ): ScrubView | null {
   const asked = state.events.findLast(
-    event => isAskedOf(event, volume) && (id === null || event.id === id),
+    event => isScrubRequestFor(event, volume) && (id === null || event.id === id),
   )
   if (!asked) return null
   const members = new Set(pgsOf(state, volume.policy).flatMap(pg => pg.in_sync))

@@ -1,6 +1,7 @@
 // What the API shows of a volume: a plain function of the cluster state.
+
+import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
-import { stateWithWaits } from '../cluster/health/blocked-io.ts'
 import type { PolicyState, PresenceOf } from '../cluster/views.ts'
 import {
   type ClusterState,
@@ -63,7 +64,9 @@ export function volumeView(
 type StateOf = (volume: VolumeRecord) => PolicyState
 
 function statesOf(state: ClusterState, policies: PolicyRecord[], presenceOf: PresenceOf): StateOf {
-  const states = new Map(policies.map(one => [one.id, stateWithWaits(state, one, presenceOf)]))
+  const states = new Map(
+    policies.map(one => [one.id, effectivePolicyState(state, one, presenceOf)]),
+  )
   const cutOff = cutOffVolumes(state)
   return ({ id, policy }) => (cutOff.has(id) ? 'blocked' : (states.get(policy) ?? 'empty'))
 }

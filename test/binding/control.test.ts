@@ -33,7 +33,7 @@ control.after(() => rmSync(root, { recursive: true }))
 const noData: DataRunner = {
   isAlive: () => false,
   start: () => undefined,
-  lastWords: () => undefined,
+  lastLogLine: () => undefined,
   signal: () => false,
 }
 

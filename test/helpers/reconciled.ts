@@ -1,10 +1,14 @@
 // A small cluster, looked at again and again by the leader's control plane.
 import * as assert from 'uvu/assert'
-import { planInput, policiesNow, topologyOf } from '../../src/cluster/planning/placement-input.ts'
+import {
+  planInput,
+  tablesWithTargets,
+  topologyOf,
+} from '../../src/cluster/planning/placement-input.ts'
 import {
   decide as decideFrom,
-  type Knowledge,
   type Limits,
+  type ReconcileInput,
 } from '../../src/daemon/reconcile/decide.ts'
 import { stepsOf } from '../../src/daemon/reconcile/tables.ts'
 import type { Command } from '../../src/data/command.ts'
@@ -13,17 +17,17 @@ import { nextBatch, plan } from '../../src/placement/index.ts'
 import { absenceTimes } from './absence-times.ts'
 import { makePg, threePeers } from './cluster-fixture.ts'
 
-export const limits: Limits = { joinsMax: 2, holdBackMsMax: 120_000, rowsMax: 100 }
+export const limits: Limits = { joinsMax: 2, backoffMsMax: 120_000, rowsMax: 100 }
 export const allLive = [1, 2, 3].map(peer => ({ peer, isLive: true }))
 
 /** Planned anew at every look, from where the data is. */
 export function decide(
-  known: Pick<Knowledge, 'state' | 'sessions'> & Partial<Knowledge>,
+  known: Pick<ReconcileInput, 'state' | 'sessions'> & Partial<ReconcileInput>,
   bounds: Limits,
 ) {
   const nowMs = known.nowMs ?? known.state.time_ms
   const { state } = known
-  const now = policiesNow(state, plan(planInput(state)))
+  const now = tablesWithTargets(state, plan(planInput(state)))
   const batch = nextBatch(now, topologyOf(state), stepsOf(state))
   const absences = absenceTimes(state, nowMs)
   const storeStates = known.storeStates ?? new Map()

@@ -1,5 +1,9 @@
 // What `status` says of three peers with a volume, after a change of their cluster state.
-import { clusterStatus, type StatusInput, type StatusView } from '../../src/cluster/health/status.ts'
+import {
+  clusterStatus,
+  type StatusInput,
+  type StatusView,
+} from '../../src/cluster/health/status.ts'
 import type { ClusterState } from '../../src/data/state.ts'
 import { makeVolume, threePeers } from './cluster-fixture.ts'
 

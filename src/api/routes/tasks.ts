@@ -1,5 +1,5 @@
 import { Type } from 'typebox'
-import { rebalanceId, refuseOther } from '../../cluster/tasks/movement.ts'
+import { rebalanceId, requireRebalanceTask } from '../../cluster/tasks/movement.ts'
 import type { TaskView } from '../../cluster/tasks/task-view.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { define } from '../route.ts'
@@ -45,7 +45,7 @@ export const taskRoutes = {
   'task.limits': define(
     { summary: 'Show how much moves at once', params: ByTask, reply: LimitsSchema },
     ({ services, params }) => {
-      refuseOther(params.id)
+      requireRebalanceTask(params.id)
       return services.movement.limits()
     },
   ),
@@ -63,14 +63,14 @@ export const taskRoutes = {
       reply: LimitsSchema,
     },
     ({ services, params, body }) => {
-      refuseOther(params.id)
+      requireRebalanceTask(params.id)
       return services.movement.throttle(body)
     },
   ),
 }
 
 async function pause(services: Services, id: string, isPaused: boolean) {
-  refuseOther(id)
+  requireRebalanceTask(id)
   await services.movement.pause(isPaused)
   return services.movement.limits()
 }
@@ -78,7 +78,7 @@ async function pause(services: Services, id: string, isPaused: boolean) {
 async function findTask(services: Services, id: string): Promise<TaskView> {
   const found = (await services.tasks()).find(task => task.id === id)
   if (found) return found
-  if (id === rebalanceId) return services.movement.atRest()
+  if (id === rebalanceId) return services.movement.idleTask()
   throw new ShoalError('not_found', `there is no task ${id}`, {
     why: 'it is done, or it was never begun',
     next: 'shoal task list names them all',

@@ -1,11 +1,11 @@
 // Whose silence stops I/O. A copy that counts as in sync has to take part in every write, and in the
 // confirmation of reads without a lease; that it does not count any more is for the voters to decide.
 import type { ClusterState, PeerRecord, PolicyRecord } from '../../data/state.ts'
-import type { Finding } from './status.ts'
 import { type PolicyState, type PresenceOf, policyState, volumesOf, volumesText } from '../views.ts'
+import type { Finding } from './status.ts'
 
 /** Names of the peers that copies of the policy wait for; empty while there is somebody to decide. */
-export function waitsFor(
+export function blockingPeers(
   state: ClusterState,
   policy: PolicyRecord,
   presenceOf: PresenceOf,
@@ -21,13 +21,13 @@ export function waitsFor(
 }
 
 /** How the volumes of a policy are: `found` is what the cluster state says, which nobody may correct. */
-export function stateWithWaits(
+export function effectivePolicyState(
   state: ClusterState,
   policy: PolicyRecord,
   presenceOf: PresenceOf,
   found: PolicyState = policyState(state, policy),
 ): PolicyState {
-  return waitsFor(state, policy, presenceOf).length > 0 ? 'blocked' : found
+  return blockingPeers(state, policy, presenceOf).length > 0 ? 'blocked' : found
 }
 
 /** One that is known to have gone may be back, and nobody there to decide so. */
@@ -37,13 +37,13 @@ function isAway(peer: PeerRecord, presence: ReturnType<PresenceOf>): boolean {
 }
 
 /** Whether copies of any volume are waited for. */
-export function isIoWaiting(state: ClusterState, presenceOf: PresenceOf): boolean {
-  return waitFindings(state, presenceOf).length > 0
+export function isIoBlocked(state: ClusterState, presenceOf: PresenceOf): boolean {
+  return blockedIoFindings(state, presenceOf).length > 0
 }
 
-export function waitFindings(state: ClusterState, presenceOf: PresenceOf): Finding[] {
+export function blockedIoFindings(state: ClusterState, presenceOf: PresenceOf): Finding[] {
   return state.policies.flatMap(policy => {
-    const names = waitsFor(state, policy, presenceOf).join(', ')
+    const names = blockingPeers(state, policy, presenceOf).join(', ')
     if (names === '' || volumesOf(state, policy.id).length === 0) return []
     return [
       {

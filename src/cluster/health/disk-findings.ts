@@ -1,7 +1,10 @@
 // Disks that take no new data, or soon will not.
+
+import { shellQuote } from '../../common/text/shell-quote.ts'
 import { holdings } from '../../data/holdings.ts'
 import type { LocalDisk } from '../../data/protocol.ts'
-import type { ClusterState, DiskRecord } from '../../data/state.ts'
+import { type ClusterState, type DiskRecord, peerName } from '../../data/state.ts'
+import { slowDisks } from '../../placement/index.ts'
 import type { Finding } from './status.ts'
 
 /** From this share of its size on a disk is nearly full: logs and reserve take a part of the rest. */
@@ -22,7 +25,7 @@ export function fullnessOf({ stats }: LocalDisk): Fullness {
 }
 
 /** `fullness`: by disk, as far as the peers told. What is away is named for that. */
-export function spaceFindings(
+export function diskFullFindings(
   state: ClusterState,
   fullness: ReadonlyMap<number, Fullness>,
 ): Finding[] {
@@ -38,7 +41,7 @@ export function spaceFindings(
 }
 
 /** In time to do something about it: a large write may find no room before the last block is taken. */
-export function fillingFindings(
+export function nearlyFullFindings(
   state: ClusterState,
   usedBytes: ReadonlyMap<number, number>,
   fullness: ReadonlyMap<number, Fullness>,
@@ -83,4 +86,64 @@ function tablesFinding({ id, path }: DiskRecord): Finding {
       'give the index more memory: shoal doctor, there, says how much data.memory should be; where that is ' +
       'enough, delete volumes, or add disks',
   }
+}
+
+/** These serve; one that is unfit is being filled, and its groups are shown as degraded. */
+const serving: ReadonlySet<string> = new Set(['open', 'unfit'])
+
+/** `storeStates`: by disk, as far as the peers told; `self` knows all of its own. */
+export function closedStoreFindings(
+  state: ClusterState,
+  storeStates: ReadonlyMap<number, string>,
+  self: number | null,
+): Finding[] {
+  return state.disks.flatMap(disk => {
+    const isCounted = disk.state === 'in' || disk.state === 'draining'
+    const told = storeStates.get(disk.id) ?? (disk.peer === self ? 'missing' : 'open')
+    if (!isCounted || serving.has(told)) return []
+    return [{ health: 'warn' as const, code: 'disk_not_open', ...sentences(state, disk, told) }]
+  })
+}
+
+function sentences(state: ClusterState, disk: DiskRecord, told: string) {
+  const name = `disk ${disk.id} (${disk.path}) of ${peerName(state, disk.peer)}`
+  if (told === 'opening') {
+    return {
+      message: `${name} is being opened: its copies are not served yet`,
+      next: `wait: the store reads its log; shoal disk show ${disk.id} says how it is`,
+    }
+  }
+  if (told === 'missing') {
+    return {
+      message: `${name} is not served: it is not in that peer's list of disks`,
+      next: `on ${peerName(state, disk.peer)}: shoal disk add ${shellQuote(disk.path)} --existing`,
+    }
+  }
+  return {
+    message: `${name} is not served: its store is ${told}`,
+    next: `on ${peerName(state, disk.peer)}: shoal disk show ${disk.id}, and its log`,
+  }
+}
+
+/** `writeUs`: by disk, as far as the peers told. */
+export function slowDiskFindings(
+  state: ClusterState,
+  writeUs: ReadonlyMap<number, number>,
+): Finding[] {
+  const known = new Map(state.disks.map(disk => [disk.id, disk]))
+  const timed = state.disks.map(({ id, class: of }) => ({
+    ...{ id, class: of },
+    latencyUs: writeUs.get(id) ?? null,
+  }))
+  return slowDisks(timed).map(({ subject, message }) => {
+    const disk = known.get(Number(subject))!
+    const half = Math.floor(disk.weight / 2)
+    const less = half > 0 ? `give it less: shoal disk set ${disk.id} --weight ${half}; or ` : ''
+    return {
+      health: 'warn' as const,
+      code: 'disk_slower_than_class',
+      message: `disk ${disk.id} (${disk.path}) is slow: ${message}`,
+      next: `${less}let it be left: shoal disk drain ${disk.id}`,
+    }
+  })
 }

@@ -8,7 +8,7 @@ import {
 } from '../../data/state.ts'
 import type { Finding } from './status.ts'
 
-export function togetherFindings(state: ClusterState): Finding[] {
+export function failureDomainFindings(state: ClusterState): Finding[] {
   return state.policies.flatMap(policy =>
     boundsOf(policy).flatMap(([domain, most]) => findings(state, policy, domain, most)),
   )

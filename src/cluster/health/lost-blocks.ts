@@ -2,8 +2,13 @@
 // them anew before their events go, and say when they can be read again.
 
 import { formatSize } from '../../common/units.ts'
-import { type ClusterState, type EventRecord, isActive, type VolumeRecord } from '../../data/state.ts'
-import { isAskedOf, isComplete } from './scrub-events.ts'
+import {
+  type ClusterState,
+  type EventRecord,
+  isActive,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import { isComplete, isScrubRequestFor } from './scrub-events.ts'
 import type { Finding } from './status.ts'
 
 const blockBytes = 4096
@@ -66,7 +71,7 @@ function isLoss({ code }: EventRecord): boolean {
 }
 
 function lastComplete(state: ClusterState, volume: VolumeRecord): number {
-  const asked = state.events.filter(event => isAskedOf(event, volume))
+  const asked = state.events.filter(event => isScrubRequestFor(event, volume))
   return asked.findLast(event => isComplete(state, volume, event.id))?.id ?? 0
 }
 

@@ -6,8 +6,8 @@ import {
   type PolicyRecord,
   peerName,
 } from '../../data/state.ts'
-import type { Finding } from './status.ts'
 import { volumesText } from '../views.ts'
+import type { Finding } from './status.ts'
 
 export function lostWritesFinding(state: ClusterState, policy: PolicyRecord): Finding | null {
   const stopped = policy.pgs.filter(pg => pg.in_sync.every(disk => isWorthless(pg, disk)))

@@ -29,7 +29,7 @@ export function isComplete(state: ClusterState, volume: VolumeRecord, id: number
   return pgsOf(state, volume.policy).every(pg => pg.in_sync.every(disk => results.has(disk)))
 }
 
-export function isAskedOf(event: EventRecord, volume: VolumeRecord): boolean {
+export function isScrubRequestFor(event: EventRecord, volume: VolumeRecord): boolean {
   return event.code === 'scrub_asked' && event.subject === `volume:${volume.id}`
 }
 

@@ -9,30 +9,34 @@ import {
   peerName,
   width,
 } from '../../data/state.ts'
-import { closedStoreFindings } from '../closed-stores.ts'
-import { togetherFindings } from './failure-domain-violations.ts'
-import { cutOffFindings, cutOffVolumes } from './cut-off-peers.ts'
-import type { Hold } from './resync-backoff.ts'
-import { heldFindings } from '../flapping-finding.ts'
-import { stateWithWaits, waitFindings, waitsFor } from './blocked-io.ts'
 import { joinTasks } from '../tasks/join-tasks.ts'
-import { lostBlockFindings } from './lost-blocks.ts'
-import { lostWritesFinding } from './lost-writes.ts'
 import { bytesPerMember } from '../tasks/movement.ts'
 import { type RunningScrub, scrubTasks } from '../tasks/scrub-tasks.ts'
-import { slowFindings } from '../slow-disks.ts'
-import { type Fullness, fillingFindings, spaceFindings } from './disk-findings.ts'
-import { voterFindings } from './voter-findings.ts'
 import type { TaskView } from '../tasks/task-view.ts'
 import {
+  type Availability,
+  availabilityOf,
+  displayState,
   type PolicyState,
   type PresenceOf,
-  type Reach,
-  reachOf,
-  shownState,
   volumesOf,
   volumesText,
 } from '../views.ts'
+import { blockedIoFindings, blockingPeers, effectivePolicyState } from './blocked-io.ts'
+import { cutOffFindings, cutOffVolumes } from './cut-off-peers.ts'
+import {
+  closedStoreFindings,
+  diskFullFindings,
+  type Fullness,
+  nearlyFullFindings,
+  slowDiskFindings,
+} from './disk-findings.ts'
+import { failureDomainFindings } from './failure-domain-violations.ts'
+import { lostBlockFindings } from './lost-blocks.ts'
+import { lostWritesFinding } from './lost-writes.ts'
+import type { FlapBackoff } from './resync-backoff.ts'
+import { flappingFindings } from './resync-backoff.ts'
+import { voterFindings } from './voter-findings.ts'
 
 export interface Reason {
   code: string
@@ -74,7 +78,7 @@ export interface StatusInput {
   /** Of the whole cluster, as far as the peers told. */
   scrubs: readonly RunningScrub[]
   /** Who was lost again and again, and is given time. */
-  held: readonly Hold[]
+  held: readonly FlapBackoff[]
   /** Of the whole cluster. */
   movement: readonly TaskView[]
   data: DataStatus
@@ -87,25 +91,25 @@ export interface Finding extends Reason {
 export function clusterStatus(input: StatusInput): StatusView {
   const { state, usedBytes } = input
   const away = disksAway(state)
-  const reaches = state.policies.map(policy => reachOf(policy, away))
+  const reaches = state.policies.map(policy => availabilityOf(policy, away))
   const findings = [
     ...voterFindings(state, input.self, input.presenceOf, input.addresses),
     ...(input.ownFindings ?? []),
     ...peerFindings(state),
-    ...waitFindings(state, input.presenceOf),
+    ...blockedIoFindings(state, input.presenceOf),
     ...cutOffFindings(state),
     ...silenceFindings(input),
     ...missingFindings(state),
     ...unheardFindings(state),
     ...diskFindings(state),
     ...closedStoreFindings(state, input.storeStates, input.self),
-    ...slowFindings(state, input.writeUs),
-    ...spaceFindings(state, input.fullness),
-    ...fillingFindings(state, usedBytes, input.fullness),
+    ...slowDiskFindings(state, input.writeUs),
+    ...diskFullFindings(state, input.fullness),
+    ...nearlyFullFindings(state, usedBytes, input.fullness),
     ...policyFindings(state, reaches, input.presenceOf),
     ...lostBlockFindings(state),
-    ...togetherFindings(state),
-    ...heldFindings(state, input.held),
+    ...failureDomainFindings(state),
+    ...flappingFindings(state, input.held),
     ...movementFindings(input.movement),
   ]
   return {
@@ -119,7 +123,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     },
     peers: state.peers.map(peer => ({
       name: peer.name,
-      state: shownState(state, peer, input.presenceOf(peer.id)),
+      state: displayState(state, peer, input.presenceOf(peer.id)),
     })),
     disks: {
       total: state.disks.length,
@@ -139,10 +143,13 @@ export function clusterStatus(input: StatusInput): StatusView {
   }
 }
 
-function volumeCounts({ state, presenceOf }: StatusInput, reaches: Reach[]): StatusView['volumes'] {
+function volumeCounts(
+  { state, presenceOf }: StatusInput,
+  reaches: Availability[],
+): StatusView['volumes'] {
   const cutOff = cutOffVolumes(state)
   const states = state.policies.flatMap((policy, i) => {
-    const usual = stateWithWaits(state, policy, presenceOf, reaches[i]!.state)
+    const usual = effectivePolicyState(state, policy, presenceOf, reaches[i]!.state)
     return volumesOf(state, policy.id).map(({ id }) => (cutOff.has(id) ? 'blocked' : usual))
   })
   const count = (...wanted: PolicyState[]) => states.filter(one => wanted.includes(one)).length
@@ -232,7 +239,7 @@ function diskFindings(state: ClusterState): Finding[] {
 
 function policyFindings(
   state: ClusterState,
-  reaches: readonly Reach[],
+  reaches: readonly Availability[],
   presenceOf: PresenceOf,
 ): Finding[] {
   return state.policies.flatMap((policy, i) => {
@@ -241,7 +248,7 @@ function policyFindings(
       const lost = lostWritesFinding(state, policy)
       if (lost) return [lost]
       // `io_waits` says more: reads wait, too.
-      const isSaid = waitsFor(state, policy, presenceOf).length > 0
+      const isSaid = blockingPeers(state, policy, presenceOf).length > 0
       return isSaid ? [] : [blockedFinding(state, policy, reach)]
     }
     if (reach.state === 'degraded') return [degradedFinding(state, policy, reach)]
@@ -250,7 +257,11 @@ function policyFindings(
   })
 }
 
-function blockedFinding(state: ClusterState, policy: PolicyRecord, { unread }: Reach): Finding {
+function blockedFinding(
+  state: ClusterState,
+  policy: PolicyRecord,
+  { unread }: Availability,
+): Finding {
   const reads =
     unread === 0
       ? 'reads go on'
@@ -267,7 +278,11 @@ function blockedFinding(state: ClusterState, policy: PolicyRecord, { unread }: R
 
 const filling = 'wait: copies are being brought up to date'
 
-function degradedFinding(state: ClusterState, policy: PolicyRecord, { short }: Reach): Finding {
+function degradedFinding(
+  state: ClusterState,
+  policy: PolicyRecord,
+  { short }: Availability,
+): Finding {
   const { pgs } = policy
   const isJoining = pgs.some(pg => pg.joining !== null)
   return {

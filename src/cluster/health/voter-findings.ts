@@ -1,9 +1,9 @@
 // What `status` says of those who decide.
 import type { Address } from '../../data/protocol.ts'
 import { type ClusterState, isMissed, peerName } from '../../data/state.ts'
-import type { Finding } from './status.ts'
-import type { PresenceOf } from '../views.ts'
 import { canVote, safety, votersView, votersWanted } from '../membership/voters.ts'
+import type { PresenceOf } from '../views.ts'
+import type { Finding } from './status.ts'
 
 export function voterFindings(
   state: ClusterState,

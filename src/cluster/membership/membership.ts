@@ -4,8 +4,8 @@ import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Address, RestoredCluster } from '../../data/protocol.ts'
 import { peerName, type SettingsRecord } from '../../data/state.ts'
-import { type LeavingView, leavingView } from './leave.ts'
 import type { PresenceOf } from '../views.ts'
+import { type LeavingView, leavingView } from './leave.ts'
 import { safety, votersView } from './voters.ts'
 
 export interface Self {
@@ -47,7 +47,7 @@ export interface JoinedView {
   peer: string
 }
 
-export interface RestoreWish {
+export interface RestoreRequest {
   disks: string[]
   /** Of the cluster. */
   name: string | null
@@ -139,7 +139,7 @@ export class Membership {
   }
 
   /** Where all peers lost their directories: this one begins anew from what the disks keep. */
-  async recoverFromDisks(wanted: RestoreWish): Promise<RestoredCluster> {
+  async recoverFromDisks(wanted: RestoreRequest): Promise<RestoredCluster> {
     const { peerName: peer_name, addresses, domains } = this.#self
     const { peer_id, ...restored } = await this.#cluster.data.request(
       'cluster.recover_from_disks',

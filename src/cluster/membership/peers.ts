@@ -6,25 +6,25 @@ import { releaseAdvice } from '../../data/held-elsewhere.ts'
 import { holdings } from '../../data/holdings.ts'
 import { disksLeftBy, disksThere, lastCopyAdvice, type Seen } from '../../data/presence.ts'
 import type { ClusterState, PeerRecord } from '../../data/state.ts'
-import { okToStop, type StopCheck } from './stop-check.ts'
 import { type PeerView, type PresenceOf, peerView } from '../views.ts'
+import { okToStop, type StopCheck } from './stop-check.ts'
 import { canVote } from './voters.ts'
 
 /** What leaves with a set of disks; asked of the disk service, which this room may not import. */
-export type RemovalQuestion = (
+export type RemovalAssessor = (
   state: ClusterState,
   disks: ReadonlySet<number>,
   there: ReadonlySet<number>,
 ) => { lost: number; degraded: number; stuck: number }
 
 export interface PeersInit {
-  whatRemovalLoses: RemovalQuestion
+  assessRemoval: RemovalAssessor
   presenceOf: PresenceOf
   seen: () => Promise<Seen>
   nowMs: () => number
 }
 
-export interface RemovalWish {
+export interface RemovalOptions {
   /** With its data on it: the copies are made anew elsewhere. */
   force: boolean
   /** Although not all of them can be. */
@@ -52,7 +52,7 @@ export class Peers {
   }
 
   /** Takes the peer and its disks out; it is forgotten once nothing rests on it. */
-  async remove(name: string, how: RemovalWish): Promise<PeerView> {
+  async remove(name: string, how: RemovalOptions): Promise<PeerView> {
     const { state, peer, disks } = await this.#removable(name, how)
     for (const disk of disks) {
       await this.#cluster.propose(setDisk(disk.id, { state: 'out' }))
@@ -62,12 +62,12 @@ export class Peers {
   }
 
   /** Refused as the removal itself would be; nothing is changed. */
-  async checkRemoval(name: string, how: RemovalWish): Promise<null> {
+  async checkRemoval(name: string, how: RemovalOptions): Promise<null> {
     await this.#removable(name, how)
     return null
   }
 
-  async #removable(name: string, how: RemovalWish) {
+  async #removable(name: string, how: RemovalOptions) {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
     const peer = findPeer(state, name)
     refuseVoter(state, peer)
@@ -77,7 +77,7 @@ export class Peers {
     const there = disksThere(state, seen)
     const isServing = disks.every(disk => there.has(disk.id))
     const left = disksLeftBy(ids, state, seen)
-    refuseLoss(peer, isServing, this.#init.whatRemovalLoses(state, ids, left), how)
+    refuseLoss(peer, isServing, this.#init.assessRemoval(state, ids, left), how)
     return { state, peer, disks }
   }
 
@@ -104,8 +104,8 @@ export class Peers {
 function refuseLoss(
   peer: PeerRecord,
   isServing: boolean,
-  loss: ReturnType<RemovalQuestion>,
-  how: RemovalWish,
+  loss: ReturnType<RemovalAssessor>,
+  how: RemovalOptions,
 ): void {
   if (loss.lost > 0) {
     throw new ShoalError('would_lose_data', `peer ${peer.name} holds the last copy of data`, {

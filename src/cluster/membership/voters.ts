@@ -1,6 +1,6 @@
 // Who decides, and what may still fail: plain functions of the cluster state.
 import { type ClusterState, type PeerRecord, peerName } from '../../data/state.ts'
-import { isIoWaiting } from '../health/blocked-io.ts'
+import { isIoBlocked } from '../health/blocked-io.ts'
 import type { PresenceOf } from '../views.ts'
 
 export interface VotersView {
@@ -32,7 +32,7 @@ export function safety(state: ClusterState, presenceOf = nothingHeard): string {
   const { voters, down, mayFail } = votersView(state, presenceOf)
   const names = voters.join(', ')
   if (!state.reachable) {
-    const io = isIoWaiting(state, presenceOf)
+    const io = isIoBlocked(state, presenceOf)
       ? 'waits where a copy is away'
       : 'goes on until a copy is lost'
     return `${undecided(names, down)}: nothing can be changed; I/O ${io}`

@@ -1,11 +1,17 @@
-// What is proposed to make a change; the same words as `afterChange`.
+// What is proposed to make a change; the same words as `applyChange`.
 import { ShoalError } from '../../common/errors.ts'
 import { type Command, setDisk, updatePeer } from '../../data/command.ts'
-import type { ClusterState, DiskRecord, PeerRecord, PolicyRecord, Standing } from '../../data/state.ts'
-import { findDisk, type TopologyChange } from './topology-change.ts'
+import type {
+  ClusterState,
+  DiskRecord,
+  PeerRecord,
+  PolicyRecord,
+  Standing,
+} from '../../data/state.ts'
 import { findPeer } from '../membership/peers.ts'
+import { findDisk, type TopologyChange } from './topology-change.ts'
 
-/** `after` is what `afterChange` made of `state`. */
+/** `after` is what `applyChange` made of `state`. */
 export function commandsFor(
   state: ClusterState,
   change: TopologyChange,

@@ -1,17 +1,18 @@
 // From the cluster state to the placement: its disks, its policies, and where the data is now.
 
-import { type ClusterState, type PolicyRecord, width } from '../../data/state.ts'
+import { type ClusterState, type DiskRecord, type PolicyRecord, width } from '../../data/state.ts'
 import {
+  PlacementError,
   type Plan,
   type PlanInput,
   type Policy,
   type PolicyNow,
+  placesIn,
   planningBase,
   planOffLoop,
   type Topology,
   type TopologyDisk,
 } from '../../placement/index.ts'
-import { exactWeight } from '../weights.ts'
 
 /** Version of the placement function; committed with every table that it made. */
 export const algorithmVersion = 2
@@ -98,15 +99,43 @@ export function planState(state: ClusterState): Promise<Plan> {
 }
 
 /** Disks that are not there, and whose copies are kept until it is sure that they are not needed. */
-export function olderCopies({ given_up, missing }: ClusterState) {
+export function retainedDisks({ given_up, missing }: ClusterState) {
   return { givenUp: new Set(given_up), awaited: new Set(missing) }
 }
 
 /** Where every policy's groups are, and where they shall be. */
-export function policiesNow(state: ClusterState, plan: Plan): PolicyNow[] {
+export function tablesWithTargets(state: ClusterState, plan: Plan): PolicyNow[] {
   const targets = new Map(plan.policies.map(({ table }) => [table.name, table]))
   return state.policies.flatMap(policy => {
     const target = targets.get(policy.id)
     return target === undefined ? [] : [{ name: policy.id, pgs: policy.pgs, target }]
   })
+}
+
+const gibibyte = 2 ** 30
+
+/** What a new disk gets; the data process does the same. */
+export function weightOfSize(bytes: number): number {
+  return Math.max(1, Math.floor(bytes / gibibyte))
+}
+
+/** As placement counts it: TO THE BYTE WHERE NOBODY SET IT, or 10 MiB would get as much as 1.9 GiB. */
+export function exactWeight({ weight, size_bytes }: DiskRecord): number {
+  return weight === weightOfSize(size_bytes) ? size_bytes / gibibyte : weight
+}
+
+/** For how many members of one group there are places, at most its width, when `gone` are gone. */
+export function maxReplicasWithout(
+  state: ClusterState,
+  gone: ReadonlySet<number>,
+): (policy: PolicyRecord) => number {
+  const disks = topologyOf(state).disks.filter(disk => !gone.has(Number(disk.id)))
+  try {
+    const places = placesIn({ disks })
+    return policy => places(placementPolicy(policy))
+  } catch (thrown) {
+    // Racks and zones that contradict each other: nobody takes anybody's place before that is corrected.
+    if (thrown instanceof PlacementError) return () => 0
+    throw thrown
+  }
 }

@@ -10,11 +10,10 @@ import {
   type TreeNode,
   treeOf,
 } from '../../placement/index.ts'
-import { afterChange, type PolicyChange, type TopologyChange } from './topology-change.ts'
 import { commandsFor } from './change-commands.ts'
-import { badPlacement } from './placement-errors.ts'
-import { refuseShort } from '../short-policy.ts'
+import { refuseShortPolicy, rethrowPlacementError } from './placement-errors.ts'
 import { planInput, topologyOf } from './placement-input.ts'
+import { applyChange, type PolicyChange, type TopologyChange } from './topology-change.ts'
 
 /** Used bytes of every disk, as far as its peer told. */
 export type UsedBytes = () => Promise<ReadonlyMap<number, number>>
@@ -41,7 +40,7 @@ export class PlacementService {
   async preview(change: TopologyChange, bytesPerSecond: number | null): Promise<CapacityOutput> {
     const state = await this.#cluster.state()
     const used = await this.#usedBytes()
-    return planned(afterChange(state, change, this.#self), used, bytesPerSecond)
+    return planned(applyChange(state, change, this.#self), used, bytesPerSecond)
   }
 
   /** Makes the change. PLANNED FIRST: what cannot be placed is refused and changes nothing. */
@@ -50,11 +49,11 @@ export class PlacementService {
     { mayBeShort = false, bytesPerSecond = null }: ChangeOptions = {},
   ): Promise<CapacityOutput> {
     const state = await this.#cluster.state()
-    const after = afterChange(state, change, this.#self)
+    const after = applyChange(state, change, this.#self)
     const plan = await planned(after, await this.#usedBytes(), bytesPerSecond)
     if (change.type === 'policy_set' && asksForMembers(change.change) && !mayBeShort) {
       const name = change.change.name ?? change.policy
-      refuseShort(plan.warnings, name, name)
+      refuseShortPolicy(plan.warnings, name, name)
     }
     for (const command of commandsFor(state, change, after)) await this.#cluster.propose(command)
     return plan
@@ -90,7 +89,7 @@ async function planned(
     usedBytes,
   }
   const input = planInput(state)
-  return named(state, await capacityOffLoop(input, options).catch(badPlacement))
+  return named(state, await capacityOffLoop(input, options).catch(rethrowPlacementError))
 }
 
 /** Placement knows ids; people know names. */

@@ -11,11 +11,9 @@ import {
   type PolicyRecord,
   width,
 } from '../../data/state.ts'
-import { localizeOf } from '../localize.ts'
 import { findPeer } from '../membership/peers.ts'
-import { findPolicy } from '../policies/policies.ts'
-import { fillFactorOne } from './placement-input.ts'
-import { weightOfSize } from '../weights.ts'
+import { findPolicy, parseLocalize } from '../policies/policies.ts'
+import { fillFactorOne, weightOfSize } from './placement-input.ts'
 
 /** What is null stays as it is. */
 export interface PolicyChange {
@@ -55,7 +53,7 @@ export type TopologyChange =
   | { type: 'policy_set'; policy: string; change: PolicyChange }
 
 /** As the cluster state will be; refuses what names nothing that is there. `self`: who is asked. */
-export function afterChange(
+export function applyChange(
   state: ClusterState,
   change: TopologyChange,
   self: string,
@@ -177,7 +175,7 @@ function withPolicy(state: ClusterState, name: string, change: PolicyChange): Cl
     reads: change.reads ?? found.reads,
     max_per: change.max_per ?? found.max_per,
     labels: change.labels ?? found.labels,
-    localize: change.localize === null ? found.localize : localizeOf(state, change.localize),
+    localize: change.localize === null ? found.localize : parseLocalize(state, change.localize),
     pg_count: change.pg_count ?? found.pg_count,
     follows_disks: change.follows_disks ?? found.follows_disks,
   }

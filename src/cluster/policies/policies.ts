@@ -5,13 +5,17 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { NewPolicyRecord, PgMembers } from '../../data/command.ts'
 import type { ClusterState, DiskClass, FailureDomain, PolicyRecord } from '../../data/state.ts'
 import { nextBatch } from '../../placement/index.ts'
-import { stateWithWaits } from '../health/blocked-io.ts'
-import { localizeOf } from '../localize.ts'
-import { badPlacement } from '../planning/placement-errors.ts'
-import { refuseShort } from '../short-policy.ts'
-import { fittingPgCount } from './pg-count.ts'
-import { algorithmVersion, planState, policiesNow, topologyOf } from '../planning/placement-input.ts'
+import { effectivePolicyState } from '../health/blocked-io.ts'
+import { findPeer } from '../membership/peers.ts'
+import { refuseShortPolicy, rethrowPlacementError } from '../planning/placement-errors.ts'
+import {
+  algorithmVersion,
+  planState,
+  tablesWithTargets,
+  topologyOf,
+} from '../planning/placement-input.ts'
 import { type PolicyView, type PresenceOf, policyView, volumesOf } from '../views.ts'
+import { allowedPgCount } from './pg-count.ts'
 
 /** 4 MiB of 4 KiB blocks: one extent, the unit of placement. */
 const blocksPerExtent = 1024
@@ -55,7 +59,7 @@ export class Policies {
   }
 
   #view(state: ClusterState, policy: PolicyRecord): PolicyView {
-    return policyView(state, policy, stateWithWaits(state, policy, this.#presenceOf))
+    return policyView(state, policy, effectivePolicyState(state, policy, this.#presenceOf))
   }
 
   async create(wanted: NewPolicy): Promise<PolicyView> {
@@ -71,8 +75,8 @@ export class Policies {
     const rules = rulesOf(state, wanted)
     const follows_disks = wanted.pg_count === null
     const draft = withDraft(state, record, { ...rules, follows_disks })
-    const plan = await planState(draft).catch(badPlacement)
-    if (!wanted.allow_short) refuseShort(plan.warnings, draftId, name)
+    const plan = await planState(draft).catch(rethrowPlacementError)
+    if (!wanted.allow_short) refuseShortPolicy(plan.warnings, draftId, name)
     if (wanted.dry_run) return policyView(draft, findPolicy(draft, name))
     const { policy } = await this.#cluster.propose({ type: 'create_policy', policy: record })
     await this.#complete(policy!, rules, follows_disks)
@@ -160,15 +164,15 @@ function newRecord(state: ClusterState, name: string, wanted: NewPolicy): NewPol
     min_in_sync,
     reads: 'lease',
     blocks_per_extent: blocksPerExtent,
-    pg_count: wanted.pg_count ?? fittingPgCount(state, rules, 0),
+    pg_count: wanted.pg_count ?? allowedPgCount(state, rules, 0),
     algorithm_version: algorithmVersion,
   }
 }
 
 /** Rows of groups that have no members yet: they hold no data and cost nothing. */
 async function firstRows(state: ClusterState, policy: number): Promise<PgMembers[]> {
-  const plan = await planState(state).catch(badPlacement)
-  const now = policiesNow(state, plan).filter(one => one.name === policy)
+  const plan = await planState(state).catch(rethrowPlacementError)
+  const now = tablesWithTargets(state, plan).filter(one => one.name === policy)
   const nothingMoves = { perDisk: 0, perPeer: 0, total: 0 }
   const { changes } = nextBatch(now, topologyOf(state), nothingMoves)
   const placed = new Set(now.flatMap(one => one.pgs.map(pg => pg.index)))
@@ -188,7 +192,7 @@ function rulesOf(state: ClusterState, wanted: NewPolicy): Rules {
   return {
     max_per,
     labels: [...new Set(labels)].sort(),
-    localize: localize == null ? null : localizeOf(state, localize),
+    localize: localize == null ? null : parseLocalize(state, localize),
   }
 }
 
@@ -203,4 +207,24 @@ function withDraft(
 ): ClusterState {
   const draft = { ...record, ...rules, id: draftId, table_epoch: 0, pgs: [] }
   return { ...state, policies: [...state.policies, draft] }
+}
+
+/** `peer:NAME`, `zone:NAME` or `none`. */
+export function parseLocalize(state: ClusterState, text: string): PolicyRecord['localize'] {
+  if (text === 'none') return null
+  // Only the first colon counts: a zone may have others in its name.
+  const [, kind, name] = /^(peer|zone):(.+)$/.exec(text) ?? []
+  if (kind === 'peer' && name) return { peer: findPeer(state, name).id }
+  if (kind === 'zone' && name) return { zone: knownZone(state, name) }
+  throw new ShoalError('bad_request', `"${text}" names no place`, {
+    next: 'write peer:NAME, zone:NAME or none',
+  })
+}
+
+/** A misspelt zone would be a wish that nobody keeps. */
+function knownZone(state: ClusterState, name: string): string {
+  if (state.peers.some(peer => peer.domains.zone === name)) return name
+  throw new ShoalError('not_found', `no peer is in zone ${name}`, {
+    next: `shoal cluster map --tree names all; put one there: shoal peer set PEER --domain zone=${name}`,
+  })
 }

@@ -5,11 +5,11 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import { disksThere, nothingSeen } from '../../data/presence.ts'
 import type { ClusterState, MovementRecord } from '../../data/state.ts'
 import { type Batch, nextBatchInTurns } from '../../placement/index.ts'
-import { drainTasks } from './drain-tasks.ts'
+import { retainedDisks, tablesWithTargets, topologyOf } from '../planning/placement-input.ts'
 import type { UsedBytes } from '../planning/placement-service.ts'
 import { byTables, Planner } from '../planning/planner.ts'
+import { drainTasks } from './drain-tasks.ts'
 import { ProgressMeter } from './progress-meter.ts'
-import { olderCopies, policiesNow, topologyOf } from '../planning/placement-input.ts'
 import type { TaskView } from './task-view.ts'
 
 export const rebalanceId = 'rebalance'
@@ -44,9 +44,9 @@ export class Movement {
     const state = await this.#cluster.state()
     const planned = await this.#planner.plan(state)
     if ('fault' in planned) return [blockedTask(planned.fault.message)]
-    const now = policiesNow(state, planned.plan)
+    const now = tablesWithTargets(state, planned.plan)
     const there = disksThere(state, nothingSeen)
-    const steps = { ...unbounded, ...olderCopies(state), there }
+    const steps = { ...unbounded, ...retainedDisks(state), there }
     const batch = await nextBatchInTurns(now, topologyOf(state), steps)
     const behind = membersBehind(state, there)
     const moving = this.#rebalance(state, batch, behind, await this.#usedBytes())
@@ -57,7 +57,7 @@ export class Movement {
   }
 
   /** The movement when there is none: whether it would begin. */
-  async atRest(): Promise<TaskView> {
+  async idleTask(): Promise<TaskView> {
     const { movement } = await this.#cluster.state()
     const paused = 'nothing waits; paused: what comes waits for shoal task resume'
     return {
@@ -103,7 +103,7 @@ export class Movement {
     const running = Math.max(0, batch.running - behind)
     const members = running + batch.waiting
     const nowMs = this.#clock.monotonicMs()
-    const { done, total, ...measured } = this.#meter.look(nowMs, members)
+    const { done, total, ...measured } = this.#meter.sample(nowMs, members)
     if (members === 0) return []
     const perSecond = state.movement.paused && running === 0 ? null : measured.perSecond
     const size = bytesPerMember(state, used)
@@ -173,7 +173,7 @@ function restingTask(message: string): Omit<TaskView, 'state'> {
   }
 }
 
-export function refuseOther(id: string): void {
+export function requireRebalanceTask(id: string): void {
   if (id === rebalanceId) return
   throw new ShoalError('unsupported', `${id} cannot be paused or throttled by itself`, {
     why: 'all movement of healthy data is one task, and what lacks copies is never held back',

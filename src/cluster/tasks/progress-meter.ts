@@ -25,7 +25,7 @@ export class ProgressMeter {
   #lastLeft = 0
 
   /** `left` may grow: then there is more to do than was known. */
-  look(nowMs: number, left: number): Progress {
+  sample(nowMs: number, left: number): Progress {
     if (left === 0) return this.#rest()
     if (left < this.#lastLeft) this.#done += this.#lastLeft - left
     // More to do than before: what was measured until now says nothing of it.

@@ -1,16 +1,17 @@
 // Builds what the API calls, over the link to the data process.
-import type { Services } from '../api/services.ts'
-import { type Hold, holds } from '../../cluster/health/resync-backoff.ts'
-import { joinTasks } from '../../cluster/tasks/join-tasks.ts'
-import { Membership, noCluster, type Self } from '../../cluster/membership/membership.ts'
-import { Movement } from '../../cluster/tasks/movement.ts'
-import { Peers } from '../../cluster/membership/peers.ts'
-import { PlacementService } from '../../cluster/planning/placement-service.ts'
-import { placesWithout } from '../../cluster/places.ts'
-import { Policies } from '../../cluster/policies/policies.ts'
-import { type RunningScrub, runningScrubOf, scrubTasks } from '../../cluster/tasks/scrub-tasks.ts'
+
+import type { Services } from '../../api/services.ts'
 import { type Fullness, fullnessOf } from '../../cluster/health/disk-findings.ts'
+import { type FlapBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
 import { clusterStatus, taskView } from '../../cluster/health/status.ts'
+import { Membership, noCluster, type Self } from '../../cluster/membership/membership.ts'
+import { Peers } from '../../cluster/membership/peers.ts'
+import { maxReplicasWithout } from '../../cluster/planning/placement-input.ts'
+import { PlacementService } from '../../cluster/planning/placement-service.ts'
+import { Policies } from '../../cluster/policies/policies.ts'
+import { joinTasks } from '../../cluster/tasks/join-tasks.ts'
+import { Movement } from '../../cluster/tasks/movement.ts'
+import { type RunningScrub, runningScrubOf, scrubTasks } from '../../cluster/tasks/scrub-tasks.ts'
 import type { TaskView } from '../../cluster/tasks/task-view.ts'
 import type { PresenceOf } from '../../cluster/views.ts'
 import type { Clock } from '../../common/clock.ts'
@@ -23,7 +24,7 @@ import type { Seen } from '../../data/presence.ts'
 import { type Address, type LocalDisk, protocolMax } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { Disks } from '../../disk/disks.ts'
-import { whatRemovalLoses } from '../../disk/removal.ts'
+import { assessRemoval } from '../../disk/removal.ts'
 import { runDoctor } from '../../doctor/doctor.ts'
 import { Devices } from '../../ublk/devices.ts'
 import { loadDriver } from '../../ublk/drivers.ts'
@@ -33,9 +34,9 @@ import { Exports } from '../../volume/exports.ts'
 import { Scrubs } from '../../volume/scrubs.ts'
 import { Volumes } from '../../volume/volumes.ts'
 import { diskListFault, diskListFindings } from '../directory/disk-list.ts'
-import { controlMetrics } from './metrics.ts'
 import type { PeerState } from '../peer-state.ts'
 import { addressesOf } from '../self.ts'
+import { controlMetrics } from './metrics.ts'
 import { topologyMap } from './topology-map.ts'
 
 export interface ServicesInit {
@@ -60,7 +61,7 @@ export function buildServices(init: ServicesInit): Services {
   const usedBytes = () => readUsedBytes(cluster, peer)
   const movement = new Movement(cluster, usedBytes, clock)
   const held = (state: ClusterState) =>
-    holds(state, clock.nowMs(), config['reconcile.hold_back_max'])
+    flapBackoffs(state, clock.nowMs(), config['reconcile.hold_back_max'])
   const status = () => readStatus(cluster, peer, movement, held, ownFacts(config, paths))
   const seen = async (): Promise<Seen> => {
     const states = await readStoreStates(cluster, peer)
@@ -75,17 +76,17 @@ export function buildServices(init: ServicesInit): Services {
   return {
     membership: new Membership(cluster, self, presenceOf, peer),
     peers: new Peers(cluster, {
-      whatRemovalLoses: (state, disks, there) =>
-        whatRemovalLoses(state, disks, there, placesWithout),
+      assessRemoval: (state, disks, there) =>
+        assessRemoval(state, disks, there, maxReplicasWithout),
       presenceOf,
       seen,
       nowMs: () => clock.nowMs(),
     }),
     disks: new Disks(cluster, {
-      used: () => peer.digestedUse(),
-      writes: () => peer.digestedWrites(),
+      used: () => peer.remoteUsedBytes(),
+      writes: () => peer.remoteWriteLatencies(),
       seen,
-      placesWithout,
+      maxReplicasWithout,
       selfId,
       listFault: () => diskListFault(paths.dir)?.why ?? null,
     }),
@@ -140,7 +141,7 @@ async function readStatus(
   cluster: ClusterPort,
   peer: PeerState,
   movement: Movement,
-  held: (state: ClusterState) => Hold[],
+  held: (state: ClusterState) => FlapBackoff[],
   own: ReturnType<typeof ownFacts>,
 ) {
   const [state, data, local, moving] = await Promise.all([
@@ -155,7 +156,7 @@ async function readStatus(
     usedBytes: usedBytesOf(peer, local),
     writeUs: writeUsOf(peer, local),
     fullness: new Map([
-      ...peer.digestedFullness(),
+      ...peer.remoteFullness(),
       ...local.map((disk): [number, Fullness] => [disk.disk_id, fullnessOf(disk)]),
     ]),
     storeStates: storeStatesOf(peer, local),
@@ -178,7 +179,7 @@ export async function readUsedBytes(
 }
 
 function usedBytesOf(peer: PeerState, local: readonly LocalDisk[]): Map<number, number> {
-  const used = new Map(peer.digestedUse())
+  const used = new Map(peer.remoteUsedBytes())
   for (const disk of local) used.set(disk.disk_id, disk.stats.used_bytes ?? 0)
   return used
 }
@@ -191,14 +192,14 @@ export async function readStoreStates(
 }
 
 function storeStatesOf(peer: PeerState, local: readonly LocalDisk[]): Map<number, string> {
-  const states = new Map(peer.digestedStates())
+  const states = new Map(peer.remoteStoreStates())
   for (const disk of local) states.set(disk.disk_id, disk.state)
   return states
 }
 
 /** Median write time of every disk that is known to have one. */
 function writeUsOf(peer: PeerState, local: readonly LocalDisk[]): Map<number, number> {
-  const times = new Map(peer.digestedWrites())
+  const times = new Map(peer.remoteWriteLatencies())
   for (const disk of local) if (disk.stats.write_us) times.set(disk.disk_id, disk.stats.write_us)
   return times
 }
@@ -229,6 +230,6 @@ async function allScrubTasks(cluster: ClusterPort, peer: PeerState): Promise<Tas
 /** Of the own disks by asking, of the others as their peers told. */
 function runningScrubs(peer: PeerState, local: readonly LocalDisk[]): RunningScrub[] {
   const own = new Set(local.map(disk => disk.disk_id))
-  const others = [...peer.digestedScrubs()].filter(scrub => !own.has(scrub.disk))
+  const others = [...peer.remoteScrubs()].filter(scrub => !own.has(scrub.disk))
   return [...others, ...local.flatMap(runningScrubOf)]
 }

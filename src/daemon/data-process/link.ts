@@ -19,7 +19,7 @@ export interface DataRunner {
   isAlive(): boolean
   start(configPath: string): void
   /** The last thing that it said, whichever life of it; undefined: nothing. */
-  lastWords(): string | undefined
+  lastLogLine(): string | undefined
   signal(signal: NodeJS.Signals): boolean
 }
 
@@ -45,7 +45,7 @@ export class DataLink implements DataPort {
   /** How long the last one answered; one that never did is held back, however long it took to end. */
   #servedMs = 0
   /** Of one that ended by itself, until the next one answers; not always why: who is killed says nothing. */
-  #lastWords: string | undefined
+  #lastLogLine: string | undefined
   #running: Promise<void> | undefined
 
   constructor(init: DataLinkInit) {
@@ -63,8 +63,8 @@ export class DataLink implements DataPort {
     if (this.#client) return this.#client.request(method, params)
     return Promise.reject(
       new ShoalError('unavailable', 'the data process does not answer', {
-        why: this.#lastWords
-          ? `it ended; the last line of its log: ${this.#lastWords}`
+        why: this.#lastLogLine
+          ? `it ended; the last line of its log: ${this.#lastLogLine}`
           : 'it is being started',
         next: 'try again in a moment; if that does not help, see log/data.log of the peer',
       }),
@@ -120,7 +120,7 @@ export class DataLink implements DataPort {
       const onClose = () => ended.resolve()
       const { client, hello } = await DataClient.connect({ socketPath, clock, onEvent, onClose })
       this.#client = client
-      this.#lastWords = undefined
+      this.#lastLogLine = undefined
       log.info({ pid: hello.pid, version: hello.version }, 'attached to the data process')
       this.#init.onConnect(hello)
       this.#giveSignOfLife(client)
@@ -145,8 +145,8 @@ export class DataLink implements DataPort {
     const { process, log, configPath } = this.#init
     if (process.isAlive()) return sleep(retryMs, this.#stopping.signal)
     if (this.#hasStarted) {
-      this.#lastWords = process.lastWords()
-      log.warn({ last_words: this.#lastWords }, 'the data process ended')
+      this.#lastLogLine = process.lastLogLine()
+      log.warn({ last_words: this.#lastLogLine }, 'the data process ended')
     }
     await sleep(this.#backoff.ended(this.#servedMs), this.#stopping.signal)
     if (this.#stopping.signal.aborted) return

@@ -55,7 +55,7 @@ export class DataProcess {
     this.#identity = writePidFile(this.#paths.dataPid, pid)
   }
 
-  lastWords(): string | undefined {
+  lastLogLine(): string | undefined {
     let file: number | undefined
     try {
       file = openSync(this.#paths.dataLog, 'r')

@@ -8,7 +8,7 @@ import { type Command, setDisk } from '../../data/command.ts'
 import { type DiskRecord, peerName } from '../../data/state.ts'
 import { type DiskListFault, diskListFault, replaceDiskList } from './disk-list.ts'
 
-export interface DiskListMenderInit {
+export interface DiskListRepairInit {
   /** Of the peer. */
   dir: string
   cluster: ClusterPort
@@ -16,12 +16,12 @@ export interface DiskListMenderInit {
   log: Log
 }
 
-export class DiskListMender {
-  readonly #init: DiskListMenderInit
+export class DiskListRepair {
+  readonly #init: DiskListRepairInit
   /** What the cluster was told last: once is enough. */
   #told = ''
 
-  constructor(init: DiskListMenderInit) {
+  constructor(init: DiskListRepairInit) {
     this.#init = init
   }
 

@@ -6,7 +6,7 @@ import type { Log } from '../../common/log.ts'
 import { fileVersion, parseFile } from './peer-file.ts'
 
 /** Before a data process starts. */
-export function keepNewerScrubs(dir: string, log: Log): void {
+export function preserveNewerScrubFile(dir: string, log: Log): void {
   const path = join(dir, 'scrubs.json')
   try {
     const version = parseFile(readFileSync(path))?.version ?? 0

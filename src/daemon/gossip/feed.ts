@@ -1,8 +1,8 @@
 // Feeds gossip: tells it who the members are, and the others how this peer is; on change, else every
 // few seconds.
 import { loadavg } from 'node:os'
-import { runningScrubOf } from '../../cluster/tasks/scrub-tasks.ts'
 import { fullnessOf } from '../../cluster/health/disk-findings.ts'
+import { runningScrubOf } from '../../cluster/tasks/scrub-tasks.ts'
 import type { Clock } from '../../common/clock.ts'
 import type { Log } from '../../common/log.ts'
 import { programVersion } from '../../common/version.ts'
@@ -10,8 +10,8 @@ import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { LocalDisk } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { digestIntervalMs } from '../../gossip/presence.ts'
-import type { Digest, Gossip } from './port.ts'
 import type { PeerState } from '../peer-state.ts'
+import type { Digest, Gossip } from './port.ts'
 
 export interface GossipFeedInit {
   gossip: Gossip
@@ -89,8 +89,8 @@ export class GossipFeed {
       return digestMs
     }
     const state = await cluster.state(stateAgeMsMax)
-    gossip.update(viewOf(state, self))
-    peer.keepOnly(new Set(state.peers.map(one => one.id)))
+    gossip.update(gossipViewOf(state, self))
+    peer.retainDigests(new Set(state.peers.map(one => one.id)))
     const disks = await cluster.data.request('disk.list', {})
     const intervalMs = digestIntervalMs(state.peers.length, digestMs)
     this.#tell(this.#digestOf(state, disks), intervalMs)
@@ -131,7 +131,7 @@ export class GossipFeed {
   }
 }
 
-export function viewOf(state: ClusterState, self: number) {
+export function gossipViewOf(state: ClusterState, self: number) {
   const members = state.peers
     .filter(peer => peer.state !== 'out')
     .map(peer => ({

@@ -1,6 +1,6 @@
 // Who has been away for too long: their disks are given up, and their data is made anew elsewhere.
 // Disks that come back are taken back, whether or not something took their place meanwhile.
-import { placesWithout } from '../../cluster/places.ts'
+import { maxReplicasWithout } from '../../cluster/planning/placement-input.ts'
 import type { Command } from '../../data/command.ts'
 import { disksAway } from '../../data/presence.ts'
 import { type ClusterState, width } from '../../data/state.ts'
@@ -29,7 +29,7 @@ function ofHelp(state: ClusterState, gone: number[]): number[] {
   const all = new Set(gone)
   // Who went only now takes nobody's place, and may come back.
   const away = new Set([...gone, ...disksAway(state)])
-  const placesOf = placesWithout(state, away)
+  const placesOf = maxReplicasWithout(state, away)
   const staying = new Set(
     state.disks.filter(({ id, state }) => state !== 'out' && !away.has(id)).map(({ id }) => id),
   )
@@ -52,7 +52,7 @@ function ofHelp(state: ClusterState, gone: number[]): number[] {
 }
 
 /** Grows when an absence gets too long: time alone is no event. */
-export function lateAbsences(state: ClusterState, times: AbsenceTimes): number {
+export function countOverdueDisks(state: ClusterState, times: AbsenceTimes): number {
   return disksGone(state, times).length
 }
 
@@ -93,4 +93,52 @@ function isPlanned(state: ClusterState, peerId: number, nowMs: number): boolean 
 
 function isIn(state: ClusterState, peerId: number): boolean {
   return state.peers.find(one => one.id === peerId)?.state === 'in'
+}
+
+interface Seen {
+  /** As the state tells it: another number is another absence. */
+  sinceMs: number
+  /** On the monotonic clock. */
+  firstMs: number
+}
+
+export class AbsenceTracker {
+  #peers: ReadonlyMap<number, Seen> = new Map()
+  #disks: ReadonlyMap<number, Seen> = new Map()
+
+  /** Call with every state while leading. `nowMs`: wall clock. */
+  update(state: ClusterState, monotonicMs: number, nowMs: number): AbsenceTimes {
+    const peers = state.peers_down.map(({ peer, since_ms }): [number, number] => [peer, since_ms])
+    const disks = state.disks_down.map(({ disk, since_ms }): [number, number] => [disk, since_ms])
+    this.#peers = seenAgain(this.#peers, peers, monotonicMs)
+    this.#disks = seenAgain(this.#disks, disks, monotonicMs)
+    return {
+      ofPeer: peer => awayMs(this.#peers.get(peer), monotonicMs),
+      ofDisk: disk => awayMs(this.#disks.get(disk), monotonicMs),
+      nowMs,
+    }
+  }
+
+  /** This peer does not lead: what happens meanwhile is not seen. */
+  forget(): void {
+    this.#peers = new Map()
+    this.#disks = new Map()
+  }
+}
+
+function seenAgain(
+  before: ReadonlyMap<number, Seen>,
+  away: readonly [number, number][],
+  monotonicMs: number,
+): ReadonlyMap<number, Seen> {
+  return new Map(
+    away.map(([id, sinceMs]) => {
+      const known = before.get(id)
+      return [id, known?.sinceMs === sinceMs ? known : { sinceMs, firstMs: monotonicMs }]
+    }),
+  )
+}
+
+function awayMs(seen: Seen | undefined, monotonicMs: number): number {
+  return seen === undefined ? 0 : monotonicMs - seen.firstMs
 }

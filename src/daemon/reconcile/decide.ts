@@ -1,20 +1,23 @@
 // What the leader's control plane proposes next: a pure function of what it knows. It may be late
 // or ask twice; every command is a compare-and-set, so that a wrong guess changes nothing.
-import { heldDisks, holds } from '../../cluster/health/resync-backoff.ts'
-import { disksWithoutRoom } from '../../cluster/without-room.ts'
+import {
+  disksInJoinBackoff,
+  flapBackoffs,
+  flappingDisks,
+} from '../../cluster/health/resync-backoff.ts'
 import type { Command } from '../../data/command.ts'
 import { disksThere } from '../../data/presence.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Batch } from '../../placement/index.ts'
 import { type AbsenceTimes, planAbsences } from './absences.ts'
 import { planFillFactors } from './fill-factors.ts'
-import { planGrowth } from './pg-growth.ts'
 import { type JoinLimits, planCancels, planJoins } from './joins.ts'
+import { planPeerStates, type SessionView } from './liveness.ts'
+import { planGrowth } from './pg-growth.ts'
 import { planEvictions, planRemovals } from './removals.ts'
-import { planStanding, type SessionView } from './liveness.ts'
 import { afterTables, planTableChanges, type TableLimits } from './tables.ts'
 
-export interface Knowledge {
+export interface ReconcileInput {
   state: ClusterState
   sessions: readonly SessionView[]
   /** Null: nothing can be planned, which is no reason to leave the rest undone. */
@@ -30,7 +33,7 @@ export interface Knowledge {
 
 export type Limits = JoinLimits & TableLimits
 
-export function decide(knowledge: Knowledge, limits: Limits): Command[] {
+export function decide(knowledge: ReconcileInput, limits: Limits): Command[] {
   const { state, sessions, batch, nowMs, usedBytes } = knowledge
   if (!state.is_leader) return []
   const present = presentDisks(state, sessions, knowledge.storeStates)
@@ -38,7 +41,7 @@ export function decide(knowledge: Knowledge, limits: Limits): Command[] {
   const isOpening = ([, now]: [number, string]) => now === 'opening'
   const states = [...knowledge.storeStates].filter(one => !isOpening(one))
   const staying = presentDisks(state, sessions, new Map(states))
-  const standing = planStanding(state, sessions)
+  const standing = planPeerStates(state, sessions)
   // A change of standing changes the topology: what follows from it is planned at the next look.
   if (standing.length > 0) return standing
   // Who has what is not known yet: nothing can move.
@@ -47,8 +50,8 @@ export function decide(knowledge: Knowledge, limits: Limits): Command[] {
   if (absences.length > 0) return absences
   const tables = batch === null ? [] : planTableChanges(state, batch, limits)
   const held = {
-    withoutRoom: disksWithoutRoom(state, nowMs, limits.holdBackMsMax),
-    flapping: heldDisks(state, holds(state, nowMs, limits.holdBackMsMax)),
+    withoutRoom: disksInJoinBackoff(state, nowMs, limits.backoffMsMax),
+    flapping: flappingDisks(state, flapBackoffs(state, nowMs, limits.backoffMsMax)),
   }
   const commands = [
     ...planEvictions(state, { present, staying, left }, limits),

@@ -11,7 +11,7 @@ export const fillIntervalMs = 600_000
  * Unevenness harms nobody before a disk gets full, and with little data it says more about chance
  * than about the disk.
  */
-export const fullFrom = 0.6
+export const fillThreshold = 0.6
 
 /** `usedBytes`: by disk, as far as the peers told. Asked only when nothing else is to be done. */
 export function planFillFactors(
@@ -19,7 +19,9 @@ export function planFillFactors(
   usedBytes: ReadonlyMap<number, number>,
 ): Command[] {
   const topology = topologyOf(state, usedBytes)
-  const isFull = topology.disks.some(disk => disk.state === 'in' && (disk.fill ?? 0) > fullFrom)
+  const isFull = topology.disks.some(
+    disk => disk.state === 'in' && (disk.fill ?? 0) > fillThreshold,
+  )
   if (!isFull || isMoving(state)) return []
   const known = new Map(state.disks.map(disk => [disk.id, disk.fill_factor]))
   const factors = nextFillFactors(topology)

@@ -17,7 +17,7 @@ export interface JoinLimits {
   /** Members that are filled at the same time, in the whole cluster. */
   joinsMax: number
   /** Longest time that one who was lost again and again is held back. */
-  holdBackMsMax: number
+  backoffMsMax: number
 }
 
 /** Disks that do not join for now. */

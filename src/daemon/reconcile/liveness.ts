@@ -1,6 +1,7 @@
 // Peers whose session lapsed are marked down, so that every peer shows it; up again when it is
 // back.
 import { type Command, updatePeer } from '../../data/command.ts'
+import type { DataStatus } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
 
 export interface SessionView {
@@ -8,7 +9,7 @@ export interface SessionView {
   isLive: boolean
 }
 
-export function planStanding(state: ClusterState, sessions: readonly SessionView[]): Command[] {
+export function planPeerStates(state: ClusterState, sessions: readonly SessionView[]): Command[] {
   const live = new Map(sessions.map(session => [session.peer, session.isLive]))
   const commands: Command[] = []
   for (const peer of state.peers) {
@@ -34,4 +35,22 @@ function mark(peer: number, name: string, state: 'in' | 'down'): Command[] {
       subject: `peer ${name}`,
     },
   ]
+}
+
+/** Looks in a row without a session after which a peer counts as away. */
+export const lapsedPassesMin = 2
+
+export class LivenessTracker {
+  readonly #lapsedLooks = new Map<number, number>()
+
+  /** Of whom the leader has not heard, nothing is said: who was down stays so, and who was not, too. */
+  update(sessions: DataStatus['sessions']): SessionView[] {
+    const heard = (sessions ?? []).filter(({ state }) => state !== 'unheard')
+    return heard.map(({ peer, state }) => {
+      const looks = state === 'live' ? 0 : (this.#lapsedLooks.get(peer) ?? 0) + 1
+      this.#lapsedLooks.set(peer, looks)
+      // Who was found gone is away at once: whatever counted on it would wait until its lease is over.
+      return { peer, isLive: state !== 'gone' && looks < lapsedPassesMin }
+    })
+  }
 }

@@ -1,34 +1,35 @@
 // What a peer puts right about itself when the cluster state changed: links of devices, disks that were
 // taken out, its list of disks, and where it can be reached.
-import { unusedDisks } from '../../cluster/unused-disks.ts'
+
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { updatePeer } from '../../data/command.ts'
 import type { Address } from '../../data/protocol.ts'
 import type { Devices } from '../../ublk/devices.ts'
-import type { DiskListMender } from '../directory/disk-list-repair.ts'
+import type { DiskListRepair } from '../directory/disk-list-repair.ts'
 import type { PeerState } from '../peer-state.ts'
+import { unusedDisks } from './removals.ts'
 
-export interface LocalUpkeepInit {
+export interface LocalMaintenanceInit {
   cluster: ClusterPort
   devices: Devices
   peer: PeerState
   log: Log
   /** Of this peer right now, as its settings and its host say. */
   addresses: () => readonly Address[]
-  diskList: Pick<DiskListMender, 'run'>
+  diskList: Pick<DiskListRepair, 'run'>
 }
 
-export class LocalUpkeep {
+export class LocalMaintenance {
   readonly #cluster: ClusterPort
   readonly #devices: Devices
   readonly #peer: PeerState
   readonly #log: Log
   readonly #addresses: () => readonly Address[]
-  readonly #diskList: Pick<DiskListMender, 'run'>
+  readonly #diskList: Pick<DiskListRepair, 'run'>
 
-  constructor(init: LocalUpkeepInit) {
+  constructor(init: LocalMaintenanceInit) {
     this.#cluster = init.cluster
     this.#devices = init.devices
     this.#peer = init.peer

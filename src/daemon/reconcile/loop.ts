@@ -1,8 +1,7 @@
 // The edge of the reconciler: reads, asks `decide`, proposes. Runs on a change and, while this peer
 // leads and somebody is away or held back, at an interval, because time passing is no event.
-import { holds } from '../../cluster/health/resync-backoff.ts'
+import { disksInJoinBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
 import { byTopology, Planner } from '../../cluster/planning/planner.ts'
-import { disksWithoutRoom } from '../../cluster/without-room.ts'
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
@@ -12,11 +11,10 @@ import { closedDisks, disksAway, isLeft } from '../../data/presence.ts'
 import type { DataStatus } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Batch } from '../../placement/index.ts'
-import { AbsenceWatch } from './absence-watch.ts'
-import { lateAbsences } from './absences.ts'
+import { AbsenceTracker, countOverdueDisks } from './absences.ts'
 import { decide, type Limits, presentDisks } from './decide.ts'
 import { fillIntervalMs } from './fill-factors.ts'
-import { Sessions } from './sessions.ts'
+import { LivenessTracker } from './liveness.ts'
 import { batchOf } from './tables.ts'
 
 /** While nothing is owed but to those who tell: a peer that does not lead, and a leader who misses nobody. */
@@ -43,8 +41,8 @@ export interface ReconcileInit {
 export class ReconcileLoop {
   readonly #cluster: ClusterPort
   readonly #init: ReconcileInit
-  readonly #sessions = new Sessions()
-  readonly #absences = new AbsenceWatch()
+  readonly #sessions = new LivenessTracker()
+  readonly #absences = new AbsenceTracker()
   readonly #planner = new Planner(byTopology)
   #isRunning = false
   #isStopped = false
@@ -113,15 +111,15 @@ export class ReconcileLoop {
       return true
     }
     const status = await this.#cluster.data.request('status.get', {})
-    const sessions = this.#sessions.look(status.sessions)
+    const sessions = this.#sessions.update(status.sessions)
     const nowMs = this.#init.clock.nowMs()
-    const absences = this.#absences.look(state, this.#init.clock.monotonicMs(), nowMs)
+    const absences = this.#absences.update(state, this.#init.clock.monotonicMs(), nowMs)
     const live = sessions.map(one => `${one.peer}:${one.isLive}`)
-    const { holdBackMsMax } = this.#init.limits
-    const withoutRoom = disksWithoutRoom(state, nowMs, holdBackMsMax)
-    const held = holds(state, nowMs, holdBackMsMax).length + withoutRoom.size
+    const { backoffMsMax } = this.#init.limits
+    const withoutRoom = disksInJoinBackoff(state, nowMs, backoffMsMax)
+    const held = flapBackoffs(state, nowMs, backoffMsMax).length + withoutRoom.size
     const left = await this.#storesBeingLeft(state)
-    const seen = [state.index, ...live, lateAbsences(state, absences), held, ...left].join(' ')
+    const seen = [state.index, ...live, countOverdueDisks(state, absences), held, ...left].join(' ')
     const isTimeForFills = this.#isTimeForFills()
     if (seen === this.#settled && !isTimeForFills)
       return held + left.length === 0 && isNobodyMissed(state, status)

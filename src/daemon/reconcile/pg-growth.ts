@@ -1,6 +1,6 @@
 // A policy whose cluster has grown gets more placement groups, so that every disk goes on having about
 // as many as it should. They are empty: nothing moves, and volumes that are there keep to theirs.
-import { fittingPgCount, isPlacedWhole } from '../../cluster/policies/pg-count.ts'
+import { allowedPgCount, isFullyPlaced } from '../../cluster/policies/pg-count.ts'
 import type { Command } from '../../data/command.ts'
 import type { ClusterState, PolicyRecord } from '../../data/state.ts'
 
@@ -10,8 +10,8 @@ import type { ClusterState, PolicyRecord } from '../../data/state.ts'
  */
 export function planGrowth(state: ClusterState): Command[] {
   for (const policy of state.policies) {
-    if (!policy.follows_disks || !isPlacedWhole(policy)) continue
-    const wanted = fittingPgCount(state, policy, policy.pg_count)
+    if (!policy.follows_disks || !isFullyPlaced(policy)) continue
+    const wanted = allowedPgCount(state, policy, policy.pg_count)
     if (wanted >= 2 * policy.pg_count) return grow(policy, wanted)
   }
   return []

@@ -1,7 +1,6 @@
 // Disks and peers that are out are forgotten once nothing rests on them.
-import { unusedDisks } from '../../cluster/unused-disks.ts'
 import type { Command, PgRef } from '../../data/command.ts'
-import { type ClusterState, isWorthless, type PgRecord } from '../../data/state.ts'
+import { type ClusterState, type DiskRecord, isWorthless, type PgRecord } from '../../data/state.ts'
 import type { TableLimits } from './tables.ts'
 
 /** A disk whose peer is there is let go by that peer, which also marks it as free. */
@@ -16,7 +15,7 @@ export function planRemovals(state: ClusterState, presentDisks: ReadonlySet<numb
 }
 
 /** Disks, by what is known of their peers and stores. */
-export interface Whereabouts {
+export interface DiskAvailability {
   /** Their stores serve. */
   present: ReadonlySet<number>
   /** They serve, or are being opened. */
@@ -33,7 +32,7 @@ export interface Whereabouts {
  */
 export function planEvictions(
   state: ClusterState,
-  { present, staying, left }: Whereabouts,
+  { present, staying, left }: DiskAvailability,
   { rowsMax }: TableLimits,
 ): Command[] {
   const isAwaited = (disk: number) => state.missing?.includes(disk) === true
@@ -60,4 +59,11 @@ export function planEvictions(
     const target = { disk }
     return { type: 'pg_remove', target, reason: 'ordered', only: rows.slice(0, rowsMax) }
   })
+}
+
+export function unusedDisks(state: ClusterState): DiskRecord[] {
+  const used = new Set(state.policies.flatMap(policy => policy.pgs.flatMap(pg => pg.members)))
+  return state.disks
+    .filter(disk => disk.state === 'out' && !used.has(disk.id))
+    .filter(disk => !state.given_up.includes(disk.id))
 }

@@ -1,6 +1,11 @@
 // Tables of placement groups follow the topology in small steps: who has no place gets one, who is
 // to leave does so once its successor is in sync.
-import { algorithmVersion, olderCopies, policiesNow, topologyOf } from '../../cluster/planning/placement-input.ts'
+import {
+  algorithmVersion,
+  retainedDisks,
+  tablesWithTargets,
+  topologyOf,
+} from '../../cluster/planning/placement-input.ts'
 import type { Command, PgMembers } from '../../data/command.ts'
 import type { ClusterState, PgRecord, PolicyRecord } from '../../data/state.ts'
 import {
@@ -27,7 +32,7 @@ export function batchOf(
   there: ReadonlySet<number>,
   withoutRoom: ReadonlySet<number>,
 ): Promise<Batch> {
-  return nextBatchInTurns(policiesNow(state, plan), topologyOf(state), {
+  return nextBatchInTurns(tablesWithTargets(state, plan), topologyOf(state), {
     ...stepsOf(state),
     there,
     withoutRoom,
@@ -37,7 +42,7 @@ export function batchOf(
 export function stepsOf(state: ClusterState): StepLimits {
   const { paused, per_disk, per_peer, total } = state.movement
   const limits = { perDisk: per_disk, perPeer: per_peer, total, isPaused: paused }
-  return { ...limits, ...olderCopies(state) }
+  return { ...limits, ...retainedDisks(state) }
 }
 
 /** One command per policy; they do not disturb one another. */

@@ -1,6 +1,6 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { type Fullness, spaceFindings } from '../../../src/cluster/health/disk-findings.ts'
+import { diskFullFindings, type Fullness } from '../../../src/cluster/health/disk-findings.ts'
 import type { Standing } from '../../../src/data/state.ts'
 import { addDisk, threePeers } from '../../helpers/cluster-fixture.ts'
 
@@ -12,7 +12,7 @@ function told(standing: Standing): boolean[] {
   addDisk(state, 3)
   for (const disk of state.disks) disk.state = standing
   const full = (disk: number) => new Map<number, Fullness>([[disk, 'data']])
-  return [3, 4].map(disk => spaceFindings(state, full(disk)).length > 0)
+  return [3, 4].map(disk => diskFullFindings(state, full(disk)).length > 0)
 }
 
 space('a disk of which nothing is wanted any more is not called full', () => {

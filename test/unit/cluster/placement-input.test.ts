@@ -1,7 +1,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { byTables, byTopology, Planner } from '../../../src/cluster/planning/planner.ts'
 import { planInput, planState, topologyOf } from '../../../src/cluster/planning/placement-input.ts'
+import { byTables, byTopology, Planner } from '../../../src/cluster/planning/planner.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { HOLE, type PgTable, plan as planNow } from '../../../src/placement/index.ts'
 import {

@@ -1,9 +1,9 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { joinTasks } from '../../../src/cluster/tasks/join-tasks.ts'
 import { type Fullness, fullnessOf } from '../../../src/cluster/health/disk-findings.ts'
 import type { StatusInput } from '../../../src/cluster/health/status.ts'
 import { safety, votersView } from '../../../src/cluster/membership/voters.ts'
+import { joinTasks } from '../../../src/cluster/tasks/join-tasks.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 
 import { addDisk, makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'

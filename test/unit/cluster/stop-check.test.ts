@@ -1,10 +1,10 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { placesWithout } from '../../../src/cluster/places.ts'
 import { okToStop } from '../../../src/cluster/membership/stop-check.ts'
+import { maxReplicasWithout } from '../../../src/cluster/planning/placement-input.ts'
 import { disksThere, nothingSeen, type Seen } from '../../../src/data/presence.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
-import { safeToRemove } from '../../../src/disk/safe-to-remove.ts'
+import { safeToRemove } from '../../../src/disk/removal.ts'
 import { addDisk, addPeer, makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
 
 const stop = suite('stop check')
@@ -72,7 +72,7 @@ stop('a copy counts only where it can be had: nobody is out of sync by being awa
   const state = threePeers()
   for (const peer of state.peers.slice(1)) peer.state = 'down'
   const there = disksThere(state, nothingSeen)
-  const { reasons } = safeToRemove(state, state.disks[0]!, there, placesWithout)
+  const { reasons } = safeToRemove(state, state.disks[0]!, there, maxReplicasWithout)
   assert.match(reasons[0]!, 'no other copy that is in sync')
 })
 
@@ -111,7 +111,7 @@ stop('a disk may go when nothing rests on it, and it says what does', () => {
   const state = threePeers()
   const check = (id: number) => {
     const disk = state.disks.find(one => one.id === id)!
-    return safeToRemove(state, disk, disksThere(state, nothingSeen), placesWithout)
+    return safeToRemove(state, disk, disksThere(state, nothingSeen), maxReplicasWithout)
   }
   assert.match(check(3).reasons[0]!, 'no other disk may take its place')
   addDisk(state, addPeer(state, 'p4'))

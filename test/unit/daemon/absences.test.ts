@@ -1,9 +1,8 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { AbsenceWatch } from '../../../src/daemon/reconcile/absence-watch.ts'
-import { planAbsences } from '../../../src/daemon/reconcile/absences.ts'
+import { AbsenceTracker, planAbsences } from '../../../src/daemon/reconcile/absences.ts'
 import { planCancels } from '../../../src/daemon/reconcile/joins.ts'
-import { planStanding } from '../../../src/daemon/reconcile/liveness.ts'
+import { planPeerStates } from '../../../src/daemon/reconcile/liveness.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { absenceTimes } from '../../helpers/absence-times.ts'
 import { addDisk, addPeer, makePg, makePolicy, threePeers } from '../../helpers/cluster-fixture.ts'
@@ -149,9 +148,9 @@ absences('what was given up is taken back when it returns', () => {
 absences('a peer that stopped in order is up when it says so, not when its session lives', () => {
   const state = four(one => goneSince(one, 3, 0))
   const sessions = [{ peer: 3, isLive: true }]
-  assert.is(planStanding(state, sessions).length, 2)
+  assert.is(planPeerStates(state, sessions).length, 2)
   state.left = [3]
-  assert.equal(planStanding(state, sessions), [])
+  assert.equal(planPeerStates(state, sessions), [])
 })
 
 absences('a joiner that went away joins no more', () => {
@@ -167,9 +166,9 @@ absences('a joiner that went away joins no more', () => {
 
 /** Someone leads and looks every minute, with this wall clock. */
 function given(state: ClusterState, wallMs: (minutes: number) => number): number | undefined {
-  const watch = new AbsenceWatch()
+  const watch = new AbsenceTracker()
   for (let minutes = 0; minutes < 60; minutes++) {
-    const times = watch.look(state, minutes * minute, wallMs(minutes))
+    const times = watch.update(state, minutes * minute, wallMs(minutes))
     if (planAbsences(state, times).length > 0) return minutes
   }
   return undefined
@@ -200,9 +199,9 @@ for (const what of ['peer', 'disk'] as const) {
 }
 
 absences('every absence, and every time of leading, is counted from its beginning', () => {
-  const watch = new AbsenceWatch()
+  const watch = new AbsenceTracker()
   const state = four(one => goneSince(one, 3, 1))
-  const away = (at: number) => watch.look(state, at * minute, 0).ofPeer(3) / minute
+  const away = (at: number) => watch.update(state, at * minute, 0).ofPeer(3) / minute
   assert.equal([away(0), away(9)], [0, 9])
   state.peers_down = []
   assert.is(away(10), 0)

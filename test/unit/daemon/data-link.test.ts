@@ -37,7 +37,7 @@ class PretendRunner implements DataRunner {
     void this.data.listen(this.#socketPath)
   }
 
-  lastWords(): string {
+  lastLogLine(): string {
     return 'no room for it'
   }
 

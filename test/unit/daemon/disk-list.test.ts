@@ -6,8 +6,8 @@ import * as assert from 'uvu/assert'
 import { createLog, type Log } from '../../../src/common/log.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { diskListFault, diskListFindings } from '../../../src/daemon/directory/disk-list.ts'
-import { DiskListMender } from '../../../src/daemon/directory/disk-list-repair.ts'
-import { keepNewerScrubs } from '../../../src/daemon/directory/newer-scrubs.ts'
+import { DiskListRepair } from '../../../src/daemon/directory/disk-list-repair.ts'
+import { preserveNewerScrubFile } from '../../../src/daemon/directory/newer-scrubs.ts'
 import type { DataPort } from '../../../src/data/client.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { Command } from '../../../src/data/command.ts'
@@ -45,7 +45,7 @@ function thirdPeer() {
     request: async (method: string, params: { command: Command }) => answers[method]!(params),
   }
   const cluster = new ClusterPort(data as unknown as DataPort, { clock, random: seededRandom(1) })
-  const mender = new DiskListMender({ dir, cluster, clock, log: quiet })
+  const mender = new DiskListRepair({ dir, cluster, clock, log: quiet })
   const codes = () => proposed.map(one => (one.type === 'record_event' ? one.code : one.type))
   return { run: () => mender.run(3), codes }
 }
@@ -124,15 +124,15 @@ list('where scrubs are by a newer version is put aside, and said once', () => {
   const said: string[] = []
   const log = { warn: (_: object, text: string) => said.push(text) } as unknown as Log
   const scrubs = join(dir, 'scrubs.json')
-  keepNewerScrubs(dir, log)
+  preserveNewerScrubFile(dir, log)
   for (const text of ['{"version":1,"disks":[]}', 'x']) {
     writeFileSync(scrubs, text)
-    keepNewerScrubs(dir, log)
+    preserveNewerScrubFile(dir, log)
     assert.is(readFileSync(scrubs, 'utf8'), text, 'the data process knows what to do with it')
   }
   writeFileSync(scrubs, '{"version":2,"pools":[]}')
-  keepNewerScrubs(dir, log)
-  keepNewerScrubs(dir, log)
+  preserveNewerScrubFile(dir, log)
+  preserveNewerScrubFile(dir, log)
   assert.equal(readdirSync(dir), ['scrubs.json.v2'])
   assert.is(readFileSync(`${scrubs}.v2`, 'utf8'), '{"version":2,"pools":[]}')
   assert.is(said.length, 1)

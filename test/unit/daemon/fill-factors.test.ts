@@ -1,6 +1,10 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { planInput, policiesNow, topologyOf } from '../../../src/cluster/planning/placement-input.ts'
+import {
+  planInput,
+  tablesWithTargets,
+  topologyOf,
+} from '../../../src/cluster/planning/placement-input.ts'
 import { decide } from '../../../src/daemon/reconcile/decide.ts'
 import { planFillFactors } from '../../../src/daemon/reconcile/fill-factors.ts'
 import { stepsOf } from '../../../src/daemon/reconcile/tables.ts'
@@ -98,11 +102,11 @@ fills('disks of which nothing is known keep their share', () => {
 fills('it comes after everything else, and only when it is time', () => {
   const state = settled()
   const sessions = state.peers.map(({ id }) => ({ peer: id, isLive: true }))
-  const limits = { joinsMax: 8, holdBackMsMax: 0, rowsMax: 100 }
+  const limits = { joinsMax: 8, backoffMsMax: 0, rowsMax: 100 }
   const usedBytes = used([0.9, 0.2, 0.2, 0.2, 0.2, 0.2])
   const nowMs = state.time_ms
   const batch = () =>
-    nextBatch(policiesNow(state, plan(planInput(state))), topologyOf(state), stepsOf(state))
+    nextBatch(tablesWithTargets(state, plan(planInput(state))), topologyOf(state), stepsOf(state))
   const absences = absenceTimes(state, nowMs)
   const knowledge = {
     state,

@@ -2,7 +2,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { createLog } from '../../../src/common/log.ts'
 import { seededRandom } from '../../../src/common/random.ts'
-import { GossipFeed, viewOf } from '../../../src/daemon/gossip/feed.ts'
+import { GossipFeed, gossipViewOf } from '../../../src/daemon/gossip/feed.ts'
 import { type Digest, type Gossip, noGossip } from '../../../src/daemon/gossip/port.ts'
 import { PeerState } from '../../../src/daemon/peer-state.ts'
 import type { DataPort } from '../../../src/data/client.ts'
@@ -109,12 +109,12 @@ feed('what a removed peer told last is forgotten with it', async () => {
   peer.connected({ ...hello, peer_id: 1 })
   await clock.pass(1_500)
   for (const from of [2, 3])
-    peer.digested(from, { ...digests[0]!, disks: [{ ...digests[0]!.disks[0]!, id: from }] })
+    peer.recordDigest(from, { ...digests[0]!, disks: [{ ...digests[0]!.disks[0]!, id: from }] })
   state.peers = state.peers.filter(one => one.id !== 2)
   cluster.invalidate()
   peer.changed()
   await clock.pass(1_200)
-  assert.equal([...peer.digestedUse()], [[3, 10]])
+  assert.equal([...peer.remoteUsedBytes()], [[3, 10]])
   made.stop()
 })
 
@@ -123,7 +123,7 @@ feed('members are all but those that were taken out; who is none has no view', (
   state.peers[0]!.addresses.push({ role: 'gossip', address: '10.0.0.1:7441' })
   state.peers[1]!.state = 'out'
   state.peers[2]!.state = 'down'
-  const view = viewOf(state, 1)!
+  const view = gossipViewOf(state, 1)!
   assert.equal(
     view.members.map(member => [member.peer, member.addresses]),
     [
@@ -131,7 +131,7 @@ feed('members are all but those that were taken out; who is none has no view', (
       [3, []],
     ],
   )
-  assert.is(viewOf(state, 2), null)
+  assert.is(gossipViewOf(state, 2), null)
 })
 
 feed.run()

@@ -3,10 +3,9 @@ import * as assert from 'uvu/assert'
 import { loadConfig } from '../../../src/common/config.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { seededRandom } from '../../../src/common/random.ts'
-import { watchAddresses } from '../../../src/daemon/address-watch.ts'
-import { LocalUpkeep } from '../../../src/daemon/reconcile/local-maintenance.ts'
 import { PeerState } from '../../../src/daemon/peer-state.ts'
-import { addressesOf } from '../../../src/daemon/self.ts'
+import { LocalMaintenance } from '../../../src/daemon/reconcile/local-maintenance.ts'
+import { addressesOf, watchAddresses } from '../../../src/daemon/self.ts'
 import type { DataPort } from '../../../src/data/client.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { Command } from '../../../src/data/command.ts'
@@ -36,7 +35,7 @@ function thirdPeer(flags: Record<string, string>, hosts: string[]) {
   peer.joined(3)
   const config = loadConfig({ flags })
   const addresses = () => addressesOf(config, hosts)
-  const made = new LocalUpkeep({
+  const made = new LocalMaintenance({
     cluster: new ClusterPort(data, { clock, random: seededRandom(1) }),
     devices: { syncLinks: async () => undefined } as unknown as Devices,
     peer,

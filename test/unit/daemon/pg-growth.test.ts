@@ -1,8 +1,12 @@
 import { readFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { fittingPgCount, groupsTotalMax } from '../../../src/cluster/policies/pg-count.ts'
-import { planInput, policiesNow, topologyOf } from '../../../src/cluster/planning/placement-input.ts'
+import {
+  planInput,
+  tablesWithTargets,
+  topologyOf,
+} from '../../../src/cluster/planning/placement-input.ts'
+import { allowedPgCount, pgsTotalMax } from '../../../src/cluster/policies/pg-count.ts'
 import { decide } from '../../../src/daemon/reconcile/decide.ts'
 import { planGrowth } from '../../../src/daemon/reconcile/pg-growth.ts'
 import { stepsOf } from '../../../src/daemon/reconcile/tables.ts'
@@ -137,7 +141,7 @@ growth('it waits for what is not in place, of that policy alone', () => {
 growth('not beyond what the cluster state may hold', () => {
   const { state } = cluster(4)
   const other = { ...makePolicy(2, 'other'), pgs: [] }
-  state.policies.push({ ...other, pg_count: groupsTotalMax - 383 })
+  state.policies.push({ ...other, pg_count: pgsTotalMax - 383 })
   assert.equal(planGrowth(state), [])
   state.policies[1]!.pg_count--
   assert.equal(asked(state), [256])
@@ -148,25 +152,25 @@ growth(
   () => {
     const { state, policy } = cluster(40)
     const other = { ...makePolicy(2, 'other'), pgs: [] }
-    state.policies.push({ ...other, pg_count: groupsTotalMax - 2048 })
+    state.policies.push({ ...other, pg_count: pgsTotalMax - 2048 })
     assert.equal(asked(state), [1024])
     policy.pg_count = 1024
-    assert.is(fittingPgCount(state, policy, 0), 512, 'a new one')
+    assert.is(allowedPgCount(state, policy, 0), 512, 'a new one')
   },
 )
 
 growth('the bound is that of the cluster state', () => {
   const limits = new URL('../../../native/crates/meta/src/state/limits.rs', import.meta.url)
   const [, shift] = /PGS_TOTAL_MAX: usize = 1 << (\d+);/.exec(readFileSync(limits, 'utf8')) ?? []
-  assert.is(groupsTotalMax, 2 ** Number(shift))
+  assert.is(pgsTotalMax, 2 ** Number(shift))
 })
 
 growth('it comes after everything else that is to be done', () => {
   const { state } = cluster(4)
   const sessions = state.peers.map(({ id }) => ({ peer: id, isLive: true }))
-  const limits = { joinsMax: 8, rowsMax: 100, holdBackMsMax: 0 }
+  const limits = { joinsMax: 8, rowsMax: 100, backoffMsMax: 0 }
   const types = () => {
-    const now = policiesNow(state, plan(planInput(state)))
+    const now = tablesWithTargets(state, plan(planInput(state)))
     const batch = nextBatch(now, topologyOf(state), stepsOf(state))
     const nowMs = state.time_ms
     const absences = absenceTimes(state, nowMs)

@@ -53,7 +53,7 @@ function lagging(accepts: boolean) {
   const made = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
     clock,
     log: createLog('error'),
-    limits: { joinsMax: groups, holdBackMsMax: 0, rowsMax: groups },
+    limits: { joinsMax: groups, backoffMsMax: 0, rowsMax: groups },
     intervalMs: 1_000,
     usedBytes: async () => new Map(),
     storeStates: async () => new Map(),
@@ -103,7 +103,7 @@ async function growing(accepts: boolean): Promise<string[]> {
   const made = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
     clock,
     log: createLog('error'),
-    limits: { joinsMax: groups, holdBackMsMax: 0, rowsMax: groups },
+    limits: { joinsMax: groups, backoffMsMax: 0, rowsMax: groups },
     intervalMs: 1_000,
     usedBytes: async () => new Map(),
     storeStates: async () => new Map(),
@@ -138,7 +138,7 @@ function leading() {
   const made = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
     clock,
     log: createLog('error'),
-    limits: { joinsMax: 1, holdBackMsMax: 0, rowsMax: 1 },
+    limits: { joinsMax: 1, backoffMsMax: 0, rowsMax: 1 },
     intervalMs: 1_000,
     usedBytes: async () => new Map(),
     storeStates: async () => new Map(),

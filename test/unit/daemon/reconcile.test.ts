@@ -1,9 +1,9 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { unusedDisks } from '../../../src/cluster/unused-disks.ts'
 import { decide as decideFrom } from '../../../src/daemon/reconcile/decide.ts'
 import { planJoins } from '../../../src/daemon/reconcile/joins.ts'
-import { Sessions } from '../../../src/daemon/reconcile/sessions.ts'
+import { LivenessTracker } from '../../../src/daemon/reconcile/liveness.ts'
+import { unusedDisks } from '../../../src/daemon/reconcile/removals.ts'
 import type { Command } from '../../../src/data/command.ts'
 import type { SessionState } from '../../../src/data/protocol.ts'
 import { absenceTimes } from '../../helpers/absence-times.ts'
@@ -169,8 +169,9 @@ reconcile('a peer that is out goes last, never while it votes or holds a volume'
 })
 
 reconcile('a peer is away only when it stays without a session', () => {
-  const sessions = new Sessions()
-  const seen = (state: 'live' | 'gone' | 'lapsed') => sessions.look([{ peer: 2, state }])[0]!.isLive
+  const sessions = new LivenessTracker()
+  const seen = (state: 'live' | 'gone' | 'lapsed') =>
+    sessions.update([{ peer: 2, state }])[0]!.isLive
   const looks = ['lapsed', 'live', 'lapsed', 'lapsed', 'lapsed', 'live'] as const
   assert.equal(looks.map(seen), [true, true, true, false, false, true])
   assert.not(seen('gone'), 'whom the leader looked for and did not find is away at once')
@@ -182,7 +183,7 @@ reconcile('who was down is not up because a new leader has not heard of it yet',
     one.peers[1]!.state = 'down'
   })
   const views = (state: SessionState) =>
-    new Sessions().look([
+    new LivenessTracker().update([
       { peer: 1, state: 'live' },
       { peer: 2, state },
     ])

@@ -1,11 +1,10 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { placesWithout } from '../../../src/cluster/places.ts'
+import { maxReplicasWithout } from '../../../src/cluster/planning/placement-input.ts'
 import { disksThere, nothingSeen } from '../../../src/data/presence.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { parseLsblk } from '../../../src/disk/lsblk.ts'
-import { whatRemovalLoses } from '../../../src/disk/removal.ts'
-import { safeToRemove } from '../../../src/disk/safe-to-remove.ts'
+import { assessRemoval, safeToRemove } from '../../../src/disk/removal.ts'
 import { addDisk, addPeer, makePg, makePolicy, threePeers } from '../../helpers/cluster-fixture.ts'
 
 const disks = suite('disks')
@@ -63,7 +62,7 @@ disks('an answer without devices is an empty list', () => {
 })
 
 function lossOf(state: ClusterState, disk: number) {
-  return whatRemovalLoses(state, new Set([disk]), disksThere(state, nothingSeen), placesWithout)
+  return assessRemoval(state, new Set([disk]), disksThere(state, nothingSeen), maxReplicasWithout)
 }
 
 disks('what a removal loses is told before it happens', () => {
@@ -107,7 +106,7 @@ disks('a place elsewhere is one that the policy may use', () => {
     const state = withSpares(2)
     change(state)
     const { stuck } = lossOf(state, 3)
-    const check = safeToRemove(state, state.disks[2]!, new Set([1, 2, 3, 4, 5]), placesWithout)
+    const check = safeToRemove(state, state.disks[2]!, new Set([1, 2, 3, 4, 5]), maxReplicasWithout)
     assert.match(check.reasons[0]!, stuck > 0 ? 'no other disk may take' : 'drain 3 moves them')
     return stuck
   }

@@ -1,6 +1,6 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { placesWithout } from '../../../src/cluster/places.ts'
+import { maxReplicasWithout } from '../../../src/cluster/planning/placement-input.ts'
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { Disks } from '../../../src/disk/disks.ts'
@@ -18,7 +18,7 @@ function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks 
     used: () => [],
     writes: () => [],
     seen: async () => ({ self, isPeerAway: () => false, storeState }),
-    placesWithout,
+    maxReplicasWithout,
     selfId: () => self,
     listFault: () => null,
   })

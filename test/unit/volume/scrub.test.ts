@@ -80,14 +80,14 @@ scrub('shows how far each disk is, its own and as the others told', async contex
   const told = { state: 'up', sent_at_ms: 1, map_epoch: 1, load_percent: 1 } as const
   const digest = { kind: 'digest' as const, ...told, control_version: '1', data_version: '1' }
   const scrubs = [{ disk: disks[1]!.disk, order: id, done: 2 ** 29, ...line }]
-  peer.digested(2, { ...digest, disks: [], scrubs })
+  peer.recordDigest(2, { ...digest, disks: [], scrubs })
   const look = async () => (await api.call('volume.scrubbed', { params, query: { id } }))!
   const partly = await look()
   assert.equal(partly.disks[0]!.running, { done: 2 ** 28, ...line })
   assert.match(formatScrub(partly), 'on p1: under way, 256MiB of 1GiB read, 1m 30s left')
   assert.match(formatScrub(partly), 'on p2: under way, 512MiB of 1GiB read')
   assert.is(scrubProgress(partly), null, 'p3 told nothing yet')
-  peer.digested(3, { ...digest, disks: [], scrubs: [{ ...scrubs[0]!, disk: disks[2]!.disk }] })
+  peer.recordDigest(3, { ...digest, disks: [], scrubs: [{ ...scrubs[0]!, disk: disks[2]!.disk }] })
   assert.equal(scrubProgress(await look()), { done: 2 ** 28 + 2 * 2 ** 29, total: 3 * 2 ** 30 })
   data.localDisk = { scrub: { ...own, order: id + 1 } }
   assert.is((await look()).disks[0]!.running, null, 'another scrub comes first')

@@ -36,7 +36,7 @@ pub fn first_share(state: &ClusterState, disk: DiskId) -> Option<Command> {
     })
 }
 
-/// Its GiB. A DISK THAT HAS THIS ONE counts by its size to the byte (`src/cluster/weights.ts`).
+/// Its GiB. A DISK THAT HAS THIS ONE counts by its size to the byte (`src/cluster/planning/placement-input.ts`).
 fn weight_of_size(bytes: u64) -> u32 {
     (bytes >> 30).clamp(1, WEIGHT_MAX.into()) as u32
 }

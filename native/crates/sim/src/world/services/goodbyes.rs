@@ -1,4 +1,4 @@
-//! Peers that people take out for good (`src/cluster/peers.ts`, `src/daemon/reconcile/removals.ts`): their groups move
+//! Peers that people take out for good (`src/cluster/membership/peers.ts`, `src/daemon/reconcile/removals.ts`): their groups move
 //! away, their disks are let go, and they are forgotten. Whoever was removed may run on, and does no harm.
 
 use std::collections::BTreeSet;
