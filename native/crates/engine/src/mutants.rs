@@ -11,7 +11,7 @@ pub enum Mutant {
     /// Answers are counted, not members: one that was asked twice counts twice.
     DuplicateCounted,
     /// Collected answers outlive a change of the view.
-    H2AnswersOutliveEpoch,
+    H2RepliesOutliveEpoch,
     /// The joiner is left out of the collect round.
     H3JoinerLeftOut,
     /// A resync goes by stamps alone.
@@ -27,13 +27,13 @@ pub enum Mutant {
     /// The watermark of the new head is told during roll-forward.
     H8WatermarkInRollForward,
     /// A joiner goes on in the session of before its restart.
-    H9SessionOutlivesRestart,
+    H9ResyncOutlivesRestart,
     /// The source may leave while it is copied from.
     H10SourceLeaves,
     /// A session begins without the source's heads.
-    H11SessionWithoutHeads,
+    H11ResyncWithoutHeadEpochs,
     /// Copies go over live writes.
-    H12CopyAlways,
+    H12CopyOverwritesLiveWrite,
     /// Reads are confirmed by the in-sync members alone.
     H13ConfirmWithoutJoiner,
     /// A block is rolled forward under the version that it had.
@@ -55,7 +55,7 @@ pub enum Mutant {
     /// A write without room at one member is refused and left at the others.
     NoSpaceNotUndone,
     /// A write that a member refused for space is taken when it comes once more.
-    RefusedComesBack,
+    RefusedWriteAccepted,
     /// Nothing is rolled forward.
     NoRollForward,
     /// An older image of a disk is taken for the disk.
@@ -63,11 +63,11 @@ pub enum Mutant {
     /// The lease is counted from the reply.
     LeaseFromReply,
     /// A head is granted while the old one's lease still runs.
-    LeaseNotWaitedOut,
+    LeaseExpiryNotAwaited,
     /// A removal does not raise the PG's epoch.
     RemovalWithoutEpoch,
     /// A resync's source is any other member.
-    SourceByPresence,
+    SourceNotInSync,
     /// A joiner is read from.
     JoinerServesReads,
     /// A resync passes over what is absent or zero at the source.
@@ -81,15 +81,15 @@ pub enum Mutant {
     /// The watermark passes over writes in flight.
     WatermarkTooHigh,
     /// A joiner takes live writes of any session.
-    SessionUnchecked,
+    JoinEpochUnchecked,
     /// Damage is told under a view that may be old.
-    DamageOfOldView,
+    CorruptionUnderStaleView,
     /// Zeros leave no trace while somebody is away or joins.
-    TracelessAlways,
+    TombstonesSkipped,
     /// A fenced device is taken back under a later attachment of its peer.
-    FencedTakenBack,
+    FencedDeviceReattached,
     /// The head of a fenced device is not given back.
-    FencedNotGivenBack,
+    FencedHeadNotReleased,
     /// A dead session is restarted once, whatever the answer.
     JoinRestartedOnce,
     /// A leader grants leases without asking whether it still leads.
@@ -103,23 +103,23 @@ pub enum Mutant {
     /// A new lease counts before the state shows what was given away.
     GrantBeforeState,
     /// A sound voter is removed before one that lost its log.
-    SoundVoterGoesFirst,
+    HealthyVoterRemovedFirst,
     /// A deleted volume's cells are never freed.
     DeletedLayerKept,
     /// Heads of a peer's earlier process are not given back.
-    OrphansKept,
+    OrphanedHeadsKept,
     /// A block that others lost goes over the last good bytes.
-    LossGoesOverAll,
+    LostBlockOverwritesData,
     /// A recovery of the cluster skips no epochs of groups.
     EpochsNotSkipped,
     /// A recovery of the cluster skips no ids: those of volumes that the survivor never heard of are used again.
     IdsNotSkipped,
     /// After a recovery a copy counts that lacks what others have settled.
-    OlderCopyCounts,
+    StaleReplicaTrusted,
     /// A copy leaves without asking whether those that are left serve.
-    LeftUnasked,
+    EvictionWithoutProbe,
     /// A store that was made anew is written to by whoever takes it for an in-sync member.
-    AnewTakesAll,
+    ReformattedStoreAdmitted,
     /// A block's checksum is of its bytes alone.
     CrcWithoutAddress,
 }
@@ -129,7 +129,7 @@ impl Mutant {
         Self::H1AckWithoutJoiner,
         Self::AckWithoutAll,
         Self::DuplicateCounted,
-        Self::H2AnswersOutliveEpoch,
+        Self::H2RepliesOutliveEpoch,
         Self::H3JoinerLeftOut,
         Self::H4StampsOnly,
         Self::ResyncSkipsAnEpoch,
@@ -137,10 +137,10 @@ impl Mutant {
         Self::H6AcksAcrossEpochs,
         Self::H7JoinerMovesWatermark,
         Self::H8WatermarkInRollForward,
-        Self::H9SessionOutlivesRestart,
+        Self::H9ResyncOutlivesRestart,
         Self::H10SourceLeaves,
-        Self::H11SessionWithoutHeads,
-        Self::H12CopyAlways,
+        Self::H11ResyncWithoutHeadEpochs,
+        Self::H12CopyOverwritesLiveWrite,
         Self::H13ConfirmWithoutJoiner,
         Self::H14RollKeepsVersion,
         Self::H15OutAtOfJoiner,
@@ -151,39 +151,39 @@ impl Mutant {
         Self::StalePgAccepted,
         Self::StaleHeadAccepted,
         Self::NoSpaceNotUndone,
-        Self::RefusedComesBack,
+        Self::RefusedWriteAccepted,
         Self::NoRollForward,
         Self::RollbackUnnoticed,
         Self::LeaseFromReply,
-        Self::LeaseNotWaitedOut,
+        Self::LeaseExpiryNotAwaited,
         Self::RemovalWithoutEpoch,
-        Self::SourceByPresence,
+        Self::SourceNotInSync,
         Self::JoinerServesReads,
         Self::DiscardsMissed,
         Self::SameHeadEpoch,
         Self::ChecksumIgnored,
         Self::WriteErrorIgnored,
         Self::WatermarkTooHigh,
-        Self::SessionUnchecked,
-        Self::DamageOfOldView,
-        Self::TracelessAlways,
-        Self::FencedTakenBack,
-        Self::FencedNotGivenBack,
+        Self::JoinEpochUnchecked,
+        Self::CorruptionUnderStaleView,
+        Self::TombstonesSkipped,
+        Self::FencedDeviceReattached,
+        Self::FencedHeadNotReleased,
         Self::JoinRestartedOnce,
         Self::LeaseUnconfirmed,
         Self::OlderLeasesForgotten,
         Self::LostLogVotes,
         Self::GenerationUnchecked,
         Self::GrantBeforeState,
-        Self::SoundVoterGoesFirst,
+        Self::HealthyVoterRemovedFirst,
         Self::DeletedLayerKept,
-        Self::OrphansKept,
-        Self::LossGoesOverAll,
+        Self::OrphanedHeadsKept,
+        Self::LostBlockOverwritesData,
         Self::EpochsNotSkipped,
         Self::IdsNotSkipped,
-        Self::OlderCopyCounts,
-        Self::LeftUnasked,
-        Self::AnewTakesAll,
+        Self::StaleReplicaTrusted,
+        Self::EvictionWithoutProbe,
+        Self::ReformattedStoreAdmitted,
         Self::CrcWithoutAddress,
     ];
 }

@@ -181,7 +181,7 @@ fn damage_is_told_only_under_the_newest_view() {
     let mut bench = Bench::active(ReadMode::Lease);
     let asked = |bench: &mut Bench| -> Vec<u64> {
         let number = |c: HeadCommand| match c {
-            HeadCommand::RefreshView { asked, .. } => Some(asked),
+            HeadCommand::RefreshView { refresh_id, .. } => Some(refresh_id),
             _ => None,
         };
         std::mem::take(&mut bench.other).into_iter().filter_map(number).collect()
@@ -193,12 +193,12 @@ fn damage_is_told_only_under_the_newest_view() {
     }
     assert_eq!(asked(&mut bench), [1], "the joiner may be in sync by now");
     // What is told without being asked, and answers to older questions, may be older themselves.
-    bench.event(HeadEvent::Newest { view: view(2, &[A], Some(C)), asked: 0 });
+    bench.event(HeadEvent::ViewRefreshed { view: view(2, &[A], Some(C)), refresh_id: 0 });
     bench.event(HeadEvent::View(view(2, &[A], Some(C))));
     assert!(bench.done.is_empty() && bench.sent.is_empty());
     bench.later(300_000);
     assert_eq!(asked(&mut bench), [2], "an answer may be lost");
-    bench.event(HeadEvent::Newest { view: view(3, &[A, C], None), asked: 1 });
+    bench.event(HeadEvent::ViewRefreshed { view: view(3, &[A, C], None), refresh_id: 1 });
     assert_eq!(bench.sent_to(), [A]);
     bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![data(0, 1)] }));
@@ -213,7 +213,7 @@ fn damage_is_told_only_under_the_newest_view() {
     }
     bench.later(300_000);
     let last = asked(&mut bench).pop().expect("it is asked");
-    bench.event(HeadEvent::Newest { view: view(4, &[A], Some(C)), asked: last });
+    bench.event(HeadEvent::ViewRefreshed { view: view(4, &[A], Some(C)), refresh_id: last });
     bench.later(300_000);
     let eio = |op, offset| (op, Err(ClientError::BadBlock { offset }));
     assert_eq!(bench.done[1..], [eio(2, 0), eio(3, 4096)], "nobody else came in sync");

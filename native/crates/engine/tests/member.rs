@@ -256,7 +256,7 @@ fn a_joiner_that_reaches_no_source_holds_up_no_write() {
     bench.event(MemberEvent::Disconnected { disk: S });
     assert_eq!(bench.replies, [Reply::Refused(Refusal::NoSession)]);
     let failed = bench.other.pop().unwrap();
-    assert!(matches!(failed, MemberOutput::JoinFailed { reason, .. } if reason.is_lasting()));
+    assert!(matches!(failed, MemberOutput::JoinFailed { reason, .. } if reason.is_persistent()));
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn a_copy_is_a_part_from_its_first_change_until_it_counts() {
     bench.answer(Reply::JoinOpened { heads: vec![], layers: vec![], marks: vec![], more: false });
     assert!(is_part(&bench), "though nothing else is durable yet: {:?}", bench.ops);
     // Whoever leaves it so finds it so.
-    let config = MemberConfig { disk: ME, fit: true, copy_window_bytes: 4096 };
+    let config = MemberConfig { disk: ME, admit_all_pgs: true, copy_window_bytes: 4096 };
     bench.member = Member::new(config, on_disk(&bench));
     bench.ops.clear();
     // The head knows that it is in sync before this store's peer does.
@@ -27,7 +27,7 @@ fn a_copy_is_a_part_from_its_first_change_until_it_counts() {
 }
 
 fn is_part(bench: &Bench) -> bool {
-    on_disk(bench).copies(|_| PgEpoch::ZERO)[0].is_part
+    on_disk(bench).replicas(|_| PgEpoch::ZERO)[0].is_part
 }
 
 fn on_disk(bench: &Bench) -> Recovered {

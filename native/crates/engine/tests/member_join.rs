@@ -315,18 +315,18 @@ fn what_is_held_of_a_group_that_moved_away_is_dropped() {
     };
     let mut bench = Bench::new(true);
     bench.event(view(7, vec![S, ME]));
-    bench.event(MemberEvent::Left { pg: PG, epoch: PgEpoch(7) });
+    bench.event(MemberEvent::RemovedFromPg { pg: PG, epoch: PgEpoch(7) });
     bench.event(view(8, vec![S]));
-    bench.event(MemberEvent::Left { pg: PG, epoch: PgEpoch(7) });
+    bench.event(MemberEvent::RemovedFromPg { pg: PG, epoch: PgEpoch(7) });
     assert!(bench.ops.is_empty(), "{:?}", bench.ops);
-    bench.event(MemberEvent::Left { pg: PG, epoch: PgEpoch(8) });
+    bench.event(MemberEvent::RemovedFromPg { pg: PG, epoch: PgEpoch(8) });
     let StoreOp::Raise(raise) = bench.store(Ok(StoreReply::Done)) else { panic!() };
     assert_eq!(raise.pgs, [(PG, PgEpoch(8))]);
     assert!(matches!(bench.store(Ok(StoreReply::Done)), StoreOp::DropPg { pg: PG }));
     let stale = Refusal::StalePg { seen: PgEpoch(8) };
     assert_eq!(bench.refused(Request::Write(write(3, 7, Role::InSync))), stale);
     bench.event(view(9, vec![S, ME]));
-    bench.event(MemberEvent::Left { pg: PG, epoch: PgEpoch(8) });
+    bench.event(MemberEvent::RemovedFromPg { pg: PG, epoch: PgEpoch(8) });
     assert!(bench.ops.is_empty(), "{:?}", bench.ops);
 }
 
@@ -341,13 +341,13 @@ fn what_a_joiner_begins_with_comes_in_pages() {
         watermarks: vec![(V, PG, Version::new(3, 7), Version::new(3, 9))],
         ..Recovered::default()
     };
-    let config = MemberConfig { disk: S, fit: true, copy_window_bytes: 1 << 20 };
+    let config = MemberConfig { disk: S, admit_all_pgs: true, copy_window_bytes: 1 << 20 };
     let mut source = Bench::new(true);
     source.member = Member::new(config, recovered);
     let mut joiner = Bench::new(true);
     joiner.join(8, false);
     let mut pages = 0;
-    while let Some(MemberOutput::Ask { .. }) = joiner.other.first() {
+    while let Some(MemberOutput::RemoteRequest { .. }) = joiner.other.first() {
         let (request_id, request) = joiner.ask();
         source.request(request);
         source.store(Ok(StoreReply::Done));
@@ -360,7 +360,7 @@ fn what_a_joiner_begins_with_comes_in_pages() {
         };
         assert!(rows <= 16_384, "{rows}");
         pages += 1;
-        joiner.event(MemberEvent::Answer { disk: S, request_id, reply: page });
+        joiner.event(MemberEvent::RemoteReply { disk: S, request_id, reply: page });
     }
     assert_eq!(pages, 5);
     let (mut opened, mut raised) = (0, 0);

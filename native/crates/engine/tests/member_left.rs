@@ -22,7 +22,7 @@ fn a_copy_that_was_dropped_in_the_lost_history_is_filled_whole() {
     let (in_sync, members) = (others.clone(), others);
     let moved = PgView { pg: PG, epoch: PgEpoch(10), in_sync, joining: None, members };
     bench.event(MemberEvent::View(moved));
-    bench.event(MemberEvent::Left { pg: PG, epoch: PgEpoch(10) });
+    bench.event(MemberEvent::RemovedFromPg { pg: PG, epoch: PgEpoch(10) });
     assert!(matches!(bench.store(Ok(StoreReply::Done)), StoreOp::Raise(_)));
     assert!(
         matches!(bench.store(Ok(StoreReply::Done)), StoreOp::DropPg { .. }),
@@ -30,7 +30,7 @@ fn a_copy_that_was_dropped_in_the_lost_history_is_filled_whole() {
     );
 
     // `cluster recover` on S; this peer was away then, left the in-sync set, and comes back.
-    record.jump();
+    record.skip_epochs();
     record.remove(ME, None).unwrap();
     record.join(ME, record.epoch).unwrap();
     bench.event(MemberEvent::View(record.view()));
@@ -49,7 +49,9 @@ fn a_copy_that_was_dropped_in_the_lost_history_is_filled_whole() {
             continue;
         }
         match bench.other.first() {
-            Some(MemberOutput::Ask { request: Request::CopyList { since, .. }, .. }) => {
+            Some(MemberOutput::RemoteRequest {
+                request: Request::CopyList { since, .. }, ..
+            }) => {
                 copied_since = Some(*since);
                 // S holds blocks of epochs 1 to 4 only.
                 bench.answer(Reply::CopyList { entries: vec![], more: false });
@@ -70,7 +72,7 @@ fn recovered_record() -> PgRecord {
     while record.epoch < PgEpoch(4) {
         record.epoch = record.epoch.next();
     }
-    record.jump();
+    record.skip_epochs();
     record.remove(ME, None).unwrap();
     record
 }
@@ -96,7 +98,7 @@ fn a_copy_that_is_filled_whole_is_so_in_the_next_session_too() {
             };
             bench.store(Ok(reply));
         }
-        let Some(MemberOutput::Ask { request: Request::CopyList { since, .. }, .. }) =
+        let Some(MemberOutput::RemoteRequest { request: Request::CopyList { since, .. }, .. }) =
             bench.other.first()
         else {
             panic!("{:?}", bench.other)

@@ -20,7 +20,7 @@ struct Bench {
 
 impl Bench {
     fn new(in_sync: &[DiskId]) -> Self {
-        let config = MemberConfig { disk: ME, fit: true, copy_window_bytes: 1 << 20 };
+        let config = MemberConfig { disk: ME, admit_all_pgs: true, copy_window_bytes: 1 << 20 };
         let recovered = Recovered {
             heads: vec![(VolumeId(1), HeadEpoch(3))],
             pgs: vec![(PG, PgEpoch(5))],
@@ -67,7 +67,7 @@ impl Bench {
     /// The question that was sent, and to whom.
     fn asked(&mut self) -> (DiskId, u64) {
         match self.out.remove(0) {
-            MemberOutput::Ask { disk, request_id, request } => {
+            MemberOutput::RemoteRequest { disk, request_id, request } => {
                 let Request::CopyRead { pg, layer, block, blocks, .. } = request else {
                     panic!("{request:?}")
                 };
@@ -79,7 +79,7 @@ impl Bench {
     }
 
     fn answer(&mut self, (disk, request_id): (DiskId, u64), reply: Reply) {
-        self.event(MemberEvent::Answer { disk, request_id, reply });
+        self.event(MemberEvent::RemoteReply { disk, request_id, reply });
     }
 
     fn store_op(&mut self) -> (u64, StoreOp) {
@@ -114,7 +114,7 @@ fn what_another_repair_asks_for_starts_none() {
         bench.event(MemberEvent::Request { to: ReplyTo(1), request });
         let token = bench.store_op().0;
         bench.event(MemberEvent::Store { token, result: BAD });
-        let is_ask = |output: &MemberOutput| matches!(output, MemberOutput::Ask { .. });
+        let is_ask = |output: &MemberOutput| matches!(output, MemberOutput::RemoteRequest { .. });
         assert_eq!(bench.out.iter().any(is_ask), asks, "{join_at:?}");
         bench.out.retain(|output| !is_ask(output));
         // A joiner waits for what becomes of the block.

@@ -22,7 +22,7 @@ fn ask(member: &mut Member, request: Request) -> Vec<MemberOutput> {
 }
 
 fn unfit() -> Member {
-    let config = MemberConfig { disk: ME, fit: false, copy_window_bytes: 4096 };
+    let config = MemberConfig { disk: ME, admit_all_pgs: false, copy_window_bytes: 4096 };
     Member::new(config, Recovered::default())
 }
 
@@ -63,13 +63,13 @@ fn a_group_that_the_record_counts_it_in_is_served_from_that_epoch_on() {
 }
 
 /// An older image of the last disk in sync: all that it knows is durable, and old.
-fn rolled_back(worthless: Vec<PgId>) -> Member {
-    let config = MemberConfig { disk: ME, fit: false, copy_window_bytes: 4096 };
+fn rolled_back(unfit_pgs: Vec<PgId>) -> Member {
+    let config = MemberConfig { disk: ME, admit_all_pgs: false, copy_window_bytes: 4096 };
     let recovered = Recovered {
         heads: vec![(VolumeId(1), HeadEpoch(9))],
         pgs: vec![(PG, PgEpoch(4)), (OTHER, PgEpoch(4))],
         layers: vec![(VolumeId(1), LayerId(1))],
-        worthless,
+        unfit_pgs,
         ..Recovered::default()
     };
     Member::new(config, recovered)
@@ -120,10 +120,10 @@ fn an_older_image_of_the_last_copy_serves_nothing_until_the_group_goes_on_from_i
 
 #[test]
 fn a_store_that_is_found_to_have_lost_writes_while_it_serves_stops_at_once() {
-    let config = MemberConfig { disk: ME, fit: true, copy_window_bytes: 4096 };
+    let config = MemberConfig { disk: ME, admit_all_pgs: true, copy_window_bytes: 4096 };
     let mut member = Member::new(config, Recovered::default());
     assert!(!is_unfit(&ask(&mut member, install(4, Role::InSync))));
-    member.handle(MemberEvent::Worthless { pg: PG }, &mut Vec::new());
+    member.handle(MemberEvent::MarkUnfit { pg: PG }, &mut Vec::new());
     assert!(is_unfit(&ask(&mut member, install(4, Role::InSync))));
     // It is filled anew, from whoever came back.
     let join_at = PgEpoch(6);

@@ -18,7 +18,7 @@ fn survivor_of_a_recovery_is_not_taken_for_one_that_lost_writes() {
     while record.epoch < PgEpoch(4) {
         record.epoch = record.epoch.next();
     }
-    record.jump();
+    record.skip_epochs();
     record.remove(ME, None).unwrap();
     let join_at = record.join(ME, record.epoch).unwrap();
     let joining = record.view().joining.unwrap();
@@ -85,10 +85,10 @@ fn copy_one_block(bench: &mut member_bench::Bench) -> DiskId {
             continue;
         }
         match bench.other.first() {
-            Some(MemberOutput::Ask { request: Request::CopyList { .. }, .. }) => {
+            Some(MemberOutput::RemoteRequest { request: Request::CopyList { .. }, .. }) => {
                 bench.answer(Reply::CopyList { entries: vec![], more: false });
             }
-            Some(MemberOutput::Ask { request: Request::CopyRead { .. }, .. }) => {
+            Some(MemberOutput::RemoteRequest { request: Request::CopyRead { .. }, .. }) => {
                 let (version, stamp, state) = (Version::ZERO, PgEpoch::ZERO, BlockState::Absent);
                 let block = message::CopyBlock { version, stamp, state };
                 bench.answer(Reply::CopyBlocks { blocks: vec![block] });
@@ -170,10 +170,15 @@ fn a_source_that_lacks_what_is_settled_here_is_passed_over() {
         bench.answer(Reply::JoinOpened { heads, layers, marks, more: false });
         assert!(bench.ops.is_empty(), "nothing is replaced yet");
         match &bench.other[..] {
-            [MemberOutput::Ask { disk: T, request: Request::JoinOpen { .. }, .. }] => {
+            [MemberOutput::RemoteRequest { disk: T, request: Request::JoinOpen { .. }, .. }] => {
                 assert!(is_there);
             }
-            [MemberOutput::JoinFailed { reason: JoinFailure::NoWay { source: T }, .. }] => {
+            [
+                MemberOutput::JoinFailed {
+                    reason: JoinFailure::SourceUnreachable { source: T },
+                    ..
+                },
+            ] => {
                 assert!(!is_there, "it is waited for");
             }
             other => panic!("{other:?}"),

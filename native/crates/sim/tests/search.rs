@@ -104,7 +104,7 @@ fn walks_from_prepared_starts_are_clean() {
 const SHOWS_IN: &[(Mutant, u64)] = &[
     (Mutant::H3JoinerLeftOut, 14),
     (Mutant::H4StampsOnly, 56),
-    (Mutant::H11SessionWithoutHeads, 261),
+    (Mutant::H11ResyncWithoutHeadEpochs, 261),
     (Mutant::JoinerServesReads, 129),
 ];
 
@@ -113,10 +113,10 @@ const SHOWS_FROM: &[(Mutant, usize, u64)] = &[
     (Mutant::H10SourceLeaves, 6, 5),
     (Mutant::H13ConfirmWithoutJoiner, 7, 14),
     (Mutant::H7JoinerMovesWatermark, 9, 2),
-    (Mutant::H9SessionOutlivesRestart, 10, 30),
-    (Mutant::SessionUnchecked, 11, 21),
+    (Mutant::H9ResyncOutlivesRestart, 10, 30),
+    (Mutant::JoinEpochUnchecked, 11, 21),
     (Mutant::H5StampNotStored, 11, 141),
-    (Mutant::TracelessAlways, 13, 0),
+    (Mutant::TombstonesSkipped, 13, 0),
 ];
 
 #[test]

@@ -140,7 +140,7 @@ pub enum HeadEvent {
     /// A newer view of a PG. Older ones are ignored, so any source will do.
     View(PgView),
     /// Answer to `RefreshView` with this number.
-    Newest { view: PgView, asked: u64 },
+    ViewRefreshed { view: PgView, refresh_id: u64 },
     /// The session lease is valid until then (a later word replaces an earlier one; 0 = none).
     Lease { valid_until_us: u64 },
     /// `op_id` is the caller's and comes back in `Complete`.
@@ -186,7 +186,7 @@ pub enum HeadCommand {
     /// and give it back as `Newest`. Not answered, it is asked again under another number.
     RefreshView {
         pg: PgId,
-        asked: u64,
+        refresh_id: u64,
     },
     /// A copy failed its checksum; it is to be repaired from a good one.
     BadBlock {
@@ -246,7 +246,7 @@ pub struct OpTrace {
     /// The longest wait for one disk, whether it answered or was given up; 0 below a millisecond.
     pub waited_us: u64,
     pub waited_disk: DiskId,
-    pub pieces: u32,
+    pub sub_requests: u32,
     /// Times a piece was sent again (new view, reconnection, refusal, bad copy).
     pub resends: u32,
 }
@@ -261,7 +261,7 @@ pub struct HeadStatus {
     /// PGs with fewer than `min_in_sync` members in sync: their writes wait.
     pub pgs_below_min: u32,
     pub ops_in_flight: u32,
-    pub pieces_in_flight: u32,
+    pub sub_requests_in_flight: u32,
     /// Arrival of the oldest request in flight; 0 = none.
     pub oldest_arrived_us: u64,
     pub lease_valid_until_us: u64,

@@ -44,7 +44,7 @@ impl Head {
     /// found is DISCARDED WHOLE: what it left under way is refused by every target once the new
     /// epoch is installed there (H2).
     pub(super) fn start_collect(&mut self, slot: Slot) {
-        let kept = self.drop_round(slot).filter(|_| is_enabled(Mutant::H2AnswersOutliveEpoch));
+        let kept = self.drop_round(slot).filter(|_| is_enabled(Mutant::H2RepliesOutliveEpoch));
         let pg = &mut self.pgs[slot];
         pg.seqs.clear();
         pg.listed = Listed::No;
@@ -203,7 +203,8 @@ impl Head {
 
     fn end_collect(&mut self, slot: Slot) {
         let loser = self.loser_of_writes(slot);
-        let counts = |settled| is_enabled(Mutant::OlderCopyCounts) && self.is_of_before(settled);
+        let counts =
+            |settled| is_enabled(Mutant::StaleReplicaTrusted) && self.is_of_before(settled);
         if let Some((disk, settled)) = loser.filter(|(_, settled)| !counts(*settled)) {
             // The PG waits until it is taken out: its word on anything is worth nothing.
             let retry_at_us = self.now_us + self.config.timing.report_after_us;

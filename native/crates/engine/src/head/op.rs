@@ -52,7 +52,7 @@ impl Op {
     /// `holes`: those that are known to be zeros, and so many bytes of them.
     pub(super) fn expect_parts(&mut self, parts: u32, holes: &[(u32, usize)]) {
         self.open = parts - holes.len() as u32;
-        self.trace.pieces += self.open;
+        self.trace.sub_requests += self.open;
         if self.kind == OpKind::Read {
             self.parts.resize_with(parts as usize, Vec::new);
             holes

@@ -212,7 +212,7 @@ impl Head {
         }
         if matches!(piece.work, Work::Read | Work::Merge(_)) {
             let joins = self.pgs[piece.pg].view.as_ref().is_some_and(|v| v.joining.is_some());
-            if joins && !is_enabled(Mutant::DamageOfOldView) && !self.knows_newest(key) {
+            if joins && !is_enabled(Mutant::CorruptionUnderStaleView) && !self.knows_newest(key) {
                 cover!("bad block everywhere, and one joins");
                 return self.starve(key);
             }

@@ -16,7 +16,7 @@ impl Head {
             pgs_active: self.pgs.iter().filter(|pg| pg.is_active()).count() as u32,
             pgs_below_min: self.pgs.iter().filter(below).count() as u32,
             ops_in_flight: self.ops.len() as u32,
-            pieces_in_flight: self.pieces.len() as u32,
+            sub_requests_in_flight: self.pieces.len() as u32,
             oldest_arrived_us: self
                 .ops
                 .iter()

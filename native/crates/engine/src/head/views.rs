@@ -67,7 +67,7 @@ impl Head {
         pg.refresh_at_us = now;
         pg.asked += 1;
         let (pg, asked) = (pg.id, pg.asked);
-        self.out.push(HeadCommand::RefreshView { pg, asked });
+        self.out.push(HeadCommand::RefreshView { pg, refresh_id: asked });
     }
 
     /// This member says that it does not count. Where the view has no other one the PG may stand still for long,

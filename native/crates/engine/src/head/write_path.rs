@@ -296,5 +296,5 @@ impl Head {
 pub(super) fn traceless(pg: &Pg, role: Role, piece: &Piece) -> Option<Body> {
     let Work::Write(Body::Zero { blocks }) = piece.work else { return None };
     let may = pg.is_whole() || (piece.write.traceless && role == Role::InSync);
-    (may || is_enabled(Mutant::TracelessAlways)).then_some(Body::Clear { blocks })
+    (may || is_enabled(Mutant::TombstonesSkipped)).then_some(Body::Clear { blocks })
 }

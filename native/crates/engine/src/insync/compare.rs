@@ -12,32 +12,32 @@ use crate::mutants::{Mutant, is_enabled};
 
 /// What the store of one member says of the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Held {
+pub enum ReplicaState {
     /// Nothing yet.
-    Unheard,
+    Unreported,
     /// It lost writes, was made anew, or was just being filled.
-    Worthless,
+    Invalid,
     /// All that was acknowledged up to the epoch `until`; a group that was never written has `PgEpoch::ZERO` in both.
-    Whole { until: PgEpoch, newest: PgEpoch },
+    Valid { until: PgEpoch, newest: PgEpoch },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Compared {
-    Same,
+pub enum CompareOutcome {
+    Unchanged,
     Changed,
     /// Who may have the data has said nothing yet; nobody else has it.
-    Waits,
+    Pending,
 }
 
 impl PgRecord {
     /// Those in sync that lack something leave. Where all of them do, the best of the others take their place: they had
     /// joined unheard of by the survivor, or nobody has anything newer.
-    pub fn compare(&mut self, held: impl Fn(DiskId) -> Held) -> Compared {
+    pub fn compare(&mut self, held: impl Fn(DiskId) -> ReplicaState) -> CompareOutcome {
         let Some(stay) = self.best(&held) else {
             self.block();
-            return Compared::Waits;
+            return CompareOutcome::Pending;
         };
-        let waits = stay.iter().all(|disk| held(*disk) == Held::Unheard);
+        let waits = stay.iter().all(|disk| held(*disk) == ReplicaState::Unreported);
         let before = std::mem::replace(&mut self.in_sync, stay);
         let epoch = self.epoch;
         for member in &mut self.members {
@@ -54,7 +54,7 @@ impl PgRecord {
                 }
                 (false, false) => {}
             }
-            member.full |= held(member.disk) == Held::Worthless;
+            member.full |= held(member.disk) == ReplicaState::Invalid;
         }
         self.sort_in_sync();
         self.rank_stale(&held);
@@ -64,15 +64,15 @@ impl PgRecord {
             self.advance();
         }
         match (waits, is_same) {
-            (true, _) => Compared::Waits,
-            (false, true) => Compared::Same,
-            (false, false) => Compared::Changed,
+            (true, _) => CompareOutcome::Pending,
+            (false, true) => CompareOutcome::Unchanged,
+            (false, false) => CompareOutcome::Changed,
         }
     }
 
     /// Of two stale copies people go on from the one with the later `out_at`, which the survivor may have known the
     /// other way round, or not at all. IT IS ONLY EVER LOWERED: then more is copied, never less.
-    fn rank_stale(&mut self, held: &impl Fn(DiskId) -> Held) {
+    fn rank_stale(&mut self, held: &impl Fn(DiskId) -> ReplicaState) {
         let is_stale = |member: &&mut MemberRecord| {
             let joins = self.joining.is_some_and(|joining| joining.disk == member.disk);
             // One that is the last anyway, as who is distrusted, must not pull the others down to it.
@@ -80,8 +80,8 @@ impl PgRecord {
             has_rank && !joins && !self.in_sync.contains(&member.disk)
         };
         let heard = |member: &MemberRecord| match held(member.disk) {
-            Held::Whole { until, .. } => Some(until),
-            Held::Unheard | Held::Worthless => None,
+            ReplicaState::Valid { until, .. } => Some(until),
+            ReplicaState::Unreported | ReplicaState::Invalid => None,
         };
         let stale = self.members.iter_mut().filter(is_stale);
         let mut stale: Vec<_> = stale.filter_map(|member| Some((heard(member)?, member))).collect();
@@ -105,12 +105,14 @@ impl PgRecord {
     }
 
     /// `None`: nobody has the data, and nobody is left who may.
-    fn best(&self, held: &impl Fn(DiskId) -> Held) -> Option<Vec<DiskId>> {
-        if is_enabled(Mutant::OlderCopyCounts) {
+    fn best(&self, held: &impl Fn(DiskId) -> ReplicaState) -> Option<Vec<DiskId>> {
+        if is_enabled(Mutant::StaleReplicaTrusted) {
             return Some(self.in_sync.clone());
         }
         let whole = |member: &MemberRecord| match held(member.disk) {
-            Held::Whole { until, newest } if self.counts(member, until) => Some((until, newest)),
+            ReplicaState::Valid { until, newest } if self.counts(member, until) => {
+                Some((until, newest))
+            }
             _ => None,
         };
         let newest = self.members.iter().filter_map(whole).map(|(_, newest)| newest).max();
@@ -123,7 +125,8 @@ impl PgRecord {
         if !counted.is_empty() {
             return Some(counted);
         }
-        let unheard = self.in_sync.iter().copied().filter(|disk| held(*disk) == Held::Unheard);
+        let unheard =
+            self.in_sync.iter().copied().filter(|disk| held(*disk) == ReplicaState::Unreported);
         let unheard: Vec<DiskId> = unheard.collect();
         let is_served = self.members.iter().any(|m| of_survivor(&m.disk) && whole(m).is_some());
         match (is_served || unheard.is_empty(), complete.is_empty()) {

@@ -35,7 +35,7 @@ pub struct Evidence<'a> {
     /// The owner did not renew its lease when it should have, or its own connection to the leader ended.
     pub is_overdue: bool,
     /// The store itself said that it is fenced or unfit.
-    pub store_out: bool,
+    pub store_failed: bool,
     pub reports: &'a [Report],
     /// Reports older than this are worth nothing.
     pub report_age_ms_max: u64,
@@ -68,7 +68,7 @@ pub enum Verdict {
     BlameReporter(PeerId),
     /// Writes wait for a disk that the leader reaches. IT MAY BE THE LOAD: it is out only where, and as
     /// long as, the others can do without it.
-    Spare,
+    RemoveIfRedundant,
 }
 
 /// Independent reporters that prove a loss: distinct peers, neither of them the owner.
@@ -82,11 +82,11 @@ const CUT_OFF_MS: u64 = 10_000;
 
 /// Removal is safe whoever asks for it (an in-sync set only shrinks to holders of every
 /// acknowledged write); this decides whether it is *wise*.
-pub fn judge(evidence: &Evidence<'_>) -> Verdict {
+pub fn decide_removal(evidence: &Evidence<'_>) -> Verdict {
     if evidence.session_lapsed {
         return Verdict::Remove(RemovalReason::SessionLapsed);
     }
-    if evidence.store_out {
+    if evidence.store_failed {
         return Verdict::Remove(RemovalReason::StoreOut);
     }
     let reporters = distinct_reporters(evidence, |_| true);
@@ -113,14 +113,14 @@ pub fn judge(evidence: &Evidence<'_>) -> Verdict {
         {
             Verdict::Remove(RemovalReason::LeaderProbe)
         }
-        Probe::Reached if evidence.reported_for_ms >= patience_ms => Verdict::Spare,
+        Probe::Reached if evidence.reported_for_ms >= patience_ms => Verdict::RemoveIfRedundant,
         Probe::Reached if !are_several => Verdict::BlameReporter(first),
         Probe::Reached | Probe::Failed | Probe::Refused | Probe::Unknown => Verdict::Wait,
     }
 }
 
 /// The peer that alone, and for long, has no way to a disk which the leader reaches.
-pub fn cut_off(evidence: &Evidence<'_>) -> Option<PeerId> {
+pub fn isolated_reporter(evidence: &Evidence<'_>) -> Option<PeerId> {
     let lasts = evidence.probe == Probe::Reached && evidence.reported_for_ms >= CUT_OFF_MS;
     match distinct_reporters(evidence, |report| !report.is_connected)[..] {
         [peer] if lasts => Some(peer),

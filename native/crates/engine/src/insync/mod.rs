@@ -7,8 +7,10 @@ mod compare;
 mod judge;
 mod record;
 
-pub use compare::{Compared, Held};
-pub use judge::{Evidence, Probe, RemovalReason, Report, Verdict, cut_off, judge};
+pub use compare::{CompareOutcome, ReplicaState};
+pub use judge::{
+    Evidence, Probe, RemovalReason, Report, Verdict, decide_removal, isolated_reporter,
+};
 pub use record::{InsyncError, JoiningRecord, MemberRecord, PgRecord, RECOVERY_JUMP};
 
 #[cfg(test)]

@@ -89,7 +89,7 @@ impl PgRecord {
 
     /// Of a cluster that was recovered so often, less one: beyond the epochs that lost voters may have given out
     /// for a group of this name, of which the survivor never heard.
-    pub fn beginning(pg: PgId, members: &[DiskId], incarnation: u32) -> Self {
+    pub fn for_incarnation(pg: PgId, members: &[DiskId], incarnation: u32) -> Self {
         let jumps = incarnation.saturating_sub(1).checked_mul(RECOVERY_JUMP);
         let epoch = PgEpoch(jumps.and_then(|e| e.checked_add(1)).expect("epochs exhausted"));
         Self { epoch, last_full: epoch, ..Self::new(pg, members) }
@@ -123,7 +123,7 @@ impl PgRecord {
     }
 
     /// A member whose data counts, as far as it goes.
-    pub fn is_whole(&self, disk: DiskId) -> bool {
+    pub fn has_valid_data(&self, disk: DiskId) -> bool {
         self.member(disk).is_some_and(|member| !member.full)
     }
 
@@ -180,8 +180,7 @@ impl PgRecord {
         if self.joining != Some(JoiningRecord { disk, join_at }) {
             return Err(InsyncError::NoSession);
         }
-        let any_source =
-            is_enabled(Mutant::H10SourceLeaves) || is_enabled(Mutant::SourceByPresence);
+        let any_source = is_enabled(Mutant::H10SourceLeaves) || is_enabled(Mutant::SourceNotInSync);
         let source_left = !self.is_in_sync(source) && !any_source;
         if source_left || self.member(source).is_none_or(|m| m.full) {
             return Err(InsyncError::BadSource);
@@ -294,7 +293,7 @@ impl PgRecord {
     /// Members in sync may have gone on without the survivor, and do so until they hear of this: WHAT
     /// THEY TOOK BEYOND THE EPOCH KNOWN HERE IS OF ANOTHER HISTORY, and its stamps look old beside
     /// those that come now. So, once out, they are brought up to date from this epoch on (rule 21).
-    pub fn jump(&mut self) {
+    pub fn skip_epochs(&mut self) {
         let epoch = self.epoch;
         for member in self.members.iter_mut().filter(|m| self.in_sync.contains(&m.disk)) {
             member.out_at = member.sure_until(epoch);
@@ -332,7 +331,7 @@ impl PgRecord {
 
     /// Whether a tombstone with this stamp may go (rule 31; that it is settled is for the store to
     /// know): some epoch ≥ `stamp` had every member in sync.
-    pub fn tombstone_may_go(&self, stamp: PgEpoch) -> bool {
+    pub fn can_drop_tombstone(&self, stamp: PgEpoch) -> bool {
         self.last_full >= stamp
     }
 

@@ -76,7 +76,7 @@ fn who_leaves_after_a_recovery_is_sure_only_of_what_was_before_it() {
     let mut pg = record();
     pg.remove(B, None).unwrap();
     let known = pg.epoch;
-    pg.jump();
+    pg.skip_epochs();
     assert!(pg.epoch.0 > known.0 + 1_000 && pg.in_sync == [A, C]);
     pg.remove(A, None).unwrap();
     assert_eq!(pg.member(A).unwrap().out_at, known);
@@ -95,8 +95,8 @@ fn who_leaves_after_a_recovery_is_sure_only_of_what_was_before_it() {
 #[test]
 fn a_second_recovery_does_not_hide_the_first() {
     let mut pg = record();
-    pg.jump();
-    pg.jump();
+    pg.skip_epochs();
+    pg.skip_epochs();
     pg.remove(A, None).unwrap();
     assert_eq!(pg.member(A).unwrap().out_at, PgEpoch(1));
 }
@@ -135,7 +135,7 @@ fn new_member_list_keeps_a_holder() {
     pg.set_members(&[B, d, A], pg.epoch).unwrap();
     assert_eq!(pg.in_sync, [B, A]);
     assert!(pg.member(d).unwrap().full);
-    assert!(!pg.tombstone_may_go(PgEpoch(2)));
+    assert!(!pg.can_drop_tombstone(PgEpoch(2)));
     pg.set_members(&[B, d, A, C], pg.epoch).unwrap();
     assert!(pg.member(C).unwrap().full, "it left the list: what it holds is forgotten");
 }
@@ -146,7 +146,7 @@ fn evidence(reports: &[Report]) -> Evidence<'_> {
         owner: PeerId(1),
         session_lapsed: false,
         is_overdue: false,
-        store_out: false,
+        store_failed: false,
         reports,
         report_age_ms_max: 1000,
         reported_for_ms: 500,
@@ -169,41 +169,44 @@ fn silent(peer: u64, at: u64) -> Report {
 #[test]
 fn one_reporter_proves_nothing() {
     let one = [report(2, 4500), report(2, 4900), report(1, 4900), report(3, 3000)];
-    assert_eq!(judge(&evidence(&one)), Verdict::Wait);
+    assert_eq!(decide_removal(&evidence(&one)), Verdict::Wait);
     let reached = Evidence { probe: Probe::Reached, ..evidence(&one) };
-    assert_eq!(judge(&reached), Verdict::BlameReporter(PeerId(2)));
+    assert_eq!(decide_removal(&reached), Verdict::BlameReporter(PeerId(2)));
     let two = [report(2, 4500), report(3, 4900)];
-    assert_eq!(judge(&evidence(&two)), Verdict::Remove(RemovalReason::IndependentReports));
-    assert_eq!(judge(&evidence(&[])), Verdict::Wait);
+    assert_eq!(decide_removal(&evidence(&two)), Verdict::Remove(RemovalReason::IndependentReports));
+    assert_eq!(decide_removal(&evidence(&[])), Verdict::Wait);
 }
 
 #[test]
 fn the_leaders_probe_is_a_second_witness_or_all_that_there_is() {
     let one = [report(2, 4500)];
     let big = Evidence { probe: Probe::Failed, ..evidence(&one) };
-    assert_eq!(judge(&big), Verdict::Wait);
+    assert_eq!(decide_removal(&big), Verdict::Wait);
     let tiny = Evidence { possible_reporters: 2, ..big };
-    assert_eq!(judge(&tiny), Verdict::Remove(RemovalReason::LeaderProbe));
+    assert_eq!(decide_removal(&tiny), Verdict::Remove(RemovalReason::LeaderProbe));
     let others = Evidence { prober: Some(PeerId(3)), ..big };
-    assert_eq!(judge(&others), Verdict::Remove(RemovalReason::LeaderProbe));
+    assert_eq!(decide_removal(&others), Verdict::Remove(RemovalReason::LeaderProbe));
     let refused = Evidence { probe: Probe::Refused, ..big };
-    assert_eq!(judge(&refused), Verdict::Wait, "it may be refused here alone");
+    assert_eq!(decide_removal(&refused), Verdict::Wait, "it may be refused here alone");
     let overdue = Evidence { is_overdue: true, ..refused };
-    assert_eq!(judge(&overdue), Verdict::Remove(RemovalReason::LeaderProbe));
-    assert_eq!(judge(&Evidence { probe: Probe::Failed, ..overdue }), Verdict::Wait);
+    assert_eq!(decide_removal(&overdue), Verdict::Remove(RemovalReason::LeaderProbe));
+    assert_eq!(decide_removal(&Evidence { probe: Probe::Failed, ..overdue }), Verdict::Wait);
     let lapsed = Evidence { session_lapsed: true, ..evidence(&[]) };
-    assert_eq!(judge(&lapsed), Verdict::Remove(RemovalReason::SessionLapsed));
+    assert_eq!(decide_removal(&lapsed), Verdict::Remove(RemovalReason::SessionLapsed));
 }
 
 #[test]
 fn silence_under_load_is_no_loss_while_the_leader_reaches_the_disk() {
     for two in [[silent(2, 4500), silent(3, 4900)], [report(2, 4500), silent(3, 4900)]] {
         let unknown = evidence(&two);
-        assert_eq!(judge(&unknown), Verdict::Wait, "the leader looks for itself");
+        assert_eq!(decide_removal(&unknown), Verdict::Wait, "the leader looks for itself");
         let reached = Evidence { probe: Probe::Reached, ..unknown };
-        assert_eq!(judge(&reached), Verdict::Wait, "it may be over at once");
-        assert_eq!(judge(&Evidence { reported_for_ms: 1_500, ..reached }), Verdict::Spare);
-        let failed = judge(&Evidence { probe: Probe::Failed, ..unknown });
+        assert_eq!(decide_removal(&reached), Verdict::Wait, "it may be over at once");
+        assert_eq!(
+            decide_removal(&Evidence { reported_for_ms: 1_500, ..reached }),
+            Verdict::RemoveIfRedundant
+        );
+        let failed = decide_removal(&Evidence { probe: Probe::Failed, ..unknown });
         assert_eq!(failed, Verdict::Remove(RemovalReason::LeaderProbe), "also as one of the two");
     }
 }
@@ -213,9 +216,9 @@ fn one_who_waits_on_a_connection_is_given_in_to() {
     let one = [silent(2, 4900)];
     let after =
         |reported_for_ms| Evidence { probe: Probe::Reached, reported_for_ms, ..evidence(&one) };
-    assert_eq!(judge(&after(14_999)), Verdict::BlameReporter(PeerId(2)));
-    assert_eq!(judge(&after(15_000)), Verdict::Spare);
-    assert_eq!(cut_off(&after(15_000)), None);
+    assert_eq!(decide_removal(&after(14_999)), Verdict::BlameReporter(PeerId(2)));
+    assert_eq!(decide_removal(&after(15_000)), Verdict::RemoveIfRedundant);
+    assert_eq!(isolated_reporter(&after(15_000)), None);
 }
 
 #[test]
@@ -223,10 +226,16 @@ fn one_without_a_way_costs_nobody_else_a_copy() {
     let one = [report(2, 4900)];
     let after =
         |reported_for_ms| Evidence { probe: Probe::Reached, reported_for_ms, ..evidence(&one) };
-    assert_eq!(judge(&after(3_600_000)), Verdict::BlameReporter(PeerId(2)));
-    assert_eq!((cut_off(&after(9_999)), cut_off(&after(10_000))), (None, Some(PeerId(2))));
-    assert_eq!(cut_off(&Evidence { probe: Probe::Failed, ..after(10_000) }), None);
-    assert_eq!(judge(&Evidence { serves_others: false, ..after(1_500) }), Verdict::Spare);
+    assert_eq!(decide_removal(&after(3_600_000)), Verdict::BlameReporter(PeerId(2)));
+    assert_eq!(
+        (isolated_reporter(&after(9_999)), isolated_reporter(&after(10_000))),
+        (None, Some(PeerId(2)))
+    );
+    assert_eq!(isolated_reporter(&Evidence { probe: Probe::Failed, ..after(10_000) }), None);
+    assert_eq!(
+        decide_removal(&Evidence { serves_others: false, ..after(1_500) }),
+        Verdict::RemoveIfRedundant
+    );
 }
 
 #[test]
@@ -234,7 +243,7 @@ fn who_was_filled_from_one_that_may_be_behind_may_be_so_too() {
     let mut pg = record();
     pg.remove(C, None).unwrap();
     let known = pg.epoch;
-    pg.jump();
+    pg.skip_epochs();
     let session = pg.join(C, pg.epoch).unwrap();
     pg.mark_in_sync(C, session, B).unwrap();
     pg.remove(C, None).unwrap();
@@ -242,18 +251,18 @@ fn who_was_filled_from_one_that_may_be_behind_may_be_so_too() {
 }
 
 /// As stores tell it after a recovery; `None`: nothing yet.
-fn compare(pg: &mut PgRecord, told: [Option<Held>; 3]) -> Compared {
-    pg.compare(|disk| told[disk.0 as usize - 1].unwrap_or(Held::Unheard))
+fn compare(pg: &mut PgRecord, told: [Option<ReplicaState>; 3]) -> CompareOutcome {
+    pg.compare(|disk| told[disk.0 as usize - 1].unwrap_or(ReplicaState::Unreported))
 }
 
-fn whole(until: u32, newest: u32) -> Option<Held> {
-    Some(Held::Whole { until: PgEpoch(until), newest: PgEpoch(newest) })
+fn whole(until: u32, newest: u32) -> Option<ReplicaState> {
+    Some(ReplicaState::Valid { until: PgEpoch(until), newest: PgEpoch(newest) })
 }
 
 /// Known at epoch 1 with all three in sync.
 fn recovered() -> PgRecord {
     let mut pg = record();
-    pg.jump();
+    pg.skip_epochs();
     pg
 }
 
@@ -274,7 +283,7 @@ fn a_distrusted_copy_stays_behind_a_sound_one_whatever_it_says() {
     let mut pg = record();
     pg.remove(B, None).unwrap();
     pg.distrust(B).unwrap();
-    pg.jump();
+    pg.skip_epochs();
     compare(&mut pg, [whole(9, 9), whole(8, 8), whole(3, 3)]);
     assert!(!pg.is_in_sync(C) && pg.member(C).unwrap().out_at > pg.member(B).unwrap().out_at);
 }
@@ -284,13 +293,16 @@ fn who_lacks_what_others_wrote_since_the_survivors_word_leaves() {
     let mut pg = recovered();
     let before = pg.epoch;
     // C left at epoch 2, and something was written after that. A took part in nothing since, and B has an older stamp.
-    assert_eq!(compare(&mut pg, [whole(3, 3), whole(4, 1), whole(1, 1)]), Compared::Changed);
+    assert_eq!(compare(&mut pg, [whole(3, 3), whole(4, 1), whole(1, 1)]), CompareOutcome::Changed);
     assert_eq!((&pg.in_sync[..], pg.epoch), (&[A, B][..], before.next()));
     let left = *pg.member(C).unwrap();
     assert!(!left.full && left.out_at == PgEpoch(1), "brought up to date from there on");
 
     let mut pg = recovered();
-    assert_eq!(compare(&mut pg, [whole(3, 1), whole(1, 1), whole(2, 1)]), Compared::Same);
+    assert_eq!(
+        compare(&mut pg, [whole(3, 1), whole(1, 1), whole(2, 1)]),
+        CompareOutcome::Unchanged
+    );
     assert_eq!((pg.in_sync.len(), pg.epoch), (3, before), "epochs alone tell nothing");
     pg.remove(C, None).unwrap();
     assert_eq!(pg.member(C).unwrap().out_at, before, "they were compared");
@@ -299,12 +311,12 @@ fn who_lacks_what_others_wrote_since_the_survivors_word_leaves() {
 #[test]
 fn who_is_empty_or_half_filled_counts_for_nothing() {
     let mut pg = recovered();
-    let told = [Some(Held::Worthless), whole(1, 1), whole(0, 0)];
-    assert_eq!(compare(&mut pg, told), Compared::Changed);
+    let told = [Some(ReplicaState::Invalid), whole(1, 1), whole(0, 0)];
+    assert_eq!(compare(&mut pg, told), CompareOutcome::Changed);
     assert_eq!(pg.in_sync, [B]);
     assert!(pg.member(A).unwrap().full && !pg.member(C).unwrap().full);
     // Nobody ever wrote there.
-    assert_eq!(compare(&mut recovered(), [whole(0, 0); 3]), Compared::Same);
+    assert_eq!(compare(&mut recovered(), [whole(0, 0); 3]), CompareOutcome::Unchanged);
 }
 
 #[test]
@@ -313,32 +325,35 @@ fn the_best_copy_counts_also_where_the_survivor_had_not_heard_of_it() {
     pg.set_members(&[A, B], pg.epoch).unwrap();
     pg.set_members(&[A, B, C], pg.epoch).unwrap();
     assert!(pg.member(C).unwrap().full, "a new member");
-    pg.jump();
+    pg.skip_epochs();
     // It was filled at epoch 4 and 5, and the others left.
-    assert_eq!(compare(&mut pg, [whole(3, 3), whole(4, 3), whole(6, 6)]), Compared::Changed);
+    assert_eq!(compare(&mut pg, [whole(3, 3), whole(4, 3), whole(6, 6)]), CompareOutcome::Changed);
     assert_eq!(pg.in_sync, [C]);
-    assert!(pg.is_whole(C) && pg.is_whole(A));
+    assert!(pg.has_valid_data(C) && pg.has_valid_data(A));
 }
 
 #[test]
 fn who_may_have_all_is_waited_for_where_nobody_else_has_anything() {
     let mut pg = recovered();
     pg.remove(C, None).unwrap();
-    let told = [None, Some(Held::Worthless), whole(1, 1)];
-    assert_eq!(compare(&mut pg, told), Compared::Waits);
+    let told = [None, Some(ReplicaState::Invalid), whole(1, 1)];
+    assert_eq!(compare(&mut pg, told), CompareOutcome::Pending);
     assert_eq!(pg.in_sync, [A], "C is older than whatever A has");
-    assert_eq!(compare(&mut pg, [whole(2, 2), told[1], told[2]]), Compared::Same);
+    assert_eq!(compare(&mut pg, [whole(2, 2), told[1], told[2]]), CompareOutcome::Unchanged);
     assert_eq!(pg.in_sync, [A]);
     // Where one is there that has the data, nobody waits.
-    assert_eq!(compare(&mut recovered(), [None, whole(1, 1), None]), Compared::Changed);
+    assert_eq!(compare(&mut recovered(), [None, whole(1, 1), None]), CompareOutcome::Changed);
 }
 
 #[test]
 fn one_that_lost_writes_before_the_survivors_word_does_not_count_again() {
     let mut pg = record();
     pg.mark_full(A).unwrap();
-    pg.jump();
-    assert_eq!(compare(&mut pg, [whole(1, 1), whole(0, 0), whole(0, 0)]), Compared::Same);
+    pg.skip_epochs();
+    assert_eq!(
+        compare(&mut pg, [whole(1, 1), whole(0, 0), whole(0, 0)]),
+        CompareOutcome::Unchanged
+    );
     assert_eq!(pg.in_sync, [B, C]);
 }
 
@@ -347,10 +362,10 @@ fn nothing_is_read_from_a_copy_that_is_empty_and_alone() {
     let mut pg = recovered();
     pg.remove(B, None).unwrap();
     pg.remove(C, None).unwrap();
-    let mut told = [Some(Held::Worthless), None, None];
-    assert_eq!(compare(&mut pg, told), Compared::Waits);
-    assert!(pg.in_sync == [A] && !pg.is_whole(A), "the group blocks");
+    let mut told = [Some(ReplicaState::Invalid), None, None];
+    assert_eq!(compare(&mut pg, told), CompareOutcome::Pending);
+    assert!(pg.in_sync == [A] && !pg.has_valid_data(A), "the group blocks");
     told[1] = whole(1, 1);
-    assert_eq!(compare(&mut pg, told), Compared::Changed);
-    assert!(pg.in_sync == [B] && pg.is_whole(B) && !pg.is_whole(A));
+    assert_eq!(compare(&mut pg, told), CompareOutcome::Changed);
+    assert!(pg.in_sync == [B] && pg.has_valid_data(B) && !pg.has_valid_data(A));
 }

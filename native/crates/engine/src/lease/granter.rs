@@ -66,8 +66,8 @@ impl Granter {
     }
 
     /// Whether no lease of this peer can be valid any more.
-    pub fn is_over(&self, peer: PeerId, now_ms: u64) -> bool {
-        self.over_at_ms(peer) <= now_ms
+    pub fn is_expired(&self, peer: PeerId, now_ms: u64) -> bool {
+        self.expires_at_ms(peer) <= now_ms
     }
 
     /// Of what this granter gave; 0 where it gave nothing.
@@ -76,7 +76,7 @@ impl Granter {
     }
 
     /// From when on no lease of this peer can be valid.
-    pub fn over_at_ms(&self, peer: PeerId) -> u64 {
+    pub fn expires_at_ms(&self, peer: PeerId) -> u64 {
         let own = self.expiry_ms.get(&peer).copied();
         let inherited = if self.settled.contains(&peer) { 0 } else { self.inherited_until_ms };
         // A lease granted here outlives whatever was granted before it.
@@ -86,7 +86,7 @@ impl Granter {
     /// Peers that hold a lease which is over now; they are reported once.
     pub fn expire(&mut self, now_ms: u64) -> Vec<PeerId> {
         let over: Vec<PeerId> =
-            self.expiry_ms.keys().copied().filter(|p| self.is_over(*p, now_ms)).collect();
+            self.expiry_ms.keys().copied().filter(|p| self.is_expired(*p, now_ms)).collect();
         for peer in &over {
             self.expiry_ms.remove(peer);
         }

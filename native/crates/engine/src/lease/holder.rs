@@ -15,7 +15,7 @@ impl Holder {
 
     /// A grant arrived. `sent_ms` is when the request that it answers was about to be sent.
     /// Grants may arrive late or out of order: the lease never gets shorter by one.
-    pub fn granted(&mut self, sent_ms: u64, duration_ms: u64) {
+    pub fn record_grant(&mut self, sent_ms: u64, duration_ms: u64) {
         if !self.is_valid(sent_ms) {
             self.since_ms = sent_ms;
         }

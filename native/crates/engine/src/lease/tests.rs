@@ -17,10 +17,10 @@ fn holder_stops_before_granter_moves_on_under_worst_drift() {
             let fast = |real_us: u64| real_us * 105 / 100_000;
             let sent = 10_000_000;
             granter.grant(P, fast(sent + delay_us));
-            holder.granted(slow(sent), duration_ms);
+            holder.record_grant(slow(sent), duration_ms);
             for step in 0..4000u64 {
                 let real = sent + step * duration_ms;
-                let both = holder.is_valid(slow(real)) && granter.is_over(P, fast(real));
+                let both = holder.is_valid(slow(real)) && granter.is_expired(P, fast(real));
                 assert!(!both, "two holders: duration {duration_ms} step {step}");
             }
         }
@@ -30,12 +30,12 @@ fn holder_stops_before_granter_moves_on_under_worst_drift() {
 #[test]
 fn new_granter_waits_out_what_it_did_not_grant() {
     let mut granter = Granter::new(1000, 4000);
-    assert!(!granter.is_over(P, 1000 + 4000));
-    assert!(granter.is_over(P, 1000 + granter_wait_ms(4000)));
+    assert!(!granter.is_expired(P, 1000 + 4000));
+    assert!(granter.is_expired(P, 1000 + granter_wait_ms(4000)));
     granter.release(P);
-    assert!(granter.is_over(P, 1001));
+    assert!(granter.is_expired(P, 1001));
     granter.grant(P, 2000);
-    assert!(!granter.is_over(P, 6000));
+    assert!(!granter.is_expired(P, 6000));
     assert_eq!(granter.expire(2000 + granter_wait_ms(4000)), [P]);
     assert!(granter.expire(u64::MAX).is_empty());
 }
@@ -43,8 +43,8 @@ fn new_granter_waits_out_what_it_did_not_grant() {
 #[test]
 fn late_grant_does_not_shorten() {
     let mut holder = Holder::new();
-    holder.granted(500, 1000);
-    holder.granted(100, 1000);
+    holder.record_grant(500, 1000);
+    holder.record_grant(100, 1000);
     assert!(holder.is_valid(1499));
     assert!(!holder.is_valid(1500));
     holder.end();
@@ -55,10 +55,10 @@ fn late_grant_does_not_shorten() {
 fn how_long_there_was_always_a_lease_is_known_shortly_after_its_end() {
     let mut holder = Holder::new();
     assert_eq!(holder.held_since_ms(0, 0), None);
-    holder.granted(500, 1_000);
-    holder.granted(1_400, 1_000);
+    holder.record_grant(500, 1_000);
+    holder.record_grant(1_400, 1_000);
     assert_eq!(holder.held_since_ms(2_899, 500), Some(500));
     assert_eq!(holder.held_since_ms(2_900, 500), None);
-    holder.granted(2_400, 1_000);
+    holder.record_grant(2_400, 1_000);
     assert_eq!(holder.held_since_ms(2_500, 500), Some(2_400));
 }

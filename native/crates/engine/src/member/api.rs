@@ -21,7 +21,7 @@ pub struct Recovered {
     pub deleted_layers: Vec<(VolumeId, LayerId)>,
     /// PGs in which the cluster record marks this disk `full`: nothing of them is served before a `full`
     /// join of the PG began, or `Admit` said that the PG goes on from what is here.
-    pub worthless: Vec<PgId>,
+    pub unfit_pgs: Vec<PgId>,
 }
 
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub struct MemberConfig {
     /// still take it for an in-sync member (rule 30). What a store holds durably of a PG does not tell that
     /// it is worth something: `Recovered::worthless` names those where it is not. True only where nothing is
     /// ever made anew.
-    pub fit: bool,
+    pub admit_all_pgs: bool,
     /// Most bytes of a resync asked for and not yet stored, per PG.
     pub copy_window_bytes: u32,
 }
@@ -52,7 +52,7 @@ pub enum MemberEvent {
     /// names this disk as the joiner starts the session; one that does not ends it.
     View(PgView),
     /// Answer to `Ask`.
-    Answer {
+    RemoteReply {
         disk: DiskId,
         request_id: u64,
         reply: Reply,
@@ -70,7 +70,7 @@ pub enum MemberEvent {
         layer: LayerId,
     },
     /// The view of this epoch leaves this disk out, and has for a while: what it holds of the group may go.
-    Left {
+    RemovedFromPg {
         pg: PgId,
         epoch: PgEpoch,
     },
@@ -97,7 +97,7 @@ pub enum MemberEvent {
     },
     /// The cluster record counts this disk as the last in sync, and says that it lost writes: the PG
     /// blocks, until a `full` join or `Admit` (rule 30).
-    Worthless {
+    MarkUnfit {
         pg: PgId,
     },
     /// The store reported that it cannot go on (or was found unfit): refuse everything.
@@ -111,7 +111,7 @@ pub enum MemberOutput {
     /// Answer a request. Everything it promises is durable.
     Reply { to: ReplyTo, reply: Reply },
     /// As the joiner: ask another disk's member.
-    Ask { disk: DiskId, request_id: u64, request: Request },
+    RemoteRequest { disk: DiskId, request_id: u64, request: Request },
     /// All is copied: ask the cluster to mark this disk in sync (rule 26). Said once; the caller
     /// asks until a newer view of the PG shows that it was heard.
     JoinDone { pg: PgId, join_at: PgEpoch, source: DiskId },
@@ -150,7 +150,7 @@ pub enum JoinFailure {
         refusal: Refusal,
     },
     /// The only source is out of reach, and live writes wait already.
-    NoWay {
+    SourceUnreachable {
         source: DiskId,
     },
     Store(StoreError),
@@ -158,8 +158,8 @@ pub enum JoinFailure {
 
 impl JoinFailure {
     /// To begin anew at once would not help: the session is given up, so that heads write without this member.
-    pub fn is_lasting(&self) -> bool {
-        matches!(self, Self::NoWay { .. } | Self::Store(StoreError::NoSpace))
+    pub fn is_persistent(&self) -> bool {
+        matches!(self, Self::SourceUnreachable { .. } | Self::Store(StoreError::NoSpace))
     }
 }
 

@@ -129,7 +129,8 @@ impl Member {
             let wanted = run.mask & (1 << (block % GROUP_BLOCKS)) != 0;
             // WRITTEN LIVE UNDER THIS SESSION WINS: a later write of the block is on its way here
             // too, for every head's view names this joiner, so no copy can be the newer one.
-            let live = session.is_live(run.layer, block) && !is_enabled(Mutant::H12CopyAlways);
+            let live = session.is_live(run.layer, block)
+                && !is_enabled(Mutant::H12CopyOverwritesLiveWrite);
             if wanted && live {
                 cover!("copy passed over a live write");
                 session.await_live();

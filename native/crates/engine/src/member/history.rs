@@ -66,7 +66,7 @@ impl Member {
 
 impl Recovered {
     /// Every PG of which the store holds a copy. `newest`: the newest stamp of a block there.
-    pub fn copies(&self, newest: impl Fn(PgId) -> PgEpoch) -> Vec<HeldCopy> {
+    pub fn replicas(&self, newest: impl Fn(PgId) -> PgEpoch) -> Vec<HeldCopy> {
         let own = self.watermarks.iter().filter(|(volume, ..)| *volume == OF_PG);
         let histories: BTreeMap<PgId, History> =
             own.map(|(_, pg, watermark, newest)| (*pg, history(*watermark, *newest))).collect();

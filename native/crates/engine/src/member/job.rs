@@ -275,7 +275,7 @@ impl Member {
             matches!(job, Job::Write { volume: v, pg: p, version: n, stamp: s, .. }
                 if (*v, *p, *n, *s) == (volume, pg, version, stamp))
         };
-        self.jobs.iter().any(|(_, job)| same(job)) && !is_enabled(Mutant::RefusedComesBack)
+        self.jobs.iter().any(|(_, job)| same(job)) && !is_enabled(Mutant::RefusedWriteAccepted)
     }
 
     /// The epochs of a write that found no room are installed all the same, and durably, for this

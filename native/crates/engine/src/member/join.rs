@@ -44,8 +44,8 @@ impl Member {
     /// otherwise find an empty one.
     /// Nothing is durable of that yet; after a crash the store is unfit as before.
     pub(super) fn readmit(&mut self, pg: PgId, epoch: PgEpoch) {
-        let was_worthless = self.worthless.remove(&pg);
-        let is_new = !self.config.fit && self.readmitted.insert(pg);
+        let was_worthless = self.unfit_pgs.remove(&pg);
+        let is_new = !self.config.admit_all_pgs && self.readmitted.insert(pg);
         if was_worthless || is_new {
             self.raise_pg(pg, epoch);
         }
@@ -56,7 +56,7 @@ impl Member {
         let (disk, join_at) = (session.source, session.join_at);
         let asked = Asked { pg, join_at, disk, request: request.clone(), what };
         let request_id = self.asks.insert(asked).0;
-        self.out.push(MemberOutput::Ask { disk, request_id, request });
+        self.out.push(MemberOutput::RemoteRequest { disk, request_id, request });
     }
 
     pub(super) fn on_answer(&mut self, disk: DiskId, request_id: u64, reply: Reply) {
@@ -133,7 +133,7 @@ impl Member {
         let others = || view.in_sync.iter().filter(is_new);
         let there = others().find(|disk| !self.disconnected.contains(disk)).copied();
         if let Some(source) = others().next().copied().filter(|_| there.is_none()) {
-            self.fail_join(pg, JoinFailure::NoWay { source });
+            self.fail_join(pg, JoinFailure::SourceUnreachable { source });
             return true;
         }
         let best = passed_over.iter().max().map(|(_, disk)| *disk).filter(|_| there.is_none());
@@ -191,7 +191,7 @@ impl Member {
             let is_deleted = self.is_deleted();
             volumes.retain(|(volume, he)| *he > self.head_epoch(*volume) && !is_deleted(*volume));
         }
-        if is_enabled(Mutant::H11SessionWithoutHeads) {
+        if is_enabled(Mutant::H11ResyncWithoutHeadEpochs) {
             volumes.clear();
         }
         volumes.iter().for_each(|(volume, he)| self.raise_head(*volume, *he));

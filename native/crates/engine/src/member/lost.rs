@@ -37,7 +37,7 @@ impl Member {
 pub(super) fn kept_of(own: Vec<(Version, PgEpoch, BlockState)>, lost: u32) -> BlockState {
     match own.into_iter().next() {
         Some((_, _, BlockState::Data { data, crc }))
-            if crc == lost && !is_enabled(Mutant::LossGoesOverAll) =>
+            if crc == lost && !is_enabled(Mutant::LostBlockOverwritesData) =>
         {
             cover!("bytes kept that others lost");
             BlockState::Data { data, crc }

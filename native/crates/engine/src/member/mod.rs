@@ -57,7 +57,7 @@ pub struct Member {
     readmitted: FastSet<PgId>,
     /// PGs in which the record says that what this store holds is worth nothing (an older image, or one
     /// that lost its log's tail): refused, whatever was durable here.
-    worthless: FastSet<PgId>,
+    unfit_pgs: FastSet<PgId>,
     heads: FastMap<VolumeId, HeadEpoch>,
     pgs: FastMap<PgId, PgState>,
     marks: FastMap<(PgId, VolumeId), Marks>,
@@ -103,7 +103,7 @@ impl Member {
             config,
             fenced: false,
             readmitted: recovered.pgs.iter().map(|(pg, _)| *pg).collect(),
-            worthless: recovered.worthless.into_iter().collect(),
+            unfit_pgs: recovered.unfit_pgs.into_iter().collect(),
             heads: recovered.heads.into_iter().collect(),
             pgs: recovered.pgs.into_iter().map(pg).collect(),
             reopened: recovered.watermarks.iter().map(|(_, pg, ..)| *pg).collect(),
@@ -130,21 +130,21 @@ impl Member {
             MemberEvent::Request { to, request } => self.on_request(to, request),
             MemberEvent::Store { token, result } => self.on_store(token, result),
             MemberEvent::View(view) => self.on_view(view),
-            MemberEvent::Answer { disk, request_id, reply } => {
+            MemberEvent::RemoteReply { disk, request_id, reply } => {
                 self.on_answer(disk, request_id, reply);
             }
             MemberEvent::Disconnected { disk } => self.on_disconnected(disk),
             MemberEvent::Connected { disk } => self.on_connected(disk),
             MemberEvent::DeleteLayer { volume, layer } => self.on_delete_layer(volume, layer),
-            MemberEvent::Left { pg, epoch } => self.on_left(pg, epoch),
+            MemberEvent::RemovedFromPg { pg, epoch } => self.on_left(pg, epoch),
             MemberEvent::ForgetLayer { layer } => self.on_forget_layer(layer),
             MemberEvent::ForgetVolume { volume } => self.on_forget_volume(volume),
             MemberEvent::Repair { pg, layer, block } => {
                 self.repair_for(BlockAt { pg, layer, block }, None);
             }
             MemberEvent::Admit { pg, epoch } => self.readmit(pg, epoch),
-            MemberEvent::Worthless { pg } => {
-                self.worthless.insert(pg);
+            MemberEvent::MarkUnfit { pg } => {
+                self.unfit_pgs.insert(pg);
             }
             MemberEvent::StoreFenced => self.fenced = true,
         }
@@ -260,9 +260,9 @@ impl Member {
         if self.fenced {
             return Err(Refusal::Fenced);
         }
-        let anew = is_enabled(Mutant::AnewTakesAll);
-        let is_known = self.config.fit || self.readmitted.contains(&pg) || anew;
-        let is_fit = is_known && !self.worthless.contains(&pg);
+        let anew = is_enabled(Mutant::ReformattedStoreAdmitted);
+        let is_known = self.config.admit_all_pgs || self.readmitted.contains(&pg) || anew;
+        let is_fit = is_known && !self.unfit_pgs.contains(&pg);
         if is_fit { Ok(()) } else { Err(Refusal::Unfit) }
     }
 

@@ -92,7 +92,7 @@ impl Member {
         let repair = self.repairs.get_mut(&at).expect("just seen");
         repair.tried.push(disk);
         repair.asked = Some(key);
-        self.out.push(MemberOutput::Ask { disk, request_id: key.0, request });
+        self.out.push(MemberOutput::RemoteRequest { disk, request_id: key.0, request });
     }
 
     /// SOMEBODY MAY HAVE COME IN SYNC SINCE AN OLDER VIEW, with good bytes: a joiner's request brings its epoch here

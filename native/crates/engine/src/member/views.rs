@@ -42,7 +42,7 @@ impl Member {
             return self.check_source_left(pg);
         }
         self.end_session(pg);
-        let again = is_enabled(Mutant::H9SessionOutlivesRestart);
+        let again = is_enabled(Mutant::H9ResyncOutlivesRestart);
         if joining.join_at <= self.pgs[&pg].seen_before && !again {
             // One session per joining epoch, and it may have been this one (rule 25).
             cover!("join failed: restarted");
@@ -62,7 +62,7 @@ impl Member {
         let state = &self.pgs[&pg];
         let view = state.view.as_ref()?;
         let turn = (pg.index.wrapping_add(state.failures)) as usize % view.in_sync.len();
-        if is_enabled(Mutant::SourceByPresence) {
+        if is_enabled(Mutant::SourceNotInSync) {
             return view.members.iter().copied().rfind(|d| *d != self.config.disk);
         }
         let spread = || view.in_sync[turn..].iter().chain(&view.in_sync[..turn]).copied();
@@ -117,7 +117,7 @@ impl Member {
                 self.fail_join(pg, JoinFailure::SourceLeft { source: disk });
             } else if !self.sessions[&pg].accepts {
                 cover!("join failed: no way to a source");
-                self.fail_join(pg, JoinFailure::NoWay { source: disk });
+                self.fail_join(pg, JoinFailure::SourceUnreachable { source: disk });
             }
         }
     }
@@ -131,7 +131,7 @@ impl Member {
         let again = self.asks.iter().filter(|(_, a)| a.disk == disk);
         let asks: Vec<_> = again.map(|(key, a)| (key.0, a.request.clone())).collect();
         for (request_id, request) in asks {
-            self.out.push(MemberOutput::Ask { disk, request_id, request });
+            self.out.push(MemberOutput::RemoteRequest { disk, request_id, request });
         }
     }
 }

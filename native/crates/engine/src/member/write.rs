@@ -35,7 +35,7 @@ impl Member {
             let Some(session) = self.sessions.get_mut(&write.pg) else {
                 return self.refuse(to, Refusal::NoSession);
             };
-            if session.join_at != join_at && !is_enabled(Mutant::SessionUnchecked) {
+            if session.join_at != join_at && !is_enabled(Mutant::JoinEpochUnchecked) {
                 return self.refuse(to, Refusal::NoSession);
             }
             if !session.accepts {
@@ -79,7 +79,7 @@ impl Member {
     }
 
     fn was_refused(&self, write: &WriteRequest) -> bool {
-        if self.refused.is_empty() || is_enabled(Mutant::RefusedComesBack) {
+        if self.refused.is_empty() || is_enabled(Mutant::RefusedWriteAccepted) {
             return false;
         }
         let refused = self.refused.get(&(write.pg, write.volume));

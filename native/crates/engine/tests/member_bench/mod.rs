@@ -24,11 +24,11 @@ pub struct Bench {
 }
 
 impl Bench {
-    pub fn new(fit: bool) -> Self {
-        let config = MemberConfig { disk: ME, fit, copy_window_bytes: 1 << 20 };
+    pub fn new(admit_all_pgs: bool) -> Self {
+        let config = MemberConfig { disk: ME, admit_all_pgs, copy_window_bytes: 1 << 20 };
         let recovered = Recovered {
             heads: vec![(V, HeadEpoch(3))],
-            pgs: if fit { vec![(PG, PgEpoch(5))] } else { vec![] },
+            pgs: if admit_all_pgs { vec![(PG, PgEpoch(5))] } else { vec![] },
             watermarks: vec![(V, PG, Version::new(3, 7), Version::new(3, 9))],
             layers: vec![(V, LAYER)],
             deleted_layers: vec![(V, LayerId(99))],
@@ -85,14 +85,16 @@ impl Bench {
 
     pub fn ask(&mut self) -> (u64, Request) {
         match self.other.remove(0) {
-            MemberOutput::Ask { disk, request_id, request } if disk == S => (request_id, request),
+            MemberOutput::RemoteRequest { disk, request_id, request } if disk == S => {
+                (request_id, request)
+            }
             other => panic!("nothing is asked: {other:?}"),
         }
     }
 
     pub fn answer(&mut self, reply: Reply) -> Request {
         let (request_id, request) = self.ask();
-        self.event(MemberEvent::Answer { disk: S, request_id, reply });
+        self.event(MemberEvent::RemoteReply { disk: S, request_id, reply });
         request
     }
 }

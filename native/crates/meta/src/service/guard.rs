@@ -181,7 +181,7 @@ pub(super) fn losses_with(
         if !joins && leaving.peek().is_none() {
             return None;
         }
-        Some(match leaving.any(|disk| record.is_whole(*disk)) {
+        Some(match leaving.any(|disk| record.has_valid_data(*disk)) {
             true => Loss::of(state, record, is_meant, needed(record.pg.policy)),
             false => Loss::of_nothing(record),
         })
@@ -208,7 +208,8 @@ fn left_to_closed(state: &ClusterState, target: Target, lost: &BTreeSet<PgId>) -
     let keeps = |pg: &&PgId| {
         let record = state.pg(**pg);
         let may_wait = |disk: &DiskId| *disk != leaves && is_up(disk);
-        record.is_some_and(|r| r.in_sync.iter().any(|disk| may_wait(disk) && r.is_whole(*disk)))
+        record
+            .is_some_and(|r| r.in_sync.iter().any(|disk| may_wait(disk) && r.has_valid_data(*disk)))
     };
     lost.iter().filter(keeps).copied().collect()
 }

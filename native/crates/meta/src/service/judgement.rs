@@ -1,9 +1,9 @@
-//! Removals, judged by the leader: see `shoal_engine::insync::judge`.
+//! Removals, judged by the leader: see `shoal_engine::insync::decide_removal`.
 
 use std::collections::BTreeMap;
 
 use shoal_engine::insync::{
-    Evidence, Probe, RemovalReason as Because, Report, Verdict, cut_off, judge,
+    Evidence, Probe, RemovalReason as Because, Report, Verdict, decide_removal, isolated_reporter,
 };
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId};
 
@@ -198,7 +198,7 @@ impl<S: LogStore> MetaService<S> {
                 Ok(())
             }
             // As one that its owner calls slow.
-            Verdict::Spare => {
+            Verdict::RemoveIfRedundant => {
                 if !self.sessions.is_settling(self.now.boot_ms) {
                     let complained_ms = self.judge.cases[&disk].newest_ms();
                     self.slow_disks.note(disk, complained_ms);
@@ -262,7 +262,7 @@ impl<S: LogStore> MetaService<S> {
             owner,
             session_lapsed: self.sessions.is_over(owner, now_ms),
             is_overdue: owner != self.config.peer && self.sessions.is_overdue(owner, now_ms),
-            store_out: case.reports.values().any(|r| r.1 == ReportKind::StoreOut),
+            store_failed: case.reports.values().any(|r| r.1 == ReportKind::StoreOut),
             reports: &reports,
             report_age_ms_max,
             reported_for_ms: case.newest_ms().saturating_sub(case.since_ms),
@@ -274,9 +274,10 @@ impl<S: LogStore> MetaService<S> {
         };
         // Between two probes it stays as it was.
         if evidence.probe != Probe::Unknown {
-            self.judge.cases.get_mut(&disk).expect("being judged").cut_off = cut_off(&evidence);
+            self.judge.cases.get_mut(&disk).expect("being judged").cut_off =
+                isolated_reporter(&evidence);
         }
-        judge(&evidence)
+        decide_removal(&evidence)
     }
 
     fn remove(&mut self, disk: DiskId, command: Command) -> Result<(), Fatal> {

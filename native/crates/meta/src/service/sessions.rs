@@ -160,7 +160,7 @@ impl Sessions {
 
     /// Only a leader knows; nobody else judges.
     pub fn is_over(&self, peer: PeerId, now_ms: u64) -> bool {
-        self.granter.as_ref().is_some_and(|(_, granter)| granter.is_over(peer, now_ms))
+        self.granter.as_ref().is_some_and(|(_, granter)| granter.is_expired(peer, now_ms))
     }
 
     /// A late message of an older process must not end the session of its successor.
@@ -202,7 +202,7 @@ impl Sessions {
         let (Some((_, granter)), Some(state)) = (&self.granter, state) else {
             return BTreeMap::new();
         };
-        state.peers().keys().map(|peer| (*peer, granter.over_at_ms(*peer))).collect()
+        state.peers().keys().map(|peer| (*peer, granter.expires_at_ms(*peer))).collect()
     }
 }
 
@@ -382,7 +382,7 @@ impl<S: LogStore> MetaService<S> {
             .partition(|(index, ..)| *index <= applied || is_enabled(Mutant::GrantBeforeState));
         self.sessions.grants = later;
         for (_, sent_ms, duration_ms) in usable {
-            self.holder.granted(sent_ms, duration_ms);
+            self.holder.record_grant(sent_ms, duration_ms);
         }
     }
 }

@@ -77,8 +77,9 @@ impl Loss {
         leaves: impl Fn(DiskId) -> bool,
         needed: usize,
     ) -> Self {
-        let is_left =
-            |disk: &DiskId| !leaves(*disk) && record.is_whole(*disk) && state.is_disk_there(*disk);
+        let is_left = |disk: &DiskId| {
+            !leaves(*disk) && record.has_valid_data(*disk) && state.is_disk_there(*disk)
+        };
         let others = record.in_sync.iter().copied().filter(is_left).collect();
         Self { pg: record.pg, epoch: record.epoch, others, needed }
     }
@@ -100,7 +101,7 @@ impl<S: LogStore> MetaService<S> {
         losses: Vec<Loss>,
         since_ms: u64,
     ) -> Option<Vec<(PgId, PgEpoch)>> {
-        if is_enabled(Mutant::LeftUnasked) {
+        if is_enabled(Mutant::EvictionWithoutProbe) {
             let borne = losses.iter().filter(|loss| loss.others.len() >= loss.needed);
             return Some(borne.map(|loss| (loss.pg, loss.epoch)).collect());
         }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_engine::insync::Held;
+use shoal_engine::insync::ReplicaState;
 use shoal_types::pg::HeldCopy;
 use shoal_types::{DiskId, PgEpoch, PgId};
 
@@ -34,13 +34,15 @@ impl Told {
         Self { is_other, copies: copies.iter().map(|copy| (copy.pg, *copy)).collect() }
     }
 
-    fn held(&self, pg: PgId) -> Held {
+    fn held(&self, pg: PgId) -> ReplicaState {
         match self.copies.get(&pg) {
             Some(HeldCopy { until, newest, is_part: false, .. }) => {
-                Held::Whole { until: *until, newest: *newest }
+                ReplicaState::Valid { until: *until, newest: *newest }
             }
-            None if !self.is_other => Held::Whole { until: PgEpoch::ZERO, newest: PgEpoch::ZERO },
-            Some(_) | None => Held::Worthless,
+            None if !self.is_other => {
+                ReplicaState::Valid { until: PgEpoch::ZERO, newest: PgEpoch::ZERO }
+            }
+            Some(_) | None => ReplicaState::Invalid,
         }
     }
 }
@@ -51,11 +53,11 @@ impl Hearing {
         Self { is_open: !unheard.is_empty(), unheard, ..Self::default() }
     }
 
-    pub fn held(&self, disk: DiskId, pg: PgId) -> Held {
+    pub fn held(&self, disk: DiskId, pg: PgId) -> ReplicaState {
         if self.unheard.contains(&disk) {
-            return Held::Unheard;
+            return ReplicaState::Unreported;
         }
-        self.told.get(&disk).map_or(Held::Worthless, |told| told.held(pg))
+        self.told.get(&disk).map_or(ReplicaState::Invalid, |told| told.held(pg))
     }
 
     /// People do without it.

@@ -82,7 +82,7 @@ fn an_emptied_disk_and_one_that_lost_writes_count_for_nothing() {
     cluster.ok(Command::EndHearing {});
     assert_eq!(in_sync(&cluster), [3]);
     let record = cluster.state.pg(group(0)).unwrap();
-    assert!(!record.is_whole(DiskId(1)) && !record.is_whole(DiskId(2)));
+    assert!(!record.has_valid_data(DiskId(1)) && !record.has_valid_data(DiskId(2)));
     // Made anew, and filled since.
     let mut cluster = recovered();
     cluster.ok(tells(1, 101 + FAR, 7));

@@ -67,7 +67,7 @@ impl ClusterState {
 
     fn jump_epochs(&mut self) {
         for record in self.tables.values_mut().flat_map(|table| table.records_mut()) {
-            record.jump();
+            record.skip_epochs();
         }
         for volume in self.volumes.values_mut() {
             volume.generation += u64::from(EPOCH_JUMP);

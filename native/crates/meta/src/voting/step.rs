@@ -25,7 +25,7 @@ impl Answers {
         let forgets = state.upkeep().never_vote.contains(&peer);
         let is_out = state.peers().get(&peer).is_some_and(|peer| peer.state == Standing::Out);
         match (seen, is_out) {
-            _ if forgets && !is_enabled(Mutant::SoundVoterGoesFirst) => Self::Never,
+            _ if forgets && !is_enabled(Mutant::HealthyVoterRemovedFirst) => Self::Never,
             (Attendance::Present, true) => Self::ForNow,
             (Attendance::Present, false) => Self::Now,
             (Attendance::Absent | Attendance::Gone, true) => Self::Never,

@@ -236,7 +236,9 @@ impl IoThread {
 
     fn tell_head(&mut self, key: HeadKey, event: HeadEvent) {
         let views = match &event {
-            HeadEvent::View(view) | HeadEvent::Newest { view, .. } => std::slice::from_ref(view),
+            HeadEvent::View(view) | HeadEvent::ViewRefreshed { view, .. } => {
+                std::slice::from_ref(view)
+            }
             HeadEvent::Granted { views, .. } => views,
             _ => &[],
         };

@@ -233,7 +233,7 @@ impl StoreThread {
                 self.member_events.extend(pgs.into_iter().map(admit));
             }
             StoreMessage::Worthless(pgs) => {
-                let worthless = |pg| MemberEvent::Worthless { pg };
+                let worthless = |pg| MemberEvent::MarkUnfit { pg };
                 self.member_events.extend(pgs.into_iter().map(worthless));
             }
             StoreMessage::Pace(order) => self.pace.set(order),
@@ -255,7 +255,7 @@ impl StoreThread {
                 self.member_events.push(MemberEvent::DeleteLayer { volume, layer });
             }
             StoreMessage::Left { pg, epoch } => {
-                self.member_events.push(MemberEvent::Left { pg, epoch });
+                self.member_events.push(MemberEvent::RemovedFromPg { pg, epoch });
             }
             StoreMessage::ForgetLayer(layer) => {
                 self.member_events.push(MemberEvent::ForgetLayer { layer });
@@ -340,7 +340,7 @@ impl StoreThread {
     fn take_link_events(&mut self) {
         let event = |event| match event {
             LinkEvent::Reply { disk, request_id, reply, .. } => {
-                MemberEvent::Answer { disk, request_id, reply }
+                MemberEvent::RemoteReply { disk, request_id, reply }
             }
             LinkEvent::Connected { disk } => MemberEvent::Connected { disk },
             LinkEvent::Disconnected { disk } => MemberEvent::Disconnected { disk },
@@ -368,7 +368,7 @@ impl StoreThread {
                 self.store.submit(token, op);
             }
             MemberOutput::Reply { to, reply } => self.answer(to, reply),
-            MemberOutput::Ask { disk, request_id, request } => {
+            MemberOutput::RemoteRequest { disk, request_id, request } => {
                 self.pace.push(Ask { disk, request_id, request });
             }
             MemberOutput::JoinDone { pg, join_at, source } => {

@@ -63,7 +63,7 @@ pub(super) fn tell_copies(
     inlet: &Inlet,
 ) -> Receiver<Result<(), String>> {
     let (answer, heard) = sync_channel(1);
-    let copies = recovered(found, vec![]).copies(|pg| found.newest_stamp(pg));
+    let copies = recovered(found, vec![]).replicas(|pg| found.newest_stamp(pg));
     let (store, position) = (Hex(found.identity().store_uuid), found.log_position());
     let command = Command::HearDisk { disk, store, position, lost_writes, copies };
     inlet.go_on(move |supervisor| {
@@ -80,7 +80,7 @@ pub(super) fn tell_copies(
 
 /// Of a group that it left and dropped, or was being filled with, a store has an epoch: THAT IS NO COPY, however new.
 fn held_epochs(found: &Store) -> Vec<(PgId, PgEpoch)> {
-    let copies = recovered(found, vec![]).copies(|_| PgEpoch::ZERO);
+    let copies = recovered(found, vec![]).replicas(|_| PgEpoch::ZERO);
     copies.into_iter().filter(|copy| !copy.is_part).map(|copy| (copy.pg, copy.until)).collect()
 }
 

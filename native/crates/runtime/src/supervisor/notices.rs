@@ -44,7 +44,9 @@ impl Supervisor {
             HeadCommand::ReportUnreachable { disk, reason } => {
                 self.context.meta.report(disk, reason);
             }
-            HeadCommand::RefreshView { pg, asked } => self.refresh_view(volume, key, pg, asked),
+            HeadCommand::RefreshView { pg, refresh_id: asked } => {
+                self.refresh_view(volume, key, pg, asked)
+            }
             HeadCommand::BadBlock { disk, pg, layer, block }
                 if self.bad_copies.is_news(disk, pg, layer, block) =>
             {
@@ -70,7 +72,8 @@ impl Supervisor {
                 // Not answered, it is asked for again by the head as long as it needs it.
                 let same = supervisor.heads.get(&volume).is_some_and(|entry| entry.key == key);
                 if let (Ok(()), Some(Some(view)), true) = (result, view, same) {
-                    supervisor.tell_head(volume, HeadEvent::Newest { view, asked });
+                    supervisor
+                        .tell_head(volume, HeadEvent::ViewRefreshed { view, refresh_id: asked });
                 }
             });
         });
@@ -81,7 +84,7 @@ impl Supervisor {
             StoreNotice::JoinDone { pg, join_at, source } => {
                 self.finish_join(InSyncItem { pg, disk, join_at, source });
             }
-            StoreNotice::JoinFailed { pg, reason, .. } if reason.is_lasting() => {
+            StoreNotice::JoinFailed { pg, reason, .. } if reason.is_persistent() => {
                 self.give_up_join(disk, pg, reason);
             }
             StoreNotice::JoinFailed { pg, join_at, reason } => {
@@ -150,7 +153,7 @@ impl Supervisor {
             self.propose(command, move |supervisor, result| match result {
                 Ok(Ok(outcome)) if local::has_changed(&outcome) => {
                     let (code, found) = match why {
-                        JoinFailure::NoWay { source } => (
+                        JoinFailure::SourceUnreachable { source } => (
                             "join_without_source",
                             format!("{disk} does not reach {source} for {pg}"),
                         ),

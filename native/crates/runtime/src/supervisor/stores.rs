@@ -350,7 +350,7 @@ fn store_main(
     let (store_uuid, size_bytes) = (store.identity().store_uuid, store.device_bytes());
     let position = Arc::new(AtomicU64::new(store.log_position()));
     // The cluster says where it counts, beyond the groups whose epochs it has.
-    let config = MemberConfig { disk, fit: false, copy_window_bytes: COPY_WINDOW_BYTES };
+    let config = MemberConfig { disk, admit_all_pgs: false, copy_window_bytes: COPY_WINDOW_BYTES };
     let member = Member::new(config, recovered);
     let port: ReplyPort = {
         let sender = sender.clone();
@@ -402,6 +402,6 @@ pub(super) fn recovered(store: &Store, worthless: Vec<PgId>) -> Recovered {
         watermarks: store.marks(),
         layers: live.into_iter().map(named).collect(),
         deleted_layers: deleted.into_iter().map(named).collect(),
-        worthless,
+        unfit_pgs: worthless,
     }
 }

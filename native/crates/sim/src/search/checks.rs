@@ -84,7 +84,7 @@ impl Small {
             return;
         }
         let told = self.heads[0].told == self.record.epoch;
-        if !told || self.heads[0].head.status().pieces_in_flight > 0 {
+        if !told || self.heads[0].head.status().sub_requests_in_flight > 0 {
             return;
         }
         for block in 0..self.blocks {

@@ -272,7 +272,7 @@ impl Small {
                 self.head_event(head, HeadEvent::Reply { disk, request_id: id, reply });
             }
             Packet::Answer { disk, asker: Asker::Member(joiner), id, reply } => {
-                self.member_event(joiner, MemberEvent::Answer { disk, request_id: id, reply });
+                self.member_event(joiner, MemberEvent::RemoteReply { disk, request_id: id, reply });
             }
             Packet::JoinDone { disk, join_at, source } => {
                 if self.record.mark_in_sync(disk, join_at, source).is_ok() {
@@ -422,7 +422,7 @@ impl Small {
                 let (_, asker, id) = slot.replies.remove(at);
                 self.net.push(Packet::Answer { disk, asker, id, reply }.into());
             }
-            MemberOutput::Ask { disk: source, request_id, request } => {
+            MemberOutput::RemoteRequest { disk: source, request_id, request } => {
                 let asker = Asker::Member(disk);
                 self.net.push(Packet::Ask { disk: source, asker, id: request_id, request }.into());
             }
@@ -477,7 +477,7 @@ impl Small {
 impl MemberSlot {
     fn open(disk: DiskId, mut store: ModelStore, fit: bool) -> Self {
         let recovered = store.open(disk).expect("a sound store");
-        let config = MemberConfig { disk, fit, copy_window_bytes: 4096 };
+        let config = MemberConfig { disk, admit_all_pgs: fit, copy_window_bytes: 4096 };
         let member = Member::new(config, recovered);
         let (told, replies, next_reply) = (PgEpoch::ZERO, Vec::new(), 1);
         Self { disk, member, store, fit, told, replies, next_reply }

@@ -38,7 +38,7 @@ impl World {
             let pg = self.pg_of(volume, block);
             // One that is known to have lost writes since counts for nobody, and stays until others serve.
             let record = &self.cluster.records[&pg];
-            let is_whole = |disk: &&DiskId| record.is_whole(**disk);
+            let is_whole = |disk: &&DiskId| record.has_valid_data(**disk);
             let holders: Vec<DiskId> = record.in_sync.iter().filter(is_whole).copied().collect();
             if holders.len() < self.plan.min_in_sync as usize {
                 // Somebody left after the last acknowledgement came; the others are checked.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use shoal_engine::head::ReportReason;
-use shoal_engine::insync::{Evidence, PgRecord, Probe, Report, Verdict, judge};
+use shoal_engine::insync::{Evidence, PgRecord, Probe, Report, Verdict, decide_removal};
 use shoal_engine::lease::Granter;
 use shoal_engine::member::JoinFailure;
 use shoal_engine::mutants::{Mutant, is_enabled};
@@ -93,7 +93,7 @@ impl Cluster {
     }
 
     fn is_live(&self, peer: u64, now_ms: u64) -> bool {
-        self.sessions.contains_key(&peer) && !self.granter.is_over(id_of(peer), now_ms)
+        self.sessions.contains_key(&peer) && !self.granter.is_expired(id_of(peer), now_ms)
     }
 }
 
@@ -175,7 +175,7 @@ impl World {
             return;
         }
         let epoch = record.epoch;
-        if reason.is_lasting() {
+        if reason.is_persistent() {
             record.cancel_join(disk, Some(epoch)).expect("it is joining");
             self.cluster.join_not_before_us.insert(disk, self.now_us + 2_000_000);
         } else {
@@ -207,7 +207,7 @@ impl World {
             owner: id_of(owner),
             session_lapsed: !self.cluster.is_live(owner, now_ms),
             is_overdue: false,
-            store_out: matches!(
+            store_failed: matches!(
                 reason,
                 ReportReason::StoreFenced | ReportReason::StoreUnfit | ReportReason::Unreadable
             ),
@@ -220,8 +220,8 @@ impl World {
             possible_reporters: self.plan.peers as usize - 1,
             now_ms,
         };
-        match judge(&evidence) {
-            Verdict::Remove(_) | Verdict::Spare => self.remove_disk(disk),
+        match decide_removal(&evidence) {
+            Verdict::Remove(_) | Verdict::RemoveIfRedundant => self.remove_disk(disk),
             Verdict::Wait => {}
             Verdict::BlameReporter(_) => {
                 // Only a head that lives there can be the reporter to blame.
@@ -325,7 +325,7 @@ impl World {
         let record = &self.cluster.volumes[&volume];
         if let Some((peer, life)) = record.owner {
             let lapsed = !self.cluster.is_live(peer, now_ms)
-                || (is_enabled(Mutant::LeaseNotWaitedOut)
+                || (is_enabled(Mutant::LeaseExpiryNotAwaited)
                     && (self.rng.permille(20) || !self.net.both_ways(peer, self.net.voters)));
             let reborn = self.cluster.sessions.get(&peer).is_some_and(|l| *l > life);
             let epoch = record.head_epoch;

@@ -139,7 +139,7 @@ impl World {
                 }
                 self.tell_cluster(peer, ToCluster::Report { disk, reason, head: id });
             }
-            HeadCommand::RefreshView { pg, asked } => {
+            HeadCommand::RefreshView { pg, refresh_id: asked } => {
                 self.tell_cluster(peer, ToCluster::Refresh { head: id, pg, asked });
             }
             HeadCommand::BadBlock { disk, block, .. } => {

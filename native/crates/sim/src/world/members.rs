@@ -100,7 +100,8 @@ impl World {
         let Some(recovered) = self.open_store(id) else { return };
         self.reset_disk(id);
         let disk = self.disk(id);
-        let config = MemberConfig { disk: id, fit: !disk.replaced, copy_window_bytes: 4096 };
+        let config =
+            MemberConfig { disk: id, admit_all_pgs: !disk.replaced, copy_window_bytes: 4096 };
         let mut member = Member::new(config, recovered);
         member.set_free_blocks(disk.store.free_blocks());
         disk.member = Some(member);
@@ -197,7 +198,7 @@ impl World {
                 let (asker, link, request_id) = known.expect("each request is answered once");
                 self.send_reply(asker, id, link, request_id, reply);
             }
-            MemberOutput::Ask { disk, request_id, request } => {
+            MemberOutput::RemoteRequest { disk, request_id, request } => {
                 self.send_request(Asker::Member(id), disk, request_id, request);
             }
             MemberOutput::JoinDone { pg, join_at, source } => {

@@ -247,7 +247,7 @@ impl World {
                 self.head_event(head, HeadEvent::Reply { disk, request_id, reply });
             }
             Asker::Member(joiner) => {
-                self.member_event(joiner, MemberEvent::Answer { disk, request_id, reply });
+                self.member_event(joiner, MemberEvent::RemoteReply { disk, request_id, reply });
             }
         }
     }

@@ -126,7 +126,7 @@ impl World {
                     true => p.clock.local_us(self.now_us) / 1000,
                     false => sent_ms,
                 };
-                p.lease.granted(sent_ms, self.plan.lease_ms);
+                p.lease.record_grant(sent_ms, self.plan.lease_ms);
                 let valid_until_us = p.lease.valid_until_ms() * 1000;
                 self.each_head(peer, HeadEvent::Lease { valid_until_us });
             }
@@ -137,7 +137,7 @@ impl World {
             ToPeer::Newest { head, view, asked } => {
                 self.each_member_view(peer, &view);
                 self.each_head(peer, HeadEvent::View(view.clone()));
-                self.head_event(head, HeadEvent::Newest { view, asked });
+                self.head_event(head, HeadEvent::ViewRefreshed { view, refresh_id: asked });
             }
             ToPeer::Granted { volume, head_epoch, views, used } => {
                 self.start_head(peer, volume, head_epoch, views, used);

@@ -26,7 +26,7 @@ impl World {
             let status = head.head.status();
             let most =
                 PIECES_PER_REQUEST * status.ops_in_flight + PIECES_OF_ROLL * self.plan.pg_count;
-            if status.pieces_in_flight > most {
+            if status.sub_requests_in_flight > most {
                 return self.fail(format!("a head keeps too much: {status:?}"));
             }
         }
@@ -37,7 +37,7 @@ impl World {
     pub fn check_nothing_leaks(&mut self) {
         for head in self.heads.values() {
             let status = head.head.status();
-            if status.ops_in_flight + status.pieces_in_flight > 0 {
+            if status.ops_in_flight + status.sub_requests_in_flight > 0 {
                 return self.fail(format!("a head at rest keeps something: {status:?}"));
             }
         }

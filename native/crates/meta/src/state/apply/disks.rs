@@ -122,7 +122,7 @@ impl ClusterState {
             if member.full && !record.is_in_sync(id) {
                 continue;
             }
-            let serves = |one: &DiskId| there.contains(one) && record.is_whole(*one);
+            let serves = |one: &DiskId| there.contains(one) && record.has_valid_data(*one);
             let is_served = record.in_sync.iter().any(serves);
             let marked = match is_served {
                 true => record.mark_full(id).map(drop),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_engine::insync::Compared;
+use shoal_engine::insync::CompareOutcome;
 use shoal_types::pg::HeldCopy;
 use shoal_types::{DiskId, PgId};
 
@@ -66,7 +66,7 @@ impl ClusterState {
             let table = self.tables.get_mut(&pg.policy);
             let Some(record) = table.and_then(|table| table.get_mut(pg.index)) else { continue };
             let before = record.epoch;
-            if record.compare(|disk| hearing.held(disk, pg)) == Compared::Waits {
+            if record.compare(|disk| hearing.held(disk, pg)) == CompareOutcome::Pending {
                 waiting.insert(pg);
             }
             changed.extend((record.epoch != before).then_some(pg));

@@ -199,8 +199,8 @@ fn remove_all(record: &mut PgRecord, members: &[DiskId], away: &BTreeSet<DiskId>
 
 /// No other copy in sync is there.
 fn is_needed(record: &PgRecord, disk: DiskId, away: &BTreeSet<DiskId>) -> bool {
-    let serves = |one: &DiskId| *one != disk && record.is_whole(*one) && !away.contains(one);
-    let counts = record.is_in_sync(disk) && record.is_whole(disk);
+    let serves = |one: &DiskId| *one != disk && record.has_valid_data(*one) && !away.contains(one);
+    let counts = record.is_in_sync(disk) && record.has_valid_data(disk);
     counts && !away.is_empty() && !record.in_sync.iter().any(serves)
 }
 

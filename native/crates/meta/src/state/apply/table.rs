@@ -144,7 +144,7 @@ impl ClusterState {
         let table = self.tables.get_mut(&policy).expect("a policy has a table");
         let members: Vec<DiskId> = row.members.iter().chain(&row.leaving).copied().collect();
         match table.get_mut(row.index) {
-            None => table.set(row.index, PgRecord::beginning(pg, &members, self.incarnation)),
+            None => table.set(row.index, PgRecord::for_incarnation(pg, &members, self.incarnation)),
             Some(record) if record.members.iter().map(|m| m.disk).eq(members.iter().copied()) => {
                 return None;
             }

@@ -126,13 +126,13 @@ fn evictions(state: &ClusterState, there: &Presence) -> Vec<Command> {
     let is_gone = |disk: &DiskId| is_out(disk) && !there.staying.contains(disk);
     let mut only: BTreeMap<DiskId, Vec<(PgId, PgEpoch)>> = BTreeMap::new();
     for record in state.tables().values().flat_map(|table| table.records()) {
-        let whole = || record.in_sync.iter().filter(|disk| record.is_whole(**disk));
+        let whole = || record.in_sync.iter().filter(|disk| record.has_valid_data(**disk));
         let is_served = whole().any(|disk| there.serving.contains(disk));
         let is_given_up = |disk: &DiskId| state.upkeep().given_up.contains(disk);
         let others = |disk: &DiskId| whole().any(|one| one != disk && there.left.contains(one));
         let may_leave = |disk: &DiskId| is_served || (!is_given_up(disk) && others(disk));
         let leaves =
-            |disk: &&DiskId| (is_gone(disk) || !record.is_whole(**disk)) && may_leave(disk);
+            |disk: &&DiskId| (is_gone(disk) || !record.has_valid_data(**disk)) && may_leave(disk);
         if let Some(disk) = record.in_sync.iter().find(leaves) {
             only.entry(*disk).or_default().push((record.pg, record.epoch));
         }
@@ -158,7 +158,7 @@ fn cancels(state: &ClusterState, present: &BTreeSet<DiskId>) -> Vec<Command> {
 fn joins(state: &ClusterState, present: &BTreeSet<DiskId>) -> Option<Command> {
     let records = state.tables().values().flat_map(|table| table.records());
     let items = records.filter_map(|record: &PgRecord| {
-        let is_source = |disk: &DiskId| present.contains(disk) && record.is_whole(*disk);
+        let is_source = |disk: &DiskId| present.contains(disk) && record.has_valid_data(*disk);
         let has_source = record.in_sync.iter().any(is_source);
         let may = record.joining.is_none() && has_source;
         let out = |m: &&shoal_engine::insync::MemberRecord| {

@@ -47,7 +47,7 @@ impl World {
     fn tell_copies(&mut self, disk: DiskId) {
         let state = &self.disks[&disk];
         let Some(recovered) = &state.opened else { return };
-        let copies = recovered.copies(|pg| state.store.newest_stamp(pg));
+        let copies = recovered.replicas(|pg| state.store.newest_stamp(pg));
         let (store, position, lost_writes) = (uuid_of(disk), state.store.position(), false);
         let after = After::Heard { disk, life: state.life };
         let command = Command::HearDisk { disk, store, position, lost_writes, copies };
@@ -167,7 +167,7 @@ impl World {
     fn go_on_unfit(&mut self, disk: DiskId) {
         let is_alone = |record: &PgRecord| {
             let others = record.in_sync.iter().filter(|one| **one != disk);
-            record.is_in_sync(disk) && !others.into_iter().any(|one| record.is_whole(*one))
+            record.is_in_sync(disk) && !others.into_iter().any(|one| record.has_valid_data(*one))
         };
         if self.cluster.records.values().any(is_alone) {
             self.too_much_is_lost(disk);
@@ -225,7 +225,7 @@ impl World {
         let worthless = self.read(peer, |state| local::worthless(state, disk)).unwrap_or_default();
         let state = self.disk(disk);
         let Some(mut recovered) = state.opened.take() else { return };
-        recovered.worthless = worthless;
+        recovered.unfit_pgs = worthless;
         state.told = StoreTold::at_start(recovered.pgs.iter().map(|(pg, _)| *pg).collect());
         state.kept = None;
         state.dropped = recovered.deleted_layers.iter().map(|(_, layer)| *layer).collect();
@@ -233,7 +233,7 @@ impl World {
             recovered.heads.iter().map(|(volume, _)| *volume),
             recovered.layers.iter().map(|(_, layer)| *layer),
         );
-        let config = MemberConfig { disk, fit: false, copy_window_bytes: 4096 };
+        let config = MemberConfig { disk, admit_all_pgs: false, copy_window_bytes: 4096 };
         let mut member = Member::new(config, recovered);
         member.set_free_blocks(state.store.free_blocks());
         state.member = Some(member);

@@ -62,7 +62,7 @@ impl Doubts {
     fn compare(&mut self, newest: &PgRecord, known: &PgRecord, volumes: &BTreeSet<VolumeId>) {
         let pg = known.pg;
         let in_sync = newest.in_sync.iter().copied();
-        let whole: BTreeSet<DiskId> = in_sync.filter(|disk| newest.is_whole(*disk)).collect();
+        let whole: BTreeSet<DiskId> = in_sync.filter(|disk| newest.has_valid_data(*disk)).collect();
         let are_whole = known.in_sync.iter().all(|disk| whole.contains(disk));
         let before = self.open.get_mut(&pg);
         if before.is_none() && are_whole {

@@ -63,7 +63,7 @@ impl World {
         let newest = |s: &ClusterState| s.volumes().get(&volume).map(|v| v.generation);
         let newest = self.read(peer, newest).flatten();
         let Some(entry) = self.process(peer).heads.get_mut(&volume) else { return };
-        let taken_back = newest.filter(|_| is_enabled(Mutant::FencedTakenBack));
+        let taken_back = newest.filter(|_| is_enabled(Mutant::FencedDeviceReattached));
         let generation = taken_back.unwrap_or(entry.generation);
         (entry.state, entry.asked_as) = (EntryState::Taking, generation);
         let key = entry.key;
@@ -200,7 +200,7 @@ impl World {
             EntryState::Closing => drop(process.heads.remove(&volume)),
             _ => entry.state = EntryState::Fenced,
         }
-        if !is_enabled(Mutant::FencedNotGivenBack) {
+        if !is_enabled(Mutant::FencedHeadNotReleased) {
             self.tell_cluster(peer, ToCluster::Released { volume, head_epoch });
         }
     }

@@ -72,7 +72,7 @@ impl World {
             Look::View { head, pg, asked } => {
                 let view = self.read(peer, |state| state.pg(pg).map(|record| record.view()));
                 if let (true, Some(Some(view))) = (is_newest, view) {
-                    self.head_event(head, HeadEvent::Newest { view, asked });
+                    self.head_event(head, HeadEvent::ViewRefreshed { view, refresh_id: asked });
                 }
             }
         }

@@ -119,7 +119,7 @@ impl World {
         for disk in self.plan.disks_of(peer) {
             for (pg, epoch) in self.disk(disk).told.take_left(now_ms, KEPT_MS) {
                 self.note(|| format!("{disk} drops what it has of {pg}"));
-                let event = shoal_engine::member::MemberEvent::Left { pg, epoch };
+                let event = shoal_engine::member::MemberEvent::RemovedFromPg { pg, epoch };
                 self.member_event(disk, event);
             }
         }

@@ -94,7 +94,7 @@ fn free_place(state: &ClusterState, row: &[DiskId], rng: &mut Rng) -> Option<Dis
 
 /// `look` in `src/placement/steps.ts`: successors first; a copy goes once they are in sync.
 fn next_row(seen: &Seen<'_>, record: &PgRecord, wanted: &[DiskId]) -> Option<PgMembers> {
-    let is_source = |disk: &DiskId| is_there(seen, *disk) && record.is_whole(*disk);
+    let is_source = |disk: &DiskId| is_there(seen, *disk) && record.has_valid_data(*disk);
     if wanted.is_empty() || !record.in_sync.iter().any(is_source) {
         return None;
     }
@@ -132,7 +132,7 @@ fn leaving_of(seen: &Seen<'_>, record: &PgRecord, wanted: &[DiskId]) -> Vec<Disk
     let back = choose(seen, others.into_iter().filter(may_stay).collect(), holes);
     let is_alone = record.in_sync.iter().filter(|d| is_there(seen, **d)).count() < width.min(2);
     let is_older = |disk: &DiskId| {
-        is_alone && state.upkeep().given_up.contains(disk) && record.is_whole(*disk)
+        is_alone && state.upkeep().given_up.contains(disk) && record.has_valid_data(*disk)
     };
     let stays = |disk: &DiskId| kept.contains(disk) || back.contains(disk) || is_older(disk);
     left.into_iter().filter(stays).collect()

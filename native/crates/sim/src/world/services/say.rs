@@ -31,7 +31,7 @@ impl World {
                 let command = Command::PgInSync { items: vec![item] };
                 self.propose(peer, command, After::Joined(item));
             }
-            ToCluster::JoinFailed { disk, pg, reason, .. } if reason.is_lasting() => {
+            ToCluster::JoinFailed { disk, pg, reason, .. } if reason.is_persistent() => {
                 self.give_up_join(peer, disk, pg);
             }
             ToCluster::JoinFailed { disk, pg, join_at, .. } => {

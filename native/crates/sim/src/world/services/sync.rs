@@ -70,7 +70,7 @@ impl World {
         let told = &mut self.disks.get_mut(&disk).expect("just seen").told;
         let StoreNews { blocked, views, admitted } = told.news(state, disk, views, now_ms);
         for pg in blocked {
-            self.member_event(disk, MemberEvent::Worthless { pg });
+            self.member_event(disk, MemberEvent::MarkUnfit { pg });
         }
         views.iter().for_each(|view| self.member_view(disk, view));
         for (pg, epoch) in admitted {
@@ -106,7 +106,7 @@ impl World {
     /// Heads that the cluster counts as its, and nobody there has. Repeated until it knows.
     pub(super) fn give_back_orphans(&mut self, peer: u64) {
         let (nonce, asked) = (self.process(peer).nonce, self.process(peer).giving_back);
-        if asked > 0 || is_enabled(Mutant::OrphansKept) {
+        if asked > 0 || is_enabled(Mutant::OrphanedHeadsKept) {
             return;
         }
         let services = self.record.services().expect("asked for in worlds that have them");
@@ -118,7 +118,7 @@ impl World {
                 let is_asked_for = entry.state == EntryState::Taking;
                 is_asked_for || entry.head.and_then(of) == Some(head_epoch)
             });
-            has || is_enabled(Mutant::FencedNotGivenBack)
+            has || is_enabled(Mutant::FencedHeadNotReleased)
         };
         let orphans = self.read(peer, |s| local::orphaned_heads(s, id_of(peer), nonce, has));
         for command in orphans.unwrap_or_default() {
@@ -131,7 +131,7 @@ impl World {
         let Some(entry) = self.process(peer).heads.get(&volume).cloned() else { return };
         if entry.generation != generation {
             let is_asked = entry.asked_as == generation;
-            match is_enabled(Mutant::FencedTakenBack) && (is_asked || entry.head.is_none()) {
+            match is_enabled(Mutant::FencedDeviceReattached) && (is_asked || entry.head.is_none()) {
                 true if is_asked => {}
                 true => self.take(peer, volume),
                 false => self.on_fenced(peer, volume),
