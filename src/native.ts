@@ -1,5 +1,5 @@
-// The only importer of the native addon. Its surface is a handful of functions; see
-// native/crates/binding.
+// Loads the native addon (native/crates/binding) and checks its version. This is the only module
+// that imports the addon; the rest of the program calls `native()`.
 import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
@@ -7,24 +7,38 @@ import { ShoalError } from './common/errors.ts'
 import { programVersion } from './common/version.ts'
 
 interface Addon {
+  /** The version of the Rust workspace that the addon was built from. */
   version(): string
-  /** The whole life of the data process; resolves with its exit code. */
+  /**
+   * Runs the data process until it shuts down and resolves with its exit code. `config` is a
+   * `DataConfig` as JSON.
+   */
   runData(config: string): Promise<number>
-  /** Ends this process at once, without the destructors of its libraries. */
+  /** Exits this process immediately, without running the destructors of its libraries. */
   leave(code: number): never
-  /** Starts a detached process that is marked as an I/O flusher; gives its pid. */
+  /**
+   * Starts a detached process that is marked as an I/O flusher, and returns its PID. `env` holds
+   * `NAME=value` entries.
+   */
   spawnData(argv: string[], env: string[], logPath: string): number
-  /** Until the file is closed; false when another process has it. */
+  /** Locks a file until `fd` is closed. Returns false if another process holds the lock. */
   lockFile(fd: number): boolean
+  /** Sends a state such as `READY=1` to the service manager (sd_notify). */
   notify(socket: string, state: string): void
+  /** Returns the credentials of the process at the other end of a unix socket. */
   peerCredentials(fd: number): { pid: number; uid: number; gid: number }
-  /** Takes a device down with no daemon running; gives its path. */
+  /** Removes a volume's device while no daemon is running, and returns the device's path. */
   forceDetach(deviceDir: string, volume: string): string
 }
 
 const addonPath = join(import.meta.dirname, '../native/shoal.node')
 let loaded: Addon | undefined
 
+/**
+ * Returns the addon, loading it on first use.
+ *
+ * @throws ShoalError `unsupported` if it is not built, cannot be loaded or has another version.
+ */
 export function native(): Addon {
   loaded ??= checkVersion(load())
   return loaded
@@ -47,24 +61,30 @@ function load(): Addon {
   }
 }
 
-/** Both sides of the seam change together: an addon of another build must not be half right. */
+/**
+ * Rejects an addon of another version: the interface between the two languages is not versioned.
+ */
 function checkVersion(addon: Addon): Addon {
   const [wanted, found] = [programVersion(), addon.version()]
   if (wanted === found) return addon
   throw new ShoalError('unsupported', `the native part is version ${found}, this is ${wanted}`, {
-    next: 'build it anew: npm run build',
+    next: 'rebuild it: npm run build',
   })
 }
 
-/** Takes down a device that no daemon serves any more. */
+/**
+ * Removes a device that no daemon serves any more, and returns its path.
+ *
+ * @throws ShoalError `io` if the device does not exist or cannot be removed.
+ */
 export function forceDetach(deviceDir: string, volume: string): string {
   try {
     return native().forceDetach(deviceDir, volume)
   } catch (thrown) {
     if (thrown instanceof ShoalError) throw thrown
     throw new ShoalError('io', thrown instanceof Error ? thrown.message : String(thrown), {
-      why: 'no daemon answers, so the device was to be taken down without one',
-      next: 'as root, with --server or --dir of the peer that has it; or start its daemon: shoal daemon run',
+      why: 'no daemon is running, so Shoal tried to remove the device directly',
+      next: 'run this as root, with --server or --dir of the peer that owns the device; or start its daemon: shoal daemon run',
     })
   }
 }

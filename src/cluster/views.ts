@@ -1,10 +1,10 @@
 // What the API shows of peers and policies: plain functions of the cluster state.
-import { type Holding, holdings } from '../data/holdings.ts'
-import { disksAway } from '../data/presence.ts'
+import { countReplicas, type ReplicaCounts } from '../data/holdings.ts'
+import { downDisks } from '../data/presence.ts'
 import {
   type ClusterState,
   type FailureDomain,
-  isWorthless,
+  needsFullRebuild,
   type PeerRecord,
   type PolicyRecord,
   peerName,
@@ -79,7 +79,7 @@ export function peerView(
   state: ClusterState,
   peer: PeerRecord,
   presence: Presence | undefined,
-  held: (disk: number) => Holding = holdings(state),
+  held: (disk: number) => ReplicaCounts = countReplicas(state),
 ): PeerView {
   const own = state.disks.filter(disk => disk.peer === peer.id)
   return {
@@ -90,8 +90,8 @@ export function peerView(
     rack: peer.domains.rack,
     zone: peer.domains.zone,
     disks: own.length,
-    groups: own.reduce((sum, disk) => sum + held(disk.id).groups, 0),
-    only_copies: own.reduce((sum, disk) => sum + held(disk.id).onlyCopies, 0),
+    groups: own.reduce((sum, disk) => sum + held(disk.id).pgs, 0),
+    only_copies: own.reduce((sum, disk) => sum + held(disk.id).soleReplicas, 0),
     is_voter: state.voters.includes(peer.id),
     is_leader: state.leader === peer.id,
     public_key: peer.public_key,
@@ -153,7 +153,7 @@ export interface Availability {
 }
 
 export function policyState(state: ClusterState, policy: PolicyRecord): PolicyState {
-  return availabilityOf(policy, disksAway(state)).state
+  return availabilityOf(policy, downDisks(state)).state
 }
 
 /**
@@ -166,7 +166,7 @@ export function availabilityOf(policy: PolicyRecord, away: ReadonlySet<number>):
   let [fewest, short, unread] = [wanted, 0, 0]
   for (const pg of pgs) {
     let there = 0
-    for (const disk of pg.in_sync) if (!away.has(disk) && !isWorthless(pg, disk)) there++
+    for (const disk of pg.in_sync) if (!away.has(disk) && !needsFullRebuild(pg, disk)) there++
     fewest = Math.min(fewest, there)
     if (there < wanted) short++
     if (there === 0) unread++

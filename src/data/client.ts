@@ -1,5 +1,6 @@
-// One connection to the data process. It never reconnects by itself: who owns it decides what a
-// lost connection means.
+// Client of the control socket (docs/internals/formats/control.md). It owns one connection to the
+// data process and the requests that are pending on it. It never reconnects: its owner, the
+// daemon's data link, decides what to do when the connection is lost.
 import { createConnection, type Socket } from 'node:net'
 import type { Clock } from '../common/clock.ts'
 import { isErrorCode, ShoalError } from '../common/errors.ts'
@@ -21,22 +22,31 @@ interface Pending {
   cancelTimeout: () => void
 }
 
+/** Options of `DataClient.connect`. */
 export interface DataClientInit {
   socketPath: string
   clock: Clock
+  /** Called for each event that the data process sends. */
   onEvent: (event: DataEvent) => void
-  /** Called once, when a connection that stood is gone. */
+  /** Called once, when an established connection closes for any reason. */
   onClose: (error: ShoalError) => void
 }
 
-/** Whatever can ask the data process something. */
+/** Sends control requests to the local data process. */
 export interface DataPort {
+  /**
+   * Sends one request and resolves with its result. Both types follow from the method name.
+   *
+   * @throws ShoalError with the code that the data process replied with, `timeout` after
+   *   `timeoutMs(method)`, or `unavailable` if the connection is lost.
+   */
   request<M extends MethodName>(
     method: M,
     params: DataMethods[M]['params'],
   ): Promise<DataMethods[M]['result']>
 }
 
+/** One connection to the data process. Replies may arrive in any order. */
 export class DataClient implements DataPort {
   readonly #socket: Socket
   readonly #init: DataClientInit
@@ -45,7 +55,12 @@ export class DataClient implements DataPort {
   #nextId = 1
   #closedWith: ShoalError | undefined
 
-  /** Connects and says hello; throws `unreachable` when nobody answers. */
+  /**
+   * Connects to the socket and negotiates the protocol version.
+   *
+   * @throws ShoalError `unavailable` if no data process listens, `unsupported` if it speaks another
+   *   protocol version.
+   */
   static async connect(init: DataClientInit): Promise<{ client: DataClient; hello: Hello }> {
     const socket = await open(init.socketPath)
     const client = new DataClient(init, socket)
@@ -61,10 +76,11 @@ export class DataClient implements DataPort {
     this.#init = init
     this.#socket = socket
     socket.on('data', chunk => this.#receive(chunk))
-    socket.on('error', error => this.#end(lost(error.message)))
-    socket.on('close', () => this.#end(lost('the connection was closed')))
+    socket.on('error', error => this.#end(connectionError(error.message)))
+    socket.on('close', () => this.#end(connectionError('the connection was closed')))
   }
 
+  /** Sends `hello`, which also serves as the heartbeat of the control process. */
   hello(): Promise<Hello> {
     const params = { protocol_min: protocolMin, protocol_max: protocolMax, client: 'control' }
     return this.request('hello', params)
@@ -82,7 +98,7 @@ export class DataClient implements DataPort {
         this.#pending.delete(id)
         reject(
           new ShoalError('timeout', `${method} took longer than ${limitMs / 1000} s`, {
-            next: 'it goes on in the data process; look at shoal status',
+            next: 'the operation continues in the data process; check its progress with: shoal status',
           }),
         )
       })
@@ -96,15 +112,16 @@ export class DataClient implements DataPort {
     })
   }
 
+  /** Closes the connection and rejects every pending request with `unavailable`. */
   close(): void {
-    this.#end(lost('this side closed the connection'))
+    this.#end(connectionError('the control process closed the connection'))
   }
 
   #receive(chunk: Buffer): void {
     try {
       for (const message of this.#decoder.push(chunk)) this.#dispatch(message)
     } catch (thrown) {
-      this.#end(thrown instanceof ShoalError ? thrown : lost(String(thrown)))
+      this.#end(thrown instanceof ShoalError ? thrown : connectionError(String(thrown)))
     }
   }
 
@@ -141,14 +158,14 @@ function open(path: string): Promise<Socket> {
       socket.removeAllListeners('error')
       resolve(socket)
     })
-    socket.once('error', error => reject(lost(error.message)))
+    socket.once('error', error => reject(connectionError(error.message)))
   })
 }
 
-function lost(why: string): ShoalError {
+function connectionError(why: string): ShoalError {
   return new ShoalError('unavailable', 'the data process does not answer', {
     why,
-    next: 'it is started again by itself; see shoal status and the log of the daemon',
+    next: 'it is restarted automatically; see shoal status and the daemon log',
   })
 }
 

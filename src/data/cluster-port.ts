@@ -1,5 +1,6 @@
-// How the services see the cluster: read its state, propose a change, ask the data process of this
-// peer.
+// The interface through which services read the cluster state, propose commands and call the local
+// data process. It owns a short-lived cache of the state, and translates rejected commands into
+// errors for the operator.
 
 import type { Clock } from '../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../common/errors.ts'
@@ -8,58 +9,70 @@ import type { DataPort } from './client.ts'
 import type { Applied, Command, Rejection, RejectionCode } from './command.ts'
 import type { ClusterState } from './state.ts'
 
-/** A state this old is asked for again, even if no event told of a change. */
-const stateAgeMsMax = 250
+/** Default lifetime of the cached state. An older one is fetched again even without an event. */
+const defaultMaxAgeMs = 250
 
+/** Dependencies of a `ClusterPort`. `random` generates proposal IDs. */
 export interface ClusterPortInit {
   clock: Clock
   random: Random
 }
 
+/** Cached access to the cluster state, through the local data process. */
 export class ClusterPort {
-  /** The data process of this peer. */
+  /** The local data process. */
   readonly data: DataPort
   readonly #clock: Clock
   readonly #random: Random
   #cached: { state: ClusterState; readAtMs: number } | undefined
   #reading: Promise<ClusterState> | undefined
-  /** As it came last, however old it is. */
+  /** The most recent state received, regardless of its age. */
   #last: ClusterState | undefined
-  /** Raised by every change: what was read before it is not kept. */
+  /** Incremented by `invalidate`, so that a read that started earlier is not cached. */
   #generation = 0
 
   constructor(data: DataPort, init: ClusterPortInit) {
     this.data = {
       request: (method, params) =>
-        data.request(method, params).catch(thrown => this.#explain(thrown)),
+        data.request(method, params).catch(thrown => this.#rethrow(thrown)),
     }
     this.#clock = init.clock
     this.#random = init.random
   }
 
-  /** Call when an event told of a change, or the connection is a new one. */
+  /** Drops the cached state. Call it after a `state.changed` event and after a reconnect. */
   invalidate(): void {
     this.#generation++
     this.#cached = undefined
     this.#reading = undefined
   }
 
-  /** This peer is in no cluster any more: nothing is explained by what was known of that one. */
+  /** Drops everything known about the cluster. Call it when this peer has left the cluster. */
   forget(): void {
     this.invalidate()
     this.#last = undefined
   }
 
-  /** `ageMsMax`: take one this old, unless an event told of a change since. */
-  state(ageMsMax: number = stateAgeMsMax): Promise<ClusterState> {
+  /**
+   * Returns the cluster state. Concurrent callers share one request.
+   *
+   * @param maxAgeMs Maximum age of a cached state that is still acceptable.
+   * @throws ShoalError `unavailable` if the data process is down or this peer is in no cluster.
+   */
+  state(maxAgeMs: number = defaultMaxAgeMs): Promise<ClusterState> {
     const cached = this.#cached
-    if (cached && this.#clock.monotonicMs() - cached.readAtMs < ageMsMax)
+    if (cached && this.#clock.monotonicMs() - cached.readAtMs < maxAgeMs)
       return Promise.resolve(cached.state)
     this.#reading ??= this.#read(this.#generation)
     return this.#reading
   }
 
-  /** Applied on this peer when it returns; throws what the cluster state answered otherwise. */
+  /**
+   * Proposes a command and resolves after this peer has applied it.
+   *
+   * @throws ShoalError if the cluster rejects the command (see `rejectionError`) or cannot commit
+   *   it.
+   */
   async propose(command: Command): Promise<Applied> {
     const { outcome } = await this.data.request('propose', {
       command,
@@ -70,17 +83,20 @@ export class ClusterPort {
     return outcome.applied
   }
 
-  /** THE DATA PROCESS OF A REMOVED PEER calls it a member, or none, as the request goes. */
-  #explain(thrown: unknown): never {
-    const isOfMembership =
+  /**
+   * Replaces a misleading error on a removed peer. Depending on the method, its data process
+   * reports either that the peer is in no cluster or that it is already in one.
+   */
+  #rethrow(thrown: unknown): never {
+    const isMembershipError =
       thrown instanceof ShoalError && ['unavailable', 'exists'].includes(thrown.code)
-    throw isOfMembership && this.#last?.removed ? removedPeer() : thrown
+    throw isMembershipError && this.#last?.removed ? removedPeerError() : thrown
   }
 
   async #read(generation: number): Promise<ClusterState> {
     const readAtMs = this.#clock.monotonicMs()
     try {
-      const state = await this.#ask()
+      const state = await this.#fetch()
       if (generation === this.#generation) this.#cached = { state, readAtMs }
       return state
     } finally {
@@ -88,7 +104,7 @@ export class ClusterPort {
     }
   }
 
-  async #ask(): Promise<ClusterState> {
+  async #fetch(): Promise<ClusterState> {
     const last = this.#last
     const found = await this.data.request('state.get', last?.tag ? { known: last.tag } : {})
     const state = 'unchanged' in found ? last! : found
@@ -97,17 +113,13 @@ export class ClusterPort {
   }
 }
 
-function removedPeer(): ShoalError {
-  return new ShoalError(
-    'conflict',
-    'this peer was removed from the cluster, which goes on without it',
-    {
-      next: 'to have it join again: shoal cluster leave, then shoal cluster join with a new token',
-    },
-  )
+function removedPeerError(): ShoalError {
+  return new ShoalError('conflict', 'this peer was removed from the cluster', {
+    next: 'to rejoin, run shoal cluster leave, then shoal cluster join with a new token',
+  })
 }
 
-const rejectionKinds: Record<RejectionCode, ErrorCode> = {
+const errorCodes: Record<RejectionCode, ErrorCode> = {
   not_found: 'not_found',
   exists: 'exists',
   stale: 'conflict',
@@ -127,19 +139,20 @@ const rejectionKinds: Record<RejectionCode, ErrorCode> = {
 }
 
 const rejectionHints: Partial<Record<RejectionCode, string>> = {
-  stale: 'someone else changed it at the same time; look again and repeat',
-  hearing: 'repeat it in some seconds: the cluster goes on without disks that do not come',
-  head_held: 'wait for the lease of its holder to run out',
+  stale: 'another operation changed it concurrently; check its current state and retry',
+  hearing: 'retry in a few seconds: the cluster stops waiting for disks that do not report',
+  head_held: 'wait until the lease of the current holder expires',
   level: 'upgrade every peer, then: shoal cluster upgrade',
-  behind: 'upgrade these peers, or remove those that are gone for good: shoal peer remove',
-  token_used: 'make a new one: shoal cluster token',
-  token_expired: 'make a new one: shoal cluster token',
+  behind: 'upgrade these peers, or remove those that are permanently gone: shoal peer remove',
+  token_used: 'create a new token: shoal cluster token',
+  token_expired: 'create a new token: shoal cluster token',
 }
 
+/** Converts a rejected command into an error with a next step. `data` holds the rejection. */
 export function rejectionError(rejection: Rejection): ShoalError {
-  const code = rejectionKinds[rejection.code] ?? 'conflict'
+  const code = errorCodes[rejection.code] ?? 'conflict'
   return new ShoalError(code, rejection.message, {
-    why: 'the cluster state refused the change; nothing was changed',
+    why: 'the cluster rejected the command; nothing was changed',
     next:
       rejection.code === 'served'
         ? servedHint(rejection)
@@ -150,7 +163,7 @@ export function rejectionError(rejection: Rejection): ShoalError {
 
 function servedHint({ disk }: Rejection): string {
   return (
-    'if that peer has just gone, repeat it in a few seconds; if only the disk is broken for good: ' +
-    `shoal disk undrain ${disk} has its peer look at it again, or stop Shoal there`
+    'if that peer has only just failed, retry in a few seconds; if only the disk has failed permanently: ' +
+    `shoal disk undrain ${disk} makes its peer check it again, or stop Shoal on that peer`
   )
 }

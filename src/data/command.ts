@@ -4,10 +4,10 @@ import type {
   DiskClass,
   Domains,
   FailureDomain,
+  MemberState,
   PolicyRecord,
   SettingsRecord,
   Severity,
-  Standing,
 } from './state.ts'
 
 export interface PgRef {
@@ -39,13 +39,13 @@ export interface PeerChange {
   name: string | null
   addresses: { role: string; address: string }[] | null
   domains: Domains | null
-  state: Standing | null
+  state: MemberState | null
   maintenance_until_ms: number | null
 }
 
 /** Null: as it is. */
 export interface DiskChange {
-  state: Standing | null
+  state: MemberState | null
   weight: number | null
   size_bytes: number | null
   reserve_bytes: number | null

@@ -1,13 +1,20 @@
-// Frames of the control socket (docs/internals/formats/control.md): `u32 LE length | JSON object`. A message that
-// does not fit into one comes as several; bit 31 of the length says that it goes on in the next.
+// Framing of the control socket (docs/internals/formats/control.md): `u32 LE length | JSON object`.
+// A message that exceeds one frame is split, and bit 31 of the length marks every frame but the
+// last.
 import { ShoalError } from '../common/errors.ts'
 
+/** Maximum length of the body of one frame, in bytes. */
 export const frameBytesMax = 16 * 1024 * 1024
-/** Of all frames of one message. */
+/** Maximum length of a message over all its frames, in bytes. */
 export const messageBytesMax = 256 * 1024 * 1024
 const headerBytes = 4
-const more = 2 ** 31
+const continuationBit = 2 ** 31
 
+/**
+ * Encodes a message as a single frame.
+ *
+ * @throws ShoalError `bad_request` if its JSON exceeds `frameBytesMax`.
+ */
 export function encodeFrame(message: object): Buffer {
   const body = Buffer.from(JSON.stringify(message), 'utf8')
   if (body.length > frameBytesMax)
@@ -18,14 +25,19 @@ export function encodeFrame(message: object): Buffer {
   return frame
 }
 
-/** Takes bytes as they come and gives whole messages. After an error it is dead. */
+/** Reassembles messages from a byte stream. It must not be used again after it has thrown. */
 export class FrameDecoder {
   #chunks: Buffer[] = []
   #bytes = 0
-  /** Frames of a message that goes on. */
+  /** Bodies of the frames received so far of an incomplete message. */
   #parts: Buffer[] = []
   #partBytes = 0
 
+  /**
+   * Consumes a chunk of the stream and returns the messages that it completes.
+   *
+   * @throws ShoalError `io` if a length exceeds its limit or a message is not a JSON object.
+   */
   push(chunk: Buffer): Record<string, unknown>[] {
     this.#chunks.push(chunk)
     this.#bytes += chunk.length
@@ -34,23 +46,23 @@ export class FrameDecoder {
       const header = this.#nextHeader()
       if (!header || this.#bytes < headerBytes + header.length) return messages
       const body = this.#take(header.length)
-      if (header.goesOn) this.#parts.push(body)
-      else messages.push(parseBody(this.#whole(body)))
+      if (header.isContinued) this.#parts.push(body)
+      else messages.push(parseBody(this.#assemble(body)))
     }
   }
 
-  #nextHeader(): { length: number; goesOn: boolean } | undefined {
+  #nextHeader(): { length: number; isContinued: boolean } | undefined {
     if (this.#bytes < headerBytes) return undefined
     const first = this.#chunks[0]!.length >= headerBytes ? this.#chunks[0]! : this.#join()
     const word = first.readUInt32LE(0)
-    const goesOn = word >= more
-    const length = goesOn ? word - more : word
-    // An empty frame that goes on would let a message grow without bytes.
-    if (length > frameBytesMax || (goesOn && length === 0))
+    const isContinued = word >= continuationBit
+    const length = isContinued ? word - continuationBit : word
+    // Empty continuation frames would let a message continue forever without reaching the limit.
+    if (length > frameBytesMax || (isContinued && length === 0))
       throw new ShoalError('io', `the data process announced a message of ${length} bytes`)
     if (this.#partBytes + length > messageBytesMax)
       throw new ShoalError('io', `the data process sent a message beyond ${messageBytesMax} bytes`)
-    return { length, goesOn }
+    return { length, isContinued }
   }
 
   #take(length: number): Buffer {
@@ -62,7 +74,7 @@ export class FrameDecoder {
     return joined.subarray(headerBytes, headerBytes + length)
   }
 
-  #whole(last: Buffer): Buffer {
+  #assemble(last: Buffer): Buffer {
     const body = this.#parts.length > 0 ? Buffer.concat([...this.#parts, last]) : last
     this.#parts = []
     this.#partBytes = 0
@@ -80,9 +92,9 @@ function parseBody(body: Buffer): Record<string, unknown> {
   try {
     message = JSON.parse(body.toString('utf8'))
   } catch {
-    throw new ShoalError('io', 'the data process sent a message that is no JSON')
+    throw new ShoalError('io', 'the data process sent a message that is not valid JSON')
   }
   if (typeof message !== 'object' || message === null || Array.isArray(message))
-    throw new ShoalError('io', 'the data process sent a message that is no object')
+    throw new ShoalError('io', 'the data process sent a message that is not a JSON object')
   return message as Record<string, unknown>
 }

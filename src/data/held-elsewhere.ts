@@ -1,47 +1,64 @@
-// One peer at a time has a volume: who has it, and what can be done about that.
+// Errors for operations that conflict with a volume's attachment. Only one peer at a time may
+// attach or export a volume; these functions name that peer and tell the operator how to release
+// the volume.
 import { ShoalError } from '../common/errors.ts'
 import { type ClusterState, peerName, type VolumeRecord } from './state.ts'
 
-/** The cluster state refused because another peer has the volume, and its lease may be good. */
-export function isHeldElsewhere(thrown: unknown): boolean {
+/**
+ * Whether the cluster rejected a command because another peer, whose lease may be valid, holds the
+ * volume.
+ */
+export function isAttachedElsewhere(thrown: unknown): boolean {
   return thrown instanceof ShoalError && thrown.data?.code === 'attached'
 }
 
-/** Names the peer and the command; `command` is the one that was refused. */
-export function heldElsewhere(
+/**
+ * Builds the `busy` error for a volume that another peer holds, or returns null if it is not
+ * attached.
+ *
+ * @param command The rejected CLI command, which the error suggests repeating with `--takeover`.
+ */
+export function attachedElsewhereError(
   state: ClusterState,
   volume: VolumeRecord,
   command: string,
 ): ShoalError | null {
-  const held = holdOf(state, volume)
+  const held = findHolder(state, volume)
   if (!held) return null
   const { holder, how, release } = held
   return new ShoalError('busy', `${volume.name} is ${how} on ${holder}`, {
     why:
-      `one peer at a time has a volume, and the lease of ${holder} is good; if ${holder} cannot ` +
-      `be asked: ${command} --takeover fences it (its clients get errors), and once its lease ` +
-      'is over it works without',
+      `only one peer at a time can use a volume, and the lease of ${holder} is valid; if ${holder} ` +
+      `is unreachable, ${command} --takeover fences it (its clients get I/O errors); after its ` +
+      'lease has expired, the flag is not needed',
     next: `on ${holder}: ${release}`,
     data: { holder, generation: volume.attachment!.generation },
   })
 }
 
-/** Of a volume that somebody has: refuses what nobody may have it for. */
-export function refuseHeld(state: ClusterState, volume: VolumeRecord): void {
-  const held = holdOf(state, volume)
+/**
+ * Guards an operation that requires a detached volume.
+ *
+ * @throws ShoalError `busy` if any peer has attached or exported the volume.
+ */
+export function refuseIfAttached(state: ClusterState, volume: VolumeRecord): void {
+  const held = findHolder(state, volume)
   if (!held) return
   throw new ShoalError('busy', `${volume.name} is ${held.how} on ${held.holder}`, {
-    next: adviceOf(volume, held),
+    next: formatAdvice(volume, held),
     data: { holder: held.holder },
   })
 }
 
-/** A peer that is down cannot be told anything: whoever takes the volume over can let go of it. */
+/**
+ * Returns the operator's next step to release an attached volume. A holder that is down cannot
+ * release it, so another peer has to take the volume over first.
+ */
 export function releaseAdvice(state: ClusterState, volume: VolumeRecord): string {
-  return adviceOf(volume, holdOf(state, volume)!)
+  return formatAdvice(volume, findHolder(state, volume)!)
 }
 
-function adviceOf(volume: VolumeRecord, { holder, isDown, release }: Hold): string {
+function formatAdvice(volume: VolumeRecord, { holder, isDown, release }: Holder): string {
   if (!isDown) return `on ${holder}: ${release}`
   return (
     `${holder} is down: take the volume over with shoal export create ${volume.name} --nbd, ` +
@@ -49,15 +66,15 @@ function adviceOf(volume: VolumeRecord, { holder, isDown, release }: Hold): stri
   )
 }
 
-interface Hold {
+interface Holder {
   holder: string
   isDown: boolean
   how: 'exported' | 'attached'
-  /** The command that ends it, there. */
+  /** The CLI command that releases the volume when run on the holder. */
   release: string
 }
 
-function holdOf(state: ClusterState, { id, name, attachment }: VolumeRecord): Hold | null {
+function findHolder(state: ClusterState, { id, name, attachment }: VolumeRecord): Holder | null {
   if (!attachment) return null
   const holder = peerName(state, attachment.peer)
   const isDown = state.peers.some(one => one.id === attachment.peer && one.state === 'down')
@@ -67,8 +84,12 @@ function holdOf(state: ClusterState, { id, name, attachment }: VolumeRecord): Ho
     : { holder, isDown, how: 'attached', release: `shoal detach ${name}` }
 }
 
-/** A volume that it took now would keep it from ever being forgotten. */
-export function refuseRemoved(state: ClusterState, self: number | null): void {
+/**
+ * Prevents a peer that is being removed from attaching a volume, which would block its removal.
+ *
+ * @throws ShoalError `conflict` if the peer `self` is `out`.
+ */
+export function refuseIfPeerRemoved(state: ClusterState, self: number | null): void {
   const own = state.peers.find(peer => peer.id === self)
   if (own?.state !== 'out') return
   throw new ShoalError('conflict', `${own.name} is being removed from the cluster`, {

@@ -1,91 +1,110 @@
-// Which disks are there: the cluster state does not say it of all, so what is heard of peers counts, too.
-import type { ClusterState, DiskRecord, PeerRecord, Standing } from './state.ts'
+// Determines which disks are available. The cluster state does not record the liveness of disks and
+// peers that are draining or out, so these functions combine it with what gossip and the data
+// processes report.
+import type { ClusterState, DiskRecord, MemberState, PeerRecord } from './state.ts'
 
-/** What is heard of others besides the cluster state. A guess: the leader refuses a wrong one. */
-export interface Seen {
-  /** Who is asked: it is there, also in the moment before the cluster decides that it is back. */
+/**
+ * Liveness information from outside the cluster state. It is only a hint: the leader rejects a
+ * command that rests on a wrong one.
+ */
+export interface Observations {
+  /** The local peer. It counts as up even before the cluster has recorded its return. */
   self?: number | null
-  isPeerAway: (peer: number) => boolean
-  /** As the data process that holds the disk calls it; undefined where nobody told. */
+  /** Whether the peer appears to be unreachable. */
+  isPeerUnreachable: (peer: number) => boolean
+  /** The store's state as its data process reports it, or undefined if there is no report. */
   storeState: (disk: number) => string | undefined
 }
 
-export const nothingSeen: Seen = { isPeerAway: () => false, storeState: () => undefined }
-
-/** For who wants to take away what nobody else has as new. */
-export const lastCopyAdvice =
-  'bring the other copies back first: shoal status says how; if this one is gone for good, ' +
-  'shoal volume recover VOLUME says what older copies have'
-
-const brokenStates: readonly (string | undefined)[] = ['failed', 'fenced']
-/** One that waits for others is tried again and again. */
-const closedStates: readonly (string | undefined)[] = [...brokenStates, 'opening']
-/** Its peer holds it back: it is not to be filled, nor counted on. */
-const heldStates: readonly (string | undefined)[] = [...brokenStates, 'stalled', 'slow']
-
-function isBroken(seen: Seen, disk: number): boolean {
-  return brokenStates.includes(seen.storeState(disk))
+/** Observations that add nothing to the cluster state. */
+export const noObservations: Observations = {
+  isPeerUnreachable: () => false,
+  storeState: () => undefined,
 }
 
-/** Disks that are down, or whose peer is; `self` never is. */
-export function disksAway(state: ClusterState, self: number | null = null): Set<number> {
-  const isDown = (peer: PeerRecord) => peer.state === 'down' && peer.id !== self
-  const downPeers = new Set(state.peers.filter(isDown).map(one => one.id))
-  const isAway = (disk: DiskRecord) => disk.state === 'down' || downPeers.has(disk.peer)
-  return new Set(state.disks.filter(isAway).map(disk => disk.id))
+/** The next step for an operator who tries to remove the last in-sync replica of a PG. */
+export const lastReplicaAdvice =
+  'bring the other replicas back first (see shoal status); if this one is permanently lost, ' +
+  'shoal volume recover VOLUME shows what the stale replicas hold'
+
+const brokenStates: readonly (string | undefined)[] = ['failed', 'fenced']
+/** States of a store that serves no I/O. A store that waits for other disks stays `opening`. */
+const closedStates: readonly (string | undefined)[] = [...brokenStates, 'opening']
+/**
+ * States in which the owning peer keeps a store out of service: it is neither filled nor relied on.
+ */
+const outOfServiceStates: readonly (string | undefined)[] = [...brokenStates, 'stalled', 'slow']
+
+function isBroken(observed: Observations, disk: number): boolean {
+  return brokenStates.includes(observed.storeState(disk))
 }
 
 /**
- * Disks that are really away. What drains, and what was put out, SERVES ON until its successors are in
- * sync, and may have the newest copy; as long as it is so, its state does not tell that it went away.
+ * Returns the disks that are recorded as down or whose peer is. The peer `self` never counts as
+ * down.
  */
-export function goneDisks(state: ClusterState, seen: Seen): ReadonlySet<number> {
-  const away = disksAway(state, seen.self)
-  const told = new Set(state.disks_down.map(one => one.disk))
-  const silent = new Set(
-    state.peers
-      .filter(({ id, state }) => isLeft(state) && seen.isPeerAway(id))
-      .map(peer => peer.id),
-  )
-  const isGone = (disk: DiskRecord) =>
-    away.has(disk.id) ||
-    silent.has(disk.peer) ||
-    (isLeft(disk.state) && heldStates.includes(seen.storeState(disk.id))) ||
-    (state.given_up.includes(disk.id) && told.has(disk.id))
-  return new Set(state.disks.filter(isGone).map(disk => disk.id))
+export function downDisks(state: ClusterState, self: number | null = null): Set<number> {
+  const isDown = (peer: PeerRecord) => peer.state === 'down' && peer.id !== self
+  const downPeers = new Set(state.peers.filter(isDown).map(one => one.id))
+  const isDiskDown = (disk: DiskRecord) => disk.state === 'down' || downPeers.has(disk.peer)
+  return new Set(state.disks.filter(isDiskDown).map(disk => disk.id))
 }
 
-/** Disks whose stores do not serve, as far as anybody told. */
-export function closedDisks(state: ClusterState, seen: Seen): ReadonlySet<number> {
-  const closed = state.disks.filter(disk => closedStates.includes(seen.storeState(disk.id)))
+/**
+ * Returns the disks that are actually absent. A disk that is draining or out keeps serving until
+ * its replacements are in sync and may hold the newest replica. Its recorded state does not change
+ * when it fails, so the observations decide for such disks.
+ */
+export function absentDisks(state: ClusterState, observed: Observations): ReadonlySet<number> {
+  const down = downDisks(state, observed.self)
+  const reportedDown = new Set(state.disks_down.map(one => one.disk))
+  const unreachablePeers = new Set(
+    state.peers
+      .filter(({ id, state }) => isDrainingOrOut(state) && observed.isPeerUnreachable(id))
+      .map(peer => peer.id),
+  )
+  const isAbsent = (disk: DiskRecord) =>
+    down.has(disk.id) ||
+    unreachablePeers.has(disk.peer) ||
+    (isDrainingOrOut(disk.state) && outOfServiceStates.includes(observed.storeState(disk.id))) ||
+    (state.given_up.includes(disk.id) && reportedDown.has(disk.id))
+  return new Set(state.disks.filter(isAbsent).map(disk => disk.id))
+}
+
+/** Returns the disks whose stores are reported not to serve I/O. */
+export function closedDisks(state: ClusterState, observed: Observations): ReadonlySet<number> {
+  const closed = state.disks.filter(disk => closedStates.includes(observed.storeState(disk.id)))
   return new Set(closed.map(disk => disk.id))
 }
 
 /**
- * Whose copies can be had without these disks. If they are gone, or closed themselves, a store that waits for
- * them goes on once they are given up.
+ * Returns the disks that count as available when the removal of `disks` is evaluated. If all of
+ * `disks` are absent or broken, closed stores count too: a store that waits for those disks opens
+ * once they are removed.
  */
-export function disksLeftBy(
+export function availableDisksWithout(
   disks: Iterable<number>,
   state: ClusterState,
-  seen: Seen,
+  observed: Observations,
 ): ReadonlySet<number> {
-  const gone = goneDisks(state, seen)
-  const isLost = [...disks].every(id => gone.has(id) || isBroken(seen, id))
-  return disksThere(state, isLost ? { ...seen, storeState: () => undefined } : seen)
+  const absent = absentDisks(state, observed)
+  const isLost = [...disks].every(id => absent.has(id) || isBroken(observed, id))
+  return availableDisks(state, isLost ? { ...observed, storeState: () => undefined } : observed)
 }
 
 /**
- * Disks whose copies can be had now: whoever was heard to be away does not count, either, NOR A STORE THAT IS
- * CLOSED: it may be so because it lost writes, and waits for those who have them.
+ * Returns the disks whose replicas can be read now. Disks on unreachable peers are excluded. So are
+ * closed stores, because a store may be closed after losing writes, waiting for the replicas that
+ * have them.
  */
-export function disksThere(state: ClusterState, seen: Seen): ReadonlySet<number> {
-  const [gone, closed] = [goneDisks(state, seen), closedDisks(state, seen)]
-  const isThere = ({ id, peer }: DiskRecord) =>
-    !gone.has(id) && !closed.has(id) && !seen.isPeerAway(peer)
-  return new Set(state.disks.filter(isThere).map(disk => disk.id))
+export function availableDisks(state: ClusterState, observed: Observations): ReadonlySet<number> {
+  const [absent, closed] = [absentDisks(state, observed), closedDisks(state, observed)]
+  const isAvailable = ({ id, peer }: DiskRecord) =>
+    !absent.has(id) && !closed.has(id) && !observed.isPeerUnreachable(peer)
+  return new Set(state.disks.filter(isAvailable).map(disk => disk.id))
 }
 
-export function isLeft(state: Standing): boolean {
+/** Whether data is being moved off a disk or peer in this state, or already has been. */
+export function isDrainingOrOut(state: MemberState): boolean {
   return state === 'draining' || state === 'out'
 }

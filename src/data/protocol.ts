@@ -89,7 +89,7 @@ export interface ServedDevice {
 }
 
 /** A member of this peer that fills up; bytes, as far as they are known to be needed. */
-export interface JoinLine {
+export interface JoinProgress {
   policy: number
   index: number
   disk: number
@@ -112,7 +112,7 @@ export interface DataStatus {
   heads: { volume: string; state: string; [detail: string]: unknown }[]
   /** As the leader sees them. */
   sessions: { peer: number; state: SessionState; [detail: string]: unknown }[] | null
-  joins: JoinLine[]
+  joins: JoinProgress[]
   budget: Record<string, number>
 }
 
@@ -165,7 +165,7 @@ export interface BenchLoad {
   seconds: number
 }
 
-export interface BenchFigures {
+export interface BenchResult {
   requests: number
   elapsed_us: number
   p50_us: number
@@ -248,7 +248,7 @@ export interface DataMethods {
     { export_id: number; socket: string }
   >
   'export.delete': Method<{ export_id: number; force: boolean }, unknown>
-  'volume.bench': Method<{ volume: string } & BenchLoad, BenchFigures>
+  'volume.bench': Method<{ volume: string } & BenchLoad, BenchResult>
   'volume.scrub': Method<{ volume: string }, { scrub: number }>
   'volume.usage': Method<{ volume: string }, { written_bytes: Record<string, number> }>
   'device.list': Method<Nothing, ServedDevice[]>

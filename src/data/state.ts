@@ -1,6 +1,6 @@
 // The cluster state as the data process shows it (docs/internals/formats/meta.md), and look-ups in it.
 
-export type Standing = 'in' | 'draining' | 'out' | 'down'
+export type MemberState = 'in' | 'draining' | 'out' | 'down'
 export type AddressRole = 'data' | 'control' | 'gossip'
 export type DiskClass = 'nvme' | 'ssd' | 'hdd'
 export type FailureDomain = 'disk' | 'peer' | 'rack' | 'zone'
@@ -17,7 +17,7 @@ export interface PeerRecord {
   public_key: string
   addresses: { role: AddressRole; address: string }[]
   domains: Domains
-  state: Standing
+  state: MemberState
   witness: boolean
   joined_ms: number
   maintenance_until_ms: number
@@ -31,7 +31,7 @@ export interface DiskRecord {
   size_bytes: number
   class: DiskClass
   weight: number
-  state: Standing
+  state: MemberState
   reserve_bytes: number
   labels: string[]
   /** Correction of its share by measured fill, in 1/1024. */
@@ -211,11 +211,11 @@ export function pgsOf(state: ClusterState, policy: number): PgRecord[] {
 }
 
 /** Not even the last one in sync is a copy, if its store lost writes. */
-export function isWorthless(pg: Pick<PgRecord, 'out'>, disk: number): boolean {
+export function needsFullRebuild(pg: Pick<PgRecord, 'out'>, disk: number): boolean {
   return pg.out.some(one => one.disk === disk && one.full)
 }
 
 /** Gone with its directory; what it had is waited for disk by disk. */
-export function isMissed(state: ClusterState, peerId: number): boolean {
+export function hasMissingDisks(state: ClusterState, peerId: number): boolean {
   return state.disks.some(disk => disk.peer === peerId && state.missing?.includes(disk.id))
 }

@@ -7,8 +7,13 @@ import { ShoalError } from '../common/errors.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { setDisk } from '../data/command.ts'
-import { type Holding, holdings } from '../data/holdings.ts'
-import { disksLeftBy, disksThere, lastCopyAdvice, type Seen } from '../data/presence.ts'
+import { countReplicas, type ReplicaCounts } from '../data/holdings.ts'
+import {
+  availableDisks,
+  availableDisksWithout,
+  lastReplicaAdvice,
+  type Observations,
+} from '../data/presence.ts'
 import type { DiskProbe, LocalDisk } from '../data/protocol.ts'
 import { type ClusterState, type DiskClass, type DiskRecord, peerName } from '../data/state.ts'
 import { type BlockDevice, listBlockDevices } from './lsblk.ts'
@@ -66,7 +71,7 @@ export interface DiskView {
 export interface Elsewhere {
   used: () => Iterable<[number, number]>
   writes: () => Iterable<[number, number]>
-  seen: () => Promise<Seen>
+  seen: () => Promise<Observations>
   maxReplicasWithout: MaxReplicasQuery
   /** Of the peer that is asked. */
   selfId: () => number | null
@@ -160,7 +165,7 @@ export class Disks {
     return safeToRemove(
       state,
       findDisk(state, id),
-      disksThere(state, seen),
+      availableDisks(state, seen),
       this.#elsewhere.maxReplicasWithout,
     )
   }
@@ -181,14 +186,14 @@ export class Disks {
   async #removable(id: number, how: RemovalOptions) {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#elsewhere.seen()])
     const disk = findDisk(state, id)
-    const there = disksThere(state, seen)
-    const left = disksLeftBy([id], state, seen)
+    const there = availableDisks(state, seen)
+    const left = availableDisksWithout([id], state, seen)
     const losses = assessRemoval(state, new Set([id]), left, this.#elsewhere.maxReplicasWithout)
     if (losses.lost > 0) {
       throw new ShoalError('would_lose_data', `disk ${id} holds the last copy of data`, {
         why: `${losses.lost} placement groups have no other copy that is in sync`,
         // As long as it serves, others can copy from it.
-        next: there.has(id) ? `let it be left first: shoal disk drain ${id}` : lastCopyAdvice,
+        next: there.has(id) ? `let it be left first: shoal disk drain ${id}` : lastReplicaAdvice,
         data: { ...losses },
       })
     }
@@ -216,7 +221,7 @@ export class Disks {
     const writes = new Map(this.#elsewhere.writes())
     const { selfId, listFault } = this.#elsewhere
     const whyUnlisted = (peer: number) => (peer === selfId() ? listFault() : null)
-    return { state, local, used, writes, held: holdings(state), whyUnlisted }
+    return { state, local, used, writes, held: countReplicas(state), whyUnlisted }
   }
 
   /** One that cannot be opened may be in use: by what, is said here. */
@@ -252,14 +257,14 @@ interface Known {
   /** Of disks of other peers. */
   used: ReadonlyMap<number, number>
   writes: ReadonlyMap<number, number>
-  held: (disk: number) => Holding
+  held: (disk: number) => ReplicaCounts
   whyUnlisted: (peer: number) => string | null
 }
 
 function diskView(known: Known, disk: DiskRecord): DiskView {
   const { state, local, used, writes, held } = known
   const here = local.find(one => one.disk_id === disk.id)
-  const { groups, onlyCopies } = held(disk.id)
+  const { pgs: groups, soleReplicas } = held(disk.id)
   return {
     id: disk.id,
     peer: peerName(state, disk.peer),
@@ -275,7 +280,7 @@ function diskView(known: Known, disk: DiskRecord): DiskView {
     reason: here ? (here.reason ?? null) : unlisted(known.whyUnlisted(disk.peer)),
     write_us: (here ? here.stats.write_us : writes.get(disk.id)) || null,
     groups,
-    only_copies: onlyCopies,
+    only_copies: soleReplicas,
     stats: here?.stats ?? null,
   }
 }

@@ -2,10 +2,10 @@
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import {
-  heldElsewhere,
-  isHeldElsewhere,
-  refuseHeld,
-  refuseRemoved,
+  attachedElsewhereError,
+  isAttachedElsewhere,
+  refuseIfAttached,
+  refuseIfPeerRemoved,
 } from '../data/held-elsewhere.ts'
 import type { ServedDevice } from '../data/protocol.ts'
 import { type ClusterState, isActive, type VolumeRecord } from '../data/state.ts'
@@ -66,7 +66,7 @@ export class Devices {
   async attach(request: AttachRequest): Promise<DeviceView> {
     const state = await this.#cluster.state()
     findAttachable(state, request.volume)
-    refuseRemoved(state, this.#selfId())
+    refuseIfPeerRemoved(state, this.#selfId())
     await this.#refuseForeignLink(request.volume)
     await this.#loadDriver(request.via)
     const attached = await this.#cluster.data
@@ -91,14 +91,14 @@ export class Devices {
 
   async #explain(thrown: unknown, { volume: name, takeover }: AttachRequest): Promise<never> {
     const hasNoDriver = thrown instanceof ShoalError && thrown.code === 'unsupported'
-    if (!isHeldElsewhere(thrown) && !hasNoDriver) throw thrown
+    if (!isAttachedElsewhere(thrown) && !hasNoDriver) throw thrown
     this.#cluster.invalidate()
     const state = await this.#cluster.state()
     const volume = findAttachable(state, name)
     // Without a driver nobody asked who has the volume; an export would be refused for that, too.
     if (hasNoDriver && (takeover || !this.#isServedElsewhere(state, volume)))
       throw exportInstead(thrown, takeover ? `${name} --takeover` : name)
-    throw heldElsewhere(state, volume, `shoal attach ${name}`) ?? thrown
+    throw attachedElsewhereError(state, volume, `shoal attach ${name}`) ?? thrown
   }
 
   #isServedElsewhere(state: ClusterState, { attachment }: VolumeRecord): boolean {
@@ -121,7 +121,7 @@ export class Devices {
     const volume = findAttachable(state, name)
     const self = this.#selfId()
     if (volume.fenced.some(one => one.peer === self)) return
-    if (volume.attachment?.peer !== self) refuseHeld(state, volume)
+    if (volume.attachment?.peer !== self) refuseIfAttached(state, volume)
     refuseExported(state, volume)
     if (volume.attachment) return
     throw new ShoalError('conflict', `${name} is not attached here`, {

@@ -3,7 +3,7 @@ import { ShoalError } from '../common/errors.ts'
 import { isWriting, type Pattern } from '../common/io-pattern.ts'
 import type { DataClient } from '../data/client.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import type { BenchFigures, DataMethods } from '../data/protocol.ts'
+import type { BenchResult, DataMethods } from '../data/protocol.ts'
 import { type ClusterState, peerName, type VolumeRecord } from '../data/state.ts'
 import { findVolume } from './volumes.ts'
 
@@ -67,7 +67,7 @@ export class Bench {
   async #measure(
     load: DataMethods['volume.bench']['params'],
     signal: AbortSignal,
-  ): Promise<BenchFigures> {
+  ): Promise<BenchResult> {
     const data = await this.#connect()
     const leave = () => data.close()
     signal.addEventListener('abort', leave)

@@ -1,7 +1,11 @@
 // Exports: a volume shown to NBD clients on a unix socket of this peer.
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import { heldElsewhere, isHeldElsewhere, refuseRemoved } from '../data/held-elsewhere.ts'
+import {
+  attachedElsewhereError,
+  isAttachedElsewhere,
+  refuseIfPeerRemoved,
+} from '../data/held-elsewhere.ts'
 import { peerName } from '../data/state.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { type ExportView, exportView } from './volume-view.ts'
@@ -36,7 +40,7 @@ export class Exports {
     const state = await this.#cluster.state()
     const volume = findVolume(state, volumeName)
     const self = this.#init.selfId()
-    refuseRemoved(state, self)
+    refuseIfPeerRemoved(state, self)
     const here = state.exports.find(one => one.volume === volume.id && one.peer === self)
     let created: { export_id: number; socket: string }
     try {
@@ -62,11 +66,12 @@ export class Exports {
       const request = { volume, kind: 'nbd', socket, takeover } as const
       return await this.#cluster.data.request('export.create', request)
     } catch (thrown) {
-      if (!isHeldElsewhere(thrown)) throw thrown
+      if (!isAttachedElsewhere(thrown)) throw thrown
       this.#cluster.invalidate()
       const state = await this.#cluster.state()
       throw (
-        heldElsewhere(state, findVolume(state, volume), `shoal export create ${volume}`) ?? thrown
+        attachedElsewhereError(state, findVolume(state, volume), `shoal export create ${volume}`) ??
+        thrown
       )
     }
   }

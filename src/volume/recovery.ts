@@ -1,10 +1,10 @@
 // A volume whose newest copies are gone for good goes on from older ones: what that would mean.
 import { createHash } from 'node:crypto'
-import { closedDisks, nothingSeen, type Seen } from '../data/presence.ts'
+import { closedDisks, noObservations, type Observations } from '../data/presence.ts'
 import {
   type ClusterState,
   isActive,
-  isWorthless,
+  needsFullRebuild,
   type PgRecord,
   pgsOf,
   type VolumeRecord,
@@ -46,11 +46,12 @@ export function planRecovery(
   state: ClusterState,
   volume: VolumeRecord,
   gone: ReadonlySet<number>,
-  seen: Seen = nothingSeen,
+  seen: Observations = noObservations,
 ): RecoveryPlan {
   const closed = closedDisks(state, seen)
   const used = groupsOf(state, volume)
-  const isDead = (pg: PgRecord) => pg.in_sync.every(disk => gone.has(disk) || isWorthless(pg, disk))
+  const isDead = (pg: PgRecord) =>
+    pg.in_sync.every(disk => gone.has(disk) || needsFullRebuild(pg, disk))
   const dead = pgsOf(state, volume.policy).filter(isDead)
   const others = activeBeside(state, volume)
   // Those of nobody hold nothing, and would stop whoever comes to them next.
@@ -107,7 +108,7 @@ function bestLeft(
     .filter(one => !one.full && !gone.has(one.disk))
     .sort((a, b) => b.out_at - a.out_at || a.disk - b.disk)
     .map(one => one.disk)
-  const wentBack = pg.in_sync.filter(disk => isWorthless(pg, disk) && !gone.has(disk))
+  const wentBack = pg.in_sync.filter(disk => needsFullRebuild(pg, disk) && !gone.has(disk))
   const serving = [...stale, ...wentBack].find(disk => !closed.has(disk))
   return serving ?? stale[0] ?? wentBack[0] ?? null
 }
@@ -116,7 +117,7 @@ function bestLeft(
 function newerThan(pg: PgRecord, disk: number): number[] {
   const outAt = pg.out.find(one => one.disk === disk && !one.full)?.out_at ?? 0
   const stale = pg.out.filter(one => !one.full && one.out_at > outAt).map(one => one.disk)
-  return [...pg.in_sync.filter(one => one !== disk && !isWorthless(pg, one)), ...stale]
+  return [...pg.in_sync.filter(one => one !== disk && !needsFullRebuild(pg, one)), ...stale]
 }
 
 function groupsOf(state: ClusterState, volume: VolumeRecord): ReadonlySet<number> {

@@ -6,7 +6,7 @@ import {
   type ScrubResult,
 } from '../cluster/health/scrub-events.ts'
 import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
-import { disksAway } from '../data/presence.ts'
+import { downDisks } from '../data/presence.ts'
 import { type ClusterState, peerName, pgsOf, type VolumeRecord } from '../data/state.ts'
 
 export interface DiskScrubView {
@@ -45,7 +45,7 @@ export function scrubOf(
   const members = new Set(pgsOf(state, volume.policy).flatMap(pg => pg.in_sync))
   const results = resultsOf(state, asked.id)
   const all = [...new Set([...members, ...results.keys()])].sort((a, b) => a - b)
-  const away = disksAway(state)
+  const away = downDisks(state)
   const disks = all.map(disk => ({
     disk,
     peer: peerName(state, state.disks.find(one => one.id === disk)?.peer ?? null),

@@ -5,8 +5,8 @@ import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import { refuseHeld } from '../data/held-elsewhere.ts'
-import { goneDisks, type Seen } from '../data/presence.ts'
+import { refuseIfAttached } from '../data/held-elsewhere.ts'
+import { absentDisks, type Observations } from '../data/presence.ts'
 import { type ClusterState, isActive, peerName, type VolumeRecord } from '../data/state.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
@@ -31,10 +31,10 @@ export interface RecoveryView extends Omit<RecoveryPlan, 'promotions'> {
 
 export class Volumes {
   readonly #cluster: ClusterPort
-  readonly #seen: () => Promise<Seen>
+  readonly #seen: () => Promise<Observations>
   readonly #presenceOf: PresenceOf
 
-  constructor(cluster: ClusterPort, seen: () => Promise<Seen>, presenceOf: PresenceOf) {
+  constructor(cluster: ClusterPort, seen: () => Promise<Observations>, presenceOf: PresenceOf) {
     this.#cluster = cluster
     this.#seen = seen
     this.#presenceOf = presenceOf
@@ -64,7 +64,7 @@ export class Volumes {
    */
   async recover(name: string, accepted: string | null): Promise<RecoveryView> {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#seen()])
-    const gone = goneDisks(state, seen)
+    const gone = absentDisks(state, seen)
     const { promotions, ...plan } = planRecovery(state, findVolume(state, name), gone, seen)
     if (accepted !== null && accepted !== plan.plan) throw anotherLoss(name)
     let refused = 0
@@ -124,7 +124,7 @@ export class Volumes {
   async delete(name: string): Promise<void> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
-    refuseHeld(state, volume)
+    refuseIfAttached(state, volume)
     await this.#cluster.propose({ type: 'delete_volume', volume: volume.id })
   }
 

@@ -1,5 +1,5 @@
-// The addon as JavaScript sees it. What it does inside is tested in Rust; here it is the seam:
-// arguments, results, and errors that arrive as errors.
+// Tests the boundary between JavaScript and the addon: arguments, results and errors. The Rust
+// tests cover what the functions do internally.
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -18,11 +18,11 @@ addon.before.each(() => {
 })
 addon.after.each(() => rmSync(dir, { recursive: true }))
 
-addon('is of the same version', () => {
+addon('has the same version as the program', () => {
   assert.is(native().version(), programVersion())
 })
 
-/** What a child, started as a data process is, wrote before it ended. */
+/** Runs a shell script through `spawnData` and returns its log. */
 async function spawned(script: string, env: string[]): Promise<string> {
   const log = join(dir, 'data.log')
   writeFileSync(log, 'earlier\n')
@@ -36,26 +36,26 @@ async function spawned(script: string, env: string[]): Promise<string> {
   return text.replaceAll(String(pid), 'PID')
 }
 
-addon('starts a data process with just the given environment, its output appended', async () => {
+addon('starts a data process with only the given environment and appends to its log', async () => {
   const text = await spawned('env | grep -v -e ^PWD -e ^SHLVL -e ^_=', ['A=1', 'B=two=2', 'odd'])
   assert.is(text, 'earlier\nA=1\nB=two=2\nend\n')
 })
 
 addon('gives the data process a session of its own', async () => {
-  // Fields 1 and 6 of stat(5): pid and session. The shell reads its own by $$.
+  // Fields 1 and 6 of stat(5) are the PID and the session ID. `$$` is the PID of the shell.
   const text = await spawned('read -r pid a b c d session rest < /proc/$$/stat; echo $session', [])
   assert.is(text, 'earlier\nPID\nend\n')
 })
 
-addon('marks the data process as one that writes back for itself, where it may', async () => {
-  // Field 9 of stat(5) holds PF_MEMALLOC_NOIO, 0x80000; /proc tells the rest.
+addon('marks the data process as an I/O flusher if it has the capability', async () => {
+  // Field 9 of stat(5) holds the process flags, in which PF_MEMALLOC_NOIO is 0x80000.
   const script =
     'read -r a b c d e f g h flags rest < /proc/$$/stat; echo $(( flags & 0x80000 )); cat /proc/$$/oom_score_adj'
-  const marks = mayUseResources() ? '524288\n-900' : `0\n${ownScore()}`
+  const marks = hasSysResource() ? '524288\n-900' : `0\n${ownScore()}`
   assert.is(await spawned(script, []), `earlier\n${marks}\nend\n`)
 })
 
-addon('has the data process make files for its user alone', async () => {
+addon('sets the umask of the data process to 0077', async () => {
   assert.is(await spawned('umask', []), 'earlier\n0077\nend\n')
 })
 
@@ -69,8 +69,8 @@ addon('locks a file until it is closed', () => {
   assert.throws(() => native().lockFile(1 << 20), /Bad file descriptor/)
 })
 
-/** CAP_SYS_RESOURCE, bit 24 of the effective capabilities. */
-function mayUseResources(): boolean {
+/** Whether this process has CAP_SYS_RESOURCE, bit 24 of the effective capabilities. */
+function hasSysResource(): boolean {
   const [, hex] = /^CapEff:\s+(\w+)/m.exec(readFileSync('/proc/self/status', 'utf8'))!
   return ((BigInt(`0x${hex}`) >> 24n) & 1n) === 1n
 }
@@ -79,38 +79,41 @@ function ownScore(): string {
   return readFileSync('/proc/self/oom_score_adj', 'utf8').trim()
 }
 
-addon('says why a data process cannot start', () => {
+addon('reports why a data process cannot start', () => {
   const log = join(dir, 'data.log')
   assert.throws(() => native().spawnData([], [], log), /command line is empty/)
   assert.throws(() => native().spawnData([join(dir, 'nothing')], [], log), /No such file/)
   assert.throws(() => native().spawnData(['/bin/true'], [], dir), /Is a directory/)
 })
 
-addon('says why a configuration is refused', async () => {
-  assert.match(await refusal('{'), /EOF/)
-  assert.match(await refusal('{"dir": "/"}'), /missing field/)
-  assert.match(await refusal(JSON.stringify({ ...dataConfig(dir), io_threads: 0 })), /not 1 to 64/)
+addon('reports why a configuration is rejected', async () => {
+  assert.match(await startError('{'), /EOF/)
+  assert.match(await startError('{"dir": "/"}'), /missing field/)
   assert.match(
-    await refusal(JSON.stringify({ ...dataConfig(dir), more: 1 })),
+    await startError(JSON.stringify({ ...dataConfig(dir), io_threads: 0 })),
+    /not 1 to 64/,
+  )
+  assert.match(
+    await startError(JSON.stringify({ ...dataConfig(dir), more: 1 })),
     /unknown field `more`/,
   )
 })
 
-addon('says that there is no such device to take down', () => {
+addon('forceDetach fails for a device that does not exist', () => {
   const detach = () => native().forceDetach(join(dir, 'devices'), 'vol')
   assert.throws(detach, /no device of this peer shows a volume 'vol'/)
 })
 
-async function refusal(json: string): Promise<string> {
+async function startError(json: string): Promise<string> {
   try {
     await native().runData(json)
   } catch (thrown) {
     return (thrown as Error).message
   }
-  throw new Error('it ran')
+  throw new Error('the data process accepted the configuration')
 }
 
-addon('tells who is at the other end of a socket', async () => {
+addon('returns the credentials of the other end of a socket', async () => {
   const path = join(dir, 'socket')
   const server = createServer()
   await new Promise<void>(resolve => server.listen(path, resolve))
@@ -131,7 +134,7 @@ addon('tells who is at the other end of a socket', async () => {
   assert.throws(() => native().peerCredentials(1 << 20), /Bad file descriptor/)
 })
 
-addon('says when there is no service manager to tell', () => {
+addon('notify fails when the socket of the service manager does not exist', () => {
   assert.throws(() => native().notify(join(dir, 'nobody'), 'READY=1'), /No such file/)
 })
 

@@ -1,3 +1,5 @@
+// Tests how the control process locks its peer directory and which permissions it sets. These tests
+// need the addon for file locks and to start a data process.
 import { once } from 'node:events'
 import {
   mkdirSync,
@@ -29,7 +31,7 @@ const control = suite('control')
 const root = mkdtempSync(join(tmpdir(), 'shoal-control-'))
 control.after(() => rmSync(root, { recursive: true }))
 
-/** It never serves, and is never there. */
+/** A data process that never starts. */
 const noData: DataRunner = {
   isAlive: () => false,
   start: () => undefined,
@@ -37,7 +39,7 @@ const noData: DataRunner = {
   signal: () => false,
 }
 
-function daemonOf(dir: string, flags: Record<string, string> = {}, hasData = false): Control {
+function createDaemon(dir: string, flags: Record<string, string> = {}, hasData = false): Control {
   const paths = peerPaths(dir)
   return new Control({
     config: loadConfig({ flags: { 'peer.name': 'p1', ...flags } }),
@@ -50,50 +52,54 @@ function daemonOf(dir: string, flags: Record<string, string> = {}, hasData = fal
   })
 }
 
-control('a second daemon of a directory is refused and changes nothing', async () => {
+control('a second daemon for the same directory is refused and changes nothing', async () => {
   const dir = join(root, 'peer')
-  const first = daemonOf(dir)
+  const first = createDaemon(dir)
   await first.start()
-  const told = () => readFileSync(join(dir, 'run/data.json'), 'utf8')
-  const before = told()
+  const readDataConfig = () => readFileSync(join(dir, 'run/data.json'), 'utf8')
+  const before = readDataConfig()
   const link = join(root, 'link')
   symlinkSync(dir, link)
   const listen = { 'net.listen': '127.0.0.1:7999' }
   const socket = { 'api.socket': join(root, 'other.sock') }
   const others = [
-    daemonOf(dir, listen),
-    daemonOf(dir, { ...listen, ...socket }),
-    daemonOf(link, { ...listen, ...socket }),
+    createDaemon(dir, listen),
+    createDaemon(dir, { ...listen, ...socket }),
+    createDaemon(link, { ...listen, ...socket }),
   ]
   for (const other of others) {
     const error = await failure(other.start(), 'conflict')
     assert.match(error.message, 'another daemon')
-    assert.is(told(), before)
+    assert.is(readDataConfig(), before)
   }
   await first.stop()
-  const next = daemonOf(dir, listen)
+  const next = createDaemon(dir, listen)
   await next.start()
-  assert.match(told(), '127.0.0.1:7999')
+  assert.match(readDataConfig(), '127.0.0.1:7999')
   await next.stop()
 })
 
-control('no other user can keep a daemon from starting', async () => {
+control('another user cannot prevent a daemon from starting', async () => {
   const dir = join(root, 'kept')
   mkdirSync(dir)
   const { dev, ino } = statSync(dir, { bigint: true })
-  // An abstract name has no permissions: whoever comes first has it.
+  // An abstract socket name has no permissions, so any user could take it first.
   const taken = createServer().listen(`\0shoal-daemon-${dev}-${ino}`)
   await once(taken, 'listening')
-  const daemon = daemonOf(dir)
+  const daemon = createDaemon(dir)
   await daemon.start()
   assert.is(statSync(join(dir, 'control.lock')).mode & 0o777, 0o600)
   await daemon.stop()
   taken.close()
 })
 
-control('other users read neither state nor logs, and use no socket', async () => {
+control('other users cannot read state or logs or use the sockets', async () => {
   const dir = join(root, 'private')
-  const daemon = daemonOf(dir, { 'net.listen': '127.0.0.1:0', 'api.group': 'nobody-has-it' }, true)
+  const daemon = createDaemon(
+    dir,
+    { 'net.listen': '127.0.0.1:0', 'api.group': 'nobody-has-it' },
+    true,
+  )
   await daemon.start()
   try {
     const api = new ApiClient(join(dir, 'run/shoal.sock'))

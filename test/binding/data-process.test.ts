@@ -1,4 +1,5 @@
-// A data process of its own, asked as control asks it.
+// Starts a real data process and sends it requests over the control socket, as the control process
+// does.
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -16,7 +17,7 @@ import { dataConfig } from '../helpers/data-config.ts'
 const data = suite('data process')
 const root = join(import.meta.dirname, '../..')
 
-const founding = {
+const initParams = {
   name: 'c',
   peer_name: 'p',
   addresses: [{ role: 'data' as const, address: '127.0.0.1:1' }],
@@ -40,7 +41,7 @@ interface Running {
   end(): Promise<void>
 }
 
-async function started(
+async function startDataProcess(
   dir: string,
   onEvent: (event: DataEvent) => void = () => {},
 ): Promise<Running> {
@@ -62,13 +63,13 @@ async function started(
   return { client, end }
 }
 
-data('whoever founded a cluster can admit others at once', async () => {
+data('the founding peer can create a join token immediately', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-data-'))
   try {
     for (let round = 0; round < 5; round++) {
-      const { client, end } = await started(join(dir, String(round)))
+      const { client, end } = await startDataProcess(join(dir, String(round)))
       try {
-        await client.request('cluster.init', founding)
+        await client.request('cluster.init', initParams)
         const made = await client.request('cluster.token', { ttl_ms: 60_000, addresses: [] })
         assert.ok(made.token.length > 0)
       } finally {
@@ -80,15 +81,21 @@ data('whoever founded a cluster can admit others at once', async () => {
   }
 })
 
-data('a state is told whole to whom it is new, and a new leader is told of', async () => {
+data('state.get omits an unchanged state, and a new leader triggers an event', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-data-'))
   const events: string[] = []
   try {
-    const { client, end } = await started(join(dir, 'run'), event => events.push(event.event))
+    const { client, end } = await startDataProcess(join(dir, 'run'), event =>
+      events.push(event.event),
+    )
     try {
-      await client.request('cluster.init', founding)
-      const told = await poll(30_000, 20, () => events.includes('sessions.changed') || undefined)
-      assert.ok(told, 'it began to lead')
+      await client.request('cluster.init', initParams)
+      const isLeader = await poll(
+        30_000,
+        20,
+        () => events.includes('sessions.changed') || undefined,
+      )
+      assert.ok(isLeader, 'the peer became the leader')
       const leads = async () => {
         const state = await client.request('state.get', {})
         return 'unchanged' in state || !state.is_leader || !state.reachable ? undefined : state
@@ -108,15 +115,15 @@ data('a state is told whole to whom it is new, and a new leader is told of', asy
   }
 })
 
-data('a fenced device that is not there is forgotten; the attachment of now stays', async () => {
+data('forgets a fenced attachment without a device and keeps the current one', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-data-'))
   try {
-    const { client, end } = await started(join(dir, 'run'))
+    const { client, end } = await startDataProcess(join(dir, 'run'))
     let proposals = 0
     const propose = async (command: object) => {
       const proposal_id = `${++proposals}`.padStart(32, '0')
-      const asked = { command: command as Command, proposal_id }
-      const { outcome } = await client.request('propose', asked)
+      const params = { command: command as Command, proposal_id }
+      const { outcome } = await client.request('propose', params)
       assert.ok('applied' in outcome, JSON.stringify(outcome))
     }
     const attach = (peer: number, takeover: number | null) => {
@@ -124,8 +131,8 @@ data('a fenced device that is not there is forgotten; the attachment of now stay
       return propose({ type: 'attach', volume: 1, peer, ...how, takeover })
     }
     try {
-      await client.request('cluster.init', founding)
-      const other = { name: 'q', public_key: 'ab'.repeat(32), addresses: founding.addresses }
+      await client.request('cluster.init', initParams)
+      const other = { name: 'q', public_key: 'ab'.repeat(32), addresses: initParams.addresses }
       await propose({ type: 'add_peer', peer: other })
       await propose({ type: 'create_policy', policy })
       const volume = { name: 'vol', size_bytes: 2 ** 30, block_size: 4096, policy: 1 }
@@ -149,29 +156,26 @@ data('a fenced device that is not there is forgotten; the attachment of now stay
   }
 })
 
-data(
-  'a detach by force asks a data process that lives, and the kernel when there is none',
-  async () => {
-    const dir = mkdtempSync(join(tmpdir(), 'shoal-data-'))
-    const run = join(dir, 'run')
-    const saidOf = (volume: string) =>
-      detachWithoutDaemon(run, volume).then(
-        () => 'detached',
-        (thrown: Error) => thrown.message,
-      )
+data('a forced detach uses the data process if it runs, and the kernel otherwise', async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'shoal-data-'))
+  const run = join(dir, 'run')
+  const detachMessage = (volume: string) =>
+    detachWithoutDaemon(run, volume).then(
+      () => 'detached',
+      (thrown: Error) => thrown.message,
+    )
+  try {
+    const { client, end } = await startDataProcess(run)
     try {
-      const { client, end } = await started(run)
-      try {
-        await client.request('cluster.init', founding)
-        assert.match(await saidOf('vol'), /no volume|not found/)
-      } finally {
-        await end()
-      }
-      assert.match(await saidOf('vol'), /no device of this peer/)
+      await client.request('cluster.init', initParams)
+      assert.match(await detachMessage('vol'), /no volume|not found/)
     } finally {
-      rmSync(dir, { recursive: true })
+      await end()
     }
-  },
-)
+    assert.match(await detachMessage('vol'), /no device of this peer/)
+  } finally {
+    rmSync(dir, { recursive: true })
+  }
+})
 
 data.run()

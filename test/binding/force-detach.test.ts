@@ -1,3 +1,4 @@
+// Tests that `shoal detach --force` falls back to the addon when the data process is unavailable.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type ApiFixture, startApi } from '../helpers/api-fixture.ts'
@@ -16,7 +17,7 @@ before(force, async context => {
 })
 force.after(context => context.fixture.close())
 
-force('goes on by itself where control has no data process', async ({ fixture }) => {
+force('removes the device directly when the data process is unavailable', async ({ fixture }) => {
   const shoal = (...args: string[]) =>
     runShoal(args, { env: { SHOAL_SERVER: `unix:${fixture.api.socketPath}` } })
   assert.is((await shoal('volume', 'create', 'held', '--size', '1GiB')).code, 0)

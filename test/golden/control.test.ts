@@ -1,6 +1,6 @@
-// What control says on its socket, and how it understands the data process (docs/internals/formats/control.md).
-// The other side reads and writes the same two files: native/crates/runtime,
-// supervisor/control_golden_tests.rs.
+// Checks the requests that the control process sends, and how it decodes replies and events
+// (docs/internals/formats/control.md). The golden tests of native/crates/runtime check the other
+// side against the same two files.
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer } from 'node:net'
@@ -24,7 +24,10 @@ const place = {
   domains: { rack: 'r1', zone: 'z1' },
 }
 
-/** The first four are answered, `hello` among them, which the client says by itself. */
+/**
+ * One request per method. The golden file has replies to `hello`, which the client sends by itself,
+ * and to the first three of these.
+ */
 const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] } = {
   propose: {
     command: { type: 'remove_disk', disk: 3 },
@@ -72,8 +75,8 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
 
 const headerBytes = 4
 
-/** One frame a line: its length as it is sent, in hexadecimal digits, and its JSON. */
-function linesOf(bytes: Buffer): string {
+/** Formats one frame per line: the four header bytes in hexadecimal, then the JSON. */
+function formatFrames(bytes: Buffer): string {
   let lines = ''
   for (let at = 0; at < bytes.length; ) {
     const end = at + headerBytes + bytes.readUInt32LE(at)
@@ -84,7 +87,7 @@ function linesOf(bytes: Buffer): string {
   return lines
 }
 
-function framesOf(lines: string): Buffer[] {
+function parseFrames(lines: string): Buffer[] {
   return lines
     .trimEnd()
     .split('\n')
@@ -95,15 +98,18 @@ function framesOf(lines: string): Buffer[] {
     })
 }
 
-/** Answers the first request, and the others once all are there. Gives what it was asked. */
-async function listen(path: string): Promise<{ asked: Buffer[]; close: () => void }> {
-  const [hello, ...rest] = framesOf(readGolden('control-answers.txt'))
-  const asked: Buffer[] = []
+/**
+ * Starts a server that replies to `hello` at once and sends the other golden frames after the last
+ * request. It collects the bytes that it receives.
+ */
+async function listen(path: string): Promise<{ received: Buffer[]; close: () => void }> {
+  const [hello, ...rest] = parseFrames(readGolden('control-answers.txt'))
+  const received: Buffer[] = []
   const server = createServer(socket => {
     const decoder = new FrameDecoder()
     let count = 0
     socket.on('data', chunk => {
-      asked.push(chunk)
+      received.push(chunk)
       for (const { method } of decoder.push(chunk)) {
         if (method === 'hello') socket.write(hello!)
         if (++count === 1 + Object.keys(requests).length) socket.write(Buffer.concat(rest))
@@ -112,36 +118,36 @@ async function listen(path: string): Promise<{ asked: Buffer[]; close: () => voi
   })
   server.listen(path)
   await once(server, 'listening')
-  return { asked, close: () => server.close() }
+  return { received, close: () => server.close() }
 }
 
-control('every request, and what the data process answers and tells', async () => {
+control('encodes every request and decodes replies and events', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-golden-'))
   const socketPath = join(dir, 'data.sock')
-  const { asked, close } = await listen(socketPath)
+  const { received, close } = await listen(socketPath)
   const events: DataEvent[] = []
-  const told = Promise.withResolvers<void>()
+  const allEventsReceived = Promise.withResolvers<void>()
   const onEvent = (event: DataEvent) => {
-    if (events.push(event) === 6) told.resolve()
+    if (events.push(event) === 6) allEventsReceived.resolve()
   }
   const init = { socketPath, clock: systemClock, onEvent, onClose: () => undefined }
   const { client, hello } = await DataClient.connect(init)
-  const answers = Object.entries(requests).map(([method, params]) =>
+  const replies = Object.entries(requests).map(([method, params]) =>
     client.request(method as MethodName, params as never).catch((error: ShoalError) => error),
   )
-  const answered = await Promise.all(answers.slice(0, 3))
-  await told.promise
+  const results = await Promise.all(replies.slice(0, 3))
+  await allEventsReceived.promise
   client.close()
-  await Promise.all(answers)
+  await Promise.all(replies)
   close()
   rmSync(dir, { recursive: true })
-  checkGolden('control-requests.txt', linesOf(Buffer.concat(asked)))
+  checkGolden('control-requests.txt', formatFrames(Buffer.concat(received)))
   assert.equal([hello.protocol, hello.version, hello.peer_id], [1, '0.1.0', null])
-  checkAnswers(answered)
+  checkReplies(results)
   assert.equal(events, expectedEvents)
 })
 
-function checkAnswers([proposed, attached, detached]: unknown[]): void {
+function checkReplies([proposed, attached, detached]: unknown[]): void {
   assert.equal(proposed, { outcome: { applied: { type: 'disk', disk: 3 } }, index: 12 })
   const { code, message, data } = attached as ShoalError
   assert.equal([code, message], ['conflict', 'p2 has it attached'])

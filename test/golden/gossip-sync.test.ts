@@ -1,4 +1,5 @@
-// The two messages of a sync (docs/internals/formats/gossip.md, section 4).
+// Checks the encoding of the two messages of a gossip sync (docs/internals/formats/gossip.md,
+// section 4).
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { SummaryEntry } from '../../src/gossip/record-store.ts'
@@ -19,12 +20,12 @@ const entries: SummaryEntry[] = [
 ]
 const records = [Buffer.from('a record'), Buffer.from('another')]
 
-sync('a summary and the records that are lacked', () => {
+sync('encodes a summary and the missing records', () => {
   const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
   const summary = hex(encodeSummary(entries))
   checkGolden('gossip-sync.txt', `summary ${summary}\nrecords ${hex(encodeRecords(records))}\n`)
-  const kept = readGolden('gossip-sync.txt').trimEnd().split('\n')
-  const [first, second] = kept.map(line => Buffer.from(line.split(' ')[1]!, 'hex'))
+  const lines = readGolden('gossip-sync.txt').trimEnd().split('\n')
+  const [first, second] = lines.map(line => Buffer.from(line.split(' ')[1]!, 'hex'))
   assert.equal(decodeSummary(first!), entries)
   assert.equal(
     decodeRecords(second!).map(record => Buffer.from(record).toString()),

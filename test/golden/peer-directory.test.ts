@@ -1,4 +1,5 @@
-// What TypeScript keeps in the directories of peers and demos (docs/internals/formats/peer.md, data-config.md).
+// Checks the files that the TypeScript code writes to peer and demo directories
+// (docs/internals/formats/peer.md, data-config.md).
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -15,10 +16,10 @@ import { checkGolden, readGolden } from './golden.ts'
 const files = suite('golden: files of a peer and of a demo')
 const dir = mkdtempSync(join(tmpdir(), 'shoal-golden-'))
 
-/** The only part that differs from run to run. */
+/** Replaces the temporary directory, which is the only part that differs between runs. */
 const withoutDir = (text: string) => text.replaceAll(dir, '/srv/shoal')
 
-files('data.json: the data process reads the same file in its own test', async () => {
+files('data.json matches the file that the Rust test parses', async () => {
   const paths = peerPaths(dir)
   mkdirSync(paths.run)
   const flags = { 'net.seek': ['192.0.2.1:7400'], 'data.memory': '256MiB' }
@@ -26,7 +27,7 @@ files('data.json: the data process reads the same file in its own test', async (
   checkGolden('data-config.json', withoutDir(readFileSync(paths.dataConfig, 'utf8')))
 })
 
-files('a pid file: process, its start, and where the file lies', () => {
+files('a PID file holds the PID, the start time, and its own device and inode', () => {
   const path = join(dir, 'x.pid')
   const written = writePidFile(path, process.pid)!
   const { dev, ino } = statSync(path)
@@ -39,7 +40,7 @@ files('a pid file: process, its start, and where the file lies', () => {
   assert.equal(readPidFile(path), written)
 })
 
-files('demo.json, and one of a later format', () => {
+files('demo.json round-trips, and a newer format is rejected', () => {
   const peer = (name: string, id: number | null, port: number) => ({
     ...{ name, id, dir: join(dir, name) },
     ...{ data_port: port, gossip_port: port + 1 },
@@ -57,7 +58,7 @@ files('demo.json, and one of a later format', () => {
   const path = join(dir, 'demo.json')
   checkGolden('demo.json', withoutDir(readFileSync(path, 'utf8')))
   writeFileSync(path, readGolden('demo.json'))
-  assert.equal(readDemo(dir), demo, 'it lies where it was found')
+  assert.equal(readDemo(dir), demo, 'the directory comes from the location of the file')
   writeFileSync(path, readGolden('demo.json').replace('"format": 1', '"format": 2'))
   assert.throws(() => readDemo(dir), /is no demo of this version/)
 })

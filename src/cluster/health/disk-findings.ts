@@ -1,7 +1,7 @@
 // Disks that take no new data, or soon will not.
 
 import { shellQuote } from '../../common/text/shell-quote.ts'
-import { holdings } from '../../data/holdings.ts'
+import { countReplicas } from '../../data/holdings.ts'
 import type { LocalDisk } from '../../data/protocol.ts'
 import { type ClusterState, type DiskRecord, peerName } from '../../data/state.ts'
 import { slowDisks } from '../../placement/index.ts'
@@ -29,10 +29,10 @@ export function diskFullFindings(
   state: ClusterState,
   fullness: ReadonlyMap<number, Fullness>,
 ): Finding[] {
-  const held = holdings(state)
+  const held = countReplicas(state)
   // Until it is left a disk that drains takes writes; then nothing is wanted of it any more.
   const serves = ({ id, state: standing }: DiskRecord) =>
-    standing === 'in' || (standing === 'draining' && held(id).groups > 0)
+    standing === 'in' || (standing === 'draining' && held(id).pgs > 0)
   return state.disks.filter(serves).flatMap(disk => {
     const full = fullness.get(disk.id) ?? 'no'
     if (full === 'no') return []

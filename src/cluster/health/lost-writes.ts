@@ -2,7 +2,7 @@
 import {
   type ClusterState,
   isActive,
-  isWorthless,
+  needsFullRebuild,
   type PolicyRecord,
   peerName,
 } from '../../data/state.ts'
@@ -10,7 +10,7 @@ import { volumesText } from '../views.ts'
 import type { Finding } from './status.ts'
 
 export function lostWritesFinding(state: ClusterState, policy: PolicyRecord): Finding | null {
-  const stopped = policy.pgs.filter(pg => pg.in_sync.every(disk => isWorthless(pg, disk)))
+  const stopped = policy.pgs.filter(pg => pg.in_sync.every(disk => needsFullRebuild(pg, disk)))
   if (stopped.length === 0) return null
   const holders = new Set(stopped.flatMap(pg => pg.in_sync))
   const names = state.disks

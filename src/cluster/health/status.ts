@@ -1,9 +1,9 @@
 // How the cluster is: a pure function of what this peer knows.
-import { disksAway } from '../../data/presence.ts'
+import { downDisks } from '../../data/presence.ts'
 import type { Address, DataStatus, TaskProgress } from '../../data/protocol.ts'
 import {
   type ClusterState,
-  isMissed,
+  hasMissingDisks,
   type PeerRecord,
   type PolicyRecord,
   peerName,
@@ -90,7 +90,7 @@ export interface Finding extends Reason {
 
 export function clusterStatus(input: StatusInput): StatusView {
   const { state, usedBytes } = input
-  const away = disksAway(state)
+  const away = downDisks(state)
   const reaches = state.policies.map(policy => availabilityOf(policy, away))
   const findings = [
     ...voterFindings(state, input.self, input.presenceOf, input.addresses),
@@ -164,7 +164,7 @@ function worst(healths: Health[]): Health {
 function peerFindings(state: ClusterState): Finding[] {
   return state.peers
     .filter(peer => peer.state === 'down')
-    .filter(peer => !isMissed(state, peer.id))
+    .filter(peer => !hasMissingDisks(state, peer.id))
     .map(peer => downFinding(state, peer))
 }
 
@@ -306,7 +306,7 @@ function emptyFinding(policy: PolicyRecord): Finding {
 
 /** Who has to come back, as far as it can be told. */
 function absentPeers(state: ClusterState, policy: PolicyRecord): string {
-  const away = disksAway(state)
+  const away = downDisks(state)
   const missing = new Set<number>()
   for (const { members, in_sync } of policy.pgs) {
     for (const disk of members) if (!in_sync.includes(disk) || away.has(disk)) missing.add(disk)

@@ -1,6 +1,6 @@
 // What `status` says of those who decide.
 import type { Address } from '../../data/protocol.ts'
-import { type ClusterState, isMissed, peerName } from '../../data/state.ts'
+import { type ClusterState, hasMissingDisks, peerName } from '../../data/state.ts'
 import { canVote, safety, votersView, votersWanted } from '../membership/voters.ts'
 import type { PresenceOf } from '../views.ts'
 import type { Finding } from './status.ts'
@@ -148,7 +148,7 @@ function logFindings(state: ClusterState): Finding[] {
 
 function forgottenFindings(state: ClusterState): Finding[] {
   return state.never_vote
-    .filter(id => !isMissed(state, id))
+    .filter(id => !hasMissingDisks(state, id))
     .map(id => ({
       health: 'warn' as const,
       code: 'voter_lost_log',

@@ -3,8 +3,13 @@ import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { setDisk, updatePeer } from '../../data/command.ts'
 import { releaseAdvice } from '../../data/held-elsewhere.ts'
-import { holdings } from '../../data/holdings.ts'
-import { disksLeftBy, disksThere, lastCopyAdvice, type Seen } from '../../data/presence.ts'
+import { countReplicas } from '../../data/holdings.ts'
+import {
+  availableDisks,
+  availableDisksWithout,
+  lastReplicaAdvice,
+  type Observations,
+} from '../../data/presence.ts'
 import type { ClusterState, PeerRecord } from '../../data/state.ts'
 import { type PeerView, type PresenceOf, peerView } from '../views.ts'
 import { okToStop, type StopCheck } from './stop-check.ts'
@@ -20,7 +25,7 @@ export type RemovalAssessor = (
 export interface PeersInit {
   assessRemoval: RemovalAssessor
   presenceOf: PresenceOf
-  seen: () => Promise<Seen>
+  seen: () => Promise<Observations>
   nowMs: () => number
 }
 
@@ -42,7 +47,7 @@ export class Peers {
 
   async list(): Promise<PeerView[]> {
     const state = await this.#cluster.state()
-    const held = holdings(state)
+    const held = countReplicas(state)
     return state.peers.map(peer => peerView(state, peer, this.#init.presenceOf(peer.id), held))
   }
 
@@ -74,9 +79,9 @@ export class Peers {
     refuseHolder(state, peer)
     const disks = state.disks.filter(disk => disk.peer === peer.id)
     const ids = new Set(disks.map(disk => disk.id))
-    const there = disksThere(state, seen)
+    const there = availableDisks(state, seen)
     const isServing = disks.every(disk => there.has(disk.id))
-    const left = disksLeftBy(ids, state, seen)
+    const left = availableDisksWithout(ids, state, seen)
     refuseLoss(peer, isServing, this.#init.assessRemoval(state, ids, left), how)
     return { state, peer, disks }
   }
@@ -111,7 +116,7 @@ function refuseLoss(
     throw new ShoalError('would_lose_data', `peer ${peer.name} holds the last copy of data`, {
       why: `${loss.lost} placement groups have no other copy that is in sync`,
       // As long as it serves, others can copy from it.
-      next: isServing ? `let it be left first: shoal peer drain ${peer.name}` : lastCopyAdvice,
+      next: isServing ? `let it be left first: shoal peer drain ${peer.name}` : lastReplicaAdvice,
       data: { ...loss },
     })
   }

@@ -1,5 +1,5 @@
 // What would suffer if a peer stopped for a while: a plain function of the cluster state.
-import { disksThere, type Seen } from '../../data/presence.ts'
+import { availableDisks, type Observations } from '../../data/presence.ts'
 import { type ClusterState, type PeerRecord, peerName, pgsOf } from '../../data/state.ts'
 
 export interface StopCheck {
@@ -8,19 +8,19 @@ export interface StopCheck {
   reasons: string[]
 }
 
-export function okToStop(state: ClusterState, peer: PeerRecord, seen: Seen): StopCheck {
+export function okToStop(state: ClusterState, peer: PeerRecord, seen: Observations): StopCheck {
   const undecided = voteReasons(state, peer, seen)
   // Nobody could take its copies out, and reads have to be confirmed by all that count.
   const waiting = undecided.length > 0 ? 'reads and writes' : 'writes'
   const reasons = [
     ...undecided,
-    ...copyReasons(state, peer, disksThere(state, seen), waiting),
+    ...copyReasons(state, peer, availableDisks(state, seen), waiting),
     ...headReasons(state, peer),
   ]
   return { ok: reasons.length === 0, reasons }
 }
 
-function voteReasons(state: ClusterState, peer: PeerRecord, seen: Seen): string[] {
+function voteReasons(state: ClusterState, peer: PeerRecord, seen: Observations): string[] {
   if (!state.reachable) return ['no leader can be reached: what would be left is unknown']
   if (!state.voters.includes(peer.id)) return []
   const left = state.voters.filter(id => id !== peer.id && isThere(state, id, seen))
@@ -63,6 +63,8 @@ function headReasons(state: ClusterState, peer: PeerRecord): string[] {
   return [`its users would lose ${names.join(', ')}${more}, attached there`]
 }
 
-function isThere(state: ClusterState, id: number, seen: Seen): boolean {
-  return !seen.isPeerAway(id) && state.peers.some(peer => peer.id === id && peer.state !== 'down')
+function isThere(state: ClusterState, id: number, seen: Observations): boolean {
+  return (
+    !seen.isPeerUnreachable(id) && state.peers.some(peer => peer.id === id && peer.state !== 'down')
+  )
 }

@@ -4,9 +4,9 @@ import { type Command, setDisk, updatePeer } from '../../data/command.ts'
 import type {
   ClusterState,
   DiskRecord,
+  MemberState,
   PeerRecord,
   PolicyRecord,
-  Standing,
 } from '../../data/state.ts'
 import { findPeer } from '../membership/peers.ts'
 import { findDisk, type TopologyChange } from './topology-change.ts'
@@ -37,20 +37,20 @@ export function commandsFor(
   }
 }
 
-function diskState(disk: DiskRecord, wanted: Standing): Command[] {
+function diskState(disk: DiskRecord, wanted: MemberState): Command[] {
   if (disk.state === wanted) return []
   refuseGone(`disk ${disk.id}`, disk.state, wanted)
   return [setDisk(disk.id, { state: wanted })]
 }
 
-function peerState(peer: PeerRecord, wanted: Standing): Command[] {
+function peerState(peer: PeerRecord, wanted: MemberState): Command[] {
   if (peer.state === wanted) return []
   refuseGone(`peer ${peer.name}`, peer.state, wanted)
   return [updatePeer(peer.id, { state: wanted })]
 }
 
 /** What is being removed is not called back, and who is down is not up because somebody says so. */
-function refuseGone(what: string, state: Standing, wanted: Standing): void {
+function refuseGone(what: string, state: MemberState, wanted: MemberState): void {
   if (state === 'out') {
     throw new ShoalError('conflict', `${what} is being taken out`, {
       why: 'its data is being made anew elsewhere',

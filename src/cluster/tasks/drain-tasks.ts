@@ -1,5 +1,5 @@
 // Disks and peers that are being left: how many groups still have a member there.
-import { holdings } from '../../data/holdings.ts'
+import { countReplicas } from '../../data/holdings.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { TaskView } from './task-view.ts'
 
@@ -8,17 +8,17 @@ import type { TaskView } from './task-view.ts'
  * of the `stranded` groups, whose copies in sync are all away.
  */
 export function drainTasks(state: ClusterState, isAtRest: boolean, stranded: number): TaskView[] {
-  const held = holdings(state)
+  const held = countReplicas(state)
   const task = (id: string, what: string, left: number) =>
     drainTask({ id, what, left, isAtRest, stranded })
   const disks = state.disks
     .filter(disk => disk.state === 'draining')
-    .map(disk => task(`drain-disk-${disk.id}`, `disk ${disk.id}`, held(disk.id).groups))
+    .map(disk => task(`drain-disk-${disk.id}`, `disk ${disk.id}`, held(disk.id).pgs))
   const peers = state.peers
     .filter(peer => peer.state === 'draining')
     .map(peer => {
       const own = state.disks.filter(disk => disk.peer === peer.id)
-      const left = own.reduce((sum, disk) => sum + held(disk.id).groups, 0)
+      const left = own.reduce((sum, disk) => sum + held(disk.id).pgs, 0)
       return task(`drain-peer-${peer.name}`, `peer ${peer.name}`, left)
     })
   return [...disks, ...peers]

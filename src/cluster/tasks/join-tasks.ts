@@ -1,5 +1,5 @@
 // Members that fill up, as tasks.
-import type { DataStatus, JoinLine } from '../../data/protocol.ts'
+import type { DataStatus, JoinProgress } from '../../data/protocol.ts'
 import type { TaskView } from './task-view.ts'
 
 /** `memberBytes`: what a member holds on the average. A source lists only a little ahead of the copy. */
@@ -22,7 +22,11 @@ export function joinTasks(data: Pick<DataStatus, 'joins'>, memberBytes = 0): Tas
 }
 
 /** On the average since it began. */
-function pace({ done, total, running_ms = 0 }: JoinLine): Pick<TaskView, 'rate' | 'eta_seconds'> {
+function pace({
+  done,
+  total,
+  running_ms = 0,
+}: JoinProgress): Pick<TaskView, 'rate' | 'eta_seconds'> {
   if (done === 0 || running_ms === 0) return { rate: null, eta_seconds: null }
   const perSecond = (done * 1000) / running_ms
   return { rate: Math.round(perSecond), eta_seconds: Math.ceil((total - done) / perSecond) }

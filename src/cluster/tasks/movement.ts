@@ -2,7 +2,7 @@
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import { disksThere, nothingSeen } from '../../data/presence.ts'
+import { availableDisks, noObservations } from '../../data/presence.ts'
 import type { ClusterState, MovementRecord } from '../../data/state.ts'
 import { type Batch, nextBatchInTurns } from '../../placement/index.ts'
 import { retainedDisks, tablesWithTargets, topologyOf } from '../planning/placement-input.ts'
@@ -45,7 +45,7 @@ export class Movement {
     const planned = await this.#planner.plan(state)
     if ('fault' in planned) return [blockedTask(planned.fault.message)]
     const now = tablesWithTargets(state, planned.plan)
-    const there = disksThere(state, nothingSeen)
+    const there = availableDisks(state, noObservations)
     const steps = { ...unbounded, ...retainedDisks(state), there }
     const batch = await nextBatchInTurns(now, topologyOf(state), steps)
     const behind = membersBehind(state, there)

@@ -1,5 +1,5 @@
 // Disks that are being read and verified, as people see it.
-import { disksAway } from '../../data/presence.ts'
+import { downDisks } from '../../data/presence.ts'
 import type { LocalDisk } from '../../data/protocol.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
 import type { TaskView } from './task-view.ts'
@@ -27,7 +27,7 @@ export function runningScrubOf({ disk_id, scrub }: LocalDisk): RunningScrub[] {
 
 /** What is away, or was removed, told nothing since it went. */
 export function scrubTasks(state: ClusterState, running: Iterable<RunningScrub>): TaskView[] {
-  const away = disksAway(state)
+  const away = downDisks(state)
   const there = new Set(state.disks.map(disk => disk.id).filter(disk => !away.has(disk)))
   const byDisk = [...running].filter(one => there.has(one.disk)).sort((a, b) => a.disk - b.disk)
   return byDisk.map(scrub => ({

@@ -20,7 +20,7 @@ import type { PeerPaths } from '../../common/paths.ts'
 import { programVersion } from '../../common/version.ts'
 import { DataClient } from '../../data/client.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { Seen } from '../../data/presence.ts'
+import type { Observations } from '../../data/presence.ts'
 import { type Address, type LocalDisk, protocolMax } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { Disks } from '../../disk/disks.ts'
@@ -63,11 +63,11 @@ export function buildServices(init: ServicesInit): Services {
   const held = (state: ClusterState) =>
     flapBackoffs(state, clock.nowMs(), config['reconcile.hold_back_max'])
   const status = () => readStatus(cluster, peer, movement, held, ownFacts(config, paths))
-  const seen = async (): Promise<Seen> => {
+  const seen = async (): Promise<Observations> => {
     const states = await readStoreStates(cluster, peer)
     return {
       self: peer.peerId,
-      isPeerAway: id => peer.presences.get(id) === 'down',
+      isPeerUnreachable: id => peer.presences.get(id) === 'down',
       storeState: id => states.get(id),
     }
   }

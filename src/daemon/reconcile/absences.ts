@@ -2,7 +2,7 @@
 // Disks that come back are taken back, whether or not something took their place meanwhile.
 import { maxReplicasWithout } from '../../cluster/planning/placement-input.ts'
 import type { Command } from '../../data/command.ts'
-import { disksAway } from '../../data/presence.ts'
+import { downDisks } from '../../data/presence.ts'
 import { type ClusterState, width } from '../../data/state.ts'
 
 /** How long each has been away, as counted here; and the wall clock, for what people announced. */
@@ -28,7 +28,7 @@ function ofHelp(state: ClusterState, gone: number[]): number[] {
   if (gone.length === 0) return gone
   const all = new Set(gone)
   // Who went only now takes nobody's place, and may come back.
-  const away = new Set([...gone, ...disksAway(state)])
+  const away = new Set([...gone, ...downDisks(state)])
   const placesOf = maxReplicasWithout(state, away)
   const staying = new Set(
     state.disks.filter(({ id, state }) => state !== 'out' && !away.has(id)).map(({ id }) => id),

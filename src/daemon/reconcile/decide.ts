@@ -6,7 +6,7 @@ import {
   flappingDisks,
 } from '../../cluster/health/resync-backoff.ts'
 import type { Command } from '../../data/command.ts'
-import { disksThere } from '../../data/presence.ts'
+import { availableDisks } from '../../data/presence.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Batch } from '../../placement/index.ts'
 import { type AbsenceTimes, planAbsences } from './absences.ts'
@@ -73,5 +73,5 @@ export function presentDisks(
 ): ReadonlySet<number> {
   const absent = new Set(sessions.filter(session => !session.isLive).map(session => session.peer))
   const storeState = (disk: number) => storeStates.get(disk)
-  return disksThere(state, { isPeerAway: id => absent.has(id), storeState })
+  return availableDisks(state, { isPeerUnreachable: id => absent.has(id), storeState })
 }

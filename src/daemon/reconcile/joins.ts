@@ -1,6 +1,6 @@
 // Which members to bring up to date next: out of sync, on a disk that is there, bounded in number.
 import type { Command } from '../../data/command.ts'
-import { type ClusterState, isWorthless, type PgRecord } from '../../data/state.ts'
+import { type ClusterState, needsFullRebuild, type PgRecord } from '../../data/state.ts'
 
 /** A head writes to at most so many members, those in sync and the one that joins. */
 const targetsMax = 8
@@ -85,7 +85,7 @@ function candidate(
   mayJoin: (disk: number) => boolean,
 ): Candidate[] {
   if (pg.joining !== null || pg.in_sync.length >= targetsMax) return []
-  const isSource = (disk: number) => presentDisks.has(disk) && !isWorthless(pg, disk)
+  const isSource = (disk: number) => presentDisks.has(disk) && !needsFullRebuild(pg, disk)
   if (!pg.in_sync.some(isSource)) return []
   const disk = pg.members.find(one => !pg.in_sync.includes(one) && mayJoin(one))
   return disk === undefined ? [] : [{ policy, pg, disk, inSync: pg.in_sync.length }]

@@ -7,7 +7,7 @@ import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { Command } from '../../data/command.ts'
-import { closedDisks, disksAway, isLeft } from '../../data/presence.ts'
+import { closedDisks, downDisks, isDrainingOrOut } from '../../data/presence.ts'
 import type { DataStatus } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { Batch } from '../../placement/index.ts'
@@ -139,7 +139,7 @@ export class ReconcileLoop {
 
   /** That one of these stalls, or is back, changes nothing in the cluster state: only its peer says it. */
   async #storesBeingLeft(state: ClusterState): Promise<(string | undefined)[]> {
-    const left = state.disks.filter(disk => isLeft(disk.state))
+    const left = state.disks.filter(disk => isDrainingOrOut(disk.state))
     if (left.length === 0) return []
     const states = await this.#init.storeStates()
     return left.map(disk => states.get(disk.id))
@@ -203,8 +203,11 @@ export class ReconcileLoop {
 }
 
 function closedInVain(state: ClusterState, storeStates: ReadonlyMap<number, string>): boolean {
-  const seen = { isPeerAway: () => false, storeState: (disk: number) => storeStates.get(disk) }
-  const away = disksAway(state)
+  const seen = {
+    isPeerUnreachable: () => false,
+    storeState: (disk: number) => storeStates.get(disk),
+  }
+  const away = downDisks(state)
   const closed = closedDisks(state, seen)
   return state.disks.some(({ id, state }) => state !== 'out' && closed.has(id) && !away.has(id))
 }

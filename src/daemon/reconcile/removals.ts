@@ -1,6 +1,11 @@
 // Disks and peers that are out are forgotten once nothing rests on them.
 import type { Command, PgRef } from '../../data/command.ts'
-import { type ClusterState, type DiskRecord, isWorthless, type PgRecord } from '../../data/state.ts'
+import {
+  type ClusterState,
+  type DiskRecord,
+  needsFullRebuild,
+  type PgRecord,
+} from '../../data/state.ts'
 import type { TableLimits } from './tables.ts'
 
 /** A disk whose peer is there is let go by that peer, which also marks it as free. */
@@ -40,11 +45,11 @@ export function planEvictions(
     ({ id, state }) => state === 'out' && !staying.has(id) && !isAwaited(id),
   )
   const isGone = new Set(gone.map(disk => disk.id))
-  const leaves = (pg: PgRecord, disk: number) => isGone.has(disk) || isWorthless(pg, disk)
+  const leaves = (pg: PgRecord, disk: number) => isGone.has(disk) || needsFullRebuild(pg, disk)
   const only = new Map<number, [PgRef, number][]>()
   for (const { id: policy, pgs } of state.policies) {
     for (const pg of pgs) {
-      const whole = pg.in_sync.filter(id => !isWorthless(pg, id))
+      const whole = pg.in_sync.filter(id => !needsFullRebuild(pg, id))
       const isServed = whole.some(id => present.has(id))
       // Who was taken out by a person is not waited for: a closed store may wait for just that one.
       const mayLeave = (id: number) =>

@@ -292,7 +292,7 @@ api('removing the last copy is refused, a degraded pool needs its flag', async (
   await fixture.mutate(state => {
     state.disks[2]!.state = 'down'
   })
-  assert.match((await forced()).next ?? '', 'bring the other copies back')
+  assert.match((await forced()).next ?? '', 'bring the other replicas back')
   await fixture.mutate(state => {
     state.disks[2]!.state = 'in'
   })

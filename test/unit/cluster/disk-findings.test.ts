@@ -1,13 +1,13 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { diskFullFindings, type Fullness } from '../../../src/cluster/health/disk-findings.ts'
-import type { Standing } from '../../../src/data/state.ts'
+import type { MemberState } from '../../../src/data/state.ts'
 import { addDisk, threePeers } from '../../helpers/cluster-fixture.ts'
 
 const space = suite('space')
 
 /** Whether it is said of these disks that they are full: 3 holds data, 4 is empty. */
-function told(standing: Standing): boolean[] {
+function told(standing: MemberState): boolean[] {
   const state = threePeers()
   addDisk(state, 3)
   for (const disk of state.disks) disk.state = standing

@@ -2,7 +2,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { okToStop } from '../../../src/cluster/membership/stop-check.ts'
 import { maxReplicasWithout } from '../../../src/cluster/planning/placement-input.ts'
-import { disksThere, nothingSeen, type Seen } from '../../../src/data/presence.ts'
+import { availableDisks, noObservations, type Observations } from '../../../src/data/presence.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { safeToRemove } from '../../../src/disk/removal.ts'
 import { addDisk, addPeer, makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
@@ -12,7 +12,7 @@ const stop = suite('stop check')
 function of(
   peer: number,
   change: (state: ClusterState) => void = () => undefined,
-  seen: Seen = nothingSeen,
+  seen: Observations = noObservations,
 ) {
   const state = threePeers()
   change(state)
@@ -45,7 +45,10 @@ stop('not when writes would wait, or the last copy would go', () => {
 })
 
 stop('a copy whose store does not serve is none', () => {
-  const closed: Seen = { ...nothingSeen, storeState: disk => (disk === 1 ? 'failed' : 'open') }
+  const closed: Observations = {
+    ...noObservations,
+    storeState: disk => (disk === 1 ? 'failed' : 'open'),
+  }
   const alone = (state: ClusterState) => {
     state.voters = [1]
     state.policies[0]!.min_in_sync = 1
@@ -71,7 +74,7 @@ stop('a copy counts only where it can be had: nobody is out of sync by being awa
   assert.match(diskAway.reasons[0]!, 'have no other copy in sync')
   const state = threePeers()
   for (const peer of state.peers.slice(1)) peer.state = 'down'
-  const there = disksThere(state, nothingSeen)
+  const there = availableDisks(state, noObservations)
   const { reasons } = safeToRemove(state, state.disks[0]!, there, maxReplicasWithout)
   assert.match(reasons[0]!, 'no other copy that is in sync')
 })
@@ -87,7 +90,7 @@ stop(
     }
     const isSilent = (peer: number) => peer === 3
     assert.match(of(2, draining).reasons[0]!, 'so that writes would wait')
-    const found = of(2, draining, { ...nothingSeen, isPeerAway: isSilent })
+    const found = of(2, draining, { ...noObservations, isPeerUnreachable: isSilent })
     assert.match(found.reasons[0]!, 'no other copy in sync')
   },
 )
@@ -111,7 +114,7 @@ stop('a disk may go when nothing rests on it, and it says what does', () => {
   const state = threePeers()
   const check = (id: number) => {
     const disk = state.disks.find(one => one.id === id)!
-    return safeToRemove(state, disk, disksThere(state, nothingSeen), maxReplicasWithout)
+    return safeToRemove(state, disk, availableDisks(state, noObservations), maxReplicasWithout)
   }
   assert.match(check(3).reasons[0]!, 'no other disk may take its place')
   addDisk(state, addPeer(state, 'p4'))

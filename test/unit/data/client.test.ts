@@ -35,7 +35,7 @@ async function connect(data: PretendData) {
   return { ...connected, events, closed }
 }
 
-client('frames survive every way of being cut', () => {
+client('decodes frames regardless of how the stream is split', () => {
   const messages = [{ id: 1 }, { event: 'ä', data: 'x'.repeat(5_000) }, {}]
   const bytes = Buffer.concat(messages.map(encodeFrame))
   for (let step = 1; step < 40; step += 3) {
@@ -47,7 +47,7 @@ client('frames survive every way of being cut', () => {
   }
 })
 
-client('mutated frames end in an error or a message, never in anything else', () => {
+client('a corrupted frame yields either a message or an io error', () => {
   const random = seededRandom(3)
   const good = encodeFrame({ id: 7, result: { a: [1, 2, 3] } })
   for (let round = 0; round < 5_000; round++) {
@@ -62,31 +62,34 @@ client('mutated frames end in an error or a message, never in anything else', ()
   }
 })
 
-client('an announced length beyond the limit is refused before it is waited for', () => {
+client('rejects a frame length above the limit before reading the body', () => {
   const header = Buffer.alloc(4)
   header.writeUInt32LE(frameBytesMax + 1)
   assert.throws(() => new FrameDecoder().push(header), /announced a message/)
 })
 
-client('the longest measurement is waited for, and its last answers', () => {
+client('the timeout of volume.bench exceeds the longest benchmark', () => {
   assert.ok(timeoutMs('volume.bench') > 3_600_000 + 10_000)
 })
 
-/** The data process's way: 16 MiB each, all but the last say that there is more. */
+/**
+ * Frames a message as the data process does: 16 MiB each, with the continuation bit on all but the
+ * last.
+ */
 function framed(message: object): Buffer {
   const body = Buffer.from(JSON.stringify(message))
   const frames: Buffer[] = []
   for (let at = 0; at < body.length; at += frameBytesMax) {
     const part = body.subarray(at, at + frameBytesMax)
     const header = Buffer.alloc(4)
-    const goesOn = at + part.length < body.length
-    header.writeUInt32LE(part.length + (goesOn ? 2 ** 31 : 0))
+    const isContinued = at + part.length < body.length
+    header.writeUInt32LE(part.length + (isContinued ? 2 ** 31 : 0))
     frames.push(header, part)
   }
   return Buffer.concat(frames)
 }
 
-client('a message of several frames is one message, up to the largest', () => {
+client('reassembles a message from several frames, up to the size limit', () => {
   const around = JSON.stringify({ id: 1, result: '' }).length
   for (const bytes of [frameBytesMax + 1, 2 * frameBytesMax, messageBytesMax]) {
     const decoder = new FrameDecoder()
@@ -96,11 +99,15 @@ client('a message of several frames is one message, up to the largest', () => {
       found.push(...decoder.push(sent.subarray(at, at + 2 ** 18)))
     assert.is(found.length, 1)
     assert.is((found[0]!.result as string).length, bytes - around)
-    assert.equal(decoder.push(encodeFrame({ id: 2 })), [{ id: 2 }], 'and then the next')
+    assert.equal(
+      decoder.push(encodeFrame({ id: 2 })),
+      [{ id: 2 }],
+      'the next message is decoded too',
+    )
   }
 })
 
-client('frames that go on for ever are refused', () => {
+client('rejects an endless sequence of continuation frames', () => {
   const decoder = new FrameDecoder()
   const frame = Buffer.alloc(4 + frameBytesMax, 0x20)
   frame.writeUInt32LE(frameBytesMax + 2 ** 31)
@@ -112,7 +119,7 @@ client('frames that go on for ever are refused', () => {
   assert.throws(() => new FrameDecoder().push(empty), /announced/)
 })
 
-client('answers come to whoever asked, in any order; errors keep code and data', async () => {
+client('matches replies to requests, and errors keep their code and data', async () => {
   const data = new PretendData()
   data.overrides.set('disk.probe', () => {
     throw new PretendError('refused', 'holds ext4', { found: { type: 'ext4' } })
@@ -129,7 +136,7 @@ client('answers come to whoever asked, in any order; errors keep code and data',
   await data.close()
 })
 
-client('events are handed on', async () => {
+client('passes events to the handler', async () => {
   const data = new PretendData()
   const { client: link, events } = await connect(data)
   data.emit({ event: 'head.changed', data: { volume: 'db', state: 'active' } })
@@ -139,7 +146,7 @@ client('events are handed on', async () => {
   await data.close()
 })
 
-client('a lost connection ends every request, and is told once', async () => {
+client('a lost connection rejects every request and is reported once', async () => {
   const data = new PretendData()
   data.overrides.set('state.get', () => {
     void data.close()
@@ -151,7 +158,7 @@ client('a lost connection ends every request, and is told once', async () => {
   assert.equal(closed, ['unavailable'])
 })
 
-client('a server that talks nonsense is left, not believed', async () => {
+client('disconnects from a server that sends invalid JSON', async () => {
   const path = join(dir, 'nonsense.sock')
   const open: Socket[] = []
   const server = createServer(socket => {
@@ -172,7 +179,7 @@ client('a server that talks nonsense is left, not believed', async () => {
   await new Promise(resolve => server.close(resolve))
 })
 
-client('nobody there is "unavailable"', async () => {
+client('reports "unavailable" when no data process listens', async () => {
   await failure(
     DataClient.connect({
       socketPath: join(dir, 'none.sock'),

@@ -8,48 +8,44 @@ import { SteppedClock } from '../../helpers/stepped-clock.ts'
 
 const port = suite('cluster port')
 
-/** A data process whose state has this tag, or none. */
-function makePort(now: { tag: string | undefined }) {
-  const asked: unknown[] = []
+/** Returns a port to a fake data process whose state has the tag `now.tag`. */
+function makePort(now: { tag: string }) {
+  const requests: unknown[] = []
   const request = async (_: string, params: { known?: string }) => {
-    asked.push(params)
-    if (now.tag === undefined) return threePeers()
+    requests.push(params)
     if (params.known === now.tag) return { tag: now.tag, unchanged: true }
     return { ...threePeers(), tag: now.tag }
   }
   const data = { request } as unknown as DataPort
   const init = { clock: new SteppedClock(), random: seededRandom(1) }
-  return { asked, cluster: new ClusterPort(data, init) }
+  return { requests, cluster: new ClusterPort(data, init) }
 }
 
-port('what is known already is not sent again, and not made anew', async () => {
+port('reuses the previous state object while its tag is unchanged', async () => {
   const now = { tag: 'a' }
-  const { asked, cluster } = makePort(now)
+  const { requests, cluster } = makePort(now)
   const first = await cluster.state()
   cluster.invalidate()
   assert.is(await cluster.state(), first)
   now.tag = 'b'
-  assert.is(await cluster.state(), first, 'nobody told, and it is young')
+  assert.is(await cluster.state(), first, 'the cache is fresh and was not invalidated')
   cluster.invalidate()
   const second = await cluster.state()
   assert.is(second.tag, 'b')
   cluster.invalidate()
   assert.is(await cluster.state(), second)
-  assert.equal(asked, [{}, { known: 'a' }, { known: 'a' }, { known: 'b' }])
+  assert.equal(requests, [{}, { known: 'a' }, { known: 'a' }, { known: 'b' }])
 })
 
-port('a data process that knows no tags is asked for everything', async () => {
-  const { asked, cluster } = makePort({ tag: undefined })
-  for (let times = 0; times < 2; times++) {
-    assert.is((await cluster.state()).name, threePeers().name)
-    cluster.invalidate()
-  }
-  assert.equal(asked, [{}, {}])
-})
-
-port('a refused promotion names the disk, and what to do', () => {
+port('the error for a rejected promotion names the disk and the next step', () => {
   const message = 'pg1.0 has a copy in sync on disk 3, which peer 2 is there to serve'
-  const error = rejectionError({ code: 'served', message, disk: 3, peer: 2 })
+  const error = rejectionError({
+    code: 'served',
+    message,
+    pg: { policy: 1, index: 0 },
+    disk: 3,
+    peer: 2,
+  })
   assert.is(error.code, 'would_lose_data')
   assert.is(error.message, message)
   assert.match(error.next ?? '', /shoal disk undrain 3 /)

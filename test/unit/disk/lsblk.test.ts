@@ -1,7 +1,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { maxReplicasWithout } from '../../../src/cluster/planning/placement-input.ts'
-import { disksThere, nothingSeen } from '../../../src/data/presence.ts'
+import { availableDisks, noObservations } from '../../../src/data/presence.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { parseLsblk } from '../../../src/disk/lsblk.ts'
 import { assessRemoval, safeToRemove } from '../../../src/disk/removal.ts'
@@ -62,7 +62,12 @@ disks('an answer without devices is an empty list', () => {
 })
 
 function lossOf(state: ClusterState, disk: number) {
-  return assessRemoval(state, new Set([disk]), disksThere(state, nothingSeen), maxReplicasWithout)
+  return assessRemoval(
+    state,
+    new Set([disk]),
+    availableDisks(state, noObservations),
+    maxReplicasWithout,
+  )
 }
 
 disks('what a removal loses is told before it happens', () => {

@@ -17,7 +17,7 @@ function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks 
   return new Disks(cluster as unknown as ClusterPort, {
     used: () => [],
     writes: () => [],
-    seen: async () => ({ self, isPeerAway: () => false, storeState }),
+    seen: async () => ({ self, isPeerUnreachable: () => false, storeState }),
     maxReplicasWithout,
     selfId: () => self,
     listFault: () => null,

@@ -1,6 +1,6 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { goneDisks, type Seen } from '../../../src/data/presence.ts'
+import { absentDisks, type Observations } from '../../../src/data/presence.ts'
 import { planRecovery } from '../../../src/volume/recovery.ts'
 import { makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
 
@@ -17,7 +17,7 @@ function scene(inSync: number[], out: { disk: number; out_at: number; full: bool
   return { state, volume }
 }
 
-const nothingSeen: Seen = { isPeerAway: () => false, storeState: () => 'open' }
+const nothingSeen: Observations = { isPeerUnreachable: () => false, storeState: () => 'open' }
 
 const out = [
   { disk: 1, out_at: 4, full: false },
@@ -27,7 +27,7 @@ const out = [
 recovery('the newest stale member goes on where every copy in sync is gone', () => {
   const { state, volume } = scene([3], out)
   state.peers[2]!.state = 'down'
-  const plan = planRecovery(state, volume, goneDisks(state, nothingSeen))
+  const plan = planRecovery(state, volume, absentDisks(state, nothingSeen))
   assert.equal(plan.promotions, [{ pg: { policy: 1, index: 0 }, disk: 2, expected: 1 }])
   assert.equal(plan.others, ['other'])
   const total = plan.ranges.reduce((sum, range) => sum + range.length, 0)
@@ -41,19 +41,19 @@ recovery('the newest stale member goes on where every copy in sync is gone', () 
 recovery('newer copies that are only away are named', () => {
   const { state, volume } = scene([3], out)
   for (const at of [1, 2]) state.peers[at]!.state = 'down'
-  const plan = planRecovery(state, volume, goneDisks(state, nothingSeen))
+  const plan = planRecovery(state, volume, absentDisks(state, nothingSeen))
   assert.equal([plan.promotions[0]!.disk, plan.newer], [1, [2, 3]])
 })
 
 recovery('nothing is given up while a copy in sync may come back or is there', () => {
   const { state, volume } = scene([3], out)
-  const plan = planRecovery(state, volume, goneDisks(state, nothingSeen))
+  const plan = planRecovery(state, volume, absentDisks(state, nothingSeen))
   assert.equal([plan.promotions, plan.ranges, plan.others], [[], [], []])
 })
 
 recovery('a copy in sync whose data is worth nothing is gone, though its disk is there', () => {
   const { state, volume } = scene([3], [...out, { disk: 3, out_at: 0, full: true }])
-  const plan = planRecovery(state, volume, goneDisks(state, nothingSeen))
+  const plan = planRecovery(state, volume, absentDisks(state, nothingSeen))
   assert.equal(plan.promotions, [{ pg: { policy: 1, index: 0 }, disk: 2, expected: 1 }])
 })
 
@@ -62,8 +62,8 @@ recovery('the last copy in sync goes on as it is where nothing else is left to g
   const planned = (others: typeof out, closed: number[] = []) => {
     const { state, volume } = scene([3], [...others, went])
     const storeState = (id: number) => (closed.includes(id) ? 'failed' : 'open')
-    const seen: Seen = { ...nothingSeen, storeState }
-    const plan = planRecovery(state, volume, goneDisks(state, seen), seen)
+    const seen: Observations = { ...nothingSeen, storeState }
+    const plan = planRecovery(state, volume, absentDisks(state, seen), seen)
     return plan.promotions.map(one => one.disk)
   }
   assert.equal(planned([]), [3], 'the only copy there ever was')
@@ -94,7 +94,7 @@ recovery('what is worth nothing, or gone as well, is no copy', () => {
   const { state, volume } = scene([3], [{ ...out[1]!, full: true }, out[0]!])
   state.peers[2]!.state = 'down'
   state.disks[0]!.state = 'down'
-  const plan = planRecovery(state, volume, goneDisks(state, nothingSeen))
+  const plan = planRecovery(state, volume, absentDisks(state, nothingSeen))
   assert.is(plan.hopeless, 1)
   assert.equal(plan.promotions, [])
 })
@@ -105,7 +105,7 @@ for (const standing of ['draining', 'out'] as const) {
       const { state, volume } = scene([3], out)
       if (what === 'peer') state.peers[2]!.state = standing
       else state.disks[2]!.state = standing
-      const plan = planRecovery(state, volume, goneDisks(state, nothingSeen))
+      const plan = planRecovery(state, volume, absentDisks(state, nothingSeen))
       assert.equal([plan.promotions, plan.hopeless], [[], 0], what)
     }
   })
@@ -113,12 +113,15 @@ for (const standing of ['draining', 'out'] as const) {
   recovery(`a peer or a disk that is ${standing} is gone once it is away`, () => {
     const { state } = scene([3], out)
     state.peers[2]!.state = standing
-    const silent: Seen = { ...nothingSeen, isPeerAway: peer => peer === 3 }
-    assert.equal([...goneDisks(state, silent)], [3])
+    const silent: Observations = { ...nothingSeen, isPeerUnreachable: peer => peer === 3 }
+    assert.equal([...absentDisks(state, silent)], [3])
     state.peers[2]!.state = 'in'
     state.disks[2]!.state = standing
-    const broken: Seen = { ...nothingSeen, storeState: disk => (disk === 3 ? 'failed' : 'open') }
-    assert.equal([...goneDisks(state, broken)], [3])
+    const broken: Observations = {
+      ...nothingSeen,
+      storeState: disk => (disk === 3 ? 'failed' : 'open'),
+    }
+    assert.equal([...absentDisks(state, broken)], [3])
   })
 }
 
@@ -126,14 +129,17 @@ recovery('a disk that was given up while it was down is gone until it is taken b
   const { state } = scene([3], out)
   state.disks[2]!.state = 'out'
   state.given_up = [3]
-  assert.is(goneDisks(state, nothingSeen).size, 0, 'its peer was away, and is back')
+  assert.is(absentDisks(state, nothingSeen).size, 0, 'its peer was away, and is back')
   state.disks_down = [{ disk: 3, since_ms: 1 }]
-  assert.equal([...goneDisks(state, nothingSeen)], [3])
+  assert.equal([...absentDisks(state, nothingSeen)], [3])
 })
 
 recovery('a peer that the leader counts on is there, whatever was heard of it', () => {
   const { state } = scene([3], out)
-  assert.is(goneDisks(state, { isPeerAway: () => true, storeState: () => 'failed' }).size, 0)
+  assert.is(
+    absentDisks(state, { isPeerUnreachable: () => true, storeState: () => 'failed' }).size,
+    0,
+  )
 })
 
 recovery.run()
