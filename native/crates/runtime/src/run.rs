@@ -72,6 +72,7 @@ fn compose(config: DataConfig, inlet: &Inlet) -> io::Result<Context> {
     let book = Arc::new(AddressBook::default());
     let dialer = Arc::new(Dialer::seeking(trust.clone(), config.seek.clone()));
     let stores = Arc::new(StoreDirectory::default());
+    let (open_stores, notices) = (stores.clone(), inlet.clone());
     let meta = meta_thread::start(meta_thread::MetaStart {
         dir: files.meta_dir(),
         cluster,
@@ -79,8 +80,8 @@ fn compose(config: DataConfig, inlet: &Inlet) -> io::Result<Context> {
         lease_ms: config.lease_ms,
         book: book.clone(),
         dialer: dialer.clone(),
-        stores: stores.clone(),
-        inlet: inlet.clone(),
+        has_store: Box::new(move |disk| open_stores.get(disk).is_some()),
+        notify: Box::new(move |notice| notices.send(Event::Meta(notice))),
     })?;
     let reception = Reception {
         stores: stores.clone(),

@@ -9,10 +9,10 @@ use shoal_meta::state::{ClusterState, Command};
 use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
 use shoal_wire::hello::Purpose;
 
+use super::ClusterFile;
 use super::handle::{Done, Proposed};
 use super::letter::Letter;
 use crate::peer::{DialError, Established};
-use crate::supervisor::ClusterFile;
 
 pub enum MetaMessage {
     /// Begin a cluster with this state; durable before the answer.
@@ -81,5 +81,37 @@ pub enum MetaMessage {
     /// Give the lease back, then end the thread.
     Stop {
         answer: SyncSender<()>,
+    },
+}
+
+/// What the metadata thread reports to the supervisor.
+pub enum MetaNotice {
+    /// The cluster state, or this peer's role in it, changed.
+    StateChanged,
+    /// The session lease changed.
+    Lease {
+        /// The expiry on the boot clock, in microseconds; 0 if the lease has ended.
+        valid_until_us: u64,
+    },
+    /// Another voter requests the authority key.
+    KeyWanted {
+        /// The requesting voter.
+        from: PeerId,
+    },
+    /// Another voter sent the authority key.
+    Key {
+        /// The seed of the secret key.
+        seed: Hex<32>,
+    },
+    /// This peer yielded to another recovery of the cluster, so its heads must stop.
+    Yielded,
+    /// Another peer reported that the cluster has removed this peer.
+    Removed,
+    /// Another data process sent a query, or replied to one.
+    Query {
+        /// The sending peer.
+        from: PeerId,
+        /// The query or the reply.
+        message: Letter,
     },
 }

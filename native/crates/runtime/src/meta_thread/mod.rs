@@ -3,6 +3,7 @@
 //! time, messages and a directory.
 
 mod blame;
+mod cluster_file;
 mod handle;
 mod keeper;
 mod letter;
@@ -14,14 +15,16 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use shoal_types::DiskId;
+
+pub use cluster_file::{ClusterFile, Contact};
 pub use handle::{Done, MetaError, MetaHandle, MetaShared, Proposed};
 pub use letter::Letter;
-pub use message::MetaMessage;
+pub use message::{MetaMessage, MetaNotice};
 use thread::MetaThread;
 
 use crate::peer::{AddressBook, Dialer};
 use crate::ring::{Reactor, mailbox};
-use crate::supervisor::{ClusterFile, Inlet, StoreDirectory};
 
 /// Name of the thread.
 pub const NAME: &str = "meta";
@@ -36,9 +39,10 @@ pub struct MetaStart {
     pub lease_ms: u64,
     pub book: Arc<AddressBook>,
     pub dialer: Arc<Dialer>,
-    /// Those of this peer that serve.
-    pub stores: Arc<StoreDirectory>,
-    pub inlet: Inlet,
+    /// Returns whether this peer has an open store on the disk.
+    pub has_store: Box<dyn Fn(DiskId) -> bool + Send>,
+    /// Delivers a notice to the supervisor. It must not block.
+    pub notify: Box<dyn Fn(MetaNotice) + Send>,
 }
 
 /// Start the thread. A member's state is there when this returns, as far as its log has it.

@@ -22,10 +22,9 @@ use super::handle::{Done, MetaError, MetaShared, Proposed, Service};
 use super::keeper::{Keeper, known};
 use super::letter::Letter;
 use super::peers::{Incoming, MetaPeers};
-use super::{MetaMessage, MetaStart};
+use super::{ClusterFile, Contact, MetaMessage, MetaNotice, MetaStart};
 use crate::peer::{ConnEvent, DialTarget, PeerAddress, PeerConns};
 use crate::ring::{Completion, Mailbox, Reactor, Sender};
-use crate::supervisor::{ClusterFile, Event, Supervisor};
 use crate::tag::Tag;
 use crate::{clock, random};
 
@@ -120,7 +119,7 @@ impl MetaThread {
 
     /// Until the state is known, the contacts' addresses are all there is.
     fn know_contacts(&self, file: &ClusterFile) {
-        let address = |contact: &crate::supervisor::Contact| PeerAddress {
+        let address = |contact: &Contact| PeerAddress {
             peer: PeerId(contact.peer_id),
             key: PublicKey(contact.public_key.0),
             addresses: contact.addresses.clone(),
@@ -431,7 +430,7 @@ impl MetaThread {
     fn tell_lease(&mut self, lease_until_ms: u64) {
         if lease_until_ms != self.lease_until_ms {
             self.lease_until_ms = lease_until_ms;
-            self.start.inlet.send(Event::Lease { valid_until_us: lease_until_ms * 1_000 });
+            (self.start.notify)(MetaNotice::Lease { valid_until_us: lease_until_ms * 1_000 });
         }
     }
 
@@ -451,11 +450,11 @@ impl MetaThread {
                     done(result.map_err(MetaError::Unavailable));
                 }
             }
-            Output::StateChanged { .. } => self.start.inlet.send(Event::StateChanged),
+            Output::StateChanged { .. } => (self.start.notify)(MetaNotice::StateChanged),
             Output::Probe { disk, peer } => self.probe(disk, peer),
-            Output::KeyWanted { from } => self.start.inlet.send(Event::KeyWanted { from }),
-            Output::Key { seed } => self.start.inlet.send(Event::Key { seed }),
-            Output::GaveWay => self.start.inlet.go_on(Supervisor::give_way),
+            Output::KeyWanted { from } => (self.start.notify)(MetaNotice::KeyWanted { from }),
+            Output::Key { seed } => (self.start.notify)(MetaNotice::Key { seed }),
+            Output::GaveWay => (self.start.notify)(MetaNotice::Yielded),
             Output::LogFailed { why } => say!("this peer goes on without a vote: {why}"),
             Output::Blamed { disk } => {
                 if self.blame.is_news(disk, clock::now_ms()) {
@@ -469,7 +468,7 @@ impl MetaThread {
     fn probe(&self, disk: DiskId, peer: PeerId) {
         let inbox: Sender<MetaMessage> = self.inbox.sender();
         let done = move |probe| inbox.send(MetaMessage::Probed { disk, probe });
-        if self.start.stores.get(disk).is_some() {
+        if (self.start.has_store)(disk) {
             return done(Probe::Reached);
         }
         match self.start.book.peer(peer) {

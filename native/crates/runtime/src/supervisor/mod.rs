@@ -55,21 +55,21 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-use shoal_meta::hex::Hex;
 use shoal_meta::local::Rejoins;
-use shoal_types::{DiskId, MapEpoch, PeerId, VolumeId};
+use shoal_types::{DiskId, MapEpoch, VolumeId};
 
 pub use context::Context;
 use heads::HeadEntry;
 pub use membership::become_member;
 pub use memory::MEMORY_LEAST;
-pub use peer_files::{ClusterFile, Contact, PeerFiles, ScrubLine};
+pub use peer_files::{PeerFiles, ScrubLine};
 pub use reception::{Reception, StoreDirectory};
 use stores::StoreEntry;
 
 use crate::clock;
 use crate::control::Call;
 use crate::io_thread::HeadNotice;
+use crate::meta_thread::MetaNotice;
 use crate::store_thread::StoreNotice;
 
 /// How often what did not succeed is tried again.
@@ -80,19 +80,7 @@ const REST_MS: u64 = 10_000;
 
 pub enum Event {
     Control(Call),
-    /// The cluster state (or this peer's place in it) changed.
-    StateChanged,
-    /// The session lease, on the boot clock; 0: over.
-    Lease {
-        valid_until_us: u64,
-    },
-    /// A voter asks for the authority's key; or it was given.
-    KeyWanted {
-        from: PeerId,
-    },
-    Key {
-        seed: Hex<32>,
-    },
+    Meta(MetaNotice),
     Head(HeadNotice),
     Store(DiskId, StoreNotice),
     /// What another thread worked out, for this one to go on with.
@@ -203,7 +191,7 @@ impl Supervisor {
             let tick = if rests { REST_TICK } else { TICK };
             match events.recv_timeout(tick) {
                 // Leases are renewed all the time.
-                Ok(lease @ Event::Lease { .. }) => self.on_event(lease),
+                Ok(lease @ Event::Meta(MetaNotice::Lease { .. })) => self.on_event(lease),
                 Ok(event) => {
                     busy_ms = clock::now_ms();
                     self.on_event(event);
@@ -228,10 +216,13 @@ impl Supervisor {
     fn on_event(&mut self, event: Event) {
         match event {
             Event::Control(call) => self.on_call(call),
-            Event::StateChanged => self.sync(),
-            Event::Lease { valid_until_us } => self.on_lease(valid_until_us),
-            Event::KeyWanted { from } => self.on_key_wanted(from),
-            Event::Key { seed } => self.on_key(&seed),
+            Event::Meta(MetaNotice::StateChanged) => self.sync(),
+            Event::Meta(MetaNotice::Lease { valid_until_us }) => self.on_lease(valid_until_us),
+            Event::Meta(MetaNotice::KeyWanted { from }) => self.on_key_wanted(from),
+            Event::Meta(MetaNotice::Key { seed }) => self.on_key(&seed),
+            Event::Meta(MetaNotice::Yielded) => self.give_way(),
+            Event::Meta(MetaNotice::Removed) => self.on_removed(),
+            Event::Meta(MetaNotice::Query { from, message }) => self.on_letter(from, &message),
             Event::Head(notice) => self.on_head_notice(notice),
             Event::Store(disk, notice) => self.on_store_notice(disk, notice),
             Event::Continue(next) => next(self),

@@ -6,37 +6,13 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use shoal_meta::hex::{ClusterId, Hex, PublicKey};
-use shoal_types::{DiskId, PeerId};
+use shoal_meta::hex::Hex;
+use shoal_types::DiskId;
 use shoal_wire::identity::SecretKey;
 use shoal_wire::identity::file::{self, KeyFileError, Role};
 
 use super::log_marks::LogMarks;
-
-/// Which cluster this peer belongs to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ClusterFile {
-    pub version: u32,
-    pub cluster_id: ClusterId,
-    pub peer_id: u64,
-    pub authority_key: PublicKey,
-    /// Signed membership record of this peer, hex.
-    pub membership: String,
-    /// Peers known to vote, to ask after a start: key and data addresses.
-    pub contacts: Vec<Contact>,
-    /// The cluster has removed this peer.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub removed: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Contact {
-    pub peer_id: u64,
-    pub public_key: PublicKey,
-    pub addresses: Vec<String>,
-}
+pub use crate::meta_thread::{ClusterFile, Contact};
 
 /// A disk that this peer serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -255,14 +231,6 @@ impl AddingFile<'_> {
     fn set(&self, disks: Vec<AddingLine>) -> Result<(), String> {
         let body = AddingFileBody { version: VERSION, disks };
         self.0.replace(Self::NAME, &body).map_err(|error| format!("{}: {error}", Self::NAME))
-    }
-}
-
-impl ClusterFile {
-    pub const VERSION: u32 = VERSION;
-
-    pub fn peer(&self) -> PeerId {
-        PeerId(self.peer_id)
     }
 }
 

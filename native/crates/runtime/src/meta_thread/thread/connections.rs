@@ -6,9 +6,9 @@ use shoal_wire::hello::Purpose;
 
 use super::{MetaThread, now};
 use crate::clock;
+use crate::meta_thread::MetaNotice;
 use crate::meta_thread::peers::Incoming;
 use crate::peer::{ConnEvent, DialError, Established};
-use crate::supervisor::Supervisor;
 
 impl MetaThread {
     pub(super) fn on_accepted(&mut self, established: Established) {
@@ -29,7 +29,7 @@ impl MetaThread {
             self.drive(|service| service.meet_rival(peer, Branch(branch), now()));
         }
         if result.as_ref().is_err_and(|error| error.is_removal) {
-            self.start.inlet.go_on(Supervisor::on_removed);
+            (self.start.notify)(MetaNotice::Removed);
         }
         let (conns, events) = (&mut self.conns, &mut self.events);
         let ways = match purpose {
@@ -43,7 +43,7 @@ impl MetaThread {
     pub(super) fn on_letter(&mut self, event: ConnEvent) {
         let incoming = self.desk.on_event(event, &mut self.conns);
         if let Some(Incoming::Letter { from, letter }) = incoming {
-            self.start.inlet.go_on(move |supervisor| supervisor.on_letter(from, &letter));
+            (self.start.notify)(MetaNotice::Query { from, message: letter });
         }
     }
 }
