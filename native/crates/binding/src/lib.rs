@@ -71,7 +71,7 @@ pub fn peer_credentials(fd: i32) -> Result<PeerCredentials> {
 #[napi]
 pub fn force_detach(device_dir: String, volume: String) -> Result<String> {
     let dir = std::path::Path::new(&device_dir);
-    shoal_runtime::kernel_devices::force_detach(dir, &volume).map_err(|error| failure(&error))
+    shoal_runtime::devices::force_detach(dir, &volume).map_err(|error| failure(&error))
 }
 
 fn failure(error: &dyn std::fmt::Display) -> Error {

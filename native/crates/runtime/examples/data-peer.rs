@@ -31,7 +31,7 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
         }
         ["join", socket] => join(socket),
         ["detach", dir, volume] => {
-            let path = shoal_runtime::kernel_devices::force_detach(Path::new(dir), volume)?;
+            let path = shoal_runtime::devices::force_detach(Path::new(dir), volume)?;
             println!("{path}");
             Ok(ExitCode::SUCCESS)
         }

@@ -6,25 +6,19 @@
 #[macro_use]
 mod say;
 
-pub mod clock;
 pub mod config;
 pub mod control;
+pub mod devices;
 pub mod disk;
 #[cfg(test)]
 mod golden;
-pub mod io_thread;
-pub mod kernel_devices;
-pub mod machine;
-pub mod meta_thread;
 pub mod metrics;
-pub mod peer;
+pub mod net;
+pub mod os;
 pub mod process;
-pub mod random;
 pub mod ring;
 mod run;
-mod socket_file;
-pub mod store_thread;
 pub mod supervisor;
-pub mod tag;
+pub mod threads;
 
 pub use run::run;

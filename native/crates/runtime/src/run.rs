@@ -10,15 +10,17 @@ use shoal_wire::trust::MemberKeys;
 
 use crate::config::DataConfig;
 use crate::control::ControlServer;
-use crate::io_thread::{self, ExportDirectory, IoMessage, IoParts, IoThread};
 use crate::metrics::SlowLog;
-use crate::peer::{AddressBook, Dialer, LinkMessage, Links, Listener, ReplyPort, TrustRoot};
+use crate::net::{AddressBook, Dialer, LinkMessage, Links, Listener, ReplyPort, TrustRoot};
+use crate::os::{clock, machine, random, socket_file};
+use crate::process;
 use crate::ring::{Reactor, Sender, mailbox};
 use crate::supervisor::{
     Context, Event, Inlet, MEMORY_LEAST, PeerFiles, Reception, StoreDirectory, Supervisor,
     become_member, inlet,
 };
-use crate::{clock, machine, meta_thread, process, random, socket_file};
+use crate::threads::io::{self as io_thread, ExportDirectory, IoMessage, IoParts, IoThread};
+use crate::threads::meta as meta_thread;
 
 /// Share of the memory budget that payload may keep when it is idle: about what the dirty blocks
 /// of all stores take, whose memory comes back at each fold.
@@ -70,7 +72,7 @@ fn compose(config: DataConfig, inlet: &Inlet) -> io::Result<Context> {
         become_member(&trust, file, process).map_err(io::Error::other)?;
     }
     let book = Arc::new(AddressBook::default());
-    let dialer = Arc::new(Dialer::seeking(trust.clone(), config.seek.clone()));
+    let dialer = Arc::new(Dialer::with_fallback_addresses(trust.clone(), config.seek.clone()));
     let stores = Arc::new(StoreDirectory::default());
     let (open_stores, notices) = (stores.clone(), inlet.clone());
     let meta = meta_thread::start(meta_thread::MetaStart {

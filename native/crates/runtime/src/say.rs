@@ -4,7 +4,7 @@
 /// I/O of the host with it.
 macro_rules! say {
     ($($arg:tt)*) => {{
-        let now = $crate::clock::wall_text();
+        let now = $crate::os::clock::wall_text();
         let _unwritten = std::io::Write::write_fmt(
             &mut std::io::stderr(),
             format_args!("{now} {}\n", format_args!($($arg)*)),

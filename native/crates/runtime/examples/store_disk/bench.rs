@@ -4,9 +4,9 @@ use std::error::Error;
 use std::path::Path;
 
 use shoal_runtime::disk::{DiskFile, port, prepare_file};
+use shoal_runtime::ring::Tag;
 use shoal_runtime::ring::{Completion, Mailbox, Reactor, mailbox};
-use shoal_runtime::store_thread::{RING_ENTRIES, begin, format, recover};
-use shoal_runtime::tag::Tag;
+use shoal_runtime::threads::store::{RING_ENTRIES, begin, format, recover};
 use shoal_store::{Budget, Figures, FormatParams, Identity, Output, Params, Store};
 use shoal_types::buffer::{AlignedBuf, BufferPool};
 use shoal_types::checksum::block_crc;

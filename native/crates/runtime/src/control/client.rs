@@ -48,7 +48,7 @@ struct Queued {
 
 impl Responder {
     /// Set once the connection that the request came on has ended.
-    pub fn is_forsaken(&self) -> Arc<AtomicBool> {
+    pub fn disconnect_flag(&self) -> Arc<AtomicBool> {
         self.link.as_ref().map(|link| link.has_ended.clone()).unwrap_or_default()
     }
 
@@ -59,7 +59,7 @@ impl Responder {
     }
 
     /// The same, and wait until it is written: for whoever ends the process next.
-    pub fn answer_last(mut self, outcome: Result<Value, ControlError>) {
+    pub fn answer_and_flush(mut self, outcome: Result<Value, ControlError>) {
         let Some(link) = self.link.take() else { return };
         let (written, ended) = sync_channel(1);
         if link.queue(frame::answer(self.id, outcome), Some(written)) {

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::client::{self, Call, Link};
 use super::frame;
-use crate::socket_file;
+use crate::os::socket_file;
 
 type Clients = Arc<Mutex<HashMap<u64, Arc<Link>>>>;
 

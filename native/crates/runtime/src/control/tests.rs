@@ -42,7 +42,7 @@ fn the_last_answer_is_written_when_it_was_given() {
     let path = std::env::temp_dir().join(format!("shoal-last-word-{}", std::process::id()));
     let (told, answered) = std::sync::mpsc::channel();
     let last = move |call: Call| {
-        call.responder.answer_last(Ok(json!({ "last": true })));
+        call.responder.answer_and_flush(Ok(json!({ "last": true })));
         told.send(()).unwrap();
     };
     let _server = ControlServer::start(&path, last).unwrap();
@@ -146,7 +146,7 @@ fn a_request_is_forsaken_when_its_connection_ends() {
     let _server = ControlServer::start(&path, move |call| told.send(call).unwrap()).unwrap();
     let mut stream = UnixStream::connect(&path).unwrap();
     write_message(&mut stream, &json!({ "id": 1, "method": "long" })).unwrap();
-    let is_forsaken = asked.recv().unwrap().responder.is_forsaken();
+    let is_forsaken = asked.recv().unwrap().responder.disconnect_flag();
     assert!(!is_forsaken.load(Ordering::Relaxed));
     drop(stream);
     while !is_forsaken.load(Ordering::Relaxed) {

@@ -51,7 +51,7 @@ impl DiskFile {
     }
 
     /// For reading alone, whoever else has it.
-    pub fn open_to_look(path: &Path) -> io::Result<Self> {
+    pub fn open_read_only(path: &Path) -> io::Result<Self> {
         let kind = kind_of(path)?;
         let (file, direct) =
             or_buffered(|flags| OpenOptions::new().read(true).custom_flags(flags).open(path))?;

@@ -7,12 +7,12 @@ const BUCKETS: usize = ((u64::BITS - STEPS.ilog2() + 1) as u64 * STEPS) as usize
 pub struct Latencies {
     counts: Vec<u64>,
     total: u64,
-    most_us: u64,
+    max_us: u64,
 }
 
 impl Default for Latencies {
     fn default() -> Self {
-        Self { counts: vec![0; BUCKETS], total: 0, most_us: 0 }
+        Self { counts: vec![0; BUCKETS], total: 0, max_us: 0 }
     }
 }
 
@@ -20,15 +20,15 @@ impl Latencies {
     pub fn record(&mut self, microseconds: u64) {
         self.counts[bucket_of(microseconds)] += 1;
         self.total += 1;
-        self.most_us = self.most_us.max(microseconds);
+        self.max_us = self.max_us.max(microseconds);
     }
 
     pub fn count(&self) -> u64 {
         self.total
     }
 
-    pub fn most_us(&self) -> u64 {
-        self.most_us
+    pub fn max_us(&self) -> u64 {
+        self.max_us
     }
 
     /// Microseconds within which this share of them ended; 0 when there are none.
@@ -39,7 +39,7 @@ impl Latencies {
             seen += count;
             seen >= wanted
         });
-        reached.map_or(0, |bucket| bound_of(bucket).min(self.most_us))
+        reached.map_or(0, |bucket| bound_of(bucket).min(self.max_us))
     }
 }
 
@@ -82,6 +82,6 @@ mod tests {
             let found = latencies.within_us(share);
             assert!(found >= exact && found - exact <= exact / STEPS, "{share}: {found}");
         }
-        assert_eq!((latencies.count(), latencies.most_us()), (1000, 1000));
+        assert_eq!((latencies.count(), latencies.max_us()), (1000, 1000));
     }
 }

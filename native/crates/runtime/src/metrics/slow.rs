@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use serde::Serialize;
 use shoal_engine::head::OpTrace;
 
-use crate::io_thread::OpKind;
+use crate::threads::io::OpKind;
 
 /// Operations below this are never slow, in microseconds.
 const SLOW_US: u64 = 10_000;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Exposition, Histogram};
-use crate::io_thread::OpKind;
+use crate::threads::io::OpKind;
 
 #[derive(Debug, Default)]
 pub struct VolumeMetrics {

@@ -3,6 +3,7 @@
 mod mailbox;
 mod reactor;
 mod sends;
+mod tag;
 
 #[cfg(test)]
 mod tests;
@@ -10,6 +11,7 @@ mod tests;
 pub use mailbox::{Mailbox, Sender, mailbox};
 pub use reactor::{Completion, Reactor};
 pub use sends::Sends;
+pub use tag::Tag;
 
 /// `IORING_RECVSEND_POLL_FIRST`: a receive that follows another finds nothing, mostly, so the kernel
 /// need not look before it waits.

@@ -16,8 +16,8 @@ use shoal_wire::identity::{
 use super::membership::{no_cluster, settled};
 use super::peer_files::Contact;
 use super::{Supervisor, params};
-use crate::clock;
 use crate::control::{ControlError, Responder};
+use crate::os::clock;
 
 /// What a cluster tells its new peer beside the membership.
 #[derive(serde::Serialize, serde::Deserialize)]

@@ -14,7 +14,7 @@ use shoal_wire::hello::Purpose;
 use super::stores::recovered;
 use super::twins::Twins;
 use super::{Inlet, Supervisor, rebuild};
-use crate::peer::DialTarget;
+use crate::net::DialTarget;
 
 /// What the cluster thinks of a store that was announced.
 pub(super) enum Standing {

@@ -7,8 +7,8 @@ use shoal_types::PeerId;
 use shoal_wire::identity::SecretKey;
 
 use super::Supervisor;
-use crate::clock;
-use crate::meta_thread::MetaMessage;
+use crate::os::clock;
+use crate::threads::meta::MetaMessage;
 
 /// Between two questions for the key.
 const ASK_MS: u64 = 2_000;
@@ -34,7 +34,7 @@ impl Supervisor {
         }
         match self.context.files.authority() {
             Ok(Some(key)) if self.is_authority(&key) => self.have_authority(&key),
-            Ok(_) => self.context.meta.send(MetaMessage::WantKey),
+            Ok(_) => self.context.meta.send(MetaMessage::RequestKey),
             Err(error) => say!("the authority's key cannot be read: {error}"),
         }
     }
@@ -43,7 +43,7 @@ impl Supervisor {
     pub(super) fn on_key_wanted(&self, to: PeerId) {
         let Ok(Some(key)) = self.context.files.authority() else { return };
         if self.is_authority(&key) {
-            self.context.meta.send(MetaMessage::GiveKey { to, seed: Hex(*key.seed()) });
+            self.context.meta.send(MetaMessage::SendKey { to, seed: Hex(*key.seed()) });
         }
     }
 

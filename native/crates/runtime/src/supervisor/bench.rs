@@ -8,7 +8,7 @@ use shoal_types::{BLOCK_BYTES, VolumeId};
 use super::heads::HeadState;
 use super::{Supervisor, params};
 use crate::control::{ControlError, Responder};
-use crate::io_thread::{IoMessage, Load, LoadError, LoadOrder, LoadReport};
+use crate::threads::io::{IoMessage, Load, LoadError, LoadReport, LoadRequest};
 
 const BLOCK_BYTES_MAX: u32 = 4 << 20;
 const DEPTH_MAX: u32 = 256;
@@ -23,12 +23,12 @@ impl Supervisor {
             Ok(found) => found,
             Err(error) => return responder.answer(Err(error)),
         };
-        let (name, is_forsaken) = (bench.volume.clone(), responder.is_forsaken());
+        let (name, is_forsaken) = (bench.volume.clone(), responder.disconnect_flag());
         let answer = move |result: Result<LoadReport, LoadError>| {
             let result = result.map(report_json);
             responder.answer(result.map_err(|error| load_error(&name, error)));
         };
-        let order = Box::new(LoadOrder::new(head, load, is_forsaken, answer));
+        let order = Box::new(LoadRequest::new(head, load, is_forsaken, answer));
         self.context.io_threads[thread].send(IoMessage::Load(order));
     }
 
@@ -89,7 +89,7 @@ fn report_json(report: LoadReport) -> Value {
         "p50_us": report.p50_us,
         "p99_us": report.p99_us,
         "p999_us": report.p999_us,
-        "max_us": report.most_us,
+        "max_us": report.max_us,
     })
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use shoal_types::DiskId;
 
 use super::Supervisor;
-use crate::clock;
-use crate::store_thread::StoreMessage;
+use crate::os::clock;
+use crate::threads::store::StoreMessage;
 
 /// Longest wait for the threads of stores that are closed.
 const ENDS_MAX_MS: u64 = 3_000;

@@ -8,11 +8,11 @@ use super::Inlet;
 use super::peer_files::PeerFiles;
 use crate::config::DataConfig;
 use crate::control::ControlServer;
-use crate::io_thread::{ExportDirectory, IoMessage};
-use crate::meta_thread::MetaHandle;
 use crate::metrics::SlowLog;
-use crate::peer::{AddressBook, Dialer, TrustRoot};
+use crate::net::{AddressBook, Dialer, TrustRoot};
 use crate::ring::Sender;
+use crate::threads::io::{ExportDirectory, IoMessage};
+use crate::threads::meta::MetaHandle;
 
 pub struct Context {
     pub config: DataConfig,
@@ -28,7 +28,7 @@ pub struct Context {
     pub slow: Arc<SlowLog>,
     pub pool: BufferPool,
     /// Where other peers' connections arrive.
-    pub listener: crate::peer::Listener,
+    pub listener: crate::net::Listener,
     /// Random, new for each process.
     pub process: [u8; 16],
     pub started_at_ms: u64,

@@ -18,8 +18,8 @@ use super::whereabouts::{is_same, store_of};
 use super::{Inlet, Supervisor, params};
 use crate::control::{ControlError, Responder};
 use crate::disk::{DiskFile, DiskKind, prepare_file, probe_disk};
-use crate::meta_thread::MetaError;
-use crate::store_thread;
+use crate::threads::meta::MetaError;
+use crate::threads::store as store_thread;
 
 /// So long a disk that is removed may take to end what is under way.
 const SILENT_MAX: Duration = Duration::from_secs(10);

@@ -1,7 +1,7 @@
 //! Strangers get as far as showing a token only while the cluster has an open one.
 
 use super::Supervisor;
-use crate::clock;
+use crate::os::clock;
 
 /// The cluster's time: what its state says, and what has passed since. This peer's own clock may be
 /// wrong, and ages no token.

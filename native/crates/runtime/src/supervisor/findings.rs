@@ -23,7 +23,7 @@ struct Finding {
 
 impl Findings {
     pub fn add(&mut self, event: Command, result_of: Option<(u64, DiskId)>) {
-        let id = Hex(crate::random::bytes());
+        let id = Hex(crate::os::random::bytes());
         self.0.push_back(Finding { id, event, result_of, is_asked: false });
     }
 

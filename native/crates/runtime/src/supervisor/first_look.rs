@@ -4,8 +4,8 @@
 
 use super::Supervisor;
 use super::params::StateQuery;
-use crate::clock;
 use crate::control::{ControlError, Responder};
+use crate::os::clock;
 
 /// How long somebody who asks for the state waits for the newest: enough for an election.
 const PATIENCE_MS: u64 = 4_000;

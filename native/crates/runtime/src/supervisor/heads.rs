@@ -9,10 +9,10 @@ use shoal_meta::state::{Applied, ClusterState, Rejection, Volume};
 use shoal_types::{HeadEpoch, PgView, PolicyId, VolumeId};
 
 use super::Supervisor;
-use crate::clock;
-use crate::io_thread::{HeadKey, IoMessage, NewHead};
-use crate::meta_thread::{MetaError, Proposed};
 use crate::metrics::VolumeMetrics;
+use crate::os::clock;
+use crate::threads::io::{HeadKey, IoMessage, NewHead};
+use crate::threads::meta::{MetaError, Proposed};
 
 /// Pause before a head that was not granted is asked for again.
 const RETRY_MS: u64 = 500;

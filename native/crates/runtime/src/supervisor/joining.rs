@@ -18,9 +18,9 @@ use super::membership::{already_member, hex, nonce};
 use super::peer_files::ClusterFile;
 use super::reception::JOIN_MAX;
 use super::{Supervisor, params};
-use crate::clock;
 use crate::control::{ControlError, Responder};
-use crate::peer::{self, Handshake};
+use crate::net::{self, Handshake};
+use crate::os::clock;
 
 /// LONGER THAN THE CLUSTER MAY TAKE: who gives up first is a member and does not know it.
 const REPLY_MAX: Duration = JOIN_MAX.saturating_add(Duration::from_secs(5));
@@ -83,7 +83,7 @@ impl Supervisor {
 /// Dial the token's addresses until one admits us. Blocks.
 fn join_by(
     token: &JoinToken,
-    trust: &peer::TrustRoot,
+    trust: &net::TrustRoot,
     identity: &SecretKey,
     process: [u8; 16],
     join: &params::Join,
@@ -121,15 +121,15 @@ fn first_welcome<T>(
 fn join_at(
     address: &str,
     token: &JoinToken,
-    trust: &peer::TrustRoot,
+    trust: &net::TrustRoot,
     identity: &SecretKey,
     process: [u8; 16],
     join: &params::Join,
 ) -> Result<ClusterFile, Unjoined> {
     let failed = |error: &dyn std::fmt::Display| Unjoined::Unavailable(error.to_string());
-    let socket = peer::connect(address).map_err(|error| failed(&error))?;
+    let socket = net::connect(address).map_err(|error| failed(&error))?;
     let greeter = Greeter::new(token.cluster, 0, PeerId(0), nonce(process));
-    let stranger = peer::Membership { greeter, credential: Vec::new() };
+    let stranger = net::Membership { greeter, credential: Vec::new() };
     let mut handshake = Handshake::dial(socket, trust, Dial::Join, &stranger, Purpose::Join)
         .map_err(|error| if error.is_denial() { Unjoined::Denied } else { failed(&error) })?;
     // WHO ANSWERS IS CHECKED before it is told anything.

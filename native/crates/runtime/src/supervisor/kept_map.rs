@@ -9,8 +9,8 @@ use shoal_store::{MapOrder, MapRefused};
 use shoal_types::DiskId;
 
 use super::Supervisor;
-use crate::clock;
-use crate::store_thread::StoreMessage;
+use crate::os::clock;
+use crate::threads::store::StoreMessage;
 
 /// Shortest time between two states that are written.
 const KEEP_MS: u64 = 2_000;
@@ -49,7 +49,7 @@ pub fn order_of(state: &ClusterState) -> MapOrder {
 impl Supervisor {
     pub(super) fn is_outlived_by(&self, disk: DiskId, kept: MapOrder) -> bool {
         let before = self.kept_map.untouched.contains(&disk);
-        self.context.meta.shared().is_outlived_by(kept, before)
+        self.context.meta.shared().is_log_older_than(kept, before)
     }
 
     pub(super) fn tick_kept_map(&mut self) {
@@ -71,7 +71,7 @@ impl Supervisor {
         self.kept_map.next_ms = now_ms + KEEP_MS.max(body.len() as u64 / BYTES_PER_MS);
         self.kept_map.again_ms = now_ms + AGAIN_MS;
         for sender in self.stores.values().filter_map(|entry| entry.sender.as_ref()) {
-            sender.send(StoreMessage::KeepMap { order, body: body.clone() });
+            sender.send(StoreMessage::SaveMap { order, body: body.clone() });
         }
     }
 

@@ -10,7 +10,7 @@ use shoal_meta::state::{ClusterState, Command};
 
 use super::Supervisor;
 use super::stores::{StoreEntry, StoreState};
-use crate::clock;
+use crate::os::clock;
 
 /// Longest time that the cluster may take to let this peer go.
 const LEAVE_MS: u64 = 1_500;

@@ -20,7 +20,7 @@ use shoal_types::checksum::crc32c;
 
 use super::Supervisor;
 use super::stores::{StoreEntry, StoreState};
-use crate::clock;
+use crate::os::clock;
 
 /// Time between two looks at how far the logs have come.
 const MARK_EVERY_MS: u64 = 1_000;

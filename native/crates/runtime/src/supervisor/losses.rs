@@ -11,7 +11,7 @@ use shoal_types::DiskId;
 
 use super::Supervisor;
 use super::stores::StoreEntry;
-use crate::clock;
+use crate::os::clock;
 
 /// Pause before it is asked again who else has the data.
 const ASK_AGAIN_MS: u64 = 2_000;

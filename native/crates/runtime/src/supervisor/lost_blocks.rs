@@ -10,8 +10,8 @@ use shoal_store::BadBlock;
 use shoal_types::{DiskId, LayerId, VolumeId};
 
 use super::Supervisor;
-use crate::clock;
-use crate::store_thread::StoreMessage;
+use crate::os::clock;
+use crate::threads::store::StoreMessage;
 
 /// Bytes of an event's subject.
 const SUBJECT_BYTES_MAX: usize = 255;

@@ -11,10 +11,10 @@ use shoal_wire::identity::{Membership, PublicKey, SecretKey};
 use super::first_look::FirstLook;
 use super::peer_files::ClusterFile;
 use super::{Supervisor, params};
-use crate::clock;
 use crate::control::{ControlError, Responder};
-use crate::meta_thread::{MetaError, MetaMessage};
-use crate::peer;
+use crate::net;
+use crate::os::clock;
+use crate::threads::meta::{MetaError, MetaMessage};
 
 /// Random, the same for one process: the hello's nonce.
 pub(super) fn nonce(process: [u8; 16]) -> u64 {
@@ -47,7 +47,7 @@ impl Supervisor {
                 key
             }
         };
-        let cluster_id: [u8; 16] = crate::random::bytes();
+        let cluster_id: [u8; 16] = crate::os::random::bytes();
         let genesis = Genesis {
             cluster_id: Hex(cluster_id),
             name: init.name,
@@ -76,7 +76,7 @@ impl Supervisor {
         };
         // The log comes first: a cluster file without a log would be a peer without a cluster.
         let (answer, founded) = std::sync::mpsc::sync_channel(1);
-        self.context.meta.send(MetaMessage::Found { state: Box::new(state), answer });
+        self.context.meta.send(MetaMessage::CreateCluster { state: Box::new(state), answer });
         founded
             .recv()
             .map_err(|_| internal("the cluster state's thread is gone".to_owned()))?
@@ -88,7 +88,7 @@ impl Supervisor {
     pub(super) fn enter(&mut self, file: &ClusterFile) -> Result<(), String> {
         self.context.files.set_cluster(file).map_err(|error| format!("cluster.json: {error}"))?;
         become_member(&self.context.trust, file, self.context.process)?;
-        self.context.meta.send(MetaMessage::Entered { file: Box::new(file.clone()) });
+        self.context.meta.send(MetaMessage::Joined { file: Box::new(file.clone()) });
         self.sync();
         Ok(())
     }
@@ -125,7 +125,7 @@ impl Supervisor {
         say!("this peer was removed from the cluster; it serves nothing any more");
         self.give_way();
         self.close_stores();
-        self.context.meta.shared().leave();
+        self.context.meta.shared().mark_removed();
         self.context.meta.send(MetaMessage::Removed);
         if let Err(error) = self.keep_removal() {
             say!("that this peer was removed is not kept, and found out again: {error}");
@@ -140,7 +140,7 @@ impl Supervisor {
     }
 
     pub(super) fn is_removed(&self) -> bool {
-        self.context.meta.shared().read_left(|_| ()).is_some()
+        self.context.meta.shared().read_final_state(|_| ()).is_some()
     }
 
     pub(super) fn leave(&mut self) -> Result<Value, ControlError> {
@@ -155,7 +155,7 @@ impl Supervisor {
             .forget_cluster()
             .map_err(|error| ControlError::io("forgetting the cluster", &error))?;
         self.context.trust.set_membership(None);
-        self.context.meta.shared().set_left(None);
+        self.context.meta.shared().set_final_state(None);
         self.first_look = FirstLook::default();
         Ok(json!({}))
     }
@@ -163,7 +163,7 @@ impl Supervisor {
 
 /// Show membership in every hello from now on.
 pub fn become_member(
-    trust: &peer::TrustRoot,
+    trust: &net::TrustRoot,
     file: &ClusterFile,
     process: [u8; 16],
 ) -> Result<(), String> {
@@ -174,7 +174,7 @@ pub fn become_member(
     })?;
     let peer = file.peer();
     let greeter = Greeter::new(file.cluster_id.0, record.incarnation, peer, nonce(process));
-    trust.set_membership(Some(peer::Membership { greeter, credential }));
+    trust.set_membership(Some(net::Membership { greeter, credential }));
     // Until the cluster state is known, these are the members that are believed.
     let contacts = file.contacts.iter();
     trust.keys.replace(contacts.map(|c| (PublicKey(c.public_key.0), PeerId(c.peer_id))));

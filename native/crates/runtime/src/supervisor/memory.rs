@@ -6,7 +6,7 @@ use shoal_store::Budget;
 use shoal_types::DiskId;
 
 use super::Supervisor;
-use crate::store_thread::StoreMessage;
+use crate::threads::store::StoreMessage;
 
 /// Of an equal part for each store, what its dirty blocks and its checksum cache take.
 const DIRTY_SHARE: u64 = 4;

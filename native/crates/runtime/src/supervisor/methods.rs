@@ -9,7 +9,7 @@ use shoal_types::{DiskId, VolumeId};
 use super::membership::{meta_error, no_cluster, settled};
 use super::{Supervisor, params};
 use crate::control::{Call, ControlError, Responder};
-use crate::meta_thread::MetaMessage;
+use crate::threads::meta::MetaMessage;
 
 /// Protocol of the control socket that this build speaks.
 const PROTOCOL: u32 = 1;
@@ -17,7 +17,7 @@ const PROTOCOL: u32 = 1;
 impl Supervisor {
     pub(super) fn on_call(&mut self, call: Call) {
         let Call { method, params, responder } = call;
-        self.context.meta.send(MetaMessage::ControlSpoke);
+        self.context.meta.send(MetaMessage::ControlAlive);
         if let Err((error, responder)) = self.dispatch(&method, params, responder) {
             responder.answer(Err(error));
         }
@@ -137,7 +137,7 @@ impl Supervisor {
             let is_news = query.known.as_ref() != Some(&tag);
             (tag, is_news.then(|| state.clone()))
         };
-        let seen = shared.read(copy).or_else(|| shared.read_left(copy));
+        let seen = shared.read(copy).or_else(|| shared.read_final_state(copy));
         let (tag, news) = seen.ok_or_else(no_cluster)?;
         let Some(state) = news else { return Ok(json!({ "tag": tag, "unchanged": true })) };
         let mut view = state_json(&state);

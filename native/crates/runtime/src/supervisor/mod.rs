@@ -66,11 +66,11 @@ pub use peer_files::{PeerFiles, ScrubLine};
 pub use reception::{Reception, StoreDirectory};
 use stores::StoreEntry;
 
-use crate::clock;
 use crate::control::Call;
-use crate::io_thread::HeadNotice;
-use crate::meta_thread::MetaNotice;
-use crate::store_thread::StoreNotice;
+use crate::os::clock;
+use crate::threads::io::HeadNotice;
+use crate::threads::meta::MetaNotice;
+use crate::threads::store::StoreNotice;
 
 /// How often what did not succeed is tried again.
 const TICK: Duration = Duration::from_millis(250);

@@ -10,9 +10,9 @@ use shoal_types::{DiskId, PgEpoch, PgId, StoreError, VolumeId};
 
 use super::Supervisor;
 use super::stores::StoreState;
-use crate::io_thread::{HeadKey, HeadNotice};
-use crate::meta_thread::MetaError;
-use crate::store_thread::StoreNotice;
+use crate::threads::io::{HeadKey, HeadNotice};
+use crate::threads::meta::MetaError;
+use crate::threads::store::StoreNotice;
 
 impl Supervisor {
     /// Propose, and go on here with what came of it.
@@ -22,7 +22,7 @@ impl Supervisor {
         next: impl FnOnce(&mut Self, Result<Outcome, MetaError>) + Send + 'static,
     ) {
         let inlet = self.context.inlet.clone();
-        self.context.meta.propose(Hex(crate::random::bytes()), command, move |result| {
+        self.context.meta.propose(Hex(crate::os::random::bytes()), command, move |result| {
             let outcome = result.map(|proposed| proposed.outcome);
             inlet.go_on(move |supervisor| next(supervisor, outcome));
         });
@@ -94,14 +94,14 @@ impl Supervisor {
             StoreNotice::LayerDeleted { layer } => self.on_layer_deleted(disk, layer),
             StoreNotice::MapRefused(refused) => self.on_map_refused(disk, refused),
             StoreNotice::Stalled => self.on_stalled(disk),
-            StoreNotice::Moving => self.on_moving(disk),
-            StoreNotice::Slow { limit_ms, is_very } => self.on_slow(disk, limit_ms, is_very),
+            StoreNotice::Resumed => self.on_moving(disk),
+            StoreNotice::Slow { limit_ms, is_severe } => self.on_slow(disk, limit_ms, is_severe),
             StoreNotice::Repairs { repaired, postponed, lost } => {
                 self.on_repairs(disk, repaired, postponed, &lost);
             }
             StoreNotice::Readable(block) => self.on_readable(block),
             StoreNotice::ScrubDone(result) => self.on_scrub_done(disk, &result),
-            StoreNotice::ScrubAt(at) => self.keep_scrub_place(disk, at),
+            StoreNotice::ScrubCursor(at) => self.keep_scrub_place(disk, at),
             StoreNotice::Failing { read_errors, bad_blocks } => {
                 self.on_disk_failing(disk, read_errors, bad_blocks);
             }

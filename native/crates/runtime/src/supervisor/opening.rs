@@ -10,9 +10,10 @@ use super::log_marks::LogMarks;
 use super::stores::{fail, lose};
 use super::{Inlet, rebuild, restore};
 use crate::disk::{DiskFile, probe_disk};
-use crate::meta_thread::MetaMessage;
+use crate::os::clock;
 use crate::ring::Reactor;
-use crate::{clock, store_thread};
+use crate::threads::meta::MetaMessage;
+use crate::threads::store as store_thread;
 
 /// So long after the host's start the kernel may still find disks: until then A BLANK ONE THAT HAS THE NAME
 /// of a store's disk may be another one, and is not taken for it.
@@ -23,7 +24,7 @@ pub(super) struct Opened {
     pub file: DiskFile,
     pub found: Found,
     pub figures: Figures,
-    pub reactor: Reactor<crate::tag::Tag>,
+    pub reactor: Reactor<crate::ring::Tag>,
 }
 
 /// One that may serve.
@@ -31,7 +32,7 @@ pub(super) struct Begun {
     pub file: DiskFile,
     pub store: Box<Store>,
     pub figures: Figures,
-    pub reactor: Reactor<crate::tag::Tag>,
+    pub reactor: Reactor<crate::ring::Tag>,
     pub is_fit: bool,
     /// Groups of which nothing that it holds counts.
     pub worthless: Vec<PgId>,
@@ -64,7 +65,7 @@ pub(super) fn open(
         cluster_id,
         disk: Some(disk),
         device_bytes: file.size,
-        start_id: crate::random::number(),
+        start_id: crate::os::random::number(),
         budget,
     };
     let recovered =
@@ -155,7 +156,7 @@ pub(super) fn begin(
 fn go_by_disk(disk: DiskId, file: &DiskFile, inlet: &Inlet) {
     match restore::kept_on(file) {
         Ok(state) => inlet.go_on(move |supervisor| {
-            supervisor.context.meta.send(MetaMessage::Outlived { disk, state });
+            supervisor.context.meta.send(MetaMessage::StaleLog { disk, state });
         }),
         Err(reason) => fail(inlet, disk, reason, true),
     }

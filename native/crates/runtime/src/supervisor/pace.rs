@@ -4,12 +4,12 @@ use shoal_meta::state::ClusterState;
 
 use super::Supervisor;
 use crate::ring::Sender;
-use crate::store_thread::{PaceOrder, PeerPace, StoreMessage, Width};
+use crate::threads::store::{PeerThrottle, PolicyWidth, StoreMessage, ThrottleSettings};
 
 #[derive(Default)]
 pub struct PaceBook {
-    told: PaceOrder,
-    pub peer: PeerPace,
+    told: ThrottleSettings,
+    pub peer: PeerThrottle,
 }
 
 impl Supervisor {
@@ -27,15 +27,18 @@ impl Supervisor {
     }
 
     pub(super) fn tell_pace(&self, store: &Sender<StoreMessage>) {
-        store.send(StoreMessage::Pace(self.pace.told.clone()));
+        store.send(StoreMessage::Throttle(self.pace.told.clone()));
     }
 }
 
-fn order_of(state: &ClusterState) -> PaceOrder {
+fn order_of(state: &ClusterState) -> ThrottleSettings {
     let rates = state.move_rates();
     let width = |policy: &shoal_meta::state::Policy| {
-        (policy.id, Width { whole: policy.redundancy.width(), min_in_sync: policy.min_in_sync })
+        (
+            policy.id,
+            PolicyWidth { replicas: policy.redundancy.width(), min_in_sync: policy.min_in_sync },
+        )
     };
     let widths = state.policies().values().map(width).collect();
-    PaceOrder { disk_rate: rates.disk_rate, peer_rate: rates.peer_rate, widths }
+    ThrottleSettings { disk_rate: rates.disk_rate, peer_rate: rates.peer_rate, widths }
 }

@@ -12,7 +12,7 @@ use shoal_wire::identity::SecretKey;
 use shoal_wire::identity::file::{self, KeyFileError, Role};
 
 use super::log_marks::LogMarks;
-pub use crate::meta_thread::{ClusterFile, Contact};
+pub use crate::threads::meta::{ClusterFile, Contact};
 
 /// A disk that this peer serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -216,7 +216,7 @@ impl AddingFile<'_> {
         if let Some(line) = disks.iter().find(|line| line.path == path) {
             return Ok(line.store.0);
         }
-        let store: [u8; 16] = crate::random::bytes();
+        let store: [u8; 16] = crate::os::random::bytes();
         disks.push(AddingLine { store: Hex(store), path: path.to_owned() });
         self.set(disks)?;
         Ok(store)

@@ -10,10 +10,10 @@ use shoal_types::{DiskId, PeerId, PgId, VolumeId};
 
 use super::report::join_json;
 use super::{Supervisor, params};
-use crate::clock;
 use crate::control::{ControlError, Responder};
-use crate::meta_thread::{Letter, MetaMessage};
-use crate::store_thread::RunningJoin;
+use crate::os::clock;
+use crate::threads::meta::{MetaMessage, PeerMessage};
+use crate::threads::store::RunningJoin;
 
 /// An answer is waited for so long, in milliseconds.
 const ANSWER_MS: u64 = 1_000;
@@ -79,12 +79,12 @@ impl Supervisor {
         for to in peers {
             self.context
                 .meta
-                .send(MetaMessage::Tell { to, letter: Letter::question(id, &question) });
+                .send(MetaMessage::SendToPeer { to, message: PeerMessage::request(id, &question) });
         }
         self.end_questions();
     }
 
-    pub(crate) fn on_letter(&mut self, from: PeerId, letter: &Letter) {
+    pub(crate) fn on_letter(&mut self, from: PeerId, letter: &PeerMessage) {
         let Ok(said) = serde_json::from_slice::<Value>(&letter.bytes) else { return };
         if letter.is_reply {
             self.questions.take_answer(letter.id, from, said);
@@ -96,8 +96,8 @@ impl Supervisor {
             // Of a later version.
             Err(_) => return,
         };
-        let letter = Letter::answer(letter.id, &answer);
-        self.context.meta.send(MetaMessage::Tell { to: from, letter });
+        let letter = PeerMessage::reply(letter.id, &answer);
+        self.context.meta.send(MetaMessage::SendToPeer { to: from, message: letter });
     }
 
     pub(super) fn end_questions(&mut self) {

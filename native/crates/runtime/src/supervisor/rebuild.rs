@@ -15,7 +15,7 @@ use shoal_types::DiskId;
 use super::stores::{StoreEntry, StoreState, lose};
 use super::whereabouts::store_of;
 use super::{Inlet, Supervisor, disks};
-use crate::meta_thread::MetaError;
+use crate::threads::meta::MetaError;
 
 /// The store of this disk cannot be opened: begin anew if nothing is lost by it.
 pub(super) fn make_anew(disk: DiskId, path: &Path, reason: String, inlet: &Inlet) {

@@ -13,10 +13,10 @@ use shoal_wire::identity::PublicKey;
 use shoal_wire::identity::join::{JoinRefusal, JoinReply, JoinRequest};
 
 use super::Inlet;
-use crate::meta_thread::{MetaHandle, MetaMessage};
-use crate::peer::{Established, HandshakeError, Receptionist};
+use crate::net::{AcceptHandler, Established, HandshakeError};
 use crate::ring::Sender;
-use crate::store_thread::StoreMessage;
+use crate::threads::meta::{MetaHandle, MetaMessage};
+use crate::threads::store::StoreMessage;
 
 /// Longest time that the cluster may take to admit a peer.
 pub const JOIN_MAX: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ pub struct Reception {
     pub refused: Mutex<HashSet<String>>,
 }
 
-impl Receptionist for Reception {
+impl AcceptHandler for Reception {
     fn serves(&self, purpose: Purpose) -> bool {
         match purpose {
             Purpose::Replication(disk) => self.stores.get(disk).is_some(),

@@ -12,10 +12,10 @@ use shoal_wire::identity::{Membership, SecretKey};
 
 use super::membership::{become_member, hex, no_cluster, removed};
 use super::{Supervisor, params};
-use crate::clock;
 use crate::control::{ControlError, Responder};
-use crate::meta_thread::{MetaError, MetaMessage};
-use crate::peer;
+use crate::net;
+use crate::os::clock;
+use crate::threads::meta::{MetaError, MetaMessage};
 
 impl Supervisor {
     /// Refused while anybody decides; only a person knows that the others are gone for good.
@@ -53,13 +53,13 @@ impl Supervisor {
             return responder.answer(Err(ControlError::new("io", error)));
         }
         self.give_way();
-        let legacy = self.context.meta.shared().legacy();
+        let legacy = self.context.meta.shared().recovery_base();
         let (answer, ended) = std::sync::mpsc::sync_channel(1);
         self.context.meta.send(MetaMessage::Stop { answer });
         let _the_thread_may_be_gone = ended.recv();
         self.close_stores();
         // The process does not wait for the thread that writes answers.
-        responder.answer_last(match legacy {
+        responder.answer_and_flush(match legacy {
             None => Err(no_cluster()),
             Some((state, term)) => self
                 .begin_incarnation(state, term)
@@ -76,7 +76,7 @@ impl Supervisor {
     }
 
     fn prepare_incarnation(&self) -> Result<(), String> {
-        let legacy = self.context.meta.shared().legacy();
+        let legacy = self.context.meta.shared().recovery_base();
         let (state, _) = legacy.ok_or("this peer is in no cluster")?;
         let files = &self.context.files;
         files.identity()?;
@@ -149,7 +149,7 @@ impl Supervisor {
             return;
         }
         (greeter.incarnation, greeter.branch) = (incarnation, branch);
-        self.context.trust.set_membership(Some(peer::Membership { greeter, credential }));
+        self.context.trust.set_membership(Some(net::Membership { greeter, credential }));
         self.context.meta.send(MetaMessage::Reconnect);
     }
 }

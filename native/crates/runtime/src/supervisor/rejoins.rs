@@ -3,7 +3,7 @@
 use shoal_types::{DiskId, PgEpoch, PgId};
 
 use super::Supervisor;
-use crate::clock;
+use crate::os::clock;
 
 impl Supervisor {
     pub(super) fn on_join_failed(&mut self, disk: DiskId, pg: PgId, join_at: PgEpoch) {

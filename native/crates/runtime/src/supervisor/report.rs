@@ -9,10 +9,10 @@ use shoal_types::{DiskId, LayerId, VolumeId};
 
 use super::Supervisor;
 use super::stores::{StoreEntry, StoreState};
-use crate::io_thread::{HeadKey, HeadReport, IoMessage};
 use crate::metrics::Exposition;
 use crate::ring::Sender;
-use crate::store_thread::{RunningJoin, StoreMessage, StoreReport};
+use crate::threads::io::{HeadKey, HeadReport, IoMessage};
+use crate::threads::store::{RunningJoin, StoreMessage, StoreReport};
 
 /// A thread that does not answer in time is left out: a report never stops the supervisor.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
@@ -55,7 +55,7 @@ impl Supervisor {
                 },
                 "stats": report.as_ref().map_or_else(|| json!({}), stats_json),
                 "scrub": report.as_ref().and_then(|r| r.scrub).map(|scrub| json!({
-                    "order": scrub.order,
+                    "order": scrub.request_id,
                     "done": scrub.bytes_done(),
                     "total": scrub.bytes_total(),
                     "bad_blocks": scrub.figures.bad_blocks,

@@ -16,9 +16,9 @@ use super::lost_blocks::LostBlocks;
 use super::membership::{no_cluster, settled};
 use super::stores::StoreState;
 use super::{ScrubLine, Supervisor};
-use crate::clock;
 use crate::control::{ControlError, Responder};
-use crate::store_thread::{SCRUB_EVERY_MS, ScrubOrder, ScrubResult, StoreMessage};
+use crate::os::clock;
+use crate::threads::store::{SCRUB_INTERVAL_MS, ScrubRequest, ScrubResult, StoreMessage};
 
 /// One that a stop cut short goes on so long after the start, in milliseconds.
 const RESUME_AFTER_MS: u64 = 60_000;
@@ -50,7 +50,7 @@ pub(super) struct Scrubs {
 impl Scrubs {
     /// NO OTHER CHECK EVER HAS ITS NUMBER: the cluster knows the results of earlier processes.
     fn begin_check(&mut self, disk: DiskId) -> u64 {
-        let id = CHECKS_FROM + (crate::random::number() >> 16);
+        let id = CHECKS_FROM + (crate::os::random::number() >> 16);
         self.checks.insert(id, disk);
         id
     }
@@ -63,10 +63,10 @@ impl Scrubs {
     }
 
     /// What the disk is to do by itself. A CLOCK THAT WAS ONCE FAR AHEAD must not put it off for years.
-    fn due(&mut self, disk: DiskId, line: ScrubLine, now_ms: u64) -> Option<ScrubOrder> {
-        let is_time = line.next_at_ms <= now_ms || line.next_at_ms > now_ms + SCRUB_EVERY_MS;
+    fn due(&mut self, disk: DiskId, line: ScrubLine, now_ms: u64) -> Option<ScrubRequest> {
+        let is_time = line.next_at_ms <= now_ms || line.next_at_ms > now_ms + SCRUB_INTERVAL_MS;
         let is_due = is_time && self.running.insert(disk);
-        is_due.then_some(ScrubOrder { id: 0, layers: None, resume: line.at })
+        is_due.then_some(ScrubRequest { id: 0, layers: None, resume: line.at })
     }
 
     /// `None`: all was read.
@@ -79,7 +79,7 @@ impl Scrubs {
             }
             None => {
                 self.running.remove(&disk);
-                now_ms + SCRUB_EVERY_MS
+                now_ms + SCRUB_INTERVAL_MS
             }
         };
         ScrubLine { disk_id: disk.0, next_at_ms, at }
@@ -100,7 +100,7 @@ impl Supervisor {
             let lines = self.scrub_lines();
             let line = *lines.entry(disk).or_insert_with(|| {
                 is_new = true;
-                ScrubLine { disk_id: disk.0, next_at_ms: now_ms + SCRUB_EVERY_MS, at: None }
+                ScrubLine { disk_id: disk.0, next_at_ms: now_ms + SCRUB_INTERVAL_MS, at: None }
             });
             if let Some(order) = self.scrubs.due(disk, line, now_ms) {
                 self.send_scrub(disk, order);
@@ -141,7 +141,7 @@ impl Supervisor {
         self.save_scrubs();
     }
 
-    fn send_scrub(&self, disk: DiskId, order: ScrubOrder) {
+    fn send_scrub(&self, disk: DiskId, order: ScrubRequest) {
         if let Some(sender) = self.stores.get(&disk).and_then(|entry| entry.sender.as_ref()) {
             sender.send(StoreMessage::Scrub(order));
         }
@@ -156,7 +156,7 @@ impl Supervisor {
             return Err(ControlError::not_found(message));
         }
         let id = self.scrubs.begin_check(disk);
-        self.send_scrub(disk, ScrubOrder { id, layers: None, resume: None });
+        self.send_scrub(disk, ScrubRequest { id, layers: None, resume: None });
         Ok(json!({ "scrub": id }))
     }
 
@@ -199,7 +199,7 @@ impl Supervisor {
         let orders = self.context.meta.read(|state| open_scrubs(state, &disks));
         for (id, disk, layers) in orders.unwrap_or_default() {
             if self.scrubs.told.insert((id, disk)) {
-                self.send_scrub(disk, ScrubOrder { id, layers: Some(layers), resume: None });
+                self.send_scrub(disk, ScrubRequest { id, layers: Some(layers), resume: None });
             }
         }
         self.scrubs.told.extend(disks.into_iter().map(|disk| (0, disk)));
@@ -219,7 +219,8 @@ impl Supervisor {
     }
 
     pub(super) fn on_scrub_done(&mut self, disk: DiskId, result: &ScrubResult) {
-        let ScrubResult { order, figures, repaired, postponed, lost, unnamed } = result;
+        let ScrubResult { request: order, figures, repaired, postponed, lost, unlisted: unnamed } =
+            result;
         let (bad, lost_blocks) =
             (figures.bad_blocks, lost.len() as u64 + unnamed.values().sum::<u64>());
         let severity = match () {
@@ -337,7 +338,7 @@ mod tests {
     #[test]
     fn a_scrub_that_runs_is_not_followed_by_another_one_before_its_time() {
         let (mut scrubs, disk) = (Scrubs::default(), DiskId(1));
-        let mut now_ms = SCRUB_EVERY_MS;
+        let mut now_ms = SCRUB_INTERVAL_MS;
         let mut orders = 0;
         // A check that someone asked for ends as the first one, and the others go on.
         for at in [Some((1, 5)), None, Some((1, 2)), Some((1, 7)), None] {
@@ -347,9 +348,9 @@ mod tests {
         }
         assert_eq!(orders, 0);
         let line = scrubs.note_place(disk, None, now_ms);
-        assert!(scrubs.due(disk, line, now_ms + SCRUB_EVERY_MS).is_some());
-        assert!(scrubs.due(disk, line, now_ms + SCRUB_EVERY_MS).is_none(), "it runs");
-        let of_a_wrong_clock = ScrubLine { next_at_ms: 100 * SCRUB_EVERY_MS, ..line };
+        assert!(scrubs.due(disk, line, now_ms + SCRUB_INTERVAL_MS).is_some());
+        assert!(scrubs.due(disk, line, now_ms + SCRUB_INTERVAL_MS).is_none(), "it runs");
+        let of_a_wrong_clock = ScrubLine { next_at_ms: 100 * SCRUB_INTERVAL_MS, ..line };
         assert!(Scrubs::default().due(disk, of_a_wrong_clock, now_ms).is_some());
     }
 

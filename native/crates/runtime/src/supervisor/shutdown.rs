@@ -6,10 +6,10 @@ use shoal_types::VolumeId;
 
 use super::Supervisor;
 use super::leave::Leaving;
-use crate::clock;
 use crate::control::Responder;
-use crate::io_thread::IoMessage;
-use crate::meta_thread::MetaMessage;
+use crate::os::clock;
+use crate::threads::io::IoMessage;
+use crate::threads::meta::MetaMessage;
 
 /// Kept back from the deadline for closing the stores.
 const STORES_MS: u64 = 1_000;
@@ -65,8 +65,8 @@ impl Supervisor {
         let _the_thread_may_be_gone =
             ended.recv_timeout(std::time::Duration::from_millis(STORES_MS / 2));
         self.close_stores();
-        self.context.listener.end();
-        responder.answer_last(Ok(json!({})));
+        self.context.listener.shutdown();
+        responder.answer_and_flush(Ok(json!({})));
         self.exit = Some(0);
     }
 

@@ -19,12 +19,12 @@ use super::losses::Loss;
 use super::opening::{Begun, NotOpened, begin, open};
 use super::purges::Deletions;
 use super::{Event, Supervisor, rebuild};
-use crate::clock;
 use crate::control::{ControlError, Responder};
-use crate::io_thread::IoMessage;
-use crate::peer::{LinkMessage, Links, ReplyPort};
+use crate::net::{LinkMessage, Links, ReplyPort};
+use crate::os::clock;
 use crate::ring::{Sender, mailbox};
-use crate::store_thread::{PeerPace, StoreMessage, StoreParts, StoreThread};
+use crate::threads::io::IoMessage;
+use crate::threads::store::{PeerThrottle, StoreMessage, StoreParts, StoreThread};
 
 /// Pause before a store that could not be opened is tried again.
 const RETRY_MS: u64 = 2_000;
@@ -170,8 +170,8 @@ impl Supervisor {
         let others = self.stores.iter().filter(|(id, _)| **id != disk);
         let locals = others.filter_map(|(id, entry)| Some((*id, entry.sender.clone()?))).collect();
         let (book, dialer) = (self.context.book.clone(), self.context.dialer.clone());
-        let (pool, peer_pace) = (self.context.pool.clone(), self.pace.peer.clone());
-        LinkParts { book, dialer, locals, pool, peer_pace }
+        let (pool, peer_throttle) = (self.context.pool.clone(), self.pace.peer.clone());
+        LinkParts { book, dialer, locals, pool, peer_throttle }
     }
 
     pub(super) fn on_store_failed(&mut self, disk: DiskId, reason: String, again: bool) {
@@ -294,7 +294,7 @@ impl Supervisor {
         let Some(StoreNews { blocked, views, admitted }) = news else { return };
         if !blocked.is_empty() {
             entry.is_fit = false;
-            sender.send(StoreMessage::Worthless(blocked));
+            sender.send(StoreMessage::NeedsReformat(blocked));
         }
         if !views.is_empty() {
             sender.send(StoreMessage::Views(views));
@@ -307,11 +307,11 @@ impl Supervisor {
 
 /// What a store's thread shares with the others.
 struct LinkParts {
-    book: Arc<crate::peer::AddressBook>,
-    dialer: Arc<crate::peer::Dialer>,
+    book: Arc<crate::net::AddressBook>,
+    dialer: Arc<crate::net::Dialer>,
     locals: Vec<(DiskId, Sender<StoreMessage>)>,
     pool: BufferPool,
-    peer_pace: PeerPace,
+    peer_throttle: PeerThrottle,
 }
 
 /// The life of a store's thread.
@@ -372,7 +372,7 @@ fn store_main(
         reactor,
         inbox,
         links: Links::new(port, links.book, links.dialer),
-        peer_pace: links.peer_pace,
+        peer_throttle: links.peer_throttle,
         notices,
         position: position.clone(),
     });

@@ -8,10 +8,10 @@ use shoal_wire::identity::PublicKey;
 
 use super::Supervisor;
 use super::heads::HeadEntry;
-use crate::io_thread::{IoMessage, Served};
-use crate::meta_thread::MetaMessage;
-use crate::peer::PeerAddress;
-use crate::store_thread::StoreMessage;
+use crate::net::PeerAddress;
+use crate::threads::io::{ExportTarget, IoMessage};
+use crate::threads::meta::MetaMessage;
+use crate::threads::store::StoreMessage;
 
 /// How long a head that is not wanted any more may finish its I/O.
 const CLOSE_MS: u64 = 2_000;
@@ -145,7 +145,7 @@ impl Supervisor {
         for (volume, entry) in self.heads.iter().filter(|(v, e)| wanted.exports_head(**v, e)) {
             if let Some(export) = self.export_of(*volume) {
                 let (thread, head) = (entry.thread, entry.key);
-                self.context.directory.insert(Served { export, thread, head });
+                self.context.directory.insert(ExportTarget { export, thread, head });
             }
         }
     }

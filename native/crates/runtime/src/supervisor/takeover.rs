@@ -9,7 +9,7 @@ use super::Supervisor;
 use super::heads::HeadEntry;
 use super::membership::settled;
 use crate::control::ControlError;
-use crate::io_thread::IoMessage;
+use crate::threads::io::IoMessage;
 
 /// Goes on once it is known whether the volume is free for this peer.
 pub type Claimed = Box<dyn FnOnce(&mut Supervisor, Result<(), ControlError>) + Send>;

@@ -18,8 +18,8 @@ use shoal_types::DiskId;
 
 use super::stores::{StoreEntry, StoreState, lose};
 use super::{Inlet, Supervisor};
-use crate::clock;
 use crate::disk::{DiskFile, probe_disk};
+use crate::os::clock;
 
 const BLOCK_DEVICES: &str = "/sys/class/block";
 /// Never read: volumes of our own, whose reads may wait for the very store that is looked for; and what
@@ -133,7 +133,7 @@ fn device_of(path: &Path) -> io::Result<(u64, u64)> {
 }
 
 fn look(path: &Path) -> io::Result<Probe> {
-    probe_disk(&DiskFile::open_to_look(path)?)
+    probe_disk(&DiskFile::open_read_only(path)?)
 }
 
 fn holds(path: &Path, store: &Identity) -> bool {

@@ -5,9 +5,9 @@ use shoal_meta::state::{Attachment, Command, Via};
 use shoal_types::VolumeId;
 
 use super::entry::{DeviceEntry, Phase};
-use crate::clock;
 use crate::control::{ControlError, Responder};
-use crate::kernel_devices;
+use crate::devices;
+use crate::os::clock;
 use crate::supervisor::membership::{no_cluster, settled};
 use crate::supervisor::{Supervisor, params};
 
@@ -42,7 +42,7 @@ impl Supervisor {
         if let Some(why) = self.devices.unknown.first() {
             return responder.answer(Err(is_unknown(why)));
         }
-        let choose = move || kernel_devices::choose(via);
+        let choose = move || devices::choose_driver(via);
         self.off_thread(choose, move |supervisor, chosen| match chosen {
             Ok(via) => supervisor.propose_attach(volume, via, &attach, responder),
             Err(refusal) => responder.answer(Err(refusal)),

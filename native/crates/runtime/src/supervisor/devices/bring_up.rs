@@ -13,11 +13,11 @@ use shoal_ublk::Device;
 
 use super::RETRY_MS;
 use super::entry::{At, Phase};
-use crate::clock;
-use crate::io_thread::{IoMessage, NewDevice};
-use crate::kernel_devices::ublk;
+use crate::devices::ublk;
+use crate::os::clock;
 use crate::supervisor::Supervisor;
 use crate::supervisor::heads::HeadState;
+use crate::threads::io::{IoMessage, NewDevice};
 
 impl Supervisor {
     /// Take the next step, if it is time for one.
@@ -33,7 +33,7 @@ impl Supervisor {
             (_, Via::Nbd) => self.bring_up_nbd(volume),
             (Some(At::Ublk(record)), _) => {
                 let record = record.clone();
-                let step = move || ublk::take_back(&dir, &record);
+                let step = move || ublk::recover(&dir, &record);
                 self.off_thread(step, move |supervisor, opened| match opened {
                     Ok(device) => supervisor.serve_device(volume, device, false),
                     Err(why) => supervisor.on_device_failed(volume, why),

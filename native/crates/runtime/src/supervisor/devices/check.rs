@@ -10,19 +10,19 @@ use shoal_types::VolumeId;
 
 use super::entry::{At, DeviceEntry, Phase};
 use super::{RETRY_MS, attached, is_same};
-use crate::clock;
-use crate::kernel_devices::nbd::NbdDevice;
-use crate::kernel_devices::sweep::{Swept, sweep};
-use crate::kernel_devices::{detached, nbd};
-use crate::meta_thread::MetaError;
+use crate::devices::nbd::NbdDevice;
+use crate::devices::sweep::{SweepResult, sweep};
+use crate::devices::{detached, nbd};
+use crate::os::clock;
 use crate::supervisor::Supervisor;
+use crate::threads::meta::MetaError;
 
 /// Pause before the cluster is asked again.
 const ASK_MS: u64 = 500;
 
 /// What the kernel and the device files tell.
 struct Found {
-    ublk: Result<Swept, String>,
+    ublk: Result<SweepResult, String>,
     nbd: Vec<NbdDevice>,
     detached: Vec<(VolumeId, u64)>,
 }
@@ -94,7 +94,7 @@ impl Supervisor {
         let age = |entry: &DeviceEntry| (entry.wanted.incarnation, entry.wanted.generation);
         let served = self.devices.entries.get(&entry.wanted.volume);
         let is_older = served.is_some_and(|served| entry.fenced || age(served) > age(&entry));
-        let Some(at) = entry.at.filter(|at| is_older && !at.is_doubtful()) else { return };
+        let Some(at) = entry.at.filter(|_| is_older) else { return };
         let dir = self.context.config.device_dir.clone();
         self.off_thread(
             move || at.take_down(&dir, true),
@@ -142,10 +142,6 @@ impl Supervisor {
                     self.rewrite_record(volume);
                 }
             }
-            _ if entry.at.as_ref().is_some_and(At::is_doubtful) => {
-                self.devices.entries.remove(&volume);
-                return self.sync_devices();
-            }
             _ => self.fence_device(volume),
         }
         self.drive_device(volume);
@@ -185,7 +181,7 @@ impl Supervisor {
         self.propose(command, move |supervisor, result| match result {
             Ok(_) => {
                 let dir = &supervisor.context.config.device_dir;
-                if let Err(error) = detached::forget(dir, volume, generation) {
+                if let Err(error) = detached::remove(dir, volume, generation) {
                     say!("the note of a detach cannot be removed: {error}");
                 }
                 supervisor.sync();
@@ -196,16 +192,15 @@ impl Supervisor {
     }
 }
 
-/// Of each volume the device of its newest attachment, and the others. Those whose owner is in doubt
-/// come last, and of one attachment those that were taken away by force: WHAT THEIR USERS STILL HOLD
+/// Of each volume the device of its newest attachment, and the others. Of one attachment,
+/// those that were taken away by force come last: WHAT THEIR USERS STILL HOLD
 /// IS OLDER THAN WHAT WAS WRITTEN SINCE.
 fn newest_of_each(
     found: impl Iterator<Item = DeviceEntry>,
 ) -> (Vec<DeviceEntry>, Vec<DeviceEntry>) {
     let mut found: Vec<DeviceEntry> = found.collect();
     found.sort_by_key(|entry| {
-        let is_sure = entry.at.as_ref().is_some_and(|at| !at.is_doubtful());
-        Reverse((is_sure, entry.wanted.incarnation, entry.wanted.generation, !entry.fenced))
+        Reverse((entry.wanted.incarnation, entry.wanted.generation, !entry.fenced))
     });
     let mut seen = HashSet::new();
     found.into_iter().partition(|entry| seen.insert(entry.wanted.volume))
@@ -214,7 +209,7 @@ fn newest_of_each(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kernel_devices::fixture;
+    use crate::devices::fixture;
 
     fn device(index: u32, volume: u64, generation: u64) -> NbdDevice {
         NbdDevice { volume: VolumeId(volume), generation, ..fixture::nbd(index) }
@@ -230,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_device_that_was_taken_away_by_force_never_serves_again() {
-        let cut = || found(NbdDevice { is_cut: true, ..device(0, 1, 5) });
+        let cut = || found(NbdDevice { is_force_detached: true, ..device(0, 1, 5) });
         let in_use = || found(device(1, 1, 5));
         for both in [[cut(), in_use()], [in_use(), cut()]] {
             let (newest, older) = newest_of_each(both.into_iter());
@@ -247,18 +242,10 @@ mod tests {
 
     #[test]
     fn the_newest_device_of_a_volume_wins_in_whatever_order_they_are_found() {
-        let all = [
-            (0, 1, 5, false),
-            (1, 1, 7, false),
-            (2, 1, 6, false),
-            (3, 2, 1, false),
-            (4, 1, 9, true),
-        ];
-        let all = all.map(|(index, volume, generation, is_doubtful)| {
-            found(NbdDevice { is_doubtful, ..device(index, volume, generation) })
-        });
+        let all = [(0, 1, 5), (1, 1, 7), (2, 1, 6), (3, 2, 1)];
+        let all = all.map(|(index, volume, generation)| found(device(index, volume, generation)));
         let (newest, older) = newest_of_each(all.into_iter());
         assert_eq!(paths(newest), ["/dev/nbd1", "/dev/nbd3"]);
-        assert_eq!(paths(older), ["/dev/nbd2", "/dev/nbd0", "/dev/nbd4"]);
+        assert_eq!(paths(older), ["/dev/nbd2", "/dev/nbd0"]);
     }
 }

@@ -11,11 +11,11 @@ use super::attach::{UNKNOWN_NEXT, is_leaving};
 use super::entry::{DeviceEntry, Phase};
 use super::{Devices, say_unwritten};
 use crate::control::{ControlError, Responder};
-use crate::io_thread::IoMessage;
-use crate::kernel_devices::{TakeDownError, ublk};
-use crate::meta_thread::MetaError;
+use crate::devices::{TakeDownError, ublk};
 use crate::supervisor::membership::{meta_error, no_cluster, rejected};
 use crate::supervisor::{Supervisor, params};
+use crate::threads::io::IoMessage;
+use crate::threads::meta::MetaError;
 
 /// How long a head may finish its I/O when its volume is detached.
 const DETACH_MS: u64 = 5_000;
@@ -109,7 +109,7 @@ impl Supervisor {
             }
             Err(TakeDownError::InUse(users)) => (in_use(&name, &path, &users), false),
             Err(TakeDownError::Failed(why)) => (ControlError::new("io", why), false),
-            Err(TakeDownError::Begun(why)) => (ControlError::new("io", why), true),
+            Err(TakeDownError::Incomplete(why)) => (ControlError::new("io", why), true),
         };
         // By force, it answers EIO by now.
         let was_fenced = entry.fenced;
@@ -243,15 +243,15 @@ mod tests {
     use shoal_ublk::DeviceRecord;
 
     use super::*;
-    use crate::kernel_devices::nbd::NbdDevice;
-    use crate::kernel_devices::{Wanted, fixture};
+    use crate::devices::nbd::NbdDevice;
+    use crate::devices::{DeviceRequest, fixture};
     use crate::supervisor::devices::entry::At;
 
     fn entry(volume: u64, name: &str) -> (VolumeId, DeviceEntry) {
         let (volume, name) = (VolumeId(volume), name.to_owned());
         let (incarnation, generation, size_bytes, logical_block_bytes) = (1, 1, 1 << 20, 4096);
         let (read_only, queues) = (false, 1);
-        let wanted = Wanted {
+        let wanted = DeviceRequest {
             volume,
             name,
             incarnation,

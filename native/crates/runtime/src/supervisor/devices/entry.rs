@@ -7,12 +7,12 @@ use shoal_meta::state::Via;
 use shoal_ublk::DeviceRecord;
 
 use crate::control::Responder;
-use crate::io_thread::HeadKey;
-use crate::kernel_devices::nbd::{self, NbdDevice};
-use crate::kernel_devices::{TakeDownError, Wanted, ublk, ublk_path};
+use crate::devices::nbd::{self, NbdDevice};
+use crate::devices::{DeviceRequest, TakeDownError, ublk, ublk_path};
+use crate::threads::io::HeadKey;
 
 pub struct DeviceEntry {
-    pub wanted: Wanted,
+    pub wanted: DeviceRequest,
     pub via: Via,
     /// What the kernel has; none: not made yet.
     pub at: Option<At>,
@@ -49,11 +49,6 @@ impl At {
             Self::Ublk(record) => ublk::take_down(dir, record.device, force),
             Self::Nbd { device, .. } => nbd::take_down(dir, device, force),
         }
-    }
-
-    /// Perhaps another daemon's, unless the cluster knows its attachment as ours.
-    pub fn is_doubtful(&self) -> bool {
-        matches!(self, Self::Nbd { device, .. } if device.is_doubtful)
     }
 }
 
@@ -95,7 +90,7 @@ pub enum Phase {
 }
 
 impl DeviceEntry {
-    pub fn new(wanted: Wanted, via: Via) -> Self {
+    pub fn new(wanted: DeviceRequest, via: Via) -> Self {
         let (phase, waiting) = (Phase::Waiting, Vec::new());
         Self { wanted, via, at: None, phase, is_up: false, fenced: false, waiting }
     }
@@ -104,7 +99,7 @@ impl DeviceEntry {
     pub fn found(at: At) -> Self {
         let (via, wanted, fenced) = match &at {
             At::Ublk(record) => (Via::Ublk, wanted_of(record), record.fenced),
-            At::Nbd { device, .. } => (Via::Nbd, wanted_nbd(device), device.is_cut),
+            At::Nbd { device, .. } => (Via::Nbd, wanted_nbd(device), device.is_force_detached),
         };
         let (phase, waiting) = (Phase::Checking, Vec::new());
         Self { wanted, via, at: Some(at), phase, is_up: true, fenced, waiting }
@@ -127,11 +122,11 @@ impl DeviceEntry {
         }
     }
 
-    /// It could not be taken down. `is_cut`: but nobody is served any more, and nobody is told that
+    /// It could not be taken down. `is_force_detached`: but nobody is served any more, and nobody is told that
     /// it goes on.
-    pub fn stays(&mut self, is_cut: bool) {
+    pub fn stays(&mut self, is_force_detached: bool) {
         let was_active = matches!(self.phase, Phase::Leaving { was_active: true });
-        self.fenced |= is_cut && was_active;
+        self.fenced |= is_force_detached && was_active;
         self.phase = if was_active { Phase::Active } else { Phase::Waiting };
     }
 
@@ -178,8 +173,8 @@ impl DeviceEntry {
     }
 }
 
-fn wanted_of(record: &DeviceRecord) -> Wanted {
-    Wanted {
+fn wanted_of(record: &DeviceRecord) -> DeviceRequest {
+    DeviceRequest {
         volume: record.volume,
         name: record.name.clone(),
         incarnation: record.incarnation,
@@ -192,8 +187,8 @@ fn wanted_of(record: &DeviceRecord) -> Wanted {
 }
 
 /// Size and block size come from the cluster when the device is served again.
-fn wanted_nbd(device: &NbdDevice) -> Wanted {
-    Wanted {
+fn wanted_nbd(device: &NbdDevice) -> DeviceRequest {
+    DeviceRequest {
         volume: device.volume,
         name: device.name.clone(),
         incarnation: device.incarnation,
@@ -210,11 +205,11 @@ mod tests {
     use shoal_types::VolumeId;
 
     use super::*;
-    use crate::kernel_devices::fixture::{self, record};
+    use crate::devices::fixture::{self, record};
 
-    fn wanted() -> Wanted {
+    fn wanted() -> DeviceRequest {
         let (volume, name) = (VolumeId(1), "db".to_owned());
-        Wanted {
+        DeviceRequest {
             volume,
             name,
             incarnation: 1,
@@ -239,10 +234,10 @@ mod tests {
 
     #[test]
     fn a_device_that_the_kernel_began_to_stop_is_not_said_to_serve() {
-        for (is_cut, state) in [(false, "active"), (true, "fenced")] {
+        for (is_force_detached, state) in [(false, "active"), (true, "fenced")] {
             let mut entry = DeviceEntry::new(wanted(), Via::Ublk);
             entry.phase = Phase::Leaving { was_active: true };
-            entry.stays(is_cut);
+            entry.stays(is_force_detached);
             assert_eq!(entry.state_name(Some("active")), state);
         }
     }

@@ -21,10 +21,10 @@ use shoal_types::{PeerId, VolumeId};
 use entry::{At, DeviceEntry, Phase};
 
 use super::Supervisor;
-use crate::clock;
 use crate::control::Responder;
-use crate::io_thread::IoMessage;
-use crate::kernel_devices::{Wanted, ublk};
+use crate::devices::{DeviceRequest, ublk};
+use crate::os::clock;
+use crate::threads::io::IoMessage;
 
 /// Pause before a device that did not come up is tried again, and what could not be looked for.
 const RETRY_MS: u64 = 5_000;
@@ -85,7 +85,7 @@ impl Supervisor {
     }
 
     /// What the cluster says of a device's attachment now.
-    fn follow(&mut self, volume: VolumeId, attached: Option<&Wanted>) {
+    fn follow(&mut self, volume: VolumeId, attached: Option<&DeviceRequest>) {
         let Some(entry) = self.devices.entries.get_mut(&volume) else { return };
         if matches!(entry.phase, Phase::Checking | Phase::Unchecked { .. } | Phase::Leaving { .. })
         {
@@ -184,12 +184,12 @@ fn say_unwritten(written: io::Result<()>) {
 }
 
 /// The same attachment, so that a device of the one is the other's.
-fn is_same(ours: &Wanted, theirs: &Wanted) -> bool {
+fn is_same(ours: &DeviceRequest, theirs: &DeviceRequest) -> bool {
     (ours.generation, ours.incarnation) == (theirs.generation, theirs.incarnation)
 }
 
 /// What this peer has attached as devices.
-fn attached(state: &ClusterState, me: PeerId) -> HashMap<VolumeId, (Wanted, Via)> {
+fn attached(state: &ClusterState, me: PeerId) -> HashMap<VolumeId, (DeviceRequest, Via)> {
     let incarnation = u64::from(state.incarnation());
     let volumes = state.volumes().values();
     let ours = volumes.filter_map(|volume| Some((volume.id, device_of(volume, me, incarnation)?)));
@@ -198,9 +198,9 @@ fn attached(state: &ClusterState, me: PeerId) -> HashMap<VolumeId, (Wanted, Via)
 
 /// EXPORTS KEEP THE GENERATION OF A DEVICE THAT WAS DETACHED BESIDE THEM: by it alone, the device would
 /// still be attached.
-fn device_of(volume: &Volume, me: PeerId, incarnation: u64) -> Option<(Wanted, Via)> {
+fn device_of(volume: &Volume, me: PeerId, incarnation: u64) -> Option<(DeviceRequest, Via)> {
     let held = volume.attachment.filter(|held| held.peer == me && held.via != Via::Export)?;
-    let wanted = Wanted {
+    let wanted = DeviceRequest {
         volume: volume.id,
         name: volume.name.clone(),
         incarnation,

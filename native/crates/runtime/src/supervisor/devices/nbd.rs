@@ -10,10 +10,10 @@ use shoal_nbd::{Connection, Limits};
 use shoal_types::VolumeId;
 
 use super::entry::{At, Connected, Phase};
-use crate::io_thread::{IoMessage, MovedClient};
-use crate::kernel_devices::nbd::{self, NbdDevice};
+use crate::devices::nbd::{self, NbdDevice};
 use crate::supervisor::Supervisor;
 use crate::supervisor::heads::HeadState;
+use crate::threads::io::{IoMessage, MovedClient};
 
 impl Supervisor {
     pub(super) fn bring_up_nbd(&mut self, volume: VolumeId) {
@@ -40,7 +40,7 @@ impl Supervisor {
             connection,
             requests: Vec::new(),
             is_kernel: true,
-            seat: Some(seat),
+            token: Some(seat),
         };
         self.context.io_threads[thread].send(IoMessage::AdoptNbd(Box::new(client)));
         let Some(entry) = self.devices.entries.get(&volume) else { return };

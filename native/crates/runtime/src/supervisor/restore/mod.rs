@@ -17,8 +17,8 @@ use shoal_wire::identity::{Membership, SecretKey};
 use super::membership::{hex, meta_error, no_cluster, rejected};
 use super::peer_files::ClusterFile;
 use super::{Supervisor, params};
-use crate::clock;
 use crate::control::{ControlError, Responder};
+use crate::os::clock;
 use read::Found;
 pub(super) use read::kept_on;
 

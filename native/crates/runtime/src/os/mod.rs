@@ -1,0 +1,6 @@
+//! Thin wrappers around operating system services that several threads use. They hold no state.
+
+pub mod clock;
+pub mod machine;
+pub mod random;
+pub(crate) mod socket_file;

@@ -1,0 +1,382 @@
+//! An I/O thread: the heads of some volumes, their clients' requests, and the connections to the
+//! stores. A volume lives on one of these threads, so that no lock and no hop is on its path.
+
+mod action;
+mod exports;
+mod head_table;
+mod hosted_head;
+mod load_front;
+mod message;
+mod nbd_client;
+mod nbd_front;
+mod translate;
+mod ublk_front;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use shoal_engine::head::{ClientError, ClientReply, HeadCommand, HeadEvent, ReportReason};
+use shoal_types::PgView;
+use shoal_types::buffer::BufferPool;
+
+use action::{Completed, FrontAction};
+pub use exports::{ExportDirectory, ExportTarget};
+use head_table::Hosts;
+use hosted_head::Host;
+use load_front::LoadFront;
+pub use load_front::{Load, LoadError, LoadReport, LoadRequest};
+pub use message::{HeadNotice, HeadReport, IoMessage, MovedClient, NewHead};
+use nbd_front::NbdFront;
+pub use translate::OpKind;
+pub use ublk_front::NewDevice;
+use ublk_front::UblkFront;
+
+use crate::metrics::SlowLog;
+use crate::net::{ConnEvent, LinkEvent, Links, PeerConns};
+use crate::os::clock;
+use crate::ring::Tag;
+use crate::ring::{Completion, Mailbox, Reactor, Sender};
+
+/// Names a head; never used twice by one process.
+pub type HeadKey = u64;
+
+/// Tells the supervisor.
+pub type HeadSink = Arc<dyn Fn(HeadNotice) + Send + Sync>;
+
+/// Ring entries of an I/O thread.
+pub const RING_ENTRIES: u32 = 1024;
+
+pub struct IoThread {
+    reactor: Reactor<Tag>,
+    inbox: Mailbox<IoMessage>,
+    /// All I/O threads, this one among them, by index.
+    threads: Vec<Sender<IoMessage>>,
+    hosts: Hosts,
+    nbd: NbdFront,
+    ublk: UblkFront,
+    load: LoadFront,
+    conns: PeerConns,
+    links: Links,
+    notices: HeadSink,
+    slow: Arc<SlowLog>,
+    stopping: bool,
+    now_us: u64,
+    lease_until_us: u64,
+    conn_events: Vec<ConnEvent>,
+    link_events: Vec<LinkEvent>,
+    actions: Vec<FrontAction>,
+}
+
+/// Everything an I/O thread is made of.
+pub struct IoParts {
+    pub index: usize,
+    pub reactor: Reactor<Tag>,
+    pub inbox: Mailbox<IoMessage>,
+    pub threads: Vec<Sender<IoMessage>>,
+    pub directory: Arc<ExportDirectory>,
+    pub pool: BufferPool,
+    pub links: Links,
+    pub notices: HeadSink,
+    pub slow: Arc<SlowLog>,
+}
+
+impl IoThread {
+    pub fn new(parts: IoParts) -> Self {
+        Self {
+            reactor: parts.reactor,
+            inbox: parts.inbox,
+            threads: parts.threads,
+            hosts: Hosts::default(),
+            nbd: NbdFront::new(parts.index, parts.directory, parts.pool.clone()),
+            ublk: UblkFront::new(parts.pool),
+            load: LoadFront::default(),
+            conns: PeerConns::new(),
+            links: parts.links,
+            notices: parts.notices,
+            slow: parts.slow,
+            stopping: false,
+            now_us: clock::now_us(),
+            lease_until_us: 0,
+            conn_events: Vec::new(),
+            link_events: Vec::new(),
+            actions: Vec::new(),
+        }
+    }
+
+    /// Serve until told to stop.
+    pub fn run(mut self) {
+        let mut done = Vec::new();
+        loop {
+            self.settle();
+            if self.stopping && self.reactor.in_flight() == 0 {
+                return;
+            }
+            let timeout = self.timeout();
+            self.reactor.wait_with(&self.inbox, timeout, &mut done).expect("io_uring failed");
+            self.now_us = clock::now_us();
+            for Completion { tag, result } in done.drain(..) {
+                self.on_completion(tag, result);
+            }
+            self.take_messages();
+            self.tick();
+        }
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        let (links, nbd) = (self.links.next_deadline_us(), self.nbd.next_deadline_us());
+        let all = [self.hosts.next_deadline_us(), links, nbd, self.load.next_deadline_us()];
+        let due_us = all.into_iter().flatten().min()?;
+        Some(Duration::from_micros(due_us.saturating_sub(self.now_us).max(1)))
+    }
+
+    fn tick(&mut self) {
+        self.links.tick(self.now_us);
+        self.nbd.tick(self.now_us, &mut self.reactor);
+        self.load.tick(self.now_us);
+        self.hosts.tick(self.now_us);
+    }
+
+    fn on_completion(&mut self, tag: Tag, result: i32) {
+        match tag {
+            Tag::NbdAccept if self.stopping => {}
+            Tag::NbdAccept => self.nbd.on_accept(result, self.now_us, &mut self.reactor),
+            Tag::NbdRecv(client) => self.nbd.on_recv(client, result, &mut self.actions),
+            Tag::NbdSend(client) => self.nbd.on_send(client, result, &mut self.actions),
+            Tag::Ublk { queue, tag } => {
+                let (reactor, actions) = (&mut self.reactor, &mut self.actions);
+                self.ublk.on_cqe(queue, tag, result, reactor, actions);
+            }
+            Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
+            Tag::PeerSend(conn) => self.conns.on_send(conn, result),
+            Tag::Disk(_) | Tag::Timed(..) => unreachable!("an I/O thread has no disk"),
+        }
+    }
+
+    fn take_messages(&mut self) {
+        let mut batch = self.inbox.take();
+        for message in batch.drain(..) {
+            self.on_message(message);
+        }
+        self.inbox.recycle(batch);
+    }
+
+    fn on_message(&mut self, message: IoMessage) {
+        match message {
+            IoMessage::AddHead(new) => self.add_head(*new),
+            IoMessage::Head { key, event } => self.tell_head(key, event),
+            IoMessage::Lease { valid_until_us } => {
+                self.lease_until_us = valid_until_us;
+                self.tell_all(&HeadEvent::Lease { valid_until_us });
+            }
+            IoMessage::Rename { key, name } => self.hosts.rename(key, name),
+            IoMessage::RemoveHead { key } => {
+                // What is on its way to it, or from it, gets there first.
+                self.take_actions();
+                // One that was never granted has answered nothing yet.
+                self.tell_head(key, HeadEvent::Close { deadline_us: 0 });
+                self.run_heads();
+                self.hosts.remove(key);
+                self.nbd.head_gone(key);
+                self.ublk.head_gone(key);
+                self.load.head_gone(key, self.now_us);
+            }
+            IoMessage::CloseClients { key } => self.nbd.close_clients(key),
+            IoMessage::EndExport { key } => self.nbd.end_export(key),
+            IoMessage::Listen(listener) => self.nbd.listen(listener, &mut self.reactor),
+            IoMessage::AdoptNbd(client) => {
+                let has_head = self.hosts.has(client.head);
+                self.nbd.adopt(*client, has_head, &mut self.actions);
+            }
+            IoMessage::Link(message) => self.links.on_message(
+                self.now_us,
+                message,
+                &mut self.conns,
+                &mut self.reactor,
+                &mut self.link_events,
+            ),
+            IoMessage::AddDevice(new) => self.ublk.add(*new),
+            IoMessage::FenceDevice { volume, done } => {
+                self.ublk.fence(volume, &mut self.reactor);
+                done();
+            }
+            IoMessage::Load(order) => self.start_load(*order),
+            IoMessage::Status(answer) => {
+                let report = |(key, host): (HeadKey, &Host)| host.report(key, self.nbd.count(key));
+                let _nobody_waits = answer.send(self.hosts.iter().map(report).collect());
+            }
+            IoMessage::Stop => {
+                self.stopping = true;
+                self.nbd.stop(&mut self.reactor);
+                self.ublk.stop();
+                self.conns.close_all();
+            }
+        }
+    }
+
+    fn start_load(&mut self, mut order: LoadRequest) {
+        if order.load.writes && self.is_used(order.head) {
+            return order.answer(Err(LoadError::InUse));
+        }
+        let has_head = self.hosts.has(order.head);
+        self.load.start(order, has_head, self.now_us, &mut self.actions);
+    }
+
+    /// By an NBD client, or by a device, whether or not it has asked for anything yet.
+    fn is_used(&self, head: HeadKey) -> bool {
+        let volume = self.hosts.get(head).map(|host| host.volume);
+        self.nbd.has_clients(head) || volume.is_some_and(|volume| self.ublk.has_device(volume))
+    }
+
+    fn add_head(&mut self, new: NewHead) {
+        let (key, valid_until_us) = (new.key, self.lease_until_us);
+        self.ublk.head_came(new.volume, key, &mut self.reactor, &mut self.actions);
+        self.hosts.insert(key, Host::new(new));
+        self.tell_head(key, HeadEvent::Lease { valid_until_us });
+    }
+
+    fn tell_head(&mut self, key: HeadKey, event: HeadEvent) {
+        let views = match &event {
+            HeadEvent::View(view) | HeadEvent::ViewRefreshed { view, .. } => {
+                std::slice::from_ref(view)
+            }
+            HeadEvent::Granted { views, .. } => views,
+            _ => &[],
+        };
+        for disk in views.iter().flat_map(PgView::targets) {
+            self.links.hasten(self.now_us, disk);
+        }
+        self.hosts.tell(self.now_us, key, event);
+    }
+
+    /// Carry everything to the end: connection events to the heads, requests to the heads, the
+    /// heads' orders to connections and clients.
+    fn settle(&mut self) {
+        loop {
+            self.take_conn_events();
+            self.take_link_events();
+            self.take_actions();
+            self.run_heads();
+            if self.is_settled() {
+                self.start_devices();
+                self.nbd.flush(&mut self.reactor, &mut self.actions);
+                self.conns.flush(&mut self.reactor, &mut self.conn_events);
+                if self.is_settled() {
+                    return;
+                }
+            }
+        }
+    }
+
+    fn start_devices(&mut self) {
+        let hosts = &self.hosts;
+        let head_of = |volume| hosts.iter().find(|(_, h)| h.volume == volume).map(|(key, _)| key);
+        self.ublk.start(&mut self.reactor, head_of);
+    }
+
+    fn is_settled(&self) -> bool {
+        self.conn_events.is_empty()
+            && self.link_events.is_empty()
+            && self.actions.is_empty()
+            && self.hosts.commands.is_empty()
+    }
+
+    fn take_conn_events(&mut self) {
+        let mut events = std::mem::take(&mut self.conn_events);
+        for event in events.drain(..) {
+            // All connections of an I/O thread are dialled links: nothing else comes.
+            self.links.on_conn(self.now_us, event, &mut self.link_events);
+        }
+        self.conn_events = events;
+    }
+
+    fn take_link_events(&mut self) {
+        let mut events = std::mem::take(&mut self.link_events);
+        for event in events.drain(..) {
+            match event {
+                LinkEvent::Reply { disk, owner, request_id, reply } => {
+                    self.tell_head(owner, HeadEvent::Reply { disk, request_id, reply });
+                }
+                LinkEvent::Connected { disk } => self.tell_all(&HeadEvent::Connected { disk }),
+                LinkEvent::Disconnected { disk } => {
+                    self.tell_all(&HeadEvent::Disconnected { disk });
+                }
+            }
+        }
+        self.link_events = events;
+    }
+
+    fn tell_all(&mut self, event: &HeadEvent) {
+        self.hosts.tell_all(self.now_us, event);
+    }
+
+    fn take_actions(&mut self) {
+        // BEFORE A USER'S FIRST REQUEST IS HANDED OVER: whoever asks is known to its front end.
+        if self.load.writes_to().is_some_and(|head| self.is_used(head)) {
+            self.load.give_way(self.now_us);
+        }
+        let mut actions = std::mem::take(&mut self.actions);
+        for action in actions.drain(..) {
+            match action {
+                FrontAction::Move { thread, client } => {
+                    self.threads[thread].send(IoMessage::AdoptNbd(client));
+                }
+                FrontAction::Ask { head, op_id, op } => {
+                    if self.hosts.has(head) && !self.load.is_void(op_id) {
+                        self.hosts.tell(self.now_us, head, HeadEvent::Request { op_id, op });
+                    } else {
+                        self.complete(op_id, Err(ClientError::Closed));
+                    }
+                }
+            }
+        }
+        actions.append(&mut self.actions);
+        self.actions = actions;
+    }
+
+    /// None: nobody waits for it any more.
+    fn complete(
+        &mut self,
+        op_id: u64,
+        result: Result<ClientReply, ClientError>,
+    ) -> Option<Completed> {
+        if UblkFront::owns(op_id) {
+            Some(self.ublk.complete(op_id, result, &mut self.reactor))
+        } else if LoadFront::owns(op_id) {
+            self.load.complete(op_id, result, clock::now_us(), &mut self.actions)
+        } else {
+            Some(self.nbd.complete(op_id, result, &mut self.actions))
+        }
+    }
+
+    fn run_heads(&mut self) {
+        while let Some((key, command)) = self.hosts.commands.pop_front() {
+            self.carry_out(key, command);
+        }
+    }
+
+    fn carry_out(&mut self, key: HeadKey, command: HeadCommand) {
+        match command {
+            HeadCommand::Send { disk, request_id, request } => {
+                let (conns, events) = (&mut self.conns, &mut self.link_events);
+                self.links.send(disk, key, request_id, request, conns, events);
+            }
+            HeadCommand::Complete { op_id, result, trace } => {
+                let failed = result.is_err();
+                let completed = self.complete(op_id, result);
+                if let (Some(completed), Some(host)) = (completed, self.hosts.get(key)) {
+                    // The clock is read anew: the request took part of this turn, too.
+                    host.measure(&completed, failed, &trace, clock::now_us(), &self.slow);
+                }
+            }
+            HeadCommand::ReportUnreachable { disk, reason: ReportReason::Slow }
+                if self.links.hears(disk, self.now_us) => {}
+            command => {
+                let Some(host) = self.hosts.get(key) else { return };
+                (self.notices)(HeadNotice { key, volume: host.volume, command });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
