@@ -197,7 +197,10 @@ thread_local! {
 #[cfg(feature = "mutants")]
 pub fn enable(bug: Option<Mutant>) {
     ENABLED.with(|planted| planted.set(bug));
-    shoal_types::checksum::WITHOUT_ADDRESS.set(bug == Some(Mutant::CrcWithoutAddress));
+    shoal_types::mutants::enable(
+        (bug == Some(Mutant::CrcWithoutAddress))
+            .then_some(shoal_types::mutants::Mutant::CrcWithoutAddress),
+    );
 }
 
 #[cfg(feature = "mutants")]

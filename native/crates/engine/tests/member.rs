@@ -20,7 +20,7 @@ fn older_epochs_are_refused_with_the_newer_one() {
     assert_eq!(bench.refused(read(4, 5)), Refusal::NotInstalled { installed });
     assert_eq!(bench.refused(read(3, 4)), Refusal::StalePg { seen });
     let joining = Role::Joining { join_at: PgEpoch(5) };
-    assert_eq!(bench.refused(Request::Write(write(3, 5, joining))), Refusal::NoSession);
+    assert_eq!(bench.refused(Request::Write(write(3, 5, joining))), Refusal::NoResync);
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn a_refusal_waits_for_the_second_copy_of_the_same_write() {
     bench.request(Request::Write(write(6, 8, Role::InSync)));
     bench.request(Request::Write(write(6, 8, Role::InSync)));
     bench.store(Err(StoreError::NoSpace));
-    assert_eq!(bench.replies, [Reply::Refused(Refusal::NoSession)], "to be tried again");
+    assert_eq!(bench.replies, [Reply::Refused(Refusal::NoResync)], "to be tried again");
     bench.store(Ok(StoreReply::Done));
     assert!(matches!(bench.replies[1], Reply::Written { .. }));
     bench.request(Request::Write(write(6, 8, Role::InSync)));
@@ -194,7 +194,7 @@ fn a_joiner_that_restarted_does_not_say_that_it_holds_nothing() {
     let mut bench = Bench::new(true);
     bench.request(round(5));
     bench.store(Ok(StoreReply::Done));
-    assert_eq!(bench.replies.pop(), Some(Reply::Refused(Refusal::NoSession)));
+    assert_eq!(bench.replies.pop(), Some(Reply::Refused(Refusal::NoResync)));
     // A session that never began took nothing.
     bench.request(round(7));
     bench.store(Ok(StoreReply::Done));
@@ -254,7 +254,7 @@ fn a_joiner_that_reaches_no_source_holds_up_no_write() {
     bench.request(Request::Write(write(5, 8, Role::Joining { join_at: PgEpoch(8) })));
     assert!(bench.replies.is_empty(), "it waits for the session to begin");
     bench.event(MemberEvent::Disconnected { disk: S });
-    assert_eq!(bench.replies, [Reply::Refused(Refusal::NoSession)]);
+    assert_eq!(bench.replies, [Reply::Refused(Refusal::NoResync)]);
     let failed = bench.other.pop().unwrap();
     assert!(matches!(failed, MemberOutput::JoinFailed { reason, .. } if reason.is_persistent()));
 }

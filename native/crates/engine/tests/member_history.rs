@@ -13,21 +13,21 @@ fn a_copy_is_a_part_from_its_first_change_until_it_counts() {
     let mut bench = Bench::new(true);
     bench.join(8, false);
     bench.answer(Reply::JoinOpened { heads: vec![], layers: vec![], marks: vec![], more: false });
-    assert!(is_part(&bench), "though nothing else is durable yet: {:?}", bench.ops);
+    assert!(is_partial(&bench), "though nothing else is durable yet: {:?}", bench.ops);
     // Whoever leaves it so finds it so.
     let config = MemberConfig { disk: ME, admit_all_pgs: true, copy_window_bytes: 4096 };
     bench.member = Member::new(config, on_disk(&bench));
     bench.ops.clear();
     // The head knows that it is in sync before this store's peer does.
     bench.request(install(3, 9));
-    assert!(!is_part(&bench) && bench.ops.len() == 1);
+    assert!(!is_partial(&bench) && bench.ops.len() == 1);
     let said = bench.of_pg.len();
     bench.request(install(3, 9));
     assert_eq!(bench.of_pg.len(), said, "once");
 }
 
-fn is_part(bench: &Bench) -> bool {
-    on_disk(bench).replicas(|_| PgEpoch::ZERO)[0].is_part
+fn is_partial(bench: &Bench) -> bool {
+    on_disk(bench).replicas(|_| PgEpoch::ZERO)[0].is_partial
 }
 
 fn on_disk(bench: &Bench) -> Recovered {

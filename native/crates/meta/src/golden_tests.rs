@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use shoal_types::pg::HeldCopy;
+use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
 
 use crate::codec::{Codec, encode};
@@ -111,12 +111,12 @@ fn every_command() -> Vec<Command> {
         Command::ReturnDisk { disk, store: Hex([30; 16]), peer, path: "/dev/sdc".into(), epochs: vec![(pg, epoch)] },
         Command::SetPolicyGrowth { policy, follows_disks: true },
         Command::SetLongestLease { lease_ms: 4_000, expected: 31 },
-        hear_disk(disk, HeldCopy { pg, until: epoch, newest: PgEpoch(9), is_part: true }),
+        hear_disk(disk, HeldReplica { pg, until: epoch, newest: PgEpoch(9), is_partial: true }),
         Command::EndHearing {},
     ]
 }
 
-fn hear_disk(disk: DiskId, copy: HeldCopy) -> Command {
+fn hear_disk(disk: DiskId, copy: HeldReplica) -> Command {
     let (store, position, lost_writes) = (Hex([32; 16]), 33, false);
     Command::HearDisk { disk, store, position, lost_writes, copies: vec![copy] }
 }
@@ -201,7 +201,7 @@ fn states_after_a_recovery() {
     let tell = |cluster: &mut Cluster, disk: u64| {
         let copy = |index| {
             let pg = PgId { policy: fixture::POLICY, index };
-            HeldCopy { pg, until: PgEpoch(2), newest: PgEpoch(1), is_part: false }
+            HeldReplica { pg, until: PgEpoch(2), newest: PgEpoch(1), is_partial: false }
         };
         let (store, copies) = (Hex::from_u128(disk.into()), (0..8).map(copy).collect());
         let (disk, position, lost_writes) = (DiskId(disk), 33, false);

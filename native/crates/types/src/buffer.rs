@@ -1,4 +1,7 @@
-//! Buffers that O_DIRECT takes as they are: from the socket to the disk without a copy.
+//! Aligned buffers that can be passed to `O_DIRECT` I/O unchanged.
+//!
+//! The front ends, the wire protocol and the store share these buffers, so that a payload travels
+//! from the socket to the disk without being copied.
 
 mod pool;
 #[cfg(test)]
@@ -14,61 +17,68 @@ use std::sync::Weak;
 use bytes::Bytes;
 
 pub use pool::BufferPool;
-use pool::Shelf;
+use pool::PoolInner;
 
-/// Start and capacity of every buffer are multiples of this, in bytes: the largest logical block
-/// size that O_DIRECT asks for on the disks we support.
+/// Alignment of the address and capacity of every buffer, in bytes. It is the largest logical block
+/// size that `O_DIRECT` requires on supported disks.
 pub const BUFFER_ALIGN: usize = 4096;
 
-/// Memory of a fixed size, aligned to `BUFFER_ALIGN`. It never moves and never grows, so that the
-/// kernel may hold its address while a request is in flight.
+/// A fixed-capacity buffer aligned to [`BUFFER_ALIGN`].
+///
+/// The memory never moves or grows, so the kernel may hold its address while a request is in
+/// flight.
 pub struct AlignedBuf {
     start: NonNull<u8>,
     len: usize,
     capacity: usize,
-    /// The pool that gets the memory back; dangling if the buffer belongs to none.
-    shelf: Weak<Shelf>,
+    /// The pool to which the memory returns on drop; dangling if the buffer is not pooled.
+    pool: Weak<PoolInner>,
 }
 
-// SAFETY: the memory is owned by this value alone; `&AlignedBuf` gives shared reads only.
+// SAFETY: this value is the sole owner of its memory.
 unsafe impl Send for AlignedBuf {}
-// SAFETY: see above.
+// SAFETY: `&AlignedBuf` allows only reads.
 unsafe impl Sync for AlignedBuf {}
 
 impl AlignedBuf {
-    /// An empty buffer with room for at least `capacity` bytes, not initialised.
+    /// Allocates an empty, uninitialized buffer with a capacity of at least `capacity` bytes.
     pub fn with_capacity(capacity: usize) -> Self {
         let layout = layout_of(capacity);
         // SAFETY: the layout's size is never zero.
         Self::from_raw(unsafe { alloc(layout) }, layout, 0)
     }
 
-    /// `len` zero bytes.
+    /// Allocates a buffer that contains `len` zero bytes.
     pub fn zeroed(len: usize) -> Self {
         let layout = layout_of(len);
         // SAFETY: the layout's size is never zero.
         Self::from_raw(unsafe { alloc_zeroed(layout) }, layout, len)
     }
 
+    /// Allocates a buffer that contains a copy of `bytes`.
     pub fn from_slice(bytes: &[u8]) -> Self {
         let mut buf = Self::with_capacity(bytes.len());
         buf.extend_from_slice(bytes);
         buf
     }
 
-    /// In bytes, a multiple of `BUFFER_ALIGN`.
+    /// Returns the capacity in bytes, which is a multiple of [`BUFFER_ALIGN`].
     pub fn capacity(&self) -> usize {
         self.capacity
     }
 
+    /// Returns the number of bytes that can still be appended.
     pub fn remaining(&self) -> usize {
         self.capacity - self.len
     }
 
-    /// Panics if it does not fit: a buffer never grows.
+    /// Appends `bytes`.
+    ///
+    /// # Panics
+    /// If `bytes` exceeds the remaining capacity.
     pub fn extend_from_slice(&mut self, bytes: &[u8]) {
         assert!(bytes.len() <= self.remaining(), "buffer of {} is full", self.capacity);
-        // SAFETY: the room was checked, and `bytes` cannot overlap memory that we own mutably.
+        // SAFETY: the capacity was checked, and `bytes` cannot overlap mutably borrowed memory.
         unsafe {
             let end = self.start.as_ptr().add(self.len);
             end.copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
@@ -76,61 +86,76 @@ impl AlignedBuf {
         self.len += bytes.len();
     }
 
-    /// Appends `count` zero bytes. Panics if they do not fit.
+    /// Appends `count` zero bytes.
+    ///
+    /// # Panics
+    /// If `count` exceeds the remaining capacity.
     pub fn extend_zeros(&mut self, count: usize) {
         assert!(count <= self.remaining(), "buffer of {} is full", self.capacity);
-        // SAFETY: the room was checked.
+        // SAFETY: the capacity was checked.
         unsafe { self.start.as_ptr().add(self.len).write_bytes(0, count) };
         self.len += count;
     }
 
+    /// Shortens the buffer to at most `len` bytes. The capacity is unchanged.
     pub fn truncate(&mut self, len: usize) {
         self.len = self.len.min(len);
     }
 
+    /// Sets the length to zero. The capacity is unchanged.
     pub fn clear(&mut self) {
         self.len = 0;
     }
 
-    /// The memory behind `len`, for a read into it; `set_len` then takes in what was read.
+    /// Returns the unused capacity as the target of a read. Call [`Self::set_len`] afterwards to
+    /// include the bytes that were read.
     pub fn spare_mut(&mut self) -> &mut [MaybeUninit<u8>] {
-        // SAFETY: inside the allocation, and MaybeUninit asks for no initialisation.
+        // SAFETY: the range is within the allocation, and `MaybeUninit` may be uninitialized.
         unsafe {
             let end = self.start.as_ptr().add(self.len).cast();
             std::slice::from_raw_parts_mut(end, self.remaining())
         }
     }
 
+    /// Sets the length in bytes, without touching the memory.
+    ///
     /// # Safety
-    /// The first `len` bytes must be initialised, and `len` at most the capacity.
+    /// The first `len` bytes must be initialized, and `len` must not exceed the capacity.
     pub unsafe fn set_len(&mut self, len: usize) {
         debug_assert!(len <= self.capacity);
         self.len = len;
     }
 
-    /// Shared, immutable, still aligned: `Bytes` whose slices keep the memory alive.
+    /// Converts the buffer to immutable, shared `Bytes` without copying. The memory stays aligned
+    /// and lives until the last slice is dropped.
     pub fn freeze(self) -> Bytes {
         if self.is_empty() { Bytes::new() } else { Bytes::from_owner(self) }
     }
 
     fn from_raw(start: *mut u8, layout: Layout, len: usize) -> Self {
         let Some(start) = NonNull::new(start) else { handle_alloc_error(layout) };
-        Self { start, len, capacity: layout.size(), shelf: Weak::new() }
+        Self { start, len, capacity: layout.size(), pool: Weak::new() }
     }
 }
 
-/// Parts below this many bytes lie in a store's log, and in its memory until the next fold.
-const KEPT_BELOW: usize = 64 * 1024;
+/// A write smaller than this many bytes goes to a store's log and stays in memory until the next
+/// fold.
+const COPY_THRESHOLD_BYTES: usize = 64 * 1024;
 
-/// A part of `whole`. A SMALL ONE GETS MEMORY OF ITS OWN: whoever keeps a slice keeps all that it was
-/// cut from, and counts the slice alone.
-pub fn part_of(whole: &Bytes, range: Range<usize>) -> Bytes {
+/// Returns `range` of `whole`, as a copy if it is under 64 KiB and less than half of `whole`.
+///
+/// A slice keeps the entire allocation alive, but the store charges only the slice's length to its
+/// memory budget. Copying small ranges keeps that accounting accurate.
+///
+/// # Panics
+/// If `range` is out of bounds.
+pub fn slice_or_copy(whole: &Bytes, range: Range<usize>) -> Bytes {
     let part = whole.slice(range);
-    let is_costly = part.len() < KEPT_BELOW && part.len() * 2 < whole.len();
-    if is_costly { AlignedBuf::from_slice(&part).freeze() } else { part }
+    let should_copy = part.len() < COPY_THRESHOLD_BYTES && part.len() * 2 < whole.len();
+    if should_copy { AlignedBuf::from_slice(&part).freeze() } else { part }
 }
 
-/// Whether O_DIRECT may read from or write to this memory.
+/// Returns whether the address and length of `bytes` are suitable for `O_DIRECT`.
 pub fn is_aligned(bytes: &[u8]) -> bool {
     bytes.as_ptr().addr().is_multiple_of(BUFFER_ALIGN) && bytes.len().is_multiple_of(BUFFER_ALIGN)
 }
@@ -142,12 +167,12 @@ fn layout_of(bytes: usize) -> Layout {
 
 impl Drop for AlignedBuf {
     fn drop(&mut self) {
-        if let Some(shelf) = self.shelf.upgrade()
-            && shelf.put_back(self.start, self.capacity)
+        if let Some(pool) = self.pool.upgrade()
+            && pool.put_back(self.start, self.capacity)
         {
             return;
         }
-        // SAFETY: allocated with exactly this layout, and not handed to the pool.
+        // SAFETY: the memory was allocated with this layout and was not returned to the pool.
         unsafe { dealloc(self.start.as_ptr(), layout_of(self.capacity)) };
     }
 }
@@ -156,14 +181,15 @@ impl Deref for AlignedBuf {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: the first `len` bytes are initialised.
+        // SAFETY: the first `len` bytes are initialized.
         unsafe { std::slice::from_raw_parts(self.start.as_ptr(), self.len) }
     }
 }
 
 impl DerefMut for AlignedBuf {
     fn deref_mut(&mut self) -> &mut [u8] {
-        // SAFETY: the first `len` bytes are initialised, and `&mut self` makes them ours alone.
+        // SAFETY: the first `len` bytes are initialized, and `&mut self` guarantees exclusive
+        // access.
         unsafe { std::slice::from_raw_parts_mut(self.start.as_ptr(), self.len) }
     }
 }

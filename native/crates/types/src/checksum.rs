@@ -1,13 +1,19 @@
-//! The one checksum of the data path: CRC-32C over a block's stored bytes, then its address.
+//! CRC-32C, the only checksum of the data path.
 //!
-//! The address (layer, block) is part of the sum, so a block shows that is taken for another
-//! one, sum and all; the sum is kept apart from the bytes, so a lost or misdirected write shows.
+//! A block's checksum covers its stored bytes and its address (layer, block). The address detects a
+//! block that was swapped with another one together with its checksum. The store keeps checksums
+//! apart from the data, which detects lost and misdirected writes.
 
 use crc_fast::{CrcAlgorithm, Digest};
 
-use crate::LayerId;
+use crate::{LayerId, mutant};
 
-/// CRC-32C of `bytes`, started from `seed` (as if `seed`'s 4 little-endian bytes came first).
+/// The CRC-32C implementation failed its known-answer test.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("CRC-32C self-test failed: this machine computes wrong checksums")]
+pub struct SelfTestError;
+
+/// Returns the CRC-32C of `seed` (4 bytes, little endian) followed by `bytes`.
 pub fn crc32c_seeded(seed: u32, bytes: &[u8]) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     digest.update(&seed.to_le_bytes());
@@ -15,23 +21,15 @@ pub fn crc32c_seeded(seed: u32, bytes: &[u8]) -> u32 {
     digest.finalize() as u32
 }
 
-/// Plain CRC-32C of `bytes`.
+/// Returns the CRC-32C of `bytes`.
 pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
-#[cfg(feature = "mutants")]
-thread_local! {
-    /// A bug on purpose, which `shoal_engine::mutants::plant` switches on.
-    pub static WITHOUT_ADDRESS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
-}
-
-/// Checksum of one block as stored: CRC-32C(bytes | layer u64 LE | block u64 LE).
+/// Returns the checksum of one block: the CRC-32C of `stored`, then `layer` and `block` as
+/// little-endian `u64`s (docs/internals/formats/store.md).
 pub fn block_crc(layer: LayerId, block: u64, stored: &[u8]) -> u32 {
-    #[cfg(feature = "mutants")]
-    if WITHOUT_ADDRESS.get() {
-        return crc32c(stored);
-    }
+    mutant!(CrcWithoutAddress => return crc32c(stored));
     let mut address = [0u8; 16];
     address[..8].copy_from_slice(&layer.0.to_le_bytes());
     address[8..].copy_from_slice(&block.to_le_bytes());
@@ -41,19 +39,23 @@ pub fn block_crc(layer: LayerId, block: u64, stored: &[u8]) -> u32 {
     digest.finalize() as u32
 }
 
-/// Known-answer test, run at every start: a CPU or build that sums wrongly must not serve.
-pub fn self_test() -> Result<(), &'static str> {
+/// Runs a known-answer test. It runs at every start, because a CPU or build that computes wrong
+/// checksums must not serve I/O.
+///
+/// # Errors
+/// [`SelfTestError`] if any result differs from the expected value.
+pub fn self_test() -> Result<(), SelfTestError> {
     let mut block = [0u8; crate::BLOCK_BYTES];
     for (i, byte) in block.iter_mut().enumerate() {
         *byte = (i * 31 + i / 251) as u8;
     }
-    let right = crc32c(b"123456789") == 0xE306_9283
+    let passed = crc32c(b"123456789") == 0xE306_9283
         && crc32c(&block) == bitwise(&block)
         && crc32c(&block[1..777]) == bitwise(&block[1..777]);
-    if right { Ok(()) } else { Err("CRC-32C gives wrong sums on this machine") }
+    if passed { Ok(()) } else { Err(SelfTestError) }
 }
 
-/// The definition of CRC-32C, bit by bit; the reference for the fast kernel.
+/// Computes CRC-32C bit by bit, as the reference for the optimized implementation.
 fn bitwise(bytes: &[u8]) -> u32 {
     let mut crc = !0u32;
     for byte in bytes {
@@ -70,12 +72,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kernel_agrees_with_definition() {
+    fn optimized_crc_matches_the_reference() {
         self_test().unwrap();
     }
 
     #[test]
-    fn address_is_part_of_the_sum() {
+    fn checksum_covers_the_address() {
         let block = [7u8; crate::BLOCK_BYTES];
         let sum = block_crc(LayerId(1), 2, &block);
         assert_ne!(sum, block_crc(LayerId(1), 3, &block));

@@ -1,4 +1,7 @@
-//! Numbers that only grow. Whoever shows an older one is refused.
+//! Epochs, sequence numbers and block versions.
+//!
+//! All of them increase monotonically. A member rejects a request that carries an older epoch than
+//! the newest one it has seen (docs/internals/protocol.md, rule 4).
 
 use std::fmt;
 
@@ -11,9 +14,13 @@ macro_rules! counter {
         pub struct $name(pub $raw);
 
         impl $name {
+            /// The initial value, lower than any that is assigned.
             pub const ZERO: Self = Self(0);
 
-            /// The following number. Panics at the end of the range: a number is never reused.
+            /// Returns the successor.
+            ///
+            /// # Panics
+            /// On overflow, because a value must never be reused.
             pub fn next(self) -> Self {
                 Self(self.0.checked_add(1).expect("epoch exhausted"))
             }
@@ -32,32 +39,39 @@ counter!(
     MapEpoch, u64, "me"
 );
 counter!(
-    /// `he`: one per take of a volume's head, also by the same process (protocol.md rule 11).
+    /// Epoch of a volume's head (`he`). It increases at every takeover, even by the same process
+    /// (docs/internals/protocol.md, rule 11).
     HeadEpoch, u32, "he"
 );
 counter!(
-    /// `pe`: one per change of a PG's in-sync set or joiner (protocol.md rule 1).
+    /// Epoch of a PG (`pe`). It increases whenever the in-sync set or the joiner changes
+    /// (docs/internals/protocol.md, rule 1).
     PgEpoch, u32, "pe"
 );
 counter!(
-    /// Number of a write within one head epoch, across all PGs of the volume. 48 bits on disk.
+    /// Sequence number of a write within one head epoch, counted across all PGs of the volume.
     Seq, u64, "s"
 );
 
 impl Seq {
+    /// The largest sequence number; the on-disk field has 48 bits.
     pub const MAX: Self = Self((1 << 48) - 1);
 }
 
-/// Version of a block: which head wrote it, and as which of its writes. Ordered.
+/// Version of a block. Versions are ordered by head epoch, then by sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Version {
+    /// Epoch of the head that issued the write.
     pub head_epoch: HeadEpoch,
+    /// Sequence number of the write within that epoch.
     pub seq: Seq,
 }
 
 impl Version {
+    /// Lower than the version of any write.
     pub const ZERO: Self = Self::new(0, 0);
 
+    /// Creates a version from raw numbers.
     pub const fn new(head_epoch: u32, seq: u64) -> Self {
         Self { head_epoch: HeadEpoch(head_epoch), seq: Seq(seq) }
     }

@@ -1,4 +1,6 @@
-//! Ids are counters handed out by the cluster state and never used twice.
+//! Typed identifiers of cluster objects.
+//!
+//! The cluster state allocates them from counters and never reuses one.
 
 use std::fmt;
 
@@ -25,33 +27,44 @@ macro_rules! id {
 }
 
 id!(
-    /// One running daemon.
+    /// Identifies a peer: one running daemon.
     PeerId, u64, "p"
 );
 id!(
-    /// One disk, and the store on it; a PG's members are disks.
+    /// Identifies a disk and the store on it. The members of a PG are disks.
     DiskId, u64, "d"
 );
-id!(VolumeId, u64, "v");
 id!(
-    /// The layers of one volume; placement hashes it, so a clone (a new lineage) spreads anew.
+    /// Identifies a volume.
+    VolumeId, u64, "v"
+);
+id!(
+    /// Identifies a lineage: the layers of one volume. Placement hashes this ID, so a clone, which
+    /// starts a new lineage, is placed independently of its parent.
     LineageId, u64, "n"
 );
 id!(
-    /// The blocks written between two snapshots; index, CRC and wire name it instead of the volume.
+    /// Identifies a layer: the blocks written between two snapshots. The index, block checksums and
+    /// the wire protocol address blocks by layer rather than by volume.
     LayerId, u64, "l"
 );
-id!(PolicyId, u32, "y");
+id!(
+    /// Identifies a policy, which defines the redundancy and placement of volumes.
+    PolicyId, u32, "y"
+);
 
-/// A placement group: the extents that share one ordered member list, within one policy.
+/// Identifies a placement group (PG): the extents of one policy that share an ordered member list.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct PgId {
+    /// The policy that the PG belongs to.
     pub policy: PolicyId,
+    /// Position in the policy's PG table.
     pub index: u32,
 }
 
 impl PgId {
+    /// Creates an ID from raw numbers.
     pub const fn new(policy: u32, index: u32) -> Self {
         Self { policy: PolicyId(policy), index }
     }

@@ -1,5 +1,9 @@
-//! Words that every layer of the data plane shares: ids, epochs, geometry, checksums, the
-//! replication messages and the operations a member asks of its store. No I/O, no clock.
+//! Types shared by every crate of the data plane: IDs, epochs, geometry, checksums, buffers,
+//! replication messages and store operations.
+//!
+//! This crate performs no I/O and reads no clock.
+
+#![warn(missing_docs)]
 
 pub mod buffer;
 pub mod checksum;
@@ -8,6 +12,7 @@ pub mod geometry;
 pub mod id;
 pub mod message;
 mod mutant;
+pub mod mutants;
 pub mod pg;
 pub mod placement_hash;
 pub mod placement_shards;

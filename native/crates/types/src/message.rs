@@ -1,6 +1,7 @@
-//! Replication messages between heads and members, and between members (resync).
+//! Replication messages from heads to members, and between members during a resync.
 //!
-//! Rule numbers are those of docs/internals/protocol.md. How they look on the wire: crate `wire`.
+//! Crate `engine` sends and handles them, and crate `wire` encodes them. Rule numbers refer to
+//! docs/internals/protocol.md.
 
 use std::fmt;
 
@@ -8,42 +9,69 @@ use bytes::Bytes;
 
 use crate::{DiskId, HeadEpoch, LayerId, MapEpoch, PgEpoch, PgId, Version, VolumeId};
 
-/// In which role the sender believes the receiver to be (rules 4, 5).
+/// The receiver's role in the PG, according to the sender's view (rules 4 and 5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
+    /// The receiver is in the in-sync set.
     InSync,
-    Joining { join_at: PgEpoch },
+    /// The receiver is being resynced.
+    Joining {
+        /// The PG epoch at which the join was committed.
+        join_at: PgEpoch,
+    },
 }
 
-/// How a block's bytes are stored. Reserved from the start: anything but `PLAIN` is
-/// refused until compression and encryption exist.
+/// How a block's bytes are stored. The fields are reserved for compression and encryption; any
+/// value other than [`Self::PLAIN`] is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Encoding {
+    /// Compression algorithm; 0 for none.
     pub codec: u8,
+    /// Encryption algorithm; 0 for none.
     pub cipher: u8,
+    /// Length of the stored block in bytes.
     pub stored_len: u16,
 }
 
 impl Encoding {
+    /// Neither compressed nor encrypted.
     pub const PLAIN: Self = Self { codec: 0, cipher: 0, stored_len: 4096 };
 }
 
-/// What a run of consecutive blocks becomes.
+/// The new content of a run of consecutive blocks.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Body {
-    /// `data.len() == crcs.len() * BLOCK_BYTES`; `crcs[i]` is `checksum::block_crc` of block i.
-    Data { data: Bytes, crcs: Vec<u32>, encoding: Encoding },
-    /// Reads as zeros and does not fall through to the parent layer (discard, write-zeroes).
-    Zero { blocks: u32 },
-    /// The same of a client, while every member of the PG is in sync and nobody joins: who holds
-    /// nothing of a block keeps nothing of this either (rule 31).
-    Clear { blocks: u32 },
-    /// One block whose content nobody can read any more: an error until it is written, or until bytes of this
-    /// checksum turn up (zero: it is not known, so nothing will fit).
-    Lost { crc: u32 },
+    /// Block data.
+    Data {
+        /// Exactly `crcs.len() * BLOCK_BYTES` bytes.
+        data: Bytes,
+        /// One [`block_crc`](crate::checksum::block_crc) per block.
+        crcs: Vec<u32>,
+        /// How `data` is encoded.
+        encoding: Encoding,
+    },
+    /// A discard or write-zeroes. The blocks read as zeros and do not fall through to the parent
+    /// layer.
+    Zero {
+        /// Length of the run.
+        blocks: u32,
+    },
+    /// Like `Zero`, but a member that has no entry for a block creates no tombstone. Heads send it
+    /// for client requests while every member is in sync and none is joining (rule 31).
+    Clear {
+        /// Length of the run.
+        blocks: u32,
+    },
+    /// One block that no replica can read. Reads of it fail until it is overwritten, or repaired
+    /// with bytes that match `crc`.
+    Lost {
+        /// Checksum of the lost content; 0 if unknown, in which case no repair can match.
+        crc: u32,
+    },
 }
 
 impl Body {
+    /// Returns the length of the run in blocks.
     pub fn blocks(&self) -> u32 {
         match self {
             Self::Data { crcs, .. } => crcs.len() as u32,
@@ -52,7 +80,7 @@ impl Body {
         }
     }
 
-    /// Blocks that need space.
+    /// Returns the number of blocks that occupy disk space.
     pub fn data_blocks(&self) -> u32 {
         match self {
             Self::Data { .. } | Self::Lost { .. } => self.blocks(),
@@ -61,25 +89,30 @@ impl Body {
     }
 }
 
-/// One stored block as a reader sees it.
+/// The content of one stored block, as returned by a read.
 #[derive(Clone, PartialEq, Eq)]
 pub enum BlockState {
-    /// Never written in this layer: look in the parent layer, or zeros.
+    /// Never written in this layer. The reader continues in the parent layer, or reads zeros if
+    /// there is none.
     Absent,
-    /// Discarded in this layer: zeros.
+    /// Discarded in this layer; reads as zeros.
     Zero,
+    /// The block holds data.
     Data {
+        /// The stored bytes.
         data: Bytes,
+        /// Their [`block_crc`](crate::checksum::block_crc).
         crc: u32,
     },
-    /// It holds something, but nobody who could be asked can read it. Told to joiners, never to readers.
+    /// The block was written, but no reachable replica can read it. Passed on to joiners, never to
+    /// clients.
     Lost {
-        /// Of what it should hold; zero if that is not known either.
+        /// Checksum of the lost content; 0 if unknown.
         crc: u32,
     },
 }
 
-/// WHAT USERS WROTE IS IN NO LOG: only how much it is, and its checksums.
+/// Prints only the length and checksums, so that user data never reaches a log.
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -104,234 +137,345 @@ impl fmt::Debug for BlockState {
     }
 }
 
-/// A block of a collect or copy list: what is stored, without its bytes.
+/// Metadata of one stored block, as listed in a collect round or a resync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct EntryInfo {
+    /// The layer that holds the block.
     pub layer: LayerId,
+    /// Block number within the volume.
     pub block: u64,
+    /// Version of the write that produced the entry.
     pub version: Version,
     /// PG epoch under which the entry was written.
     pub stamp: PgEpoch,
+    /// What the entry holds.
     pub kind: EntryKind,
 }
 
+/// What an [`EntryInfo`] holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum EntryKind {
+    /// Block data.
     Data,
+    /// A tombstone, which reads as zeros.
     Zero,
-    /// Nothing is stored (only in copy lists: "absent at the source" is copied too).
+    /// Nothing. Occurs only in resync lists, because absence at the source is copied too.
     Absent,
 }
 
-/// A write as stamped by the head (rules 4–8).
+/// A write from a head to a member (rules 4–8).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteRequest {
+    /// The volume being written.
     pub volume: VolumeId,
+    /// The PG that holds the extent.
     pub pg: PgId,
+    /// The layer being written.
     pub layer: LayerId,
-    /// First block; the run lies within one extent.
+    /// First block of the run. The run lies within one extent.
     pub block: u64,
+    /// Version that the head assigned to the write.
     pub version: Version,
-    /// The stamp: epoch of the view under which the head sent it.
+    /// The stamp: the PG epoch of the view under which the head sent the write.
     pub pg_epoch: PgEpoch,
+    /// All of the head's writes in this PG up to this version are complete (rule 10).
     pub watermark: Version,
+    /// The receiver's role in that view.
     pub role: Role,
+    /// The new content.
     pub body: Body,
 }
 
-/// Asks one member of `volume`'s PG.
+/// A request to one member of a PG.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
+    /// Writes a run of blocks. Answered by [`Reply::Written`].
     Write(WriteRequest),
-    /// Served only with exactly this head epoch installed and pe ≤ `pg_epoch` (rule 27).
+    /// Reads a run of blocks (rule 27). Answered by [`Reply::Blocks`].
     Read {
+        /// The volume being read.
         volume: VolumeId,
+        /// The PG that holds the extent.
         pg: PgId,
+        /// The layer being read.
         layer: LayerId,
+        /// First block of the run.
         block: u64,
+        /// Length of the run.
         blocks: u32,
+        /// Must equal the head epoch installed at the member.
         head_epoch: HeadEpoch,
+        /// Must be at least the newest PG epoch that the member has seen.
         pg_epoch: PgEpoch,
     },
-    /// Which extents of the layer hold anything in this PG, without a look at the data; served where
-    /// a read is (rule 33). Pages: a continuation repeats the request with `after` of the page before.
+    /// Lists the extents of a layer that hold anything in this PG, from the index alone. Served
+    /// under the same conditions as a read (rule 33).
     Extents {
+        /// The volume that owns the layer.
         volume: VolumeId,
+        /// The PG to list.
         pg: PgId,
+        /// The layer to list.
         layer: LayerId,
+        /// Extent size of the volume's policy.
         blocks_per_extent: u32,
+        /// Must equal the head epoch installed at the member.
         head_epoch: HeadEpoch,
+        /// Must be at least the newest PG epoch that the member has seen.
         pg_epoch: PgEpoch,
+        /// Pagination cursor: `after` of the previous reply.
         after: Option<(LayerId, u64)>,
     },
-    /// Collect round: install both durably, then list what is unsettled (rule 12). Pages: a
-    /// continuation repeats the request with `after` = last entry of the page before.
+    /// The collect round of a takeover: durably installs both epochs, then lists the unsettled
+    /// entries (rule 12). Answered by [`Reply::Installed`].
     Install {
+        /// The volume being taken over.
         volume: VolumeId,
+        /// The PG being collected.
         pg: PgId,
+        /// The head epoch to install.
         head_epoch: HeadEpoch,
+        /// The PG epoch to install.
         pg_epoch: PgEpoch,
+        /// The receiver's role in that PG epoch.
         role: Role,
+        /// Pagination cursor: (layer, block) of the last entry of the previous page.
         after: Option<(LayerId, u64)>,
     },
-    /// One block's bytes at exactly `version`, for roll-forward.
+    /// Reads one block at an exact version, for roll-forward. Answered by [`Reply::Entry`].
     ReadEntry {
+        /// The volume being taken over.
         volume: VolumeId,
+        /// The PG that holds the block.
         pg: PgId,
+        /// The sender's head epoch.
         head_epoch: HeadEpoch,
+        /// The entry to read, as listed by [`Reply::Installed`].
         entry: EntryInfo,
     },
-    /// Confirmed mode: neither epoch is newer at the member (rule 29).
+    /// Checks that the member has seen no newer head or PG epoch, for reads without a lease (rule
+    /// 29).
     Confirm {
+        /// The volume being read.
         volume: VolumeId,
+        /// The sender's head epoch.
         head_epoch: HeadEpoch,
+        /// The epoch of each PG in the sender's view.
         pgs: Vec<(PgId, PgEpoch)>,
     },
-    /// Idle watermarks, so that a take-over stays bounded (protocol D). Role in-sync only.
+    /// Advances the watermarks of idle PGs, which bounds the work of a takeover. Sent to in-sync
+    /// members only (rule 10).
     Settle {
+        /// The volume that the watermarks belong to.
         volume: VolumeId,
+        /// The sender's head epoch.
         head_epoch: HeadEpoch,
+        /// The epoch and watermark of each PG.
         pgs: Vec<(PgId, PgEpoch, Version)>,
     },
-    /// Joiner C to its source S: install pe ≥ `join_at`, answer the heads of all volumes (rule 20).
+    /// Starts a resync. The joiner asks its source to install a PG epoch of at least `join_at` and
+    /// to report the head epochs of all volumes (rule 20).
     JoinOpen {
+        /// The PG being joined.
         pg: PgId,
+        /// The PG epoch at which the join was committed.
         join_at: PgEpoch,
+        /// The sender.
         joiner: DiskId,
-        /// The next page: volumes behind this one.
+        /// Pagination cursor: only volumes with a greater ID are reported.
         after: Option<VolumeId>,
     },
-    /// What S holds with stamp ≥ `since` (rule 23), in (layer, block) order, `after` the cursor.
+    /// Lists the source's chunks that changed since an epoch, in (layer, block) order (rule 23).
     CopyList {
+        /// The PG being joined.
         pg: PgId,
+        /// The PG epoch at which the join was committed.
         join_at: PgEpoch,
+        /// The lowest stamp to include.
         since: PgEpoch,
+        /// Pagination cursor: (layer, block) of the last entry of the previous page.
         after: Option<(LayerId, u64)>,
     },
-    /// What S holds with stamp ≤ `until` above these versions: what C's disk may have lost (rule 21).
-    /// A volume that is not named has nothing to look for.
+    /// Lists the source's chunks with recent writes that the joiner's disk may have lost (rule 21).
     CopyRecent {
+        /// The PG being joined.
         pg: PgId,
+        /// The PG epoch at which the join was committed.
         join_at: PgEpoch,
+        /// The highest stamp to include.
         until: PgEpoch,
+        /// Per volume, only greater versions are included. Volumes not listed here are skipped.
         above: Vec<(VolumeId, Version)>,
+        /// Pagination cursor: (layer, block) of the last entry of the previous page.
         after: Option<(LayerId, u64)>,
     },
-    /// Current content of a run of blocks at S, with versions and stamps (rule 23).
+    /// Reads the current content of a run of blocks from the source, with versions and stamps (rule
+    /// 23). Answered by [`Reply::CopyBlocks`].
     CopyRead {
+        /// The PG that holds the blocks.
         pg: PgId,
+        /// The source must have seen at least this PG epoch.
         join_at: PgEpoch,
+        /// The layer being read.
         layer: LayerId,
+        /// First block of the run.
         block: u64,
+        /// Length of the run.
         blocks: u32,
     },
-    /// A layer exists from here on; must precede its first write (idempotent).
+    /// Creates a layer at the member. Idempotent; must precede the first write to the layer.
     OpenLayer {
+        /// The volume that owns the layer.
         volume: VolumeId,
+        /// The layer to create.
         layer: LayerId,
+        /// The sender's head epoch.
         head_epoch: HeadEpoch,
     },
-    /// Nothing but "are you there": answered from the member's own thread.
+    /// A liveness probe, answered by the member's own thread.
     Ping,
 }
 
-/// Why a member did not do it. Carries what the asker needs to catch up.
+/// Why a member rejected a request. Where an epoch is the cause, the sender receives the member's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// A newer head epoch is installed: the asker is deposed.
-    StaleHead { installed: HeadEpoch },
-    /// A newer PG epoch was seen: refresh the view and re-stamp.
-    StalePg { seen: PgEpoch },
-    /// The member has not installed this head epoch: collect first (rule 27).
-    NotInstalled { installed: HeadEpoch },
-    /// No session with this `join_at` (rule 4, 25).
-    NoSession,
-    /// The store is wiped, rolled back or damaged: it takes part in nothing (rule 30).
+    /// A newer head epoch is installed, so the sender has been deposed.
+    StaleHead {
+        /// The member's head epoch.
+        installed: HeadEpoch,
+    },
+    /// The member has seen a newer PG epoch. The sender must refresh its view and resend with the
+    /// new stamp.
+    StalePg {
+        /// The member's PG epoch.
+        seen: PgEpoch,
+    },
+    /// The member has not installed the sender's head epoch. A collect round must come first (rule
+    /// 27).
+    NotInstalled {
+        /// The member's head epoch.
+        installed: HeadEpoch,
+    },
+    /// No resync with this `join_at` is running (rules 4 and 25).
+    NoResync,
+    /// The store was wiped, rolled back or damaged, and serves nothing in this PG (rule 30).
     Unfit,
     /// The member does not hold this PG.
     NotMember,
-    /// The volume (or layer) was deleted here.
+    /// The volume or layer was deleted at this member.
     Deleted,
-    /// No cell left above the hard reserve; nothing was written.
+    /// Only reserved cells are left. Nothing was written.
     NoSpace,
     /// The store is fenced after a disk error.
     Fenced,
-    /// These bytes fail their checksum, or cannot be read; ask another copy.
+    /// The block fails its checksum or cannot be read. The sender should try another replica.
     BadBlock,
-    /// `ReadEntry`: the block has no such version any more.
+    /// The version that [`Request::ReadEntry`] asked for is no longer stored.
     NotFound,
 }
 
-/// Answers a `Request`; which one is told by the frame's request id.
+/// The answer to a [`Request`]. The frame's request ID associates the two.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Durable under exactly this version and stamp. `free_blocks`: what the store can still
-    /// admit above its soft limit; the head decides ENOSPC by it *before* it sends.
+    /// The write is durable under exactly this version and stamp.
     Written {
+        /// Version of the write.
         version: Version,
+        /// Stamp of the write.
         pg_epoch: PgEpoch,
+        /// New blocks that the store can still admit before its soft limit. The head uses this to
+        /// detect ENOSPC before it sends a write to all members.
         free_blocks: u32,
     },
+    /// Answers [`Request::Read`].
     Blocks {
+        /// One element per requested block.
         blocks: Vec<BlockState>,
     },
+    /// Answers [`Request::Extents`].
     Extents {
-        /// Their numbers in the volume, ascending; one that holds nothing but zeros may be among them.
+        /// Extent numbers within the volume, ascending. May include extents that hold only zeros.
         extents: Vec<u64>,
-        /// There is more, behind this.
+        /// Cursor for the next page; `None` on the last page.
         after: Option<(LayerId, u64)>,
     },
+    /// Answers [`Request::Install`]: both epochs are durable.
     Installed {
+        /// One page of the entries above the watermark, in (layer, block) order.
         entries: Vec<EntryInfo>,
+        /// The member's watermark for this volume and PG.
         watermark: Version,
+        /// The newest version that the member has stored for this volume and PG.
         newest: Version,
+        /// Whether another page follows.
         more: bool,
     },
+    /// Answers [`Request::ReadEntry`].
     Entry {
+        /// The block's content at the requested version.
         state: BlockState,
     },
+    /// Answers [`Request::Confirm`]: the sender's epochs are current.
     Confirmed,
+    /// Answers [`Request::Settle`].
     Settled,
+    /// Answers [`Request::JoinOpen`] with one page of volumes.
     JoinOpened {
+        /// The head epoch that the source has installed for each volume.
         heads: Vec<(VolumeId, HeadEpoch)>,
+        /// The layers of those volumes.
         layers: Vec<(VolumeId, LayerId)>,
-        /// S's watermark and newest version of each volume in this PG: the joiner takes them over
-        /// once nothing is left of what it held unsettled itself (docs/internals/protocol.md rules 5, 31).
+        /// The source's watermark and newest version of each volume in this PG. The joiner adopts
+        /// them once all of its own unsettled entries have been replaced (rules 5 and 31).
         marks: Vec<(VolumeId, Version, Version)>,
-        /// Of volumes behind those that are named here, too.
+        /// Whether another page follows.
         more: bool,
     },
-    /// To both lists.
+    /// Answers [`Request::CopyList`] and [`Request::CopyRecent`].
     CopyList {
+        /// One page of chunks, in (layer, block) order.
         entries: Vec<CopyEntry>,
+        /// Whether another page follows.
         more: bool,
     },
+    /// Answers [`Request::CopyRead`].
     CopyBlocks {
+        /// One element per requested block.
         blocks: Vec<CopyBlock>,
     },
+    /// Answers [`Request::OpenLayer`].
     LayerOpened,
+    /// Answers [`Request::Ping`].
     Pong {
+        /// The newest topology map epoch that the member has seen.
         map_epoch: MapEpoch,
     },
+    /// The member rejected the request.
     Refused(Refusal),
 }
 
-/// One chunk's worth of a copy list: bit i of `mask` = block `block + i`.
+/// The blocks of one chunk that a resync has to copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CopyEntry {
+    /// The volume that owns the layer.
     pub volume: VolumeId,
+    /// The layer that holds the chunk.
     pub layer: LayerId,
     /// First block of the chunk.
     pub block: u64,
+    /// Bit `i` selects block `block + i`.
     pub mask: u32,
     /// Newest stamp among the blocks in `mask`.
     pub stamp: PgEpoch,
 }
 
-/// One block as copied in a resync: keeps the source's version and stamp (rule 23).
+/// One block transferred by a resync. It keeps the source's version and stamp (rule 23).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyBlock {
+    /// The block's version at the source.
     pub version: Version,
+    /// The PG epoch under which the block was written.
     pub stamp: PgEpoch,
+    /// The block's content.
     pub state: BlockState,
 }

@@ -1,50 +1,62 @@
-//! What the cluster record says of one PG (protocol.md rule 1).
+//! The membership of one PG, as recorded in the cluster state (docs/internals/protocol.md, rule 1).
+//!
+//! Crate `meta` produces these views, and the heads and members in crate `engine` act on them.
 
 use crate::{DiskId, PgEpoch, PgId};
 
-/// A PG as of one epoch. Every change is a compare-and-set in the cluster state and gives epoch + 1.
+/// A PG as of one epoch. Every change is a compare-and-set in the cluster state that increments the
+/// epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PgView {
+    /// The PG that this view describes.
     pub pg: PgId,
+    /// The epoch of this view.
     pub epoch: PgEpoch,
-    /// Holders of every acknowledged write; never empty.
+    /// The members that hold every acknowledged write. Never empty.
     pub in_sync: Vec<DiskId>,
+    /// The member that is being resynced, if any.
     pub joining: Option<Joining>,
-    /// The whole ordered member list; under k+m the position is the shard.
+    /// The complete, ordered member list. Under erasure coding, the position determines the shard.
     pub members: Vec<DiskId>,
 }
 
-/// The one member that is being brought up to date.
+/// The member of a PG that is being resynced. A PG has at most one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Joining {
+    /// The joiner.
     pub disk: DiskId,
-    /// Epoch of the joining commit; the session's name (protocol.md rules 19–25).
+    /// The PG epoch at which the join was committed. It identifies the resync (rules 19–25).
     pub join_at: PgEpoch,
-    /// The member's last epoch in the in-sync set; `PgEpoch::ZERO` if it never was.
+    /// The last epoch in which the member was in sync; `PgEpoch::ZERO` if it never was.
     pub out_at: PgEpoch,
-    /// Its data is worth nothing: drop it and copy everything.
+    /// The member's data cannot be trusted: it must drop its replica and copy everything.
     pub full: bool,
 }
 
-/// What a store says of its copy of a PG, before it serves in a cluster that was recovered.
+/// A store's report on its replica of one PG. After a cluster recovery, each store sends these
+/// before it serves I/O (docs/internals/protocol.md, rule 32).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct HeldCopy {
+pub struct HeldReplica {
+    /// The PG that the replica belongs to.
     pub pg: PgId,
-    /// Newest epoch under which it was used as one in sync: every write that was acknowledged under it, or before, is here.
+    /// The newest epoch in which the replica was used as in sync. It holds every write acknowledged
+    /// in that epoch or earlier.
     pub until: PgEpoch,
-    /// Newest stamp of a block that it holds; `PgEpoch::ZERO` without one.
+    /// The newest stamp of any block in the replica; `PgEpoch::ZERO` if it is empty.
     pub newest: PgEpoch,
-    /// A resync into it had begun, and was not over: some blocks are new, others old.
-    pub is_part: bool,
+    /// A resync into the replica was interrupted, so it holds a mix of old and new blocks.
+    #[cfg_attr(feature = "serde", serde(rename = "is_part"))]
+    pub is_partial: bool,
 }
 
 impl PgView {
-    /// In-sync members, then the joiner: everyone that a new write goes to (rule 6).
+    /// Returns the recipients of a new write: the in-sync members, then the joiner (rule 6).
     pub fn targets(&self) -> impl Iterator<Item = DiskId> + '_ {
         self.in_sync.iter().copied().chain(self.joining.map(|j| j.disk))
     }
 
+    /// Returns whether `disk` is in the in-sync set.
     pub fn is_in_sync(&self, disk: DiskId) -> bool {
         self.in_sync.contains(&disk)
     }

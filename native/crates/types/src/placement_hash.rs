@@ -1,19 +1,23 @@
-//! From a chunk to its PG there is only arithmetic (docs/ARCHITECTURE.md, step 3 of a write).
+//! Maps an extent to its PG by hashing, without a directory (docs/ARCHITECTURE.md, step 3 of a
+//! write).
 //!
-//! 32-bit multiply, xor and shift only, so that TypeScript (`Math.imul`) computes the same bits;
-//! `test/golden/placement-hash.json` holds both sides to one table.
+//! The hash uses only 32-bit multiplication, XOR and shifts, so that TypeScript (`Math.imul`)
+//! computes the same bits. Both implementations are tested against
+//! `test/golden/placement-hash.json`.
 
 use crate::LineageId;
 
-/// Index of the PG that holds `extent` of `lineage`. `pg_count` is a power of two, so doubling it
-/// splits each PG in two and moves no extent between the others.
+/// Returns the index of the PG that holds `extent` of `lineage`.
+///
+/// `pg_count` must be a power of two. Doubling it splits each PG in two and moves no extent to any
+/// other PG.
 pub fn pg_index(lineage: LineageId, extent: u64, pg_count: u32) -> u32 {
     debug_assert!(pg_count.is_power_of_two());
     extent_hash(lineage, extent) & (pg_count - 1)
 }
 
-/// 32-bit hash of (lineage, extent): MurmurHash3's body over the four 32-bit words, low word
-/// first, and its finalizer. Public-domain algorithm by Austin Appleby.
+/// Returns the 32-bit MurmurHash3 (Austin Appleby, public domain) of `lineage` and `extent`, taken
+/// as four 32-bit words, low word first.
 pub fn extent_hash(lineage: LineageId, extent: u64) -> u32 {
     let words = [lineage.0 as u32, (lineage.0 >> 32) as u32, extent as u32, (extent >> 32) as u32];
     let mut hash = 0u32;

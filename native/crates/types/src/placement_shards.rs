@@ -1,15 +1,17 @@
-//! Under erasure coding the shards of a stripe rotate over the members of its PG, so that parity,
-//! which is written with every change and read only when something is missing, weighs on all of them
-//! alike. The same as `src/placement/shards.ts`; `test/golden/placement-shards.json` holds both to
-//! one table.
+//! Rotates the shards of erasure-coded stripes over the members of a PG.
+//!
+//! Parity is written on every update but read only when a shard is missing, so rotation spreads its
+//! load evenly. `src/placement/shards.ts` implements the same mapping, and both are tested against
+//! `test/golden/placement-shards.json`.
 
-/// Which shard of the stripe the member at `position` holds. `stripe`: its index in the lineage.
+/// Returns the shard that the member at `position` holds. `stripe` is the stripe's index in the
+/// lineage, and `width` is the number of members.
 pub fn shard_at(position: u8, stripe: u64, width: u8) -> u8 {
     debug_assert!(position < width);
     ((u64::from(position) + stripe % u64::from(width)) % u64::from(width)) as u8
 }
 
-/// Position of the member that holds `shard` of the stripe.
+/// Returns the position of the member that holds `shard`; the inverse of [`shard_at`].
 pub fn position_of(shard: u8, stripe: u64, width: u8) -> u8 {
     debug_assert!(shard < width);
     let width = u64::from(width);

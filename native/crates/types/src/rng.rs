@@ -40,6 +40,14 @@ impl SeededRng {
         start + self.below(end - start)
     }
 
+    /// Returns `true` with a probability of 1 in `n`.
+    ///
+    /// # Panics
+    /// If `n` is 0.
+    pub fn one_in(&mut self, n: u64) -> bool {
+        self.below(n) == 0
+    }
+
     /// Returns `true` with a probability of `chance` in 100.
     pub fn percent(&mut self, chance: u64) -> bool {
         self.below(100) < chance

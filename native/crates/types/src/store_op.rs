@@ -1,174 +1,255 @@
-//! What a member (crate `engine`) asks of its store (crate `store`). The store executes; it
-//! refuses nothing by epoch: that is the member's decision, made before the op is submitted.
+//! The interface between a member (crate `engine`) and its store (crate `store`).
+//!
+//! The store never rejects an operation because of its epoch; the member checks epochs before it
+//! submits one. Rule numbers refer to docs/internals/protocol.md.
 
 use bytes::Bytes;
 
 use crate::message::{BlockState, Body, CopyEntry, EntryInfo};
 use crate::{HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
-/// What is raised: nothing of it ever goes down.
+/// A set of epochs and versions to raise. A value below the stored one has no effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Raise {
+    /// The head epoch of each volume.
     pub volumes: Vec<(VolumeId, HeadEpoch)>,
+    /// The epoch of each PG.
     pub pgs: Vec<(PgId, PgEpoch)>,
+    /// The watermark of each (volume, PG).
     pub watermarks: Vec<(VolumeId, PgId, Version)>,
-    /// Newest version of a (volume, PG), where no block that is stored has it.
+    /// The newest version of each (volume, PG), for versions that no stored block carries.
     pub newest: Vec<(VolumeId, PgId, Version)>,
 }
 
 impl Raise {
-    /// The same, in several where it has more than so many items.
-    pub fn pieces(self, most: usize) -> Vec<Self> {
+    /// Splits the set into parts of at max_items `max_items` items each.
+    pub fn split(self, max_items: usize) -> Vec<Self> {
         let count = self.volumes.len() + self.pgs.len() + self.watermarks.len() + self.newest.len();
-        if count <= most {
+        if count <= max_items {
             return vec![self];
         }
-        let mut pieces = Vec::new();
-        let none = Self::default;
-        pieces.extend(self.volumes.chunks(most).map(|c| Self { volumes: c.to_vec(), ..none() }));
-        pieces.extend(self.pgs.chunks(most).map(|c| Self { pgs: c.to_vec(), ..none() }));
-        pieces.extend(
-            self.watermarks.chunks(most).map(|c| Self { watermarks: c.to_vec(), ..none() }),
+        let mut parts = Vec::new();
+        let empty = Self::default;
+        parts.extend(
+            self.volumes.chunks(max_items).map(|c| Self { volumes: c.to_vec(), ..empty() }),
         );
-        pieces.extend(self.newest.chunks(most).map(|c| Self { newest: c.to_vec(), ..none() }));
-        pieces
+        parts.extend(self.pgs.chunks(max_items).map(|c| Self { pgs: c.to_vec(), ..empty() }));
+        parts.extend(
+            self.watermarks.chunks(max_items).map(|c| Self { watermarks: c.to_vec(), ..empty() }),
+        );
+        parts.extend(self.newest.chunks(max_items).map(|c| Self { newest: c.to_vec(), ..empty() }));
+        parts
     }
 }
 
-/// One operation. Ops take effect, and become durable, in the order of submission; reads see
-/// every op submitted before them.
+/// One store operation. Operations take effect and become durable in submission order, and a read
+/// sees every operation submitted before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreOp {
-    /// Rule 5, atomic and durable before `Done`: raise the volume's head epoch to
-    /// `version.head_epoch` and the PG's epoch to `stamp`; `watermark` (role in-sync only) raises
-    /// that of (volume, PG). Per block: greater version replaces; equal version raises the stored
-    /// stamp; smaller is kept beside (it never shadows the newer one).
+    /// Writes a run of blocks and raises the epochs, atomically and durably (rule 5).
+    ///
+    /// For each block, a greater version replaces the stored one, an equal version raises the
+    /// stored stamp, and a smaller version never hides the newer content.
     Write {
+        /// The volume being written. Its head epoch is raised to `version.head_epoch`.
         volume: VolumeId,
+        /// The PG that holds the run. Its epoch is raised to `stamp`.
         pg: PgId,
+        /// The layer being written.
         layer: LayerId,
+        /// First block of the run.
         block: u64,
+        /// Version of the write.
         version: Version,
+        /// The PG epoch under which the write was sent.
         stamp: PgEpoch,
+        /// Raises the watermark of (volume, PG). `None` leaves it unchanged.
         watermark: Option<Version>,
+        /// The new content.
         body: Body,
     },
-    /// Raise epochs and marks without data; durable.
+    /// Durably raises epochs and watermarks without writing data.
     Raise(Raise),
-    /// A resync's copies: replace each block by exactly this state, version and stamp, whatever
-    /// is stored (rule 24 was decided by the member). `Absent` forgets the block.
+    /// Stores blocks copied by a resync, replacing the content, version and stamp unconditionally.
+    /// The member has already applied rule 24.
     Copy {
+        /// The volume that owns the layer.
         volume: VolumeId,
+        /// The PG being resynced.
         pg: PgId,
+        /// The layer that holds the blocks.
         layer: LayerId,
+        /// The blocks to store.
         items: Vec<CopyItem>,
     },
-    /// Newest content of a run of blocks of one layer.
+    /// Reads the newest content of a run of blocks. Returns [`StoreReply::Blocks`].
     Read {
+        /// The PG that holds the run.
         pg: PgId,
+        /// The layer being read.
         layer: LayerId,
+        /// First block of the run.
         block: u64,
+        /// Length of the run.
         blocks: u32,
     },
-    /// Newest content with version and stamp of a run of blocks of one layer.
+    /// Like `Read`, but with versions and stamps. Returns [`StoreReply::Versioned`].
     ReadVersioned {
+        /// The PG that holds the run.
         pg: PgId,
+        /// The layer being read.
         layer: LayerId,
+        /// First block of the run.
         block: u64,
+        /// Length of the run.
         blocks: u32,
     },
-    /// One block with version and stamp; if its bytes cannot be read, `BlockState::Lost`.
+    /// Like `ReadVersioned` for one block, but returns an unreadable block as [`BlockState::Lost`]
+    /// instead of failing.
     Describe {
+        /// The PG that holds the block.
         pg: PgId,
+        /// The layer being read.
         layer: LayerId,
+        /// Block number within the volume.
         block: u64,
     },
-    /// Entries of (volume, PG) above its watermark, at most `limit`, in (layer, block) order.
+    /// Lists the entries of (volume, PG) above its watermark, in (layer, block) order.
     Unsettled {
+        /// The volume to list.
         volume: VolumeId,
+        /// The PG to list.
         pg: PgId,
+        /// Pagination cursor: (layer, block) of the last entry of the previous page.
         after: Option<(LayerId, u64)>,
+        /// Maximum number of entries.
         limit: u32,
     },
-    /// Chunks of a PG that hold a block with stamp ≥ `since`, at most `limit`, in (layer, block)
-    /// order. Chunk granular: may name more, never less.
+    /// Lists the chunks of a PG that changed since an epoch, in (layer, block) order. The list has
+    /// chunk granularity: it may include unchanged blocks, but omits no changed one.
     Changed {
+        /// The PG to list.
         pg: PgId,
+        /// The lowest stamp to include.
         since: PgEpoch,
+        /// Pagination cursor: (layer, block) of the last entry of the previous page.
         after: Option<(LayerId, u64)>,
+        /// Maximum number of entries.
         limit: u32,
     },
-    /// Chunks of a PG that hold a block with stamp ≤ `until` and a version above that of its volume here; of
-    /// volumes that are not named none. Order, limit and granularity as in `Changed`.
+    /// Lists the chunks of a PG that hold recent versions, with the order and granularity of
+    /// `Changed`. Returns [`StoreReply::Changed`].
     Recent {
+        /// The PG to list.
         pg: PgId,
+        /// The highest stamp to include.
         until: PgEpoch,
+        /// Per volume, only greater versions are included. Volumes not listed here are skipped.
         above: Vec<(VolumeId, Version)>,
+        /// Pagination cursor: (layer, block) of the last entry of the previous page.
         after: Option<(LayerId, u64)>,
+        /// Maximum number of entries.
         limit: u32,
     },
-    /// Make a layer known; idempotent, durable.
+    /// Durably creates a layer. Idempotent.
     OpenLayer {
+        /// The volume that owns the layer.
         volume: VolumeId,
+        /// The layer to create.
         layer: LayerId,
     },
-    /// Its blocks vanish at once and its space comes back in the background; durable. The layer
-    /// stays known as deleted until `ForgetLayer`.
+    /// Durably deletes a layer. Its blocks disappear immediately, and its space is reclaimed in the
+    /// background. The layer stays recorded as deleted until `ForgetLayer`.
     DeleteLayer {
+        /// The layer to delete.
         layer: LayerId,
     },
+    /// Removes the record of a deleted layer once its space has been reclaimed.
     ForgetLayer {
+        /// The deleted layer.
         layer: LayerId,
     },
-    /// Puts bytes of another copy in place of ones that this store cannot read any more; durable.
-    /// `BadBlock` unless `crc` is the checksum that this store recorded for the block: then they are
-    /// exactly what it should hold, and it keeps version and stamp. What was written over it
-    /// meanwhile stays.
+    /// Durably replaces a corrupt block with bytes from another replica.
+    ///
+    /// The block keeps its version and stamp, and a newer write is never overwritten. Fails with
+    /// [`StoreError::BadBlock`] unless `crc` is the checksum that this store recorded for the
+    /// block.
     Repair {
+        /// The PG that holds the block.
         pg: PgId,
+        /// The layer that holds the block.
         layer: LayerId,
+        /// Block number within the volume.
         block: u64,
+        /// The other replica's bytes.
         data: Bytes,
+        /// Checksum of `data`.
         crc: u32,
-        /// They come from a member in sync: if this store has lost the checksum, too, bytes that equal its
-        /// own vouch for them.
+        /// Whether the bytes come from an in-sync member. If so, and this store has lost the
+        /// checksum, bytes equal to its own restore the checksum.
         in_sync: bool,
     },
-    /// Drop every block and watermark of a PG, keep epochs (rule 21, `full`; or the PG moved away).
+    /// Drops every block and watermark of a PG but keeps the epochs. Used before a full resync
+    /// (rule 21) and after the PG has moved to other disks.
     DropPg {
+        /// The PG to drop.
         pg: PgId,
     },
 }
 
-/// A block of `StoreOp::Copy`.
+/// One block of a [`StoreOp::Copy`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyItem {
+    /// Block number within the volume.
     pub block: u64,
+    /// The block's version at the source.
     pub version: Version,
+    /// The PG epoch under which the block was written.
     pub stamp: PgEpoch,
+    /// The block's content. [`BlockState::Absent`] removes the entry.
     pub state: BlockState,
 }
 
-/// What an op gives back, once durable where it says durable.
+/// The result of a successful [`StoreOp`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreReply {
+    /// The change is durable.
     Done,
+    /// One element per requested block.
     Blocks(Vec<BlockState>),
+    /// The version, stamp and content of each requested block.
     Versioned(Vec<(Version, PgEpoch, BlockState)>),
-    Unsettled { entries: Vec<EntryInfo>, more: bool },
-    Changed { entries: Vec<CopyEntry>, more: bool },
+    /// Answers [`StoreOp::Unsettled`].
+    Unsettled {
+        /// One page of entries.
+        entries: Vec<EntryInfo>,
+        /// Whether another page follows.
+        more: bool,
+    },
+    /// Answers [`StoreOp::Changed`] and [`StoreOp::Recent`].
+    Changed {
+        /// One page of chunks.
+        entries: Vec<CopyEntry>,
+        /// Whether another page follows.
+        more: bool,
+    },
 }
 
+/// Why a [`StoreOp`] failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreError {
-    /// Refused at admission; nothing was written. Deletes, zeroes and epochs are always admitted.
+    /// Rejected at admission for lack of space; nothing was written. Deletes and epoch changes need
+    /// no cells and are always admitted.
     NoSpace,
-    /// Layer unknown or deleted.
+    /// The layer is unknown or deleted.
     NoLayer,
-    /// Checksum mismatch or read error on `block`; other blocks are unharmed.
-    BadBlock { block: u64 },
-    /// A log write or sync failed: the store is out for good (never retried).
+    /// A block failed its checksum or could not be read. Other blocks are unaffected.
+    BadBlock {
+        /// Number of the corrupt block within the volume.
+        block: u64,
+    },
+    /// A log write or sync failed. It is never retried, and the store serves no more operations.
     Fenced,
-    /// An encoding, alignment or size this store cannot hold.
+    /// The store does not support the operation's encoding, alignment or size.
     Unsupported,
 }

@@ -1,11 +1,11 @@
-//! The rotation of shards against the table that TypeScript reads as well.
+//! Checks shard rotation against the golden table that the TypeScript tests also read.
 
 use shoal_types::placement_shards::{position_of, shard_at};
 
 const GOLDEN: &str = include_str!("../../../../test/golden/placement-shards.json");
 
 #[test]
-fn every_case_of_the_golden_file() {
+fn rotation_matches_the_golden_table() {
     let mut cases = 0;
     for line in GOLDEN.lines().filter(|line| line.contains("width")) {
         let number = |key: &str| -> u64 {

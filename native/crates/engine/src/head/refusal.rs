@@ -47,7 +47,7 @@ impl Head {
             Refusal::StaleHead { .. }
             | Refusal::NotInstalled { .. }
             | Refusal::StalePg { .. }
-            | Refusal::NoSession
+            | Refusal::NoResync
             | Refusal::BadBlock
             | Refusal::NotFound => {}
         }

@@ -224,7 +224,7 @@ fn work_of(effect: &Effect, offset: u64, at: u64, stop: u64) -> Work {
         Effect::Data(data) => {
             let range = (at - offset) as usize..(stop - offset) as usize;
             match whole {
-                true => Work::Raw(buffer::part_of(data, range)),
+                true => Work::Raw(buffer::slice_or_copy(data, range)),
                 false => Work::Merge(Patch::Data { at: inside, data: data.slice(range) }),
             }
         }

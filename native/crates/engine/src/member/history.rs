@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::pg::HeldCopy;
+use shoal_types::pg::HeldReplica;
 use shoal_types::{PgEpoch, PgId, Raise, StoreOp, Version, VolumeId};
 
 use super::job::Job;
@@ -22,7 +22,7 @@ pub(super) struct History {
 }
 
 impl History {
-    fn is_part(&self) -> bool {
+    fn is_partial(&self) -> bool {
         self.filled_at > self.whole_at
     }
 }
@@ -58,7 +58,7 @@ impl Member {
 
     /// The resync into it is over, though nobody has used it yet.
     pub(super) fn end_filling(&mut self, pg: PgId, epoch: PgEpoch) {
-        if self.pgs.get(&pg).is_some_and(|state| state.history.is_part()) {
+        if self.pgs.get(&pg).is_some_and(|state| state.history.is_partial()) {
             self.be_whole(pg, epoch);
         }
     }
@@ -66,13 +66,13 @@ impl Member {
 
 impl Recovered {
     /// Every PG of which the store holds a copy. `newest`: the newest stamp of a block there.
-    pub fn replicas(&self, newest: impl Fn(PgId) -> PgEpoch) -> Vec<HeldCopy> {
+    pub fn replicas(&self, newest: impl Fn(PgId) -> PgEpoch) -> Vec<HeldReplica> {
         let own = self.watermarks.iter().filter(|(volume, ..)| *volume == OF_PG);
         let histories: BTreeMap<PgId, History> =
             own.map(|(_, pg, watermark, newest)| (*pg, history(*watermark, *newest))).collect();
         let copy = |(pg, history): (PgId, History)| {
-            let (until, is_part) = (history.whole_at, history.is_part());
-            HeldCopy { pg, until, newest: newest(pg), is_part }
+            let (until, is_partial) = (history.whole_at, history.is_partial());
+            HeldReplica { pg, until, newest: newest(pg), is_partial }
         };
         histories.into_iter().map(copy).collect()
     }

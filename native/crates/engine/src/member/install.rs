@@ -70,7 +70,7 @@ impl Member {
             return Err(Refusal::StalePg { seen: told });
         }
         let may_have_run = told >= join_at || state.seen_before >= join_at;
-        if may_have_run { Err(Refusal::NoSession) } else { Ok(()) }
+        if may_have_run { Err(Refusal::NoResync) } else { Ok(()) }
     }
 
     pub(super) fn listed(

@@ -232,7 +232,7 @@ impl Member {
                 self.fail_live_write(pg, error);
                 if error == StoreError::NoSpace {
                     if self.is_under_way(volume, pg, version, stamp) {
-                        return self.refuse(to, Refusal::NoSession);
+                        return self.refuse(to, Refusal::NoResync);
                     }
                     if data {
                         self.remember_refusal(volume, pg, version, stamp);

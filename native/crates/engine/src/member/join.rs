@@ -203,7 +203,7 @@ impl Member {
 
     /// A store takes no operation above half a batch of its log.
     fn submit_raise(&mut self, pg: PgId, step: JoinStep, raise: Raise) {
-        for piece in raise.pieces(RAISE_ITEMS) {
+        for piece in raise.split(RAISE_ITEMS) {
             self.submit_step(pg, step, StoreOp::Raise(piece));
         }
     }
@@ -348,7 +348,7 @@ impl Member {
         let parked = std::mem::take(&mut session.parked);
         self.pgs.entry(pg).or_default().failures += 1;
         for (to, _) in parked {
-            self.refuse(to, Refusal::NoSession);
+            self.refuse(to, Refusal::NoResync);
         }
         self.out.push(MemberOutput::JoinFailed { pg, join_at, reason });
     }

@@ -43,7 +43,7 @@ impl Member {
     fn check_source(&self, pg: PgId, join_at: PgEpoch) -> Result<(), Refusal> {
         self.check_fit(pg)?;
         if self.sessions.contains_key(&pg) {
-            return Err(Refusal::NoSession);
+            return Err(Refusal::NoResync);
         }
         let view = self.pgs.get(&pg).and_then(|p| p.view.as_ref());
         match view {
@@ -103,7 +103,7 @@ impl Member {
     /// Copies are served only under an epoch that was installed here (rule 23).
     fn check_copy(&self, pg: PgId, join_at: PgEpoch) -> Result<(), Refusal> {
         self.check_source(pg, join_at)?;
-        if self.pg_epoch(pg) < join_at { Err(Refusal::NoSession) } else { Ok(()) }
+        if self.pg_epoch(pg) < join_at { Err(Refusal::NoResync) } else { Ok(()) }
     }
 
     pub(super) fn copy_read(&mut self, to: ReplyTo, blocks: Vec<(Version, PgEpoch, BlockState)>) {

@@ -83,7 +83,7 @@ impl Member {
     pub(super) fn end_session(&mut self, pg: PgId) {
         let Some(session) = self.sessions.remove(&pg) else { return };
         for (to, _) in session.parked {
-            self.refuse(to, Refusal::NoSession);
+            self.refuse(to, Refusal::NoResync);
         }
     }
 

@@ -33,15 +33,15 @@ impl Member {
         }
         if let Role::Joining { join_at } = write.role {
             let Some(session) = self.sessions.get_mut(&write.pg) else {
-                return self.refuse(to, Refusal::NoSession);
+                return self.refuse(to, Refusal::NoResync);
             };
             if session.join_at != join_at && !is_enabled(Mutant::JoinEpochUnchecked) {
-                return self.refuse(to, Refusal::NoSession);
+                return self.refuse(to, Refusal::NoResync);
             }
             if !session.accepts {
                 return match session.park(to, Request::Write(write)) {
                     Ok(()) => {}
-                    Err(to) => self.refuse(to, Refusal::NoSession),
+                    Err(to) => self.refuse(to, Refusal::NoResync),
                 };
             }
             session.written_live(write.layer, write.block, write.body.blocks());

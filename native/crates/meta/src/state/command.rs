@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use shoal_types::pg::HeldCopy;
+use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
 
 use super::disk::NewDisk;
@@ -290,7 +290,7 @@ pub enum Command {
         position: u64,
         /// Its peer knows that it does not hold all that it once did.
         lost_writes: bool,
-        copies: Vec<HeldCopy>,
+        copies: Vec<HeldReplica>,
     },
     /// Every disk that is there was heard. Judged by the leader.
     EndHearing {},
@@ -444,5 +444,5 @@ codec_enum!(RemovalReason: u8 {
 });
 codec_enum!(TakeBasis: u8 { 1 => Free, 2 => Own, 3 => LeaseOver, 4 => Confirmed });
 codec_struct!(JoinItem { pg, disk, expected });
-codec_struct!(HeldCopy { pg, until, newest, is_part });
+codec_struct!(HeldReplica { pg, until, newest, is_partial });
 codec_struct!(InSyncItem { pg, disk, join_at, source });

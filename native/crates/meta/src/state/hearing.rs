@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::ReplicaState;
-use shoal_types::pg::HeldCopy;
+use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, PgEpoch, PgId};
 
 use crate::codec::codec_struct;
@@ -26,17 +26,17 @@ pub struct Hearing {
 pub struct Told {
     /// It lost writes, or was made anew since the survivor's last word: what it does not name is missing there.
     pub is_other: bool,
-    pub copies: BTreeMap<PgId, HeldCopy>,
+    pub copies: BTreeMap<PgId, HeldReplica>,
 }
 
 impl Told {
-    pub fn new(is_other: bool, copies: &[HeldCopy]) -> Self {
+    pub fn new(is_other: bool, copies: &[HeldReplica]) -> Self {
         Self { is_other, copies: copies.iter().map(|copy| (copy.pg, *copy)).collect() }
     }
 
     fn held(&self, pg: PgId) -> ReplicaState {
         match self.copies.get(&pg) {
-            Some(HeldCopy { until, newest, is_part: false, .. }) => {
+            Some(HeldReplica { until, newest, is_partial: false, .. }) => {
                 ReplicaState::Valid { until: *until, newest: *newest }
             }
             None if !self.is_other => {

@@ -1,4 +1,4 @@
-use shoal_types::pg::HeldCopy;
+use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId, VolumeId};
 
 use super::super::fixture::{self, Cluster, POLICY};
@@ -32,7 +32,7 @@ fn group(index: u32) -> PgId {
 fn tells(disk: u64, position: u64, until: u32) -> Command {
     let copy = |index| {
         let (until, newest) = (PgEpoch(until), PgEpoch(until));
-        HeldCopy { pg: group(index), until, newest, is_part: false }
+        HeldReplica { pg: group(index), until, newest, is_partial: false }
     };
     let copies = if until > 0 { (0..8).map(copy).collect() } else { vec![] };
     let (disk, store) = (DiskId(disk), Hex::from_u128(disk.into()));

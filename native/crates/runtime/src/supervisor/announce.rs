@@ -81,7 +81,7 @@ pub(super) fn tell_copies(
 /// Of a group that it left and dropped, or was being filled with, a store has an epoch: THAT IS NO COPY, however new.
 fn held_epochs(found: &Store) -> Vec<(PgId, PgEpoch)> {
     let copies = recovered(found, vec![]).replicas(|_| PgEpoch::ZERO);
-    copies.into_iter().filter(|copy| !copy.is_part).map(|copy| (copy.pg, copy.until)).collect()
+    copies.into_iter().filter(|copy| !copy.is_partial).map(|copy| (copy.pg, copy.until)).collect()
 }
 
 /// BEFORE A STORE SERVES, the cluster hears how far the first record of its run has made the log: what

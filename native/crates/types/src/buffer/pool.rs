@@ -1,4 +1,6 @@
-//! Memory of dropped buffers, kept for the next ones: no page faults on the I/O path.
+//! A pool that recycles the memory of dropped buffers, which avoids page faults on the I/O path.
+//!
+//! The pool owns idle allocations, in one free list per power-of-two size class.
 
 use std::alloc::dealloc;
 use std::fmt;
@@ -7,55 +9,60 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::{AlignedBuf, BUFFER_ALIGN, layout_of};
 
-/// Sizes kept: `BUFFER_ALIGN` << class, so 4 KiB to 2 MiB.
+/// Number of size classes. Class `n` holds buffers of `BUFFER_ALIGN << n` bytes (4 KiB to 2 MiB).
 const CLASSES: usize = 10;
 
-/// A bounded store of idle buffers. Buffers and `Bytes` made from them may be dropped on any
-/// thread, before or after the pool; larger ones than the largest class are never kept.
+/// A bounded pool of idle buffers. Clones share the same pool.
+///
+/// Buffers, and `Bytes` made from them, may be dropped on any thread, before or after the pool.
+/// Buffers larger than 2 MiB are not pooled.
 #[derive(Clone)]
 pub struct BufferPool {
-    shelf: Arc<Shelf>,
+    inner: Arc<PoolInner>,
 }
 
 impl BufferPool {
-    /// Keeps at most `idle_bytes_max` bytes of memory that nobody uses.
+    /// Creates a pool that retains at most `idle_bytes_max` bytes of unused memory.
     pub fn new(idle_bytes_max: usize) -> Self {
         let idle = Idle { bytes: 0, classes: Default::default() };
-        Self { shelf: Arc::new(Shelf { idle_bytes_max, idle: Mutex::new(idle) }) }
+        Self { inner: Arc::new(PoolInner { idle_bytes_max, idle: Mutex::new(idle) }) }
     }
 
-    /// An empty buffer with room for at least `capacity` bytes, not initialised.
+    /// Returns an empty, uninitialized buffer with a capacity of at least `capacity` bytes.
+    /// Allocates if no idle buffer of that size class is available.
     pub fn take(&self, capacity: usize) -> AlignedBuf {
         let Some(class) = class_of(capacity) else { return AlignedBuf::with_capacity(capacity) };
-        let weak: Weak<Shelf> = Arc::downgrade(&self.shelf);
-        match self.shelf.take(class) {
+        let weak: Weak<PoolInner> = Arc::downgrade(&self.inner);
+        match self.inner.take(class) {
             Some(start) => {
-                AlignedBuf { start, len: 0, capacity: BUFFER_ALIGN << class, shelf: weak }
+                AlignedBuf { start, len: 0, capacity: BUFFER_ALIGN << class, pool: weak }
             }
             None => {
                 let mut buf = AlignedBuf::with_capacity(BUFFER_ALIGN << class);
-                buf.shelf = weak;
+                buf.pool = weak;
                 buf
             }
         }
     }
 
+    /// Returns the limit on retained memory, in bytes.
     pub fn idle_bytes_max(&self) -> usize {
-        self.shelf.idle_bytes_max
+        self.inner.idle_bytes_max
     }
 
+    /// Returns the unused memory that the pool currently retains, in bytes.
     pub fn idle_bytes(&self) -> usize {
-        self.shelf.lock().bytes
+        self.inner.lock().bytes
     }
 }
 
 impl fmt::Debug for BufferPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "BufferPool({} of {} idle)", self.idle_bytes(), self.shelf.idle_bytes_max)
+        write!(f, "BufferPool({} of {} idle)", self.idle_bytes(), self.inner.idle_bytes_max)
     }
 }
 
-pub(super) struct Shelf {
+pub(super) struct PoolInner {
     idle_bytes_max: usize,
     idle: Mutex<Idle>,
 }
@@ -65,11 +72,11 @@ struct Idle {
     classes: [Vec<NonNull<u8>>; CLASSES],
 }
 
-// SAFETY: the pointers are owned memory that nobody else refers to.
+// SAFETY: `Idle` is the sole owner of the memory behind the pointers.
 unsafe impl Send for Idle {}
 
-impl Shelf {
-    /// Whether the memory was taken in; if not, the caller still owns it.
+impl PoolInner {
+    /// Returns whether the pool took ownership of the memory. If not, the caller must free it.
     pub(super) fn put_back(&self, start: NonNull<u8>, capacity: usize) -> bool {
         let Some(class) = class_of(capacity) else { return false };
         debug_assert_eq!(capacity, BUFFER_ALIGN << class);
@@ -90,12 +97,12 @@ impl Shelf {
     }
 
     fn lock(&self) -> MutexGuard<'_, Idle> {
-        // A panic elsewhere cannot leave the lists half changed: push and pop are whole.
+        // Poisoning can be ignored: a panic cannot leave a free list partly updated.
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Shelf {
+impl Drop for PoolInner {
     fn drop(&mut self) {
         let idle = self.idle.get_mut().unwrap_or_else(PoisonError::into_inner);
         for (class, list) in idle.classes.iter().enumerate() {

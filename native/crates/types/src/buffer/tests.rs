@@ -1,3 +1,5 @@
+//! Tests of aligned buffers and the buffer pool.
+
 use bytes::Bytes;
 
 use super::*;
@@ -33,7 +35,7 @@ fn a_buffer_never_grows() {
 }
 
 #[test]
-fn spare_memory_is_taken_in_by_set_len() {
+fn set_len_includes_bytes_written_to_spare_capacity() {
     let mut buf = AlignedBuf::from_slice(b"abc");
     let spare = buf.spare_mut();
     assert_eq!(spare.len(), 4093);
@@ -58,14 +60,14 @@ fn frozen_slices_share_the_aligned_memory() {
 }
 
 #[test]
-fn a_pool_gives_the_same_memory_again() {
+fn pool_reuses_memory() {
     let pool = BufferPool::new(64 << 10);
     let mut first = pool.take(5000);
     assert_eq!(first.capacity(), 8192);
     first.extend_from_slice(b"x");
     let address = first.as_ptr();
     let slice = first.freeze().slice(..1);
-    assert_eq!(pool.idle_bytes(), 0, "a slice keeps the memory");
+    assert_eq!(pool.idle_bytes(), 0, "a slice keeps the memory in use");
     drop(slice);
     assert_eq!(pool.idle_bytes(), 8192);
     let second = pool.take(8192);
@@ -73,14 +75,14 @@ fn a_pool_gives_the_same_memory_again() {
 }
 
 #[test]
-fn a_pool_is_bounded_and_may_go_first() {
+fn pool_is_bounded_and_may_be_dropped_before_its_buffers() {
     let pool = BufferPool::new(16 << 10);
     let held: Vec<_> = (0..8).map(|_| pool.take(4096)).collect();
     drop(held);
     assert_eq!(pool.idle_bytes(), 16 << 10);
     let large = pool.take(3 << 20);
     drop(large);
-    assert_eq!(pool.idle_bytes(), 16 << 10, "what is larger than the classes is not kept");
+    assert_eq!(pool.idle_bytes(), 16 << 10, "oversized buffers are not pooled");
     let last = pool.take(4096);
     assert_eq!(pool.idle_bytes(), 12 << 10);
     drop(pool);
@@ -105,15 +107,19 @@ fn buffers_of_a_pool_may_be_dropped_on_any_thread() {
 }
 
 #[test]
-fn a_small_part_does_not_keep_the_whole() {
+fn small_slice_does_not_pin_the_whole_allocation() {
     let whole = AlignedBuf::zeroed(1 << 20).freeze();
     let is_slice = |range: Range<usize>| {
-        let part = part_of(&whole, range.clone());
+        let part = slice_or_copy(&whole, range.clone());
         assert_eq!(part.len(), range.len());
         part.as_ptr() == whole[range].as_ptr()
     };
     assert!(!is_slice(4096..8192));
-    assert!(is_slice(0..1 << 20) && is_slice(4096..4096 + KEPT_BELOW));
+    assert!(is_slice(0..1 << 20) && is_slice(4096..4096 + COPY_THRESHOLD_BYTES));
     let small = AlignedBuf::zeroed(8192).freeze();
-    assert_eq!(part_of(&small, 4096..8192).as_ptr(), small[4096..].as_ptr(), "not worth a copy");
+    assert_eq!(
+        slice_or_copy(&small, 4096..8192).as_ptr(),
+        small[4096..].as_ptr(),
+        "not worth a copy"
+    );
 }

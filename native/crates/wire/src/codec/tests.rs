@@ -156,7 +156,7 @@ fn refusal(which: u64, rng: &mut Rng) -> Refusal {
         0 => Refusal::StaleHead { installed },
         1 => Refusal::StalePg { seen: epoch(rng) },
         2 => Refusal::NotInstalled { installed },
-        3 => Refusal::NoSession,
+        3 => Refusal::NoResync,
         4 => Refusal::Unfit,
         5 => Refusal::NotMember,
         6 => Refusal::Deleted,

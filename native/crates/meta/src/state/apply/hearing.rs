@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_engine::insync::CompareOutcome;
-use shoal_types::pg::HeldCopy;
+use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, PgId};
 
 use super::super::cluster::ClusterState;
@@ -22,7 +22,7 @@ impl ClusterState {
         store: StoreUuid,
         position: u64,
         lost_writes: bool,
-        copies: &[HeldCopy],
+        copies: &[HeldReplica],
     ) -> Outcome {
         let disk = self.disk(id)?;
         if disk.store != store {
