@@ -1,5 +1,6 @@
-// The control process, composed: started and stopped in order. What safety needs lives in the data
-// process, which outlives this one.
+// The composition root of the control process. `Control` creates the API server, the link to the
+// data process, gossip and the reconciler, and starts and stops them in order. Everything that
+// safety depends on is in the data process, which keeps running if this process dies.
 import { accessSync, chmodSync, closeSync, constants } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
@@ -35,6 +36,7 @@ import { ReconcileLoop } from './reconcile/loop.ts'
 import { tableLimits } from './reconcile/tables.ts'
 import { addressesOf, selfOf, watchAddresses } from './self.ts'
 
+/** Configuration and injected dependencies of `Control`. */
 export interface ControlInit {
   config: Config
   paths: PeerPaths
@@ -45,11 +47,12 @@ export interface ControlInit {
   gossip: Gossip
 }
 
-/** Of the 5 s that a stop may take, this much is the data process' own. */
+/** The data process's share of the 5 s that a shutdown may take. */
 const dataStopMs = 4_500
-/** How long file systems on our devices may take until they are unmounted; systemd/ allows for it. */
+/** Timeout for unmounting our devices. `TimeoutStopSec` in the systemd unit must exceed it. */
 const unmountMs = 60_000
 
+/** Owns all components of the control process and the lock on the peer directory. */
 export class Control {
   readonly peer: PeerState
   readonly #init: ControlInit
@@ -60,7 +63,7 @@ export class Control {
   #devices: Devices | undefined
   #loop: ReconcileLoop | undefined
   #feed: GossipFeed | undefined
-  #endWatch: () => void = () => undefined
+  #stopAddressWatch: () => void = () => undefined
 
   constructor(init: ControlInit) {
     this.#init = init
@@ -68,10 +71,15 @@ export class Control {
     this.peer = new PeerState(init.clock)
   }
 
+  /**
+   * Starts the API, and begins connecting to the data process in the background.
+   * @throws ShoalError `conflict` if another daemon uses the directory or the socket; `usage` if
+   *   either is not writable.
+   */
   async start(): Promise<void> {
     const { config, paths, clock, random, log } = this.#init
     makeDirectories(paths)
-    // FIRST lock and socket: a second daemon of this directory ends there and touches nothing.
+    // The lock and the socket come first, so that a second daemon fails before it changes anything.
     this.#lock = lockDirectory(paths.dir)
     const group = await findGroup(config['api.group'])
     const link = new DataLink({
@@ -81,7 +89,7 @@ export class Control {
       clock,
       log,
       onConnect: hello => {
-        this.#openNbd(group)
+        this.#shareNbdSocket(group)
         cluster.invalidate()
         this.peer.connected(hello)
       },
@@ -105,27 +113,28 @@ export class Control {
       this.#loop?.wake()
       this.#feed?.wake()
     })
-    this.#endWatch = watchAddresses({
+    this.#stopAddressWatch = watchAddresses({
       clock,
       addresses: () => addressesOf(config),
       onChange: () => this.#loop?.wake(),
     })
   }
 
-  /** Before the machine goes down; everything is served meanwhile. */
+  /** Unmounts the file systems on this peer's devices at system shutdown, while I/O still works. */
   async unmountDevices(): Promise<void> {
     const { log } = this.#init
     const served = (await this.#devices?.list().catch(() => [])) ?? []
     const paths = served.map(one => one.path).filter(path => path !== '')
     const left = await unmountAll(paths, unmountMs)
-    if (left.length > 0) log.error({ left }, 'file systems are still mounted: they lose writes')
+    if (left.length > 0)
+      log.error({ left }, 'failed to unmount file systems; their unwritten data will be lost')
   }
 
-  /** Orderly: no new requests, then the data process finishes what is in flight and ends. */
+  /** Stops accepting requests, then lets the data process finish its in-flight I/O and exit. */
   async stop(): Promise<void> {
     this.#loop?.stop()
     this.#feed?.stop()
-    this.#endWatch()
+    this.#stopAddressWatch()
     await this.#app?.close()
     await this.#init.gossip.stop()
     await this.#link?.stop(dataStopMs)
@@ -135,13 +144,16 @@ export class Control {
     this.#lock = undefined
   }
 
-  /** The data process makes it for our user alone. */
-  #openNbd(group: number | undefined): void {
+  /** Opens the NBD socket to the API group. The data process creates it for the owner only. */
+  #shareNbdSocket(group: number | undefined): void {
     const { paths, log } = this.#init
     try {
       setAccess(paths.nbdSocket, group)
     } catch (thrown) {
-      log.warn({ err: thrown }, 'only the user of the daemon may use the NBD socket')
+      log.warn(
+        { err: thrown },
+        'failed to set the permissions of the NBD socket; only the daemon user can use it',
+      )
     }
   }
 
@@ -150,7 +162,7 @@ export class Control {
     const { devices } = services
     const addresses = () => addressesOf(config)
     const diskList = new DiskListRepair({ dir: paths.dir, cluster, clock, log })
-    const upkeep = new LocalMaintenance({
+    const maintenance = new LocalMaintenance({
       cluster,
       devices,
       peer: this.peer,
@@ -169,14 +181,14 @@ export class Control {
       intervalMs: config['reconcile.interval'],
       usedBytes: () => readUsedBytes(cluster, this.peer),
       storeStates: () => readStoreStates(cluster, this.peer),
-      local: () => upkeep.run(),
+      local: () => maintenance.run(),
     })
   }
 
   #feedGossip(cluster: ClusterPort): GossipFeed {
     const { config, clock, log, gossip } = this.#init
     gossip.onDigest((peer, digest) => this.peer.recordDigest(peer, digest))
-    // A hint: the data process follows by itself, but what was read before is old now.
+    // This is only a hint: the data process follows the map itself, but our cached state is stale.
     gossip.onMapEpoch(() => cluster.invalidate())
     gossip.onEvent((peer, event) => log.info({ ...event, peer }, event.message))
     gossip.onPresence(() => {
@@ -202,16 +214,17 @@ export class Control {
 
 function makeDirectories(paths: PeerPaths): void {
   try {
-    // Others pass through to the sockets; keys, state and logs are not for them.
+    // Other users must traverse the directory to reach the sockets, but may not read keys, state or
+    // logs.
     makeDir(paths.dir, 0o711)
     for (const dir of [paths.run, paths.deviceDir, paths.logDir]) makeDir(dir)
     chmodSync(paths.logDir, 0o700)
-    // They may be there, and be another user's.
+    // The directories may already exist and belong to another user.
     accessSync(paths.run, constants.W_OK)
   } catch (thrown) {
-    throw new ShoalError('usage', `${paths.dir} cannot be the directory of a peer`, {
+    throw new ShoalError('usage', `cannot use ${paths.dir} as the peer directory`, {
       why: (thrown as Error).message,
-      next: 'choose another one: --dir; or let this user write there',
+      next: 'choose another directory with --dir, or give this user write access',
     })
   }
 }

@@ -1,4 +1,5 @@
-// `shoal daemon run`: settings, signals, the service manager.
+// Entry point of `shoal daemon run`. It loads the configuration, runs `Control` until a signal
+// arrives, and reports readiness and shutdown to systemd.
 import { flushCompileCache } from 'node:module'
 import { systemClock } from '../common/clock.ts'
 import { type ConfigOverrides, loadConfig } from '../common/config.ts'
@@ -13,12 +14,17 @@ import { DataProcess } from './data-process/process.ts'
 import { makeGossip } from './gossip/port.ts'
 import { gossipListen } from './self.ts'
 
+/** Command-line options of the daemon. A null `configPath` selects the file in `dir`. */
 export interface DaemonOptions {
   dir: string
   configPath: string | null
   overrides: ConfigOverrides
 }
 
+/**
+ * Runs the control process until SIGTERM or SIGINT, then shuts the peer down cleanly.
+ * @throws ShoalError if the configuration is invalid or startup fails; see `Control.start`.
+ */
 export async function runDaemon(options: DaemonOptions): Promise<void> {
   const paths = peerPaths(options.dir)
   const config = loadConfig({
@@ -49,15 +55,15 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
       log,
     }),
   })
-  // Without it nothing can be served: say so now, not in the log of a daemon that seems to run.
+  // Load the addon now, so that a missing one fails the start instead of only showing in the log.
   native()
   const ended = untilSignal()
-  const forget = control.peer.onChange(() => {
+  const unsubscribe = control.peer.onChange(() => {
     if (!control.peer.isConnected) return
-    forget()
+    unsubscribe()
     notify('READY=1', log)
     log.info({ dir: paths.dir }, 'ready')
-    // Node would keep it at an orderly end only: a start after a crash is to be fast, too.
+    // Node writes the cache only on a clean exit, but a restart after a crash should be fast too.
     flushCompileCache()
   })
   await control.start()
@@ -75,7 +81,7 @@ function untilSignal(): Promise<NodeJS.Signals> {
   })
 }
 
-/** A service manager that does not listen keeps nobody from serving, or from ending. */
+/** Sends an sd_notify message. A failure is only logged; it must not block startup or shutdown. */
 function notify(state: string, log: Log): void {
   const socket = process.env.NOTIFY_SOCKET
   if (!socket) return
@@ -84,7 +90,7 @@ function notify(state: string, log: Log): void {
   } catch (thrown) {
     log.warn(
       { socket, why: (thrown as Error).message },
-      `the service manager was not told ${state}`,
+      `failed to send ${state} to the service manager`,
     )
   }
 }

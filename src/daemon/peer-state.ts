@@ -1,13 +1,16 @@
-// What control knows of its own peer right now, and who wants to hear of changes.
+// The control process's in-memory knowledge beyond the cluster state: its peer ID, the connection
+// to the data process, local tasks, and the latest gossip from other peers. `Control` updates it;
+// the services read it and subscribe to changes.
 import type { Clock } from '../common/clock.ts'
 import type { Hello, TaskProgress } from '../data/protocol.ts'
 import type { Presence } from '../gossip/presence.ts'
 import type { DigestScrub, Fullness } from '../gossip/record.ts'
 import type { Digest } from './gossip/port.ts'
 
+/** Holds the volatile state of the local peer and notifies listeners of changes. */
 export class PeerState {
   readonly tasks: TaskRegistry
-  /** Who seems to be there, by gossip; empty without it. */
+  /** Liveness by peer ID according to gossip; empty if gossip is disabled. */
   presences: ReadonlyMap<number, Presence> = new Map()
   readonly #listeners = new Set<() => void>()
   readonly #digests = new Map<number, Digest>()
@@ -19,12 +22,12 @@ export class PeerState {
     this.tasks = new TaskRegistry(clock)
   }
 
-  /** Null before this peer is a member of a cluster. */
+  /** ID of the local peer, or null while it belongs to no cluster. */
   get peerId(): number | null {
     return this.#peerId
   }
 
-  /** Nobody tells a peer of itself: it is there. */
+  /** Returns a peer's liveness. Gossip does not cover the local peer, which is always up. */
   presenceOf(peer: number): Presence | undefined {
     return peer === this.#peerId ? 'up' : this.presences.get(peer)
   }
@@ -55,7 +58,7 @@ export class PeerState {
     this.changed()
   }
 
-  /** In the next cluster other peers have the ids that were known here. */
+  /** Clears all gossip data, because the next cluster uses the same IDs for different peers. */
   left(): void {
     this.#peerId = null
     this.presences = new Map()
@@ -63,45 +66,46 @@ export class PeerState {
     this.changed()
   }
 
-  /** Gossip gives each only once, and none that is older than one before. */
+  /** Stores a peer's digest. Gossip delivers each only once and never out of order. */
   recordDigest(peer: number, digest: Digest): void {
     this.#digests.set(peer, digest)
   }
 
-  /** What removed peers told last is true no longer. */
+  /** Drops the digests of peers that are no longer members. */
   retainDigests(members: ReadonlySet<number>): void {
     for (const peer of this.#digests.keys()) if (!members.has(peer)) this.#digests.delete(peer)
   }
 
-  /** Used bytes by disk, as the other peers told by gossip. */
+  /** Yields the ID and used bytes of each remote disk, from gossip. */
   *remoteUsedBytes(): Iterable<[number, number]> {
     for (const digest of this.#digests.values())
       for (const disk of digest.disks) yield [disk.id, disk.used_bytes]
   }
 
-  /** Median write time by disk in microseconds, as the other peers told by gossip. */
+  /** Yields the ID and median write latency in microseconds of each remote disk that has one. */
   *remoteWriteLatencies(): Iterable<[number, number]> {
     for (const digest of this.#digests.values())
       for (const disk of digest.disks) if (disk.write_us > 0) yield [disk.id, disk.write_us]
   }
 
-  /** What each disk has no room for, as the other peers told by gossip. */
+  /** Yields the ID and fullness of each remote disk, from gossip. */
   *remoteFullness(): Iterable<[number, Fullness]> {
     for (const digest of this.#digests.values())
       for (const disk of digest.disks) yield [disk.id, disk.full]
   }
 
-  /** Scrubs that run, as the other peers told by gossip. */
+  /** Yields the scrubs that run on other peers, from gossip. */
   *remoteScrubs(): Iterable<DigestScrub> {
     for (const digest of this.#digests.values()) yield* digest.scrubs
   }
 
-  /** How the store of each disk is, as the other peers told by gossip. */
+  /** Yields the ID and store state of each remote disk, from gossip. */
   *remoteStoreStates(): Iterable<[number, string]> {
     for (const digest of this.#digests.values())
       for (const disk of digest.disks) yield [disk.id, disk.state]
   }
 
+  /** Registers a listener and returns a function that removes it. */
   onChange(call: () => void): () => void {
     this.#listeners.add(call)
     return () => this.#listeners.delete(call)
@@ -115,6 +119,10 @@ export class PeerState {
 const finishedKeptMs = 60_000
 const tasksMax = 1_000
 
+/**
+ * The local tasks that the data process has reported. Finished tasks are kept for a minute, so that
+ * a later query still sees their outcome.
+ */
 export class TaskRegistry {
   readonly #clock: Clock
   readonly #tasks = new Map<string, { task: TaskProgress; changedAtMs: number }>()
@@ -130,7 +138,7 @@ export class TaskRegistry {
     if (this.#tasks.size > tasksMax && oldest !== undefined) this.#tasks.delete(oldest)
   }
 
-  /** A data process that is new knows nothing of the tasks of the one before it. */
+  /** Drops all tasks. A restarted data process does not continue those of its predecessor. */
   clear(): void {
     this.#tasks.clear()
   }

@@ -1,4 +1,6 @@
-// Who this peer is, as its settings say.
+// Derives the local peer's name and network addresses from its configuration and the host's
+// interfaces, and watches the addresses for changes. The daemon registers the result with the
+// cluster.
 import { hostname, networkInterfaces } from 'node:os'
 import type { Self } from '../cluster/membership/membership.ts'
 import type { Clock } from '../common/clock.ts'
@@ -9,28 +11,35 @@ import type { Address } from '../data/protocol.ts'
 
 const addressesMax = 8
 
+/**
+ * Returns the identity with which this peer creates or joins a cluster.
+ * @throws ShoalError `config_invalid` if the peer name is invalid.
+ */
 export function selfOf(config: Config, hosts = () => ownHosts()): Self {
   return {
     peerName: peerNameOf(config['peer.name'], hostname()),
-    /** To found a cluster with, or to join one: on a host without a network, one of this host alone. */
+    /** Falls back to loopback on a host without a network, which suffices for a local cluster. */
     get addresses() {
-      const told = addressesOf(config, hosts())
-      return told.some(one => one.role === 'data') ? told : addressesOf(config, ['127.0.0.1'])
+      const current = addressesOf(config, hosts())
+      return current.some(one => one.role === 'data') ? current : addressesOf(config, ['127.0.0.1'])
     },
     domains: { rack: config['peer.rack'], zone: config['peer.zone'] },
   }
 }
 
-/** The first label of the host's name, unless the settings name the peer. */
+/**
+ * Returns the configured peer name, or else the first label of the host name.
+ * @throws ShoalError `config_invalid` if that is not a valid name.
+ */
 export function peerNameOf(configured: string | null, host: string): string {
   const name = configured ?? host.split('.')[0]!.toLowerCase()
   if (isName(name)) return name
-  throw new ShoalError('config_invalid', `"${name}" cannot be the name of this peer`, {
-    next: 'set peer.name in shoal.toml: 1 to 63 of a-z 0-9 . _ -',
+  throw new ShoalError('config_invalid', `"${name}" is not a valid peer name`, {
+    next: 'set peer.name in shoal.toml to 1 to 63 characters from a-z 0-9 . _ -',
   })
 }
 
-/** Where others reach this peer right now: nowhere before the host has a network. */
+/** Returns the addresses at which this peer is reachable now; none before the network is up. */
 export function addressesOf(config: Config, hosts: readonly string[] = ownHosts()): Address[] {
   const advertised = config['net.advertise']
   const data = advertised.length > 0 ? advertised : reachable(config['net.listen'], hosts)
@@ -41,7 +50,10 @@ export function addressesOf(config: Config, hosts: readonly string[] = ownHosts(
   ]
 }
 
-/** So that a second peer on a host needs one address, not two. */
+/**
+ * Returns the gossip address. It defaults to the port next to `net.listen`, so that a second peer
+ * on a host needs only one address setting.
+ */
 export function gossipListen(config: Config): string {
   const { host, port } = splitPort(config['net.listen'])
   return config['gossip.listen'] ?? `${host}:${port && (port < 65_535 ? port + 1 : port - 1)}`
@@ -52,7 +64,10 @@ function splitPort(listen: string): { host: string; port: number } {
   return { host: listen.slice(0, split), port: Number(listen.slice(split + 1)) }
 }
 
-/** Nobody can dial 0.0.0.0: it stands for every IPv4 address of this host, and [::] for all. */
+/**
+ * Expands a listen address into addresses that others can dial. `0.0.0.0` stands for the IPv4
+ * addresses in `hosts`, and `[::]` for all of them.
+ */
 export function reachable(listen: string, hosts: readonly string[]): string[] {
   const { host, port } = splitPort(listen)
   if (host !== '0.0.0.0' && host !== '[::]') return [listen]
@@ -62,7 +77,10 @@ export function reachable(listen: string, hosts: readonly string[]): string[] {
     .map(own => `${own}:${port}`)
 }
 
-/** As others can dial them; an interface that is down, or has no carrier, is not among them. */
+/**
+ * Returns the host's addresses except loopback and link-local ones, with IPv6 in brackets.
+ * Interfaces that are down or have no carrier are not included.
+ */
 export function ownHosts(interfaces = networkInterfaces()): string[] {
   return Object.values(interfaces)
     .flatMap(list => list ?? [])
@@ -70,29 +88,35 @@ export function ownHosts(interfaces = networkInterfaces()): string[] {
     .map(one => (one.family === 'IPv6' ? `[${one.address}]` : one.address))
 }
 
+/** Dependencies of `watchAddresses`. */
 export interface AddressWatchInit {
   clock: Clock
   addresses: () => readonly Address[]
   onChange: () => void
 }
 
-const lookMs = 10_000
+const addressPollMs = 10_000
 
-/** Gives what ends it. */
+/**
+ * Polls the host's addresses and calls `onChange` when they differ, for example after a late
+ * network start or a new DHCP lease. Returns a function that stops the polling.
+ */
 export function watchAddresses(init: AddressWatchInit): () => void {
-  let known = read(init)
-  let cancel = init.clock.after(lookMs, look)
-  function look(): void {
-    cancel = init.clock.after(lookMs, look)
-    const now = read(init) ?? known
+  let known = readAddresses(init)
+  let cancel = init.clock.after(addressPollMs, check)
+  function check(): void {
+    cancel = init.clock.after(addressPollMs, check)
+    const now = readAddresses(init) ?? known
     if (now !== known) init.onChange()
     known = now
   }
   return () => cancel()
 }
 
-/** Undefined when the kernel does not say, as without a free file descriptor. */
-function read({ addresses }: AddressWatchInit): string | undefined {
+/**
+ * Returns undefined if the addresses cannot be read, for example without a free file descriptor.
+ */
+function readAddresses({ addresses }: AddressWatchInit): string | undefined {
   try {
     return JSON.stringify(addresses())
   } catch {

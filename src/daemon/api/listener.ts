@@ -1,4 +1,5 @@
-// Binds the API to its unix socket: one daemon per socket.
+// Binds the REST API to its Unix socket. It replaces a stale socket, refuses to take over one that
+// another daemon serves, and sets the permissions. `Control` calls it at startup.
 import { lstat, rm } from 'node:fs/promises'
 import { createConnection } from 'node:net'
 import { dirname } from 'node:path'
@@ -8,8 +9,13 @@ import { makeDir } from '../../common/os/make-dir.ts'
 import { socketPathBytesMax } from '../../common/paths.ts'
 import { setAccess } from './socket-access.ts'
 
-const forOurUser = 0o077
+const ownerOnlyUmask = 0o077
 
+/**
+ * Starts listening on `path`, accessible to the daemon's user and to the group with ID `group`.
+ * @throws ShoalError `unsupported` if the path is too long; `conflict` if it is in use or is not a
+ *   socket; `usage` if the socket cannot be created.
+ */
 export async function listen(
   app: FastifyInstance,
   path: string,
@@ -17,15 +23,15 @@ export async function listen(
 ): Promise<void> {
   if (Buffer.byteLength(path) > socketPathBytesMax) {
     throw new ShoalError('unsupported', `the socket path ${path} is too long for the kernel`, {
-      next: `choose a directory so that it has at most ${socketPathBytesMax} bytes`,
+      next: `choose a path of at most ${socketPathBytesMax} bytes`,
     })
   }
-  if (await answers(path)) {
-    throw new ShoalError('conflict', `another daemon serves ${path} already`, {
+  if (await isListening(path)) {
+    throw new ShoalError('conflict', `another daemon is already listening on ${path}`, {
       next: 'stop it first, or choose another directory: --dir',
     })
   }
-  await clear(path)
+  await removeStaleSocket(path)
   await bind(app, path)
   setAccess(path, group)
 }
@@ -33,18 +39,18 @@ export async function listen(
 async function bind(app: FastifyInstance, path: string): Promise<void> {
   try {
     makeDir(dirname(path))
-    await listenUnseen(app, path)
+    await listenPrivately(app, path)
   } catch (thrown) {
-    throw new ShoalError('usage', `${path} cannot be the socket of the API`, {
+    throw new ShoalError('usage', `cannot create the API socket ${path}`, {
       why: (thrown as Error).message,
-      next: 'choose another path: api.socket in shoal.toml; or let this user write there',
+      next: 'set api.socket in shoal.toml to another path, or give this user write access',
     })
   }
 }
 
-/** Nobody else connects before it is settled who may. */
-async function listenUnseen(app: FastifyInstance, path: string): Promise<void> {
-  const umask = process.umask(forOurUser)
+/** Creates the socket with a strict umask, so that no other user connects before `setAccess`. */
+async function listenPrivately(app: FastifyInstance, path: string): Promise<void> {
+  const umask = process.umask(ownerOnlyUmask)
   try {
     await app.listen({ path })
   } finally {
@@ -52,19 +58,19 @@ async function listenUnseen(app: FastifyInstance, path: string): Promise<void> {
   }
 }
 
-/** A socket that a killed daemon left behind. ANYTHING ELSE STAYS: the path may be a mistake. */
-async function clear(path: string): Promise<void> {
+/** Removes a socket left by a killed daemon. Any other file is kept: the path may be a typo. */
+async function removeStaleSocket(path: string): Promise<void> {
   const found = await lstat(path).catch(() => null)
   if (found === null) return
   if (!found.isSocket()) {
-    throw new ShoalError('conflict', `${path} is there already, and is no socket`, {
-      next: 'choose another path for the socket: api.socket in shoal.toml',
+    throw new ShoalError('conflict', `${path} exists and is not a socket`, {
+      next: 'set api.socket in shoal.toml to another path',
     })
   }
   await rm(path, { force: true })
 }
 
-function answers(path: string): Promise<boolean> {
+function isListening(path: string): Promise<boolean> {
   return new Promise(resolve => {
     const socket = createConnection(path)
     socket.once('connect', () => {

@@ -1,4 +1,5 @@
-// Prometheus text: what control counts, then what the data process counts.
+// Renders the metrics endpoint in the Prometheus text format. It emits the control process's
+// metrics and appends those of the data process.
 import type { StatusView } from '../../cluster/health/status.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState } from '../../data/state.ts'
@@ -8,6 +9,7 @@ import type { PeerState } from '../peer-state.ts'
 const healthValues = { ok: 0, warn: 1, error: 2 } as const
 const volumeValues = { ok: 0, deleting: 0, degraded: 1, blocked: 2, empty: 2 } as const
 
+/** Returns the metrics text. Metrics whose source is unavailable are omitted. */
 export async function controlMetrics(
   cluster: ClusterPort,
   peer: PeerState,
@@ -18,14 +20,14 @@ export async function controlMetrics(
     '# HELP shoal_build_info Version of the control process.',
     '# TYPE shoal_build_info gauge',
     `shoal_build_info{version="${version}"} 1`,
-    '# HELP shoal_control_connected Whether control is attached to its data process.',
+    '# HELP shoal_control_connected Whether the control process is connected to its data process.',
     '# TYPE shoal_control_connected gauge',
     `shoal_control_connected ${peer.isConnected ? 1 : 0}`,
-    '# HELP shoal_control_resident_bytes Memory of the control process.',
+    '# HELP shoal_control_resident_bytes Resident memory of the control process.',
     '# TYPE shoal_control_resident_bytes gauge',
     `shoal_control_resident_bytes ${process.memoryUsage.rss()}`,
   ]
-  // Metrics are wanted most when something is wrong: what cannot be read is left out.
+  // Metrics matter most during a failure, so an unreadable source must not fail the request.
   if (peer.isConnected && peer.peerId !== null) {
     const found = await status().catch(() => undefined)
     if (found) lines.push(...healthLines(found))
@@ -36,14 +38,14 @@ export async function controlMetrics(
   return `${lines.join('\n')}\n${data.text}`
 }
 
-/** Of volumes that are attached here, like all that the data process tells of volumes. */
+/** Covers only the volumes that are attached here, like the data process's volume metrics. */
 function volumeLines(state: ClusterState, peer: PeerState): string[] {
   const here = new Set(
     state.volumes.filter(one => one.attachment?.peer === peer.peerId).map(one => one.id),
   )
   const views = volumeViews(state, id => peer.presenceOf(id)).filter(one => here.has(one.id))
   return [
-    '# HELP shoal_volume_health Copies of a volume: 0 all there and in sync, 1 some not, 2 I/O waits.',
+    '# HELP shoal_volume_health Health of a volume: 0 all replicas in sync, 1 degraded, 2 I/O blocked.',
     '# TYPE shoal_volume_health gauge',
     ...views.map(one => `shoal_volume_health{volume="${one.name}"} ${volumeValues[one.state]}`),
   ]

@@ -1,4 +1,6 @@
-// Builds what the API calls, over the link to the data process.
+// Constructs the services that the API routes call, and connects them to the data process and to
+// gossip. It also merges disk statistics: those of local disks come from the data process, and
+// those of remote disks from gossip digests.
 
 import type { Services } from '../../api/services.ts'
 import { type Fullness, fullnessOf } from '../../cluster/health/disk-findings.ts'
@@ -39,6 +41,7 @@ import { addressesOf } from '../self.ts'
 import { controlMetrics } from './metrics.ts'
 import { topologyMap } from './topology-map.ts'
 
+/** Dependencies that the services share. */
 export interface ServicesInit {
   cluster: ClusterPort
   config: Config
@@ -48,6 +51,7 @@ export interface ServicesInit {
   clock: Clock
 }
 
+/** Creates all services. It performs no I/O. */
 export function buildServices(init: ServicesInit): Services {
   const { cluster, config, paths, self, peer, clock } = init
   const selfId = () => peer.peerId
@@ -60,9 +64,9 @@ export function buildServices(init: ServicesInit): Services {
   const version = programVersion()
   const usedBytes = () => readUsedBytes(cluster, peer)
   const movement = new Movement(cluster, usedBytes, clock)
-  const held = (state: ClusterState) =>
+  const backoffs = (state: ClusterState) =>
     flapBackoffs(state, clock.nowMs(), config['reconcile.hold_back_max'])
-  const status = () => readStatus(cluster, peer, movement, held, ownFacts(config, paths))
+  const status = () => readStatus(cluster, peer, movement, backoffs, localFacts(config, paths))
   const seen = async (): Promise<Observations> => {
     const states = await readStoreStates(cluster, peer)
     return {
@@ -95,7 +99,7 @@ export function buildServices(init: ServicesInit): Services {
     scrubs: new Scrubs(cluster, async () => {
       return runningScrubs(peer, await cluster.data.request('disk.list', {}))
     }),
-    bench: new Bench(cluster, selfId, () => connectAnew(paths.dataSocket, clock)),
+    bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
     devices,
     exports: new Exports(cluster, { socketPath: paths.nbdSocket, selfId }),
     status,
@@ -117,11 +121,11 @@ export function buildServices(init: ServicesInit): Services {
   }
 }
 
-function ownFacts(config: Config, paths: PeerPaths) {
+function localFacts(config: Config, paths: PeerPaths) {
   return { addresses: addressesNow(config), ownFindings: diskListFindings(paths.dir) }
 }
 
-/** None when the kernel does not say, as without a free file descriptor. */
+/** Returns no addresses if they cannot be read, for example without a free file descriptor. */
 function addressesNow(config: Config): Address[] {
   try {
     return addressesOf(config)
@@ -130,8 +134,8 @@ function addressesNow(config: Config): Address[] {
   }
 }
 
-/** For one request, whose end may be that of its connection. */
-async function connectAnew(socketPath: string, clock: Clock): Promise<DataClient> {
+/** Opens a separate connection, for a request that is cancelled by closing the connection. */
+async function openConnection(socketPath: string, clock: Clock): Promise<DataClient> {
   const ignored = () => undefined
   const init = { socketPath, clock, onEvent: ignored, onClose: ignored }
   return (await DataClient.connect(init)).client
@@ -141,8 +145,8 @@ async function readStatus(
   cluster: ClusterPort,
   peer: PeerState,
   movement: Movement,
-  held: (state: ClusterState) => FlapBackoff[],
-  own: ReturnType<typeof ownFacts>,
+  backoffs: (state: ClusterState) => FlapBackoff[],
+  own: ReturnType<typeof localFacts>,
 ) {
   const [state, data, local, moving] = await Promise.all([
     cluster.state(),
@@ -166,11 +170,13 @@ async function readStatus(
     tasks: peer.tasks.list(),
     scrubs: runningScrubs(peer, local),
     movement: moving,
-    held: held(state),
+    backoffs: backoffs(state),
   })
 }
 
-/** Of every disk whose peer told; of the own ones by asking. */
+/**
+ * Returns the used bytes by disk ID, for local disks and for the remote ones that were reported.
+ */
 export async function readUsedBytes(
   cluster: ClusterPort,
   peer: PeerState,
@@ -184,6 +190,9 @@ function usedBytesOf(peer: PeerState, local: readonly LocalDisk[]): Map<number, 
   return used
 }
 
+/**
+ * Returns the store state by disk ID, for local disks and for the remote ones that were reported.
+ */
 export async function readStoreStates(
   cluster: ClusterPort,
   peer: PeerState,
@@ -197,14 +206,14 @@ function storeStatesOf(peer: PeerState, local: readonly LocalDisk[]): Map<number
   return states
 }
 
-/** Median write time of every disk that is known to have one. */
+/** Returns the median write latency in microseconds of each disk that has one. */
 function writeUsOf(peer: PeerState, local: readonly LocalDisk[]): Map<number, number> {
   const times = new Map(peer.remoteWriteLatencies())
   for (const disk of local) if (disk.stats.write_us) times.set(disk.disk_id, disk.stats.write_us)
   return times
 }
 
-/** Without a cluster, or nobody who knows its state, what this peer itself does. */
+/** Returns all tasks, or only the local ones if the cluster state is unavailable. */
 async function allTasks(
   cluster: ClusterPort,
   peer: PeerState,
@@ -217,8 +226,8 @@ async function allTasks(
     cluster.data.request('status.get', { elsewhere: true }).catch(() => ({ joins: [] })),
     allScrubTasks(cluster, peer).catch(() => []),
   ])
-  const isGuessed = data.joins.some(join => join.lists_more)
-  const memberBytes = isGuessed ? await movement.memberBytes().catch(() => 0) : 0
+  const needsEstimate = data.joins.some(join => join.lists_more)
+  const memberBytes = needsEstimate ? await movement.memberBytes().catch(() => 0) : 0
   return [...moving, ...joinTasks(data, memberBytes), ...own, ...scrubs]
 }
 
@@ -227,7 +236,7 @@ async function allScrubTasks(cluster: ClusterPort, peer: PeerState): Promise<Tas
   return scrubTasks(state, runningScrubs(peer, local))
 }
 
-/** Of the own disks by asking, of the others as their peers told. */
+/** Combines the scrubs on local disks with those that other peers reported. */
 function runningScrubs(peer: PeerState, local: readonly LocalDisk[]): RunningScrub[] {
   const own = new Set(local.map(disk => disk.disk_id))
   const others = [...peer.remoteScrubs()].filter(scrub => !own.has(scrub.disk))

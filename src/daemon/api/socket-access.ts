@@ -1,4 +1,5 @@
-// Who may use the sockets of a peer, for the API and for NBD: its user, and the group that `api.group` names.
+// Sets the permissions of a peer's API and NBD sockets. They are accessible to the daemon's user
+// and to the group that `api.group` names.
 import { execFile } from 'node:child_process'
 import { chmodSync, chownSync } from 'node:fs'
 import { promisify } from 'node:util'
@@ -6,7 +7,7 @@ import { promisify } from 'node:util'
 const run = promisify(execFile)
 const sameUser = -1
 
-/** Undefined when the system has no such group. */
+/** Returns the ID of the named group, or undefined if the system has no such group. */
 export async function findGroup(name: string): Promise<number | undefined> {
   try {
     const { stdout } = await run('getent', ['group', name])
@@ -17,14 +18,17 @@ export async function findGroup(name: string): Promise<number | undefined> {
   }
 }
 
-/** FOR ITS USER ALONE without the group: the one that a socket has by itself may be that of all users. */
+/**
+ * Gives the socket to `group` with mode 0660. If that is impossible the mode is 0600, because the
+ * socket's default group might include all users.
+ */
 export function setAccess(path: string, group: number | undefined): void {
-  const isShared = group !== undefined && isGiven(path, group)
+  const isShared = group !== undefined && tryChangeGroup(path, group)
   chmodSync(path, isShared ? 0o660 : 0o600)
 }
 
-/** Only root can give it to a group that our user is not in. */
-function isGiven(path: string, group: number): boolean {
+/** Returns false on failure. Only root can assign a group that the user does not belong to. */
+function tryChangeGroup(path: string, group: number): boolean {
   try {
     chownSync(path, sameUser, group)
     return true

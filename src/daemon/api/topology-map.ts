@@ -1,6 +1,8 @@
-// The topology map as JSON: who is there, what is where, under one epoch.
+// Renders the topology map as the JSON document of `shoal cluster map`. It shows the peers, disks,
+// policies and PG tables of one map epoch.
 import { type ClusterState, peerName, width } from '../../data/state.ts'
 
+/** Returns the topology map of `state`. Sizes are bytes, and PG members are disk IDs. */
 export function topologyMap(state: ClusterState): object {
   return {
     epoch: state.map_epoch,

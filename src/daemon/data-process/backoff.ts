@@ -1,16 +1,19 @@
-// When to start something again that ended: at once the first time, then ever later, and at once
-// again after it has served for a while.
+// Exponential backoff for restarting a process. The first restart is immediate, later ones wait
+// longer each time, and a sufficiently long run resets the delay. `DataLink` uses it for the data
+// process.
 
+/** Parameters of a backoff. The delay starts at `firstMs` and doubles up to `maxMs`. */
 export interface BackoffLimits {
   firstMs: number
   maxMs: number
-  /** Having served this long, it counts as healthy. */
+  /** A run of at least this length resets the backoff. */
   healthyMs: number
 }
 
-/** Volumes stand still meanwhile: only what ends at once, again and again, is held back. */
+/** I/O stalls until the restart, so only a process in a crash loop is delayed. */
 export const dataBackoff: BackoffLimits = { firstMs: 100, maxMs: 10_000, healthyMs: 2_000 }
 
+/** Counts consecutive short runs of one process. */
 export class Backoff {
   readonly #limits: BackoffLimits
   #failures = 0
@@ -19,7 +22,7 @@ export class Backoff {
     this.#limits = limits
   }
 
-  /** It ended, having served for `servedMs`: how long to wait before the next start. */
+  /** Records a run that lasted `servedMs`, and returns the delay before the restart in ms. */
   ended(servedMs: number): number {
     if (servedMs >= this.#limits.healthyMs) this.#failures = 0
     const failures = this.#failures++

@@ -1,10 +1,11 @@
-// What the data process is told at its start (docs/internals/formats/data-config.md): complete, no defaults
-// left to fill in. It is written to a file, so that a data process that is started again gets the
-// same.
+// Builds the configuration of the data process, with all defaults resolved
+// (docs/internals/formats/data-config.md). `Control` writes it to a file, so that a restarted data
+// process gets the same settings.
 import { readFile, rename, writeFile } from 'node:fs/promises'
 import type { Config } from '../../common/config.ts'
 import type { PeerPaths } from '../../common/paths.ts'
 
+/** The contents of the configuration file; the format document describes each field. */
 export interface DataConfig {
   dir: string
   control_socket: string
@@ -19,9 +20,10 @@ export interface DataConfig {
 }
 
 const ioThreadsMax = 4
-/** Control opens it to the group of the API's. */
+/** Owner only. The control process later extends access to the API group. */
 const nbdSocketMode = 0o600
 
+/** Resolves the data process's settings. `cores` determines the default number of I/O threads. */
 export function dataConfig(config: Config, paths: PeerPaths, cores: number): DataConfig {
   return {
     dir: paths.dir,
@@ -37,10 +39,11 @@ export function dataConfig(config: Config, paths: PeerPaths, cores: number): Dat
   }
 }
 
+/** Replaces the configuration file atomically, unless its contents are already the same. */
 export async function writeDataConfig(paths: PeerPaths, config: DataConfig): Promise<void> {
   const path = paths.dataConfig
   const text = `${JSON.stringify(config, null, 2)}\n`
-  // A disk without room keeps no peer from starting with the settings that it had.
+  // Skipping the write lets a peer with unchanged settings start on a full file system.
   if ((await readFile(path, 'utf8').catch(() => null)) === text) return
   await writeFile(`${path}.new`, text, { mode: 0o600 })
   await rename(`${path}.new`, path)

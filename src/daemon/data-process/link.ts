@@ -1,5 +1,6 @@
-// Keeps a connection to the data process for as long as control runs: attaches to one that serves
-// already, starts one when there is none, and does both again when it ends.
+// Supervises the data process for as long as the control process runs. `DataLink` connects to a
+// running data process, starts one if there is none, and repeats this whenever it exits. All
+// requests of the services go through its connection.
 import { type Clock, poll, sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
@@ -7,22 +8,24 @@ import { DataClient, type DataPort } from '../../data/client.ts'
 import type { DataEvent, DataMethods, Hello, MethodName } from '../../data/protocol.ts'
 import { Backoff, dataBackoff } from './backoff.ts'
 
-/** Between two tries to reach a data process that is starting. */
+/** Delay between attempts to connect to a data process that is starting. */
 const retryMs = 25
 const exitPollMs = 20
-/** A process that was killed still holds its disks for a moment. */
+/** Time to wait after SIGKILL, because a killed process keeps its disks open briefly. */
 const killedMs = 400
-/** Several times within the silence after which the data process takes control for dead. */
-const signOfLifeMs = 5_000
+/** Several heartbeats fit into the timeout after which the data process presumes us dead. */
+const heartbeatMs = 5_000
 
+/** Starts and signals the data process. `DataProcess` implements it; tests use a fake. */
 export interface DataRunner {
   isAlive(): boolean
   start(configPath: string): void
-  /** The last thing that it said, whichever life of it; undefined: nothing. */
+  /** Returns the last line of the data log, which may come from an earlier run, if there is one. */
   lastLogLine(): string | undefined
   signal(signal: NodeJS.Signals): boolean
 }
 
+/** Paths, dependencies and callbacks of `DataLink`. */
 export interface DataLinkInit {
   socketPath: string
   configPath: string
@@ -32,19 +35,26 @@ export interface DataLinkInit {
   onEvent: (event: DataEvent) => void
   onConnect: (hello: Hello) => void
   onDisconnect: () => void
-  /** Before a data process is started. */
+  /** Called before each start of a data process. */
   onStart: () => void
 }
 
+/** Owns the connection to the data process. Requests fail as `unavailable` while there is none. */
 export class DataLink implements DataPort {
   readonly #init: DataLinkInit
   readonly #backoff = new Backoff(dataBackoff)
   readonly #stopping = new AbortController()
   #client: DataClient | undefined
   #hasStarted = false
-  /** How long the last one answered; one that never did is held back, however long it took to end. */
+  /**
+   * How long the last process was connected. One that never connected counts as a failed start,
+   * however long it ran.
+   */
   #servedMs = 0
-  /** Of one that ended by itself, until the next one answers; not always why: who is killed says nothing. */
+  /**
+   * The last log line of a process that exited, until the next one connects. It is not always the
+   * cause, because a killed process logs nothing.
+   */
   #lastLogLine: string | undefined
   #running: Promise<void> | undefined
 
@@ -62,11 +72,11 @@ export class DataLink implements DataPort {
   ): Promise<DataMethods[M]['result']> {
     if (this.#client) return this.#client.request(method, params)
     return Promise.reject(
-      new ShoalError('unavailable', 'the data process does not answer', {
+      new ShoalError('unavailable', 'the data process is not responding', {
         why: this.#lastLogLine
-          ? `it ended; the last line of its log: ${this.#lastLogLine}`
-          : 'it is being started',
-        next: 'try again in a moment; if that does not help, see log/data.log of the peer',
+          ? `it exited; the last line of its log is: ${this.#lastLogLine}`
+          : 'it is starting',
+        next: 'retry in a moment; if the error persists, check log/data.log in the peer directory',
       }),
     )
   }
@@ -75,17 +85,19 @@ export class DataLink implements DataPort {
     this.#running = this.#run()
   }
 
-  /** Ends the data process in an orderly way, then by force when its time is over. */
+  /** Asks the data process to shut down, and kills it if it has not exited within `limitMs`. */
   async stop(limitMs: number): Promise<void> {
     this.#stopping.abort()
     const { process, log } = this.#init
-    const asked = this.#client?.request('shutdown', { deadline_ms: limitMs }).catch(() => undefined)
-    if (!asked) process.signal('SIGTERM')
-    const endsWithin = (ms: number) => poll(ms, exitPollMs, () => !process.isAlive() || undefined)
-    if (!(await endsWithin(limitMs))) {
-      log.warn('the data process did not end in time and is killed')
+    const shutdown = this.#client
+      ?.request('shutdown', { deadline_ms: limitMs })
+      .catch(() => undefined)
+    if (!shutdown) process.signal('SIGTERM')
+    const exitsWithin = (ms: number) => poll(ms, exitPollMs, () => !process.isAlive() || undefined)
+    if (!(await exitsWithin(limitMs))) {
+      log.warn('the data process did not exit in time; killing it')
       process.signal('SIGKILL')
-      await endsWithin(killedMs)
+      await exitsWithin(killedMs)
     }
     this.#client?.close()
     await this.#running
@@ -98,7 +110,7 @@ export class DataLink implements DataPort {
     }
   }
 
-  /** Until the connection ends; false when there was none. */
+  /** Connects and waits until the connection closes. Returns false if connecting failed. */
   async #attach(): Promise<boolean> {
     const ended = await this.#connect()
     if (!ended) return false
@@ -112,7 +124,7 @@ export class DataLink implements DataPort {
     return true
   }
 
-  /** Gives the end of the connection, wrapped: whoever awaits this must not wait for that, too. */
+  /** Returns a promise of the connection's end, wrapped so that `await` does not flatten it. */
   async #connect(): Promise<PromiseWithResolvers<void> | undefined> {
     const ended = Promise.withResolvers<void>()
     const { socketPath, clock, onEvent, log } = this.#init
@@ -123,21 +135,21 @@ export class DataLink implements DataPort {
       this.#lastLogLine = undefined
       log.info({ pid: hello.pid, version: hello.version }, 'attached to the data process')
       this.#init.onConnect(hello)
-      this.#giveSignOfLife(client)
+      this.#scheduleHeartbeat(client)
       return ended
     } catch (thrown) {
       if (thrown instanceof ShoalError && thrown.code !== 'unavailable')
-        log.error({ err: thrown }, 'the data process refused us')
+        log.error({ err: thrown }, 'the data process rejected the connection')
       return undefined
     }
   }
 
-  /** A leader that hears nothing from its control process hands over: nobody would plan there. */
-  #giveSignOfLife(client: DataClient): void {
-    this.#init.clock.after(signOfLifeMs, () => {
+  /** A leader without heartbeats from its control process steps down, as it could not reconcile. */
+  #scheduleHeartbeat(client: DataClient): void {
+    this.#init.clock.after(heartbeatMs, () => {
       if (this.#client !== client) return
       client.hello().catch(() => undefined)
-      this.#giveSignOfLife(client)
+      this.#scheduleHeartbeat(client)
     })
   }
 
@@ -146,7 +158,7 @@ export class DataLink implements DataPort {
     if (process.isAlive()) return sleep(retryMs, this.#stopping.signal)
     if (this.#hasStarted) {
       this.#lastLogLine = process.lastLogLine()
-      log.warn({ last_words: this.#lastLogLine }, 'the data process ended')
+      log.warn({ last_log_line: this.#lastLogLine }, 'the data process exited')
     }
     await sleep(this.#backoff.ended(this.#servedMs), this.#stopping.signal)
     if (this.#stopping.signal.aborted) return
@@ -157,7 +169,7 @@ export class DataLink implements DataPort {
       process.start(configPath)
       log.info('started the data process')
     } catch (thrown) {
-      log.error({ err: thrown }, 'the data process could not be started')
+      log.error({ err: thrown }, 'failed to start the data process')
       await sleep(dataBackoff.maxMs, this.#stopping.signal)
     }
   }

@@ -1,5 +1,5 @@
-// Starts the data process, and knows whether it runs: also one that another life of control
-// started.
+// Spawns the data process and tracks it through its PID file, so that a restarted control process
+// finds the one that is already running. `DataLink` decides when to start and stop it.
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 import { join } from 'node:path'
 import {
@@ -13,16 +13,17 @@ import type { PeerPaths } from '../../common/paths.ts'
 import { packageRoot } from '../../common/version.ts'
 import { native } from '../../native.ts'
 
-/** What the data process needs of our environment; tokens and the like are not handed on. */
-const envKept = ['PATH', 'HOME', 'LANG', 'TZ', 'RUST_BACKTRACE', 'NODE_COMPILE_CACHE']
+/** The only environment variables that are passed on, so that secrets such as tokens are not. */
+const envInherited = ['PATH', 'HOME', 'LANG', 'TZ', 'RUST_BACKTRACE', 'NODE_COMPILE_CACHE']
 
-/** Memory that was let go of stays mapped for so long: clients that write want it again soon. */
-const envOwn = ['MIMALLOC_PURGE_DELAY=10000']
+/** Keeps freed memory mapped for 10 s, because a write workload soon needs it again. */
+const envExtra = ['MIMALLOC_PURGE_DELAY=10000']
 
-/** Of the end of its log. */
-const wordsBytesMax = 1024
-const timeOfLine = /^\d{4}-\S+Z /
+/** Bytes to read from the end of the log to find its last line. */
+const logTailBytes = 1024
+const timestampPrefix = /^\d{4}-\S+Z /
 
+/** A handle on the data process of one peer directory. It implements `DataRunner`. */
 export class DataProcess {
   readonly #paths: PeerPaths
   #identity: ProcessIdentity | undefined
@@ -47,11 +48,11 @@ export class DataProcess {
       join(packageRoot, 'bin/data.js'),
       configPath,
     ]
-    const env = envKept.flatMap(name => {
+    const env = envInherited.flatMap(name => {
       const value = process.env[name]
       return value === undefined ? [] : [`${name}=${value}`]
     })
-    const pid = native().spawnData(argv, [...env, ...envOwn], this.#paths.dataLog)
+    const pid = native().spawnData(argv, [...env, ...envExtra], this.#paths.dataLog)
     this.#identity = writePidFile(this.#paths.dataPid, pid)
   }
 
@@ -59,16 +60,16 @@ export class DataProcess {
     let file: number | undefined
     try {
       file = openSync(this.#paths.dataLog, 'r')
-      const bytes = Buffer.alloc(wordsBytesMax)
+      const bytes = Buffer.alloc(logTailBytes)
       const count = readSync(
         file,
         bytes,
         0,
-        wordsBytesMax,
-        Math.max(0, fstatSync(file).size - wordsBytesMax),
+        logTailBytes,
+        Math.max(0, fstatSync(file).size - logTailBytes),
       )
       const last = bytes.toString('utf8', 0, count).trimEnd().split('\n').at(-1)
-      return last?.replace(timeOfLine, '') || undefined
+      return last?.replace(timestampPrefix, '') || undefined
     } catch {
       return undefined
     } finally {

@@ -1,5 +1,6 @@
-// What a peer does when it cannot read which disks it has: all others hear of it, and a damaged list is
-// made anew from what the cluster knows.
+// Handles an unreadable `disks.json`. It records an event so that the fault is visible on all
+// peers, and rebuilds a corrupt file from the cluster state. `LocalMaintenance` runs it after each
+// change.
 import { basename } from 'node:path'
 import type { Clock } from '../../common/clock.ts'
 import type { Log } from '../../common/log.ts'
@@ -8,56 +9,60 @@ import { type Command, setDisk } from '../../data/command.ts'
 import { type DiskRecord, peerName } from '../../data/state.ts'
 import { type DiskListFault, diskListFault, replaceDiskList } from './disk-list.ts'
 
+/** Dependencies of `DiskListRepair`. */
 export interface DiskListRepairInit {
-  /** Of the peer. */
+  /** The peer directory. */
   dir: string
   cluster: ClusterPort
   clock: Clock
   log: Log
 }
 
+/** Reports and repairs faults of the local disk list. */
 export class DiskListRepair {
   readonly #init: DiskListRepairInit
-  /** What the cluster was told last: once is enough. */
-  #told = ''
+  /** The fault that was reported last, so that it is not reported twice. */
+  #lastReported = ''
 
   constructor(init: DiskListRepairInit) {
     this.#init = init
   }
 
+  /** Checks the list once. If it cannot be rebuilt, the disks of peer `self` are marked down. */
   async run(self: number): Promise<void> {
     const { dir, cluster } = this.#init
     const fault = diskListFault(dir)
     if (!fault) return
     const { why } = fault
-    // PROPOSED BEFORE THE STATE IS READ: once that is applied here, the state has every disk that was listed.
-    if (why !== this.#told)
-      await this.#tell(self, 'disk_list_unread', `cannot read its disks.json: ${why}`)
-    this.#told = why
+    // Propose before reading the state. Once the proposal is applied here, the local state is
+    // current and includes every disk that was in the list.
+    if (why !== this.#lastReported)
+      await this.#report(self, 'disk_list_unread', `cannot read its disks.json: ${why}`)
+    this.#lastReported = why
     const state = await cluster.state()
     const own = state.disks.filter(disk => disk.peer === self)
-    if (!fault.isDamaged) return this.#callDown(own)
+    if (!fault.isCorrupt) return this.#markDown(own)
     const kept = await this.#replace(fault, own)
-    this.#told = ''
-    // A change of the cluster state also has the data process read the list again.
-    const found = `has its list of disks from the cluster again; the damaged one is kept as ${kept}`
-    await this.#tell(self, 'disk_list_made_anew', found)
+    this.#lastReported = ''
+    // This change of the cluster state also makes the data process reread the list.
+    const text = `rebuilt its disk list from the cluster state; the corrupt file is kept as ${kept}`
+    await this.#report(self, 'disk_list_made_anew', text)
   }
 
-  /** Gives the name of the damaged one. */
+  /** Rebuilds the list and returns the file name under which the corrupt one is kept. */
   async #replace({ path }: DiskListFault, own: readonly DiskRecord[]): Promise<string> {
     const lines = own.map(disk => ({ disk_id: disk.id, path: disk.path }))
     try {
       return basename(replaceDiskList(path, lines, this.#init.clock.nowMs()))
     } catch (thrown) {
-      // As on a full file system: whoever called tries again.
-      await this.#callDown(own)
+      // The file system may be full, for example. The caller retries.
+      await this.#markDown(own)
       throw thrown
     }
   }
 
-  /** As long as they are not served, nobody shall count on them. */
-  async #callDown(own: readonly DiskRecord[]): Promise<void> {
+  /** Marks the local disks that are not being served as down, so that the cluster avoids them. */
+  async #markDown(own: readonly DiskRecord[]): Promise<void> {
     const { cluster } = this.#init
     const local = await cluster.data.request('disk.list', {})
     const served = new Set(local.map(disk => disk.disk_id))
@@ -67,7 +72,7 @@ export class DiskListRepair {
     }
   }
 
-  async #tell(self: number, code: string, what: string): Promise<void> {
+  async #report(self: number, code: string, what: string): Promise<void> {
     const { cluster, log } = this.#init
     const name = peerName(await cluster.state(), self)
     const message = `${name} ${what}`

@@ -1,6 +1,7 @@
-// disks.json: which disks this peer has. The data process writes it; one that it cannot read it leaves
-// alone, and opens no disk. The cluster knows them, too, and each disk says itself which one it is: so a
-// damaged list is made anew, and the data process finds the disks wherever they are by now.
+// Validates and replaces `disks.json`, the list of this peer's disks
+// (docs/internals/formats/peer.md). The data process writes the file; if it cannot read it, it
+// leaves it untouched and opens no disks. A corrupt list can be rebuilt from the cluster state,
+// because each disk identifies itself and the data process finds it even under a new path.
 import {
   closeSync,
   fsyncSync,
@@ -14,65 +15,67 @@ import { dirname, join } from 'node:path'
 import type { Finding } from '../../cluster/health/status.ts'
 import { fileVersion, parseFile } from './peer-file.ts'
 
+/** One entry of `disks.json`. */
 export interface ListedDisk {
   disk_id: number
   path: string
 }
 
+/** Why `disks.json` cannot be read, and what the operator should do. */
 export interface DiskListFault {
   path: string
-  /** Without the path: events have room for short texts alone. */
+  /** The cause. It omits the path, because event messages have a length limit. */
   why: string
-  /** What it says is lost; else it has to be left as it is. */
-  isDamaged: boolean
+  /** Whether the contents are lost. If not, the file must not be replaced. */
+  isCorrupt: boolean
   next: string
 }
 
-/** Why the list cannot be read; null: it can, or there is none. */
+/** Checks the list in peer directory `dir`. Returns null if it is valid or does not exist. */
 export function diskListFault(dir: string): DiskListFault | null {
   const path = join(dir, 'disks.json')
-  const damaged = (why: string) => {
+  const corrupt = (why: string) => {
     const next =
-      'wait, or restart the daemon: it is made anew once a leader answers and there is room'
-    return { path, why, next, isDamaged: true }
+      'wait, or restart the daemon; the list is rebuilt once a leader is reachable and there is free space'
+    return { path, why, next, isCorrupt: true }
   }
   try {
     const found = parseFile(readFileSync(path))
-    if (found && found.version > fileVersion) return newer(path, found.version)
-    return found && isList(found) ? null : damaged('it is damaged')
+    if (found && found.version > fileVersion) return newerFormatFault(path, found.version)
+    return found && isList(found) ? null : corrupt('it is corrupt')
   } catch (thrown) {
     const { code, message } = thrown as NodeJS.ErrnoException
     if (code === 'ENOENT') return null
     const why = message.split(',')[0]!
-    if (code === 'EIO') return damaged(why)
-    return { path, why, next: 'let the user of the daemon read it', isDamaged: false }
+    if (code === 'EIO') return corrupt(why)
+    return { path, why, next: 'give the daemon user read access to it', isCorrupt: false }
   }
 }
 
-function newer(path: string, version: number): DiskListFault {
+function newerFormatFault(path: string, version: number): DiskListFault {
   const why = `it was written by a newer version of shoal (format ${version})`
-  const next = 'install that version on this peer again, and restart the daemon'
-  return { path, why, next, isDamaged: false }
+  const next = 'reinstall that version on this peer and restart the daemon'
+  return { path, why, next, isCorrupt: false }
 }
 
-/** For `status` on this peer. */
+/** Returns the `disk_list_unread` finding for the local status if the list cannot be read. */
 export function diskListFindings(dir: string): Finding[] {
   const fault = diskListFault(dir)
   if (!fault) return []
   const { path, why, next } = fault
-  const message = `this peer cannot read its list of disks, ${path}: ${why}`
+  const message = `this peer cannot read its disk list ${path}: ${why}`
   return [{ health: 'error', code: 'disk_list_unread', message, next }]
 }
 
-/** As strict as the data process, which takes no field that it does not know. */
+/** Validates as strictly as the data process, which rejects unknown fields. */
 function isList(found: object): boolean {
   const { disks } = found as { disks?: unknown }
-  return hasOnly(found, 'disks,version') && Array.isArray(disks) && disks.every(isLine)
+  return hasOnly(found, 'disks,version') && Array.isArray(disks) && disks.every(isEntry)
 }
 
-function isLine(line: unknown): boolean {
-  if (typeof line !== 'object' || line === null || !hasOnly(line, 'disk_id,path')) return false
-  const { disk_id, path } = line as ListedDisk
+function isEntry(entry: unknown): boolean {
+  if (typeof entry !== 'object' || entry === null || !hasOnly(entry, 'disk_id,path')) return false
+  const { disk_id, path } = entry as ListedDisk
   return Number.isSafeInteger(disk_id) && disk_id >= 0 && typeof path === 'string'
 }
 
@@ -81,16 +84,19 @@ function hasOnly(found: object, names: string): boolean {
 }
 
 /**
- * Gives the name under which the damaged one is kept. IN ONE STEP: at no moment is there no list, to which
- * the data process would add as if the peer had no disk.
+ * Durably replaces the list, and returns the path under which the corrupt file is kept. The
+ * replacement is atomic: if the file were absent even briefly, the data process could start a new
+ * list as if the peer had no disks.
  */
 export function replaceDiskList(path: string, disks: readonly ListedDisk[], nowMs: number): string {
-  const made = `${path}.made`
-  writeFileSync(made, JSON.stringify({ version: fileVersion, disks }, null, 2), { mode: 0o600 })
-  sync(made)
+  const temporary = `${path}.made`
+  writeFileSync(temporary, JSON.stringify({ version: fileVersion, disks }, null, 2), {
+    mode: 0o600,
+  })
+  sync(temporary)
   const kept = `${path}.damaged-${nowMs}`
   linkSync(path, kept)
-  renameSync(made, path)
+  renameSync(temporary, path)
   sync(dirname(path))
   return kept
 }

@@ -1,11 +1,15 @@
-// A data process that cannot read how far scrubs are begins them anew, and writes that into scrubs.json.
-// What a newer version wrote there is put aside before.
+// Protects the scrub progress that a newer version wrote to `scrubs.json` during a downgrade. A
+// data process that cannot read the file restarts its scrubs and overwrites it, so the file is
+// renamed first.
 import { readFileSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Log } from '../../common/log.ts'
 import { fileVersion, parseFile } from './peer-file.ts'
 
-/** Before a data process starts. */
+/**
+ * Renames a `scrubs.json` of a newer format. Call it before starting the data process. Failures are
+ * only logged.
+ */
 export function preserveNewerScrubFile(dir: string, log: Log): void {
   const path = join(dir, 'scrubs.json')
   try {
@@ -13,10 +17,16 @@ export function preserveNewerScrubFile(dir: string, log: Log): void {
     if (version <= fileVersion) return
     const kept = `${path}.v${version}`
     renameSync(path, kept)
-    const next = 'to go on with it, move it back when that version is installed again'
-    log.warn({ kept, next }, 'a newer version wrote how far scrubs are: they begin anew here')
+    const next = 'to resume those scrubs, move the file back after reinstalling that version'
+    log.warn(
+      { kept, next },
+      'scrub progress was written by a newer version; scrubs restart from the beginning',
+    )
   } catch (thrown) {
     if ((thrown as NodeJS.ErrnoException).code === 'ENOENT') return
-    log.warn({ err: thrown, path }, 'how far scrubs are may be lost')
+    log.warn(
+      { err: thrown, path },
+      'failed to check or preserve the scrub progress file; the progress may be lost',
+    )
   }
 }

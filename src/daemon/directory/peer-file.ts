@@ -1,11 +1,12 @@
-// The small files that the data process keeps in a peer's directory (docs/internals/formats/peer.md), as far as the
-// control process has to know them.
+// Parses the versioned JSON files that the data process keeps in the peer directory
+// (docs/internals/formats/peer.md). The control process reads them only to detect corruption or a
+// newer format.
 import { isUtf8 } from 'node:buffer'
 
-/** The newest version of all of them that is read. */
+/** The newest format version that this release can read, for all of these files. */
 export const fileVersion = 1
 
-/** Undefined: it is damaged. */
+/** Returns the parsed file, or undefined unless it is UTF-8 JSON with an integer `version`. */
 export function parseFile(bytes: Buffer): { version: number } | undefined {
   try {
     const found = isUtf8(bytes) ? JSON.parse(bytes.toString()) : undefined

@@ -1,5 +1,6 @@
-// Feeds gossip: tells it who the members are, and the others how this peer is; on change, else every
-// few seconds.
+// Supplies gossip with the current member list and publishes this peer's digest: its load, disk
+// usage and scrub progress. A digest goes out when it changes significantly, and otherwise every
+// few seconds. `Control` wakes the feed on every change.
 import { loadavg } from 'node:os'
 import { fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { runningScrubOf } from '../../cluster/tasks/scrub-tasks.ts'
@@ -13,6 +14,7 @@ import { digestIntervalMs } from '../../gossip/presence.ts'
 import type { PeerState } from '../peer-state.ts'
 import type { Digest, Gossip } from './port.ts'
 
+/** Dependencies of `GossipFeed`. `digestMs` is the base interval between unchanged digests. */
 export interface GossipFeedInit {
   gossip: Gossip
   cluster: ClusterPort
@@ -22,35 +24,36 @@ export interface GossipFeedInit {
   digestMs: number
 }
 
-/** Between two looks, however much changes. */
-const looksApartMs = 1_000
-/** Changes of the cluster are told by events; without one, what is this old will do. */
+/** Minimum time between two passes, however often the feed is woken. */
+const passGapMsMin = 1_000
+/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 10_000
-/** A change of the used bytes by less than such a part of the disk is no news. */
+/** Used bytes are compared in steps of 1/100 of the disk; smaller changes are not significant. */
 const usedSteps = 100
-/** Nor is a scrub that went on by less than such a part. */
+/** Scrub progress is compared in steps of 1/100 as well. */
 const scrubSteps = 100
 
+/** Owns the timer that updates gossip, and remembers the last published digest. */
 export class GossipFeed {
   readonly #init: GossipFeedInit
   #cancel: () => void = () => undefined
   #isRunning = false
   #isStopped = false
   #isWoken = false
-  #lookedMs = Number.NEGATIVE_INFINITY
-  #toldMs = Number.NEGATIVE_INFINITY
-  #told = ''
+  #lastPassMs = Number.NEGATIVE_INFINITY
+  #publishedMs = Number.NEGATIVE_INFINITY
+  #publishedKey = ''
 
   constructor(init: GossipFeedInit) {
     this.#init = init
   }
 
-  /** Something changed. */
+  /** Schedules a pass as soon as the rate limit allows. */
   wake(): void {
     this.#isWoken = true
     if (this.#isRunning) return
-    const sinceMs = this.#init.clock.monotonicMs() - this.#lookedMs
-    this.#schedule(Math.max(0, looksApartMs - sinceMs))
+    const sinceMs = this.#init.clock.monotonicMs() - this.#lastPassMs
+    this.#schedule(Math.max(0, passGapMsMin - sinceMs))
   }
 
   stop(): void {
@@ -61,26 +64,26 @@ export class GossipFeed {
   #schedule(ms: number): void {
     this.#cancel()
     if (this.#isStopped) return
-    this.#cancel = this.#init.clock.after(ms, () => void this.#look())
+    this.#cancel = this.#init.clock.after(ms, () => void this.#runPass())
   }
 
-  async #look(): Promise<void> {
+  async #runPass(): Promise<void> {
     this.#isRunning = true
     this.#isWoken = false
-    this.#lookedMs = this.#init.clock.monotonicMs()
+    this.#lastPassMs = this.#init.clock.monotonicMs()
     let nextMs = this.#init.digestMs
     try {
       nextMs = await this.#feed()
     } catch (thrown) {
-      // Expected while the data process is being started.
-      this.#init.log.debug({ err: thrown }, 'gossip could not be fed')
+      // This is expected while the data process is starting.
+      this.#init.log.debug({ err: thrown }, 'failed to update gossip')
     } finally {
       this.#isRunning = false
-      this.#schedule(this.#isWoken ? looksApartMs : nextMs)
+      this.#schedule(this.#isWoken ? passGapMsMin : nextMs)
     }
   }
 
-  /** When to look again, if nothing happens. */
+  /** Runs one pass, and returns the delay until the next one if nothing changes. */
   async #feed(): Promise<number> {
     const { gossip, cluster, peer, digestMs } = this.#init
     const self = peer.peerId
@@ -93,17 +96,17 @@ export class GossipFeed {
     peer.retainDigests(new Set(state.peers.map(one => one.id)))
     const disks = await cluster.data.request('disk.list', {})
     const intervalMs = digestIntervalMs(state.peers.length, digestMs)
-    this.#tell(this.#digestOf(state, disks), intervalMs)
+    this.#publishIfDue(this.#digestOf(state, disks), intervalMs)
     return intervalMs
   }
 
-  #tell(digest: Digest, intervalMs: number): void {
+  #publishIfDue(digest: Digest, intervalMs: number): void {
     const nowMs = this.#init.clock.monotonicMs()
-    const news = whatIsNews(digest)
-    // A look may come a little early, and the interval is no deadline.
-    if (news === this.#told && nowMs - this.#toldMs < intervalMs * 0.9) return
-    this.#told = news
-    this.#toldMs = nowMs
+    const key = changeKeyOf(digest)
+    // Allow for a timer that fires slightly early; the interval need not be exact.
+    if (key === this.#publishedKey && nowMs - this.#publishedMs < intervalMs * 0.9) return
+    this.#publishedKey = key
+    this.#publishedMs = nowMs
     this.#init.gossip.publishDigest(digest)
   }
 
@@ -131,6 +134,7 @@ export class GossipFeed {
   }
 }
 
+/** Returns the membership as gossip needs it, or null if peer `self` is no longer a member. */
 export function gossipViewOf(state: ClusterState, self: number) {
   const members = state.peers
     .filter(peer => peer.state !== 'out')
@@ -145,8 +149,11 @@ export function gossipViewOf(state: ClusterState, self: number) {
   return { clusterId, self, mapEpoch, leads, members }
 }
 
-/** What of a digest is worth a message of its own. Map epochs are announced by themselves. */
-function whatIsNews(digest: Digest): string {
+/**
+ * Summarizes the fields whose change justifies an early digest. The map epoch is excluded, because
+ * it is announced separately.
+ */
+function changeKeyOf(digest: Digest): string {
   const disks = digest.disks.map(({ id, size_bytes, used_bytes, state, full }) => {
     const step = size_bytes > 0 ? Math.round((usedSteps * used_bytes) / size_bytes) : 0
     return `${id} ${size_bytes} ${step} ${state} ${full}`

@@ -1,25 +1,29 @@
-// How the daemon sees gossip: finds, spreads and suspects, never decides. A peer with gossip
-// switched off learns of changes from its data process alone.
+// The daemon's interface to gossip, with a no-op implementation for when gossip is disabled. Gossip
+// spreads information and suspects failures, but never decides anything. A peer without it learns
+// of changes only from its data process.
 import type { PeerPresence } from '../../gossip/cluster-gossip.ts'
 import { GossipHost, type GossipHostInit, type GossipView } from '../../gossip/gossip-host.ts'
 import type { DigestBody, EventBody } from '../../gossip/record.ts'
 
+/** A peer's periodic report of its state, load, disks and scrubs. */
 export type Digest = DigestBody
 
+/** The gossip operations that the daemon uses. Peers are identified by ID. */
 export interface Gossip {
-  /** Whom to talk with; null before this peer is a member of a cluster. */
+  /** Sets the members to gossip with; null while this peer belongs to no cluster. */
   update(view: GossipView | null): void
   publishDigest(digest: Digest): void
   publishEvent(event: EventBody): void
   onDigest(call: (peer: number, digest: Digest) => void): void
   onMapEpoch(call: (epoch: number) => void): void
   onEvent(call: (peer: number, event: EventBody) => void): void
-  /** Someone came, went, or is not heard any more. */
+  /** Registers a callback for when a peer appears, leaves or stops responding. */
   onPresence(call: () => void): void
   peers(): PeerPresence[]
   stop(): Promise<void>
 }
 
+/** The implementation for `gossip.enabled = false`. */
 export const noGossip: Gossip = {
   update: () => undefined,
   publishDigest: () => undefined,
@@ -32,6 +36,7 @@ export const noGossip: Gossip = {
   stop: async () => undefined,
 }
 
+/** Returns the libp2p implementation, or `noGossip` if gossip is disabled. */
 export function makeGossip(isEnabled: boolean, init: GossipHostInit): Gossip {
   return isEnabled ? new GossipHost(init) : noGossip
 }

@@ -1,33 +1,41 @@
-// Who has been away for too long: their disks are given up, and their data is made anew elsewhere.
-// Disks that come back are taken back, whether or not something took their place meanwhile.
+// Gives up the disks that have been down for longer than `rebuild_after_ms`, so that their replicas
+// are rebuilt elsewhere. A disk that returns is taken back, whether or not it has been replaced in
+// the meantime. `ReconcileLoop` owns the tracker, and `decide` calls the planning function.
 import { maxReplicasWithout } from '../../cluster/planning/placement-input.ts'
 import type { Command } from '../../data/command.ts'
 import { downDisks } from '../../data/presence.ts'
 import { type ClusterState, width } from '../../data/state.ts'
 
-/** How long each has been away, as counted here; and the wall clock, for what people announced. */
+/**
+ * How long each peer and disk has been down in ms, by ID. `nowMs` is wall-clock time, for
+ * comparison with maintenance windows.
+ */
 export interface AbsenceTimes {
   ofPeer: (peer: number) => number
   ofDisk: (disk: number) => number
   nowMs: number
 }
 
+/**
+ * Returns a command that takes back returned disks or, if there are none, gives up overdue ones.
+ */
 export function planAbsences(state: ClusterState, times: AbsenceTimes): Command[] {
-  const back = disksBack(state)
+  const back = returnedDisks(state)
   if (back.length > 0) return [{ type: 'take_back_disks', disks: back }]
-  const gone = disksGone(state, times).filter(disk => !state.given_up.includes(disk))
-  const helpful = ofHelp(state, gone)
-  return helpful.length === 0 ? [] : [{ type: 'give_up_disks', disks: helpful }]
+  const gone = overdueDisks(state, times).filter(disk => !state.given_up.includes(disk))
+  const worthwhile = worthGivingUp(state, gone)
+  return worthwhile.length === 0 ? [] : [{ type: 'give_up_disks', disks: worthwhile }]
 }
 
 /**
- * Where nothing else could hold the data, giving up a copy would help nobody. ONE PLACE IS ENOUGH: of
- * two that are gone, one may be made anew, and writes go on.
+ * Selects the disks that are worth giving up, which is pointless if no other disk could hold their
+ * data. One free location suffices: if two replicas are gone, rebuilding one of them already lets
+ * writes continue.
  */
-function ofHelp(state: ClusterState, gone: number[]): number[] {
+function worthGivingUp(state: ClusterState, gone: number[]): number[] {
   if (gone.length === 0) return gone
   const all = new Set(gone)
-  // Who went only now takes nobody's place, and may come back.
+  // A disk that went down only recently may return, but cannot receive a replica now.
   const away = new Set([...gone, ...downDisks(state)])
   const placesOf = maxReplicasWithout(state, away)
   const staying = new Set(
@@ -40,45 +48,49 @@ function ofHelp(state: ClusterState, gone: number[]): number[] {
     if (touched.length === 0) continue
     const places = placesOf(policy)
     for (const { members } of touched) {
-      const resting = members.filter(disk => all.has(disk))
+      const absent = members.filter(disk => all.has(disk))
       const left = members.filter(disk => staying.has(disk)).length
-      // It was about to come back to a group that has its copies elsewhere.
+      // The disk was rejoining a PG that already has all its replicas elsewhere.
       if (left >= width(policy)) continue
       const found = left < places ? movable : stuck
-      for (const disk of resting) found.add(disk)
+      for (const disk of absent) found.add(disk)
     }
   }
   return gone.filter(disk => movable.has(disk) || !stuck.has(disk))
 }
 
-/** Grows when an absence gets too long: time alone is no event. */
+/**
+ * Counts the disks that have been down for too long. The loop compares this between passes, because
+ * the passage of time produces no event.
+ */
 export function countOverdueDisks(state: ClusterState, times: AbsenceTimes): number {
-  return disksGone(state, times).length
+  return overdueDisks(state, times).length
 }
 
-function disksGone(state: ClusterState, times: AbsenceTimes): number[] {
+function overdueDisks(state: ClusterState, times: AbsenceTimes): number[] {
   const limitMs = state.settings.rebuild_after_ms
   const peers = new Set(
     state.peers_down.filter(one => times.ofPeer(one.peer) >= limitMs).map(one => one.peer),
   )
-  const alone = new Set(
+  const disks = new Set(
     state.disks_down.filter(one => times.ofDisk(one.disk) >= limitMs).map(one => one.disk),
   )
   return (
     state.disks
-      // Nearly always nobody: the rest is asked of few.
-      .filter(disk => peers.has(disk.peer) || alone.has(disk.id))
+      // This is almost always empty, which keeps the following filters cheap.
+      .filter(disk => peers.has(disk.peer) || disks.has(disk.id))
       .filter(disk => disk.state === 'in' || disk.state === 'down')
-      // It may have the only newest copy: people decide.
+      // A disk that is missing after a restore may hold the only current replica, so the operator
+      // must decide.
       .filter(disk => !state.missing?.includes(disk.id))
-      // A host that is worked on may come up before its disks do.
-      .filter(disk => !isPlanned(state, disk.peer, times.nowMs))
-      .filter(disk => peers.has(disk.peer) || (alone.has(disk.id) && isIn(state, disk.peer)))
+      // A host under maintenance may come up before its disks do.
+      .filter(disk => !isInMaintenance(state, disk.peer, times.nowMs))
+      .filter(disk => peers.has(disk.peer) || (disks.has(disk.id) && isIn(state, disk.peer)))
       .map(disk => disk.id)
   )
 }
 
-function disksBack(state: ClusterState): number[] {
+function returnedDisks(state: ClusterState): number[] {
   const stillDown = new Set(state.disks_down.map(one => one.disk))
   return state.disks
     .filter(disk => state.given_up.includes(disk.id) && !stillDown.has(disk.id))
@@ -86,7 +98,7 @@ function disksBack(state: ClusterState): number[] {
     .map(disk => disk.id)
 }
 
-function isPlanned(state: ClusterState, peerId: number, nowMs: number): boolean {
+function isInMaintenance(state: ClusterState, peerId: number, nowMs: number): boolean {
   const peer = state.peers.find(one => one.id === peerId)
   return peer !== undefined && peer.maintenance_until_ms > nowMs
 }
@@ -95,23 +107,30 @@ function isIn(state: ClusterState, peerId: number): boolean {
   return state.peers.find(one => one.id === peerId)?.state === 'in'
 }
 
-interface Seen {
-  /** As the state tells it: another number is another absence. */
+interface ObservedAbsence {
+  /** The start time in the cluster state. It only identifies the absence. */
   sinceMs: number
-  /** On the monotonic clock. */
+  /** When this process first observed the absence, on the monotonic clock. */
   firstMs: number
 }
 
+/**
+ * Measures how long peers and disks have been down, on the local monotonic clock.
+ *
+ * Timestamps in the cluster state are unsuitable: wall clocks jump, and cluster time follows the
+ * fastest clock that any leader had. A new leader or a restarted control process starts counting
+ * from zero, so it may give up a disk late, but never early.
+ */
 export class AbsenceTracker {
-  #peers: ReadonlyMap<number, Seen> = new Map()
-  #disks: ReadonlyMap<number, Seen> = new Map()
+  #peers: ReadonlyMap<number, ObservedAbsence> = new Map()
+  #disks: ReadonlyMap<number, ObservedAbsence> = new Map()
 
-  /** Call with every state while leading. `nowMs`: wall clock. */
+  /** Call this with every state while this peer is the leader. `nowMs` is wall-clock time. */
   update(state: ClusterState, monotonicMs: number, nowMs: number): AbsenceTimes {
     const peers = state.peers_down.map(({ peer, since_ms }): [number, number] => [peer, since_ms])
     const disks = state.disks_down.map(({ disk, since_ms }): [number, number] => [disk, since_ms])
-    this.#peers = seenAgain(this.#peers, peers, monotonicMs)
-    this.#disks = seenAgain(this.#disks, disks, monotonicMs)
+    this.#peers = carryOver(this.#peers, peers, monotonicMs)
+    this.#disks = carryOver(this.#disks, disks, monotonicMs)
     return {
       ofPeer: peer => awayMs(this.#peers.get(peer), monotonicMs),
       ofDisk: disk => awayMs(this.#disks.get(disk), monotonicMs),
@@ -119,18 +138,18 @@ export class AbsenceTracker {
     }
   }
 
-  /** This peer does not lead: what happens meanwhile is not seen. */
+  /** Resets all durations. Call this while not the leader, when absences are not observed. */
   forget(): void {
     this.#peers = new Map()
     this.#disks = new Map()
   }
 }
 
-function seenAgain(
-  before: ReadonlyMap<number, Seen>,
+function carryOver(
+  before: ReadonlyMap<number, ObservedAbsence>,
   away: readonly [number, number][],
   monotonicMs: number,
-): ReadonlyMap<number, Seen> {
+): ReadonlyMap<number, ObservedAbsence> {
   return new Map(
     away.map(([id, sinceMs]) => {
       const known = before.get(id)
@@ -139,6 +158,6 @@ function seenAgain(
   )
 }
 
-function awayMs(seen: Seen | undefined, monotonicMs: number): number {
+function awayMs(seen: ObservedAbsence | undefined, monotonicMs: number): number {
   return seen === undefined ? 0 : monotonicMs - seen.firstMs
 }

@@ -1,5 +1,6 @@
-// What the leader's control plane proposes next: a pure function of what it knows. It may be late
-// or ask twice; every command is a compare-and-set, so that a wrong guess changes nothing.
+// Decides which commands the leader's control process proposes next, as a pure function of its
+// input. The input may be stale and a command may be proposed twice; this is safe because every
+// command is a compare-and-set. `ReconcileLoop` calls it in each pass.
 import {
   disksInJoinBackoff,
   flapBackoffs,
@@ -17,55 +18,58 @@ import { planGrowth } from './pg-growth.ts'
 import { planEvictions, planRemovals } from './removals.ts'
 import { afterTables, planTableChanges, type TableLimits } from './tables.ts'
 
+/** Everything that one reconciliation pass bases its decisions on. */
 export interface ReconcileInput {
   state: ClusterState
   sessions: readonly SessionView[]
-  /** Null: nothing can be planned, which is no reason to leave the rest undone. */
+  /** The next placement steps, or null if planning failed. The other decisions are still made. */
   batch: Batch | null
-  /** Wall clock of this peer. */
+  /** Wall-clock time on this peer. */
   nowMs: number
   absences: AbsenceTimes
-  /** Used bytes by disk, when it is time to look at how full the disks are; null in between. */
+  /** Used bytes by disk ID if a fill-factor correction is due, otherwise null. */
   usedBytes: ReadonlyMap<number, number> | null
-  /** By disk, as far as the peers told. */
+  /** The last reported store state, by disk ID. */
   storeStates: ReadonlyMap<number, string>
 }
 
+/** Limits on the work that the reconciler starts. */
 export type Limits = JoinLimits & TableLimits
 
-export function decide(knowledge: ReconcileInput, limits: Limits): Command[] {
-  const { state, sessions, batch, nowMs, usedBytes } = knowledge
+/** Returns the commands to propose, in order; none unless this peer is the leader. */
+export function decide(input: ReconcileInput, limits: Limits): Command[] {
+  const { state, sessions, batch, nowMs, usedBytes } = input
   if (!state.is_leader) return []
-  const present = presentDisks(state, sessions, knowledge.storeStates)
-  const left = presentDisks(state, sessions, new Map())
+  const present = presentDisks(state, sessions, input.storeStates)
+  const peerUp = presentDisks(state, sessions, new Map())
   const isOpening = ([, now]: [number, string]) => now === 'opening'
-  const states = [...knowledge.storeStates].filter(one => !isOpening(one))
-  const staying = presentDisks(state, sessions, new Map(states))
-  const standing = planPeerStates(state, sessions)
-  // A change of standing changes the topology: what follows from it is planned at the next look.
-  if (standing.length > 0) return standing
-  // Who has what is not known yet: nothing can move.
+  const states = [...input.storeStates].filter(one => !isOpening(one))
+  const presentOrOpening = presentDisks(state, sessions, new Map(states))
+  const peerStates = planPeerStates(state, sessions)
+  // A change of a peer's state changes the topology, so the rest is left to the next pass.
+  if (peerStates.length > 0) return peerStates
+  // After a recovery, nothing can move until the disks have reported their replicas.
   if (state.unheard) return []
-  const absences = planAbsences(state, knowledge.absences)
+  const absences = planAbsences(state, input.absences)
   if (absences.length > 0) return absences
   const tables = batch === null ? [] : planTableChanges(state, batch, limits)
-  const held = {
+  const delayed = {
     withoutRoom: disksInJoinBackoff(state, nowMs, limits.backoffMsMax),
     flapping: flappingDisks(state, flapBackoffs(state, nowMs, limits.backoffMsMax)),
   }
   const commands = [
-    ...planEvictions(state, { present, staying, left }, limits),
+    ...planEvictions(state, { present, presentOrOpening, peerUp }, limits),
     ...planCancels(state, present),
     ...tables,
-    ...planJoins(afterTables(state, tables), present, held, limits),
-    ...planRemovals(state, left),
+    ...planJoins(afterTables(state, tables), present, delayed, limits),
+    ...planRemovals(state, peerUp),
   ]
   if (commands.length > 0) return commands
-  // New groups are empty: how full the disks are is seen to beside them.
+  // New PGs are empty, so fill factors can be corrected in the same pass.
   return [...planGrowth(state), ...(usedBytes === null ? [] : planFillFactors(state, usedBytes))]
 }
 
-/** Disks whose stores serve, on peers that are there, as far as the leader knows. */
+/** Returns the IDs of the disks whose store is serving and whose peer has a live session. */
 export function presentDisks(
   state: ClusterState,
   sessions: readonly SessionView[],

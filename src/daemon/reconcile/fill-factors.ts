@@ -1,19 +1,24 @@
-// Disks that got fuller than others of their class get less of what comes, emptier ones more.
+// Corrects uneven disk usage. A disk that is fuller than the others of its class gets a lower fill
+// factor, and so a smaller share in placement; an emptier one gets a higher factor. `decide` calls
+// this when there is nothing else to do.
 import { fillFactorOne, topologyOf } from '../../cluster/planning/placement-input.ts'
 import type { Command } from '../../data/command.ts'
 import type { ClusterState } from '../../data/state.ts'
 import { nextFillFactors } from '../../placement/index.ts'
 
-/** Time between two corrections: what the last one moved has to be seen in the measurements first. */
+/** Time between corrections, so that the effect of one is measured before the next. */
 export const fillIntervalMs = 600_000
 
 /**
- * Unevenness harms nobody before a disk gets full, and with little data it says more about chance
- * than about the disk.
+ * Used fraction that some disk must exceed before any correction. Imbalance is harmless until a
+ * disk fills up, and with little data it is mostly random.
  */
 export const fillThreshold = 0.6
 
-/** `usedBytes`: by disk, as far as the peers told. Asked only when nothing else is to be done. */
+/**
+ * Returns a command with the changed fill factors, or none while data is moving. `usedBytes` is
+ * keyed by disk ID.
+ */
 export function planFillFactors(
   state: ClusterState,
   usedBytes: ReadonlyMap<number, number>,

@@ -1,30 +1,33 @@
-// Which members to bring up to date next: out of sync, on a disk that is there, bounded in number.
+// Chooses which out-of-sync members start joining next, within the concurrency limits, and cancels
+// joins whose disk has failed. PGs with the fewest in-sync replicas go first. `decide` calls this
+// in each pass.
 import type { Command } from '../../data/command.ts'
 import { type ClusterState, needsFullRebuild, type PgRecord } from '../../data/state.ts'
 
-/** A head writes to at most so many members, those in sync and the one that joins. */
+/** Maximum number of members that a head writes to: the in-sync set plus the joiner. */
 const targetsMax = 8
 /**
- * So many members that only catch up count as one that is filled. They copy little: the two
- * decisions of the cluster for each take the time. What a store copies at once, it bounds itself.
+ * Number of resyncs that count as one rebuild against the limits. A resync transfers little, so its
+ * two consensus commands dominate its duration. Each store limits its own transfers.
  */
-const catchUpsPerFill = 8
+const resyncsPerRebuild = 8
 
-/** Epochs that `cluster recover` skips (`RECOVERY_JUMP`): who was out before it copies everything. */
+/** Epochs skipped by `cluster recover` (`RECOVERY_JUMP`). An older absence needs a rebuild. */
 const recoveryJump = 2 ** 16
 
+/** Configured limits on joins. */
 export interface JoinLimits {
-  /** Members that are filled at the same time, in the whole cluster. */
+  /** Maximum number of concurrent rebuilds in the cluster. */
   joinsMax: number
-  /** Longest time that one who was lost again and again is held back. */
+  /** Upper bound of the backoff before a flapping or failing disk may join again. */
   backoffMsMax: number
 }
 
-/** Disks that do not join for now. */
-export interface HeldDisks {
-  /** They found no room: no group would be helped. */
+/** IDs of the disks that are in backoff. */
+export interface DelayedDisks {
+  /** A join recently failed on these disks, so another would not help any PG. */
   withoutRoom: ReadonlySet<number>
-  /** Lost again and again: groups that can do without wait. */
+  /** These disks failed repeatedly. They join only PGs that cannot do without them. */
   flapping: ReadonlySet<number>
 }
 
@@ -32,26 +35,27 @@ interface Candidate {
   policy: number
   pg: PgRecord
   disk: number
-  /** Fewer copies in sync come first. */
+  /** Number of in-sync replicas; lower numbers have priority. */
   inSync: number
 }
 
+/** Returns one `pg_join` command with all joins that may start now, or none. */
 export function planJoins(
   state: ClusterState,
   presentDisks: ReadonlySet<number>,
-  held: HeldDisks,
+  delayed: DelayedDisks,
   limits: JoinLimits,
 ): Command[] {
   const load = new JoinLoad(state, limits)
   const candidates = state.policies
     .flatMap(policy =>
       policy.pgs.flatMap(pg => {
-        // A wait is for groups that can do without.
-        const isSpared = pg.in_sync.length > 1 && pg.in_sync.length >= policy.min_in_sync
+        // The flapping backoff applies only to PGs that have enough replicas without the disk.
+        const hasEnough = pg.in_sync.length > 1 && pg.in_sync.length >= policy.min_in_sync
         const mayJoin = (disk: number) =>
           presentDisks.has(disk) &&
-          !held.withoutRoom.has(disk) &&
-          !(isSpared && held.flapping.has(disk))
+          !delayed.withoutRoom.has(disk) &&
+          !(hasEnough && delayed.flapping.has(disk))
         return candidate(policy.id, pg, presentDisks, mayJoin)
       }),
     )
@@ -66,7 +70,7 @@ export function planJoins(
   return [{ type: 'pg_join', items }]
 }
 
-/** A joiner that went away holds back others, and whatever heads write to its group. */
+/** Cancels joins to absent disks, which would block other joins and all writes to their PGs. */
 export function planCancels(state: ClusterState, presentDisks: ReadonlySet<number>): Command[] {
   return state.policies.flatMap(policy =>
     policy.pgs.flatMap(({ index, epoch, joining }): Command[] => {
@@ -77,7 +81,7 @@ export function planCancels(state: ClusterState, presentDisks: ReadonlySet<numbe
   )
 }
 
-/** One member joins at a time; whoever has an in-sync source to copy from. */
+/** Returns the PG's next joiner, if any. One member joins at a time, from an in-sync source. */
 function candidate(
   policy: number,
   pg: PgRecord,
@@ -91,7 +95,7 @@ function candidate(
   return disk === undefined ? [] : [{ policy, pg, disk, inSync: pg.in_sync.length }]
 }
 
-/** Joins per disk and peer, with those that run. Pausing holds back moves, never a join. */
+/** Counts running and admitted joins per disk and peer. A pause affects moves but never joins. */
 class JoinLoad {
   readonly #peerOf: ReadonlyMap<number, number>
   readonly #bounds: { disk: number; peer: number; total: number }
@@ -102,8 +106,8 @@ class JoinLoad {
   constructor(state: ClusterState, limits: JoinLimits) {
     const { per_disk, per_peer, total } = state.movement
     this.#peerOf = new Map(state.disks.map(disk => [disk.id, disk.peer]))
-    // A limit of nothing would leave data without its copies for ever.
-    const bound = (limit: number) => Math.max(1, limit) * catchUpsPerFill
+    // A limit of zero would leave PGs degraded permanently.
+    const bound = (limit: number) => Math.max(1, limit) * resyncsPerRebuild
     this.#bounds = {
       disk: bound(per_disk),
       peer: bound(per_peer),
@@ -114,7 +118,9 @@ class JoinLoad {
     }
   }
 
-  /** What has any room left takes one more: catch-ups that keep coming never keep a fill waiting. */
+  /**
+   * Admits a join while any budget remains, so that a stream of resyncs cannot starve a rebuild.
+   */
   admit(pg: PgRecord, disk: number): boolean {
     const ofDisk = this.#ofDisk.get(disk) ?? 0
     const ofPeer = this.#ofPeer.get(this.#peerOf.get(disk) ?? 0) ?? 0
@@ -132,9 +138,9 @@ class JoinLoad {
   }
 }
 
-/** In catch-ups: of a member that was in sync once, and has kept what it had. */
+/** Returns the cost of a join in resyncs. A member that kept its earlier data needs only one. */
 function costOf(pg: PgRecord, disk: number): number {
   const isRecent = (outAt: number) => outAt > 0 && pg.epoch - outAt < recoveryJump
-  const catchesUp = pg.out.some(one => one.disk === disk && isRecent(one.out_at) && !one.full)
-  return catchesUp ? 1 : catchUpsPerFill
+  const isResync = pg.out.some(one => one.disk === disk && isRecent(one.out_at) && !one.full)
+  return isResync ? 1 : resyncsPerRebuild
 }

@@ -1,14 +1,17 @@
-// Peers whose session lapsed are marked down, so that every peer shows it; up again when it is
-// back.
+// Turns the leader's view of lease sessions into peer states. A peer whose session has lapsed is
+// marked down, so that every peer shows it, and is marked in again when it returns. `ReconcileLoop`
+// owns the tracker, and `decide` calls the planning function.
 import { type Command, updatePeer } from '../../data/command.ts'
 import type { DataStatus } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
 
+/** Whether a peer counts as having a session with the leader. */
 export interface SessionView {
   peer: number
   isLive: boolean
 }
 
+/** Returns a state change and an event for each peer whose state contradicts its session. */
 export function planPeerStates(state: ClusterState, sessions: readonly SessionView[]): Command[] {
   const live = new Map(sessions.map(session => [session.peer, session.isLive]))
   const commands: Command[] = []
@@ -16,7 +19,7 @@ export function planPeerStates(state: ClusterState, sessions: readonly SessionVi
     const isLive = live.get(peer.id)
     if (isLive === undefined) continue
     if (peer.state === 'in' && !isLive) commands.push(...mark(peer.id, peer.name, 'down'))
-    // One that stopped in order says by itself when it is back: its session may outlive its end.
+    // A peer that shut down cleanly announces its own return, because its session can outlast it.
     if (peer.state === 'down' && isLive && !state.left.includes(peer.id))
       commands.push(...mark(peer.id, peer.name, 'in'))
   }
@@ -37,20 +40,28 @@ function mark(peer: number, name: string, state: 'in' | 'down'): Command[] {
   ]
 }
 
-/** Looks in a row without a session after which a peer counts as away. */
+/** Consecutive passes without a session after which a peer counts as down. */
 export const lapsedPassesMin = 2
 
+/**
+ * Debounces session lapses. A peer briefly has no session after it joins or after a leader
+ * election, so only a lapse that persists counts.
+ */
 export class LivenessTracker {
-  readonly #lapsedLooks = new Map<number, number>()
+  readonly #lapsedPasses = new Map<number, number>()
 
-  /** Of whom the leader has not heard, nothing is said: who was down stays so, and who was not, too. */
+  /**
+   * Call once per pass. Peers that this leader has had no contact with yet are omitted, so that
+   * their state stays as it is.
+   */
   update(sessions: DataStatus['sessions']): SessionView[] {
-    const heard = (sessions ?? []).filter(({ state }) => state !== 'unheard')
-    return heard.map(({ peer, state }) => {
-      const looks = state === 'live' ? 0 : (this.#lapsedLooks.get(peer) ?? 0) + 1
-      this.#lapsedLooks.set(peer, looks)
-      // Who was found gone is away at once: whatever counted on it would wait until its lease is over.
-      return { peer, isLive: state !== 'gone' && looks < lapsedPassesMin }
+    const reported = (sessions ?? []).filter(({ state }) => state !== 'unheard')
+    return reported.map(({ peer, state }) => {
+      const passes = state === 'live' ? 0 : (this.#lapsedPasses.get(peer) ?? 0) + 1
+      this.#lapsedPasses.set(peer, passes)
+      // A peer that is confirmed gone counts as down at once. Otherwise everything that depends on
+      // it would wait for its lease to expire.
+      return { peer, isLive: state !== 'gone' && passes < lapsedPassesMin }
     })
   }
 }

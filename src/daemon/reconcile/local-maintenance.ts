@@ -1,5 +1,6 @@
-// What a peer puts right about itself when the cluster state changed: links of devices, disks that were
-// taken out, its list of disks, and where it can be reached.
+// The part of reconciliation that every peer performs for itself after a change of the cluster
+// state. It updates the device links and the registered addresses, repairs the disk list, and
+// releases removed disks. `ReconcileLoop` calls it.
 
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
@@ -11,16 +12,18 @@ import type { DiskListRepair } from '../directory/disk-list-repair.ts'
 import type { PeerState } from '../peer-state.ts'
 import { unusedDisks } from './removals.ts'
 
+/** Dependencies of `LocalMaintenance`. */
 export interface LocalMaintenanceInit {
   cluster: ClusterPort
   devices: Devices
   peer: PeerState
   log: Log
-  /** Of this peer right now, as its settings and its host say. */
+  /** Returns the current addresses of the local peer. */
   addresses: () => readonly Address[]
   diskList: Pick<DiskListRepair, 'run'>
 }
 
+/** Brings the local peer in line with the cluster state. */
 export class LocalMaintenance {
   readonly #cluster: ClusterPort
   readonly #devices: Devices
@@ -38,44 +41,46 @@ export class LocalMaintenance {
     this.#diskList = init.diskList
   }
 
+  /** Runs one pass. It is idempotent, so the caller retries after any error. */
   async run(): Promise<void> {
     if (this.#peer.peerId === null) return
     await this.#devices.syncLinks()
     if ((await this.#cluster.state()).removed) return
-    await this.#tellAddresses()
-    // In this order: without the list the data process knows no disk that it could let go of.
+    await this.#updateAddresses()
+    // The list comes first: without it, the data process has no disks that it could release.
     await this.#diskList.run(this.#peer.peerId)
-    await this.#letGoOfDisks()
+    await this.#releaseRemovedDisks()
   }
 
-  /** They may have changed since the peer joined: others would dial the old ones for ever. */
-  async #tellAddresses(): Promise<void> {
+  /** Registers changed addresses, since other peers would keep dialing the old ones. */
+  async #updateAddresses(): Promise<void> {
     const addresses = this.#addresses()
-    // Started before its network: what the others know is right, or will be replaced soon.
+    // The network is not up yet. The registered addresses are either still right or will be
+    // replaced once it is.
     if (!addresses.some(one => one.role === 'data')) return
     const state = await this.#cluster.state()
     const own = state.peers.find(peer => peer.id === this.#peer.peerId)
     if (!own || isSame(own.addresses, addresses)) return
     await this.#cluster.propose(updatePeer(own.id, { addresses: [...addresses] }))
-    this.#log.info({ addresses }, 'told the cluster new addresses of this peer')
+    this.#log.info({ addresses }, 'registered the new addresses of this peer')
   }
 
-  /** Own disks that were taken out and hold nothing any more: marked as free, and forgotten. */
-  async #letGoOfDisks(): Promise<void> {
+  /** Marks the local disks that are `out` and empty as free, and removes them from the cluster. */
+  async #releaseRemovedDisks(): Promise<void> {
     const state = await this.#cluster.state()
     for (const disk of unusedDisks(state)) {
       if (disk.peer !== this.#peer.peerId) continue
-      await this.#letGoOf(disk.id, disk.path)
+      await this.#releaseDisk(disk.id, disk.path)
     }
   }
 
-  async #letGoOf(disk: number, path: string): Promise<void> {
+  async #releaseDisk(disk: number, path: string): Promise<void> {
     try {
       await this.#cluster.data.request('disk.remove', { disk_id: disk })
-      this.#log.info({ disk, path }, 'let go of a disk that was removed')
+      this.#log.info({ disk, path }, 'released a removed disk')
     } catch (thrown) {
       if (!(thrown instanceof ShoalError) || thrown.code !== 'io') throw thrown
-      // Whoever removed it has an answer already, and would not hear of this.
+      // The operator's command has already returned, so the log is the only place to report this.
       this.#log.warn({ disk, path, next: thrown.next }, thrown.message)
     }
   }

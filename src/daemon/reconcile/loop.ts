@@ -1,5 +1,6 @@
-// The edge of the reconciler: reads, asks `decide`, proposes. Runs on a change and, while this peer
-// leads and somebody is away or held back, at an interval, because time passing is no event.
+// Drives the reconciler: each pass reads the cluster state, calls `decide`, and proposes the
+// resulting commands. A pass runs after every change and also on a timer, because absences and
+// backoffs expire without an event. `Control` owns the loop.
 import { disksInJoinBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
 import { byTopology, Planner } from '../../cluster/planning/planner.ts'
 import type { Clock } from '../../common/clock.ts'
@@ -17,27 +18,29 @@ import { fillIntervalMs } from './fill-factors.ts'
 import { LivenessTracker } from './liveness.ts'
 import { batchOf } from './tables.ts'
 
-/** While nothing is owed but to those who tell: a peer that does not lead, and a leader who misses nobody. */
-const restFactor = 10
-/** While one step leads to the next, looks follow each other this much faster ... */
+/** The interval is this much longer on a follower, and on a leader with nothing pending. */
+const idleFactor = 10
+/** The interval is this much shorter while each pass makes progress. */
 const busyFactor = 10
-/** ... yet take no more than this share of one core. */
+/** Fraction of one core that such rapid passes may use. */
 const busyShare = 1 / 5
-/** Changes are told; without one, what is this old will do. */
+/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 10_000
 
+/** Dependencies of `ReconcileLoop`. `intervalMs` is the normal time between passes. */
 export interface ReconcileInit {
   clock: Clock
   log: Log
   limits: Limits
   intervalMs: number
-  /** By disk, as far as the peers told. */
+  /** Returns the last reported used bytes, by disk ID. */
   usedBytes: () => Promise<ReadonlyMap<number, number>>
   storeStates: () => Promise<ReadonlyMap<number, string>>
-  /** What this peer puts right about itself after a change: links, disks that were removed. */
+  /** Runs the local maintenance that follows a change; see `LocalMaintenance`. */
   local: () => Promise<void>
 }
 
+/** Owns the reconciler's timer, its cached plan, and its liveness and absence tracking. */
 export class ReconcileLoop {
   readonly #cluster: ClusterPort
   readonly #init: ReconcileInit
@@ -47,14 +50,14 @@ export class ReconcileLoop {
   #isRunning = false
   #isStopped = false
   #lastMs = Number.NEGATIVE_INFINITY
-  /** The shortest time to the next look. */
+  /** Minimum time between the start of the last pass and the next. */
   #pauseMs: number
   #cancel: () => void = () => undefined
-  /** What was looked at last, when nothing followed from it: the same again is not planned anew. */
+  /** Summary of the last input that produced no commands. The same input is not planned again. */
   #settled = ''
   #isChanged = true
-  /** When it was looked last at how full the disks are; not before this peer leads. */
-  #fillsMs: number | undefined
+  /** When disk usage was last checked; undefined while this peer is not the leader. */
+  #fillCheckMs: number | undefined
 
   constructor(cluster: ClusterPort, init: ReconcileInit) {
     this.#cluster = cluster
@@ -62,7 +65,7 @@ export class ReconcileLoop {
     this.#pauseMs = init.intervalMs
   }
 
-  /** Something changed: look as soon as the interval allows. */
+  /** Signals a change, and schedules a pass as soon as the interval allows. */
   wake(): void {
     this.#isChanged = true
     const sinceMs = this.#init.clock.monotonicMs() - this.#lastMs
@@ -77,37 +80,37 @@ export class ReconcileLoop {
   #schedule(ms: number): void {
     this.#cancel()
     if (this.#isStopped) return
-    this.#cancel = this.#init.clock.after(ms, () => void this.#look())
+    this.#cancel = this.#init.clock.after(ms, () => void this.#runPass())
   }
 
-  async #look(): Promise<void> {
+  async #runPass(): Promise<void> {
     if (this.#isRunning) return
     this.#isRunning = true
     this.#lastMs = this.#init.clock.monotonicMs()
     this.#pauseMs = this.#init.intervalMs
-    let isAtRest = true
+    let isIdle = true
     try {
       const isChanged = this.#isChanged
       this.#isChanged = false
-      isAtRest = await this.#reconcile()
+      isIdle = await this.#reconcile()
       if (isChanged) await this.#init.local()
     } catch (thrown) {
-      // Expected while there is no leader or no data process; the next look tries again.
+      // This is expected while there is no leader or no data process. The next pass retries.
       this.#isChanged = true
-      this.#init.log.debug({ err: thrown }, 'could not reconcile')
+      this.#init.log.debug({ err: thrown }, 'reconciliation pass failed')
     } finally {
       this.#isRunning = false
-      this.#schedule(this.#pauseMs * (isAtRest && !this.#isChanged ? restFactor : 1))
+      this.#schedule(this.#pauseMs * (isIdle && !this.#isChanged ? idleFactor : 1))
     }
   }
 
-  /** Whether nothing follows from the passing of time alone. */
+  /** Runs the leader's part of a pass. Returns true if nothing depends on the passage of time. */
   async #reconcile(): Promise<boolean> {
     const state = await this.#cluster.state(stateAgeMsMax)
     if (!state.is_leader) {
       this.#planner.forget()
       this.#absences.forget()
-      this.#fillsMs = undefined
+      this.#fillCheckMs = undefined
       return true
     }
     const status = await this.#cluster.data.request('status.get', {})
@@ -117,51 +120,61 @@ export class ReconcileLoop {
     const live = sessions.map(one => `${one.peer}:${one.isLive}`)
     const { backoffMsMax } = this.#init.limits
     const withoutRoom = disksInJoinBackoff(state, nowMs, backoffMsMax)
-    const held = flapBackoffs(state, nowMs, backoffMsMax).length + withoutRoom.size
-    const left = await this.#storesBeingLeft(state)
-    const seen = [state.index, ...live, countOverdueDisks(state, absences), held, ...left].join(' ')
-    const isTimeForFills = this.#isTimeForFills()
-    if (seen === this.#settled && !isTimeForFills)
-      return held + left.length === 0 && isNobodyMissed(state, status)
+    const backoffs = flapBackoffs(state, nowMs, backoffMsMax).length + withoutRoom.size
+    const leaving = await this.#leavingStoreStates(state)
+    const summary = [
+      state.index,
+      ...live,
+      countOverdueDisks(state, absences),
+      backoffs,
+      ...leaving,
+    ].join(' ')
+    const isFillCheckDue = this.#isFillCheckDue()
+    if (summary === this.#settled && !isFillCheckDue)
+      return backoffs + leaving.length === 0 && isAllUp(state, status)
     const storeStates = await this.#init.storeStates()
     const batch = await this.#batch(state, presentDisks(state, sessions, storeStates), withoutRoom)
-    const usedBytes = isTimeForFills ? await this.#init.usedBytes() : null
+    const usedBytes = isFillCheckDue ? await this.#init.usedBytes() : null
     const commands = decide(
       { state, sessions, batch, nowMs, absences, usedBytes, storeStates },
       this.#init.limits,
     )
-    // Nobody decides that a store opens: as long as one is closed that counts as in, it is looked again.
-    const awaitsStore = closedInVain(state, storeStates)
-    this.#settled = commands.length === 0 && !awaitsStore ? seen : ''
+    // A store opens without any change of the cluster state, so keep polling while one that should
+    // be serving is closed.
+    const awaitsStore = hasClosedStore(state, storeStates)
+    this.#settled = commands.length === 0 && !awaitsStore ? summary : ''
     if (await this.#proposeAll(commands)) this.#pauseMs = this.#busyPauseMs()
     return false
   }
 
-  /** That one of these stalls, or is back, changes nothing in the cluster state: only its peer says it. */
-  async #storesBeingLeft(state: ClusterState): Promise<(string | undefined)[]> {
-    const left = state.disks.filter(disk => isDrainingOrOut(disk.state))
-    if (left.length === 0) return []
+  /**
+   * Returns the store states of draining and `out` disks. A stall or a recovery of such a disk does
+   * not show in the cluster state; only its peer reports it.
+   */
+  async #leavingStoreStates(state: ClusterState): Promise<(string | undefined)[]> {
+    const leaving = state.disks.filter(disk => isDrainingOrOut(disk.state))
+    if (leaving.length === 0) return []
     const states = await this.#init.storeStates()
-    return left.map(disk => states.get(disk.id))
+    return leaving.map(disk => states.get(disk.id))
   }
 
   /**
-   * Whether one step leads to the next. WHAT IS REFUSED WAITS FOR THE INTERVAL, whatever was taken
-   * beside it.
+   * Proposes the commands in order, and returns whether the next pass may follow quickly. After any
+   * rejection it waits the full interval, even if other commands were accepted.
    */
   async #proposeAll(commands: readonly Command[]): Promise<boolean> {
-    let isTaken = true
-    let isOnTheWay = commands.length > 0
+    let isAccepted = true
+    let isProgressing = commands.length > 0
     for (const command of commands) {
-      // An event tells of the command before it: of one that was refused there is nothing to tell.
-      if (command.type === 'record_event' && !isTaken) continue
-      isTaken = await this.#propose(command)
-      isOnTheWay &&= isTaken
+      // An event describes the preceding command, so it is dropped if that was rejected.
+      if (command.type === 'record_event' && !isAccepted) continue
+      isAccepted = await this.#propose(command)
+      isProgressing &&= isAccepted
     }
-    return isOnTheWay
+    return isProgressing
   }
 
-  /** Whether it changed anything. */
+  /** Returns whether the command changed anything. */
   async #propose(command: Command): Promise<boolean> {
     try {
       const { results = [] } = await this.#cluster.propose(command)
@@ -170,7 +183,7 @@ export class ReconcileLoop {
       return refused === 0 || refused < results.length
     } catch (thrown) {
       if (!(thrown instanceof ShoalError)) throw thrown
-      this.#init.log.info({ command: command.type, why: thrown.message }, 'was not accepted')
+      this.#init.log.info({ command: command.type, why: thrown.message }, 'proposal rejected')
       return false
     }
   }
@@ -181,11 +194,11 @@ export class ReconcileLoop {
     return Math.min(intervalMs, Math.max(intervalMs / busyFactor, tookMs / busyShare))
   }
 
-  #isTimeForFills(): boolean {
+  #isFillCheckDue(): boolean {
     const nowMs = this.#init.clock.monotonicMs()
-    this.#fillsMs ??= nowMs
-    if (nowMs - this.#fillsMs < fillIntervalMs) return false
-    this.#fillsMs = nowMs
+    this.#fillCheckMs ??= nowMs
+    if (nowMs - this.#fillCheckMs < fillIntervalMs) return false
+    this.#fillCheckMs = nowMs
     return true
   }
 
@@ -196,13 +209,13 @@ export class ReconcileLoop {
   ): Promise<Batch | null> {
     const planned = await this.#planner.plan(state)
     if ('plan' in planned) return batchOf(state, planned.plan, there, withoutRoom)
-    // `shoal status` shows it to people, with what to do.
-    this.#init.log.warn({ why: planned.fault.message }, 'nothing can be placed')
+    // `shoal status` shows this to the operator, with advice.
+    this.#init.log.warn({ why: planned.fault.message }, 'placement planning failed')
     return null
   }
 }
 
-function closedInVain(state: ClusterState, storeStates: ReadonlyMap<number, string>): boolean {
+function hasClosedStore(state: ClusterState, storeStates: ReadonlyMap<number, string>): boolean {
   const seen = {
     isPeerUnreachable: () => false,
     storeState: (disk: number) => storeStates.get(disk),
@@ -212,7 +225,7 @@ function closedInVain(state: ClusterState, storeStates: ReadonlyMap<number, stri
   return state.disks.some(({ id, state }) => state !== 'out' && closed.has(id) && !away.has(id))
 }
 
-function isNobodyMissed(state: ClusterState, { sessions }: DataStatus): boolean {
+function isAllUp(state: ClusterState, { sessions }: DataStatus): boolean {
   const out = new Set(state.peers.filter(peer => peer.state === 'out').map(peer => peer.id))
   const isUp = state.peers_down.length === 0 && state.disks_down.length === 0
   return isUp && (sessions ?? []).every(one => one.state === 'live' || out.has(one.peer))

@@ -1,12 +1,13 @@
-// A policy whose cluster has grown gets more placement groups, so that every disk goes on having about
-// as many as it should. They are empty: nothing moves, and volumes that are there keep to theirs.
+// Adds PGs to a policy as the cluster grows, to keep the number of PGs per disk near its target. No
+// data moves: the new PGs are empty, and existing volumes keep their PG count. `decide` calls this
+// when there is nothing else to do.
 import { allowedPgCount, isFullyPlaced } from '../../cluster/policies/pg-count.ts'
 import type { Command } from '../../data/command.ts'
 import type { ClusterState, PolicyRecord } from '../../data/state.ts'
 
 /**
- * One policy at a time, when all of it is in place and in sync. A COUNT NEVER SHRINKS, so that a disk that
- * comes and goes makes no more than one step.
+ * Returns the commands that grow at most one policy, which must be fully placed and in sync. PG
+ * counts never shrink, so a disk that comes and goes causes at most one step.
  */
 export function planGrowth(state: ClusterState): Command[] {
   for (const policy of state.policies) {
@@ -24,7 +25,7 @@ function grow({ id, name, pg_count }: PolicyRecord, wanted: number): Command[] {
       type: 'record_event',
       severity: 'info',
       code: 'groups_grown',
-      message: `policy ${name} has ${wanted} placement groups instead of ${pg_count}: more disks`,
+      message: `policy ${name} grew from ${pg_count} to ${wanted} placement groups because disks were added`,
       subject: `policy ${name}`,
     },
   ]

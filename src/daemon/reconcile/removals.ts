@@ -1,4 +1,6 @@
-// Disks and peers that are out are forgotten once nothing rests on them.
+// Completes the removal of disks and peers that are `out`. It first evicts their replicas from the
+// in-sync sets, and deletes their records once nothing depends on them. `decide` calls it in each
+// pass.
 import type { Command, PgRef } from '../../data/command.ts'
 import {
   type ClusterState,
@@ -8,7 +10,10 @@ import {
 } from '../../data/state.ts'
 import type { TableLimits } from './tables.ts'
 
-/** A disk whose peer is there is let go by that peer, which also marks it as free. */
+/**
+ * Returns the commands that delete unused `out` disks and peers. A disk whose peer is up is
+ * skipped: that peer releases it and also marks it as free.
+ */
 export function planRemovals(state: ClusterState, presentDisks: ReadonlySet<number>): Command[] {
   const abandoned = unusedDisks(state).filter(disk => !presentDisks.has(disk.id))
   if (abandoned.length > 0) return abandoned.map(disk => ({ type: 'remove_disk', disk: disk.id }))
@@ -19,41 +24,45 @@ export function planRemovals(state: ClusterState, presentDisks: ReadonlySet<numb
     .map(peer => ({ type: 'remove_peer', peer: peer.id }))
 }
 
-/** Disks, by what is known of their peers and stores. */
+/** Three nested sets of disk IDs, from the strictest notion of availability to the weakest. */
 export interface DiskAvailability {
-  /** Their stores serve. */
+  /** The store is serving. */
   present: ReadonlySet<number>
-  /** They serve, or are being opened. */
-  staying: ReadonlySet<number>
-  /** Their peers are there, whatever their stores do. */
-  left: ReadonlySet<number>
+  /** The store is serving or opening. */
+  presentOrOpening: ReadonlySet<number>
+  /** The peer is up, whatever the state of the store. */
+  peerUp: ReadonlySet<number>
 }
 
 /**
- * Members on disks that went out for good stop counting, as far as another copy in sync is there: of
- * copies that are all away, each may be the one that comes back. After a restore from disks, those that
- * are still missing may have newer data than who is there. So do those that lost writes, and were kept while
- * nobody else was there.
+ * Returns the commands that evict replicas on absent `out` disks, and replicas that lost writes and
+ * were kept only as the last of their PG.
+ *
+ * A replica is evicted only if another in-sync replica is available, because any of several absent
+ * ones may be the one that returns. Disks that are still missing after a restore are not evicted,
+ * because they may have newer data than the others.
  */
 export function planEvictions(
   state: ClusterState,
-  { present, staying, left }: DiskAvailability,
+  { present, presentOrOpening, peerUp }: DiskAvailability,
   { rowsMax }: TableLimits,
 ): Command[] {
   const isAwaited = (disk: number) => state.missing?.includes(disk) === true
   const gone = state.disks.filter(
-    ({ id, state }) => state === 'out' && !staying.has(id) && !isAwaited(id),
+    ({ id, state }) => state === 'out' && !presentOrOpening.has(id) && !isAwaited(id),
   )
   const isGone = new Set(gone.map(disk => disk.id))
   const leaves = (pg: PgRecord, disk: number) => isGone.has(disk) || needsFullRebuild(pg, disk)
   const only = new Map<number, [PgRef, number][]>()
   for (const { id: policy, pgs } of state.policies) {
     for (const pg of pgs) {
-      const whole = pg.in_sync.filter(id => !needsFullRebuild(pg, id))
-      const isServed = whole.some(id => present.has(id))
-      // Who was taken out by a person is not waited for: a closed store may wait for just that one.
+      const intact = pg.in_sync.filter(id => !needsFullRebuild(pg, id))
+      const isServed = intact.some(id => present.has(id))
+      // Do not wait for a disk that the operator removed. A closed store may itself be waiting for
+      // that disk's eviction.
       const mayLeave = (id: number) =>
-        isServed || (!state.given_up.includes(id) && whole.some(one => one !== id && left.has(one)))
+        isServed ||
+        (!state.given_up.includes(id) && intact.some(one => one !== id && peerUp.has(one)))
       const disk = pg.in_sync.find(id => leaves(pg, id) && mayLeave(id))
       if (disk === undefined) continue
       const rows = only.get(disk) ?? []
@@ -66,6 +75,10 @@ export function planEvictions(
   })
 }
 
+/**
+ * Returns the disks that are permanently `out` and are no longer a member of any PG. Disks that
+ * were given up after an absence are excluded, because they may return.
+ */
 export function unusedDisks(state: ClusterState): DiskRecord[] {
   const used = new Set(state.policies.flatMap(policy => policy.pgs.flatMap(pg => pg.members)))
   return state.disks

@@ -1,5 +1,6 @@
-// Tables of placement groups follow the topology in small steps: who has no place gets one, who is
-// to leave does so once its successor is in sync.
+// Moves the PG tables toward the planned placement in small steps. A new member is added first, and
+// the member that it replaces is dropped once the new one is in sync. `ReconcileLoop` computes the
+// batch, and `decide` turns it into commands.
 import {
   algorithmVersion,
   retainedDisks,
@@ -16,16 +17,21 @@ import {
   type StepLimits,
 } from '../../placement/index.ts'
 
+/** Limits on the size of a proposal. */
 export interface TableLimits {
-  /** Rows that one command changes. */
+  /** Maximum number of PG rows that one command changes. */
   rowsMax: number
 }
 
+/** The limits used in production. */
 export const tableLimits: TableLimits = { rowsMax: 4096 }
 
 type SetPgTable = Extract<Command, { type: 'set_pg_table' }>
 
-/** The next steps on the way to a plan, as many at once as people allow. */
+/**
+ * Computes the next steps toward `plan`, within the operator's concurrency limits. `there` holds
+ * the IDs of the available disks, and `withoutRoom` those in join backoff.
+ */
 export function batchOf(
   state: ClusterState,
   plan: Plan,
@@ -39,13 +45,14 @@ export function batchOf(
   })
 }
 
+/** Converts the cluster's movement settings into placement's step limits. */
 export function stepsOf(state: ClusterState): StepLimits {
   const { paused, per_disk, per_peer, total } = state.movement
   const limits = { perDisk: per_disk, perPeer: per_peer, total, isPaused: paused }
   return { ...limits, ...retainedDisks(state) }
 }
 
-/** One command per policy; they do not disturb one another. */
+/** Returns one command for each policy that the batch changes. The commands are independent. */
 export function planTableChanges(
   state: ClusterState,
   { changes }: Batch,
@@ -66,7 +73,10 @@ export function planTableChanges(
   })
 }
 
-/** In order of index, as the cluster state takes them; what is too much comes with the next look. */
+/**
+ * Returns up to `rowsMax` changed rows of `policy`, sorted by index as the state machine requires.
+ * The next pass handles the rest.
+ */
 export function rowsOf(
   policy: PolicyRecord,
   changes: readonly RowChange[],
@@ -84,8 +94,8 @@ export function rowsOf(
 }
 
 /**
- * The state as it will be when these are committed, so that joins need not wait for the next look.
- * A guess: what else happens meanwhile makes the joins stale, and they are planned anew.
+ * Predicts the state after `commands`, so that joins can be proposed in the same pass. If the
+ * prediction is wrong, those joins are rejected as stale and planned again.
  */
 export function afterTables(state: ClusterState, commands: readonly SetPgTable[]): ClusterState {
   if (commands.length === 0) return state

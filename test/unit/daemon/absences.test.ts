@@ -10,7 +10,7 @@ import { addDisk, addPeer, makePg, makePolicy, threePeers } from '../../helpers/
 const absences = suite('absences')
 const minute = 60_000
 
-/** Four peers, so that there is a place for what is given up. */
+/** Returns a cluster of four peers, so that a lost replica can be rebuilt. */
 function four(change: (state: ClusterState) => void = () => undefined): ClusterState {
   const state = threePeers()
   addDisk(state, addPeer(state, 'p4'))
@@ -23,7 +23,7 @@ function goneSince(state: ClusterState, peer: number, sinceMs: number): void {
   state.peers_down.push({ peer, since_ms: sinceMs })
 }
 
-absences('the data of a peer is made anew once it was gone for long enough', () => {
+absences("a peer's disks are given up after rebuild_after_ms", () => {
   const state = four(one => goneSince(one, 3, one.time_ms))
   const after = (ms: number) => planAbsences(state, absenceTimes(state, state.time_ms + ms))
   assert.equal(after(10 * minute - 1), [])
@@ -31,11 +31,11 @@ absences('the data of a peer is made anew once it was gone for long enough', () 
   state.settings.rebuild_after_ms = minute
   assert.equal(after(minute), [{ type: 'give_up_disks', disks: [3] }])
   state.peers[2]!.maintenance_until_ms = state.time_ms + 20 * minute
-  assert.equal(after(15 * minute), [], 'it was announced')
-  assert.equal(after(21 * minute).length, 1, 'and is overdue')
+  assert.equal(after(15 * minute), [], 'the peer is in maintenance')
+  assert.equal(after(21 * minute).length, 1, 'the maintenance window has ended')
 })
 
-absences('a disk alone is given up like a peer', () => {
+absences('a single down disk is given up in the same way', () => {
   const state = four(one => {
     one.disks[2]!.state = 'down'
     one.disks_down.push({ disk: 3, since_ms: one.time_ms })
@@ -46,7 +46,7 @@ absences('a disk alone is given up like a peer', () => {
   ])
 })
 
-absences('what has still to come back after a restore is given up by people alone', () => {
+absences('a disk that is missing after a restore is never given up automatically', () => {
   const state = four(one => {
     goneSince(one, 3, 0)
     one.missing = [3]
@@ -54,7 +54,7 @@ absences('what has still to come back after a restore is given up by people alon
   assert.equal(planAbsences(state, absenceTimes(state, state.time_ms)), [])
 })
 
-absences('who went only now takes the place of nobody', () => {
+absences('a peer that has just gone down is not a rebuild target', () => {
   const state = four(one => {
     goneSince(one, 3, one.time_ms)
     goneSince(one, 4, one.time_ms + 10 * minute)
@@ -62,13 +62,13 @@ absences('who went only now takes the place of nobody', () => {
   assert.equal(planAbsences(state, absenceTimes(state, state.time_ms + 11 * minute)), [])
 })
 
-absences('where nothing else could hold the data, nothing is given up', () => {
+absences('nothing is given up if no other disk could hold the data', () => {
   const state = threePeers()
   goneSince(state, 3, 0)
   assert.equal(planAbsences(state, absenceTimes(state, state.time_ms)), [])
 })
 
-absences('a disk that was to come back to a group, and is dead, is not waited for there', () => {
+absences('a dead disk that was rejoining a complete PG is given up', () => {
   const state = four(one => {
     one.disks[2]!.state = 'down'
     one.disks_down.push({ disk: 3, since_ms: 0 })
@@ -79,7 +79,7 @@ absences('a disk that was to come back to a group, and is dead, is not waited fo
   assert.equal(found, [{ type: 'give_up_disks', disks: [3] }])
 })
 
-absences('a place is one that the policy may use', () => {
+absences('only disks that the policy may use are rebuild targets', () => {
   const found = (change: (state: ClusterState) => void) => {
     const state = four(one => goneSince(one, 3, 0))
     change(state)
@@ -102,7 +102,7 @@ absences('a place is one that the policy may use', () => {
   assert.is(found(labelled), false)
 })
 
-absences('of two that are gone at once, one copy is made anew where there is one place', () => {
+absences('two lost disks are given up if one replica can be rebuilt', () => {
   const state = four(one => {
     goneSince(one, 2, 0)
     goneSince(one, 3, 0)
@@ -112,7 +112,7 @@ absences('of two that are gone at once, one copy is made anew where there is one
   ])
 })
 
-absences('a policy that lacks places keeps no other from being made whole', () => {
+absences('a policy without rebuild targets does not block the rebuild of another', () => {
   const state = four(one => {
     goneSince(one, 3, 0)
     one.policies.push({ ...makePolicy(2, 'wide', 4), pgs: [makePg(0, [1, 2, 3, 4])] })
@@ -120,10 +120,10 @@ absences('a policy that lacks places keeps no other from being made whole', () =
   const found = () => planAbsences(state, absenceTimes(state, state.time_ms))
   assert.equal(found(), [{ type: 'give_up_disks', disks: [3] }])
   state.policies.shift()
-  assert.equal(found(), [], 'it alone has nothing of it')
+  assert.equal(found(), [], 'the remaining policy would not benefit')
 })
 
-absences('a host that is worked on may come up before its disks do', () => {
+absences('a down disk is not given up while its peer is in maintenance', () => {
   const state = four(one => {
     one.disks[2]!.state = 'down'
     one.disks_down.push({ disk: 3, since_ms: 0 })
@@ -133,7 +133,7 @@ absences('a host that is worked on may come up before its disks do', () => {
   assert.is(planAbsences(state, absenceTimes(state, state.time_ms + minute)).length, 1)
 })
 
-absences('what was given up is taken back when it returns', () => {
+absences('a disk that was given up is taken back when it returns', () => {
   const state = four(one => {
     one.disks[2]!.state = 'out'
     one.given_up = [3]
@@ -145,7 +145,7 @@ absences('what was given up is taken back when it returns', () => {
   assert.equal(planAbsences(state, absenceTimes(state, state.time_ms)), [])
 })
 
-absences('a peer that stopped in order is up when it says so, not when its session lives', () => {
+absences('a live session does not mark a cleanly stopped peer as up', () => {
   const state = four(one => goneSince(one, 3, 0))
   const sessions = [{ peer: 3, isLive: true }]
   assert.is(planPeerStates(state, sessions).length, 2)
@@ -153,7 +153,7 @@ absences('a peer that stopped in order is up when it says so, not when its sessi
   assert.equal(planPeerStates(state, sessions), [])
 })
 
-absences('a joiner that went away joins no more', () => {
+absences('the join of an absent disk is cancelled', () => {
   const state = four(one => {
     one.policies[0]!.pgs[1]!.joining = { disk: 3, join_at: 7 }
   })
@@ -164,11 +164,17 @@ absences('a joiner that went away joins no more', () => {
   ])
 })
 
-/** Someone leads and looks every minute, with this wall clock. */
-function given(state: ClusterState, wallMs: (minutes: number) => number): number | undefined {
-  const watch = new AbsenceTracker()
+/**
+ * Runs one pass per minute with this wall clock, and returns the minute at which a disk is given
+ * up.
+ */
+function minutesUntilGivenUp(
+  state: ClusterState,
+  wallMs: (minutes: number) => number,
+): number | undefined {
+  const tracker = new AbsenceTracker()
   for (let minutes = 0; minutes < 60; minutes++) {
-    const times = watch.update(state, minutes * minute, wallMs(minutes))
+    const times = tracker.update(state, minutes * minute, wallMs(minutes))
     if (planAbsences(state, times).length > 0) return minutes
   }
   return undefined
@@ -186,30 +192,38 @@ for (const what of ['peer', 'disk'] as const) {
   const realMs = threePeers().time_ms
   const wall = (minutes: number) => realMs + minutes * minute
 
-  absences(`a ${what} is given up after its time, wherever the clocks are`, () => {
-    assert.is(given(gone(realMs), wall), 10)
+  absences(`a ${what} is given up on time regardless of wall clocks`, () => {
+    assert.is(minutesUntilGivenUp(gone(realMs), wall), 10)
     const hours = 60 * minute
-    assert.is(given(gone(realMs + 8 * hours), wall), 10, 'whoever led was 8 hours ahead')
-    assert.is(given(gone(realMs - 8 * hours), wall), 10, 'or this one is, or has just begun')
+    assert.is(
+      minutesUntilGivenUp(gone(realMs + 8 * hours), wall),
+      10,
+      'the previous leader was 8 hours ahead',
+    )
+    assert.is(
+      minutesUntilGivenUp(gone(realMs - 8 * hours), wall),
+      10,
+      'this leader is ahead, or new',
+    )
     const forward = (minutes: number) => wall(minutes) + (minutes < 3 ? 0 : 8 * hours)
-    assert.is(given(gone(realMs), forward), 10, 'the clock jumps ahead')
+    assert.is(minutesUntilGivenUp(gone(realMs), forward), 10, 'the clock jumps ahead')
     const back = (minutes: number) => wall(minutes) - (minutes < 3 ? 0 : 8 * hours)
-    assert.is(given(gone(realMs), back), 10, 'and back')
+    assert.is(minutesUntilGivenUp(gone(realMs), back), 10, 'the clock jumps back')
   })
 }
 
-absences('every absence, and every time of leading, is counted from its beginning', () => {
-  const watch = new AbsenceTracker()
+absences('the duration restarts with each absence and each leadership', () => {
+  const tracker = new AbsenceTracker()
   const state = four(one => goneSince(one, 3, 1))
-  const away = (at: number) => watch.update(state, at * minute, 0).ofPeer(3) / minute
+  const away = (at: number) => tracker.update(state, at * minute, 0).ofPeer(3) / minute
   assert.equal([away(0), away(9)], [0, 9])
   state.peers_down = []
   assert.is(away(10), 0)
   state.peers_down = [{ peer: 3, since_ms: 2 }]
   assert.equal([away(11), away(12)], [0, 1])
   state.peers_down = [{ peer: 3, since_ms: 3 }]
-  assert.is(away(13), 0, 'it was back in between')
-  watch.forget()
+  assert.is(away(13), 0, 'the peer returned between two passes')
+  tracker.forget()
   assert.equal([away(20), away(24)], [0, 4])
 })
 

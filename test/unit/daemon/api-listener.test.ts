@@ -25,7 +25,7 @@ listener.after(() => rmSync(dir, { recursive: true }))
 
 listener('a socket that a killed daemon left behind is replaced', async () => {
   const path = join(dir, 'stale')
-  // Its name outlives it, as after kill -9: the second name of a socket is not removed on close.
+  // Closing removes only the original name, so the hard link remains like a socket after kill -9.
   const server = createServer().listen(`${path}.first`)
   await new Promise(resolve => server.once('listening', resolve))
   linkSync(`${path}.first`, path)
@@ -37,11 +37,11 @@ listener('a socket that a killed daemon left behind is replaced', async () => {
   await app.close()
 })
 
-listener('only a group that was named may use the socket, besides its owner', async () => {
+listener('only the owner and the configured group can use the socket', async () => {
   const own = process.getgid!()
   const named = execFileSync('id', ['-gn'], { encoding: 'utf8' }).trim()
   assert.is(await findGroup(named), own)
-  assert.is(await findGroup('nobody-has-this-group'), undefined)
+  assert.is(await findGroup('shoal-no-such-group'), undefined)
   const path = join(dir, 'access')
   for (const [group, mode] of [
     [undefined, 0o600],
@@ -54,20 +54,20 @@ listener('only a group that was named may use the socket, besides its owner', as
   }
 })
 
-listener('anything else at its path is left alone', async () => {
+listener('any other file at the socket path is left alone', async () => {
   const file = join(dir, 'precious')
   writeFileSync(file, 'bytes')
   const link = join(dir, 'link')
   symlinkSync(file, link)
   for (const path of [file, link, dir]) {
     const error = await failure(listen(Fastify(), path, 0), 'conflict')
-    assert.match(error.message, 'is no socket')
+    assert.match(error.message, 'is not a socket')
     assert.match(error.next ?? '', 'api.socket')
   }
   assert.is(readFileSync(file, 'utf8'), 'bytes')
 })
 
-listener('a directory that cannot be made is named, with its setting', async () => {
+listener('an unusable directory yields an error that names the path and the setting', async () => {
   writeFileSync(join(dir, 'file'), '')
   for (const path of ['/proc/shoal/api.sock', join(dir, 'file', 'api.sock')]) {
     const error = await failure(listen(Fastify(), path, 0), 'usage')

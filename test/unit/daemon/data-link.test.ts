@@ -15,8 +15,8 @@ const dir = mkdtempSync(join(tmpdir(), 'shoal-link-'))
 const log = createLog('error')
 let sockets = 0
 
-/** Stands for the operating system: "starts" a pretend data process in this one. */
-class PretendRunner implements DataRunner {
+/** Replaces process management by running a fake data process inside the test process. */
+class FakeRunner implements DataRunner {
   starts = 0
   signals: string[] = []
   data: PretendData | undefined
@@ -54,19 +54,19 @@ class PretendRunner implements DataRunner {
   }
 }
 
-/** Signs of life follow each other at once. */
-const hurriedClock: Clock = {
+/** Shortens the heartbeat interval to 1 ms. */
+const fastHeartbeatClock: Clock = {
   ...systemClock,
   after: (ms, call) => systemClock.after(ms === 5_000 ? 1 : ms, call),
 }
 
 function make(clock = systemClock) {
   const socketPath = join(dir, `${sockets++}.sock`)
-  const runner = new PretendRunner(socketPath)
+  const runner = new FakeRunner(socketPath)
   const seen: string[] = []
   const warnings: unknown[] = []
-  const warn = (...said: unknown[]) => warnings.push(said.at(-1))
-  const made = new DataLink({
+  const warn = (...args: unknown[]) => warnings.push(args.at(-1))
+  const dataLink = new DataLink({
     socketPath,
     configPath: '/unused',
     process: runner,
@@ -77,97 +77,95 @@ function make(clock = systemClock) {
     onDisconnect: () => seen.push('disconnect'),
     onStart: () => undefined,
   })
-  return { link: made, runner, seen, warnings, socketPath }
+  return { link: dataLink, runner, seen, warnings, socketPath }
 }
 
-const connected = (made: DataLink) => poll(10_000, 5, () => (made.isConnected ? true : undefined))
+const connected = (dataLink: DataLink) =>
+  poll(10_000, 5, () => (dataLink.isConnected ? true : undefined))
 
-link('starts a data process when there is none, and one only', async () => {
-  const { link: made, runner, warnings } = make()
-  await failure(made.request('disk.list', {}), 'unavailable')
-  made.start()
-  assert.ok(await connected(made))
+link('starts exactly one data process if none is running', async () => {
+  const { link: dataLink, runner, warnings } = make()
+  await failure(dataLink.request('disk.list', {}), 'unavailable')
+  dataLink.start()
+  assert.ok(await connected(dataLink))
   assert.is(runner.starts, 1)
-  assert.equal(await made.request('disk.list', {}), [])
-  await made.stop(5_000)
+  assert.equal(await dataLink.request('disk.list', {}), [])
+  await dataLink.stop(5_000)
   assert.equal(runner.signals, [])
-  assert.equal(warnings, [], 'an orderly end is nothing to warn of')
+  assert.equal(warnings, [], 'a clean shutdown logs no warning')
 })
 
-link('what a data process said before it ended is told to those who ask meanwhile', async () => {
-  const { link: made, runner } = make()
-  made.start()
-  assert.ok(await connected(made))
+link('requests fail with the last log line of a data process that exited', async () => {
+  const { link: dataLink, runner } = make()
+  dataLink.start()
+  assert.ok(await connected(dataLink))
   runner.start = () => undefined
   await runner.die()
-  await poll(10_000, 5, () => (made.isConnected ? undefined : true))
+  await poll(10_000, 5, () => (dataLink.isConnected ? undefined : true))
   const why = await poll(10_000, 5, async () => {
-    const error = await failure(made.request('disk.list', {}), 'unavailable')
-    return error.why === 'it is being started' ? undefined : error.why
+    const error = await failure(dataLink.request('disk.list', {}), 'unavailable')
+    return error.why === 'it is starting' ? undefined : error.why
   })
-  assert.is(why, 'it ended; the last line of its log: no room for it')
-  await made.stop(1_000)
+  assert.is(why, 'it exited; the last line of its log is: no room for it')
+  await dataLink.stop(1_000)
 })
 
-link('attaches to one that serves already', async () => {
-  const { link: made, runner } = make()
+link('connects to a data process that is already running', async () => {
+  const { link: dataLink, runner } = make()
   runner.start()
-  made.start()
-  assert.ok(await connected(made))
+  dataLink.start()
+  assert.ok(await connected(dataLink))
   assert.is(runner.starts, 1)
-  await made.stop(5_000)
+  await dataLink.stop(5_000)
 })
 
-link(
-  'the data process hears from control for as long as that lives, also when it idles',
-  async () => {
-    const { link: made, runner } = make(hurriedClock)
-    made.start()
-    await connected(made)
-    const { data } = runner
-    const greetings = () => data!.calls.filter(call => call.method === 'hello').length
-    assert.ok(await poll(10_000, 5, () => greetings() > 4 || undefined))
-    await made.stop(5_000)
-  },
-)
+link('sends heartbeats while it is idle', async () => {
+  const { link: dataLink, runner } = make(fastHeartbeatClock)
+  dataLink.start()
+  await connected(dataLink)
+  const { data } = runner
+  const heartbeats = () => data!.calls.filter(call => call.method === 'hello').length
+  assert.ok(await poll(10_000, 5, () => heartbeats() > 4 || undefined))
+  await dataLink.stop(5_000)
+})
 
-link('starts it again at once when it dies', async () => {
-  const { link: made, runner, seen } = make()
-  made.start()
-  await connected(made)
+link('restarts the data process immediately when it dies', async () => {
+  const { link: dataLink, runner, seen } = make()
+  dataLink.start()
+  await connected(dataLink)
   await runner.die()
   await poll(10_000, 5, () =>
     seen.filter(one => one === 'connect').length === 2 ? true : undefined,
   )
   assert.equal(seen, ['connect', 'disconnect', 'connect'])
   assert.is(runner.starts, 2)
-  await made.stop(5_000)
+  await dataLink.stop(5_000)
 })
 
-link('starts it again at once each time that it had served for a while', async () => {
+link('restarts it immediately after every healthy run', async () => {
   let leapMs = 0
   const clock = { ...systemClock, monotonicMs: () => systemClock.monotonicMs() + leapMs }
-  const { link: made, runner } = make(clock)
-  made.start()
-  for (let life = 1; life <= 12; life++) {
-    assert.ok(await connected(made), `life ${life}`)
+  const { link: dataLink, runner } = make(clock)
+  dataLink.start()
+  for (let run = 1; run <= 12; run++) {
+    assert.ok(await connected(dataLink), `run ${run}`)
     leapMs += 2_000
     await runner.die()
-    await poll(10_000, 1, () => (made.isConnected ? undefined : true))
+    await poll(10_000, 1, () => (dataLink.isConnected ? undefined : true))
   }
-  await made.stop(5_000)
+  await dataLink.stop(5_000)
 })
 
-link('a data process that does not end is killed', async () => {
-  const { link: made, runner } = make()
-  made.start()
-  await connected(made)
+link('kills a data process that does not exit', async () => {
+  const { link: dataLink, runner } = make()
+  dataLink.start()
+  await connected(dataLink)
   runner.data!.overrides.set('shutdown', () => null)
-  await made.stop(50)
+  await dataLink.stop(50)
   assert.equal(runner.signals, ['SIGKILL'])
 })
 
-link('waits longer each time it fails at once, and not at all after it served', () => {
+link('the backoff doubles after short runs and resets after a healthy one', () => {
   const backoff = new Backoff({ firstMs: 100, maxMs: 1_000, healthyMs: 10_000 })
   const waits = [0, 1, 2, 3, 4, 5, 6].map(() => backoff.ended(5))
   assert.equal(waits, [0, 100, 200, 400, 800, 1_000, 1_000])

@@ -14,7 +14,7 @@ import type { Command } from '../../../src/data/command.ts'
 import { addDisk, threePeers } from '../../helpers/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/stepped-clock.ts'
 
-const list = suite('list of disks')
+const list = suite('disk list')
 let dir: string
 list.before.each(() => {
   dir = mkdtempSync(join(tmpdir(), 'shoal-list-'))
@@ -25,7 +25,9 @@ const quiet = createLog('error')
 const path = () => join(dir, 'disks.json')
 const kept = () => readdirSync(dir).filter(name => name.startsWith('disks.json.damaged'))
 
-/** The third of three peers; it has the disks 3 and 4, and its data process has none of them open. */
+/**
+ * Sets up the third of three peers. It owns disks 3 and 4, and its data process has neither open.
+ */
 function thirdPeer() {
   const clock = new SteppedClock()
   const state = threePeers()
@@ -45,12 +47,12 @@ function thirdPeer() {
     request: async (method: string, params: { command: Command }) => answers[method]!(params),
   }
   const cluster = new ClusterPort(data as unknown as DataPort, { clock, random: seededRandom(1) })
-  const mender = new DiskListRepair({ dir, cluster, clock, log: quiet })
+  const repair = new DiskListRepair({ dir, cluster, clock, log: quiet })
   const codes = () => proposed.map(one => (one.type === 'record_event' ? one.code : one.type))
-  return { run: () => mender.run(3), codes }
+  return { run: () => repair.run(3), codes }
 }
 
-const damages = [
+const corruptContents = [
   '',
   '\0\0\0\0',
   '{"version":1,"dis',
@@ -61,10 +63,10 @@ const damages = [
   '{"version":1,"disks":[{"disk_id":3,"path":"/a","size":5}]}',
 ]
 
-list('one that is damaged is kept, and made anew from what the cluster knows', async () => {
-  for (const [at, damage] of damages.entries()) {
-    writeFileSync(path(), damage)
-    assert.is(diskListFindings(dir)[0]?.health, 'error', damage)
+list('a corrupt list is preserved and rebuilt from the cluster state', async () => {
+  for (const [at, contents] of corruptContents.entries()) {
+    writeFileSync(path(), contents)
+    assert.is(diskListFindings(dir)[0]?.health, 'error', contents)
     const { run, codes } = thirdPeer()
     await run()
     assert.equal(codes(), ['disk_list_unread', 'disk_list_made_anew'])
@@ -76,28 +78,28 @@ list('one that is damaged is kept, and made anew from what the cluster knows', a
       ],
     })
     assert.is(kept().length, 1, `round ${at}`)
-    assert.is(readFileSync(join(dir, kept()[0]!), 'utf8'), damage)
+    assert.is(readFileSync(join(dir, kept()[0]!), 'utf8'), contents)
     rmSync(join(dir, kept()[0]!))
     await run()
-    assert.is(codes().length, 2, 'it is said once')
+    assert.is(codes().length, 2, 'the fault is reported once')
   }
 })
 
-list('while it cannot be made anew nobody counts on the disks', async () => {
+list('the disks are marked down while the list cannot be rebuilt', async () => {
   writeFileSync(path(), 'x')
-  const inTheWay = `${path()}.made`
-  mkdirSync(inTheWay)
+  const obstacle = `${path()}.made`
+  mkdirSync(obstacle)
   const { run, codes } = thirdPeer()
   const why = () => run().then(String, (error: NodeJS.ErrnoException) => error.code)
   assert.equal([await why(), await why()], ['EISDIR', 'EISDIR'])
   assert.equal(codes(), ['disk_list_unread', 'set_disk', 'set_disk'])
   assert.equal([kept(), readFileSync(path(), 'utf8')], [[], 'x'])
-  rmSync(inTheWay, { recursive: true })
+  rmSync(obstacle, { recursive: true })
   await run()
   assert.is(codes().at(-1), 'disk_list_made_anew')
 })
 
-list('one of a newer version is left alone, and nobody counts on its disks', async () => {
+list('a list of a newer version is left alone, and its disks are marked down', async () => {
   const newer = '{"version":2,"stores":[]}'
   writeFileSync(path(), newer)
   const { run, codes } = thirdPeer()
@@ -108,10 +110,10 @@ list('one of a newer version is left alone, and nobody counts on its disks', asy
   assert.equal(kept(), [])
   const [finding] = diskListFindings(dir)
   assert.match(finding!.message, `${path()}: it was written by a newer version`)
-  assert.match(finding!.next, 'install that version')
+  assert.match(finding!.next, 'reinstall that version')
 })
 
-list('one that is sound, or not there, is no matter', async () => {
+list('a valid or absent list causes no action', async () => {
   const { run, codes } = thirdPeer()
   await run()
   writeFileSync(path(), '{"version":1,"disks":[{"disk_id":3,"path":"/dev/sdb"}]}')
@@ -120,22 +122,22 @@ list('one that is sound, or not there, is no matter', async () => {
   assert.equal(codes(), [])
 })
 
-list('where scrubs are by a newer version is put aside, and said once', () => {
-  const said: string[] = []
-  const log = { warn: (_: object, text: string) => said.push(text) } as unknown as Log
+list('scrub progress of a newer version is renamed, with one warning', () => {
+  const warnings: string[] = []
+  const log = { warn: (_: object, text: string) => warnings.push(text) } as unknown as Log
   const scrubs = join(dir, 'scrubs.json')
   preserveNewerScrubFile(dir, log)
   for (const text of ['{"version":1,"disks":[]}', 'x']) {
     writeFileSync(scrubs, text)
     preserveNewerScrubFile(dir, log)
-    assert.is(readFileSync(scrubs, 'utf8'), text, 'the data process knows what to do with it')
+    assert.is(readFileSync(scrubs, 'utf8'), text, 'the file is left to the data process')
   }
   writeFileSync(scrubs, '{"version":2,"pools":[]}')
   preserveNewerScrubFile(dir, log)
   preserveNewerScrubFile(dir, log)
   assert.equal(readdirSync(dir), ['scrubs.json.v2'])
   assert.is(readFileSync(`${scrubs}.v2`, 'utf8'), '{"version":2,"pools":[]}')
-  assert.is(said.length, 1)
+  assert.is(warnings.length, 1)
 })
 
 list.run()

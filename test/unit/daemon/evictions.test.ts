@@ -1,4 +1,4 @@
-// Members that leave an in-sync set because their disks went out, or are worth nothing.
+// Tests the eviction of replicas whose disk is out or whose store lost writes.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { SessionView } from '../../../src/daemon/reconcile/liveness.ts'
@@ -14,7 +14,7 @@ import {
 
 const evictions = suite('evictions')
 
-evictions('a dead disk that is out is evicted where another copy in sync is there', () => {
+evictions('a dead out disk is evicted only where another in-sync replica is available', () => {
   const state = settled(one => {
     addDisk(one, addPeer(one, 'p4'))
     one.disks[2]!.state = 'out'
@@ -37,7 +37,7 @@ evictions('a dead disk that is out is evicted where another copy in sync is ther
   assert.not(found.some(one => one.type === 'pg_remove'))
 })
 
-evictions('nobody is evicted for a copy whose store is closed', () => {
+evictions('a replica whose store is closed does not justify an eviction', () => {
   const state = settled()
   state.disks[2]!.state = 'out'
   state.given_up = [3]
@@ -49,13 +49,13 @@ evictions('nobody is evicted for a copy whose store is closed', () => {
   assert.ok(evicted(new Map()))
   for (const closed of ['failed', 'opening']) assert.not(evicted(new Map([[1, closed]])), closed)
   state.given_up = []
-  assert.ok(evicted(new Map([[1, 'failed']])), 'a person took it out')
+  assert.ok(evicted(new Map([[1, 'failed']])), 'the operator removed the disk')
 })
 
-evictions('who lost writes, and was kept alone, leaves when another copy is back', () => {
-  const worthless = { disk: 1, out_at: 0, full: true }
+evictions('a last replica that lost writes is evicted once another replica returns', () => {
+  const lostWrites = { disk: 1, out_at: 0, full: true }
   const state = settled()
-  for (const pg of state.policies[0]!.pgs) Object.assign(pg, { in_sync: [1, 2], out: [worthless] })
+  for (const pg of state.policies[0]!.pgs) Object.assign(pg, { in_sync: [1, 2], out: [lostWrites] })
   const removed = (sessions: SessionView[]) =>
     decide({ state, sessions }, limits).filter(one => one.type === 'pg_remove')
   assert.equal(removed(allLive)[0]!.target, { disk: 1 })
@@ -63,11 +63,11 @@ evictions('who lost writes, and was kept alone, leaves when another copy is back
   assert.equal(removed(allLive.map(one => ({ ...one, isLive: one.peer !== 2 }))), [])
 })
 
-for (const standing of ['out', 'draining'] as const) {
-  evictions(`who has still to come back after a restore stays in sync, though ${standing}`, () => {
+for (const diskState of ['out', 'draining'] as const) {
+  evictions(`a disk missing after a restore stays in sync although it is ${diskState}`, () => {
     const state = settled(one => {
       addDisk(one, addPeer(one, 'p4'))
-      one.disks[2]!.state = standing
+      one.disks[2]!.state = diskState
       one.peers[2]!.state = 'down'
       one.missing = [3]
     })
@@ -83,19 +83,22 @@ for (const standing of ['out', 'draining'] as const) {
   })
 }
 
-evictions('a disk that is out is not evicted while its store opens', () => {
+evictions('an out disk is not evicted while its store is opening', () => {
   const state = settled()
   state.disks[0]!.state = 'out'
   for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
   const storeStates = new Map([[1, 'opening']])
   const evicted = (sessions: SessionView[]) =>
     decide({ state, sessions, storeStates }, limits).some(one => one.type === 'pg_remove')
-  assert.not(evicted(allLive), 'it serves on in a moment')
+  assert.not(evicted(allLive), 'it will serve again shortly')
   state.peers[1]!.state = 'down'
-  assert.not(evicted(allLive.map(one => ({ ...one, isLive: one.peer !== 2 }))), 'it is the last')
+  assert.not(
+    evicted(allLive.map(one => ({ ...one, isLive: one.peer !== 2 }))),
+    'it holds the last replica',
+  )
 })
 
-evictions('of two closed stores that wait for each other the one taken out leaves', () => {
+evictions('of two closed stores that wait for each other, the out one is evicted', () => {
   const state = settled()
   state.disks[1]!.state = 'out'
   for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
@@ -104,7 +107,7 @@ evictions('of two closed stores that wait for each other the one taken out leave
   assert.equal(found.find(one => one.type === 'pg_remove')?.target, { disk: 2 })
 })
 
-evictions('a broken disk that a person took out leaves, though its peer is there', () => {
+evictions('a failed disk that the operator removed is evicted although its peer is up', () => {
   const state = settled()
   state.disks[0]!.state = 'out'
   for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
@@ -112,7 +115,7 @@ evictions('a broken disk that a person took out leaves, though its peer is there
   const found = decide({ state, sessions: allLive, storeStates }, limits)
   assert.ok(
     found.some(one => one.type === 'pg_remove'),
-    'disk 2 waits for just that one',
+    'disk 2 is waiting for this eviction',
   )
 })
 

@@ -16,7 +16,7 @@ import { addDisk, addPeer, emptyState, makePg, makePolicy } from '../../helpers/
 const fills = suite('fill factors')
 const size = 2 ** 31
 
-/** Six peers with a disk each, a table that placement is content with. */
+/** Returns six peers with one disk each, and a PG table that matches the plan. */
 function settled(): ClusterState {
   const state = emptyState()
   for (let n = 1; n <= 6; n++) addDisk(state, addPeer(state, `p${n}`))
@@ -49,9 +49,9 @@ function correct(state: ClusterState, parts: number[]): number[] {
   return state.disks.map(disk => disk.fill_factor)
 }
 
-fills('a disk fuller than the others gets less, step by step, and comes to rest', () => {
+fills('the share of a fuller disk shrinks in steps and converges', () => {
   const state = settled()
-  // Groups of the first disk hold half as much again as the others.
+  // The PGs on the first disk hold 50 % more data than the others.
   const heavy = (disk: number) => (disk === 1 ? 1.5 : 1)
   const share = () => state.policies[0]!.pgs.filter(pg => pg.members.includes(1)).length
   const before = share()
@@ -84,7 +84,7 @@ fills('nothing is corrected before a disk gets full, while data moves, or within
   assert.equal(correct(state, [0.9, 0.2, 0.2, 0.2, 0.2, 0.2])[1], 1024)
 })
 
-fills('disks of which nothing is known keep their share', () => {
+fills('disks without reported usage keep their fill factor', () => {
   const state = settled()
   const known = new Map([
     [1, 0.9 * size],
@@ -99,7 +99,7 @@ fills('disks of which nothing is known keep their share', () => {
   assert.ok(command.factors[0]![1] < 1024 && command.factors[1]![1] > 1024)
 })
 
-fills('it comes after everything else, and only when it is time', () => {
+fills('a correction is proposed only when it is due and nothing else is pending', () => {
   const state = settled()
   const sessions = state.peers.map(({ id }) => ({ peer: id, isLive: true }))
   const limits = { joinsMax: 8, backoffMsMax: 0, rowsMax: 100 }
@@ -108,7 +108,7 @@ fills('it comes after everything else, and only when it is time', () => {
   const batch = () =>
     nextBatch(tablesWithTargets(state, plan(planInput(state))), topologyOf(state), stepsOf(state))
   const absences = absenceTimes(state, nowMs)
-  const knowledge = {
+  const input = {
     state,
     sessions,
     batch: batch(),
@@ -117,13 +117,13 @@ fills('it comes after everything else, and only when it is time', () => {
     absences,
     storeStates: new Map<number, string>(),
   }
-  assert.equal(decide({ ...knowledge, usedBytes: null }, limits), [])
+  assert.equal(decide({ ...input, usedBytes: null }, limits), [])
   assert.equal(
-    decide(knowledge, limits).map(one => one.type),
+    decide(input, limits).map(one => one.type),
     ['set_fill_factors'],
   )
   state.disks[5]!.state = 'draining'
-  const types = decide({ ...knowledge, batch: batch() }, limits)
+  const types = decide({ ...input, batch: batch() }, limits)
   assert.not(types.some(one => one.type === 'set_fill_factors'))
 })
 

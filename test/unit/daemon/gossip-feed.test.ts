@@ -34,14 +34,14 @@ function makeFeed(used: { bytes: number; scrub?: LocalDisk['scrub'] }) {
     publishDigest: digest => digests.push(digest),
   }
   const log = createLog('error')
-  const made = new GossipFeed({ gossip, cluster, peer, clock, log, digestMs: 5_000 })
-  peer.onChange(() => made.wake())
+  const gossipFeed = new GossipFeed({ gossip, cluster, peer, clock, log, digestMs: 5_000 })
+  peer.onChange(() => gossipFeed.wake())
   const hello = { protocol: 1, version: '0.1.0', pid: 1, started_at_ms: 1, cluster_id: 'x' }
-  return { clock, state, cluster, peer, digests, views, made, hello }
+  return { clock, state, cluster, peer, digests, views, gossipFeed, hello }
 }
 
-feed('a peer that is no member says nothing; then it tells how it is, every interval', async () => {
-  const { clock, peer, digests, views, made, hello } = makeFeed({ bytes: 10 })
+feed('publishes nothing before joining, and a digest per interval afterwards', async () => {
+  const { clock, peer, digests, views, gossipFeed, hello } = makeFeed({ bytes: 10 })
   peer.connected({ ...hello, peer_id: null })
   await clock.pass(6_000)
   assert.equal(views[0], null)
@@ -54,14 +54,14 @@ feed('a peer that is no member says nothing; then it tells how it is, every inte
   ])
   await clock.pass(12_500)
   assert.is(digests.length, 3)
-  made.stop()
+  gossipFeed.stop()
   await clock.pass(10_000)
   assert.is(digests.length, 3)
 })
 
-feed('a change is told soon, many at once are one, and little is none', async () => {
+feed('publishes changes promptly, coalesces bursts, and ignores small changes', async () => {
   const used = { bytes: 0 }
-  const { clock, state, cluster, peer, digests, made, hello } = makeFeed(used)
+  const { clock, state, cluster, peer, digests, gossipFeed, hello } = makeFeed(used)
   peer.connected({ ...hello, peer_id: 1 })
   await clock.pass(1_500)
   assert.is(digests.length, 1)
@@ -73,22 +73,22 @@ feed('a change is told soon, many at once are one, and little is none', async ()
   cluster.invalidate()
   peer.changed()
   await clock.pass(1_200)
-  assert.is(digests.length, 1, 'the leader announces an epoch, not everyone')
+  assert.is(digests.length, 1, 'only the leader announces a map epoch')
   used.bytes = 2 ** 30
   cluster.invalidate()
   for (let change = 0; change < 10; change++) peer.changed()
   await clock.pass(1_200)
   assert.is(digests.length, 2)
   assert.is(digests[1]!.map_epoch, 2)
-  made.stop()
+  gossipFeed.stop()
 })
 
-feed('a scrub is told when it begins, by hundredths, and when it is over', async () => {
+feed('publishes the start of a scrub, each percent of progress, and its end', async () => {
   const used: { bytes: number; scrub?: LocalDisk['scrub'] } = { bytes: 10 }
-  const { clock, peer, digests, made, hello } = makeFeed(used)
+  const { clock, peer, digests, gossipFeed, hello } = makeFeed(used)
   peer.connected({ ...hello, peer_id: 1 })
   await clock.pass(1_500)
-  const told = async (done: number | null) => {
+  const published = async (done: number | null) => {
     const rest = { order: 4, total: 1_000, bad_blocks: 0, eta_s: 3 }
     used.scrub = done === null ? null : { done, ...rest }
     const before = digests.length
@@ -97,15 +97,15 @@ feed('a scrub is told when it begins, by hundredths, and when it is over', async
     return digests.length === before ? null : digests.at(-1)!.scrubs
   }
   const line = { disk: 1, order: 4, total: 1_000, eta_s: 3 }
-  assert.equal(await told(5), [{ ...line, done: 5 }])
-  assert.is(await told(9), null)
-  assert.equal(await told(10), [{ ...line, done: 10 }])
-  assert.equal(await told(null), [])
-  made.stop()
+  assert.equal(await published(5), [{ ...line, done: 5 }])
+  assert.is(await published(9), null)
+  assert.equal(await published(10), [{ ...line, done: 10 }])
+  assert.equal(await published(null), [])
+  gossipFeed.stop()
 })
 
-feed('what a removed peer told last is forgotten with it', async () => {
-  const { clock, state, cluster, peer, digests, made, hello } = makeFeed({ bytes: 10 })
+feed('drops the digest of a removed peer', async () => {
+  const { clock, state, cluster, peer, digests, gossipFeed, hello } = makeFeed({ bytes: 10 })
   peer.connected({ ...hello, peer_id: 1 })
   await clock.pass(1_500)
   for (const from of [2, 3])
@@ -115,10 +115,10 @@ feed('what a removed peer told last is forgotten with it', async () => {
   peer.changed()
   await clock.pass(1_200)
   assert.equal([...peer.remoteUsedBytes()], [[3, 10]])
-  made.stop()
+  gossipFeed.stop()
 })
 
-feed('members are all but those that were taken out; who is none has no view', () => {
+feed('the gossip view excludes out peers, and is null for a non-member', () => {
   const state = threePeers()
   state.peers[0]!.addresses.push({ role: 'gossip', address: '10.0.0.1:7441' })
   state.peers[1]!.state = 'out'

@@ -14,17 +14,17 @@ import type { Devices } from '../../../src/ublk/devices.ts'
 import { threePeers } from '../../helpers/cluster-fixture.ts'
 import { SteppedClock } from '../../helpers/stepped-clock.ts'
 
-const upkeep = suite('local upkeep')
+const maintenance = suite('local maintenance')
 
-/** The third of three peers, on a host with these addresses. */
+/** Sets up the third of three peers, on a host with these addresses. */
 function thirdPeer(flags: Record<string, string>, hosts: string[]) {
   const clock = new SteppedClock()
   const state = threePeers()
-  const told: string[][] = []
+  const registered: string[][] = []
   const propose = (command: Command) => {
-    if (command.type !== 'update_peer') throw new Error(`it proposes ${command.type}`)
+    if (command.type !== 'update_peer') throw new Error(`unexpected proposal ${command.type}`)
     state.peers[2]!.addresses = command.addresses as Address[]
-    told.push(command.addresses!.map(one => one.address))
+    registered.push(command.addresses!.map(one => one.address))
     return { outcome: { applied: {} } }
   }
   const data = {
@@ -35,7 +35,7 @@ function thirdPeer(flags: Record<string, string>, hosts: string[]) {
   peer.joined(3)
   const config = loadConfig({ flags })
   const addresses = () => addressesOf(config, hosts)
-  const made = new LocalMaintenance({
+  const local = new LocalMaintenance({
     cluster: new ClusterPort(data, { clock, random: seededRandom(1) }),
     devices: { syncLinks: async () => undefined } as unknown as Devices,
     peer,
@@ -43,30 +43,33 @@ function thirdPeer(flags: Record<string, string>, hosts: string[]) {
     addresses,
     diskList: { run: async () => undefined },
   })
-  return { clock, told, made, addresses }
+  return { clock, registered, local, addresses }
 }
 
-upkeep('a peer that starts before its network tells no address until it has one', async () => {
-  const hosts: string[] = []
-  const { made, told } = thirdPeer({}, hosts)
-  await made.run()
-  assert.equal(told, [])
-  hosts.push('10.0.0.33')
-  await made.run()
-  await made.run()
-  assert.equal(told, [['10.0.0.33:7440', '10.0.0.33:7441']])
-  hosts.pop()
-  await made.run()
-  assert.is(told.length, 1)
+maintenance(
+  'a peer that starts before its network registers no address until it has one',
+  async () => {
+    const hosts: string[] = []
+    const { local, registered } = thirdPeer({}, hosts)
+    await local.run()
+    assert.equal(registered, [])
+    hosts.push('10.0.0.33')
+    await local.run()
+    await local.run()
+    assert.equal(registered, [['10.0.0.33:7440', '10.0.0.33:7441']])
+    hosts.pop()
+    await local.run()
+    assert.is(registered.length, 1)
+  },
+)
+
+maintenance('a configured address is registered even if it is loopback', async () => {
+  const { local, registered } = thirdPeer({ 'net.listen': '127.0.0.1:7450' }, [])
+  await local.run()
+  assert.equal(registered, [['127.0.0.1:7450', '127.0.0.1:7451']])
 })
 
-upkeep('an address that the settings name is told, be it of the host alone', async () => {
-  const { made, told } = thirdPeer({ 'net.listen': '127.0.0.1:7450' }, [])
-  await made.run()
-  assert.equal(told, [['127.0.0.1:7450', '127.0.0.1:7451']])
-})
-
-upkeep('another address of the host is noticed, once', async () => {
+maintenance("a change of the host's address is reported once", async () => {
   const hosts = ['10.0.0.3']
   const { clock, addresses } = thirdPeer({}, hosts)
   let changes = 0
@@ -82,4 +85,4 @@ upkeep('another address of the host is noticed, once', async () => {
   assert.is(changes, 1)
 })
 
-upkeep.run()
+maintenance.run()

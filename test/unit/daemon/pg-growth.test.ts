@@ -16,9 +16,11 @@ import { absenceTimes } from '../../helpers/absence-times.ts'
 import { addDisk, addPeer, emptyState, makePg, makePolicy } from '../../helpers/cluster-fixture.ts'
 import { applyTopology } from '../../helpers/pretend-topology.ts'
 
-const growth = suite('growth of groups')
+const growth = suite('PG growth')
 
-/** Peers with a disk each, and a policy of 128 groups that are all in place: right for three. */
+/**
+ * Returns peers with one disk each and a fully placed policy of 128 PGs, which suits three disks.
+ */
 function cluster(peers: number): { state: ClusterState; policy: PolicyRecord } {
   const state = emptyState()
   for (let n = 1; n <= peers; n++) addDisk(state, addPeer(state, `p${n}`))
@@ -40,32 +42,32 @@ function place(state: ClusterState): void {
   })
 }
 
-/** What it asks for, as far as the counts go. */
-function asked(state: ClusterState): number[] {
+/** Returns the PG counts that `planGrowth` proposes. */
+function proposedCounts(state: ClusterState): number[] {
   return planGrowth(state).flatMap(one => (one.type === 'grow_policy' ? [one.pg_count] : []))
 }
 
-growth('twice as many as soon as they are due, with an event; then there is peace', () => {
+growth('doubles the PG count once when it is due, and records an event', () => {
   assert.equal(planGrowth(cluster(3).state), [])
   const { state, policy } = cluster(4)
   const [command, event] = planGrowth(state)
   assert.equal(command, { type: 'grow_policy', policy: 1, expected: 128, pg_count: 256 })
   assert.ok(event?.type === 'record_event')
-  assert.match(event.message, 'policy default has 256 placement groups instead of 128')
+  assert.match(event.message, 'policy default grew from 128 to 256 placement groups')
   const membersOf = () => policy.pgs.slice(0, 128).map(pg => [...pg.members].sort())
   const before = membersOf()
   applyTopology(state, command!)
-  assert.equal(planGrowth(state), [], 'the new groups have no place yet')
+  assert.equal(planGrowth(state), [], 'the new PGs are not placed yet')
   place(state)
   assert.equal(planGrowth(state), [])
   assert.equal(membersOf(), before, 'nothing moves')
 })
 
-growth('many disks at once are one step', () => {
-  assert.equal(asked(cluster(40).state), [2048])
+growth('grows in a single step when many disks are added', () => {
+  assert.equal(proposedCounts(cluster(40).state), [2048])
 })
 
-growth('never fewer, and no step back and forth when disks come and go', () => {
+growth('never shrinks or oscillates when disks come and go', () => {
   const { state } = cluster(4)
   applyTopology(state, planGrowth(state)[0]!)
   place(state)
@@ -75,17 +77,17 @@ growth('never fewer, and no step back and forth when disks come and go', () => {
   }
 })
 
-growth('a count that somebody gave is kept', () => {
+growth('keeps a count that the operator set', () => {
   const { state, policy } = cluster(4)
   policy.follows_disks = false
   assert.equal(planGrowth(state), [])
 })
 
-growth('only disks that the policy may use count, and those that are away do', () => {
+growth('counts only eligible disks, including those that are down', () => {
   const of = (change: (state: ClusterState) => void) => {
     const { state } = cluster(4)
     change(state)
-    return asked(state)
+    return proposedCounts(state)
   }
   assert.equal(
     of(state => {
@@ -93,16 +95,16 @@ growth('only disks that the policy may use count, and those that are away do', (
     }),
     [256],
   )
-  for (const standing of ['draining', 'out'] as const) {
+  for (const leavingState of ['draining', 'out'] as const) {
     assert.equal(
       of(state => {
-        state.disks[3]!.state = standing
+        state.disks[3]!.state = leavingState
       }),
       [],
     )
     assert.equal(
       of(state => {
-        state.peers[3]!.state = standing
+        state.peers[3]!.state = leavingState
       }),
       [],
     )
@@ -128,44 +130,41 @@ growth('only disks that the policy may use count, and those that are away do', (
   )
 })
 
-growth('it waits for what is not in place, of that policy alone', () => {
+growth('waits until the policy itself is fully placed, but not for other policies', () => {
   const { state, policy } = cluster(4)
   policy.pgs[5]!.in_sync = policy.pgs[5]!.members.slice(1)
   assert.equal(planGrowth(state), [])
   place(state)
-  // No disk will ever do for this one.
+  // No disk is eligible for this policy.
   state.policies.push({ ...makePolicy(2, 'cold'), class: 'hdd', follows_disks: true })
-  assert.equal(asked(state), [256])
+  assert.equal(proposedCounts(state), [256])
 })
 
-growth('not beyond what the cluster state may hold', () => {
+growth("respects the cluster's limit on PGs", () => {
   const { state } = cluster(4)
   const other = { ...makePolicy(2, 'other'), pgs: [] }
   state.policies.push({ ...other, pg_count: pgsTotalMax - 383 })
   assert.equal(planGrowth(state), [])
   state.policies[1]!.pg_count--
-  assert.equal(asked(state), [256])
+  assert.equal(proposedCounts(state), [256])
 })
 
-growth(
-  'where not all that are due have a place, there are fewer, and room for further policies',
-  () => {
-    const { state, policy } = cluster(40)
-    const other = { ...makePolicy(2, 'other'), pgs: [] }
-    state.policies.push({ ...other, pg_count: pgsTotalMax - 2048 })
-    assert.equal(asked(state), [1024])
-    policy.pg_count = 1024
-    assert.is(allowedPgCount(state, policy, 0), 512, 'a new one')
-  },
-)
+growth('grows less near the limit, to leave room for further policies', () => {
+  const { state, policy } = cluster(40)
+  const other = { ...makePolicy(2, 'other'), pgs: [] }
+  state.policies.push({ ...other, pg_count: pgsTotalMax - 2048 })
+  assert.equal(proposedCounts(state), [1024])
+  policy.pg_count = 1024
+  assert.is(allowedPgCount(state, policy, 0), 512, 'a new policy')
+})
 
-growth('the bound is that of the cluster state', () => {
+growth('the limit matches that of the Rust state machine', () => {
   const limits = new URL('../../../native/crates/meta/src/state/limits.rs', import.meta.url)
   const [, shift] = /PGS_TOTAL_MAX: usize = 1 << (\d+);/.exec(readFileSync(limits, 'utf8')) ?? []
   assert.is(pgsTotalMax, 2 ** Number(shift))
 })
 
-growth('it comes after everything else that is to be done', () => {
+growth('growth is proposed only when nothing else is pending', () => {
   const { state } = cluster(4)
   const sessions = state.peers.map(({ id }) => ({ peer: id, isLive: true }))
   const limits = { joinsMax: 8, rowsMax: 100, backoffMsMax: 0 }
@@ -174,7 +173,7 @@ growth('it comes after everything else that is to be done', () => {
     const batch = nextBatch(now, topologyOf(state), stepsOf(state))
     const nowMs = state.time_ms
     const absences = absenceTimes(state, nowMs)
-    const knowledge = {
+    const input = {
       state,
       sessions,
       batch,
@@ -183,7 +182,7 @@ growth('it comes after everything else that is to be done', () => {
       absences,
       storeStates: new Map<number, string>(),
     }
-    return decide(knowledge, limits).map(one => one.type)
+    return decide(input, limits).map(one => one.type)
   }
   assert.equal(types(), ['grow_policy', 'record_event'])
   addDisk(state, 4)

@@ -15,7 +15,7 @@ const loop = suite('reconcile loop')
 const groups = 64
 const perDisk = 4
 
-/** Three peers and their policy, whose groups are where they should be. */
+/** Returns three peers and a policy whose PG table matches the plan. */
 function placed(inSync: number[]) {
   const state = threePeers()
   const policy = state.policies[0]!
@@ -30,14 +30,14 @@ function placed(inSync: number[]) {
   return { state, policy }
 }
 
-/** A cluster whose third disk has nothing; what joins is in sync by the time of the next look. */
+/** Sets up a cluster whose third disk is empty. Each join completes before the next pass. */
 function lagging(accepts: boolean) {
   const clock = new SteppedClock(10)
   const { state, policy } = placed([1, 2])
   for (const pg of policy.pgs) pg.out = [{ disk: 3, out_at: 0, full: false }]
   const proposed: number[] = []
   const propose = (command: Command) => {
-    if (command.type !== 'pg_join') throw new Error(`it proposes ${command.type}`)
+    if (command.type !== 'pg_join') throw new Error(`unexpected proposal ${command.type}`)
     proposed.push(clock.nowMs())
     const result = accepts ? 'done' : 'refused'
     if (accepts) for (const { pg } of command.items) policy.pgs[pg.index]!.in_sync = [1, 2, 3]
@@ -50,7 +50,7 @@ function lagging(accepts: boolean) {
       return method === 'propose' ? propose(params.command) : { sessions: [] }
     },
   } as unknown as DataPort
-  const made = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
+  const reconciler = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
     clock,
     log: createLog('error'),
     limits: { joinsMax: groups, backoffMsMax: 0, rowsMax: groups },
@@ -59,28 +59,28 @@ function lagging(accepts: boolean) {
     storeStates: async () => new Map(),
     local: async () => undefined,
   })
-  return { clock, proposed, made }
+  return { clock, proposed, reconciler }
 }
 
-loop('while one step leads to the next it does not wait for the interval', async () => {
-  const { clock, proposed, made } = lagging(true)
-  made.wake()
+loop('passes follow each other quickly while they make progress', async () => {
+  const { clock, proposed, reconciler } = lagging(true)
+  reconciler.wake()
   await clock.pass(groups * 1_000)
-  made.stop()
+  reconciler.stop()
   assert.is(proposed.length, groups / perDisk)
   const tookMs = proposed.at(-1)! - proposed[0]!
   assert.ok(tookMs < (groups / perDisk) * 200, `${tookMs} ms`)
 })
 
-loop('what is refused is tried again at the interval, not faster', async () => {
-  const { clock, proposed, made } = lagging(false)
-  made.wake()
+loop('a rejected proposal is retried at the normal interval', async () => {
+  const { clock, proposed, reconciler } = lagging(false)
+  reconciler.wake()
   await clock.pass(10_000)
-  made.stop()
+  reconciler.stop()
   assert.ok(proposed.length >= 9 && proposed.length <= 10, `${proposed.length} proposals`)
 })
 
-/** More groups are due, and the cluster state refuses them or not: what is proposed in ten seconds. */
+/** Returns what is proposed in ten seconds when PG growth is due and is accepted or rejected. */
 async function growing(accepts: boolean): Promise<string[]> {
   const clock = new SteppedClock(10)
   const { state, policy } = placed([1, 2, 3])
@@ -100,7 +100,7 @@ async function growing(accepts: boolean): Promise<string[]> {
       return method === 'propose' ? propose(params.command) : { sessions: [] }
     },
   } as unknown as DataPort
-  const made = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
+  const reconciler = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
     clock,
     log: createLog('error'),
     limits: { joinsMax: groups, backoffMsMax: 0, rowsMax: groups },
@@ -109,33 +109,33 @@ async function growing(accepts: boolean): Promise<string[]> {
     storeStates: async () => new Map(),
     local: async () => undefined,
   })
-  made.wake()
+  reconciler.wake()
   await clock.pass(10_000)
-  made.stop()
+  reconciler.stop()
   return proposed
 }
 
-loop('an event is told of what was done, not of what was refused', async () => {
+loop('records an event only for an accepted command', async () => {
   assert.equal(await growing(true), ['grow_policy', 'record_event'])
   const refused = await growing(false)
   assert.not(refused.includes('record_event'))
   assert.ok(refused.length >= 9 && refused.length <= 10, `${refused.length} proposals`)
 })
 
-/** A leader of three; counts how often it looks. */
+/** Sets up the leader of three peers, and records the time of each pass. */
 function leading() {
   const clock = new SteppedClock(10)
   const { state } = placed([1, 2, 3])
   const sessions = [1, 2, 3].map(peer => ({ peer, state: 'live', left_ms: 900 }))
-  const looks: number[] = []
+  const passes: number[] = []
   const data = {
     request: async (method: string) => {
       if (method === 'state.get') return state
-      looks.push(clock.nowMs())
+      passes.push(clock.nowMs())
       return { sessions }
     },
   } as unknown as DataPort
-  const made = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
+  const reconciler = new ReconcileLoop(new ClusterPort(data, { clock, random: seededRandom(1) }), {
     clock,
     log: createLog('error'),
     limits: { joinsMax: 1, backoffMsMax: 0, rowsMax: 1 },
@@ -144,33 +144,30 @@ function leading() {
     storeStates: async () => new Map(),
     local: async () => undefined,
   })
-  return { clock, state, sessions, looks, made }
+  return { clock, state, sessions, passes, reconciler }
 }
 
-loop(
-  'a leader who misses nobody looks seldom; as long as somebody is away, every time',
-  async () => {
-    const { clock, state, sessions, looks, made } = leading()
-    const looksIn = async (ms: number) => {
-      const before = looks.length
-      await clock.pass(ms)
-      return looks.length - before
-    }
-    made.wake()
-    await clock.pass(3_000)
-    assert.is(await looksIn(30_000), 3)
-    state.peers_down = [{ peer: 3, since_ms: 1 }]
-    made.wake()
-    await clock.pass(1_500)
-    assert.is(await looksIn(10_000), 10, 'it may have to be given up')
-    state.peers_down = []
-    await clock.pass(3_000)
-    assert.is(await looksIn(30_000), 3)
-    sessions[2]!.state = 'lapsed'
-    made.wake()
-    assert.ok((await looksIn(2_500)) >= 2, 'whether it stays away')
-    made.stop()
-  },
-)
+loop('a leader polls rarely while all peers are up, and at every interval otherwise', async () => {
+  const { clock, state, sessions, passes, reconciler } = leading()
+  const passesIn = async (ms: number) => {
+    const before = passes.length
+    await clock.pass(ms)
+    return passes.length - before
+  }
+  reconciler.wake()
+  await clock.pass(3_000)
+  assert.is(await passesIn(30_000), 3)
+  state.peers_down = [{ peer: 3, since_ms: 1 }]
+  reconciler.wake()
+  await clock.pass(1_500)
+  assert.is(await passesIn(10_000), 10, 'the peer may become overdue')
+  state.peers_down = []
+  await clock.pass(3_000)
+  assert.is(await passesIn(30_000), 3)
+  sessions[2]!.state = 'lapsed'
+  reconciler.wake()
+  assert.ok((await passesIn(2_500)) >= 2, 'a lapse needs a second pass')
+  reconciler.stop()
+})
 
 loop.run()

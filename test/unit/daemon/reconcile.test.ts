@@ -25,7 +25,7 @@ reconcile('a policy without a table gets one, and then there is nothing to do', 
   assert.equal(decide({ state, sessions: allLive }, limits), [])
 })
 
-reconcile('who does not lead proposes nothing', () => {
+reconcile('a follower proposes nothing', () => {
   const state = settled(one => {
     one.is_leader = false
     one.policies[0]!.pgs[0]!.in_sync = [1]
@@ -33,34 +33,40 @@ reconcile('who does not lead proposes nothing', () => {
   assert.equal(decide({ state, sessions: allLive }, limits), [])
 })
 
-reconcile('a lapsed peer is marked down, and nothing else follows in the same look', () => {
-  const state = settled()
-  const sessions = allLive.map(one => ({ ...one, isLive: one.peer !== 3 }))
-  const commands = decide({ state, sessions }, limits)
-  assert.equal(
-    commands.map(command => command.type),
-    ['update_peer', 'record_event'],
-  )
-  state.peers[2]!.state = 'down'
-  assert.equal(decide({ state, sessions }, limits), [])
-  const back = decide({ state, sessions: allLive }, limits)[0]
-  assert.is(back?.type === 'update_peer' && back.state, 'in')
-})
+reconcile(
+  'a peer whose session lapsed is marked down, and nothing else happens in that pass',
+  () => {
+    const state = settled()
+    const sessions = allLive.map(one => ({ ...one, isLive: one.peer !== 3 }))
+    const commands = decide({ state, sessions }, limits)
+    assert.equal(
+      commands.map(command => command.type),
+      ['update_peer', 'record_event'],
+    )
+    state.peers[2]!.state = 'down'
+    assert.equal(decide({ state, sessions }, limits), [])
+    const back = decide({ state, sessions: allLive }, limits)[0]
+    assert.is(back?.type === 'update_peer' && back.state, 'in')
+  },
+)
 
-reconcile('nothing moves in a recovered cluster before its disks said what they hold', () => {
-  const state = settled(one => {
-    const [pg] = one.policies[0]!.pgs
-    pg!.in_sync = pg!.members.slice(0, 2)
-    one.unheard = [3]
-  })
-  assert.equal(decide({ state, sessions: allLive }, limits), [])
-  const away = allLive.map(one => ({ ...one, isLive: one.peer !== 3 }))
-  assert.is(decide({ state, sessions: away }, limits)[0]?.type, 'update_peer')
-  state.unheard = null
-  assert.is(decide({ state, sessions: allLive }, limits)[0]?.type, 'pg_join')
-})
+reconcile(
+  'nothing moves in a recovered cluster until its disks have reported their replicas',
+  () => {
+    const state = settled(one => {
+      const [pg] = one.policies[0]!.pgs
+      pg!.in_sync = pg!.members.slice(0, 2)
+      one.unheard = [3]
+    })
+    assert.equal(decide({ state, sessions: allLive }, limits), [])
+    const away = allLive.map(one => ({ ...one, isLive: one.peer !== 3 }))
+    assert.is(decide({ state, sessions: away }, limits)[0]?.type, 'update_peer')
+    state.unheard = null
+    assert.is(decide({ state, sessions: allLive }, limits)[0]?.type, 'pg_join')
+  },
+)
 
-reconcile('a peer that was taken out is not marked up again', () => {
+reconcile('an out peer is not marked up again', () => {
   const state = settled(one => {
     one.peers[2]!.state = 'out'
   })
@@ -68,7 +74,7 @@ reconcile('a peer that was taken out is not marked up again', () => {
   assert.not(commands.some(command => command.type === 'update_peer'))
 })
 
-reconcile('members out of sync join, the most endangered first, no more than allowed', () => {
+reconcile('out-of-sync members join, the most degraded PG first, within the limit', () => {
   const state = settled(one => {
     const [a, b, c] = one.policies[0]!.pgs
     a!.in_sync = a!.members.slice(0, 2)
@@ -88,7 +94,7 @@ reconcile('members out of sync join, the most endangered first, no more than all
   assert.is(join.items[0]!.expected, pg.epoch)
 })
 
-reconcile('joins that run count, and one member of a group joins at a time', () => {
+reconcile('running joins count against the limit, and a PG has one joiner at a time', () => {
   const state = settled(one => {
     for (const pg of one.policies[0]!.pgs) pg.in_sync = pg.members.slice(0, 1)
     const pg = one.policies[0]!.pgs[0]!
@@ -100,7 +106,7 @@ reconcile('joins that run count, and one member of a group joins at a time', () 
   assert.is(commands[0].items[0]!.pg.index, 1)
 })
 
-reconcile('a member whose peer is away does not join, nor without a source', () => {
+reconcile('a member does not join while its peer is down or no source is available', () => {
   const state = settled(one => {
     for (const pg of one.policies[0]!.pgs) pg.in_sync = [1, 2]
     one.peers[2]!.state = 'down'
@@ -114,7 +120,7 @@ reconcile('a member whose peer is away does not join, nor without a source', () 
   assert.equal(decide({ state, sessions: onlyThird }, limits), [])
 })
 
-reconcile('a disk that goes out is left step by step, and then unused', () => {
+reconcile('an out disk is emptied step by step and then removed', () => {
   const state = settled(one => {
     addDisk(one, addPeer(one, 'p4'))
     one.disks[2]!.state = 'out'
@@ -132,10 +138,10 @@ reconcile('a disk that goes out is left step by step, and then unused', () => {
         state.disks = state.disks.filter(disk => disk.id !== command.disk)
     }
     for (const pg of state.policies[0]!.pgs)
-      assert.ok(pg.in_sync.length >= 3, 'a copy was given up')
+      assert.ok(pg.in_sync.length >= 3, 'redundancy was reduced')
   }
   assert.equal([...seen].sort(), ['pg_join', 'set_pg_table'])
-  // Its own peer lets it go; were that away, the leader would.
+  // The disk's own peer releases it. The leader does so only if that peer is down.
   assert.equal(
     unusedDisks(state).map(disk => disk.id),
     [3],
@@ -146,7 +152,7 @@ reconcile('a disk that goes out is left step by step, and then unused', () => {
   for (const pg of state.policies[0]!.pgs) assert.equal([...pg.members].sort(), [1, 2, 4])
 })
 
-reconcile('with no successor a disk that is out is dropped, and the rest is kept', () => {
+reconcile('an out disk without a replacement is dropped, and the other members stay', () => {
   const state = settled(one => {
     one.disks[2]!.state = 'out'
   })
@@ -158,7 +164,7 @@ reconcile('with no successor a disk that is out is dropped, and the rest is kept
   )
 })
 
-reconcile('a peer that is out goes last, never while it votes or holds a volume', () => {
+reconcile('an out peer is removed, but not while it is a voter', () => {
   const state = settled(one => {
     addPeer(one, 'p4')
     one.peers[3]!.state = 'out'
@@ -168,17 +174,17 @@ reconcile('a peer that is out goes last, never while it votes or holds a volume'
   assert.equal(decide({ state, sessions: allLive }, limits), [])
 })
 
-reconcile('a peer is away only when it stays without a session', () => {
+reconcile('a peer counts as down only after consecutive passes without a session', () => {
   const sessions = new LivenessTracker()
   const seen = (state: 'live' | 'gone' | 'lapsed') =>
     sessions.update([{ peer: 2, state }])[0]!.isLive
-  const looks = ['lapsed', 'live', 'lapsed', 'lapsed', 'lapsed', 'live'] as const
-  assert.equal(looks.map(seen), [true, true, true, false, false, true])
-  assert.not(seen('gone'), 'whom the leader looked for and did not find is away at once')
+  const passes = ['lapsed', 'live', 'lapsed', 'lapsed', 'lapsed', 'live'] as const
+  assert.equal(passes.map(seen), [true, true, true, false, false, true])
+  assert.not(seen('gone'), 'a peer that is confirmed gone is down at once')
   assert.ok(seen('live'))
 })
 
-reconcile('who was down is not up because a new leader has not heard of it yet', () => {
+reconcile('a down peer stays down while a new leader has had no contact with it', () => {
   const state = settled(one => {
     one.peers[1]!.state = 'down'
   })
@@ -192,7 +198,7 @@ reconcile('who was down is not up because a new leader has not heard of it yet',
   assert.is(command?.type, 'update_peer')
 })
 
-reconcile('no more groups move at once than allowed', () => {
+reconcile('no more PGs move at once than the limit allows', () => {
   const state = settled(one => {
     addDisk(one, addPeer(one, 'p4'))
     one.disks[2]!.state = 'draining'
@@ -202,7 +208,7 @@ reconcile('no more groups move at once than allowed', () => {
   const [command, join] = decide({ state, sessions }, limits)
   assert.ok(command?.type === 'set_pg_table')
   assert.is(command.changes.length, 1)
-  // The same look begins the join, under the epoch that the new row makes.
+  // The same pass starts the join, under the epoch that the new row will have.
   assert.ok(join?.type === 'pg_join')
   assert.is(join.items[0]!.expected, 2)
   assert.is(join.items[0]!.disk, 4)
@@ -212,7 +218,7 @@ reconcile('no more groups move at once than allowed', () => {
   assert.not(next.some(one => one.type === 'set_pg_table'))
 })
 
-reconcile('paused, nothing begins to move, what lacks copies is helped, and what runs ends', () => {
+reconcile('a pause blocks new moves, but running moves finish and degraded PGs are rebuilt', () => {
   const state = settled(one => {
     addDisk(one, addPeer(one, 'p4'))
     one.disks[2]!.state = 'draining'
@@ -246,17 +252,17 @@ reconcile('paused, nothing begins to move, what lacks copies is helped, and what
   )
 })
 
-reconcile('a disk that drains with no other place for its data keeps it', () => {
+reconcile('a draining disk keeps data that no other disk can take', () => {
   const state = settled(one => {
     one.disks[2]!.state = 'draining'
   })
-  for (let look = 0; look < 4; look++)
+  for (let pass = 0; pass < 4; pass++)
     applyTables(state, decide({ state, sessions: allLive }, limits))
   for (const pg of state.policies[0]!.pgs) assert.equal([...pg.in_sync].sort(), [1, 2, 3])
   assert.equal(decide({ state, sessions: allLive }, limits), [])
 })
 
-reconcile('a peer that is down holds no other move up, and nothing is moved onto it', () => {
+reconcile('a down peer neither blocks other moves nor receives any', () => {
   const state = settled(one => {
     for (const name of ['p4', 'p5']) addDisk(one, addPeer(one, name))
     one.peers[3]!.state = 'down'
@@ -279,7 +285,7 @@ reconcile('a peer that is down holds no other move up, and nothing is moved onto
   }
 })
 
-reconcile('without a plan the rest goes on', () => {
+reconcile('joins are still proposed when placement planning has failed', () => {
   const state = settled(one => {
     const pg = one.policies[0]!.pgs[0]!
     pg.in_sync = pg.members.slice(0, 2)
@@ -302,7 +308,7 @@ reconcile('without a plan the rest goes on', () => {
   )
 })
 
-reconcile('no member joins a group that has as many as a head writes to', () => {
+reconcile('no member joins a PG that already has the maximum number of write targets', () => {
   const state = settled(one => {
     for (let n = 4; n <= 9; n++) addDisk(one, addPeer(one, `p${n}`))
     const pg = one.policies[0]!.pgs[0]!
@@ -310,7 +316,7 @@ reconcile('no member joins a group that has as many as a head writes to', () => 
     pg.in_sync = [1, 2, 3, 4, 5, 6, 7, 8]
   })
   const sessions = state.peers.map(({ id }) => ({ peer: id, isLive: true }))
-  const known = {
+  const input = {
     state,
     sessions,
     batch: null,
@@ -319,10 +325,10 @@ reconcile('no member joins a group that has as many as a head writes to', () => 
     usedBytes: null,
     storeStates: new Map(),
   }
-  assert.equal(decideFrom(known, limits), [])
+  assert.equal(decideFrom(input, limits), [])
 })
 
-reconcile('joins are bounded by disk and by peer', () => {
+reconcile('joins are limited per disk and per peer', () => {
   const state = settled(one => {
     for (const pg of one.policies[0]!.pgs) pg.in_sync = pg.in_sync.filter(disk => disk !== 3)
   })
@@ -339,7 +345,7 @@ reconcile('joins are bounded by disk and by peer', () => {
   assert.is(items(), 1)
 })
 
-reconcile('eight members that only catch up count as one that is filled', () => {
+reconcile('eight resyncs count as one rebuild', () => {
   const joining = (out: { out_at: number; full: boolean }, epoch = 9) => {
     const state = settled(one => {
       const policy = one.policies[0]!
@@ -348,18 +354,18 @@ reconcile('eight members that only catch up count as one that is filled', () => 
       policy.pgs[0]!.joining = { disk: 3, join_at: 9 }
       one.movement.per_disk = 2
     })
-    const held = { withoutRoom: new Set<number>(), flapping: new Set<number>() }
-    const [join] = planJoins(state, new Set([1, 2, 3]), held, { ...limits, joinsMax: 9 })
+    const delayed = { withoutRoom: new Set<number>(), flapping: new Set<number>() }
+    const [join] = planJoins(state, new Set([1, 2, 3]), delayed, { ...limits, joinsMax: 9 })
     assert.ok(join?.type === 'pg_join')
     return join.items.length + 1
   }
   assert.is(joining({ out_at: 5, full: false }), 16)
-  assert.is(joining({ out_at: 5, full: true }), 2, 'its data is worth nothing')
-  assert.is(joining({ out_at: 0, full: false }), 2, 'it never was in sync')
+  assert.is(joining({ out_at: 5, full: true }), 2, 'its data is unusable')
+  assert.is(joining({ out_at: 0, full: false }), 2, 'it was never in sync')
   assert.is(joining({ out_at: 5, full: false }, 9 + 2 ** 16), 2, 'the cluster was recovered since')
 })
 
-reconcile('who was lost again and again waits, unless a group cannot do without', () => {
+reconcile('a flapping peer is delayed, except for PGs that cannot do without it', () => {
   const state = settled(one => {
     for (const pg of one.policies[0]!.pgs) pg.in_sync = [1, 2]
     one.policies[0]!.pgs[3]!.in_sync = [1]
@@ -372,48 +378,45 @@ reconcile('who was lost again and again waits, unless a group cannot do without'
   state.policies[0]!.pgs[3]!.members = [1, 3, 2]
   const joins = (nowMs: number) =>
     joinsOf(decide({ state, sessions: allLive, nowMs }, { ...limits, joinsMax: 9 }))
-  assert.equal(joins(state.time_ms), [[3, 3]], 'one copy is no place to wait')
+  assert.equal(joins(state.time_ms), [[3, 3]], 'a PG with one replica does not wait')
   assert.is(joins(state.time_ms + 5_000).length, 4)
 })
 
-reconcile(
-  'a disk without room is tried again later and later; the others of its group meanwhile',
-  () => {
-    const state = settled(one => {
-      for (const pg of one.policies[0]!.pgs) pg.in_sync = [1, 2]
-    })
-    const joins = (nowMs: number) => joinsOf(decide({ state, sessions: allLive, nowMs }, limits))
-    const waits: number[] = []
-    let nowMs = state.time_ms
-    for (let id = 1; id <= 8; id++) {
-      assert.equal(joins(nowMs)[0], [0, 3])
-      const event = { id, severity: 'warn' as const, code: 'join_without_room', subject: 'disk:3' }
-      state.events.push({ ...event, time_ms: nowMs, message: 'no room' })
-      const failedMs = nowMs
-      while (joins(nowMs).length === 0) nowMs += 1_000
-      waits.push((nowMs - failedMs) / 1_000)
-    }
-    assert.equal(waits.slice(0, 6), [5, 10, 20, 40, 80, 120])
-    assert.ok(waits.every((wait, at) => at < 4 || wait >= 80))
-    // A group that lacks copies is not helped by a disk without room, but by another member.
-    state.policies[0]!.pgs = [makePg(0, [3, 1, 2], [1])]
-    const held = { withoutRoom: new Set([3]), flapping: new Set([2]) }
-    assert.equal(joinsOf(planJoins(state, new Set([1, 2, 3]), held, limits)), [[0, 2]])
-  },
-)
-
-reconcile('nobody is filled from a last copy that lost writes', () => {
-  const state = threePeers()
-  const went = { disk: 1, out_at: 0, full: true }
-  state.policies[0]!.pgs = [
-    { ...makePg(0, [1, 2, 3], [1]), out: [went] },
-    makePg(1, [1, 2, 3], [1]),
-  ]
-  const held = { withoutRoom: new Set<number>(), flapping: new Set<number>() }
-  assert.equal(joinsOf(planJoins(state, new Set([1, 2, 3]), held, limits)), [[1, 2]])
+reconcile('a disk without space is retried with backoff, while other members may join', () => {
+  const state = settled(one => {
+    for (const pg of one.policies[0]!.pgs) pg.in_sync = [1, 2]
+  })
+  const joins = (nowMs: number) => joinsOf(decide({ state, sessions: allLive, nowMs }, limits))
+  const waits: number[] = []
+  let nowMs = state.time_ms
+  for (let id = 1; id <= 8; id++) {
+    assert.equal(joins(nowMs)[0], [0, 3])
+    const event = { id, severity: 'warn' as const, code: 'join_without_room', subject: 'disk:3' }
+    state.events.push({ ...event, time_ms: nowMs, message: 'no room' })
+    const failedMs = nowMs
+    while (joins(nowMs).length === 0) nowMs += 1_000
+    waits.push((nowMs - failedMs) / 1_000)
+  }
+  assert.equal(waits.slice(0, 6), [5, 10, 20, 40, 80, 120])
+  assert.ok(waits.every((wait, at) => at < 4 || wait >= 80))
+  // A degraded PG skips the disk without space, even for a flapping member.
+  state.policies[0]!.pgs = [makePg(0, [3, 1, 2], [1])]
+  const delayed = { withoutRoom: new Set([3]), flapping: new Set([2]) }
+  assert.equal(joinsOf(planJoins(state, new Set([1, 2, 3]), delayed, limits)), [[0, 2]])
 })
 
-/** Group and disk of each. */
+reconcile('no member joins from a last replica that lost writes', () => {
+  const state = threePeers()
+  const lostWrites = { disk: 1, out_at: 0, full: true }
+  state.policies[0]!.pgs = [
+    { ...makePg(0, [1, 2, 3], [1]), out: [lostWrites] },
+    makePg(1, [1, 2, 3], [1]),
+  ]
+  const delayed = { withoutRoom: new Set<number>(), flapping: new Set<number>() }
+  assert.equal(joinsOf(planJoins(state, new Set([1, 2, 3]), delayed, limits)), [[1, 2]])
+})
+
+/** Returns the PG index and the disk ID of each join. */
 function joinsOf(commands: Command[]): number[][] {
   return commands.flatMap(command =>
     command.type === 'pg_join' ? command.items.map(item => [item.pg.index, item.disk]) : [],

@@ -6,7 +6,7 @@ import { addressesOf, gossipListen, ownHosts, reachable, selfOf } from '../../..
 
 const self = suite('self')
 
-self('other peers are told the addresses that are listened on, and no others', () => {
+self('advertises exactly the addresses that it listens on', () => {
   const one = (family: string, address: string, internal = false) =>
     ({ family, address, internal }) as NetworkInterfaceInfo
   const interfaces = {
@@ -20,7 +20,7 @@ self('other peers are told the addresses that are listened on, and no others', (
   assert.equal(reachable('0.0.0.0:7440', ownHosts({ lo: interfaces.lo })), [])
 })
 
-self('a cluster can be founded on a host without a network', () => {
+self('a cluster can be created on a host without a network', () => {
   const config = loadConfig({ flags: { 'peer.name': 'p1' } })
   const onLoopback = ['127.0.0.1:7440', '127.0.0.1:7441']
   assert.equal(
@@ -30,7 +30,7 @@ self('a cluster can be founded on a host without a network', () => {
   assert.equal(addressesOf(config, []), [])
 })
 
-self('gossip goes one port on, unless the settings say where', () => {
+self('gossip uses the next port unless it is configured', () => {
   const listen = (flags: Record<string, string>) => gossipListen(loadConfig({ flags }))
   assert.is(listen({}), '0.0.0.0:7441')
   assert.is(listen({ 'net.listen': '127.0.0.1:7450' }), '127.0.0.1:7451')
