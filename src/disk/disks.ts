@@ -1,4 +1,6 @@
-// Disks: found, added, shown, removed.
+// Implements the `shoal disk` operations: scanning, adding, listing and removing disks. It refuses
+// to overwrite existing data, and to remove a disk whose data would be lost. The API routes call
+// it, and the data process does the formatting.
 import type { Stats } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { isAbsolute } from 'node:path'
@@ -19,117 +21,132 @@ import { type ClusterState, type DiskClass, type DiskRecord, peerName } from '..
 import { type BlockDevice, listBlockDevices } from './lsblk.ts'
 import { assessRemoval, type MaxReplicasQuery, type RemoveCheck, safeToRemove } from './removal.ts'
 
-/** Of stores here that do not serve: their disk may be there under another name. */
-const waitingStates = ['opening', 'failed', 'fenced']
+/** States of a local store that is not serving. Its disk may have reappeared under another path. */
+const notServingStates = ['opening', 'failed', 'fenced']
 
+/** Parameters of `shoal disk add`. A null `class` is detected from the device. */
 export interface NewDisk {
   path: string
-  /** Bytes; only for a file, which is made that long. */
+  /** For a file only: the size in bytes to create it with or extend it to. */
   size: number | null
   class: DiskClass | null
   wipe: boolean
-  /** It holds a store of this cluster, which is taken in as it is. */
+  /** The disk already holds a store of this cluster, which is adopted unchanged. */
   existing?: boolean | undefined
-  /** Most of a new file is only allocated: made sooner, slower when it is first written. */
+  /**
+   * Allocate most of a new file without writing it. Creation is faster, first writes are slower.
+   */
   reserve?: boolean | undefined
 }
 
+/** Safety checks that the operator overrides for a removal. */
 export interface RemovalOptions {
-  /** With its data on it. */
+  /** Remove the disk although it holds data. */
   force: boolean
-  /** Although some copies cannot be made anew. */
+  /** Remove the disk although some of its replicas cannot be rebuilt. */
   allow_degraded: boolean
 }
 
+/** The output of `shoal disk show`. Sizes are bytes; `stats` is null for a remote disk. */
 export interface DiskView {
   id: number
   peer: string
   path: string
   size: number
-  /** Null when the peer that holds it has not told. */
+  /** Null if the disk's peer has not reported it. */
   used: number | null
   class: string
   weight: number
   labels: string[]
   /** Bytes that are kept free. */
   reserve: number
-  /** Correction of its share by how full it got; 1: none. */
+  /** Correction of the disk's share in placement, based on its usage; 1 is neutral. */
   fill_factor: number
   state: string
-  /** Why it does not serve, where this peer holds it and knows. */
+  /** Why the disk is not serving. It is known only for local disks. */
   reason: string | null
-  /** Median time of a small write, microseconds; null while not known. */
+  /** Median latency of small writes in microseconds, or null if it is unknown. */
   write_us: number | null
-  /** Placement groups that have a copy on it. */
+  /** Number of PGs with a replica on this disk. */
   groups: number
-  /** Of these, the ones of which no other copy is in sync. */
+  /** Number of those PGs that have no other in-sync replica. */
   only_copies: number
   stats: Record<string, number> | null
 }
 
-/** Of disks of other peers, as far as they told: used bytes, and the median time of a write. */
-export interface Elsewhere {
+/**
+ * Dependencies of `Disks`. `used` and `writes` yield the used bytes and the median write latency of
+ * remote disks, by disk ID.
+ */
+export interface DisksInit {
   used: () => Iterable<[number, number]>
   writes: () => Iterable<[number, number]>
   seen: () => Promise<Observations>
   maxReplicasWithout: MaxReplicasQuery
-  /** Of the peer that is asked. */
+  /** Returns the ID of the local peer. */
   selfId: () => number | null
-  /** Why that one cannot read which disks it has; null: it can. */
+  /** Returns why the local peer cannot read its disk list, or null if it can. */
   listFault: () => string | null
 }
 
+/** The disk service. Methods that take an ID throw `not_found` for an unknown disk. */
 export class Disks {
   readonly #cluster: ClusterPort
-  readonly #elsewhere: Elsewhere
+  readonly #init: DisksInit
 
-  constructor(cluster: ClusterPort, elsewhere: Elsewhere) {
+  constructor(cluster: ClusterPort, init: DisksInit) {
     this.#cluster = cluster
-    this.#elsewhere = elsewhere
+    this.#init = init
   }
 
+  /** Lists the host's block devices, each with the reason why it cannot be added, if any. */
   async scan(): Promise<BlockDevice[]> {
     const local = await this.#local()
     const found = await listBlockDevices()
     return found.map(one =>
       local.some(disk => disk.path === one.path)
-        ? { ...one, refusal: 'it is a disk of this cluster' }
+        ? { ...one, refusal: 'it is already a disk of this cluster' }
         : one,
     )
   }
 
   async list(): Promise<DiskView[]> {
     const [state, local] = await Promise.all([this.#cluster.state(), this.#local()])
-    const known = this.#known(state, local)
+    const known = this.#viewContext(state, local)
     return state.disks.map(disk => diskView(known, disk))
   }
 
   async show(id: number): Promise<DiskView> {
     const [state, local] = await Promise.all([this.#cluster.state(), this.#local()])
-    return diskView(this.#known(state, local), findDisk(state, id))
+    return diskView(this.#viewContext(state, local), findDisk(state, id))
   }
 
+  /**
+   * Formats a local block device or file and adds it to the cluster.
+   * @throws ShoalError `bad_request` or `not_found` for an unusable path or size; `exists` if it is
+   *   already a disk of this peer; `refused` if it holds data; `busy` if it is in use.
+   */
   async add(wanted: NewDisk): Promise<DiskView> {
     if (!isAbsolute(wanted.path)) {
-      throw new ShoalError('bad_request', `${wanted.path} is no absolute path`, {
-        next: 'name the disk as the daemon sees it, for example /dev/nvme1n1',
+      throw new ShoalError('bad_request', `${wanted.path} is not an absolute path`, {
+        next: 'give the path as the daemon sees it, for example /dev/nvme1n1',
       })
     }
     const own = (await this.#local()).find(disk => disk.path === wanted.path)
     if (own) {
-      throw new ShoalError('exists', `${wanted.path} is a disk of this peer already`, {
+      throw new ShoalError('exists', `${wanted.path} is already a disk of this peer`, {
         next: `shoal disk show ${own.disk_id}`,
       })
     }
-    const there = await stat(wanted.path).catch(() => undefined)
-    if (there && !there.isFile() && !there.isBlockDevice()) throw noDiskAtAll(wanted.path, there)
-    const isThere = there !== undefined
+    const stats = await stat(wanted.path).catch(() => undefined)
+    if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(wanted.path, stats)
+    const exists = stats !== undefined
     const isExisting = wanted.existing === true
-    if (isThere && isExisting) return this.#bring(wanted.path)
-    if (isThere) await this.#refuseWhatItHolds(wanted)
+    if (exists && isExisting) return this.#adopt(wanted.path)
+    if (exists) await this.#refuseExistingData(wanted)
     else if (wanted.size === null || isExisting) throw noSuchDisk(wanted.path)
-    // A file that is there is made longer, never shorter.
-    if (!there || there.isFile()) checkDiskSize(Math.max(wanted.size ?? 0, there?.size ?? 0))
+    // An existing file may be extended, but is never truncated.
+    if (!stats || stats.isFile()) checkDiskSize(Math.max(wanted.size ?? 0, stats?.size ?? 0))
     const added = await this.#cluster.data.request('disk.add', {
       path: wanted.path,
       size: wanted.size,
@@ -142,89 +159,94 @@ export class Disks {
     return this.show(added.disk_id)
   }
 
-  async #refuseWhatItHolds(wanted: NewDisk): Promise<void> {
+  async #refuseExistingData(wanted: NewDisk): Promise<void> {
     const probe = await this.#probe(wanted.path)
     const state = await this.#cluster.state()
     const known = probe.found && diskOfStore(state, probe.found)
     const here = (await this.#local()).find(one => one.disk_id === known?.id)
-    const isCopy = here && !waitingStates.includes(here.state)
-    if (!known || isCopy) return refuseProbe(wanted, probe)
-    throw ownDisk(wanted.path, state, known, known.peer === this.#elsewhere.selfId())
+    const isDuplicate = here && !notServingStates.includes(here.state)
+    if (!known || isDuplicate) return refuseProbe(wanted, probe)
+    throw clusterDiskError(wanted.path, state, known, known.peer === this.#init.selfId())
   }
 
-  /** After the cluster was restored from its disks, or where a disk of this peer has another path. */
-  async #bring(path: string): Promise<DiskView> {
-    const brought = { path, size: null, class: await classOfPath(path), wipe: false }
-    const added = await this.#cluster.data.request('disk.add', { ...brought, existing: true })
+  /** Adopts an existing store, after a restore from disks or after a local disk's path changed. */
+  async #adopt(path: string): Promise<DiskView> {
+    const request = { path, size: null, class: await classOfPath(path), wipe: false }
+    const added = await this.#cluster.data.request('disk.add', { ...request, existing: true })
     this.#cluster.invalidate()
     return this.show(added.disk_id)
   }
 
+  /** Checks whether the disk can be removed permanently without reducing redundancy. */
   async safeToRemove(id: number): Promise<RemoveCheck> {
-    const [state, seen] = await Promise.all([this.#cluster.state(), this.#elsewhere.seen()])
+    const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
     return safeToRemove(
       state,
       findDisk(state, id),
       availableDisks(state, seen),
-      this.#elsewhere.maxReplicasWithout,
+      this.#init.maxReplicasWithout,
     )
   }
 
-  /** Takes the disk out; its data is made anew elsewhere, and then the disk is forgotten. */
-  async remove(id: number, how: RemovalOptions): Promise<DiskView> {
-    const { state, disk } = await this.#removable(id, how)
+  /**
+   * Marks the disk as `out`. Its replicas are rebuilt elsewhere, and then its record is deleted.
+   * @throws ShoalError `would_lose_data` if data or redundancy would be lost; `busy` if the disk
+   *   holds data and the removal is not forced.
+   */
+  async remove(id: number, options: RemovalOptions): Promise<DiskView> {
+    const { state, disk } = await this.#removable(id, options)
     await this.#cluster.propose(setDisk(id, { state: 'out' }))
-    return diskView(this.#known(state, await this.#local()), { ...disk, state: 'out' })
+    return diskView(this.#viewContext(state, await this.#local()), { ...disk, state: 'out' })
   }
 
-  /** Refused as the removal itself would be; nothing is changed. */
-  async checkRemoval(id: number, how: RemovalOptions): Promise<null> {
-    await this.#removable(id, how)
+  /** Dry run of `remove`: it throws the same errors but changes nothing. */
+  async checkRemoval(id: number, options: RemovalOptions): Promise<null> {
+    await this.#removable(id, options)
     return null
   }
 
-  async #removable(id: number, how: RemovalOptions) {
-    const [state, seen] = await Promise.all([this.#cluster.state(), this.#elsewhere.seen()])
+  async #removable(id: number, options: RemovalOptions) {
+    const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
     const disk = findDisk(state, id)
-    const there = availableDisks(state, seen)
+    const available = availableDisks(state, seen)
     const left = availableDisksWithout([id], state, seen)
-    const losses = assessRemoval(state, new Set([id]), left, this.#elsewhere.maxReplicasWithout)
+    const losses = assessRemoval(state, new Set([id]), left, this.#init.maxReplicasWithout)
     if (losses.lost > 0) {
-      throw new ShoalError('would_lose_data', `disk ${id} holds the last copy of data`, {
-        why: `${losses.lost} placement groups have no other copy that is in sync`,
-        // As long as it serves, others can copy from it.
-        next: there.has(id) ? `let it be left first: shoal disk drain ${id}` : lastReplicaAdvice,
+      throw new ShoalError('would_lose_data', `disk ${id} holds the last replica of some data`, {
+        why: `${losses.lost} placement groups have no other in-sync replica`,
+        // While the disk is serving, its data can still be copied elsewhere.
+        next: available.has(id) ? `drain it first: shoal disk drain ${id}` : lastReplicaAdvice,
         data: { ...losses },
       })
     }
-    if (losses.stuck > 0 && !how.allow_degraded) {
-      throw new ShoalError('would_lose_data', `without disk ${id} there are too few copies`, {
-        why: `${losses.stuck} placement groups would stay short: no other disk may take their place`,
+    if (losses.stuck > 0 && !options.allow_degraded) {
+      throw new ShoalError('would_lose_data', `removing disk ${id} would leave too few replicas`, {
+        why: `${losses.stuck} placement groups would stay degraded: no other disk can take their replicas`,
         next: `add a disk first, or accept it: shoal disk remove ${id} --allow-degraded`,
         data: { ...losses },
       })
     }
-    if (losses.degraded > 0 && !how.force && !how.allow_degraded) {
+    if (losses.degraded > 0 && !options.force && !options.allow_degraded) {
       throw new ShoalError('busy', `disk ${id} holds data`, {
-        why: `${losses.degraded} placement groups have a copy on it`,
+        why: `${losses.degraded} placement groups have a replica on it`,
         next:
-          `let it be left first: shoal disk drain ${id}; ` +
-          `or have the copies made anew: shoal disk remove ${id} --force`,
+          `drain it first: shoal disk drain ${id}; ` +
+          `or rebuild its replicas elsewhere: shoal disk remove ${id} --force`,
         data: { ...losses },
       })
     }
     return { state, disk }
   }
 
-  #known(state: ClusterState, local: LocalDisk[]): Known {
-    const used = new Map(this.#elsewhere.used())
-    const writes = new Map(this.#elsewhere.writes())
-    const { selfId, listFault } = this.#elsewhere
+  #viewContext(state: ClusterState, local: LocalDisk[]): ViewContext {
+    const used = new Map(this.#init.used())
+    const writes = new Map(this.#init.writes())
+    const { selfId, listFault } = this.#init
     const whyUnlisted = (peer: number) => (peer === selfId() ? listFault() : null)
     return { state, local, used, writes, held: countReplicas(state), whyUnlisted }
   }
 
-  /** One that cannot be opened may be in use: by what, is said here. */
+  /** Inspects a disk. If it cannot be opened, the error names what is using it where possible. */
   async #probe(path: string): Promise<DiskProbe> {
     try {
       return await this.#cluster.data.request('disk.probe', { path })
@@ -233,7 +255,7 @@ export class Disks {
       if (!found?.refusal) throw thrown
       throw new ShoalError('busy', `${path} cannot be added`, {
         why: found.refusal,
-        next: 'choose another one: shoal disk scan',
+        next: 'choose another disk: shoal disk scan',
       })
     }
   }
@@ -243,25 +265,29 @@ export class Disks {
   }
 }
 
+/**
+ * Looks up a disk by ID.
+ * @throws ShoalError `not_found`.
+ */
 export function findDisk(state: ClusterState, id: number): DiskRecord {
   const disk = state.disks.find(one => one.id === id)
   if (disk) return disk
-  throw new ShoalError('not_found', `there is no disk ${id}`, {
-    next: 'shoal disk list names them all',
+  throw new ShoalError('not_found', `disk ${id} does not exist`, {
+    next: 'list the disks: shoal disk list',
   })
 }
 
-interface Known {
+interface ViewContext {
   state: ClusterState
   local: LocalDisk[]
-  /** Of disks of other peers. */
+  /** Used bytes of remote disks; `writes` holds their write latency. */
   used: ReadonlyMap<number, number>
   writes: ReadonlyMap<number, number>
   held: (disk: number) => ReplicaCounts
   whyUnlisted: (peer: number) => string | null
 }
 
-function diskView(known: Known, disk: DiskRecord): DiskView {
+function diskView(known: ViewContext, disk: DiskRecord): DiskView {
   const { state, local, used, writes, held } = known
   const here = local.find(one => one.disk_id === disk.id)
   const { pgs: groups, soleReplicas } = held(disk.id)
@@ -286,10 +312,10 @@ function diskView(known: Known, disk: DiskRecord): DiskView {
 }
 
 function unlisted(why: string | null): string | null {
-  return why && `its peer cannot read its list of disks (disks.json): ${why}`
+  return why && `its peer cannot read its disk list (disks.json): ${why}`
 }
 
-/** Whoever holds the disk knows why it is down; what a person decided goes first. */
+/** Shows the more specific store state of a local disk, unless it is draining or `out`. */
 function stateOf(disk: DiskRecord, here: LocalDisk | undefined): string {
   const isOurs = disk.state === 'in' || disk.state === 'down'
   return isOurs && here && here.state !== 'open' ? here.state : disk.state
@@ -301,15 +327,20 @@ function diskOfStore(state: ClusterState, found: object): DiskRecord | undefined
   return state.disks.find(disk => disk.id === disk_id && disk.store === store_uuid)
 }
 
-/** Its data may be all that is left: nobody is told how to destroy it before the cluster let go of it. */
-function ownDisk(path: string, state: ClusterState, disk: DiskRecord, isOwn: boolean): ShoalError {
+/** The disk may hold the last replica, so this error does not suggest `--wipe`. */
+function clusterDiskError(
+  path: string,
+  state: ClusterState,
+  disk: DiskRecord,
+  isOwn: boolean,
+): ShoalError {
   const peer = peerName(state, disk.peer)
   const isAwaited = isOwn || state.missing?.includes(disk.id)
   return new ShoalError('refused', `${path} is disk ${disk.id} of this cluster`, {
-    why: `it holds the data of disk ${disk.id}, which ${peer} had at ${disk.path}`,
+    why: `it holds the data of disk ${disk.id}, last seen on ${peer} at ${disk.path}`,
     next: isAwaited
-      ? `take it in as it is: shoal disk add ${path} --existing`
-      : `put it back into ${peer}; if it is to be a new disk: shoal disk remove ${disk.id} first`,
+      ? `add it with its data: shoal disk add ${path} --existing`
+      : `put it back into ${peer}; or, to reuse it as a new disk, first run: shoal disk remove ${disk.id}`,
   })
 }
 
@@ -319,22 +350,22 @@ function refuseProbe(wanted: NewDisk, probe: DiskProbe): void {
   throw new ShoalError('refused', `${wanted.path} was not added`, {
     why: probe.refusal,
     next: isWipeable
-      ? `to destroy what is on it: shoal disk add ${wanted.path} --wipe --confirm ${wanted.path}`
-      : `choose another one (${formatSize(probe.size)} found here): shoal disk scan`,
+      ? `to destroy its contents: shoal disk add ${wanted.path} --wipe --confirm ${wanted.path}`
+      : `choose another disk (this one has ${formatSize(probe.size)}): shoal disk scan`,
     data: { found: probe.found },
   })
 }
 
-function noDiskAtAll(path: string, there: Stats): ShoalError {
-  const what = there.isDirectory() ? 'a directory' : 'neither a block device nor a file'
+function notADisk(path: string, stats: Stats): ShoalError {
+  const what = stats.isDirectory() ? 'a directory' : 'neither a block device nor a file'
   return new ShoalError('bad_request', `${path} is ${what}`, {
-    next: 'shoal disk scan shows what is there; to make a file, say how large: --size 10GiB',
+    next: 'list the available devices: shoal disk scan; to create a file, give its size: --size 10GiB',
   })
 }
 
 function noSuchDisk(path: string): ShoalError {
-  return new ShoalError('not_found', `there is no ${path} on this peer`, {
-    next: 'shoal disk scan shows what is there; to make a file, say how large: --size 10GiB',
+  return new ShoalError('not_found', `${path} does not exist on this peer`, {
+    next: 'list the available devices: shoal disk scan; to create a file, give its size: --size 10GiB',
   })
 }
 

@@ -1,4 +1,5 @@
-// Block devices of this machine, as lsblk tells them.
+// Lists the host's block devices by running `lsblk`, and determines the class of each and whether
+// it is in use. `Disks` uses this for `shoal disk scan` and when adding a disk.
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { ShoalError } from '../common/errors.ts'
@@ -8,6 +9,7 @@ const run = promisify(execFile)
 const columns = 'PATH,SIZE,TYPE,ROTA,TRAN,MODEL,SERIAL,FSTYPE,MOUNTPOINTS,RO'
 const outputBytesMax = 8 * 1024 * 1024
 
+/** A disk or partition of the host. `size` is in bytes. */
 export interface BlockDevice {
   path: string
   size: number
@@ -15,7 +17,7 @@ export interface BlockDevice {
   class: DiskClass
   model: string
   serial: string
-  /** Why it cannot be added as it is; null when it can. */
+  /** Why the device cannot be added in its current state, or null if it can. */
   refusal: string | null
 }
 
@@ -33,6 +35,10 @@ interface RawDevice {
   children?: unknown
 }
 
+/**
+ * Returns the host's disks and partitions.
+ * @throws ShoalError `unsupported` if `lsblk` is missing or fails.
+ */
 export async function listBlockDevices(): Promise<BlockDevice[]> {
   try {
     const args = ['--json', '--bytes', '--tree', '-o', columns]
@@ -40,14 +46,14 @@ export async function listBlockDevices(): Promise<BlockDevice[]> {
     return parseLsblk(stdout)
   } catch (thrown) {
     if (thrown instanceof ShoalError) throw thrown
-    throw new ShoalError('unsupported', 'the disks of this machine cannot be listed', {
+    throw new ShoalError('unsupported', 'cannot list the disks of this machine', {
       why: thrown instanceof Error ? thrown.message.split('\n')[0]! : String(thrown),
-      next: 'install lsblk (Debian: util-linux), or name the disk: shoal disk add PATH',
+      next: 'install lsblk (Debian: util-linux), or give the path: shoal disk add PATH',
     })
   }
 }
 
-/** Disks and partitions; others (loop, optical, memory) hold no data for us. */
+/** Parses `lsblk --json` output. Only disks and partitions of nonzero size are returned. */
 export function parseLsblk(text: string): BlockDevice[] {
   const document = JSON.parse(text) as { blockdevices?: RawDevice[] }
   const found: BlockDevice[] = []
@@ -81,7 +87,7 @@ function classOf(raw: RawDevice): DiskClass {
 
 function refusalOf(raw: RawDevice, children: RawDevice[]): string | null {
   const mounts = Array.isArray(raw.mountpoints) ? raw.mountpoints.filter(Boolean) : []
-  if (/^\/dev\/(ublkb|nbd|zram|ram)/.test(String(raw.path))) return 'it is no disk of its own'
+  if (/^\/dev\/(ublkb|nbd|zram|ram)/.test(String(raw.path))) return 'it is a virtual device'
   if (mounts.length > 0) return `mounted at ${mounts.join(', ')}`
   if (raw.ro === true || raw.ro === '1') return 'it is read-only'
   if (children.length > 0) return `it is in use by ${children.map(one => one.path).join(', ')}`

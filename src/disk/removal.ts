@@ -1,4 +1,5 @@
-// What would be lost if disks went away: a question to the cluster state, asked before the act.
+// Assesses what the removal of disks would cost in data and redundancy. These are pure functions of
+// the cluster state, which the disk and peer services call before they remove anything.
 import {
   type ClusterState,
   type DiskRecord,
@@ -8,100 +9,105 @@ import {
 } from '../data/state.ts'
 
 /**
- * For how many members of one group of a policy there are places, when some disks are gone. Asked of
- * the placement, which this room may not import.
+ * Computes how many replicas of one PG of a policy can be placed without the disks in `gone`. The
+ * daemon injects it, because `src/disk` may not import placement.
  */
 export type MaxReplicasQuery = (
   state: ClusterState,
   gone: ReadonlySet<number>,
 ) => (policy: PolicyRecord) => number
 
+/** The effect of a removal, in numbers of PGs, and the names of the affected policies. */
 export interface RemovalLoss {
-  /** Placement groups of which nothing as new could be had without them. */
+  /** PGs that would lose their newest obtainable replica. */
   lost: number
-  /** Placement groups that would have fewer copies than their policy wants. */
+  /** PGs that would have fewer replicas than their policy requires. */
   degraded: number
-  /** Of these, the ones that would stay short: no other disk may take the place. */
+  /** Degraded PGs that would stay so, because no other disk can take the replica. */
   stuck: number
   policies: string[]
 }
 
-/** `there`: disks whose copies can be had now, as `disksThere` finds them. */
+/**
+ * Assesses the removal of `disks`. `available` is the result of `disksThere`. Both hold disk IDs.
+ */
 export function assessRemoval(
   state: ClusterState,
   disks: ReadonlySet<number>,
-  there: ReadonlySet<number>,
+  available: ReadonlySet<number>,
   maxReplicasWithout: MaxReplicasQuery,
 ): RemovalLoss {
   const loss: RemovalLoss = { lost: 0, degraded: 0, stuck: 0, policies: [] }
-  const away = state.disks.map(disk => disk.id).filter(id => !there.has(id))
-  // Nothing is filled on a disk that is away.
+  const away = state.disks.map(disk => disk.id).filter(id => !available.has(id))
+  // No replica can be rebuilt on a disk that is down.
   const placesOf = maxReplicasWithout(state, new Set([...disks, ...away]))
   const out = state.disks.filter(disk => disk.state === 'out').map(disk => disk.id)
-  const going = new Set([...disks, ...out])
+  const leaving = new Set([...disks, ...out])
   for (const policy of state.policies) {
     const touched = policy.pgs.filter(pg => pg.members.some(disk => disks.has(disk)))
     if (touched.length === 0) continue
     loss.policies.push(policy.name)
     loss.degraded += touched.length
-    loss.lost += touched.filter(pg => losesNewest(pg, disks, there)).length
+    loss.lost += touched.filter(pg => losesNewest(pg, disks, available)).length
     const places = placesOf(policy)
-    loss.stuck += touched.filter(pg => staysShort(pg, going, places, width(policy))).length
+    loss.stuck += touched.filter(pg => staysShort(pg, leaving, places, width(policy))).length
   }
   return loss
 }
 
-/** Whether it ends with fewer copies than it has now, of those that it shall have. */
+/** Returns whether the PG ends up with fewer of its required replicas than it has now. */
 function staysShort(
   { members }: PgRecord,
-  going: ReadonlySet<number>,
+  leaving: ReadonlySet<number>,
   places: number,
   wanted: number,
 ): boolean {
-  const left = members.filter(disk => !going.has(disk)).length
+  const left = members.filter(disk => !leaving.has(disk)).length
   return Math.max(left, places) < Math.min(members.length, wanted)
 }
 
-/** Where no copy in sync can be had, AN OLDER ONE MAY BE ALL THAT IS LEFT. */
+/** If no in-sync replica is available, even a stale replica may be all that is left. */
 function losesNewest(
   { in_sync, out }: PgRecord,
   disks: ReadonlySet<number>,
-  there: ReadonlySet<number>,
+  available: ReadonlySet<number>,
 ): boolean {
-  const worthless = new Set(out.filter(one => one.full).map(one => one.disk))
-  const isLeft = (disk: number) => there.has(disk) && !disks.has(disk) && !worthless.has(disk)
-  if (in_sync.some(isLeft)) return false
+  const unusable = new Set(out.filter(one => one.full).map(one => one.disk))
+  const remains = (disk: number) => available.has(disk) && !disks.has(disk) && !unusable.has(disk)
+  if (in_sync.some(remains)) return false
   const older = out.filter(one => !one.full).map(one => one.disk)
   return [...in_sync, ...older].some(disk => disks.has(disk))
 }
 
+/** The verdict on removing a disk permanently. */
 export interface RemoveCheck {
   safe: boolean
-  /** What would be lost or missing, in sentences; empty when it is safe. */
+  /** One sentence for each obstacle; empty if `safe`. */
   reasons: string[]
 }
 
-/** `there`: disks whose copies can be had now. */
+/**
+ * Checks whether `disk` can be removed without reducing redundancy, given the `available` disks.
+ */
 export function safeToRemove(
   state: ClusterState,
   disk: DiskRecord,
-  there: ReadonlySet<number>,
+  available: ReadonlySet<number>,
   maxReplicasWithout: MaxReplicasQuery,
 ): RemoveCheck {
-  const loss = assessRemoval(state, new Set([disk.id]), there, maxReplicasWithout)
+  const loss = assessRemoval(state, new Set([disk.id]), available, maxReplicasWithout)
   const { lost, degraded, stuck } = loss
   const reasons: string[] = []
-  if (!state.reachable) reasons.push('no leader can be reached: what lies on it may have changed')
-  if (lost > 0) reasons.push(`${lost} placement groups have no other copy that is in sync`)
+  if (!state.reachable)
+    reasons.push('no leader is reachable, so the contents of the disk may have changed')
+  if (lost > 0) reasons.push(`${lost} placement groups have no other in-sync replica`)
   if (lost > 0) return { safe: false, reasons }
   if (stuck > 0)
-    reasons.push(
-      `${stuck} placement groups have a copy on it, and no other disk may take its place`,
-    )
+    reasons.push(`${stuck} placement groups have a replica on it that no other disk can take`)
   if (degraded > stuck)
     reasons.push(
-      `${degraded - stuck} placement groups have a copy on it: ` +
-        `shoal disk drain ${disk.id} moves them first`,
+      `${degraded - stuck} placement groups have a replica on it; ` +
+        `move them first: shoal disk drain ${disk.id}`,
     )
   return { safe: reasons.length === 0, reasons }
 }

@@ -1,4 +1,6 @@
-// Devices: how this peer shows volumes to its kernel.
+// Implements `shoal attach` and `shoal detach`, which expose volumes as local block devices. The
+// data process creates and serves the devices; this service loads the kernel driver, maintains the
+// links in /dev/shoal and explains refusals.
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import {
@@ -11,32 +13,35 @@ import type { ServedDevice } from '../data/protocol.ts'
 import { type ClusterState, isActive, type VolumeRecord } from '../data/state.ts'
 import type { DeviceLinks } from './links.ts'
 
+/** Parameters of `shoal attach`. */
 export interface AttachRequest {
   volume: string
   via: 'auto' | 'ublk' | 'nbd'
   read_only: boolean
-  /** 0: as many as the peer likes. */
+  /** Number of queues; 0 lets the data process choose. */
   queues: number
-  /** Fence the attachment of whichever peer has the volume. */
+  /** Fence the attachment of any other peer that holds the volume. */
   takeover: boolean
 }
 
+/** A device or export that this peer serves. `path` is the kernel's device node, if any. */
 export interface DeviceView {
   volume: string
-  /** The name under /dev/shoal; the device itself where that directory cannot be written. */
+  /** The link in /dev/shoal, or the device node if the link could not be created. */
   device: string
   path: string
   kind: string
   state: string
-  /** Why it does not serve, where that is known. */
+  /** Why the device is not serving I/O, if that is known. */
   reason: string | null
   generation: number
   clients: number
 }
 
-/** Makes the kernel's driver available, as far as it can be. */
+/** Loads the kernel driver for a front end, on a best-effort basis. */
 export type DriverLoader = (via: AttachRequest['via'] | 'export') => Promise<void>
 
+/** Dependencies of `Devices`. `selfId` returns the ID of the local peer. */
 export interface DevicesInit {
   cluster: ClusterPort
   links: DeviceLinks
@@ -44,6 +49,7 @@ export interface DevicesInit {
   loadDriver: DriverLoader
 }
 
+/** The device service. */
 export class Devices {
   readonly #cluster: ClusterPort
   readonly #links: DeviceLinks
@@ -62,7 +68,11 @@ export class Devices {
     return Promise.all(served.map(one => this.#view(one)))
   }
 
-  /** The same again when it is attached here already. The data process waits until it serves. */
+  /**
+   * Attaches a volume on this peer, and returns once the device serves I/O. Idempotent.
+   * @throws ShoalError `not_found`; `busy` if another peer holds the volume; `unsupported` without
+   *   a kernel driver; `conflict` if another daemon owns the link or this peer is being removed.
+   */
   async attach(request: AttachRequest): Promise<DeviceView> {
     const state = await this.#cluster.state()
     findAttachable(state, request.volume)
@@ -95,7 +105,8 @@ export class Devices {
     this.#cluster.invalidate()
     const state = await this.#cluster.state()
     const volume = findAttachable(state, name)
-    // Without a driver nobody asked who has the volume; an export would be refused for that, too.
+    // Without a driver, the holder was never checked. Do not suggest an export that would be
+    // refused as well.
     if (hasNoDriver && (takeover || !this.#isServedElsewhere(state, volume)))
       throw exportInstead(thrown, takeover ? `${name} --takeover` : name)
     throw attachedElsewhereError(state, volume, `shoal attach ${name}`) ?? thrown
@@ -106,7 +117,10 @@ export class Devices {
     return holder !== undefined && holder.id !== this.#selfId() && holder.state !== 'down'
   }
 
-  /** `name`: of the volume, or the path of its device, where one name may mean two. */
+  /**
+   * Detaches a device. `name` is the volume name, or the device path if the name is ambiguous.
+   * @throws ShoalError `not_found`; `conflict` or `busy` if the volume has no device on this peer.
+   */
   async detach(name: string, force: boolean): Promise<void> {
     const served = await this.#served(name)
     if (!served) await this.#refuseUnattached(name)
@@ -115,7 +129,7 @@ export class Devices {
     if (served?.path && !hasLostPath(served)) await this.#links.removeAll(served.path)
   }
 
-  /** A device that was fenced is detached here, whoever has the volume now. */
+  /** A fenced device may be detached here, whichever peer holds the volume now. */
   async #refuseUnattached(name: string): Promise<void> {
     const state = await this.#cluster.state()
     const volume = findAttachable(state, name)
@@ -125,15 +139,18 @@ export class Devices {
     refuseExported(state, volume)
     if (volume.attachment) return
     throw new ShoalError('conflict', `${name} is not attached here`, {
-      next: 'shoal device list shows what is',
+      next: 'list the attached volumes: shoal device list',
     })
   }
 
-  /** After a restart, or a rename: the links follow what is served, and take no living one over. */
+  /**
+   * Updates the links to match the served devices, after a restart or a rename. A link to a live
+   * device of another daemon is left alone.
+   */
   async syncLinks(): Promise<void> {
     const served = (await this.#cluster.data.request('device.list', {})).filter(isDevice)
     for (const one of served) if (one.path === null) await this.#loadDriver(one.kind)
-    const linked = served.filter(one => !hasLostPath(one) && !isOutdone(one, served))
+    const linked = served.filter(one => !hasLostPath(one) && !isSuperseded(one, served))
     for (const link of await this.#links.list()) {
       const owners = served.filter(one => one.path === link.device)
       const isRight = linked.some(one => owners.includes(one) && one.volume === link.volume)
@@ -156,13 +173,13 @@ export class Devices {
     const served = await this.#cluster.data.request('device.list', {})
     const device = await this.#foreignLink(volume, served)
     if (device === null) return
-    throw new ShoalError('conflict', `${this.#links.path(volume)} leads to ${device} already`, {
-      why: 'another daemon of this machine has attached a volume of that name',
+    throw new ShoalError('conflict', `${this.#links.path(volume)} already points to ${device}`, {
+      why: 'another daemon on this machine has attached a volume of that name',
       next: 'detach it there first, or rename this volume',
     })
   }
 
-  /** Two daemons of one machine share /dev/shoal: where a living link of the other one leads. */
+  /** Daemons on one machine share /dev/shoal. Returns the target of another daemon's live link. */
   async #foreignLink(volume: string, served: ServedDevice[]): Promise<string | null> {
     const device = await this.#links.read(volume)
     if (device === null || served.some(one => one.path === device)) return null
@@ -189,9 +206,9 @@ export class Devices {
   }
 }
 
-/** The data process advises to export the volume, and does not say which. */
-function exportInstead({ code, message, why, next, data }: ShoalError, words: string): ShoalError {
-  const named = next?.replace(/shoal export create$/, `$& ${words}`) ?? null
+/** Completes the data process's advice to export the volume, which lacks the volume's name. */
+function exportInstead({ code, message, why, next, data }: ShoalError, args: string): ShoalError {
+  const named = next?.replace(/shoal export create$/, `$& ${args}`) ?? null
   return new ShoalError(code, message, { why, data, next: named })
 }
 
@@ -199,18 +216,21 @@ function isDevice(served: ServedDevice): boolean {
   return served.kind !== 'export'
 }
 
-/** THE KERNEL GIVES THE NUMBER of a fenced nbd device to the next one: its path may lead to other data. */
+/**
+ * Returns whether `served.path` may now refer to other data. The kernel reuses the number of a
+ * fenced nbd device for the next one.
+ */
 export function hasLostPath(served: ServedDevice): boolean {
   return served.kind === 'nbd' && served.state === 'fenced'
 }
 
-/** A fenced device whose name another volume has by now. */
-function isOutdone(served: ServedDevice, all: readonly ServedDevice[]): boolean {
+/** Returns whether this is a fenced device whose name now belongs to a serving one. */
+function isSuperseded(served: ServedDevice, all: readonly ServedDevice[]): boolean {
   const serves = all.some(one => one.volume === served.volume && one.state !== 'fenced')
   return served.state === 'fenced' && serves
 }
 
-/** Nodes of the kernel's nbd are always there: its devices are those that are connected. */
+/** nbd device nodes always exist, so for nbd this checks whether the device is connected. */
 async function deviceExists(path: string): Promise<boolean> {
   const { access } = await import('node:fs/promises')
   const nbd = /^\/dev\/(nbd\d+)$/.exec(path)?.[1]
@@ -223,12 +243,12 @@ async function deviceExists(path: string): Promise<boolean> {
 function findAttachable(state: ClusterState, name: string): VolumeRecord {
   const volume = state.volumes.find(one => isActive(one) && one.name === name)
   if (volume) return volume
-  throw new ShoalError('not_found', `there is no volume named ${name}`, {
-    next: 'shoal volume list names them all',
+  throw new ShoalError('not_found', `volume ${name} does not exist`, {
+    next: 'list the volumes: shoal volume list',
   })
 }
 
-/** Without a device there is nothing to detach: the exports are what holds the volume. */
+/** A volume that is held only by exports has no device to detach. */
 function refuseExported(state: ClusterState, volume: VolumeRecord): void {
   const found = state.exports.find(one => one.volume === volume.id)
   if (volume.attachment?.via !== 'export' || !found) return

@@ -1,26 +1,30 @@
-// The kernel's drivers: as modules they are not there before somebody asks for them.
+// Loads the ublk and nbd kernel modules, which are not loaded automatically. `Devices` calls this
+// before it attaches or recovers a device.
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { promisify } from 'node:util'
 
 const run = promisify(execFile)
-const modprobeLimitMs = 10_000
+const modprobeTimeoutMs = 10_000
 
 const drivers = {
-  ublk: { module: 'ublk_drv', shows: '/dev/ublk-control' },
-  nbd: { module: 'nbd', shows: '/sys/module/nbd' },
+  ublk: { module: 'ublk_drv', probePath: '/dev/ublk-control' },
+  nbd: { module: 'nbd', probePath: '/sys/module/nbd' },
 }
 
 type Driver = keyof typeof drivers
 
-/** What fails here is told by the attach itself. */
+/**
+ * Loads the modules for `via` if running as root. Failures are ignored; the attach reports them.
+ */
 export async function loadDriver(via: 'auto' | 'export' | Driver): Promise<void> {
   if (process.getuid?.() === 0) await Promise.all(driversFor(via).map(load))
 }
 
 /**
- * `auto`: both, for only the data process can say whether this ublk will do. Linux 6.0 to 6.4 has one that
- * will not, and nbd takes its place.
+ * Returns the drivers that `via` may need. `auto` needs both, because only the data process can
+ * determine whether the kernel's ublk is sufficient. On Linux 6.0 to 6.4 it is not, and nbd is
+ * used.
  */
 export function driversFor(via: 'auto' | 'export' | Driver): Driver[] {
   if (via === 'export') return []
@@ -28,7 +32,7 @@ export function driversFor(via: 'auto' | 'export' | Driver): Driver[] {
 }
 
 async function load(name: Driver): Promise<void> {
-  const { module, shows } = drivers[name]
-  if (existsSync(shows)) return
-  await run('modprobe', [module], { timeout: modprobeLimitMs }).catch(() => undefined)
+  const { module, probePath } = drivers[name]
+  if (existsSync(probePath)) return
+  await run('modprobe', [module], { timeout: modprobeTimeoutMs }).catch(() => undefined)
 }

@@ -1,6 +1,7 @@
-// The way out when no control process answers. A data process that lives takes the device down itself:
-// it owes the kernel answers, and it would go on with a device that is gone. With none, the device goes by
-// the files that describe it.
+// Detaches devices when no control process responds, for `shoal detach --force` and the demo's
+// cleanup. A running data process must remove the device itself, because it has requests
+// outstanding with the kernel and would otherwise keep serving a deleted device. Without one, the
+// device is removed using the files that describe it.
 
 import { join } from 'node:path'
 import { type Clock, systemClock } from '../common/clock.ts'
@@ -13,8 +14,8 @@ import { DeviceLinks } from './links.ts'
 const linkDir = '/dev/shoal'
 
 /**
- * `run`: DIR/run of the peer that had the volume, where its device files lie.
- * `name`: of the volume, or the path of its device.
+ * Forcibly detaches one device and removes its links. `run` is the `run` directory of the peer that
+ * served it. `name` is the volume name or the device path.
  */
 export async function detachWithoutDaemon(
   run: string,
@@ -29,7 +30,7 @@ export async function detachWithoutDaemon(
   if (device !== null) await links.removeAll(device)
 }
 
-/** Every device of that peer which has a name; those of other peers of this machine stay. */
+/** Detaches all linked devices of that peer. Devices of other peers on this machine are kept. */
 export async function detachAllWithoutDaemon(run: string): Promise<void> {
   const links = new DeviceLinks(linkDir)
   for (const { device } of await links.list()) {
@@ -48,7 +49,7 @@ async function connectData(socketPath: string, clock: Clock): Promise<DataClient
   }
 }
 
-/** Gives the path of the device that was there. */
+/** Detaches through the data process, and returns the path that the device had, if known. */
 async function detachBy(data: DataClient, name: string): Promise<string | null> {
   const served = await data.request('device.list', {})
   await data.request('volume.detach', { volume: name, force: true })

@@ -1,7 +1,10 @@
-// The links that name attached volumes: /dev/shoal/NAME -> /dev/ublkbN.
+// Manages the symbolic links that give attached volumes stable names, such as /dev/shoal/NAME ->
+// /dev/ublkbN. Several daemons on one machine may share the directory. `Devices` and the forced
+// detach use it.
 import { mkdir, readdir, readlink, rename, symlink, unlink, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 
+/** A directory of links, each named after a volume. */
 export class DeviceLinks {
   readonly #dir: string
 
@@ -13,6 +16,7 @@ export class DeviceLinks {
     return join(this.#dir, volume)
   }
 
+  /** Returns the target of the volume's link, or null if there is none. */
   async read(volume: string): Promise<string | null> {
     try {
       return await readlink(this.path(volume))
@@ -21,26 +25,26 @@ export class DeviceLinks {
     }
   }
 
-  /** Names a device, atomically: who looks meanwhile sees the old link or the new one. */
+  /** Creates or replaces the volume's link atomically, and returns its path. */
   async set(volume: string, device: string): Promise<string> {
     await mkdir(this.#dir, { recursive: true })
     const path = this.path(volume)
     if ((await this.read(volume)) === device) return path
-    const fresh = join(this.#dir, `.${volume}.new`)
-    await unlink(fresh).catch(() => undefined)
-    await symlink(device, fresh)
-    await rename(fresh, path)
-    await tellUdev(device)
+    const temporary = join(this.#dir, `.${volume}.new`)
+    await unlink(temporary).catch(() => undefined)
+    await symlink(device, temporary)
+    await rename(temporary, path)
+    await notifyUdev(device)
     return path
   }
 
-  /** Only a link that still leads to `device`: another daemon may have taken the name since. */
+  /** Removes the link only if it still points to `device`; another daemon may have replaced it. */
   async remove(volume: string, device: string): Promise<void> {
     if ((await this.read(volume)) !== device) return
     await unlink(this.path(volume)).catch(() => undefined)
   }
 
-  /** The device is gone: no name may lead to whoever gets its number. */
+  /** Removes all links to a deleted device, so that none points to the next user of its number. */
   async removeAll(device: string): Promise<void> {
     for (const link of await this.list()) {
       if (link.device === device) await this.remove(link.volume, device)
@@ -56,7 +60,7 @@ export class DeviceLinks {
   }
 }
 
-/** Its rule of ours (systemd/60-shoal.rules) tells systemd the name, for which mounts may wait. */
-async function tellUdev(device: string): Promise<void> {
+/** Triggers our udev rule (systemd/60-shoal.rules), which announces the link to waiting mounts. */
+async function notifyUdev(device: string): Promise<void> {
   await writeFile(`/sys/class/block/${basename(device)}/uevent`, 'change').catch(() => undefined)
 }

@@ -1,30 +1,31 @@
-// File systems on this peer's devices, when the machine goes down. What was mounted without `_netdev`
-// systemd unmounts only after the services were stopped: it would wait for devices that nobody serves.
+// Unmounts the file systems on this peer's devices at system shutdown. systemd unmounts file
+// systems without `_netdev` only after it has stopped the services, and would then hang on devices
+// that are no longer served. The daemon calls this before it stops.
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { poll, sleep } from '../common/clock.ts'
 
 const run = promisify(execFile)
 const retryMs = 500
-/** A WRITE-BACK THAT WAITS for other peers keeps `umount` beyond every signal: it is left to itself then. */
-const patienceMs = 5_000
+/** `umount` is uninterruptible while write-back waits for other peers, so stop waiting for it. */
+const umountTimeoutMs = 5_000
 
 interface MountedDevice {
   mountpoints?: (string | null)[]
   children?: MountedDevice[]
 }
 
-/** Also while `systemctl reboot` has only begun; false where there is no systemd. */
+/** Returns whether systemd is shutting down, from the start of a reboot; false without systemd. */
 export async function isSystemStopping(): Promise<boolean> {
-  const told = await run('systemctl', ['is-system-running']).catch(thrown => thrown)
-  return String(told.stdout).trim() === 'stopping'
+  const result = await run('systemctl', ['is-system-running']).catch(thrown => thrown)
+  return String(result.stdout).trim() === 'stopping'
 }
 
-/** Unmounts as their users end; gives what is still mounted when the time is over. */
+/** Retries unmounting for up to `limitMs`, and returns the mount points that remain. */
 export async function unmountAll(devices: readonly string[], limitMs: number): Promise<string[]> {
   let left = await mountpointsOn(devices)
   await poll(limitMs, retryMs, async () => {
-    await Promise.all(left.map(path => Promise.race([unmount(path), sleep(patienceMs)])))
+    await Promise.all(left.map(path => Promise.race([unmount(path), sleep(umountTimeoutMs)])))
     left = await mountpointsOn(devices)
     return left.length === 0 || undefined
   })
@@ -35,16 +36,16 @@ async function unmount(path: string): Promise<void> {
   await run('umount', [path]).catch(() => undefined)
 }
 
-/** On partitions of them and on volumes of LVM above them as well. */
+/** Includes mounts of partitions and LVM volumes on top of the devices. */
 async function mountpointsOn(devices: readonly string[]): Promise<string[]> {
   if (devices.length === 0) return []
   const args = ['--json', '--tree', '-o', 'PATH,MOUNTPOINTS', ...devices]
-  // It fails for a device that went meanwhile, and tells of the others all the same.
-  const told = await run('lsblk', args).catch(thrown => thrown)
-  return mountpointsIn(String(told.stdout))
+  // `lsblk` fails if a device has disappeared, but still prints the others.
+  const result = await run('lsblk', args).catch(thrown => thrown)
+  return mountpointsIn(String(result.stdout))
 }
 
-/** The deepest first. */
+/** Extracts the mount points from `lsblk --json` output, deepest first. */
 export function mountpointsIn(lsblkJson: string): string[] {
   const { blockdevices } = JSON.parse(lsblkJson || '{"blockdevices":[]}') as {
     blockdevices: MountedDevice[]

@@ -1,4 +1,5 @@
-// How fast a volume is: the peer that has it makes up requests itself.
+// Implements `shoal bench`. The data process of the peer that serves a volume generates the load
+// itself; this service validates the request and converts the results.
 import { ShoalError } from '../common/errors.ts'
 import { isWriting, type Pattern } from '../common/io-pattern.ts'
 import type { DataClient } from '../data/client.ts'
@@ -7,33 +8,36 @@ import type { BenchResult, DataMethods } from '../data/protocol.ts'
 import { type ClusterState, peerName, type VolumeRecord } from '../data/state.ts'
 import { findVolume } from './volumes.ts'
 
+/** The load to generate. */
 export interface BenchRequest {
   rw: Pattern
-  /** Bytes of a request. */
+  /** Size of each request in bytes. */
   block_size: number
-  /** Requests in flight. */
+  /** Number of requests in flight. */
   depth: number
   seconds: number
 }
 
+/** The measured throughput and latency. */
 export interface BenchView {
   requests: number
   seconds: number
   requests_per_second: number
   bytes_per_second: number
-  /** Microseconds, as long as so many percent of the requests took at most. */
+  /** Latency percentiles and maximum, in microseconds. */
   p50_us: number
   p99_us: number
   p999_us: number
   max_us: number
 }
 
+/** The benchmark service. */
 export class Bench {
   readonly #cluster: ClusterPort
   readonly #selfId: () => number | null
   readonly #connect: () => Promise<DataClient>
 
-  /** `connect`: to the data process of this peer, anew each time. */
+  /** `connect` opens a new connection to the local data process on each call. */
   constructor(
     cluster: ClusterPort,
     selfId: () => number | null,
@@ -44,6 +48,11 @@ export class Bench {
     this.#connect = connect
   }
 
+  /**
+   * Runs a benchmark on the named volume. Aborting `signal` stops the load.
+   * @throws ShoalError `not_found`; `conflict` unless this peer serves the volume; `busy` for a
+   *   write load on a volume that is attached as a block device.
+   */
   async run(name: string, request: BenchRequest, signal: AbortSignal): Promise<BenchView> {
     const writes = isWriting(request.rw)
     const state = await this.#cluster.state()
@@ -63,16 +72,16 @@ export class Bench {
     return { requests, seconds, requests_per_second, bytes_per_second, ...latencies }
   }
 
-  /** On a connection of its own: the data process ends a load whose connection ends. */
+  /** Uses a separate connection, because closing it is what stops the load in the data process. */
   async #measure(
     load: DataMethods['volume.bench']['params'],
     signal: AbortSignal,
   ): Promise<BenchResult> {
     const data = await this.#connect()
-    const leave = () => data.close()
-    signal.addEventListener('abort', leave)
-    if (signal.aborted) leave()
-    return data.request('volume.bench', load).finally(leave)
+    const close = () => data.close()
+    signal.addEventListener('abort', close)
+    if (signal.aborted) close()
+    return data.request('volume.bench', load).finally(close)
   }
 }
 
@@ -85,7 +94,7 @@ function refuseUnserved(
   const { name, attachment } = volume
   if (!attachment) {
     throw new ShoalError('conflict', `no peer serves ${name}`, {
-      why: 'what is measured is the way from the peer that has the volume to its copies',
+      why: 'the benchmark measures the path from the serving peer to the replicas',
       next: `shoal export create ${name}`,
     })
   }
@@ -97,7 +106,7 @@ function refuseUnserved(
     })
   }
   if (writes && attachment.via !== 'export') {
-    throw new ShoalError('busy', `${name} is a block device here, and may be in use`, {
+    throw new ShoalError('busy', `${name} is attached as a block device here and may be in use`, {
       next: `shoal detach ${name}, then shoal export create ${name}`,
     })
   }

@@ -1,4 +1,6 @@
-// Exports: a volume shown to NBD clients on a unix socket of this peer.
+// Implements the `shoal export` operations. An export serves a volume to NBD clients on a Unix
+// socket of this peer. The data process serves it; this service validates requests and explains
+// refusals.
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import {
@@ -11,13 +13,15 @@ import { nbdUri } from './nbd-uri.ts'
 import { type ExportView, exportView } from './volume-view.ts'
 import { findVolume } from './volumes.ts'
 
+/** Dependencies of `Exports`. */
 export interface ExportsInit {
-  /** Where NBD clients connect. */
+  /** Path of the socket that NBD clients connect to. */
   socketPath: string
-  /** This peer's id; null before it is a member. */
+  /** Returns the ID of the local peer, or null while it belongs to no cluster. */
   selfId: () => number | null
 }
 
+/** The export service. */
 export class Exports {
   readonly #cluster: ClusterPort
   readonly #init: ExportsInit
@@ -33,8 +37,9 @@ export class Exports {
   }
 
   /**
-   * The same again when this peer exports the volume already; served when this returns. One that
-   * another peer has is refused while that peer's lease is good, unless its attachment is to be fenced.
+   * Exports a volume on this peer, and returns once it is being served. Idempotent.
+   * @throws ShoalError `not_found`; `busy` if another peer holds the volume under a valid lease,
+   *   unless `takeover` fences that peer; `conflict` if this peer is being removed.
    */
   async create(volumeName: string, takeover = false): Promise<ExportView> {
     const state = await this.#cluster.state()
@@ -46,8 +51,8 @@ export class Exports {
     try {
       created = await this.#request(volumeName, takeover)
     } catch (thrown) {
-      // Where nobody decides it is served on.
-      if (here && isUnheard(thrown)) return exportView(state, here)
+      // An existing export is still served while there is no quorum.
+      if (here && isUnavailable(thrown)) return exportView(state, here)
       throw thrown
     }
     this.#cluster.invalidate()
@@ -76,12 +81,16 @@ export class Exports {
     }
   }
 
+  /**
+   * Deletes an export of this peer.
+   * @throws ShoalError `not_found`; `conflict` if another peer serves it.
+   */
   async delete(id: number, force: boolean): Promise<void> {
     const state = await this.#cluster.state()
     const found = state.exports.find(one => one.id === id)
     if (!found) {
-      throw new ShoalError('not_found', `there is no export ${id}`, {
-        next: 'shoal export list names them all',
+      throw new ShoalError('not_found', `export ${id} does not exist`, {
+        next: 'list the exports: shoal export list',
       })
     }
     if (found.peer !== this.#init.selfId()) {
@@ -96,6 +105,6 @@ export class Exports {
   }
 }
 
-function isUnheard(thrown: unknown): boolean {
+function isUnavailable(thrown: unknown): boolean {
   return thrown instanceof ShoalError && ['unavailable', 'timeout'].includes(thrown.code)
 }

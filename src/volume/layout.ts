@@ -1,23 +1,26 @@
-// Where the data of a volume lies: from its extents to groups to disks, by arithmetic alone.
+// Computes where a volume's data is placed, by mapping its extents to PGs and those to disks. This
+// needs only the cluster state, because the mapping is a hash. `Volumes.layout` calls it.
 import { setImmediate } from 'node:timers/promises'
 import { type ClusterState, peerName, type VolumeRecord } from '../data/state.ts'
 import { lineageSeed, pgOfExtent } from '../placement/index.ts'
 
 const blockBytes = 4096
-/** About 10 ms of looking up. */
+/** Extents to map before yielding to the event loop; about 10 ms of work. */
 const extentsAtOnce = 2 ** 19
 
+/** The share of a volume that is placed on one disk. */
 export interface DiskLayout {
   disk: number
   peer: string
   rack: string
   zone: string
-  /** Extents of which the disk has a copy that is in sync. */
+  /** Number of extents with an in-sync replica on this disk. */
   extents: number
-  /** Of these, the ones that it is read from first. */
+  /** Number of those extents for which this disk is the preferred read source. */
   first: number
 }
 
+/** The share of a volume that is placed in one PG. Members are disk IDs. */
 export interface GroupLayout {
   index: number
   extents: number
@@ -26,6 +29,7 @@ export interface GroupLayout {
   joining: number | null
 }
 
+/** The placement of a volume's whole address space, written or not. */
 export interface VolumeLayout {
   volume: string
   policy: string
@@ -35,6 +39,7 @@ export interface VolumeLayout {
   groups: GroupLayout[]
 }
 
+/** Computes the layout of `volume`. PGs and disks without any of its extents are omitted. */
 export async function layoutOf(state: ClusterState, volume: VolumeRecord): Promise<VolumeLayout> {
   const policy = state.policies.find(one => one.id === volume.policy)!
   const extentBytes = policy.blocks_per_extent * blockBytes
@@ -59,7 +64,7 @@ export async function layoutOf(state: ClusterState, volume: VolumeRecord): Promi
   }
 }
 
-/** Extents of every group. The largest volume has millions of them: others get a turn in between. */
+/** Counts the extents per PG. It yields regularly, because a volume can have millions. */
 async function countExtents(lineage: number, extents: number, pgs: number): Promise<Uint32Array> {
   const counts = new Uint32Array(pgs)
   const seed = lineageSeed(BigInt(lineage))

@@ -1,4 +1,6 @@
-// A volume whose newest copies are gone for good goes on from older ones: what that would mean.
+// Plans `shoal volume recover`, which promotes stale replicas when all in-sync replicas of a PG are
+// permanently lost. The plan shows which ranges may revert to older data. `Volumes.recover`
+// executes it once the operator has accepted it.
 import { createHash } from 'node:crypto'
 import { closedDisks, noObservations, type Observations } from '../data/presence.ts'
 import {
@@ -11,37 +13,40 @@ import {
 } from '../data/state.ts'
 import { lineageSeed, pgOfExtent } from '../placement/index.ts'
 
+/** The promotion of one replica. `expected` is the PG epoch for the compare-and-set. */
 export interface Promotion {
   pg: { policy: number; index: number }
-  /** The newest of the stale members, or the last one in sync if there is none. */
+  /** The most recent stale member, or the last in-sync member if there is none. */
   disk: number
   expected: number
 }
 
+/** A range of a volume, in bytes. */
 export interface Range {
   offset: number
   length: number
 }
 
+/** What a recovery would do, and which data it would put at risk. */
 export interface RecoveryPlan {
-  /** Names just these promotions: what people accept is what is done. */
+  /** Hash of the promotions. The operator confirms it, so that only the shown plan is executed. */
   plan: string
   promotions: Promotion[]
-  /** Placement groups of the volume that have nothing to go on from. */
+  /** Number of the volume's PGs that have no replica to promote. */
   hopeless: number
-  /** What may be old, in order; the first of many. */
+  /** The ranges that may be stale, in order, up to `rangesMax`. `old_bytes` counts all of them. */
   ranges: Range[]
   old_bytes: number
-  /** Volumes that share these placement groups, and may be old as well. */
+  /** Names of the volumes that share these PGs and may also become stale. */
   others: string[]
-  /** Disks that are away and have newer copies, which count no more when they come back. */
+  /** IDs of absent disks with newer replicas, which are discarded if the disks return. */
   newer: number[]
 }
 
 const blockBytes = 4096
 const rangesMax = 1_000
 
-/** `gone`: disks that will never come back. */
+/** Plans the recovery of `volume`. `gone` holds the IDs of the disks that are considered lost. */
 export function planRecovery(
   state: ClusterState,
   volume: VolumeRecord,
@@ -49,16 +54,16 @@ export function planRecovery(
   seen: Observations = noObservations,
 ): RecoveryPlan {
   const closed = closedDisks(state, seen)
-  const used = groupsOf(state, volume)
+  const used = pgsUsedBy(state, volume)
   const isDead = (pg: PgRecord) =>
     pg.in_sync.every(disk => gone.has(disk) || needsFullRebuild(pg, disk))
   const dead = pgsOf(state, volume.policy).filter(isDead)
-  const others = activeBeside(state, volume)
-  // Those of nobody hold nothing, and would stop whoever comes to them next.
-  const ofOthers = dead.every(pg => used.has(pg.index)) ? used : groupsOfAll(state, others)
+  const others = siblingVolumes(state, volume)
+  // Also promote PGs that no volume uses. They hold no data, but would block the next volume.
+  const ofOthers = dead.every(pg => used.has(pg.index)) ? used : pgsUsedByAll(state, others)
   const taken = dead.filter(pg => used.has(pg.index) || !ofOthers.has(pg.index))
   const promotions = taken.flatMap(pg => {
-    const disk = bestLeft(pg, gone, closed)
+    const disk = choosePromotion(pg, gone, closed)
     const name = { policy: volume.policy, index: pg.index }
     return disk === null ? [] : [{ pg: name, disk, expected: pg.epoch }]
   })
@@ -69,7 +74,7 @@ export function planRecovery(
   const isOwn = (index: number) => used.has(index)
   const indexes = new Set(promotions.map(one => one.pg.index).filter(isOwn))
   return {
-    plan: nameOf(promotions),
+    plan: hashOf(promotions),
     promotions,
     hopeless: dead.filter(pg => isOwn(pg.index)).length - indexes.size,
     ...rangesIn(state, volume, indexes),
@@ -78,28 +83,29 @@ export function planRecovery(
   }
 }
 
-/** Other volumes of its policy: they lie in the same groups. */
-function activeBeside(state: ClusterState, volume: VolumeRecord): VolumeRecord[] {
+/** Returns the other active volumes of the same policy, which share its PGs. */
+function siblingVolumes(state: ClusterState, volume: VolumeRecord): VolumeRecord[] {
   return state.volumes.filter(
     one => isActive(one) && one.id !== volume.id && one.policy === volume.policy,
   )
 }
 
-function groupsOfAll(state: ClusterState, volumes: readonly VolumeRecord[]): ReadonlySet<number> {
-  return new Set(volumes.flatMap(volume => [...groupsOf(state, volume)]))
+function pgsUsedByAll(state: ClusterState, volumes: readonly VolumeRecord[]): ReadonlySet<number> {
+  return new Set(volumes.flatMap(volume => [...pgsUsedBy(state, volume)]))
 }
 
-function nameOf(promotions: readonly Promotion[]): string {
+function hashOf(promotions: readonly Promotion[]): string {
   const list = promotions.map(({ pg, disk, expected }) => [pg.policy, pg.index, disk, expected])
   return createHash('sha256').update(JSON.stringify(list)).digest('hex').slice(0, 16)
 }
 
 /**
- * The stale member that was in sync last. Where none serves, the last one in sync, whose store came back
- * with older data or without its last writes: nobody knows how old that is. What others were to be
- * filled with anew may be gone from them, and is no copy.
+ * Chooses the replica to promote: the stale member that was in sync most recently. If none of those
+ * is serving, it falls back to the last in-sync member, whose store was rolled back or lost writes
+ * and is of unknown age. Members that were marked for a rebuild are never chosen, because their
+ * data may already be erased.
  */
-function bestLeft(
+function choosePromotion(
   pg: PgRecord,
   gone: ReadonlySet<number>,
   closed: ReadonlySet<number>,
@@ -108,19 +114,19 @@ function bestLeft(
     .filter(one => !one.full && !gone.has(one.disk))
     .sort((a, b) => b.out_at - a.out_at || a.disk - b.disk)
     .map(one => one.disk)
-  const wentBack = pg.in_sync.filter(disk => needsFullRebuild(pg, disk) && !gone.has(disk))
-  const serving = [...stale, ...wentBack].find(disk => !closed.has(disk))
-  return serving ?? stale[0] ?? wentBack[0] ?? null
+  const rolledBack = pg.in_sync.filter(disk => needsFullRebuild(pg, disk) && !gone.has(disk))
+  const serving = [...stale, ...rolledBack].find(disk => !closed.has(disk))
+  return serving ?? stale[0] ?? rolledBack[0] ?? null
 }
 
-/** Whose copies of the group are newer than the one on this disk. */
+/** Returns the members whose replica is newer than the one on `disk`. */
 function newerThan(pg: PgRecord, disk: number): number[] {
   const outAt = pg.out.find(one => one.disk === disk && !one.full)?.out_at ?? 0
   const stale = pg.out.filter(one => !one.full && one.out_at > outAt).map(one => one.disk)
   return [...pg.in_sync.filter(one => one !== disk && !needsFullRebuild(pg, one)), ...stale]
 }
 
-function groupsOf(state: ClusterState, volume: VolumeRecord): ReadonlySet<number> {
+function pgsUsedBy(state: ClusterState, volume: VolumeRecord): ReadonlySet<number> {
   const found = new Set<number>()
   for (const { pg } of extentsOf(state, volume)) {
     found.add(pg)

@@ -1,4 +1,5 @@
-// What people see of a scrub: a plain function of the cluster state.
+// Builds the API's representation of a volume scrub. It combines the results in the cluster's event
+// log with the progress that the peers report. `Scrubs` calls it.
 import {
   isComplete,
   isScrubRequestFor,
@@ -9,17 +10,19 @@ import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import { downDisks } from '../data/presence.ts'
 import { type ClusterState, peerName, pgsOf, type VolumeRecord } from '../data/state.ts'
 
+/** The state of a scrub on one disk. */
 export interface DiskScrubView {
   disk: number
   peer: string
-  /** Null until it is done. */
+  /** Null until the disk has finished. */
   result: ScrubResult | null
-  /** Bytes of this volume and seconds left; null before its turn, and while nothing was told. */
+  /** Progress in bytes of this volume, and remaining seconds; null if queued or not reported. */
   running: { done: number; total: number; eta_s: number | null } | null
-  /** It, or its peer, is down: it answers when it is back. */
+  /** The disk or its peer is down. It reports its result after it returns. */
   is_away: boolean
 }
 
+/** The state of a scrub of one volume. `asked_at` is an ISO 8601 time. */
 export interface ScrubView {
   id: number
   asked_at: string
@@ -27,35 +30,36 @@ export interface ScrubView {
   disks: DiskScrubView[]
 }
 
-interface WhichScrub {
-  /** Null: the newest one. */
+interface ScrubSelector {
+  /** Null selects the most recent scrub. */
   id: number | null
   running: readonly RunningScrub[]
 }
 
+/** Returns the selected scrub of `volume`, or null if the event log has no request for it. */
 export function scrubOf(
   state: ClusterState,
   volume: VolumeRecord,
-  { id, running }: WhichScrub,
+  { id, running }: ScrubSelector,
 ): ScrubView | null {
-  const asked = state.events.findLast(
+  const request = state.events.findLast(
     event => isScrubRequestFor(event, volume) && (id === null || event.id === id),
   )
-  if (!asked) return null
+  if (!request) return null
   const members = new Set(pgsOf(state, volume.policy).flatMap(pg => pg.in_sync))
-  const results = resultsOf(state, asked.id)
+  const results = resultsOf(state, request.id)
   const all = [...new Set([...members, ...results.keys()])].sort((a, b) => a - b)
   const away = downDisks(state)
   const disks = all.map(disk => ({
     disk,
     peer: peerName(state, state.disks.find(one => one.id === disk)?.peer ?? null),
     result: results.get(disk) ?? null,
-    running: away.has(disk) ? null : progressOf(running, disk, asked.id),
+    running: away.has(disk) ? null : progressOf(running, disk, request.id),
     is_away: away.has(disk),
   }))
-  const asked_at = new Date(asked.time_ms).toISOString()
-  const is_done = isComplete(state, volume, asked.id)
-  return { id: asked.id, asked_at, is_done, disks }
+  const asked_at = new Date(request.time_ms).toISOString()
+  const is_done = isComplete(state, volume, request.id)
+  return { id: request.id, asked_at, is_done, disks }
 }
 
 function progressOf(running: readonly RunningScrub[], disk: number, order: number) {

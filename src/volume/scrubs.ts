@@ -1,4 +1,5 @@
-// Scrubs of volumes and checks of disks: asked of the data process, read off the cluster's events.
+// Implements `shoal volume scrub` and `shoal disk check`. The data process performs them; this
+// service starts them and reads the results from the cluster's event log.
 import { type Damage, damageOf } from '../cluster/health/lost-blocks.ts'
 import { resultsOf, type ScrubResult } from '../cluster/health/scrub-events.ts'
 import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
@@ -9,35 +10,38 @@ import { type DiskRecord, peerName } from '../data/state.ts'
 import { type ScrubView, scrubOf } from './scrub-view.ts'
 import { findVolume } from './volumes.ts'
 
+/** The state of a disk check. `done` and `total` are bytes. */
 export interface CheckView {
-  /** Number of the check; the newest scrub of any kind while one runs. */
+  /** ID of the check. If none was specified, the ID of whichever scrub is running. */
   id: number | null
   running: {
     done: number
     total: number
     bad_blocks: number
-    /** Seconds. */
+    /** Estimated remaining time in seconds. */
     eta_s: number | null
   } | null
   result: ScrubResult | null
 }
 
+/** The scrub service. Its methods throw `not_found` for an unknown volume or disk. */
 export class Scrubs {
   readonly #cluster: ClusterPort
   readonly #running: () => Promise<readonly RunningScrub[]>
 
-  /** `running`: of the whole cluster, as far as the peers told. */
+  /** `running` returns the scrubs that are reported as running anywhere in the cluster. */
   constructor(cluster: ClusterPort, running: () => Promise<readonly RunningScrub[]>) {
     this.#cluster = cluster
     this.#running = running
   }
 
+  /** Requests a scrub of the named volume, and returns without waiting for it. */
   async start(name: string): Promise<ScrubView> {
     const { scrub } = await this.#cluster.data.request('volume.scrub', { volume: name })
     this.#cluster.invalidate()
     const view = await this.show(name, scrub)
     if (view) return view
-    throw new ShoalError('internal', `scrub ${scrub} of ${name} is not known`)
+    throw new ShoalError('internal', `scrub ${scrub} of ${name} is missing from the event log`)
   }
 
   async show(name: string, id: number | null): Promise<ScrubView | null> {
@@ -45,21 +49,30 @@ export class Scrubs {
     return scrubOf(state, findVolume(state, name), { id, running })
   }
 
+  /** Returns the lost blocks of the named volume. */
   async damage(name: string): Promise<Damage> {
     const state = await this.#cluster.state()
     return damageOf(state, findVolume(state, name))
   }
 
+  /**
+   * Starts a check of a whole disk.
+   * @throws ShoalError `refused` if the disk is on another peer.
+   */
   async checkDisk(disk: number): Promise<CheckView> {
     await this.#localDisk(disk)
     const { scrub } = await this.#cluster.data.request('disk.check', { disk_id: disk })
     return { id: scrub, running: null, result: null }
   }
 
-  /** Of the check of this number; `null`: of whatever runs. */
+  /**
+   * Returns the state of check `id`, or of whichever scrub is running if `id` is null.
+   * @throws ShoalError `not_found` if the check is not pending and has no result.
+   */
   async checked(disk: number, id: number | null): Promise<CheckView> {
     const { scrub, checks } = await this.#localDisk(disk)
-    // READ ONLY NOW: what the data process does not name any more was known to the cluster before.
+    // Read the state after the disk list. The data process drops a check from its list only once
+    // the result is in the cluster state.
     this.#cluster.invalidate()
     const state = await this.#cluster.state()
     const result = id === null ? null : (resultsOf(state, id).get(disk) ?? null)
@@ -69,7 +82,7 @@ export class Scrubs {
     return { id: id ?? order, running: { done, total, bad_blocks, eta_s }, result }
   }
 
-  /** A disk is read by the peer that holds it. */
+  /** Only the peer that holds a disk can check it. */
   async #localDisk(id: number): Promise<LocalDisk> {
     const [state, local] = await Promise.all([
       this.#cluster.state(),
@@ -77,8 +90,8 @@ export class Scrubs {
     ])
     const disk: DiskRecord | undefined = state.disks.find(one => one.id === id)
     if (!disk) {
-      throw new ShoalError('not_found', `there is no disk ${id}`, {
-        next: 'shoal disk list names them all',
+      throw new ShoalError('not_found', `disk ${id} does not exist`, {
+        next: 'list the disks: shoal disk list',
       })
     }
     const here = local.find(one => one.disk_id === id)
@@ -90,10 +103,14 @@ export class Scrubs {
   }
 }
 
-/** The cluster keeps its newest events alone, and a disk that is opened again has forgotten its checks. */
+/** The cluster keeps only recent events, and a disk that is reopened drops its pending checks. */
 function withoutResult(disk: number, id: number): ShoalError {
-  return new ShoalError('not_found', `check ${id} of disk ${disk} has no result and does not run`, {
-    why: 'the disk failed or was opened anew meanwhile, or the check ended long ago',
-    next: `begin anew: shoal disk check ${disk} --wait`,
-  })
+  return new ShoalError(
+    'not_found',
+    `check ${id} of disk ${disk} is not running and has no result`,
+    {
+      why: 'the disk failed or was reopened in the meantime, or the result has expired',
+      next: `start a new check: shoal disk check ${disk} --wait`,
+    },
+  )
 }

@@ -1,4 +1,6 @@
-// What the API shows of a volume: a plain function of the cluster state.
+// Builds the API's representation of volumes and exports, and estimates the space that a volume
+// uses. These are pure functions of the cluster state, called by the volume and export services and
+// by the metrics.
 
 import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
@@ -14,29 +16,32 @@ import {
 } from '../data/state.ts'
 import { nbdUri } from './nbd-uri.ts'
 
+/** The output of `shoal volume show`. Sizes are bytes. */
 export interface VolumeView {
   name: string
   id: number
   size: number
-  /** Bytes written and not discarded, one copy; null in lists, and when nobody who holds it answers. */
+  /** Bytes written and not discarded, for one replica; null in lists or if no holder responds. */
   used: number | null
-  /** Copies are away, being filled or being moved. */
+  /** `used` is approximate, because replicas are unavailable, being rebuilt or being moved. */
   used_is_estimate: boolean
   block_size: number
   policy: string
   state: PolicyState | 'deleting'
   attached: { peer: string; via: string; read_only: boolean; generation: number } | null
-  /** Peers whose device answers EIO, because another peer took the volume over. */
+  /** Peers whose device fails with EIO because another peer took the volume over. */
   fenced: string[]
   exports: ExportView[]
   created_at: string
 }
 
+/** The space that one replica of a volume uses. */
 export interface Used {
   bytes: number
   isEstimate: boolean
 }
 
+/** An export as the API shows it. `uri` is the address for NBD clients. */
 export interface ExportView {
   id: number
   volume: string
@@ -45,12 +50,13 @@ export interface ExportView {
   uri: string
 }
 
-/** Every volume there is; those of one policy are in the same state, which takes a look at all its groups. */
+/** Builds the views of all volumes, without usage. Each policy's PGs are scanned only once. */
 export function volumeViews(state: ClusterState, presenceOf: PresenceOf): VolumeView[] {
   const stateOf = statesOf(state, state.policies, presenceOf)
   return state.volumes.map(volume => viewOf(state, volume, null, stateOf))
 }
 
+/** Builds the view of one volume. */
 export function volumeView(
   state: ClusterState,
   volume: VolumeRecord,
@@ -90,7 +96,7 @@ function viewOf(
     attached: attachment && {
       peer: peerName(state, attachment.peer),
       via: attachment.via,
-      // What was said of a device ends with it.
+      // The read-only flag belongs to a device, and does not apply once only an export remains.
       read_only: attachment.via !== 'export' && attachment.read_only,
       generation: attachment.generation,
     },
@@ -102,6 +108,7 @@ function viewOf(
   }
 }
 
+/** Builds the view of one export. */
 export function exportView(state: ClusterState, record: ExportRecord): ExportView {
   const volume = state.volumes.find(one => one.id === record.volume)
   const name = volume?.name ?? `volume ${record.volume}`
@@ -115,8 +122,9 @@ export function exportView(state: ClusterState, record: ExportRecord): ExportVie
 }
 
 /**
- * One copy's bytes from what the disks hold whose peers answered: in all they have `slots` copies of the
- * policy's placement groups, so the sum is scaled to one of each.
+ * Estimates the size of one replica of `volume` from the bytes on the disks that responded, keyed
+ * by disk ID. The sum is scaled from the number of PG replicas on those disks to one replica per
+ * PG. Returns null if no disk responded.
  */
 export function usedBytes(
   state: ClusterState,
@@ -124,17 +132,17 @@ export function usedBytes(
   writtenByDisk: Readonly<Record<string, number>>,
 ): Used | null {
   const pgs = pgsOf(state, volume.policy)
-  const copies = pgs.flatMap(pg => pg.in_sync)
-  const told = copies.filter(disk => writtenByDisk[disk] !== undefined)
-  if (told.length === 0) return null
-  const written = [...new Set(told)].reduce((sum, disk) => sum + writtenByDisk[disk]!, 0)
+  const replicas = pgs.flatMap(pg => pg.in_sync)
+  const reported = replicas.filter(disk => writtenByDisk[disk] !== undefined)
+  if (reported.length === 0) return null
+  const written = [...new Set(reported)].reduce((sum, disk) => sum + writtenByDisk[disk]!, 0)
   const [first] = pgs
-  const isWhole = pgs.every(
+  const isSettled = pgs.every(
     ({ members, in_sync }) =>
       in_sync.length === members.length && in_sync.length === first!.in_sync.length,
   )
   return {
-    bytes: Math.round((written * pgs.length) / told.length),
-    isEstimate: !isWhole || told.length < copies.length,
+    bytes: Math.round((written * pgs.length) / reported.length),
+    isEstimate: !isSettled || reported.length < replicas.length,
   }
 }

@@ -1,4 +1,5 @@
-// Volumes: checks what is asked, proposes the command, explains a refusal.
+// Implements the `shoal volume` operations. Each validates the request, proposes a cluster command,
+// and turns a refusal into advice for the operator. The API routes call this service.
 
 import type { PresenceOf } from '../cluster/views.ts'
 import { ShoalError } from '../common/errors.ts'
@@ -12,10 +13,11 @@ import { layoutOf, type VolumeLayout } from './layout.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
 import { usedBytes, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
 
-/** A volume ends on a whole block of the store. */
+/** A volume's size is a whole number of store blocks. */
 const alignBytes = 4096
 const sizeBytesMax = 2 ** 46
 
+/** Parameters of `shoal volume create`. `size` is in bytes; a null `policy` means `default`. */
 export interface NewVolume {
   name: string
   size: number
@@ -23,12 +25,14 @@ export interface NewVolume {
   block_size: 512 | 4096
 }
 
+/** A recovery plan and its outcome. `refused` counts the promotions that were rejected. */
 export interface RecoveryView extends Omit<RecoveryPlan, 'promotions'> {
-  /** Placement groups that go on, or would go on, from older copies. */
+  /** Number of PGs that resume, or would resume, from stale replicas. */
   groups: number
   refused: number
 }
 
+/** The volume service. Methods that take a name throw `not_found` for an unknown volume. */
 export class Volumes {
   readonly #cluster: ClusterPort
   readonly #seen: () => Promise<Observations>
@@ -59,14 +63,15 @@ export class Volumes {
   }
 
   /**
-   * Says what may be old. Nothing is changed unless `accepted` names just that loss: who else went away
-   * since it was shown is waited for.
+   * Returns the recovery plan, and executes it if `accepted` is that plan's hash. The hash ensures
+   * that a disk that failed after the plan was shown is not abandoned unnoticed.
+   * @throws ShoalError `conflict` if `accepted` does not match the current plan.
    */
   async recover(name: string, accepted: string | null): Promise<RecoveryView> {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#seen()])
     const gone = absentDisks(state, seen)
     const { promotions, ...plan } = planRecovery(state, findVolume(state, name), gone, seen)
-    if (accepted !== null && accepted !== plan.plan) throw anotherLoss(name)
+    if (accepted !== null && accepted !== plan.plan) throw planChanged(name)
     let refused = 0
     for (const { pg, disk, expected } of accepted !== null ? promotions : []) {
       const done = await this.#cluster.propose({ type: 'pg_promote', pg, disk, expected })
@@ -75,6 +80,11 @@ export class Volumes {
     return { ...plan, groups: promotions.length, refused }
   }
 
+  /**
+   * Creates a volume.
+   * @throws ShoalError `bad_request` for an invalid name or size; `exists` if the name is taken;
+   *   `not_found` for an unknown policy.
+   */
   async create(wanted: NewVolume): Promise<VolumeView> {
     const name = checkName('volume', wanted.name)
     const size_bytes = checkSize(wanted.size)
@@ -92,12 +102,16 @@ export class Volumes {
     return this.#find(name)
   }
 
+  /**
+   * Grows a volume to `size` bytes.
+   * @throws ShoalError `bad_request` for an invalid size; `refused` if the volume would shrink.
+   */
   async resize(name: string, size: number): Promise<VolumeView> {
     const volume = findVolume(await this.#cluster.state(), name)
     const size_bytes = checkSize(size)
     if (size_bytes < volume.size_bytes) {
       throw new ShoalError('refused', `${name} cannot shrink to ${formatSize(size)}`, {
-        why: `it has ${formatSize(volume.size_bytes)}, and what lies behind the new end would be lost`,
+        why: `its size is ${formatSize(volume.size_bytes)}, and the data beyond the new end would be lost`,
         next: 'create a smaller volume and copy what you need',
       })
     }
@@ -110,17 +124,25 @@ export class Volumes {
     return this.#find(name)
   }
 
-  /** `force`: also while something may know it by its name. */
+  /**
+   * Renames a volume.
+   * @throws ShoalError `exists` if the name is taken; `busy` if the volume is attached or exported,
+   *   unless `force` is set.
+   */
   async rename(name: string, wanted: string, force: boolean): Promise<VolumeView> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
     const to = checkName('volume', wanted)
     refuseTaken(state, to)
-    if (!force) refuseKnown(state, volume, to)
+    if (!force) refuseInUse(state, volume, to)
     await this.#cluster.propose({ type: 'rename_volume', volume: volume.id, name: to })
     return this.#find(to)
   }
 
+  /**
+   * Deletes a volume.
+   * @throws ShoalError `busy` if it is attached or exported.
+   */
   async delete(name: string): Promise<void> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
@@ -134,34 +156,38 @@ export class Volumes {
   }
 }
 
+/**
+ * Looks up an active volume by name.
+ * @throws ShoalError `not_found`.
+ */
 export function findVolume(state: ClusterState, name: string): VolumeRecord {
   const volume = state.volumes.find(one => isActive(one) && one.name === name)
   if (volume) return volume
-  throw new ShoalError('not_found', `there is no volume named ${name}`, {
-    next: 'shoal volume list names them all',
+  throw new ShoalError('not_found', `volume ${name} does not exist`, {
+    next: 'list the volumes: shoal volume list',
   })
 }
 
 function refuseTaken(state: ClusterState, name: string): void {
   if (!state.volumes.some(volume => isActive(volume) && volume.name === name)) return
-  throw new ShoalError('exists', `there is a volume named ${name} already`, {
-    next: `choose another name, or see: shoal volume show ${name}`,
+  throw new ShoalError('exists', `volume ${name} already exists`, {
+    next: `choose another name, or inspect it: shoal volume show ${name}`,
   })
 }
 
 /**
- * NBD CLIENTS KNOW A VOLUME BY ITS NAME ALONE, and connect again by themselves: one that has the old name
- * would write what it keeps in memory into whichever volume is called so by then. Mounts by
- * /dev/shoal/NAME find that one at the next boot.
+ * Refuses to rename a volume that is in use. NBD clients identify a volume only by name and
+ * reconnect automatically, so one could write its cached data into whichever volume has the old
+ * name by then. A mount of /dev/shoal/NAME would find that volume at the next boot.
  */
-function refuseKnown(state: ClusterState, volume: VolumeRecord, to: string): void {
+function refuseInUse(state: ClusterState, volume: VolumeRecord, to: string): void {
   const { id, name, attachment } = volume
-  const byForce = `shoal volume rename ${name} ${to} --force`
+  const forceCommand = `shoal volume rename ${name} ${to} --force`
   if (attachment && attachment.via !== 'export') {
     const holder = peerName(state, attachment.peer)
     throw new ShoalError('busy', `${name} is attached on ${holder}`, {
-      why: `what is mounted as /dev/shoal/${name} there, as by /etc/fstab, would find nothing, or a new volume of that name`,
-      next: `unmount it, then on ${holder}: shoal detach ${name}; or, if nothing knows it by that name: ${byForce}`,
+      why: `a mount of /dev/shoal/${name} there, for example from /etc/fstab, would fail or find a new volume of that name`,
+      next: `unmount it, then on ${holder}: shoal detach ${name}; or, if nothing refers to it by that name: ${forceCommand}`,
     })
   }
   const found = state.exports.find(one => one.volume === id)
@@ -169,19 +195,19 @@ function refuseKnown(state: ClusterState, volume: VolumeRecord, to: string): voi
   const holder = peerName(state, found.peer)
   throw new ShoalError('busy', `${name} is exported on ${holder}`, {
     why:
-      `its NBD clients would ask for ${name} when they connect again, also after a restart of ` +
-      `${holder}, and get a new volume of that name, or none`,
+      `its NBD clients would request ${name} when they reconnect, for example after a restart of ` +
+      `${holder}, and would fail or get a new volume of that name`,
     next:
-      `end them, then on ${holder}: shoal export delete ${found.id}; or, if they are given the ` +
-      `new name at once: ${byForce}`,
+      `stop the clients, then on ${holder}: shoal export delete ${found.id}; or, if you switch them ` +
+      `to the new name immediately: ${forceCommand}`,
   })
 }
 
 function checkSize(size: number): number {
   if (size > 0 && size <= sizeBytesMax && size % alignBytes === 0) return size
   const rounded = Math.max(1, Math.ceil(size / 2 ** 20)) * 2 ** 20
-  throw new ShoalError('bad_request', `${size} bytes cannot be the size of a volume`, {
-    why: `a size is a multiple of ${formatSize(alignBytes)}, at most ${formatSize(sizeBytesMax)}`,
+  throw new ShoalError('bad_request', `${size} bytes is not a valid volume size`, {
+    why: `the size must be a multiple of ${formatSize(alignBytes)}, at most ${formatSize(sizeBytesMax)}`,
     next: `for example ${formatSize(Math.min(rounded, sizeBytesMax))}`,
   })
 }
@@ -190,7 +216,7 @@ function choosePolicy(state: ClusterState, wanted: string | null) {
   const name = wanted ?? 'default'
   const policy = state.policies.find(one => one.name === name)
   if (policy) return policy
-  throw new ShoalError('not_found', `there is no policy named ${name}`, {
+  throw new ShoalError('not_found', `policy ${name} does not exist`, {
     next:
       state.policies.length === 0
         ? `create one: shoal policy create ${name} --copies 3`
@@ -198,9 +224,13 @@ function choosePolicy(state: ClusterState, wanted: string | null) {
   })
 }
 
-function anotherLoss(name: string): ShoalError {
-  return new ShoalError('conflict', `what ${name} would lose is not what was shown`, {
-    why: 'copies went away or came back meanwhile; nothing was changed',
-    next: `look again: shoal volume recover ${name}`,
-  })
+function planChanged(name: string): ShoalError {
+  return new ShoalError(
+    'conflict',
+    `the recovery plan for ${name} has changed since it was shown`,
+    {
+      why: 'replicas failed or returned in the meantime; nothing was changed',
+      next: `review the new plan: shoal volume recover ${name}`,
+    },
+  )
 }

@@ -43,7 +43,7 @@ const sample = {
   ],
 }
 
-disks('are listed with their class, and why one cannot be taken', () => {
+disks('lists block devices with their class and the reason why they cannot be added', () => {
   const found = parseLsblk(JSON.stringify(sample))
   assert.equal(
     found.map(one => [one.path, one.class, one.refusal]),
@@ -52,12 +52,12 @@ disks('are listed with their class, and why one cannot be taken', () => {
       ['/dev/sda1', 'hdd', 'mounted at /'],
       ['/dev/nvme0n1', 'nvme', null],
       ['/dev/sdb', 'ssd', 'it holds xfs'],
-      ['/dev/ublkb0', 'ssd', 'it is no disk of its own'],
+      ['/dev/ublkb0', 'ssd', 'it is a virtual device'],
     ],
   )
 })
 
-disks('an answer without devices is an empty list', () => {
+disks('output without devices yields an empty list', () => {
   assert.equal(parseLsblk('{}'), [])
 })
 
@@ -70,7 +70,7 @@ function lossOf(state: ClusterState, disk: number) {
   )
 }
 
-disks('what a removal loses is told before it happens', () => {
+disks('counts the PGs that a removal would lose, degrade or leave degraded', () => {
   const state = threePeers()
   assert.equal(lossOf(state, 3), {
     lost: 0,
@@ -81,38 +81,41 @@ disks('what a removal loses is told before it happens', () => {
   addDisk(state, addPeer(state, 'p4'))
   assert.is(lossOf(state, 3).stuck, 0)
   state.peers[3]!.state = 'down'
-  assert.is(lossOf(state, 3).stuck, 4, 'the only other place is away')
+  assert.is(lossOf(state, 3).stuck, 4, 'the only replacement is down')
   state.peers[3]!.state = 'in'
   for (const pg of state.policies[0]!.pgs) pg.in_sync = [3]
   assert.is(lossOf(state, 3).lost, 4)
   assert.is(lossOf(state, 4).degraded, 0)
 })
 
-disks('an older copy is the last one where none in sync can be had', () => {
+disks('a stale replica counts as the last one if no in-sync replica is available', () => {
   const state = threePeers()
   state.policies[0]!.pgs = [makePg(0, [1, 2, 3], [1])]
   assert.is(lossOf(state, 2).lost, 0)
   state.peers[0]!.state = 'down'
   assert.is(lossOf(state, 2).lost, 1)
   state.policies[0]!.pgs[0]!.out[0]!.full = true
-  assert.is(lossOf(state, 2).lost, 0, 'what it has is worth nothing')
+  assert.is(lossOf(state, 2).lost, 0, 'its data is unusable')
   assert.is(lossOf(state, 3).lost, 1)
 })
 
-/** Three disks that hold all, and others beside them. */
+/** Returns three disks that hold all data, plus `count` empty ones on further peers. */
 function withSpares(count: number): ClusterState {
   const state = threePeers()
   for (let spare = 1; spare <= count; spare++) addDisk(state, addPeer(state, `spare${spare}`))
   return state
 }
 
-disks('a place elsewhere is one that the policy may use', () => {
+disks('only disks that the policy may use count as replacements', () => {
   const stuckAfter = (change: (state: ClusterState) => void) => {
     const state = withSpares(2)
     change(state)
     const { stuck } = lossOf(state, 3)
     const check = safeToRemove(state, state.disks[2]!, new Set([1, 2, 3, 4, 5]), maxReplicasWithout)
-    assert.match(check.reasons[0]!, stuck > 0 ? 'no other disk may take' : 'drain 3 moves them')
+    assert.match(
+      check.reasons[0]!,
+      stuck > 0 ? 'no other disk can take' : 'move them first: shoal disk drain 3',
+    )
     return stuck
   }
   const spares = (state: ClusterState) => state.disks.slice(3)
@@ -132,10 +135,10 @@ disks('a place elsewhere is one that the policy may use', () => {
   const drained = (state: ClusterState) => {
     for (const peer of state.peers.slice(3)) peer.state = 'draining'
   }
-  assert.is(stuckAfter(drained), 4, 'their disks do not say so')
+  assert.is(stuckAfter(drained), 4, 'the state of the peer applies to its disks')
 })
 
-disks('racks may hold as many copies as the policy says', () => {
+disks('a rack may hold as many replicas as max_per allows', () => {
   const state = withSpares(1)
   state.peers.forEach((peer, at) => {
     peer.domains.rack = at % 2 === 0 ? 'odd' : 'even'
@@ -148,13 +151,13 @@ disks('racks may hold as many copies as the policy says', () => {
   assert.is(lossOf(state, 3).stuck, 4)
 })
 
-disks('only groups that would have fewer copies than now stay short', () => {
+disks('only PGs that would end up with fewer replicas than now count as stuck', () => {
   const state = withSpares(1)
   const wide = { ...makePolicy(2, 'wide', 5), pgs: [makePg(0, [1, 2, 3, 4])] }
   state.policies.push(wide)
   assert.equal([lossOf(state, 3).degraded, lossOf(state, 3).stuck], [5, 1])
   addDisk(state, 3)
-  assert.is(lossOf(state, 3).stuck, 0, 'the other disk of its peer takes its place')
+  assert.is(lossOf(state, 3).stuck, 0, 'the other disk of its peer replaces it')
   state.peers[0]!.domains = { rack: 'r', zone: 'a' }
   state.peers[1]!.domains = { rack: 'r', zone: 'b' }
   assert.is(lossOf(state, 3).stuck, 5, 'nothing can be planned')

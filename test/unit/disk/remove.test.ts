@@ -9,7 +9,7 @@ import { settled } from '../../helpers/reconciled.ts'
 
 const removal = suite('removal of disks')
 
-/** As the peer `self` answers, where some stores have failed. */
+/** Returns the disk service of peer `self`, with the stores of the given disks failed. */
 function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks {
   const data = { request: async () => [] }
   const cluster = { state: async () => state, propose: async () => ({}), data }
@@ -24,24 +24,21 @@ function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks 
   })
 }
 
-removal('of two stores that wait for each other one can be given up', async () => {
+removal('one of two stores that wait for each other can be removed', async () => {
   const state = settled()
   for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
   const disks = disksOf(state, 1, 1, 2)
   assert.is((await disks.remove(1, { force: true, allow_degraded: true })).state, 'out')
 })
 
-removal(
-  'where a new disk takes its place, though the cluster still takes its peer for down',
-  async () => {
-    const state = threePeers()
-    state.peers[2]!.state = 'down'
-    addDisk(state, 3)
-    const removed = (asked: number) =>
-      disksOf(state, asked, 3).remove(3, { force: true, allow_degraded: false })
-    assert.is((await removed(3)).state, 'out')
-    assert.match(String(await removed(1).catch(String)), 'too few copies')
-  },
-)
+removal('a peer that is still marked down can replace its own disk', async () => {
+  const state = threePeers()
+  state.peers[2]!.state = 'down'
+  addDisk(state, 3)
+  const removed = (self: number) =>
+    disksOf(state, self, 3).remove(3, { force: true, allow_degraded: false })
+  assert.is((await removed(3)).state, 'out')
+  assert.match(String(await removed(1).catch(String)), 'too few replicas')
+})
 
 removal.run()

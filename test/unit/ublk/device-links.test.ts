@@ -1,5 +1,5 @@
-// /dev/shoal belongs to all daemons of a machine: each keeps its own links right, and those of the
-// others as they are.
+// All daemons of a machine share /dev/shoal. Each must maintain its own links and leave those of
+// the others alone.
 import { mkdtempSync, readlinkSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import type { ServedDevice } from '../../../src/data/protocol.ts'
 import { Devices } from '../../../src/ublk/devices.ts'
 import { DeviceLinks } from '../../../src/ublk/links.ts'
 
-const links = suite('links of devices')
+const links = suite('device links')
 let dir: string
 links.before.each(() => {
   dir = mkdtempSync(join(tmpdir(), 'shoal-links-'))
@@ -40,24 +40,21 @@ const sync = (served: Served[]) => devicesThatServe(served).syncLinks()
 
 const target = (volume: string) => readlinkSync(join(dir, volume))
 
-links(
-  'a daemon that starts links what it serves, also over a link that leads nowhere',
-  async () => {
-    symlinkSync(join(dir, 'gone'), join(dir, 'db'))
-    const path = device('ublkb0')
-    await sync([{ volume: 'db', path, state: 'active' }])
-    assert.is(target('db'), path)
-  },
-)
+links('a starting daemon links its devices, replacing a dangling link', async () => {
+  symlinkSync(join(dir, 'gone'), join(dir, 'db'))
+  const path = device('ublkb0')
+  await sync([{ volume: 'db', path, state: 'active' }])
+  assert.is(target('db'), path)
+})
 
-links('a fenced device that comes back does not take the link of the one that serves', async () => {
+links('a recovered fenced device does not take the link of a serving one', async () => {
   const [fenced, newer] = [device('ublkb0'), device('ublkb1')]
   symlinkSync(newer, join(dir, 'db'))
   await sync([{ volume: 'db', path: fenced, state: 'fenced' }])
   assert.is(target('db'), newer)
 })
 
-links('a renamed volume leaves its old link', async () => {
+links('renaming a volume removes its old link', async () => {
   const path = device('ublkb0')
   symlinkSync(path, join(dir, 'old'))
   await sync([{ volume: 'new', path, state: 'active' }])
@@ -72,23 +69,20 @@ links('a device that is detached just after its volume was renamed leaves no lin
   assert.throws(() => target('old'), /ENOENT/)
 })
 
-links(
-  'the name of a fenced nbd device leads nowhere: its number is another one’s by now',
-  async () => {
-    const path = device('nbd0')
-    const kind = 'nbd'
-    symlinkSync(path, join(dir, 'db'))
-    const fenced: Served = { volume: 'db', path, state: 'fenced', kind }
-    const newer: Served = { volume: 'logs', path, state: 'active', kind }
-    for (const served of [[fenced], [fenced, newer], [newer, fenced]]) {
-      await sync(served)
-      assert.throws(() => target('db'), /ENOENT/)
-    }
-    assert.is(target('logs'), path)
-  },
-)
+links('a fenced nbd device has no link, because its number may have been reused', async () => {
+  const path = device('nbd0')
+  const kind = 'nbd'
+  symlinkSync(path, join(dir, 'db'))
+  const fenced: Served = { volume: 'db', path, state: 'fenced', kind }
+  const newer: Served = { volume: 'logs', path, state: 'active', kind }
+  for (const served of [[fenced], [fenced, newer], [newer, fenced]]) {
+    await sync(served)
+    assert.throws(() => target('db'), /ENOENT/)
+  }
+  assert.is(target('logs'), path)
+})
 
-links('a fenced device leaves its name to a new volume that has it', async () => {
+links('a fenced device yields its link to a new volume of the same name', async () => {
   const [old, newer] = [device('ublkb0'), device('ublkb1')]
   const fenced: Served = { volume: 'db', path: old, state: 'fenced' }
   const serving: Served = { volume: 'db', path: newer, state: 'active' }

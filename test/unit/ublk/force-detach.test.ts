@@ -1,4 +1,5 @@
-// A device that goes without a control process takes its links with it, by whatever it was named.
+// A device that is detached without a control process must lose its links, whether it was specified
+// by volume name or by path.
 import { mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -15,7 +16,7 @@ const fenced = { volume: 'db', path: '/dev/nbd0', kind: 'nbd', state: 'fenced' }
 const serves = { volume: 'new', path: '/dev/nbd0', kind: 'nbd', state: 'active' }
 const other = { volume: 'web', path: '/dev/ublkb0', kind: 'ublk', state: 'active' }
 
-/** The links that are left of those to all three. */
+/** Detaches `name`, and returns the links that remain. */
 async function leftAfter(name: string): Promise<string[]> {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-force-'))
   const [links, data] = [join(dir, 'links'), new PretendData()]
@@ -34,17 +35,17 @@ async function leftAfter(name: string): Promise<string[]> {
   }
 }
 
-force('the link goes with the device, named by its volume or by its path', async () => {
+force('removes the link of a device that is specified by volume or by path', async () => {
   assert.equal(await leftAfter('web'), ['new'])
   assert.equal(await leftAfter('/dev/ublkb0'), ['new'])
   assert.equal(await leftAfter('/dev/nbd0'), ['web'])
 })
 
-force('a fenced nbd device takes no link away: its path is that of another one', async () => {
+force('removes no link for a fenced nbd device, whose path belongs to another device', async () => {
   assert.equal(await leftAfter('db'), ['new', 'web'])
 })
 
-force('both drivers are there for whoever leaves the choice to the peer', () => {
+force('auto needs both drivers, and an export needs none', () => {
   assert.equal(driversFor('auto'), ['ublk', 'nbd'])
   assert.equal(driversFor('ublk'), ['ublk'])
   assert.equal(driversFor('export'), [])

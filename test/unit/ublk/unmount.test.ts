@@ -4,7 +4,7 @@ import { mountpointsIn } from '../../../src/ublk/unmount.ts'
 
 const unmount = suite('unmount')
 
-unmount('what is mounted below goes first, also on partitions; swap is no file system', () => {
+unmount('lists nested mounts first, includes partitions, and skips swap', () => {
   const lsblk = {
     blockdevices: [
       { path: '/dev/ublkb0', mountpoints: ['/srv', null] },

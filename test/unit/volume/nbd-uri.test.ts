@@ -4,12 +4,12 @@ import { nbdUri } from '../../../src/volume/nbd-uri.ts'
 
 const uri = suite('nbd uri')
 
-uri('a socket below any directory is found', () => {
+uri('any socket path survives the encoding', () => {
   assert.is(nbdUri('db0', '/run/nbd.sock'), 'nbd+unix:///db0?socket=/run/nbd.sock')
   const strange = "/my demo's&x#?%/é/nbd.sock"
-  const made = nbdUri('db0', strange)
-  assert.match(made, /^[\w:/?=%+.-]+$/)
-  assert.is(new URL(made).searchParams.get('socket'), strange)
+  const encoded = nbdUri('db0', strange)
+  assert.match(encoded, /^[\w:/?=%+.-]+$/)
+  assert.is(new URL(encoded).searchParams.get('socket'), strange)
 })
 
 uri.run()

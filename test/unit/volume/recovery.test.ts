@@ -7,7 +7,7 @@ import { makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
 const recovery = suite('volume recovery')
 const extent = 1024 * 4096
 
-function scene(inSync: number[], out: { disk: number; out_at: number; full: boolean }[]) {
+function setUp(inSync: number[], out: { disk: number; out_at: number; full: boolean }[]) {
   const state = threePeers()
   const volume = { ...makeVolume(1, 'db'), size_bytes: 64 * extent + 4096 }
   state.volumes.push(volume, makeVolume(2, 'other'))
@@ -24,8 +24,8 @@ const out = [
   { disk: 2, out_at: 7, full: false },
 ]
 
-recovery('the newest stale member goes on where every copy in sync is gone', () => {
-  const { state, volume } = scene([3], out)
+recovery('promotes the newest stale member when every in-sync replica is lost', () => {
+  const { state, volume } = setUp([3], out)
   state.peers[2]!.state = 'down'
   const plan = planRecovery(state, volume, absentDisks(state, nothingSeen))
   assert.equal(plan.promotions, [{ pg: { policy: 1, index: 0 }, disk: 2, expected: 1 }])
@@ -38,44 +38,44 @@ recovery('the newest stale member goes on where every copy in sync is gone', () 
   assert.ok(ends.at(-1)! <= volume.size_bytes)
 })
 
-recovery('newer copies that are only away are named', () => {
-  const { state, volume } = scene([3], out)
+recovery('lists the absent disks that have newer replicas', () => {
+  const { state, volume } = setUp([3], out)
   for (const at of [1, 2]) state.peers[at]!.state = 'down'
   const plan = planRecovery(state, volume, absentDisks(state, nothingSeen))
   assert.equal([plan.promotions[0]!.disk, plan.newer], [1, [2, 3]])
 })
 
-recovery('nothing is given up while a copy in sync may come back or is there', () => {
-  const { state, volume } = scene([3], out)
+recovery('promotes nothing while an in-sync replica is available', () => {
+  const { state, volume } = setUp([3], out)
   const plan = planRecovery(state, volume, absentDisks(state, nothingSeen))
   assert.equal([plan.promotions, plan.ranges, plan.others], [[], [], []])
 })
 
-recovery('a copy in sync whose data is worth nothing is gone, though its disk is there', () => {
-  const { state, volume } = scene([3], [...out, { disk: 3, out_at: 0, full: true }])
+recovery('an in-sync replica that lost writes counts as lost although its disk is up', () => {
+  const { state, volume } = setUp([3], [...out, { disk: 3, out_at: 0, full: true }])
   const plan = planRecovery(state, volume, absentDisks(state, nothingSeen))
   assert.equal(plan.promotions, [{ pg: { policy: 1, index: 0 }, disk: 2, expected: 1 }])
 })
 
-recovery('the last copy in sync goes on as it is where nothing else is left to go on from', () => {
-  const went = { disk: 3, out_at: 0, full: true }
+recovery('promotes the rolled-back last replica if no stale one is serving', () => {
+  const rolledBack = { disk: 3, out_at: 0, full: true }
   const planned = (others: typeof out, closed: number[] = []) => {
-    const { state, volume } = scene([3], [...others, went])
+    const { state, volume } = setUp([3], [...others, rolledBack])
     const storeState = (id: number) => (closed.includes(id) ? 'failed' : 'open')
     const seen: Observations = { ...nothingSeen, storeState }
     const plan = planRecovery(state, volume, absentDisks(state, seen), seen)
     return plan.promotions.map(one => one.disk)
   }
-  assert.equal(planned([]), [3], 'the only copy there ever was')
+  assert.equal(planned([]), [3], 'the only replica')
   assert.equal(planned([{ ...out[1]!, full: true }]), [3])
   assert.equal(planned(out), [2])
   assert.equal(planned(out, [2]), [1])
-  assert.equal(planned(out, [1, 2]), [3], 'it serves at once')
+  assert.equal(planned(out, [1, 2]), [3], 'it is the only one that is serving')
   assert.equal(planned(out, [1, 2, 3]), [2])
 })
 
-recovery('groups that hold nothing go on as well, and those of other volumes alone do not', () => {
-  const { state, volume } = scene([3], [])
+recovery('also promotes unused PGs, but not those that only other volumes use', () => {
+  const { state, volume } = setUp([3], [])
   state.volumes.length = 0
   const small = { ...volume, size_bytes: 4096 }
   state.volumes.push(small)
@@ -90,8 +90,8 @@ recovery('groups that hold nothing go on as well, and those of other volumes alo
   assert.is(planned().promotions.length, 1)
 })
 
-recovery('what is worth nothing, or gone as well, is no copy', () => {
-  const { state, volume } = scene([3], [{ ...out[1]!, full: true }, out[0]!])
+recovery('never promotes a replica that is unusable or lost', () => {
+  const { state, volume } = setUp([3], [{ ...out[1]!, full: true }, out[0]!])
   state.peers[2]!.state = 'down'
   state.disks[0]!.state = 'down'
   const plan = planRecovery(state, volume, absentDisks(state, nothingSeen))
@@ -99,24 +99,24 @@ recovery('what is worth nothing, or gone as well, is no copy', () => {
   assert.equal(plan.promotions, [])
 })
 
-for (const standing of ['draining', 'out'] as const) {
-  recovery(`a peer or a disk that is ${standing} serves on, and is not gone`, () => {
+for (const leavingState of ['draining', 'out'] as const) {
+  recovery(`a peer or disk that is ${leavingState} still serves and is not lost`, () => {
     for (const what of ['peer', 'disk'] as const) {
-      const { state, volume } = scene([3], out)
-      if (what === 'peer') state.peers[2]!.state = standing
-      else state.disks[2]!.state = standing
+      const { state, volume } = setUp([3], out)
+      if (what === 'peer') state.peers[2]!.state = leavingState
+      else state.disks[2]!.state = leavingState
       const plan = planRecovery(state, volume, absentDisks(state, nothingSeen))
       assert.equal([plan.promotions, plan.hopeless], [[], 0], what)
     }
   })
 
-  recovery(`a peer or a disk that is ${standing} is gone once it is away`, () => {
-    const { state } = scene([3], out)
-    state.peers[2]!.state = standing
+  recovery(`a peer or disk that is ${leavingState} is lost once it stops responding`, () => {
+    const { state } = setUp([3], out)
+    state.peers[2]!.state = leavingState
     const silent: Observations = { ...nothingSeen, isPeerUnreachable: peer => peer === 3 }
     assert.equal([...absentDisks(state, silent)], [3])
     state.peers[2]!.state = 'in'
-    state.disks[2]!.state = standing
+    state.disks[2]!.state = leavingState
     const broken: Observations = {
       ...nothingSeen,
       storeState: disk => (disk === 3 ? 'failed' : 'open'),
@@ -125,17 +125,17 @@ for (const standing of ['draining', 'out'] as const) {
   })
 }
 
-recovery('a disk that was given up while it was down is gone until it is taken back', () => {
-  const { state } = scene([3], out)
+recovery('a disk that was given up counts as lost while it is still down', () => {
+  const { state } = setUp([3], out)
   state.disks[2]!.state = 'out'
   state.given_up = [3]
-  assert.is(absentDisks(state, nothingSeen).size, 0, 'its peer was away, and is back')
+  assert.is(absentDisks(state, nothingSeen).size, 0, 'its peer has returned')
   state.disks_down = [{ disk: 3, since_ms: 1 }]
   assert.equal([...absentDisks(state, nothingSeen)], [3])
 })
 
-recovery('a peer that the leader counts on is there, whatever was heard of it', () => {
-  const { state } = scene([3], out)
+recovery('a peer that the leader considers up is not lost, regardless of gossip', () => {
+  const { state } = setUp([3], out)
   assert.is(
     absentDisks(state, { isPeerUnreachable: () => true, storeState: () => 'failed' }).size,
     0,

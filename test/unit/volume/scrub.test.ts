@@ -24,7 +24,7 @@ scrub.after.each(context => context.fixture.close())
 
 const params = { name: 'db' }
 
-function tell(
+function recordEvent(
   context: { fixture: ApiFixture; state: ClusterState },
   code: string,
   subject: string,
@@ -35,32 +35,32 @@ function tell(
   context.fixture.data.changed()
 }
 
-/** The state is read again once the daemon heard of the change. */
-async function until<T>(look: () => Promise<T>, isTrue: (value: T) => boolean): Promise<T> {
+/** Polls until the daemon has received the change and reread the state. */
+async function until<T>(read: () => Promise<T>, isTrue: (value: T) => boolean): Promise<T> {
   for (let tries = 0; tries < 200; tries++) {
-    const value = await look()
+    const value = await read()
     if (isTrue(value)) return value
     await new Promise(resolve => setTimeout(resolve, 10))
   }
-  throw new Error('it never came true')
+  throw new Error('timed out waiting for the condition')
 }
 
-scrub('is done when every in-sync disk has answered', async context => {
+scrub('is done when every in-sync disk has reported', async context => {
   const { api } = context.fixture
   assert.is(await api.call('volume.scrubbed', { params }), null)
-  const asked = await api.call('volume.scrub', { params })
-  assert.is(asked.is_done, false)
-  const disks = asked.disks.map(one => one.disk)
+  const started = await api.call('volume.scrub', { params })
+  assert.is(started.is_done, false)
+  const disks = started.disks.map(one => one.disk)
   assert.ok(disks.length >= 3)
   const numbers = 'blocks:100 bad:3 repaired:2 lost:1 postponed:0 metadata:4'
   for (const disk of disks.slice(1))
-    tell(context, 'scrub_done', `scrub:${asked.id} disk:${disk} ${numbers}`)
-  const query = { id: asked.id }
-  const look = () => api.call('volume.scrubbed', { params, query })
-  const most = await until(look, now => now?.disks.at(-1)?.result !== null)
-  assert.is(most?.is_done, false)
-  tell(context, 'scrub_done', `scrub:${asked.id} disk:${disks[0]} ${numbers}`)
-  const done = await until(look, now => now?.is_done === true)
+    recordEvent(context, 'scrub_done', `scrub:${started.id} disk:${disk} ${numbers}`)
+  const query = { id: started.id }
+  const read = () => api.call('volume.scrubbed', { params, query })
+  const partial = await until(read, now => now?.disks.at(-1)?.result !== null)
+  assert.is(partial?.is_done, false)
+  recordEvent(context, 'scrub_done', `scrub:${started.id} disk:${disks[0]} ${numbers}`)
+  const done = await until(read, now => now?.is_done === true)
   assert.equal(done?.disks[0]?.result, {
     blocks: 100,
     bad: 3,
@@ -71,29 +71,29 @@ scrub('is done when every in-sync disk has answered', async context => {
   })
 })
 
-scrub('shows how far each disk is, its own and as the others told', async context => {
+scrub('shows the progress of local and remote disks', async context => {
   const { api, peer, data } = context.fixture
   const { id, disks } = await api.call('volume.scrub', { params })
   const line = { total: 2 ** 30, eta_s: 90 }
   const own = { order: id, done: 2 ** 28, bad_blocks: 0, ...line }
   data.localDisk = { scrub: own }
-  const told = { state: 'up', sent_at_ms: 1, map_epoch: 1, load_percent: 1 } as const
-  const digest = { kind: 'digest' as const, ...told, control_version: '1', data_version: '1' }
+  const header = { state: 'up', sent_at_ms: 1, map_epoch: 1, load_percent: 1 } as const
+  const digest = { kind: 'digest' as const, ...header, control_version: '1', data_version: '1' }
   const scrubs = [{ disk: disks[1]!.disk, order: id, done: 2 ** 29, ...line }]
   peer.recordDigest(2, { ...digest, disks: [], scrubs })
-  const look = async () => (await api.call('volume.scrubbed', { params, query: { id } }))!
-  const partly = await look()
+  const read = async () => (await api.call('volume.scrubbed', { params, query: { id } }))!
+  const partly = await read()
   assert.equal(partly.disks[0]!.running, { done: 2 ** 28, ...line })
   assert.match(formatScrub(partly), 'on p1: under way, 256MiB of 1GiB read, 1m 30s left')
   assert.match(formatScrub(partly), 'on p2: under way, 512MiB of 1GiB read')
-  assert.is(scrubProgress(partly), null, 'p3 told nothing yet')
+  assert.is(scrubProgress(partly), null, 'p3 has not reported yet')
   peer.recordDigest(3, { ...digest, disks: [], scrubs: [{ ...scrubs[0]!, disk: disks[2]!.disk }] })
-  assert.equal(scrubProgress(await look()), { done: 2 ** 28 + 2 * 2 ** 29, total: 3 * 2 ** 30 })
+  assert.equal(scrubProgress(await read()), { done: 2 ** 28 + 2 * 2 ** 29, total: 3 * 2 ** 30 })
   data.localDisk = { scrub: { ...own, order: id + 1 } }
-  assert.is((await look()).disks[0]!.running, null, 'another scrub comes first')
+  assert.is((await read()).disks[0]!.running, null, 'another scrub comes first')
 })
 
-scrub('whoever is away is named, and still has to answer', async context => {
+scrub('marks disks that are down, and still waits for them', async context => {
   const { api } = context.fixture
   context.state.peers[2]!.state = 'down'
   context.fixture.data.changed()
@@ -109,7 +109,7 @@ scrub('whoever is away is named, and still has to answer', async context => {
   assert.match(formatScrub(view), /on p1: under way\n.*on p3: away/s)
 })
 
-scrub('damage that is not named is counted, and it is said when somebody looked last', () => {
+scrub('shows unlisted lost blocks and the time of the last scrub', () => {
   const result = { blocks: 9, bad: 5, repaired: 0, lost: 5, postponed: 0, metadata: 0 }
   const disk = { disk: 1, peer: 'p1', result, running: null, is_away: false }
   const done = { id: 4, asked_at: 'then', is_done: true, disks: [disk] }
@@ -127,68 +127,73 @@ scrub('damage that is not named is counted, and it is said when somebody looked 
   )
 })
 
-scrub('lost blocks are damage until a complete scrub does not find them', async context => {
+scrub('lost blocks stay listed until a complete scrub no longer finds them', async context => {
   const { api } = context.fixture
   const first = await api.call('volume.scrub', { params })
-  tell(context, 'block_lost', 'volume:7 blocks:4+2,9+1')
-  tell(context, 'block_lost', 'volume:7 blocks:5+1')
-  tell(context, 'block_lost', 'volume:71 blocks:1+1')
-  const look = async () => (await api.call('volume.damage', { params })).ranges
-  const found = await until(look, ranges => ranges.length > 0)
+  recordEvent(context, 'block_lost', 'volume:7 blocks:4+2,9+1')
+  recordEvent(context, 'block_lost', 'volume:7 blocks:5+1')
+  recordEvent(context, 'block_lost', 'volume:71 blocks:1+1')
+  const read = async () => (await api.call('volume.damage', { params })).ranges
+  const found = await until(read, ranges => ranges.length > 0)
   assert.equal(found, [
     { offset: 4 * 4096, length: 2 * 4096 },
     { offset: 9 * 4096, length: 4096 },
   ])
   const answer = (id: number) => {
     for (const { disk } of first.disks)
-      tell(context, 'scrub_done', `scrub:${id} disk:${disk} blocks:1 bad:0 repaired:0 lost:0`)
+      recordEvent(
+        context,
+        'scrub_done',
+        `scrub:${id} disk:${disk} blocks:1 bad:0 repaired:0 lost:0`,
+      )
   }
   answer(first.id)
-  assert.equal(await look(), found, 'this scrub found them itself')
+  assert.equal(await read(), found, 'this scrub found them itself')
   const second = await api.call('volume.scrub', { params })
-  assert.equal(await look(), found, 'not complete yet')
+  assert.equal(await read(), found, 'not complete yet')
   answer(second.id)
-  assert.equal(await until(look, ranges => ranges.length === 0), [])
+  assert.equal(await until(read, ranges => ranges.length === 0), [])
 })
 
-scrub('lost blocks are damage, and warned of, until they can be read again', async context => {
+scrub('lost blocks stay listed, with a warning, until they are readable again', async context => {
   const { api } = context.fixture
-  const look = async () => (await api.call('volume.damage', { params })).ranges
+  const read = async () => (await api.call('volume.damage', { params })).ranges
   const reason = async () => {
     const { health, reasons } = await api.call('status.show')
     return health === 'ok' ? null : reasons.find(one => one.code === 'blocks_lost')
   }
-  tell(context, 'block_lost', 'volume:7 blocks:4+2,9+1')
-  assert.equal((await until(look, ranges => ranges.length > 0)).length, 2)
+  recordEvent(context, 'block_lost', 'volume:7 blocks:4+2,9+1')
+  assert.equal((await until(read, ranges => ranges.length > 0)).length, 2)
   const { message, next } = (await reason())!
-  assert.is(message, 'volume db: no good copy is left of 12KiB, and reads of that fail')
-  assert.match(next, /^shoal volume show db --damage names it/)
-  tell(context, 'block_readable', 'volume:7 blocks:5+100')
-  assert.equal(await until(look, ranges => ranges.length === 1), [
+  assert.is(message, 'volume db: no good replica is left of 12KiB; reads of these blocks fail')
+  assert.match(next, /^list the ranges: shoal volume show db --damage;/)
+  recordEvent(context, 'block_readable', 'volume:7 blocks:5+100')
+  assert.equal(await until(read, ranges => ranges.length === 1), [
     { offset: 4 * 4096, length: 4096 },
   ])
-  tell(context, 'block_readable', 'volume:7 blocks:0+5')
-  assert.equal(await until(look, ranges => ranges.length === 0), [])
+  recordEvent(context, 'block_readable', 'volume:7 blocks:0+5')
+  assert.equal(await until(read, ranges => ranges.length === 0), [])
   assert.is((await reason()) ?? undefined, undefined)
-  tell(context, 'block_lost', 'volume:7 blocks:4+1')
-  assert.equal((await until(look, ranges => ranges.length > 0)).length, 1, 'once more')
+  recordEvent(context, 'block_lost', 'volume:7 blocks:4+1')
+  assert.equal((await until(read, ranges => ranges.length > 0)).length, 1, 'lost again')
 })
 
-scrub('what was too much to be named is warned of until a scrub has looked again', async it => {
+scrub('unlisted lost blocks cause a warning until the next complete scrub', async it => {
   const { api } = it.fixture
-  const look = () => api.call('volume.damage', { params })
+  const read = () => api.call('volume.damage', { params })
   const reason = async () =>
     (await api.call('status.show')).reasons.find(one => one.code === 'blocks_lost')
-  tell(it, 'block_lost', 'volume:7 blocks:4+2')
-  for (const blocks of [5, 3]) tell(it, 'blocks_unnamed', `volume:7 unnamed:${blocks}`)
-  await until(look, damage => damage.unnamed_bytes === 5 * 4096)
-  assert.match((await reason())!.message, 'no good copy is left of 8KiB and more')
-  tell(it, 'block_readable', 'volume:7 blocks:4+2')
-  await until(look, damage => damage.ranges.length === 0)
-  assert.match((await reason())!.next, /^shoal volume scrub db --wait/)
+  recordEvent(it, 'block_lost', 'volume:7 blocks:4+2')
+  for (const blocks of [5, 3]) recordEvent(it, 'blocks_unnamed', `volume:7 unnamed:${blocks}`)
+  await until(read, damage => damage.unnamed_bytes === 5 * 4096)
+  assert.match((await reason())!.message, 'no good replica is left of more than 8KiB')
+  recordEvent(it, 'block_readable', 'volume:7 blocks:4+2')
+  await until(read, damage => damage.ranges.length === 0)
+  assert.match((await reason())!.next, /^find the remaining ones: shoal volume scrub db --wait/)
   const { id, disks } = await api.call('volume.scrub', { params })
-  for (const { disk } of disks) tell(it, 'scrub_done', `scrub:${id} disk:${disk} blocks:1 bad:0`)
-  await until(look, damage => damage.unnamed_bytes === 0)
+  for (const { disk } of disks)
+    recordEvent(it, 'scrub_done', `scrub:${id} disk:${disk} blocks:1 bad:0`)
+  await until(read, damage => damage.unnamed_bytes === 0)
   assert.is(await reason(), undefined)
 })
 
@@ -201,19 +206,19 @@ scrub('a disk is checked by the peer that holds it', async ({ fixture, state }) 
   assert.equal(check, { id: 2 ** 48 + 1, running: null, result: null })
 })
 
-scrub('a check is waited for until its result is there, and no longer than it runs', async it => {
+scrub('a check without a result is reported as pending only while the disk lists it', async it => {
   const { api, data } = it.fixture
   const disk = it.state.disks.find(disk => disk.peer === 1)!.id
   const id = 2 ** 48 + 5
   const checked = () => api.call('disk.checked', { params: { id: disk }, query: { id } })
   data.localDisk = { checks: [id] }
-  assert.equal(await checked(), { id, running: null, result: null }, 'its turn has still to come')
-  // A restart: another scrub runs, and nobody knows of this one.
+  assert.equal(await checked(), { id, running: null, result: null }, 'the check is queued')
+  // After a restart another scrub is running, and the check has been dropped.
   const scrub = { order: 0, done: 1, total: 2, bad_blocks: 0, eta_s: null }
   data.localDisk = { checks: [], scrub }
   const { next } = await failure(checked(), 'not_found')
-  assert.is(next, `begin anew: shoal disk check ${disk} --wait`)
-  tell(it, 'scrub_done', `scrub:${id} disk:${disk} blocks:7 bad:0 repaired:0 lost:0`)
+  assert.is(next, `start a new check: shoal disk check ${disk} --wait`)
+  recordEvent(it, 'scrub_done', `scrub:${id} disk:${disk} blocks:7 bad:0 repaired:0 lost:0`)
   assert.is((await checked()).result?.blocks, 7)
 })
 

@@ -5,7 +5,7 @@ import { addDisk, addPeer, makePg, makeVolume, threePeers } from '../../helpers/
 
 const used = suite('used bytes of a volume')
 
-/** Five disks, three copies: of the groups 10, 20, 30 and 40 bytes. */
+/** Sets up five disks and three replicas. The PGs hold 10, 20, 30 and 40 bytes. */
 function fivePeers() {
   const state = threePeers()
   for (const name of ['p4', 'p5']) addDisk(state, addPeer(state, name))
@@ -24,12 +24,12 @@ function fivePeers() {
   return { state, volume, written }
 }
 
-used('all copies together count each group once', () => {
+used('counts each PG once across all replicas', () => {
   const { state, volume, written } = fivePeers()
   assert.equal(usedBytes(state, volume, written), { bytes: 100, isEstimate: false })
 })
 
-used('without all copies it is an estimate, and nothing where nobody told', () => {
+used('is an estimate if replicas are missing, and null without any report', () => {
   const { state, volume, written } = fivePeers()
   const { 5: _, ...others } = written
   assert.is(usedBytes(state, volume, others)?.isEstimate, true)
