@@ -1,4 +1,6 @@
-// What the API shows of peers and policies: plain functions of the cluster state.
+// Builds the API's representation of peers and policies, and computes the availability of a
+// policy's replicas. These are pure functions of the cluster state, shared by the services in this
+// folder and by the volume views.
 import { countReplicas, type ReplicaCounts } from '../data/holdings.ts'
 import { downDisks } from '../data/presence.ts'
 import {
@@ -13,11 +15,14 @@ import {
 } from '../data/state.ts'
 import { recommendedPgCount } from './policies/pg-count.ts'
 
-/** What this peer has heard of another one lately. A guess: the cluster state decides. */
+/** A peer's liveness according to gossip. It is only a hint; the cluster state is authoritative. */
 export type Presence = 'unknown' | 'up' | 'suspect' | 'down'
+/** Returns the presence of a peer by ID, or undefined if gossip has no information. */
 export type PresenceOf = (peer: number) => Presence | undefined
+/** A peer's state as shown to the operator; see `displayState`. */
 export type DisplayState = 'up' | 'suspect' | 'down' | 'draining' | 'out'
 
+/** The output of `shoal peer show`. Times are ISO 8601 strings. */
 export interface PeerView {
   name: string
   id: number
@@ -26,17 +31,18 @@ export interface PeerView {
   rack: string
   zone: string
   disks: number
-  /** Copies on its disks, and those of which there is no other that is in sync. */
+  /** Number of replicas on its disks. `only_copies` counts those that are the last one in sync. */
   groups: number
   only_copies: number
   is_voter: boolean
   is_leader: boolean
   public_key: string
   joined_at: string
-  /** Planned to be away until then. */
+  /** End of the announced maintenance window, if any. */
   maintenance_until: string | null
 }
 
+/** The output of `shoal policy show`. */
 export interface PolicyView {
   name: string
   id: number
@@ -49,21 +55,22 @@ export interface PolicyView {
   labels: string[]
   localize: string | null
   pg_count: number
-  /** As a new policy on these disks would have. */
+  /** The PG count that a new policy would get on the current disks. */
   pg_count_wanted: number
-  /** The leader gives it more when there are more disks; else it keeps what it was given. */
+  /** Whether the leader increases `pg_count` as disks are added. */
   follows_disks: boolean
   blocks_per_extent: number
   volumes: number
   state: PolicyState
 }
 
-/** `empty`: no placement group has members yet. */
+/** Availability of a policy's volumes. `empty` means that no PG has members yet. */
 export type PolicyState = 'ok' | 'degraded' | 'blocked' | 'empty'
 
 /**
- * A peer that the leader counts on is at worst suspect here: its data process serves, or the leader
- * would have taken it out. Without a leader nobody judges, and what was heard has to do.
+ * Combines a peer's committed state with its gossip presence. While there is a leader, a peer that
+ * is `in` is at worst `suspect`: the leader would have marked it down if its data process had
+ * failed. Without a leader, gossip is the only source.
  */
 export function displayState(
   state: ClusterState,
@@ -75,6 +82,7 @@ export function displayState(
   return presence === 'suspect' ? 'suspect' : 'up'
 }
 
+/** Builds the view of one peer. Pass `held` to reuse one `holdings(state)` for many peers. */
 export function peerView(
   state: ClusterState,
   peer: PeerRecord,
@@ -101,10 +109,13 @@ export function peerView(
   }
 }
 
+/**
+ * Builds the view of one policy. The last argument overrides the state derived from the PG table.
+ */
 export function policyView(
   state: ClusterState,
   policy: PolicyRecord,
-  stateOfIt: PolicyState = policyState(state, policy),
+  currentState: PolicyState = policyState(state, policy),
 ): PolicyView {
   return {
     name: policy.name,
@@ -119,11 +130,10 @@ export function policyView(
     localize: localizeText(state, policy.localize),
     pg_count: policy.pg_count,
     pg_count_wanted: recommendedPgCount(state, policy),
-    // A data process of the version before does not say.
-    follows_disks: policy.follows_disks === true,
+    follows_disks: policy.follows_disks,
     blocks_per_extent: policy.blocks_per_extent,
     volumes: volumesOf(state, policy.id).length,
-    state: stateOfIt,
+    state: currentState,
   }
 }
 
@@ -133,45 +143,49 @@ function localizeText(state: ClusterState, localize: PolicyRecord['localize']): 
   return `peer:${peerName(state, localize.peer)}`
 }
 
-/** "3 volumes of policy NAME" */
+/** Returns a phrase such as "3 volumes of policy NAME". */
 export function volumesText(state: ClusterState, { id, name }: PolicyRecord): string {
   const count = volumesOf(state, id).length
   return `${count} volume${count === 1 ? '' : 's'} of policy ${name}`
 }
 
+/** Returns the active volumes of the policy with this ID. */
 export function volumesOf(state: ClusterState, policy: number): VolumeRecord[] {
   return state.volumes.filter(volume => volume.policy === policy && volume.state === 'active')
 }
 
-/** How many copies of a policy's groups are in sync and there. */
+/** Summarizes how many replicas of a policy's PGs are both in sync and available. */
 export interface Availability {
   state: PolicyState
-  /** Groups with fewer than the policy wants. */
+  /** Number of PGs with fewer such replicas than the policy requires. */
   short: number
-  /** Groups with none. */
-  unread: number
+  /** Number of PGs with no such replica. */
+  unreadable: number
 }
 
+/** Returns the policy's state according to the cluster state alone; see `effectivePolicyState`. */
 export function policyState(state: ClusterState, policy: PolicyRecord): PolicyState {
   return availabilityOf(policy, downDisks(state)).state
 }
 
 /**
- * A copy that went away while nobody wrote to its group stays in sync until somebody does, and is not
- * there. Groups that have just been added hold nothing, and say nothing about volumes that are there.
+ * Computes a policy's availability, given the IDs of the disks that are down.
+ *
+ * A failed replica stays in the in-sync set until its PG is next written, so the set alone
+ * overstates availability. Newly added PGs without a row hold no data and are ignored.
  */
 export function availabilityOf(policy: PolicyRecord, away: ReadonlySet<number>): Availability {
   const { pgs, min_in_sync } = policy
   const wanted = width(policy)
-  let [fewest, short, unread] = [wanted, 0, 0]
+  let [fewest, short, unreadable] = [wanted, 0, 0]
   for (const pg of pgs) {
-    let there = 0
-    for (const disk of pg.in_sync) if (!away.has(disk) && !needsFullRebuild(pg, disk)) there++
-    fewest = Math.min(fewest, there)
-    if (there < wanted) short++
-    if (there === 0) unread++
+    let available = 0
+    for (const disk of pg.in_sync) if (!away.has(disk) && !needsFullRebuild(pg, disk)) available++
+    fewest = Math.min(fewest, available)
+    if (available < wanted) short++
+    if (available === 0) unreadable++
   }
   const degraded = short > 0 ? 'degraded' : 'ok'
   const found = fewest < min_in_sync ? 'blocked' : degraded
-  return { state: pgs.length === 0 ? 'empty' : found, short, unread }
+  return { state: pgs.length === 0 ? 'empty' : found, short, unreadable }
 }

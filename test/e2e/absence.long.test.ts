@@ -81,20 +81,23 @@ absence('maintenance that is taken back lets the rebuild begin', async () => {
 
 absence('ok-to-stop and safe-to-remove say what comes true', async () => {
   await demo.json('p1', 'cluster', 'set', '--rebuild-after', '1h')
-  assert.match((await okToStop('p1')).reasons, 'its users would lose demo, attached there')
+  assert.match(
+    (await okToStop('p1')).reasons,
+    'volumes attached on it would become unavailable: demo',
+  )
   assert.is((await okToStop('p3')).code, 0)
   const [third, fourth] = [await demo.diskOf('p3'), await demo.diskOf('p4')]
   const busy = await safeToRemove(third)
   assert.is(busy.code, 5)
-  assert.match(busy.reasons, 'moves them first')
+  assert.match(busy.reasons, 'move them first')
   const client = await openClient(demo.uri)
   await demo.act('stop', 'p3')
   assert.ok(await client.write(0, 1), 'as it was said: nobody notices')
   await demo.waitFor('p3 is out', status => status.health === 'warn', limitMs)
   const second = await okToStop('p4')
   assert.is(second.code, 5)
-  assert.match(second.reasons, /of the voters .* would be left|writes would wait/)
-  assert.match((await safeToRemove(fourth)).reasons, /no other disk may take its place|moves them/)
+  assert.match(second.reasons, /the quorum would be lost|which blocks (reads and )?writes/)
+  assert.match((await safeToRemove(fourth)).reasons, /no other disk can take|move them/)
   await demo.act('stop', 'p4')
   const waiting = writeAll(client)
   const first = await Promise.race([waiting, sleep(5_000).then(() => 'waits')])

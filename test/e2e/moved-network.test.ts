@@ -35,7 +35,7 @@ moved(
     await Promise.all(net.names.map(name => net.move(name, newAddress(name))))
     const reasons = await reasonsOf('p1')
     const reason = reasons.find(one => one.code === 'addresses_changed')
-    assert.match(reason?.message ?? '', 'no more at 10.77.0.1:7440')
+    assert.match(reason?.message ?? '', 'other peers still use 10.77.0.1:7440')
     assert.not.match(JSON.stringify(reasons), 'cluster recover')
 
     const all = net.names.map(newAddress)

@@ -35,7 +35,7 @@ returning('it forgets the cluster, joins again, and its disk is used anew', asyn
   const left = await demo.json<{ disks: string[] }>('p3', 'cluster', 'leave', '--confirm', 'demo')
   assert.equal(left.disks, [path])
   const status = await demo.shoal('p3', 'status')
-  assert.match(status.stderr, 'this peer belongs to no cluster yet')
+  assert.match(status.stderr, 'this peer does not belong to a cluster yet')
   for (const name of ['p1', 'p2']) await demo.act('start', name)
   await demo.waitFor('p1 and p2 are there', ({ peers }) => areUp(peers, 2), limitMs)
 

@@ -67,10 +67,10 @@ stranger('a token works once, in its time, as it was given; who is removed stays
     (await demo.json<{ token: string }>('p1', 'cluster', 'token', ...args)).token
   const made = await token()
   const twisted = made.slice(0, -4) + (made.endsWith('aaaa') ? 'bbbb' : 'aaaa')
-  assert.match(await refusal(first, twisted), /mistyped; make a new one on a member/)
+  assert.match(await refusal(first, twisted), /mistyped; create a new token on a member/)
   assert.is((await apiOf(first).call('cluster.join', { body: { token: made } })).peer, 'p8')
   // Without an open token a stranger is turned away before it can show one.
-  assert.match(await shutOut(second, made), /no open token: this one was used.*make a new one/)
+  assert.match(await shutOut(second, made), /no open token: this one was used.*create a new token/)
   const brief = await token('--ttl', '1s')
   // A token ends at a whole second: up to two after it was made.
   await sleep(2_100)

@@ -25,7 +25,7 @@ export function statusOf(
     writeUs: new Map(),
     fullness: new Map(),
     storeStates: new Map(),
-    held: [],
+    backoffs: [],
     self: null,
     ...more,
   })

@@ -1,26 +1,33 @@
-// Whose silence stops I/O. A copy that counts as in sync has to take part in every write, and in the
-// confirmation of reads without a lease; that it does not count any more is for the voters to decide.
+// Finds the unreachable peers that block I/O while the cluster has no quorum. Every in-sync replica
+// must take part in each write, and in confirming reads when there is no lease, and only the voters
+// can evict one. The status, policy and volume views use this module.
 import type { ClusterState, PeerRecord, PolicyRecord } from '../../data/state.ts'
 import { type PolicyState, type PresenceOf, policyState, volumesOf, volumesText } from '../views.ts'
 import type { Finding } from './status.ts'
 
-/** Names of the peers that copies of the policy wait for; empty while there is somebody to decide. */
+/**
+ * Returns the sorted names of the unreachable peers that hold in-sync replicas of `policy`. The
+ * list is empty while a leader is reachable, because the leader evicts such replicas.
+ */
 export function blockingPeers(
   state: ClusterState,
   policy: PolicyRecord,
   presenceOf: PresenceOf,
 ): string[] {
-  // Who was removed only knows how it was.
+  // A removed peer has only a stale state.
   if (state.reachable || state.removed) return []
-  const counted = new Set(policy.pgs.flatMap(pg => pg.in_sync))
-  const holders = new Set(state.disks.filter(disk => counted.has(disk.id)).map(disk => disk.peer))
+  const inSync = new Set(policy.pgs.flatMap(pg => pg.in_sync))
+  const holders = new Set(state.disks.filter(disk => inSync.has(disk.id)).map(disk => disk.peer))
   return state.peers
-    .filter(peer => holders.has(peer.id) && isAway(peer, presenceOf(peer.id)))
+    .filter(peer => holders.has(peer.id) && isUnreachable(peer, presenceOf(peer.id)))
     .map(peer => peer.name)
     .sort()
 }
 
-/** How the volumes of a policy are: `found` is what the cluster state says, which nobody may correct. */
+/**
+ * Returns the state of a policy's volumes. `found` is the state according to the cluster state,
+ * which cannot be updated without a quorum; it is overridden by `blocked` if a peer blocks I/O.
+ */
 export function effectivePolicyState(
   state: ClusterState,
   policy: PolicyRecord,
@@ -30,17 +37,18 @@ export function effectivePolicyState(
   return blockingPeers(state, policy, presenceOf).length > 0 ? 'blocked' : found
 }
 
-/** One that is known to have gone may be back, and nobody there to decide so. */
-function isAway(peer: PeerRecord, presence: ReturnType<PresenceOf>): boolean {
+/** A peer that is marked down may have returned while there is no leader to record that. */
+function isUnreachable(peer: PeerRecord, presence: ReturnType<PresenceOf>): boolean {
   if (presence === 'down' || presence === 'suspect') return true
   return peer.state === 'down' && presence !== 'up'
 }
 
-/** Whether copies of any volume are waited for. */
+/** Returns whether an unreachable peer blocks the I/O of any volume. */
 export function isIoBlocked(state: ClusterState, presenceOf: PresenceOf): boolean {
   return blockedIoFindings(state, presenceOf).length > 0
 }
 
+/** Returns one `io_waits` error for each policy that has volumes and a blocking peer. */
 export function blockedIoFindings(state: ClusterState, presenceOf: PresenceOf): Finding[] {
   return state.policies.flatMap(policy => {
     const names = blockingPeers(state, policy, presenceOf).join(', ')
@@ -50,8 +58,8 @@ export function blockedIoFindings(state: ClusterState, presenceOf: PresenceOf): 
         health: 'error' as const,
         code: 'io_waits',
         message:
-          `${volumesText(state, policy)}: reads and writes wait for ${names}: copies there ` +
-          'count, and too few voters are left to decide that they do not',
+          `${volumesText(state, policy)}: reads and writes are blocked by ${names}: the replicas there ` +
+          'are unreachable, and too few voters remain to evict them',
         next: `start shoal on ${names}`,
       },
     ]

@@ -1,19 +1,22 @@
-// Peers that alone cannot reach a disk, as the leader's events name them (docs/decisions/0011).
+// Finds peers that cannot reach a disk that other peers can reach (docs/decisions/0011). The leader
+// records this in the event log, which this module replays for the status and volume views.
 import { type ClusterState, isActive, peerName, type VolumeRecord } from '../../data/state.ts'
 import type { Finding } from './status.ts'
 
-const namedMax = 3
+const namesShownMax = 3
 
+/** A peer whose volumes cannot write because of a partial network partition. */
 export interface CutOff {
   peer: number
-  /** Peers whose disks it does not reach. */
+  /** IDs of the peers whose disks it cannot reach. */
   from: number[]
-  /** Those that it has, of policies with copies there. */
+  /** Volumes that are attached on it and whose policy has replicas on those disks. */
   volumes: VolumeRecord[]
 }
 
+/** Returns the cut-off peers that have at least one affected volume. */
 export function cutOffPeers(state: ClusterState): CutOff[] {
-  const all = [...unreachedDisks(state)].map(([peer, disks]) => {
+  const all = [...unreachableDisksByPeer(state)].map(([peer, disks]) => {
     const policies = state.policies.filter(({ pgs }) =>
       pgs.some(pg => pg.members.some(disk => disks.has(disk))),
     )
@@ -26,34 +29,35 @@ export function cutOffPeers(state: ClusterState): CutOff[] {
   return all.filter(one => one.volumes.length > 0)
 }
 
-/** Ids of the volumes whose writes wait for that reason. */
+/** Returns the IDs of the volumes whose writes are blocked because their peer is cut off. */
 export function cutOffVolumes(state: ClusterState): Set<number> {
   return new Set(cutOffPeers(state).flatMap(one => one.volumes.map(volume => volume.id)))
 }
 
+/** Returns one `peer_cut_off` error for each cut-off peer. */
 export function cutOffFindings(state: ClusterState): Finding[] {
   return cutOffPeers(state).map(({ peer, from, volumes }) => {
     const name = peerName(state, peer)
     const others = from.map(id => peerName(state, id)).join(', ')
-    const named = volumes.slice(0, namedMax).map(volume => volume.name)
-    const more = volumes.length > namedMax ? ` and ${volumes.length - namedMax} more` : ''
+    const named = volumes.slice(0, namesShownMax).map(volume => volume.name)
+    const more = volumes.length > namesShownMax ? ` and ${volumes.length - namesShownMax} more` : ''
     return {
       health: 'error',
       code: 'peer_cut_off',
-      message: `${name} does not reach ${others}, and others do: writes of ${named.join(', ')}${more} wait`,
+      message: `${name} cannot reach ${others}, although other peers can: writes to ${named.join(', ')}${more} are blocked`,
       next:
-        `mend the network between ${name} and ${others}; or attach or export these volumes on a ` +
-        `peer that reaches both, which fences them on ${name}`,
+        `repair the network between ${name} and ${others}; or attach or export these volumes on a ` +
+        `peer that can reach both, which fences them on ${name}`,
     }
   })
 }
 
-function unreachedDisks(state: ClusterState): Map<number, Set<number>> {
+function unreachableDisksByPeer(state: ClusterState): Map<number, Set<number>> {
   const byPeer = new Map<number, Set<number>>()
   for (const { code, subject } of state.events) {
-    const way = code.startsWith('peer_cut_off') && /^peer:(\d+) disk:(\d+)$/.exec(subject)
-    if (!way) continue
-    const [peer, disk] = [Number(way[1]), Number(way[2])]
+    const link = code.startsWith('peer_cut_off') && /^peer:(\d+) disk:(\d+)$/.exec(subject)
+    if (!link) continue
+    const [peer, disk] = [Number(link[1]), Number(link[2])]
     if (code === 'peer_cut_off') byPeer.set(peer, (byPeer.get(peer) ?? new Set<number>()).add(disk))
     else if (byPeer.get(peer)?.delete(disk) && byPeer.get(peer)?.size === 0) byPeer.delete(peer)
   }

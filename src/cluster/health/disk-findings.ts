@@ -1,4 +1,6 @@
-// Disks that take no new data, or soon will not.
+// Health findings about individual disks: full, nearly full, not open, or slow. They combine the
+// cluster state with the statistics that each peer reports for its own disks. `clusterStatus`
+// collects them.
 
 import { shellQuote } from '../../common/text/shell-quote.ts'
 import { countReplicas } from '../../data/holdings.ts'
@@ -7,40 +9,48 @@ import { type ClusterState, type DiskRecord, peerName } from '../../data/state.t
 import { slowDisks } from '../../placement/index.ts'
 import type { Finding } from './status.ts'
 
-/** From this share of its size on a disk is nearly full: logs and reserve take a part of the rest. */
-const nearlyShare = 0.8
+/** Used fraction at which a disk is nearly full. Logs and the reserve take part of the rest. */
+const nearlyFullRatio = 0.8
 
 /**
- * With less than this left for new blocks a disk is full: one large write finds no room, and what folding
- * its log gives back now and then does not change that.
+ * A disk with less writable space than this is full. A single large write would not fit, and the
+ * space that log folding occasionally frees does not change that.
  */
-const leastWritableBytes = 4 * 1024 * 1024
+const writableBytesMin = 4 * 1024 * 1024
 
-/** What a disk has no room for: new data, or even its own tables. */
+/** What a disk has run out of space for: nothing (`no`), new data, or its own tables. */
 export type Fullness = 'no' | 'data' | 'tables'
 
+/** Classifies a local disk by the statistics of its store. */
 export function fullnessOf({ stats }: LocalDisk): Fullness {
   if (stats.tables_full) return 'tables'
-  return stats.writable_bytes < leastWritableBytes ? 'data' : 'no'
+  return stats.writable_bytes < writableBytesMin ? 'data' : 'no'
 }
 
-/** `fullness`: by disk, as far as the peers told. What is away is named for that. */
+/**
+ * Reports full disks. `fullness` maps disk IDs to the last reported value. Disks that are down are
+ * skipped, because they have their own finding.
+ */
 export function diskFullFindings(
   state: ClusterState,
   fullness: ReadonlyMap<number, Fullness>,
 ): Finding[] {
   const held = countReplicas(state)
-  // Until it is left a disk that drains takes writes; then nothing is wanted of it any more.
-  const serves = ({ id, state: standing }: DiskRecord) =>
-    standing === 'in' || (standing === 'draining' && held(id).pgs > 0)
+  // A draining disk accepts writes until its last replica has moved. After that its space no longer
+  // matters.
+  const serves = ({ id, state: diskState }: DiskRecord) =>
+    diskState === 'in' || (diskState === 'draining' && held(id).pgs > 0)
   return state.disks.filter(serves).flatMap(disk => {
     const full = fullness.get(disk.id) ?? 'no'
     if (full === 'no') return []
-    return [full === 'tables' ? tablesFinding(disk) : diskFinding(disk)]
+    return [full === 'tables' ? tablesFullFinding(disk) : dataFullFinding(disk)]
   })
 }
 
-/** In time to do something about it: a large write may find no room before the last block is taken. */
+/**
+ * Warns about the fullest disk that is nearly full but not yet full. The warning comes early
+ * because a large write can fail before the last block is used. Both maps are keyed by disk ID.
+ */
 export function nearlyFullFindings(
   state: ClusterState,
   usedBytes: ReadonlyMap<number, number>,
@@ -49,101 +59,117 @@ export function nearlyFullFindings(
   const share = (disk: DiskRecord) => (usedBytes.get(disk.id) ?? 0) / disk.size_bytes
   const [fullest, ...others] = state.disks
     .filter(disk => disk.state === 'in' && (fullness.get(disk.id) ?? 'no') === 'no')
-    .filter(disk => share(disk) >= nearlyShare)
+    .filter(disk => share(disk) >= nearlyFullRatio)
     .sort((a, b) => share(b) - share(a))
   if (!fullest) return []
-  const more = others.length > 0 ? `, and ${others.length} more above ${100 * nearlyShare} %` : ''
+  const more =
+    others.length > 0 ? `, and ${others.length} more above ${100 * nearlyFullRatio} %` : ''
   return [
     {
       health: 'warn',
       code: 'disk_nearly_full',
       message: `disk ${fullest.id} (${fullest.path}) is ${Math.floor(100 * share(fullest))} % full${more}`,
-      next: 'before writes fail: delete or discard what is not needed, or add disks: shoal disk add',
+      next: 'free space before writes fail: delete or discard unneeded data, or add disks: shoal disk add',
     },
   ]
 }
 
-function diskFinding({ id, path }: DiskRecord): Finding {
+function dataFullFinding({ id, path }: DiskRecord): Finding {
   return {
     health: 'warn',
     code: 'disk_full',
     message:
       `disk ${id} (${path}) is full: writes of new blocks fail with ENOSPC; overwrites, ` +
-      'reads, discards and deletes go on',
-    next: 'delete or discard what is not needed, or add a disk: shoal disk add',
+      'reads, discards and deletes still work',
+    next: 'delete or discard unneeded data, or add a disk: shoal disk add',
   }
 }
 
-/** Not data, but the names of what there is: its index, or its rows per volume and placement group. */
-function tablesFinding({ id, path }: DiskRecord): Finding {
+/** The store's metadata is full: its index, or its rows per volume and PG. */
+function tablesFullFinding({ id, path }: DiskRecord): Finding {
   return {
     health: 'warn',
     code: 'disk_tables_full',
     message:
-      `disk ${id} (${path}) has no room in its tables: first writes of volumes and ` +
-      'writes of new blocks fail with ENOSPC; everything else goes on',
+      `disk ${id} (${path}) has full metadata tables: first writes to a volume and ` +
+      'writes of new blocks fail with ENOSPC; all other I/O still works',
     next:
-      'give the index more memory: shoal doctor, there, says how much data.memory should be; where that is ' +
-      'enough, delete volumes, or add disks',
+      'raise data.memory on that peer to the value that shoal doctor recommends there; if it is ' +
+      'already high enough, delete volumes or add disks',
   }
 }
 
-/** These serve; one that is unfit is being filled, and its groups are shown as degraded. */
+/** Store states that need no finding. An unfit store is being rebuilt; its PGs show as degraded. */
 const serving: ReadonlySet<string> = new Set(['open', 'unfit'])
 
-/** `storeStates`: by disk, as far as the peers told; `self` knows all of its own. */
+/**
+ * Reports disks that are `in` or `draining` although their store is not serving I/O.
+ *
+ * `storeStates` maps disk IDs to the last reported store state. It is complete only for the local
+ * peer `self`, so a disk without an entry counts as missing there and as open elsewhere.
+ */
 export function closedStoreFindings(
   state: ClusterState,
   storeStates: ReadonlyMap<number, string>,
   self: number | null,
 ): Finding[] {
   return state.disks.flatMap(disk => {
-    const isCounted = disk.state === 'in' || disk.state === 'draining'
-    const told = storeStates.get(disk.id) ?? (disk.peer === self ? 'missing' : 'open')
-    if (!isCounted || serving.has(told)) return []
-    return [{ health: 'warn' as const, code: 'disk_not_open', ...sentences(state, disk, told) }]
+    const isExpected = disk.state === 'in' || disk.state === 'draining'
+    const storeState = storeStates.get(disk.id) ?? (disk.peer === self ? 'missing' : 'open')
+    if (!isExpected || serving.has(storeState)) return []
+    return [
+      {
+        health: 'warn' as const,
+        code: 'disk_not_open',
+        ...describeClosedStore(state, disk, storeState),
+      },
+    ]
   })
 }
 
-function sentences(state: ClusterState, disk: DiskRecord, told: string) {
-  const name = `disk ${disk.id} (${disk.path}) of ${peerName(state, disk.peer)}`
-  if (told === 'opening') {
+function describeClosedStore(state: ClusterState, disk: DiskRecord, storeState: string) {
+  const name = `disk ${disk.id} (${disk.path}) on ${peerName(state, disk.peer)}`
+  if (storeState === 'opening') {
     return {
-      message: `${name} is being opened: its copies are not served yet`,
-      next: `wait: the store reads its log; shoal disk show ${disk.id} says how it is`,
+      message: `${name} is still opening: its replicas are not available yet`,
+      next: `wait for the store to replay its log; check it with: shoal disk show ${disk.id}`,
     }
   }
-  if (told === 'missing') {
+  if (storeState === 'missing') {
     return {
-      message: `${name} is not served: it is not in that peer's list of disks`,
+      message: `${name} is not in service: it is missing from that peer's disk list`,
       next: `on ${peerName(state, disk.peer)}: shoal disk add ${shellQuote(disk.path)} --existing`,
     }
   }
   return {
-    message: `${name} is not served: its store is ${told}`,
-    next: `on ${peerName(state, disk.peer)}: shoal disk show ${disk.id}, and its log`,
+    message: `${name} is not in service: its store is ${storeState}`,
+    next: `on ${peerName(state, disk.peer)}: shoal disk show ${disk.id}; also check that peer's log`,
   }
 }
 
-/** `writeUs`: by disk, as far as the peers told. */
+/**
+ * Reports disks whose write latency is far above that of their class. `writeUs` maps disk IDs to the
+ * reported median write latency in microseconds.
+ */
 export function slowDiskFindings(
   state: ClusterState,
   writeUs: ReadonlyMap<number, number>,
 ): Finding[] {
-  const known = new Map(state.disks.map(disk => [disk.id, disk]))
-  const timed = state.disks.map(({ id, class: of }) => ({
+  const byId = new Map(state.disks.map(disk => [disk.id, disk]))
+  const latencies = state.disks.map(({ id, class: of }) => ({
     ...{ id, class: of },
     latencyUs: writeUs.get(id) ?? null,
   }))
-  return slowDisks(timed).map(({ subject, message }) => {
-    const disk = known.get(Number(subject))!
+  return slowDisks(latencies).map(({ subject, message }) => {
+    const disk = byId.get(Number(subject))!
     const half = Math.floor(disk.weight / 2)
-    const less = half > 0 ? `give it less: shoal disk set ${disk.id} --weight ${half}; or ` : ''
+    const lowerWeight =
+      half > 0 ? `lower its weight: shoal disk set ${disk.id} --weight ${half}; or ` : ''
     return {
       health: 'warn' as const,
       code: 'disk_slower_than_class',
       message: `disk ${disk.id} (${disk.path}) is slow: ${message}`,
-      next: `${less}let it be left: shoal disk drain ${disk.id}`,
+      next: `${lowerWeight}drain it: shoal disk drain ${disk.id}`,
     }
   })
 }

@@ -1,4 +1,5 @@
-// Placement groups whose copies lie closer together than their policy allows.
+// Finds PGs that have more replicas in one peer, rack or zone than their policy allows.
+// `clusterStatus` shows the result as the `copies_together` warning.
 import {
   type ClusterState,
   type FailureDomain,
@@ -8,44 +9,45 @@ import {
 } from '../../data/state.ts'
 import type { Finding } from './status.ts'
 
+/** Returns one warning for each policy and domain level whose replica limit is exceeded. */
 export function failureDomainFindings(state: ClusterState): Finding[] {
   return state.policies.flatMap(policy =>
-    boundsOf(policy).flatMap(([domain, most]) => findings(state, policy, domain, most)),
+    limitsOf(policy).flatMap(([domain, limit]) => findViolations(state, policy, domain, limit)),
   )
 }
 
-type Together = Exclude<FailureDomain, 'disk'>
+type DomainLevel = Exclude<FailureDomain, 'disk'>
 
-/** Most copies in one of these: one in the failure domain, unless a bound of its own takes its place. */
-function boundsOf({ failure_domain, max_per }: PolicyRecord): [Together, number][] {
-  const levels: Together[] = ['peer', 'rack', 'zone']
-  return levels.flatMap((level): [Together, number][] => {
-    const most = max_per[level] ?? (level === failure_domain ? 1 : null)
-    return most === null ? [] : [[level, most]]
+/** Replica limit per domain level: `max_per` if it is set, otherwise 1 for the failure domain. */
+function limitsOf({ failure_domain, max_per }: PolicyRecord): [DomainLevel, number][] {
+  const levels: DomainLevel[] = ['peer', 'rack', 'zone']
+  return levels.flatMap((level): [DomainLevel, number][] => {
+    const limit = max_per[level] ?? (level === failure_domain ? 1 : null)
+    return limit === null ? [] : [[level, limit]]
   })
 }
 
-function findings(
+function findViolations(
   state: ClusterState,
   policy: PolicyRecord,
-  domain: Together,
-  most: number,
+  domain: DomainLevel,
+  limit: number,
 ): Finding[] {
-  const domainOf = domains(state, domain)
+  const domainOf = domainNames(state, domain)
   const pgs = policy.pgs.filter(pg => !isMoving(pg.members, policy))
   const namesOf = (members: readonly number[]) => members.map(disk => domainOf.get(disk))
-  const shared = pgs.map(pg => tooMany(namesOf(pg.members), most)).filter(isNamed)
+  const shared = pgs.map(pg => firstOverLimit(namesOf(pg.members), limit)).filter(isNamed)
   if (shared.length === 0) return []
   const where = [...new Set(shared)].sort().slice(0, namesShown).join(', ')
-  const copies = most === 1 ? 'one copy' : `${most} copies`
+  const replicas = limit === 1 ? 'one replica' : `${limit} replicas`
   return [
     {
       health: 'warn' as const,
       code: 'copies_together',
       message:
         `policy ${policy.name}: ${shared.length} of ${policy.pgs.length} placement groups have ` +
-        `more than ${copies} in one ${domain} (${where}): one loss takes several`,
-      next: `copies move by themselves where there is room: add disks in other ${domain}s`,
+        `more than ${replicas} in one ${domain} (${where}): a single failure would affect several`,
+      next: `add disks in other ${domain}s; replicas move automatically once there is space`,
     },
   ]
 }
@@ -54,21 +56,21 @@ const namesShown = 5
 
 const isNamed = (name: string | undefined): name is string => name !== undefined
 
-/** Until the old member is gone its successor may stand beside it. */
+/** During a move, the old member and its replacement may share a domain. */
 function isMoving(members: readonly number[], policy: PolicyRecord): boolean {
   return members.length > width(policy)
 }
 
-/** The first name that is there more than `most` times. */
-function tooMany(names: readonly (string | undefined)[], most: number): string | undefined {
+/** Returns the first name that occurs more than `limit` times. */
+function firstOverLimit(names: readonly (string | undefined)[], limit: number): string | undefined {
   return names.find(
     (name, at) =>
-      name !== undefined && names.slice(0, at).filter(one => one === name).length >= most,
+      name !== undefined && names.slice(0, at).filter(one => one === name).length >= limit,
   )
 }
 
-/** Who names no rack or zone stands for itself, as in placement. */
-function domains(state: ClusterState, domain: Together): Map<number, string> {
+/** Maps disk IDs to domain names. As in placement, a peer without a rack or zone is its own. */
+function domainNames(state: ClusterState, domain: DomainLevel): Map<number, string> {
   const peers = new Map(state.peers.map(peer => [peer.id, peer]))
   return new Map(
     state.disks.map(disk => {

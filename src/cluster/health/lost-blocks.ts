@@ -1,5 +1,6 @@
-// Blocks of which no good copy is left, as the events of the cluster name them. The data processes tell of
-// them anew before their events go, and say when they can be read again.
+// Derives the lost blocks of each volume, those without a good replica, from the cluster's event
+// log. The data processes report them again before their events expire, and report when they become
+// readable. The status and `shoal volume show --damage` use the result.
 
 import { formatSize } from '../../common/units.ts'
 import {
@@ -13,37 +14,49 @@ import type { Finding } from './status.ts'
 
 const blockBytes = 4096
 
+/** A range of a volume that cannot be read. */
 export interface DamageRange {
-  /** Bytes of the volume. */
+  /** Offset in the volume, in bytes, like `length`. */
   offset: number
   length: number
 }
 
+/** The lost blocks of one volume. */
 export interface Damage {
   ranges: DamageRange[]
-  /** The most that one disk found lost beyond what a scrub names; 0: the ranges are all that is known. */
+  /**
+   * Lost bytes that did not fit into a scrub's report, as the maximum over all disks. If it is 0,
+   * `ranges` is complete as far as is known.
+   */
   unnamed_bytes: number
 }
 
-/** None where the last complete scrub found nothing, and no read has since. */
+/**
+ * Returns the lost blocks that were reported since the volume's last complete scrub began and have
+ * not become readable since. The ranges are sorted and merged.
+ */
 export function damageOf(state: ClusterState, volume: VolumeRecord): Damage {
-  const told = state.events.filter(event => event.subject.startsWith(`volume:${volume.id} `))
-  if (!told.some(isLoss)) return { ranges: [], unnamed_bytes: 0 }
+  const reported = state.events.filter(event => event.subject.startsWith(`volume:${volume.id} `))
+  if (!reported.some(isLoss)) return { ranges: [], unnamed_bytes: 0 }
   const from = lastComplete(state, volume)
   const lost = new Set<number>()
   let unnamed = 0
-  for (const { code, subject } of told.filter(one => one.id > from)) {
-    const said = subject.slice(subject.lastIndexOf(':') + 1)
-    if (code === 'block_lost') for (const range of rangesOf(said)) addAll(lost, range)
-    else if (code === 'block_readable') deleteAll(lost, rangesOf(said))
-    else if (code === 'blocks_unnamed') unnamed = Math.max(unnamed, Number(said))
+  for (const { code, subject } of reported.filter(one => one.id > from)) {
+    const value = subject.slice(subject.lastIndexOf(':') + 1)
+    if (code === 'block_lost') for (const range of rangesOf(value)) addAll(lost, range)
+    else if (code === 'block_readable') deleteAll(lost, rangesOf(value))
+    else if (code === 'blocks_unnamed') unnamed = Math.max(unnamed, Number(value))
   }
-  return { ranges: joined([...lost].sort((a, b) => a - b)), unnamed_bytes: unnamed * blockBytes }
+  return {
+    ranges: mergeIntoRanges([...lost].sort((a, b) => a - b)),
+    unnamed_bytes: unnamed * blockBytes,
+  }
 }
 
+/** Returns one `blocks_lost` warning for each active volume that has lost blocks. */
 export function lostBlockFindings(state: ClusterState): Finding[] {
-  const told = new Set(state.events.filter(isLoss).map(event => event.subject.split(' ')[0]))
-  const volumes = state.volumes.filter(one => isActive(one) && told.has(`volume:${one.id}`))
+  const reported = new Set(state.events.filter(isLoss).map(event => event.subject.split(' ')[0]))
+  const volumes = state.volumes.filter(one => isActive(one) && reported.has(`volume:${one.id}`))
   return volumes.flatMap(volume => findingsOf(volume, damageOf(state, volume)))
 }
 
@@ -53,16 +66,16 @@ function findingsOf({ name }: VolumeRecord, { ranges, unnamed_bytes }: Damage): 
     { health: 'warn', code: 'blocks_lost', message: `volume ${name}: ${message}`, next },
   ]
   if (bytes > 0) {
-    const size = formatSize(bytes) + (unnamed_bytes > 0 ? ' and more' : '')
+    const size = (unnamed_bytes > 0 ? 'more than ' : '') + formatSize(bytes)
     return warning(
-      `no good copy is left of ${size}, and reads of that fail`,
-      `shoal volume show ${name} --damage names it; write it anew, as from a backup, or discard it`,
+      `no good replica is left of ${size}; reads of these blocks fail`,
+      `list the ranges: shoal volume show ${name} --damage; then restore them from a backup, or discard them`,
     )
   }
   if (unnamed_bytes === 0) return []
   return warning(
-    'more was lost than one scrub names, and reads of that may still fail',
-    `shoal volume scrub ${name} --wait finds what is left of it`,
+    'more blocks were lost than one scrub can list; reads of them may still fail',
+    `find the remaining ones: shoal volume scrub ${name} --wait`,
   )
 }
 
@@ -71,8 +84,8 @@ function isLoss({ code }: EventRecord): boolean {
 }
 
 function lastComplete(state: ClusterState, volume: VolumeRecord): number {
-  const asked = state.events.filter(event => isScrubRequestFor(event, volume))
-  return asked.findLast(event => isComplete(state, volume, event.id))?.id ?? 0
+  const requests = state.events.filter(event => isScrubRequestFor(event, volume))
+  return requests.findLast(event => isComplete(state, volume, event.id))?.id ?? 0
 }
 
 interface BlockRange {
@@ -80,7 +93,7 @@ interface BlockRange {
   end: number
 }
 
-/** `first+count,...` */
+/** Parses a list of the form `first+count,...`, in blocks. */
 function rangesOf(list: string): BlockRange[] {
   return list.split(',').map(range => {
     const [first = 0, count = 0] = range.split('+').map(Number)
@@ -92,13 +105,13 @@ function addAll(blocks: Set<number>, { first, end }: BlockRange): void {
   for (let block = first; block < end; block++) blocks.add(block)
 }
 
-/** They may be much longer than what was lost in them. */
+/** Iterates over `blocks`, because the ranges can be far larger than the set. */
 function deleteAll(blocks: Set<number>, ranges: readonly BlockRange[]): void {
   for (const block of blocks)
     if (ranges.some(({ first, end }) => first <= block && block < end)) blocks.delete(block)
 }
 
-function joined(blocks: readonly number[]): DamageRange[] {
+function mergeIntoRanges(blocks: readonly number[]): DamageRange[] {
   const ranges: DamageRange[] = []
   for (const block of blocks) {
     const last = ranges.at(-1)

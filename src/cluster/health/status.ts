@@ -1,4 +1,6 @@
-// How the cluster is: a pure function of what this peer knows.
+// Computes the output of `shoal status` as a pure function of what the local peer knows. It
+// collects the findings of the other modules in this folder and adds those about peers, disks and
+// policies. The daemon gathers the input.
 import { downDisks } from '../../data/presence.ts'
 import type { Address, DataStatus, TaskProgress } from '../../data/protocol.ts'
 import {
@@ -38,14 +40,17 @@ import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
 import { voterFindings } from './voter-findings.ts'
 
+/** A problem as the operator sees it: a stable code, a description, and the step to take next. */
 export interface Reason {
   code: string
   message: string
   next: string
 }
 
+/** Severity of a finding. The cluster's health is that of its worst finding. */
 export type Health = 'ok' | 'warn' | 'error'
 
+/** The output of `shoal status`. Capacity is raw bytes, counting every replica. */
 export interface StatusView {
   health: Health
   reasons: Reason[]
@@ -57,59 +62,65 @@ export interface StatusView {
   tasks: TaskView[]
 }
 
+/**
+ * The input of `clusterStatus`. Maps are keyed by disk ID and contain only the disks whose peer has
+ * reported a value.
+ */
 export interface StatusInput {
   state: ClusterState
-  /** Used bytes of every disk whose peer told them. */
+  /** Used bytes. */
   usedBytes: ReadonlyMap<number, number>
-  /** Median of small writes by disk, in microseconds, as far as the peers told. */
+  /** Median latency of small writes, in microseconds. */
   writeUs: ReadonlyMap<number, number>
-  /** What each disk has no room for, as far as the peers told. */
+  /** What each disk has run out of space for. */
   fullness: ReadonlyMap<number, Fullness>
-  /** How the store of each disk is, as far as the peers told. */
+  /** State of each disk's store. */
   storeStates: ReadonlyMap<number, string>
-  /** The peer that is asked. */
+  /** ID of the local peer. */
   self: number | null
-  /** Where it can be reached right now, as far as that was looked up. */
+  /** Current addresses of the local peer, if they could be determined. */
   addresses?: readonly Address[]
-  /** What it found out about itself. */
+  /** Findings about the local peer that do not derive from the cluster state. */
   ownFindings?: readonly Finding[]
   presenceOf: PresenceOf
   tasks: readonly TaskProgress[]
-  /** Of the whole cluster, as far as the peers told. */
+  /** Scrubs that are reported as running anywhere in the cluster. */
   scrubs: readonly RunningScrub[]
-  /** Who was lost again and again, and is given time. */
-  held: readonly FlapBackoff[]
-  /** Of the whole cluster. */
+  /** Flapping peers and disks whose resync is delayed. */
+  backoffs: readonly FlapBackoff[]
+  /** The cluster-wide rebalance and drain tasks. */
   movement: readonly TaskView[]
   data: DataStatus
 }
 
+/** A reason together with its effect on the cluster's health. */
 export interface Finding extends Reason {
   health: Health
 }
 
+/** Computes the cluster's health, its reasons, summary counts and running tasks. */
 export function clusterStatus(input: StatusInput): StatusView {
   const { state, usedBytes } = input
   const away = downDisks(state)
-  const reaches = state.policies.map(policy => availabilityOf(policy, away))
+  const availabilities = state.policies.map(policy => availabilityOf(policy, away))
   const findings = [
     ...voterFindings(state, input.self, input.presenceOf, input.addresses),
     ...(input.ownFindings ?? []),
     ...peerFindings(state),
     ...blockedIoFindings(state, input.presenceOf),
     ...cutOffFindings(state),
-    ...silenceFindings(input),
-    ...missingFindings(state),
-    ...unheardFindings(state),
+    ...silentPeerFindings(input),
+    ...missingDiskFindings(state),
+    ...unreportedDiskFindings(state),
     ...diskFindings(state),
     ...closedStoreFindings(state, input.storeStates, input.self),
     ...slowDiskFindings(state, input.writeUs),
     ...diskFullFindings(state, input.fullness),
     ...nearlyFullFindings(state, usedBytes, input.fullness),
-    ...policyFindings(state, reaches, input.presenceOf),
+    ...policyFindings(state, availabilities, input.presenceOf),
     ...lostBlockFindings(state),
     ...failureDomainFindings(state),
-    ...flappingFindings(state, input.held),
+    ...flappingFindings(state, input.backoffs),
     ...movementFindings(input.movement),
   ]
   return {
@@ -133,7 +144,7 @@ export function clusterStatus(input: StatusInput): StatusView {
       total: state.disks.reduce((sum, disk) => sum + disk.size_bytes, 0),
       used: state.disks.reduce((sum, disk) => sum + (usedBytes.get(disk.id) ?? 0), 0),
     },
-    volumes: volumeCounts(input, reaches),
+    volumes: volumeCounts(input, availabilities),
     tasks: [
       ...input.movement,
       ...input.tasks.map(taskView),
@@ -145,11 +156,11 @@ export function clusterStatus(input: StatusInput): StatusView {
 
 function volumeCounts(
   { state, presenceOf }: StatusInput,
-  reaches: Availability[],
+  availabilities: Availability[],
 ): StatusView['volumes'] {
   const cutOff = cutOffVolumes(state)
   const states = state.policies.flatMap((policy, i) => {
-    const usual = effectivePolicyState(state, policy, presenceOf, reaches[i]!.state)
+    const usual = effectivePolicyState(state, policy, presenceOf, availabilities[i]!.state)
     return volumesOf(state, policy.id).map(({ id }) => (cutOff.has(id) ? 'blocked' : usual))
   })
   const count = (...wanted: PolicyState[]) => states.filter(one => wanted.includes(one)).length
@@ -168,58 +179,60 @@ function peerFindings(state: ClusterState): Finding[] {
     .map(peer => downFinding(state, peer))
 }
 
-/** Nobody has to start a peer for its copies to come back once others make them anew. */
+/** Once a peer's replicas are being rebuilt elsewhere, starting it is no longer the advice. */
 function downFinding(state: ClusterState, peer: PeerRecord): Finding {
   const { id, name, maintenance_until_ms: untilMs } = peer
   const own = state.disks.filter(disk => disk.peer === id)
   const isGivenUp = own.length > 0 && own.every(disk => disk.state === 'out')
   const planned = untilMs > 0 ? `: maintenance until ${new Date(untilMs).toISOString()}` : ''
-  const doing = isGivenUp ? ': gone for so long that its copies are made elsewhere' : planned
-  const start = isGivenUp ? `it takes its place again if it comes back` : `start shoal on ${name}`
+  const detail = isGivenUp
+    ? ': it has been down so long that its replicas are being rebuilt elsewhere'
+    : planned
+  const start = isGivenUp ? 'it rejoins automatically if it returns' : `start shoal on ${name}`
   return {
     health: 'warn',
     code: 'peer_down',
-    message: `peer ${name} is down${doing}`,
-    next: `${start}; if it is gone for good: shoal peer remove ${name}`,
+    message: `peer ${name} is down${detail}`,
+    next: `${start}; if it is permanently lost: shoal peer remove ${name}`,
   }
 }
 
-/** Counted on by the cluster, and yet not heard for long. */
-function silenceFindings({ state, presenceOf }: StatusInput): Finding[] {
+/** Reports peers that are `in` although no gossip has arrived from them for a long time. */
+function silentPeerFindings({ state, presenceOf }: StatusInput): Finding[] {
   return state.peers
     .filter(peer => peer.state === 'in' && presenceOf(peer.id) === 'down')
     .map(peer => ({
       health: 'warn' as const,
       code: 'peer_silent',
-      message: `nothing is heard of peer ${peer.name}; the leader still counts on it`,
-      next: `look at the daemon on ${peer.name}, and whether its gossip.listen can be reached`,
+      message: `no gossip received from peer ${peer.name}, although the leader considers it up`,
+      next: `check the daemon on ${peer.name}, and that its gossip.listen address is reachable`,
     }))
 }
 
-function missingFindings(state: ClusterState): Finding[] {
+function missingDiskFindings(state: ClusterState): Finding[] {
   return state.disks
     .filter(disk => state.missing?.includes(disk.id))
     .map(disk => ({
       health: 'error' as const,
       code: 'disk_missing',
       message:
-        `disk ${disk.id} (${disk.path}) has not come back since the cluster was restored from ` +
-        'its disks: volumes with a copy on it wait',
+        `disk ${disk.id} (${disk.path}) has been missing since the cluster was restored from ` +
+        'its disks: volumes with a replica on it are blocked',
       next:
         'on the peer that has it: shoal disk add PATH --existing; ' +
-        `if it is gone for good: shoal disk remove ${disk.id} --force`,
+        `if it is permanently lost: shoal disk remove ${disk.id} --force`,
     }))
 }
 
-function unheardFindings(state: ClusterState): Finding[] {
+function unreportedDiskFindings(state: ClusterState): Finding[] {
   if (!state.unheard?.length) return []
   const names = state.unheard.map(id => `disk ${id}`).join(', ')
   return [
     {
       health: 'error',
       code: 'disks_unheard',
-      message: `the cluster was just recovered, and volumes wait until it is known what is on ${names}`,
-      next: 'start all peers that are left; in some seconds the cluster goes on without the others',
+      message: `the cluster was just recovered; volumes are blocked until replicas are reported by ${names}`,
+      next: 'start all remaining peers; after a few seconds the cluster continues without the others',
     },
   ]
 }
@@ -230,29 +243,29 @@ function diskFindings(state: ClusterState): Finding[] {
     .map(disk => ({
       health: 'warn' as const,
       code: 'disk_down',
-      message: `disk ${disk.id} (${disk.path}) of ${peerName(state, disk.peer)} is down`,
+      message: `disk ${disk.id} (${disk.path}) on ${peerName(state, disk.peer)} is down`,
       next:
-        `on ${peerName(state, disk.peer)}: shoal disk show ${disk.id} says why; if it is gone for ` +
-        `good: shoal disk remove ${disk.id} --force`,
+        `on ${peerName(state, disk.peer)}: shoal disk show ${disk.id} gives the cause; if the disk is ` +
+        `permanently lost: shoal disk remove ${disk.id} --force`,
     }))
 }
 
 function policyFindings(
   state: ClusterState,
-  reaches: readonly Availability[],
+  availabilities: readonly Availability[],
   presenceOf: PresenceOf,
 ): Finding[] {
   return state.policies.flatMap((policy, i) => {
-    const reach = reaches[i]!
-    if (reach.state === 'blocked') {
+    const availability = availabilities[i]!
+    if (availability.state === 'blocked') {
       const lost = lostWritesFinding(state, policy)
       if (lost) return [lost]
-      // `io_waits` says more: reads wait, too.
-      const isSaid = blockingPeers(state, policy, presenceOf).length > 0
-      return isSaid ? [] : [blockedFinding(state, policy, reach)]
+      // The `io_waits` finding covers this case, and adds that reads are blocked too.
+      const isReported = blockingPeers(state, policy, presenceOf).length > 0
+      return isReported ? [] : [blockedFinding(state, policy, availability)]
     }
-    if (reach.state === 'degraded') return [degradedFinding(state, policy, reach)]
-    if (reach.state === 'empty') return [emptyFinding(policy)]
+    if (availability.state === 'degraded') return [degradedFinding(state, policy, availability)]
+    if (availability.state === 'empty') return [emptyFinding(policy)]
     return []
   })
 }
@@ -260,23 +273,23 @@ function policyFindings(
 function blockedFinding(
   state: ClusterState,
   policy: PolicyRecord,
-  { unread }: Availability,
+  { unreadable }: Availability,
 ): Finding {
   const reads =
-    unread === 0
-      ? 'reads go on'
-      : `reads of ${unread} placement groups with no copy there wait, too`
+    unreadable === 0
+      ? 'reads still work'
+      : `reads are also blocked in ${unreadable} placement groups with no available replica`
   return {
     health: 'error',
     code: 'writes_blocked',
     message:
-      `${volumesText(state, policy)}: writes wait, fewer than ${policy.min_in_sync} copies are ` +
-      `there and in sync; ${reads}`,
-    next: absentPeers(state, policy),
+      `${volumesText(state, policy)}: writes are blocked, fewer than ${policy.min_in_sync} replicas are ` +
+      `available and in sync; ${reads}`,
+    next: adviceFor(state, policy),
   }
 }
 
-const filling = 'wait: copies are being brought up to date'
+const waitForResync = 'wait for the resync to finish'
 
 function degradedFinding(
   state: ClusterState,
@@ -290,8 +303,8 @@ function degradedFinding(
     code: 'degraded',
     message:
       `${volumesText(state, policy)}: ${short} of ${pgs.length} placement groups have ` +
-      `fewer than ${width(policy)} copies that are there and in sync`,
-    next: isJoining ? filling : absentPeers(state, policy),
+      `fewer than ${width(policy)} replicas available and in sync`,
+    next: isJoining ? waitForResync : adviceFor(state, policy),
   }
 }
 
@@ -304,8 +317,8 @@ function emptyFinding(policy: PolicyRecord): Finding {
   }
 }
 
-/** Who has to come back, as far as it can be told. */
-function absentPeers(state: ClusterState, policy: PolicyRecord): string {
+/** Returns the step that restores the policy's missing replicas, as far as it can be determined. */
+function adviceFor(state: ClusterState, policy: PolicyRecord): string {
   const away = downDisks(state)
   const missing = new Set<number>()
   for (const { members, in_sync } of policy.pgs) {
@@ -313,29 +326,30 @@ function absentPeers(state: ClusterState, policy: PolicyRecord): string {
   }
   const names = new Set<string>()
   const down: number[] = []
-  let isMadeAnew = false
+  let isRebuilding = false
   for (const disk of state.disks) {
     const peer = state.peers.find(one => one.id === disk.peer)
     if (!missing.has(disk.id)) continue
-    if (disk.state === 'out' || peer?.state === 'out') isMadeAnew = true
+    if (disk.state === 'out' || peer?.state === 'out') isRebuilding = true
     else if (peer && peer.state !== 'in') names.add(peer.name)
     else if (disk.state === 'down') down.push(disk.id)
   }
   if (names.size > 0) return `start shoal on ${[...names].sort().join(', ')}`
-  if (down.length > 0) return `see to the disks that are down: ${down.join(', ')}`
-  if (isMadeAnew) return 'wait: copies are being made anew on other disks'
-  // Everything has its place, and nobody is away.
-  if (policy.pgs.every(pg => pg.members.length >= width(policy))) return filling
-  return 'add disks on more peers, or wait for copies to be made: shoal status'
+  if (down.length > 0) return `check the disks that are down: ${down.join(', ')}`
+  if (isRebuilding) return 'wait for the replicas to be rebuilt on other disks'
+  // Every PG has all its members, and none of them is down.
+  if (policy.pgs.every(pg => pg.members.length >= width(policy))) return waitForResync
+  return 'add disks on more peers, or wait for the replicas to be created: shoal status'
 }
 
+/** Converts a task that the data process reported. Such tasks have no rate or time estimate. */
 export function taskView(task: TaskProgress): TaskView {
   const { id, kind, state, done, total, unit, message } = task
   const unmeasured = { rate: null, eta_seconds: null, members_left: null }
   return { id, kind, state, done, total, unit, message, ...unmeasured }
 }
 
-/** Somebody waits for what will not come by itself. */
+/** Reports blocked tasks, which do not finish without the operator's help. */
 function movementFindings(movement: readonly TaskView[]): Finding[] {
   return movement
     .filter(task => task.state === 'blocked')
@@ -345,7 +359,7 @@ function movementFindings(movement: readonly TaskView[]): Finding[] {
       message: task.message ?? task.id,
       next:
         task.kind === 'drain'
-          ? 'add disks where the policies allow them, or take the drain back'
-          : 'correct the rack and zone of the peers it names: shoal peer set --domain',
+          ? 'add disks that the policies can use, or cancel the drain'
+          : 'correct the rack and zone of the peers named above: shoal peer set --domain',
     }))
 }

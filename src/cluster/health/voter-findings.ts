@@ -1,103 +1,111 @@
-// What `status` says of those who decide.
+// Health findings about consensus: a lost quorum, voters that are down or lost their log,
+// conflicting recoveries, and this peer's own removal. The advice matters here, because an
+// unnecessary `cluster recover` splits the cluster. `clusterStatus` collects the findings.
 import type { Address } from '../../data/protocol.ts'
 import { type ClusterState, hasMissingDisks, peerName } from '../../data/state.ts'
-import { canVote, safety, votersView, votersWanted } from '../membership/voters.ts'
+import { canVote, describeFaultTolerance, votersView, votersWanted } from '../membership/voters.ts'
 import type { PresenceOf } from '../views.ts'
 import type { Finding } from './status.ts'
 
+/**
+ * Returns the consensus findings as seen from the local peer `self`. `addresses` are its current
+ * addresses, or empty if they are unknown.
+ */
 export function voterFindings(
   state: ClusterState,
   self: number | null,
   presenceOf: PresenceOf,
   addresses: readonly Address[] = [],
 ): Finding[] {
-  if (isCutOff(state, self)) return [cutOff(state)]
-  // It follows nobody, and on purpose: whom to recover is the one question.
-  if (state.rival?.gives_way) return rivalFindings(state)
+  if (isRemoved(state, self)) return [removedFinding(state)]
+  // This side stopped deliberately. The only open question is which side to recover.
+  if (state.rival?.gives_way) return doubleRecoveryFindings(state)
   const moved = movedFindings(state, self, addresses)
   return [
-    ...rivalFindings(state),
-    // THE OTHERS ARE NOT GONE: to recover because of it would make a second cluster.
+    ...doubleRecoveryFindings(state),
+    // After an address change the other peers are still running. Suggesting a recovery would create
+    // a second cluster.
     ...(moved.length > 0 ? moved : leaderFindings(state, presenceOf)),
     ...logFindings(state),
-    ...forgottenFindings(state),
-    ...aloneFindings(state),
+    ...lostLogFindings(state),
+    ...singleVoterFindings(state),
   ]
 }
 
-/** The others do not talk to a peer that was removed: it may have learnt so, or never will. */
-function isCutOff(state: ClusterState, self: number | null): boolean {
+/** Other peers refuse connections from a removed peer, so it may never learn of its removal. */
+function isRemoved(state: ClusterState, self: number | null): boolean {
   if (state.removed) return true
   if (self === null || state.reachable) return false
   const own = state.peers.find(peer => peer.id === self)
   return own === undefined || own.state === 'out'
 }
 
-/** NO WORD OF RECOVERING HERE: the cluster is well, and would be split. */
-function cutOff({ removed }: ClusterState): Finding {
-  const unheard = removed ? '' : 'let it reach another peer, which tells it that it is out; '
+/** This finding must not suggest a recovery: the cluster is healthy and would be split. */
+function removedFinding({ removed }: ClusterState): Finding {
+  const confirm = removed ? '' : 'let it reach another peer, which will confirm the removal; '
   return {
     health: 'error',
     code: 'not_a_member',
-    message: 'this peer is no member of the cluster: it was removed; what it shows is old',
+    message: 'this peer was removed from the cluster; the state that it shows is stale',
     next:
-      `${unheard}to use the machine again: shoal cluster leave here, then shoal cluster join with a ` +
-      'new token; else stop it',
+      `${confirm}to reuse this machine: shoal cluster leave here, then shoal cluster join with a ` +
+      'new token; otherwise stop shoal here',
   }
 }
 
-/** Others look for this peer in vain where it was, and it for them, if all have moved. */
+/** Detects that other peers dial an outdated address. If all peers moved, none can connect. */
 function movedFindings(
   state: ClusterState,
   self: number | null,
   addresses: readonly Address[],
 ): Finding[] {
-  const told = dataOf(state.peers.find(peer => peer.id === self)?.addresses ?? [])
-  const now = dataOf(addresses)
-  // One address that is still right is enough; and a host without a network is nowhere.
-  const isFound = told.length === 0 || now.length === 0 || told.some(one => now.includes(one))
-  if (state.reachable || isFound) return []
+  const registered = dataAddresses(state.peers.find(peer => peer.id === self)?.addresses ?? [])
+  const now = dataAddresses(addresses)
+  // One valid address is enough. A host that has no network at all has not moved.
+  const isDialable =
+    registered.length === 0 || now.length === 0 || registered.some(one => now.includes(one))
+  if (state.reachable || isDialable) return []
   return [
     {
       health: 'error',
       code: 'addresses_changed',
-      message: `nobody who decides can be reached, and this peer is no more at ${told.join(', ')}, where others look for it`,
+      message: `no voter is reachable; this peer's address changed, and other peers still use ${registered.join(', ')}`,
       next:
-        'if all have moved, set net.seek in shoal.toml of each peer to the new addresses of the ' +
-        'others, and restart shoal there: the cluster learns the new ones by itself then; if only ' +
-        'this one has, start shoal on the others',
+        'if all peers changed address, set net.seek in shoal.toml on each peer to the new addresses of ' +
+        'the others and restart shoal there; the cluster then updates its addresses automatically; ' +
+        'if only this peer changed address, start shoal on the others',
     },
   ]
 }
 
-function dataOf(addresses: readonly Address[]): string[] {
+function dataAddresses(addresses: readonly Address[]): string[] {
   return addresses.filter(one => one.role === 'data').map(one => one.address)
 }
 
-/** Others cannot help: they have no vote. */
-const aloneWithoutLog: Finding = {
+/** The only voter lost its log. The other peers cannot help, because they do not vote. */
+const onlyLogLost: Finding = {
   health: 'error',
   code: 'only_log_lost',
   message:
-    'this peer alone decides, and its consensus log is lost, or an older copy than what its disks or ' +
-    'other peers know: was its directory put back from a backup?',
+    'this peer is the only voter, and its consensus log is missing or older than the state on its ' +
+    'disks or on other peers; its directory may have been restored from a backup',
   next:
-    'shoal cluster recover, on the peer that knows most: compare the map epochs that shoal cluster ' +
-    'show gives',
+    'run shoal cluster recover on the peer with the newest state: the one with the highest map ' +
+    'epoch in shoal cluster show',
 }
 
 function leaderFindings(state: ClusterState, presenceOf: PresenceOf): Finding[] {
   const { down } = votersView(state, presenceOf)
-  if (!state.reachable && state.lost_log && state.voters.length === 1) return [aloneWithoutLog]
+  if (!state.reachable && state.lost_log && state.voters.length === 1) return [onlyLogLost]
   if (!state.reachable) {
     return [
       {
         health: 'error',
         code: 'no_leader',
-        message: safety(state, presenceOf),
+        message: describeFaultTolerance(state, presenceOf),
         next:
-          `start ${down.length > 0 ? `shoal on ${down.join(', ')}` : 'the peers that vote'}; ` +
-          'if they are gone for good: shoal cluster recover --help',
+          `start ${down.length > 0 ? `shoal on ${down.join(', ')}` : 'the voters'}; ` +
+          'if they are permanently lost: shoal cluster recover --help',
       },
     ]
   }
@@ -106,83 +114,83 @@ function leaderFindings(state: ClusterState, presenceOf: PresenceOf): Finding[] 
     {
       health: 'warn',
       code: 'voter_down',
-      message: safety(state),
-      next: `start shoal on ${down.join(', ')}; a voter that stays away is replaced if there is a peer to do it`,
+      message: describeFaultTolerance(state),
+      next: `start shoal on ${down.join(', ')}; a voter that stays down is replaced if another peer is available`,
     },
   ]
 }
 
-/** Recovered here and there, each time by somebody who took the other side for lost. */
-function rivalFindings(state: ClusterState): Finding[] {
+/** Two sides of a partition were each recovered on the assumption that the other was lost. */
+function doubleRecoveryFindings(state: ClusterState): Finding[] {
   if (!state.rival) return []
   const other = peerName(state, state.rival.peer)
   const stopped = state.rival.gives_way
-    ? 'this side, the earlier one, has stopped'
+    ? 'this side was recovered first and has stopped'
     : `${other} has stopped`
   return [
     {
       health: 'error',
       code: 'recovered_twice',
-      message: `the cluster was recovered twice, here and by ${other}, apart from each other; ${stopped}`,
+      message: `the cluster was recovered twice, independently here and on ${other}; ${stopped}`,
       next:
-        'choose the side whose data shall count, and run shoal cluster recover there once more: the ' +
-        'other one follows it, and loses what was written there since',
+        'choose the side whose data you want to keep, and run shoal cluster recover there again; the ' +
+        'other side then follows it and loses its own writes since then',
     },
   ]
 }
 
-/** Only the peer itself says so as long as it lasts; the others have the event. */
+/** Only the affected peer shows this finding, while the fault lasts. Others see an event. */
 function logFindings(state: ClusterState): Finding[] {
   if (!state.log_fault) return []
   return [
     {
       health: 'error',
       code: 'consensus_log',
-      message: `this peer does not vote: ${state.log_fault}`,
+      message: `this peer cannot vote: ${state.log_fault}`,
       next:
-        "make room on the disk with this peer's directory, or repair it: the peer votes again by " +
-        'itself within seconds',
+        "free space on the file system that holds this peer's directory, or repair it; the peer " +
+        'resumes voting within seconds',
     },
   ]
 }
 
-function forgottenFindings(state: ClusterState): Finding[] {
+function lostLogFindings(state: ClusterState): Finding[] {
   return state.never_vote
     .filter(id => !hasMissingDisks(state, id))
     .map(id => ({
       health: 'warn' as const,
       code: 'voter_lost_log',
-      message: `${peerName(state, id)} lost its consensus log: it serves, but never votes again`,
+      message: `${peerName(state, id)} lost its consensus log: it still serves I/O but can no longer vote`,
       next:
-        `to have it vote: shoal peer remove ${peerName(state, id)}, then, there: ` +
+        `to restore its vote: shoal peer remove ${peerName(state, id)}, then on that peer: ` +
         'shoal cluster leave, and shoal cluster join',
     }))
 }
 
-/** Two peers cannot both be needed and dispensable: that is no fault, but should be known. */
-function aloneFindings(state: ClusterState): Finding[] {
-  const able = state.peers.filter(peer => canVote(state, peer))
+/** Points out a single voter. With two peers this is unavoidable, so the health stays `ok`. */
+function singleVoterFindings(state: ClusterState): Finding[] {
+  const eligible = state.peers.filter(peer => canVote(state, peer))
   const hasOthers = state.peers.filter(peer => peer.state !== 'out').length > 1
   if (!state.reachable || state.voters.length > 1 || !hasOthers) return []
-  const here = able.filter(peer => peer.state !== 'down')
-  // It lasts for a second or two after they joined. Who takes a peer away then stops everything.
-  if (votersWanted(here.length) > 1) {
+  const up = eligible.filter(peer => peer.state !== 'down')
+  // This lasts a second or two after peers join. Stopping the voter then would block the cluster.
+  if (votersWanted(up.length) > 1) {
     return [
       {
         health: 'warn',
         code: 'single_voter',
-        message: safety(state),
-        next: 'wait for that before a peer is stopped: seconds, as a rule',
+        message: describeFaultTolerance(state),
+        next: 'wait for the new voters before stopping a peer; this usually takes seconds',
       },
     ]
   }
-  if (able.length > 2) return []
+  if (eligible.length > 2) return []
   return [
     {
       health: 'ok',
       code: 'single_voter',
-      message: safety(state),
-      next: 'let a third peer join, with disks or as a witness: shoal cluster join --witness',
+      message: describeFaultTolerance(state),
+      next: 'add a third peer, with disks or as a witness: shoal cluster join --witness',
     },
   ]
 }

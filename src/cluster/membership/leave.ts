@@ -1,17 +1,23 @@
-// A peer that was removed forgets its cluster, and is free to join one again.
+// Checks whether this peer may leave its cluster. A removed peer leaves by discarding its cluster
+// state, after which it can join a cluster again. `Membership` calls this check first.
 import { ShoalError } from '../../common/errors.ts'
 import type { ServedDevice } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
 
+/** What a peer leaves behind when it leaves its cluster. */
 export interface LeavingView {
-  /** Its name. */
+  /** Name of the cluster. */
   cluster: string
   cluster_id: string
-  /** Paths on this peer that still hold data of the cluster, which counts for nothing there. */
+  /** Paths of the local disks that still hold data of the cluster, which no longer uses it. */
   disks: string[]
 }
 
-/** What is left behind. Refused as long as the cluster, or somebody here, counts on this peer. */
+/**
+ * Describes what leaving would leave behind. `self` is the local peer's ID.
+ * @throws ShoalError `conflict` unless the peer's removal is complete; `busy` if `served` contains
+ *   a block device.
+ */
 export function leavingView(
   state: ClusterState,
   self: number | null,
@@ -19,7 +25,7 @@ export function leavingView(
 ): LeavingView {
   if (!state.removed) throw stillMember(state, self)
   const device = served.find(one => one.kind !== 'export')
-  if (device) throw stillUsed(device)
+  if (device) throw stillAttached(device)
   const disks = state.disks.filter(disk => disk.peer === self).map(disk => disk.path)
   return { cluster: state.name, cluster_id: state.cluster_id, disks }
 }
@@ -31,34 +37,34 @@ function stillMember(state: ClusterState, self: number | null): ShoalError {
   const message = `this peer is still a member of cluster ${state.name}`
   if (members.length === 1) {
     return new ShoalError('conflict', message, {
-      why: 'it is the only one: the cluster and all its volumes would end with it',
+      why: 'it is the only peer: leaving would destroy the cluster and all its volumes',
       next:
-        'let another peer join first: shoal cluster token; or give up the cluster and its data: ' +
-        'stop shoal here, and start it with an empty directory',
+        'add another peer first: shoal cluster token; or, to abandon the cluster and its data, ' +
+        'stop shoal here and start it with an empty directory',
     })
   }
   return new ShoalError('conflict', message, {
-    why: 'the others count on it, and on the data on its disks',
+    why: 'the cluster still depends on this peer and on the data on its disks',
     next:
       `on another peer: shoal peer drain ${own.name}, and once it is empty ` +
-      `shoal peer remove ${own.name}; then repeat this`,
+      `shoal peer remove ${own.name}; then retry`,
   })
 }
 
-/** Out, and not forgotten yet; or forgotten, and it has not heard of that. */
+/** The peer is `out` but not yet removed, or it has not been notified of its removal. */
 function notYetRemoved(state: ClusterState): ShoalError {
   return new ShoalError('conflict', `this peer is still being removed from ${state.name}`, {
-    why: 'data rests on it until there are copies elsewhere; then another peer tells it that it is out',
+    why: 'its data must be rebuilt elsewhere first; another peer then notifies it of the removal',
     next:
-      'repeat this once shoal peer list, on another peer, names it no more; if it is not there any ' +
-      'more, let one of the others be reached from here',
+      'retry once shoal peer list, run on another peer, no longer shows this peer; if it is already ' +
+      'gone from that list, make sure that this peer can reach one of the others',
   })
 }
 
-/** Without a cluster nobody could detach it. */
-function stillUsed({ volume }: ServedDevice): ShoalError {
+/** A device cannot be detached once the peer has no cluster. */
+function stillAttached({ volume }: ServedDevice): ShoalError {
   return new ShoalError('busy', `${volume} is still attached on this peer`, {
-    why: 'its device answers nothing any more, and could not be detached afterwards',
+    why: 'its device no longer serves I/O, and could not be detached after leaving',
     next: `shoal detach ${volume} --force`,
   })
 }

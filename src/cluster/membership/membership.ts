@@ -1,4 +1,6 @@
-// The cluster itself: founded, joined, shown.
+// Implements the `shoal cluster` operations: creating, joining, leaving, inspecting, recovering and
+// upgrading a cluster. The data process does the work; this service adds the local peer's identity
+// and keeps the daemon's view of its membership current. The API routes call it.
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -6,22 +8,24 @@ import type { Address, RestoredCluster } from '../../data/protocol.ts'
 import { peerName, type SettingsRecord } from '../../data/state.ts'
 import type { PresenceOf } from '../views.ts'
 import { type LeavingView, leavingView } from './leave.ts'
-import { safety, votersView } from './voters.ts'
+import { describeFaultTolerance, votersView } from './voters.ts'
 
+/** The name, addresses and failure domains with which the local peer registers. */
 export interface Self {
   peerName: string
   addresses: Address[]
   domains: { rack: string; zone: string }
 }
 
-/** Which cluster this peer is in, as far as the whole daemon goes by it. */
-export interface Standing {
-  /** Null: in none. */
+/** The daemon's record of whether it belongs to a cluster. `Membership` updates it. */
+export interface LocalMembership {
+  /** ID of the local peer, or null if it belongs to no cluster. */
   readonly peerId: number | null
   joined: (peerId: number) => void
   left: () => void
 }
 
+/** The output of `shoal cluster show`. Peers are given by name. */
 export interface ClusterView {
   name: string
   id: string
@@ -31,42 +35,47 @@ export interface ClusterView {
   leader: string | null
   voters: string[]
   voters_down: string[]
-  /** Voters that may fail now without stopping decisions. */
+  /** Number of further voters that can fail without loss of the quorum. */
   may_fail: number
   peers: number
   disks: number
-  /** What the loss of voters would mean, in one sentence. */
+  /** One sentence that describes which voter failures the cluster tolerates. */
   safety: string
   rebuild_after_ms: number
   replace_voter_after_ms: number
 }
 
+/** The identity of the local peer after it has created or joined a cluster. */
 export interface JoinedView {
   cluster_id: string
   peer_id: number
   peer: string
 }
 
+/** Parameters for restoring a cluster from its disks. */
 export interface RestoreRequest {
+  /** Paths of the local disks to read. */
   disks: string[]
-  /** Of the cluster. */
+  /** Name of the cluster. */
   name: string | null
   dry_run: boolean
 }
 
+/** The local peer's cluster operations. Errors of the data process propagate as `ShoalError`. */
 export class Membership {
   readonly #cluster: ClusterPort
   readonly #self: Self
   readonly #presenceOf: PresenceOf
-  readonly #standing: Standing
+  readonly #local: LocalMembership
 
-  constructor(cluster: ClusterPort, self: Self, presenceOf: PresenceOf, standing: Standing) {
+  constructor(cluster: ClusterPort, self: Self, presenceOf: PresenceOf, local: LocalMembership) {
     this.#cluster = cluster
     this.#self = self
     this.#presenceOf = presenceOf
-    this.#standing = standing
+    this.#local = local
   }
 
+  /** Creates a cluster with the local peer as its only member. */
   async init(name: string): Promise<JoinedView> {
     const { peerName: peer_name, addresses, domains } = this.#self
     const joined = await this.#cluster.data.request('cluster.init', {
@@ -78,35 +87,39 @@ export class Membership {
     return this.#joined(joined)
   }
 
+  /** Issues a single-use join token that is valid for `ttlMs`. */
   async token(ttlMs: number): Promise<{ token: string; expires_at: string }> {
     const { addresses } = this.#self
-    const made = await this.#cluster.data.request('cluster.token', { ttl_ms: ttlMs, addresses })
-    return { token: made.token, expires_at: new Date(made.expires_at_ms).toISOString() }
+    const issued = await this.#cluster.data.request('cluster.token', { ttl_ms: ttlMs, addresses })
+    return { token: issued.token, expires_at: new Date(issued.expires_at_ms).toISOString() }
   }
 
-  /** A witness votes and stores nothing. */
+  /** Joins the cluster that issued `token`. A witness votes but stores no data. */
   async join(token: string, witness: boolean): Promise<JoinedView> {
     const { peerName: peer_name, addresses, domains } = this.#self
-    const wish = { token: token.trim(), witness, peer_name, addresses, domains }
-    const joined = await this.#cluster.data.request('cluster.join', wish).catch(refusedJoin)
+    const request = { token: token.trim(), witness, peer_name, addresses, domains }
+    const joined = await this.#cluster.data.request('cluster.join', request).catch(explainJoinError)
     return this.#joined(joined)
   }
 
-  /** What `leave` would leave behind; refused as that would be. */
+  /** Dry run of `leave`: it returns and throws the same, but changes nothing. */
   async checkLeave(): Promise<LeavingView> {
     const [state, served] = await Promise.all([
       this.#cluster.state(),
       this.#cluster.data.request('device.list', {}),
     ])
-    return leavingView(state, this.#standing.peerId, served)
+    return leavingView(state, this.#local.peerId, served)
   }
 
-  /** After this peer was removed: it may join again then, this cluster or another one. */
+  /**
+   * Discards the cluster state of a removed peer, so that it can join any cluster again.
+   * @throws ShoalError `conflict` or `busy`; see `leavingView`.
+   */
   async leave(): Promise<LeavingView> {
     const leaving = await this.checkLeave()
     await this.#cluster.data.request('cluster.leave', {})
     this.#cluster.forget()
-    this.#standing.left()
+    this.#local.left()
     return leaving
   }
 
@@ -120,25 +133,30 @@ export class Membership {
       level: state.level,
       map_epoch: state.map_epoch,
       leader: state.leader === null ? null : peerName(state, state.leader),
-      // Who was removed votes no more, and may not have heard of that.
+      // A removed peer no longer votes, although its stale state may still list it.
       voters: state.removed ? voters.filter(name => name !== this.#self.peerName) : voters,
       voters_down: down,
       may_fail: mayFail,
       peers: state.peers.length,
       disks: state.disks.length,
-      safety: safety(state, this.#presenceOf),
+      safety: describeFaultTolerance(state, this.#presenceOf),
       ...state.settings,
     }
   }
 
-  /** The data process ends, and is started again as the only voter of the next incarnation. */
+  /**
+   * Recovers from a permanent loss of the quorum. The data process exits and restarts as the only
+   * voter of the next incarnation.
+   */
   async recover(name: string): Promise<{ incarnation: number }> {
     const recovered = await this.#cluster.data.request('cluster.recover', { name })
     this.#cluster.invalidate()
     return recovered
   }
 
-  /** Where all peers lost their directories: this one begins anew from what the disks keep. */
+  /**
+   * Restores the cluster from the state saved on its disks, after all peers lost their directories.
+   */
   async recoverFromDisks(wanted: RestoreRequest): Promise<RestoredCluster> {
     const { peerName: peer_name, addresses, domains } = this.#self
     const { peer_id, ...restored } = await this.#cluster.data.request(
@@ -147,12 +165,12 @@ export class Membership {
     )
     if (peer_id !== undefined) {
       this.#cluster.invalidate()
-      this.#standing.joined(peer_id)
+      this.#local.joined(peer_id)
     }
     return restored
   }
 
-  /** Null: as it is. */
+  /** Changes the cluster settings and returns all of them. A null field is left unchanged. */
   async set(wanted: { [K in keyof SettingsRecord]: number | null }): Promise<SettingsRecord> {
     const { settings } = await this.#cluster.state()
     const next = {
@@ -163,7 +181,10 @@ export class Membership {
     return next
   }
 
-  /** What needs the new level was refused until now; older versions are let in no more. */
+  /**
+   * Raises the cluster level to the newest that this peer supports. This enables the commands of
+   * that level and locks out older versions.
+   */
   async upgrade(): Promise<{ was: number; level: number }> {
     const { level: was, level_newest } = await this.#cluster.state()
     const level = Math.max(was, level_newest ?? was)
@@ -173,22 +194,23 @@ export class Membership {
 
   #joined(joined: { cluster_id: string; peer_id: number }): JoinedView {
     this.#cluster.invalidate()
-    this.#standing.joined(joined.peer_id)
+    this.#local.joined(joined.peer_id)
     return { ...joined, peer: this.#self.peerName }
   }
 }
 
+/** Creates the error for an operation that needs a cluster on a peer that has none. */
 export function noCluster(): ShoalError {
-  return new ShoalError('no_cluster', 'this peer belongs to no cluster yet', {
-    next: 'found one: shoal cluster init; or join one: shoal cluster join',
+  return new ShoalError('no_cluster', 'this peer does not belong to a cluster yet', {
+    next: 'create one: shoal cluster init; or join one: shoal cluster join',
   })
 }
 
-/** Most refusals are about the token: used, expired, or not pasted whole. */
-function refusedJoin(thrown: unknown): never {
+/** Adds advice to a join that failed because its token was used, expired or truncated. */
+function explainJoinError(thrown: unknown): never {
   if (!(thrown instanceof ShoalError) || thrown.next !== null) throw thrown
   const { code, message, why, data } = thrown
   if (!message.includes('token')) throw thrown
-  const next = 'make a new one on a member: shoal cluster token'
+  const next = 'create a new token on a member: shoal cluster token'
   throw new ShoalError(code, message.replace(/: make a new one .*/, ''), { why, data, next })
 }

@@ -1,4 +1,5 @@
-// Peers: listed, shown, removed.
+// Implements the `shoal peer` operations: listing, maintenance windows, the stop check and removal.
+// It refuses removals that would lose data or the last voter. The API routes call it.
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { setDisk, updatePeer } from '../../data/command.ts'
@@ -15,13 +16,17 @@ import { type PeerView, type PresenceOf, peerView } from '../views.ts'
 import { okToStop, type StopCheck } from './stop-check.ts'
 import { canVote } from './voters.ts'
 
-/** What leaves with a set of disks; asked of the disk service, which this room may not import. */
+/**
+ * Counts the PGs that removing `disks` would affect, given the `available` disks. The daemon
+ * injects `assessRemoval`, because `src/cluster` may not import `src/disk`.
+ */
 export type RemovalAssessor = (
   state: ClusterState,
   disks: ReadonlySet<number>,
-  there: ReadonlySet<number>,
+  available: ReadonlySet<number>,
 ) => { lost: number; degraded: number; stuck: number }
 
+/** Dependencies of `Peers`. `nowMs` returns wall-clock time. */
 export interface PeersInit {
   assessRemoval: RemovalAssessor
   presenceOf: PresenceOf
@@ -29,13 +34,15 @@ export interface PeersInit {
   nowMs: () => number
 }
 
+/** Safety checks that the operator overrides for a removal. */
 export interface RemovalOptions {
-  /** With its data on it: the copies are made anew elsewhere. */
+  /** Remove the peer although it holds data. Its replicas are rebuilt elsewhere. */
   force: boolean
-  /** Although not all of them can be. */
+  /** Remove the peer although some of its replicas cannot be rebuilt. */
   allow_degraded: boolean
 }
 
+/** The peer service. Methods that take a name throw `not_found` for an unknown peer. */
 export class Peers {
   readonly #cluster: ClusterPort
   readonly #init: PeersInit
@@ -56,9 +63,14 @@ export class Peers {
     return this.#view(state, findPeer(state, name))
   }
 
-  /** Takes the peer and its disks out; it is forgotten once nothing rests on it. */
-  async remove(name: string, how: RemovalOptions): Promise<PeerView> {
-    const { state, peer, disks } = await this.#removable(name, how)
+  /**
+   * Marks the peer and its disks as `out`. The reconciler deletes them once nothing depends on
+   * them.
+   * @throws ShoalError `would_lose_data` if data or redundancy would be lost; `busy` if the peer
+   *   holds data or has volumes attached; `conflict` if no other peer could vote.
+   */
+  async remove(name: string, options: RemovalOptions): Promise<PeerView> {
+    const { state, peer, disks } = await this.#removable(name, options)
     for (const disk of disks) {
       await this.#cluster.propose(setDisk(disk.id, { state: 'out' }))
     }
@@ -66,27 +78,27 @@ export class Peers {
     return this.#view(state, { ...peer, state: 'out' })
   }
 
-  /** Refused as the removal itself would be; nothing is changed. */
-  async checkRemoval(name: string, how: RemovalOptions): Promise<null> {
-    await this.#removable(name, how)
+  /** Dry run of `remove`: it throws the same errors but changes nothing. */
+  async checkRemoval(name: string, options: RemovalOptions): Promise<null> {
+    await this.#removable(name, options)
     return null
   }
 
-  async #removable(name: string, how: RemovalOptions) {
+  async #removable(name: string, options: RemovalOptions) {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
     const peer = findPeer(state, name)
-    refuseVoter(state, peer)
-    refuseHolder(state, peer)
+    refuseLastVoter(state, peer)
+    refuseAttachedVolumes(state, peer)
     const disks = state.disks.filter(disk => disk.peer === peer.id)
     const ids = new Set(disks.map(disk => disk.id))
-    const there = availableDisks(state, seen)
-    const isServing = disks.every(disk => there.has(disk.id))
+    const available = availableDisks(state, seen)
+    const isServing = disks.every(disk => available.has(disk.id))
     const left = availableDisksWithout(ids, state, seen)
-    refuseLoss(peer, isServing, this.#init.assessRemoval(state, ids, left), how)
+    refuseLoss(peer, isServing, this.#init.assessRemoval(state, ids, left), options)
     return { state, peer, disks }
   }
 
-  /** Until then nothing is made anew because of it. 0: not any more. */
+  /** Suppresses rebuilds of the peer's replicas for `forMs`. A value of 0 ends the maintenance. */
   async maintenance(name: string, forMs: number): Promise<PeerView> {
     const state = await this.#cluster.state()
     const peer = findPeer(state, name)
@@ -95,6 +107,7 @@ export class Peers {
     return this.#view(state, { ...peer, maintenance_until_ms })
   }
 
+  /** Checks whether the peer can be stopped without affecting I/O or the quorum. */
   async okToStop(name: string): Promise<StopCheck> {
     const [state, seen] = await Promise.all([this.#cluster.state(), this.#init.seen()])
     return okToStop(state, findPeer(state, name), seen)
@@ -105,58 +118,72 @@ export class Peers {
   }
 }
 
-/** Nothing is lost and nothing stays short of copies unless that was accepted. */
+/**
+ * Always refuses to lose data, and refuses to reduce redundancy unless the operator accepted it.
+ */
 function refuseLoss(
   peer: PeerRecord,
   isServing: boolean,
   loss: ReturnType<RemovalAssessor>,
-  how: RemovalOptions,
+  options: RemovalOptions,
 ): void {
   if (loss.lost > 0) {
-    throw new ShoalError('would_lose_data', `peer ${peer.name} holds the last copy of data`, {
-      why: `${loss.lost} placement groups have no other copy that is in sync`,
-      // As long as it serves, others can copy from it.
-      next: isServing ? `let it be left first: shoal peer drain ${peer.name}` : lastReplicaAdvice,
-      data: { ...loss },
-    })
+    throw new ShoalError(
+      'would_lose_data',
+      `peer ${peer.name} holds the last replica of some data`,
+      {
+        why: `${loss.lost} placement groups have no other in-sync replica`,
+        // While the peer is serving, its data can still be copied elsewhere.
+        next: isServing ? `drain it first: shoal peer drain ${peer.name}` : lastReplicaAdvice,
+        data: { ...loss },
+      },
+    )
   }
-  if (loss.stuck > 0 && !how.allow_degraded) {
-    throw new ShoalError('would_lose_data', `without ${peer.name} there are too few copies`, {
-      why: `${loss.stuck} placement groups would stay short of copies`,
+  if (loss.stuck > 0 && !options.allow_degraded) {
+    throw new ShoalError('would_lose_data', `removing ${peer.name} would leave too few replicas`, {
+      why: `${loss.stuck} placement groups would stay degraded`,
       next: `add disks elsewhere first, or accept it: shoal peer remove ${peer.name} --allow-degraded`,
       data: { ...loss },
     })
   }
-  if (loss.degraded > 0 && !how.force && !how.allow_degraded) {
+  if (loss.degraded > 0 && !options.force && !options.allow_degraded) {
     throw new ShoalError('busy', `peer ${peer.name} holds data`, {
-      why: `${loss.degraded} placement groups have a copy there`,
+      why: `${loss.degraded} placement groups have a replica on it`,
       next:
-        `let it be left first: shoal peer drain ${peer.name}; ` +
-        `or have the copies made anew: shoal peer remove ${peer.name} --force`,
+        `drain it first: shoal peer drain ${peer.name}; ` +
+        `or rebuild its replicas elsewhere: shoal peer remove ${peer.name} --force`,
       data: { ...loss },
     })
   }
 }
 
+/**
+ * Looks up a peer by name.
+ * @throws ShoalError `not_found`.
+ */
 export function findPeer(state: ClusterState, name: string): PeerRecord {
   const peer = state.peers.find(one => one.name === name)
   if (peer) return peer
-  throw new ShoalError('not_found', `there is no peer named ${name}`, {
-    next: 'shoal peer list names them all',
+  throw new ShoalError('not_found', `peer ${name} does not exist`, {
+    next: 'list the peers: shoal peer list',
   })
 }
 
-/** A voter that goes is replaced first, by itself; the last one that can vote stays. */
-function refuseVoter(state: ClusterState, peer: PeerRecord): void {
+/** A removed voter is replaced automatically, so another peer must be able to vote. */
+function refuseLastVoter(state: ClusterState, peer: PeerRecord): void {
   const others = state.peers.filter(one => one.id !== peer.id && canVote(state, one))
   if (!state.voters.includes(peer.id) || others.some(one => one.state === 'in')) return
-  throw new ShoalError('conflict', `${peer.name} cannot be removed: nobody else could decide`, {
-    why: 'it votes, and no other peer that could is there',
-    next: 'let another peer join first: shoal cluster token',
-  })
+  throw new ShoalError(
+    'conflict',
+    `${peer.name} cannot be removed: the cluster would have no voter`,
+    {
+      why: 'it is a voter, and no other peer that could vote is up',
+      next: 'add another peer first: shoal cluster token',
+    },
+  )
 }
 
-function refuseHolder(state: ClusterState, peer: PeerRecord): void {
+function refuseAttachedVolumes(state: ClusterState, peer: PeerRecord): void {
   const held = state.volumes.filter(volume => volume.attachment?.peer === peer.id)
   if (held.length === 0) return
   throw new ShoalError('busy', `${peer.name} has volumes attached`, {

@@ -1,23 +1,25 @@
-// Who decides, and what may still fail: plain functions of the cluster state.
+// Describes the voters and the failures that the quorum tolerates. These are pure functions of the
+// cluster state, used by `shoal cluster show` and by the health findings.
 import { type ClusterState, type PeerRecord, peerName } from '../../data/state.ts'
 import { isIoBlocked } from '../health/blocked-io.ts'
 import type { PresenceOf } from '../views.ts'
 
+/** The voters, by name. */
 export interface VotersView {
   voters: string[]
-  /** Voters that are not there. */
+  /** The voters that are down. */
   down: string[]
-  /** Voters that may fail now without stopping decisions. */
+  /** Number of further voters that can fail without loss of the quorum. */
   mayFail: number
 }
 
-const nothingHeard: PresenceOf = () => undefined
+const noPresence: PresenceOf = () => undefined
 
-/** Without a leader nobody marks peers as down, and what was heard has to do. */
-export function votersView(state: ClusterState, presenceOf = nothingHeard): VotersView {
+/** Summarizes the voters. Without a leader no peer gets marked down, so gossip is used instead. */
+export function votersView(state: ClusterState, presenceOf = noPresence): VotersView {
   const isSilent = (id: number) => ['down', 'suspect'].includes(presenceOf(id) ?? '')
-  const isAway = (id: number) => !isThere(state, id) || (!state.reachable && isSilent(id))
-  const down = state.voters.filter(isAway)
+  const isDown = (id: number) => !isUp(state, id) || (!state.reachable && isSilent(id))
+  const down = state.voters.filter(isDown)
   const majority = Math.floor(state.voters.length / 2) + 1
   const spare = state.reachable ? state.voters.length - down.length - majority : 0
   return {
@@ -27,55 +29,64 @@ export function votersView(state: ClusterState, presenceOf = nothingHeard): Vote
   }
 }
 
-/** What the loss of voters would mean, in one sentence. */
-export function safety(state: ClusterState, presenceOf = nothingHeard): string {
+/**
+ * Describes in one sentence which voter failures the cluster tolerates, and what they would cause.
+ */
+export function describeFaultTolerance(state: ClusterState, presenceOf = noPresence): string {
   const { voters, down, mayFail } = votersView(state, presenceOf)
   const names = voters.join(', ')
   if (!state.reachable) {
     const io = isIoBlocked(state, presenceOf)
-      ? 'waits where a copy is away'
-      : 'goes on until a copy is lost'
-    return `${undecided(names, down)}: nothing can be changed; I/O ${io}`
+      ? 'is blocked where a replica is unreachable'
+      : 'continues until a replica fails'
+    return `${describeLostQuorum(names, down)}: no changes are possible; I/O ${io}`
   }
-  if (voters.length === 1) return `${names} decides alone: ${aloneMeans(state)}`
+  if (voters.length === 1) return `${names} is the only voter: ${describeSingleVoter(state)}`
   const others = voters.filter(name => !down.includes(name)).join(', ')
-  if (down.length === 0 && mayFail === 1) return `one of the voters ${names} may fail`
-  if (down.length === 0) return `${mayFail} of the voters ${names} may fail at the same time`
-  const away = `of the voters ${down.join(', ')} ${down.length === 1 ? 'is' : 'are'} away`
-  if (mayFail > 0) return `${away}; ${mayFail} more of ${others} may fail`
+  if (down.length === 0 && mayFail === 1) return `any one of the voters ${names} can fail`
+  if (down.length === 0) return `any ${mayFail} of the voters ${names} can fail at the same time`
+  const downText =
+    down.length === 1 ? `voter ${down[0]} is down` : `voters ${down.join(', ')} are down`
+  if (mayFail > 0) return `${downText}; ${mayFail} more of ${others} can fail`
   return (
-    `${away}: if one more of ${others} goes, nothing can be changed until it is back, and ` +
-    'volumes with a copy on it wait'
+    `${downText}: if one more of ${others} fails, no changes are possible until it returns, and ` +
+    'volumes with a replica on it are blocked'
   )
 }
 
-function undecided(names: string, down: string[]): string {
-  const silent = down.length === 0 ? '' : ` (nothing is heard of ${down.join(', ')})`
-  return `fewer than half of the voters ${names} can be reached from here${silent}`
+function describeLostQuorum(names: string, down: string[]): string {
+  const silent = down.length === 0 ? '' : ` (no response from ${down.join(', ')})`
+  return `no majority of the voters ${names} is reachable from this peer${silent}`
 }
 
-function aloneMeans(state: ClusterState): string {
-  const means =
-    'while it is away nothing can be changed, no lost copy can be taken out, and volumes with a copy ' +
-    'on it wait'
+function describeSingleVoter(state: ClusterState): string {
+  const risk =
+    'while it is down, no changes are possible, failed replicas cannot be evicted, and volumes with ' +
+    'a replica on it are blocked'
   if (state.peers.filter(peer => canVote(state, peer)).length >= 3)
-    return `${means}; two more become voters by themselves once they are up`
-  return `${means}; a third peer, or a witness (shoal cluster join --witness), ends that`
+    return `${risk}; two more peers become voters automatically once they are up`
+  return `${risk}; a third peer or a witness (shoal cluster join --witness) removes this risk`
 }
 
-/** One that is being drained goes on voting until somebody else does in its place, and does not begin to. */
+/**
+ * Returns whether `peer` is eligible to vote. A draining peer keeps its vote until it is replaced,
+ * but does not become a voter.
+ */
 export function canVote(state: ClusterState, peer: PeerRecord): boolean {
   if (peer.state === 'out' || state.never_vote.includes(peer.id)) return false
   return peer.state !== 'draining' || state.voters.includes(peer.id)
 }
 
-/** How many of so many peers vote: an even number tolerates no more than the odd one below it. */
+/**
+ * Returns the number of voters for a cluster of this many peers. It is odd, because an even number
+ * tolerates no more failures than the odd number below it.
+ */
 export function votersWanted(peers: number): number {
   if (peers < 3) return 1
   return peers < 5 ? 3 : 5
 }
 
-function isThere(state: ClusterState, id: number): boolean {
+function isUp(state: ClusterState, id: number): boolean {
   const peer = state.peers.find(one => one.id === id)
   return peer !== undefined && peer.state !== 'down'
 }

@@ -1,4 +1,5 @@
-// What is proposed to make a change; the same words as `applyChange`.
+// Translates a topology change into the cluster commands that commit it. It handles the same cases
+// as `applyChange`, and `PlacementService` proposes the result.
 import { ShoalError } from '../../common/errors.ts'
 import { type Command, setDisk, updatePeer } from '../../data/command.ts'
 import type {
@@ -11,7 +12,12 @@ import type {
 import { findPeer } from '../membership/peers.ts'
 import { findDisk, type TopologyChange } from './topology-change.ts'
 
-/** `after` is what `applyChange` made of `state`. */
+/**
+ * Returns the commands that turn `state` into `after`, in the order in which to propose them.
+ * `after` is the result of `applyChange(state, change)`.
+ * @throws ShoalError `conflict` if the disk or peer cannot enter the requested state; `unsupported`
+ *   for a placement change of an erasure-coded policy.
+ */
 export function commandsFor(
   state: ClusterState,
   change: TopologyChange,
@@ -39,60 +45,62 @@ export function commandsFor(
 
 function diskState(disk: DiskRecord, wanted: MemberState): Command[] {
   if (disk.state === wanted) return []
-  refuseGone(`disk ${disk.id}`, disk.state, wanted)
+  checkTransition(`disk ${disk.id}`, disk.state, wanted)
   return [setDisk(disk.id, { state: wanted })]
 }
 
 function peerState(peer: PeerRecord, wanted: MemberState): Command[] {
   if (peer.state === wanted) return []
-  refuseGone(`peer ${peer.name}`, peer.state, wanted)
+  checkTransition(`peer ${peer.name}`, peer.state, wanted)
   return [updatePeer(peer.id, { state: wanted })]
 }
 
-/** What is being removed is not called back, and who is down is not up because somebody says so. */
-function refuseGone(what: string, state: MemberState, wanted: MemberState): void {
+/** Refuses to cancel a removal, and to mark a disk or peer as `in` while it is down. */
+function checkTransition(what: string, state: MemberState, wanted: MemberState): void {
   if (state === 'out') {
-    throw new ShoalError('conflict', `${what} is being taken out`, {
-      why: 'its data is being made anew elsewhere',
-      next: 'wait until it is forgotten, then add it again',
+    throw new ShoalError('conflict', `${what} is being removed`, {
+      why: 'its data is being rebuilt on other disks',
+      next: 'wait until the removal has finished, then add it again',
     })
   }
   if (state !== 'down' || wanted !== 'in') return
-  throw new ShoalError('conflict', `${what} is down, it does not drain`, {
-    next: 'start it; it takes its place again by itself',
+  throw new ShoalError('conflict', `${what} is down, not draining`, {
+    next: 'start it; it returns to service automatically',
   })
 }
 
-function diskSettings(was: DiskRecord, will: DiskRecord): Command[] {
+function diskSettings(before: DiskRecord, updated: DiskRecord): Command[] {
   const commands: Command[] = []
-  const { id, labels } = will
-  const weight = will.weight === was.weight ? null : will.weight
-  const reserve_bytes = will.reserve_bytes === was.reserve_bytes ? null : will.reserve_bytes
+  const { id, labels } = updated
+  const weight = updated.weight === before.weight ? null : updated.weight
+  const reserve_bytes =
+    updated.reserve_bytes === before.reserve_bytes ? null : updated.reserve_bytes
   if (weight !== null || reserve_bytes !== null)
     commands.push(setDisk(id, { weight, reserve_bytes }))
-  if (labels.join(' ') !== was.labels.join(' '))
+  if (labels.join(' ') !== before.labels.join(' '))
     commands.push({ type: 'set_disk_labels', disk: id, labels: [...new Set(labels)].sort() })
   return commands
 }
 
 function policyCommands(state: ClusterState, after: ClusterState): Command[] {
-  const will = after.policies.find((policy, at) => policy !== state.policies[at])!
-  const was = state.policies.find(policy => policy.id === will.id)!
+  const updated = after.policies.find((policy, at) => policy !== state.policies[at])!
+  const before = state.policies.find(policy => policy.id === updated.id)!
   const commands: Command[] = []
-  // FIRST what may be refused for its name; the rest is one command.
-  if (will.name !== was.name || will.reads !== was.reads) {
-    const { id: policy, name, reads } = will
+  // The rename goes first, because it can be rejected for a name conflict. All placement rules
+  // change in a single command.
+  if (updated.name !== before.name || updated.reads !== before.reads) {
+    const { id: policy, name, reads } = updated
     commands.push({ type: 'set_policy', policy, name, min_in_sync: null, reads })
   }
-  if (will.follows_disks !== was.follows_disks) {
-    const { id: policy, follows_disks } = will
+  if (updated.follows_disks !== before.follows_disks) {
+    const { id: policy, follows_disks } = updated
     commands.push({ type: 'set_policy_growth', policy, follows_disks })
   }
-  if (will.pg_count !== was.pg_count) {
-    const { id: policy, pg_count } = will
-    commands.push({ type: 'grow_policy', policy, expected: was.pg_count, pg_count })
+  if (updated.pg_count !== before.pg_count) {
+    const { id: policy, pg_count } = updated
+    commands.push({ type: 'grow_policy', policy, expected: before.pg_count, pg_count })
   }
-  if (placementOf(will) !== placementOf(was)) commands.push(placementCommand(will))
+  if (placementOf(updated) !== placementOf(before)) commands.push(placementCommand(updated))
   return commands
 }
 

@@ -1,18 +1,23 @@
-// What placement refuses, as an error that people can meet.
+// Converts errors and warnings of the placement algorithm into errors for the operator. The policy
+// and placement services use it before they commit a change.
 import { ShoalError } from '../../common/errors.ts'
 import { type Id, PlacementError, type PlanWarning } from '../../placement/index.ts'
 
-/** Throws it anew; faults of other kinds go up as they are. */
+/** Rethrows a `PlacementError` as a `bad_request` `ShoalError`, and any other error unchanged. */
 export function rethrowPlacementError(thrown: unknown): never {
   if (!(thrown instanceof PlacementError)) throw thrown
   throw new ShoalError('bad_request', thrown.message, {
-    why: `placement refuses it: ${thrown.code}`,
+    why: `rejected by placement: ${thrown.code}`,
     next: thrown.hint,
     data: { placement_code: thrown.code },
   })
 }
 
-/** Refuses what would leave the groups of a policy short of members, by the name placement has for it. */
+/**
+ * Refuses a plan in which the policy's PGs get fewer replicas than requested. `policy` identifies
+ * the policy in `warnings`, and `name` is used in the message.
+ * @throws ShoalError `bad_request`.
+ */
 export function refuseShortPolicy(
   warnings: readonly PlanWarning[],
   policy: Id,
@@ -24,8 +29,8 @@ export function refuseShortPolicy(
   )
   if (short === undefined) return
   throw new ShoalError('bad_request', `policy ${name}: ${short.message}`, {
-    why: `placement refuses it: ${short.code}`,
-    next: 'add disks on more peers, racks or zones, ask for fewer copies, or add --allow-short',
+    why: `rejected by placement: ${short.code}`,
+    next: 'add disks on more peers, racks or zones, lower --copies, or add --allow-short',
     data: { placement_code: short.code },
   })
 }

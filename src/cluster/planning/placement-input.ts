@@ -1,4 +1,6 @@
-// From the cluster state to the placement: its disks, its policies, and where the data is now.
+// Converts the cluster state into the input of `src/placement`: the disks, the policies and the
+// current PG tables. The planner, the placement service and the reconciler all use these
+// conversions.
 
 import { type ClusterState, type DiskRecord, type PolicyRecord, width } from '../../data/state.ts'
 import {
@@ -14,13 +16,16 @@ import {
   type TopologyDisk,
 } from '../../placement/index.ts'
 
-/** Version of the placement function; committed with every table that it made. */
+/** Version of the placement algorithm. It is committed with every PG table. */
 export const algorithmVersion = 2
 
-/** A share as the weight says; the cluster state counts factors in parts of it. */
+/** The neutral fill factor. The cluster state stores fill factors in units of 1/1024. */
 export const fillFactorOne = 1024
 
-/** Used bytes and write times as far as the peers told: they are shown, and change no plan. */
+/**
+ * Builds the placement topology. `usedBytes` and `writeUs` (write latency in microseconds) are
+ * keyed by disk ID; they do not affect a plan.
+ */
 export function topologyOf(
   state: ClusterState,
   usedBytes: ReadonlyMap<number, number> = new Map(),
@@ -38,12 +43,12 @@ export function topologyOf(
         rack: peer?.domains.rack || null,
         zone: peer?.domains.zone || null,
         weight,
-        // In the unit of the weight: the part of the disk that is kept free.
+        // The reserved part of the disk, in the unit of the weight.
         reserve: (weight * disk.reserve_bytes) / disk.size_bytes,
         factor: disk.fill_factor / fillFactorOne,
         class: disk.class,
         labels: disk.labels,
-        state: standing(disk.state, peer?.state ?? 'in'),
+        state: effectiveState(disk.state, peer?.state ?? 'in'),
         latency_us: writeUs.get(disk.id) ?? null,
         fill: used === undefined ? null : Math.min(1, used / disk.size_bytes),
       }
@@ -51,14 +56,15 @@ export function topologyOf(
   }
 }
 
-/** A disk is no better off than its peer. */
-function standing(disk: string, peer: string): 'in' | 'draining' | 'out' | 'down' {
+/** Returns the worse of the disk's state and its peer's state. */
+function effectiveState(disk: string, peer: string): 'in' | 'draining' | 'out' | 'down' {
   for (const worse of ['out', 'draining', 'down'] as const) {
     if (disk === worse || peer === worse) return worse
   }
   return 'in'
 }
 
+/** Converts a policy record. Placement identifies the policy by its ID. */
 export function placementPolicy(policy: PolicyRecord): Policy {
   return {
     name: policy.id,
@@ -72,7 +78,10 @@ export function placementPolicy(policy: PolicyRecord): Policy {
   }
 }
 
-/** All policies together, because they share the disks; from where the data is. */
+/**
+ * Builds the input that plans all policies together, since they share the disks, starting from the
+ * current PG tables.
+ */
 export function planInput(state: ClusterState): PlanInput {
   return {
     topology: topologyOf(state),
@@ -80,30 +89,35 @@ export function planInput(state: ClusterState): PlanInput {
     previous: state.policies
       .filter(policy => policy.pgs.length > 0)
       .map(policy =>
-        planningBase({ name: policy.id, pgs: policy.pgs }, writtenPgs(policy), width(policy)),
+        planningBase({ name: policy.id, pgs: policy.pgs }, placedPgCount(policy), width(policy)),
       ),
   }
 }
 
-/** Groups that there were before the policy got more of them, which hold no data yet. */
-function writtenPgs({ pgs, pg_count }: PolicyRecord): number {
-  const last = pgs.reduce((most, pg) => Math.max(most, pg.index), 0)
+/**
+ * Returns the PG count that the table covers. PGs that were just added have no rows or data yet.
+ */
+function placedPgCount({ pgs, pg_count }: PolicyRecord): number {
+  const last = pgs.reduce((highest, pg) => Math.max(highest, pg.index), 0)
   let count = pg_count
   while (count > 1 && last < count / 2) count /= 2
   return count
 }
 
-/** In a thread of its own when it is large. */
+/**
+ * Plans the target tables, in a worker thread if the cluster is large.
+ * @throws PlacementError if the topology or a policy is invalid.
+ */
 export function planState(state: ClusterState): Promise<Plan> {
   return planOffLoop(planInput(state))
 }
 
-/** Disks that are not there, and whose copies are kept until it is sure that they are not needed. */
+/** Returns the absent disks whose replicas stay listed until they are certain not to be needed. */
 export function retainedDisks({ given_up, missing }: ClusterState) {
   return { givenUp: new Set(given_up), awaited: new Set(missing) }
 }
 
-/** Where every policy's groups are, and where they shall be. */
+/** Pairs each policy's current PG table with its target table in `plan`. */
 export function tablesWithTargets(state: ClusterState, plan: Plan): PolicyNow[] {
   const targets = new Map(plan.policies.map(({ table }) => [table.name, table]))
   return state.policies.flatMap(policy => {
@@ -114,17 +128,23 @@ export function tablesWithTargets(state: ClusterState, plan: Plan): PolicyNow[] 
 
 const gibibyte = 2 ** 30
 
-/** What a new disk gets; the data process does the same. */
+/** Returns the default weight of a disk: its size in whole GiB, as the data process computes it. */
 export function weightOfSize(bytes: number): number {
   return Math.max(1, Math.floor(bytes / gibibyte))
 }
 
-/** As placement counts it: TO THE BYTE WHERE NOBODY SET IT, or 10 MiB would get as much as 1.9 GiB. */
+/**
+ * Returns the weight that placement uses. A default weight is replaced by the exact size in GiB;
+ * otherwise a disk of 10 MiB would get as much data as one of 1.9 GiB.
+ */
 export function exactWeight({ weight, size_bytes }: DiskRecord): number {
   return weight === weightOfSize(size_bytes) ? size_bytes / gibibyte : weight
 }
 
-/** For how many members of one group there are places, at most its width, when `gone` are gone. */
+/**
+ * Returns a function that computes how many replicas of one PG of a policy can be placed without
+ * the disks in `gone`. The result is at most the policy's width.
+ */
 export function maxReplicasWithout(
   state: ClusterState,
   gone: ReadonlySet<number>,
@@ -134,7 +154,7 @@ export function maxReplicasWithout(
     const places = placesIn({ disks })
     return policy => places(placementPolicy(policy))
   } catch (thrown) {
-    // Racks and zones that contradict each other: nobody takes anybody's place before that is corrected.
+    // The racks and zones are inconsistent. Nothing can be placed until the operator fixes them.
     if (thrown instanceof PlacementError) return () => 0
     throw thrown
   }

@@ -1,4 +1,5 @@
-// Changes that move data: planned before they are made, made, and shown as a tree.
+// Previews and commits topology changes, and shows the topology as a tree. Every change is planned
+// before it is proposed, so that an impossible one is refused. The API routes call this service.
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { type ClusterState, peerName, policyName, width } from '../../data/state.ts'
 import {
@@ -15,16 +16,18 @@ import { refuseShortPolicy, rethrowPlacementError } from './placement-errors.ts'
 import { planInput, topologyOf } from './placement-input.ts'
 import { applyChange, type PolicyChange, type TopologyChange } from './topology-change.ts'
 
-/** Used bytes of every disk, as far as its peer told. */
+/** Returns the last reported used bytes per disk ID. Disks without a report are absent. */
 export type UsedBytes = () => Promise<ReadonlyMap<number, number>>
 
+/** Options for `PlacementService.change`. */
 export interface ChangeOptions {
-  /** Although groups will lack members. */
+  /** Accept a policy whose PGs cannot get all their replicas. */
   mayBeShort?: boolean | undefined
-  /** What one disk copies, to reckon the time. */
+  /** Transfer rate of one disk, used to estimate the duration. */
   bytesPerSecond?: number | null | undefined
 }
 
+/** Plans and commits topology changes. `self` is the name of the local peer. */
 export class PlacementService {
   readonly #cluster: ClusterPort
   readonly #usedBytes: UsedBytes
@@ -36,22 +39,26 @@ export class PlacementService {
     this.#usedBytes = usedBytes
   }
 
-  /** What a change would move; nothing is changed. */
+  /** Returns the movement and capacity that `change` would result in, without committing it. */
   async preview(change: TopologyChange, bytesPerSecond: number | null): Promise<CapacityOutput> {
     const state = await this.#cluster.state()
     const used = await this.#usedBytes()
-    return planned(applyChange(state, change, this.#self), used, bytesPerSecond)
+    return planCapacity(applyChange(state, change, this.#self), used, bytesPerSecond)
   }
 
-  /** Makes the change. PLANNED FIRST: what cannot be placed is refused and changes nothing. */
+  /**
+   * Commits `change` and returns its plan.
+   * @throws ShoalError `bad_request` if the result cannot be placed, in which case nothing is
+   *   changed; also the errors of `applyChange` and `commandsFor`.
+   */
   async change(
     change: TopologyChange,
     { mayBeShort = false, bytesPerSecond = null }: ChangeOptions = {},
   ): Promise<CapacityOutput> {
     const state = await this.#cluster.state()
     const after = applyChange(state, change, this.#self)
-    const plan = await planned(after, await this.#usedBytes(), bytesPerSecond)
-    if (change.type === 'policy_set' && asksForMembers(change.change) && !mayBeShort) {
+    const plan = await planCapacity(after, await this.#usedBytes(), bytesPerSecond)
+    if (change.type === 'policy_set' && affectsMembers(change.change) && !mayBeShort) {
       const name = change.change.name ?? change.policy
       refuseShortPolicy(plan.warnings, name, name)
     }
@@ -59,7 +66,7 @@ export class PlacementService {
     return plan
   }
 
-  /** Zones, racks, peers and disks, with names for people. */
+  /** Returns the tree of zones, racks, peers and disks, with names instead of peer IDs. */
   async tree(): Promise<TreeNode[]> {
     const state = await this.#cluster.state()
     const topology = topologyOf(state, await this.#usedBytes())
@@ -72,13 +79,16 @@ export class PlacementService {
   }
 }
 
-/** Whether it says how many members a group has, or which disks may be: else it was short before. */
-function asksForMembers(change: PolicyChange): boolean {
+/**
+ * Returns whether the change affects the replica count or the eligible disks. If it does not, any
+ * shortfall existed before and is no reason to refuse it.
+ */
+function affectsMembers(change: PolicyChange): boolean {
   const { copies, failure_domain, max_per, labels } = change
   return [copies, failure_domain, change.class, max_per, labels].some(one => one !== null)
 }
 
-async function planned(
+async function planCapacity(
   state: ClusterState,
   used: ReadonlyMap<number, number>,
   bytesPerSecond: number | null,
@@ -89,11 +99,11 @@ async function planned(
     usedBytes,
   }
   const input = planInput(state)
-  return named(state, await capacityOffLoop(input, options).catch(rethrowPlacementError))
+  return withNames(state, await capacityOffLoop(input, options).catch(rethrowPlacementError))
 }
 
-/** Placement knows ids; people know names. */
-function named(state: ClusterState, output: CapacityOutput): CapacityOutput {
+/** Replaces the policy and peer IDs in the output of placement by names. */
+function withNames(state: ClusterState, output: CapacityOutput): CapacityOutput {
   const policies = output.policies.map(policy => ({
     ...policy,
     name: policyOf(state, policy.name),
@@ -123,7 +133,7 @@ function namedNode(state: ClusterState, node: TreeNode): TreeNode {
   const children = node.children.map(child => namedNode(state, child))
   if (node.level === 'disk') return { ...node, children }
   if (node.level === 'peer') return { ...node, name: peerOf(state, node.name), children }
-  // "peer 3" and "rack peer 3": who names no rack or zone stands for itself.
+  // A peer without a rack or zone forms its own, which placement calls "peer 3" or "rack peer 3".
   const name = String(node.name).replace(/peer (\d+)$/, (_, id) => `peer ${peerOf(state, id)}`)
   return { ...node, name, children }
 }

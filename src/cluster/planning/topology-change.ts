@@ -1,5 +1,6 @@
-// Changes that move data, as people ask for them: what each makes of the cluster state, so that it
-// can be planned before it is made.
+// Describes the operator's requests that can move data, such as draining a disk or changing a
+// policy. `applyChange` applies one to a copy of the cluster state, so that `PlacementService` can
+// plan the movement before anything is committed.
 import { ShoalError } from '../../common/errors.ts'
 import { formatSize } from '../../common/units.ts'
 import {
@@ -15,7 +16,7 @@ import { findPeer } from '../membership/peers.ts'
 import { findPolicy, parseLocalize } from '../policies/policies.ts'
 import { fillFactorOne, weightOfSize } from './placement-input.ts'
 
-/** What is null stays as it is. */
+/** New settings for a policy. A null field is left unchanged. */
 export interface PolicyChange {
   name: string | null
   copies: number | null
@@ -27,16 +28,17 @@ export interface PolicyChange {
   labels: string[] | null
   /** `peer:NAME`, `zone:NAME` or `none`. */
   localize: string | null
-  /** A power of two, never fewer than there are. */
+  /** Number of PGs: a power of two, and not less than the current count. */
   pg_count?: number | null | undefined
-  /** Whether the leader grows that count with the disks. */
+  /** Whether the leader increases the PG count as disks are added. */
   follows_disks?: boolean | null | undefined
 }
 
+/** A requested change. Disks are named by ID, peers and policies by name; sizes are bytes. */
 export type TopologyChange =
-  /** What is left to do as things are. */
+  /** Changes nothing; its plan shows the movement that is already pending. */
   | { type: 'none' }
-  /** Only to be planned: disks are added by their own peers. */
+  /** For previews only: a disk is really added by the peer that holds it. */
   | { type: 'disk_add'; peer: string | null; size: number; class: DiskClass }
   | { type: 'disk_state'; disk: number; state: 'in' | 'draining' | 'out' }
   | {
@@ -44,15 +46,20 @@ export type TopologyChange =
       disk: number
       weight: number | null
       labels: string[] | null
-      /** Bytes of it that are kept free. */
+      /** Bytes of the disk to keep free. */
       reserve?: number | null | undefined
     }
   | { type: 'peer_state'; peer: string; state: 'in' | 'draining' | 'out' }
-  /** All at once: a rack whose peers went to another zone one by one would lie in two. */
+  /** Applies to all peers at once. Moving a rack's peers one by one would split it across zones. */
   | { type: 'peer_domains'; peers: string[]; rack: string | null; zone: string | null }
   | { type: 'policy_set'; policy: string; change: PolicyChange }
 
-/** As the cluster state will be; refuses what names nothing that is there. `self`: who is asked. */
+/**
+ * Returns the cluster state as it would be after `change`, without modifying `state`. `self` is the
+ * name of the local peer, the default owner of an added disk.
+ * @throws ShoalError `not_found` for an unknown disk, peer, policy or zone; `bad_request` for an
+ *   invalid reserve, PG count or location.
+ */
 export function applyChange(
   state: ClusterState,
   change: TopologyChange,
@@ -72,22 +79,26 @@ export function applyChange(
       return withDisk(state, change.disk, disk => ({
         weight: change.weight ?? disk.weight,
         labels: change.labels ?? disk.labels,
-        reserve_bytes: reserveOf(disk, change.reserve ?? disk.reserve_bytes),
+        reserve_bytes: checkReserve(disk, change.reserve ?? disk.reserve_bytes),
       }))
     case 'peer_state':
       return withPeer(state, change.peer, () => ({ state: change.state }))
     case 'peer_domains':
-      return change.peers.reduce((so, name) => withDomains(so, name, change), state)
+      return change.peers.reduce((next, name) => withDomains(next, name, change), state)
     case 'policy_set':
       return withPolicy(state, change.policy, change.change)
   }
 }
 
+/**
+ * Looks up a disk by ID.
+ * @throws ShoalError `not_found`.
+ */
 export function findDisk(state: ClusterState, id: number): DiskRecord {
   const disk = state.disks.find(one => one.id === id)
   if (disk) return disk
-  throw new ShoalError('not_found', `there is no disk ${id}`, {
-    next: 'shoal disk list names them all',
+  throw new ShoalError('not_found', `disk ${id} does not exist`, {
+    next: 'list the disks: shoal disk list',
   })
 }
 
@@ -110,11 +121,11 @@ function newDisk(
   }
 }
 
-function reserveOf(disk: DiskRecord, bytes: number): number {
+function checkReserve(disk: DiskRecord, bytes: number): number {
   if (bytes < disk.size_bytes) return bytes
-  throw new ShoalError('bad_request', `disk ${disk.id} has ${formatSize(disk.size_bytes)}`, {
-    why: `${formatSize(bytes)} of them cannot be kept free`,
-    next: 'reserve less; so that it holds nothing: shoal disk drain',
+  throw new ShoalError('bad_request', `disk ${disk.id} holds only ${formatSize(disk.size_bytes)}`, {
+    why: `a reserve of ${formatSize(bytes)} would leave no usable space`,
+    next: 'choose a smaller reserve, or empty the disk: shoal disk drain',
   })
 }
 
@@ -148,23 +159,25 @@ function withDomains(
   }))
 }
 
-function refuseGroups({ name, pg_count }: PolicyRecord, wanted: number): void {
-  const next = `give ${pg_count * 2}, or any other larger power of two`
+function checkPgCount({ name, pg_count }: PolicyRecord, wanted: number): void {
+  const next = `use ${pg_count * 2} or a larger power of two`
   if (wanted < pg_count) {
-    throw new ShoalError('bad_request', `policy ${name} has ${pg_count} groups already`, {
-      ...{ why: 'groups become more, never fewer: pg_count_shrinks', next },
+    throw new ShoalError('bad_request', `policy ${name} already has ${pg_count} placement groups`, {
+      why: 'the number of placement groups cannot be reduced: pg_count_shrinks',
+      next,
     })
   }
   if ((wanted & (wanted - 1)) === 0) return
-  throw new ShoalError('bad_request', `${wanted} is no count of groups`, {
-    ...{ why: 'it is a power of two: bad_pg_count', next },
+  throw new ShoalError('bad_request', `${wanted} is not a valid number of placement groups`, {
+    why: 'the number must be a power of two: bad_pg_count',
+    next,
   })
 }
 
 function withPolicy(state: ClusterState, name: string, change: PolicyChange): ClusterState {
   const found = findPolicy(state, name)
   const copies = change.copies ?? width(found)
-  refuseGroups(found, change.pg_count ?? found.pg_count)
+  checkPgCount(found, change.pg_count ?? found.pg_count)
   const changed: PolicyRecord = {
     ...found,
     name: change.name ?? found.name,

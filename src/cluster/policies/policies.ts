@@ -1,4 +1,6 @@
-// Policies: how volumes are protected, and the table of placement groups that follows from it.
+// Implements the `shoal policy` operations. A policy defines how volumes are protected, and owns a
+// table of PGs; this service creates both. Changes to an existing policy go through
+// `PlacementService`.
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -19,13 +21,14 @@ import { allowedPgCount } from './pg-count.ts'
 
 /** 4 MiB of 4 KiB blocks: one extent, the unit of placement. */
 const blocksPerExtent = 1024
-/** Placement is computed anew this often when the cluster changes meanwhile. */
+/** Maximum number of attempts to commit a first PG table while the map keeps changing. */
 const planAttemptsMax = 5
 
+/** Parameters of `shoal policy create`. A null `pg_count` lets the count follow the disks. */
 export interface NewPolicy {
   name: string
   copies: number
-  /** Null: one less than the copies, at least 1. */
+  /** If null, one less than `copies`, but at least 1. */
   min_in_sync: number | null
   failure_domain: FailureDomain
   class: DiskClass | null
@@ -34,11 +37,12 @@ export interface NewPolicy {
   labels?: string[] | undefined
   /** `peer:NAME` or `zone:NAME`. */
   localize?: string | null | undefined
-  /** Although there are fewer domains than copies. */
+  /** Create the policy even if there are fewer failure domains than replicas. */
   allow_short?: boolean | undefined
   dry_run: boolean
 }
 
+/** The policy service. Methods that take a name throw `not_found` for an unknown policy. */
 export class Policies {
   readonly #cluster: ClusterPort
   readonly #presenceOf: PresenceOf
@@ -62,16 +66,21 @@ export class Policies {
     return policyView(state, policy, effectivePolicyState(state, policy, this.#presenceOf))
   }
 
+  /**
+   * Creates a policy and its first PG table. With `dry_run`, only returns what would be created.
+   * @throws ShoalError `exists` if the name is taken; `bad_request` if the parameters are invalid
+   *   or the policy cannot be placed.
+   */
   async create(wanted: NewPolicy): Promise<PolicyView> {
     const name = checkName('policy', wanted.name)
     const state = await this.#cluster.state()
     if (state.policies.some(policy => policy.name === name)) {
-      throw new ShoalError('exists', `there is a policy named ${name} already`, {
-        next: `see: shoal policy show ${name}`,
+      throw new ShoalError('exists', `policy ${name} already exists`, {
+        next: `inspect it: shoal policy show ${name}`,
       })
     }
     const record = newRecord(state, name, wanted)
-    // Planned BEFORE it is proposed: a policy that cannot be placed at all is not created.
+    // Plan before proposing, so that a policy that cannot be placed is never created.
     const rules = rulesOf(state, wanted)
     const follows_disks = wanted.pg_count === null
     const draft = withDraft(state, record, { ...rules, follows_disks })
@@ -84,6 +93,10 @@ export class Policies {
     return this.show(name)
   }
 
+  /**
+   * Deletes a policy.
+   * @throws ShoalError `busy` if an active volume uses it.
+   */
   async delete(name: string): Promise<void> {
     const state = await this.#cluster.state()
     const policy = findPolicy(state, name)
@@ -97,11 +110,14 @@ export class Policies {
     await this.#cluster.propose({ type: 'delete_policy', policy: policy.id })
   }
 
-  /** A policy without the rules that were asked for is none. A count that was given is kept. */
+  /**
+   * Sets the rules and the automatic PG growth, which `create_policy` does not carry. If that
+   * fails, the incomplete policy is deleted.
+   */
   async #complete(policy: number, rules: Rules, follows_disks: boolean): Promise<void> {
     const unchanged = { redundancy: null, min_in_sync: null, failure_domain: null, class: null }
     try {
-      if (isRuled(rules))
+      if (hasRules(rules))
         await this.#cluster.propose({ type: 'set_policy_placement', policy, ...unchanged, rules })
       if (follows_disks)
         await this.#cluster.propose({ type: 'set_policy_growth', policy, follows_disks })
@@ -111,7 +127,7 @@ export class Policies {
     }
   }
 
-  /** The reconciler of the leader may be faster; then there is nothing left to change. */
+  /** Commits the first PG table, unless the leader's reconciler has already done so. */
   async #place(name: string): Promise<void> {
     for (let attempt = 1; ; attempt++) {
       const state = await this.#cluster.state()
@@ -135,11 +151,15 @@ export class Policies {
   }
 }
 
+/**
+ * Looks up a policy by name.
+ * @throws ShoalError `not_found`.
+ */
 export function findPolicy(state: ClusterState, name: string): PolicyRecord {
   const policy = state.policies.find(one => one.name === name)
   if (policy) return policy
-  throw new ShoalError('not_found', `there is no policy named ${name}`, {
-    next: 'shoal policy list names them all',
+  throw new ShoalError('not_found', `policy ${name} does not exist`, {
+    next: 'list the policies: shoal policy list',
   })
 }
 
@@ -148,7 +168,7 @@ function newRecord(state: ClusterState, name: string, wanted: NewPolicy): NewPol
   if (min_in_sync > wanted.copies) {
     throw new ShoalError(
       'bad_request',
-      `${min_in_sync} of ${wanted.copies} copies cannot be in sync`,
+      `a policy with ${wanted.copies} replicas cannot require ${min_in_sync} in sync`,
       {
         next: `choose --min-in-sync between 1 and ${wanted.copies}`,
       },
@@ -169,7 +189,7 @@ function newRecord(state: ClusterState, name: string, wanted: NewPolicy): NewPol
   }
 }
 
-/** Rows of groups that have no members yet: they hold no data and cost nothing. */
+/** Returns the rows of the PGs that have no members yet. Placing them moves no data. */
 async function firstRows(state: ClusterState, policy: number): Promise<PgMembers[]> {
   const plan = await planState(state).catch(rethrowPlacementError)
   const now = tablesWithTargets(state, plan).filter(one => one.name === policy)
@@ -182,7 +202,7 @@ async function firstRows(state: ClusterState, policy: number): Promise<PgMembers
     .sort((a, b) => a.index - b.index)
 }
 
-/** No policy has the id 0: ids count from 1. */
+/** ID of a policy that is only being planned. Real IDs start at 1. */
 const draftId = 0
 
 type Rules = Pick<PolicyRecord, 'max_per' | 'labels' | 'localize'>
@@ -196,7 +216,7 @@ function rulesOf(state: ClusterState, wanted: NewPolicy): Rules {
   }
 }
 
-function isRuled({ max_per, labels, localize }: Rules): boolean {
+function hasRules({ max_per, labels, localize }: Rules): boolean {
   return Object.keys(max_per).length > 0 || labels.length > 0 || localize !== null
 }
 
@@ -209,22 +229,25 @@ function withDraft(
   return { ...state, policies: [...state.policies, draft] }
 }
 
-/** `peer:NAME`, `zone:NAME` or `none`. */
+/**
+ * Parses the location that should hold one replica of every PG: `peer:NAME`, `zone:NAME` or `none`.
+ * @throws ShoalError `not_found` for an unknown peer or zone; `bad_request` for any other text.
+ */
 export function parseLocalize(state: ClusterState, text: string): PolicyRecord['localize'] {
   if (text === 'none') return null
-  // Only the first colon counts: a zone may have others in its name.
+  // Only the first colon separates, because a zone name may contain colons.
   const [, kind, name] = /^(peer|zone):(.+)$/.exec(text) ?? []
   if (kind === 'peer' && name) return { peer: findPeer(state, name).id }
-  if (kind === 'zone' && name) return { zone: knownZone(state, name) }
-  throw new ShoalError('bad_request', `"${text}" names no place`, {
-    next: 'write peer:NAME, zone:NAME or none',
+  if (kind === 'zone' && name) return { zone: checkZone(state, name) }
+  throw new ShoalError('bad_request', `"${text}" is not a valid location`, {
+    next: 'use peer:NAME, zone:NAME or none',
   })
 }
 
-/** A misspelt zone would be a wish that nobody keeps. */
-function knownZone(state: ClusterState, name: string): string {
+/** Rejects an unknown zone, because a misspelled name would be silently ineffective. */
+function checkZone(state: ClusterState, name: string): string {
   if (state.peers.some(peer => peer.domains.zone === name)) return name
   throw new ShoalError('not_found', `no peer is in zone ${name}`, {
-    next: `shoal cluster map --tree names all; put one there: shoal peer set PEER --domain zone=${name}`,
+    next: `list the zones: shoal cluster map --tree; or assign a peer: shoal peer set PEER --domain zone=${name}`,
   })
 }

@@ -1,16 +1,20 @@
-// Disks and peers that are being left: how many groups still have a member there.
+// Presents each draining disk and peer as a task. Progress is the number of PGs that still have a
+// member there. `Movement` adds these tasks to the task list.
 import { countReplicas } from '../../data/holdings.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { TaskView } from './task-view.ts'
 
 /**
- * `isAtRest`: nothing moves and nothing waits to; what is left then has no other place, unless it is one
- * of the `stranded` groups, whose copies in sync are all away.
+ * Returns one task for each draining disk and peer.
+ *
+ * `isIdle` means that no move is running or queued, so an unfinished drain is blocked. Either no
+ * other disk can take its replicas, or they belong to the `stranded` PGs (a count), whose in-sync
+ * replicas are all unavailable.
  */
-export function drainTasks(state: ClusterState, isAtRest: boolean, stranded: number): TaskView[] {
+export function drainTasks(state: ClusterState, isIdle: boolean, stranded: number): TaskView[] {
   const held = countReplicas(state)
   const task = (id: string, what: string, left: number) =>
-    drainTask({ id, what, left, isAtRest, stranded })
+    drainTask({ id, what, left, isIdle, stranded })
   const disks = state.disks
     .filter(disk => disk.state === 'draining')
     .map(disk => task(`drain-disk-${disk.id}`, `disk ${disk.id}`, held(disk.id).pgs))
@@ -28,29 +32,29 @@ interface Drain {
   id: string
   what: string
   left: number
-  isAtRest: boolean
+  isIdle: boolean
   stranded: number
 }
 
-function drainTask({ id, what, left, isAtRest, stranded }: Drain): TaskView {
+function drainTask({ id, what, left, isIdle, stranded }: Drain): TaskView {
   return {
     id,
     kind: 'drain',
-    state: left === 0 ? 'done' : isAtRest ? 'blocked' : 'running',
+    state: left === 0 ? 'done' : isIdle ? 'blocked' : 'running',
     done: 0,
     total: left,
     unit: 'items',
-    message: messageOf(what, left, isAtRest, stranded),
+    message: messageOf(what, left, isIdle, stranded),
     rate: null,
     eta_seconds: null,
     members_left: left,
   }
 }
 
-function messageOf(what: string, left: number, isAtRest: boolean, stranded: number): string {
-  if (left === 0) return `${what} is empty: it may be removed`
-  const groups = `${left} groups are left on ${what}`
-  if (isAtRest && stranded > 0)
-    return `${groups}; ${stranded} groups wait for a copy in sync to come back: shoal status`
-  return isAtRest ? `${groups}, and no other disk may take them: add disks` : groups
+function messageOf(what: string, left: number, isIdle: boolean, stranded: number): string {
+  if (left === 0) return `${what} is empty and can be removed`
+  const remaining = `${left} placement groups remain on ${what}`
+  if (isIdle && stranded > 0)
+    return `${remaining}; ${stranded} placement groups are waiting for an in-sync replica to return: shoal status`
+  return isIdle ? `${remaining}, and no other disk can take them: add disks` : remaining
 }

@@ -1,12 +1,18 @@
-// Members that fill up, as tasks.
+// Presents each joining member as a resync task. The progress figures come from the data process
+// (`status.get`); the status and the task list show them.
 import type { DataStatus, JoinProgress } from '../../data/protocol.ts'
 import type { TaskView } from './task-view.ts'
 
-/** `memberBytes`: what a member holds on the average. A source lists only a little ahead of the copy. */
+/**
+ * Returns one task for each running join.
+ *
+ * A source lists its data only slightly ahead of the transfer, so the total is unknown until the
+ * listing ends. Until then it is estimated as `memberBytes`, the average size of a replica.
+ */
 export function joinTasks(data: Pick<DataStatus, 'joins'>, memberBytes = 0): TaskView[] {
   return data.joins.map(join => {
     const total = Math.max(join.total, join.lists_more ? Math.round(memberBytes) : 0)
-    const guess = join.lists_more ? ' (size guessed: that of a whole copy)' : ''
+    const estimateNote = join.lists_more ? ' (size estimated as a full replica)' : ''
     return {
       id: `join-${join.policy}.${join.index}-${join.disk}`,
       kind: 'resync',
@@ -14,15 +20,15 @@ export function joinTasks(data: Pick<DataStatus, 'joins'>, memberBytes = 0): Tas
       done: join.done,
       total,
       unit: 'bytes',
-      message: `placement group ${join.policy}.${join.index} to disk ${join.disk}${guess}`,
-      ...pace({ ...join, total }),
+      message: `placement group ${join.policy}.${join.index} to disk ${join.disk}${estimateNote}`,
+      ...rateAndEta({ ...join, total }),
       members_left: 1,
     }
   })
 }
 
-/** On the average since it began. */
-function pace({
+/** Computes the rate and the remaining time from the average since the join began. */
+function rateAndEta({
   done,
   total,
   running_ms = 0,

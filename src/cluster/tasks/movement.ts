@@ -1,4 +1,6 @@
-// Data on its way: how much is left, how fast it goes, and the hand on the tap.
+// Reports and controls data movement. `Movement` presents all pending moves as the single
+// `rebalance` task, measures its rate, and proposes the operator's pause and throttle settings. The
+// reconciler on the leader performs the moves.
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -12,20 +14,23 @@ import { drainTasks } from './drain-tasks.ts'
 import { ProgressMeter } from './progress-meter.ts'
 import type { TaskView } from './task-view.ts'
 
+/** ID of the task that stands for all data movement. */
 export const rebalanceId = 'rebalance'
 
-interface Counts {
+interface ConcurrencyLimits {
   per_disk: number | null
   per_peer: number | null
   total: number | null
 }
 
-export interface Throttle extends Counts {
-  /** Bytes per second; 0: no bound. */
+/** Limits on concurrent moves and on their bandwidth. A null field is left unchanged. */
+export interface Throttle extends ConcurrencyLimits {
+  /** Bytes per second; 0 means unlimited. */
   disk_rate?: number | null | undefined
   peer_rate?: number | null | undefined
 }
 
+/** The service resyncs `shoal task`. It owns a cached placement plan and the progress samples. */
 export class Movement {
   readonly #cluster: ClusterPort
   readonly #usedBytes: UsedBytes
@@ -39,38 +44,43 @@ export class Movement {
     this.#clock = clock
   }
 
-  /** What moves in the whole cluster, and the drains it is done for; nothing when all is in place. */
+  /**
+   * Returns the cluster-wide rebalance task and the drain tasks; none if there is nothing to move.
+   */
   async tasks(): Promise<TaskView[]> {
     const state = await this.#cluster.state()
     const planned = await this.#planner.plan(state)
     if ('fault' in planned) return [blockedTask(planned.fault.message)]
     const now = tablesWithTargets(state, planned.plan)
     const there = availableDisks(state, noObservations)
-    const steps = { ...unbounded, ...retainedDisks(state), there }
+    const steps = { ...admitNothing, ...retainedDisks(state), there }
     const batch = await nextBatchInTurns(now, topologyOf(state), steps)
-    const behind = membersBehind(state, there)
-    const moving = this.#rebalance(state, batch, behind, await this.#usedBytes())
-    // Members that only have to be let go of are no movement, and nothing is at rest before.
-    const isFilling = batch.running + batch.waiting > 0
-    const isAtRest = !isFilling && (batch.stuck > 0 || batch.changes.length === 0)
-    return [...moving, ...drainTasks(state, isAtRest, batch.stranded)]
+    const resyncs = countResyncs(state, there)
+    const moving = this.#rebalance(state, batch, resyncs, await this.#usedBytes())
+    // Members that only need to be dropped move no data, but a drain is not blocked while such
+    // changes are pending.
+    const isCopying = batch.running + batch.waiting > 0
+    const isIdle = !isCopying && (batch.stuck > 0 || batch.changes.length === 0)
+    return [...moving, ...drainTasks(state, isIdle, batch.stranded)]
   }
 
-  /** The movement when there is none: whether it would begin. */
+  /** Returns the rebalance task for an idle cluster, which shows whether movement is paused. */
   async idleTask(): Promise<TaskView> {
     const { movement } = await this.#cluster.state()
-    const paused = 'nothing waits; paused: what comes waits for shoal task resume'
+    const paused = 'paused, with no moves pending; new moves will wait for: shoal task resume'
     return {
-      ...restingTask(movement.paused ? paused : 'everything is in its place'),
+      ...emptyTask(movement.paused ? paused : 'all data is in place'),
       state: movement.paused ? 'paused' : 'done',
       members_left: 0,
     }
   }
 
+  /** Pauses or resumes the movement of healthy data. Rebuilds are never paused. */
   async pause(isPaused: boolean): Promise<void> {
     await this.#set({ per_disk: null, per_peer: null, total: null }, isPaused)
   }
 
+  /** Changes the given limits and returns the resulting settings. */
   async throttle(wanted: Throttle): Promise<MovementRecord> {
     const { per_disk, per_peer, total, disk_rate = null, peer_rate = null } = wanted
     if (per_disk !== null || per_peer !== null || total !== null)
@@ -80,7 +90,7 @@ export class Movement {
     return (await this.#cluster.state()).movement
   }
 
-  /** On the average. */
+  /** Returns the average size of a replica in bytes. */
   async memberBytes(): Promise<number> {
     return bytesPerMember(await this.#cluster.state(), await this.#usedBytes())
   }
@@ -89,18 +99,18 @@ export class Movement {
     return (await this.#cluster.state()).movement
   }
 
-  async #set(wanted: Counts, paused: boolean | null): Promise<void> {
+  async #set(wanted: ConcurrencyLimits, paused: boolean | null): Promise<void> {
     await this.#cluster.propose({ type: 'set_movement', paused, ...wanted })
   }
 
   #rebalance(
     state: ClusterState,
     batch: Batch,
-    behind: number,
+    resyncs: number,
     used: ReadonlyMap<number, number>,
   ): TaskView[] {
-    // With nothing admitted beyond what runs, all the rest is waiting.
-    const running = Math.max(0, batch.running - behind)
+    // The batch was computed with limits of zero, so every move that is not running is waiting.
+    const running = Math.max(0, batch.running - resyncs)
     const members = running + batch.waiting
     const nowMs = this.#clock.monotonicMs()
     const { done, total, ...measured } = this.#meter.sample(nowMs, members)
@@ -125,14 +135,14 @@ export class Movement {
   }
 }
 
-/** Nothing is admitted: what is not begun is counted as waiting. */
-const unbounded = { perDisk: 0, perPeer: 0, total: 0 }
+/** Limits that admit no move, so that every move that has not started counts as waiting. */
+const admitNothing = { perDisk: 0, perPeer: 0, total: 0 }
 
 /**
- * Members that were away and lack only what changed since. THEY ARE NO WHOLE COPIES: each that is brought up
- * to date is a task of its own, with the bytes that its store listed.
+ * ConcurrencyLimits the returning members that only need a resync of recent changes. They must not be counted
+ * as full replicas: each resync is a separate task, with the size that its store listed.
  */
-function membersBehind(state: ClusterState, there: ReadonlySet<number>): number {
+function countResyncs(state: ClusterState, there: ReadonlySet<number>): number {
   let count = 0
   for (const { pgs } of state.policies)
     for (const { out, in_sync } of pgs)
@@ -141,7 +151,10 @@ function membersBehind(state: ClusterState, there: ReadonlySet<number>): number 
   return count
 }
 
-/** Groups are equal in number; what lies in them is taken as equal too. */
+/**
+ * Estimates the size of a replica in bytes, assuming that all PGs hold equally much. `used` maps
+ * disk IDs to used bytes.
+ */
 export function bytesPerMember(state: ClusterState, used: ReadonlyMap<number, number>): number {
   let members = 0
   for (const { pgs } of state.policies) for (const pg of pgs) members += pg.in_sync.length
@@ -150,16 +163,16 @@ export function bytesPerMember(state: ClusterState, used: ReadonlyMap<number, nu
 }
 
 function messageOf(movement: MovementRecord, batch: Pick<Batch, 'running' | 'waiting'>): string {
-  const counts = `${batch.running} members fill up, ${batch.waiting} wait`
-  if (movement.paused) return `${counts}; paused: only groups that lack copies are helped`
+  const counts = `${batch.running} replicas being copied, ${batch.waiting} queued`
+  if (movement.paused) return `${counts}; paused: only degraded placement groups are rebuilt`
   return `${counts}; at most ${movement.per_disk} per disk, ${movement.per_peer} per peer`
 }
 
 function blockedTask(why: string): TaskView {
-  return { ...restingTask(why), state: 'blocked' }
+  return { ...emptyTask(why), state: 'blocked' }
 }
 
-function restingTask(message: string): Omit<TaskView, 'state'> {
+function emptyTask(message: string): Omit<TaskView, 'state'> {
   return {
     id: rebalanceId,
     kind: 'rebalance',
@@ -173,10 +186,14 @@ function restingTask(message: string): Omit<TaskView, 'state'> {
   }
 }
 
+/**
+ * Checks that `id` names the rebalance task, the only one that can be paused or throttled.
+ * @throws ShoalError `unsupported`.
+ */
 export function requireRebalanceTask(id: string): void {
   if (id === rebalanceId) return
-  throw new ShoalError('unsupported', `${id} cannot be paused or throttled by itself`, {
-    why: 'all movement of healthy data is one task, and what lacks copies is never held back',
+  throw new ShoalError('unsupported', `${id} cannot be paused or throttled individually`, {
+    why: 'all movement of healthy data is a single task, and rebuilds are never paused',
     next: `shoal task pause ${rebalanceId}`,
   })
 }

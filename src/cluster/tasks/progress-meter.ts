@@ -1,8 +1,9 @@
-// How far and how fast something goes of which only the rest is known.
+// Estimates the progress and rate of work for which only the remaining amount can be observed.
+// `Movement` samples the number of pending moves with it.
 
 const windowMs = 60_000
 const samplesMax = 64
-/** Fewer in the window say little: one may be the work of an hour. */
+/** Items that must complete within the window to use its rate. One item may take an hour. */
 const doneMin = 8
 
 interface Sample {
@@ -10,25 +11,27 @@ interface Sample {
   left: number
 }
 
+/** Progress in the caller's unit of work. */
 export interface Progress {
   done: number
   total: number
-  /** Null before there was any progress to measure. */
+  /** Null until some progress has been measured. */
   perSecond: number | null
 }
 
+/** Derives progress from successive samples. It resets itself when no work remains. */
 export class ProgressMeter {
   #samples: Sample[] = []
-  /** Since there last came more to do. */
+  /** The first sample since the remaining work last grew. */
   #first: Sample | undefined
   #done = 0
   #lastLeft = 0
 
-  /** `left` may grow: then there is more to do than was known. */
+  /** Records that `left` items remain at monotonic time `nowMs`. An increase adds to the total. */
   sample(nowMs: number, left: number): Progress {
-    if (left === 0) return this.#rest()
+    if (left === 0) return this.#reset()
     if (left < this.#lastLeft) this.#done += this.#lastLeft - left
-    // More to do than before: what was measured until now says nothing of it.
+    // New work has arrived, so the earlier samples no longer predict the rate.
     else if (left > this.#lastLeft) [this.#samples, this.#first] = [[], { atMs: nowMs, left }]
     this.#lastLeft = left
     this.#samples = this.#samples.filter(one => nowMs - one.atMs <= windowMs).slice(-samplesMax)
@@ -37,7 +40,7 @@ export class ProgressMeter {
     return { done: this.#done, total: this.#done + left, perSecond }
   }
 
-  #rest(): Progress {
+  #reset(): Progress {
     this.#samples = []
     this.#done = 0
     this.#lastLeft = 0

@@ -1,35 +1,42 @@
-// Disks that are being read and verified, as people see it.
+// Presents running scrubs as tasks. Their progress comes from the local data process and from the
+// gossip digests of other peers.
 import { downDisks } from '../../data/presence.ts'
 import type { LocalDisk } from '../../data/protocol.ts'
 import { type ClusterState, peerName } from '../../data/state.ts'
 import type { TaskView } from './task-view.ts'
 
-/** Of one disk; bytes. */
+/** Progress of the scrub that runs on one disk. `done` and `total` are bytes. */
 export interface RunningScrub {
   disk: number
-  /** 0: by itself; below `firstCheck` the number of the event that asked for it; else a check of a disk. */
+  /**
+   * Scrub request ID: 0 for a background scrub, the ID of the requesting event for a volume scrub,
+   * and `firstCheck` or above for a disk check.
+   */
   order: number
   done: number
   total: number
-  /** Seconds. */
+  /** Estimated remaining time in seconds. */
   eta_s: number | null
 }
 
-/** As the data process numbers the checks of its own disks (`supervisor/scrubs.rs`). */
+/** The lowest ID that the data process assigns to a check of a local disk. */
 const firstCheck = 2 ** 48
 
-/** Nothing or one. */
+/** Returns the scrub that runs on a local disk, as a list of zero or one elements. */
 export function runningScrubOf({ disk_id, scrub }: LocalDisk): RunningScrub[] {
   if (!scrub) return []
   const { order, done, total, eta_s } = scrub
   return [{ disk: disk_id, order, done, total, eta_s }]
 }
 
-/** What is away, or was removed, told nothing since it went. */
+/**
+ * Returns one task per scrub, ordered by disk. Reports from disks that are down or removed are
+ * stale and are skipped.
+ */
 export function scrubTasks(state: ClusterState, running: Iterable<RunningScrub>): TaskView[] {
   const away = downDisks(state)
-  const there = new Set(state.disks.map(disk => disk.id).filter(disk => !away.has(disk)))
-  const byDisk = [...running].filter(one => there.has(one.disk)).sort((a, b) => a.disk - b.disk)
+  const available = new Set(state.disks.map(disk => disk.id).filter(disk => !away.has(disk)))
+  const byDisk = [...running].filter(one => available.has(one.disk)).sort((a, b) => a.disk - b.disk)
   return byDisk.map(scrub => ({
     id: `scrub-disk-${scrub.disk}`,
     kind: 'scrub',
@@ -37,7 +44,7 @@ export function scrubTasks(state: ClusterState, running: Iterable<RunningScrub>)
     done: scrub.done,
     total: scrub.total,
     unit: 'bytes',
-    message: `disk ${scrub.disk} on ${holderName(state, scrub.disk)}, ${reason(state, scrub.order)}`,
+    message: `disk ${scrub.disk} on ${holderName(state, scrub.disk)}, ${describeScrub(state, scrub.order)}`,
     rate: null,
     eta_seconds: scrub.eta_s,
     members_left: null,
@@ -48,10 +55,10 @@ function holderName(state: ClusterState, disk: number): string {
   return peerName(state, state.disks.find(one => one.id === disk)?.peer ?? null)
 }
 
-function reason(state: ClusterState, order: number): string {
-  if (order === 0) return 'by itself'
-  if (order >= firstCheck) return 'as a check of it asked'
+function describeScrub(state: ClusterState, order: number): string {
+  if (order === 0) return 'background scrub'
+  if (order >= firstCheck) return 'disk check'
   const subject = state.events.find(event => event.id === order)?.subject
   const volume = state.volumes.find(one => `volume:${one.id}` === subject)
-  return volume ? `copies of volume ${volume.name}` : `as scrub ${order} asked`
+  return volume ? `replicas of volume ${volume.name}` : `scrub ${order}`
 }

@@ -1,5 +1,7 @@
-// Long work as people and programs see it.
+// Defines the common form in which the API and the CLI show long-running work. The other modules in
+// this folder produce it.
 
+/** A long-running operation. `done` and `total` are measured in `unit`. */
 export interface TaskView {
   id: string
   kind: string
@@ -8,9 +10,9 @@ export interface TaskView {
   total: number
   unit: string
   message: string | null
-  /** Units in a second, over the last minute or since it began; null before it was seen to change. */
+  /** Units per second, over the last minute or since the start; null until progress is seen. */
   rate: number | null
   eta_seconds: number | null
-  /** Members of placement groups that are still to be filled or moved away; null where none are. */
+  /** PG members that remain to be copied or moved away; null if that does not apply to the task. */
   members_left: number | null
 }

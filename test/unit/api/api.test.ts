@@ -51,7 +51,7 @@ api('what cannot be is refused, with what to do', async ({ fixture }) => {
   const create = (change: object) =>
     fixture.api.call('volume.create', { body: { ...newVolume, ...change } })
   await create({})
-  assert.match((await failure(create({}), 'exists')).message, 'named db already')
+  assert.match((await failure(create({}), 'exists')).message, 'volume db already exists')
   assert.is((await failure(create({ name: 'Big DB' }), 'usage')).next, 'try big-db')
   assert.match((await failure(create({ name: 'a', size: 5 }), 'bad_request')).why ?? '', '4KiB')
   assert.match(
@@ -196,7 +196,7 @@ api('the living link of another daemon is not overwritten', async ({ fixture }) 
   symlinkSync('/dev/null', join(fixture.linkDir, 'db'))
   const body = { volume: 'db', via: 'auto' as const, read_only: false, queues: 0 }
   const error = await failure(fixture.api.call('device.attach', { body }), 'conflict')
-  assert.match(error.message, 'leads to /dev/null already')
+  assert.match(error.message, 'already points to /dev/null')
 })
 
 api(
@@ -243,7 +243,7 @@ api('a disk with something on it is refused with the way to wipe it', async ({ f
   const body = { path, size: null, class: null, wipe: false }
   const error = await failure(fixture.api.call('disk.add', { body }), 'refused')
   assert.is(error.why, 'it holds an ext4 file system')
-  const next = `to destroy what is on it: shoal disk add ${path} --wipe --confirm ${path}`
+  const next = `to destroy its contents: shoal disk add ${path} --wipe --confirm ${path}`
   assert.is(error.next, next)
   const added = await fixture.api.call('disk.add', { body: { ...body, wipe: true } })
   assert.is(added.peer, 'p1')
@@ -268,9 +268,9 @@ api('a disk of this cluster is named, and nobody is told to wipe it', async ({ f
   for (const wipe of [false, true]) {
     const own = await refused(wipe)
     assert.is(own.message, `${path} is disk 1 of this cluster`)
-    assert.is(own.next, `take it in as it is: shoal disk add ${path} --existing`)
+    assert.is(own.next, `add it with its data: shoal disk add ${path} --existing`)
     const others = await refused(wipe, { disk_id: 2, store_uuid: disks[1]!.store })
-    assert.match(others.next ?? '', /^put it back into p2; .* shoal disk remove 2 first$/)
+    assert.match(others.next ?? '', /^put it back into p2; .* first run: shoal disk remove 2$/)
   }
   // Removed from it, or of another one.
   for (const change of [{ store_uuid: '00' }, { disk_id: 99 }, { cluster_id: '00' }])
@@ -287,7 +287,7 @@ api('removing the last copy is refused, a degraded pool needs its flag', async (
     const query = { allow_degraded: true }
     return failure(fixture.api.call('disk.remove', { params, query }), 'would_lose_data')
   }
-  assert.match((await forced()).message, 'last copy')
+  assert.match((await forced()).message, 'last replica')
   assert.match((await forced()).next ?? '', 'shoal disk drain 3', 'others can copy from it')
   await fixture.mutate(state => {
     state.disks[2]!.state = 'down'

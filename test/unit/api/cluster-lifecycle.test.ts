@@ -22,7 +22,7 @@ life('before there is a cluster everything says how to get one', async () => {
   const again = fixture.api.call('cluster.join', { body: { token: 'shoal1-x' } })
   const used = await failure(again, 'refused')
   assert.is(used.message, 'the token was used before', 'the advice is given once')
-  assert.is(used.next, 'make a new one on a member: shoal cluster token')
+  assert.is(used.next, 'create a new token on a member: shoal cluster token')
   await failure(fixture.api.call('cluster.init', { body: { name: 'No Name' } }), 'usage')
   const made = await fixture.api.call('cluster.init', { body: { name: 'prod' } })
   assert.is(made.peer, 'p1')
@@ -139,7 +139,7 @@ life('nobody leaves a cluster that counts on it, or with a device', async () => 
   await mutate(state => {
     state.peers = [{ ...state.peers[2]!, state: 'in' }]
   })
-  assert.match((await refused('conflict')).why ?? '', 'it is the only one')
+  assert.match((await refused('conflict')).why ?? '', 'it is the only peer')
   await mutate(state => {
     const attachment = { peer: 3, generation: 1, via: 'ublk' as const, read_only: false, queues: 0 }
     state.removed = true

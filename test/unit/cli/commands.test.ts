@@ -44,7 +44,10 @@ cli('a token is read from stdin, where no other user sees it', async () => {
 
 cli('init and join say what the loss of the only voter means', async () => {
   const [first, second] = await Promise.all([startApi(), startApi()])
-  assert.match((await shoal(first, 'cluster', 'init')).stderr, /p1 decides alone: while it is away/)
+  assert.match(
+    (await shoal(first, 'cluster', 'init')).stderr,
+    /p1 is the only voter: while it is down/,
+  )
   second.data.overrides.set('cluster.join', ({ witness }) => {
     assert.is(witness, true)
     const state = first.data.state!
@@ -52,7 +55,7 @@ cli('init and join say what the loss of the only voter means', async () => {
     return { cluster_id: state.cluster_id, peer_id: second.data.selfId }
   })
   const joined = await shoal(second, 'cluster', 'join', 'shoal1-x', '--witness')
-  assert.match(joined.stderr, /decides alone: while it is away/)
+  assert.match(joined.stderr, /is the only voter: while it is down/)
   await Promise.all([first.close(), second.close()])
 })
 
@@ -126,7 +129,7 @@ cli(
       const [code] = await once(child, 'close')
       return [code, (await said).join('')]
     }
-    const full = 'error: the output cannot be written: no space left on device\n'
+    const full = 'error: cannot write the output: no space left on device\n'
     assert.equal(await help('>/dev/full'), [1, full])
     assert.equal(await help('| true'), [0, ''])
   },
@@ -136,12 +139,12 @@ cli(
   'errors say what and what next, with their exit code, and never a stack',
   async ({ fixture }) => {
     const cases: [string[], number, RegExp][] = [
-      [['volume', 'show', 'none'], 3, /next: {2}shoal volume list/],
+      [['volume', 'show', 'none'], 3, /next: {2}list the volumes: shoal volume list/],
       [['volume', 'create', 'x', '--size', '10GB'], 2, /10GiB/],
       [['volume', 'create', 'x'], 2, /missing flag: --size/],
       [['volume', 'create', 'x', '--size', '1GiB', '--block-size', '1024'], 2, /512/],
-      [['volume', 'delete', 'none'], 3, /no volume/],
-      [['attach', 'none'], 3, /no volume/],
+      [['volume', 'delete', 'none'], 3, /volume none does not exist/],
+      [['attach', 'none'], 3, /volume none does not exist/],
       [['bench', 'db'], 5, /no peer serves db\nwhy: .*\nnext: {2}shoal export create db/],
       [['bench', 'db', '--rw', 'randwrite'], 2, /--confirm db/],
       [['bench', 'db', '--block-size', '3KiB'], 2, /multiple of 4KiB, at most 4MiB/],
@@ -156,7 +159,7 @@ cli(
         2,
         /copies of 4 placement groups, all of which have others[\s\S]*--yes --confirm 3/,
       ],
-      [['disk', 'drain', '9'], 3, /no disk 9/],
+      [['disk', 'drain', '9'], 3, /disk 9 does not exist/],
       [['disk', 'set', '1'], 2, /--weight/],
       [['peer', 'set', 'p1', '--domain', 'row=1'], 2, /rack=VALUE/],
       [['policy', 'set', 'default', '--copies', '2'], 2, /2 instead of 3 copies/],

@@ -4,9 +4,9 @@ import type { StatusInput } from '../../../src/cluster/health/status.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { statusOf as of } from '../../helpers/status-of.ts'
 
-const waits = suite('I/O that waits')
+const waits = suite('blocked I/O')
 
-waits('without voters to decide, I/O waits for the silent copies that count', () => {
+waits('without a quorum, unreachable in-sync replicas block I/O', () => {
   const silent = (...ids: number[]): Partial<StatusInput> => ({
     presenceOf: id => (ids.includes(id) ? 'suspect' : 'up'),
   })
@@ -14,12 +14,15 @@ waits('without voters to decide, I/O waits for the silent copies that count', ()
     state.reachable = false
   }
   const found = of(cut, silent(2, 3))
-  const said = found.reasons.find(reason => reason.code === 'io_waits')
-  assert.match(said?.message ?? '', '1 volume of policy default: reads and writes wait for p2, p3')
-  assert.is(said?.next, 'start shoal on p2, p3')
+  const finding = found.reasons.find(reason => reason.code === 'io_waits')
+  assert.match(
+    finding?.message ?? '',
+    '1 volume of policy default: reads and writes are blocked by p2, p3',
+  )
+  assert.is(finding?.next, 'start shoal on p2, p3')
   assert.equal(found.volumes, { total: 1, degraded: 0, blocked: 1 })
-  assert.is(of(cut, silent()).volumes.blocked, 0, 'voters without copies are not missed')
-  assert.is(of(() => undefined, silent(2)).volumes.blocked, 0, 'somebody decides')
+  assert.is(of(cut, silent()).volumes.blocked, 0, 'voters without replicas do not block I/O')
+  assert.is(of(() => undefined, silent(2)).volumes.blocked, 0, 'a leader can evict the replica')
   const out = (state: ClusterState) => {
     cut(state)
     for (const pg of state.policies[0]!.pgs) pg.in_sync = [1]
@@ -27,18 +30,18 @@ waits('without voters to decide, I/O waits for the silent copies that count', ()
   assert.not(of(out, silent(2, 3)).reasons.some(reason => reason.code === 'io_waits'))
 })
 
-waits('copies that count are waited for also when it was decided that their peers are down', () => {
+waits('in-sync replicas block I/O even if their peers are already marked down', () => {
   const stopped = (state: ClusterState) => {
     state.reachable = false
     for (const peer of state.peers.slice(1)) peer.state = 'down'
     for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 3]
   }
   const { reasons } = of(stopped)
-  const said = reasons.map(reason => reason.message).join('; ')
-  assert.match(said, 'reads and writes wait for p3:')
-  assert.match(said, 'nothing can be changed; I/O waits where a copy is away')
-  assert.not.match(said, 'on until')
-  assert.not.match(said, 'reads go on')
+  const text = reasons.map(reason => reason.message).join('; ')
+  assert.match(text, 'reads and writes are blocked by p3:')
+  assert.match(text, 'no changes are possible; I/O is blocked where a replica is unreachable')
+  assert.not.match(text, 'continues until')
+  assert.not.match(text, 'reads still work')
   const isBack = of(stopped, { presenceOf: id => (id === 2 ? 'down' : 'up') })
   assert.not(isBack.reasons.some(reason => reason.code === 'io_waits'))
 })

@@ -4,21 +4,21 @@ import { diskFullFindings, type Fullness } from '../../../src/cluster/health/dis
 import type { MemberState } from '../../../src/data/state.ts'
 import { addDisk, threePeers } from '../../helpers/cluster-fixture.ts'
 
-const space = suite('space')
+const space = suite('disk findings')
 
-/** Whether it is said of these disks that they are full: 3 holds data, 4 is empty. */
-function told(standing: MemberState): boolean[] {
+/** Returns whether full disks in this state are reported. Disk 3 holds data; disk 4 is empty. */
+function reported(diskState: MemberState): boolean[] {
   const state = threePeers()
   addDisk(state, 3)
-  for (const disk of state.disks) disk.state = standing
+  for (const disk of state.disks) disk.state = diskState
   const full = (disk: number) => new Map<number, Fullness>([[disk, 'data']])
   return [3, 4].map(disk => diskFullFindings(state, full(disk)).length > 0)
 }
 
-space('a disk of which nothing is wanted any more is not called full', () => {
-  assert.equal(told('in'), [true, true])
-  assert.equal(told('draining'), [true, false], 'writes go there until it is left')
-  assert.equal(told('out'), [false, false])
+space('a full disk is reported only while it receives writes', () => {
+  assert.equal(reported('in'), [true, true])
+  assert.equal(reported('draining'), [true, false], 'it receives writes until it is empty')
+  assert.equal(reported('out'), [false, false])
 })
 
 space.run()

@@ -4,7 +4,7 @@ import { voterFindings } from '../../../src/cluster/health/voter-findings.ts'
 import type { Address } from '../../../src/data/protocol.ts'
 import { threePeers } from '../../helpers/cluster-fixture.ts'
 
-const moved = suite('a peer that has moved')
+const moved = suite('a peer whose address changed')
 
 const at = (address: string): Address[] => [{ role: 'data', address }]
 
@@ -15,18 +15,22 @@ function findings(addresses: Address[], reachable = false) {
   return voterFindings(state, 1, () => undefined, addresses)
 }
 
-moved('without a leader it says so, and advises nobody to recover', () => {
+moved('reports the change when no leader is reachable, and does not suggest a recovery', () => {
   const [first, ...others] = findings(at('10.1.0.1:7440'))
   assert.is(first?.code, 'addresses_changed')
-  assert.match(first?.message ?? '', 'no more at 10.0.0.1:7440')
+  assert.match(first?.message ?? '', 'other peers still use 10.0.0.1:7440')
   assert.match(first?.next ?? '', 'net.seek')
   assert.not.match(JSON.stringify([first, ...others]), 'cluster recover')
 })
 
-moved('one that is where it was, but for an address, or has no network, has not moved', () => {
+moved('reports no change if one address is still valid or the network is down', () => {
   for (const addresses of [at('10.0.0.1:7440'), []])
     assert.ok(findings(addresses).some(one => one.code === 'no_leader'))
-  assert.equal(findings(at('10.1.0.1:7440'), true), [], 'it tells the leader by itself')
+  assert.equal(
+    findings(at('10.1.0.1:7440'), true),
+    [],
+    'it registers the new address automatically',
+  )
 })
 
 moved.run()

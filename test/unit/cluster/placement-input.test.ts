@@ -13,7 +13,7 @@ import {
   threePeers,
 } from '../../helpers/cluster-fixture.ts'
 
-const plan = suite('table plan')
+const plan = suite('placement input')
 
 function rows(table: PgTable): number[][] {
   return Array.from({ length: table.pgs }, (_, index) =>
@@ -46,7 +46,7 @@ plan('peers of one named rack need no zone', () => {
   }
 })
 
-plan('weights, reserve, labels, class and bounds of the state reach the plan', () => {
+plan('weights, reserve, labels, class and domain limits affect the plan', () => {
   const state = peers(6, 3)
   const policy = state.policies[0]!
   const membersOn = (disk: number) => planned(state).filter(row => row.includes(disk)).length
@@ -74,7 +74,7 @@ plan('weights, reserve, labels, class and bounds of the state reach the plan', (
   assert.is(membersOn(6), 64)
 })
 
-plan('a disk has its share by its size to the byte, or by the weight that somebody set', () => {
+plan("a disk's share follows its exact size, unless the operator set a weight", () => {
   const state = peers(4, 1)
   const counts = () => {
     const members = planned(state).flat()
@@ -90,23 +90,20 @@ plan('a disk has its share by its size to the byte, or by the weight that somebo
   assert.ok(counts()[3]! > 16)
 })
 
-plan(
-  'a peer that drains or is out keeps nothing, whatever its disks say; down moves nothing',
-  () => {
-    const state = peers(5, 3)
-    const before = planned(state)
-    state.policies[0]!.pgs = before.map((row, index) => makePg(index, row))
-    for (const standing of ['draining', 'out'] as const) {
-      state.peers[4]!.state = standing
-      assert.not(planned(state).some(row => row.includes(5)))
-      assert.is(topologyOf(state).disks[4]!.state, standing)
-    }
-    state.peers[4]!.state = 'down'
-    assert.equal(planned(state), before)
-  },
-)
+plan('a draining or out peer keeps no replicas; a down peer keeps all of them', () => {
+  const state = peers(5, 3)
+  const before = planned(state)
+  state.policies[0]!.pgs = before.map((row, index) => makePg(index, row))
+  for (const peerState of ['draining', 'out'] as const) {
+    state.peers[4]!.state = peerState
+    assert.not(planned(state).some(row => row.includes(5)))
+    assert.is(topologyOf(state).disks[4]!.state, peerState)
+  }
+  state.peers[4]!.state = 'down'
+  assert.equal(planned(state), before)
+})
 
-plan('joins under way count as done, members on their way out do not', () => {
+plan('joining members count as placed, and leaving members do not', () => {
   const state = threePeers()
   addDisk(state, addPeer(state, 'p4'))
   const policy = state.policies[0]!
@@ -115,23 +112,23 @@ plan('joins under way count as done, members on their way out do not', () => {
   assert.equal(rows(table!)[0], [1, 2, 4])
 })
 
-plan('a plan is kept as long as what it was made from', async () => {
+plan('a plan is cached until its key changes', async () => {
   const state = threePeers()
-  const carrying = new Planner(byTopology)
+  const executing = new Planner(byTopology)
   const showing = new Planner(byTables)
-  const [first, shown] = [carrying.plan(state), showing.plan(state)]
+  const [first, shown] = [executing.plan(state), showing.plan(state)]
   state.policies[0]!.table_epoch++
-  assert.is(carrying.plan(state), first)
+  assert.is(executing.plan(state), first)
   assert.is.not(showing.plan(state), shown)
-  carrying.forget()
-  assert.is.not(carrying.plan(state), first)
-  const again = carrying.plan(state)
+  executing.forget()
+  assert.is.not(executing.plan(state), first)
+  const again = executing.plan(state)
   state.topology_epoch++
-  assert.is.not(carrying.plan(state), again)
+  assert.is.not(executing.plan(state), again)
   assert.ok('plan' in (await again))
 })
 
-plan('what cannot be placed is a value with a reason', async () => {
+plan('a planning failure is returned as a value with its cause', async () => {
   const state = threePeers()
   state.peers[0]!.domains = { rack: 'r1', zone: 'a' }
   state.peers[1]!.domains = { rack: 'r1', zone: 'b' }

@@ -4,10 +4,10 @@ import { flapBackoffs, flappingDisks } from '../../../src/cluster/health/resync-
 import type { ClusterState } from '../../../src/data/state.ts'
 import { addDisk, threePeers } from '../../helpers/cluster-fixture.ts'
 
-const flapping = suite('flapping')
+const flapping = suite('resync backoff')
 
 const start = 1_700_000_000_000
-const most = 120_000
+const maxMs = 120_000
 
 function lose(
   state: ClusterState,
@@ -21,39 +21,43 @@ function lose(
   state.events.push({ ...event, message, subject })
 }
 
-flapping('the first losses cost nothing; then ever more time, up to a bound', () => {
+flapping('the first failures cause no backoff; then it doubles up to the limit', () => {
   const state = threePeers()
   const waits: number[] = []
   for (let loss = 0; loss < 10; loss++) {
     const atMs = start + loss * 30_000
     lose(state, 'peer 3', atMs)
-    const [hold] = flapBackoffs(state, atMs, most)
-    waits.push(hold ? (hold.untilMs - atMs) / 1000 : 0)
+    const [backoff] = flapBackoffs(state, atMs, maxMs)
+    waits.push(backoff ? (backoff.untilMs - atMs) / 1000 : 0)
   }
   assert.equal(waits, [0, 0, 5, 10, 20, 40, 80, 120, 120, 120])
-  assert.equal(flapBackoffs(state, start + 9 * 30_000 + 120_000, most), [], 'it is over')
-  assert.equal(flapBackoffs(state, start + 9 * 30_000, 0), [], 'by the settings')
+  assert.equal(
+    flapBackoffs(state, start + 9 * 30_000 + 120_000, maxMs),
+    [],
+    'the backoff has expired',
+  )
+  assert.equal(flapBackoffs(state, start + 9 * 30_000, 0), [], 'a limit of 0 disables the backoff')
 })
 
-flapping('what happens at once is one loss; what was ordered, or is long ago, is none', () => {
+flapping('simultaneous evictions count once; ordered and old ones do not count', () => {
   const state = threePeers()
   for (let part = 0; part < 6; part++) lose(state, 'peer 3', start + part * 100)
-  assert.equal(flapBackoffs(state, start + 600, most), [])
+  assert.equal(flapBackoffs(state, start + 600, maxMs), [])
   for (let part = 1; part < 6; part++) lose(state, 'disk 2', start + part * 10_000, 'as ordered')
-  assert.equal(flapBackoffs(state, start + 60_000, most), [])
+  assert.equal(flapBackoffs(state, start + 60_000, maxMs), [])
   for (let loss = 1; loss < 4; loss++) lose(state, 'disk 1', start + loss * 10_000)
-  assert.is(flapBackoffs(state, start + 31_000, most).length, 1)
-  assert.equal(flapBackoffs(state, start + 700_000, most), [])
-  assert.equal(flapBackoffs(state, start - 86_400_000, most), [], 'the clock was set back')
+  assert.is(flapBackoffs(state, start + 31_000, maxMs).length, 1)
+  assert.equal(flapBackoffs(state, start + 700_000, maxMs), [])
+  assert.equal(flapBackoffs(state, start - 86_400_000, maxMs), [], 'the clock was set back')
 })
 
-flapping('losses that follow each other closely are held back, too', () => {
+flapping('a rapid series of failures also causes a backoff', () => {
   const state = threePeers()
   for (let loss = 0; loss < 60; loss++) lose(state, 'disk 3', start + loss * 4_000)
-  assert.is(flapBackoffs(state, start + 59 * 4_000, most)[0]?.losses, 30)
+  assert.is(flapBackoffs(state, start + 59 * 4_000, maxMs)[0]?.losses, 30)
 })
 
-flapping('a peer is held back with all of its disks, a disk alone', () => {
+flapping("a peer's backoff covers all its disks; a disk's backoff covers only that disk", () => {
   const state = threePeers()
   addDisk(state, 3)
   const of = (subject: string) => [...flappingDisks(state, [{ subject, losses: 3, untilMs: 1 }])]

@@ -2,7 +2,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type Fullness, fullnessOf } from '../../../src/cluster/health/disk-findings.ts'
 import type { StatusInput } from '../../../src/cluster/health/status.ts'
-import { safety, votersView } from '../../../src/cluster/membership/voters.ts'
+import { describeFaultTolerance, votersView } from '../../../src/cluster/membership/voters.ts'
 import { joinTasks } from '../../../src/cluster/tasks/join-tasks.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 
@@ -11,7 +11,7 @@ import { statusOf as of } from '../../helpers/status-of.ts'
 
 const status = suite('status')
 
-status('all is well', () => {
+status('a healthy cluster has no findings', () => {
   const found = of(() => undefined)
   assert.is(found.health, 'ok')
   assert.equal(found.reasons, [])
@@ -19,7 +19,7 @@ status('all is well', () => {
   assert.equal(found.capacity, { total: 3 * 2 ** 31, used: 100 })
 })
 
-status('a last copy that lost writes is no copy, and it is said how to go on from it', () => {
+status('reports a last replica that lost writes, and suggests a volume recovery', () => {
   const found = of(state => {
     state.policies[0]!.min_in_sync = 1
     const pg = state.policies[0]!.pgs[0]!
@@ -32,11 +32,11 @@ status('a last copy that lost writes is no copy, and it is said how to go on fro
     found.reasons.map(reason => reason.code),
     ['last_copy_lost_writes'],
   )
-  assert.match(found.reasons[0]!.message, 'disk 2 (/srv/disk2) of p2')
+  assert.match(found.reasons[0]!.message, 'disk 2 (/srv/disk2) on p2')
   assert.match(found.reasons[0]!.next, 'shoal volume recover db')
 })
 
-status('a peer that was removed says so, and advises nobody to recover', () => {
+status('a removed peer reports its removal, and does not suggest a recovery', () => {
   const codes = (self: number, change: (state: ClusterState) => void) =>
     of(change, { self }).reasons.map(reason => reason.code)
   const gone = (state: ClusterState) => {
@@ -45,22 +45,26 @@ status('a peer that was removed says so, and advises nobody to recover', () => {
   }
   assert.ok(codes(3, gone).includes('not_a_member'))
   assert.not(codes(3, gone).includes('no_leader'))
-  const told = (state: ClusterState) => {
+  const removed = (state: ClusterState) => {
     Object.assign(state, { reachable: false, removed: true })
   }
-  assert.equal(codes(1, told).slice(0, 1), ['not_a_member'], 'its own state counts it in')
-  const silent = of(told, { self: 1, presenceOf: () => 'down' })
+  assert.equal(
+    codes(1, removed).slice(0, 1),
+    ['not_a_member'],
+    'its stale state still lists it as in',
+  )
+  const silent = of(removed, { self: 1, presenceOf: () => 'down' })
   assert.not(
     silent.reasons.some(reason => reason.code === 'io_waits'),
-    'nobody waits for others',
+    'a removed peer reports no blocked I/O',
   )
   assert.is(silent.volumes.blocked, 0)
-  assert.ok(codes(9, gone).includes('not_a_member'), 'forgotten meanwhile')
+  assert.ok(codes(9, gone).includes('not_a_member'), 'its record has been deleted')
   assert.ok(codes(1, gone).includes('no_leader'))
-  assert.not(codes(9, () => undefined).includes('not_a_member'), 'it joins just now')
+  assert.not(codes(9, () => undefined).includes('not_a_member'), 'it is still joining')
 })
 
-status('a disk that writes much slower than its class is named, and can be given less', () => {
+status('reports a disk that is much slower than its class, and suggests a lower weight', () => {
   const times = (...us: number[]) => ({
     writeUs: new Map(us.map((one, at) => [at + 1, one] as [number, number])),
   })
@@ -72,62 +76,66 @@ status('a disk that writes much slower than its class is named, and can be given
   assert.match(found.reasons[0]!.message, 'disk 4 (/srv/disk4) is slow: 9000 us per write, 350 us')
   assert.match(
     found.reasons[0]!.next,
-    'shoal disk set 4 --weight 1; or let it be left: shoal disk drain 4',
+    'shoal disk set 4 --weight 1; or drain it: shoal disk drain 4',
   )
-  assert.is(of(() => undefined, times(300, 400, 9_000)).health, 'ok', 'three have no median')
+  assert.is(
+    of(() => undefined, times(300, 400, 9_000)).health,
+    'ok',
+    'three disks are too few to compare',
+  )
 })
 
-status('a disk that is counted on and not open warns, with the reason', () => {
+status('warns about a disk that is in but not open, with the cause', () => {
   const codes = (more: Partial<StatusInput>, change: (state: ClusterState) => void = () => {}) =>
     of(change, more).reasons.map(reason => `${reason.code}: ${reason.message}`)
-  const told = (state: string) => ({ storeStates: new Map([[2, state]]) })
-  assert.equal(codes(told('open')), [])
-  assert.equal(codes(told('unfit')), [], 'its groups are shown as degraded')
-  const opening = 'disk_not_open: disk 2 (/srv/disk2) of p2 is being opened'
-  assert.match(codes(told('opening'))[0]!, opening)
-  assert.match(codes(told('failed'))[0]!, 'is not served: its store is failed')
+  const reported = (state: string) => ({ storeStates: new Map([[2, state]]) })
+  assert.equal(codes(reported('open')), [])
+  assert.equal(codes(reported('unfit')), [], 'its PGs are shown as degraded')
+  const opening = 'disk_not_open: disk 2 (/srv/disk2) on p2 is still opening'
+  assert.match(codes(reported('opening'))[0]!, opening)
+  assert.match(codes(reported('failed'))[0]!, 'is not in service: its store is failed')
   const [unlisted] = of(() => undefined, { self: 2 }).reasons
-  assert.is(unlisted!.next, 'on p2: shoal disk add /srv/disk2 --existing', 'a peer knows its own')
+  assert.is(unlisted!.next, 'on p2: shoal disk add /srv/disk2 --existing', 'a local disk')
   const down = (state: ClusterState) => {
     state.disks[1]!.state = 'down'
   }
-  assert.not.match(`${codes(told('failed'), down)}`, 'disk_not_open', 'said once')
+  assert.not.match(`${codes(reported('failed'), down)}`, 'disk_not_open', 'reported only as down')
 })
 
-status('a disk that takes no new data is named, whoever is asked, with what is full', () => {
-  const told = (full: Fullness, change = (_: ClusterState) => {}) =>
+status('reports a full disk on any peer, and distinguishes data from tables', () => {
+  const reported = (full: Fullness, change = (_: ClusterState) => {}) =>
     of(change, { fullness: new Map([[2, full]]) })
-  assert.is(told('no').health, 'ok')
-  const full = told('data')
+  assert.is(reported('no').health, 'ok')
+  const full = reported('data')
   assert.is(full.health, 'warn')
   assert.match(full.reasons[0]!.message, 'disk 2 (/srv/disk2) is full: writes of new blocks')
-  const tables = told('tables').reasons
+  const tables = reported('tables').reasons
   assert.equal(
     tables.map(reason => reason.code),
     ['disk_tables_full'],
   )
-  const away = told('data', state => {
+  const away = reported('data', state => {
     state.disks[1]!.state = 'out'
   })
-  assert.not.match(JSON.stringify(away.reasons), 'disk_full', 'what it was does not count')
+  assert.not.match(JSON.stringify(away.reasons), 'disk_full', 'an out disk is not reported')
 })
 
-status('scrubs of all peers are tasks, with who asked for them', () => {
+status('lists the scrubs of all peers as tasks, with their origin', () => {
   const scrub = (disk: number, order: number) => ({ disk, order, done: 8, total: 32, eta_s: 60 })
   const scrubs = [scrub(3, 2 ** 48 + 1), scrub(1, 0), scrub(2, 9)]
-  const asked = (state: ClusterState) => {
+  const requested = (state: ClusterState) => {
     state.volumes.push(makeVolume(7, 'db', 1))
     const event = { id: 9, time_ms: 1, severity: 'info' as const, code: 'scrub_asked' }
     state.events.push({ ...event, message: '', subject: 'volume:7' })
   }
-  const { health, tasks } = of(asked, { scrubs })
+  const { health, tasks } = of(requested, { scrubs })
   assert.is(health, 'ok')
   assert.equal(
     tasks.map(task => task.message),
     [
-      'disk 1 on p1, by itself',
-      'disk 2 on p2, copies of volume db',
-      'disk 3 on p3, as a check of it asked',
+      'disk 1 on p1, background scrub',
+      'disk 2 on p2, replicas of volume db',
+      'disk 3 on p3, disk check',
     ],
   )
   const { id, unit, done, total, eta_seconds } = tasks[1]!
@@ -155,7 +163,7 @@ status('scrubs of all peers are tasks, with who asked for them', () => {
   )
 })
 
-status('disks that fill up are named before writes fail', () => {
+status('warns about nearly full disks before writes fail', () => {
   const filled = (shares: number[]) =>
     of(() => undefined, {
       usedBytes: new Map(
@@ -169,18 +177,18 @@ status('disks that fill up are named before writes fail', () => {
   assert.equal(others, [])
 })
 
-status('what a store says of its room', () => {
+status('derives fullness from the statistics of a store', () => {
   const store = (stats: Record<string, number>) =>
     fullnessOf({ disk_id: 1, path: '/srv/disk1', state: 'open', scrub: null, checks: [], stats })
-  assert.is(store({}), 'no', 'a store that told nothing')
+  assert.is(store({}), 'no', 'a store without statistics')
   assert.is(store({ writable_bytes: 4 << 20, tables_full: 0 }), 'no')
-  // What a fold gives back to a disk that refused writes.
+  // The amount that a fold frees on a disk that has been refusing writes.
   assert.is(store({ writable_bytes: 59 * 4096, tables_full: 0 }), 'data')
   assert.is(store({ writable_bytes: 0, tables_full: 0 }), 'data')
   assert.is(store({ writable_bytes: 0, tables_full: 1 }), 'tables')
 })
 
-status('a copy that is missing warns and names whom to start', () => {
+status('a missing replica causes a warning that names the peer to start', () => {
   const found = of(state => {
     state.peers[2]!.state = 'down'
     for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
@@ -194,29 +202,32 @@ status('a copy that is missing warns and names whom to start', () => {
   assert.equal(found.volumes, { total: 1, degraded: 1, blocked: 0 })
 })
 
-status('copies that are about to be brought up to date need nobody', () => {
+status('replicas that are about to resync need no operator action', () => {
   const found = of(state => {
     for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
   })
-  assert.is(found.reasons[0]!.next, 'wait: copies are being brought up to date')
+  assert.is(found.reasons[0]!.next, 'wait for the resync to finish')
 })
 
-status('a peer that went away while nobody wrote: its copies are in sync, and not there', () => {
+status('replicas on a down peer count as unavailable even while they are in sync', () => {
   const found = of(state => {
     state.peers[2]!.state = 'down'
   })
   const degraded = found.reasons.find(reason => reason.code === 'degraded')
-  assert.match(degraded!.message, 'fewer than 3 copies that are there and in sync')
+  assert.match(degraded!.message, 'fewer than 3 replicas available and in sync')
   assert.is(degraded!.next, 'start shoal on p3')
   assert.equal(found.volumes, { total: 1, degraded: 1, blocked: 0 })
   const { reasons, volumes } = of(state => {
     for (const peer of state.peers) peer.state = 'down'
   })
-  assert.match(reasons.find(one => one.code === 'writes_blocked')!.message, 'reads of 4 placement')
+  assert.match(
+    reasons.find(one => one.code === 'writes_blocked')!.message,
+    'reads are also blocked in 4 placement',
+  )
   assert.equal(volumes, { total: 1, degraded: 0, blocked: 1 })
 })
 
-status('as many groups as a policy may have are counted', () => {
+status('handles the maximum number of PGs', () => {
   const { volumes } = of(state => {
     const [pg] = state.policies[0]!.pgs
     state.policies[0]!.pgs = Array.from({ length: 262_144 }, (_, index) => ({ ...pg!, index }))
@@ -225,17 +236,20 @@ status('as many groups as a policy may have are counted', () => {
   assert.equal(volumes, { total: 1, degraded: 1, blocked: 0 })
 })
 
-status('a disk that is down while its peer is up is what has to be seen to', () => {
+status('a down disk on a running peer is named in the advice', () => {
   const { reasons } = of(state => {
     state.disks[2]!.state = 'down'
     for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
   })
   const next = (code: string) => reasons.find(reason => reason.code === code)?.next ?? ''
-  assert.match(next('disk_down'), /^on p3: shoal disk show 3 says why; .*disk remove 3 --force$/)
-  assert.is(next('degraded'), 'see to the disks that are down: 3')
+  assert.match(
+    next('disk_down'),
+    /^on p3: shoal disk show 3 gives the cause; .*disk remove 3 --force$/,
+  )
+  assert.is(next('degraded'), 'check the disks that are down: 3')
 })
 
-status('a peer whose absence was announced is shown with its end', () => {
+status('shows the end of the maintenance window of a down peer', () => {
   const found = of(state => {
     state.peers[2]!.state = 'down'
     state.peers[2]!.maintenance_until_ms = Date.UTC(2026, 0, 2)
@@ -244,7 +258,7 @@ status('a peer whose absence was announced is shown with its end', () => {
   assert.is(down?.message, 'peer p3 is down: maintenance until 2026-01-02T00:00:00.000Z')
 })
 
-status('a peer that was given up: nobody has to start it, and that is said', () => {
+status('does not advise starting a peer whose disks were given up', () => {
   const gone = (state: ClusterState) => {
     state.peers[2]!.state = 'down'
     state.disks[2]!.state = 'out'
@@ -254,10 +268,10 @@ status('a peer that was given up: nobody has to start it, and that is said', () 
   const [, down, degraded] = of(gone).reasons
   assert.match(
     down!.message,
-    'peer p3 is down: gone for so long that its copies are made elsewhere',
+    'peer p3 is down: it has been down so long that its replicas are being rebuilt elsewhere',
   )
-  assert.match(down!.next, 'it takes its place again if it comes back; if it is gone for good:')
-  assert.is(degraded!.next, 'wait: copies are being made anew on other disks')
+  assert.match(down!.next, 'it rejoins automatically if it returns; if it is permanently lost:')
+  assert.is(degraded!.next, 'wait for the replicas to be rebuilt on other disks')
   const removed = of(state => {
     gone(state)
     state.peers[2]!.state = 'out'
@@ -267,30 +281,30 @@ status('a peer that was given up: nobody has to start it, and that is said', () 
   assert.not.match(nexts.join(), 'start shoal on p3')
 })
 
-status(
-  'a disk that has to come back after a restore is an error, its old peer is not named',
-  () => {
-    const found = of(state => {
-      state.peers[2]!.state = 'down'
-      state.missing = [3]
-    })
-    assert.is(found.health, 'error')
-    const codes = found.reasons.map(reason => reason.code)
-    assert.ok(codes.includes('disk_missing') && !codes.includes('peer_down'))
-    assert.match(found.reasons.find(one => one.code === 'disk_missing')!.next, /--existing/)
-    const recovered = of(state => Object.assign(state, { unheard: [2, 3] }))
-    assert.match(recovered.reasons[0]!.message, /is on disk 2, disk 3/)
-  },
-)
+status('a disk missing after a restore is an error, and its former peer is not reported', () => {
+  const found = of(state => {
+    state.peers[2]!.state = 'down'
+    state.missing = [3]
+  })
+  assert.is(found.health, 'error')
+  const codes = found.reasons.map(reason => reason.code)
+  assert.ok(codes.includes('disk_missing') && !codes.includes('peer_down'))
+  assert.match(found.reasons.find(one => one.code === 'disk_missing')!.next, /--existing/)
+  const recovered = of(state => Object.assign(state, { unheard: [2, 3] }))
+  assert.match(recovered.reasons[0]!.message, /are reported by disk 2, disk 3/)
+})
 
-status('a lonely voter among two peers is told, and so is one that forgot its votes', () => {
+status('reports a single voter among two peers, and a voter that lost its log', () => {
   const two = of(state => {
     state.peers.pop()
     state.disks.pop()
     state.voters = [1]
   })
   assert.is(two.reasons[0]!.code, 'single_voter')
-  assert.match(two.reasons[0]!.message, /^p1 decides alone: .*with a copy on it wait; .*witness/)
+  assert.match(
+    two.reasons[0]!.message,
+    /^p1 is the only voter: .*with a replica on it are blocked; .*witness/,
+  )
   const forgot = of(state => {
     state.never_vote = [2]
     state.voters = [1]
@@ -302,7 +316,7 @@ status('a lonely voter among two peers is told, and so is one that forgot its vo
   assert.is(forgot.health, 'warn')
 })
 
-status('without a leader nothing can be changed, and that is an error', () => {
+status('an unreachable leader is an error that names the voters', () => {
   const found = of(state => {
     state.reachable = false
   })
@@ -311,7 +325,7 @@ status('without a leader nothing can be changed, and that is an error', () => {
   assert.match(found.reasons[0]!.message, 'p1, p2, p3')
 })
 
-status('without a leader nobody else may fail, and voters that are not heard count as away', () => {
+status('without a leader, no voter may fail and silent voters count as down', () => {
   const state = threePeers()
   const presenceOf = (id: number) => (id === 1 ? undefined : ('suspect' as const))
   assert.equal(votersView(state, presenceOf), {
@@ -323,9 +337,9 @@ status('without a leader nobody else may fail, and voters that are not heard cou
   assert.equal(votersView(state, presenceOf).down, ['p2', 'p3'])
   assert.is(votersView(state, presenceOf).mayFail, 0)
   assert.is(
-    safety(state, presenceOf),
-    'fewer than half of the voters p1, p2, p3 can be reached from here (nothing is heard of p2, ' +
-      'p3): nothing can be changed; I/O goes on until a copy is lost',
+    describeFaultTolerance(state, presenceOf),
+    'no majority of the voters p1, p2, p3 is reachable from this peer (no response from p2, ' +
+      'p3): no changes are possible; I/O continues until a replica fails',
   )
   const cut = of(
     one => {
@@ -336,16 +350,16 @@ status('without a leader nobody else may fail, and voters that are not heard cou
   assert.match(cut.reasons[0]!.next, /^start shoal on p2, p3; if/)
 })
 
-status('below min_in_sync writes wait, and that is an error', () => {
+status('fewer than min_in_sync replicas block writes, which is an error', () => {
   const found = of(state => {
     for (const pg of state.policies[0]!.pgs) pg.in_sync = [1]
   })
   assert.is(found.health, 'error')
-  assert.match(found.reasons[0]!.message, 'writes wait')
+  assert.match(found.reasons[0]!.message, 'writes are blocked')
   assert.is(found.volumes.blocked, 1)
 })
 
-status('copies that are being made are a task, and patience is the advice', () => {
+status('a running join is a task, and the advice is to wait', () => {
   const joins = [{ policy: 1, index: 0, disk: 3, done: 5, total: 10, running_ms: 0 }]
   const data = { stores: [], heads: [], sessions: null, joins, budget: {} }
   const found = of(
@@ -376,7 +390,7 @@ status('no leader is an error; a policy without disks warns', () => {
   )
 })
 
-status('a peer that gossip does not hear is suspect while the leader counts on it', () => {
+status('a peer without gossip is suspect while the leader considers it up', () => {
   const presenceOf = (peer: number) => (peer === 2 ? ('down' as const) : ('up' as const))
   const found = of(() => undefined, { presenceOf })
   assert.is(found.peers[1]!.state, 'suspect')
@@ -394,7 +408,7 @@ status('a peer that gossip does not hear is suspect while the leader counts on i
   assert.is(briefly.health, 'ok')
 })
 
-status('a peer that the leader took out is down, whatever is heard of it', () => {
+status('a peer that the leader marked down is down regardless of gossip', () => {
   const found = of(
     state => {
       state.peers[1]!.state = 'down'
@@ -404,35 +418,35 @@ status('a peer that the leader took out is down, whatever is heard of it', () =>
   assert.is(found.peers[1]!.state, 'down')
 })
 
-status('copies that lie closer together than the policy allows warn', () => {
+status('warns about replicas that violate the failure domain', () => {
   const codes = (change: (state: ClusterState) => void) =>
     of(change).reasons.map(reason => `${reason.code}: ${reason.message}`)
   const onOnePeer = (state: ClusterState) => {
     state.disks[1]!.peer = 1
   }
   assert.equal(codes(onOnePeer), [
-    'copies_together: policy default: 4 of 4 placement groups have more than one copy in one peer ' +
-      '(p1): one loss takes several',
+    'copies_together: policy default: 4 of 4 placement groups have more than one replica in one peer ' +
+      '(p1): a single failure would affect several',
   ])
   const ofRacks = (state: ClusterState) => {
     state.policies[0]!.failure_domain = 'rack'
   }
-  assert.equal(codes(ofRacks), [], 'who names no rack stands for itself')
+  assert.equal(codes(ofRacks), [], 'a peer without a rack forms its own')
   const inOneRack = (state: ClusterState) => {
     ofRacks(state)
     for (const peer of state.peers.slice(1)) peer.domains.rack = 'r1'
   }
-  assert.match(codes(inOneRack)[0]!, 'more than one copy in one rack (r1)')
+  assert.match(codes(inOneRack)[0]!, 'more than one replica in one rack (r1)')
   const bounded = (rack: number, racked: (state: ClusterState) => void) =>
     codes(state => {
       racked(state)
       state.policies[0]!.max_per = { rack }
     })
-  assert.equal(bounded(2, inOneRack), [], 'two in one rack is what was asked for')
+  assert.equal(bounded(2, inOneRack), [], 'the policy allows two per rack')
   const allInOne = (state: ClusterState) => {
     for (const peer of state.peers) peer.domains.rack = 'r1'
   }
-  assert.match(bounded(2, allInOne)[0]!, 'more than 2 copies in one rack (r1)')
+  assert.match(bounded(2, allInOne)[0]!, 'more than 2 replicas in one rack (r1)')
   const ofDisks = (state: ClusterState) => {
     onOnePeer(state)
     state.policies[0]!.failure_domain = 'disk'
@@ -442,27 +456,29 @@ status('copies that lie closer together than the policy allows warn', () => {
     state.disks[addDisk(state, 1) - 1]!.peer = 1
     for (const pg of state.policies[0]!.pgs) pg.members.push(4)
   }
-  assert.equal(codes(moving), [], 'the old member stands beside its successor')
+  assert.equal(codes(moving), [], 'a member may share a domain with its replacement')
 })
 
-status('a member that fills up has a rate and an end, once something was copied', () => {
+status('a join has a rate and a time estimate once it has made progress', () => {
   const join = { policy: 1, index: 2, disk: 3, done: 0, total: 4_000, running_ms: 2_000 }
   const [begun, running] = joinTasks({ joins: [join, { ...join, done: 1_000 }] })
   assert.equal([begun!.rate, begun!.eta_seconds], [null, null])
   assert.equal([running!.rate, running!.eta_seconds], [500, 6])
   const { running_ms, ...before } = { ...join, done: 1_000 }
-  const [untold] = joinTasks({ joins: [before] })
-  assert.equal([untold!.rate, untold!.eta_seconds], [null, null], `not ${running_ms}`)
+  const [untimed] = joinTasks({ joins: [before] })
+  assert.equal([untimed!.rate, untimed!.eta_seconds], [null, null], `not ${running_ms}`)
   const large = { ...join, done: 1_000, lists_more: true }
   const [guessed, listed] = joinTasks({ joins: [large, { ...large, lists_more: false }] }, 501_000)
   assert.equal([guessed!.total, guessed!.eta_seconds, listed!.total], [501_000, 1_000, 4_000])
 })
 
-status('who is lost again and again is held back, and named', () => {
+status('reports a flapping peer and the end of its backoff', () => {
   const until = Date.UTC(2026, 0, 2)
-  const found = of(() => undefined, { held: [{ subject: 'peer 2', losses: 3, untilMs: until }] })
+  const found = of(() => undefined, {
+    backoffs: [{ subject: 'peer 2', losses: 3, untilMs: until }],
+  })
   assert.is(found.reasons[0]!.code, 'held_back')
-  assert.match(found.reasons[0]!.message, 'peer p2 was lost 3 times')
+  assert.match(found.reasons[0]!.message, 'peer p2 failed 3 times')
   assert.match(found.reasons[0]!.message, '2026-01-02T00:00:00.000Z')
 })
 

@@ -19,32 +19,32 @@ function of(
   return okToStop(state, state.peers[peer - 1]!, seen)
 }
 
-stop('one of three may stop', () => {
+stop('one of three peers can be stopped', () => {
   assert.equal(of(2), { ok: true, reasons: [] })
 })
 
-stop('not when too few voters would be left', () => {
+stop('objects if the quorum would be lost', () => {
   const check = of(2, state => {
     state.peers[2]!.state = 'down'
   })
-  assert.match(check.reasons[0]!, 'of the voters p1 would be left')
-  assert.match(check.reasons[1]!, 'reads and writes would wait', 'nobody could take its copies out')
+  assert.match(check.reasons[0]!, 'the quorum would be lost (remaining voters: p1)')
+  assert.match(check.reasons[1]!, 'blocks reads and writes', 'its replicas could not be evicted')
 })
 
-stop('not when writes would wait, or the last copy would go', () => {
+stop('objects if writes would block or the last replica would be unavailable', () => {
   const few = of(2, state => {
     state.policies[0]!.pgs[0]!.in_sync = [1, 2]
   })
   assert.equal(few.reasons, [
-    'policy default: 1 placement groups would have fewer than 2 copies in sync, so that writes would wait',
+    'policy default: 1 placement groups would have fewer than 2 replicas in sync, which blocks writes',
   ])
   const none = of(2, state => {
     state.policies[0]!.pgs[0]!.in_sync = [2]
   })
-  assert.match(none.reasons[0]!, 'no other copy in sync')
+  assert.match(none.reasons[0]!, 'no other in-sync replica')
 })
 
-stop('a copy whose store does not serve is none', () => {
+stop('ignores replicas whose store is not serving', () => {
   const closed: Observations = {
     ...noObservations,
     storeState: disk => (disk === 1 ? 'failed' : 'open'),
@@ -54,11 +54,11 @@ stop('a copy whose store does not serve is none', () => {
     state.policies[0]!.min_in_sync = 1
     for (const pg of state.policies[0]!.pgs) pg.in_sync = [1, 2]
   }
-  assert.match(of(2, alone, closed).reasons.join(), 'no other copy in sync')
+  assert.match(of(2, alone, closed).reasons.join(), 'no other in-sync replica')
   assert.is(of(2, alone).ok, true)
 })
 
-stop('a copy counts only where it can be had: nobody is out of sync by being away', () => {
+stop('ignores in-sync replicas on peers or disks that are down', () => {
   const isFour = (state: ClusterState) => void addPeer(state, 'p4')
   assert.is(of(2, isFour).ok, true)
   const peerAway = of(2, state => {
@@ -66,62 +66,59 @@ stop('a copy counts only where it can be had: nobody is out of sync by being awa
     state.voters = [1]
     state.peers[2]!.state = 'down'
   })
-  assert.match(peerAway.reasons[0]!, 'so that writes would wait')
+  assert.match(peerAway.reasons[0]!, 'which blocks writes')
   const diskAway = of(2, state => {
     state.disks[0]!.state = 'down'
     state.disks[2]!.state = 'down'
   })
-  assert.match(diskAway.reasons[0]!, 'have no other copy in sync')
+  assert.match(diskAway.reasons[0]!, 'have no other in-sync replica')
   const state = threePeers()
   for (const peer of state.peers.slice(1)) peer.state = 'down'
-  const there = availableDisks(state, noObservations)
-  const { reasons } = safeToRemove(state, state.disks[0]!, there, maxReplicasWithout)
-  assert.match(reasons[0]!, 'no other copy that is in sync')
+  const available = availableDisks(state, noObservations)
+  const { reasons } = safeToRemove(state, state.disks[0]!, available, maxReplicasWithout)
+  assert.match(reasons[0]!, 'no other in-sync replica')
 })
 
-stop(
-  'a peer that died while it was being left is not there, though its state does not say so',
-  () => {
-    const draining = (state: ClusterState) => {
-      addPeer(state, 'p4')
-      state.voters = [1]
-      state.peers[2]!.state = 'draining'
-      for (const pg of state.policies[0]!.pgs) pg.in_sync = [2, 3]
-    }
-    const isSilent = (peer: number) => peer === 3
-    assert.match(of(2, draining).reasons[0]!, 'so that writes would wait')
-    const found = of(2, draining, { ...noObservations, isPeerUnreachable: isSilent })
-    assert.match(found.reasons[0]!, 'no other copy in sync')
-  },
-)
+stop('treats a silent draining peer as down, although its state is still draining', () => {
+  const draining = (state: ClusterState) => {
+    addPeer(state, 'p4')
+    state.voters = [1]
+    state.peers[2]!.state = 'draining'
+    for (const pg of state.policies[0]!.pgs) pg.in_sync = [2, 3]
+  }
+  const isSilent = (peer: number) => peer === 3
+  assert.match(of(2, draining).reasons[0]!, 'which blocks writes')
+  const found = of(2, draining, { ...noObservations, isPeerUnreachable: isSilent })
+  assert.match(found.reasons[0]!, 'no other in-sync replica')
+})
 
-stop('not without saying who would lose a volume', () => {
+stop('lists the volumes that are attached on the peer', () => {
   const check = of(2, state => {
     const attachment = { peer: 2, generation: 1, via: 'ublk', read_only: false, queues: 0 } as const
     state.volumes.push({ ...makeVolume(1, 'db'), attachment })
   })
-  assert.equal(check.reasons, ['its users would lose db, attached there'])
+  assert.equal(check.reasons, ['volumes attached on it would become unavailable: db'])
 })
 
-stop('nothing is promised without a leader', () => {
+stop('objects if no leader is reachable', () => {
   const check = of(2, state => {
     state.reachable = false
   })
   assert.is(check.ok, false)
 })
 
-stop('a disk may go when nothing rests on it, and it says what does', () => {
+stop('only an empty disk is safe to remove; otherwise the obstacle is named', () => {
   const state = threePeers()
   const check = (id: number) => {
     const disk = state.disks.find(one => one.id === id)!
     return safeToRemove(state, disk, availableDisks(state, noObservations), maxReplicasWithout)
   }
-  assert.match(check(3).reasons[0]!, 'no other disk may take its place')
+  assert.match(check(3).reasons[0]!, 'that no other disk can take')
   addDisk(state, addPeer(state, 'p4'))
   assert.equal(check(4), { safe: true, reasons: [] })
-  assert.match(check(3).reasons[0]!, 'shoal disk drain 3 moves them first')
+  assert.match(check(3).reasons[0]!, 'move them first: shoal disk drain 3')
   state.policies[0]!.pgs[0]!.in_sync = [3]
-  assert.match(check(3).reasons[0]!, 'no other copy that is in sync')
+  assert.match(check(3).reasons[0]!, 'no other in-sync replica')
 })
 
 stop.run()

@@ -1,12 +1,12 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { voterFindings } from '../../../src/cluster/health/voter-findings.ts'
-import { safety } from '../../../src/cluster/membership/voters.ts'
+import { describeFaultTolerance } from '../../../src/cluster/membership/voters.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 
 import { addPeer, threePeers } from '../../helpers/cluster-fixture.ts'
 
-const voters = suite('status of voters')
+const voters = suite('voter findings')
 
 function of(change: (state: ClusterState) => void) {
   const state = threePeers()
@@ -14,7 +14,7 @@ function of(change: (state: ClusterState) => void) {
   return voterFindings(state, null, () => undefined)
 }
 
-voters('a peer that is being left becomes no voter: one that decides alone is told', () => {
+voters('a draining peer does not become a voter, so the single voter is reported', () => {
   const [found] = of(state => {
     state.peers[2]!.state = 'draining'
     state.voters = [1]
@@ -22,30 +22,27 @@ voters('a peer that is being left becomes no voter: one that decides alone is to
   assert.is(found!.code, 'single_voter')
 })
 
-voters(
-  'one that decides alone beside others who soon will is a warning: it is not to be stopped',
-  () => {
-    const alone = (state: ClusterState) => {
-      state.voters = [1]
-    }
-    const [found] = of(alone)
-    assert.equal([found!.health, found!.code], ['warn', 'single_voter'])
-    assert.match(found!.message, 'two more become voters by themselves')
-    const withoutThird = of(state => {
-      alone(state)
-      state.peers[2]!.state = 'down'
-    })
-    assert.not.ok(withoutThird.some(one => one.code === 'single_voter'))
-  },
-)
+voters('a single voter is a warning while further voters are about to be added', () => {
+  const alone = (state: ClusterState) => {
+    state.voters = [1]
+  }
+  const [found] = of(alone)
+  assert.equal([found!.health, found!.code], ['warn', 'single_voter'])
+  assert.match(found!.message, 'two more peers become voters automatically')
+  const withoutThird = of(state => {
+    alone(state)
+    state.peers[2]!.state = 'down'
+  })
+  assert.not.ok(withoutThird.some(one => one.code === 'single_voter'))
+})
 
-voters('two recoveries apart from each other are an error, with the way out', () => {
+voters('two independent recoveries are an error, with advice', () => {
   const [found] = of(state => {
     state.rival = { peer: 2, gives_way: false }
   })
   assert.is(found!.health, 'error')
   assert.is(found!.code, 'recovered_twice')
-  assert.match(found!.message, 'here and by p2, apart from each other; p2 has stopped')
+  assert.match(found!.message, 'independently here and on p2; p2 has stopped')
   assert.match(found!.next, 'shoal cluster recover')
   const stopped = of(state => {
     state.rival = { peer: 2, gives_way: true }
@@ -54,11 +51,11 @@ voters('two recoveries apart from each other are an error, with the way out', ()
   assert.equal(
     stopped.map(one => one.code),
     ['recovered_twice'],
-    'who gave way has no leader, and is not told to recover for that',
+    'the side that stopped does not also report a missing leader',
   )
 })
 
-voters('who was removed is told how to join again, and what comes first if it never heard', () => {
+voters('a removed peer gets advice to rejoin, and to confirm an unconfirmed removal first', () => {
   const cutOff = (removed: boolean) => {
     const state = { ...threePeers(), reachable: false, removed }
     state.peers[2]!.state = 'out'
@@ -66,20 +63,20 @@ voters('who was removed is told how to join again, and what comes first if it ne
     assert.equal([found!.code, others], ['not_a_member', []])
     return found!.next
   }
-  assert.match(cutOff(true), /^to use the machine again: shoal cluster leave/)
+  assert.match(cutOff(true), /^to reuse this machine: shoal cluster leave/)
   assert.match(cutOff(false), /^let it reach another peer.*shoal cluster leave/)
 })
 
-voters('a peer whose consensus log fails says so', () => {
+voters('reports a fault of the local consensus log', () => {
   const [found] = of(state => {
     state.log_fault = 'the consensus log cannot be written: No space left on device'
   })
   assert.is(found!.health, 'error')
   assert.is(found!.code, 'consensus_log')
-  assert.match(found!.message, 'does not vote: the consensus log cannot be written')
+  assert.match(found!.message, 'cannot vote: the consensus log cannot be written')
 })
 
-voters('the only voter without its log says who can go on', () => {
+voters('suggests a recovery when the only voter has lost its log', () => {
   const found = of(state => {
     state.voters = [1]
     state.reachable = false
@@ -92,21 +89,18 @@ voters('the only voter without its log says who can go on', () => {
   assert.match(found[0]!.next, 'shoal cluster recover')
 })
 
-voters('what may still fail is said in words', () => {
-  const said = (voters: number[], down: number[]) => {
+voters('describes how many voters can fail', () => {
+  const describe = (voters: number[], down: number[]) => {
     const state = threePeers()
     for (const name of ['p4', 'p5']) addPeer(state, name)
     state.voters = voters
     for (const id of down) state.peers[id - 1]!.state = 'down'
-    return safety(state)
+    return describeFaultTolerance(state)
   }
-  assert.is(said([1, 2, 3], []), 'one of the voters p1, p2, p3 may fail')
-  assert.match(said([1, 2, 3, 4, 5], []), /^2 of the voters/)
-  assert.is(
-    said([1, 2, 3, 4, 5], [5]),
-    'of the voters p5 is away; 1 more of p1, p2, p3, p4 may fail',
-  )
-  assert.match(said([1, 2, 3], [3]), /one more of p1, p2 goes/)
+  assert.is(describe([1, 2, 3], []), 'any one of the voters p1, p2, p3 can fail')
+  assert.match(describe([1, 2, 3, 4, 5], []), /^any 2 of the voters/)
+  assert.is(describe([1, 2, 3, 4, 5], [5]), 'voter p5 is down; 1 more of p1, p2, p3, p4 can fail')
+  assert.match(describe([1, 2, 3], [3]), /one more of p1, p2 fails/)
 })
 
 voters.run()
