@@ -1,5 +1,5 @@
-// The envelope of a record (docs/internals/formats/gossip.md): who says it, in which cluster, signed. A record
-// is passed on by others as it is, so it carries a signature of its own.
+// The envelope of a record (docs/internals/formats/gossip.md): who says it, in which cluster,
+// signed. A record is passed on by others as it is, so it carries a signature of its own.
 import { kindNumber, kindOf, readBody, writeBody } from './body-codec.ts'
 import { ByteReader, ByteWriter } from './bytes.ts'
 import { RecordFault } from './faults.ts'
