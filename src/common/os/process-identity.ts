@@ -1,5 +1,6 @@
-// Which process a pid file means: a pid alone may have been given to another process since, so the
-// start time of the process goes with it, and where the file lies: a copy of it means nobody.
+// Reads and writes pid files for the daemon and the demo (docs/internals/formats/peer.md). The
+// kernel reuses pids, so a file also records the start time of the process. It records its own
+// device and inode as well, so that a copied pid file never refers to the original process.
 import {
   closeSync,
   fstatSync,
@@ -10,13 +11,14 @@ import {
   writeSync,
 } from 'node:fs'
 
+/** Identifies a process even after its pid has been reused. */
 export interface ProcessIdentity {
   pid: number
-  /** Clock ticks after boot, field 22 of /proc/PID/stat. */
+  /** Start time in clock ticks since boot (field 22 of /proc/PID/stat). */
   startTicks: number
 }
 
-/** Undefined when there is no such process, or only its remains (a zombie). */
+/** Returns the identity of a running process, or undefined if it is absent or a zombie. */
 export function identifyProcess(pid: number): ProcessIdentity | undefined {
   let stat: string
   try {
@@ -27,7 +29,10 @@ export function identifyProcess(pid: number): ProcessIdentity | undefined {
   return parseStat(pid, stat)
 }
 
-/** The command name, field 2, may contain blanks and parentheses: fields count from the last. */
+/**
+ * Parses /proc/PID/stat, and returns undefined for a dead process. The command name (field 2) may
+ * contain spaces and parentheses, so fields are counted from the last closing parenthesis.
+ */
 export function parseStat(pid: number, stat: string): ProcessIdentity | undefined {
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
   const startTicks = Number(fields[19])
@@ -35,11 +40,15 @@ export function parseStat(pid: number, stat: string): ProcessIdentity | undefine
   return { pid, startTicks }
 }
 
+/** Returns true if this exact process is still running. */
 export function isAlive(identity: ProcessIdentity): boolean {
   return identifyProcess(identity.pid)?.startTicks === identity.startTicks
 }
 
-/** The process that the file was written for, if it is still the same one. */
+/**
+ * Returns the process that a pid file names. Returns undefined if the file is missing, malformed or
+ * a copy, or if the process has exited.
+ */
 export function readPidFile(path: string): ProcessIdentity | undefined {
   let file: number
   try {
@@ -48,15 +57,19 @@ export function readPidFile(path: string): ProcessIdentity | undefined {
     return undefined
   }
   try {
-    const place = placeOf(file)
-    const [pid, startTicks, writtenAt = place] = readFileSync(file, 'utf8').trim().split(' ')
+    const [pid, startTicks, recordedFileId] = readFileSync(file, 'utf8').trim().split(' ')
     const identity = { pid: Number(pid), startTicks: Number(startTicks) }
-    return writtenAt === place && isAlive(identity) ? identity : undefined
+    return recordedFileId === fileId(file) && isAlive(identity) ? identity : undefined
   } finally {
     closeSync(file)
   }
 }
 
+/**
+ * Replaces the pid file atomically and returns the identity of `pid`, or undefined if that process
+ * does not exist. A full disk is not an error.
+ * @throws Other file system errors.
+ */
 export function writePidFile(path: string, pid: number): ProcessIdentity | undefined {
   const identity = identifyProcess(pid)
   if (!identity) return undefined
@@ -64,42 +77,42 @@ export function writePidFile(path: string, pid: number): ProcessIdentity | undef
     write(`${path}.new`, 'w', identity)
     renameSync(`${path}.new`, path)
   } catch (thrown) {
-    if (!isNoRoom(thrown)) throw thrown
+    if (!isOutOfSpace(thrown)) throw thrown
     overwrite(path, identity)
   }
   return identity
 }
 
-/** On a full disk the file of an earlier process has room for the next one. */
+/** Fallback for a full disk: reuses the space of the previous process's pid file. */
 function overwrite(path: string, identity: ProcessIdentity): void {
   try {
     write(path, 'r+', identity)
   } catch (thrown) {
-    // Without one nobody finds this process, and it runs all the same.
-    if (!isNoRoom(thrown) && (thrown as NodeJS.ErrnoException).code !== 'ENOENT') throw thrown
+    // Without a pid file the process cannot be found, but it can still run.
+    if (!isOutOfSpace(thrown) && (thrown as NodeJS.ErrnoException).code !== 'ENOENT') throw thrown
   }
 }
 
-function isNoRoom(thrown: unknown): boolean {
+function isOutOfSpace(thrown: unknown): boolean {
   return ['ENOSPC', 'EDQUOT'].includes((thrown as NodeJS.ErrnoException).code ?? '')
 }
 
 function write(path: string, flags: 'w' | 'r+', identity: ProcessIdentity): void {
   const file = openSync(path, flags, 0o644)
   try {
-    const written = writeSync(file, `${identity.pid} ${identity.startTicks} ${placeOf(file)}\n`)
+    const written = writeSync(file, `${identity.pid} ${identity.startTicks} ${fileId(file)}\n`)
     ftruncateSync(file, written)
   } finally {
     closeSync(file)
   }
 }
 
-function placeOf(file: number): string {
+function fileId(file: number): string {
   const { dev, ino } = fstatSync(file, { bigint: true })
   return `${dev}:${ino}`
 }
 
-/** Sends a signal only to the very process; false when it is gone. */
+/** Sends `signal` only if the pid still belongs to this process. Returns true if it was sent. */
 export function signalProcess(identity: ProcessIdentity, signal: NodeJS.Signals): boolean {
   if (!isAlive(identity)) return false
   try {

@@ -1,6 +1,7 @@
+// Tests that pid files identify exactly the process that they were written for.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { copyFileSync, mkdtempSync, renameSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdtempSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -10,12 +11,12 @@ import * as identity from '../../../src/common/os/process-identity.ts'
 const processes = suite('process identity')
 const path = join(mkdtempSync(join(tmpdir(), 'shoal-pid-')), 'x.pid')
 
-processes('a pid file leads to the process that wrote it', () => {
+processes('a pid file identifies the process that it was written for', () => {
   const written = identity.writePidFile(path, process.pid)
   assert.equal(identity.readPidFile(path), written)
 })
 
-processes('a copy of a pid file is nobody; one that was moved is the same', () => {
+processes('a copied pid file is ignored, and a renamed one stays valid', () => {
   const written = identity.writePidFile(path, process.pid)
   const [copy, moved] = [`${path}.copy`, `${path}.moved`]
   copyFileSync(path, copy)
@@ -24,13 +25,15 @@ processes('a copy of a pid file is nobody; one that was moved is the same', () =
   assert.equal(identity.readPidFile(moved), written)
 })
 
-processes('a pid that was given to another process is nobody', () => {
-  writeFileSync(path, `${process.pid} 1\n`)
+processes('a reused pid is neither found nor signalled', () => {
+  writeFileSync(path, '')
+  const { dev, ino } = statSync(path, { bigint: true })
+  writeFileSync(path, `${process.pid} 1 ${dev}:${ino}\n`)
   assert.is(identity.readPidFile(path), undefined)
   assert.not(identity.signalProcess({ pid: process.pid, startTicks: 1 }, 'SIGKILL'))
 })
 
-processes('a damaged or absent file is nobody', () => {
+processes('a malformed or missing pid file is ignored', () => {
   for (const content of ['', 'x y', `${process.pid}`, '1 2 3 4'.repeat(1000)]) {
     writeFileSync(path, content)
     assert.is(identity.readPidFile(path), undefined)
@@ -38,7 +41,7 @@ processes('a damaged or absent file is nobody', () => {
   assert.is(identity.readPidFile(`${path}.none`), undefined)
 })
 
-processes('a process that ended is gone, also before its parent asks', async () => {
+processes('a killed process is no longer alive', async () => {
   const child = spawn('sleep', ['60'])
   const found = identity.identifyProcess(child.pid!)!
   assert.ok(identity.isAlive(found))
