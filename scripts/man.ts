@@ -1,5 +1,5 @@
-// Writes man/ anew from the commands and settings, and its list in package.json: npm links what is
-// listed there. test/tidy.test.ts checks that this changes nothing.
+// Regenerates man/ from the commands and settings, and updates the page list in package.json, which
+// npm uses to install them. test/tidy.test.ts checks that both are current.
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { manPages } from './man-pages/pages.ts'

@@ -1,4 +1,5 @@
-// The page of one command, from what oclif knows of it.
+// Renders the manual page of one command from its oclif metadata, so that the page and --help
+// always agree.
 import type { Command } from '@oclif/core'
 import { exitCodeMeanings } from '../../src/common/exit-code.ts'
 import { argument, display, escapeText, list, renderPage, section, sentences } from './mdoc.ts'
@@ -6,10 +7,12 @@ import { argument, display, escapeText, list, renderPage, section, sentences } f
 type Flag = Command.Flag.Cached
 type Arg = Command.Arg.Cached
 
+/** Returns the page name for an oclif command ID: `shoal-disk-add` for `disk:add`. */
 export function pageName(id: string): string {
   return `shoal-${id.replace(/:/g, '-')}`
 }
 
+/** Renders a complete section 1 page as mdoc source. */
 export function commandPage(command: Command.Loadable, version: string): string {
   const words = command.id.replace(/:/g, ' ')
   const flags = Object.values(command.flags).filter(flag => !flag.hidden)
@@ -30,7 +33,7 @@ export function commandPage(command: Command.Loadable, version: string): string 
   })
 }
 
-/** The first word in lower case, without a period, as apropos wants it. */
+/** Formats a summary for the NAME section, which by convention starts in lower case. */
 export function nameLine(summary: string): string {
   return escapeText(summary.charAt(0).toLowerCase() + summary.slice(1))
 }
@@ -58,7 +61,10 @@ function valueName(flag: Flag): string {
 
 function describe(command: Command.Loadable, flags: Flag[], args: Arg[]): string[] {
   const intro = sentences(`${command.summary}.`)
-  const more = command.description ? sentences(command.description) : []
+  const more = (command.description?.split('\n\n') ?? []).flatMap(text => [
+    '.Pp',
+    ...sentences(text),
+  ])
   const described = [
     ...args.map(arg => ({ tag: `Ar ${arg.name}`, text: sentences(sentence(arg.description)) })),
     ...flags.map(flag => ({ tag: flagTag(flag), text: flagText(flag) })),

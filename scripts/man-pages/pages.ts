@@ -1,4 +1,5 @@
-// All pages: one per command, the overview, and the settings.
+// Generates all manual pages: one per command, the shoal(1) overview and shoal.toml(5).
+// scripts/man.ts writes them, and test/tidy.test.ts checks that the committed pages are current.
 import type { Command } from '@oclif/core'
 import { loadCommands } from '../../src/cli/main.ts'
 import { type ConfigKey, configKeys } from '../../src/common/config-keys.ts'
@@ -6,6 +7,7 @@ import { exitCodeMeanings } from '../../src/common/exit-code.ts'
 import { commandPage, nameLine, pageName } from './command-page.ts'
 import { argument, display, list, renderPage, section, sentences } from './mdoc.ts'
 
+/** Returns the mdoc source of every page of the checkout at `root`, by file name. */
 export async function manPages(root: string): Promise<Map<string, string>> {
   const config = await loadCommands(root, true)
   const visible = config.commands.filter(command => !command.hidden)
@@ -39,13 +41,13 @@ function overview(commands: Command.Loadable[], version: string): string {
       ...section('DESCRIPTION', [
         ...sentences(
           'Shoal turns the disks of ordinary Linux servers into one pool of replicated block ' +
-            'storage. One program runs on every peer. A volume appears as a local block device, ' +
-            '/dev/shoal/NAME, on any peer that attaches it, and through NBD.',
+            'storage. The same program runs on every peer. A volume appears as a local block device, ' +
+            '/dev/shoal/NAME, on the peer that attaches it, and can also be exported over NBD.',
         ),
         '.Pp',
         ...sentences(
-          'Results go to the standard output, everything else to the standard error. Every ' +
-            'command takes --json. The commands are:',
+          'Results are written to standard output, and all other messages to standard error. Every ' +
+            'command accepts --json. The commands are:',
         ),
         ...list(items),
       ]),
@@ -53,7 +55,7 @@ function overview(commands: Command.Loadable[], version: string): string {
         ...list([
           {
             tag: 'Ev SHOAL_SERVER',
-            text: sentences('The daemon that commands talk to, as unix:PATH.'),
+            text: sentences('The API socket of the daemon to connect to, as unix:PATH.'),
           },
         ]),
       ]),
@@ -67,23 +69,26 @@ function overview(commands: Command.Loadable[], version: string): string {
 function settings(version: string): string {
   const items = Object.entries(configKeys).map(([name, key]) => ({
     tag: `Cm ${argument(name)}`,
-    text: [...sentences(key.doc), ...sentences(valueText(key))],
+    text: [...sentences(key.doc), ...sentences(describeValues(key))],
   }))
   return renderPage({
     title: 'shoal.toml',
     section: 5,
     version,
     body: [
-      ...section('NAME', ['.Nm shoal.toml', `.Nd ${nameLine('Settings of a peer')}`]),
+      ...section('NAME', [
+        '.Nm shoal.toml',
+        `.Nd ${nameLine('Configuration file of a Shoal peer')}`,
+      ]),
       ...section('DESCRIPTION', [
         ...sentences(
-          'The file shoal.toml in the directory of a peer is read once, when its daemon starts. ' +
-            'A key written here as a.b stands in the table [a] as b. Unknown keys are refused.',
+          'The daemon reads shoal.toml from the peer directory once, at start-up. A key listed ' +
+            'here as a.b is written as key b in table [a]. Unknown keys are rejected.',
         ),
         '.Pp',
         ...sentences(
-          'A variable of the environment overrides the file: SHOAL_A_B for the key a.b. A flag ' +
-            'of the command overrides both.',
+          'The environment variable SHOAL_A_B overrides the key a.b in the file. A command-line ' +
+            'flag overrides both.',
         ),
         ...list(items),
       ]),
@@ -96,10 +101,10 @@ function settings(version: string): string {
   })
 }
 
-function valueText(key: ConfigKey): string {
+function describeValues(key: ConfigKey): string {
   const shown = key.default === null || key.default === '' ? undefined : String(key.default)
   const isRange = key.kind === 'size' || key.kind === 'duration' || key.kind === 'count'
-  const range = isRange ? `From ${key.min} to ${key.max}.` : ''
+  const range = isRange ? `Range: ${key.min} to ${key.max}.` : ''
   const choice = key.kind === 'choice' ? `One of ${key.choices.join(', ')}.` : ''
   return [choice, range, shown ? `Default: ${shown}.` : ''].filter(text => text !== '').join(' ')
 }

@@ -1,4 +1,5 @@
-// The API as the command line uses it: plain HTTP over the unix socket of a peer.
+// The typed API client used by the CLI, the demo and the tests. It sends HTTP requests over the
+// unix socket of a peer and converts error replies to `ShoalError`.
 import { request } from 'node:http'
 import { fromProblem, type Problem, ShoalError } from '../common/errors.ts'
 import type { Contract } from './contract.ts'
@@ -6,44 +7,59 @@ import { type EndpointName, endpoint, isQuickRead } from './endpoints.ts'
 import { explainNoRoute } from './version-mismatch.ts'
 
 const replyBytesMax = 256 * 1024 * 1024
-/** Longer than the daemon itself waits for its data process: what it says of that is worth more. */
-const readMsUsual = 35_000
+/**
+ * Longer than the daemon's timeout for its data process, so that the daemon's more specific error
+ * arrives first.
+ */
+const defaultReadTimeoutMs = 35_000
 
+/** The path parameters, query parameters and JSON body of a call to endpoint `K`. */
 export interface CallInput<K extends EndpointName> {
   params?: Contract[K]['params']
   query?: Partial<Contract[K]['query']>
   body?: Contract[K]['body']
 }
 
+/** A client for the daemon that listens on one unix socket. */
 export class ApiClient {
   readonly socketPath: string
-  readonly #limitMs: number | undefined
-  readonly #readMs: number
+  readonly #timeoutMs: number | undefined
+  readonly #readTimeoutMs: number
 
   /**
-   * `limitMs`: what any call may take; without it some wait for long work, and only those that read end
-   * after `readMs`.
+   * `timeoutMs` limits every call. Without it, calls that may start long operations wait
+   * indefinitely, and only quick reads time out, after `readTimeoutMs`.
    */
-  constructor(socketPath: string, limitMs?: number, readMs = limitMs ?? readMsUsual) {
+  constructor(
+    socketPath: string,
+    timeoutMs?: number,
+    readTimeoutMs = timeoutMs ?? defaultReadTimeoutMs,
+  ) {
     this.socketPath = socketPath
-    this.#limitMs = limitMs
-    this.#readMs = readMs
+    this.#timeoutMs = timeoutMs
+    this.#readTimeoutMs = readTimeoutMs
   }
 
+  /**
+   * Calls an endpoint and returns its parsed reply.
+   * @throws ShoalError with the daemon's error code; `unreachable` if the connection fails or times
+   *   out; `denied` if the socket is not accessible; `unsupported` if the daemon is too old.
+   */
   async call<K extends EndpointName>(
     name: K,
     input: CallInput<K> = {},
   ): Promise<Contract[K]['reply']> {
     const { method, path } = endpoint(name)
-    const limitMs = isQuickRead(name) ? this.#readMs : this.#limitMs
-    const reply = await this.#send(method, fillPath(path, input), input.body, limitMs)
+    const timeoutMs = isQuickRead(name) ? this.#readTimeoutMs : this.#timeoutMs
+    const reply = await this.#send(method, fillPath(path, input), input.body, timeoutMs)
     if (reply.status >= 400)
       throw await explainNoRoute(name, readProblem(reply), () => this.text('/v1/openapi.json'))
     return (reply.body === '' ? null : JSON.parse(reply.body)) as Contract[K]['reply']
   }
 
+  /** Sends a GET request to `path` and returns the raw body. Throws like `call`. */
   async text(path: string): Promise<string> {
-    const reply = await this.#send('GET', path, undefined, this.#readMs)
+    const reply = await this.#send('GET', path, undefined, this.#readTimeoutMs)
     if (reply.status >= 400) throw readProblem(reply)
     return reply.body
   }
@@ -52,14 +68,16 @@ export class ApiClient {
     method: string,
     path: string,
     body: unknown,
-    limitMs: number | undefined,
+    timeoutMs: number | undefined,
   ): Promise<{ status: number; body: string }> {
     const payload = body === undefined ? undefined : JSON.stringify(body)
-    const signal = limitMs === undefined ? undefined : AbortSignal.timeout(limitMs)
+    const signal = timeoutMs === undefined ? undefined : AbortSignal.timeout(timeoutMs)
     return new Promise((resolve, reject) => {
       const fail = (error: Error) =>
         reject(
-          signal?.aborted ? silent(this.socketPath, limitMs!) : unreachable(this.socketPath, error),
+          signal?.aborted
+            ? timeoutError(this.socketPath, timeoutMs!)
+            : connectionError(this.socketPath, error),
         )
       const outgoing = request(
         {
@@ -77,7 +95,7 @@ export class ApiClient {
           incoming.on('data', (chunk: Buffer) => {
             chunks.push(chunk)
             bytes += chunk.length
-            if (bytes > replyBytesMax) incoming.destroy(new Error('the reply is too long'))
+            if (bytes > replyBytesMax) incoming.destroy(new Error('the reply is too large'))
           })
           incoming.on('error', fail)
           incoming.on('end', () =>
@@ -111,31 +129,34 @@ function readProblem(reply: { status: number; body: string }): ShoalError {
   try {
     return fromProblem(JSON.parse(reply.body) as Problem)
   } catch {
-    return new ShoalError('internal', `the daemon answered ${reply.status} without a reason`)
+    return new ShoalError(
+      'internal',
+      `the daemon returned HTTP ${reply.status} without an error description`,
+    )
   }
 }
 
-function silent(path: string, limitMs: number): ShoalError {
-  return new ShoalError('unreachable', 'the daemon does not answer', {
-    why: `${path} takes requests, and gave no answer within ${limitMs / 1000} s`,
+function timeoutError(path: string, timeoutMs: number): ShoalError {
+  return new ShoalError('unreachable', 'the daemon is not responding', {
+    why: `${path} accepted the request but did not reply within ${timeoutMs / 1000} s`,
     next:
-      'see whether its control process is stopped or hangs, and restart the daemon if so: ' +
-      'I/O goes on without it',
+      'check whether the control process is stopped or hung, and if so restart the daemon; I/O ' +
+      'continues without the control process',
   })
 }
 
-function unreachable(path: string, error: NodeJS.ErrnoException): ShoalError {
+function connectionError(path: string, error: NodeJS.ErrnoException): ShoalError {
   if (error.code === 'EACCES' || error.code === 'EPERM') {
-    return new ShoalError('denied', `you may not use the socket ${path}`, {
-      next: 'run this as root, or become a member of the group shoal',
+    return new ShoalError('denied', `permission denied for socket ${path}`, {
+      next: 'run the command as root, or as a member of the group shoal',
     })
   }
   const why =
     error.code === 'ENOENT' || error.code === 'ECONNREFUSED'
-      ? `nothing listens on ${path}`
+      ? `nothing is listening on ${path}`
       : `${path}: ${error.message}`
-  return new ShoalError('unreachable', 'the daemon cannot be reached', {
+  return new ShoalError('unreachable', 'cannot connect to the daemon', {
     why,
-    next: 'start it: shoal daemon run; or name another one: --server unix:PATH',
+    next: 'start it (shoal daemon run), or select another daemon with --server unix:PATH',
   })
 }

@@ -1,7 +1,11 @@
-// What comes in a path or a query is text; the schema says what it means. Bodies are JSON and are
-// taken as they are: a number in quotes is an error there.
+// Converts path and query parameters from strings to the types that their schema declares. Request
+// bodies are JSON and are never converted: a quoted number in a body is an error.
 import type { TSchema } from 'typebox'
 
+/**
+ * Converts the integer and boolean properties of `values` in place. Strings that do not parse are
+ * left for schema validation to reject.
+ */
 export function coerce(schema: TSchema | undefined, values: unknown): void {
   const properties = (schema as { properties?: Record<string, { type?: string }> })?.properties
   if (!properties || typeof values !== 'object' || values === null) return

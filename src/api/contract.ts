@@ -1,5 +1,5 @@
-// All routes, and what they mean for a client. Clients import the type alone, so that the schemas
-// are never loaded by the command line.
+// Collects all routes and derives their request and reply types. Clients import only the types, so
+// the CLI never loads the schemas.
 import type { EndpointName } from './endpoints.ts'
 import type { ContractOf } from './route.ts'
 import { benchRoutes } from './routes/bench.ts'
@@ -14,6 +14,7 @@ import { statusRoutes } from './routes/status.ts'
 import { taskRoutes } from './routes/tasks.ts'
 import { volumeRoutes } from './routes/volumes.ts'
 
+/** The route of every endpoint, by endpoint name. */
 export const routes = {
   ...clusterRoutes,
   ...diskRoutes,
@@ -28,5 +29,7 @@ export const routes = {
   ...taskRoutes,
 } satisfies Record<EndpointName, unknown>
 
+/** The `params`, `query`, `body` and `reply` types of each endpoint. */
 export type Contract = ContractOf<typeof routes>
+/** The reply type of endpoint `K`. */
 export type Reply<K extends EndpointName> = Contract[K]['reply']

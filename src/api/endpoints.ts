@@ -1,6 +1,7 @@
-// Every route of the API by name: method and path. Server and client share this list; what goes in
-// and comes out is defined beside the handler in routes/.
+// The HTTP method and path of every API endpoint, shared by the server and the client. The request
+// and reply schemas are defined with the handlers in routes/.
 
+/** `METHOD path` by endpoint name. The name is also the OpenAPI operation ID. */
 export const endpoints = {
   'cluster.init': 'POST /v1/cluster/init',
   'cluster.join': 'POST /v1/cluster/join',
@@ -66,15 +67,17 @@ export const endpoints = {
   'version.show': 'GET /v1/version',
 } as const satisfies Record<string, `${'GET' | 'POST' | 'DELETE'} /v1/${string}`>
 
+/** The name of an endpoint, such as `volume.create`. */
 export type EndpointName = keyof typeof endpoints
 
+/** Returns the method and path of an endpoint. The path may contain `:name` placeholders. */
 export function endpoint(name: EndpointName): { method: 'GET' | 'POST' | 'DELETE'; path: string } {
   const [method, path] = endpoints[name].split(' ')
   return { method: method as 'GET' | 'POST' | 'DELETE', path: path! }
 }
 
-/** Whether it changes nothing, and waits for no more than the data process. */
+/** Returns true if the endpoint is read-only and waits for nothing but the data process. */
 export function isQuickRead(name: EndpointName): boolean {
-  // A disk that hangs holds up whoever lists the devices of the machine.
+  // Scanning the machine's block devices can block on a hung disk.
   return endpoint(name).method === 'GET' && name !== 'disk.scan'
 }

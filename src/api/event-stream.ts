@@ -1,20 +1,26 @@
-// GET /v1/events: events of the cluster as they happen (server-sent events). A client that comes
-// back with Last-Event-ID gets what it missed, as far as the cluster still remembers it.
+// Implements GET /v1/events, which streams cluster events as server-sent events. A client that
+// reconnects with Last-Event-ID receives the events it missed, as far as the event log still holds
+// them.
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { EventRecord } from '../data/state.ts'
 import type { Services } from './services.ts'
 
 const batchMax = 1000
 
-export async function eventStream(
+/**
+ * Takes over the response and streams events until the client disconnects.
+ * @throws ShoalError `no_cluster` if this peer is not a member of a cluster.
+ */
+export async function streamEvents(
   services: Services,
   request: FastifyRequest,
   reply: FastifyReply,
 ): Promise<void> {
   services.requireCluster()
-  const sent = await firstId(services, request)
+  const startId = await findStartId(services, request)
   reply.hijack()
-  // It left meanwhile: `close` will not come again, and nobody would end the following.
+  // If the client has already disconnected, `close` will not fire again and the subscription would
+  // leak.
   if (reply.raw.destroyed) return
   reply.raw.writeHead(200, {
     'content-type': 'text/event-stream',
@@ -23,42 +29,43 @@ export async function eventStream(
   reply.raw.write(': events of this cluster\n\n')
   follow(
     services,
-    sent,
+    startId,
     text => reply.raw.write(text),
     stop => reply.raw.on('close', stop),
   )
 }
 
-/** Sends what is new at every change; one look at a time. */
+/** Sends the events after ID `after` whenever the state changes, with one fetch at a time. */
 function follow(
   services: Services,
   after: number,
   write: (text: string) => void,
   onClose: (stop: () => void) => void,
 ): void {
-  let sent = after
-  let isLooking = false
-  let isAgain = false
-  const look = async () => {
-    if (isLooking) {
-      isAgain = true
+  let lastSentId = after
+  let isFetching = false
+  let needsRefetch = false
+  const sendNewEvents = async () => {
+    if (isFetching) {
+      needsRefetch = true
       return
     }
-    isLooking = true
+    isFetching = true
     do {
-      isAgain = false
-      const events = await services.events({ after: sent, limit: batchMax }).catch(() => [])
+      needsRefetch = false
+      const events = await services.events({ after: lastSentId, limit: batchMax }).catch(() => [])
       for (const event of events) write(format(event))
-      sent = events.at(-1)?.id ?? sent
-    } while (isAgain)
-    isLooking = false
+      lastSentId = events.at(-1)?.id ?? lastSentId
+    } while (needsRefetch)
+    isFetching = false
   }
-  const stop = services.onChange(() => void look())
+  const stop = services.onChange(() => void sendNewEvents())
   onClose(stop)
-  void look()
+  void sendNewEvents()
 }
 
-async function firstId(services: Services, request: FastifyRequest): Promise<number> {
+/** Returns the ID after which to start: Last-Event-ID, or else the newest event. */
+async function findStartId(services: Services, request: FastifyRequest): Promise<number> {
   const last = Number(request.headers['last-event-id'])
   if (Number.isInteger(last) && last >= 0) return last
   const events = await services.events({ after: 0, limit: batchMax })

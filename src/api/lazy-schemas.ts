@@ -1,26 +1,29 @@
-// Fastify's own compilers, each called when its route is first used. To compile all schemas beforehand
-// was half of a daemon's start, and most peers are never asked most things.
+// Defers the compilation of each route's schemas until its first request. Compiling all schemas up
+// front took half of the daemon's start-up time, and most peers never serve most routes.
 import { AjvCompiler } from '@fastify/ajv-compiler'
 import { SerializerSelector } from '@fastify/fast-json-stringify-compiler'
 import type { FastifyInstance } from 'fastify'
 
 const customOptions = { coerceTypes: false, removeAdditional: false }
 
-export const validatorOf = AjvCompiler()({}, { customOptions })
-export const serializerOf = SerializerSelector()()
+/** Fastify's validator compiler, with type coercion and property removal disabled. */
+export const compileValidator = AjvCompiler()({}, { customOptions })
+/** Fastify's reply serializer compiler. */
+export const compileSerializer = SerializerSelector()()
 
+/** Installs the lazy compilers. Call it before registering routes. */
 export function compileSchemasLazily(app: FastifyInstance): void {
   app.setValidatorCompiler(route => {
-    let validate: ReturnType<typeof validatorOf> | undefined
+    let validate: ReturnType<typeof compileValidator> | undefined
     return data => {
-      validate ??= validatorOf(route)
+      validate ??= compileValidator(route)
       return validate(data) ? true : { error: validate.errors ?? [] }
     }
   })
   app.setSerializerCompiler(route => {
-    let serialize: ReturnType<typeof serializerOf> | undefined
+    let serialize: ReturnType<typeof compileSerializer> | undefined
     return data => {
-      serialize ??= serializerOf({ httpStatus: '200', ...route })
+      serialize ??= compileSerializer({ httpStatus: '200', ...route })
       return serialize(data)
     }
   })

@@ -1,5 +1,5 @@
-// A route: schemas that check what comes in and describe what goes out, and the handler between
-// them.
+// Defines API routes and registers them with Fastify. A route combines the schemas that validate
+// the request and serialize the reply with a handler whose types are derived from them.
 import type { ServerResponse } from 'node:http'
 import type { FastifyInstance } from 'fastify'
 import type { Static, TSchema } from 'typebox'
@@ -7,23 +7,26 @@ import { coerce } from './coerce.ts'
 import { type EndpointName, endpoint } from './endpoints.ts'
 import type { Services } from './services.ts'
 
+/** What a handler receives: the daemon's services and the validated request. */
 export interface RouteInput<P, Q, B> {
   services: Services
   params: P
   query: Q
   body: B
-  /** Whoever asked has gone, or was answered. */
+  /** Aborts when the client disconnects or the reply has been sent. */
   signal: AbortSignal
 }
 
+/** A route with path parameters `P`, query `Q`, body `B` and reply `R`. */
 export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
+  /** The OpenAPI summary. */
   summary: string
   params?: TSchema
   query?: TSchema
   body?: TSchema
   reply?: TSchema
-  /** Works before this peer belongs to a cluster. */
-  isOpen: boolean
+  /** The route is available even if this peer is not a member of a cluster. */
+  worksWithoutCluster: boolean
   run: (input: RouteInput<P, Q, B>) => Promise<R>
 }
 
@@ -33,12 +36,16 @@ interface Schemas<P, Q, B, R> {
   query?: Q
   body?: B
   reply?: R
-  isOpen?: boolean
+  worksWithoutCluster?: boolean
 }
 
 type In<S> = S extends TSchema ? Static<S> : Record<string, never>
 type Out<S> = S extends TSchema ? Static<S> : null
 
+/**
+ * Creates a route and infers the handler's types from the schemas. A route without a reply schema
+ * returns null.
+ */
 export function define<
   P extends TSchema | undefined = undefined,
   Q extends TSchema | undefined = undefined,
@@ -48,18 +55,25 @@ export function define<
   schemas: Schemas<P, Q, B, R>,
   run: (input: RouteInput<In<P>, In<Q>, In<B>>) => Promise<Out<R>>,
 ): Route<In<P>, In<Q>, In<B>, Out<R>> {
-  return { ...schemas, isOpen: schemas.isOpen ?? false, run } as Route<In<P>, In<Q>, In<B>, Out<R>>
+  return { ...schemas, worksWithoutCluster: schemas.worksWithoutCluster ?? false, run } as Route<
+    In<P>,
+    In<Q>,
+    In<B>,
+    Out<R>
+  >
 }
 
-/** What a table of routes means for a client. */
+/** Maps a table of routes to the request and reply types that a client sees. */
 export type ContractOf<T> = {
   [K in keyof T]: T[K] extends Route<infer P, infer Q, infer B, infer R>
     ? { params: P; query: Q; body: B; reply: R }
     : never
 }
 
+/** Routes by endpoint name, with their types erased. */
 export type RouteTable = { [K in EndpointName]?: Route<never, never, never, unknown> }
 
+/** Registers each route of `table` under its endpoint's method and path. */
 export function register(app: FastifyInstance, table: RouteTable, services: Services): void {
   for (const [name, route] of Object.entries(table) as [EndpointName, Route][]) {
     const { method, path } = endpoint(name)
@@ -80,18 +94,18 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         coerce(route.query, request.query)
       },
       handler: async (request, reply) => {
-        if (!route.isOpen) services.requireCluster()
+        if (!route.worksWithoutCluster) services.requireCluster()
         const { params, query, body } = request
-        const signal = endOf(reply.raw)
+        const signal = abortOnClose(reply.raw)
         return (await route.run({ services, params, query, body: body ?? {}, signal })) ?? null
       },
     })
   }
 }
 
-/** Not the request's own signal: that one comes as soon as the body was read. */
-function endOf(response: ServerResponse): AbortSignal {
-  const ended = new AbortController()
-  response.once('close', () => ended.abort())
-  return ended.signal
+/** The request's own signal is unsuitable, because it aborts as soon as the body has been read. */
+function abortOnClose(response: ServerResponse): AbortSignal {
+  const controller = new AbortController()
+  response.once('close', () => controller.abort())
+  return controller.signal
 }

@@ -1,9 +1,11 @@
-// The REST API: routes, errors as problem+json, metrics, health, events as they happen.
+// Builds the REST API server of the control process. Besides the typed routes it serves the OpenAPI
+// document, the event stream, health probes and metrics. All errors are sent as
+// application/problem+json.
 import swagger from '@fastify/swagger'
 import fastify, { type FastifyBaseLogger, type FastifyError, type FastifyInstance } from 'fastify'
 import { ShoalError, toProblem, toShoalError } from '../common/errors.ts'
 import { routes } from './contract.ts'
-import { eventStream } from './event-stream.ts'
+import { streamEvents } from './event-stream.ts'
 import { compileSchemasLazily } from './lazy-schemas.ts'
 import { type RouteTable, register } from './route.ts'
 import type { Services } from './services.ts'
@@ -11,6 +13,7 @@ import type { Services } from './services.ts'
 const bodyBytesMax = 1024 * 1024
 const metricsType = 'text/plain; version=0.0.4; charset=utf-8'
 
+/** Creates the server without listening. `version` appears in the OpenAPI document. */
 export async function createServer(
   services: Services,
   version: string,
@@ -18,20 +21,20 @@ export async function createServer(
 ): Promise<FastifyInstance> {
   const app: FastifyInstance = fastify({
     bodyLimit: bodyBytesMax,
-    // Request logs would be the greater part of an idle peer's work.
+    // Request logging would account for most of an idle peer's work.
     logController: new fastify.LogController({ disableRequestLogging: true }),
     forceCloseConnections: true,
     ...(log ? { loggerInstance: log } : {}),
   })
   compileSchemasLazily(app)
   app.setErrorHandler((error: FastifyError, request, reply) => {
-    const known = fromFastify(error)
-    if (known.code === 'internal') request.log.error({ err: error, url: request.url })
-    return reply.code(known.status).type('application/problem+json').send(toProblem(known))
+    const converted = fromFastify(error)
+    if (converted.code === 'internal') request.log.error({ err: error, url: request.url })
+    return reply.code(converted.status).type('application/problem+json').send(toProblem(converted))
   })
   app.setNotFoundHandler((request, reply) => {
-    const error = new ShoalError('not_found', `there is no ${request.method} ${request.url}`, {
-      next: 'GET /v1/openapi.json lists what there is',
+    const error = new ShoalError('not_found', `no such route: ${request.method} ${request.url}`, {
+      next: 'GET /v1/openapi.json lists all routes',
     })
     return reply.code(error.status).type('application/problem+json').send(toProblem(error))
   })
@@ -40,15 +43,15 @@ export async function createServer(
   })
   await app.register(async scope => {
     register(scope, routes as unknown as RouteTable, services)
-    plainRoutes(scope, services)
+    registerUntypedRoutes(scope, services)
   })
   return app
 }
 
-function plainRoutes(app: FastifyInstance, services: Services): void {
+function registerUntypedRoutes(app: FastifyInstance, services: Services): void {
   const hidden = { schema: { hide: true } }
   app.get('/v1/openapi.json', hidden, async () => app.swagger())
-  app.get('/v1/events', hidden, (request, reply) => eventStream(services, request, reply))
+  app.get('/v1/events', hidden, (request, reply) => streamEvents(services, request, reply))
   app.get('/healthz', hidden, async () => ({ status: 'ok' }))
   app.get('/readyz', hidden, async (_request, reply) => {
     const isReady = services.isReady()
@@ -63,8 +66,8 @@ function fromFastify(error: FastifyError): ShoalError {
   if (error instanceof ShoalError) return error
   if (error.validation || (error.statusCode !== undefined && error.statusCode < 500)) {
     return new ShoalError('bad_request', error.message, {
-      why: 'the request does not have the form that this route takes',
-      next: 'GET /v1/openapi.json describes it',
+      why: 'the request does not match the schema of this route',
+      next: 'GET /v1/openapi.json describes the schema',
     })
   }
   const placement = error as unknown as { name: string; hint?: string }

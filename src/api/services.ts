@@ -1,4 +1,5 @@
-// What the routes call. The daemon builds it; tests build it over a data process of their own.
+// The interface between the API routes and the rest of the control process. The daemon implements
+// it; tests build it on a fake data process.
 
 import type { StatusView } from '../cluster/health/status.ts'
 import type { Membership } from '../cluster/membership/membership.ts'
@@ -17,12 +18,14 @@ import type { Exports } from '../volume/exports.ts'
 import type { Scrubs } from '../volume/scrubs.ts'
 import type { Volumes } from '../volume/volumes.ts'
 
+/** Selects at most `limit` entries of the event log. */
 export interface EventQuery {
-  /** Only events of a greater id. */
+  /** Only events with a greater ID are returned. */
   after: number
   limit: number
 }
 
+/** The services that route handlers call. */
 export interface Services {
   membership: Membership
   peers: Peers
@@ -37,16 +40,18 @@ export interface Services {
   doctor: () => Promise<Check[]>
   placement: PlacementService
   movement: Movement
-  /** Long work of this peer; as a member also that of the whole cluster. */
+  /** Lists this peer's tasks and, if it is a cluster member, the cluster-wide tasks. */
   tasks: () => Promise<TaskView[]>
   map: () => Promise<object>
   events: (query: EventQuery) => Promise<EventRecord[]>
+  /** Lists this peer's slowest recent I/O requests. */
   slow: (limit: number) => Promise<DataMethods['slow.list']['result']>
+  /** Renders the metrics in the Prometheus text format. */
   metrics: () => Promise<string>
   versions: () => { control: string; data: string | null; protocol: number }
-  /** Throws `no_cluster` before this peer is a member. */
+  /** @throws ShoalError `no_cluster` if this peer is not a member of a cluster. */
   requireCluster: () => void
   isReady: () => boolean
-  /** Calls after something changed; the returned function stops it. */
+  /** Calls `call` after every state change. The returned function unsubscribes. */
   onChange: (call: () => void) => () => void
 }

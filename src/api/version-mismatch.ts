@@ -1,28 +1,33 @@
-// A daemon runs the version that it was started with, and does not know what newer commands ask for.
+// Explains a version mismatch between the CLI and the daemon. After an upgrade, the daemon runs the
+// old version until it is restarted and may lack the route that a new command calls. The client
+// reports that instead of a bare 404.
 import { ShoalError } from '../common/errors.ts'
 import { programVersion } from '../common/version.ts'
 import type { EndpointName } from './endpoints.ts'
 
-/** As a daemon of any version answers where it has no such route. */
-const noRoute = /^there is no (GET|POST|DELETE) \/v1\//
+/** Matches the message of the not-found handler in server.ts, which must stay stable. */
+const noRoute = /^no such route: (GET|POST|DELETE) \/v1\//
 
-/** `document`: asks the daemon for the description of its API. */
+/**
+ * Returns an `unsupported` error if `error` means that the daemon lacks endpoint `name`, and
+ * otherwise `error` itself. `fetchOpenApi` fetches the daemon's OpenAPI document.
+ */
 export async function explainNoRoute(
   name: EndpointName,
   error: ShoalError,
-  document: () => Promise<string>,
+  fetchOpenApi: () => Promise<string>,
 ): Promise<ShoalError> {
   if (error.code !== 'not_found' || !noRoute.test(error.message)) return error
-  const text = await document().catch(() => null)
-  // It has the route, and something else about the request is wrong.
+  const text = await fetchOpenApi().catch(() => null)
+  // Keep the original error unless the document shows that the endpoint is missing.
   if (text === null || text.includes(`"operationId":"${name}"`)) return error
   return new ShoalError('unsupported', 'the daemon is older than this command', {
-    why: `it runs ${versionOf(text)} and does not know ${name}; this is ${programVersion()}`,
-    next: 'restart the daemon, one peer after the other: it then runs what is installed',
+    why: `it runs ${describeVersion(text)}, which lacks ${name}; this command is version ${programVersion()}`,
+    next: 'restart the daemon on each peer in turn to run the installed version',
   })
 }
 
-function versionOf(document: string): string {
+function describeVersion(document: string): string {
   try {
     return `version ${JSON.parse(document).info.version}`
   } catch {

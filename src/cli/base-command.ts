@@ -1,61 +1,68 @@
-// What all commands share: flags, the way to the daemon, printing, confirmation.
+// The base classes and shared flags of the commands in src/commands. They provide the API client,
+// output helpers and the confirmation prompt.
 import { Command, Flags } from '@oclif/core'
 import { ApiClient } from '../api/client.ts'
 import { confirm } from './confirm.ts'
 import { type ListOptions, renderJson } from './format/output.ts'
 import { serverSocket } from './server-address.ts'
 
-export const jsonFlag = Flags.boolean({ description: 'print JSON', helpGroup: 'GLOBAL' })
+/** The `--json` flag, which every command accepts. */
+export const jsonFlag = Flags.boolean({ description: 'print output as JSON', helpGroup: 'GLOBAL' })
 
-export const serverFlag = Flags.string({
-  description: 'daemon to talk to, as unix:PATH',
+const serverFlag = Flags.string({
+  description: 'API socket of the daemon to connect to',
   env: 'SHOAL_SERVER',
   helpValue: 'unix:PATH',
   helpGroup: 'GLOBAL',
 })
 
+/** The flags of all list commands. */
 export const listFlags = {
   output: Flags.string({
     char: 'o',
-    description: 'form of the list',
+    description: 'output format',
     options: ['table', 'wide', 'json', 'name'],
     default: 'table',
   }),
-  'no-headers': Flags.boolean({ char: 'H', description: 'leave the header line out' }),
-  parsable: Flags.boolean({ char: 'p', description: 'print exact numbers' }),
+  'no-headers': Flags.boolean({ char: 'H', description: 'omit the header line' }),
+  parsable: Flags.boolean({ char: 'p', description: 'print exact, parsable numbers' }),
 }
 
+/** The flags of destructive commands. Only `--confirm` suppresses the prompt. */
 export const confirmFlags = {
-  yes: Flags.boolean({ char: 'y', description: 'do not ask; needs --confirm as well' }),
+  yes: Flags.boolean({ char: 'y', description: 'do not prompt; requires --confirm' }),
   confirm: Flags.string({
-    description: 'name of what is destroyed, instead of typing it',
+    description: 'confirm by naming the affected object, instead of typing it at the prompt',
     helpValue: 'NAME',
   }),
 }
 
+/** The parsed values of `confirmFlags`. */
 export interface ConfirmValues {
   yes?: boolean
   confirm?: string | undefined
 }
 
-/** Prints to stdout what programs may read, to stderr what is meant for people. */
+/** A command that prints results to stdout and notes for the operator to stderr. */
 export abstract class PrintingCommand extends Command {
-  /** Errors go up to main, which shows them and sets the exit code. */
+  /** Passes errors on to `main`, which prints them and sets the exit code. */
   protected override catch(error: Error): Promise<never> {
     return Promise.reject(error)
   }
 
-  protected show(isJson: boolean, value: unknown, text: () => string): void {
+  /** Prints a result to stdout: `value` as JSON if `isJson`, otherwise `text()`. */
+  protected print(isJson: boolean, value: unknown, text: () => string): void {
     const shown = isJson ? renderJson(value) : text()
     if (shown !== '') process.stdout.write(`${shown}\n`)
   }
 
-  protected say(text: string): void {
+  /** Prints a line to stderr, where it does not disturb scripts that parse the result. */
+  protected note(text: string): void {
     process.stderr.write(`${text}\n`)
   }
 }
 
-/** A command that asks a daemon. */
+/** A command that calls the API of a daemon. */
 export abstract class ShoalCommand extends PrintingCommand {
   static override baseFlags = { json: jsonFlag, server: serverFlag }
 
@@ -76,7 +83,8 @@ export abstract class ShoalCommand extends PrintingCommand {
     }
   }
 
-  protected confirmDestroying(what: string, name: string, flags: ConfirmValues): Promise<void> {
-    return confirm(what, name, flags.confirm)
+  /** Requires the operator to confirm `action` with `name`; see `confirm`. */
+  protected confirmDestructive(action: string, name: string, flags: ConfirmValues): Promise<void> {
+    return confirm(action, name, flags.confirm)
   }
 }

@@ -1,26 +1,33 @@
-// Commands that move data: planned with --dry-run, else made, and then it is said what follows.
+// The base class of commands that can move data, such as `disk drain` and `policy set`. With
+// --dry-run it prints the placement plan. Otherwise it applies the change and summarizes the
+// resulting data movement.
 import { Flags } from '@oclif/core'
 import type { CallInput } from '../api/client.ts'
 import { ShoalError } from '../common/errors.ts'
 import { formatSize, parseSize } from '../common/units.ts'
 import { ShoalCommand } from './base-command.ts'
-import { durationText, planText, warningTexts } from './format/placement.ts'
+import { formatEstimate, formatPlan, formatWarnings } from './format/placement.ts'
 
+/** A change to the topology or to a policy, as the placement API accepts it. */
 export type Change = NonNullable<CallInput<'placement.plan'>['body']>['change']
+/** The fields of a policy to change; null leaves a field unchanged. */
 export type PolicyChange = Extract<Change, { type: 'policy_set' }>['change']
 
+/** The flags of every `ChangeCommand`. */
 export const changeFlags = {
   'dry-run': Flags.boolean({
     char: 'n',
-    description: 'show what would move, and change nothing',
+    description: 'show what data would move, without changing anything',
     default: false,
   }),
   rate: Flags.string({
-    description: 'what one disk copies in a second, to tell how long it takes',
+    description: 'assumed copy rate per disk and second, for the time estimate',
+    helpValue: 'SIZE',
     default: '100MiB',
   }),
 }
 
+/** The parsed values of `changeFlags` and the global flags. */
 export interface ChangeValues {
   'dry-run': boolean
   rate: string
@@ -28,37 +35,41 @@ export interface ChangeValues {
   server?: string | undefined
 }
 
-function rateOf(text: string): number {
+function parseRate(text: string): number {
   const rate = parseSize(text)
   if (rate > 0) return rate
-  throw new ShoalError('usage', 'nothing is copied at --rate 0', { next: 'for example 100MiB' })
+  throw new ShoalError('usage', '--rate must be greater than 0', {
+    next: 'use a size, for example 100MiB',
+  })
 }
 
+/** A command that changes where data is placed. */
 export abstract class ChangeCommand extends ShoalCommand {
-  /** `done`: what was changed, as a sentence without a full stop. */
+  /** Applies `change` and prints `successMessage`. With --dry-run, only prints the plan. */
   protected async change(
     change: Change,
     flags: ChangeValues & { 'allow-short'?: boolean },
-    done: string,
+    successMessage: string,
   ): Promise<void> {
     if (flags['dry-run']) return this.preview(change, flags)
     const allow_short = flags['allow-short'] ?? false
-    const body = { change, allow_short, bytes_per_second: rateOf(flags.rate) }
+    const body = { change, allow_short, bytes_per_second: parseRate(flags.rate) }
     const plan = await this.client(flags).call('placement.change', { body })
-    this.show(flags.json, plan, () => done)
-    for (const warning of warningTexts(plan)) this.say(warning)
+    this.print(flags.json, plan, () => successMessage)
+    for (const warning of formatWarnings(plan)) this.note(warning)
     if (plan.moved === 0) return
-    const time = durationText(plan.seconds)
-    this.say(
-      `${plan.moved} members (${formatSize(plan.moved_bytes)}) move, at least ${time}; ` +
-        'watch: shoal task show rebalance',
+    const time = formatEstimate(plan.seconds)
+    this.note(
+      `${plan.moved} replicas (${formatSize(plan.moved_bytes)}) will move, taking at least ${time}; ` +
+        'to follow progress: shoal task show rebalance',
     )
   }
 
+  /** Prints the data movement that `change` would cause. */
   protected async preview(change: Change, flags: ChangeValues): Promise<void> {
-    const body = { change, bytes_per_second: rateOf(flags.rate) }
+    const body = { change, bytes_per_second: parseRate(flags.rate) }
     const plan = await this.client(flags).call('placement.plan', { body })
-    this.show(flags.json, plan, () => planText(plan))
-    this.say('dry run: nothing was changed')
+    this.print(flags.json, plan, () => formatPlan(plan))
+    this.note('dry run: nothing was changed')
   }
 }

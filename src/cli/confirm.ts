@@ -1,27 +1,34 @@
-// Before something is destroyed: its name is typed, or given by --confirm.
+// The confirmation step of destructive commands. The operator types the name of the affected object
+// at a prompt, or passes it with --confirm.
 import { createInterface } from 'node:readline/promises'
 import { ShoalError } from '../common/errors.ts'
 
+/**
+ * Resolves once the operator has confirmed. `action` completes the sentence "This will ...", `name`
+ * is the expected answer, and `given` is the value of --confirm.
+ * @throws ShoalError `confirmation_required` if the answer differs, or if there is neither an
+ *   answer nor a terminal.
+ */
 export async function confirm(
-  what: string,
+  action: string,
   name: string,
   given: string | undefined,
 ): Promise<void> {
   if (given === name) return
   if (given !== undefined) {
-    throw new ShoalError('confirmation_required', `--confirm ${given} does not name ${name}`, {
-      why: `this would ${what}`,
-      next: `repeat with --yes --confirm ${name}`,
+    throw new ShoalError('confirmation_required', `--confirm ${given} does not match ${name}`, {
+      why: `this would ${action}`,
+      next: `run the command again with --yes --confirm ${name}`,
     })
   }
   if (!process.stdin.isTTY || !process.stderr.isTTY) {
-    throw new ShoalError('confirmation_required', `this would ${what}`, {
-      next: `repeat with --yes --confirm ${name}`,
+    throw new ShoalError('confirmation_required', `this would ${action}`, {
+      next: `run the command again with --yes --confirm ${name}`,
     })
   }
   const terminal = createInterface({ input: process.stdin, output: process.stderr })
   try {
-    const typed = await terminal.question(`This will ${what}.\nType ${name} to go on: `)
+    const typed = await terminal.question(`This will ${action}.\nType ${name} to continue: `)
     if (typed.trim() === name) return
   } finally {
     terminal.close()

@@ -1,19 +1,23 @@
-// What the demo commands share: they act on a directory, not on a daemon.
+// The base class of the `shoal demo` commands. They operate on a demo directory instead of a single
+// daemon, so they take --dir instead of --server.
 import { resolve } from 'node:path'
 import { Args, Flags } from '@oclif/core'
 import { defaultDemoDir } from '../demo/demo-file.ts'
-import { demoPeer, type PeerAction } from '../demo/down.ts'
-import { demoText } from '../demo/view.ts'
+import { controlDemoPeer, type PeerAction } from '../demo/down.ts'
+import { formatDemo } from '../demo/view.ts'
 import { jsonFlag, PrintingCommand } from './base-command.ts'
 
-export const dirFlag = Flags.string({
-  description: "directory of the demo (default: below the user's state directory)",
+const dirFlag = Flags.string({
+  description: 'demo directory (default: $XDG_STATE_HOME/shoal/demo)',
+  helpValue: 'PATH',
 })
 
+/** The argument of the commands that operate on one demo peer. */
 export const peerArgs = {
-  peer: Args.string({ required: true, description: 'name of the peer, for example p2' }),
+  peer: Args.string({ required: true, description: 'peer name, for example p2' }),
 }
 
+/** A command that operates on a local demo cluster. */
 export abstract class DemoCommand extends PrintingCommand {
   static override baseFlags = { json: jsonFlag, dir: dirFlag }
 
@@ -21,13 +25,14 @@ export abstract class DemoCommand extends PrintingCommand {
     return resolve(flags.dir ?? defaultDemoDir(process.env))
   }
 
-  protected async act(
+  /** Starts, stops or kills one peer, then prints the state of all peers. */
+  protected async controlPeer(
     flags: { dir?: string | undefined; json: boolean },
     peer: string,
     action: PeerAction,
   ): Promise<void> {
-    const view = await demoPeer(this.demoDir(flags), peer, action)
+    const view = await controlDemoPeer(this.demoDir(flags), peer, action)
     const { dir, peers } = view
-    this.show(flags.json, { dir, peers }, () => demoText(view))
+    this.print(flags.json, { dir, peers }, () => formatDemo(view))
   }
 }

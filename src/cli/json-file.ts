@@ -1,45 +1,54 @@
-// JSON files that a person hands over or asks for: read with a bound, written whole or not at all.
+// Reads and writes the JSON files of `shoal placement plan`. Reads are limited in size, and writes
+// are atomic.
 import { closeSync, openSync, readSync, renameSync, writeFileSync } from 'node:fs'
 import { ShoalError } from '../common/errors.ts'
 import { formatSize } from '../common/units.ts'
 
-/** 70,000 disks and the tables of 262,144 groups of seven fit in a quarter of it. */
+/** Four times the size needed for 70,000 disks and 262,144 PGs with seven members each. */
 const fileBytesMax = 256 * 1024 * 1024
-/** Read at once. */
-const partBytes = 1024 * 1024
+const readSizeBytes = 1024 * 1024
 
+/**
+ * Reads and parses a JSON file.
+ * @throws ShoalError `bad_request` if it is malformed or too large; `not_found`, `denied` or `io`
+ *   if it cannot be read.
+ */
 export function readJsonFile(path: string): unknown {
   const text = readBounded(path)
   try {
-    // Some editors begin a file with a byte order mark; to JSON it means nothing.
+    // Some editors start a file with a byte order mark, which is not valid JSON.
     return JSON.parse(text.startsWith('\ufeff') ? text.slice(1) : text)
   } catch (thrown) {
-    throw new ShoalError('bad_request', `${path} is no JSON`, {
+    throw new ShoalError('bad_request', `${path} is not valid JSON`, {
       why: (thrown as Error).message,
-      next: 'correct the file; the manual page shows its form',
+      next: 'correct the file; the manual page describes its format',
     })
   }
 }
 
-/** UNDER ANOTHER NAME FIRST: an earlier file is not lost when this is cut short. */
+/**
+ * Writes `text` to a temporary file and renames it, so that an interrupted write leaves the
+ * previous file intact.
+ * @throws ShoalError `not_found`, `denied` or `io`.
+ */
 export function writeJsonFile(path: string, text: string): void {
-  const written = `${path}.new`
+  const temporary = `${path}.new`
   try {
-    writeFileSync(written, `${text}\n`)
-    renameSync(written, path)
+    writeFileSync(temporary, `${text}\n`)
+    renameSync(temporary, path)
   } catch (thrown) {
-    throw fileError(path, thrown as NodeJS.ErrnoException, 'written')
+    throw fileError(path, thrown as NodeJS.ErrnoException, 'write')
   }
 }
 
-/** Counted as it comes: a pipe or a device does not say how long it is. */
+/** Counts bytes while reading, because a pipe or device has no size to check in advance. */
 function readBounded(path: string): string {
   const parts: Buffer[] = []
   let file = -1
   try {
     file = openSync(path, 'r')
     for (let left = fileBytesMax; left >= 0; ) {
-      const part = Buffer.allocUnsafe(partBytes)
+      const part = Buffer.allocUnsafe(readSizeBytes)
       const count = readSync(file, part)
       if (count === 0) return Buffer.concat(parts).toString('utf8')
       parts.push(part.subarray(0, count))
@@ -51,23 +60,23 @@ function readBounded(path: string): string {
     if (file >= 0) closeSync(file)
   }
   throw new ShoalError('bad_request', `${path} is larger than ${formatSize(fileBytesMax)}`, {
-    next: 'name a file that describes one cluster',
+    next: 'specify a file that describes a single cluster',
   })
 }
 
-function fileError(path: string, error: NodeJS.ErrnoException, verb: string): ShoalError {
-  if (error.code === 'ENOENT' && verb === 'written') {
-    return new ShoalError('not_found', `there is no directory for ${path}`, {
-      next: 'make it first, or name another one',
+function fileError(path: string, error: NodeJS.ErrnoException, verb: 'read' | 'write'): ShoalError {
+  if (error.code === 'ENOENT' && verb === 'write') {
+    return new ShoalError('not_found', `the directory of ${path} does not exist`, {
+      next: 'create the directory, or choose another path',
     })
   }
   if (error.code === 'ENOENT') {
-    return new ShoalError('not_found', `there is no file ${path}`, {
-      next: 'name a file that is there',
+    return new ShoalError('not_found', `no such file: ${path}`, {
+      next: 'check the path',
     })
   }
   const isDenied = error.code === 'EACCES' || error.code === 'EPERM'
-  return new ShoalError(isDenied ? 'denied' : 'io', `${path} could not be ${verb}`, {
+  return new ShoalError(isDenied ? 'denied' : 'io', `cannot ${verb} ${path}`, {
     why: error.message,
     next: 'choose another path, or change its permissions',
   })

@@ -1,22 +1,25 @@
-// A secret that is typed or piped in. As an argument every user of the machine could read it in the list of
-// processes, and the history of the shell would keep it.
+// Reads a secret, such as a join token, from the terminal or a pipe. A secret passed as an argument
+// would be visible to other users in the process list and would be saved in the shell history.
 import { createInterface } from 'node:readline'
 import { Writable } from 'node:stream'
 
-/** The first line of stdin; empty when there is none. */
+/**
+ * Returns the first line of stdin, trimmed, or an empty string if there is none. On a terminal it
+ * prints `prompt` and hides the input.
+ */
 export async function readSecret(prompt: string): Promise<string> {
   const { stdin, stderr } = process
-  const isTyped = stdin.isTTY === true
-  // On a terminal the echo is readline's own, and goes nowhere.
-  const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() })
-  const lines = createInterface({ input: stdin, output: nowhere, terminal: isTyped })
+  const isTerminal = stdin.isTTY === true
+  // In terminal mode readline does the echoing, so discarding its output hides the input.
+  const discard = new Writable({ write: (_chunk, _encoding, done) => done() })
+  const lines = createInterface({ input: stdin, output: discard, terminal: isTerminal })
   lines.once('SIGINT', () => process.emit('SIGINT'))
-  if (isTyped) stderr.write(prompt)
+  if (isTerminal) stderr.write(prompt)
   try {
     for await (const line of lines) return line.trim()
     return ''
   } finally {
     lines.close()
-    if (isTyped) stderr.write('\n')
+    if (isTerminal) stderr.write('\n')
   }
 }

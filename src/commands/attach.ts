@@ -2,25 +2,25 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 
 export default class Attach extends ShoalCommand {
-  static override summary = 'Attach a volume: it becomes a block device of the peer'
+  static override summary = 'Attach a volume as a block device on this peer'
   static override description =
-    'The device is /dev/shoal/NAME. It comes back by itself when the daemon or the peer restarts, ' +
-    'until it is detached.'
+    'The device appears as /dev/shoal/NAME. It is restored automatically after a restart of ' +
+    'the daemon or the machine, until the volume is detached.'
   static override examples = ['<%= config.bin %> attach db0']
-  static override args = { volume: Args.string({ required: true, description: 'its name' }) }
+  static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
     via: Flags.string({
-      description: 'by what the kernel shows it',
+      description: 'kernel driver that provides the device',
       options: ['auto', 'ublk', 'nbd'],
       default: 'auto',
     }),
     takeover: Flags.boolean({
-      description: 'fence the attachment of the peer that has the volume: its clients get errors',
+      description: 'take the volume over from another peer, whose clients then get I/O errors',
       default: false,
     }),
-    'read-only': Flags.boolean({ description: 'refuse writes', default: false }),
+    'read-only': Flags.boolean({ description: 'attach the volume read-only', default: false }),
     queues: Flags.integer({
-      description: 'queues of the device; 0: as fits',
+      description: 'number of device queues; 0 selects automatically',
       default: 0,
       min: 0,
       max: 64,
@@ -38,6 +38,6 @@ export default class Attach extends ShoalCommand {
         takeover: flags.takeover,
       },
     })
-    this.show(flags.json, device, () => device.device)
+    this.print(flags.json, device, () => device.device)
   }
 }

@@ -10,93 +10,114 @@ import { Progress } from '../common/text/progress.ts'
 import { formatSize, parseSize } from '../common/units.ts'
 
 const redrawMs = 250
-/** In a log no line can be taken back: a refusal that is slow to come follows none of progress. */
-const unloggedSeconds = 5
+/**
+ * Without a terminal, a progress line cannot be erased. The first one is delayed, so that it does
+ * not precede the error if the request is rejected.
+ */
+const progressDelaySeconds = 5
 const blockBytes = 4096
 const blockSizeMax = 4 * 2 ** 20
 const runtimeMsMax = 3_600_000
 
 export default class Bench extends ShoalCommand {
-  static override summary = 'Measure how fast a volume is'
+  static override summary = 'Measure the throughput and latency of a volume'
   static override description =
-    'The peer that has the volume makes up the requests itself, so neither NBD nor the kernel is in ' +
-    'the figures: what a client gets less is lost between it and the peer. Blocks that were never ' +
-    'written are read without a disk. Writing destroys what the volume holds; it is refused while ' +
-    'anybody uses it, and ends when somebody begins to.'
+    'The peer that serves the volume generates the requests internally, so the results ' +
+    'exclude the overhead of NBD and the kernel. Reads of blocks that were never written do ' +
+    'not access a disk. A write benchmark destroys the data on the volume. It is refused ' +
+    'while the volume is in use, and stops if a client starts to use it.'
   static override examples = [
     '<%= config.bin %> bench db0',
     '<%= config.bin %> bench scratch --rw randwrite --depth 32 --confirm scratch',
   ]
-  static override args = { volume: Args.string({ required: true, description: 'its name' }) }
+  static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
     ...confirmFlags,
     rw: Flags.string({
-      description: 'reads or writes, at random places or in order',
+      description: 'I/O pattern: random or sequential reads or writes',
       options: [...patterns],
       default: 'randread',
     }),
-    'block-size': Flags.string({ description: 'of each request', default: '4KiB' }),
-    depth: Flags.integer({ description: 'requests in flight', default: 1, min: 1, max: 256 }),
-    runtime: Flags.string({ description: 'how long', default: '10s' }),
+    'block-size': Flags.string({
+      description: 'size of each request',
+      default: '4KiB',
+      helpValue: 'SIZE',
+    }),
+    depth: Flags.integer({
+      description: 'number of requests in flight',
+      default: 1,
+      min: 1,
+      max: 256,
+    }),
+    runtime: Flags.string({
+      description: 'duration of the run',
+      default: '10s',
+      helpValue: 'DURATION',
+    }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(Bench)
     const rw = flags.rw as Pattern
-    const block_size = blockSize(flags['block-size'])
-    const body = { rw, block_size, depth: flags.depth, seconds: seconds(flags.runtime) }
+    const block_size = parseBlockSize(flags['block-size'])
+    const body = { rw, block_size, depth: flags.depth, seconds: parseRuntimeSeconds(flags.runtime) }
     const api = this.client(flags)
     const params = { name: args.volume }
     if (isWriting(rw)) {
       await api.call('volume.show', { params })
-      await this.confirmDestroying(`overwrite volume ${args.volume}`, args.volume, flags)
+      await this.confirmDestructive(`overwrite volume ${args.volume}`, args.volume, flags)
     }
-    const measured = api.call('volume.bench', { params, body })
-    const figures = await (flags.json ? measured : withTime(measured, args.volume, body.seconds))
-    this.show(flags.json, figures, () => figuresText(figures))
+    const running = api.call('volume.bench', { params, body })
+    const result = await (flags.json ? running : withProgress(running, args.volume, body.seconds))
+    this.print(flags.json, result, () => formatResult(result))
   }
 }
 
-/** It takes as long as it was told to. */
-async function withTime<T>(work: Promise<T>, volume: string, seconds: number): Promise<T> {
+/** Shows progress by elapsed time while `work` runs, since the run has a fixed duration. */
+async function withProgress<T>(work: Promise<T>, volume: string, seconds: number): Promise<T> {
   const progress = new Progress(`bench of ${volume}`, 'items')
   const startedMs = systemClock.monotonicMs()
   const ended = work.then(() => true)
   for (let isDone = false; !isDone; ) {
     isDone = await Promise.race([ended, sleep(redrawMs).then(() => false)])
-    const passed = Math.floor((systemClock.monotonicMs() - startedMs) / 1000)
-    if (!isDone && !process.stderr.isTTY && passed < unloggedSeconds) continue
-    progress.update(isDone ? seconds : Math.min(passed, seconds - 1), seconds)
+    const elapsed = Math.floor((systemClock.monotonicMs() - startedMs) / 1000)
+    if (!isDone && !process.stderr.isTTY && elapsed < progressDelaySeconds) continue
+    progress.update(isDone ? seconds : Math.min(elapsed, seconds - 1), seconds)
   }
   return work
 }
 
-function blockSize(text: string): number {
+function parseBlockSize(text: string): number {
   const bytes = parseSize(text)
   if (bytes > 0 && bytes <= blockSizeMax && bytes % blockBytes === 0) return bytes
-  throw new ShoalError('usage', `a request cannot have ${text}`, {
+  throw new ShoalError('usage', `invalid block size ${text}`, {
     next: `choose a multiple of ${formatSize(blockBytes)}, at most ${formatSize(blockSizeMax)}`,
   })
 }
 
-function seconds(text: string): number {
+function parseRuntimeSeconds(text: string): number {
   const ms = parseDuration(text)
   if (ms >= 1000 && ms <= runtimeMsMax) return Math.ceil(ms / 1000)
-  throw new ShoalError('usage', `it cannot run for ${text}`, { next: 'choose from 1s to 1h' })
+  throw new ShoalError('usage', `invalid runtime ${text}`, {
+    next: 'choose a duration from 1s to 1h',
+  })
 }
 
-function figuresText(figures: Reply<'volume.bench'>): string {
-  const { requests_per_second, bytes_per_second } = figures
+function formatResult(result: Reply<'volume.bench'>): string {
+  const { requests_per_second, bytes_per_second } = result
   return renderFields([
-    ['rate', `${Math.round(requests_per_second)}/s, ${formatSize(Math.round(bytes_per_second))}/s`],
-    ['half within', micros(figures.p50_us)],
-    ['99 % within', micros(figures.p99_us)],
-    ['99.9 % within', micros(figures.p999_us)],
-    ['longest', micros(figures.max_us)],
-    ['requests', `${figures.requests} in ${figures.seconds.toFixed(1)} s`],
+    [
+      'throughput',
+      `${Math.round(requests_per_second)} IOPS, ${formatSize(Math.round(bytes_per_second))}/s`,
+    ],
+    ['latency p50', formatLatency(result.p50_us)],
+    ['latency p99', formatLatency(result.p99_us)],
+    ['latency p99.9', formatLatency(result.p999_us)],
+    ['latency max', formatLatency(result.max_us)],
+    ['requests', `${result.requests} in ${result.seconds.toFixed(1)} s`],
   ])
 }
 
-function micros(us: number): string {
+function formatLatency(us: number): string {
   return us < 10_000 ? `${us} µs` : `${(us / 1000).toFixed(1)} ms`
 }

@@ -1,24 +1,27 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
-import { runDirOf } from '../cli/server-address.ts'
+import { findRunDir } from '../cli/server-address.ts'
 import { ShoalError } from '../common/errors.ts'
 
 export default class Detach extends ShoalCommand {
-  static override summary = 'Detach a volume from the peer'
+  static override summary = 'Detach a volume from this peer'
   static override description =
-    'Refused while the device is in use. With --force the device is taken away from whoever uses ' +
-    'it; this works without a daemon too.'
+    'The command is refused while the device is in use. With --force, the device is removed ' +
+    'even if it is in use or no daemon is running.'
   static override examples = [
     '<%= config.bin %> detach db0',
     '<%= config.bin %> detach db0 --force',
   ]
   static override args = {
-    volume: Args.string({ required: true, description: 'its name, or the path of its device' }),
+    volume: Args.string({ required: true, description: 'volume name or device path' }),
   }
   static override flags = {
-    force: Flags.boolean({ description: 'also while it is in use, also with no daemon running' }),
+    force: Flags.boolean({
+      description: 'detach even if the device is in use or no daemon is running',
+    }),
     dir: Flags.string({
-      description: 'directory of the peer, where no daemon answers and api.socket lies elsewhere',
+      description: 'peer directory; needed if no daemon is running and api.socket is outside it',
+      helpValue: 'PATH',
       env: 'SHOAL_DIR',
     }),
   }
@@ -30,15 +33,15 @@ export default class Detach extends ShoalCommand {
     try {
       await api.call('device.detach', { params: { volume: args.volume }, query })
     } catch (thrown) {
-      if (!flags.force || !isWithoutDaemon(thrown)) throw thrown
+      if (!flags.force || !isDaemonDown(thrown)) throw thrown
       const { detachWithoutDaemon } = await import('../ublk/force-detach.ts')
-      await detachWithoutDaemon(runDirOf(api.socketPath, flags.dir), args.volume)
+      await detachWithoutDaemon(findRunDir(api.socketPath, flags.dir), args.volume)
     }
-    this.show(flags.json, { detached: args.volume }, () => `detached ${args.volume}`)
+    this.print(flags.json, { detached: args.volume }, () => `detached ${args.volume}`)
   }
 }
 
-/** No control process, or one that has no data process. */
-function isWithoutDaemon(thrown: unknown): boolean {
+/** Returns true if the control process, or its data process, is not reachable. */
+function isDaemonDown(thrown: unknown): boolean {
   return thrown instanceof ShoalError && ['unreachable', 'unavailable'].includes(thrown.code)
 }

@@ -5,7 +5,7 @@ import { exitCode } from '../common/exit-code.ts'
 import { programVersion } from '../common/version.ts'
 
 export default class Version extends ShoalCommand {
-  static override summary = 'Show the versions of the program and of what runs'
+  static override summary = 'Show the versions of the program and the running daemon'
   static override examples = ['<%= config.bin %> version']
 
   async run(): Promise<void> {
@@ -22,7 +22,7 @@ export default class Version extends ShoalCommand {
       control: running?.control ?? null,
       data: running?.data ?? null,
     }
-    this.show(flags.json, result, () =>
+    this.print(flags.json, result, () =>
       renderFields([
         ['program', result.program],
         ['node', result.node],

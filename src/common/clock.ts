@@ -1,15 +1,20 @@
-// The only place that reads the time or sets a timer. Everything else takes a Clock, so that tests
-// decide what time it is.
+// Time and timers. This is the only module that reads the clock or sets a timer; other modules take
+// a `Clock`, so that tests can control time.
 
+/** A source of time and timers. All values are in milliseconds. */
 export interface Clock {
-  /** Wall time, for people and expiry dates. */
+  /** Wall-clock time since the Unix epoch, for display and expiry dates. */
   nowMs(): number
-  /** Never goes back; for intervals. */
+  /** Monotonic time, for measuring intervals. */
   monotonicMs(): number
-  /** Calls once; the returned function cancels. A pending timer does not keep the process alive. */
+  /**
+   * Runs `call` once after `ms` and returns a function that cancels the timer. A pending timer does
+   * not keep the process alive.
+   */
   after(ms: number, call: () => void): () => void
 }
 
+/** The operating system's clock. */
 export const systemClock: Clock = {
   nowMs: () => Date.now(),
   monotonicMs: () => performance.now(),
@@ -20,7 +25,10 @@ export const systemClock: Clock = {
   },
 }
 
-/** Waits; unlike a timer of the clock it keeps the process alive. */
+/**
+ * Resolves after `ms`, or early when `signal` aborts. Unlike `Clock.after`, it keeps the process
+ * alive.
+ */
 export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise(resolve => {
     const timer = setTimeout(resolve, ms)
@@ -35,17 +43,20 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   })
 }
 
-/** Asks until the answer is not undefined; undefined when the time is over. */
+/**
+ * Calls `probe` every `intervalMs` until it returns a value other than undefined, and returns that
+ * value. Returns undefined after `timeoutMs`. The probe runs at least once.
+ */
 export async function poll<T>(
-  limitMs: number,
-  everyMs: number,
-  ask: () => Promise<T | undefined> | T | undefined,
+  timeoutMs: number,
+  intervalMs: number,
+  probe: () => Promise<T | undefined> | T | undefined,
 ): Promise<T | undefined> {
-  const end = performance.now() + limitMs
+  const deadline = performance.now() + timeoutMs
   for (;;) {
-    const answer = await ask()
-    if (answer !== undefined) return answer
-    if (performance.now() >= end) return undefined
-    await sleep(everyMs)
+    const result = await probe()
+    if (result !== undefined) return result
+    if (performance.now() >= deadline) return undefined
+    await sleep(intervalMs)
   }
 }

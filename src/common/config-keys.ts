@@ -1,10 +1,12 @@
-// Every key of shoal.toml: its kind, its default and the line that documents it. The reference page
-// and the sample file are generated from this list.
+// The schema of shoal.toml: the type, default and description of every key. config.ts validates
+// against this table, and the shoal.toml(5) manual page is generated from it.
 
-export interface KeyBase {
+interface KeyBase {
+  /** Description for the manual page; also the hint when a value is invalid. */
   doc: string
 }
 
+/** The definition of one key. Sizes and durations are written as in the file, such as `2s`. */
 export type ConfigKey = KeyBase &
   (
     | { kind: 'text'; default: string | null }
@@ -17,80 +19,93 @@ export type ConfigKey = KeyBase &
     | { kind: 'addresses'; default: readonly string[] }
   )
 
+/** All keys, by `section.key`. */
 export const configKeys = {
   'peer.name': {
     kind: 'text',
     default: null,
-    doc: "Name of this peer, unique in the cluster. Default: the host's name.",
+    doc: 'Name of this peer, unique in the cluster. Default: the host name.',
   },
-  'peer.rack': { kind: 'text', default: '', doc: 'Rack that this peer stands in, for placement.' },
-  'peer.zone': { kind: 'text', default: '', doc: 'Zone that this peer stands in, for placement.' },
+  'peer.rack': { kind: 'text', default: '', doc: 'Rack of this peer, used as a failure domain.' },
+  'peer.zone': { kind: 'text', default: '', doc: 'Zone of this peer, used as a failure domain.' },
   'api.socket': {
     kind: 'text',
     default: null,
-    doc: 'Unix socket of the API. Default: run/shoal.sock in the directory of the peer.',
+    doc: 'Path of the API socket. Default: run/shoal.sock in the peer directory.',
   },
   'api.group': {
     kind: 'text',
     default: 'shoal',
     doc:
-      'Group that may use the sockets of the API and of NBD, and with them every volume. Without such ' +
-      'a group only the user of the daemon and root may.',
+      'Group that may access the API and NBD sockets, and therefore every volume. If the group ' +
+      'does not exist, only root and the user that runs the daemon have access.',
   },
   'net.listen': {
     kind: 'address',
     default: '0.0.0.0:7440',
-    doc: 'Address on which other peers reach the data process, as HOST:PORT.',
+    doc: 'Address on which the data process listens for other peers, as HOST:PORT.',
   },
   'net.advertise': {
     kind: 'addresses',
     default: [],
-    doc: "Addresses told to other peers. Default: `net.listen`, or the host's own.",
+    doc:
+      'Addresses advertised to other peers. Default: `net.listen`, or the addresses of the ' +
+      'host.',
   },
   'net.seek': {
     kind: 'addresses',
     default: [],
     doc:
-      'Addresses at which other peers are looked for, too, as HOST:PORT. Needed once, when all peers ' +
-      'have moved to other addresses at the same time and cannot tell each other.',
+      'Additional addresses at which to look for other peers, as HOST:PORT. Needed only once, ' +
+      'when all peers change their addresses at the same time and cannot notify each other.',
   },
   'gossip.listen': {
     kind: 'address',
     default: null,
-    doc: 'Address on which other peers gossip, as HOST:PORT. Default: `net.listen`, one port on.',
+    doc:
+      'Address on which to listen for gossip, as HOST:PORT. Default: `net.listen` with the ' +
+      'next higher port.',
   },
   'gossip.enabled': {
     kind: 'flag',
     default: true,
-    doc: 'Spread states and map epochs by gossip. Off, peers learn of changes from the data process.',
+    doc:
+      'Distribute peer status and map epochs by gossip. If disabled, peers learn of changes ' +
+      'from the data process.',
   },
   'gossip.digest_interval': {
     kind: 'duration',
     default: '10s',
     min: '500ms',
     max: '1m',
-    doc: 'How often a peer tells how it is when nothing changed. Longer by itself in large clusters.',
+    doc:
+      'Interval at which a peer publishes its status when nothing has changed. It is ' +
+      'lengthened automatically in large clusters.',
   },
   'gossip.sync_interval': {
     kind: 'duration',
     default: '30s',
     min: '500ms',
     max: '10m',
-    doc: 'How often a peer compares what it has heard with a neighbour, to be given what it missed.',
+    doc:
+      'Interval at which a peer compares its gossip state with a neighbour to fetch missed ' +
+      'updates.',
   },
   'gossip.down_after': {
     kind: 'duration',
     default: '20s',
     min: '1s',
     max: '10m',
-    doc: 'Silence after which a peer is shown as one that is not heard. Nothing is decided by it.',
+    doc:
+      'Time without gossip after which a peer is displayed as unreachable. This affects only ' +
+      'status output, never membership.',
   },
   'data.io_threads': {
     kind: 'count',
     default: 0,
     min: 0,
     max: 64,
-    doc: 'Threads that serve volumes. 0: one for each core, at most 4.',
+    doc: 'Number of threads that serve volume I/O. 0 selects one per core, up to 4.',
   },
   'data.memory': {
     kind: 'size',
@@ -98,21 +113,24 @@ export const configKeys = {
     min: '64MiB',
     max: '1TiB',
     doc:
-      'Memory for the index, checksums and dirty blocks of all disks of this peer together. Default: ' +
-      '512 MiB, or 0.75 GiB for each TiB of its disks, at most half of what the machine has. ' +
-      'What NBD clients have in flight takes up to a quarter more, and one request for each connection.',
+      'Memory budget for the indexes, checksums and dirty blocks of all disks of this peer. ' +
+      'Default: the larger of 512 MiB and 0.75 GiB per TiB of disk, limited to half of the ' +
+      "machine's memory. In-flight NBD requests use up to 25 % more, plus one request per " +
+      'connection.',
   },
   'data.lease': {
     kind: 'duration',
     default: '2s',
     min: '500ms',
     max: '60s',
-    doc: 'Length of the lease by which a peer serves. A longer one delays who takes over from it.',
+    doc:
+      'Duration of the lease under which a peer serves volumes. A longer lease delays takeover ' +
+      'after the peer fails.',
   },
   'device.link_dir': {
     kind: 'text',
     default: '/dev/shoal',
-    doc: 'Directory of the links that name attached volumes.',
+    doc: 'Directory for the symbolic links to the devices of attached volumes.',
   },
   'reconcile.joins_max': {
     kind: 'count',
@@ -120,8 +138,9 @@ export const configKeys = {
     min: 1,
     max: 1024,
     doc:
-      'Placement groups of the whole cluster that are filled at the same time, at most; eight that ' +
-      'only catch up count as one. shoal task set bounds them by disk and peer.',
+      'Maximum number of placement groups that copy data to a joining member at the same time, ' +
+      'cluster-wide. Eight resyncs count as one. Use shoal task set for per-disk and per-peer ' +
+      'limits.',
   },
   'reconcile.hold_back_max': {
     kind: 'duration',
@@ -129,9 +148,9 @@ export const configKeys = {
     min: '0s',
     max: '1h',
     doc:
-      'Longest time before copies of a peer or disk that was lost again and again are brought up to ' +
-      'date: 5 s after the third loss in ten minutes, twice as long after each further one. Groups ' +
-      'that cannot do without are helped at once.',
+      'Maximum backoff before a repeatedly failing peer or disk is resynced. The backoff is 5 ' +
+      's after the third failure in ten minutes and doubles with each further failure. ' +
+      'Placement groups that cannot serve I/O without the replica are resynced immediately.',
   },
   'reconcile.interval': {
     kind: 'duration',
@@ -139,15 +158,16 @@ export const configKeys = {
     min: '100ms',
     max: '1m',
     doc:
-      'Shortest time between two looks at what has to be done; a tenth of it while one step leads ' +
-      'to the next. Nothing is done without a change.',
+      'Minimum interval between reconciliation passes. A tenth of it applies while one step ' +
+      'leads to the next. No pass runs unless something has changed.',
   },
   'log.level': {
     kind: 'choice',
     choices: ['debug', 'info', 'warn', 'error'],
     default: 'info',
-    doc: 'The least severe messages that are logged.',
+    doc: 'Minimum severity of logged messages.',
   },
 } as const satisfies Record<string, ConfigKey>
 
+/** A key in `section.key` form. */
 export type ConfigKeyName = keyof typeof configKeys

@@ -1,5 +1,6 @@
-// The settings of a peer: defaults < shoal.toml < environment < flags. An unknown key is refused,
-// and the nearest known one named: a misspelt setting must not be silently without effect.
+// Loads and validates the configuration of a peer when the daemon starts. In rising order of
+// precedence, the sources are the defaults, shoal.toml, the environment and command-line flags.
+// Unknown keys are rejected, so that a misspelled setting is never silently ignored.
 import { readFileSync } from 'node:fs'
 import { parse, TomlError } from 'smol-toml'
 import { type ConfigKey, type ConfigKeyName, configKeys } from './config-keys.ts'
@@ -27,20 +28,27 @@ type Value<K extends ConfigKeyName> = (typeof configKeys)[K] extends { kind: inf
             : never
   : never
 
-/** Sizes are bytes, durations milliseconds. */
+/** A validated configuration. Sizes are in bytes and durations in milliseconds. */
 export type Config = { readonly [K in ConfigKeyName]: Value<K> }
+/** Unvalidated values from command-line flags. Undefined values are ignored. */
 export type ConfigOverrides = { [K in ConfigKeyName]?: unknown }
 
 const names = Object.keys(configKeys) as ConfigKeyName[]
 
+/** The inputs of `loadConfig`. */
 export interface ConfigSources {
+  /** Path of shoal.toml. */
   file?: string
-  /** Someone asked for this very file: it has to be there. */
+  /** The operator named the file explicitly, so a missing file is an error. */
   isFileRequired?: boolean
   env?: NodeJS.ProcessEnv
   flags?: ConfigOverrides
 }
 
+/**
+ * Merges the sources into a frozen configuration.
+ * @throws ShoalError `config_invalid` for an unreadable file, an unknown key or an invalid value.
+ */
 export function loadConfig(sources: ConfigSources): Config {
   const values: Record<string, unknown> = {}
   for (const name of names) values[name] = readDefault(name)
@@ -59,7 +67,7 @@ export function loadConfig(sources: ConfigSources): Config {
   return Object.freeze(values) as Config
 }
 
-/** `SHOAL_DATA_MEMORY` sets `data.memory`. */
+/** Returns the environment variable for a key: `SHOAL_DATA_MEMORY` for `data.memory`. */
 export function envName(name: string): string {
   return `SHOAL_${name.replace(/\./g, '_').toUpperCase()}`
 }
@@ -73,28 +81,28 @@ function readEnvLayer(env: NodeJS.ProcessEnv): Record<string, unknown> {
   const layer: Record<string, unknown> = {}
   for (const name of names) {
     const text = env[envName(name)]
-    if (text !== undefined) layer[name] = fromText(configKeys[name], text)
+    if (text !== undefined) layer[name] = parseEnvValue(configKeys[name], text)
   }
   return layer
 }
 
-function fromText(key: ConfigKey, text: string): unknown {
+function parseEnvValue(key: ConfigKey, text: string): unknown {
   if (key.kind === 'addresses') return text.split(',').filter(part => part !== '')
   if (key.kind === 'count' && /^\d+$/.test(text)) return Number(text)
   if (key.kind === 'flag' && /^(true|false)$/.test(text)) return text === 'true'
   return text
 }
 
-function readFileLayer(path: string | undefined, isNamed: boolean): Record<string, unknown> {
+function readFileLayer(path: string | undefined, isRequired: boolean): Record<string, unknown> {
   if (path === undefined) return {}
   let document: Record<string, unknown>
   try {
     document = parse(readFileSync(path, 'utf8'))
   } catch (thrown) {
-    if (isMissing(thrown) && !isNamed) return {}
+    if (isMissing(thrown) && !isRequired) return {}
     const where = thrown instanceof TomlError ? `${path}:${thrown.line}:${thrown.column}` : path
     const why = thrown instanceof Error ? thrown.message.split('\n')[0]! : String(thrown)
-    throw new ShoalError('config_invalid', `${where} cannot be read`, { why })
+    throw new ShoalError('config_invalid', `cannot read ${where}`, { why })
   }
   return flatten(path, document)
 }
@@ -114,17 +122,20 @@ function flatten(path: string, document: Record<string, unknown>): Record<string
 }
 
 function unknownKey(origin: string, name: string): ShoalError {
-  const likely = likelyKey(name)
+  const likely = suggestKey(name)
   const [section] = name.split('.')
   const others = inSection(name).map(withoutSection).join(', ')
-  const known = others === '' ? 'see shoal.toml(5) for all settings' : `[${section}] has: ${others}`
-  return new ShoalError('config_invalid', `${origin}: there is no setting "${name}"`, {
-    next: likely ? `did you mean "${likely}"?` : known,
+  const hint = others === '' ? 'see shoal.toml(5) for all settings' : `[${section}] has: ${others}`
+  return new ShoalError('config_invalid', `${origin}: unknown setting "${name}"`, {
+    next: likely ? `did you mean "${likely}"?` : hint,
   })
 }
 
-/** What counts is the name within a section: all settings of one section look alike from the start. */
-function likelyKey(name: string): ConfigKeyName | undefined {
+/**
+ * Suggests a key for a misspelled one. It compares names without their section, because the shared
+ * prefix would make all keys of a section look similar.
+ */
+function suggestKey(name: string): ConfigKeyName | undefined {
   const word = withoutSection(name)
   const groups = [inSection(name), names]
   const parts = groups.map(group => group.find(one => withoutSection(one).includes(word)))
@@ -144,43 +155,43 @@ function inSection(name: string): ConfigKeyName[] {
 function readValue(origin: string, name: ConfigKeyName, raw: unknown): unknown {
   const key: ConfigKey = configKeys[name]
   const fail = (why: string) =>
-    new ShoalError('config_invalid', `${origin}: "${name}" has a value that does not fit`, {
+    new ShoalError('config_invalid', `${origin}: invalid value for "${name}"`, {
       why,
       next: key.doc,
     })
   switch (key.kind) {
     case 'text':
-      if (typeof raw !== 'string') throw fail('it must be a text in quotes')
+      if (typeof raw !== 'string') throw fail('expected a quoted string')
       return raw
     case 'address':
       if (typeof raw !== 'string' || !isListenAddress(raw))
-        throw fail('it must be an IP address and a port, such as 0.0.0.0:7440 or [::]:7440')
+        throw fail('expected an IP address and a port, such as 0.0.0.0:7440 or [::]:7440')
       return raw
     case 'addresses':
       if (!Array.isArray(raw) || !raw.every(isDialAddress))
-        throw fail('it must be a list of HOST:PORT, such as ["10.0.0.1:7440"]')
+        throw fail('expected a list of HOST:PORT, such as ["10.0.0.1:7440"]')
       return Object.freeze([...raw])
     case 'flag':
-      if (typeof raw !== 'boolean') throw fail('it must be true or false')
+      if (typeof raw !== 'boolean') throw fail('expected true or false')
       return raw
     case 'choice':
       if (typeof raw !== 'string' || !key.choices.includes(raw))
-        throw fail(`it must be one of ${key.choices.join(', ')}`)
+        throw fail(`expected one of ${key.choices.join(', ')}`)
       return raw
     case 'count':
-      return inRange(raw, raw, key.min, key.max, fail)
+      return checkRange(raw, raw, key.min, key.max, fail)
     case 'size':
-      return inRange(
+      return checkRange(
         raw,
-        measured(raw, parseSize, fail),
+        parseQuantity(raw, parseSize, fail),
         parseSize(key.min),
         parseSize(key.max),
         fail,
       )
     case 'duration':
-      return inRange(
+      return checkRange(
         raw,
-        measured(raw, parseDuration, fail),
+        parseQuantity(raw, parseDuration, fail),
         parseDuration(key.min),
         parseDuration(key.max),
         fail,
@@ -188,7 +199,7 @@ function readValue(origin: string, name: ConfigKeyName, raw: unknown): unknown {
   }
 }
 
-/** Names are not looked up: a peer must be able to start before its name server. */
+/** Host names are not accepted, because a peer must be able to start while DNS is down. */
 function isListenAddress(text: string): boolean {
   const found = parseHostPort(text)
   return found !== undefined && found.kind !== 'name'
@@ -201,8 +212,8 @@ function isDialAddress(raw: unknown): boolean {
 
 type Fail = (why: string) => ShoalError
 
-function measured(raw: unknown, parseText: (text: string) => number, fail: Fail): number {
-  if (typeof raw !== 'string') throw fail('it must be a text with a unit')
+function parseQuantity(raw: unknown, parseText: (text: string) => number, fail: Fail): number {
+  if (typeof raw !== 'string') throw fail('expected a string with a unit')
   try {
     return parseText(raw)
   } catch (thrown) {
@@ -210,9 +221,8 @@ function measured(raw: unknown, parseText: (text: string) => number, fail: Fail)
   }
 }
 
-function inRange(raw: unknown, value: unknown, min: number, max: number, fail: Fail): number {
-  if (typeof value !== 'number' || !Number.isSafeInteger(value))
-    throw fail('it must be a whole number')
+function checkRange(raw: unknown, value: unknown, min: number, max: number, fail: Fail): number {
+  if (typeof value !== 'number' || !Number.isSafeInteger(value)) throw fail('expected an integer')
   if (value < min || value > max) throw fail(`${String(raw)} is not between ${min} and ${max}`)
   return value
 }

@@ -1,14 +1,18 @@
-// What a new disk must be like, said before anything is made on it.
+// The minimum size of a disk. `disk add` and the demo check it before they create anything.
 import { ShoalError } from './errors.ts'
 import { formatSize } from './units.ts'
 
-/** Smaller ones have no room for a store (docs/internals/formats/store.md). */
-export const diskBytesMin = 8 * 2 ** 20
+/** A smaller disk cannot hold a store (docs/internals/formats/store.md). */
+const diskBytesMin = 8 * 2 ** 20
 
+/**
+ * Checks that a disk of `size` bytes can hold a store.
+ * @throws ShoalError `bad_request` if it is too small.
+ */
 export function checkDiskSize(size: number): void {
   if (size >= diskBytesMin) return
-  throw new ShoalError('bad_request', `a disk cannot have ${size} bytes`, {
-    why: `it has at least ${formatSize(diskBytesMin)}`,
-    next: 'choose another size or another disk; shoal disk scan shows those there are',
+  throw new ShoalError('bad_request', `a disk of ${size} bytes is too small`, {
+    why: `a disk must be at least ${formatSize(diskBytesMin)}`,
+    next: 'choose a larger size or another disk; shoal disk scan lists the block devices',
   })
 }

@@ -1,4 +1,4 @@
-// Durations, as people write and read them: 500ms, 90s, 1h, 1h30m.
+// Parses and formats durations for the command line and shoal.toml: 500ms, 90s, 1h, 1h30m.
 import { ShoalError } from './errors.ts'
 
 const unitMs: Record<string, number> = {
@@ -9,18 +9,22 @@ const unitMs: Record<string, number> = {
   d: 86_400_000,
 }
 
+/**
+ * Parses a duration into whole milliseconds. The units are ms, s, m, h and d.
+ * @throws ShoalError `usage` if the text is not a duration.
+ */
 export function parseDuration(text: string): number {
   const parts = [...text.trim().matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h|d)/g)]
-  const isWhole = parts.map(part => part[0]).join('') === text.trim()
-  if (parts.length === 0 || !isWhole) {
-    throw new ShoalError('usage', `"${text}" is not a duration`, {
-      next: 'write a number and a unit, for example 30s, 10m or 1h',
+  const isFullMatch = parts.map(part => part[0]).join('') === text.trim()
+  if (parts.length === 0 || !isFullMatch) {
+    throw new ShoalError('usage', `invalid duration "${text}"`, {
+      next: 'use a number and a unit, for example 30s, 10m or 1h',
     })
   }
   return Math.round(parts.reduce((sum, part) => sum + Number(part[1]) * unitMs[part[2]!]!, 0))
 }
 
-/** The two largest units: 4m12s, 1h0m, 850ms. */
+/** Formats milliseconds with at most two units: 4m12s, 1h0m, 850ms. */
 export function formatDuration(ms: number): string {
   if (ms < 1_000) return `${Math.round(ms)}ms`
   const seconds = Math.round(ms / 1_000)

@@ -1,5 +1,6 @@
-// Every error that a user can meet. A code says what the caller can do about it; the message says
-// what happened, `why` the cause, `next` the command or step that helps.
+// The error type of the control plane and its representation in the API. Every error has a stable
+// code, which determines the exit code and HTTP status, and a message. It may also have a cause
+// (`why`) and a suggested action (`next`).
 import { type ExitCode, exitCode } from './exit-code.ts'
 
 interface Kind {
@@ -7,6 +8,7 @@ interface Kind {
   status: number
 }
 
+/** The process exit code and HTTP status of each error code. */
 export const errorKinds = {
   usage: { exit: exitCode.usage, status: 400 },
   bad_request: { exit: exitCode.usage, status: 400 },
@@ -30,15 +32,20 @@ export const errorKinds = {
   internal: { exit: exitCode.failed, status: 500 },
 } as const satisfies Record<string, Kind>
 
+/** A stable, machine-readable error code. */
 export type ErrorCode = keyof typeof errorKinds
 
+/** The optional parts of an error. */
 export interface ErrorParts {
+  /** The cause. */
   why?: string | null
+  /** The command or action that resolves the error. */
   next?: string | null
+  /** Details for programs, such as the peer that holds a volume. */
   data?: Record<string, unknown> | null
 }
 
-/** The form of an error on the API (application/problem+json) and under `--json`. */
+/** An error as the API sends it (application/problem+json) and as `--json` prints it. */
 export interface Problem {
   code: ErrorCode
   message: string
@@ -48,6 +55,7 @@ export interface Problem {
   data: Record<string, unknown> | null
 }
 
+/** An error that is meant to be shown to the operator. */
 export class ShoalError extends Error {
   readonly code: ErrorCode
   readonly why: string | null
@@ -72,32 +80,35 @@ export class ShoalError extends Error {
   }
 }
 
+/** Returns true if `code` is an error code that this version knows. */
 export function isErrorCode(code: unknown): code is ErrorCode {
   return typeof code === 'string' && Object.hasOwn(errorKinds, code)
 }
 
-/** Whatever was thrown, as an error that can be shown: a fault of our own becomes `internal`. */
+/** Converts any thrown value to a `ShoalError`. Unexpected exceptions become `internal`. */
 export function toShoalError(thrown: unknown): ShoalError {
   if (thrown instanceof ShoalError) return thrown
   const message = thrown instanceof Error ? thrown.message : String(thrown)
-  return new ShoalError('internal', message || 'an unnamed fault', {
-    why: 'this is a fault in Shoal itself',
-    next: "see the daemon's log, and report it",
+  return new ShoalError('internal', message || 'unknown error', {
+    why: 'this is a bug in Shoal',
+    next: 'check the daemon log and report the bug',
   })
 }
 
+/** Converts an error to its API representation, in which `next` is named `hint`. */
 export function toProblem(error: ShoalError): Problem {
   const { code, message, why, next, status, data } = error
   return { code, message, why, hint: next, status, data }
 }
 
+/** Reverses `toProblem`. An unknown code, as from a newer daemon, becomes `internal`. */
 export function fromProblem(problem: Problem): ShoalError {
   const code = isErrorCode(problem.code) ? problem.code : 'internal'
   const { why, hint, data } = problem
   return new ShoalError(code, problem.message, { why, next: hint, data })
 }
 
-/** The lines that a person reads on stderr. */
+/** Formats an error for stderr: an `error:` line, then `why:` and `next:` lines if present. */
 export function describe(error: ShoalError): string {
   const lines = [`error: ${error.message}`]
   if (error.why) lines.push(`why:   ${error.why}`)

@@ -1,4 +1,6 @@
-/** Exit codes of every command; documented on each man page. */
+// The exit codes shared by all commands, and their descriptions for the manual pages.
+
+/** Exit codes by name. Scripts depend on the numbers. */
 export const exitCode = {
   ok: 0,
   failed: 1,
@@ -13,18 +15,20 @@ export const exitCode = {
   interrupted: 130,
 } as const
 
+/** One of the numbers in `exitCode`. */
 export type ExitCode = (typeof exitCode)[keyof typeof exitCode]
 
+/** The text of the EXIT STATUS section of every manual page. */
 export const exitCodeMeanings: Record<ExitCode, string> = {
-  0: 'Done.',
-  1: 'Failed.',
-  2: 'Wrong usage, a missing confirmation, or cancelled.',
-  3: 'Not found.',
-  4: 'Not allowed.',
-  5: 'In conflict with the present state.',
-  6: 'Refused: data or redundancy would be lost.',
-  7: 'The daemon, or the part of the cluster that decides, cannot be reached.',
-  8: 'Timed out; the work goes on.',
+  0: 'Success.',
+  1: 'The operation failed.',
+  2: 'Invalid usage, missing confirmation, or cancelled by the user.',
+  3: 'The object was not found.',
+  4: 'Permission denied.',
+  5: 'The operation conflicts with the current state.',
+  6: 'The operation was refused because data or redundancy would be lost.',
+  7: 'The daemon or a majority of voters is unreachable.',
+  8: 'The command timed out; the operation continues in the background.',
   10: 'The cluster is degraded.',
   130: 'Interrupted by Ctrl-C.',
 }

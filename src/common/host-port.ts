@@ -1,6 +1,8 @@
-// HOST:PORT, as settings and the cluster state write it; an IPv6 address stands in brackets.
+// Parses HOST:PORT addresses as they appear in shoal.toml and the cluster state. An IPv6 address is
+// enclosed in brackets.
 import { isIPv4, isIPv6 } from 'node:net'
 
+/** A parsed address. `host` has no brackets. */
 export interface HostPort {
   kind: 'ip4' | 'ip6' | 'name'
   host: string
@@ -9,13 +11,13 @@ export interface HostPort {
 
 const portMax = 65_535
 
-/** Undefined when it is no address. */
+/** Returns undefined if `text` is not a valid address. Host names are not resolved. */
 export function parseHostPort(text: string): HostPort | undefined {
   const match = /^(?:\[([0-9a-fA-F:.]+)\]|([^:/[\]\s]+)):(\d{1,5})$/.exec(text)
   if (!match || Number(match[3]) > portMax) return undefined
   const port = Number(match[3])
-  const [, six, host = ''] = match
-  if (six !== undefined) return isIPv6(six) ? { kind: 'ip6', host: six, port } : undefined
+  const [, ipv6, host = ''] = match
+  if (ipv6 !== undefined) return isIPv6(ipv6) ? { kind: 'ip6', host: ipv6, port } : undefined
   if (isIPv4(host)) return { kind: 'ip4', host, port }
   return /^[a-zA-Z0-9._-]{1,253}$/.test(host) ? { kind: 'name', host, port } : undefined
 }

@@ -1,17 +1,20 @@
-// Logs: one JSON object per line on stdout, which the service manager or a file takes.
+// The logger of the control process. It writes one JSON object per line to stdout, which the
+// service manager or the demo redirects.
 import { type Logger, pino } from 'pino'
 
+/** A structured logger. */
 export type Log = Logger
-export const logLevels = ['debug', 'info', 'warn', 'error'] as const
-export type LogLevel = (typeof logLevels)[number]
+/** The values of the `log.level` setting. */
+export type LogLevel = 'debug' | 'info' | 'warn' | 'error'
 
+/** Creates a logger that drops messages below `level`. */
 export function createLog(level: LogLevel): Log {
   return pino({
     level,
     base: null,
     timestamp: pino.stdTimeFunctions.isoTime,
     formatters: { level: label => ({ level: label }) },
-    // Whatever ends up in a log line, these fields do not.
+    // Keep secrets out of the log, even when a caller logs a whole object.
     redact: { paths: ['token', '*.token', 'secret', '*.secret'], censor: '[removed]' },
   })
 }

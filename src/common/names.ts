@@ -1,22 +1,26 @@
-// Names that users choose: of volumes, policies, peers, clusters. One rule for all.
+// The naming rule shared by volumes, policies, peers and clusters.
 import { ShoalError } from './errors.ts'
 
-export const namePattern = '^[a-z0-9][a-z0-9._-]{0,62}$'
-const nameRule = new RegExp(namePattern)
+const nameRule = /^[a-z0-9][a-z0-9._-]{0,62}$/
 
+/** Returns true if `text` is a valid name. */
 export function isName(text: string): boolean {
   return nameRule.test(text)
 }
 
+/**
+ * Returns `text` if it is a valid name. `kind`, such as "volume", appears in the error message.
+ * @throws ShoalError `usage`, with a valid alternative if one can be derived.
+ */
 export function checkName(kind: string, text: string): string {
   if (isName(text)) return text
-  throw new ShoalError('usage', `"${text}" cannot be the name of a ${kind}`, {
-    why: 'a name has 1 to 63 of the characters a-z 0-9 . _ - and begins with a letter or digit',
-    next: suggestion(text),
+  throw new ShoalError('usage', `invalid ${kind} name "${text}"`, {
+    why: 'a name has 1 to 63 characters from a-z 0-9 . _ - and starts with a letter or digit',
+    next: suggestName(text),
   })
 }
 
-function suggestion(text: string): string | null {
+function suggestName(text: string): string | null {
   const repaired = text
     .toLowerCase()
     .replace(/[^a-z0-9._-]+/g, '-')

@@ -1,24 +1,26 @@
-// Where a peer keeps what: everything lies below its directory.
+// The layout of a peer directory (docs/internals/formats/peer.md). The daemon, the CLI and the demo
+// all derive their paths here.
 import { join } from 'node:path'
 
-/** Longest path of a unix socket that the kernel takes, with its final zero. */
+/** The longest unix socket path that the kernel accepts, excluding the terminating NUL. */
 export const socketPathBytesMax = 107
 
+/** The files and directories of one peer. */
 export interface PeerPaths {
   dir: string
   config: string
-  /** Sockets and process ids; lost without harm at a reboot. */
+  /** Holds sockets and pid files, which need not survive a reboot. */
   run: string
   apiSocket: string
   dataSocket: string
-  /** What the data process is started with. */
+  /** The start-up configuration of the data process. */
   dataConfig: string
   controlPid: string
   dataPid: string
-  /** Where NBD clients connect; the name of the export tells the volume. */
+  /** The socket for NBD clients. The export name selects the volume. */
   nbdSocket: string
   deviceDir: string
-  /** Ed25519 key, 0600. */
+  /** The peer's Ed25519 key, mode 0600. */
   identity: string
   logDir: string
   controlLog: string
@@ -26,6 +28,7 @@ export interface PeerPaths {
   diskDir: string
 }
 
+/** Returns the paths below the peer directory `dir`, without accessing the file system. */
 export function peerPaths(dir: string): PeerPaths {
   const run = join(dir, 'run')
   const logDir = join(dir, 'log')

@@ -1,10 +1,13 @@
-// Version of this program, from its package.json.
+// The location and version of the installed program.
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** Also right in the packed product: dist/ lies where src/ lay. */
+/**
+ * The directory that holds package.json. This also works in a package, where dist/ replaces src/.
+ */
 export const packageRoot = join(import.meta.dirname, '../..')
 
+/** Reads the program's version from package.json. */
 export function programVersion(): string {
   const manifest = JSON.parse(readFileSync(join(packageRoot, 'package.json'), 'utf8'))
   return (manifest as { version: string }).version

@@ -1,4 +1,6 @@
-// demo.json: what a demo consists of, so that later commands find it again.
+// Manages the demo directory: demo.json, which records the peers for later commands, and the lock
+// file (docs/internals/formats/peer.md). The demo deletes files and kills processes based on this
+// directory, so it is validated before use.
 import {
   linkSync,
   lstatSync,
@@ -16,20 +18,26 @@ import { makeDir } from '../common/os/make-dir.ts'
 import { readPidFile, writePidFile } from '../common/os/process-identity.ts'
 import { type Demo, type DemoPeer, peerName } from './plan.ts'
 
-/** In the directory of a demo, beside one directory for each peer. */
+/** The files that the demo creates beside the peer directories. */
 export const demoFiles = ['demo.json', 'demo.json.new', 'demo.lock']
 
 const writableByOthers = 0o022
 
+/** Returns `$XDG_STATE_HOME/shoal/demo`, or its default below the home directory. */
 export function defaultDemoDir(env: NodeJS.ProcessEnv): string {
   const state = env.XDG_STATE_HOME || join(homedir(), '.local/state')
   return join(state, 'shoal/demo')
 }
 
+/**
+ * Reads the demo in `dir`, or returns undefined if there is none.
+ * @throws ShoalError `denied` if other users control the directory; `conflict` if demo.json is
+ *   invalid or has an unknown format.
+ */
 export function readDemo(dir: string): Demo | undefined {
   let text: string
   try {
-    requireOurs(dir)
+    requirePrivateDir(dir)
     text = readFileSync(join(dir, 'demo.json'), 'utf8')
   } catch (thrown) {
     const { code } = thrown as NodeJS.ErrnoException
@@ -38,79 +46,97 @@ export function readDemo(dir: string): Demo | undefined {
   }
   try {
     const demo = JSON.parse(text) as Demo
-    if (demo.format === 1 && demo.peers.every(isNamedByUs)) return lyingIn(dir, demo)
+    if (demo.format === 1 && demo.peers.every(hasGeneratedName)) return relocateDemo(dir, demo)
   } catch {
-    // Falls through to the error below.
+    // Fall through to the error below.
   }
-  throw new ShoalError('conflict', `${join(dir, 'demo.json')} is no demo of this version`, {
-    next: 'choose another directory: --dir',
+  throw new ShoalError('conflict', `${join(dir, 'demo.json')} is not a demo file of this version`, {
+    next: 'choose another directory with --dir',
   })
 }
 
-/** Names become paths, and what lies there is removed in the end. */
-function isNamedByUs(peer: DemoPeer, index: number): boolean {
+/** Peer names become paths that `demo down` deletes, so only generated names are accepted. */
+function hasGeneratedName(peer: DemoPeer, index: number): boolean {
   return peer.name === peerName(index)
 }
 
-/** WHOEVER MAY WRITE THERE chooses what is written, killed and removed in our name, which may be root's. */
-function requireOurs(dir: string): void {
+/**
+ * Rejects a directory that another user controls. That user could otherwise choose what this
+ * process, possibly running as root, writes, kills and deletes.
+ */
+function requirePrivateDir(dir: string): void {
   const found = statSync(dir)
   const user = process.getuid?.()
-  // Of a link, too: its owner may have it lead elsewhere in the next moment.
-  const isOurs = found.uid === user && lstatSync(dir).uid === user
-  if (isOurs && (found.mode & writableByOthers) === 0) return
-  const why = isOurs ? 'other users may write there' : 'it belongs to another user'
-  throw new ShoalError('denied', `${dir} cannot be the directory of a demo`, {
+  // Check a symbolic link too, because its owner could retarget it at any moment.
+  const isOwned = found.uid === user && lstatSync(dir).uid === user
+  if (isOwned && (found.mode & writableByOthers) === 0) return
+  const why = isOwned ? 'it is writable by other users' : 'it belongs to another user'
+  throw new ShoalError('denied', `cannot use ${dir} as the demo directory`, {
     why,
-    next: 'choose a directory below your home, which is made if it is not there: --dir ~/demo',
+    next: 'choose a directory below your home, such as --dir ~/demo; it is created if necessary',
   })
 }
 
-/** Whatever the file says: it may have been moved, or be the copy of another demo's. */
-function lyingIn(dir: string, demo: Demo): Demo {
+/** Overrides the recorded paths, because the directory may have been moved or copied. */
+function relocateDemo(dir: string, demo: Demo): Demo {
   const peers = demo.peers.map(peer => ({ ...peer, dir: join(dir, peer.name) }))
   return { ...demo, dir, peers }
 }
 
+/**
+ * Creates the demo directory if necessary.
+ * @throws ShoalError `usage` if it cannot be created; `denied` if other users control it.
+ */
 export function makeDemoDir(dir: string): void {
   try {
     makeDir(dir)
   } catch (thrown) {
-    throw new ShoalError('usage', `${dir} cannot be the directory of a demo`, {
+    throw new ShoalError('usage', `cannot use ${dir} as the demo directory`, {
       why: (thrown as Error).message,
-      next: 'choose another one: --dir',
+      next: 'choose another directory with --dir',
     })
   }
-  requireOurs(dir)
+  requirePrivateDir(dir)
 }
 
-function isOurs(name: string): boolean {
+function isDemoFile(name: string): boolean {
   return demoFiles.includes(name) || name.startsWith('demo.lock.')
 }
 
-/** A demo ends with the removal of what is in its directory: nothing of anybody else may be there. */
+/**
+ * Checks that `dir` holds no unrelated files, because `demo down` deletes from it.
+ * @throws ShoalError `conflict` if it does.
+ */
 export function requireEmpty(dir: string): void {
-  if (readdirSync(dir).every(isOurs)) return
-  throw new ShoalError('conflict', `${dir} is not empty, and there is no demo in it`, {
-    next: 'choose a new or an empty directory: --dir',
+  if (readdirSync(dir).every(isDemoFile)) return
+  throw new ShoalError('conflict', `${dir} is not empty and contains no demo`, {
+    next: 'choose a new or empty directory with --dir',
   })
 }
 
+/**
+ * Like `readDemo`, for commands that need an existing demo.
+ * @throws ShoalError `not_found` if there is none.
+ */
 export function requireDemo(dir: string): Demo {
   const demo = readDemo(dir)
   if (demo) return demo
-  throw new ShoalError('not_found', `there is no demo in ${dir}`, {
-    next: 'start one: shoal demo up; or name its directory: --dir',
+  throw new ShoalError('not_found', `no demo found in ${dir}`, {
+    next: 'start one with shoal demo up, or select its directory with --dir',
   })
 }
 
+/** Replaces demo.json atomically. */
 export function writeDemo(demo: Demo): void {
   const path = join(demo.dir, 'demo.json')
   writeFileSync(`${path}.new`, `${JSON.stringify(demo, null, 2)}\n`)
   renameSync(`${path}.new`, path)
 }
 
-/** One command at a time changes a demo; a lock whose holder died is taken over. */
+/**
+ * Runs `work` while holding the demo's lock. A lock whose holder has died is taken over.
+ * @throws ShoalError `busy` if a running command holds the lock.
+ */
 export async function withDemoLock<T>(dir: string, work: () => Promise<T>): Promise<T> {
   const path = join(dir, 'demo.lock')
   takeLock(path)
@@ -122,7 +148,7 @@ export async function withDemoLock<T>(dir: string, work: () => Promise<T>): Prom
 }
 
 function takeLock(path: string): void {
-  // Linked, so that it is never seen without the pid in it.
+  // Create the lock as a hard link, so that it is never visible without a pid in it.
   const own = `${path}.${process.pid}`
   writePidFile(own, process.pid)
   try {
@@ -130,7 +156,7 @@ function takeLock(path: string): void {
   } catch {
     if (readPidFile(path)) {
       throw new ShoalError('busy', 'another command is changing this demo', {
-        next: 'wait for it to end, then repeat',
+        next: 'wait for it to finish, then retry',
       })
     }
     renameSync(own, path)

@@ -1,32 +1,37 @@
-// `shoal demo down|start|stop|kill`: ends processes that the demo started, and no other.
+// Implements the commands that operate on an existing demo: `shoal demo down`, `status`, `start`,
+// `stop` and `kill`. They signal only processes that the demo started.
 import { rm, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { ShoalError } from '../common/errors.ts'
 import { peerPaths } from '../common/paths.ts'
 import { awaitExports } from './await-exports.ts'
 import { demoFiles, requireDemo, withDemoLock } from './demo-file.ts'
-import { askMembers } from './members.ts'
+import { queryMembers } from './members.ts'
 import { apiOf, killPeer, startPeer, stopPeer } from './peer-process.ts'
 import type { Demo, DemoPeer } from './plan.ts'
 import { type DemoView, demoView, findVolume } from './view.ts'
 
-export async function demoDown(dir: string, isKept: boolean): Promise<void> {
+/**
+ * Detaches all devices and stops all peers, then deletes the demo unless `keepFiles` is set.
+ * @throws ShoalError as `requireDemo` and `withDemoLock` do.
+ */
+export async function demoDown(dir: string, keepFiles: boolean): Promise<void> {
   const demo = requireDemo(dir)
   await withDemoLock(dir, async () => {
     await Promise.all(demo.peers.map(detachAll))
     await Promise.all(demo.peers.map(stopPeer))
   })
-  if (!isKept) await removeDemo(dir, demo)
+  if (!keepFiles) await removeDemo(dir, demo)
 }
 
-/** What the demo made, and the directory if nothing else is in it. */
+/** Deletes the demo's files, and the directory if it is then empty. */
 async function removeDemo(dir: string, demo: Demo): Promise<void> {
   for (const { name } of demo.peers) await rm(join(dir, name), { recursive: true, force: true })
   for (const name of demoFiles) await rm(join(dir, name), { force: true })
   await rmdir(dir).catch(() => undefined)
 }
 
-/** Devices outlive their processes: without this they would wait for a daemon that never comes. */
+/** Kernel devices outlive their processes and would otherwise wait forever for a daemon. */
 async function detachAll(peer: DemoPeer): Promise<void> {
   const api = apiOf(peer)
   const devices = await api.call('device.list').catch(() => null)
@@ -41,12 +46,17 @@ async function detachAll(peer: DemoPeer): Promise<void> {
   }
 }
 
+/**
+ * Returns the state of the demo's peers and volume.
+ * @throws ShoalError as `requireDemo` does.
+ */
 export async function demoStatus(dir: string): Promise<DemoView> {
-  const known = requireDemo(dir)
-  const demo = (await askMembers(known)) ?? known
+  const recorded = requireDemo(dir)
+  const demo = (await queryMembers(recorded)) ?? recorded
   return demoView(demo, await findVolume(demo))
 }
 
+/** What `controlDemoPeer` does to a peer. */
 export type PeerAction = 'start' | 'stop' | 'kill'
 
 const actions: Record<PeerAction, (peer: DemoPeer, demo: Demo) => Promise<unknown>> = {
@@ -58,7 +68,15 @@ const actions: Record<PeerAction, (peer: DemoPeer, demo: Demo) => Promise<unknow
   kill: killPeer,
 }
 
-export async function demoPeer(dir: string, name: string, action: PeerAction): Promise<DemoView> {
+/**
+ * Starts, stops or kills the peer `name` and returns the new state, without the volume.
+ * @throws ShoalError `not_found` for an unknown peer; `unreachable` if it fails to start.
+ */
+export async function controlDemoPeer(
+  dir: string,
+  name: string,
+  action: PeerAction,
+): Promise<DemoView> {
   const demo = requireDemo(dir)
   const peer = findPeer(demo, name)
   await withDemoLock(dir, () => actions[action](peer, demo))

@@ -1,18 +1,22 @@
-// Which peers of a demo belong to its cluster still: a person may have removed some of them.
+// Determines which demo peers are still cluster members, since the operator may have removed some.
+// `demo up` uses this to avoid restarting them.
 import type { Reply } from '../api/contract.ts'
 import { apiOf } from './peer-process.ts'
 import type { Demo } from './plan.ts'
 
 type Member = Reply<'peer.list'>[number]
 
-/** One that hangs shall not hold up what is said of the others. */
-const patienceMs = 2_000
+/** Keeps a hung peer from delaying the result for the others. */
+const timeoutMs = 2_000
 
-/** The demo with its removed peers marked; undefined when nobody can tell. */
-export async function askMembers(demo: Demo): Promise<Demo | undefined> {
+/**
+ * Queries all peers and returns the demo with removed peers marked, or undefined if no peer knows
+ * of a leader.
+ */
+export async function queryMembers(demo: Demo): Promise<Demo | undefined> {
   const lists = await Promise.all(
     demo.peers.map(peer =>
-      apiOf(peer, patienceMs)
+      apiOf(peer, timeoutMs)
         .call('peer.list')
         .catch(() => []),
     ),
@@ -20,17 +24,20 @@ export async function askMembers(demo: Demo): Promise<Demo | undefined> {
   return markRemoved(demo, lists)
 }
 
-/** `lists`: the peers of the cluster, as each peer of the demo knows them. */
+/**
+ * Marks removed peers, given the peer list that each demo peer returned. Returns undefined if no
+ * list has a leader.
+ */
 export function markRemoved(demo: Demo, lists: readonly Member[][]): Demo | undefined {
-  // WHO WAS REMOVED knows of no leader, and its list is old.
-  const told = lists.filter(list => list.some(one => one.is_leader)).flat()
-  if (told.length === 0) return undefined
+  // A removed peer knows of no leader, and its list is stale.
+  const current = lists.filter(list => list.some(one => one.is_leader)).flat()
+  if (current.length === 0) return undefined
   const peers = demo.peers.map(peer => {
-    const { removed: _, ...known } = peer
-    const found = told.find(one => one.name === peer.name)
-    // Without an id it has yet to join.
-    if (!found) return peer.id === null ? known : { ...known, removed: 'gone' as const }
-    const member = { ...known, id: found.id }
+    const { removed: _, ...unmarked } = peer
+    const found = current.find(one => one.name === peer.name)
+    // A peer without an ID has not joined yet.
+    if (!found) return peer.id === null ? unmarked : { ...unmarked, removed: 'gone' as const }
+    const member = { ...unmarked, id: found.id }
     return found.state === 'out' ? { ...member, removed: 'leaving' as const } : member
   })
   return { ...demo, peers }

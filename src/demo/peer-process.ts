@@ -1,5 +1,5 @@
-// The processes of one peer of a demo: started, found, ended. A pid counts only together with the
-// start time of its process.
+// Starts, finds and stops the control and data processes of one demo peer. Processes are identified
+// by pid and start time, so a reused pid is never signalled.
 import { spawn } from 'node:child_process'
 import { closeSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,38 +18,46 @@ import { peerPaths } from '../common/paths.ts'
 import { packageRoot } from '../common/version.ts'
 import { type DemoPeer, peerSettings } from './plan.ts'
 
-export const readyMsUsual = 20_000
+/** How long a peer may take to become ready, unless the caller sets a timeout. */
+export const defaultReadyMs = 20_000
 const stopMs = 6_000
 const pollMs = 20
 
+/** The processes of a peer; undefined if not running. */
 export interface PeerProcesses {
   control: ProcessIdentity | undefined
   data: ProcessIdentity | undefined
 }
 
+/** Finds the running processes of a peer through their pid files. */
 export function findProcesses(peer: DemoPeer): PeerProcesses {
   const paths = peerPaths(peer.dir)
-  // Control writes its own file late in its start, and removes it early in its end.
+  // The control process writes its own pid file late in start-up and removes it early in shutdown,
+  // so fall back to the file written when it was spawned.
   const control = readPidFile(paths.controlPid) ?? readPidFile(spawnedPid(peer))
   return { control, data: readPidFile(paths.dataPid) }
 }
 
-export function apiOf(peer: DemoPeer, limitMs?: number): ApiClient {
-  return new ApiClient(peerPaths(peer.dir).apiSocket, limitMs)
+/** Returns an API client for a peer. `timeoutMs` limits every call. */
+export function apiOf(peer: DemoPeer, timeoutMs?: number): ApiClient {
+  return new ApiClient(peerPaths(peer.dir).apiSocket, timeoutMs)
 }
 
-/** True when it had to be started; it answers when this returns. */
-export async function startPeer(peer: DemoPeer, readyMs = readyMsUsual): Promise<boolean> {
+/**
+ * Starts a peer unless it is running, and waits until it is ready. Returns true if it was started.
+ * @throws ShoalError `unreachable` if it exits or is not ready within `readyMs`.
+ */
+export async function startPeer(peer: DemoPeer, readyMs = defaultReadyMs): Promise<boolean> {
   const isRunning = findProcesses(peer).control !== undefined
   if (!isRunning) spawnControl(peer)
   const paths = peerPaths(peer.dir)
   const isReady = await poll(readyMs, pollMs, async () => {
     if (!findProcesses(peer).control) return false
-    return (await isAnswering(peer)) ? true : undefined
+    return (await probeReady(peer)) ? true : undefined
   })
   if (isReady) return !isRunning
   throw new ShoalError('unreachable', `peer ${peer.name} did not start`, {
-    why: lastLine(paths.controlLog) ?? lastLine(paths.dataLog) ?? 'it wrote no reason',
+    why: lastLine(paths.controlLog) ?? lastLine(paths.dataLog) ?? 'its logs are empty',
     next: `see ${paths.controlLog} and ${paths.dataLog}`,
   })
 }
@@ -80,7 +88,7 @@ function spawnControl(peer: DemoPeer): void {
   if (child.pid !== undefined) writePidFile(spawnedPid(peer), child.pid)
 }
 
-async function isAnswering(peer: DemoPeer): Promise<boolean> {
+async function probeReady(peer: DemoPeer): Promise<boolean> {
   return apiOf(peer)
     .text('/readyz')
     .then(
@@ -89,21 +97,21 @@ async function isAnswering(peer: DemoPeer): Promise<boolean> {
     )
 }
 
-/** Orderly; by force when it does not end in time. */
+/** Stops a peer with SIGTERM, and with SIGKILL if it does not exit in time. */
 export async function stopPeer(peer: DemoPeer): Promise<void> {
   const { control, data } = findProcesses(peer)
-  const asked = control ? signalProcess(control, 'SIGTERM') : false
-  if (!asked && data) signalProcess(data, 'SIGTERM')
-  await waitGone([control, data], stopMs)
-  // Their files may be gone by now, and they not.
+  const isSignalled = control ? signalProcess(control, 'SIGTERM') : false
+  if (!isSignalled && data) signalProcess(data, 'SIGTERM')
+  await awaitExit([control, data], stopMs)
+  // Use the identities found earlier, because a process may outlive its pid file.
   await killProcess(control)
   await killProcess(data)
   await killPeer(peer)
 }
 
-/** SIGKILL for all its processes, as a power cut would. */
+/** Kills both processes of a peer with SIGKILL, to simulate a power failure. */
 export async function killPeer(peer: DemoPeer): Promise<void> {
-  // CONTROL FIRST: it would start the data process again.
+  // Kill the control process first, or it would restart the data process.
   await killProcess(findProcesses(peer).control)
   await killProcess(findProcesses(peer).data)
   rmSync(spawnedPid(peer), { force: true })
@@ -112,14 +120,14 @@ export async function killPeer(peer: DemoPeer): Promise<void> {
 async function killProcess(found: ProcessIdentity | undefined): Promise<void> {
   if (!found) return
   signalProcess(found, 'SIGKILL')
-  await waitGone([found], stopMs)
+  await awaitExit([found], stopMs)
 }
 
-async function waitGone(
+async function awaitExit(
   processes: (ProcessIdentity | undefined)[],
-  limitMs: number,
+  timeoutMs: number,
 ): Promise<void> {
-  await poll(limitMs, pollMs, () =>
+  await poll(timeoutMs, pollMs, () =>
     processes.some(one => one !== undefined && isAlive(one)) ? undefined : true,
   )
 }

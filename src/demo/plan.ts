@@ -1,31 +1,40 @@
-// What a demo consists of: plain data, from what was asked for and what is there already.
+// Computes the desired state of a demo from the request and the existing demo. The functions are
+// pure; up.ts carries out the plan.
 import { join } from 'node:path'
 import { checkDiskSize } from '../common/disk-size.ts'
 import { ShoalError } from '../common/errors.ts'
 import { peerPaths, socketPathBytesMax } from '../common/paths.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 
-export const peersMax = 32
-const peersUsual = 3
-export const disksMax = 16
+const peersMax = 32
+const defaultPeerCount = 3
+const disksMax = 16
+const replicasMax = 3
+/** The name of the volume that the demo creates. */
 export const volumeName = 'demo'
+/** The size of that volume in bytes. */
 export const volumeSize = 2 ** 30
+/** The name of the policy that the demo creates. */
 export const policyName = 'default'
-const copiesMax = 3
 
+/** One peer in demo.json. */
 export interface DemoPeer {
   name: string
-  /** Known once it is a member. */
+  /** The peer ID; null until the peer has joined. */
   id: number | null
   dir: string
   data_port: number
   gossip_port: number
-  /** How many it was given: one of them that is there no more was taken out by a person. */
+  /** The number of disks added so far. If one of them is missing, the operator removed it. */
   disks?: number
-  /** A person took it out of the cluster: its copies are made anew elsewhere, or that is done. */
+  /** Set if the operator removed the peer: `leaving` while its data is rebuilt, then `gone`. */
   removed?: 'leaving' | 'gone'
 }
 
+/**
+ * The contents of demo.json (docs/internals/formats/peer.md). `disks` is the number per peer, and
+ * `disk_size` is in bytes.
+ */
 export interface Demo {
   format: 1
   dir: string
@@ -35,31 +44,36 @@ export interface Demo {
   peers: DemoPeer[]
 }
 
+/** The options of `shoal demo up`. */
 export interface DemoRequest {
   dir: string
-  /** Null: as many as there are, or three. */
+  /** Null keeps the current number of peers, or selects three for a new demo. */
   peers: number | null
   disks: number
   disk_size: number
   has_volume: boolean
-  /** Files of disks are written whole, as `disk add` does. */
+  /** Disk files are written in full, as `disk add` does, instead of only allocated. */
   fills_disks?: boolean
-  /** How long a peer may take until it answers. */
+  /** How long a peer may take to become ready. */
   ready_ms?: number
 }
 
-/** All but those that were removed. */
+/** Returns the peers that have not been removed. */
 export function members(demo: Demo): DemoPeer[] {
   return demo.peers.filter(peer => !peer.removed)
 }
 
-/** How many have to be added. */
-export function missingPeers({ peers }: DemoRequest, present: Demo | undefined): number {
-  if (!present) return peers ?? peersUsual
+/** Returns the number of peers that must be added to satisfy the request. */
+export function countMissingPeers({ peers }: DemoRequest, present: Demo | undefined): number {
+  if (!present) return peers ?? defaultPeerCount
   return Math.max(0, (peers ?? 0) - members(present).length)
 }
 
-/** A demo only grows: what is there stays as it is. */
+/**
+ * Extends the `present` demo, if any, to satisfy the request. A demo only grows. `freePort` is
+ * called twice per new peer.
+ * @throws ShoalError as `checkRequest` does.
+ */
 export function planDemo(
   request: DemoRequest,
   present: Demo | undefined,
@@ -67,8 +81,8 @@ export function planDemo(
 ): Demo {
   checkRequest(request)
   const peers = [...(present?.peers ?? [])]
-  for (let missing = missingPeers(request, present); missing > 0; missing--) {
-    // The name of a removed peer is not given again: its directory is still there.
+  for (let missing = countMissingPeers(request, present); missing > 0; missing--) {
+    // The name of a removed peer is not reused, because its directory still exists.
     const name = peerName(peers.length)
     const dir = join(request.dir, name)
     peers.push({ name, id: null, dir, data_port: freePort(), gossip_port: freePort() })
@@ -83,35 +97,41 @@ export function planDemo(
   }
 }
 
+/** Returns the name of the peer at a zero-based index: p1, p2 and so on. */
 export function peerName(index: number): string {
   return `p${index + 1}`
 }
 
+/**
+ * Validates a request.
+ * @throws ShoalError `usage` for a count out of range or too long a path; `bad_request` for too
+ *   small a disk size.
+ */
 export function checkRequest(request: DemoRequest): void {
   const { disks, disk_size } = request
-  const peers = request.peers ?? peersUsual
+  const peers = request.peers ?? defaultPeerCount
   if (!(peers >= 1 && peers <= peersMax))
-    throw new ShoalError('usage', `a demo has 1 to ${peersMax} peers, not ${peers}`)
+    throw new ShoalError('usage', `a demo must have 1 to ${peersMax} peers, not ${peers}`)
   if (!(disks >= 1 && disks <= disksMax))
-    throw new ShoalError('usage', `a peer of a demo has 1 to ${disksMax} disks, not ${disks}`)
+    throw new ShoalError('usage', `a demo must have 1 to ${disksMax} disks per peer, not ${disks}`)
   checkDiskSize(disk_size)
   const longest = join(request.dir, peerName(peers - 1), 'run/shoal.sock')
   if (Buffer.byteLength(longest) > socketPathBytesMax) {
-    throw new ShoalError('usage', `the directory ${request.dir} is too deep for unix sockets`, {
-      next: 'choose a shorter one: --dir ~/demo',
+    throw new ShoalError('usage', `the path ${request.dir} is too long for unix sockets`, {
+      next: 'choose a shorter path, such as --dir ~/demo',
     })
   }
 }
 
-/** Copies as far as the peers allow; with one peer its disks have to do. */
+/** Chooses up to three replicas, on separate peers or, with one peer, on separate disks. */
 export function demoPolicy(demo: Demo): {
   copies: number
   min_in_sync: number
   failure_domain: 'peer' | 'disk'
 } {
   const peers = members(demo).length
-  const places = peers > 1 ? peers : demo.disks
-  const copies = Math.min(copiesMax, places)
+  const domains = peers > 1 ? peers : demo.disks
+  const copies = Math.min(replicasMax, domains)
   return {
     copies,
     min_in_sync: Math.max(1, copies - 1),
@@ -119,26 +139,32 @@ export function demoPolicy(demo: Demo): {
   }
 }
 
-/** Numbers of disks that it has yet to get, from 0; `present`: paths of those that it has. */
+/**
+ * Returns the zero-based indexes of the disks still to be added to `peer`. `present` lists the
+ * paths of its current disks.
+ */
 export function missingDisks(demo: Demo, peer: DemoPeer, present: readonly string[]): number[] {
   const all = Array.from({ length: demo.disks }, (_, index) => index)
   return all.slice(peer.disks ?? 0).filter(index => !present.includes(diskPath(peer, index)))
 }
 
+/** Returns the path of the file that backs the disk at a zero-based index. */
 export function diskPath(peer: DemoPeer, index: number): string {
   return join(peerPaths(peer.dir).diskDir, `disk${index + 1}`)
 }
 
+/** Returns the peer's address in the form that --server accepts. */
 export function serverOf(peer: DemoPeer): string {
   return `unix:${peerPaths(peer.dir).apiSocket}`
 }
 
-/** Small enough that three of them leave room on a small machine. */
+/** The memory budget per peer, small enough to run three peers on a small machine. */
 const memory = '128MiB'
 
+/** Renders the peer's shoal.toml. */
 export function peerSettings(peer: DemoPeer): string {
   return [
-    '# A peer of a demo; see shoal.toml(5).',
+    '# Configuration of a demo peer; see shoal.toml(5).',
     '[peer]',
     `name = "${peer.name}"`,
     '[net]',
@@ -153,8 +179,8 @@ export function peerSettings(peer: DemoPeer): string {
 }
 
 /**
- * Five commands that make a newcomer see something; `shoal` is what to type for the program, `uri` null where
- * no NBD client is at hand.
+ * Returns five commands for a new user to try. `shoal` is the command that runs the program, and
+ * `uri` is the volume's NBD URI, or null if no NBD client is installed.
  */
 export function nextCommands(demo: Demo, uri: string | null, shoal: string): string[] {
   const first = members(demo)[0]!
@@ -164,7 +190,7 @@ export function nextCommands(demo: Demo, uri: string | null, shoal: string): str
     `${shoal} status`,
     `${shoal} volume create db0 --size 512MiB`,
     uri ? `nbdinfo ${shellQuote(uri)}` : `${shoal} volume list`,
-    // Nobody calls a peer lost at once.
+    // The cluster takes a few seconds to detect a failed peer.
     `${shoal} demo kill ${last.name} --dir ${shellQuote(demo.dir)} && sleep 5 && ${shoal} status`,
   ]
 }

@@ -1,5 +1,6 @@
-// `shoal demo up`: brings a demo to where it should be, step by step; what is done already is not
-// done again.
+// Implements `shoal demo up`: it starts the peers, forms the cluster, and creates the disks, the
+// policy and the volume. Every step is idempotent, so the command can resume an interrupted or
+// stopped demo.
 import { poll } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { makeDir } from '../common/os/make-dir.ts'
@@ -7,10 +8,11 @@ import { type Random, systemRandom } from '../common/random.ts'
 import { awaitExports } from './await-exports.ts'
 import { makeDemoDir, readDemo, requireEmpty, withDemoLock, writeDemo } from './demo-file.ts'
 import { findFreePorts } from './free-port.ts'
-import { askMembers } from './members.ts'
-import { apiOf, findProcesses, readyMsUsual, startPeer, stopPeer } from './peer-process.ts'
+import { queryMembers } from './members.ts'
+import { apiOf, defaultReadyMs, findProcesses, startPeer, stopPeer } from './peer-process.ts'
 import {
   checkRequest,
+  countMissingPeers,
   type Demo,
   type DemoPeer,
   type DemoRequest,
@@ -18,7 +20,6 @@ import {
   diskPath,
   members,
   missingDisks,
-  missingPeers,
   planDemo,
   policyName,
   volumeName,
@@ -26,61 +27,77 @@ import {
 } from './plan.ts'
 import { type DemoView, demoView, type VolumeView } from './view.ts'
 
-export type Say = (text: string) => void
+/** Receives one line of progress output. */
+export type Report = (text: string) => void
 
 const settleMs = 15_000
 const electionMs = 4_000
 const readyMsPerPeer = 1_000
 const pollMs = 50
 
-export async function demoUp(request: DemoRequest, say: Say): Promise<DemoView> {
+/**
+ * Brings the demo to the requested state and returns its peers and volume.
+ * @throws ShoalError if the request or directory is invalid, a peer fails to start, or an API call
+ *   fails.
+ */
+export async function demoUp(request: DemoRequest, report: Report): Promise<DemoView> {
   checkRequest(request)
   makeDemoDir(request.dir)
   return withDemoLock(request.dir, async () => {
-    const present = await resume(request, say)
+    const present = await resume(request, report)
     const demo = await prepare(request, present, systemRandom)
-    await startAll(demo, request, say)
-    await formCluster(demo, say)
-    const counts = await Promise.all(members(demo).map(peer => addDisks(demo, peer, request, say)))
+    await startAll(demo, request, report)
+    await formCluster(demo, report)
+    const counts = await Promise.all(
+      members(demo).map(peer => addDisks(demo, peer, request, report)),
+    )
     const disks = counts.reduce((sum, one) => sum + one, 0)
-    await createPolicy(demo, disks, say)
-    const volume = demo.has_volume ? await serveVolume(demo, say) : null
+    await createPolicy(demo, disks, report)
+    const volume = demo.has_volume ? await serveVolume(demo, report) : null
     await Promise.all(members(demo).map(peer => awaitExports(demo, peer)))
     await awaitVoters(demo)
     return demoView(demo, volume)
   })
 }
 
-/** What is there already; peers that were removed since are marked, and end. */
-async function resume(request: DemoRequest, say: Say): Promise<Demo | undefined> {
+/** Loads the existing demo, marks peers that have been removed since, and stops them. */
+async function resume(request: DemoRequest, report: Report): Promise<Demo | undefined> {
   const present = readDemo(request.dir)
   if (!present?.peers.some(peer => peer.id !== null)) return present
   const running = members(present).filter(peer => findProcesses(peer).control)
-  // Where most run, somebody leads in a moment: a peer that was removed is not started for lack of an answer.
+  // If a majority is running, a leader will be elected shortly. Wait for it, so that a removed peer
+  // is not started merely because membership is unknown.
   const waitMs = 2 * running.length > members(present).length ? electionMs : 0
-  const asked = await poll(waitMs, pollMs, () => askMembers(present))
-  const demo = asked ?? (await wake(present, request, say))
+  const current = await poll(waitMs, pollMs, () => queryMembers(present))
+  const demo = current ?? (await startAndQueryMembers(present, request, report))
   for (const peer of demo.peers) {
     if (peer.removed !== 'gone' || !findProcesses(peer).control) continue
-    say(`${peer.name}: stopping it, for it was removed from the cluster`)
+    report(`${peer.name}: stopping, because it was removed from the cluster`)
     await stopPeer(peer)
   }
   return demo
 }
 
-/** Only a cluster that runs can name its peers; where nobody leads it in time, all go on as they are. */
-async function wake(present: Demo, request: DemoRequest, say: Say): Promise<Demo> {
-  await startAll(present, request, say)
-  return (await poll(settleMs, pollMs, () => askMembers(present))) ?? present
+/**
+ * Starts all peers, because only a running cluster can report its members. If no leader is elected
+ * in time, the recorded membership is kept.
+ */
+async function startAndQueryMembers(
+  present: Demo,
+  request: DemoRequest,
+  report: Report,
+): Promise<Demo> {
+  await startAll(present, request, report)
+  return (await poll(settleMs, pollMs, () => queryMembers(present))) ?? present
 }
 
-async function startAll(demo: Demo, request: DemoRequest, say: Say): Promise<void> {
+async function startAll(demo: Demo, request: DemoRequest, report: Report): Promise<void> {
   const peers = members(demo)
-  const idle = peers.filter(peer => !findProcesses(peer).control)
-  const named = idle.length === 1 ? idle[0]!.name : `${idle.length} peers`
-  if (idle.length > 0) say(`starting ${named} in ${demo.dir}`)
-  const readyMs = request.ready_ms ?? readyMsUsual + readyMsPerPeer * peers.length
-  // All at once: each waits for the cores that the others use.
+  const stopped = peers.filter(peer => !findProcesses(peer).control)
+  const label = stopped.length === 1 ? stopped[0]!.name : `${stopped.length} peers`
+  if (stopped.length > 0) report(`starting ${label} in ${demo.dir}`)
+  const readyMs = request.ready_ms ?? defaultReadyMs + readyMsPerPeer * peers.length
+  // The peers start in parallel and compete for CPU, so the timeout grows with their number.
   await Promise.all(peers.map(peer => startPeer(peer, readyMs)))
 }
 
@@ -90,30 +107,30 @@ async function prepare(
   random: Random,
 ): Promise<Demo> {
   if (!present) requireEmpty(request.dir)
-  const ports = await findFreePorts(2 * missingPeers(request, present), random)
+  const ports = await findFreePorts(2 * countMissingPeers(request, present), random)
   const demo = planDemo(request, present, () => ports.pop()!)
   writeDemo(demo)
   return demo
 }
 
-async function formCluster(demo: Demo, say: Say): Promise<void> {
+async function formCluster(demo: Demo, report: Report): Promise<void> {
   const [first, ...others] = members(demo) as [DemoPeer, ...DemoPeer[]]
   if (!(await isMember(first))) {
-    say(`${first.name}: founding the cluster`)
-    const made = await apiOf(first).call('cluster.init', { body: { name: 'demo' } })
-    remember(demo, first, made.peer_id)
+    report(`${first.name}: creating the cluster`)
+    const created = await apiOf(first).call('cluster.init', { body: { name: 'demo' } })
+    recordPeerId(demo, first, created.peer_id)
   }
   for (const peer of others) {
     if (await isMember(peer)) continue
-    say(`${peer.name}: joining`)
+    report(`${peer.name}: joining`)
     const { token } = await apiOf(first).call('cluster.token', { body: { ttl_ms: 600_000 } })
     const joined = await apiOf(peer).call('cluster.join', { body: { token } })
-    remember(demo, peer, joined.peer_id)
+    recordPeerId(demo, peer, joined.peer_id)
   }
 }
 
-/** Written at once: a demo that is cut short here goes on from here. */
-function remember(demo: Demo, peer: DemoPeer, id: number): void {
+/** Saves the ID immediately, so that an interrupted run can resume from this point. */
+function recordPeerId(demo: Demo, peer: DemoPeer, id: number): void {
   peer.id = id
   writeDemo(demo)
 }
@@ -128,19 +145,19 @@ async function isMember(peer: DemoPeer): Promise<boolean> {
   }
 }
 
-/** Gives how many the peer has then. */
+/** Adds the missing disks of a peer and returns its total number of disks. */
 async function addDisks(
   demo: Demo,
   peer: DemoPeer,
   request: DemoRequest,
-  say: Say,
+  report: Report,
 ): Promise<number> {
   const api = apiOf(peer)
   const present = (await api.call('disk.list')).filter(disk => disk.peer === peer.name)
   const paths = present.map(disk => disk.path)
   const missing = missingDisks(demo, peer, paths)
   for (const index of missing) {
-    say(`${peer.name}: preparing disk ${index + 1}`)
+    report(`${peer.name}: preparing disk ${index + 1}`)
     makeDir(`${peer.dir}/disks`)
     const disk = { path: diskPath(peer, index), size: demo.disk_size, class: null, wipe: false }
     await api.call('disk.add', { body: { ...disk, reserve: !request.fills_disks } })
@@ -152,18 +169,18 @@ async function addDisks(
   return present.length + missing.length
 }
 
-async function createPolicy(demo: Demo, disks: number, say: Say): Promise<void> {
+async function createPolicy(demo: Demo, disks: number, report: Report): Promise<void> {
   const api = apiOf(members(demo)[0]!)
   const policies = await api.call('policy.list')
   if (policies.some(policy => policy.name === policyName)) return
   await awaitDisks(demo, disks)
-  say(`creating policy ${policyName}`)
+  report(`creating policy ${policyName}`)
   await api.call('policy.create', {
     body: { name: policyName, ...demoPolicy(demo), class: null, pg_count: null, dry_run: false },
   })
 }
 
-/** Disks that other peers added reach the first one a moment later. */
+/** Waits until the first peer has learned of the disks that the other peers added. */
 async function awaitDisks(demo: Demo, wanted: number): Promise<void> {
   const first = members(demo)[0]!
   const api = apiOf(first)
@@ -172,11 +189,11 @@ async function awaitDisks(demo: Demo, wanted: number): Promise<void> {
   )
   if (found) return
   throw new ShoalError('timeout', `${first.name} does not see all ${wanted} disks`, {
-    next: 'look at: shoal demo status',
+    next: 'check the peers: shoal demo status',
   })
 }
 
-/** A demo invites to kill a peer: the only voter should not be among them. */
+/** Waits for more than one voter, because the demo suggests killing a peer next. */
 async function awaitVoters(demo: Demo): Promise<void> {
   const [first, ...others] = members(demo)
   if (others.length < 2) return
@@ -187,28 +204,31 @@ async function awaitVoters(demo: Demo): Promise<void> {
   })
 }
 
-async function serveVolume(demo: Demo, say: Say): Promise<VolumeView> {
+async function serveVolume(demo: Demo, report: Report): Promise<VolumeView> {
   const present = (await apiOf(members(demo)[0]!).call('volume.list')).find(
     volume => volume.name === volumeName,
   )
-  // Whoever has it keeps it.
+  // If the volume is already attached, export it from that peer.
   const holder = members(demo).find(peer => peer.name === present?.attached?.peer)
   const peer = holder ?? members(demo)[0]!
   const api = apiOf(peer)
   if (!present) {
-    say(`creating volume ${volumeName}`)
+    report(`creating volume ${volumeName}`)
     await api.call('volume.create', {
       body: { name: volumeName, size: volumeSize, policy: policyName, block_size: 512 },
     })
   }
-  const device = await attachIfPossible(peer, say)
-  const made = await api.call('export.create', { body: { volume: volumeName, kind: 'nbd' } })
+  const device = await attachIfPossible(peer, report)
+  const created = await api.call('export.create', { body: { volume: volumeName, kind: 'nbd' } })
   const shown = await api.call('volume.show', { params: { name: volumeName } })
-  return { name: volumeName, size: shown.size, uri: made.uri, device }
+  return { name: volumeName, size: shown.size, uri: created.uri, device }
 }
 
-/** A device needs root and a kernel with ublk or nbd; without it there is NBD on the socket. */
-async function attachIfPossible(peer: DemoPeer, say: Say): Promise<string | null> {
+/**
+ * Attaches the volume and returns its device path. Returns null without root or a ublk or nbd
+ * driver; the volume is then available only through the NBD socket.
+ */
+async function attachIfPossible(peer: DemoPeer, report: Report): Promise<string | null> {
   if (process.getuid?.() !== 0) return null
   try {
     const attached = await apiOf(peer).call('device.attach', {
@@ -220,7 +240,7 @@ async function attachIfPossible(peer: DemoPeer, say: Say): Promise<string | null
       thrown instanceof ShoalError &&
       ['unsupported', 'denied', 'refused', 'conflict', 'io', 'timeout'].includes(thrown.code)
     if (!isExpected) throw thrown
-    say(thrown.message)
+    report(thrown.message)
     return null
   }
 }

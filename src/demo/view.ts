@@ -1,14 +1,16 @@
-// What the demo commands print.
+// Collects and formats the state of a demo for the `shoal demo` commands. The view types are their
+// `--json` output.
 import type { Reply } from '../api/contract.ts'
 import { poll } from '../common/clock.ts'
-import { isInPath, programWord } from '../common/os/program-path.ts'
+import { isInPath, programPath } from '../common/os/program-path.ts'
 import { apiOf, findProcesses } from './peer-process.ts'
 import { type Demo, members, nextCommands, serverOf, volumeName } from './plan.ts'
 
+/** One peer. `pid` (control process) and `data_pid` are null if that process is not running. */
 export interface DemoPeerView {
   name: string
   id: number | null
-  /** It belongs to the cluster no more, and is not started again. */
+  /** The peer was removed from the cluster and will not be started again. */
   removed: boolean
   pid: number | null
   data_pid: number | null
@@ -16,6 +18,7 @@ export interface DemoPeerView {
   dir: string
 }
 
+/** The demo volume: its size in bytes, and its NBD URI and device path if it has them. */
 export interface VolumeView {
   name: string
   size: number
@@ -23,12 +26,14 @@ export interface VolumeView {
   device: string | null
 }
 
+/** The state of a whole demo. */
 export interface DemoView {
   dir: string
   peers: DemoPeerView[]
   volume: VolumeView | null
 }
 
+/** Builds the view, looking up which processes are running. */
 export function demoView(demo: Demo, volume: VolumeView | null): DemoView {
   return {
     dir: demo.dir,
@@ -48,7 +53,7 @@ export function demoView(demo: Demo, volume: VolumeView | null): DemoView {
   }
 }
 
-/** The volume as the first peer that answers tells it; null when none does. */
+/** Returns the demo volume as the first responding peer reports it, or null if none does. */
 export async function findVolume(demo: Demo): Promise<VolumeView | null> {
   for (const peer of members(demo)) {
     const api = apiOf(peer)
@@ -67,26 +72,30 @@ export async function findVolume(demo: Demo): Promise<VolumeView | null> {
 }
 
 const settleMs = 2_000
-/** A peer that was killed is heard again some seconds after it serves. */
-const heardMs = 20_000
+/** A peer that was killed appears as up again only a few seconds after it resumes serving. */
+const peersUpTimeoutMs = 20_000
 const pollMs = 50
 
-/** As the first peer sees it; disks that were added just now are opened a moment later. */
+/**
+ * Returns the first peer's cluster status. It first waits a limited time for all peers to be up and
+ * for newly added disks to open.
+ */
 export async function demoHealth(demo: Demo): Promise<Reply<'status.show'>> {
-  const ask = () => apiOf(members(demo)[0]!).call('status.show')
-  await poll(heardMs, pollMs, async () => {
-    const { peers } = await ask()
+  const fetchStatus = () => apiOf(members(demo)[0]!).call('status.show')
+  await poll(peersUpTimeoutMs, pollMs, async () => {
+    const { peers } = await fetchStatus()
     return peers.some(peer => ['suspect', 'down'].includes(peer.state)) ? undefined : true
   })
   const settled = await poll(settleMs, pollMs, async () => {
-    const status = await ask()
+    const status = await fetchStatus()
     return status.health === 'ok' ? status : undefined
   })
-  return settled ?? ask()
+  return settled ?? fetchStatus()
 }
 
-export function demoText(view: DemoView): string {
-  const lines = view.peers.map(peerText)
+/** Formats one line per peer, followed by the volume's addresses. */
+export function formatDemo(view: DemoView): string {
+  const lines = view.peers.map(formatDemoPeer)
   if (view.volume) {
     lines.push(`volume ${view.volume.name}`)
     if (view.volume.uri) lines.push(`  nbd     ${view.volume.uri}`)
@@ -95,15 +104,16 @@ export function demoText(view: DemoView): string {
   return lines.join('\n')
 }
 
-function peerText({ name, removed, pid, data_pid, server }: DemoPeerView): string {
+function formatDemoPeer({ name, removed, pid, data_pid, server }: DemoPeerView): string {
   if (removed && pid === null && data_pid === null) return `${name}  removed from the cluster`
   const state = pid === null ? 'down' : `up, pid ${pid}`
   const data = data_pid === null ? 'no data process' : `data ${data_pid}`
   return `${name}  ${removed ? 'removed from the cluster, still ' : ''}${state}, ${data}  ${server}`
 }
 
-export function nextText(demo: Demo, view: DemoView): string {
+/** Formats the commands that `demo up` suggests trying next. */
+export function formatNextCommands(demo: Demo, view: DemoView): string {
   const uri = isInPath('nbdinfo') ? (view.volume?.uri ?? null) : null
-  const commands = nextCommands(demo, uri, programWord())
+  const commands = nextCommands(demo, uri, programPath())
   return ['try next:', ...commands.map(command => `  ${command}`)].join('\n')
 }

@@ -1,26 +1,29 @@
-// One thing that was looked at, and what it came to.
+// The result type of the checks of `shoal doctor`, with its constructors and sort order.
 
-/** `note`: works, and should be known. */
+/** The severity of a result. `note` means that it works, but the operator should be aware of it. */
 export type Result = 'ok' | 'note' | 'warn' | 'error'
 
+/** The outcome of one check. `name` identifies the check in `--json` output. */
 export interface Check {
   name: string
   result: Result
   message: string
-  /** What to do about it. */
+  /** The suggested remedy; null if the check passed. */
   next: string | null
 }
 
+/** Creates the result of a check that passed. */
 export function ok(name: string, message: string): Check {
   return { name, result: 'ok', message, next: null }
 }
 
-export function found(result: Result, name: string, message: string, next: string): Check {
+/** Creates the result of a check that found something to report. */
+export function finding(result: Result, name: string, message: string, next: string): Check {
   return { name, result, message, next }
 }
 
-/** The worst first; equals in the order in which they were looked at. */
-export function ranked(checks: readonly Check[]): Check[] {
+/** Returns the checks with the most severe first, keeping the order of equally severe ones. */
+export function sortBySeverity(checks: readonly Check[]): Check[] {
   const ranks: readonly Result[] = ['error', 'warn', 'note', 'ok']
   return [...checks].sort((a, b) => ranks.indexOf(a.result) - ranks.indexOf(b.result))
 }

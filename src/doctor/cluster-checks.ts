@@ -1,102 +1,114 @@
-// What an operator should know about the cluster as this peer sees it: a pure function.
+// The checks of `shoal doctor` that need the cluster state: policies, memory budget, disks and
+// addresses. They are pure functions of the facts that doctor.ts collects.
 import { formatSize } from '../common/units.ts'
 import { type ClusterState, type PolicyRecord, width } from '../data/state.ts'
-import { type Check, found, ok } from './check.ts'
+import { type Check, finding, ok } from './check.ts'
 
+/** The inputs of the cluster checks. */
 export interface ClusterFacts {
   state: ClusterState
+  /** The ID of this peer. */
   self: number
-  /** Of the machine that this peer runs on. */
+  /** The hypervisor that this peer runs under; null on bare metal. */
   hypervisor: string | null
-  /** Memory of all stores of this peer together. */
+  /** The memory budget for all stores of this peer. */
   memoryBytes: number
-  /** What their indexes may need when the disks are full. */
+  /** The memory that their indexes may need when the disks are full. */
   memoryWantedBytes: number
-  /** Local disks that are files, by the device of the file system that they lie on. */
+  /** Maps the ID of each local file-backed disk to the device number of its file system. */
   files: ReadonlyMap<number, number>
-  /** Those among them that others than their owner may open. */
-  openFiles: readonly string[]
+  /** The paths of those files that users other than the owner can access. */
+  exposedFiles: readonly string[]
 }
 
+/** Runs the checks of this peer, followed by those of each policy. */
 export function clusterChecks(facts: ClusterFacts): Check[] {
-  const checks = [memory(facts), files(facts), openFiles(facts), addresses(facts)]
+  const checks = [
+    checkMemory(facts),
+    checkFileDisks(facts),
+    checkFilePermissions(facts),
+    checkAddresses(facts),
+  ]
   return [...checks, ...facts.state.policies.flatMap(policy => policyChecks(policy, facts))]
 }
 
 function policyChecks(policy: PolicyRecord, { hypervisor }: ClusterFacts): Check[] {
-  return [reads(policy, hypervisor), redundancy(policy)]
+  return [checkReadMode(policy, hypervisor), checkRedundancy(policy)]
 }
 
-/** A LEASE IS COUNTED BY A CLOCK: one that stops while others go on ends it too late. */
-function reads(policy: PolicyRecord, hypervisor: string | null): Check {
+/**
+ * Leases depend on the local clock: if it stops while other clocks run, the lease expires too late.
+ */
+function checkReadMode(policy: PolicyRecord, hypervisor: string | null): Check {
   const name = `reads of ${policy.name}`
   if (policy.reads === 'confirmed' || hypervisor === null) return ok(name, policy.reads)
-  return found(
+  return finding(
     'warn',
     name,
-    `this peer runs under ${hypervisor}: while a machine is suspended, saved or moved its clock may ` +
-      'stop, and a lease that others took for over would still be read under here',
-    `unless such clocks never stop: shoal policy set ${policy.name} --reads confirmed`,
+    `this peer runs under ${hypervisor}: its clock may stop while the machine is suspended, ` +
+      'saved or migrated, so it could serve stale reads under an expired lease',
+    `unless the clock never stops: shoal policy set ${policy.name} --reads confirmed`,
   )
 }
 
-function redundancy(policy: PolicyRecord): Check {
+function checkRedundancy(policy: PolicyRecord): Check {
   const name = `copies of ${policy.name}`
   const copies = width(policy)
   if (copies === 1) {
-    const message = 'one copy: what its disk loses is lost'
-    return found('warn', name, message, `shoal policy set ${policy.name} --copies 3`)
+    const message = 'only one replica: a disk failure loses data'
+    return finding('warn', name, message, `shoal policy set ${policy.name} --copies 3`)
   }
   if (policy.min_in_sync === 1) {
-    const message = 'a single copy may acknowledge writes (min_in_sync 1): its loss loses them'
-    return found('note', name, message, 'for three copies min_in_sync 2 is usual')
+    const message =
+      'writes may be acknowledged by one replica (min_in_sync 1) and are lost if it fails'
+    return finding('note', name, message, 'min_in_sync 2 is recommended for three replicas')
   }
-  return ok(name, `${copies}, ${policy.min_in_sync} have to acknowledge`)
+  return ok(name, `${copies} replicas, at least ${policy.min_in_sync} must acknowledge a write`)
 }
 
-/** All volumes' blocks are in them. */
-function openFiles({ openFiles }: ClusterFacts): Check {
+/** Access to the file of a disk exposes the data of all volumes on it. */
+function checkFilePermissions({ exposedFiles }: ClusterFacts): Check {
   const name = 'files of disks'
-  if (openFiles.length === 0) return ok(name, 'nobody else may open them')
-  const message = `other users may open ${openFiles.join(', ')}, and read what volumes hold`
-  return found('warn', name, message, `chmod 600 ${openFiles.join(' ')}`)
+  if (exposedFiles.length === 0) return ok(name, 'accessible only by their owner')
+  const message = `other users can open ${exposedFiles.join(', ')} and read volume data`
+  return finding('warn', name, message, `chmod 600 ${exposedFiles.join(' ')}`)
 }
 
-function memory({ memoryBytes, memoryWantedBytes: wanted }: ClusterFacts): Check {
+function checkMemory({ memoryBytes, memoryWantedBytes: wanted }: ClusterFacts): Check {
   if (wanted <= memoryBytes) return ok('memory', `${formatSize(memoryBytes)} for disks`)
-  const share = Math.floor((100 * memoryBytes) / wanted)
-  return found(
+  const percent = Math.floor((100 * memoryBytes) / wanted)
+  return finding(
     'warn',
     'memory',
-    `${formatSize(memoryBytes)} of the ${formatSize(wanted)} that full disks want: beyond about ` +
-      `${share} % of them writes may be refused as if they were full`,
-    `set data.memory to ${formatSize(wanted)}, or have more memory in the machine`,
+    `the budget is ${formatSize(memoryBytes)}, but full disks need ${formatSize(wanted)}: ` +
+      `writes may fail for lack of space once the disks are about ${percent} % full`,
+    `set data.memory to ${formatSize(wanted)}, or add memory to the machine`,
   )
 }
 
-function files({ files }: ClusterFacts): Check {
-  if (files.size === 0) return ok('disks', 'none is a file')
+function checkFileDisks({ files }: ClusterFacts): Check {
+  if (files.size === 0) return ok('disks', 'no disk is backed by a file')
   const devices = new Set(files.values()).size
-  const together =
-    devices < files.size ? ', and several share a file system: they fail together' : ''
+  const sharing =
+    devices < files.size ? '; several share a file system and would fail together' : ''
   const ids = [...files.keys()].sort((a, b) => a - b).join(', ')
-  const message = `disk ${ids}: a file, which is slower than a device and fit for trying out${together}`
-  return found('note', 'disks', message, 'use whole disks or partitions for data that counts')
+  const message = `disk ${ids}: backed by a file, which is slower than a device and meant for testing${sharing}`
+  return finding('note', 'disks', message, 'use whole disks or partitions for production data')
 }
 
-/** Nobody else reaches 127.0.0.1 here. */
-function addresses({ state, self }: ClusterFacts): Check {
-  const of = (id: number) => state.peers.find(peer => peer.id === id)?.addresses ?? []
-  const isLocal = (one: { address: string }) => /^(127\.|\[::1\]|localhost:)/.test(one.address)
+/** Remote peers cannot connect to a peer that advertises only loopback addresses. */
+function checkAddresses({ state, self }: ClusterFacts): Check {
+  const addressesOf = (id: number) => state.peers.find(peer => peer.id === id)?.addresses ?? []
+  const isLoopback = (one: { address: string }) => /^(127\.|\[::1\]|localhost:)/.test(one.address)
   const others = state.peers.filter(peer => peer.id !== self)
-  const areFar = others.some(peer => peer.addresses.some(one => !isLocal(one)))
-  if (areFar && of(self).length > 0 && of(self).every(isLocal)) {
-    const message = 'other peers are told loopback addresses of this one, and cannot reach it'
-    return found('error', 'addresses', message, 'set net.listen or net.advertise')
+  const hasRemotePeers = others.some(peer => peer.addresses.some(one => !isLoopback(one)))
+  if (hasRemotePeers && addressesOf(self).length > 0 && addressesOf(self).every(isLoopback)) {
+    const message = 'this peer advertises only loopback addresses, which other peers cannot reach'
+    return finding('error', 'addresses', message, 'set net.listen or net.advertise')
   }
   return ok(
     'addresses',
-    of(self)
+    addressesOf(self)
       .map(one => `${one.role} ${one.address}`)
       .join(', '),
   )

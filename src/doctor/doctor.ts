@@ -1,39 +1,54 @@
-// Looks at the machine, at the peer, and at the cluster as the peer sees it.
+// Runs the checks of `shoal doctor`. It collects facts about the machine, the peer and the cluster,
+// and passes them to the pure check functions. The daemon calls `runDoctor`; the CLI calls
+// `runMachineChecks` if no daemon responds.
 import { statSync } from 'node:fs'
 import type { ClusterPort } from '../data/cluster-port.ts'
-import { type Check, found, ok, ranked } from './check.ts'
+import { type Check, finding, ok, sortBySeverity } from './check.ts'
 import { clusterChecks } from './cluster-checks.ts'
 import { type Machine, readMachine } from './machine.ts'
 import { machineChecks } from './machine-checks.ts'
 
+/** What the checks need from the daemon. */
 export interface DoctorInit {
   cluster: ClusterPort
+  /** The peer directory. */
   dir: string
+  /** Returns this peer's ID, or null if it belongs to no cluster. */
   selfId: () => number | null
   versions: () => { control: string; data: string | null }
   status: () => Promise<{ health: Check['result']; reasons: readonly unknown[] }>
 }
 
+/**
+ * Runs all checks and returns the results, most severe first.
+ * @throws ShoalError if the data process cannot supply the cluster state.
+ */
 export async function runDoctor(init: DoctorInit): Promise<Check[]> {
   const machine = readMachine(init.dir)
-  const checks = [...machineChecks(machine), version(init)]
+  const checks = [...machineChecks(machine), checkVersions(init)]
   const self = init.selfId()
   if (self === null) {
     const next = 'shoal cluster init, or shoal cluster join'
-    checks.push(found('note', 'cluster', 'this peer is in no cluster', next))
-    return ranked(checks)
+    checks.push(finding('note', 'cluster', 'this peer is not a member of a cluster', next))
+    return sortBySeverity(checks)
   }
-  return ranked([...checks, ...(await clusterSide(init, machine, self))])
+  return sortBySeverity([...checks, ...(await runClusterChecks(init, machine, self))])
 }
 
-/** Without a daemon that answers: the machine alone. */
-export function examineMachine(dir: string): Check[] {
-  const next = 'shoal daemon run, or the service of your system'
-  const daemon = found('error', 'daemon', 'no daemon answers here', next)
-  return ranked([daemon, ...machineChecks(readMachine(dir))])
+/**
+ * Checks only the machine, and reports the missing daemon as an error. `dir` is the peer directory.
+ */
+export function runMachineChecks(dir: string): Check[] {
+  const next = 'start it with shoal daemon run or your service manager'
+  const daemon = finding('error', 'daemon', 'no daemon is responding', next)
+  return sortBySeverity([daemon, ...machineChecks(readMachine(dir))])
 }
 
-async function clusterSide(init: DoctorInit, machine: Machine, self: number): Promise<Check[]> {
+async function runClusterChecks(
+  init: DoctorInit,
+  machine: Machine,
+  self: number,
+): Promise<Check[]> {
   const [state, data, disks, status] = await Promise.all([
     init.cluster.state(),
     init.cluster.data.request('status.get', {}),
@@ -41,33 +56,32 @@ async function clusterSide(init: DoctorInit, machine: Machine, self: number): Pr
     init.status(),
   ])
   const files = new Map<number, number>()
-  const openFiles: string[] = []
+  const exposedFiles: string[] = []
   for (const disk of disks) {
     const file = statSync(disk.path, { throwIfNoEntry: false })
     if (!file?.isFile()) continue
     files.set(disk.disk_id, file.dev)
-    if ((file.mode & 0o077) !== 0) openFiles.push(disk.path)
+    if ((file.mode & 0o077) !== 0) exposedFiles.push(disk.path)
   }
   const facts = {
-    ...{ state, self, files, openFiles },
+    ...{ state, self, files, exposedFiles },
     hypervisor: machine.hypervisor,
     memoryBytes: data.budget.bytes ?? 0,
-    // A data process of the version before does not say.
     memoryWantedBytes: data.budget.wanted_bytes ?? 0,
   }
-  return [health(status), ...clusterChecks(facts)]
+  return [checkHealth(status), ...clusterChecks(facts)]
 }
 
-function version({ versions }: DoctorInit): Check {
+function checkVersions({ versions }: DoctorInit): Check {
   const { control, data } = versions()
   if (data === control) return ok('version', control)
-  const message = `the daemon is ${control}, its data process ${data ?? 'does not answer'}`
-  return found('warn', 'version', message, 'restart the daemon, one peer after the other')
+  const message = `the control process runs ${control}, but the data process ${data === null ? 'is not responding' : `runs ${data}`}`
+  return finding('warn', 'version', message, 'restart the daemon on each peer in turn')
 }
 
-function health(status: { health: Check['result']; reasons: readonly unknown[] }): Check {
-  if (status.health === 'ok') return ok('cluster', 'well')
+function checkHealth(status: { health: Check['result']; reasons: readonly unknown[] }): Check {
+  if (status.health === 'ok') return ok('cluster', 'healthy')
   const count = status.reasons.length
-  const message = `${count} thing${count === 1 ? ' is' : 's are'} not as ${count === 1 ? 'it' : 'they'} should be`
-  return found(status.health, 'cluster', message, 'shoal status')
+  const message = `${count} health problem${count === 1 ? '' : 's'}`
+  return finding(status.health, 'cluster', message, 'shoal status')
 }

@@ -60,7 +60,7 @@ files('demo.json round-trips, and a newer format is rejected', () => {
   writeFileSync(path, readGolden('demo.json'))
   assert.equal(readDemo(dir), demo, 'the directory comes from the location of the file')
   writeFileSync(path, readGolden('demo.json').replace('"format": 1', '"format": 2'))
-  assert.throws(() => readDemo(dir), /is no demo of this version/)
+  assert.throws(() => readDemo(dir), /is not a demo file of this version/)
 })
 
 files.after(() => rmSync(dir, { recursive: true }))

@@ -1,23 +1,25 @@
+// The API route of `shoal bench`.
 import { Type } from 'typebox'
 import { patterns } from '../../common/io-pattern.ts'
 import { define } from '../route.ts'
 import { Name } from './schemas.ts'
 
-const Figures = Type.Object({
+const BenchResultSchema = Type.Object({
   requests: Type.Integer(),
   seconds: Type.Number(),
   requests_per_second: Type.Number(),
   bytes_per_second: Type.Number(),
-  p50_us: Type.Integer({ description: 'half of the requests took at most so many microseconds' }),
+  p50_us: Type.Integer({ description: 'median latency in microseconds' }),
   p99_us: Type.Integer(),
   p999_us: Type.Integer(),
   max_us: Type.Integer(),
 })
 
+/** The route that benchmarks a volume. The run stops when the client disconnects. */
 export const benchRoutes = {
   'volume.bench': define(
     {
-      summary: 'Measure how fast a volume of this peer is; writing destroys what it holds',
+      summary: 'Benchmark a volume that this peer serves; write patterns destroy its data',
       params: Type.Object({ name: Name }),
       body: Type.Object({
         rw: Type.Enum([...patterns]),
@@ -25,7 +27,7 @@ export const benchRoutes = {
         depth: Type.Integer({ minimum: 1, maximum: 256, description: 'requests in flight' }),
         seconds: Type.Integer({ minimum: 1, maximum: 3600 }),
       }),
-      reply: Figures,
+      reply: BenchResultSchema,
     },
     ({ services, params, body, signal }) => services.bench.run(params.name, body, signal),
   ),

@@ -1,6 +1,8 @@
+// The API routes for cluster membership, cluster settings, disaster recovery and peers. The
+// handlers delegate to the services in src/cluster.
 import { Type } from 'typebox'
 import { define } from '../route.ts'
-import { Confirmation, Name, Nullable, removalWish } from './schemas.ts'
+import { Name, Nullable, RemovalQuery, toRemovalOptions } from './schemas.ts'
 
 const JoinedSchema = Type.Object({
   cluster_id: Type.String(),
@@ -11,7 +13,7 @@ const JoinedSchema = Type.Object({
 const LeavingSchema = Type.Object({
   cluster: Type.String(),
   cluster_id: Type.String(),
-  disks: Type.Array(Type.String(), { description: 'paths that still hold data of the cluster' }),
+  disks: Type.Array(Type.String(), { description: 'paths of disks that still hold cluster data' }),
 })
 
 const ClusterSchema = Type.Object({
@@ -37,7 +39,7 @@ const RestoredSchema = Type.Object({
   incarnation: Type.Integer(),
   map_epoch: Type.Integer(),
   index: Type.Integer(),
-  time_ms: Type.Integer({ description: 'of the last change that the state has' }),
+  time_ms: Type.Integer({ description: 'time of the last change in the state' }),
   volumes: Type.Integer(),
   disks: Type.Array(
     Type.Object({
@@ -47,8 +49,8 @@ const RestoredSchema = Type.Object({
       found_at: Nullable(Type.String()),
     }),
   ),
-  older: Type.Array(Type.String(), { description: 'disks with an older state, or none' }),
-  unknown: Type.Array(Type.String(), { description: 'disks that the state does not have' }),
+  older: Type.Array(Type.String(), { description: 'disks with an older state or none' }),
+  unknown: Type.Array(Type.String(), { description: 'disks that are not part of the state' }),
   unreadable: Type.Array(Type.String()),
 })
 
@@ -61,7 +63,7 @@ const PeerSchema = Type.Object({
   zone: Type.String(),
   disks: Type.Integer(),
   groups: Type.Integer(),
-  only_copies: Type.Integer({ description: 'of groups no other copy of which is in sync' }),
+  only_copies: Type.Integer({ description: 'PGs whose only in-sync replica is here' }),
   is_voter: Type.Boolean(),
   is_leader: Type.Boolean(),
   public_key: Type.String(),
@@ -69,7 +71,7 @@ const PeerSchema = Type.Object({
   maintenance_until: Nullable(Type.String()),
 })
 
-/** Nested as deep as there are levels; the schema does not repeat itself that often. */
+/** A recursive structure, which the schema does not spell out. */
 const TreeNode = Type.Object({}, { additionalProperties: true })
 
 const SettingsSchema = Type.Object({
@@ -77,18 +79,19 @@ const SettingsSchema = Type.Object({
   replace_voter_after_ms: Type.Integer(),
 })
 
-/** At most a year; at least what tells a loss from a restart. */
-const Patience = Nullable(Type.Integer({ minimum: 1_000, maximum: 31_536_000_000 }))
+/** From one second, below which a failure looks like a restart, to one year. */
+const TimeoutMs = Nullable(Type.Integer({ minimum: 1_000, maximum: 31_536_000_000 }))
 
 const ByName = Type.Object({ name: Name })
 
+/** The `cluster.*` and `peer.*` routes. */
 export const clusterRoutes = {
   'cluster.init': define(
     {
-      summary: 'Found a cluster with this peer as its first',
+      summary: 'Create a cluster with this peer as its first member',
       body: Type.Object({ name: Type.String() }),
       reply: JoinedSchema,
-      isOpen: true,
+      worksWithoutCluster: true,
     },
     ({ services, body }) => services.membership.init(body.name),
   ),
@@ -100,21 +103,24 @@ export const clusterRoutes = {
         witness: Type.Optional(Type.Boolean()),
       }),
       reply: JoinedSchema,
-      isOpen: true,
+      worksWithoutCluster: true,
     },
     ({ services, body }) => services.membership.join(body.token, body.witness === true),
   ),
   'cluster.leave': define(
-    { summary: 'Forget the cluster on this peer after it was removed', reply: LeavingSchema },
+    { summary: 'Discard the cluster state on this peer after its removal', reply: LeavingSchema },
     ({ services }) => services.membership.leave(),
   ),
   'cluster.check_leave': define(
-    { summary: 'Answer as leaving would, and change nothing', reply: LeavingSchema },
+    {
+      summary: 'Check whether this peer can leave, without changing anything',
+      reply: LeavingSchema,
+    },
     ({ services }) => services.membership.checkLeave(),
   ),
   'cluster.token': define(
     {
-      summary: 'Make a token that admits one peer',
+      summary: 'Create a single-use join token',
       body: Type.Object({ ttl_ms: Type.Integer({ minimum: 1_000, maximum: 86_400_000 }) }),
       reply: Type.Object({ token: Type.String(), expires_at: Type.String() }),
     },
@@ -125,7 +131,7 @@ export const clusterRoutes = {
   ),
   'cluster.recover': define(
     {
-      summary: 'Go on from this peer alone: more than half of the voters are lost for good',
+      summary: 'Recover the cluster from this peer after a majority of voters is permanently lost',
       body: Type.Object({ name: Name }),
       reply: Type.Object({ incarnation: Type.Integer() }),
     },
@@ -133,28 +139,28 @@ export const clusterRoutes = {
   ),
   'cluster.recover_from_disks': define(
     {
-      summary: 'Begin anew from what disks keep: the directories of all peers are lost',
+      summary: 'Recover the cluster from its disks after all peer directories are lost',
       body: Type.Object({
         disks: Type.Array(Name, { minItems: 1, maxItems: 256 }),
         name: Nullable(Name),
         dry_run: Type.Boolean({ description: 'only show what would be restored' }),
       }),
       reply: RestoredSchema,
-      isOpen: true,
+      worksWithoutCluster: true,
     },
     ({ services, body }) => services.membership.recoverFromDisks(body),
   ),
   'cluster.set': define(
     {
-      summary: 'Change settings of the whole cluster; null: as it is',
-      body: Type.Object({ rebuild_after_ms: Patience, replace_voter_after_ms: Patience }),
+      summary: 'Change cluster-wide settings; null leaves a setting unchanged',
+      body: Type.Object({ rebuild_after_ms: TimeoutMs, replace_voter_after_ms: TimeoutMs }),
       reply: SettingsSchema,
     },
     ({ services, body }) => services.membership.set(body),
   ),
   'cluster.upgrade': define(
     {
-      summary: 'Raise the cluster level to what this peer runs, once every peer runs it',
+      summary: 'Raise the cluster level to that of this peer, if every peer supports it',
       reply: Type.Object({ was: Type.Integer(), level: Type.Integer() }),
     },
     ({ services }) => services.membership.upgrade(),
@@ -165,7 +171,7 @@ export const clusterRoutes = {
   ),
   'cluster.tree': define(
     {
-      summary: 'Show zones, racks, peers and disks: weight, fill and share',
+      summary: 'Show the weight, fill level and data share of zones, racks, peers and disks',
       reply: Type.Array(TreeNode),
     },
     ({ services }) => services.placement.tree(),
@@ -179,7 +185,7 @@ export const clusterRoutes = {
   ),
   'peer.maintenance': define(
     {
-      summary: 'Announce that a peer will be away for a while; 0: not any more',
+      summary: 'Put a peer into maintenance for a duration; 0 ends maintenance',
       params: ByName,
       body: Type.Object({ for_ms: Type.Integer({ minimum: 0, maximum: 2_592_000_000 }) }),
       reply: PeerSchema,
@@ -188,7 +194,7 @@ export const clusterRoutes = {
   ),
   'peer.ok_to_stop': define(
     {
-      summary: 'Whether a peer may stop for a while, and what would suffer',
+      summary: 'Check whether a peer can be stopped temporarily, and list the consequences',
       params: ByName,
       reply: Type.Object({ ok: Type.Boolean(), reasons: Type.Array(Type.String()) }),
     },
@@ -196,19 +202,20 @@ export const clusterRoutes = {
   ),
   'peer.remove': define(
     {
-      summary: 'Take a peer and its disks out; it is forgotten once nothing rests on it',
+      summary: 'Remove a peer and its disks; its record is deleted once it holds no replicas',
       params: ByName,
-      query: Confirmation,
+      query: RemovalQuery,
       reply: PeerSchema,
     },
-    ({ services, params, query }) => services.peers.remove(params.name, removalWish(query)),
+    ({ services, params, query }) => services.peers.remove(params.name, toRemovalOptions(query)),
   ),
   'peer.check_removal': define(
     {
-      summary: 'Answer as the removal of a peer would, and change nothing',
+      summary: 'Check whether a peer can be removed, without changing anything',
       params: ByName,
-      query: Confirmation,
+      query: RemovalQuery,
     },
-    ({ services, params, query }) => services.peers.checkRemoval(params.name, removalWish(query)),
+    ({ services, params, query }) =>
+      services.peers.checkRemoval(params.name, toRemovalOptions(query)),
   ),
 }

@@ -1,3 +1,4 @@
+// The API routes that expose volumes on this peer, as block devices or NBD exports.
 import { Type } from 'typebox'
 import { define } from '../route.ts'
 import { ById, Name } from './schemas.ts'
@@ -16,9 +17,13 @@ const DeviceSchema = Type.Object({
 
 const Force = Type.Object({ force: Type.Optional(Type.Boolean()) })
 
+/** The `device.*` and `export.*` routes. */
 export const deviceRoutes = {
   'device.list': define(
-    { summary: 'List what this peer serves', reply: Type.Array(DeviceSchema) },
+    {
+      summary: 'List the devices and exports that this peer serves',
+      reply: Type.Array(DeviceSchema),
+    },
     ({ services }) => services.devices.list(),
   ),
   'device.attach': define(
@@ -52,7 +57,7 @@ export const deviceRoutes = {
   ),
   'export.create': define(
     {
-      summary: 'Export a volume through NBD on a unix socket of this peer',
+      summary: 'Export a volume over NBD on a unix socket of this peer',
       body: Type.Object({
         volume: Name,
         kind: Type.Literal('nbd'),
@@ -63,7 +68,7 @@ export const deviceRoutes = {
     ({ services, body }) => services.exports.create(body.volume, body.takeover === true),
   ),
   'export.delete': define(
-    { summary: 'End an export', params: ById, query: Force },
+    { summary: 'Delete an export', params: ById, query: Force },
     async ({ services, params, query }) => {
       await services.exports.delete(params.id, query.force === true)
       return null

@@ -1,6 +1,8 @@
+// The API routes that list, add and remove disks. Draining and reweighting are placement changes
+// (placement.ts), and disk checks are in scrubs.ts.
 import { Type } from 'typebox'
 import { define } from '../route.ts'
-import { ById, Confirmation, Name, Nullable, removalWish } from './schemas.ts'
+import { ById, Name, Nullable, RemovalQuery, toRemovalOptions } from './schemas.ts'
 
 const DiskClass = Type.Enum(['nvme', 'ssd', 'hdd'])
 
@@ -9,19 +11,25 @@ const DiskSchema = Type.Object({
   peer: Type.String(),
   path: Type.String(),
   size: Type.Integer({ description: 'bytes' }),
-  used: Nullable(Type.Integer({ description: 'bytes; null on peers that do not hold the disk' })),
+  used: Nullable(
+    Type.Integer({ description: 'bytes; null on peers other than the owner of the disk' }),
+  ),
   class: Type.String(),
   weight: Type.Integer(),
   labels: Type.Array(Type.String()),
-  reserve: Type.Integer({ description: 'bytes that are kept free' }),
-  fill_factor: Type.Number({ description: 'correction of the share by measured fill' }),
+  reserve: Type.Integer({ description: 'bytes kept free' }),
+  fill_factor: Type.Number({
+    description: 'correction of the data share for the measured fill level',
+  }),
   state: Type.String(),
   reason: Nullable(
-    Type.String({ description: 'why it does not serve, as the peer that holds it knows' }),
+    Type.String({ description: 'why the disk is out of service, as reported by its peer' }),
   ),
-  write_us: Nullable(Type.Integer({ description: 'median time of a small write' })),
+  write_us: Nullable(
+    Type.Integer({ description: 'median latency of a small write, in microseconds' }),
+  ),
   groups: Type.Integer(),
-  only_copies: Type.Integer({ description: 'of groups no other copy of which is in sync' }),
+  only_copies: Type.Integer({ description: 'PGs whose only in-sync replica is here' }),
   stats: Nullable(Type.Record(Type.String(), Type.Number())),
 })
 
@@ -32,15 +40,18 @@ const CandidateSchema = Type.Object({
   class: DiskClass,
   model: Type.String(),
   serial: Type.String(),
-  refusal: Nullable(Type.String({ description: 'why it cannot be added as it is' })),
+  refusal: Nullable(
+    Type.String({ description: 'why the device cannot be added in its current state' }),
+  ),
 })
 
+/** The `disk.*` routes, except for checks. */
 export const diskRoutes = {
   'disk.scan': define(
     {
       summary: 'List the block devices of this peer',
       reply: Type.Array(CandidateSchema),
-      isOpen: true,
+      worksWithoutCluster: true,
     },
     ({ services }) => services.disks.scan(),
   ),
@@ -53,19 +64,23 @@ export const diskRoutes = {
   ),
   'disk.add': define(
     {
-      summary: 'Add a disk of this peer: a whole device, a partition or a file',
+      summary: 'Add a block device, partition or file on this peer as a disk',
       body: Type.Object({
         path: Name,
-        size: Nullable(Type.Integer({ minimum: 1, description: 'bytes; of a file to be made' })),
+        size: Nullable(
+          Type.Integer({ minimum: 1, description: 'bytes; the size of a file to create' }),
+        ),
         class: Nullable(DiskClass),
         wipe: Type.Boolean(),
         existing: Type.Optional(
-          Type.Boolean({ description: 'it holds a store of this cluster, which is kept' }),
+          Type.Boolean({
+            description: 'adopt the store of this cluster that is already on the disk',
+          }),
         ),
         reserve: Type.Optional(
           Type.Boolean({
             description:
-              'most of a new file is only allocated: made sooner, slower when first written',
+              'allocate most of a new file without writing it: faster to add, slower on first write',
           }),
         ),
       }),
@@ -75,7 +90,7 @@ export const diskRoutes = {
   ),
   'disk.safe_to_remove': define(
     {
-      summary: 'Whether a disk may be taken away, and what would be lost',
+      summary: 'Check whether a disk can be removed safely, and list what would be lost',
       params: ById,
       reply: Type.Object({ safe: Type.Boolean(), reasons: Type.Array(Type.String()) }),
     },
@@ -83,19 +98,20 @@ export const diskRoutes = {
   ),
   'disk.remove': define(
     {
-      summary: 'Take a disk out: its data is made anew elsewhere, then it is forgotten',
+      summary: 'Remove a disk; its data is rebuilt elsewhere, then its record is deleted',
       params: ById,
-      query: Confirmation,
+      query: RemovalQuery,
       reply: DiskSchema,
     },
-    ({ services, params, query }) => services.disks.remove(params.id, removalWish(query)),
+    ({ services, params, query }) => services.disks.remove(params.id, toRemovalOptions(query)),
   ),
   'disk.check_removal': define(
     {
-      summary: 'Answer as the removal of a disk would, and change nothing',
+      summary: 'Check whether a removal would be accepted, without changing anything',
       params: ById,
-      query: Confirmation,
+      query: RemovalQuery,
     },
-    ({ services, params, query }) => services.disks.checkRemoval(params.id, removalWish(query)),
+    ({ services, params, query }) =>
+      services.disks.checkRemoval(params.id, toRemovalOptions(query)),
   ),
 }

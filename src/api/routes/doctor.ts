@@ -1,3 +1,4 @@
+// The API route of `shoal doctor`. The checks are implemented in src/doctor.
 import { Type } from 'typebox'
 import { define } from '../route.ts'
 import { Nullable } from './schemas.ts'
@@ -9,12 +10,13 @@ const CheckSchema = Type.Object({
   next: Nullable(Type.String()),
 })
 
+/** The diagnostics route, which also works before this peer has joined a cluster. */
 export const doctorRoutes = {
   'doctor.show': define(
     {
-      summary: 'What of the machine, this peer and the cluster needs attention, the worst first',
+      summary: 'Check the machine, this peer and the cluster; the most severe results come first',
       reply: Type.Object({ checks: Type.Array(CheckSchema) }),
-      isOpen: true,
+      worksWithoutCluster: true,
     },
     async ({ services }) => ({ checks: await services.doctor() }),
   ),

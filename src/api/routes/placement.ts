@@ -1,14 +1,16 @@
+// The API routes that preview and apply changes that move data. Both accept the same description of
+// a change and return the resulting placement plan.
 import { Type } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { define } from '../route.ts'
-import { Bounds, GroupCount, Labels, Name, Nullable } from './schemas.ts'
+import { DomainLimits, Labels, Name, Nullable, PgCount } from './schemas.ts'
 
 const Domain = Type.Enum(['disk', 'peer', 'rack', 'zone'])
 const DiskClass = Type.Enum(['nvme', 'ssd', 'hdd'])
-const Standing = Type.Enum(['in', 'draining', 'out'])
+const AdminState = Type.Enum(['in', 'draining', 'out'])
 const DiskId = Type.Integer({ minimum: 1 })
-/** Empty: none of that kind; then the peer stands for itself. */
-const Place = Type.String({ maxLength: 255 })
+/** A rack or zone name. If it is empty, the peer forms its own domain at that level. */
+const DomainName = Type.String({ maxLength: 255 })
 
 const BytesPerSecond = Nullable(Type.Number({ exclusiveMinimum: 0 }))
 
@@ -19,10 +21,10 @@ const PolicyChange = Type.Object({
   failure_domain: Nullable(Domain),
   class: Nullable(Type.Enum(['nvme', 'ssd', 'hdd', 'any'])),
   reads: Nullable(Type.Enum(['lease', 'confirmed'])),
-  max_per: Nullable(Bounds),
+  max_per: Nullable(DomainLimits),
   labels: Nullable(Labels),
   localize: Nullable(Name),
-  pg_count: Type.Optional(Nullable(GroupCount)),
+  pg_count: Type.Optional(Nullable(PgCount)),
   follows_disks: Type.Optional(Nullable(Type.Boolean())),
 })
 
@@ -34,7 +36,7 @@ const Change = Type.Union([
     size: Type.Integer({ minimum: 1, description: 'bytes' }),
     class: DiskClass,
   }),
-  Type.Object({ type: Type.Literal('disk_state'), disk: DiskId, state: Standing }),
+  Type.Object({ type: Type.Literal('disk_state'), disk: DiskId, state: AdminState }),
   Type.Object({
     type: Type.Literal('disk_set'),
     disk: DiskId,
@@ -42,18 +44,21 @@ const Change = Type.Union([
     labels: Nullable(Labels),
     reserve: Type.Optional(Nullable(Type.Integer({ minimum: 0, description: 'bytes' }))),
   }),
-  Type.Object({ type: Type.Literal('peer_state'), peer: Name, state: Standing }),
+  Type.Object({ type: Type.Literal('peer_state'), peer: Name, state: AdminState }),
   Type.Object({
     type: Type.Literal('peer_domains'),
     peers: Type.Array(Name, { minItems: 1, maxItems: 10_000 }),
-    rack: Nullable(Place),
-    zone: Nullable(Place),
+    rack: Nullable(DomainName),
+    zone: Nullable(DomainName),
   }),
   Type.Object({ type: Type.Literal('policy_set'), policy: Name, change: PolicyChange }),
 ])
 
-/** States that are set without a question about what would be lost: `out` is not one of them. */
-const Made = ['in', 'draining']
+/**
+ * The states that `placement.change` may set. `out` requires the data-loss checks of the removal
+ * routes.
+ */
+const settableStates = ['in', 'draining']
 
 const Spread = Type.Object({
   disk: Type.Number(),
@@ -103,10 +108,11 @@ const PlanSchema = Type.Object({
   warnings: Type.Array(Type.Object({ code: WarningCode, message: Type.String(), subject: Id })),
 })
 
+/** The `placement.*` routes. */
 export const placementRoutes = {
   'placement.plan': define(
     {
-      summary: 'What a change would move; nothing is changed',
+      summary: 'Show what data a change would move, without applying it',
       body: Type.Object({
         change: Change,
         bytes_per_second: BytesPerSecond,
@@ -117,7 +123,7 @@ export const placementRoutes = {
   ),
   'placement.change': define(
     {
-      summary: 'Make a change that moves data: drain, weight, domains, policy',
+      summary: 'Apply a change that moves data: a drain, a weight, failure domains or a policy',
       body: Type.Object({
         change: Change,
         allow_short: Type.Optional(Type.Boolean()),
@@ -127,16 +133,16 @@ export const placementRoutes = {
     },
     ({ services, body }) => {
       const { change } = body
-      const isRemoval = 'state' in change && !Made.includes(change.state)
-      if (isRemoval || change.type === 'disk_add' || change.type === 'none') throw notHere()
+      const isRemoval = 'state' in change && !settableStates.includes(change.state)
+      if (isRemoval || change.type === 'disk_add' || change.type === 'none') throw planOnlyError()
       const { allow_short: mayBeShort, bytes_per_second: bytesPerSecond } = body
       return services.placement.change(change, { mayBeShort, bytesPerSecond })
     },
   ),
 }
 
-function notHere(): ShoalError {
-  return new ShoalError('bad_request', 'this change can only be planned here', {
-    next: 'disks are added and removed at /v1/disks, peers removed at /v1/peers',
+function planOnlyError(): ShoalError {
+  return new ShoalError('bad_request', 'this change can be planned but not applied by this route', {
+    next: 'add and remove disks at /v1/disks, and remove peers at /v1/peers',
   })
 }

@@ -1,6 +1,8 @@
+// The API routes that list, create and delete policies. Modifying a policy can move data, so it is
+// a placement change (placement.ts).
 import { Type } from 'typebox'
 import { define } from '../route.ts'
-import { Bounds, GroupCount, Labels, Name, Nullable } from './schemas.ts'
+import { DomainLimits, Labels, Name, Nullable, PgCount } from './schemas.ts'
 
 const PolicySchema = Type.Object({
   name: Type.String(),
@@ -14,8 +16,10 @@ const PolicySchema = Type.Object({
   labels: Type.Array(Type.String()),
   localize: Nullable(Type.String()),
   pg_count: Type.Integer(),
-  pg_count_wanted: Type.Integer({ description: 'as a new policy on these disks would have' }),
-  follows_disks: Type.Boolean({ description: 'pg_count grows with the disks' }),
+  pg_count_wanted: Type.Integer({
+    description: 'the PG count that a new policy on these disks would get',
+  }),
+  follows_disks: Type.Boolean({ description: 'pg_count grows automatically as disks are added' }),
   blocks_per_extent: Type.Integer(),
   volumes: Type.Integer(),
   state: Type.Enum(['ok', 'degraded', 'blocked', 'empty']),
@@ -23,6 +27,7 @@ const PolicySchema = Type.Object({
 
 const ByName = Type.Object({ name: Name })
 
+/** The `policy.*` routes. */
 export const policyRoutes = {
   'policy.list': define(
     { summary: 'List policies', reply: Type.Array(PolicySchema) },
@@ -34,15 +39,15 @@ export const policyRoutes = {
   ),
   'policy.create': define(
     {
-      summary: 'Create a policy and place its groups on the disks there are',
+      summary: 'Create a policy and assign its placement groups to the available disks',
       body: Type.Object({
         name: Type.String(),
         copies: Type.Integer({ minimum: 1, maximum: 7 }),
         min_in_sync: Nullable(Type.Integer({ minimum: 1, maximum: 7 })),
         failure_domain: Type.Enum(['disk', 'peer', 'rack', 'zone']),
         class: Nullable(Type.Enum(['nvme', 'ssd', 'hdd'])),
-        pg_count: Nullable(GroupCount),
-        max_per: Type.Optional(Bounds),
+        pg_count: Nullable(PgCount),
+        max_per: Type.Optional(DomainLimits),
         labels: Type.Optional(Labels),
         localize: Type.Optional(Nullable(Name)),
         allow_short: Type.Optional(Type.Boolean()),
@@ -53,7 +58,7 @@ export const policyRoutes = {
     ({ services, body }) => services.policies.create(body),
   ),
   'policy.delete': define(
-    { summary: 'Delete a policy that no volume uses', params: ByName },
+    { summary: 'Delete an unused policy', params: ByName },
     async ({ services, params }) => {
       await services.policies.delete(params.name)
       return null

@@ -1,21 +1,24 @@
-// Schemas that several routes share.
+// Request and reply schemas shared by several route modules.
 import { type TSchema, Type } from 'typebox'
 
-/** A name in a path. What a name may look like is checked where things are created. */
+/** A reference to an object by name. The naming rule is enforced only when objects are created. */
 export const Name = Type.String({ minLength: 1, maxLength: 255 })
 
+/** Extends `schema` to accept null. */
 export function Nullable<T extends TSchema>(schema: T) {
   return Type.Union([schema, Type.Null()])
 }
 
 const Label = Type.String({ pattern: '^[a-z0-9][a-z0-9._-]{0,62}$' })
 
+/** The labels of a disk, or those that a policy requires. */
 export const Labels = Type.Array(Label, { maxItems: 32 })
 
-export const GroupCount = Type.Integer({ minimum: 1, maximum: 262_144 })
+/** The number of placement groups of a policy. */
+export const PgCount = Type.Integer({ minimum: 1, maximum: 262_144 })
 
-/** Most members of one group in one of these. */
-export const Bounds = Type.Object(
+/** The maximum number of members of one PG per failure domain, by level. */
+export const DomainLimits = Type.Object(
   {
     disk: Type.Optional(Type.Literal(1)),
     peer: Type.Optional(Type.Integer({ minimum: 1, maximum: 16 })),
@@ -25,13 +28,16 @@ export const Bounds = Type.Object(
   { additionalProperties: false },
 )
 
-export const Confirmation = Type.Object({
+/** The query of the disk and peer removal routes. */
+export const RemovalQuery = Type.Object({
   force: Type.Optional(Type.Boolean()),
   allow_degraded: Type.Optional(Type.Boolean()),
 })
 
+/** The path parameter of routes that address an object by numeric ID. */
 export const ById = Type.Object({ id: Type.Integer({ minimum: 1 }) })
 
+/** A background task. `done` and `total` are in `unit`. */
 export const TaskSchema = Type.Object({
   id: Type.String(),
   kind: Type.String(),
@@ -40,12 +46,12 @@ export const TaskSchema = Type.Object({
   total: Type.Number(),
   unit: Type.String(),
   message: Nullable(Type.String()),
-  rate: Nullable(Type.Number({ description: 'units in a second; null before it was measured' })),
+  rate: Nullable(Type.Number({ description: 'units per second; null until measured' })),
   eta_seconds: Nullable(Type.Number()),
   members_left: Nullable(Type.Integer()),
 })
 
-/** What `--force` and `--allow-degraded` say; nothing unless it is said. */
-export function removalWish(query: { force?: boolean; allow_degraded?: boolean }) {
+/** Converts a `RemovalQuery` to options, with absent flags set to false. */
+export function toRemovalOptions(query: { force?: boolean; allow_degraded?: boolean }) {
   return { force: query.force === true, allow_degraded: query.allow_degraded === true }
 }

@@ -1,14 +1,16 @@
+// The API routes for data integrity: volume scrubs, disk checks and the list of lost ranges. Scrubs
+// and checks run in the background, and clients poll for their results.
 import { Type } from 'typebox'
 import { define } from '../route.ts'
 import { ById, Name, Nullable } from './schemas.ts'
 
 const ScrubResult = Type.Object({
   blocks: Type.Integer({ description: 'blocks read and verified' }),
-  bad: Type.Integer({ description: 'blocks whose copy was bad' }),
+  bad: Type.Integer({ description: 'corrupt blocks' }),
   repaired: Type.Integer(),
-  lost: Type.Integer({ description: 'blocks of which no good copy is left' }),
-  postponed: Type.Integer({ description: 'bad blocks that could not be repaired just then' }),
-  metadata: Type.Integer({ description: 'bad places of metadata, written anew' }),
+  lost: Type.Integer({ description: 'blocks with no good replica' }),
+  postponed: Type.Integer({ description: 'corrupt blocks whose repair was postponed' }),
+  metadata: Type.Integer({ description: 'metadata errors found and repaired' }),
 })
 
 const ScrubSchema = Type.Object({
@@ -27,11 +29,11 @@ const ScrubSchema = Type.Object({
             total: Type.Integer({ description: 'bytes' }),
             eta_s: Nullable(Type.Integer()),
           },
-          { description: 'as its peer told last, some seconds ago' },
+          { description: 'the progress that the peer last reported, a few seconds ago' },
         ),
       ),
       is_away: Type.Boolean({
-        description: 'it, or its peer, is down: it answers when it is back',
+        description: 'the disk or its peer is down; the scrub resumes when it returns',
       }),
     }),
   ),
@@ -59,17 +61,18 @@ const DamageSchema = Type.Object({
   ),
   unnamed_bytes: Type.Integer({
     description:
-      'the most that one disk found lost beyond what a scrub names; 0: the ranges are all',
+      'the most lost bytes that any one disk found but could not list; 0 if ranges is complete',
   }),
 })
 
 const ByName = Type.Object({ name: Name })
-const WhichOne = Type.Object({ id: Type.Optional(Type.Integer({ minimum: 1 })) })
+const OptionalId = Type.Object({ id: Type.Optional(Type.Integer({ minimum: 1 })) })
 
+/** The scrub, damage and disk check routes. */
 export const scrubRoutes = {
   'volume.scrub': define(
     {
-      summary: 'Read and verify every copy of a volume, and repair what is bad',
+      summary: 'Start verifying every replica of a volume and repairing corrupt blocks',
       params: ByName,
       reply: ScrubSchema,
     },
@@ -77,16 +80,16 @@ export const scrubRoutes = {
   ),
   'volume.scrubbed': define(
     {
-      summary: 'Show a scrub of a volume: the newest one, or that of a number',
+      summary: 'Show the most recent scrub of a volume, or the scrub with the given ID',
       params: ByName,
-      query: WhichOne,
+      query: OptionalId,
       reply: Nullable(ScrubSchema),
     },
     ({ services, params, query }) => services.scrubs.show(params.name, query.id ?? null),
   ),
   'volume.damage': define(
     {
-      summary: 'Ranges of a volume of which no good copy is left',
+      summary: 'List the ranges of a volume that have no good replica',
       params: ByName,
       reply: DamageSchema,
     },
@@ -94,7 +97,7 @@ export const scrubRoutes = {
   ),
   'disk.check': define(
     {
-      summary: 'Read and verify everything on a disk of this peer, metadata included',
+      summary: 'Start verifying all data and metadata on a disk of this peer',
       params: ById,
       reply: CheckSchema,
     },
@@ -102,9 +105,9 @@ export const scrubRoutes = {
   ),
   'disk.checked': define(
     {
-      summary: 'How far a check of a disk of this peer is, or what it found',
+      summary: 'Show the progress or result of a disk check on this peer',
       params: ById,
-      query: WhichOne,
+      query: OptionalId,
       reply: CheckSchema,
     },
     ({ services, params, query }) => services.scrubs.checked(params.id, query.id ?? null),

@@ -1,3 +1,4 @@
+// The read-only monitoring routes: cluster health, recent events, slow I/O requests and versions.
 import { Type } from 'typebox'
 import { define } from '../route.ts'
 import { Nullable, TaskSchema } from './schemas.ts'
@@ -50,13 +51,14 @@ const SlowSchema = Type.Object({
   resends: Type.Integer(),
 })
 
+/** The `status`, `event`, `slow` and `version` routes. */
 export const statusRoutes = {
-  'status.show': define({ summary: 'How the cluster is', reply: StatusSchema }, ({ services }) =>
+  'status.show': define({ summary: 'Show cluster health', reply: StatusSchema }, ({ services }) =>
     services.status(),
   ),
   'event.list': define(
     {
-      summary: 'The newest events, oldest first',
+      summary: 'List recent events, oldest first',
       query: Type.Object({
         after: Type.Optional(Type.Integer({ minimum: 0 })),
         limit: Type.Optional(Type.Integer({ minimum: 1, maximum: 1000 })),
@@ -68,22 +70,22 @@ export const statusRoutes = {
   ),
   'slow.list': define(
     {
-      summary: 'The slowest operations of this peer: which stage, which member',
+      summary: 'List the slowest I/O requests of this peer, by stage and member',
       query: Type.Object({ limit: Type.Optional(Type.Integer({ minimum: 1, maximum: 1000 })) }),
       reply: Type.Array(SlowSchema),
-      isOpen: true,
+      worksWithoutCluster: true,
     },
     ({ services, query }) => services.slow(query.limit ?? 20),
   ),
   'version.show': define(
     {
-      summary: 'Versions of what runs',
+      summary: 'Show the versions of the running processes',
       reply: Type.Object({
         control: Type.String(),
         data: Nullable(Type.String()),
         protocol: Type.Integer(),
       }),
-      isOpen: true,
+      worksWithoutCluster: true,
     },
     async ({ services }) => services.versions(),
   ),

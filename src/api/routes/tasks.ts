@@ -1,3 +1,5 @@
+// The API routes for background tasks. All tasks can be listed, but only the rebalance can be
+// paused or throttled.
 import { Type } from 'typebox'
 import { rebalanceId, requireRebalanceTask } from '../../cluster/tasks/movement.ts'
 import type { TaskView } from '../../cluster/tasks/task-view.ts'
@@ -8,9 +10,17 @@ import { Name, Nullable, TaskSchema } from './schemas.ts'
 
 const ByTask = Type.Object({ id: Name })
 
-const Limit = Type.Integer({ minimum: 1, maximum: 65_536, description: 'members at the same time' })
+const Limit = Type.Integer({
+  minimum: 1,
+  maximum: 65_536,
+  description: 'concurrent replica copies',
+})
 
-const Rate = Type.Integer({ minimum: 0, maximum: 2 ** 40, description: 'bytes/s; 0: no bound' })
+const Rate = Type.Integer({
+  minimum: 0,
+  maximum: 2 ** 40,
+  description: 'bytes per second; 0 is unlimited',
+})
 
 const LimitsSchema = Type.Object({
   paused: Type.Boolean(),
@@ -21,12 +31,13 @@ const LimitsSchema = Type.Object({
   peer_rate: Type.Integer(),
 })
 
+/** The `task.*` routes. */
 export const taskRoutes = {
   'task.list': define(
     {
-      summary: 'Long work: of this peer, and what moves in the whole cluster',
+      summary: 'List the background tasks of this peer and of the cluster',
       reply: Type.Array(TaskSchema),
-      isOpen: true,
+      worksWithoutCluster: true,
     },
     ({ services }) => services.tasks(),
   ),
@@ -35,15 +46,15 @@ export const taskRoutes = {
     ({ services, params }) => findTask(services, params.id),
   ),
   'task.pause': define(
-    { summary: 'Let nothing begin to move', params: ByTask, reply: LimitsSchema },
+    { summary: 'Pause the rebalance', params: ByTask, reply: LimitsSchema },
     ({ services, params }) => pause(services, params.id, true),
   ),
   'task.resume': define(
-    { summary: 'Go on', params: ByTask, reply: LimitsSchema },
+    { summary: 'Resume the rebalance', params: ByTask, reply: LimitsSchema },
     ({ services, params }) => pause(services, params.id, false),
   ),
   'task.limits': define(
-    { summary: 'Show how much moves at once', params: ByTask, reply: LimitsSchema },
+    { summary: 'Show the concurrency and rate limits', params: ByTask, reply: LimitsSchema },
     ({ services, params }) => {
       requireRebalanceTask(params.id)
       return services.movement.limits()
@@ -51,7 +62,7 @@ export const taskRoutes = {
   ),
   'task.set': define(
     {
-      summary: 'Set how much moves at once, and how fast',
+      summary: 'Set the concurrency and rate limits',
       params: ByTask,
       body: Type.Object({
         per_disk: Nullable(Limit),
@@ -79,8 +90,8 @@ async function findTask(services: Services, id: string): Promise<TaskView> {
   const found = (await services.tasks()).find(task => task.id === id)
   if (found) return found
   if (id === rebalanceId) return services.movement.idleTask()
-  throw new ShoalError('not_found', `there is no task ${id}`, {
-    why: 'it is done, or it was never begun',
-    next: 'shoal task list names them all',
+  throw new ShoalError('not_found', `no such task: ${id}`, {
+    why: 'it has finished or was never started',
+    next: 'shoal task list shows the current tasks',
   })
 }

@@ -1,7 +1,9 @@
+// The API routes for the life cycle of volumes. The handlers delegate to src/volume.
 import { Type } from 'typebox'
 import { define } from '../route.ts'
 import { Name, Nullable } from './schemas.ts'
 
+/** An NBD export. `uri` is the address that clients connect to. */
 export const ExportSchema = Type.Object({
   id: Type.Integer(),
   volume: Type.String(),
@@ -17,11 +19,12 @@ const VolumeSchema = Type.Object({
   used: Nullable(
     Type.Integer({
       description:
-        'bytes written and not discarded, one copy; null in lists: the peers that hold it are asked',
+        'bytes written and not discarded, in one replica; null in lists, since it requires querying peers',
     }),
   ),
   used_is_estimate: Type.Boolean({
-    description: 'not all copies could be counted: some are away, being filled or being moved',
+    description:
+      'some replicas could not be counted because they are offline, being rebuilt or moving',
   }),
   block_size: Type.Integer(),
   policy: Type.String(),
@@ -50,8 +53,10 @@ const LayoutSchema = Type.Object({
       peer: Type.String(),
       rack: Type.String(),
       zone: Type.String(),
-      extents: Type.Integer({ description: 'extents of which the disk has a copy' }),
-      first: Type.Integer({ description: 'of these, the ones that it is read from first' }),
+      extents: Type.Integer({ description: 'extents with a replica on this disk' }),
+      first: Type.Integer({
+        description: 'extents for which this disk is the first choice for reads',
+      }),
     }),
   ),
   groups: Type.Array(
@@ -60,7 +65,7 @@ const LayoutSchema = Type.Object({
       extents: Type.Integer(),
       disks: Type.Array(Type.Integer()),
       in_sync: Type.Array(Type.Integer()),
-      joining: Nullable(Type.Integer({ description: 'the disk that is being brought up to date' })),
+      joining: Nullable(Type.Integer({ description: 'the disk that is being synchronized' })),
     }),
   ),
 })
@@ -68,16 +73,17 @@ const LayoutSchema = Type.Object({
 const ByName = Type.Object({ name: Name })
 
 const RecoverySchema = Type.Object({
-  plan: Type.String({ description: 'names just this loss, to accept it' }),
-  groups: Type.Integer({ description: 'placement groups that go on from older copies' }),
-  hopeless: Type.Integer(),
+  plan: Type.String({ description: 'identifies this exact loss; pass it as `accept` to proceed' }),
+  groups: Type.Integer({ description: 'PGs that would continue from stale replicas' }),
+  hopeless: Type.Integer({ description: 'PGs with no replica to recover from' }),
   refused: Type.Integer(),
   ranges: Type.Array(Type.Object({ offset: Type.Integer(), length: Type.Integer() })),
   old_bytes: Type.Integer(),
   others: Type.Array(Type.String()),
-  newer: Type.Array(Type.Integer(), { description: 'disks that are away, and have newer copies' }),
+  newer: Type.Array(Type.Integer(), { description: 'offline disks that hold newer replicas' }),
 })
 
+/** The `volume.*` routes, except for scrubs and benchmarks. */
 export const volumeRoutes = {
   'volume.list': define(
     { summary: 'List volumes', reply: Type.Array(VolumeSchema) },
@@ -89,7 +95,7 @@ export const volumeRoutes = {
   ),
   'volume.layout': define(
     {
-      summary: 'Show where the data of a volume lies',
+      summary: 'Show which disks hold the data of a volume',
       params: ByName,
       reply: LayoutSchema,
     },
@@ -97,7 +103,7 @@ export const volumeRoutes = {
   ),
   'volume.create': define(
     {
-      summary: 'Create a thin volume',
+      summary: 'Create a thin-provisioned volume',
       body: Type.Object({
         name: Type.String(),
         size: Type.Integer({ description: 'bytes' }),
@@ -110,7 +116,7 @@ export const volumeRoutes = {
   ),
   'volume.resize': define(
     {
-      summary: 'Make a volume larger',
+      summary: 'Grow a volume',
       params: ByName,
       body: Type.Object({ size: Type.Integer({ description: 'bytes' }) }),
       reply: VolumeSchema,
@@ -119,12 +125,12 @@ export const volumeRoutes = {
   ),
   'volume.rename': define(
     {
-      summary: 'Give a volume another name',
+      summary: 'Rename a volume',
       params: ByName,
       body: Type.Object({
         name: Type.String(),
         force: Type.Optional(
-          Type.Boolean({ description: 'also while it is exported or attached' }),
+          Type.Boolean({ description: 'rename even if the volume is exported or attached' }),
         ),
       }),
       reply: VolumeSchema,
@@ -135,11 +141,11 @@ export const volumeRoutes = {
   'volume.recover': define(
     {
       summary:
-        'Say what would be old where older copies replace the newest, which are gone; do it if accepted',
+        'Plan or perform the recovery of a volume from stale replicas after the newest are lost',
       params: ByName,
       body: Type.Object({
         accept: Type.Union([Type.Null(), Type.String()], {
-          description: 'the `plan` of an earlier answer; null: nothing is changed',
+          description: 'the `plan` of an earlier reply; null only computes the plan',
         }),
       }),
       reply: RecoverySchema,

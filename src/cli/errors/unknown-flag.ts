@@ -1,8 +1,9 @@
-// A flag that a command does not have: what was meant by it, by the names that there are.
+// Suggests a correction for an unknown flag: either a similar flag, or the positional argument of
+// that name. report.ts uses it as the hint of the usage error.
 import { nearest } from '../../common/text/nearest.ts'
 import { shellQuote } from '../../common/text/shell-quote.ts'
 
-/** What oclif's parser throws, as far as it is used here. */
+/** The parts of oclif's `NonExistentFlagsError` that this module uses. */
 interface UnknownFlags {
   flags: string[]
   parse: {
@@ -11,35 +12,36 @@ interface UnknownFlags {
       flags: Record<string, { hidden?: boolean }>
       context?: { id?: string }
     }
-    /** The words that belong to no flag of the command. */
+    /** The arguments that no flag of the command consumed. */
     output: { argv: string[] }
   }
 }
 
-/** Undefined for another error, or where nothing is like it. */
-export function meantByFlag(thrown: unknown): string | undefined {
+/** Returns a hint, or undefined if `thrown` is another error or nothing is similar. */
+export function suggestForUnknownFlag(thrown: unknown): string | undefined {
   if ((thrown as Error)?.constructor?.name !== 'NonExistentFlagsError') return undefined
   const { flags, parse } = thrown as UnknownFlags
-  const name = nameOf(flags[0]!)
+  const name = longFlagName(flags[0]!)
   if (name === undefined) return undefined
-  if (name in parse.input.args) return `${name} is an argument, not a flag: ${asArguments(parse)}`
-  const known = Object.keys(parse.input.flags).filter(one => !parse.input.flags[one]!.hidden)
-  const likely = nearest(name, [...known, 'help'])
+  if (name in parse.input.args)
+    return `${name} is an argument, not a flag: ${rewriteAsArguments(parse)}`
+  const visible = Object.keys(parse.input.flags).filter(one => !parse.input.flags[one]!.hidden)
+  const likely = nearest(name, [...visible, 'help'])
   return likely && `did you mean: --${likely}`
 }
 
-/** Of `--name` and `--name=value`; one letter says too little. */
-function nameOf(word: string): string | undefined {
+/** Extracts the name from `--name` or `--name=value`. Short flags are too short to compare. */
+function longFlagName(word: string): string | undefined {
   return /^--([^=]+)/.exec(word)?.[1]
 }
 
-/** The command as it was meant, each word in its place. */
-function asArguments({ input, output }: UnknownFlags['parse']): string {
+/** Rebuilds the command line with the mistaken flags turned into positional arguments. */
+function rewriteAsArguments({ input, output }: UnknownFlags['parse']): string {
   const given = new Map<string, string | undefined>()
   const others: string[] = []
   const words = [...output.argv]
   for (let word = words.shift(); word !== undefined; word = words.shift()) {
-    const name = nameOf(word)
+    const name = longFlagName(word)
     if (name === undefined) others.push(word)
     else if (name in input.args) given.set(name, /=(.*)/.exec(word)?.[1] ?? words.shift())
   }

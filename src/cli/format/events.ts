@@ -1,7 +1,10 @@
-// What people read of an event.
+// Formats cluster events for `shoal event list`.
 
-/** What it is about. Some subjects are made for programs, and hold figures that the message has, too. */
-export function aboutText(subject: string): string {
+/**
+ * Reduces an event's subject to the object that it concerns, such as "disk 3". Some subjects also
+ * carry counters for programs, which the message repeats.
+ */
+export function formatEventSubject(subject: string): string {
   const [, kind, id] = /^(?:scrub:\d+ )?(disk|peer|volume):(\d+)\b/.exec(subject) ?? []
   return kind ? `${kind} ${id}` : subject
 }

@@ -1,51 +1,53 @@
-// A plan of the placement for people: what moves, from where to where, for how long, how even it
-// is, and what may fail then.
+// Formats a placement plan for --dry-run and `shoal placement plan`: how much data moves between
+// which peers, how long that takes, how balanced the result is, and which failures it tolerates.
 import { renderTable } from '../../common/text/table.ts'
 import { formatSize } from '../../common/units.ts'
 import type { CapacityOutput, PolicyOutput, Spread } from '../../placement/index.ts'
 import { renderFields } from './output.ts'
 
-/** Pairs of peers, and disks, that are shown; `--json` has them all. */
+/** Maximum number of peer pairs in the table of moves. `--json` lists all of them. */
 const movesShownMax = 20
 
-export function planText(plan: CapacityOutput): string {
-  const parts = [summaryText(plan), policiesText(plan.policies)]
-  if (plan.moves.length > 0) parts.push(movesText(plan))
-  return [...parts, ...warningTexts(plan)].join('\n\n')
+/** Formats the summary, the policies, the moves and the warnings of a plan. */
+export function formatPlan(plan: CapacityOutput): string {
+  const parts = [formatSummary(plan), formatPolicies(plan.policies)]
+  if (plan.moves.length > 0) parts.push(formatMoves(plan))
+  return [...parts, ...formatWarnings(plan)].join('\n\n')
 }
 
-export function warningTexts(plan: Pick<CapacityOutput, 'warnings'>): string[] {
+/** Returns one `warning:` line for each warning of a plan. */
+export function formatWarnings(plan: Pick<CapacityOutput, 'warnings'>): string[] {
   return plan.warnings.map(one => `warning: ${one.subject}: ${one.message}`)
 }
 
-function summaryText(plan: CapacityOutput): string {
+function formatSummary(plan: CapacityOutput): string {
   const fields: [string, string][] = [
-    ['moves', `${plan.moved} members (at least ${plan.lower_bound} have to)`],
+    ['moves', `${plan.moved} replicas (lower bound: ${plan.lower_bound})`],
     ['data', formatSize(plan.moved_bytes)],
-    ['time', durationText(plan.seconds)],
-    ['off now', plan.spread_before === null ? '-' : spreadText(plan.spread_before)],
-    ['off then', spreadText(plan.spread)],
+    ['time', formatEstimate(plan.seconds)],
+    ['imbalance before', plan.spread_before === null ? '-' : formatImbalance(plan.spread_before)],
+    ['imbalance after', formatImbalance(plan.spread)],
   ]
   return renderFields(fields)
 }
 
-/** How far the furthest disk, peer, rack and zone is from its share, in members. */
-function spreadText(spread: Spread): string {
+/** Formats the largest deviation from the fair share at each level, in replicas. */
+function formatImbalance(spread: Spread): string {
   const names = ['disk', 'peer', 'rack', 'zone'] as const
   return names.map(name => `${name} ${spread[name].toFixed(2)}`).join('  ')
 }
 
-function policiesText(policies: readonly PolicyOutput[]): string {
+function formatPolicies(policies: readonly PolicyOutput[]): string {
   return renderTable(policies, [
     { header: 'policy', value: row => String(row.name) },
-    { header: 'groups', value: row => String(row.pgs), align: 'right' },
-    { header: 'members', value: row => String(row.members_per_pg), align: 'right' },
-    { header: 'may fail at once', value: toleranceText },
+    { header: 'pgs', value: row => String(row.pgs), align: 'right' },
+    { header: 'replicas', value: row => String(row.members_per_pg), align: 'right' },
+    { header: 'tolerates loss of', value: formatTolerance },
   ])
 }
 
-/** "2 disks, or 2 peers, or 1 rack": whichever they are, no data is lost. */
-function toleranceText({ tolerates }: PolicyOutput): string {
+/** Formats the simultaneous failures that never lose data: "2 disks, or 2 peers, or 1 rack". */
+function formatTolerance({ tolerates }: PolicyOutput): string {
   const names = ['disk', 'peer', 'rack', 'zone'] as const
   const parts = names
     .filter(name => tolerates[name] > 0)
@@ -53,19 +55,19 @@ function toleranceText({ tolerates }: PolicyOutput): string {
   return parts.length === 0 ? 'nothing' : parts.join(', or ')
 }
 
-function movesText(plan: CapacityOutput): string {
+function formatMoves(plan: CapacityOutput): string {
   const shown = plan.moves.slice(0, movesShownMax)
   const table = renderTable(shown, [
-    { header: 'from peer', value: row => (row.from === null ? '(made anew)' : String(row.from)) },
+    { header: 'from peer', value: row => (row.from === null ? '(rebuilt)' : String(row.from)) },
     { header: 'to peer', value: row => String(row.to) },
-    { header: 'members', value: row => String(row.members), align: 'right' },
+    { header: 'replicas', value: row => String(row.members), align: 'right' },
   ])
   const hidden = plan.moves.length - shown.length
-  return hidden > 0 ? `${table}\nand ${hidden} more pairs of peers: --json` : table
+  return hidden > 0 ? `${table}\nand ${hidden} more peer pairs (use --json to list all)` : table
 }
 
-/** Two units at most: "2d 3h", "4h 10m", "25s". */
-export function durationText(seconds: number): string {
+/** Formats a time estimate with at most two units: "2d 3h", "4h 10m", "25s". */
+export function formatEstimate(seconds: number): string {
   const units: [string, number][] = [
     ['d', 86_400],
     ['h', 3_600],

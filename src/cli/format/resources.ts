@@ -1,19 +1,21 @@
-// How things are shown to people: the columns of lists and the fields of single things.
+// Formats volumes, disks, peers, policies, devices and exports. It defines the table columns of the
+// list commands and the fields of the show commands.
 import type { Reply } from '../../api/contract.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
-import { renderFields, sizeText } from './output.ts'
+import { formatSizeCell, renderFields } from './output.ts'
 
-export type Volume = Reply<'volume.show'>
-export type Disk = Reply<'disk.show'>
-export type Peer = Reply<'peer.show'>
-export type Policy = Reply<'policy.show'>
-export type Device = Reply<'device.attach'>
-export type Export = Reply<'export.create'>
+type Volume = Reply<'volume.show'>
+type Disk = Reply<'disk.show'>
+type Peer = Reply<'peer.show'>
+type Policy = Reply<'policy.show'>
+type Device = Reply<'device.attach'>
+type Export = Reply<'export.create'>
 
+/** The columns of `volume list`. `isExact` prints sizes in bytes. */
 export function volumeColumns(isExact: boolean): Column<Volume>[] {
   return [
     { header: 'name', value: row => row.name },
-    { header: 'size', value: row => sizeText(row.size, isExact), align: 'right' },
+    { header: 'size', value: row => formatSizeCell(row.size, isExact), align: 'right' },
     { header: 'policy', value: row => row.policy },
     { header: 'state', value: row => row.state },
     { header: 'attached', value: row => row.attached?.peer ?? '-' },
@@ -23,12 +25,13 @@ export function volumeColumns(isExact: boolean): Column<Volume>[] {
   ]
 }
 
-export function volumeText(volume: Volume): string {
+/** Formats the output of `volume show`. */
+export function formatVolume(volume: Volume): string {
   const { attached } = volume
   return renderFields([
     ['name', volume.name],
-    ['size', sizeText(volume.size, false)],
-    ['used', usedText(volume)],
+    ['size', formatSizeCell(volume.size, false)],
+    ['used', formatUsed(volume)],
     ['policy', volume.policy],
     ['state', volume.state],
     ['block size', String(volume.block_size)],
@@ -36,50 +39,62 @@ export function volumeText(volume: Volume): string {
       'attached',
       attached && `${attached.peer} (${attached.via}${attached.read_only ? ', read-only' : ''})`,
     ],
-    ...(volume.fenced.length > 0 ? [['fenced', fencedText(volume)] as const] : []),
+    ...(volume.fenced.length > 0 ? [['fenced', formatFenced(volume)] as const] : []),
     ...volume.exports.map(one => [`export ${one.id}`, `${one.peer}  ${one.uri}`] as const),
     ['created', volume.created_at],
   ])
 }
 
-function usedText({ used, used_is_estimate }: Volume): string {
-  return used_is_estimate ? `about ${sizeText(used, false)}` : sizeText(used, false)
+function formatUsed({ used, used_is_estimate }: Volume): string {
+  return used_is_estimate ? `about ${formatSizeCell(used, false)}` : formatSizeCell(used, false)
 }
 
-/** A PEER THAT HAS THE VOLUME AGAIN may have a device of it that serves: the name may mean that. */
-function fencedText({ name, fenced, attached }: Volume): string {
-  const isBack = attached !== null && attached.via !== 'export' && fenced.includes(attached.peer)
-  const next = isBack
-    ? 'shoal device list; detach by its path what is fenced'
+/**
+ * Names the peers with a fenced device and the command that removes it. If such a peer has attached
+ * the volume again, the volume name may refer to the working device, so the fenced one must be
+ * detached by path.
+ */
+function formatFenced({ name, fenced, attached }: Volume): string {
+  const isReattached =
+    attached !== null && attached.via !== 'export' && fenced.includes(attached.peer)
+  const next = isReattached
+    ? 'shoal device list, then detach the fenced device by its path'
     : `shoal detach ${name}`
-  return `${[...new Set(fenced)].join(', ')}: there, ${next}`
+  return `${[...new Set(fenced)].join(', ')} (run there: ${next})`
 }
 
-/** What rests on a disk or peer, before it is taken away. */
-export function lossText(from: { groups: number; only_copies: number }): string {
-  if (from.groups === 0) return 'there is no data on it'
-  const copies = `it holds copies of ${from.groups} placement groups`
-  if (from.only_copies === 0) return `${copies}, all of which have others that are in sync`
-  return `${copies}, of ${from.only_copies} of them the only one that is in sync`
+/** Describes the replicas that a disk or peer holds, for the confirmation of its removal. */
+export function describeReplicas(holder: { groups: number; only_copies: number }): string {
+  if (holder.groups === 0) return 'it holds no data'
+  const replicas = `it holds replicas of ${holder.groups} placement groups`
+  if (holder.only_copies === 0) return `${replicas}, all of which have another in-sync replica`
+  return `${replicas}, and the only in-sync replica of ${holder.only_copies} of them`
 }
 
+/** The columns of `disk list`. `isExact` prints sizes in bytes. */
 export function diskColumns(isExact: boolean): Column<Disk>[] {
   return [
     { header: 'id', value: row => String(row.id), align: 'right' },
     { header: 'peer', value: row => row.peer },
     { header: 'path', value: row => row.path },
-    { header: 'size', value: row => sizeText(row.size, isExact), align: 'right' },
-    { header: 'used', value: row => sizeText(row.used, isExact), align: 'right' },
+    { header: 'size', value: row => formatSizeCell(row.size, isExact), align: 'right' },
+    { header: 'used', value: row => formatSizeCell(row.used, isExact), align: 'right' },
     { header: 'class', value: row => row.class },
     { header: 'state', value: row => row.state },
     { header: 'weight', value: row => String(row.weight), align: 'right', isWide: true },
-    { header: 'write us', value: row => String(row.write_us ?? '-'), align: 'right', isWide: true },
+    {
+      header: 'latency us',
+      value: row => String(row.write_us ?? '-'),
+      align: 'right',
+      isWide: true,
+    },
   ]
 }
 
 type Layout = Reply<'volume.layout'>
 
-export function layoutText(layout: Layout): string {
+/** Formats the output of `volume show --layout`: the volume's extents per disk. */
+export function formatLayout(layout: Layout): string {
   const share = (extents: number) =>
     `${((100 * extents) / Math.max(1, layout.extents)).toFixed(1)}%`
   const table = renderTable(layout.disks, [
@@ -89,34 +104,36 @@ export function layoutText(layout: Layout): string {
     { header: 'zone', value: row => row.zone },
     { header: 'extents', value: row => String(row.extents), align: 'right' },
     { header: 'share', value: row => share(row.extents), align: 'right' },
-    { header: 'read first', value: row => String(row.first), align: 'right' },
+    { header: 'preferred reads', value: row => String(row.first), align: 'right' },
   ])
-  const size = sizeText(layout.extent_bytes, false)
+  const size = formatSizeCell(layout.extent_bytes, false)
   const groups = `${layout.extents} extents of ${size} in ${layout.groups.length} placement groups`
   return `${groups} of policy ${layout.policy}\n${table}`
 }
 
-export function diskText(disk: Disk): string {
+/** Formats the output of `disk show`. */
+export function formatDisk(disk: Disk): string {
   return renderFields([
     ['id', String(disk.id)],
     ['peer', disk.peer],
     ['path', disk.path],
-    ['size', sizeText(disk.size, false)],
-    ['used', sizeText(disk.used, false)],
+    ['size', formatSizeCell(disk.size, false)],
+    ['used', formatSizeCell(disk.used, false)],
     ['class', disk.class],
     ['weight', String(disk.weight)],
     ['labels', disk.labels.join(', ')],
-    ['reserve', sizeText(disk.reserve, false)],
+    ['reserve', formatSizeCell(disk.reserve, false)],
     ['fill factor', disk.fill_factor.toFixed(2)],
     ['state', disk.state],
     ...(disk.reason ? [['reason', disk.reason] as const] : []),
-    ['write time', disk.write_us === null ? null : `${disk.write_us} us`],
-    ['groups', String(disk.groups)],
-    ['only copies', String(disk.only_copies)],
+    ['write latency', disk.write_us === null ? null : `${disk.write_us} us`],
+    ['pgs', String(disk.groups)],
+    ['sole replicas', String(disk.only_copies)],
     ...Object.entries(disk.stats ?? {}).map(([key, value]) => [key, String(value)] as const),
   ])
 }
 
+/** The columns of `peer list`. */
 export const peerColumns: Column<Peer>[] = [
   { header: 'name', value: row => row.name },
   { header: 'id', value: row => String(row.id), align: 'right' },
@@ -128,12 +145,13 @@ export const peerColumns: Column<Peer>[] = [
   { header: 'addresses', value: row => row.addresses.join(','), isWide: true },
 ]
 
-export function peerRole(peer: Peer): string {
+function peerRole(peer: Peer): string {
   if (peer.is_leader) return 'leader'
   return peer.is_voter ? 'voter' : '-'
 }
 
-export function peerText(peer: Peer): string {
+/** Formats the output of `peer show`. */
+export function formatPeer(peer: Peer): string {
   return renderFields([
     ['name', peer.name],
     ['id', String(peer.id)],
@@ -141,8 +159,8 @@ export function peerText(peer: Peer): string {
     ['maintenance', peer.maintenance_until && `until ${peer.maintenance_until}`],
     ['role', peerRole(peer)],
     ['disks', String(peer.disks)],
-    ['groups', String(peer.groups)],
-    ['only copies', String(peer.only_copies)],
+    ['pgs', String(peer.groups)],
+    ['sole replicas', String(peer.only_copies)],
     ['rack', peer.rack],
     ['zone', peer.zone],
     ['addresses', peer.addresses.join(', ')],
@@ -151,6 +169,7 @@ export function peerText(peer: Peer): string {
   ])
 }
 
+/** The columns of `policy list`. */
 export const policyColumns: Column<Policy>[] = [
   { header: 'name', value: row => row.name },
   { header: 'copies', value: row => String(row.copies), align: 'right' },
@@ -162,7 +181,8 @@ export const policyColumns: Column<Policy>[] = [
   { header: 'pgs', value: row => String(row.pg_count), align: 'right', isWide: true },
 ]
 
-export function policyText(policy: Policy): string {
+/** Formats the output of `policy show`. */
+export function formatPolicy(policy: Policy): string {
   return renderFields([
     ['name', policy.name],
     ['copies', String(policy.copies)],
@@ -170,28 +190,29 @@ export function policyText(policy: Policy): string {
     ['reads', policy.reads],
     ['domain', policy.failure_domain],
     ['class', policy.class ?? 'any'],
-    ['max per', boundsText(policy.max_per)],
+    ['max per', formatDomainLimits(policy.max_per)],
     ['labels', policy.labels.join(', ')],
     ['localize', policy.localize],
-    ['groups', groupsText(policy)],
-    ['extent', sizeText(policy.blocks_per_extent * 4096, false)],
+    ['pgs', formatPgCount(policy)],
+    ['extent', formatSizeCell(policy.blocks_per_extent * 4096, false)],
     ['volumes', String(policy.volumes)],
     ['state', policy.state],
   ])
 }
 
-function groupsText({ pg_count, pg_count_wanted, follows_disks }: Policy): string {
-  if (follows_disks) return `${pg_count} (more by themselves, with more disks)`
+function formatPgCount({ pg_count, pg_count_wanted, follows_disks }: Policy): string {
+  if (follows_disks) return `${pg_count} (grows automatically as disks are added)`
   if (pg_count_wanted <= pg_count) return `${pg_count} (fixed)`
-  return `${pg_count} (fixed; ${pg_count_wanted} would suit its disks)`
+  return `${pg_count} (fixed; ${pg_count_wanted} recommended for its disks)`
 }
 
-function boundsText(bounds: Policy['max_per']): string {
-  return Object.entries(bounds)
+function formatDomainLimits(limits: Policy['max_per']): string {
+  return Object.entries(limits)
     .map(([domain, count]) => `${domain}=${count}`)
     .join(', ')
 }
 
+/** The columns of `device list`. */
 export const deviceColumns: Column<Device>[] = [
   { header: 'volume', value: row => row.volume },
   { header: 'device', value: row => row.device },
@@ -202,6 +223,7 @@ export const deviceColumns: Column<Device>[] = [
   { header: 'path', value: row => row.path, isWide: true },
 ]
 
+/** The columns of `export list`. */
 export const exportColumns: Column<Export>[] = [
   { header: 'id', value: row => String(row.id), align: 'right' },
   { header: 'volume', value: row => row.volume },

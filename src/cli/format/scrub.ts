@@ -1,7 +1,8 @@
-// How scrubs, checks and damage are shown to people.
+// Formats the progress and results of `volume scrub` and `disk check`, and the lost ranges that
+// `volume show --damage` lists.
 import type { Reply } from '../../api/contract.ts'
 import { formatSize } from '../../common/units.ts'
-import { durationText } from './placement.ts'
+import { formatEstimate } from './placement.ts'
 
 type Scrub = Reply<'volume.scrub'>
 type Check = Reply<'disk.check'>
@@ -9,23 +10,33 @@ type Result = NonNullable<Check['result']>
 
 const blockBytes = 4096
 
+/** Formats the state of a scrub, followed by one line per disk. */
 export function formatScrub(scrub: Scrub): string {
   const lines = scrub.disks.map(one => {
-    const text = one.result ? resultText(one.result) : one.is_away ? 'away' : runningText(one)
+    const text = one.result
+      ? formatResult(one.result)
+      : one.is_away
+        ? 'offline'
+        : formatRunning(one)
     return `disk ${one.disk} on ${one.peer}: ${text}`
   })
-  const head = scrub.is_done ? `scrub ${scrub.id} is done` : `scrub ${scrub.id} is under way`
-  return [head, ...lines].join('\n')
+  const heading = scrub.is_done
+    ? `scrub ${scrub.id} is complete`
+    : `scrub ${scrub.id} is in progress`
+  return [heading, ...lines].join('\n')
 }
 
-function runningText({ running }: Scrub['disks'][number]): string {
-  if (!running) return 'under way'
+function formatRunning({ running }: Scrub['disks'][number]): string {
+  if (!running) return 'in progress'
   const { done, total, eta_s } = running
-  const left = eta_s === null ? '' : `, ${durationText(eta_s)} left`
-  return `under way, ${formatSize(done)} of ${formatSize(total)} read${left}`
+  const left = eta_s === null ? '' : `, ${formatEstimate(eta_s)} left`
+  return `in progress, ${formatSize(done)} of ${formatSize(total)} read${left}`
 }
 
-/** Bytes of all disks that told; null as long as one of those that are there did not. */
+/**
+ * Sums the progress of a scrub in bytes, ignoring offline disks that have no result. Returns null
+ * until every online disk has reported.
+ */
 export function scrubProgress(scrub: Scrub): { done: number; total: number } | null {
   const sum = { done: 0, total: 0 }
   for (const { result, running, is_away } of scrub.disks) {
@@ -37,44 +48,49 @@ export function scrubProgress(scrub: Scrub): { done: number; total: number } | n
   return sum
 }
 
-/** Nobody else reads a disk that is away: the scrub goes on when it is back. */
+/**
+ * Names the offline disks that a scrub is waiting for, or returns an empty string. Only a disk's
+ * own peer can scrub it, so the scrub resumes when the disk returns.
+ */
 export function formatWaitingDisks(scrub: Scrub): string {
-  const away = scrub.disks.filter(one => one.result === null && one.is_away)
-  if (away.length === 0) return ''
-  return `waiting for ${away.map(one => `disk ${one.disk} on ${one.peer}`).join(', ')}, away now`
+  const offline = scrub.disks.filter(one => one.result === null && one.is_away)
+  if (offline.length === 0) return ''
+  return `waiting for ${offline.map(one => `disk ${one.disk} on ${one.peer}`).join(', ')} (offline)`
 }
 
-export function checkText(disk: number, check: Check): string {
-  if (check.result) return `disk ${disk}: ${resultText(check.result)}`
-  return `disk ${disk} is being checked; shoal event list tells what it found`
+/** Formats the result of a disk check, or says where to find it if the check is still running. */
+export function formatDiskCheck(disk: number, check: Check): string {
+  if (check.result) return `disk ${disk}: ${formatResult(check.result)}`
+  return `disk ${disk} is being checked; the result will appear in shoal event list`
 }
 
-/** `scrub`: the newest one. */
+/** Formats the lost byte ranges of a volume. `scrub` is its most recent scrub, if any. */
 export function formatDamage(damage: Reply<'volume.damage'>, scrub: Scrub | null): string {
   const lines = damage.ranges.map(
     one =>
-      `bytes ${one.offset}..${one.offset + one.length}: no good copy (${formatSize(one.length)})`,
+      `bytes ${one.offset}..${one.offset + one.length}: no good replica (${formatSize(one.length)})`,
   )
   if (damage.unnamed_bytes > 0)
     lines.push(
-      `a disk found ${formatSize(damage.unnamed_bytes)} more than one scrub names: ` +
-        'once what is named is written anew, the next scrub names more',
+      `one disk found ${formatSize(damage.unnamed_bytes)} more lost data than a scrub can list: ` +
+        'overwrite the listed ranges and scrub again to see the rest',
     )
-  if (lines.length === 0) lines.push('no damage is known')
-  return [...lines, lookedText(scrub)].join('\n')
+  if (lines.length === 0) lines.push('no known damage')
+  return [...lines, formatLastScrub(scrub)].join('\n')
 }
 
-function lookedText(scrub: Scrub | null): string {
-  if (!scrub) return 'no scrub is on record: shoal volume scrub --wait reads all copies'
-  if (scrub.is_done) return `all copies were read by scrub ${scrub.id} of ${scrub.asked_at}`
-  return `scrub ${scrub.id} of ${scrub.asked_at} is not done`
+function formatLastScrub(scrub: Scrub | null): string {
+  if (!scrub) return 'no scrub on record: shoal volume scrub --wait verifies all replicas'
+  if (scrub.is_done)
+    return `all replicas were verified by scrub ${scrub.id}, started ${scrub.asked_at}`
+  return `scrub ${scrub.id}, started ${scrub.asked_at}, is not complete`
 }
 
-function resultText(result: Result): string {
-  const parts = [`${result.blocks} blocks read, ${result.bad} bad`]
+function formatResult(result: Result): string {
+  const parts = [`${result.blocks} blocks read, ${result.bad} corrupt`]
   if (result.bad > 0) parts.push(`${result.repaired} repaired`)
   if (result.lost > 0) parts.push(`${result.lost} lost: see shoal volume show --damage`)
-  if (result.postponed > 0) parts.push(`${result.postponed} to be tried again`)
-  if (result.metadata > 0) parts.push(`${result.metadata} places of metadata written anew`)
+  if (result.postponed > 0) parts.push(`${result.postponed} to be retried`)
+  if (result.metadata > 0) parts.push(`${result.metadata} metadata errors repaired`)
   return parts.join(', ')
 }

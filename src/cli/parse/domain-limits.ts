@@ -1,17 +1,23 @@
-// Bounds per failure domain, as people write them: `peer=1,rack=2`.
+// Parses the `--max-per` flag of the policy commands, such as `peer=1,rack=2`.
 import { ShoalError } from '../../common/errors.ts'
 import { parsePairs } from './lists.ts'
 
+/** The failure domain levels, smallest first. */
 export const domains = ['disk', 'peer', 'rack', 'zone'] as const
 
-/** `none`: no bound. */
-export function parseBounds(text: string): Record<string, number> {
+/**
+ * Returns the maximum number of replicas per domain, by level. `none` means no limits.
+ * @throws ShoalError `usage` for an unknown level or a count outside 1 to 99.
+ */
+export function parseDomainLimits(text: string): Record<string, number> {
   if (text === 'none') return {}
-  const bounds: Record<string, number> = {}
+  const limits: Record<string, number> = {}
   for (const [domain, count] of parsePairs(text, domains)) {
-    bounds[domain] = Number(count)
-    if (!/^\d{1,2}$/.test(count) || bounds[domain] === 0)
-      throw new ShoalError('usage', `"${count}" bounds nothing`, { next: 'write rack=2' })
+    limits[domain] = Number(count)
+    if (!/^\d{1,2}$/.test(count) || limits[domain] === 0)
+      throw new ShoalError('usage', `invalid limit "${count}"`, {
+        next: 'use a count from 1 to 99, for example rack=2',
+      })
   }
-  return bounds
+  return limits
 }

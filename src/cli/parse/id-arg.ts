@@ -1,16 +1,20 @@
-// The argument that names a disk or an export: a number.
+// The positional argument of commands that take the numeric ID of a disk or an export.
 import { Args } from '@oclif/core'
 import { ShoalError } from '../../common/errors.ts'
 
-export function numberArg(of: string, list: string) {
+/**
+ * Defines a required ID argument. `kind` names the object, and `listCommand` is suggested when the
+ * value is not a number.
+ */
+export function idArg(kind: string, listCommand: string) {
   return Args.integer({
     required: true,
-    description: `number of the ${of}`,
+    description: `${kind} ID`,
     parse: async text => {
       const value = Number(text)
       if (/^\d+$/.test(text) && Number.isSafeInteger(value)) return value
-      throw new ShoalError('usage', `${of} "${text}": it takes a number`, {
-        next: `${list} shows the numbers`,
+      throw new ShoalError('usage', `invalid ${kind} ID "${text}": expected a number`, {
+        next: `${listCommand} shows the IDs`,
       })
     },
   })

@@ -1,6 +1,7 @@
-// Lists that people write in one word: `a,b` and `rack=r1,zone=z1`.
+// Parses comma-separated flag values, such as `a,b` and `rack=r1,zone=z1`.
 import { ShoalError } from '../../common/errors.ts'
 
+/** Splits at commas, trims each name and drops empty ones. */
 export function parseNames(text: string): string[] {
   return text
     .split(',')
@@ -8,7 +9,10 @@ export function parseNames(text: string): string[] {
     .filter(name => name !== '')
 }
 
-/** Each of the keys at most once; an empty value is a value. */
+/**
+ * Parses `key=value` pairs. A value may be empty.
+ * @throws ShoalError `usage` if there is no pair, or a key is repeated or not in `keys`.
+ */
 export function parsePairs(text: string, keys: readonly string[]): Map<string, string> {
   const pairs = new Map<string, string>()
   for (const word of parseNames(text)) {
@@ -22,7 +26,7 @@ export function parsePairs(text: string, keys: readonly string[]): Map<string, s
 }
 
 function badPairs(text: string, keys: readonly string[]): ShoalError {
-  return new ShoalError('usage', `"${text}" is not understood`, {
-    next: `write ${keys.map(key => `${key}=VALUE`).join(',')}, each at most once`,
+  return new ShoalError('usage', `invalid key=value list "${text}"`, {
+    next: `use ${keys.map(key => `${key}=VALUE`).join(',')}, with each key at most once`,
   })
 }

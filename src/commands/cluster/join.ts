@@ -6,20 +6,22 @@ import { ShoalError } from '../../common/errors.ts'
 export default class ClusterJoin extends ShoalCommand {
   static override summary = 'Join a cluster with a token'
   static override description =
-    'Voters choose themselves: one up to two peers, three from three on, five from five on. A ' +
-    'witness votes and stores nothing; it makes two peers safe. The token is asked for, or read from ' +
-    'stdin: other users of the machine can read an argument, and join in your place.'
+    'The token is read from the terminal or from standard input. Avoid passing it as an ' +
+    'argument: other users of the machine could read it and join in your place.\n\n' +
+    'Voters are selected automatically. A cluster has one voter with 1 or 2 peers, three ' +
+    'with 3 or 4, and five with 5 or more. A witness votes but stores no data; adding one ' +
+    'lets a cluster of two peers survive the loss of either.'
   static override examples = [
     '<%= config.bin %> cluster join',
     'ssh p1 shoal cluster token | <%= config.bin %> cluster join --witness',
   ]
   static override flags = {
-    witness: Flags.boolean({ description: 'vote, and store nothing' }),
+    witness: Flags.boolean({ description: 'join as a witness, which votes but stores no data' }),
   }
   static override args = {
     token: Args.string({
       description:
-        'line that `shoal cluster token` printed (default: -, which reads it from stdin)',
+        'token printed by `shoal cluster token` (default: -, which reads standard input)',
       ignoreStdin: true,
     }),
   }
@@ -27,19 +29,19 @@ export default class ClusterJoin extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ClusterJoin)
     const { witness } = flags
-    const token = await givenToken(args.token)
+    const token = await readToken(args.token)
     const api = this.client(flags)
     const joined = await api.call('cluster.join', { body: { token, witness } })
-    this.show(flags.json, joined, () => `${joined.peer} joined cluster ${joined.cluster_id}`)
-    this.say((await api.call('cluster.show')).safety)
-    if (!witness) this.say('next: add a disk: shoal disk add DEV')
+    this.print(flags.json, joined, () => `${joined.peer} joined cluster ${joined.cluster_id}`)
+    this.note((await api.call('cluster.show')).safety)
+    if (!witness) this.note('next: add a disk: shoal disk add DEV')
   }
 }
 
-async function givenToken(word = '-'): Promise<string> {
-  const token = word === '-' ? await readSecret('token: ') : word
+async function readToken(argument = '-'): Promise<string> {
+  const token = argument === '-' ? await readSecret('token: ') : argument
   if (token !== '') return token
   throw new ShoalError('usage', 'no token was given', {
-    next: 'a peer of the cluster prints one: shoal cluster token',
+    next: 'create one on a member of the cluster: shoal cluster token',
   })
 }

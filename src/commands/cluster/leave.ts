@@ -3,12 +3,12 @@ import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
 import { shellQuote } from '../../common/text/shell-quote.ts'
 
 export default class ClusterLeave extends ShoalCommand {
-  static override summary = 'Forget the cluster on this peer, after it was removed'
+  static override summary = 'Discard the cluster state on a peer that was removed'
   static override description =
-    'For a peer that shoal peer remove took out of its cluster: it can join again then, that ' +
-    'cluster or another one. Refused while it is a member. Its disks are left as they are, and what ' +
-    'is on them is worth nothing to the cluster any more; to use one again, add it with --wipe ' +
-    '(shoal disk add).'
+    'Run this command on a peer after shoal peer remove. The peer can then join the same ' +
+    'cluster or another one. The command is refused while the peer is still a member. Disks ' +
+    'are not modified, but the cluster no longer uses their data; to reuse a disk, add it ' +
+    'with shoal disk add --wipe.'
   static override examples = [
     '<%= config.bin %> cluster leave',
     '<%= config.bin %> cluster leave --yes --confirm prod',
@@ -18,19 +18,19 @@ export default class ClusterLeave extends ShoalCommand {
   async run(): Promise<void> {
     const { flags } = await this.parse(ClusterLeave)
     const api = this.client(flags)
-    // Nobody is asked to confirm what is refused then.
+    // Run the checks first, so that the operator never confirms a request that is then refused.
     const leaving = await api.call('cluster.check_leave')
-    const what = `forget cluster ${leaving.cluster} on this peer; ${disksText(leaving)}`
-    await this.confirmDestroying(what, leaving.cluster, flags)
+    const action = `discard the state of cluster ${leaving.cluster} on this peer; ${describeDisks(leaving)}`
+    await this.confirmDestructive(action, leaving.cluster, flags)
     const left = await api.call('cluster.leave')
-    this.show(flags.json, left, () => `this peer has left cluster ${left.cluster}`)
-    this.say('next: join with a new token: shoal cluster join')
+    this.print(flags.json, left, () => `this peer has left cluster ${left.cluster}`)
+    this.note('next: join with a new token: shoal cluster join')
     for (const path of left.disks.map(shellQuote))
-      this.say(`to use its disk again after that: shoal disk add ${path} --wipe --confirm ${path}`)
+      this.note(`to reuse a disk after joining: shoal disk add ${path} --wipe --confirm ${path}`)
   }
 }
 
-function disksText({ disks }: Reply<'cluster.leave'>): string {
-  if (disks.length === 0) return 'no disk of it is left here'
-  return `the data of it on ${disks.join(', ')} is worth nothing there any more`
+function describeDisks({ disks }: Reply<'cluster.leave'>): string {
+  if (disks.length === 0) return 'none of its disks remain here'
+  return `the cluster can no longer use the data on ${disks.join(', ')}`
 }

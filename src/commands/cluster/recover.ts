@@ -1,3 +1,5 @@
+// Disaster recovery of the cluster state. The command has two modes: recovery from a surviving peer
+// after the voters are lost, and recovery from disks after all peer directories are lost.
 import { Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
@@ -7,23 +9,27 @@ import { ShoalError } from '../../common/errors.ts'
 type Restored = Reply<'cluster.recover_from_disks'>
 
 export default class ClusterRecover extends ShoalCommand {
-  static override summary = 'Go on from this peer alone: the voters are lost for good'
+  static override summary = 'Recover the cluster after permanently losing its voters'
   static override description =
-    'Only when more than half of the voters will never come back. The cluster goes on from what this ' +
-    'peer knows, as a new incarnation, with this peer as its only voter; others that are left follow ' +
-    'it by themselves. START ALL PEERS THAT ARE LEFT BEFORE: each disk says what it holds, and every ' +
-    'volume goes on from the newest copies that are there; who comes later is brought up to date. ' +
-    'RISK: what the lost voters decided last may be forgotten, for example that a volume was ' +
-    'created. If lost voters come back without meeting ' +
-    'this peer, two clusters serve the same volumes. Run it on one survivor, the one that knows ' +
-    'most: compare the map epochs that shoal cluster show gives.\n\n' +
-    'When the directories of ALL peers are lost and the disks are left: --from-disks, on a peer that ' +
-    'is in no cluster, with all disks of the cluster that it has. The newest state that they keep ' +
-    'is taken, this peer becomes the only one, and a copy counts again once its disk has come back: ' +
-    'other peers join with a token and bring theirs (shoal disk add PATH --existing). Volumes wait ' +
-    'until all copies that counted are back; disks that are gone for good have to be removed first ' +
-    '(shoal disk remove ID --force). RISK: changes of the last seconds may be missing in that state; a ' +
-    'disk that was not named may keep a newer one.'
+    'Use this command only if a majority of voters will never return. The cluster continues ' +
+    "from this peer's state as a new incarnation, with this peer as its only voter. The " +
+    'other surviving peers follow automatically. Run it on exactly one survivor, the one ' +
+    'with the highest map epoch in shoal cluster show.\n\n' +
+    'Start all surviving peers first. Each disk reports the replicas that it holds, and ' +
+    'every volume continues from the newest replicas that are present. Peers that return ' +
+    'later are resynced.\n\n' +
+    'Warning: the most recent decisions of the lost voters, such as the creation of a ' +
+    'volume, may be lost. If the lost voters return and cannot reach this peer, two clusters ' +
+    'will serve the same volumes.\n\n' +
+    'If the directories of all peers are lost but the disks survive, use --from-disks on a ' +
+    'peer that belongs to no cluster, and name every disk of the cluster on that peer. The ' +
+    'newest state found on the disks is restored, and this peer becomes the only member. ' +
+    'Other peers then join with a token and add their disks with shoal disk add PATH ' +
+    '--existing; a replica is used again once its disk is back. Volumes stay blocked until ' +
+    'all replicas that were in sync are back, so remove permanently lost disks with shoal ' +
+    'disk remove ID --force.\n\n' +
+    'Warning: the restored state may lack the changes of the last few seconds, and a disk ' +
+    'that was not named may hold a newer state.'
   static override examples = [
     '<%= config.bin %> cluster recover --confirm prod',
     '<%= config.bin %> cluster recover --from-disks /dev/sdb --from-disks /dev/sdc --dry-run',
@@ -32,13 +38,13 @@ export default class ClusterRecover extends ShoalCommand {
   static override flags = {
     ...confirmFlags,
     'from-disks': Flags.string({
-      description: 'disk that keeps the state; once for each disk',
+      description: 'restore the cluster state from this disk; repeat for each disk',
       helpValue: 'PATH',
       multiple: true,
       multipleNonGreedy: true,
     }),
     'dry-run': Flags.boolean({
-      description: 'with --from-disks: show what would be restored',
+      description: 'with --from-disks, only show what would be restored',
       dependsOn: ['from-disks'],
     }),
   }
@@ -49,24 +55,25 @@ export default class ClusterRecover extends ShoalCommand {
     const disks = flags['from-disks']
     if (disks !== undefined) return this.#fromDisks(api, disks, flags)
     const { name, voters, map_epoch } = await api.call('cluster.show')
-    this.say(`voters: ${voters.join(', ')}; this peer knows map epoch ${map_epoch}`)
+    this.note(`voters: ${voters.join(', ')}; this peer has map epoch ${map_epoch}`)
     const devices = (await api.call('volume.list')).flatMap(({ name, attached }) =>
       attached === null || attached.via === 'export' ? [] : [`${name} on ${attached.peer}`],
     )
-    // ALSO ON OTHER PEERS THAT ARE LEFT: their attachments are of the old incarnation.
+    // This includes devices on other surviving peers, whose attachments belong to the old
+    // incarnation.
     if (devices.length > 0)
-      this.say(`these devices will answer EIO until they are detached: ${devices.join(', ')}`)
-    const what = 'give up the voters for good, and what they decided last'
-    await this.confirmDestroying(what, name, flags)
+      this.note(`these devices will return EIO until they are detached: ${devices.join(', ')}`)
+    const action = 'permanently abandon the other voters and their most recent decisions'
+    await this.confirmDestructive(action, name, flags)
     const recovered = await api.call('cluster.recover', { body: { name } })
-    this.show(
+    this.print(
       flags.json,
       recovered,
-      () => `the cluster goes on from this peer as incarnation ${recovered.incarnation}`,
+      () => `recovered the cluster from this peer as incarnation ${recovered.incarnation}`,
     )
-    this.say(
-      'next: remove the peers that are gone for good: shoal peer list, shoal peer remove PEER; one ' +
-        'that may come back stays in the list, and follows by itself then',
+    this.note(
+      'next: remove the permanently lost peers (shoal peer list, shoal peer remove PEER); keep ' +
+        'any peer that may return, as it will rejoin automatically',
     )
   }
 
@@ -75,29 +82,30 @@ export default class ClusterRecover extends ShoalCommand {
     disks: string[],
     flags: { json: boolean; confirm?: string | undefined; 'dry-run': boolean },
   ): Promise<void> {
-    const look = { disks, name: null, dry_run: true }
-    const found = await api.call('cluster.recover_from_disks', { body: look })
-    if (flags['dry-run']) return this.show(flags.json, found, () => restoredText(found))
-    this.say(restoredText(found))
-    const what = 'go on from this state, and give up what was decided after it'
-    await this.confirmDestroying(what, found.name, flags)
+    const dryRun = { disks, name: null, dry_run: true }
+    const found = await api.call('cluster.recover_from_disks', { body: dryRun })
+    if (flags['dry-run']) return this.print(flags.json, found, () => formatRestoredState(found))
+    this.note(formatRestoredState(found))
+    const action = 'restore this state and discard all later changes'
+    await this.confirmDestructive(action, found.name, flags)
     const body = { disks, name: found.name, dry_run: false }
-    const made = await api.call('cluster.recover_from_disks', { body })
-    if (made.index < found.index)
-      throw new ShoalError('conflict', 'the disks have changed meanwhile')
-    this.show(
+    const restored = await api.call('cluster.recover_from_disks', { body })
+    if (restored.index < found.index)
+      throw new ShoalError('conflict', 'the state on the disks changed during recovery')
+    this.print(
       flags.json,
-      made,
-      () => `cluster ${made.name} goes on from this peer alone, as incarnation ${made.incarnation}`,
+      restored,
+      () =>
+        `recovered cluster ${restored.name} as incarnation ${restored.incarnation}, with only this peer`,
     )
-    this.say(
-      'next, for each other peer: shoal cluster token here; shoal cluster join there, then ' +
-        'shoal disk add PATH --existing for each of its disks',
+    this.note(
+      'next, for each other peer: run shoal cluster token here, then run shoal cluster join on ' +
+        'that peer and shoal disk add PATH --existing for each of its disks',
     )
   }
 }
 
-function restoredText(found: Restored): string {
+function formatRestoredState(found: Restored): string {
   const missing = found.disks.filter(disk => disk.found_at === null)
   const lines = [
     `cluster ${found.name} (${found.cluster_id}), volumes: ${found.volumes}`,
@@ -106,16 +114,16 @@ function restoredText(found: Restored): string {
     ...found.disks
       .filter(disk => disk.found_at !== null)
       .map(disk => `found: disk ${disk.disk} of ${disk.peer} at ${disk.found_at}`),
-    ...missing.map(disk => `not seen: disk ${disk.disk} of ${disk.peer} (was ${disk.was_at})`),
-    ...found.older.map(path => `older state, or none: ${path}`),
-    ...found.unknown.map(path => `not of this state, stays as it is: ${path}`),
-    ...found.unreadable.map(why => `of no use: ${why}`),
+    ...missing.map(disk => `missing: disk ${disk.disk} of ${disk.peer} (was at ${disk.was_at})`),
+    ...found.older.map(path => `older or no state: ${path}`),
+    ...found.unknown.map(path => `not part of this state, left unchanged: ${path}`),
+    ...found.unreadable.map(why => `unreadable: ${why}`),
   ]
   if (missing.length > 0) {
     const count = missing.length
     lines.push(
-      `${count} of ${found.disks.length} disks ${count === 1 ? 'was' : 'were'} not seen: they may ` +
-        'keep a newer state, and what was decided after this one would be lost',
+      `${count} of ${found.disks.length} disks ${count === 1 ? 'is' : 'are'} missing and may hold a ` +
+        'newer state; changes made after this state would be lost',
     )
   }
   return lines.join('\n')

@@ -3,19 +3,19 @@ import { renderFields } from '../../cli/format/output.ts'
 import { formatDuration } from '../../common/duration.ts'
 
 export default class ClusterShow extends ShoalCommand {
-  static override summary = 'Show the cluster: who votes, who leads, what may fail'
+  static override summary = 'Show the leader, voters and fault tolerance of the cluster'
   static override examples = ['<%= config.bin %> cluster show']
 
   async run(): Promise<void> {
     const { flags } = await this.parse(ClusterShow)
     const cluster = await this.client(flags).call('cluster.show')
-    this.show(flags.json, cluster, () =>
+    this.print(flags.json, cluster, () =>
       renderFields([
         ['name', cluster.name],
         ['id', cluster.id],
         ['leader', cluster.leader ?? 'none'],
         ['voters', cluster.voters.join(', ')],
-        ['voters away', cluster.voters_down.join(', ') || 'none'],
+        ['voters down', cluster.voters_down.join(', ') || 'none'],
         ['peers', String(cluster.peers)],
         ['disks', String(cluster.disks)],
         ['map epoch', String(cluster.map_epoch)],

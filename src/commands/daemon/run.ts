@@ -6,11 +6,13 @@ import { defaultDir } from '../../cli/server-address.ts'
 import { exitCode } from '../../common/exit-code.ts'
 
 export default class DaemonRun extends PrintingCommand {
-  static override summary = 'Run a peer: serve the API, and start the process that carries the data'
+  static override summary = 'Run a peer in the foreground'
   static override description =
-    'Ends on SIGTERM or Ctrl-C within 5 seconds, after what is in flight. If it is killed, the data ' +
-    'process goes on serving, and the next daemon attaches to it again: a service manager has to leave ' +
-    'that one alone (systemd: KillMode=process, as in systemd/shoal.service).'
+    'Serves the API and starts the data process, which handles all I/O. On SIGTERM or ' +
+    'Ctrl-C, the daemon completes the requests in flight and exits within 5 seconds. If the ' +
+    'daemon is killed, the data process keeps serving I/O and the next daemon reconnects to ' +
+    'it. A service manager must therefore not kill the data process; with systemd, set ' +
+    'KillMode=process as in systemd/shoal.service.'
   static override examples = [
     '<%= config.bin %> daemon run --dir /var/lib/shoal',
     '<%= config.bin %> daemon run --dir /srv/p2 --name p2 --listen 127.0.0.1:7450',
@@ -18,30 +20,38 @@ export default class DaemonRun extends PrintingCommand {
   static override baseFlags = {
     json: {
       ...jsonFlag,
-      description: 'print the error that ends it as JSON, as the log always is',
+      description: 'print a fatal error as JSON; the log is always JSON',
     },
   }
   static override flags = {
     dir: Flags.string({
-      description: 'directory of the peer',
+      description: 'peer directory',
+      helpValue: 'PATH',
       default: defaultDir,
       env: 'SHOAL_DIR',
     }),
-    config: Flags.string({ description: 'settings (default: shoal.toml in the directory)' }),
-    name: Flags.string({ description: 'name of the peer, instead of peer.name' }),
-    listen: Flags.string({ description: 'address for other peers, instead of net.listen' }),
+    config: Flags.string({
+      description: 'configuration file (default: shoal.toml in the peer directory)',
+      helpValue: 'PATH',
+    }),
+    name: Flags.string({ description: 'peer name; overrides peer.name', helpValue: 'NAME' }),
+    listen: Flags.string({
+      description: 'address to listen on for other peers; overrides net.listen',
+      helpValue: 'HOST:PORT',
+    }),
   }
 
   async run(): Promise<void> {
     const { flags } = await this.parse(DaemonRun)
-    // Loaded here, so that no other command pays for the server.
+    // Imported lazily, so that other commands do not load the server.
     const { runDaemon } = await import('../../daemon/main.ts')
     const ended = runDaemon({
       dir: resolve(flags.dir),
       configPath: flags.config === undefined ? null : resolve(flags.config),
       overrides: { 'peer.name': flags.name, 'net.listen': flags.listen },
     })
-    // What is still open, a timer of libp2p or a server after a fault, would keep the process.
+    // Exit explicitly: a libp2p timer, or a server left open by an error, would keep the process
+    // alive.
     process.exit(
       await ended.then(
         () => exitCode.ok,

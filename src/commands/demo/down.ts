@@ -3,11 +3,11 @@ import { DemoCommand } from '../../cli/demo-command.ts'
 import { demoDown } from '../../demo/down.ts'
 
 export default class DemoDown extends DemoCommand {
-  static override summary = 'End a demo: its processes, and its directory with all data'
+  static override summary = 'Stop the demo cluster and delete its data'
   static override examples = ['<%= config.bin %> demo down', '<%= config.bin %> demo down --keep']
   static override flags = {
     keep: Flags.boolean({
-      description: 'leave the directory; demo up goes on with it',
+      description: 'keep the demo directory, so that demo up can resume it',
       default: false,
     }),
   }
@@ -16,6 +16,6 @@ export default class DemoDown extends DemoCommand {
     const { flags } = await this.parse(DemoDown)
     const dir = this.demoDir(flags)
     await demoDown(dir, flags.keep)
-    this.show(flags.json, { dir, kept: flags.keep }, () => `ended the demo in ${dir}`)
+    this.print(flags.json, { dir, kept: flags.keep }, () => `stopped the demo in ${dir}`)
   }
 }

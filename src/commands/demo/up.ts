@@ -1,36 +1,41 @@
 import { Flags } from '@oclif/core'
 import { DemoCommand } from '../../cli/demo-command.ts'
-import { statusText } from '../../cli/format/status.ts'
+import { formatStatus } from '../../cli/format/status.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { parseSize } from '../../common/units.ts'
 import { requireDemo } from '../../demo/demo-file.ts'
 import { demoUp } from '../../demo/up.ts'
-import { demoHealth, demoText, nextText } from '../../demo/view.ts'
+import { demoHealth, formatDemo, formatNextCommands } from '../../demo/view.ts'
 
 export default class DemoUp extends DemoCommand {
-  static override summary =
-    'Start a cluster on this machine: real peers, each with its own directory'
+  static override summary = 'Start a demo cluster on this machine'
   static override description =
-    'Founds a cluster, gives every peer a disk in a file, creates the policy "default" and the ' +
-    'volume "demo", and exports it. A second run starts what is stopped and shows what runs; a peer ' +
-    'or a disk that was removed from the cluster stays away.'
+    'Starts real peers, each with its own directory and file-backed disks, and forms a ' +
+    'cluster. It then creates the policy "default" and the volume "demo", and exports the ' +
+    'volume. Running the command again starts any stopped peers and shows their status. ' +
+    'Peers and disks that were removed from the cluster are not added back.'
   static override examples = [
     '<%= config.bin %> demo up',
     '<%= config.bin %> demo up --dir ~/demo --peers 5 --disks 2 --json',
   ]
   static override flags = {
     peers: Flags.integer({
-      description: 'how many peers (default: 3, or as many as there are already)',
+      description: 'number of peers (default: 3, or the current number)',
     }),
-    disks: Flags.integer({ description: 'disks of each peer', default: 1 }),
-    'disk-size': Flags.string({ description: 'size of each disk', default: '2GiB' }),
+    disks: Flags.integer({ description: 'number of disks per peer', default: 1 }),
+    'disk-size': Flags.string({
+      description: 'size of each disk',
+      default: '2GiB',
+      helpValue: 'SIZE',
+    }),
     patience: Flags.string({
-      description: 'how long the peers may take to start (default: 20s, and 1s more for each)',
+      description: 'timeout for the peers to start (default: 20s plus 1s per peer)',
+      helpValue: 'DURATION',
     }),
     'fill-disks': Flags.boolean({
-      description: 'write the files of the disks whole, as disk add does: slower to start',
+      description: 'write the disk files in full, as disk add does; start-up is slower',
     }),
-    'no-volume': Flags.boolean({ description: 'create no volume' }),
+    'no-volume': Flags.boolean({ description: 'do not create a volume' }),
   }
 
   async run(): Promise<void> {
@@ -45,11 +50,13 @@ export default class DemoUp extends DemoCommand {
       fills_disks: flags['fill-disks'],
       ...(flags.patience && { ready_ms: parseDuration(flags.patience) }),
     }
-    const view = await demoUp(request, text => this.say(text))
+    const view = await demoUp(request, text => this.note(text))
     const demo = requireDemo(dir)
     const status = flags.json ? null : await demoHealth(demo)
-    this.show(flags.json, view, () =>
-      [demoText(view), status && statusText(status), nextText(demo, view)].join('\n\n'),
+    this.print(flags.json, view, () =>
+      [formatDemo(view), status && formatStatus(status), formatNextCommands(demo, view)].join(
+        '\n\n',
+      ),
     )
   }
 }

@@ -3,7 +3,7 @@ import { renderList } from '../../cli/format/output.ts'
 import { deviceColumns } from '../../cli/format/resources.ts'
 
 export default class DeviceList extends ShoalCommand {
-  static override summary = 'List what the peer serves: devices and exports'
+  static override summary = 'List the devices and exports that this peer serves'
   static override examples = ['<%= config.bin %> device list']
   static override flags = listFlags
 
@@ -11,6 +11,6 @@ export default class DeviceList extends ShoalCommand {
     const { flags } = await this.parse(DeviceList)
     const devices = await this.client(flags).call('device.list')
     const options = this.listOptions(flags)
-    this.show(false, devices, () => renderList(devices, deviceColumns, one => one.device, options))
+    this.print(false, devices, () => renderList(devices, deviceColumns, one => one.device, options))
   }
 }

@@ -3,7 +3,7 @@ import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { confirmFlags } from '../../cli/base-command.ts'
 import { type Change, ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { diskText } from '../../cli/format/resources.ts'
+import { formatDisk } from '../../cli/format/resources.ts'
 import { sleep } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { Progress } from '../../common/text/progress.ts'
@@ -12,10 +12,11 @@ import { parseSize } from '../../common/units.ts'
 const progressEveryMs = 500
 
 export default class DiskAdd extends ChangeCommand {
-  static override summary = 'Add a disk of the peer: a whole device, a partition or a file'
+  static override summary = 'Add a block device, partition or file as a disk'
   static override description =
-    'A disk with a file system, a partition table or the store of another cluster is refused, ' +
-    'unless --wipe says to destroy it. A file is made when --size says how large.'
+    'A disk that contains a file system, a partition table or the store of another cluster ' +
+    'is refused unless --wipe is given. With --size, a file of that size is created at the ' +
+    'path.'
   static override examples = [
     '<%= config.bin %> disk add /dev/nvme1n1',
     '<%= config.bin %> disk add /srv/shoal/disk1 --size 10GiB',
@@ -28,12 +29,15 @@ export default class DiskAdd extends ChangeCommand {
   static override flags = {
     ...changeFlags,
     ...confirmFlags,
-    size: Flags.string({ description: 'make a file of this size' }),
-    class: Flags.string({ description: 'class, if not as found', options: ['nvme', 'ssd', 'hdd'] }),
-    wipe: Flags.boolean({ description: 'destroy what is on it', default: false }),
+    size: Flags.string({ description: 'create a file of this size', helpValue: 'SIZE' }),
+    class: Flags.string({
+      description: 'override the detected disk class',
+      options: ['nvme', 'ssd', 'hdd'],
+    }),
+    wipe: Flags.boolean({ description: 'destroy any existing contents', default: false }),
     existing: Flags.boolean({
       description:
-        'take in the store on it: after cluster recover --from-disks, or where a disk has another path',
+        'adopt the store on the disk, after cluster recover --from-disks or a change of path',
       default: false,
       exclusive: ['wipe', 'size', 'class', 'dry-run'],
     }),
@@ -41,11 +45,11 @@ export default class DiskAdd extends ChangeCommand {
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(DiskAdd)
-    if (flags['dry-run']) return this.preview(await this.#wouldAdd(args.path, flags), flags)
+    if (flags['dry-run']) return this.preview(await this.#describeChange(args.path, flags), flags)
     if (!flags.wipe && flags.confirm !== undefined)
-      throw new ShoalError('usage', '--confirm goes with --wipe')
+      throw new ShoalError('usage', '--confirm requires --wipe')
     if (flags.wipe)
-      await this.confirmDestroying(`destroy what is on ${args.path}`, args.path, flags)
+      await this.confirmDestructive(`destroy the contents of ${args.path}`, args.path, flags)
     const api = this.client(flags)
     const adding = api.call('disk.add', {
       body: {
@@ -57,15 +61,15 @@ export default class DiskAdd extends ChangeCommand {
       },
     })
     const disk = await withProgress(api, args.path, adding)
-    this.show(flags.json, disk, () => diskText(disk))
+    this.print(flags.json, disk, () => formatDisk(disk))
   }
 
-  async #wouldAdd(path: string, flags: WishedDisk): Promise<Change> {
+  async #describeChange(path: string, flags: DiskFlags): Promise<Change> {
     const found = (await this.client(flags).call('disk.scan')).find(one => one.path === path)
     const size = flags.size === undefined ? found?.size : parseSize(flags.size)
     if (size === undefined) {
-      throw new ShoalError('not_found', `there is no ${path} on this peer`, {
-        next: 'shoal disk scan shows what is there; for a file say how large: --size 10GiB',
+      throw new ShoalError('not_found', `${path} was not found on this peer`, {
+        next: 'shoal disk scan lists the block devices; for a file, give a size: --size 10GiB',
       })
     }
     const diskClass = (flags.class ?? found?.class ?? 'ssd') as 'nvme' | 'ssd' | 'hdd'
@@ -73,13 +77,15 @@ export default class DiskAdd extends ChangeCommand {
   }
 }
 
-interface WishedDisk {
+interface DiskFlags {
   size?: string | undefined
   class?: string | undefined
   server?: string | undefined
 }
 
-/** A file is written in full before it is used; that takes as long as the disk needs. */
+/**
+ * Shows progress while `adding` runs. A new file is written in full, which can take a long time.
+ */
 async function withProgress(
   api: ApiClient,
   path: string,

@@ -1,22 +1,23 @@
 import { Flags } from '@oclif/core'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { checkText } from '../../cli/format/scrub.ts'
-import { numberArg } from '../../cli/parse/id-arg.ts'
+import { formatDiskCheck } from '../../cli/format/scrub.ts'
+import { idArg } from '../../cli/parse/id-arg.ts'
 import { sleep } from '../../common/clock.ts'
 import { Progress } from '../../common/text/progress.ts'
 
 const pollMs = 300
 
 export default class DiskCheck extends ShoalCommand {
-  static override summary = 'Read and verify everything on a disk of this peer; repair what is bad'
+  static override summary = 'Verify and repair all data on a disk of this peer'
   static override description =
-    'Metadata as well as data. What is bad is written anew: metadata from memory, data from another ' +
-    'copy. The check goes on when the command ends.'
+    'Reads all data and metadata on the disk and verifies their checksums. Corrupt metadata ' +
+    'is rewritten from memory, and corrupt data from another replica. The check continues in ' +
+    'the background after the command exits.'
   static override examples = ['<%= config.bin %> disk check 1 --wait']
-  static override args = { id: numberArg('disk', 'shoal disk list') }
+  static override args = { id: idArg('disk', 'shoal disk list') }
   static override flags = {
-    wait: Flags.boolean({ char: 'w', description: 'until it is done', default: false }),
+    wait: Flags.boolean({ char: 'w', description: 'wait for the check to finish', default: false }),
   }
 
   async run(): Promise<void> {
@@ -31,6 +32,6 @@ export default class DiskCheck extends ShoalCommand {
       check = await api.call('disk.checked', { params, query })
       if (check.running && !flags.json) progress.update(check.running.done, check.running.total)
     }
-    this.show(flags.json, check, () => checkText(args.id, check))
+    this.print(flags.json, check, () => formatDiskCheck(args.id, check))
   }
 }

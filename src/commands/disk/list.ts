@@ -12,6 +12,6 @@ export default class DiskList extends ShoalCommand {
     const disks = await this.client(flags).call('disk.list')
     const options = this.listOptions(flags)
     const columns = diskColumns(options.isExact)
-    this.show(false, disks, () => renderList(disks, columns, disk => String(disk.id), options))
+    this.print(false, disks, () => renderList(disks, columns, disk => String(disk.id), options))
   }
 }

@@ -1,25 +1,28 @@
 import { Flags } from '@oclif/core'
 import { confirmFlags } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { lossText } from '../../cli/format/resources.ts'
-import { numberArg } from '../../cli/parse/id-arg.ts'
+import { describeReplicas } from '../../cli/format/resources.ts'
+import { idArg } from '../../cli/parse/id-arg.ts'
 
 export default class DiskRemove extends ChangeCommand {
-  static override summary = 'Take a disk out of the cluster for good'
+  static override summary = 'Permanently remove a disk from the cluster'
   static override description =
-    'Refused while there is data on it: drain it first. With --force its copies are made anew on ' +
-    'other disks; once nothing rests on it, it is forgotten. Always refused when it holds the last ' +
-    'copy of anything.'
+    'The command is refused while the disk holds data; drain it first. With --force, its ' +
+    'replicas are rebuilt on other disks, and the disk is deleted from the cluster state ' +
+    'once no placement group uses it. A disk that holds the last replica of any data is ' +
+    'never removed.'
   static override examples = [
     '<%= config.bin %> disk remove 3 --dry-run --force',
     '<%= config.bin %> disk remove 3 --yes --confirm 3',
   ]
-  static override args = { id: numberArg('disk', 'shoal disk list') }
+  static override args = { id: idArg('disk', 'shoal disk list') }
   static override flags = {
     ...changeFlags,
     ...confirmFlags,
-    force: Flags.boolean({ description: 'although there is data on it' }),
-    'allow-degraded': Flags.boolean({ description: 'accept fewer copies than the policies want' }),
+    force: Flags.boolean({ description: 'remove the disk even if it holds data' }),
+    'allow-degraded': Flags.boolean({
+      description: 'accept fewer replicas than the policies require',
+    }),
   }
 
   async run(): Promise<void> {
@@ -28,16 +31,20 @@ export default class DiskRemove extends ChangeCommand {
     const params = { id: args.id }
     const found = await api.call('disk.show', { params })
     if (flags['dry-run']) {
-      this.say(lossText(found))
+      this.note(describeReplicas(found))
       return this.preview({ type: 'disk_state', disk: args.id, state: 'out' }, flags)
     }
     const query = { allow_degraded: flags['allow-degraded'], force: flags.force }
-    // Nobody is asked to confirm what is refused then.
+    // Run the checks first, so that the operator never confirms a request that is then refused.
     await api.call('disk.check_removal', { params, query })
     const where = `disk ${args.id} (${found.path} on ${found.peer})`
-    const what = `take ${where} out for good; ${lossText(found)}`
-    await this.confirmDestroying(what, String(args.id), flags)
+    const action = `permanently remove ${where}; ${describeReplicas(found)}`
+    await this.confirmDestructive(action, String(args.id), flags)
     const disk = await api.call('disk.remove', { params, query })
-    this.show(flags.json, disk, () => `disk ${disk.id} is out; it is forgotten once it is empty`)
+    this.print(
+      flags.json,
+      disk,
+      () => `disk ${disk.id} is out; it will be removed once it is empty`,
+    )
   }
 }

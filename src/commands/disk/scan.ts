@@ -1,8 +1,8 @@
 import { listFlags, ShoalCommand } from '../../cli/base-command.ts'
-import { renderList, sizeText } from '../../cli/format/output.ts'
+import { formatSizeCell, renderList } from '../../cli/format/output.ts'
 
 export default class DiskScan extends ShoalCommand {
-  static override summary = 'List the block devices of the peer, and why one cannot be added'
+  static override summary = 'List the block devices of this peer and whether they can be added'
   static override examples = ['<%= config.bin %> disk scan']
   static override flags = listFlags
 
@@ -14,7 +14,7 @@ export default class DiskScan extends ShoalCommand {
       { header: 'path', value: (row: (typeof found)[number]) => row.path },
       {
         header: 'size',
-        value: (row: (typeof found)[number]) => sizeText(row.size, options.isExact),
+        value: (row: (typeof found)[number]) => formatSizeCell(row.size, options.isExact),
         align: 'right' as const,
       },
       { header: 'class', value: (row: (typeof found)[number]) => row.class },
@@ -26,6 +26,6 @@ export default class DiskScan extends ShoalCommand {
           row.refusal === null ? 'yes' : `no: ${row.refusal}`,
       },
     ]
-    this.show(false, found, () => renderList(found, columns, row => row.path, options))
+    this.print(false, found, () => renderList(found, columns, row => row.path, options))
   }
 }

@@ -1,28 +1,34 @@
 import { Flags } from '@oclif/core'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { numberArg } from '../../cli/parse/id-arg.ts'
+import { idArg } from '../../cli/parse/id-arg.ts'
 import { parseNames } from '../../cli/parse/lists.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class DiskSet extends ChangeCommand {
-  static override summary = 'Set the weight, the labels or the reserve of a disk'
+  static override summary = 'Set the weight, labels or reserve of a disk'
   static override description =
-    'The weight is the share of the data, by ratio; a new disk has its size in GiB. With 0 the disk ' +
-    'keeps nothing, as if it drained. Labels are what policies ask for. The reserve is the ' +
-    'part of it that placement counts as not there.'
+    'A disk receives data in proportion to its weight, which is initially its size in GiB. A ' +
+    'weight of 0 moves all data off the disk, like a drain. Policies can select disks by ' +
+    'label. The reserve is capacity that placement does not use.'
   static override examples = [
     '<%= config.bin %> disk set 3 --weight 500 --dry-run',
     '<%= config.bin %> disk set 3 --labels fast,new',
     '<%= config.bin %> disk set 3 --reserve 200GiB',
     "<%= config.bin %> disk set 3 --labels ''",
   ]
-  static override args = { id: numberArg('disk', 'shoal disk list') }
+  static override args = { id: idArg('disk', 'shoal disk list') }
   static override flags = {
     ...changeFlags,
-    weight: Flags.integer({ description: 'share of the data', min: 0, max: 2 ** 31 }),
-    labels: Flags.string({ description: 'names, separated by commas; empty: none' }),
-    reserve: Flags.string({ description: 'part that is kept free, as 100GiB; 0: none' }),
+    weight: Flags.integer({ description: 'relative share of the data', min: 0, max: 2 ** 31 }),
+    labels: Flags.string({
+      description: 'comma-separated labels; an empty list clears them',
+      helpValue: 'LABELS',
+    }),
+    reserve: Flags.string({
+      description: 'capacity to keep free, such as 100GiB; 0 for none',
+      helpValue: 'SIZE',
+    }),
   }
 
   async run(): Promise<void> {
@@ -38,6 +44,6 @@ export default class DiskSet extends ChangeCommand {
       labels: flags.labels === undefined ? null : parseNames(flags.labels),
       reserve: flags.reserve === undefined ? null : parseSize(flags.reserve),
     }
-    await this.change(change, flags, `disk ${args.id} is set`)
+    await this.change(change, flags, `updated disk ${args.id}`)
   }
 }

@@ -1,10 +1,10 @@
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { numberArg } from '../../cli/parse/id-arg.ts'
+import { idArg } from '../../cli/parse/id-arg.ts'
 
 export default class DiskUndrain extends ChangeCommand {
-  static override summary = 'Take a drain back: what has not left yet stays, and new data comes'
+  static override summary = 'Cancel the drain of a disk and let it receive data again'
   static override examples = ['<%= config.bin %> disk undrain 3']
-  static override args = { id: numberArg('disk', 'shoal disk list') }
+  static override args = { id: idArg('disk', 'shoal disk list') }
   static override flags = changeFlags
 
   async run(): Promise<void> {

@@ -2,27 +2,29 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 
 export default class ExportCreate extends ShoalCommand {
-  static override summary = 'Export a volume to NBD clients, on a unix socket of the peer'
+  static override summary = 'Export a volume over NBD on a unix socket of this peer'
   static override description =
-    'Prints the address for clients such as nbdinfo, nbdcopy and QEMU. The same again when the peer ' +
-    'exports the volume already. A volume that another peer has is refused while that peer can serve ' +
-    'it; when its lease is over, it is taken over. A virtual machine goes on after a restart of the ' +
-    'peer if QEMU connects again: give the disk a reconnect-delay, such as 600 seconds.'
+    'Prints the URI for clients such as nbdinfo, nbdcopy and QEMU. If this peer already ' +
+    'exports the volume, it prints the existing URI. If another peer holds the volume, the ' +
+    "command is refused until that peer's lease expires, after which this peer takes the " +
+    'volume over.\n\n' +
+    'A virtual machine survives a restart of the peer if QEMU reconnects. To enable that, ' +
+    'set reconnect-delay on the drive, for example to 600 seconds.'
   static override examples = ['<%= config.bin %> export create db0 --nbd --json']
-  static override args = { volume: Args.string({ required: true, description: 'its name' }) }
+  static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
     takeover: Flags.boolean({
-      description: 'fence the attachment of the peer that has the volume: its clients get errors',
+      description: 'take the volume over from another peer, whose clients then get I/O errors',
       default: false,
     }),
-    nbd: Flags.boolean({ description: 'through NBD (the default)', default: true }),
+    nbd: Flags.boolean({ description: 'export over NBD (the default)', default: true }),
   }
 
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ExportCreate)
-    const made = await this.client(flags).call('export.create', {
+    const created = await this.client(flags).call('export.create', {
       body: { volume: args.volume, kind: 'nbd', takeover: flags.takeover },
     })
-    this.show(flags.json, made, () => made.uri)
+    this.print(flags.json, created, () => created.uri)
   }
 }

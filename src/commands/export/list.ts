@@ -11,7 +11,7 @@ export default class ExportList extends ShoalCommand {
     const { flags } = await this.parse(ExportList)
     const exports = await this.client(flags).call('export.list')
     const options = this.listOptions(flags)
-    this.show(false, exports, () =>
+    this.print(false, exports, () =>
       renderList(exports, exportColumns, one => String(one.id), options),
     )
   }

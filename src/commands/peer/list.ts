@@ -11,6 +11,6 @@ export default class PeerList extends ShoalCommand {
     const { flags } = await this.parse(PeerList)
     const peers = await this.client(flags).call('peer.list')
     const options = this.listOptions(flags)
-    this.show(false, peers, () => renderList(peers, peerColumns, peer => peer.name, options))
+    this.print(false, peers, () => renderList(peers, peerColumns, peer => peer.name, options))
   }
 }

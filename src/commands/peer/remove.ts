@@ -2,30 +2,36 @@ import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import { confirmFlags } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { lossText } from '../../cli/format/resources.ts'
+import { describeReplicas } from '../../cli/format/resources.ts'
 import { poll } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 
-/** A leader hands over first, and who votes instead learns what was decided: some seconds. */
-const voteLimitMs = 15_000
-const votePollMs = 250
+/**
+ * Removing a voter takes a few seconds: a leader must hand over, and the replacement voter must
+ * catch up.
+ */
+const voterRemovalTimeoutMs = 15_000
+const pollMs = 250
 
 export default class PeerRemove extends ChangeCommand {
-  static override summary = 'Take a peer and its disks out of the cluster for good'
+  static override summary = 'Permanently remove a peer and its disks from the cluster'
   static override description =
-    'Refused while there is data on its disks: drain it first. With --force its copies are made ' +
-    'anew on other peers; once nothing rests on it, it is forgotten and refused. For the machine to ' +
-    'come back: shoal cluster leave there, then shoal cluster join with a new token.'
+    "The command is refused while the peer's disks hold data; drain it first. With --force, " +
+    'its replicas are rebuilt on other peers. Once no placement group uses the peer, it is ' +
+    'deleted from the cluster state and its connections are rejected. To add the machine ' +
+    'again, run shoal cluster leave on it, then shoal cluster join with a new token.'
   static override examples = [
     '<%= config.bin %> peer remove p3 --dry-run',
     '<%= config.bin %> peer remove p3 --yes --confirm p3',
   ]
-  static override args = { peer: Args.string({ required: true, description: 'name of the peer' }) }
+  static override args = { peer: Args.string({ required: true, description: 'peer name' }) }
   static override flags = {
     ...changeFlags,
     ...confirmFlags,
-    force: Flags.boolean({ description: 'although there is data on its disks' }),
-    'allow-degraded': Flags.boolean({ description: 'accept fewer copies than the policies want' }),
+    force: Flags.boolean({ description: 'remove the peer even if its disks hold data' }),
+    'allow-degraded': Flags.boolean({
+      description: 'accept fewer replicas than the policies require',
+    }),
   }
 
   async run(): Promise<void> {
@@ -34,34 +40,37 @@ export default class PeerRemove extends ChangeCommand {
     const params = { name: args.peer }
     const found = await api.call('peer.show', { params })
     if (flags['dry-run']) {
-      this.say(lossText(found))
+      this.note(describeReplicas(found))
       return this.preview({ type: 'peer_state', peer: args.peer, state: 'out' }, flags)
     }
     const query = { allow_degraded: flags['allow-degraded'], force: flags.force }
-    // Nobody is asked to confirm what is refused then.
+    // Run the checks first, so that the operator never confirms a request that is then refused.
     await api.call('peer.check_removal', { params, query })
-    const what = `take peer ${args.peer} out for good; ${lossText(found)}`
-    await this.confirmDestroying(what, args.peer, flags)
+    const action = `permanently remove peer ${args.peer}; ${describeReplicas(found)}`
+    await this.confirmDestructive(action, args.peer, flags)
     const peer = await api.call('peer.remove', { params, query })
-    if (!(await votesNoMore(api, args.peer)))
-      this.say(
-        `${args.peer} still votes: do not switch it off before shoal cluster show says otherwise`,
+    if (!(await awaitVoterRemoval(api, args.peer)))
+      this.note(
+        `${args.peer} is still a voter: keep it running until shoal cluster show no longer lists it`,
       )
-    this.show(
+    this.print(
       flags.json,
       peer,
-      () => `${peer.name} is out; it is forgotten once nothing rests on it`,
+      () => `${peer.name} is out; it will be removed once it holds no data`,
     )
   }
 }
 
-/** WHO IS SWITCHED OFF WHILE ITS VOTE COUNTS may leave the others unable to decide. */
-async function votesNoMore(api: ApiClient, name: string): Promise<boolean> {
+/**
+ * Waits until the peer is no longer a voter, and returns false on timeout. Shutting down a peer
+ * that still votes could leave the cluster without a quorum.
+ */
+async function awaitVoterRemoval(api: ApiClient, name: string): Promise<boolean> {
   const isOut = () =>
     api.call('cluster.show').then(
       found => !found.voters.includes(name) || undefined,
-      // Asked of the very peer, which belongs to no cluster any more.
+      // The command is connected to the removed peer itself, which has already left the cluster.
       thrown => (thrown instanceof ShoalError && thrown.code === 'no_cluster') || undefined,
     )
-  return (await poll(voteLimitMs, votePollMs, isOut)) === true
+  return (await poll(voterRemovalTimeoutMs, pollMs, isOut)) === true
 }

@@ -3,10 +3,12 @@ import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
 import { parseNames, parsePairs } from '../../cli/parse/lists.ts'
 
 export default class PeerSet extends ChangeCommand {
-  static override summary = 'Say in which rack and zone peers are'
+  static override summary = 'Set the rack and zone of peers'
   static override description =
-    'Policies that keep copies apart by rack or zone move what has to move. A peer without a rack or ' +
-    'zone stands for itself. The peers of one rack go to another zone together. The settings peer.rack and peer.zone count only when a peer joins.'
+    'Data moves as needed for policies that separate replicas by rack or zone. A peer ' +
+    'without a rack or zone forms its own failure domain at that level. To move a rack to ' +
+    'another zone, name all of its peers in one command. The settings peer.rack and ' +
+    'peer.zone apply only when a peer joins.'
   static override examples = [
     '<%= config.bin %> peer set p3 --domain rack=r2 --dry-run',
     '<%= config.bin %> peer set p3 --domain rack=r2,zone=west',
@@ -14,11 +16,14 @@ export default class PeerSet extends ChangeCommand {
     '<%= config.bin %> peer set p1,p2,p3 --domain zone=west',
   ]
   static override args = {
-    peers: Args.string({ required: true, description: 'names of peers, separated by commas' }),
+    peers: Args.string({ required: true, description: 'comma-separated peer names' }),
   }
   static override flags = {
     ...changeFlags,
-    domain: Flags.string({ description: 'rack=NAME,zone=NAME; one will do', required: true }),
+    domain: Flags.string({
+      description: 'rack=NAME,zone=NAME; either may be omitted',
+      required: true,
+    }),
   }
 
   async run(): Promise<void> {
@@ -30,6 +35,6 @@ export default class PeerSet extends ChangeCommand {
       rack: domains.get('rack') ?? null,
       zone: domains.get('zone') ?? null,
     }
-    await this.change(change, flags, `${args.peers} set`)
+    await this.change(change, flags, `updated ${args.peers}`)
   }
 }

@@ -2,9 +2,9 @@ import { Args } from '@oclif/core'
 import { ChangeCommand, changeFlags } from '../../cli/change-command.ts'
 
 export default class PeerUndrain extends ChangeCommand {
-  static override summary = 'Take the drain of a peer back'
+  static override summary = 'Cancel the drain of a peer and let it receive data again'
   static override examples = ['<%= config.bin %> peer undrain p3']
-  static override args = { peer: Args.string({ required: true, description: 'name of the peer' }) }
+  static override args = { peer: Args.string({ required: true, description: 'peer name' }) }
   static override flags = changeFlags
 
   async run(): Promise<void> {

@@ -1,7 +1,7 @@
 import { Flags } from '@oclif/core'
 import { jsonFlag, PrintingCommand } from '../../cli/base-command.ts'
 import { renderJson } from '../../cli/format/output.ts'
-import { planText } from '../../cli/format/placement.ts'
+import { formatPlan } from '../../cli/format/placement.ts'
 import { readJsonFile, writeJsonFile } from '../../cli/json-file.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { parseSize } from '../../common/units.ts'
@@ -14,33 +14,41 @@ import {
 } from '../../placement/index.ts'
 
 export default class PlacementPlan extends PrintingCommand {
-  static override summary = 'Plan where data would lie, from a file, without a daemon'
+  static override summary = 'Plan data placement offline from a topology file'
   static override description =
+    'Computes a placement with the same algorithm as the cluster, without a daemon. With ' +
+    '--previous, which takes a plan saved by --out, it also shows how much data moves ' +
+    'between which peers, how long that takes, the imbalance before and after, and which ' +
+    'simultaneous failures the result tolerates.\n\n' +
     'The topology file is JSON: {"policies": [{"name", "copies" or "ec": "k+m", "domain", ' +
-    '"max_per": {"rack": 2}, "class", "labels", "localize": {"peer" or "zone"}, "pgs"}], "disks": ' +
-    '[{"id", "peer", "rack", "zone", "weight" or "size", "class", "labels", "state", "fill", ' +
-    '"factor", "latency_us", "reserve"}]}. Weights are bytes; plain ratios are read as TiB when bytes and time are estimated. The previous file is what an ' +
-    'earlier plan wrote with --out: then it is shown what moves, from where to where, how long it ' +
-    'takes, how even it was and gets, and what may fail at once afterwards. The cluster plans with ' +
-    'the same function.'
+    '"max_per": {"rack": 2}, "class", "labels", "localize": {"peer" or "zone"}, "pgs"}], ' +
+    '"disks": [{"id", "peer", "rack", "zone", "weight" or "size", "class", "labels", ' +
+    '"state", "fill", "factor", "latency_us", "reserve"}]}. Weights are in bytes; plain ' +
+    'ratios are treated as TiB in estimates of size and time.'
   static override examples = [
     '<%= config.bin %> placement plan --topology now.json --out now.plan.json',
     '<%= config.bin %> placement plan --topology with-8-peers.json --previous now.plan.json',
   ]
   static override baseFlags = { json: jsonFlag }
   static override flags = {
-    topology: Flags.string({ description: 'disks and policies, JSON', required: true }),
-    previous: Flags.string({ description: 'an earlier plan, to move from' }),
-    out: Flags.string({ description: 'write the plan to this file' }),
+    topology: Flags.string({
+      description: 'JSON file that describes the disks and policies',
+      required: true,
+      helpValue: 'PATH',
+    }),
+    previous: Flags.string({ description: 'earlier plan to start from', helpValue: 'PATH' }),
+    out: Flags.string({ description: 'write the plan to this file', helpValue: 'PATH' }),
     rate: Flags.string({
-      description: 'what one disk copies in a second',
+      description: 'assumed copy rate per disk and second, for the time estimate',
+      helpValue: 'SIZE',
       default: '100MiB',
     }),
     'allow-short': Flags.boolean({
-      description: 'plan groups that lack members, where domains are fewer than copies',
+      description: 'allow fewer replicas than requested if there are too few failure domains',
     }),
     used: Flags.string({
-      description: 'data of all members together (default: by fill, else as if full)',
+      description: 'total data in all replicas (default: from the fill levels, or else full disks)',
+      helpValue: 'SIZE',
     }),
   }
 
@@ -48,17 +56,17 @@ export default class PlacementPlan extends PrintingCommand {
     const { flags } = await this.parse(PlacementPlan)
     const topology = readJsonFile(flags.topology)
     const previous = flags.previous === undefined ? undefined : readJsonFile(flags.previous)
-    const plan = planned(topology, previous, {
+    const plan = computePlan(topology, previous, {
       bytesPerSecond: parseSize(flags.rate),
       usedBytes: flags.used === undefined ? CAPACITY_DEFAULTS.usedBytes : parseSize(flags.used),
     })
-    if (!flags['allow-short']) refuseShort(plan)
+    if (!flags['allow-short']) rejectUndersized(plan)
     if (flags.out !== undefined) writeJsonFile(flags.out, renderJson(plan))
-    this.show(flags.json, plan, () => planText(plan))
+    this.print(flags.json, plan, () => formatPlan(plan))
   }
 }
 
-function planned(
+function computePlan(
   topology: unknown,
   previous: unknown,
   options: { bytesPerSecond: number; usedBytes: number | null },
@@ -68,21 +76,21 @@ function planned(
   } catch (thrown) {
     if (!(thrown instanceof PlacementError)) throw thrown
     throw new ShoalError('bad_request', thrown.message, {
-      why: `the input is refused: ${thrown.code}`,
+      why: `invalid input: ${thrown.code}`,
       next: thrown.hint,
       data: { placement_code: thrown.code },
     })
   }
 }
 
-/** Nobody plans fewer copies than were asked for without saying so. */
-function refuseShort(plan: CapacityOutput): void {
+/** Rejects a plan that has fewer replicas than its policies request. */
+function rejectUndersized(plan: CapacityOutput): void {
   const isShort = ({ code }: PlanWarning) => code === 'short_pgs' || code === 'no_eligible_disk'
   const short = plan.warnings.find(isShort)
   if (short === undefined) return
   throw new ShoalError('bad_request', `policy ${short.subject}: ${short.message}`, {
-    why: `the input is refused: ${short.code}`,
-    next: 'add domains, ask for fewer copies, or plan it short: --allow-short',
+    why: `invalid input: ${short.code}`,
+    next: 'add failure domains, request fewer replicas, or accept the shortfall with --allow-short',
     data: { placement_code: short.code },
   })
 }

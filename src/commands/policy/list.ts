@@ -11,6 +11,6 @@ export default class PolicyList extends ShoalCommand {
     const { flags } = await this.parse(PolicyList)
     const policies = await this.client(flags).call('policy.list')
     const options = this.listOptions(flags)
-    this.show(false, policies, () => renderList(policies, policyColumns, one => one.name, options))
+    this.print(false, policies, () => renderList(policies, policyColumns, one => one.name, options))
   }
 }

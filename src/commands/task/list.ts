@@ -3,7 +3,7 @@ import { renderList } from '../../cli/format/output.ts'
 import { taskColumns } from '../../cli/format/tasks.ts'
 
 export default class TaskList extends ShoalCommand {
-  static override summary = 'List long work: what moves in the cluster, and what this peer does'
+  static override summary = 'List the background tasks of the cluster and of this peer'
   static override examples = ['<%= config.bin %> task list']
   static override flags = listFlags
 
@@ -11,6 +11,6 @@ export default class TaskList extends ShoalCommand {
     const { flags } = await this.parse(TaskList)
     const tasks = await this.client(flags).call('task.list')
     const options = this.listOptions(flags)
-    this.show(false, tasks, () => renderList(tasks, taskColumns, task => task.id, options))
+    this.print(false, tasks, () => renderList(tasks, taskColumns, task => task.id, options))
   }
 }

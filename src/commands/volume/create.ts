@@ -1,24 +1,30 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { volumeText } from '../../cli/format/resources.ts'
+import { formatVolume } from '../../cli/format/resources.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class VolumeCreate extends ShoalCommand {
-  static override summary = 'Create a thin volume'
+  static override summary = 'Create a thin-provisioned volume'
   static override description =
-    'It takes space only for what is written; unwritten blocks read as zeros.'
+    'The volume uses space only for data that has been written. Unwritten blocks read as ' +
+    'zeros.'
   static override examples = [
     '<%= config.bin %> volume create db0 --size 100GiB',
     '<%= config.bin %> volume create logs --size 1TiB --policy fast --block-size 4096',
   ]
-  static override args = { name: Args.string({ required: true, description: 'its name' }) }
+  static override args = { name: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
-    size: Flags.string({ required: true, description: 'for example 10GiB' }),
+    size: Flags.string({
+      required: true,
+      description: 'size of the volume, for example 10GiB',
+      helpValue: 'SIZE',
+    }),
     policy: Flags.string({
-      description: 'how it is protected (default: the policy named default)',
+      description: 'policy that protects the volume (default: the policy named default)',
+      helpValue: 'NAME',
     }),
     'block-size': Flags.string({
-      description: 'logical block size of its devices',
+      description: 'logical block size in bytes',
       options: ['512', '4096'],
       default: '512',
     }),
@@ -34,6 +40,6 @@ export default class VolumeCreate extends ShoalCommand {
         block_size: flags['block-size'] === '4096' ? 4096 : 512,
       },
     })
-    this.show(flags.json, volume, () => volumeText(volume))
+    this.print(flags.json, volume, () => formatVolume(volume))
   }
 }

@@ -5,7 +5,8 @@ import { volumeColumns } from '../../cli/format/resources.ts'
 export default class VolumeList extends ShoalCommand {
   static override summary = 'List volumes'
   static override description =
-    'How much of a volume is used is not in the list (null with --json): shoal volume show asks the peers that hold it.'
+    'The list omits used space, which is null with --json. Use shoal volume show, which ' +
+    'queries the peers that hold the data.'
   static override examples = [
     '<%= config.bin %> volume list',
     '<%= config.bin %> volume list -Hp -o wide',
@@ -17,6 +18,6 @@ export default class VolumeList extends ShoalCommand {
     const volumes = await this.client(flags).call('volume.list')
     const options = this.listOptions(flags)
     const columns = volumeColumns(options.isExact)
-    this.show(false, volumes, () => renderList(volumes, columns, one => one.name, options))
+    this.print(false, volumes, () => renderList(volumes, columns, one => one.name, options))
   }
 }

@@ -2,19 +2,21 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 
 export default class VolumeRename extends ShoalCommand {
-  static override summary = 'Give a volume another name'
+  static override summary = 'Rename a volume'
   static override description =
-    'Refused while the volume is exported or attached: its NBD clients, such as virtual machines, and ' +
-    'mounts in /etc/fstab know it by its name. With --force they are served on, but when clients ' +
-    'connect again, as they do after a restart of the peer, they ask for the old name. If another ' +
-    'volume has it by then, THEY WRITE INTO THAT ONE: give them the new name at once.'
+    'The command is refused while the volume is exported or attached, because NBD clients ' +
+    'such as virtual machines, and entries in /etc/fstab, refer to it by name. With --force, ' +
+    'connected clients keep working, but they request the old name when they reconnect, for ' +
+    'example after a restart of the peer.\n\n' +
+    'Warning: if another volume has the old name by then, those clients will write to that ' +
+    'volume. Reconfigure them immediately.'
   static override examples = ['<%= config.bin %> volume rename db0 db-old']
   static override args = {
-    name: Args.string({ required: true, description: 'its name' }),
-    to: Args.string({ required: true, description: 'its new name' }),
+    name: Args.string({ required: true, description: 'current volume name' }),
+    to: Args.string({ required: true, description: 'new volume name' }),
   }
   static override flags = {
-    force: Flags.boolean({ description: 'also while it is exported or attached' }),
+    force: Flags.boolean({ description: 'rename even if the volume is exported or attached' }),
   }
 
   async run(): Promise<void> {
@@ -23,6 +25,6 @@ export default class VolumeRename extends ShoalCommand {
       params: { name: args.name },
       body: { name: args.to, force: flags.force },
     })
-    this.show(flags.json, volume, () => `${args.name} is now ${volume.name}`)
+    this.print(flags.json, volume, () => `renamed ${args.name} to ${volume.name}`)
   }
 }

@@ -9,14 +9,19 @@ import { Progress } from '../../common/text/progress.ts'
 const pollMs = 300
 
 export default class VolumeScrub extends ShoalCommand {
-  static override summary = 'Read and verify every copy of a volume; repair what is bad'
+  static override summary = 'Verify and repair every replica of a volume'
   static override description =
-    'Each disk that holds a part of the volume reads its copy, compares it with the checksums, and ' +
-    'fetches what is bad from another copy. The scrub goes on when the command ends.'
+    'Each disk that holds part of the volume reads its replica, verifies the checksums, and ' +
+    'repairs corrupt blocks from another replica. The scrub continues in the background ' +
+    'after the command exits.'
   static override examples = ['<%= config.bin %> volume scrub db0 --wait']
-  static override args = { name: Args.string({ required: true, description: 'its name' }) }
+  static override args = { name: Args.string({ required: true, description: 'volume name' }) }
   static override flags = {
-    wait: Flags.boolean({ char: 'w', description: 'until every disk is done', default: false }),
+    wait: Flags.boolean({
+      char: 'w',
+      description: 'wait for every disk to finish',
+      default: false,
+    }),
   }
 
   async run(): Promise<void> {
@@ -24,26 +29,26 @@ export default class VolumeScrub extends ShoalCommand {
     const api = this.client(flags)
     const params = { name: args.name }
     let scrub: Reply<'volume.scrub'> = await api.call('volume.scrub', { params })
-    let said = ''
+    let lastWaiting = ''
     const progress = new Progress(`scrub of ${args.name}`, 'bytes')
     while (flags.wait && !scrub.is_done) {
       await sleep(pollMs)
       const now = await api.call('volume.scrubbed', { params, query: { id: scrub.id } })
-      if (!now) throw forgotten(scrub.id, args.name)
+      if (!now) throw scrubExpired(scrub.id, args.name)
       scrub = now
-      const waits = formatWaitingDisks(scrub)
-      if (waits !== said && waits !== '') this.say(waits)
-      said = waits
+      const waiting = formatWaitingDisks(scrub)
+      if (waiting !== lastWaiting && waiting !== '') this.note(waiting)
+      lastWaiting = waiting
       const sum = scrubProgress(scrub)
       if (sum?.total && !flags.json) progress.update(sum.done, sum.total)
     }
-    this.show(flags.json, scrub, () => formatScrub(scrub))
+    this.print(flags.json, scrub, () => formatScrub(scrub))
   }
 }
 
-/** The cluster keeps its newest events alone. */
-function forgotten(id: number, name: string): ShoalError {
-  return new ShoalError('not_found', `scrub ${id} is not among the newest events any more`, {
-    next: `begin anew: shoal volume scrub ${name} --wait`,
+/** The cluster keeps only its most recent events. */
+function scrubExpired(id: number, name: string): ShoalError {
+  return new ShoalError('not_found', `scrub ${id} is no longer on record`, {
+    next: `start a new scrub: shoal volume scrub ${name} --wait`,
   })
 }

@@ -1,6 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
-import { layoutText, volumeText } from '../../cli/format/resources.ts'
+import { formatLayout, formatVolume } from '../../cli/format/resources.ts'
 import { formatDamage } from '../../cli/format/scrub.ts'
 
 export default class VolumeShow extends ShoalCommand {
@@ -10,13 +10,12 @@ export default class VolumeShow extends ShoalCommand {
     '<%= config.bin %> volume show db0 --layout',
     '<%= config.bin %> volume show db0 --damage',
   ]
-  static override args = { name: Args.string({ required: true, description: 'its name' }) }
+  static override args = { name: Args.string({ required: true, description: 'volume name' }) }
 
   static override flags = {
-    layout: Flags.boolean({ description: 'show on which disks its data lies' }),
+    layout: Flags.boolean({ description: 'show which disks hold the data' }),
     damage: Flags.boolean({
-      description:
-        'name what has no good copy left; a scrub names up to 16 MiB for each disk at a time',
+      description: 'list the ranges with no good replica; each scrub lists up to 16 MiB per disk',
     }),
   }
 
@@ -25,16 +24,16 @@ export default class VolumeShow extends ShoalCommand {
     const params = { name: args.name }
     if (flags.layout) {
       const layout = await this.client(flags).call('volume.layout', { params })
-      this.show(flags.json, layout, () => layoutText(layout))
+      this.print(flags.json, layout, () => formatLayout(layout))
       return
     }
     if (flags.damage) {
       const damage = await this.client(flags).call('volume.damage', { params })
       const scrub = await this.client(flags).call('volume.scrubbed', { params, query: {} })
-      this.show(flags.json, damage, () => formatDamage(damage, scrub))
+      this.print(flags.json, damage, () => formatDamage(damage, scrub))
       return
     }
     const volume = await this.client(flags).call('volume.show', { params })
-    this.show(flags.json, volume, () => volumeText(volume))
+    this.print(flags.json, volume, () => formatVolume(volume))
   }
 }

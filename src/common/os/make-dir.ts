@@ -1,9 +1,12 @@
-// Makes a directory and what is missing above it. `recursive` of Node never ends where a directory takes no
-// children, as below /proc.
+// Recursive directory creation. Node's own `recursive` option loops forever where the kernel
+// rejects new entries with ENOENT, as it does below /proc.
 import { existsSync, mkdirSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 
-/** Nothing happens if it is there; throws as `mkdirSync` does. */
+/**
+ * Creates `path` and any missing parents with `mode`. An existing directory is left unchanged.
+ * @throws The errors of `mkdirSync`.
+ */
 export function makeDir(path: string, mode = 0o755): void {
   try {
     mkdirSync(path, { mode })

@@ -1,15 +1,19 @@
-// What a person types to run this program from where they are.
+// Determines how programs are invoked, so that the commands that the demo suggests can be pasted
+// into a shell.
 import { accessSync, constants } from 'node:fs'
 import { delimiter, join, sep } from 'node:path'
 import { packageRoot } from '../version.ts'
 
-/** An installed package is on the PATH; a checkout is not. */
-export function programWord(root = packageRoot, cwd = process.cwd()): string {
+/**
+ * Returns the command that runs Shoal from `cwd`: `shoal` for an installed package, which is on the
+ * PATH, and the path of bin/shoal for a checkout.
+ */
+export function programPath(root = packageRoot, cwd = process.cwd()): string {
   if (root.split(sep).includes('node_modules')) return 'shoal'
   return root === cwd ? 'bin/shoal' : join(root, 'bin/shoal')
 }
 
-/** Whether typing its name runs another program. */
+/** Returns true if an executable named `program` exists in a directory of `path`. */
 export function isInPath(program: string, path = process.env.PATH ?? ''): boolean {
   return path.split(delimiter).some(dir => {
     try {

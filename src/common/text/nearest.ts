@@ -1,10 +1,13 @@
-// "Did you mean ...?": the known word that takes the fewest edits to reach.
+// Spelling suggestions ("did you mean ...?") for commands, flags and settings.
 
-/** Undefined when even the nearest word is too far to be what was meant. */
-export function nearest(word: string, known: readonly string[]): string | undefined {
+/**
+ * Returns the candidate with the smallest edit distance from `word`, ignoring case, or undefined if
+ * none is close enough to be a plausible typo.
+ */
+export function nearest(word: string, candidates: readonly string[]): string | undefined {
   let best: string | undefined
   let bestEdits = Number.POSITIVE_INFINITY
-  for (const candidate of known) {
+  for (const candidate of candidates) {
     const edits = editDistance(word.toLowerCase(), candidate.toLowerCase())
     if (edits < bestEdits) {
       best = candidate
@@ -14,8 +17,8 @@ export function nearest(word: string, known: readonly string[]): string | undefi
   return bestEdits <= Math.max(2, Math.ceil(word.length / 2)) ? best : undefined
 }
 
-/** Levenshtein distance, one row at a time. */
-export function editDistance(a: string, b: string): number {
+/** Computes the Levenshtein distance, one row at a time. */
+function editDistance(a: string, b: string): number {
   let row = Array.from({ length: b.length + 1 }, (_, index) => index)
   for (let i = 1; i <= a.length; i++) {
     const nextRow = [i]

@@ -1,5 +1,5 @@
-// Progress of long work, on stderr: a bar with rate and time left on a terminal, else a line now
-// and then.
+// Progress output for long-running commands, on stderr. A terminal gets a bar that is redrawn in
+// place; any other destination gets one line every ten seconds.
 import { systemClock } from '../clock.ts'
 import { formatDuration } from '../duration.ts'
 import { formatSize } from '../units.ts'
@@ -8,6 +8,7 @@ const barWidth = 24
 const redrawMs = 100
 const lineEveryMs = 10_000
 
+/** A snapshot of progress. `done` and `total` are in `unit`. */
 export interface ProgressState {
   label: string
   done: number
@@ -16,25 +17,27 @@ export interface ProgressState {
   elapsedMs: number
 }
 
+/** Renders one line: label, bar, percentage, amounts, and the rate and ETA once known. */
 export function renderProgress(state: ProgressState): string {
-  const share = state.total > 0 ? Math.min(1, state.done / state.total) : 0
-  const filled = Math.round(share * barWidth)
+  const fraction = state.total > 0 ? Math.min(1, state.done / state.total) : 0
+  const filled = Math.round(fraction * barWidth)
   const bar = `[${'='.repeat(filled)}${'.'.repeat(barWidth - filled)}]`
   const show = (value: number) => (state.unit === 'bytes' ? formatSize(value) : `${value}`)
   const perMs = state.elapsedMs > 0 ? state.done / state.elapsedMs : 0
   const parts = [
     state.label,
     bar,
-    `${Math.floor(share * 100)} %`,
+    `${Math.floor(fraction * 100)} %`,
     `${show(state.done)}/${show(state.total)}`,
   ]
-  if (perMs > 0 && share < 1) {
+  if (perMs > 0 && fraction < 1) {
     if (state.unit === 'bytes') parts.push(`${formatSize(Math.round(perMs * 1000))}/s`)
     parts.push(`ETA ${formatDuration((state.total - state.done) / perMs)}`)
   }
   return parts.join('  ')
 }
 
+/** A rate-limited progress bar. */
 export class Progress {
   readonly #label: string
   readonly #unit: 'bytes' | 'items'
@@ -48,6 +51,7 @@ export class Progress {
     this.#unit = unit
   }
 
+  /** Reports progress. Updates may be dropped, but completion is always printed exactly once. */
   update(done: number, total: number): void {
     const nowMs = systemClock.monotonicMs()
     const isDone = done >= total

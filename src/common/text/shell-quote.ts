@@ -1,4 +1,6 @@
-/** As a person has to type it for a shell to take it as one word. */
+// Shell quoting for the commands that Shoal suggests in its messages.
+
+/** Quotes `text`, if necessary, so that a POSIX shell reads it as one word. */
 export function shellQuote(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
 }

@@ -1,3 +1,4 @@
+// Tests the volume, device, export, policy, disk and peer routes against a fake data process.
 import {
   mkdirSync,
   mkdtempSync,
@@ -30,9 +31,9 @@ api.after.each(context => context.fixture.close())
 const newVolume = { name: 'db', size: 2 ** 30, policy: null, block_size: 512 as const }
 
 api('a volume is created, shown, resized, renamed and deleted', async ({ fixture }) => {
-  const made = await fixture.api.call('volume.create', { body: newVolume })
-  assert.is(made.state, 'ok')
-  assert.is(made.policy, 'default')
+  const created = await fixture.api.call('volume.create', { body: newVolume })
+  assert.is(created.state, 'ok')
+  assert.is(created.policy, 'default')
   const params = { name: 'db' }
   await fixture.api.call('volume.resize', { params, body: { size: 2 ** 31 } })
   const shown = await fixture.api.call('volume.show', { params })
@@ -47,7 +48,7 @@ api('a volume is created, shown, resized, renamed and deleted', async ({ fixture
   assert.equal(await fixture.api.call('volume.list'), [])
 })
 
-api('what cannot be is refused, with what to do', async ({ fixture }) => {
+api('invalid volume requests are rejected with a hint', async ({ fixture }) => {
   const create = (change: object) =>
     fixture.api.call('volume.create', { body: { ...newVolume, ...change } })
   await create({})
@@ -66,7 +67,7 @@ api('what cannot be is refused, with what to do', async ({ fixture }) => {
   await failure(fixture.api.call('volume.show', { params: { name: 'none' } }), 'not_found')
 })
 
-api('requests of another form are refused before anything happens', async ({ fixture }) => {
+api('requests that violate the schema are rejected before any proposal', async ({ fixture }) => {
   for (const body of [{}, { ...newVolume, size: 'x' }, { ...newVolume, block_size: 1024 }]) {
     const error = await failure(
       fixture.api.call('volume.create', { body: body as typeof newVolume }),
@@ -77,7 +78,7 @@ api('requests of another form are refused before anything happens', async ({ fix
   assert.is(fixture.data.proposals.length, 0)
 })
 
-api('an export is made once, and given again', async ({ fixture }) => {
+api('creating an export is idempotent', async ({ fixture }) => {
   await fixture.api.call('volume.create', { body: newVolume })
   const body = { volume: 'db', kind: 'nbd' as const }
   const first = await fixture.api.call('export.create', { body })
@@ -89,7 +90,7 @@ api('an export is made once, and given again', async ({ fixture }) => {
   assert.equal(await fixture.api.call('export.list'), [])
 })
 
-api('an exported volume keeps its name, unless it is said that its clients know', async context => {
+api('an exported volume is renamed only with force', async context => {
   const { api, data } = context.fixture
   await api.call('volume.create', { body: newVolume })
   const { id } = await api.call('export.create', { body: { volume: 'db', kind: 'nbd' } })
@@ -102,7 +103,7 @@ api('an exported volume keeps its name, unless it is said that its clients know'
   assert.is((await rename(true)).name, 'old')
 })
 
-api('a volume that another peer has is refused, naming it and the command', async ({ fixture }) => {
+api('a volume attached on another peer is refused with a hint', async ({ fixture }) => {
   await fixture.mutate(state => state.volumes.push(attachedElsewhere()))
   const exporting = fixture.api.call('export.create', { body: { volume: 'db', kind: 'nbd' } })
   const error = await failure(exporting, 'busy')
@@ -118,7 +119,7 @@ api('a volume that another peer has is refused, naming it and the command', asyn
   assert.is((await fixture.api.call('export.create', taken)).peer, 'p1')
 })
 
-api('without a driver it says what to do instead, unless another peer has it', async context => {
+api('without a driver, attach suggests an export if the volume is available', async context => {
   const { api, mutate } = context.fixture
   await api.call('volume.create', { body: newVolume })
   const attach = (takeover: boolean) => {
@@ -140,10 +141,10 @@ api('without a driver it says what to do instead, unless another peer has it', a
   await mutate(state => {
     state.peers[1]!.state = 'down'
   })
-  assert.is(await next(), 'shoal export create db', 'its lease ends by itself')
+  assert.is(await next(), 'shoal export create db', 'the lease of a down peer expires')
 })
 
-api('attaching makes the link, detaching takes it away', async ({ fixture }) => {
+api('attach creates the device link, and detach removes it', async ({ fixture }) => {
   fixture.data.hasKernel = true
   await fixture.api.call('volume.create', { body: newVolume })
   const body = { volume: 'db', via: 'auto' as const, read_only: false, queues: 0 }
@@ -154,42 +155,47 @@ api('attaching makes the link, detaching takes it away', async ({ fixture }) => 
   const rename = fixture.api.call('volume.rename', { params: { name: 'db' }, body: { name: 'x' } })
   assert.match((await failure(rename, 'busy')).next ?? '', 'on p1: shoal detach db')
   assert.equal(await fixture.api.call('device.attach', { body }), device)
-  // Whether it serves, and as it is asked for, the data process alone knows.
+  // Only the data process knows whether the device is serving, and in the requested mode.
   fixture.data.overrides.set('volume.attach', params => {
     assert.is(params.read_only, true)
     throw new PretendError('conflict', 'db is attached here already, writable')
   })
-  const otherwise = { ...body, read_only: true }
-  const error = await failure(fixture.api.call('device.attach', { body: otherwise }), 'conflict')
+  const readOnly = { ...body, read_only: true }
+  const error = await failure(fixture.api.call('device.attach', { body: readOnly }), 'conflict')
   assert.match(error.message, 'writable')
   await fixture.api.call('device.detach', { params: { volume: 'db' } })
   assert.throws(() => readlinkSync(link))
   await failure(fixture.api.call('device.detach', { params: { volume: 'db' } }), 'conflict')
 })
 
-api('a volume is measured only for as long as whoever asked waits for it', async ({ fixture }) => {
+api('a benchmark stops when its client disconnects', async ({ fixture }) => {
   const { api, data } = fixture
   await api.call('volume.create', { body: newVolume })
   await api.call('export.create', { body: { volume: 'db', kind: 'nbd' } })
   const body = { rw: 'randwrite' as const, block_size: 4096, depth: 1, seconds: 3600 }
-  const figures = await api.call('volume.bench', { params: { name: 'db' }, body })
-  assert.is(figures.requests, 2_000)
+  const result = await api.call('volume.bench', { params: { name: 'db' }, body })
+  assert.is(result.requests, 2_000)
   data.unanswered.add('volume.bench')
   const text = JSON.stringify(body)
   const headers = { 'content-type': 'application/json', 'content-length': text.length }
   const { socketPath } = api
-  const asked = request({ socketPath, method: 'POST', path: '/v1/volumes/db/bench', headers })
-  asked.on('error', () => undefined)
-  asked.end(text)
+  const benchRequest = request({
+    socketPath,
+    method: 'POST',
+    path: '/v1/volumes/db/bench',
+    headers,
+  })
+  benchRequest.on('error', () => undefined)
+  benchRequest.end(text)
   const benches = () => data.calls.filter(call => call.method === 'volume.bench').length
   assert.ok(await poll(10_000, 5, () => benches() === 2 || undefined))
   await api.call('device.list')
-  assert.is(data.connections, 2, 'one of its own')
-  asked.destroy()
+  assert.is(data.connections, 2, 'the benchmark has its own connection')
+  benchRequest.destroy()
   assert.ok(await poll(10_000, 5, () => data.connections === 1 || undefined))
 })
 
-api('the living link of another daemon is not overwritten', async ({ fixture }) => {
+api('a live device link of another daemon is not overwritten', async ({ fixture }) => {
   fixture.data.hasKernel = true
   await fixture.api.call('volume.create', { body: newVolume })
   mkdirSync(fixture.linkDir, { recursive: true })
@@ -199,38 +205,35 @@ api('the living link of another daemon is not overwritten', async ({ fixture }) 
   assert.match(error.message, 'already points to /dev/null')
 })
 
-api(
-  'a policy is placed when it is created, and kept while a volume uses it',
-  async ({ fixture }) => {
-    const body = {
-      name: 'fast',
-      copies: 2,
-      min_in_sync: null,
-      failure_domain: 'peer' as const,
-      class: null,
-      pg_count: 8,
-      dry_run: false,
-    }
-    const dry = await fixture.api.call('policy.create', { body: { ...body, dry_run: true } })
-    assert.is(dry.pg_count, 8)
-    assert.is(fixture.data.proposals.length, 0)
-    const made = await fixture.api.call('policy.create', { body })
-    assert.is(made.state, 'ok')
-    assert.is(made.min_in_sync, 1)
-    const placed = fixture.data.state!.policies.find(one => one.name === 'fast')!
-    assert.is(placed.pgs.length, 8)
-    for (const pg of placed.pgs) assert.is(new Set(pg.members).size, 2)
-    await fixture.api.call('volume.create', { body: { ...newVolume, policy: 'fast' } })
-    const inUse = fixture.api.call('policy.delete', { params: { name: 'fast' } })
-    assert.is((await failure(inUse, 'busy')).why, 'db')
-    await failure(
-      fixture.api.call('policy.create', { body: { ...body, name: 'x', min_in_sync: 3 } }),
-      'bad_request',
-    )
-  },
-)
+api('a policy is placed on creation and cannot be deleted while in use', async ({ fixture }) => {
+  const body = {
+    name: 'fast',
+    copies: 2,
+    min_in_sync: null,
+    failure_domain: 'peer' as const,
+    class: null,
+    pg_count: 8,
+    dry_run: false,
+  }
+  const dry = await fixture.api.call('policy.create', { body: { ...body, dry_run: true } })
+  assert.is(dry.pg_count, 8)
+  assert.is(fixture.data.proposals.length, 0)
+  const created = await fixture.api.call('policy.create', { body })
+  assert.is(created.state, 'ok')
+  assert.is(created.min_in_sync, 1)
+  const placed = fixture.data.state!.policies.find(one => one.name === 'fast')!
+  assert.is(placed.pgs.length, 8)
+  for (const pg of placed.pgs) assert.is(new Set(pg.members).size, 2)
+  await fixture.api.call('volume.create', { body: { ...newVolume, policy: 'fast' } })
+  const inUse = fixture.api.call('policy.delete', { params: { name: 'fast' } })
+  assert.is((await failure(inUse, 'busy')).why, 'db')
+  await failure(
+    fixture.api.call('policy.create', { body: { ...body, name: 'x', min_in_sync: 3 } }),
+    'bad_request',
+  )
+})
 
-api('a disk with something on it is refused with the way to wipe it', async ({ fixture }) => {
+api('a non-empty disk is refused with a hint to wipe it', async ({ fixture }) => {
   fixture.data.overrides.set('disk.probe', () => ({
     size: 4096,
     kind: 'raw',
@@ -251,7 +254,7 @@ api('a disk with something on it is refused with the way to wipe it', async ({ f
   await failure(fixture.api.call('disk.add', { body: { ...body, path: '/none' } }), 'not_found')
 })
 
-api('a disk of this cluster is named, and nobody is told to wipe it', async ({ fixture }) => {
+api('a disk of this cluster is identified, and wiping it is not suggested', async ({ fixture }) => {
   const path = join(mkdtempSync(join(tmpdir(), 'shoal-disk-')), 'disk')
   writeFileSync(path, '')
   truncateSync(path, 2 ** 30)
@@ -263,7 +266,7 @@ api('a disk of this cluster is named, and nobody is told to wipe it', async ({ f
     const body = { path, size: null, class: null, wipe }
     return failure(fixture.api.call('disk.add', { body }), 'refused')
   }
-  assert.match((await refused(false)).next ?? '', '--wipe', 'a copy of one that serves')
+  assert.match((await refused(false)).next ?? '', '--wipe', 'a clone of a disk that is in service')
   fixture.data.localDisk = { state: 'failed' }
   for (const wipe of [false, true]) {
     const own = await refused(wipe)
@@ -272,12 +275,12 @@ api('a disk of this cluster is named, and nobody is told to wipe it', async ({ f
     const others = await refused(wipe, { disk_id: 2, store_uuid: disks[1]!.store })
     assert.match(others.next ?? '', /^put it back into p2; .* first run: shoal disk remove 2$/)
   }
-  // Removed from it, or of another one.
+  // These disks were removed from the cluster or belong to another one.
   for (const change of [{ store_uuid: '00' }, { disk_id: 99 }, { cluster_id: '00' }])
     assert.match((await refused(false, change)).next ?? '', '--wipe')
 })
 
-api('removing the last copy is refused, a degraded pool needs its flag', async ({ fixture }) => {
+api('the last replica is never removed, and degrading needs a flag', async ({ fixture }) => {
   const params = { id: 3 }
   const error = await failure(fixture.api.call('disk.remove', { params }), 'would_lose_data')
   assert.is(error.exit, 6)
@@ -302,12 +305,12 @@ api('removing the last copy is refused, a degraded pool needs its flag', async (
   assert.is(removed.state, 'out')
 })
 
-api('the last voter and the holder of a volume are not removed', async ({ fixture }) => {
+api('the last voter and a peer with an attached volume cannot be removed', async ({ fixture }) => {
   const remove = (name: string) =>
     fixture.api.call('peer.remove', { params: { name }, query: { allow_degraded: true } })
-  const others = (standing: 'in' | 'down') =>
+  const others = (peerState: 'in' | 'down') =>
     fixture.mutate(state => {
-      for (const peer of state.peers.slice(1)) peer.state = standing
+      for (const peer of state.peers.slice(1)) peer.state = peerState
     })
   await others('down')
   assert.match((await failure(remove('p1'), 'conflict')).why ?? '', 'no other peer')
@@ -331,7 +334,7 @@ api('the last voter and the holder of a volume are not removed', async ({ fixtur
   await failure(remove('p9'), 'not_found')
 })
 
-api('an answer of the cluster state becomes an error that says so', async ({ fixture }) => {
+api('a rejected or failed proposal becomes an API error', async ({ fixture }) => {
   fixture.data.overrides.set('propose', () => ({
     outcome: { rejected: { code: 'limit', message: 'at most 100000 of volume', what: 'volume' } },
     index: 1,
@@ -341,11 +344,14 @@ api('an answer of the cluster state becomes an error that says so', async ({ fix
   fixture.data.overrides.set('propose', () => {
     throw new PretendError('unavailable', 'no leader answers')
   })
-  const away = await failure(fixture.api.call('volume.create', { body: newVolume }), 'unavailable')
-  assert.is(away.exit, 7)
+  const unavailable = await failure(
+    fixture.api.call('volume.create', { body: newVolume }),
+    'unavailable',
+  )
+  assert.is(unavailable.exit, 7)
 })
 
-api('metrics, health, the description and unknown paths', async ({ fixture }) => {
+api('serves metrics, health probes and OpenAPI, and rejects unknown paths', async ({ fixture }) => {
   const metrics = await fixture.api.text('/metrics')
   assert.match(metrics, 'shoal_health_status 0')
   assert.match(metrics, 'shoal_pretend 1')
@@ -357,18 +363,18 @@ api('metrics, health, the description and unknown paths', async ({ fixture }) =>
   await failure(fixture.api.text('/v1/nothing'), 'not_found')
 })
 
-api('metrics say which volumes that are attached here lack copies', async () => {
+api('metrics report the health of locally attached volumes', async () => {
   const here = makeVolume(2, 'here')
   here.attachment = { peer: 1, generation: 1, via: 'export', read_only: false, queues: 0 }
-  for (const away of [0, 1, 2]) {
+  for (const peersDown of [0, 1, 2]) {
     const fixture = await startApi(data => {
       data.state = threePeers()
       data.state.volumes.push(attachedElsewhere(), here)
-      for (const peer of data.state.peers.slice(3 - away)) peer.state = 'down'
+      for (const peer of data.state.peers.slice(3 - peersDown)) peer.state = 'down'
       data.selfId = 1
     })
     const lines = (await fixture.api.text('/metrics')).match(/^shoal_volume_health.*$/gm)
-    assert.equal(lines, [`shoal_volume_health{volume="here"} ${away}`])
+    assert.equal(lines, [`shoal_volume_health{volume="here"} ${peersDown}`])
     await fixture.close()
   }
 })

@@ -1,3 +1,5 @@
+// Tests the API through the life cycle of a peer: before it joins, as a member and after removal.
+// It also covers the event stream.
 import { request } from 'node:http'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -6,9 +8,9 @@ import { type ApiFixture, failure, startApi } from '../../helpers/api-fixture.ts
 import { makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
 import { PretendError } from '../../helpers/pretend-data.ts'
 
-const life = suite('cluster life')
+const lifecycle = suite('cluster lifecycle')
 
-life('before there is a cluster everything says how to get one', async () => {
+lifecycle('without a cluster, errors explain how to create or join one', async () => {
   const fixture = await startApi()
   const error = await failure(fixture.api.call('volume.list'), 'no_cluster')
   assert.match(error.next ?? '', 'shoal cluster init')
@@ -24,15 +26,15 @@ life('before there is a cluster everything says how to get one', async () => {
   assert.is(used.message, 'the token was used before', 'the advice is given once')
   assert.is(used.next, 'create a new token on a member: shoal cluster token')
   await failure(fixture.api.call('cluster.init', { body: { name: 'No Name' } }), 'usage')
-  const made = await fixture.api.call('cluster.init', { body: { name: 'prod' } })
-  assert.is(made.peer, 'p1')
+  const created = await fixture.api.call('cluster.init', { body: { name: 'prod' } })
+  assert.is(created.peer, 'p1')
   assert.is((await fixture.api.call('cluster.show')).name, 'prod')
-  const made2 = await fixture.api.call('cluster.token', { body: { ttl_ms: 1_000 } })
-  assert.is(made2.expires_at, '1970-01-01T00:00:01.001Z')
+  const token = await fixture.api.call('cluster.token', { body: { ttl_ms: 1_000 } })
+  assert.is(token.expires_at, '1970-01-01T00:00:01.001Z')
   await fixture.close()
 })
 
-life('a change made elsewhere is seen as soon as the event comes', async () => {
+lifecycle('a change on another peer is visible as soon as its event arrives', async () => {
   const fixture = await startApi(data => {
     data.state = threePeers()
     data.selfId = 1
@@ -50,7 +52,7 @@ life('a change made elsewhere is seen as soon as the event comes', async () => {
   await fixture.close()
 })
 
-life('volumes that wait for silent peers are blocked, whoever is asked', async () => {
+lifecycle('every route reports a volume as blocked while its peers are down', async () => {
   const fixture = await startApi(data => {
     data.state = { ...threePeers(), volumes: [makeVolume(1, 'db')], reachable: false }
     data.selfId = 1
@@ -68,7 +70,7 @@ life('volumes that wait for silent peers are blocked, whoever is asked', async (
   await fixture.close()
 })
 
-life('a removed peer says so, and how it may come back, whatever it is asked for', async () => {
+lifecycle('a removed peer answers membership requests with how to rejoin', async () => {
   const fixture = await startApi(data => {
     data.state = { ...threePeers(), reachable: false, removed: true }
     data.selfId = 3
@@ -95,7 +97,7 @@ life('a removed peer says so, and how it may come back, whatever it is asked for
   await fixture.close()
 })
 
-life('a removed peer forgets its cluster when asked, and belongs to none then', async () => {
+lifecycle('a removed peer can leave its cluster and then belongs to none', async () => {
   const fixture = await startApi(data => {
     data.state = { ...threePeers(), removed: true }
     data.selfId = 3
@@ -115,7 +117,7 @@ life('a removed peer forgets its cluster when asked, and belongs to none then', 
   assert.is(peer.peerId, null)
   assert.match((await failure(api.call('status.show'), 'no_cluster')).next ?? '', 'cluster join')
   await failure(api.call('cluster.leave'), 'no_cluster')
-  // What goes wrong from now on has nothing to do with that removal.
+  // Later errors must not be attributed to the removal.
   data.overrides.set('cluster.join', () => {
     throw new PretendError('unavailable', 'no address of the token answers')
   })
@@ -124,7 +126,7 @@ life('a removed peer forgets its cluster when asked, and belongs to none then', 
   await fixture.close()
 })
 
-life('nobody leaves a cluster that counts on it, or with a device', async () => {
+lifecycle('a peer cannot leave while it is a member or has a device attached', async () => {
   const fixture = await startApi(data => {
     data.state = threePeers()
     data.selfId = 3
@@ -150,7 +152,7 @@ life('nobody leaves a cluster that counts on it, or with a device', async () => 
   await fixture.close()
 })
 
-life('the cluster level is raised to what this peer runs, and not again', async () => {
+lifecycle('upgrade raises the cluster level to that of this peer, and is idempotent', async () => {
   const fixture = await startApi(data => {
     data.state = { ...threePeers(), level_newest: 3 }
     data.selfId = 1
@@ -161,7 +163,7 @@ life('the cluster level is raised to what this peer runs, and not again', async 
   await fixture.close()
 })
 
-life('a data process that is gone is told, not waited for', async () => {
+lifecycle('requests fail immediately when the data process is gone', async () => {
   const fixture = await startApi(data => {
     data.state = threePeers()
     data.selfId = 1
@@ -174,13 +176,13 @@ life('a data process that is gone is told, not waited for', async () => {
   await fixture.close()
 })
 
-life('nobody at the socket is "unreachable"', async () => {
+lifecycle('a socket without a listener is reported as unreachable', async () => {
   const error = await failure(new ApiClient('/nowhere/x.sock').call('volume.list'), 'unreachable')
   assert.is(error.exit, 7)
-  assert.match(error.why ?? '', 'nothing listens on /nowhere/x.sock')
+  assert.match(error.why ?? '', 'nothing is listening on /nowhere/x.sock')
 })
 
-life('events stream as they happen, and again from where a client was', async () => {
+lifecycle('events are streamed live and resume from Last-Event-ID', async () => {
   const fixture = await startApi(data => {
     data.state = threePeers()
     data.selfId = 1
@@ -198,20 +200,20 @@ life('events stream as they happen, and again from where a client was', async ()
   await fixture.close()
 })
 
-life('a client that leaves before its stream begins is not followed', async () => {
+lifecycle('a client that disconnects before its stream starts leaves no subscription', async () => {
   const fixture = await startApi(data => {
     data.state = threePeers()
     data.selfId = 1
   })
   const { services } = fixture
-  const [asked, answer] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
-  let followed = 0
+  const [requested, answer] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  let subscriptions = 0
   services.onChange = () => {
-    followed++
-    return () => followed--
+    subscriptions++
+    return () => subscriptions--
   }
   services.events = async () => {
-    asked.resolve()
+    requested.resolve()
     await answer.promise
     return []
   }
@@ -219,12 +221,12 @@ life('a client that leaves before its stream begins is not followed', async () =
     fixture.server.once('connection', socket => socket.once('close', resolve))
   })
   const stream = follow(fixture, undefined, () => undefined)
-  await asked.promise
+  await requested.promise
   stream.destroy()
   await gone
   answer.resolve()
   await new Promise(resolve => setImmediate(resolve))
-  assert.is(followed, 0)
+  assert.is(subscriptions, 0)
   await fixture.close()
 })
 
@@ -254,4 +256,4 @@ async function until(isDone: () => boolean): Promise<void> {
   while (!isDone()) await new Promise(resolve => setImmediate(resolve))
 }
 
-life.run()
+lifecycle.run()

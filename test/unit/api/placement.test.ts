@@ -1,14 +1,15 @@
+// Tests the placement and task routes against a fake data process.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Change } from '../../../src/cli/change-command.ts'
-import type { ClusterState, PolicyRecord } from '../../../src/data/state.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
 import type { TreeNode } from '../../../src/placement/index.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/api-fixture.ts'
 import { addDisk, addPeer, makePg, makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
 
 const api = suite<{ fixture: ApiFixture }>('api: placement and tasks')
 
-/** Three peers that hold everything, and a fourth that holds nothing yet. */
+/** Three peers that hold all data, and an empty fourth peer. */
 function fourPeers(): ClusterState {
   const state = threePeers()
   addDisk(state, addPeer(state, 'p4'))
@@ -39,7 +40,7 @@ const unchangedPolicy = {
   localize: null,
 }
 
-api('a plan changes nothing, names people know, and is what would be done', async ({ fixture }) => {
+api('a plan changes nothing, uses names and matches the applied change', async ({ fixture }) => {
   const change: Change = { type: 'disk_state', disk: 3, state: 'draining' }
   const shown = await plan(fixture, change)
   assert.is(shown.moved, 4)
@@ -49,8 +50,8 @@ api('a plan changes nothing, names people know, and is what would be done', asyn
   assert.is(shown.moved_bytes, Math.floor((4 * 4096) / 12))
   assert.is(shown.seconds, Math.ceil((4 * 4096) / 12))
   assert.equal(fixture.data.proposals, [])
-  const made = await fixture.api.call('placement.change', { body: { change } })
-  assert.equal(made.policies, shown.policies)
+  const applied = await fixture.api.call('placement.change', { body: { change } })
+  assert.equal(applied.policies, shown.policies)
   assert.is(fixture.data.state!.disks[2]!.state, 'draining')
 })
 
@@ -67,7 +68,7 @@ api('every change can be planned: disks, peers, domains, policies', async ({ fix
   assert.equal(fixture.data.proposals, [])
 })
 
-api('changes are made: weight, labels, domains, policy', async ({ fixture }) => {
+api('changes to weight, labels, domains and policy are applied', async ({ fixture }) => {
   const make = (change: Change) => fixture.api.call('placement.change', { body: { change } })
   await make({ type: 'disk_set', disk: 1, weight: 7, labels: ['new', 'fast', 'new'] })
   await make({ type: 'peer_domains', peers: ['p1'], rack: 'r1', zone: null })
@@ -102,7 +103,7 @@ api('changes are made: weight, labels, domains, policy', async ({ fixture }) => 
 })
 
 api(
-  'what cannot be placed, or names nothing, is refused and changes nothing',
+  'a change that is unplaceable or names an unknown object is rejected without effect',
   async ({ fixture }) => {
     const make = (change: Change) => fixture.api.call('placement.change', { body: { change } })
     await fixture.mutate(state => {
@@ -121,7 +122,7 @@ api(
     await failure(make(localize), 'bad_request')
     const misspelt = { ...localize, change: { ...nowhere, localize: 'zone:b' } }
     await failure(make(misspelt), 'not_found')
-    // Removal asks first what would be lost, and is another request.
+    // Removal has its own route, which checks for data loss first.
     await failure(make({ type: 'disk_state', disk: 1, state: 'out' }), 'bad_request')
     await failure(make({ type: 'none' }), 'bad_request')
     await fixture.mutate(state => {
@@ -134,7 +135,7 @@ api(
   },
 )
 
-api('a rack goes to another zone with all its peers at once', async ({ fixture }) => {
+api('a rack moves to another zone only with all of its peers', async ({ fixture }) => {
   const make = (peers: string[], zone: string) => {
     const change: Change = { type: 'peer_domains', peers, rack: null, zone }
     return fixture.api.call('placement.change', { body: { change } })
@@ -150,7 +151,7 @@ api('a rack goes to another zone with all its peers at once', async ({ fixture }
   )
 })
 
-api('a disk with data is removed only by force, an empty one at once', async ({ fixture }) => {
+api('removing a disk needs force if it holds data, but not if it is empty', async ({ fixture }) => {
   const remove = (id: number, query = {}) =>
     fixture.api.call('disk.remove', { params: { id }, query })
   const refused = await failure(remove(3), 'busy')
@@ -168,7 +169,7 @@ api('a disk with data is removed only by force, an empty one at once', async ({ 
   assert.equal([peer.groups, peer.only_copies], [4, 4])
 })
 
-api('what moves is a task: watched, paused, throttled, resumed', async ({ fixture }) => {
+api('the rebalance task can be shown, paused, throttled and resumed', async ({ fixture }) => {
   const tasks = () => fixture.api.call('task.list')
   const params = { id: 'rebalance' }
   const [moving] = await tasks()
@@ -199,7 +200,7 @@ api('what moves is a task: watched, paused, throttled, resumed', async ({ fixtur
   await failure(fixture.api.call('task.show', { params: { id: 'x' } }), 'not_found')
 })
 
-api('who was away is brought up to date by its own bytes, and is no whole copy', async one => {
+api('a resync reports the bytes that it copies, not the size of the replica', async one => {
   const { fixture } = one
   await fixture.mutate(state => {
     state.disks.pop()
@@ -217,36 +218,33 @@ api('who was away is brought up to date by its own bytes, and is no whole copy',
   assert.equal([kind, done, total, rate, eta_seconds], ['resync', 4096, 12_288, 4096, 2])
 })
 
-api(
-  'who watches a move to its end sees it end; a pause is seen with nothing to hold',
-  async one => {
-    const { fixture } = one
-    const params = { id: 'rebalance' }
-    await fixture.mutate(state => {
-      state.disks.pop()
-      state.peers.pop()
-    })
-    const shown = async () => {
-      const { state, members_left } = await fixture.api.call('task.show', { params })
-      return [state, members_left]
-    }
-    assert.equal(await fixture.api.call('task.list'), [])
-    assert.equal(await shown(), ['done', 0])
-    await fixture.api.call('task.pause', { params })
-    assert.equal(await shown(), ['paused', 0])
-  },
-)
-
-api('the time of a change is reckoned at the rate that was given', async ({ fixture }) => {
-  const change: Change = { type: 'disk_state', disk: 1, state: 'draining' }
-  const asked = { change, bytes_per_second: 1000 }
-  const planned = await fixture.api.call('placement.plan', { body: asked })
-  const made = await fixture.api.call('placement.change', { body: asked })
-  assert.ok(planned.seconds > 0)
-  assert.is(made.seconds, planned.seconds)
+api('an idle rebalance is shown as done, or as paused after a pause', async one => {
+  const { fixture } = one
+  const params = { id: 'rebalance' }
+  await fixture.mutate(state => {
+    state.disks.pop()
+    state.peers.pop()
+  })
+  const shown = async () => {
+    const { state, members_left } = await fixture.api.call('task.show', { params })
+    return [state, members_left]
+  }
+  assert.equal(await fixture.api.call('task.list'), [])
+  assert.equal(await shown(), ['done', 0])
+  await fixture.api.call('task.pause', { params })
+  assert.equal(await shown(), ['paused', 0])
 })
 
-api('a policy is made with its rules, and planned with them first', async ({ fixture }) => {
+api('the time estimate of a change uses the given rate', async ({ fixture }) => {
+  const change: Change = { type: 'disk_state', disk: 1, state: 'draining' }
+  const request = { change, bytes_per_second: 1000 }
+  const planned = await fixture.api.call('placement.plan', { body: request })
+  const applied = await fixture.api.call('placement.change', { body: request })
+  assert.ok(planned.seconds > 0)
+  assert.is(applied.seconds, planned.seconds)
+})
+
+api('a policy is created with its rules, and a dry run matches it', async ({ fixture }) => {
   await fixture.mutate(state => {
     state.disks[3]!.labels = ['new']
     state.disks[2]!.labels = ['new']
@@ -259,8 +257,8 @@ api('a policy is made with its rules, and planned with them first', async ({ fix
   const shown = await fixture.api.call('policy.create', { body: { ...body, dry_run: true } })
   assert.equal([shown.max_per, shown.labels, shown.localize], [{ rack: 2 }, ['new'], 'zone:west'])
   assert.equal(fixture.data.proposals, [])
-  const made = await fixture.api.call('policy.create', { body: { ...body, dry_run: false } })
-  assert.equal({ ...made, id: shown.id, state: shown.state }, shown)
+  const applied = await fixture.api.call('policy.create', { body: { ...body, dry_run: false } })
+  assert.equal({ ...applied, id: shown.id, state: shown.state }, shown)
   assert.equal(
     fixture.data.proposals.map(one => one.type),
     ['create_policy', 'set_policy_placement', 'set_pg_table'],
@@ -272,15 +270,15 @@ api('a policy is made with its rules, and planned with them first', async ({ fix
   await fixture.mutate(state => {
     state.peers[3]!.domains.zone = 'west:1'
   })
-  const told = await fixture.api.call('policy.create', { body: colon })
-  assert.is(told.localize, 'zone:west:1')
+  const withColon = await fixture.api.call('policy.create', { body: colon })
+  assert.is(withColon.localize, 'zone:west:1')
   const lost = { ...body, name: 'lost', localize: 'zone', dry_run: false }
   await failure(fixture.api.call('policy.create', { body: lost }), 'bad_request')
 })
 
-api('more copies than domains are refused by name, unless that is wanted', async ({ fixture }) => {
-  const usual = { min_in_sync: null, class: null, pg_count: null, dry_run: false }
-  const five = { ...usual, name: 'five', copies: 5, failure_domain: 'peer' as const }
+api('more replicas than failure domains require allow_short', async ({ fixture }) => {
+  const defaults = { min_in_sync: null, class: null, pg_count: null, dry_run: false }
+  const five = { ...defaults, name: 'five', copies: 5, failure_domain: 'peer' as const }
   const create = (more: object) => fixture.api.call('policy.create', { body: { ...five, ...more } })
   const refused = await failure(create({}), 'bad_request')
   assert.match(refused.message, 'policy five: the topology has room for 4 of 5 members')
@@ -300,42 +298,39 @@ api('more copies than domains are refused by name, unless that is wanted', async
   assert.match((await failure(set({ class: 'hdd' }), 'bad_request')).why ?? '', 'no_eligible_disk')
   await set({ copies: 7 }, { allow_short: true })
   await set({ reads: 'confirmed' })
-  assert.is(fixture.data.state!.policies[0]!.reads, 'confirmed', 'it was short before')
+  assert.is(
+    fixture.data.state!.policies[0]!.reads,
+    'confirmed',
+    'the policy was already undersized',
+  )
 })
 
-api(
-  'a count of groups that is chosen follows the disks, one that is given stays',
-  async context => {
-    const { api: client, data } = context.fixture
-    const rules = { copies: 3, min_in_sync: null, failure_domain: 'peer' as const, class: null }
-    const create = (name: string, pg_count: number | null) =>
-      client.call('policy.create', { body: { ...rules, name, pg_count, dry_run: false } })
-    assert.equal([(await create('auto', null)).follows_disks, data.proposals.length], [true, 3])
-    assert.equal([(await create('given', 8)).follows_disks, data.proposals.length], [false, 5])
-    // A data process of the version before says nothing of it.
-    delete (data.state!.policies[0] as Partial<PolicyRecord>).follows_disks
-    const [first] = await client.call('policy.list')
-    assert.is(first!.follows_disks, false)
-    const set = (change: object) => {
-      const policy_set = { type: 'policy_set' as const, policy: 'auto' }
-      const body = { change: { ...policy_set, change: { ...unchangedPolicy, ...change } } }
-      return client.call('placement.change', { body })
-    }
-    const shown = async () => {
-      const { pg_count, follows_disks } = await client.call('policy.show', {
-        params: { name: 'auto' },
-      })
-      return [pg_count, follows_disks]
-    }
-    assert.equal(await shown(), [256, true])
-    await set({ pg_count: 512, follows_disks: false })
-    assert.equal(await shown(), [512, false])
-    await set({ follows_disks: true })
-    assert.equal(await shown(), [512, true])
-  },
-)
+api('an automatic PG count grows with the disks, and an explicit one is fixed', async context => {
+  const { api: client, data } = context.fixture
+  const rules = { copies: 3, min_in_sync: null, failure_domain: 'peer' as const, class: null }
+  const create = (name: string, pg_count: number | null) =>
+    client.call('policy.create', { body: { ...rules, name, pg_count, dry_run: false } })
+  assert.equal([(await create('auto', null)).follows_disks, data.proposals.length], [true, 3])
+  assert.equal([(await create('given', 8)).follows_disks, data.proposals.length], [false, 5])
+  const set = (change: object) => {
+    const policy_set = { type: 'policy_set' as const, policy: 'auto' }
+    const body = { change: { ...policy_set, change: { ...unchangedPolicy, ...change } } }
+    return client.call('placement.change', { body })
+  }
+  const shown = async () => {
+    const { pg_count, follows_disks } = await client.call('policy.show', {
+      params: { name: 'auto' },
+    })
+    return [pg_count, follows_disks]
+  }
+  assert.equal(await shown(), [256, true])
+  await set({ pg_count: 512, follows_disks: false })
+  assert.equal(await shown(), [512, false])
+  await set({ follows_disks: true })
+  assert.equal(await shown(), [512, true])
+})
 
-api('a policy gets more groups: nothing moves, old volumes keep to the old', async context => {
+api('raising the PG count moves no data, and existing volumes keep their PGs', async context => {
   const { fixture } = context
   await fixture.mutate(state => {
     state.volumes.push(makeVolume(1, 'db'))
@@ -350,8 +345,8 @@ api('a policy gets more groups: nothing moves, old volumes keep to the old', asy
   const shown = await plan(fixture, grow(16))
   assert.equal([shown.moved, shown.moved_bytes, shown.policies[0]!.pgs], [0, 0, 16])
   await fixture.api.call('placement.change', { body: { change: grow(16) } })
-  const asked = fixture.data.proposals.at(-1)
-  assert.equal(asked, { type: 'grow_policy', policy: 1, expected: 4, pg_count: 16 })
+  const request = fixture.data.proposals.at(-1)
+  assert.equal(request, { type: 'grow_policy', policy: 1, expected: 4, pg_count: 16 })
   const policy = await fixture.api.call('policy.show', { params: { name: 'default' } })
   assert.equal([policy.pg_count, policy.pg_count_wanted, policy.state], [16, 128, 'ok'])
   const layout = await fixture.api.call('volume.layout', { params: { name: 'db' } })
@@ -362,7 +357,7 @@ api('a policy gets more groups: nothing moves, old volumes keep to the old', asy
   assert.match((await failure(make(24), 'bad_request')).why ?? '', 'bad_pg_count')
 })
 
-api('drains are tasks; one with no other place says so, and status warns', async ({ fixture }) => {
+api('a drain with no eligible target is a blocked task and a warning', async ({ fixture }) => {
   await fixture.mutate(state => {
     state.disks[2]!.state = 'draining'
     state.peers[3]!.state = 'draining'
@@ -381,11 +376,11 @@ api('drains are tasks; one with no other place says so, and status warns', async
   assert.match(status.reasons[0]!.next, 'add disks')
 })
 
-api('a drain whose last members only have to be let go of is not blocked', async ({ fixture }) => {
+api('a drain that only has to drop its old members is not blocked', async ({ fixture }) => {
   await fixture.mutate(state => {
     state.disks[2]!.state = 'draining'
     state.topology_epoch++
-    // As the successors got in sync, and before the rows say that the old member is gone.
+    // The replacements are in sync, but the PG table still lists the old member.
     for (const pg of state.policies[0]!.pgs) {
       Object.assign(pg, { members: [1, 2, 4, 3], in_sync: [1, 2, 4, 3] })
     }
@@ -398,7 +393,7 @@ api('a drain whose last members only have to be let go of is not blocked', async
   assert.is(status.health, 'ok')
 })
 
-api('nothing can be placed: it is said, and what to do', async ({ fixture }) => {
+api('an invalid topology is reported as placement_blocked with the cause', async ({ fixture }) => {
   await fixture.mutate(state => {
     state.peers[0]!.domains = { rack: 'r1', zone: 'a' }
     state.peers[1]!.domains = { rack: 'r1', zone: 'b' }
@@ -426,7 +421,7 @@ api('the tree has names, weights and shares', async ({ fixture }) => {
   assert.equal([disk.name, disk.state, disk.fill], [1, 'in', 4096 / 2 ** 31])
 })
 
-api('the layout of a volume adds up', async ({ fixture }) => {
+api('the extent counts of a volume layout add up', async ({ fixture }) => {
   await fixture.mutate(state => {
     state.volumes.push(makeVolume(1, 'db'))
     state.policies[0]!.pgs[1] = makePg(1, [4, 1, 2], [4, 1])

@@ -1,12 +1,12 @@
 import { test } from 'uvu'
 import { routes } from '../../../src/api/contract.ts'
-import { serializerOf, validatorOf } from '../../../src/api/lazy-schemas.ts'
+import { compileSerializer, compileValidator } from '../../../src/api/lazy-schemas.ts'
 
-// A daemon would find out only when the route is used.
+// Schemas are compiled lazily, so a daemon would detect an invalid one only on first use.
 test('the schemas of every route compile', () => {
   for (const [url, { params, query, body, reply }] of Object.entries(routes)) {
-    for (const schema of [params, query, body]) if (schema) validatorOf({ schema })
-    if (reply) serializerOf({ method: 'GET', url, httpStatus: '200', schema: reply })
+    for (const schema of [params, query, body]) if (schema) compileValidator({ schema })
+    if (reply) compileSerializer({ method: 'GET', url, httpStatus: '200', schema: reply })
   }
 })
 

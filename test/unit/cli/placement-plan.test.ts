@@ -1,14 +1,15 @@
+// Tests `shoal placement plan`, which works from files and needs no daemon.
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { durationText } from '../../../src/cli/format/placement.ts'
+import { formatEstimate } from '../../../src/cli/format/placement.ts'
 import { before } from '../../helpers/before.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 
-/** Commands that run side by side; most of their time is Node's start. */
-const atOnce = 3
+/** The number of commands to run in parallel. Most of their time is Node's start-up. */
+const concurrency = 3
 
 const cli = suite<{ dir: string }>('placement plan')
 
@@ -42,21 +43,21 @@ function file(dir: string, name: string, value: unknown): string {
 
 const policies = [{ name: 'a', copies: 3, domain: 'rack', pgs: 64 }]
 
-/** No daemon is there to be asked. */
+/** Runs the command with no daemon available. */
 function plan(...args: string[]) {
   return runShoal(['placement', 'plan', ...args], { env: { SHOAL_SERVER: 'unix:/none' } })
 }
 
-cli('plans from files, and its output is the next previous', async ({ dir }) => {
+cli('plans from a topology file, and accepts its own output as --previous', async ({ dir }) => {
   const topology = file(dir, 'six.json', { policies, disks: disks(6) })
   const out = join(dir, 'six.plan.json')
   const first = await plan('--topology', topology, '--out', out, '--json')
   assert.is(first.code, 0, first.stderr)
-  const made = JSON.parse(first.stdout)
-  assert.is(made.schema_version, 1)
-  assert.is(made.moved, 0)
-  assert.is(made.policies[0].table.length, 64)
-  assert.equal(JSON.parse(readFileSync(out, 'utf8')), made)
+  const initial = JSON.parse(first.stdout)
+  assert.is(initial.schema_version, 1)
+  assert.is(initial.moved, 0)
+  assert.is(initial.policies[0].table.length, 64)
+  assert.equal(JSON.parse(readFileSync(out, 'utf8')), initial)
   assert.not.ok(existsSync(`${out}.new`))
 
   // Some editors begin files with a byte order mark.
@@ -70,31 +71,34 @@ cli('plans from files, and its output is the next previous', async ({ dir }) => 
   assert.is(grown.lower_bound, 48)
   assert.ok(grown.spread.disk < 1 && grown.spread_before.disk > 7)
   assert.ok(grown.moves.every((one: { to: string }) => ['p7', 'p8'].includes(one.to)))
-  assert.match(text.stdout, /moves +48 members \(at least 48 have to\)/)
-  // 48 of 192 members of 32 MiB, half of them to each new disk at 1 MiB/s.
+  assert.match(text.stdout, /moves +48 replicas \(lower bound: 48\)/)
+  // 48 of 192 replicas of 32 MiB move, half of them to each new disk at 1 MiB/s.
   assert.match(text.stdout, /data +1\.5GiB/)
   assert.match(text.stdout, /time +12m 48s/)
   assert.match(text.stdout, /a +64 +3 +2 disks, or 2 peers, or 2 racks/)
-  assert.match(text.stdout, /FROM PEER +TO PEER +MEMBERS/)
+  assert.match(text.stdout, /FROM PEER +TO PEER +REPLICAS/)
 })
 
-cli('bad input is refused by name, with what to do next', async ({ dir }) => {
+cli('invalid input is rejected with a code and a hint', async ({ dir }) => {
   const [one, ...others] = disks(6)
-  const with1 = (change: object) => ({ policies, disks: [{ ...one, ...change }, ...others] })
+  const withFirstDisk = (change: object) => ({
+    policies,
+    disks: [{ ...one, ...change }, ...others],
+  })
   const many = Array.from({ length: 70_000 }, (_, i) => ({ id: i, peer: i }))
   const copies = [{ ...policies[0], copies: 4 }]
   const cases: [string, unknown, RegExp][] = [
-    ['a peer in two racks', with1({ peer: 'p6' }), /not_a_tree/],
-    ['a disk twice', with1({ id: 2 }), /duplicate_disk/],
-    ['a negative weight', with1({ weight: -1 }), /bad_weight/],
+    ['a peer in two racks', withFirstDisk({ peer: 'p6' }), /not_a_tree/],
+    ['a duplicate disk', withFirstDisk({ id: 2 }), /duplicate_disk/],
+    ['a negative weight', withFirstDisk({ weight: -1 }), /bad_weight/],
     [
       'an infinite weight',
-      JSON.stringify(with1({ weight: 7 })).replace(':7}', ':1e999}'),
+      JSON.stringify(withFirstDisk({ weight: 7 })).replace(':7}', ':1e999}'),
       /bad_weight/,
     ],
-    ['a weight that is no number', with1({ weight: 'x' }), /bad_weight/],
-    ['NaN', JSON.stringify(with1({ weight: 7 })).replace(':7}', ':NaN}'), /no JSON/],
-    ['a state nobody knows', with1({ state: 'gone' }), /bad_state/],
+    ['a non-numeric weight', withFirstDisk({ weight: 'x' }), /bad_weight/],
+    ['NaN', JSON.stringify(withFirstDisk({ weight: 7 })).replace(':7}', ':NaN}'), /not valid JSON/],
+    ['an unknown state', withFirstDisk({ state: 'gone' }), /bad_state/],
     [
       'a misspelt field',
       { policies: [{ ...policies[0], domian: 'rack' }], disks: disks(6) },
@@ -102,13 +106,13 @@ cli('bad input is refused by name, with what to do next', async ({ dir }) => {
     ],
     ['no disk at all', { policies, disks: [] }, /no_eligible_disk/],
     [
-      'copies and domains',
+      'more replicas than domains',
       { policies: copies, disks: disks(6) },
       /policy a: [\s\S]*short_pgs[\s\S]*--allow-short/,
     ],
     ['too many disks', { policies, disks: many }, /too_many_disks/],
     ['no lists', { policies }, /bad_input/],
-    ['text', 'disks', /no JSON/],
+    ['text', 'disks', /not valid JSON/],
   ]
   const check = async ([name, value, pattern]: (typeof cases)[number], at: number) => {
     const ran = await plan('--topology', file(dir, `bad${at}.json`, value), '--json')
@@ -118,16 +122,16 @@ cli('bad input is refused by name, with what to do next', async ({ dir }) => {
     assert.not.match(ran.stderr, /\n\s+at /, name)
     assert.is(JSON.parse(ran.stdout).error.code, 'bad_request', name)
   }
-  for (let at = 0; at < cases.length; at += atOnce)
-    await Promise.all(cases.slice(at, at + atOnce).map((one, i) => check(one, at + i)))
+  for (let at = 0; at < cases.length; at += concurrency)
+    await Promise.all(cases.slice(at, at + concurrency).map((one, i) => check(one, at + i)))
 })
 
-cli('a previous plan that is none, and files that are not there', async ({ dir }) => {
+cli('rejects an invalid previous plan and missing files', async ({ dir }) => {
   const topology = file(dir, 'fine.json', { policies, disks: disks(6) })
   const table = { policies: [{ name: 'a', table: [[1, { disk: 2 }]] }] }
   const nothing = file(dir, 'null.json', 'null')
-  const nobody = await plan('--topology', topology, '--previous', nothing)
-  assert.equal([nobody.code, /bad_input/.test(nobody.stderr)], [2, true], nobody.stderr)
+  const nullPlan = await plan('--topology', topology, '--previous', nothing)
+  assert.equal([nullPlan.code, /bad_input/.test(nullPlan.stderr)], [2, true], nullPlan.stderr)
   const shrunk = { policies: [{ name: 'a', table: Array.from({ length: 128 }, () => [1, 3, 5]) }] }
   const [none, wrong, fewer, unwritable] = await Promise.all([
     plan('--topology', join(dir, 'nothing.json')),
@@ -136,16 +140,16 @@ cli('a previous plan that is none, and files that are not there', async ({ dir }
     plan('--topology', topology, '--out', join(dir, 'none/x.json')),
   ])
   assert.is(none.code, 3)
-  assert.match(none.stderr, /there is no file/)
+  assert.match(none.stderr, /no such file/)
   assert.is(wrong.code, 2)
   assert.match(wrong.stderr, /bad_id|bad_table/)
   assert.match(fewer.stderr, /pg_count_shrinks/)
   assert.is(unwritable.code, 3, unwritable.stderr)
 })
 
-cli('time is told in two units', () => {
-  const told = [0, 0.4, 59, 60, 3_599, 3_600, 90_000, 86_400].map(durationText)
-  assert.equal(told, ['0s', '0s', '59s', '1m', '59m 59s', '1h', '1d 1h', '1d'])
+cli('time estimates use at most two units', () => {
+  const formatted = [0, 0.4, 59, 60, 3_599, 3_600, 90_000, 86_400].map(formatEstimate)
+  assert.equal(formatted, ['0s', '0s', '59s', '1m', '59m 59s', '1h', '1d 1h', '1d'])
 })
 
 cli.run()

@@ -1,3 +1,4 @@
+// Tests the launcher bin/with-node on a machine without Node.js.
 import { execFileSync, spawnSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -8,7 +9,7 @@ import { packageRoot } from '../../../src/common/version.ts'
 
 const withNode = suite('with-node')
 
-withNode('where there is no Node it advises what brings one', () => {
+withNode('without Node.js, the error suggests scripts/setup', () => {
   const root = mkdtempSync(join(tmpdir(), 'shoal-no-node-'))
   const bin = join(root, 'shoal/bin')
   mkdirSync(bin, { recursive: true })
@@ -25,7 +26,7 @@ withNode('where there is no Node it advises what brings one', () => {
   assert.is(ran.status, 1)
   assert.match(ran.stderr, /^error: no Node\.js/)
   assert.match(ran.stderr, /^next: .*scripts\/setup/m)
-  assert.not.match(ran.stderr, 'npm ci', 'the lock file is refused by it')
+  assert.not.match(ran.stderr, 'npm ci', 'npm ci rejects the lock file')
 })
 
 withNode.run()

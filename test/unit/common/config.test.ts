@@ -1,3 +1,4 @@
+// Tests the loading, layering and validation of the peer configuration.
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -23,10 +24,10 @@ function failure(sources: ConfigSources): ShoalError {
     assert.instance(thrown, ShoalError)
     return thrown as ShoalError
   }
-  return assert.unreachable('it was accepted') as never
+  return assert.unreachable('the configuration was accepted') as never
 }
 
-config('has defaults for everything, and every key has a line that documents it', () => {
+config('every key has a default and a description', () => {
   const loaded = loadConfig({})
   assert.is(loaded['data.memory'], null)
   assert.is(loaded['peer.name'], null)
@@ -43,24 +44,24 @@ config('layers defaults < file < environment < flags', () => {
   assert.is(loaded['data.memory'], 4 * 2 ** 30)
 })
 
-config('refuses an unknown key and names the nearest one', () => {
+config('rejects an unknown key and suggests the closest one', () => {
   assert.is(
     failure({ file: file('[data]\nio_thread = 2\n') }).next,
     'did you mean "data.io_threads"?',
   )
   assert.match(failure({ file: file('[daat]\nmemory = "1GiB"\n') }).next ?? '', 'data.memory')
   const top = failure({ file: file('memory = "1GiB"\n') })
-  assert.match(top.message, 'there is no setting "memory"')
+  assert.match(top.message, 'unknown setting "memory"')
   assert.match(top.next ?? '', 'data.memory')
-  const nextOf = (flag: string) => failure({ flags: { [flag]: 1 } }).next
-  assert.is(nextOf('name'), 'did you mean "peer.name"?')
-  assert.is(nextOf('gossip.sync'), 'did you mean "gossip.sync_interval"?')
-  assert.is(nextOf('net.port'), '[net] has: listen, advertise, seek')
-  assert.is(nextOf('log'), '[log] has: level')
-  assert.is(nextOf('nothing.of_the_kind'), 'see shoal.toml(5) for all settings')
+  const hintFor = (flag: string) => failure({ flags: { [flag]: 1 } }).next
+  assert.is(hintFor('name'), 'did you mean "peer.name"?')
+  assert.is(hintFor('gossip.sync'), 'did you mean "gossip.sync_interval"?')
+  assert.is(hintFor('net.port'), '[net] has: listen, advertise, seek')
+  assert.is(hintFor('log'), '[log] has: level')
+  assert.is(hintFor('nothing.of_the_kind'), 'see shoal.toml(5) for all settings')
 })
 
-config('listens on addresses of both families', () => {
+config('accepts IPv4 and IPv6 listen addresses', () => {
   const loaded = loadConfig({
     file: file('[net]\nlisten = "[::]:1"\n[gossip]\nlisten = "10.0.0.1:65535"\n'),
   })
@@ -68,23 +69,20 @@ config('listens on addresses of both families', () => {
   assert.is(loaded['gossip.listen'], '10.0.0.1:65535')
 })
 
-config('does without a file, unless someone named one', () => {
+config('a missing file is an error only if it was named explicitly', () => {
   const missing = join(dir, 'missing.toml')
   assert.is(loadConfig({ file: missing })['log.level'], 'info')
-  assert.match(
-    failure({ file: missing, isFileRequired: true }).message,
-    'missing.toml cannot be read',
-  )
+  assert.match(failure({ file: missing, isFileRequired: true }).message, `cannot read ${missing}`)
 })
 
-config('says where a damaged file is damaged', () => {
+config('reports the line and column of a syntax error', () => {
   assert.match(
     failure({ file: file('[data]\nmemory = \n') }).message,
-    /\.toml:2:\d+ cannot be read/,
+    /^cannot read .*\.toml:2:\d+$/,
   )
 })
 
-config('refuses values that do not fit', () => {
+config('rejects invalid values', () => {
   for (const content of [
     '[data]\nmemory = 5\n',
     '[data]\nmemory = "10GB"\n',
@@ -108,7 +106,7 @@ config('refuses values that do not fit', () => {
   assert.is(failure({ env: { SHOAL_DATA_IO_THREADS: 'x' } }).code, 'config_invalid')
 })
 
-config('cannot be changed afterwards', () => {
+config('the loaded configuration is immutable', () => {
   const loaded = loadConfig({})
   assert.throws(() => Object.assign(loaded, { 'log.level': 'debug' }))
 })

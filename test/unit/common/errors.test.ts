@@ -1,3 +1,4 @@
+// Tests error codes, their API representation and spelling suggestions.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import {
@@ -21,7 +22,7 @@ errors('every code has a documented exit code and an error status', () => {
   }
 })
 
-errors('survive the way over the API', () => {
+errors('errors survive a round trip through the API representation', () => {
   for (const code of Object.keys(errorKinds) as ErrorCode[]) {
     const sent = new ShoalError(code, 'what', {
       why: 'cause',
@@ -34,19 +35,19 @@ errors('survive the way over the API', () => {
   }
 })
 
-errors('a code of a newer program is still an error, not a crash', () => {
+errors('an unknown error code from a newer daemon becomes internal', () => {
   const problem = { ...toProblem(new ShoalError('io', 'x')), code: 'from_the_future' as ErrorCode }
   assert.is(fromProblem(problem).code, 'internal')
 })
 
-errors('a fault of our own shows no stack', () => {
+errors('an unexpected exception is shown without a stack trace', () => {
   const shown = describe(toShoalError(new TypeError('x is undefined')))
   assert.match(shown, 'error: x is undefined')
   assert.not.match(shown, /\n\s+at /)
   assert.ok(describe(toShoalError('text')).startsWith('error: text'))
 })
 
-errors('the nearest word is named, a far one is not', () => {
+errors('a similar word is suggested, and a dissimilar one is not', () => {
   assert.is(nearest('volum', ['volume', 'peer', 'disk']), 'volume')
   assert.is(nearest('xyzzy', ['volume', 'peer', 'disk']), undefined)
   assert.is(nearest('', []), undefined)

@@ -1,3 +1,4 @@
+// Tests recursive directory creation.
 import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -8,7 +9,7 @@ import { makeDir } from '../../../src/common/os/make-dir.ts'
 const directories = suite('make directory')
 const base = mkdtempSync(join(tmpdir(), 'shoal-make-dir-'))
 
-directories('what is missing above it is made, too; one that is there stays', () => {
+directories('creates missing parents and leaves an existing directory unchanged', () => {
   const path = join(base, 'a/b/c')
   makeDir(path, 0o711)
   makeDir(path, 0o700)
@@ -21,7 +22,7 @@ directories('a file in the way is an error', () => {
   assert.throws(() => makeDir(join(base, 'file/below')), /ENOTDIR/)
 })
 
-directories('where the kernel makes no directories, it ends', () => {
+directories('fails instead of looping where the kernel refuses to create directories', () => {
   assert.throws(() => makeDir('/proc/shoal/below'), /ENOENT/)
 })
 

@@ -1,3 +1,4 @@
+// Tests tables, name validation, progress output and the seeded random source.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { checkName, isName } from '../../../src/common/names.ts'
@@ -13,7 +14,7 @@ const columns = [
   { header: 'extra', value: () => 'more', isWide: true },
 ]
 
-text('tables align, have no trailing blanks and survive awk', () => {
+text('tables are aligned, have no trailing spaces and no empty cells', () => {
   const rows = [
     { name: 'a', size: 1 },
     { name: 'longer', size: 1000 },
@@ -24,14 +25,14 @@ text('tables align, have no trailing blanks and survive awk', () => {
   assert.match(renderTable(rows, columns, { isWide: true }), 'EXTRA')
 })
 
-text('tables let no control character through to the terminal', () => {
+text('tables replace control characters', () => {
   assert.is(
     renderTable([{ name: 'a\x1b[2Jb\n', size: 1 }], columns, { hasHeader: false }),
     'a?[2Jb?  1',
   )
 })
 
-text('names follow one rule, and a repair is proposed', () => {
+text('names are validated, and a valid alternative is suggested', () => {
   for (const good of ['a', '0', 'db-1.log_2', 'x'.repeat(63)]) assert.ok(isName(good), good)
   for (const bad of ['', 'A', '.a', '-a', 'a b', 'a/b', 'a@b', 'ä', 'x'.repeat(64), 'a\n']) {
     assert.not(isName(bad), bad)
@@ -44,7 +45,7 @@ text('names follow one rule, and a repair is proposed', () => {
   }
 })
 
-text('progress shows share, rate and time left', () => {
+text('progress shows the percentage, rate and ETA', () => {
   const state = { label: 'copy', done: 2 ** 29, total: 2 ** 30, unit: 'bytes', elapsedMs: 1_000 }
   assert.is(
     renderProgress({ ...state, unit: 'bytes' }),
@@ -56,7 +57,7 @@ text('progress shows share, rate and time left', () => {
   )
 })
 
-text('equal seeds give equal numbers', () => {
+text('the same seed gives the same sequence', () => {
   const [a, b] = [seededRandom(7), seededRandom(7)]
   assert.is(a.hex(16), b.hex(16))
   assert.is(a.fraction(), b.fraction())

@@ -1,3 +1,4 @@
+// Tests the parsing and formatting of sizes and durations.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { formatDuration, parseDuration } from '../../../src/common/duration.ts'
@@ -17,14 +18,14 @@ const sizes: [string, number][] = [
   ['7PiB', 7 * 2 ** 50],
 ]
 for (const [text, bytes] of sizes) {
-  units(`reads ${text}`, () => assert.is(parseSize(text), bytes))
+  units(`parses ${text}`, () => assert.is(parseSize(text), bytes))
 }
 
 for (const text of ['', 'GiB', '-1G', '1e9', '10 Gibit', '1.0000000001K', '9PiB', '1,5G', '1iB']) {
-  units(`refuses "${text}"`, () => assert.throws(() => parseSize(text), ShoalErrorOf('usage')))
+  units(`rejects "${text}"`, () => assert.throws(() => parseSize(text), hasCode('usage')))
 }
 
-units('refuses GB and says what to write instead', () => {
+units('rejects GB and suggests GiB', () => {
   try {
     parseSize('10GB')
     assert.unreachable()
@@ -34,25 +35,25 @@ units('refuses GB and says what to write instead', () => {
   }
 })
 
-units('writes what it reads', () => {
+units('formatted sizes parse back to the same value', () => {
   for (const bytes of [0, 1, 1023, 1024, 1536, 2 ** 20, 2 ** 30, 10 * 2 ** 30, 2 ** 40]) {
     assert.is(parseSize(formatSize(bytes)), bytes)
   }
   assert.is(formatSize(1234567890), '1.15GiB')
 })
 
-units('reads and writes durations', () => {
+units('parses and formats durations', () => {
   assert.is(parseDuration('1h30m'), 5_400_000)
   assert.is(parseDuration('250ms'), 250)
   assert.is(parseDuration('1.5s'), 1_500)
   for (const text of ['', '5', 'h', '1h nonsense', '-1s', '1y']) {
-    assert.throws(() => parseDuration(text), ShoalErrorOf('usage'))
+    assert.throws(() => parseDuration(text), hasCode('usage'))
   }
   assert.is(formatDuration(252_000), '4m12s')
   assert.is(formatDuration(90_000_000), '1d1h')
 })
 
-function ShoalErrorOf(code: string) {
+function hasCode(code: string) {
   return (thrown: unknown) => thrown instanceof ShoalError && thrown.code === code
 }
 

@@ -1,3 +1,4 @@
+// Tests the planning of a demo and the validation of its directory.
 import {
   chmodSync,
   existsSync,
@@ -49,7 +50,7 @@ demo('names peers p1, p2, … each with its own directory and ports', () => {
   )
 })
 
-demo('only grows: the same request changes nothing, a larger one adds', () => {
+demo('a demo only grows: the same request changes nothing, and a larger one adds peers', () => {
   const first = planDemo(request, undefined, ports())
   first.peers[0]!.id = 1
   assert.equal(planDemo(request, first, ports()), first)
@@ -59,44 +60,40 @@ demo('only grows: the same request changes nothing, a larger one adds', () => {
   assert.is(grown.peers.length, 5)
 })
 
-demo('a peer gets the disks that it never had, and none back that was removed', () => {
+demo('a peer gets new disks, but removed disks are not added back', () => {
   const planned = planDemo({ ...request, disks: 3 }, undefined, ports())
   const peer = planned.peers[0]!
   const present = (...numbers: number[]) => numbers.map(index => diskPath(peer, index))
   assert.equal(missingDisks(planned, peer, []), [0, 1, 2])
-  assert.equal(missingDisks(planned, peer, present(0)), [1, 2], 'it was cut short')
+  assert.equal(missingDisks(planned, peer, present(0)), [1, 2], 'an interrupted run is resumed')
   peer.disks = 3
   assert.equal(missingDisks(planned, peer, present(0, 2)), [])
   const grown = planDemo({ ...request, disks: 4 }, planned, ports())
   assert.equal(missingDisks(grown, grown.peers[0]!, present(0, 2)), [3])
 })
 
-demo('a removed peer counts no more, and nobody gets its name', () => {
+demo('a removed peer is not counted, and its name is not reused', () => {
   const first = planDemo(request, undefined, ports())
   first.peers[0]!.removed = 'gone'
   const names = (peers: number | null) =>
     planDemo({ ...request, peers }, first, ports()).peers.map(peer => peer.name)
-  assert.equal(names(null), ['p1', 'p2', 'p3'], 'as many as are left')
+  assert.equal(names(null), ['p1', 'p2', 'p3'], 'no peer is added by default')
   assert.equal(names(2), ['p1', 'p2', 'p3'])
   assert.equal(names(3), ['p1', 'p2', 'p3', 'p4'])
   assert.match(nextCommands(first, null, 'shoal')[0]!, '/d/p2/')
   assert.is(planDemo({ ...request, peers: null }, undefined, ports()).peers.length, 3)
 })
 
-demo('refuses what cannot be', () => {
+demo('rejects invalid requests', () => {
   const plan = (change: object) => () => planDemo({ ...request, ...change }, undefined, ports())
   for (const change of [{ peers: 0 }, { peers: 33 }, { disks: 0 }, { peers: Number.NaN }]) {
-    assert.throws(
-      plan(change),
-      (error: Error) =>
-        error.message.includes('a demo has') || error.message.includes('of a demo has'),
-    )
+    assert.throws(plan(change), (error: Error) => error.message.includes('a demo must have'))
   }
-  assert.throws(plan({ disk_size: 2 ** 22 }), /a disk cannot have 4194304 bytes/)
-  assert.throws(plan({ dir: `/${'x'.repeat(100)}` }), /too deep for unix sockets/)
+  assert.throws(plan({ disk_size: 2 ** 22 }), /a disk of 4194304 bytes is too small/)
+  assert.throws(plan({ dir: `/${'x'.repeat(100)}` }), /too long for unix sockets/)
 })
 
-demo('has as many copies as it has places for them', () => {
+demo('uses one replica per failure domain, up to three', () => {
   const of = (peers: number, disks: number) =>
     demoPolicy(planDemo({ ...request, peers, disks }, undefined, ports()))
   assert.equal(of(3, 1), { copies: 3, min_in_sync: 2, failure_domain: 'peer' })
@@ -106,7 +103,7 @@ demo('has as many copies as it has places for them', () => {
   assert.equal(of(1, 1), { copies: 1, min_in_sync: 1, failure_domain: 'disk' })
 })
 
-demo('writes settings that the daemon takes', () => {
+demo('writes a configuration that the daemon accepts', () => {
   const peer = planDemo(request, undefined, ports()).peers[1]!
   const path = join(mkdtempSync(join(tmpdir(), 'shoal-demo-')), 'shoal.toml')
   writeFileSync(path, peerSettings(peer))
@@ -115,7 +112,7 @@ demo('writes settings that the daemon takes', () => {
   assert.is(config['net.listen'], '127.0.0.1:20002')
 })
 
-demo('is found again, and a file of something else is refused', () => {
+demo('reads back demo.json and rejects invalid contents', () => {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-demo-'))
   assert.is(readDemo(dir), undefined)
   const planned = planDemo({ ...request, dir }, undefined, ports())
@@ -134,11 +131,11 @@ demo('is found again, and a file of something else is refused', () => {
   ]
   for (const content of contents) {
     writeFileSync(join(dir, 'demo.json'), content)
-    assert.throws(() => readDemo(dir), /no demo of this version/, content)
+    assert.throws(() => readDemo(dir), /not a demo file of this version/, content)
   }
 })
 
-demo('a directory that others may write to is refused before anything in it counts', async () => {
+demo('a directory that other users can write to is rejected before it is used', async () => {
   const open = mkdtempSync(join(tmpdir(), 'shoal-demo-'))
   const wanted = { ...request, dir: open, ready_ms: 1 }
   writeDemo(planDemo(wanted, undefined, ports()))
@@ -146,14 +143,14 @@ demo('a directory that others may write to is refused before anything in it coun
     chmodSync(open, mode)
     const attempts = [demoUp(wanted, () => undefined), demoDown(open, false), demoStatus(open)]
     for (const attempt of attempts)
-      assert.match((await failure(attempt, 'denied')).why ?? '', 'other users may write there')
+      assert.match((await failure(attempt, 'denied')).why ?? '', 'writable by other users')
   }
   assert.equal(readdirSync(open), ['demo.json'])
   chmodSync(open, 0o700)
   assert.is(readDemo(open)?.dir, open)
 })
 
-demo('a directory of another user is refused, and a link of theirs to ours', async () => {
+demo('a directory or symbolic link owned by another user is rejected', async () => {
   const root = mkdtempSync(join(tmpdir(), 'shoal-demo-'))
   const isRoot = process.getuid?.() === 0
   const theirs = isRoot ? join(root, 'theirs') : '/usr'
@@ -165,19 +162,19 @@ demo('a directory of another user is refused, and a link of theirs to ours', asy
     for (const path of [theirs, link]) lchownSync(path, 1, 1)
   }
   for (const dir of isRoot ? [theirs, link] : [theirs]) {
-    assert.throws(() => makeDemoDir(dir), /cannot be the directory/)
+    assert.throws(() => makeDemoDir(dir), /as the demo directory/)
     assert.match((await failure(demoStatus(dir), 'denied')).why ?? '', 'belongs to another user')
   }
 })
 
-demo('a file is no directory of a demo', () => {
+demo('a regular file is rejected as the demo directory', () => {
   const file = join(mkdtempSync(join(tmpdir(), 'shoal-demo-')), 'file')
   writeFileSync(file, '')
-  assert.throws(() => makeDemoDir(file), /cannot be the directory of a demo/)
+  assert.throws(() => makeDemoDir(file), /cannot use .* as the demo directory/)
   assert.is(readDemo(file), undefined)
 })
 
-demo('one command at a time changes it; a dead holder does not keep it locked', async () => {
+demo('the lock admits one command at a time and is taken over from a dead holder', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-demo-'))
   await withDemoLock(dir, async () => {
     await failure(
@@ -190,42 +187,39 @@ demo('one command at a time changes it; a dead holder does not keep it locked', 
   assert.is(await withDemoLock(dir, async () => 5), 5)
 })
 
-demo('ports are different and free', async () => {
+demo('the chosen ports are distinct and in range', async () => {
   const found = await findFreePorts(20, seededRandom(5))
   assert.is(new Set(found).size, 20)
   for (const port of found) assert.ok(port >= 20_000 && port < 32_000)
 })
 
-demo('says five commands to try next', () => {
+demo('suggests five commands to try next', () => {
   const planned = planDemo(request, undefined, ports())
   assert.is(nextCommands(planned, 'nbd+unix:///demo?socket=/x', 'shoal').length, 5)
   const spaced = nextCommands({ ...planned, dir: "/my demo's" }, null, 'shoal')
   assert.match(spaced[4]!, `--dir '/my demo'\\''s' && `)
 })
 
-demo(
-  'a directory with anything else in it is refused, and what is not of a demo outlives it',
-  async () => {
-    const dir = mkdtempSync(join(tmpdir(), 'shoal-demo-'))
-    const precious = join(dir, 'notes.txt')
-    writeFileSync(precious, 'mine')
-    const wanted = { ...request, dir, ready_ms: 1 }
-    const error = await failure(
-      demoUp(wanted, () => undefined),
-      'conflict',
-    )
-    assert.match(error.message, 'is not empty')
-    assert.equal(readdirSync(dir), ['notes.txt'])
-    // Put there later, beside a demo.
-    writeDemo(planDemo(wanted, undefined, ports()))
-    mkdirSync(join(dir, 'p1'))
-    await demoDown(dir, false)
-    assert.equal(readdirSync(dir), ['notes.txt'])
-    rmSync(precious)
-    writeDemo(planDemo(wanted, undefined, ports()))
-    await demoDown(dir, false)
-    assert.not(existsSync(dir))
-  },
-)
+demo('a non-empty directory is rejected, and unrelated files survive demo down', async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'shoal-demo-'))
+  const precious = join(dir, 'notes.txt')
+  writeFileSync(precious, 'mine')
+  const wanted = { ...request, dir, ready_ms: 1 }
+  const error = await failure(
+    demoUp(wanted, () => undefined),
+    'conflict',
+  )
+  assert.match(error.message, 'is not empty')
+  assert.equal(readdirSync(dir), ['notes.txt'])
+  // Now the unrelated file sits beside an existing demo.
+  writeDemo(planDemo(wanted, undefined, ports()))
+  mkdirSync(join(dir, 'p1'))
+  await demoDown(dir, false)
+  assert.equal(readdirSync(dir), ['notes.txt'])
+  rmSync(precious)
+  writeDemo(planDemo(wanted, undefined, ports()))
+  await demoDown(dir, false)
+  assert.not(existsSync(dir))
+})
 
 demo.run()

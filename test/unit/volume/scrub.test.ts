@@ -84,8 +84,8 @@ scrub('shows the progress of local and remote disks', async context => {
   const read = async () => (await api.call('volume.scrubbed', { params, query: { id } }))!
   const partly = await read()
   assert.equal(partly.disks[0]!.running, { done: 2 ** 28, ...line })
-  assert.match(formatScrub(partly), 'on p1: under way, 256MiB of 1GiB read, 1m 30s left')
-  assert.match(formatScrub(partly), 'on p2: under way, 512MiB of 1GiB read')
+  assert.match(formatScrub(partly), 'on p1: in progress, 256MiB of 1GiB read, 1m 30s left')
+  assert.match(formatScrub(partly), 'on p2: in progress, 512MiB of 1GiB read')
   assert.is(scrubProgress(partly), null, 'p3 has not reported yet')
   peer.recordDigest(3, { ...digest, disks: [], scrubs: [{ ...scrubs[0]!, disk: disks[2]!.disk }] })
   assert.equal(scrubProgress(await read()), { done: 2 ** 28 + 2 * 2 ** 29, total: 3 * 2 ** 30 })
@@ -105,8 +105,8 @@ scrub('marks disks that are down, and still waits for them', async context => {
   )
   const disksAll = disks.map(one => ({ ...one, result: null }))
   const view = { id, is_done, asked_at: '', disks: disksAll }
-  assert.is(formatWaitingDisks(view), `waiting for disk ${disks.at(-1)!.disk} on p3, away now`)
-  assert.match(formatScrub(view), /on p1: under way\n.*on p3: away/s)
+  assert.is(formatWaitingDisks(view), `waiting for disk ${disks.at(-1)!.disk} on p3 (offline)`)
+  assert.match(formatScrub(view), /on p1: in progress\n.*on p3: offline/s)
 })
 
 scrub('shows unlisted lost blocks and the time of the last scrub', () => {
@@ -116,14 +116,14 @@ scrub('shows unlisted lost blocks and the time of the last scrub', () => {
   const named = { ranges: [{ offset: 8192, length: 3 * 4096 }], unnamed_bytes: 8192 }
   const none = { ranges: [], unnamed_bytes: 0 }
   assert.equal(formatDamage(named, done).split('\n'), [
-    'bytes 8192..20480: no good copy (12KiB)',
-    'a disk found 8KiB more than one scrub names: once what is named is written anew, the next scrub names more',
-    'all copies were read by scrub 4 of then',
+    'bytes 8192..20480: no good replica (12KiB)',
+    'one disk found 8KiB more lost data than a scrub can list: overwrite the listed ranges and scrub again to see the rest',
+    'all replicas were verified by scrub 4, started then',
   ])
-  assert.match(formatDamage(none, null), /^no damage is known\nno scrub is on record/)
+  assert.match(formatDamage(none, null), /^no known damage\nno scrub on record/)
   assert.match(
     formatDamage(none, { ...done, is_done: false, disks: [] }),
-    /scrub 4 of then is not done$/,
+    /scrub 4, started then, is not complete$/,
   )
 })
 

@@ -145,7 +145,7 @@ answers "$device" || die "the device is not served again"
 
 step "detach --force with no daemon, and attached anew"
 ok demo kill p1 --dir $dir
-refused 'cannot be reached' detach demo
+refused 'cannot connect to the daemon' detach demo
 ok detach demo --force
 until_true 5 test ! -e "$device" || die "$device is still there"
 [ ! -L $links/demo ] || die "a link is left"
