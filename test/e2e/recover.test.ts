@@ -38,7 +38,7 @@ recover('any voter admits peers, also without the first one', async () => {
       () => 'it has a disk',
       error => String(error),
     ),
-    /a witness votes and stores nothing/,
+    /a witness cannot have disks/,
   )
   const refused = await demo.shoal('p3', 'cluster', 'recover', '--confirm', 'demo', '--json')
   assert.is(refused.code, 5, 'a majority is there')

@@ -69,7 +69,7 @@ export function flappingDisks(
 
 /** An eviction that was ordered is not a failure: that member is not expected to return. */
 function isLoss({ code, message }: EventRecord): boolean {
-  return code === 'member_removed' && !message.endsWith('as ordered')
+  return code === 'member_removed' && !message.endsWith('on request')
 }
 
 /** Returns one `held_back` warning for each flapping peer or disk. */

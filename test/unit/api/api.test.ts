@@ -336,11 +336,11 @@ api('the last voter and a peer with an attached volume cannot be removed', async
 
 api('a rejected or failed proposal becomes an API error', async ({ fixture }) => {
   fixture.data.overrides.set('propose', () => ({
-    outcome: { rejected: { code: 'limit', message: 'at most 100000 of volume', what: 'volume' } },
+    outcome: { rejected: { code: 'limit', message: 'the volume limit of 100000 has been reached', what: 'volume' } },
     index: 1,
   }))
   const error = await failure(fixture.api.call('volume.create', { body: newVolume }), 'conflict')
-  assert.is(error.message, 'at most 100000 of volume')
+  assert.is(error.message, 'the volume limit of 100000 has been reached')
   fixture.data.overrides.set('propose', () => {
     throw new PretendError('unavailable', 'no leader answers')
   })

@@ -15,7 +15,7 @@ function lose(
   atMs: number,
   why = 'two peers cannot reach it',
 ) {
-  const message = `left the in-sync sets of 4 placement groups: ${why}`
+  const message = `evicted from the in-sync sets of 4 placement groups: ${why}`
   const id = state.events.length + 1
   const event = { id, time_ms: atMs, severity: 'warn' as const, code: 'member_removed' }
   state.events.push({ ...event, message, subject })
@@ -43,7 +43,7 @@ flapping('simultaneous evictions count once; ordered and old ones do not count',
   const state = threePeers()
   for (let part = 0; part < 6; part++) lose(state, 'peer 3', start + part * 100)
   assert.equal(flapBackoffs(state, start + 600, maxMs), [])
-  for (let part = 1; part < 6; part++) lose(state, 'disk 2', start + part * 10_000, 'as ordered')
+  for (let part = 1; part < 6; part++) lose(state, 'disk 2', start + part * 10_000, 'on request')
   assert.equal(flapBackoffs(state, start + 60_000, maxMs), [])
   for (let loss = 1; loss < 4; loss++) lose(state, 'disk 1', start + loss * 10_000)
   assert.is(flapBackoffs(state, start + 31_000, maxMs).length, 1)

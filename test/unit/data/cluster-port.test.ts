@@ -38,7 +38,7 @@ port('reuses the previous state object while its tag is unchanged', async () => 
 })
 
 port('the error for a rejected promotion names the disk and the next step', () => {
-  const message = 'pg1.0 has a copy in sync on disk 3, which peer 2 is there to serve'
+  const message = 'pg1.0 has an in-sync replica on disk 3, which peer 2 can serve'
   const error = rejectionError({
     code: 'served',
     message,

@@ -92,7 +92,9 @@ impl Follower {
     pub fn receive(&mut self, reply: FollowReply) -> Result<Result<Followed, NotFollowed>, Fatal> {
         match reply {
             FollowReply::Snapshot { state } => match self.install(&state) {
-                Err(NotFollowed::Malformed(error)) if error.is_newer() => Err(Fatal::Newer(error)),
+                Err(NotFollowed::Malformed(error)) if error.is_unsupported_version() => {
+                    Err(Fatal::Newer(error))
+                }
                 installed => Ok(installed),
             },
             FollowReply::Entries { entries } => self.apply(entries),

@@ -1,4 +1,5 @@
-//! Fixed-size random ids, keys and hashes: lower-case hex in JSON, plain bytes in binary.
+//! Fixed-size random IDs, keys and hashes. They are lower-case hex strings in JSON and raw bytes in
+//! the binary encoding.
 
 use std::fmt;
 
@@ -8,13 +9,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Hex<const N: usize>(pub [u8; N]);
 
-/// Names a cluster for ever.
+/// The permanent identity of a cluster.
 pub type ClusterId = Hex<16>;
-/// Written into a store's superblock when it is made.
+/// The identity of a store, written into its superblock when the disk is formatted.
 pub type StoreUuid = Hex<16>;
-/// Drawn anew by each data process; two processes of one peer never share it.
+/// The identity of one run of a data process. Each process draws a new one at startup.
 pub type ProcessNonce = Hex<16>;
-/// Names a proposal, so that a retry is applied once.
+/// The idempotency key of a proposal: retries with the same ID are applied only once.
 pub type ProposalId = Hex<16>;
 /// An Ed25519 public key.
 pub type PublicKey = Hex<32>;
@@ -22,7 +23,7 @@ pub type PublicKey = Hex<32>;
 pub type TokenHash = Hex<32>;
 
 impl<const N: usize> Hex<N> {
-    /// Reads exactly `2 * N` lower-case hex digits.
+    /// Parses exactly `2 * N` lower-case hex digits. Returns `None` for any other text.
     pub fn parse(text: &str) -> Option<Self> {
         let digits = text.as_bytes();
         if digits.len() != 2 * N {
@@ -37,6 +38,7 @@ impl<const N: usize> Hex<N> {
 }
 
 impl Hex<16> {
+    /// Converts `value` to its big-endian bytes.
     pub const fn from_u128(value: u128) -> Self {
         Self(value.to_be_bytes())
     }
@@ -71,7 +73,7 @@ impl<const N: usize> Serialize for Hex<N> {
 impl<'de, const N: usize> Deserialize<'de> for Hex<N> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        Self::parse(&text).ok_or_else(|| D::Error::custom(format!("want {} hex digits", 2 * N)))
+        Self::parse(&text).ok_or_else(|| D::Error::custom(format!("expected {} hex digits", 2 * N)))
     }
 }
 
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn round_trip_and_refusals() {
+    fn hex_round_trips_and_malformed_text_is_rejected() {
         let id = Hex::<4>([0, 0x1f, 0xab, 0xff]);
         assert_eq!(id.to_string(), "001fabff");
         assert_eq!(Hex::<4>::parse("001fabff"), Some(id));

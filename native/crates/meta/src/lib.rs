@@ -1,16 +1,18 @@
-//! Cluster state and the consensus that replicates it.
+//! The cluster state and the Raft consensus that replicates it.
 //!
-//! * [`state`]: the deterministic state machine: [`state::Command`] in, [`state::Outcome`] out.
-//! * [`codec`]: the binary encoding of commands, snapshots and the topology map, and their bounds.
-//! * [`map`]: the topology map: what every peer needs to place and to serve.
-//! * [`log_store`]: the consensus log and its snapshots in a directory.
-//! * [`raft`]: consensus, sans-IO, behind an admit gate.
-//! * [`local`]: what one peer makes of the state, and what it asks of the cluster.
-//! * [`follow`]: how peers that do not vote hold the same state.
-//! * [`voting`]: who shall vote.
-//! * [`service`]: what a runtime drives: sessions, judgements, forwarding, reads.
+//! The crate is sans-IO, apart from the log directory: it never reads a clock or draws a random
+//! number. The data process (`shoal-runtime`) and the simulator drive the same code through
+//! [`service`]. All formats are specified in `docs/internals/formats/meta.md`.
 //!
-//! Formats are drawn in docs/internals/formats/meta.md. Nothing here reads a clock or draws a random number.
+//! - [`state`]: the deterministic state machine, from [`state::Command`] to [`state::Outcome`].
+//! - [`codec`]: the binary encoding of commands, snapshots and messages.
+//! - [`map`]: the topology map, which is the part of the state that placement and I/O need.
+//! - [`local`]: queries and commands that one peer derives from the state.
+//! - [`log_store`]: the durable Raft log and its snapshots.
+//! - [`raft`]: a wrapper around raft-rs that validates every incoming message.
+//! - [`follow`]: replication of the state to peers that are not Raft members.
+//! - [`voting`]: the choice of voters.
+//! - [`service`]: leases, eviction, proposal forwarding and linearizable reads.
 
 pub mod codec;
 pub mod follow;
@@ -22,6 +24,8 @@ pub mod raft;
 pub mod service;
 pub mod state;
 pub mod voting;
+
+use shoal_engine::mutants;
 
 #[cfg(test)]
 mod golden_tests;

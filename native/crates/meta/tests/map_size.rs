@@ -1,5 +1,5 @@
-//! How large a topology map is, as it is encoded: 5 bytes and 2 per member for each placement
-//! group, and the topology. `npm run bench:placement` takes the printed line into docs/internals/placement.md.
+//! Measures the encoded size of a large topology map: 5 bytes per PG and 2 per member, plus peers
+//! and disks. `npm run bench:placement` copies the printed line into `docs/internals/placement.md`.
 
 use shoal_meta::hex::Hex;
 use shoal_meta::map::{MapUpdate, TopologyMap, map_delta};
@@ -12,11 +12,11 @@ use shoal_types::{DiskId, PeerId, PolicyId};
 
 const DISKS: u64 = 10_000;
 const DISKS_PER_PEER: u64 = 10;
-const GROUPS: u32 = 262_144;
-const COPIES: u64 = 3;
-/// Rows of one command.
+const PGS: u32 = 262_144;
+const REPLICAS: u64 = 3;
+/// The number of table rows per command.
 const ROWS: usize = 65_536;
-const GROUP_BYTES: usize = 5 + 2 * COPIES as usize;
+const PG_BYTES: usize = 5 + 2 * REPLICAS as usize;
 const MAP_BYTES_MAX: usize = 4 << 20;
 
 struct Cluster(ClusterState);
@@ -69,7 +69,7 @@ fn disk(n: u64) -> NewDisk {
 fn policy(pg_count: u32) -> NewPolicy {
     NewPolicy {
         name: "default".into(),
-        redundancy: Redundancy::Replicas { copies: COPIES as u8 },
+        redundancy: Redundancy::Replicas { copies: REPLICAS as u8 },
         failure_domain: FailureDomain::Peer,
         class: None,
         min_in_sync: 2,
@@ -80,10 +80,10 @@ fn policy(pg_count: u32) -> NewPolicy {
     }
 }
 
-/// Every disk holds as many groups as the others; a stride of peers keeps the members apart.
+/// Spreads PGs evenly over the disks. The stride puts the members of a PG on different peers.
 fn row(index: u32) -> PgMembers {
     let member = |i| DiskId((u64::from(index) + i * 3_330) % DISKS + 1);
-    PgMembers { index, members: (0..COPIES).map(member).collect(), leaving: vec![] }
+    PgMembers { index, members: (0..REPLICAS).map(member).collect(), leaving: vec![] }
 }
 
 fn large() -> Cluster {
@@ -94,8 +94,8 @@ fn large() -> Cluster {
     for n in 0..DISKS {
         cluster.ok(Command::AddDisk { disk: disk(n) });
     }
-    cluster.ok(Command::CreatePolicy { policy: policy(GROUPS) });
-    let rows: Vec<PgMembers> = (0..GROUPS).map(row).collect();
+    cluster.ok(Command::CreatePolicy { policy: policy(PGS) });
+    let rows: Vec<PgMembers> = (0..PGS).map(row).collect();
     for changes in rows.chunks(ROWS) {
         cluster.ok(Command::SetPgTable {
             policy: PolicyId(1),
@@ -119,12 +119,12 @@ fn ten_thousand_disks_and_262_144_groups_fit_in_4_mib() {
     without.ok(Command::CreatePolicy { policy: policy(1) });
     let empty = TopologyMap::of(&without.0).encode().len();
     without.ok(Command::GrowPolicy { policy: PolicyId(1), expected: 1, pg_count: 2 });
-    assert_eq!(TopologyMap::of(&without.0).encode().len() - empty, 5, "a group without members");
-    let groups = GROUPS as usize * GROUP_BYTES;
+    assert_eq!(TopologyMap::of(&without.0).encode().len() - empty, 5, "a PG without members");
+    let groups = PGS as usize * PG_BYTES;
     let topology = bytes.len() - groups;
     assert!(topology < MAP_BYTES_MAX - groups, "{topology} bytes of topology");
 
-    // A lost disk is told in a fraction of it.
+    // The delta for the eviction of one disk is a small fraction of the map.
     let (target, reason) = (Target::Disk(DiskId(7)), RemovalReason::Ordered);
     cluster.ok(Command::PgRemove { target, reason, only: None });
     let update = map_delta(&cluster.0, since);

@@ -1,4 +1,5 @@
-//! What surrounds everything that outlives a process: magic, version, feature masks, checksum.
+//! The header around every encoded value that outlives a process: magic number, version, feature
+//! masks and checksum (`docs/internals/formats/meta.md`, "Envelope").
 //!
 //! ```text
 //! 0   u32  magic            16  u32  incompat mask
@@ -7,33 +8,37 @@
 //! 8   u32  compat mask      32       body
 //! 12  u32  ro-compat mask
 //! ```
-//! An unknown compat bit is ignored, an unknown ro-compat bit forbids writing, an unknown incompat
-//! bit (or a newer version) forbids reading.
 
 use shoal_types::checksum::{crc32c, crc32c_seeded};
 
 use super::{DecodeError, Reader};
 
-/// Bytes before the body.
+/// The size of the header in bytes.
 pub const HEADER_BYTES: usize = 32;
 
+/// The feature masks of an envelope. No bits are defined yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Masks {
+    /// Features that a reader may ignore.
     pub compat: u32,
+    /// Features that a program must support in order to write.
     pub ro_compat: u32,
+    /// Features that a program must support in order to read.
     pub incompat: u32,
 }
 
-/// One kind of enveloped body, and the newest version of it that this program reads and writes.
+/// Describes one enveloped format.
 #[derive(Clone, Copy, Debug)]
 pub struct Envelope {
+    /// The first four bytes, which identify the format.
     pub magic: [u8; 4],
+    /// The only version that this program reads and writes.
     pub version: u16,
-    /// Largest body, in bytes.
+    /// The maximum size of the body in bytes.
     pub body_max: u64,
 }
 
-/// Wraps `body`.
+/// Returns `body` prefixed with a header for `kind`, with empty feature masks.
 pub fn seal(kind: Envelope, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(HEADER_BYTES + body.len());
     out.extend_from_slice(&kind.magic);
@@ -46,8 +51,14 @@ pub fn seal(kind: Envelope, body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Checks the envelope and gives its body. No feature bit is defined yet: an unknown incompat or
-/// ro-compat bit is refused (whoever reads a snapshot goes on to write one).
+/// Verifies the header and returns the body and the feature masks.
+///
+/// An unknown ro-compat bit is rejected like an incompat bit, because a peer that reads a snapshot
+/// later writes one.
+///
+/// # Errors
+/// [`DecodeError::Incompatible`] for another magic number, another version or an unknown feature;
+/// [`DecodeError::Checksum`] or a length error if the bytes are corrupt.
 pub fn open(kind: Envelope, bytes: &[u8]) -> Result<(&[u8], Masks), DecodeError> {
     let mut reader = Reader::new(bytes);
     let header = reader.take(HEADER_BYTES)?;
@@ -65,7 +76,8 @@ pub fn open(kind: Envelope, bytes: &[u8]) -> Result<(&[u8], Masks), DecodeError>
     if computed != word(28) {
         return Err(DecodeError::Checksum { stored: word(28), computed });
     }
-    // NEWER IS ONLY WHAT IS WHOLE: a peer that cannot read the cluster's state stops.
+    // The version is checked after the checksum. An unsupported version halts the peer, so
+    // corruption must not be mistaken for one.
     let masks = Masks { compat: word(8), ro_compat: word(12), incompat: word(16) };
     check_version(kind, word(4), masks)?;
     Ok((body, masks))
@@ -73,7 +85,7 @@ pub fn open(kind: Envelope, bytes: &[u8]) -> Result<(&[u8], Masks), DecodeError>
 
 fn check_version(kind: Envelope, word: u32, masks: Masks) -> Result<(), DecodeError> {
     let (version, zero) = (word as u16, word >> 16);
-    if version == 0 || version > kind.version || zero != 0 {
+    if version != kind.version || zero != 0 {
         return Err(DecodeError::Incompatible { what: "version", found: u64::from(word) });
     }
     if masks.incompat != 0 {

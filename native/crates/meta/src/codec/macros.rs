@@ -1,6 +1,7 @@
-//! Field-by-field encodings from one list, so that writer and reader cannot disagree.
+//! Macros that generate the encoder and the decoder of a type from one field list, so that the two
+//! cannot disagree.
 
-/// `codec_struct!(Name { a, b })`: the fields in this order.
+/// `codec_struct!(Name { a, b })` encodes the fields in the listed order.
 macro_rules! codec_struct {
     ($name:ident { $($field:ident),* $(,)? }) => {
         impl $crate::codec::Codec for $name {
@@ -17,8 +18,8 @@ macro_rules! codec_struct {
     };
 }
 
-/// `codec_enum!(Name: u8 { 1 => Unit, 2 => Fields { a, b }, 3 => One(x) })`: the tag, then the
-/// fields in this order. A tag is never given to another variant.
+/// `codec_enum!(Name: u8 { 1 => Unit, 2 => Fields { a, b }, 3 => One(x) })` encodes the tag and
+/// then the fields in the listed order. A tag must never be reused for another variant.
 macro_rules! codec_enum {
     ($name:ident: $tag:ty {
         $( $code:literal => $variant:ident

@@ -1,7 +1,8 @@
-//! Own little-endian binary encoding: fields in order, no padding, one encoding per value.
+//! The binary encoding of commands, snapshots and messages (`docs/internals/formats/meta.md`,
+//! section 1). It is little-endian, has no padding, and gives each value exactly one encoding.
 //!
-//! Decoding is strict (every byte has one meaning, nothing may follow) and bounded: a count is
-//! checked against the bytes that are left before anything is collected.
+//! Decoding is strict and bounded. Trailing bytes are an error, and a count is checked against the
+//! remaining input before anything is allocated.
 
 mod envelope;
 mod macros;
@@ -14,18 +15,27 @@ pub use reader::{DecodeError, Reader};
 
 /// A value with exactly one binary encoding.
 pub trait Codec: Sized {
+    /// Appends the encoding of `self` to `out`.
     fn put(&self, out: &mut Vec<u8>);
+
+    /// Decodes one value and advances `reader` past it.
+    ///
+    /// # Errors
+    /// If the input is truncated or is not the encoding of any value.
     fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 
-/// The encoding of `value` alone.
+/// Encodes `value` without an envelope.
 pub fn encode<T: Codec>(value: &T) -> Vec<u8> {
     let mut out = Vec::new();
     value.put(&mut out);
     out
 }
 
-/// Reads one value that fills `bytes` exactly.
+/// Decodes one value that fills `bytes` exactly.
+///
+/// # Errors
+/// Any error of [`Codec::get`], or [`DecodeError::Trailing`] if bytes remain.
 pub fn decode<T: Codec>(bytes: &[u8]) -> Result<T, DecodeError> {
     let mut reader = Reader::new(bytes);
     let value = T::get(&mut reader)?;

@@ -1,4 +1,4 @@
-//! Integers, text, options and collections.
+//! [`Codec`] implementations for integers, IDs, strings, options and collections.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -77,7 +77,7 @@ impl Codec for bool {
     }
 }
 
-/// u32 length, then bytes.
+/// Encoded as a `u32` length followed by the bytes.
 impl Codec for Bytes {
     fn put(&self, out: &mut Vec<u8>) {
         put_count(self.len(), out);
@@ -90,7 +90,7 @@ impl Codec for Bytes {
     }
 }
 
-/// u32 length, then UTF-8.
+/// Encoded as a `u32` length followed by UTF-8.
 impl Codec for String {
     fn put(&self, out: &mut Vec<u8>) {
         put_count(self.len(), out);
@@ -151,7 +151,7 @@ impl<T: Codec> Codec for VecDeque<T> {
     }
 }
 
-/// Keys strictly ascending, so that a set has one encoding.
+/// Keys must be strictly ascending, so that each map has only one encoding.
 impl<K: Codec + Ord, V: Codec> Codec for BTreeMap<K, V> {
     fn put(&self, out: &mut Vec<u8>) {
         put_count(self.len(), out);

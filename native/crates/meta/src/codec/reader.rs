@@ -1,68 +1,70 @@
-//! Reads outside bytes without ever looking past their end.
+//! A bounds-checked cursor over untrusted bytes, and the errors of decoding.
 
-use std::fmt;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The reason why bytes could not be decoded.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The bytes end before the value does.
+    /// The input ends before the value does.
+    #[error("truncated input: {wanted} bytes needed, {left} remaining")]
     Short {
+        /// The number of bytes needed.
         wanted: usize,
+        /// The number of bytes that remain.
         left: usize,
     },
-    /// Bytes are left over after the value.
+    /// Bytes remain after the value.
+    #[error("{left} trailing bytes")]
     Trailing {
+        /// The number of bytes that remain.
         left: usize,
     },
-    /// A tag that this version does not know.
+    /// An enum tag is unknown to this version.
+    #[error("unknown {what} tag {tag}")]
     UnknownTag {
+        /// The name of the enum.
         what: &'static str,
+        /// The tag in the input.
         tag: u32,
     },
-    /// A value no encoder writes (bool 2, text that is not UTF-8, keys out of order...).
+    /// No encoder writes this value: for example, invalid UTF-8 or unsorted keys.
+    #[error("malformed {what}")]
     Malformed {
+        /// The part that is malformed.
         what: &'static str,
     },
-    /// A count or size above its bound.
+    /// A count or size exceeds its limit.
+    #[error("{what} {value} exceeds the limit of {max}")]
     TooLong {
+        /// The part that is too large.
         what: &'static str,
+        /// The count or size in the input.
         value: u64,
+        /// The limit, in the same unit.
         max: u64,
     },
-    /// Magic number, version or feature mask of something else, or of something newer.
+    /// The magic number, version, feature mask or cluster level is not supported.
+    #[error("incompatible {what} {found:#x}")]
     Incompatible {
+        /// The field that is not supported.
         what: &'static str,
+        /// Its value in the input.
         found: u64,
     },
+    /// The CRC-32C does not match.
+    #[error("checksum mismatch: stored {stored:#010x}, computed {computed:#010x}")]
     Checksum {
+        /// The checksum in the header.
         stored: u32,
+        /// The checksum of the input.
         computed: u32,
     },
 }
 
 impl DecodeError {
-    /// Whole, and written by a newer version.
-    pub fn is_newer(&self) -> bool {
+    /// Returns whether the input is intact but was written by a version that this one cannot read.
+    pub fn is_unsupported_version(&self) -> bool {
         matches!(self, Self::Incompatible { what, .. } if *what != "magic")
     }
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Short { wanted, left } => write!(f, "{wanted} bytes wanted, {left} left"),
-            Self::Trailing { left } => write!(f, "{left} bytes left over"),
-            Self::UnknownTag { what, tag } => write!(f, "unknown {what} tag {tag}"),
-            Self::Malformed { what } => write!(f, "malformed {what}"),
-            Self::TooLong { what, value, max } => write!(f, "{what} {value} above {max}"),
-            Self::Incompatible { what, found } => write!(f, "incompatible {what} {found:#x}"),
-            Self::Checksum { stored, computed } => {
-                write!(f, "checksum {stored:#010x} stored, {computed:#010x} computed")
-            }
-        }
-    }
-}
-
-impl std::error::Error for DecodeError {}
 
 /// A cursor over borrowed bytes.
 #[derive(Debug)]
@@ -71,14 +73,20 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    /// Creates a cursor at the start of `bytes`.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes }
     }
 
+    /// Returns the number of unread bytes.
     pub fn left(&self) -> usize {
         self.bytes.len()
     }
 
+    /// Consumes the next `len` bytes.
+    ///
+    /// # Errors
+    /// [`DecodeError::Short`] if fewer remain.
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         let Some((head, tail)) = self.bytes.split_at_checked(len) else {
             return Err(DecodeError::Short { wanted: len, left: self.bytes.len() });
@@ -87,13 +95,20 @@ impl<'a> Reader<'a> {
         Ok(head)
     }
 
+    /// Consumes the next `N` bytes as an array.
+    ///
+    /// # Errors
+    /// [`DecodeError::Short`] if fewer remain.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let mut array = [0u8; N];
         array.copy_from_slice(self.take(N)?);
         Ok(array)
     }
 
-    /// A u32 count of elements that take at least one byte each.
+    /// Reads the `u32` length of a collection whose elements occupy at least one byte each.
+    ///
+    /// # Errors
+    /// [`DecodeError::Short`] if the remaining input cannot hold that many elements.
     pub fn count(&mut self) -> Result<usize, DecodeError> {
         let count = u32::from_le_bytes(self.array()?) as usize;
         if count > self.bytes.len() {
@@ -102,10 +117,15 @@ impl<'a> Reader<'a> {
         Ok(count)
     }
 
+    /// Consumes all remaining bytes.
     pub fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.bytes)
     }
 
+    /// Checks that the whole input was consumed.
+    ///
+    /// # Errors
+    /// [`DecodeError::Trailing`] otherwise.
     pub fn finish(self) -> Result<(), DecodeError> {
         match self.bytes.len() {
             0 => Ok(()),

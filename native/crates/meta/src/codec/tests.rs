@@ -1,3 +1,5 @@
+//! Tests of the envelope and of strict decoding.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
@@ -11,7 +13,7 @@ fn envelope_round_trip() {
 }
 
 #[test]
-fn every_flipped_bit_of_an_envelope_shows() {
+fn every_bit_flip_and_truncation_is_detected() {
     let sealed = seal(KIND, b"some body");
     for bit in 0..sealed.len() * 8 {
         let mut damaged = sealed.clone();
@@ -24,17 +26,19 @@ fn every_flipped_bit_of_an_envelope_shows() {
 }
 
 #[test]
-fn newer_versions_and_unknown_features_are_refused_by_name() {
+fn other_versions_and_unknown_features_are_rejected() {
     let newer = seal(Envelope { version: 3, ..KIND }, b"");
     let refused = open(KIND, &newer);
     assert_eq!(refused, Err(DecodeError::Incompatible { what: "version", found: 3 }));
+    let older = seal(Envelope { version: 1, ..KIND }, b"");
+    assert_eq!(open(KIND, &older), Err(DecodeError::Incompatible { what: "version", found: 1 }));
     let with = |at: usize, bits: u8| {
-        let mut odd = seal(KIND, b"x");
-        odd[at] = bits;
-        let crc = shoal_types::checksum::crc32c(&odd[..28]);
+        let mut patched = seal(KIND, b"x");
+        patched[at] = bits;
+        let crc = shoal_types::checksum::crc32c(&patched[..28]);
         let crc = shoal_types::checksum::crc32c_seeded(crc, b"x");
-        odd[28..32].copy_from_slice(&crc.to_le_bytes());
-        odd
+        patched[28..32].copy_from_slice(&crc.to_le_bytes());
+        patched
     };
     for (at, what) in [(12, "ro-compat mask"), (16, "incompat mask")] {
         assert_eq!(open(KIND, &with(at, 4)), Err(DecodeError::Incompatible { what, found: 4 }));
@@ -52,7 +56,7 @@ fn hostile_counts_do_not_allocate() {
 
 #[test]
 fn one_encoding_per_value() {
-    assert!(decode::<BTreeSet<u8>>(&[2, 0, 0, 0, 5, 5]).is_err(), "twice the same key");
+    assert!(decode::<BTreeSet<u8>>(&[2, 0, 0, 0, 5, 5]).is_err(), "duplicate key");
     assert!(decode::<BTreeSet<u8>>(&[2, 0, 0, 0, 6, 5]).is_err(), "descending keys");
     assert!(decode::<bool>(&[2]).is_err());
     assert!(decode::<Option<u8>>(&[3, 1]).is_err());

@@ -1,4 +1,5 @@
-//! A new disk: the cluster knows it first, and gives it a share of the data once its store serves.
+//! Commands for adding and resizing a local disk. A new disk is first registered with weight 0 and
+//! receives its weight once its store is serving.
 
 use shoal_types::{BLOCK_BYTES, DiskId, PeerId};
 
@@ -6,11 +7,13 @@ use crate::hex::StoreUuid;
 use crate::state::limits::WEIGHT_MAX;
 use crate::state::{ClusterState, Command, DiskClass, NewDisk};
 
-/// Share of a disk that is kept for deletes, folds and metadata.
+/// One part in this many of a disk is reserved for deletes, folds and metadata.
 const RESERVE_DIVISOR: u64 = 50;
 
-/// WITHOUT A SHARE YET: writes wait for whoever joins, and until the disk is formatted, which takes
-/// seconds, there is no store to answer them.
+/// Describes a new disk for [`Command::AddDisk`], with weight 0.
+///
+/// Nothing may be placed on the disk yet: writes wait for joining members, and no store can reply
+/// to them during the seconds that formatting takes.
 pub fn new_disk(
     peer: PeerId,
     store: StoreUuid,
@@ -22,13 +25,14 @@ pub fn new_disk(
     NewDisk { peer, store, path, size_bytes, class, weight: 0, reserve_bytes }
 }
 
-/// For a disk whose store serves. None: it has one.
-pub fn first_share(state: &ClusterState, disk: DiskId) -> Option<Command> {
+/// Returns the command that gives `disk` its default weight, to be proposed once its store is
+/// serving. Returns `None` if the disk is unknown or already has a weight.
+pub fn set_initial_weight(state: &ClusterState, disk: DiskId) -> Option<Command> {
     let record = state.disks().get(&disk).filter(|record| record.weight == 0)?;
     Some(Command::SetDisk {
         disk,
         state: None,
-        weight: Some(weight_of_size(record.size_bytes)),
+        weight: Some(default_weight(record.size_bytes)),
         size_bytes: None,
         reserve_bytes: None,
         path: None,
@@ -36,27 +40,29 @@ pub fn first_share(state: &ClusterState, disk: DiskId) -> Option<Command> {
     })
 }
 
-/// Its GiB. A DISK THAT HAS THIS ONE counts by its size to the byte (`src/cluster/planning/placement-input.ts`).
-fn weight_of_size(bytes: u64) -> u32 {
+/// Returns the default weight, which is the size in GiB. Placement recognizes a default weight and
+/// then uses the exact size in bytes instead.
+fn default_weight(bytes: u64) -> u32 {
     (bytes >> 30).clamp(1, WEIGHT_MAX.into()) as u32
 }
 
-/// A disk that took the place of another one may be larger or smaller: what people made of the weight and
-/// of the reserve stays in proportion. `None`: it is as large as the cluster knows.
+/// Returns the command that records a new size for `disk`, whose replacement may be larger or
+/// smaller. A weight or reserve that the operator chose is scaled in proportion. Returns `None` if
+/// the disk is unknown or its size in blocks is unchanged.
 pub fn resize(state: &ClusterState, disk: DiskId, size_bytes: u64) -> Option<Command> {
     let blocks = |bytes: u64| bytes / BLOCK_BYTES as u64;
     let record = state.disks().get(&disk)?;
-    let known_bytes = record.size_bytes;
-    if blocks(known_bytes) == blocks(size_bytes) {
+    let recorded_bytes = record.size_bytes;
+    if blocks(recorded_bytes) == blocks(size_bytes) {
         return None;
     }
     let scale = |part: u64| {
-        let scaled = u128::from(part) * u128::from(size_bytes) / u128::from(known_bytes);
+        let scaled = u128::from(part) * u128::from(size_bytes) / u128::from(recorded_bytes);
         u64::try_from(scaled).unwrap_or(u64::MAX)
     };
     let weight = match record.weight {
-        weight if weight == weight_of_size(known_bytes) => weight_of_size(size_bytes),
-        // Without a share it stays only if it has none.
+        weight if weight == default_weight(recorded_bytes) => default_weight(size_bytes),
+        // Scaling never rounds a positive weight down to 0, and 0 stays 0.
         weight => scale(weight.into()).clamp(weight.min(1).into(), WEIGHT_MAX.into()) as u32,
     };
     Some(Command::SetDisk {

@@ -1,4 +1,4 @@
-//! Heads and attachments, as the peer that has them sees them.
+//! Queries about the heads and attachments of one peer, and commands that clean up stale ones.
 
 use shoal_engine::head::{HeadConfig, HeadTiming, ReadMode};
 use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
@@ -6,7 +6,7 @@ use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
 use crate::hex::ProcessNonce;
 use crate::state::{self, ClusterState, Command, Volume};
 
-/// Active volumes that `me` has attached, with their generations.
+/// Returns the active volumes that are attached to `me`, each with its attachment generation.
 pub fn attached_to(state: &ClusterState, me: PeerId) -> Vec<(VolumeId, u64)> {
     let active = state.volumes().values().filter(|volume| volume.is_active());
     let attached = active.filter_map(|volume| Some((volume.id, volume.attachment?)));
@@ -14,23 +14,25 @@ pub fn attached_to(state: &ClusterState, me: PeerId) -> Vec<(VolumeId, u64)> {
     mine.map(|(volume, attachment)| (volume, attachment.generation)).collect()
 }
 
-/// Did another attachment begin since the one of `generation`?
+/// Returns whether another attachment has superseded the one that `me` had under `generation`.
 pub fn is_taken_over(volume: &Volume, me: Option<PeerId>, generation: u64) -> bool {
     let elsewhere = volume.attachment.is_some_and(|a| Some(a.peer) != me);
-    // An end in order raises the generation by one, a later attachment once more.
+    // A clean detach raises the generation by one, and the next attachment raises it again.
     elsewhere || volume.generation > generation + 1
 }
 
-/// The cluster remembers a device of that attachment until it is detached.
-pub fn is_remembered_as_fenced(volume: &Volume, me: Option<PeerId>, generation: u64) -> bool {
+/// Returns whether the attachment is recorded as fenced. The record stays until `me` detaches it.
+pub fn is_fenced(volume: &Volume, me: Option<PeerId>, generation: u64) -> bool {
     volume.fenced.iter().any(|f| Some(f.peer) == me && f.generation == generation)
 }
 
-/// Heads of volumes that are attached elsewhere now, which `me` owns and does not have: an earlier
-/// process had them, or they were granted after they had been given up, or the word that they were
-/// given back was lost. NOBODY ELSE COULD TAKE THEM, for the lease seems good for as long as this peer
-/// lives. They are given back, in the name of whoever took them. `has`: this process has that head, or
-/// asks for it.
+/// Returns commands that release the heads which the state assigns to `me`, although the volume is
+/// no longer attached to `me` and this process does not run the head.
+///
+/// This happens if an earlier process ran the head, if the grant arrived after the request was
+/// abandoned, or if the release was lost. No other peer could take such a head, because its lease
+/// appears valid for as long as this peer is alive. Each release names the process that took the
+/// head. `has` returns whether this process runs or is requesting the given head.
 pub fn orphaned_heads(
     state: &ClusterState,
     me: PeerId,
@@ -52,10 +54,13 @@ pub fn orphaned_heads(
     orphaned.collect()
 }
 
-/// Fenced devices of `me` that are gone: with a reboot, or they never came up. Until the cluster
-/// forgets them, people are told to detach them, and WOULD TAKE DOWN THE ONE THAT SERVES. `is_here`:
-/// something of that attachment is left here. No later one has its generation, or ends with it.
-pub fn gone_devices(
+/// Returns commands that detach the fenced devices of `me` which no longer exist, because the host
+/// rebooted or the device never started.
+///
+/// While such a record remains, the operator is advised to detach the device, and would take down
+/// the current one instead. `is_here` returns whether anything of the given attachment generation
+/// remains on this peer. Generations are not reused, so the commands cannot end a later attachment.
+pub fn detach_missing_devices(
     state: &ClusterState,
     me: PeerId,
     is_here: impl Fn(VolumeId, u64) -> bool,
@@ -68,8 +73,9 @@ pub fn gone_devices(
     gone.map(|(volume, generation)| Command::Detach { volume, peer: me, generation }).collect()
 }
 
-/// How the head of `head_epoch` knows its reads to be good: as its successor counts on. ONE THAT IS NO
-/// LONGER THE NEWEST HAS NO LEASE TO ANSWER BY, whatever holds for the newest.
+/// Returns the read mode that the head of `head_epoch` must use, which is the mode that its
+/// successor relies on. A superseded head has no lease, so it must confirm its reads whatever the
+/// mode of the current head is.
 pub fn head_reads(state: &ClusterState, volume: VolumeId, head_epoch: HeadEpoch) -> ReadMode {
     let is_newest = state.volumes().get(&volume).is_some_and(|v| v.head.epoch == head_epoch);
     match state.head_reads(volume) {
@@ -78,7 +84,8 @@ pub fn head_reads(state: &ClusterState, volume: VolumeId, head_epoch: HeadEpoch)
     }
 }
 
-/// Of the head of an active volume.
+/// Builds the engine configuration for the head of an active volume. Returns `None` if the volume
+/// or its policy is not in `state`.
 pub fn head_config(
     state: &ClusterState,
     volume: &Volume,

@@ -1,33 +1,35 @@
-//! What one peer makes of the cluster state, and what it asks of the cluster. Pure: the data process
-//! and the simulator act on the same answers.
+//! Queries and commands that one peer derives from the cluster state, and the small trackers that
+//! go with them. Nothing here performs I/O, so the data process and the simulator share these
+//! decisions.
 
 mod disks;
 mod heads;
 mod lost;
-mod rejoins;
+mod resync_backoff;
+mod store_views;
 mod stores;
 mod tokens;
-mod told;
 mod views;
 
-pub use disks::{first_share, new_disk, resize};
+pub use disks::{new_disk, resize, set_initial_weight};
 pub use heads::{
-    attached_to, gone_devices, head_config, head_reads, is_remembered_as_fenced, is_taken_over,
+    attached_to, detach_missing_devices, head_config, head_reads, is_fenced, is_taken_over,
     orphaned_heads,
 };
 pub use lost::{
     BLOCK_LOST, BLOCK_READABLE, FADES_AFTER, LostBlocks, fading, lost_blocks, lost_copies,
 };
-pub use rejoins::Rejoins;
+pub use resync_backoff::ResyncBackoff;
+pub use store_views::{StoreUpdate, StoreViewTracker};
 pub use stores::{
-    Forgotten, admitted, blocked_by, bring_up_to_date, cancel_join, doomed_on, has_changed,
-    has_left, is_announced, is_doomed, is_filled, is_joining, is_last_worthless, is_out, join_of,
-    last_in_sync, leave_failing, owner_of_layer, report_kind, restart_join, set_down,
-    sources_instead_of, stand, stand_peer, waits_for_purge, worthless,
+    DeletedVolumes, admitted_pgs, alternative_sources, blocked_by, cancel_join, drain_failing_disk,
+    evict_for_resync, has_changed, has_invalid_last_replica, has_left, invalid_replicas,
+    is_announced, is_fully_evicted, is_joining, is_rebuilt, join_epoch, last_in_sync,
+    layers_to_purge, must_purge_layer, owner_of_layer, report_kind, restart_join, set_disk_state,
+    set_down, set_peer_state, waits_for_purge,
 };
 pub use tokens::token_expiry_ms;
-pub use told::{StoreNews, StoreTold};
-pub use views::{changed_views, views_of, views_to_tell};
+pub use views::{changed_views, views_of, views_to_publish};
 
 #[cfg(test)]
 mod tests;

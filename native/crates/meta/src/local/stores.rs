@@ -1,4 +1,5 @@
-//! What stores and heads report, as commands to the cluster; and what it thinks of a store.
+//! Translates reports of stores and heads into cluster commands, and answers queries about the
+//! replicas of one disk. Rule numbers refer to `docs/internals/protocol.md`.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -9,11 +10,11 @@ use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId};
 use crate::hex::ProcessNonce;
 use crate::service::ReportKind;
 use crate::state::{
-    Applied, ClusterState, Command, InSyncItem, JoinItem, Outcome, PgOutcome, Rejection,
-    RemovalReason, Standing, Target, Volume, VolumeState,
+    Applied, ClusterState, Command, InSyncItem, JoinItem, MemberState, Outcome, PgOutcome,
+    Rejection, RemovalReason, Target, Volume, VolumeState,
 };
 
-/// As what the leader hears of a head's report.
+/// Maps a head's reason for reporting a member to the kind of report that the leader receives.
 pub fn report_kind(reason: ReportReason) -> ReportKind {
     match reason {
         ReportReason::Disconnected => ReportKind::Unreachable,
@@ -26,11 +27,13 @@ pub fn report_kind(reason: ReportReason) -> ReportKind {
     }
 }
 
+/// Returns whether the resync that `item` describes is still the PG's current one.
 pub fn is_joining(state: &ClusterState, item: &InSyncItem) -> bool {
     epoch_of_join(state, item.disk, item.pg, item.join_at).is_some()
 }
 
-/// Rule 25: a session that cannot end well is followed by a new joining epoch.
+/// Returns the command that restarts a failed resync under a new joining epoch (rule 25), or `None`
+/// if the resync of `join_at` is no longer current.
 pub fn restart_join(
     state: &ClusterState,
     disk: DiskId,
@@ -41,19 +44,20 @@ pub fn restart_join(
     Some(Command::PgJoin { items: vec![JoinItem { pg, disk, expected }] })
 }
 
-/// The joining epoch of this disk's session in the group.
-pub fn join_of(state: &ClusterState, disk: DiskId, pg: PgId) -> Option<PgEpoch> {
+/// Returns the joining epoch of `disk` in `pg`, or `None` if the disk is not joining.
+pub fn join_epoch(state: &ClusterState, disk: DiskId, pg: PgId) -> Option<PgEpoch> {
     let joining = state.pg(pg)?.joining.filter(|joining| joining.disk == disk)?;
     Some(joining.join_at)
 }
 
-/// Of a command for one group.
+/// Returns whether a PG command changed at least one PG.
 pub fn has_changed(outcome: &Applied) -> bool {
     let Applied::Pgs { results } = outcome else { return false };
     results.iter().any(|one| matches!(one.outcome, PgOutcome::Changed { .. }))
 }
 
-/// No room: the session is given up; the control plane tries again later.
+/// Returns the command that cancels a resync, for example for lack of space; the control plane
+/// retries later. Returns `None` if the resync of `join_at` is no longer current.
 pub fn cancel_join(
     state: &ClusterState,
     disk: DiskId,
@@ -64,38 +68,44 @@ pub fn cancel_join(
     Some(Command::PgCancelJoin { pg, disk, expected })
 }
 
-/// After a recovery a copy lacks what others have of before it: it leaves this group alone, and joins it again.
-pub fn bring_up_to_date(state: &ClusterState, disk: DiskId, pg: PgId) -> Option<Command> {
+/// Returns the command that evicts `disk` from this one PG so that it resyncs. It is used when,
+/// after a cluster recovery, the replica lacks older writes that others have (rule 22).
+pub fn evict_for_resync(state: &ClusterState, disk: DiskId, pg: PgId) -> Option<Command> {
     let epoch = state.pg(pg)?.epoch;
     let (target, only) = (Target::Disk(disk), Some(vec![(pg, epoch)]));
     Some(Command::PgRemove { target, reason: RemovalReason::Ordered, only })
 }
 
-/// Where it is not so already. What a person put out stays out; what was given up because it was down
-/// is taken back.
+/// Returns the command that marks `disk` down or in, or `None` if no change is needed. A disk that
+/// the operator marked out stays out. A disk that was given up because it was down is reinstated.
 pub fn set_down(state: &ClusterState, disk: DiskId, is_down: bool) -> Option<Command> {
-    if !is_down && state.is_given_up_alone(disk) {
+    if !is_down && state.is_given_up_while_peer_up(disk) {
         return Some(Command::TakeBackDisks { disks: vec![disk] });
     }
     let (from, to) = match is_down {
-        true => (Standing::In, Standing::Down),
-        false => (Standing::Down, Standing::In),
+        true => (MemberState::In, MemberState::Down),
+        false => (MemberState::Down, MemberState::In),
     };
     state.disks().get(&disk).filter(|d| d.state == from)?;
-    Some(stand(disk, to))
+    Some(set_disk_state(disk, to))
 }
 
-/// A disk that fails too often is left: its members stay until others are in sync in their place. IT IS
-/// NOT PUT OUT: where no other disk may take them, a good copy may be the last one of its block.
-pub fn leave_failing(state: &ClusterState, disk: DiskId) -> Option<Command> {
+/// Returns the command that drains a disk with too many errors, or `None` if it is already draining
+/// or out. Its replicas stay until their replacements are in sync.
+///
+/// The disk is not marked out: if no other disk can take its replicas, it may hold the last good
+/// replica of a block.
+pub fn drain_failing_disk(state: &ClusterState, disk: DiskId) -> Option<Command> {
     let found = state.disks().get(&disk)?;
-    matches!(found.state, Standing::In | Standing::Down).then(|| stand(disk, Standing::Draining))
+    matches!(found.state, MemberState::In | MemberState::Down)
+        .then(|| set_disk_state(disk, MemberState::Draining))
 }
 
-pub fn stand(disk: DiskId, standing: Standing) -> Command {
+/// Returns the command that changes only the state of `disk`.
+pub fn set_disk_state(disk: DiskId, state: MemberState) -> Command {
     Command::SetDisk {
         disk,
-        state: Some(standing),
+        state: Some(state),
         weight: None,
         size_bytes: None,
         reserve_bytes: None,
@@ -104,55 +114,64 @@ pub fn stand(disk: DiskId, standing: Standing) -> Command {
     }
 }
 
-pub fn stand_peer(peer: PeerId, standing: Standing) -> Command {
+/// Returns the command that changes only the state of `peer`.
+pub fn set_peer_state(peer: PeerId, state: MemberState) -> Command {
     Command::UpdatePeer {
         peer,
         name: None,
         addresses: None,
         domains: None,
-        state: Some(standing),
+        state: Some(state),
         maintenance_until_ms: None,
     }
 }
 
-/// What this disk has still to drop.
-pub fn doomed_on(
+/// Iterates over the layers of deleted volumes that `disk` has yet to purge.
+pub fn layers_to_purge(
     state: &ClusterState,
     disk: DiskId,
 ) -> impl Iterator<Item = (VolumeId, LayerId)> + '_ {
-    let doomed = state.volumes().values().filter(move |volume| is_purged_from(volume, disk));
-    doomed.flat_map(|volume| volume.layers.iter().map(|layer| (volume.id, *layer)))
+    let purging = state.volumes().values().filter(move |volume| awaits_purge_on(volume, disk));
+    purging.flat_map(|volume| volume.layers.iter().map(|layer| (volume.id, *layer)))
 }
 
-/// The cluster waits for this disk to drop the layer.
-pub fn is_doomed(state: &ClusterState, disk: DiskId, layer: LayerId) -> bool {
-    doomed_on(state, disk).any(|(_, doomed)| doomed == layer)
+/// Returns whether the cluster is waiting for `disk` to purge `layer`.
+pub fn must_purge_layer(state: &ClusterState, disk: DiskId, layer: LayerId) -> bool {
+    layers_to_purge(state, disk).any(|(_, purging)| purging == layer)
 }
 
-/// The cluster waits for this disk to drop the volume.
+/// Returns whether the cluster is waiting for `disk` to purge `volume`.
 pub fn waits_for_purge(state: &ClusterState, volume: VolumeId, disk: DiskId) -> bool {
-    state.volumes().get(&volume).is_some_and(|volume| is_purged_from(volume, disk))
+    state.volumes().get(&volume).is_some_and(|volume| awaits_purge_on(volume, disk))
 }
 
-fn is_purged_from(volume: &Volume, disk: DiskId) -> bool {
+fn awaits_purge_on(volume: &Volume, disk: DiskId) -> bool {
     matches!(&volume.state, VolumeState::Deleting { purge } if purge.contains(&disk))
 }
 
-/// Volumes that the cluster forgot, and their layers. THOSE WHO HOLD SOMETHING OF THEM are told by this: also disks
-/// that had left the volume's groups before it was deleted, and for which nobody waited.
+/// A set of volumes and layers, used to detect those that have vanished from the cluster state.
+///
+/// Every local store must drop their data. That includes disks that left the volume's PGs before
+/// the deletion, which the volume's tombstone did not wait for.
 #[derive(Debug, Default)]
-pub struct Forgotten {
+pub struct DeletedVolumes {
     incarnation: u32,
-    /// How many volumes there were, and the newest id: with these the same, no volume came or went.
+    /// The number of volumes and the highest volume ID. If both are unchanged, no volume was
+    /// created or removed.
     seen: (usize, u64),
     volumes: HashSet<VolumeId>,
     layers: HashSet<LayerId>,
 }
 
-impl Forgotten {
-    /// Since the last look; of `found`, which disks here have; and of those that they `dropped`. WHAT A RECOVERED
-    /// CLUSTER DOES NOT KNOW WAS NOT DELETED: the survivor had not heard of it, and people may go on from another.
-    pub fn look(
+impl DeletedVolumes {
+    /// Returns the volumes and layers that are not in `state`, and remembers those that are.
+    ///
+    /// The candidates are the contents of `self` from the previous call, `found` (present on local
+    /// disks) and `dropped` (already dropped by local disks). After a cluster recovery, absence
+    /// does not prove deletion: the survivor may have missed the creation, and the operator may
+    /// recover again from another peer. So `found` is ignored then, and so is what was remembered
+    /// from an earlier incarnation.
+    pub fn take_deleted(
         &mut self,
         state: &ClusterState,
         mut found: Self,
@@ -181,7 +200,8 @@ impl Forgotten {
         found
     }
 
-    pub fn found(
+    /// Builds the set of volumes and layers that were found on a local disk.
+    pub fn on_disk(
         volumes: impl IntoIterator<Item = VolumeId>,
         layers: impl IntoIterator<Item = LayerId>,
     ) -> Self {
@@ -193,60 +213,67 @@ impl Forgotten {
         self.volumes.is_empty() && self.layers.is_empty()
     }
 
+    /// Adds the volumes and layers of `other`.
     pub fn extend(&mut self, other: Self) {
         self.volumes.extend(other.volumes);
         self.layers.extend(other.layers);
     }
 
-    /// For the stores, in this order.
+    /// Splits the set in the order in which a store must drop it: layers first, then volumes.
     pub fn into_parts(self) -> (Vec<LayerId>, Vec<VolumeId>) {
         (self.layers.into_iter().collect(), self.volumes.into_iter().collect())
     }
 }
 
+/// Returns the volume that `layer` belongs to, which may be a tombstone.
 pub fn owner_of_layer(state: &ClusterState, layer: LayerId) -> Option<VolumeId> {
     let mut volumes = state.volumes().values();
     volumes.find(|volume| volume.layers.contains(&layer)).map(|volume| volume.id)
 }
 
-/// An earlier process of this peer left in order, and the cluster was not told that it is back.
+/// Returns whether an earlier process of `peer` shut down cleanly and [`Command::ReturnPeer`] has
+/// not been committed since.
 pub fn has_left(state: &ClusterState, peer: PeerId, process: ProcessNonce) -> bool {
-    state.upkeep().left.get(&peer).is_some_and(|by| *by != process)
+    state.maintenance().left.get(&peer).is_some_and(|by| *by != process)
 }
 
-/// No group waits to be filled anew here: then the store may serve wherever it is a member.
-pub fn is_filled(state: &ClusterState, disk: DiskId) -> bool {
+/// Returns whether no replica on `disk` awaits a full rebuild. The store may then serve in all its
+/// PGs.
+pub fn is_rebuilt(state: &ClusterState, disk: DiskId) -> bool {
     let mut records = state.tables().values().flat_map(|table| table.records());
     !records.any(|record| record.member(disk).is_some_and(|member| member.full))
 }
 
-/// Of these groups those in which the disk is in sync and its data is worth something, by epoch.
-pub fn admitted(
+/// Returns those of `pgs` in which `disk` is in sync with a valid replica, each with its current
+/// epoch (rule 30).
+pub fn admitted_pgs(
     state: &ClusterState,
     disk: DiskId,
     pgs: impl Iterator<Item = PgId>,
 ) -> Vec<(PgId, PgEpoch)> {
-    let counts = |record: &&PgRecord| {
+    let is_valid = |record: &&PgRecord| {
         record.is_in_sync(disk) && record.member(disk).is_some_and(|member| !member.full)
     };
-    pgs.filter_map(|pg| state.pg(pg)).filter(counts).map(|r| (r.pg, r.epoch)).collect()
+    pgs.filter_map(|pg| state.pg(pg)).filter(is_valid).map(|r| (r.pg, r.epoch)).collect()
 }
 
-/// Groups in which nothing that the disk holds counts (rule 30): it is to be filled anew there, or it is the
-/// last one in sync, and lost writes.
-pub fn worthless(state: &ClusterState, disk: DiskId) -> Vec<PgId> {
+/// Returns the PGs in which the replica on `disk` is marked `full` (rule 30). Either it awaits a
+/// full rebuild, or it lost writes as the last in-sync member.
+pub fn invalid_replicas(state: &ClusterState, disk: DiskId) -> Vec<PgId> {
     let records = state.tables().values().flat_map(|table| table.records());
     let is_full = |record: &&PgRecord| record.member(disk).is_some_and(|member| member.full);
     records.filter(is_full).map(|record| record.pg).collect()
 }
 
-/// It lost writes, and some group has no other copy.
-pub fn is_last_worthless(state: &ClusterState, disk: DiskId) -> bool {
+/// Returns whether `disk` lost writes and is nevertheless still in sync in some PG, because that PG
+/// has no other replica.
+pub fn has_invalid_last_replica(state: &ClusterState, disk: DiskId) -> bool {
     let mut records = state.tables().values().flat_map(|table| table.records());
     records.any(|r| r.is_in_sync(disk) && r.member(disk).is_some_and(|member| member.full))
 }
 
-/// Of these groups those that block, because the last disk in sync is this one, and it lost writes.
+/// Returns those of `pgs` that are blocked because `disk` is their last in-sync member and lost
+/// writes.
 pub fn blocked_by(
     state: &ClusterState,
     disk: DiskId,
@@ -258,45 +285,50 @@ pub fn blocked_by(
     pgs.filter_map(|pg| state.pg(pg)).filter(blocks).map(|record| record.pg).collect()
 }
 
-/// WHO HAS TO SERVE BEFORE THIS DISK'S COPIES ARE GIVEN UP: for each group that would lose one, the other
-/// disks that have all of it. Until then an older copy may be the best that is left. The last one in
-/// sync is not given up by being marked: it stays as it is, and its group blocks.
-pub fn sources_instead_of(state: &ClusterState, disk: DiskId) -> BTreeSet<BTreeSet<DiskId>> {
+/// For each PG that would lose a replica if `disk` were marked `full`, returns the other disks with
+/// a valid in-sync replica.
+///
+/// One disk of each set must be serving before the replicas on `disk` are discarded; until then an
+/// outdated replica may be the best that remains. PGs in which `disk` is the last in-sync member
+/// are omitted, because marking it there keeps its data and blocks the PG.
+pub fn alternative_sources(state: &ClusterState, disk: DiskId) -> BTreeSet<BTreeSet<DiskId>> {
     let records = state.tables().values().flat_map(|table| table.records());
     let loses_copy = |record: &&PgRecord| {
         record.member(disk).is_some_and(|member| !member.full) && record.in_sync != [disk]
     };
     let others = |record: &PgRecord| {
-        let is_whole = |one: &DiskId| record.member(*one).is_some_and(|member| !member.full);
-        let others = record.in_sync.iter().filter(|one| **one != disk && is_whole(one));
+        let is_valid = |one: &DiskId| record.member(*one).is_some_and(|member| !member.full);
+        let others = record.in_sync.iter().filter(|one| **one != disk && is_valid(one));
         others.copied().collect()
     };
     records.filter(loses_copy).map(others).collect()
 }
 
-/// Groups of which this disk is the only one in sync.
+/// Counts the PGs in which `disk` is the only in-sync member.
 pub fn last_in_sync(state: &ClusterState, disk: DiskId) -> usize {
     let records = state.tables().values().flat_map(|table| table.records());
     records.filter(|record| record.view().in_sync == [disk]).count()
 }
 
-/// The cluster knows how far this store's log has come: it was told now, or before this start, which found the log
-/// full and added nothing.
-pub fn is_announced(outcome: &Outcome, session: u64) -> bool {
+/// Returns whether the cluster has recorded `log_position`, given the outcome of
+/// [`Command::AnnounceStore`]. It may have been recorded before this start, if the store found its
+/// log full and appended nothing.
+pub fn is_announced(outcome: &Outcome, log_position: u64) -> bool {
     match outcome {
         Ok(_) => true,
-        Err(Rejection::Stale { current, .. }) => *current == session,
+        Err(Rejection::Stale { current, .. }) => *current == log_position,
         Err(_) => false,
     }
 }
 
-/// Every group that was asked for changed: nothing of what the disk held is needed.
-pub fn is_out(outcome: &Outcome) -> bool {
+/// Returns whether a command changed every PG that it named, so that no PG depends on the disk's
+/// data any longer.
+pub fn is_fully_evicted(outcome: &Outcome) -> bool {
     let Ok(Applied::Pgs { results }) = outcome else { return false };
     results.iter().all(|one| matches!(one.outcome, PgOutcome::Changed { .. }))
 }
 
-/// The group's epoch, as long as exactly this resync is under way.
+/// Returns the PG's current epoch if exactly this resync is in progress.
 fn epoch_of_join(
     state: &ClusterState,
     disk: DiskId,

@@ -1,13 +1,12 @@
-//! What a peer makes of the state, on small clusters.
+//! Tests of the per-peer queries and commands on small clusters.
 
 use shoal_types::{DiskId, PeerId, PgId, VolumeId};
 
-use super::stores::stand;
 use super::*;
 use crate::hex::{Hex, ProcessNonce};
 use crate::state::fixture::{Cluster, attach};
 use crate::state::{
-    Applied, Command, Fenced, JoinItem, NewDisk, PgMembers, Proposal, RemovalReason, Standing,
+    Applied, Command, Fenced, JoinItem, MemberState, NewDisk, PgMembers, Proposal, RemovalReason,
     TableDelta, TakeBasis, Target, fixture,
 };
 
@@ -23,57 +22,73 @@ fn take(cluster: &mut Cluster, peer: u64, process: ProcessNonce) {
 }
 
 #[test]
-fn heads_of_an_earlier_process_are_given_back_once_they_are_attached_elsewhere() {
+fn heads_of_an_earlier_process_are_released_once_attached_elsewhere() {
     let mut cluster = Cluster::new(3);
     cluster.attach(V, 1).unwrap();
     take(&mut cluster, 1, OLD);
     let orphans = |cluster: &Cluster, peer, process| {
         orphaned_heads(&cluster.state, PeerId(peer), process, |_, _| true)
     };
-    assert_eq!(orphans(&cluster, 1, NEW), [], "it takes its own again");
+    assert_eq!(orphans(&cluster, 1, NEW), [], "still attached to this peer");
     cluster.ok(attach(V, 2, Some(1)));
-    assert_eq!(orphans(&cluster, 1, OLD), [], "its own may still serve");
-    assert_eq!(orphans(&cluster, 2, NEW), [], "it never owned one");
+    assert_eq!(orphans(&cluster, 1, OLD), [], "the owning process may still serve");
+    assert_eq!(orphans(&cluster, 2, NEW), [], "peer 2 never owned the head");
     let found = orphans(&cluster, 1, NEW);
     assert_eq!(found.len(), 1);
     cluster.ok(found[0].clone());
     assert_eq!(cluster.state.volumes()[&V].head.owner, None);
-    assert_eq!(orphans(&cluster, 1, NEW), [], "said and done");
+    assert_eq!(orphans(&cluster, 1, NEW), [], "nothing left to do");
 }
 
-/// The answer to its question never came, or its release was lost.
+/// Either the grant never arrived or the release was lost.
 #[test]
-fn a_head_that_its_own_process_does_not_have_is_given_back() {
+fn a_head_that_the_owning_process_does_not_run_is_released() {
     let mut cluster = Cluster::new(3);
     cluster.attach(V, 1).unwrap();
     take(&mut cluster, 1, OLD);
     let granted = cluster.state.volumes()[&V].head.epoch;
     let none = |_, _| false;
-    assert_eq!(orphaned_heads(&cluster.state, PeerId(1), OLD, none), [], "it asks for it again");
+    assert_eq!(
+        orphaned_heads(&cluster.state, PeerId(1), OLD, none),
+        [],
+        "still attached: the process retries"
+    );
     cluster.ok(attach(V, 2, Some(1)));
     let has = |volume, epoch| (volume, epoch) == (V, granted);
-    assert_eq!(orphaned_heads(&cluster.state, PeerId(1), OLD, has), [], "it ends by itself");
+    assert_eq!(
+        orphaned_heads(&cluster.state, PeerId(1), OLD, has),
+        [],
+        "a running head releases itself"
+    );
     let found = orphaned_heads(&cluster.state, PeerId(1), OLD, none);
     cluster.ok(found[0].clone());
     assert_eq!(cluster.state.volumes()[&V].head.owner, None);
     take(&mut cluster, 2, NEW);
 }
 
-/// The volume came back to a peer whose device of before went away with a reboot.
+/// The volume returns to a peer whose earlier device disappeared in a reboot.
 #[test]
-fn a_fenced_device_that_is_gone_is_forgotten_and_the_one_that_serves_stays() {
+fn a_missing_fenced_device_is_detached_and_the_current_one_stays() {
     let mut cluster = Cluster::new(3);
     cluster.attach(V, 1).unwrap();
     cluster.ok(attach(V, 2, Some(1)));
     cluster.ok(attach(V, 1, Some(2)));
     let held = cluster.state.volumes()[&V].attachment;
     let first = |volume, generation| (volume, generation) == (V, 1);
-    assert_eq!(gone_devices(&cluster.state, PeerId(1), first), [], "it is still there");
+    assert_eq!(
+        detach_missing_devices(&cluster.state, PeerId(1), first),
+        [],
+        "the device still exists"
+    );
     let later = |volume, generation| (volume, generation) == (V, 3);
-    let found = gone_devices(&cluster.state, PeerId(1), later);
+    let found = detach_missing_devices(&cluster.state, PeerId(1), later);
     assert_eq!(found, [Command::Detach { volume: V, peer: PeerId(1), generation: 1 }]);
     cluster.ok(found[0].clone());
-    assert_eq!(gone_devices(&cluster.state, PeerId(1), |_, _| false), [], "said and done");
+    assert_eq!(
+        detach_missing_devices(&cluster.state, PeerId(1), |_, _| false),
+        [],
+        "nothing left to do"
+    );
     cluster.refused(found[0].clone());
     let volume = &cluster.state.volumes()[&V];
     assert_eq!(volume.attachment, held);
@@ -81,7 +96,7 @@ fn a_fenced_device_that_is_gone_is_forgotten_and_the_one_that_serves_stays() {
 }
 
 #[test]
-fn a_dead_resync_is_asked_for_anew_whatever_changed_meanwhile() {
+fn a_failed_resync_can_be_restarted_after_the_pg_changed() {
     let mut cluster = Cluster::new(3);
     let (pg, disk) = (PgId::new(1, 0), DiskId(3));
     let ordered = |disk| {
@@ -96,39 +111,39 @@ fn a_dead_resync_is_asked_for_anew_whatever_changed_meanwhile() {
     cluster.ok(ordered(2));
     cluster.ok(stale);
     let joining = |cluster: &Cluster| cluster.state.pg(pg).unwrap().joining.unwrap().join_at;
-    assert_eq!(joining(&cluster), join_at, "refused: the group changed");
+    assert_eq!(joining(&cluster), join_at, "rejected: the PG changed");
     let again = restart_join(&cluster.state, disk, pg, join_at).unwrap();
     cluster.ok(again);
     assert!(joining(&cluster) > join_at);
-    assert_eq!(restart_join(&cluster.state, disk, pg, join_at), None, "that session is over");
+    assert_eq!(restart_join(&cluster.state, disk, pg, join_at), None, "that resync has ended");
     assert_eq!(cancel_join(&cluster.state, disk, pg, join_at), None);
-    assert_eq!(join_of(&cluster.state, disk, pg), Some(joining(&cluster)));
-    assert_eq!(join_of(&cluster.state, disk, PgId::new(1, 1)), None);
-    assert_eq!(join_of(&cluster.state, DiskId(2), pg), None);
+    assert_eq!(join_epoch(&cluster.state, disk, pg), Some(joining(&cluster)));
+    assert_eq!(join_epoch(&cluster.state, disk, PgId::new(1, 1)), None);
+    assert_eq!(join_epoch(&cluster.state, DiskId(2), pg), None);
     let give_up = cancel_join(&cluster.state, disk, pg, joining(&cluster)).unwrap();
     assert!(has_changed(&cluster.ok(give_up.clone())));
-    assert!(!has_changed(&cluster.ok(give_up)), "it is told once");
+    assert!(!has_changed(&cluster.ok(give_up)), "a repeat changes nothing");
 }
 
 #[test]
-fn a_store_made_anew_counts_where_nothing_says_that_its_data_is_worthless() {
+fn a_store_is_admitted_only_where_its_replica_is_valid() {
     let mut cluster = Cluster::new(3);
     let (pg, disk) = (PgId::new(1, 0), DiskId(3));
     let epoch = |cluster: &Cluster| cluster.state.pg(pg).unwrap().epoch;
-    let counts = |cluster: &Cluster, disk| admitted(&cluster.state, disk, [pg].into_iter());
-    assert_eq!(counts(&cluster, disk), [(pg, epoch(&cluster))]);
+    let admitted = |cluster: &Cluster, disk| admitted_pgs(&cluster.state, disk, [pg].into_iter());
+    assert_eq!(admitted(&cluster, disk), [(pg, epoch(&cluster))]);
     cluster.ok(Command::MarkStoreUnfit { disk });
-    assert_eq!(counts(&cluster, disk), []);
-    assert_eq!(counts(&cluster, DiskId(1)), [(pg, epoch(&cluster))]);
-    // The last one in sync stays so, and is marked all the same.
+    assert_eq!(admitted(&cluster, disk), []);
+    assert_eq!(admitted(&cluster, DiskId(1)), [(pg, epoch(&cluster))]);
+    // The last in-sync member stays in sync, but is still marked `full`.
     cluster.ok(Command::MarkStoreUnfit { disk: DiskId(2) });
     cluster.ok(Command::MarkStoreUnfit { disk: DiskId(1) });
     assert!(cluster.state.pg(pg).unwrap().is_in_sync(DiskId(1)));
-    assert_eq!(counts(&cluster, DiskId(1)), []);
+    assert_eq!(admitted(&cluster, DiskId(1)), []);
 }
 
 #[test]
-fn copies_are_given_up_only_where_others_that_have_them_serve() {
+fn replicas_are_discarded_only_if_an_alternative_source_exists() {
     let mut cluster = Cluster::new(3);
     let pgs = || (0..8).map(|index| PgId::new(1, index));
     let put_out = |disk| Command::PgRemove {
@@ -137,32 +152,32 @@ fn copies_are_given_up_only_where_others_that_have_them_serve() {
         only: None,
     };
     let needed = |cluster: &Cluster, disk| -> Vec<Vec<u64>> {
-        let groups = sources_instead_of(&cluster.state, DiskId(disk)).into_iter();
+        let groups = alternative_sources(&cluster.state, DiskId(disk)).into_iter();
         groups.map(|group| group.into_iter().map(|disk| disk.0).collect()).collect()
     };
-    let nobody: [Vec<u64>; 0] = [];
-    assert_eq!(needed(&cluster, 1), [[2, 3]], "any of them will do");
+    let none: [Vec<u64>; 0] = [];
+    assert_eq!(needed(&cluster, 1), [[2, 3]], "either disk suffices");
     cluster.ok(put_out(3));
-    assert_eq!(needed(&cluster, 3), [[1, 2]], "an older copy counts as well");
+    assert_eq!(needed(&cluster, 3), [[1, 2]], "an outdated replica is protected too");
     cluster.ok(put_out(2));
-    assert_eq!(needed(&cluster, 1), nobody, "it blocks, and stays as it is");
-    assert!(worthless(&cluster.state, DiskId(1)).is_empty());
+    assert_eq!(needed(&cluster, 1), none, "the last replica is kept");
+    assert!(invalid_replicas(&cluster.state, DiskId(1)).is_empty());
     cluster.ok(Command::MarkStoreUnfit { disk: DiskId(1) });
-    assert_eq!(worthless(&cluster.state, DiskId(1)).len(), 8);
+    assert_eq!(invalid_replicas(&cluster.state, DiskId(1)).len(), 8);
     assert_eq!(blocked_by(&cluster.state, DiskId(1), pgs()).len(), 8);
-    assert_eq!(needed(&cluster, 3), [Vec::<u64>::new()], "nobody else has anything");
+    assert_eq!(needed(&cluster, 3), [Vec::<u64>::new()], "no valid source exists");
     for pg in pgs() {
         let expected = cluster.state.pg(pg).unwrap().epoch;
         cluster.ok(Command::PgPromote { pg, disk: DiskId(3), expected });
     }
-    assert!(blocked_by(&cluster.state, DiskId(1), pgs()).is_empty(), "out, and to be filled");
-    assert_eq!(worthless(&cluster.state, DiskId(1)).len(), 8);
-    assert_eq!(needed(&cluster, 1), nobody, "nothing is left to give up");
+    assert!(blocked_by(&cluster.state, DiskId(1), pgs()).is_empty(), "evicted, awaiting rebuild");
+    assert_eq!(invalid_replicas(&cluster.state, DiskId(1)).len(), 8);
+    assert_eq!(needed(&cluster, 1), none, "no valid replica remains on the disk");
 }
 
-/// Whoever goes by what is down would otherwise take it for gone although it serves.
+/// Otherwise the disk would still count as down although it serves.
 #[test]
-fn a_disk_that_was_given_up_while_it_was_down_is_taken_back_when_it_serves() {
+fn a_disk_given_up_while_down_is_reinstated_when_it_serves() {
     let mut cluster = Cluster::new(3);
     let disk = DiskId(3);
     let down = set_down(&cluster.state, disk, true).expect("it is in");
@@ -171,15 +186,15 @@ fn a_disk_that_was_given_up_while_it_was_down_is_taken_back_when_it_serves() {
     cluster.ok(Command::GiveUpDisks { disks: vec![disk] });
     assert!(cluster.state.is_disk_down(disk), "out, and still down");
     assert_eq!(set_down(&cluster.state, disk, true), None);
-    let back = set_down(&cluster.state, disk, false).expect("it is to be in again");
+    let back = set_down(&cluster.state, disk, false).expect("the disk is reinstated");
     cluster.ok(back);
-    assert_eq!(cluster.state.disks()[&disk].state, Standing::In);
+    assert_eq!(cluster.state.disks()[&disk].state, MemberState::In);
     assert!(!cluster.state.is_disk_down(disk));
     assert_eq!(set_down(&cluster.state, disk, false), None);
 }
 
 #[test]
-fn a_disk_that_a_person_put_out_stays_out() {
+fn a_disk_marked_out_by_the_operator_stays_out() {
     let mut cluster = Cluster::new(3);
     let disk = DiskId(3);
     let command = set_down(&cluster.state, disk, true).expect("it is in");
@@ -188,14 +203,14 @@ fn a_disk_that_a_person_put_out_stays_out() {
         panic!("{command:?}");
     };
     cluster.ok(command);
-    let state = Some(Standing::Out);
+    let state = Some(MemberState::Out);
     cluster.ok(Command::SetDisk { disk, state, weight, size_bytes, reserve_bytes, path, peer });
     assert_eq!(set_down(&cluster.state, disk, false), None);
-    assert!(!cluster.state.is_disk_down(disk), "nobody says so any more");
+    assert!(!cluster.state.is_disk_down(disk), "marking a disk out clears the down state");
 }
 
 #[test]
-fn tokens_can_be_made_and_used_after_a_leader_whose_clock_was_far_ahead() {
+fn tokens_work_after_a_leader_whose_clock_was_far_ahead() {
     const YEARS_MS: u64 = 10 * 365 * 24 * 3_600_000;
     let (wall_ms, ttl_ms) = (1_000_000, 3_600_000);
     let mut cluster = Cluster::new(3);
@@ -212,22 +227,22 @@ fn tokens_can_be_made_and_used_after_a_leader_whose_clock_was_far_ahead() {
 }
 
 #[test]
-fn a_failing_disk_is_drained_unless_it_is_left_already() {
+fn a_failing_disk_is_drained_unless_already_draining_or_out() {
     let mut cluster = Cluster::new(3);
     let disk = DiskId(3);
-    for standing in [Standing::In, Standing::Down] {
-        cluster.ok(stand(disk, standing));
-        let drain = leave_failing(&cluster.state, disk).expect("it is counted on");
+    for state in [MemberState::In, MemberState::Down] {
+        cluster.ok(set_disk_state(disk, state));
+        let drain = drain_failing_disk(&cluster.state, disk).expect("the disk is in or down");
         cluster.ok(drain);
-        assert_eq!(cluster.state.disks()[&disk].state, Standing::Draining);
+        assert_eq!(cluster.state.disks()[&disk].state, MemberState::Draining);
     }
-    for standing in [Standing::Draining, Standing::Out] {
-        cluster.ok(stand(disk, standing));
-        assert_eq!(leave_failing(&cluster.state, disk), None);
+    for state in [MemberState::Draining, MemberState::Out] {
+        cluster.ok(set_disk_state(disk, state));
+        assert_eq!(drain_failing_disk(&cluster.state, disk), None);
     }
 }
 
-/// Writes wait for whoever joins: there must be a store that can answer.
+/// Writes wait for joining members, so the store must be able to reply.
 #[test]
 fn nothing_is_placed_on_a_disk_before_its_store_serves() {
     let mut cluster = Cluster::new(3);
@@ -245,22 +260,22 @@ fn nothing_is_placed_on_a_disk_before_its_store_serves() {
         }]),
     };
     cluster.refused(place(&cluster));
-    let share = first_share(&cluster.state, disk).expect("it has none");
+    let share = set_initial_weight(&cluster.state, disk).expect("the disk has no weight yet");
     cluster.ok(share);
     assert_eq!(cluster.state.disks()[&disk].weight, 1024, "in GiB");
     cluster.ok(place(&cluster));
-    assert_eq!(first_share(&cluster.state, disk), None, "whatever somebody makes of it later");
+    assert_eq!(set_initial_weight(&cluster.state, disk), None, "an existing weight is kept");
 }
 
 #[test]
-fn a_disk_that_took_the_place_of_another_one_has_a_share_by_its_own_size() {
+fn a_replacement_disk_is_weighted_by_its_own_size() {
     let mut cluster = Cluster::new(3);
     let disk = DiskId(3);
     assert_eq!(resize(&cluster.state, disk, 1 << 40), None);
-    // Half a GiB counts as one, and three do not become six by that.
+    // Half a GiB has weight 1. That rounding must not give 3 GiB a weight of 6.
     let sizes = [(2 << 40, 2048), (1 << 39, 512), (1 << 30, 1), (1 << 29, 1), (3 << 30, 3)];
     for (size_bytes, weight) in sizes {
-        let resized = resize(&cluster.state, disk, size_bytes).expect("it is another one");
+        let resized = resize(&cluster.state, disk, size_bytes).expect("the size differs");
         cluster.ok(resized);
         let record = &cluster.state.disks()[&disk];
         let found = (record.size_bytes, record.weight, record.reserve_bytes);
@@ -276,7 +291,7 @@ fn a_disk_that_took_the_place_of_another_one_has_a_share_by_its_own_size() {
         path: None,
         peer: None,
     });
-    let resized = resize(&cluster.state, disk, 1 << 40).expect("it is another one");
+    let resized = resize(&cluster.state, disk, 1 << 40).expect("the size differs");
     cluster.ok(resized);
-    assert_eq!(cluster.state.disks()[&disk].weight, 0, "as a person wants it");
+    assert_eq!(cluster.state.disks()[&disk].weight, 0, "the operator's weight of 0 is kept");
 }

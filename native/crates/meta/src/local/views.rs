@@ -1,4 +1,4 @@
-//! Views of placement groups, out of the cluster state.
+//! Derives from the cluster state the PG views that heads and stores work with.
 
 use shoal_types::{MapEpoch, PgView, PolicyId};
 
@@ -9,21 +9,24 @@ pub fn all_views(state: &ClusterState) -> Vec<PgView> {
     records.map(|record| record.view()).collect()
 }
 
-/// All PGs of a policy that have members.
+/// Returns the views of all PGs of `policy` that have members.
 pub fn views_of(state: &ClusterState, policy: PolicyId) -> Vec<PgView> {
     let table = state.table(policy);
     table.into_iter().flat_map(|t| t.records()).map(|record| record.view()).collect()
 }
 
-/// What stores and heads are told that know all up to `told`. AFTER A RECOVERY NOTHING until every disk was heard (`None`):
-/// the survivor may take copies for whole that are not.
-pub fn views_to_tell(state: &ClusterState, told: Option<MapEpoch>) -> Option<Vec<PgView>> {
-    (!state.hearing().is_open).then(|| changed_views(state, told))
+/// Returns the views to send to stores and heads that are up to date with map epoch `since`.
+///
+/// Returns `None` while the inventory after a cluster recovery is open, because the survivor's
+/// state may list incomplete replicas as in sync (rule 32).
+pub fn views_to_publish(state: &ClusterState, since: Option<MapEpoch>) -> Option<Vec<PgView>> {
+    (!state.inventory().is_open).then(|| changed_views(state, since))
 }
 
-/// Those that changed since `told`, if that is known; else all.
-pub fn changed_views(state: &ClusterState, told: Option<MapEpoch>) -> Vec<PgView> {
-    let touched = match told {
+/// Returns the views that changed after `since`, or all views if `since` is `None` or older than
+/// the change log.
+pub fn changed_views(state: &ClusterState, since: Option<MapEpoch>) -> Vec<PgView> {
+    let touched = match since {
         Some(epoch) if epoch == state.map_epoch() => return Vec::new(),
         Some(epoch) => state.changed_after(epoch),
         None => None,

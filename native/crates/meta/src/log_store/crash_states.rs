@@ -99,7 +99,7 @@ fn every_state_after_short_workloads_is_the_old_log_or_the_new_one() {
 #[test]
 fn every_state_after_a_beginning_can_be_opened() {
     let genesis = ClusterState::genesis(fixture::genesis()).unwrap();
-    let next = genesis.clone().recovered(PeerId(1), fixture::key(77), 0);
+    let next = genesis.clone().recover_from(PeerId(1), fixture::key(77), 0);
     let begin = |dir: &MemDir, is_first: bool| {
         let mut log = DirLog::open(dir.clone(), genesis.cluster_id(), 1);
         if is_first { found(&mut log, &genesis) } else { refound(&mut log, &next, 7) }
@@ -140,7 +140,7 @@ fn every_state_after_a_beginning_can_be_opened() {
 #[test]
 fn a_recovery_that_fails_has_not_begun() {
     let genesis = ClusterState::genesis(fixture::genesis()).unwrap();
-    let next = genesis.clone().recovered(PeerId(1), fixture::key(77), 0);
+    let next = genesis.clone().recover_from(PeerId(1), fixture::key(77), 0);
     for operations in 0..OPERATIONS_MAX {
         let dir = MemDir::new();
         let log = || DirLog::open(dir.clone(), genesis.cluster_id(), 1);

@@ -86,7 +86,7 @@ impl LogError {
     pub fn is_damage(&self) -> bool {
         match self {
             Self::Damaged { .. } | Self::OlderCopy => true,
-            Self::Decode { error, .. } => !error.is_newer(),
+            Self::Decode { error, .. } => !error.is_unsupported_version(),
             _ => false,
         }
     }

@@ -1,8 +1,7 @@
-//! What changed since an epoch: the new state of each changed part, so that a delta may be applied
-//! to any map between its ends, and twice.
+//! Incremental updates of the topology map. A delta carries the latest value of each changed part,
+//! so it is idempotent and applies to a map at any epoch within its range.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use shoal_types::{DiskId, MapEpoch, PeerId, PgEpoch, PgId, PgView, PolicyId};
 
@@ -16,65 +15,71 @@ use crate::hex::ClusterId;
 use crate::state::limits::PG_COUNT_MAX;
 use crate::state::{ClusterState, Peer, Policy, Touched};
 
-/// Everything after `from`, up to and including `to`.
+/// The changes of the map in the epochs `from + 1 ..= to`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapDelta {
+    /// The cluster that the map belongs to.
     pub cluster_id: ClusterId,
+    /// The cluster's incarnation at epoch `to`.
     pub incarnation: u32,
+    /// The cluster level at epoch `to`.
     pub level: u32,
+    /// The oldest map epoch to which the delta applies.
     pub from: MapEpoch,
+    /// The map epoch after the delta is applied.
     pub to: MapEpoch,
+    /// Peers that were added or changed.
     pub peers: Vec<Peer>,
+    /// Peers that no longer exist.
     pub removed_peers: Vec<PeerId>,
+    /// Disks that were added or changed.
     pub disks: Vec<MapDisk>,
+    /// Disks that no longer exist.
     pub removed_disks: Vec<DiskId>,
+    /// Policies that were added or changed.
     pub policies: Vec<Policy>,
+    /// Policies that no longer exist. Their PG tables are removed with them.
     pub removed_policies: Vec<PolicyId>,
+    /// PGs that changed.
     pub pgs: Vec<PgPart>,
 }
 
-/// A group with its members by id.
+/// One PG in a delta. Its members are encoded by disk ID, not by position as in the full map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PgPart(pub PgView);
 
-/// What a peer with an older map is sent.
+/// The update for a peer that has an older map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MapUpdate {
+    /// The complete map.
     Whole(TopologyMap),
+    /// Only the changes.
     Delta(MapDelta),
 }
 
-/// Why a delta does not fit a map. Fetch the whole map instead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The reason why a delta does not apply to a map. The caller should fetch the full map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeltaError {
+    /// The cluster IDs differ.
+    #[error("the delta belongs to another cluster")]
     OtherCluster,
-    /// The map is older than the delta's beginning.
+    /// The map is older than the start of the delta.
+    #[error("the map is at {map:?}, but the delta starts at {from:?}")]
     Gap {
+        /// The epoch of the map.
         map: MapEpoch,
+        /// The oldest epoch to which the delta applies.
         from: MapEpoch,
     },
-    /// It names what neither of them holds.
+    /// The result would refer to a disk or PG that does not exist.
+    #[error("the delta refers to objects that are not in the map")]
     Inconsistent,
 }
 
-impl fmt::Display for DeltaError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::OtherCluster => write!(f, "a delta of another cluster"),
-            Self::Gap { map, from } => {
-                write!(f, "the map is at {map:?}, the delta begins at {from:?}")
-            }
-            Self::Inconsistent => write!(f, "the delta names what the map does not hold"),
-        }
-    }
-}
-
-impl std::error::Error for DeltaError {}
-
 const DELTA: Envelope = Envelope { magic: *b"SHMD", version: 1, body_max: 64 << 20 };
 
-/// For a peer whose map is at `since`: the delta, or the whole map if that is too long ago (or the
-/// smaller answer).
+/// Returns the update for a peer whose map is at epoch `since`. The result is the full map if the
+/// change log does not reach back that far, or if more than a quarter of the PGs changed.
 pub fn map_delta(state: &ClusterState, since: MapEpoch) -> MapUpdate {
     let whole = || MapUpdate::Whole(TopologyMap::of(state));
     let Some(touched) = state.changed_after(since) else { return whole() };
@@ -121,12 +126,15 @@ impl MapDelta {
                 Some(policy) => self.policies.push(policy.clone()),
                 None => self.removed_policies.push(id),
             },
-            // Groups of a policy that is gone went with it.
+            // The PGs of a deleted policy are removed together with the policy.
             Touched::Pg(pg) => self.pgs.extend(state.pg(pg).map(|record| PgPart(record.view()))),
         }
     }
 
-    /// All or nothing.
+    /// Applies the delta atomically. A map at or beyond epoch `to` is left as it is.
+    ///
+    /// # Errors
+    /// A [`DeltaError`] if the delta does not fit `map`, which is then unchanged.
     pub fn apply(&self, map: &mut TopologyMap) -> Result<(), DeltaError> {
         if map.cluster_id != self.cluster_id {
             return Err(DeltaError::OtherCluster);
@@ -153,7 +161,7 @@ impl MapDelta {
             }
             let table =
                 map.tables.entry(policy.id).or_insert_with(|| MapTable::new(policy.pg_count));
-            // Groups are split, never merged.
+            // The PG count of a policy never shrinks.
             if table.len() > policy.pg_count as usize {
                 return Err(DeltaError::Inconsistent);
             }
@@ -178,8 +186,9 @@ impl MapDelta {
             map.peers.remove(peer);
         }
         let views = || map.tables.values().flat_map(MapTable::views);
-        let gone = |view: &PgView| view.members.iter().any(|d| !map.disks.contains_key(d));
-        if !self.removed_disks.is_empty() && views().any(gone) {
+        let has_unknown_member =
+            |view: &PgView| view.members.iter().any(|d| !map.disks.contains_key(d));
+        if !self.removed_disks.is_empty() && views().any(has_unknown_member) {
             return Err(DeltaError::Inconsistent);
         }
         Ok(())
@@ -187,6 +196,7 @@ impl MapDelta {
 }
 
 impl MapUpdate {
+    /// Returns the map epoch after the update.
     pub fn epoch(&self) -> MapEpoch {
         match self {
             Self::Whole(map) => map.epoch,
@@ -194,6 +204,7 @@ impl MapUpdate {
         }
     }
 
+    /// Encodes the update in an `SHMP` (full map) or `SHMD` (delta) envelope.
     pub fn encode(&self) -> Vec<u8> {
         match self {
             Self::Whole(map) => map.encode(),
@@ -201,7 +212,10 @@ impl MapUpdate {
         }
     }
 
-    /// Told apart by the magic number.
+    /// Decodes either kind of update, according to its magic number.
+    ///
+    /// # Errors
+    /// If the bytes are corrupt or have an unsupported version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.starts_with(&DELTA.magic) {
             let (body, _) = open(DELTA, bytes)?;
@@ -226,7 +240,8 @@ codec_struct!(MapDelta {
     pgs,
 });
 
-/// `pg | epoch u32 | members u32 x disk u64 | in-sync mask and joiner as in the table`.
+/// Encoded as `pg | epoch u32 | members u32 x disk u64`, followed by the in-sync mask and the
+/// joiner as in the full table.
 impl Codec for PgPart {
     fn put(&self, out: &mut Vec<u8>) {
         let view = &self.0;
@@ -240,9 +255,9 @@ impl Codec for PgPart {
         let pg = PgId::get(reader)?;
         let epoch = PgEpoch::get(reader)?;
         let members: Vec<DiskId> = Codec::get(reader)?;
-        let twice = members.iter().enumerate().any(|(i, disk)| members[..i].contains(disk));
-        if members.is_empty() || members.len() > 32 || twice || epoch == PgEpoch::ZERO {
-            return Err(DecodeError::Malformed { what: "group of a delta" });
+        let has_duplicate = members.iter().enumerate().any(|(i, disk)| members[..i].contains(disk));
+        if members.is_empty() || members.len() > 32 || has_duplicate || epoch == PgEpoch::ZERO {
+            return Err(DecodeError::Malformed { what: "PG in a map delta" });
         }
         let mut view = PgView { pg, epoch, in_sync: vec![], joining: None, members };
         get_sets(&mut view, reader)?;

@@ -1,22 +1,31 @@
-//! A disk as the map shows it: without what only its own peer needs.
+//! The map's record of a disk, which omits the fields that only the owning peer needs.
 
-use serde::Serialize;
 use shoal_types::{DiskId, PeerId};
 
 use crate::codec::codec_struct;
 use crate::hex::StoreUuid;
-use crate::state::{Disk, DiskClass, Standing};
+use crate::state::{Disk, DiskClass, MemberState};
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+/// The part of [`Disk`] that is in the topology map.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapDisk {
+    /// See [`Disk::id`].
     pub id: DiskId,
+    /// See [`Disk::peer`].
     pub peer: PeerId,
+    /// See [`Disk::store`].
     pub store: StoreUuid,
+    /// See [`Disk::size_bytes`].
     pub size_bytes: u64,
+    /// See [`Disk::class`].
     pub class: DiskClass,
+    /// See [`Disk::weight`].
     pub weight: u32,
-    pub state: Standing,
+    /// See [`Disk::state`].
+    pub state: MemberState,
+    /// See [`Disk::reserve_bytes`].
     pub reserve_bytes: u64,
+    /// See [`Disk::incarnation`].
     pub incarnation: u32,
 }
 

@@ -1,14 +1,14 @@
-//! A policy's placement groups: 5 bytes each, and 2 per member.
+//! The compact encoding of a policy's PG table: 5 bytes per PG plus 2 per member.
 //!
 //! ```text
-//! per group   u32 epoch (0: no members yet)
-//!             u8  bits 0..6 number of members, bit 7: listed below
-//!             u16 per member: position in the map's list of disks
-//! u32 number of groups that are not whole
-//! per such    u32 index (ascending)   u32 in-sync mask, bit i: member i
-//!             u8  joiner's position + 1, 0: none   u32 join_at   u32 out_at   u8 full
+//! per PG           u32 epoch (0: no members yet)
+//!                  u8  bits 0..6: number of members; bit 7: the PG is degraded
+//!                  u16 per member: position in the map's list of disks
+//! u32 number of degraded PGs
+//! per degraded PG  u32 index (ascending)   u32 in-sync mask, bit i: member i
+//!                  u8  joiner's position + 1, 0: none   u32 join_at   u32 out_at   u8 full
 //! ```
-//! A group that is not listed is whole: every member in sync, nobody joining.
+//! In a PG that is not listed as degraded, every member is in sync and none is joining.
 
 use shoal_types::pg::Joining;
 use shoal_types::{DiskId, PgEpoch, PgId, PgView, PolicyId};
@@ -16,25 +16,29 @@ use shoal_types::{DiskId, PgEpoch, PgId, PgView, PolicyId};
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::state::PgTable;
 
-/// Members of one group; an in-sync mask has 32 bits.
+/// The maximum number of members of a PG, limited by the 32-bit in-sync mask.
 const MEMBERS_MAX: usize = 32;
-const LISTED: u8 = 0x80;
+const DEGRADED: u8 = 0x80;
 
+/// The views of all PGs of one policy, by PG index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapTable {
     views: Vec<Option<PgView>>,
 }
 
 impl MapTable {
+    /// Creates a table of `pg_count` PGs without members.
     pub fn new(pg_count: u32) -> Self {
         Self { views: vec![None; pg_count as usize] }
     }
 
+    /// Derives the views from the records of the cluster state.
     pub fn of(table: &PgTable) -> Self {
         let view = |index| table.get(index).map(|record| record.view());
         Self { views: (0..table.len() as u32).map(view).collect() }
     }
 
+    /// Returns the view of a PG, or `None` if the PG does not exist or has no members yet.
     pub fn get(&self, index: u32) -> Option<&PgView> {
         self.views.get(index as usize)?.as_ref()
     }
@@ -43,19 +47,22 @@ impl MapTable {
         self.views.resize(pg_count as usize, None);
     }
 
+    /// Returns the number of PGs, including those without members.
     pub fn len(&self) -> usize {
         self.views.len()
     }
 
+    /// Returns whether the table has no PGs.
     pub fn is_empty(&self) -> bool {
         self.views.is_empty()
     }
 
+    /// Iterates over the PGs that have members, in index order.
     pub fn views(&self) -> impl Iterator<Item = &PgView> {
         self.views.iter().flatten()
     }
 
-    /// False if the table has no such group.
+    /// Stores `view`. Returns `false` if its PG index is out of range.
     pub(super) fn set(&mut self, view: PgView) -> bool {
         match self.views.get_mut(view.pg.index as usize) {
             Some(slot) => {
@@ -67,15 +74,15 @@ impl MapTable {
     }
 
     pub(super) fn put(&self, disks: &[DiskId], out: &mut Vec<u8>) {
-        let mut listed = Vec::new();
+        let mut degraded = Vec::new();
         for slot in &self.views {
             let Some(view) = slot else {
                 out.extend_from_slice(&[0; 5]);
                 continue;
             };
-            let flag = if is_whole(view) { 0 } else { LISTED };
+            let flag = if is_fully_in_sync(view) { 0 } else { DEGRADED };
             if flag != 0 {
-                listed.push(view);
+                degraded.push(view);
             }
             view.epoch.put(out);
             out.push(view.members.len() as u8 | flag);
@@ -84,8 +91,8 @@ impl MapTable {
                 (position as u16).put(out);
             }
         }
-        (listed.len() as u32).put(out);
-        listed.into_iter().for_each(|view| put_listed(view, out));
+        (degraded.len() as u32).put(out);
+        degraded.into_iter().for_each(|view| put_degraded(view, out));
     }
 
     pub(super) fn read(
@@ -94,10 +101,10 @@ impl MapTable {
         disks: &[DiskId],
         reader: &mut Reader<'_>,
     ) -> Result<Self, DecodeError> {
-        let (mut views, mut to_list) = (Vec::new(), 0usize);
+        let (mut views, mut degraded_count) = (Vec::new(), 0usize);
         for index in 0..pg_count {
-            let (view, listed) = get_view(PgId { policy, index }, disks, reader)?;
-            to_list += usize::from(listed);
+            let (view, degraded) = get_view(PgId { policy, index }, disks, reader)?;
+            degraded_count += usize::from(degraded);
             views.push(view);
         }
         let count = reader.count()?;
@@ -108,16 +115,16 @@ impl MapTable {
             let Some(view) = slot.filter(|_| before.is_none_or(|b| b < index)) else {
                 return Err(MALFORMED);
             };
-            get_listed(view, reader)?;
+            get_degraded(view, reader)?;
             before = Some(index);
         }
-        if count != to_list { Err(MALFORMED) } else { Ok(Self { views }) }
+        if count != degraded_count { Err(MALFORMED) } else { Ok(Self { views }) }
     }
 }
 
-const MALFORMED: DecodeError = DecodeError::Malformed { what: "table of a map" };
+const MALFORMED: DecodeError = DecodeError::Malformed { what: "PG table in a map" };
 
-fn is_whole(view: &PgView) -> bool {
+fn is_fully_in_sync(view: &PgView) -> bool {
     view.joining.is_none() && view.in_sync == view.members
 }
 
@@ -128,7 +135,7 @@ fn get_view(
 ) -> Result<(Option<PgView>, bool), DecodeError> {
     let epoch = PgEpoch::get(reader)?;
     let byte = u8::get(reader)?;
-    let count = (byte & !LISTED) as usize;
+    let count = (byte & !DEGRADED) as usize;
     if epoch == PgEpoch::ZERO {
         return if byte == 0 { Ok((None, false)) } else { Err(MALFORMED) };
     }
@@ -144,25 +151,25 @@ fn get_view(
         members.push(disk);
     }
     let view = PgView { pg, epoch, in_sync: members.clone(), joining: None, members };
-    Ok((Some(view), byte & LISTED != 0))
+    Ok((Some(view), byte & DEGRADED != 0))
 }
 
-fn put_listed(view: &PgView, out: &mut Vec<u8>) {
+fn put_degraded(view: &PgView, out: &mut Vec<u8>) {
     view.pg.index.put(out);
     put_sets(view, out);
 }
 
-fn get_listed(view: &mut PgView, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+fn get_degraded(view: &mut PgView, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
     get_sets(view, reader)?;
-    if is_whole(view) { Err(MALFORMED) } else { Ok(()) }
+    if is_fully_in_sync(view) { Err(MALFORMED) } else { Ok(()) }
 }
 
-/// In-sync mask and joiner, relative to the member list.
+/// Encodes the in-sync mask and the joiner as positions in the member list.
 pub(super) fn put_sets(view: &PgView, out: &mut Vec<u8>) {
-    let place =
-        |disk: &DiskId| view.members.iter().position(|m| m == disk).expect("a part of the members");
-    view.in_sync.iter().fold(0u32, |mask, disk| mask | 1 << place(disk)).put(out);
-    out.push(view.joining.map_or(0, |j| place(&j.disk) as u8 + 1));
+    let position =
+        |disk: &DiskId| view.members.iter().position(|m| m == disk).expect("the disk is a member");
+    view.in_sync.iter().fold(0u32, |mask, disk| mask | 1 << position(disk)).put(out);
+    out.push(view.joining.map_or(0, |j| position(&j.disk) as u8 + 1));
     view.joining.map_or(PgEpoch::ZERO, |j| j.join_at).put(out);
     view.joining.map_or(PgEpoch::ZERO, |j| j.out_at).put(out);
     view.joining.is_some_and(|j| j.full).put(out);

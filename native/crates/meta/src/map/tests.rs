@@ -1,8 +1,10 @@
+//! Tests of the map encoding and of deltas.
+
+use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, MapEpoch, PgId};
 
 use super::*;
 use crate::codec::{Envelope, open, seal};
-use crate::seeded::Seeded;
 use crate::state::fixture::{Cluster, POLICY, new_disk, new_peer, new_policy};
 use crate::state::{Command, JoinItem, PgMembers, RemovalReason, TableDelta, Target};
 
@@ -11,8 +13,8 @@ fn remove(disk: u64) -> Command {
     Command::PgRemove { target, reason, only: None }
 }
 
-/// Degraded, joining and empty groups, a removed peer, an added one.
-fn busy() -> Cluster {
+/// Builds a cluster with degraded, joining and empty PGs, in which a peer was added and removed.
+fn populated_cluster() -> Cluster {
     let mut cluster = Cluster::new(4);
     cluster.ok(Command::CreatePolicy { policy: new_policy("empty", 2, 4) });
     cluster.ok(remove(2));
@@ -26,11 +28,9 @@ fn busy() -> Cluster {
 
 #[test]
 fn round_trip() {
-    let map = TopologyMap::of(&busy().state);
+    let map = TopologyMap::of(&populated_cluster().state);
     assert_eq!(TopologyMap::decode(&map.encode()).unwrap(), map);
     assert!(map.pg(PgId { policy: POLICY, index: 0 }).unwrap().joining.is_some());
-    let json = map_json(&map);
-    assert_eq!(json["policies"][0]["pgs"][0]["joining"]["disk"], 2);
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn deltas_lead_to_the_same_map_from_every_epoch() {
             delta.apply(&mut later).unwrap();
             assert_eq!(later, newest, "a delta from {:?}", map.epoch);
             delta.apply(&mut later).unwrap();
-            assert_eq!(later, newest, "twice");
+            assert_eq!(later, newest, "a delta is idempotent");
         }
     }
     let (old, from) = (maps[0].epoch, maps[3].epoch);
@@ -70,8 +70,8 @@ fn deltas_lead_to_the_same_map_from_every_epoch() {
 }
 
 #[test]
-fn too_long_ago_means_the_whole_map() {
-    let cluster = busy();
+fn an_epoch_outside_the_change_log_yields_the_full_map() {
+    let cluster = populated_cluster();
     let restarted = crate::state::ClusterState::decode(&cluster.state.encode()).unwrap();
     let MapUpdate::Whole(map) = map_delta(&restarted, MapEpoch(2)) else { panic!() };
     assert_eq!(map, TopologyMap::of(&cluster.state));
@@ -80,9 +80,9 @@ fn too_long_ago_means_the_whole_map() {
 }
 
 #[test]
-fn damaged_maps_never_panic() {
-    let mut random = Seeded::new(11);
-    let cluster = busy();
+fn corrupt_maps_never_panic() {
+    let mut random = SeededRng::new(11);
+    let cluster = populated_cluster();
     for (envelope, update) in [
         (topology::MAP, MapUpdate::Whole(TopologyMap::of(&cluster.state))),
         (
@@ -95,7 +95,7 @@ fn damaged_maps_never_panic() {
         let mut decoded = 0;
         for _ in 0..20_000 {
             let mut bytes = body.clone();
-            random.mutate(&mut bytes);
+            random.corrupt(&mut bytes);
             let Ok(update) = MapUpdate::decode(&seal(envelope, &bytes)) else { continue };
             decoded += 1;
             if let MapUpdate::Delta(delta) = update {
@@ -106,9 +106,9 @@ fn damaged_maps_never_panic() {
     }
 }
 
-/// 10,000 disks and 262,144 groups of 3 copies in 4 MiB.
+/// The map has 10,000 disks and 262,144 PGs with 3 replicas each.
 #[test]
-fn a_large_map_is_small() {
+fn a_large_map_fits_in_4_mib() {
     let mut cluster = Cluster::empty();
     for n in 2..=1_000 {
         cluster.ok(Command::AddPeer { peer: new_peer(n) });

@@ -1,4 +1,4 @@
-//! The whole map.
+//! The full topology map and its encoding.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,33 @@ use crate::hex::ClusterId;
 use crate::state::limits::DISKS_MAX;
 use crate::state::{ClusterState, Peer, Policy};
 
+/// The peers, disks, policies and PG views of a cluster at one map epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopologyMap {
+    /// The cluster that the map belongs to.
     pub cluster_id: ClusterId,
+    /// See [`ClusterState::incarnation`].
     pub incarnation: u32,
+    /// See [`ClusterState::level`].
     pub level: u32,
+    /// The version of the map. It grows with every change of the other fields.
     pub epoch: MapEpoch,
+    /// All peers.
     pub peers: BTreeMap<PeerId, Peer>,
+    /// All disks.
     pub disks: BTreeMap<DiskId, MapDisk>,
+    /// All policies.
     pub policies: BTreeMap<PolicyId, Policy>,
+    /// The PG table of each policy.
     pub tables: BTreeMap<PolicyId, MapTable>,
 }
 
-/// 4 MiB hold 10,000 disks and 262,144 placement groups; the limits of the state fit in 64 MiB.
+/// A map with 10,000 disks and 262,144 PGs fits in 4 MiB. Any map within the limits of the state
+/// fits in 64 MiB.
 pub(super) const MAP: Envelope = Envelope { magic: *b"SHMP", version: 1, body_max: 64 << 20 };
 
 impl TopologyMap {
+    /// Extracts the map from the cluster state.
     pub fn of(state: &ClusterState) -> Self {
         let table =
             |(policy, table): (&PolicyId, &crate::state::PgTable)| (*policy, MapTable::of(table));
@@ -42,10 +53,12 @@ impl TopologyMap {
         }
     }
 
+    /// Returns the view of a PG, or `None` if the PG does not exist or has no members yet.
     pub fn pg(&self, pg: PgId) -> Option<&PgView> {
         self.tables.get(&pg.policy)?.get(pg.index)
     }
 
+    /// Encodes the map in an `SHMP` envelope.
     pub fn encode(&self) -> Vec<u8> {
         let mut body = Vec::new();
         self.cluster_id.put(&mut body);
@@ -62,6 +75,10 @@ impl TopologyMap {
         seal(MAP, &body)
     }
 
+    /// Decodes the output of [`Self::encode`].
+    ///
+    /// # Errors
+    /// If the bytes are corrupt, exceed a limit or have an unsupported version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (body, _) = open(MAP, bytes)?;
         let mut reader = Reader::new(body);
@@ -94,7 +111,7 @@ impl TopologyMap {
     }
 }
 
-/// The key is part of the value: it is not written twice.
+/// Encodes only the values of `map`, because each value contains its key.
 pub(super) fn put_values<K, V: Codec>(map: &BTreeMap<K, V>, out: &mut Vec<u8>) {
     (map.len() as u32).put(out);
     map.values().for_each(|value| value.put(out));

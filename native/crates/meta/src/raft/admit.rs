@@ -161,9 +161,11 @@ fn check_snapshot(
     if snapshot.at.term < log.term(log.committed).unwrap_or(0) {
         return Err(Refused::Contradiction("the leader lacks what is committed"));
     }
-    let taken = ClusterState::decode(&snapshot.state).map_err(|error| match error.is_newer() {
-        true => Refused::Newer(error),
-        false => Refused::Malformed(error),
+    let taken = ClusterState::decode(&snapshot.state).map_err(|error| {
+        match error.is_unsupported_version() {
+            true => Refused::Newer(error),
+            false => Refused::Malformed(error),
+        }
     })?;
     if taken.index() != snapshot.at.index || *taken.voters() != snapshot.voters {
         return Err(Refused::Shape("snapshot and its state differ"));

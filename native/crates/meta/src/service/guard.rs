@@ -10,8 +10,8 @@ use super::store_checks::Loss;
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::state::{
-    Applied, ClusterState, Command, Fault, Kind, Outcome, PgMembers, PgOutcome, PgRefused,
-    PgResult, Proposal, Rejection, RemovalReason, Standing, Target,
+    Applied, ClusterState, Command, Fault, Kind, MemberState, Outcome, PgMembers, PgOutcome,
+    PgRefused, PgResult, Proposal, Rejection, RemovalReason, Target,
 };
 
 /// Within so long a peer that is there says which of its disks are gone, and one that is not is known to be away.
@@ -156,7 +156,7 @@ impl<S: LogStore> MetaService<S> {
     /// IT IS FORGOTTEN ONCE NOTHING RESTS ON IT: with a volume that it took meanwhile it never would be.
     fn is_taken_out(&self, peer: PeerId) -> bool {
         let record = self.state().and_then(|state| state.peers().get(&peer));
-        record.is_some_and(|peer| peer.state == Standing::Out)
+        record.is_some_and(|peer| peer.state == MemberState::Out)
     }
 
     pub(super) fn losses(&self, of: impl Fn(&ClusterState) -> Vec<Loss>) -> Vec<Loss> {
@@ -203,7 +203,7 @@ fn left_to_closed(state: &ClusterState, target: Target, lost: &BTreeSet<PgId>) -
     }
     let is_up = |disk: &DiskId| {
         let peer = state.disks().get(disk).and_then(|disk| state.peers().get(&disk.peer));
-        peer.is_some_and(|peer| peer.state != Standing::Down)
+        peer.is_some_and(|peer| peer.state != MemberState::Down)
     };
     let keeps = |pg: &&PgId| {
         let record = state.pg(**pg);
@@ -215,6 +215,6 @@ fn left_to_closed(state: &ClusterState, target: Target, lost: &BTreeSet<PgId>) -
 }
 
 fn is_taken_out(state: &ClusterState, id: DiskId) -> bool {
-    let is_out = state.disks().get(&id).is_some_and(|disk| disk.state == Standing::Out);
-    is_out && !state.upkeep().given_up.contains(&id)
+    let is_out = state.disks().get(&id).is_some_and(|disk| disk.state == MemberState::Out);
+    is_out && !state.maintenance().given_up.contains(&id)
 }

@@ -16,7 +16,7 @@ impl<S: LogStore> MetaService<S> {
     /// As the leader. WHO IS NOT WAITED FOR LEAVES ITS GROUPS, and may have been the best copy: a person has said that the
     /// rest is gone for good, and it is better to be sure of that for some seconds.
     pub(super) fn drive_hearing(&mut self) -> Result<(), Fatal> {
-        let Some(state) = self.state().filter(|state| state.hearing().is_open) else {
+        let Some(state) = self.state().filter(|state| state.inventory().is_open) else {
             return Ok(());
         };
         let now_ms = self.now.boot_ms;
@@ -29,10 +29,10 @@ impl<S: LogStore> MetaService<S> {
             let is_there = owner.is_some_and(|peer| !self.sessions.is_over(peer, now_ms));
             leases < PEERS_COME_LEASES || is_there && leases < STORES_OPEN_LEASES
         };
-        if state.hearing().unheard.iter().any(may_come) {
+        if state.inventory().unreported.iter().any(may_come) {
             return Ok(());
         }
         self.hearing_ended_ms = now_ms;
-        self.propose_own(Command::EndHearing {})
+        self.propose_own(Command::CloseInventory {})
     }
 }

@@ -12,7 +12,7 @@ use super::guard::losses_with;
 use super::message::{ReportKind, ServiceMessage};
 use super::meta_service::MetaService;
 use crate::hex::ProposalId;
-use crate::local::sources_instead_of;
+use crate::local::alternative_sources;
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
 use crate::state::{ClusterState, Command, Proposal, RemovalReason, Target};
@@ -227,8 +227,8 @@ impl<S: LogStore> MetaService<S> {
     fn judge_unfit(&mut self, disk: DiskId) -> Result<(), Fatal> {
         let since_ms = self.judge.cases[&disk].since_ms;
         let state = self.state().expect("a leader has a state");
-        let sources = sources_instead_of(state, disk).into_iter().flatten();
-        let sources = sources.filter(|one| state.is_disk_there(*one)).collect();
+        let sources = alternative_sources(state, disk).into_iter().flatten();
+        let sources = sources.filter(|one| state.is_disk_available(*one)).collect();
         let Some(silent) = self.silent_among(&sources, since_ms) else { return Ok(()) };
         if silent.is_empty() {
             return self.remove(disk, Command::MarkStoreUnfit { disk });

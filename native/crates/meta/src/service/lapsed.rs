@@ -4,17 +4,17 @@
 use shoal_types::{DiskId, PeerId};
 
 use super::meta_service::MetaService;
-use crate::local::{set_down, stand, stand_peer};
+use crate::local::{set_disk_state, set_down, set_peer_state};
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
-use crate::state::{Command, Peer, Proposal, Severity, Standing};
+use crate::state::{Command, MemberState, Peer, Proposal, Severity};
 
 impl<S: LogStore> MetaService<S> {
     /// As the leader: what is proposed next is applied after it.
     pub(super) fn mark_lapsed(&mut self) -> Result<(), Fatal> {
         let now_ms = self.now.boot_ms;
         let Some(state) = self.state().filter(|_| self.is_leader()) else { return Ok(()) };
-        let peers = state.peers().values().filter(|peer| peer.state == Standing::In);
+        let peers = state.peers().values().filter(|peer| peer.state == MemberState::In);
         let lapsed: Vec<(PeerId, String)> = peers
             .filter(|peer| self.sessions.is_over(peer.id, now_ms))
             .map(|peer| (peer.id, peer.name.clone()))
@@ -26,7 +26,7 @@ impl<S: LogStore> MetaService<S> {
         let new: Vec<_> = lapsed.into_iter().filter(|one| !is_on_its_way(one)).collect();
         for (peer, name) in new {
             self.marked_down.insert(peer, now_ms);
-            self.propose_own(stand_peer(peer, Standing::Down))?;
+            self.propose_own(set_peer_state(peer, MemberState::Down))?;
             self.propose_own(Command::RecordEvent {
                 severity: Severity::Warn,
                 code: "peer_down".into(),
@@ -45,11 +45,11 @@ impl<S: LogStore> MetaService<S> {
         let owner = state.disks().get(&disk).and_then(|record| state.peers().get(&record.peer));
         // Marked as a whole (`mark_lapsed`). Of a peer that drains its own standing does not say that it died.
         let is_marked =
-            |peer: &Peer| peer.state == Standing::In && self.sessions.is_over(peer.id, now_ms);
+            |peer: &Peer| peer.state == MemberState::In && self.sessions.is_over(peer.id, now_ms);
         let down = owner.filter(|peer| !is_marked(peer)).and_then(|_| {
             match state.disks()[&disk].state {
                 // It is left all the same when it is back.
-                Standing::Draining => Some(stand(disk, Standing::Down)),
+                MemberState::Draining => Some(set_disk_state(disk, MemberState::Down)),
                 _ => set_down(state, disk, true),
             }
         });

@@ -85,7 +85,7 @@ fn a_damaged_log_is_as_good_as_lost_and_is_kept() {
         world.dirs[&victim].flip(file, 8 * 60);
         world.start(victim);
         world.run_until("noticed", |w| w.services[&victim].lost_log());
-        world.run_until("known", |w| !w.state(victim).upkeep().never_vote.is_empty());
+        world.run_until("known", |w| !w.state(victim).maintenance().never_vote.is_empty());
         add(&mut world, victim, 9);
         world.compare();
         assert!(world.dirs[&victim].len("log.damaged") > 0);
@@ -108,7 +108,8 @@ fn an_older_copy_of_a_log_is_as_good_as_lost() {
     world.start(victim);
     world.run_until("a lease", |w| w.services[&victim].lease_until_ms() > w.now_ms);
     assert_eq!(world.leader(), Some(leader), "no election was needed");
-    world.run_until("known", |w| w.state(victim).upkeep().never_vote.contains(&PeerId(victim)));
+    world
+        .run_until("known", |w| w.state(victim).maintenance().never_vote.contains(&PeerId(victim)));
     assert!(world.services[&victim].lost_log());
     add(&mut world, victim, 15);
     world.compare();

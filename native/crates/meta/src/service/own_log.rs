@@ -94,7 +94,7 @@ impl<S: LogStore> MetaService<S> {
         let incarnation = state.incarnation();
         let may_forget = self.log_is_empty && !is_enabled(Mutant::LostLogVotes);
         // WHO HAS VOTED AND FORGOT IT COULD VOTE TWICE: never again under this id.
-        let forgot = may_forget && state.upkeep().voted.contains(&peer);
+        let forgot = may_forget && state.maintenance().voted.contains(&peer);
         self.lost_log = self.node.is_none() && (votes || learns) && forgot;
         self.log_fault.take_if(|_| !learns && !votes);
         let now_ms = self.now.boot_ms;

@@ -5,8 +5,8 @@ use shoal_types::{DiskId, PeerId, PgId, PolicyId};
 use super::world::World;
 use super::*;
 use crate::state::{
-    Command, Outcome, PgMembers, Proposal, Rejection, RemovalReason, Standing, TableDelta, Target,
-    fixture,
+    Command, MemberState, Outcome, PgMembers, Proposal, Rejection, RemovalReason, TableDelta,
+    Target, fixture,
 };
 
 /// Sessions that an earlier leader may have granted are over.
@@ -30,7 +30,7 @@ fn promote(world: &mut World, on: u64) -> Outcome {
     world.answer(id).expect("a leader").1
 }
 
-fn set_standing(world: &mut World, disk: Option<u64>, peer: u64, state: Standing) {
+fn set_standing(world: &mut World, disk: Option<u64>, peer: u64, state: MemberState) {
     let state = Some(state);
     let command = match disk {
         Some(disk) => Command::SetDisk {
@@ -60,12 +60,12 @@ fn no_older_copy_goes_on_while_a_member_in_sync_may_be_served() {
     let owner = stale_but_one(&mut world);
     let served = Err(Rejection::Served { pg: GROUP, disk: DiskId(3), peer: owner });
     assert_eq!(promote(&mut world, 1), served);
-    for state in [Standing::Draining, Standing::Out, Standing::Down] {
+    for state in [MemberState::Draining, MemberState::Out, MemberState::Down] {
         set_standing(&mut world, None, owner.0, state);
         assert_eq!(promote(&mut world, 2), served, "its peer is {state:?}, and there");
     }
-    set_standing(&mut world, None, owner.0, Standing::In);
-    for state in [Standing::Draining, Standing::Out] {
+    set_standing(&mut world, None, owner.0, MemberState::In);
+    for state in [MemberState::Draining, MemberState::Out] {
         set_standing(&mut world, Some(3), 0, state);
         assert_eq!(promote(&mut world, 2), served, "the disk is {state:?}, and can be read");
     }
@@ -78,14 +78,14 @@ fn an_older_copy_goes_on_once_the_disk_or_its_peer_is_gone() {
         let mut world = World::new(1, 3);
         let owner = stale_but_one(&mut world);
         match way {
-            "down" => set_standing(&mut world, Some(3), 0, Standing::Down),
+            "down" => set_standing(&mut world, Some(3), 0, MemberState::Down),
             "given up" => {
-                set_standing(&mut world, Some(3), 0, Standing::Down);
+                set_standing(&mut world, Some(3), 0, MemberState::Down);
                 world.ok(1, Command::GiveUpDisks { disks: vec![DiskId(3)] });
             }
             _ => {
                 if way != "stopped" {
-                    set_standing(&mut world, Some(3), 0, Standing::Out);
+                    set_standing(&mut world, Some(3), 0, MemberState::Out);
                 }
                 world.stop(owner.0);
                 assert!(promote(&mut world, 1).is_err(), "its lease may run");
@@ -101,7 +101,7 @@ fn an_older_copy_goes_on_once_the_disk_or_its_peer_is_gone() {
 fn a_promotion_that_was_decided_is_answered_so_again() {
     let mut world = World::new(1, 3);
     stale_but_one(&mut world);
-    set_standing(&mut world, Some(3), 0, Standing::Down);
+    set_standing(&mut world, Some(3), 0, MemberState::Down);
     let expected = world.state(1).pg(GROUP).unwrap().epoch;
     let command = Command::PgPromote { pg: GROUP, disk: DiskId(1), expected };
     let id = world.propose(1, command.clone());
@@ -174,7 +174,7 @@ fn a_group_is_not_left_to_the_disk_that_lost_writes() {
     world.run_ms(10_000);
     complain(&mut world);
     world.start(3);
-    set_standing(&mut world, None, 3, Standing::In);
+    set_standing(&mut world, None, 3, MemberState::In);
     complain(&mut world);
     assert_eq!(left(&world, 2), [DiskId(3)]);
 }
@@ -231,7 +231,7 @@ fn who_stops_in_order_leaves_no_group_to_one_that_died_just_now() {
         pair(&mut world, 2, [2, 3]);
         world.run_ms(SETTLED_MS);
         if drains {
-            set_standing(&mut world, None, 3, Standing::Draining);
+            set_standing(&mut world, None, 3, MemberState::Draining);
         }
         world.stop(3);
         leave(&mut world, 2);
@@ -244,9 +244,9 @@ fn who_stops_in_order_leaves_no_group_to_one_that_lost_writes() {
     let mut world = World::new(1, 3);
     pair(&mut world, 2, [2, 3]);
     world.run_ms(SETTLED_MS);
-    set_standing(&mut world, None, 3, Standing::Down);
+    set_standing(&mut world, None, 3, MemberState::Down);
     world.ok(1, Command::MarkStoreUnfit { disk: DiskId(2) });
-    set_standing(&mut world, None, 3, Standing::In);
+    set_standing(&mut world, None, 3, MemberState::In);
     leave(&mut world, 3);
     assert!(left(&world, 2).contains(&DiskId(3)));
 }
@@ -279,7 +279,7 @@ fn what_a_person_took_out_leaves_a_closed_store_only_after_its_peer_had_time_to_
         let mut world = World::new(1, 3);
         pair(&mut world, 2, [2, 3]);
         world.run_ms(SETTLED_MS);
-        set_standing(&mut world, Some(2), 0, Standing::Out);
+        set_standing(&mut world, Some(2), 0, MemberState::Out);
         world.closed.insert(DiskId(3));
         let pg = PgId { policy: PolicyId(2), index: 0 };
         let (target, reason) = (Target::Disk(DiskId(2)), RemovalReason::Ordered);
@@ -315,7 +315,7 @@ fn a_copy_is_kept_whose_only_fellow_died_while_its_peer_drained() {
     let mut world = World::new(1, 3);
     pair(&mut world, 2, [1, 3]);
     world.run_ms(SETTLED_MS);
-    set_standing(&mut world, None, 3, Standing::Draining);
+    set_standing(&mut world, None, 3, MemberState::Draining);
     world.stop(3);
     world.run_ms(60_000);
     complain(&mut world);
@@ -327,8 +327,8 @@ fn a_disk_that_died_while_it_drained_itself_holds_up_no_take_over() {
     let mut world = World::new(1, 3);
     pair(&mut world, 2, [1, 3]);
     world.run_ms(SETTLED_MS);
-    set_standing(&mut world, Some(3), 0, Standing::Draining);
-    set_standing(&mut world, None, 3, Standing::Draining);
+    set_standing(&mut world, Some(3), 0, MemberState::Draining);
+    set_standing(&mut world, None, 3, MemberState::Draining);
     world.stop(3);
     world.run_ms(60_000);
     complain(&mut world);

@@ -60,7 +60,7 @@ impl Proposals {
 
 impl<S: LogStore> MetaService<S> {
     pub(super) fn add_pending(&mut self, id: ProposalId, pending: Pending) -> Result<(), Fatal> {
-        if matches!(&pending, Pending::Command(command) if command.is_judged()) {
+        if matches!(&pending, Pending::Command(command) if command.is_leader_only()) {
             return self.give_up(id, Unavailable::Judged);
         }
         if self.proposals.waiting.len() >= PENDING_MAX {
@@ -96,7 +96,7 @@ impl<S: LogStore> MetaService<S> {
 
     /// Here if this peer leads, else to the leader; nowhere while there is none.
     fn try_pending(&mut self, id: ProposalId) -> Result<(), Fatal> {
-        if let Some(outcome) = self.state().and_then(|state| state.answer(id)) {
+        if let Some(outcome) = self.state().and_then(|state| state.cached_outcome(id)) {
             let index = self.state().map_or(0, |state| state.index());
             self.finish_proposal(id, index, outcome);
             return Ok(());
@@ -137,7 +137,7 @@ impl<S: LogStore> MetaService<S> {
         if self.is_removed(from) {
             return Ok(());
         }
-        if proposal.command.is_judged() {
+        if proposal.command.is_leader_only() {
             return self.refuse(from, id, ProposeRefused::Judged);
         }
         if let Some(rejection) = self.judge_promotion(&proposal) {
@@ -168,7 +168,7 @@ impl<S: LogStore> MetaService<S> {
             return self.refuse(from, proposal.id, ProposeRefused::NotLeader { leader });
         };
         // Answered before: whoever asked finds it in the log.
-        if node.state().is_some_and(|state| state.answer(proposal.id).is_some()) {
+        if node.state().is_some_and(|state| state.cached_outcome(proposal.id).is_some()) {
             self.sessions.take_over_decided(proposal.id);
             return Ok(());
         }
@@ -243,7 +243,8 @@ impl<S: LogStore> MetaService<S> {
     pub(super) fn finish_known_proposals(&mut self) {
         let ids: Vec<ProposalId> = self.proposals.waiting.keys().copied().collect();
         for id in ids {
-            let known = self.state().and_then(|s| s.answer(id).map(|outcome| (s.index(), outcome)));
+            let known =
+                self.state().and_then(|s| s.cached_outcome(id).map(|outcome| (s.index(), outcome)));
             if let Some((index, outcome)) = known {
                 self.finish_proposal(id, index, outcome);
             }
@@ -304,7 +305,7 @@ impl<S: LogStore> MetaService<S> {
         let Command::PgPromote { pg, .. } = proposal.command else { return None };
         let state = self.state().filter(|_| self.is_leader())?;
         // One that was applied is answered from the log: the promoted member is served by now.
-        if state.answer(proposal.id).is_some() {
+        if state.cached_outcome(proposal.id).is_some() {
             return None;
         }
         let record = state.pg(pg)?;
@@ -325,7 +326,7 @@ impl<S: LogStore> MetaService<S> {
     fn judge_head(&self, from: PeerId, volume: VolumeId) -> Result<TakeBasis, Rejection> {
         let state = self.state().expect("a leader has a state");
         // Not left to the log: each answer there would be news, by which others try again.
-        state.check_heard()?;
+        state.check_inventory_closed()?;
         let missing = Rejection::NotFound { what: Kind::Volume, id: volume.0 };
         let volume = state.volumes().get(&volume).ok_or(missing)?;
         let Some(owner) = volume.head.owner else { return Ok(TakeBasis::Free) };

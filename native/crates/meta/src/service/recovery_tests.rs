@@ -26,7 +26,7 @@ fn recover(world: &mut World, survivor: u64) -> ClusterState {
     let (state, term) = world.services[&survivor].legacy().expect("it knows something");
     world.services.remove(&survivor);
     let (peer, now_ms) = (PeerId(survivor), world.now().wall_ms);
-    let recovered = state.recovered(peer, fixture::key(77), now_ms);
+    let recovered = state.recover_from(peer, fixture::key(77), now_ms);
     let dir = world.dirs[&survivor].clone();
     let mut log = DirLog::open(dir, recovered.cluster_id(), survivor);
     refound(&mut log, &recovered, term).unwrap();
@@ -42,7 +42,7 @@ fn everywhere(world: &World) -> bool {
 fn numbers_jump_and_nothing_is_given_out_twice() {
     let world = lost_two_of_three(1);
     let before = world.state(3).clone();
-    let after = before.clone().recovered(PeerId(3), fixture::key(77), 0);
+    let after = before.clone().recover_from(PeerId(3), fixture::key(77), 0);
     assert_eq!(after.incarnation(), before.incarnation() + 1);
     assert_eq!(after.voters().voters, [PeerId(3)].into());
     assert!(after.index() > before.index() + 1_000_000);
@@ -313,12 +313,21 @@ fn what_was_decided_counts_more_than_a_longer_log() {
 fn tell(world: &mut World, peer: u64) {
     let (disk, store) = (DiskId(peer), Hex::from_u128(peer.into()));
     let (position, lost_writes, copies) = (1, false, vec![]);
-    world.ok(peer, Command::HearDisk { disk, store, position, lost_writes, copies });
+    world.ok(
+        peer,
+        Command::ReportReplicas {
+            disk,
+            store,
+            log_position: position,
+            lost_writes,
+            replicas: copies,
+        },
+    );
 }
 
 #[test]
 fn a_recovered_cluster_waits_for_the_disks_that_are_there_and_not_for_the_dead() {
-    let hears = |w: &World| w.state(3).hearing().is_open;
+    let hears = |w: &World| w.state(3).inventory().is_open;
     for lost in [false, true] {
         let mut world = lost_two_of_three(8);
         recover(&mut world, 3);

@@ -10,7 +10,7 @@ use super::guard::{losses_with, needed_by_policy};
 use super::meta_service::MetaService;
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
-use crate::state::{Command, RemovalReason, Standing, Target};
+use crate::state::{Command, MemberState, RemovalReason, Target};
 
 /// A report is worth something for so long; owners repeat it four times a second.
 const FRESH_MS: u64 = 1_500;
@@ -93,7 +93,7 @@ impl<S: LogStore> MetaService<S> {
 
     pub(super) fn drive_slow_disks(&mut self) -> Result<(), Fatal> {
         let Some(state) = self.state().filter(|_| self.is_leader()) else { return Ok(()) };
-        let in_use = state.disks().values().filter(|disk| disk.state == Standing::In).count();
+        let in_use = state.disks().values().filter(|disk| disk.state == MemberState::In).count();
         let due = self.slow_disks.due(in_use, self.now.boot_ms);
         due.into_iter().try_for_each(|disk| self.put_out_slow(disk))
     }

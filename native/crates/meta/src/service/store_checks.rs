@@ -78,7 +78,7 @@ impl Loss {
         needed: usize,
     ) -> Self {
         let is_left = |disk: &DiskId| {
-            !leaves(*disk) && record.has_valid_data(*disk) && state.is_disk_there(*disk)
+            !leaves(*disk) && record.has_valid_data(*disk) && state.is_disk_available(*disk)
         };
         let others = record.in_sync.iter().copied().filter(is_left).collect();
         Self { pg: record.pg, epoch: record.epoch, others, needed }

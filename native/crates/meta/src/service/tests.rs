@@ -9,7 +9,7 @@ use crate::hex::Hex;
 use crate::log_store::{DirLog, LogStore, MemDir};
 use crate::seeded::Seeded;
 use crate::state::{
-    Applied, Command, ExportKind, Fault, Kind, Rejection, RemovalReason, Standing, Target, Via,
+    Applied, Command, ExportKind, Fault, Kind, MemberState, Rejection, RemovalReason, Target, Via,
     fixture,
 };
 
@@ -79,7 +79,7 @@ fn a_removed_peer_does_not_let_itself_in_again() {
 #[test]
 fn a_peer_that_was_taken_out_gets_no_volume() {
     let mut world = World::new(1, 3);
-    let state = Some(Standing::Out);
+    let state = Some(MemberState::Out);
     let peer = PeerId(2);
     let (name, addresses, domains, maintenance_until_ms) = (None, None, None, None);
     world

@@ -84,7 +84,7 @@ impl<S: LogStore> MetaService<S> {
     }
 
     fn attendance(&self, state: &ClusterState, peer: PeerId) -> Attendance {
-        let upkeep = state.upkeep();
+        let upkeep = state.maintenance();
         let Some(since) = self.roll.absent_since.get(&peer) else {
             let left = upkeep.left.contains_key(&peer);
             return if left { Attendance::Absent } else { Attendance::Present };
@@ -134,14 +134,14 @@ impl<S: LogStore> MetaService<S> {
         let others = voters.filter(|peer| *peer != self.config.peer);
         let present = others.filter(|peer| {
             let over = self.sessions.is_over(*peer, self.now.boot_ms);
-            !over && !state.upkeep().left.contains_key(peer) && suits(node, *peer)
+            !over && !state.maintenance().left.contains_key(peer) && suits(node, *peer)
         });
         present.min_by_key(|peer| (node.lag_of(*peer), *peer))
     }
 
     /// Said with every renewal until the cluster knows it.
     pub(super) fn confess_lost_log(&mut self, leader: PeerId) {
-        let known = |s: &ClusterState| s.upkeep().never_vote.contains(&self.config.peer);
+        let known = |s: &ClusterState| s.maintenance().never_vote.contains(&self.config.peer);
         if self.lost_log && !self.state().is_some_and(known) && leader != self.config.peer {
             self.send(leader, ServiceMessage::LostLog {});
         }
@@ -149,7 +149,7 @@ impl<S: LogStore> MetaService<S> {
 
     pub(super) fn on_lost_log(&mut self, peer: PeerId) -> Result<(), Fatal> {
         let news = |s: &ClusterState| {
-            s.peers().contains_key(&peer) && !s.upkeep().never_vote.contains(&peer)
+            s.peers().contains_key(&peer) && !s.maintenance().never_vote.contains(&peer)
         };
         if !self.is_leader() || !self.state().is_some_and(news) {
             return Ok(());

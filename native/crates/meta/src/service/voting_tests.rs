@@ -7,7 +7,7 @@ use super::message::ServiceMessage;
 use super::world::World;
 use crate::log_store::MemDir;
 use crate::seeded::{Seeded, seeds};
-use crate::state::{Applied, Command, ConfChange, Standing, fixture};
+use crate::state::{Applied, Command, ConfChange, MemberState, fixture};
 
 fn world(seed: u64, peers: u64) -> World {
     let mut world = World::new(seed, peers);
@@ -26,7 +26,7 @@ fn wait_for_voters(world: &mut World, wanted: &[u64]) {
     world.run_until(&format!("voters {wanted:?}"), |w| voters(w) == wanted);
 }
 
-fn stand(world: &mut World, on: u64, peer: u64, state: Standing) {
+fn stand(world: &mut World, on: u64, peer: u64, state: MemberState) {
     world.ok(
         on,
         Command::UpdatePeer {
@@ -74,7 +74,7 @@ fn from_one_voter_to_three_and_back_there_are_two_for_a_moment_only() {
         steps
     };
     assert!(steps_with(&mut world, 2, 3) <= 4);
-    stand(&mut world, 1, 3, Standing::Out);
+    stand(&mut world, 1, 3, MemberState::Out);
     assert!(steps_with(&mut world, 2, 1) <= 4);
 }
 
@@ -162,7 +162,7 @@ fn a_voter_that_lost_its_log_is_replaced_and_never_asked_again() {
     world.dirs.insert(3, MemDir::new());
     world.start(3);
     wait_for_voters(&mut world, &[1, 2, 4]);
-    assert!(world.state(4).upkeep().never_vote.contains(&PeerId(3)));
+    assert!(world.state(4).maintenance().never_vote.contains(&PeerId(3)));
     world.run_ms(6_000);
     assert!(world.services[&3].node().is_none(), "it follows");
     world.compare();
@@ -181,7 +181,7 @@ fn one_that_lost_its_log_after_it_stopped_voting_does_not_learn_again() {
     world.run_ms(2_000);
     world.stop(3);
     world.run_ms(15_000);
-    assert!(world.state(1).upkeep().never_vote.contains(&PeerId(2)));
+    assert!(world.state(1).maintenance().never_vote.contains(&PeerId(2)));
     assert_eq!(voters(&world), [1, 3, 4], "nobody else is there");
 }
 
@@ -234,7 +234,7 @@ fn removing_the_leader_hands_over_and_shrinks() {
     let mut world = world(3, 3);
     wait_for_voters(&mut world, &[1, 2, 3]);
     let leader = world.leader().unwrap();
-    stand(&mut world, leader, leader, Standing::Out);
+    stand(&mut world, leader, leader, MemberState::Out);
     world.run_until("one voter", |w| voters(w).len() == 1);
     assert_ne!(voters(&world), [leader]);
     world.run_ms(8_000);
@@ -247,7 +247,7 @@ fn a_leader_that_is_removed_may_go_as_soon_as_somebody_else_leads() {
     let mut world = world(3, 3);
     wait_for_voters(&mut world, &[1, 2, 3]);
     let leader = world.leader().unwrap();
-    stand(&mut world, leader, leader, Standing::Out);
+    stand(&mut world, leader, leader, MemberState::Out);
     world.run_until("another leader", |w| {
         w.services.iter().any(|(id, service)| *id != leader && service.is_leading())
     });

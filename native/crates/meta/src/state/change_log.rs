@@ -1,27 +1,32 @@
-//! Which parts of the topology map changed in which epoch: what deltas are made of.
+//! Records which parts of the topology map changed in which epoch, for computing deltas.
 //!
-//! Derived, not part of the snapshot: a peer that starts from one answers older epochs with the
-//! whole map.
+//! The log is not part of the snapshot. A peer that starts from a snapshot answers requests for
+//! older epochs with the full map.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use shoal_types::{DiskId, MapEpoch, PeerId, PgId, PolicyId};
 
-use super::limits::CHANGES_MAX;
+use crate::state::limits::CHANGES_MAX;
 
-/// One changed (or removed) part of the map.
+/// A part of the topology map that was changed or removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Touched {
+    /// The incarnation or the cluster level.
     Cluster,
+    /// The record of a peer.
     Peer(PeerId),
+    /// The record, labels or fill factor of a disk.
     Disk(DiskId),
+    /// The record or rules of a policy.
     Policy(PolicyId),
+    /// The members, in-sync set or joiner of a PG.
     Pg(PgId),
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct ChangeLog {
-    /// Everything after this epoch is in `changes`.
+    /// `changes` is complete for all epochs after this one.
     since: MapEpoch,
     changes: VecDeque<(MapEpoch, Touched)>,
 }
@@ -42,7 +47,8 @@ impl ChangeLog {
         }
     }
 
-    /// What changed after `epoch`; `None` if that is too long ago.
+    /// Returns the parts that changed after `epoch`, or `None` if the log does not reach back that
+    /// far.
     pub fn after(&self, epoch: MapEpoch) -> Option<BTreeSet<Touched>> {
         if epoch < self.since {
             return None;

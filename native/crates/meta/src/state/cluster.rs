@@ -1,51 +1,40 @@
-//! The whole cluster state and its getters. What changes it: `apply`.
+//! The root of the cluster state, its accessors and its snapshot encoding. The `apply` module
+//! contains the mutations.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use shoal_engine::insync::PgRecord;
 use shoal_types::{DiskId, MapEpoch, PeerId, PgId, PolicyId, VolumeId};
 
-use super::branch::Branch;
-use super::change_log::{ChangeLog, Touched};
-use super::counters::Counters;
-use super::dedupe::Answers;
-use super::disk::Disk;
-use super::event::Event;
-use super::fill::FillFactors;
-use super::following::Following;
-use super::growth::Growth;
-use super::hearing::Hearing;
-use super::leases::Leases;
-use super::limits::LEVEL_NEWEST;
-use super::outcome::Rejection;
-use super::past::Past;
-use super::peer::{NewPeer, Peer, Standing};
-use super::pg::PgTable;
-use super::placing::Placing;
-use super::policy::Policy;
-use super::restored::Restored;
-use super::token::Token;
-use super::upkeep::Upkeep;
-use super::volume::{Export, Volume};
-use super::voters::Voters;
 use crate::codec::{
     Codec, DecodeError, Envelope, Reader, codec_struct, decode, encode, open, seal,
 };
 use crate::hex::{ClusterId, PublicKey, TokenHash};
+use crate::state::limits::LEVEL_NEWEST;
+use crate::state::{
+    AutoGrowPolicies, Branch, ChangeLog, Counters, Disk, Event, Export, FillFactors, Growth, Kind,
+    Leases, Maintenance, MemberState, NewPeer, OutcomeCache, Peer, PgTable, PlacementSettings,
+    Policy, RecoveryHistory, RecoveryInventory, Rejection, RestoreProgress, Token, Touched, Volume,
+    Voters, check_name,
+};
 
-/// What a cluster begins with; drawn and named by whoever founds it.
+/// The initial values of a new cluster, chosen by the founding peer.
 #[derive(Clone, Debug)]
 pub struct Genesis {
+    /// A random ID.
     pub cluster_id: ClusterId,
+    /// The name of the cluster.
     pub name: String,
-    /// Signs nothing here; join tokens carry its fingerprint.
+    /// The public key of the cluster authority. Join tokens carry its fingerprint.
     pub authority_key: PublicKey,
+    /// The initial cluster time, in ms since the Unix epoch.
     pub time_ms: u64,
-    /// Becomes peer 1, the first voter.
+    /// The founding peer, which becomes peer 1 and the first voter.
     pub peer: NewPeer,
 }
 
-/// Equal logs give equal states, byte for byte.
+/// The replicated state of a cluster. Applying the same log yields byte-identical states on all
+/// peers.
 #[derive(Clone, Debug)]
 pub struct ClusterState {
     pub(super) cluster_id: ClusterId,
@@ -53,11 +42,9 @@ pub struct ClusterState {
     pub(super) authority_key: PublicKey,
     pub(super) incarnation: u32,
     pub(super) level: u32,
-    /// Log index of the newest applied entry.
     pub(super) index: u64,
     pub(super) time_ms: u64,
     pub(super) map_epoch: MapEpoch,
-    /// Newest map epoch that changed peers, disks or policies: what placement reads.
     pub(super) topology_epoch: MapEpoch,
     pub(super) counters: Counters,
     pub(super) voters: Voters,
@@ -69,32 +56,36 @@ pub struct ClusterState {
     pub(super) exports: BTreeMap<u64, Export>,
     pub(super) tokens: BTreeMap<TokenHash, Token>,
     pub(super) events: VecDeque<Event>,
-    pub(super) answers: Answers,
-    pub(super) placing: Placing,
-    pub(super) upkeep: Upkeep,
+    pub(super) outcomes: OutcomeCache,
+    pub(super) placement: PlacementSettings,
+    pub(super) maintenance: Maintenance,
     pub(super) fill: FillFactors,
     pub(super) growth: Growth,
-    pub(super) restored: Restored,
-    pub(super) following: Following,
+    pub(super) restored: RestoreProgress,
+    pub(super) auto_grow: AutoGrowPolicies,
     pub(super) leases: Leases,
-    pub(super) past: Past,
+    pub(super) history: RecoveryHistory,
     pub(super) derived: Derived,
 }
 
-/// Not part of the state's bytes.
+/// Bookkeeping that is not part of the snapshot.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Derived {
     pub(super) changes: ChangeLog,
-    /// By the command that is being applied.
+    /// The parts of the map that the current command has changed.
     pub(super) touched: BTreeSet<Touched>,
 }
 
 impl ClusterState {
-    /// Index of the snapshot with which a cluster begins.
+    /// The log index of a new cluster's initial snapshot.
     pub const GENESIS_INDEX: u64 = 1;
 
+    /// Creates the state of a new cluster.
+    ///
+    /// # Errors
+    /// [`Rejection::Invalid`] if the cluster name or the founding peer is invalid.
     pub fn genesis(genesis: Genesis) -> Result<Self, Rejection> {
-        super::name::check_name(super::Kind::Cluster, &genesis.name)?;
+        check_name(Kind::Cluster, &genesis.name)?;
         genesis.peer.check()?;
         let first = PeerId(1);
         let peer = genesis.peer.into_peer(first, genesis.time_ms);
@@ -118,172 +109,202 @@ impl ClusterState {
             exports: BTreeMap::new(),
             tokens: BTreeMap::new(),
             events: VecDeque::new(),
-            answers: Answers::default(),
-            placing: Placing::default(),
-            upkeep: Upkeep { voted: [first].into(), ..Upkeep::default() },
+            outcomes: OutcomeCache::default(),
+            placement: PlacementSettings::default(),
+            maintenance: Maintenance { voted: [first].into(), ..Maintenance::default() },
             fill: FillFactors::default(),
             growth: Growth::default(),
-            restored: Restored::default(),
-            following: Following::default(),
+            restored: RestoreProgress::default(),
+            auto_grow: AutoGrowPolicies::default(),
             leases: Leases::default(),
-            past: Past::default(),
+            history: RecoveryHistory::default(),
             derived: Derived { changes: ChangeLog::starting_at(MapEpoch(1)), ..Derived::default() },
         })
     }
 
+    /// Returns the permanent ID of the cluster.
     pub fn cluster_id(&self) -> ClusterId {
         self.cluster_id
     }
 
+    /// Returns the name given at creation.
     pub fn name(&self) -> &str {
         &self.name
     }
 
+    /// Returns the public key of the cluster authority. A recovery replaces it.
     pub fn authority_key(&self) -> PublicKey {
         self.authority_key
     }
 
+    /// Returns the incarnation, which starts at 1 and grows with each recovery.
     pub fn incarnation(&self) -> u32 {
         self.incarnation
     }
 
+    /// Returns the recovery that this state descends from.
     pub fn branch(&self) -> Branch {
-        self.past.branch
+        self.history.branch
     }
 
-    /// What disks say after a recovery of the cluster.
-    pub fn hearing(&self) -> &Hearing {
-        &self.past.hearing
+    /// Returns the replica reports that are collected after a cluster recovery.
+    pub fn inventory(&self) -> &RecoveryInventory {
+        &self.history.inventory
     }
 
-    /// Who is to be told that it is no member any more, if it comes: the newest ones.
+    /// Returns the most recently removed peers, which are notified of their removal if they
+    /// reconnect.
     pub fn removed(&self) -> &BTreeMap<PeerId, PublicKey> {
-        &self.past.removed
+        &self.history.removed
     }
 
+    /// Returns the cluster level, which determines the commands that may be committed.
     pub fn level(&self) -> u32 {
         self.level
     }
 
+    /// Overrides the cluster level.
     #[cfg(test)]
     pub fn at_level(self, level: u32) -> Self {
         Self { level, ..self }
     }
 
+    /// Returns the log index of the last applied entry.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// Cluster time: the greatest wall clock that a proposer showed.
+    /// Returns the cluster time: the greatest timestamp of any applied proposal, in ms since the
+    /// Unix epoch.
     pub fn time_ms(&self) -> u64 {
         self.time_ms
     }
 
+    /// Returns the epoch of the topology map.
     pub fn map_epoch(&self) -> MapEpoch {
         self.map_epoch
     }
 
+    /// Returns the last map epoch that changed the inputs of placement: peers, disks or policies.
     pub fn topology_epoch(&self) -> MapEpoch {
         self.topology_epoch
     }
 
+    /// Returns the last allocated ID of each kind.
     pub fn counters(&self) -> Counters {
         self.counters
     }
 
+    /// Returns the Raft membership.
     pub fn voters(&self) -> &Voters {
         &self.voters
     }
 
+    /// Returns all peers.
     pub fn peers(&self) -> &BTreeMap<PeerId, Peer> {
         &self.peers
     }
 
-    pub fn peer_by_key(&self, key: &PublicKey) -> Option<&Peer> {
-        self.peers.values().find(|peer| peer.public_key == *key)
-    }
-
+    /// Returns all disks.
     pub fn disks(&self) -> &BTreeMap<DiskId, Disk> {
         &self.disks
     }
 
+    /// Iterates over the disks of `peer`, in ID order.
     pub fn disks_of(&self, peer: PeerId) -> impl Iterator<Item = &Disk> {
         self.disks.values().filter(move |disk| disk.peer == peer)
     }
 
+    /// Returns all policies.
     pub fn policies(&self) -> &BTreeMap<PolicyId, Policy> {
         &self.policies
     }
 
+    /// Returns the PG table of `policy`, if the policy exists.
     pub fn table(&self, policy: PolicyId) -> Option<&PgTable> {
         self.tables.get(&policy)
     }
 
+    /// Returns the PG tables of all policies.
     pub fn tables(&self) -> &BTreeMap<PolicyId, PgTable> {
         &self.tables
     }
 
+    /// Returns the record of a PG, or `None` if the PG does not exist or has no members yet.
     pub fn pg(&self, pg: PgId) -> Option<&PgRecord> {
         self.tables.get(&pg.policy)?.get(pg.index)
     }
 
-    /// Its owner said so, and has not taken it back: also of one that was given up since.
+    /// Returns whether the owning peer reported the disk down and has not reported it up since.
+    /// This includes a disk that was given up in the meantime.
     pub fn is_disk_down(&self, disk: DiskId) -> bool {
-        let is_down = |disk: &Disk| disk.state == Standing::Down;
-        self.disks.get(&disk).is_some_and(is_down) || self.is_given_up_alone(disk)
+        let is_down = |disk: &Disk| disk.state == MemberState::Down;
+        self.disks.get(&disk).is_some_and(is_down) || self.is_given_up_while_peer_up(disk)
     }
 
-    /// As far as is decided: neither it nor its peer is down, and it was not given up. Of a peer that drains, or is
-    /// out, nothing says whether it is there.
-    pub fn is_disk_there(&self, id: DiskId) -> bool {
+    /// Returns whether the state considers the disk available: neither it nor its peer is down, and
+    /// it is neither given up nor missing after a restore. A peer that is draining or out counts as
+    /// up, because those states carry no liveness information.
+    pub fn is_disk_available(&self, id: DiskId) -> bool {
         let Some(disk) = self.disks.get(&id) else { return false };
-        let is_peer_up = self.peers.get(&disk.peer).is_some_and(|p| p.state != Standing::Down);
-        let is_gone = self.upkeep.given_up.contains(&id) || self.restored.missing.contains(&id);
+        let is_peer_up = self.peers.get(&disk.peer).is_some_and(|p| p.state != MemberState::Down);
+        let is_gone =
+            self.maintenance.given_up.contains(&id) || self.restored.missing.contains(&id);
         is_peer_up && !is_gone && !self.is_disk_down(id)
     }
 
-    /// Given up because it was down while its peer was there.
-    pub fn is_given_up_alone(&self, disk: DiskId) -> bool {
-        self.upkeep.given_up.contains(&disk) && self.upkeep.disks_down.contains_key(&disk)
+    /// Returns whether the disk was given up because the disk itself was down, and not its peer.
+    pub fn is_given_up_while_peer_up(&self, disk: DiskId) -> bool {
+        self.maintenance.given_up.contains(&disk) && self.maintenance.disks_down.contains_key(&disk)
     }
 
-    /// Active volumes and tombstones.
+    /// Returns all volumes, including tombstones.
     pub fn volumes(&self) -> &BTreeMap<VolumeId, Volume> {
         &self.volumes
     }
 
-    /// Active volumes only: a deleted one's name is free at once.
+    /// Finds an active volume. The name of a deleted volume can be reused immediately.
     pub fn volume_by_name(&self, name: &str) -> Option<&Volume> {
         self.volumes.values().find(|v| v.is_active() && v.name == name)
     }
 
+    /// Returns all exports by ID.
     pub fn exports(&self) -> &BTreeMap<u64, Export> {
         &self.exports
     }
 
+    /// Returns the join tokens, including used and expired ones that have not been pruned.
     pub fn tokens(&self) -> &BTreeMap<TokenHash, Token> {
         &self.tokens
     }
 
-    pub fn upkeep(&self) -> &Upkeep {
-        &self.upkeep
+    /// Returns the records of absences and of voter eligibility.
+    pub fn maintenance(&self) -> &Maintenance {
+        &self.maintenance
     }
 
-    /// Oldest first.
+    /// Returns the retained events, oldest first.
     pub fn events(&self) -> &VecDeque<Event> {
         &self.events
     }
 
-    /// What of the map changed after `epoch`; `None` when that is too long ago.
+    /// Returns the parts of the map that changed after `epoch`, or `None` if the change log does
+    /// not reach back that far.
     pub fn changed_after(&self, epoch: MapEpoch) -> Option<BTreeSet<Touched>> {
         self.derived.changes.after(epoch)
     }
 
-    /// The snapshot: equal on every replica at the same index.
+    /// Encodes a snapshot in an `SHST` envelope. It is identical on all peers at the same log
+    /// index.
     pub fn encode(&self) -> Vec<u8> {
-        seal(Envelope { version: self.past.version(), ..SNAPSHOT }, &encode(self))
+        seal(SNAPSHOT, &encode(self))
     }
 
+    /// Decodes the output of [`Self::encode`].
+    ///
+    /// # Errors
+    /// If the bytes are corrupt, contain dangling references, or have an unsupported version or
+    /// cluster level.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (body, _) = open(SNAPSHOT, bytes)?;
         let mut state: Self = decode(body)?;
@@ -292,14 +313,12 @@ impl ClusterState {
             return Err(DecodeError::Incompatible { what: "cluster level", found });
         }
         state.check_references()?;
-        // Older snapshots do not say who voted: at least those who do.
-        state.upkeep.voted.extend(&state.voters.voters);
         state.derived.changes = ChangeLog::starting_at(state.map_epoch);
         Ok(state)
     }
 
-    /// A snapshot with a good checksum can still come from a broken writer: what `apply` relies
-    /// on is checked before it is let in.
+    /// Checks the references that `apply` relies on. A valid checksum does not rule out a faulty
+    /// writer.
     fn check_references(&self) -> Result<(), DecodeError> {
         let tables = self.policies.len() == self.tables.len()
             && self.policies.values().all(|policy| {
@@ -309,19 +328,19 @@ impl ClusterState {
             .volumes
             .values()
             .all(|volume| !volume.layers.is_empty() && self.policies.contains_key(&volume.policy));
-        let grains = self.growth.grains.iter().all(|(volume, grain)| {
+        let pg_counts = self.growth.volume_pg_counts.iter().all(|(volume, count)| {
             let policy = self.volumes.get(volume).and_then(|v| self.policies.get(&v.policy));
-            grain.is_power_of_two() && policy.is_some_and(|policy| *grain < policy.pg_count)
+            count.is_power_of_two() && policy.is_some_and(|policy| *count < policy.pg_count)
         });
         let disks = self.disks.values().all(|disk| self.peers.contains_key(&disk.peer));
-        let following = self.following.0.iter().all(|id| self.policies.contains_key(id));
+        let auto_grow = self.auto_grow.0.iter().all(|id| self.policies.contains_key(id));
         let heads = self.leases.confirmed.iter().all(|id| self.volumes.contains_key(id));
         let voters = self.voters.voters.iter().chain(&self.voters.learners);
         let known = voters.clone().all(|peer| self.peers.contains_key(peer));
         if tables
             && volumes
-            && grains
-            && following
+            && pg_counts
+            && auto_grow
             && heads
             && disks
             && known
@@ -329,19 +348,17 @@ impl ClusterState {
         {
             Ok(())
         } else {
-            Err(DecodeError::Malformed { what: "references of a snapshot" })
+            Err(DecodeError::Malformed { what: "references in a snapshot" })
         }
     }
 }
 
-/// Snapshots grow with placement groups and volumes; far above any cluster the limits allow.
-/// Version 2 added `placing`, version 3 `upkeep`, version 4 `fill`, version 5 `growth`,
-/// version 6 `restored`, version 7 `following`, version 8 `leases`, versions 9 to 11 `past`, written once there is one: neither
-/// a recovery nor a removal waits for a level, and peers of the version before are told to upgrade. THE NEXT ONE IS WRITTEN
-/// FROM CLUSTER LEVEL 2 ON: peers of the version before have to read what comes until then.
+/// The size limit is far above the snapshot of any cluster within [`super::limits`]. After a
+/// release, a new version may be written only from a new cluster level on, because older peers must
+/// be able to read the snapshots until then.
 const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 11, body_max: 1 << 30 };
 
-/// Derived: no bytes of its own.
+/// Occupies no bytes in the snapshot.
 impl Codec for Derived {
     fn put(&self, _: &mut Vec<u8>) {}
 
@@ -370,14 +387,14 @@ codec_struct!(ClusterState {
     exports,
     tokens,
     events,
-    answers,
-    placing,
-    upkeep,
+    outcomes,
+    placement,
+    maintenance,
     fill,
     growth,
     restored,
-    following,
+    auto_grow,
     leases,
-    past,
+    history,
     derived,
 });

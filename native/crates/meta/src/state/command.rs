@@ -1,7 +1,8 @@
-//! Everything that can change the cluster state. Plain data; JSON has `"type"` and snake_case.
+//! The commands that change the cluster state (`docs/internals/formats/meta.md`, section 2). Rule
+//! numbers refer to `docs/internals/protocol.md`.
 //!
-//! A variant's number is its place in the log for ever: a changed meaning or layout is a new
-//! variant, gated by a cluster level.
+//! A command's tag is stored in the log and is permanent. A change of meaning or layout requires a
+//! new variant, gated by a cluster level.
 
 use std::collections::BTreeSet;
 
@@ -9,377 +10,550 @@ use serde::{Deserialize, Serialize};
 use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
 
-use super::disk::NewDisk;
-use super::event::Severity;
-use super::peer::{Address, Domains, NewPeer, Standing};
-use super::placing::{ClassRule, Rules};
-use super::policy::{FailureDomain, NewPolicy, ReadMode, Redundancy};
-use super::table_delta::TableDelta;
-use super::upkeep::Settings;
-use super::volume::{ExportKind, Via};
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::{ProcessNonce, StoreUuid, TokenHash};
+use crate::state::{
+    Address, ClassRule, Domains, ExportKind, FailureDomain, MemberState, NewDisk, NewPeer,
+    NewPolicy, ReadMode, Redundancy, Rules, Settings, Severity, TableDelta, Via,
+};
 
+/// A change of the cluster state. In JSON, `type` holds the command's name in snake_case.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Command {
+    /// Raises the cluster level after all peers have been upgraded.
     SetClusterLevel {
+        /// The new level, which must be higher than the current one.
         level: u32,
     },
-    /// After a recovery or an import; raised by one.
+    /// Increments the incarnation, after a recovery or an import.
     RaiseIncarnation {
+        /// The current incarnation, for compare-and-set.
         expected: u32,
     },
+    /// Adds a peer and assigns its ID. The name and the key must be unused.
     AddPeer {
+        /// The peer to add.
         peer: NewPeer,
     },
-    /// `None`: as it is.
+    /// Changes a peer. An absent field is left unchanged.
     UpdatePeer {
+        /// The peer to change.
         peer: PeerId,
+        /// The new name, which must be unused.
         name: Option<String>,
+        /// Replaces all addresses.
         addresses: Option<Vec<Address>>,
+        /// Replaces the rack and the zone.
         domains: Option<Domains>,
-        state: Option<Standing>,
+        /// The new state.
+        state: Option<MemberState>,
+        /// The end of a planned absence, in ms of cluster time; 0 clears it.
         maintenance_until_ms: Option<u64>,
     },
-    /// Refused while it votes, owns disks, or has volumes attached.
+    /// Removes a peer. Rejected while the peer is a voter, owns disks or has volumes attached.
     RemovePeer {
+        /// The peer to remove.
         peer: PeerId,
     },
+    /// Adds a disk and assigns its ID. The store must not be registered yet.
     AddDisk {
+        /// The disk to add.
         disk: NewDisk,
     },
+    /// Changes a disk. An absent field is left unchanged.
     SetDisk {
+        /// The disk to change.
         disk: DiskId,
-        state: Option<Standing>,
+        /// The new state.
+        state: Option<MemberState>,
+        /// The new placement weight.
         weight: Option<u32>,
+        /// The new capacity.
         size_bytes: Option<u64>,
+        /// The new reserve, which must be less than the capacity.
         reserve_bytes: Option<u64>,
+        /// The new path on the owning peer.
         path: Option<String>,
-        /// The disk was plugged in at another peer.
+        /// The new owner, if the disk was moved to another peer.
         peer: Option<PeerId>,
     },
-    /// A store started: its number of starts grew. One that did not grow was rolled back.
+    /// Records how far a store's data log has advanced. Rejected as stale unless the position grew;
+    /// a lower position shows that the store was rolled back.
     AnnounceStore {
+        /// The disk that holds the store.
         disk: DiskId,
+        /// Must match the registered UUID.
         store: StoreUuid,
-        session: u64,
+        /// The end of the data log, in cells.
+        #[serde(rename = "session")]
+        log_position: u64,
     },
-    /// The store lost writes: out of all its groups, and to be filled anew (rule 30).
+    /// Marks a store that lost writes for a full rebuild, and evicts it from every PG that has
+    /// another available in-sync replica (rule 30).
     MarkStoreUnfit {
+        /// The disk that holds the store.
         disk: DiskId,
     },
-    /// Refused while a placement group names it.
+    /// Removes a disk. Rejected while it is a member of any PG.
     RemoveDisk {
+        /// The disk to remove.
         disk: DiskId,
     },
+    /// Creates a policy whose PGs have no members yet.
     CreatePolicy {
+        /// The policy to create.
         policy: NewPolicy,
     },
+    /// Changes the settings of a policy that do not affect placement. An absent field is left
+    /// unchanged.
     SetPolicy {
+        /// The policy to change.
         policy: PolicyId,
+        /// The new name, which must be unused.
         name: Option<String>,
+        /// The number of in-sync members that a write requires.
         min_in_sync: Option<u8>,
+        /// The read mode of heads that are taken from now on.
         reads: Option<ReadMode>,
     },
+    /// Deletes a policy. Rejected while a volume or a tombstone uses it.
     DeletePolicy {
+        /// The policy to delete.
         policy: PolicyId,
     },
-    /// Placement's next table, as far as it differs. Refused if peers, disks, policies or this
-    /// table changed after the map epoch that it was computed from. All or nothing.
+    /// Atomically applies changes to a PG table. Rejected if peers, disks, policies or this table
+    /// changed after the changes were planned.
     SetPgTable {
+        /// The policy that owns the table.
         policy: PolicyId,
+        /// The map epoch from which the changes were planned.
         expected_map_epoch: MapEpoch,
+        /// The version of the placement algorithm, which must not decrease.
         algorithm_version: u32,
+        /// The rows that differ from the current table.
         changes: TableDelta,
     },
-    /// Rule 18, for every group at once. Judged by the leader.
+    /// Evicts a disk or peer from in-sync sets (rule 18). Only the leader may propose it, unless
+    /// the reason is `ordered`.
     PgRemove {
+        /// The disk or peer to evict.
         target: Target,
+        /// The evidence for the eviction.
         reason: RemovalReason,
-        /// Only these groups, each only if it is still at this epoch; `None`: all of them.
+        /// Restricts the eviction to these PGs, each only if it is still at the given epoch. If
+        /// absent, the target is evicted from all its PGs.
         only: Option<Vec<(PgId, PgEpoch)>>,
     },
-    /// Rules 19 and 25.
+    /// Starts resyncs, each under a new joining epoch (rules 19 and 25).
     PgJoin {
+        /// The resyncs, which succeed or fail independently.
         items: Vec<JoinItem>,
     },
-    /// Rule 26.
+    /// Adds members that finished their resync to the in-sync set (rule 26).
     PgInSync {
+        /// The finished resyncs, which succeed or fail independently.
         items: Vec<InSyncItem>,
     },
+    /// Cancels a resync.
     PgCancelJoin {
+        /// The PG that is being joined.
         pg: PgId,
+        /// The joining member.
         disk: DiskId,
+        /// The current PG epoch, for compare-and-set.
         expected: PgEpoch,
     },
+    /// Creates a thin-provisioned volume with a new lineage and one layer.
     CreateVolume {
+        /// A name that no active volume has.
         name: String,
+        /// A multiple of 4 KiB, at most 64 TiB.
         size_bytes: u64,
+        /// The logical block size in bytes: 512 or 4096.
         block_size: u32,
+        /// The policy that protects and places the volume.
         policy: PolicyId,
     },
+    /// Grows a volume.
     ResizeVolume {
+        /// The volume to grow.
         volume: VolumeId,
+        /// The new size, which must not be smaller than the current one.
         size_bytes: u64,
+        /// The current size in bytes, for compare-and-set.
         expected: u64,
     },
+    /// Renames an active volume.
     RenameVolume {
+        /// The volume to rename.
         volume: VolumeId,
+        /// A name that no other active volume has.
         name: String,
     },
-    /// Leaves a tombstone until every member purged it.
+    /// Deletes a detached volume. A tombstone remains until every member has purged its data.
     DeleteVolume {
+        /// The volume to delete.
         volume: VolumeId,
     },
-    /// These disks hold nothing of the volume any more.
+    /// Reports that disks have purged a deleted volume. Idempotent.
     PurgeDone {
+        /// The deleted volume.
         volume: VolumeId,
+        /// The disks that no longer hold any of its data.
         disks: Vec<DiskId>,
     },
-    /// Rule 11: always a new epoch. Judged by the leader.
+    /// Grants a volume's head, always under a new head epoch (rule 11). Only the leader may propose
+    /// it.
     TakeHead {
+        /// The volume whose head is requested.
         volume: VolumeId,
+        /// The new owner, which must have the volume attached.
         peer: PeerId,
+        /// The data process that will run the head.
         process: ProcessNonce,
+        /// The current attachment generation.
         generation: u64,
+        /// The current head epoch, for compare-and-set.
         expected: HeadEpoch,
+        /// The reason why the previous head can no longer serve reads.
         basis: TakeBasis,
     },
-    /// The owner stopped answering BEFORE it asks.
+    /// Releases a head. The owner must have stopped serving before it proposes this (rule 28).
     ReleaseHead {
+        /// The volume whose head is released.
         volume: VolumeId,
+        /// The current owner.
         peer: PeerId,
+        /// The data process that took the head.
         process: ProcessNonce,
+        /// The current head epoch, for compare-and-set.
         head_epoch: HeadEpoch,
     },
+    /// Attaches a volume to a peer. Rejected if another peer has it attached, unless `takeover`
+    /// matches.
     Attach {
+        /// The volume to attach.
         volume: VolumeId,
+        /// The peer that will expose it.
         peer: PeerId,
+        /// The front end that exposes it.
         via: Via,
+        /// Whether the device rejects writes.
         read_only: bool,
+        /// The number of device queues; 0 lets the peer choose.
         queues: u16,
-        /// Fence the attachment of this generation, whoever has it.
+        /// Fences another peer's attachment if it has this generation.
         takeover: Option<u64>,
     },
-    /// Ends an attachment, or forgets a fenced one.
+    /// Ends an attachment, or deletes the record of a fenced one.
     Detach {
+        /// The volume to detach.
         volume: VolumeId,
+        /// The peer that holds the attachment.
         peer: PeerId,
+        /// The generation of the attachment.
         generation: u64,
     },
+    /// Creates an export, and attaches the volume if it is not attached yet.
     CreateExport {
+        /// The volume to export.
         volume: VolumeId,
+        /// The peer that serves the export.
         peer: PeerId,
+        /// The protocol.
         kind: ExportKind,
+        /// The socket on which the export listens.
         path: String,
     },
+    /// Deletes an export. Deleting the last one detaches the volume unless it also has a device.
     DeleteExport {
+        /// The ID of the export.
         export: u64,
     },
+    /// Registers a join token.
     CreateToken {
+        /// The SHA-256 of the token's secret.
         hash: TokenHash,
+        /// The expiry, in ms of cluster time.
         expires_ms: u64,
+        /// Whether the token admits only a witness.
         witness: bool,
     },
-    /// Admits a peer, once.
+    /// Admits a peer and marks the token as used.
     UseToken {
+        /// The SHA-256 of the token's secret.
         hash: TokenHash,
+        /// The peer to admit.
         peer: NewPeer,
     },
+    /// Deletes a join token.
     RevokeToken {
+        /// The SHA-256 of the token's secret.
         hash: TokenHash,
     },
+    /// Appends an event to the cluster's event log.
     RecordEvent {
+        /// How urgent the event is.
         severity: Severity,
+        /// A stable, non-empty identifier of the kind of event.
         code: String,
+        /// Text for the operator, at most 1,024 bytes.
         message: String,
+        /// The object concerned, such as `peer 3`.
         subject: String,
     },
-    /// How much moves at once; `None`: as it is.
+    /// Sets the concurrency limits for rebalancing. An absent field is left unchanged.
     SetMovement {
+        /// Whether new moves are suspended.
         paused: Option<bool>,
+        /// The maximum number of concurrent moves to one disk.
         per_disk: Option<u32>,
+        /// The maximum number of concurrent moves to one peer.
         per_peer: Option<u32>,
+        /// The maximum number of concurrent moves in the cluster.
         total: Option<u32>,
     },
-    /// Where a policy's members may lie; `None`: as it is.
+    /// Changes the settings of a policy that affect placement. An absent field is left unchanged.
     SetPolicyPlacement {
+        /// The policy to change.
         policy: PolicyId,
+        /// The new number of replicas.
         redundancy: Option<Redundancy>,
+        /// The number of in-sync members that a write requires.
         min_in_sync: Option<u8>,
+        /// The level at which the members of a PG are separated.
         failure_domain: Option<FailureDomain>,
+        /// The class of disk that members must have.
         class: Option<ClassRule>,
+        /// Replaces all additional placement rules.
         rules: Option<Rules>,
     },
+    /// Replaces the labels of a disk.
     SetDiskLabels {
+        /// The disk to label.
         disk: DiskId,
+        /// At most 32 labels, each a valid name.
         labels: BTreeSet<String>,
     },
+    /// Replaces the cluster-wide maintenance settings.
     SetSettings {
+        /// The new settings.
         settings: Settings,
     },
-    /// The voter lost its log: it must never vote again under this id. Only the leader says so.
+    /// Permanently bars a voter that lost its Raft log from voting under this ID. Only the leader
+    /// may propose it.
     NeverVote {
+        /// The voter that lost its log.
         peer: PeerId,
     },
-    /// The peer stops in order: its disks leave the groups that have enough copies without them,
-    /// and it counts as down until it returns.
+    /// Records a clean shutdown. The peer's disks are first evicted from the PGs that have enough
+    /// other replicas, and the peer counts as down until it returns.
     LeavePeer {
+        /// The peer that is shutting down.
         peer: PeerId,
+        /// The data process that is shutting down.
         process: ProcessNonce,
     },
-    /// Another process of a peer that had left serves again.
+    /// Records that a new process of a cleanly stopped peer is serving.
     ReturnPeer {
+        /// The peer that has returned.
         peer: PeerId,
     },
-    /// Gone for too long: out, until they come back.
+    /// Marks disks out because they have been down too long, so that their data is rebuilt
+    /// elsewhere.
     GiveUpDisks {
+        /// The disks to mark out.
         disks: Vec<DiskId>,
     },
-    /// Back before anything else took their place, or after: in again.
+    /// Marks disks in again that were given up and have returned, whether or not their data was
+    /// rebuilt.
     TakeBackDisks {
+        /// The disks that returned. Those that were not given up are ignored.
         disks: Vec<DiskId>,
     },
-    /// DATA MAY BE LOST: a member that is not in sync becomes the only one that is, for every
-    /// holder of newer writes is gone for good. Only a person orders it.
+    /// Makes an outdated member the only in-sync member of a PG, because all newer replicas are
+    /// permanently lost. This can lose acknowledged writes, so only the operator requests it.
     PgPromote {
+        /// The PG to unblock.
         pg: PgId,
+        /// The outdated member.
         disk: DiskId,
+        /// The current PG epoch, for compare-and-set.
         expected: PgEpoch,
     },
-    /// Corrections of shares by measured fill, in 1/1024; disks that are not named keep theirs.
+    /// Corrects disk weights according to measured usage. Disks that are not listed keep their
+    /// factor.
     SetFillFactors {
+        /// The factor of each disk in units of 1/1024, from 512 to 2048.
         factors: Vec<(DiskId, u16)>,
     },
-    /// How fast data moves, in bytes per second, 0: as it goes; `None`: as it is.
+    /// Sets the bandwidth limits for rebalancing. An absent field is left unchanged.
     SetMoveRates {
+        /// Bytes per second into one disk; 0 means unlimited.
         disk_rate: Option<u64>,
+        /// Bytes per second into one peer; 0 means unlimited.
         peer_rate: Option<u64>,
     },
-    /// More placement groups, a power of two. Volumes that are there keep to the old ones.
+    /// Increases the PG count of a policy. Existing volumes keep using only the old PGs.
     GrowPolicy {
+        /// The policy to grow.
         policy: PolicyId,
+        /// The current PG count, for compare-and-set.
         expected: u32,
+        /// The new PG count, a power of two.
         pg_count: u32,
     },
-    /// After the cluster was restored from what its disks keep: a peer has this one, with this
-    /// store, which had installed these epochs.
+    /// Reports that a missing disk was found, after `cluster recover --from-disks`.
     ReturnDisk {
+        /// The disk that was found.
         disk: DiskId,
+        /// Must match the registered UUID.
         store: StoreUuid,
+        /// The peer that now owns the disk.
         peer: PeerId,
+        /// The path on that peer.
         path: String,
+        /// The newest epoch that the store has installed for each PG.
         epochs: Vec<(PgId, PgEpoch)>,
     },
-    /// Whether the leader grows its count of groups with the disks, or leaves it as it is.
+    /// Turns automatic growth of a policy's PG count on or off.
     SetPolicyGrowth {
+        /// The policy to change.
         policy: PolicyId,
+        /// Whether the leader grows the PG count with the number of disks.
         follows_disks: bool,
     },
-    /// How long leases may run from now on. Judged by the leader.
+    /// Sets the upper bound on lease lengths. Only the leader may propose it.
     SetLongestLease {
+        /// The new bound, from 1 to 60,000.
         lease_ms: u64,
+        /// The current bound in ms, for compare-and-set.
         expected: u64,
     },
-    /// After a recovery of the cluster: what this disk holds, said before it serves.
-    HearDisk {
+    /// Reports the replicas on a disk. After a cluster recovery, each disk must do so before it
+    /// serves (rule 32).
+    #[serde(rename = "hear_disk")]
+    ReportReplicas {
+        /// The reporting disk.
         disk: DiskId,
+        /// Must match the registered UUID.
         store: StoreUuid,
-        /// Where its log ends.
-        position: u64,
-        /// Its peer knows that it does not hold all that it once did.
+        /// The end of the store's data log, in cells.
+        #[serde(rename = "position")]
+        log_position: u64,
+        /// Whether the owning peer has detected that the store lost writes.
         lost_writes: bool,
-        copies: Vec<HeldReplica>,
+        /// The replicas that the store holds.
+        #[serde(rename = "copies")]
+        replicas: Vec<HeldReplica>,
     },
-    /// Every disk that is there was heard. Judged by the leader.
-    EndHearing {},
+    /// Closes the recovery inventory once every available disk has reported. Only the leader may
+    /// propose it.
+    #[serde(rename = "end_hearing")]
+    CloseInventory {},
 }
 
-/// What is taken out of its placement groups.
+/// The subject of an eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
+    /// One disk.
     Disk(DiskId),
-    /// All its disks.
+    /// All disks of a peer.
     Peer(PeerId),
 }
 
+/// The reason for an eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RemovalReason {
+    /// The session of the disk's peer expired.
     SessionLapsed,
+    /// The store was reported as fenced, stalled or otherwise unable to serve.
     StoreOut,
+    /// Two peers independently reported the disk as unreachable.
     IndependentReports,
+    /// The leader's own probe failed.
     LeaderProbe,
-    /// A person, or the control plane on a person's behalf.
+    /// The operator requested the eviction, directly or through the control plane.
     Ordered,
-    /// Its peer stops in order.
+    /// The disk's peer is shutting down cleanly.
     Leaves,
 }
 
-/// Why the leader holds that no other head can answer.
+/// The leader's reason to conclude that the previous head can no longer serve reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TakeBasis {
-    /// Nobody owns it.
+    /// The head has no owner.
     Free,
-    /// The owner is this peer: an earlier take of its own.
+    /// The requesting peer already owns the head.
     Own,
-    /// The owner's lease is over on the leader's clock.
+    /// The owner's lease has expired by the leader's clock.
     LeaseOver,
-    /// The owner's head confirms its reads: no lease to wait for.
+    /// The previous head confirms each read with the members, so there is no lease to wait for.
     Confirmed,
 }
 
+/// A request to start one resync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JoinItem {
+    /// The PG to join.
     pub pg: PgId,
+    /// A member of the PG that is not in sync.
     pub disk: DiskId,
+    /// The current PG epoch, for compare-and-set.
     pub expected: PgEpoch,
 }
 
+/// A report that one resync has finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct InSyncItem {
+    /// The PG that was joined.
     pub pg: PgId,
+    /// The joining member.
     pub disk: DiskId,
+    /// The joining epoch of the resync.
     pub join_at: PgEpoch,
+    /// The member that the data was copied from, which must still be in sync.
     pub source: DiskId,
 }
 
 impl Command {
-    /// The cluster level from which on it may be committed: that of the first version which knows it.
+    /// Returns the lowest cluster level at which the command may be committed.
     pub const fn level(&self) -> u32 {
         match self {
-            // What raises the level does not wait for it.
+            // Raising the level must be possible at any level.
             Self::SetClusterLevel { .. } => 0,
             _ => 1,
         }
     }
 
-    /// Rests on what only the leader can know (leases, probes): proposed by its service alone.
-    pub const fn is_judged(&self) -> bool {
+    /// Returns whether the command depends on leases or probes, which only the leader knows. Only
+    /// the leader's own service may propose such a command.
+    pub const fn is_leader_only(&self) -> bool {
         matches!(
             self,
             Self::TakeHead { .. }
                 | Self::PgRemove { .. }
                 | Self::NeverVote { .. }
                 | Self::SetLongestLease { .. }
-                | Self::EndHearing {}
+                | Self::CloseInventory {}
         ) && !matches!(self, Self::PgRemove { reason: RemovalReason::Ordered, .. })
     }
 }
 
 impl From<shoal_engine::insync::RemovalReason> for RemovalReason {
     fn from(reason: shoal_engine::insync::RemovalReason) -> Self {
-        use shoal_engine::insync::RemovalReason as Judged;
+        use shoal_engine::insync::RemovalReason as Engine;
         match reason {
-            Judged::SessionLapsed => Self::SessionLapsed,
-            Judged::StoreOut => Self::StoreOut,
-            Judged::IndependentReports => Self::IndependentReports,
-            Judged::LeaderProbe => Self::LeaderProbe,
+            Engine::SessionLapsed => Self::SessionLapsed,
+            Engine::StoreOut => Self::StoreOut,
+            Engine::IndependentReports => Self::IndependentReports,
+            Engine::LeaderProbe => Self::LeaderProbe,
         }
     }
 }
@@ -392,7 +566,7 @@ codec_enum!(Command: u16 {
     5 => RemovePeer { peer },
     6 => AddDisk { disk },
     7 => SetDisk { disk, state, weight, size_bytes, reserve_bytes, path, peer },
-    8 => AnnounceStore { disk, store, session },
+    8 => AnnounceStore { disk, store, log_position },
     9 => MarkStoreUnfit { disk },
     10 => RemoveDisk { disk },
     11 => CreatePolicy { policy },
@@ -434,8 +608,8 @@ codec_enum!(Command: u16 {
     47 => ReturnDisk { disk, store, peer, path, epochs },
     48 => SetPolicyGrowth { policy, follows_disks },
     49 => SetLongestLease { lease_ms, expected },
-    50 => HearDisk { disk, store, position, lost_writes, copies },
-    51 => EndHearing {},
+    50 => ReportReplicas { disk, store, log_position, lost_writes, replicas },
+    51 => CloseInventory {},
 });
 codec_enum!(Target: u8 { 1 => Disk(disk), 2 => Peer(peer) });
 codec_enum!(RemovalReason: u8 {

@@ -1,13 +1,13 @@
-//! A cluster for tests: a few peers with disks, one policy, one volume.
+//! A cluster state for tests, with a few peers and disks, one policy and one volume.
 
 use shoal_types::{DiskId, PeerId, PolicyId, VolumeId};
 
-use super::*;
 use crate::hex::{Hex, ProposalId, PublicKey};
+use crate::state::*;
 
 pub const POLICY: PolicyId = PolicyId(1);
 
-/// Drives a state with numbered proposals.
+/// Applies commands to a state as sequentially numbered proposals.
 pub struct Cluster {
     pub state: ClusterState,
     pub log: Vec<Proposal>,
@@ -73,8 +73,8 @@ impl Cluster {
         Self { state: ClusterState::genesis(genesis()).unwrap(), log: Vec::new(), next_id: 1 }
     }
 
-    /// `peers` peers with one disk each (disk n on peer n), policy 1 with 3 copies and 8 groups,
-    /// volume 1 of 1 GiB.
+    /// Creates `peers` peers with one disk each (disk n on peer n), policy 1 with up to 3 replicas
+    /// and 8 PGs, and volume 1 of 1 GiB.
     pub fn new(peers: u64) -> Self {
         let mut cluster = Self::empty();
         for n in 2..=peers {
@@ -135,7 +135,7 @@ impl Cluster {
         self.run_proposal(proposal)
     }
 
-    /// Refuses, and changes nothing but the answer kept for retries.
+    /// Asserts that the command is rejected and leaves the state unchanged.
     pub fn refused(&mut self, command: Command) -> Rejection {
         let before = state_json(&self.state);
         let rejection = self.run(command.clone()).expect_err(&format!("{command:?}"));
@@ -163,7 +163,7 @@ pub fn rules() -> Rules {
     Rules { max_per: [(FailureDomain::Rack, 2)].into(), labels: ["fast".into()].into(), localize }
 }
 
-/// Changes nothing but the rules.
+/// Returns a command that changes only the policy's rules.
 pub fn placed(rules: Option<Rules>) -> Command {
     Command::SetPolicyPlacement {
         policy: POLICY,

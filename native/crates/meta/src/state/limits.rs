@@ -1,57 +1,69 @@
-//! Every bound of the cluster state, with its unit.
+//! The limits of the cluster state. Commands that would exceed them are rejected, and bounded logs
+//! drop their oldest entries.
 
-/// Bytes of a peer, policy, volume or cluster name.
+/// The length of a peer, policy, volume or cluster name.
 pub const NAME_BYTES_MAX: usize = 63;
+/// The number of network addresses of one peer.
 pub const ADDRESSES_PER_PEER_MAX: usize = 16;
-/// Bytes of one address, path or domain.
+/// The length of an address, path, rack name or zone name.
 pub const TEXT_BYTES_MAX: usize = 255;
+/// The number of peers in a cluster.
 pub const PEERS_MAX: usize = 10_000;
-/// Peers that were removed, and are told so if they come.
+/// The number of removed peers that are remembered, so that they can be notified if they reconnect.
 pub const REMOVED_MAX: usize = 1_024;
-/// The topology map names disks by a 16-bit position.
+/// The number of disks. The topology map refers to a disk by a 16-bit position.
 pub const DISKS_MAX: usize = 65_535;
+/// The number of policies.
 pub const POLICIES_MAX: usize = 256;
+/// The number of volumes, including tombstones.
 pub const VOLUMES_MAX: usize = 100_000;
+/// The number of exports.
 pub const EXPORTS_MAX: usize = 100_000;
+/// The number of unexpired join tokens.
 pub const TOKENS_MAX: usize = 1_024;
-/// Placement groups of one policy; a power of two.
+/// The number of PGs of one policy.
 pub const PG_COUNT_MAX: u32 = 262_144;
-/// Placement groups of all policies together. Control is given all of them as one text, and the
-/// cluster state's thread waits while that is made: it must take less than a lease.
+/// The number of PGs of all policies. The metadata thread serializes all of them into one message
+/// for the control process, which must take less time than a lease lasts.
 pub const PGS_TOTAL_MAX: usize = 1 << 18;
+/// The number of replicas of a policy.
 pub const REPLICAS_MAX: u8 = 7;
-/// Data and parity shards of one stripe together.
+/// The number of data and parity shards of one stripe.
 pub const SHARDS_MAX: u8 = 16;
-/// Blocks of one extent.
+/// The number of blocks in an extent.
 pub const EXTENT_BLOCKS_MAX: u32 = 65_536;
-/// 64 TiB.
+/// The size of a volume: 64 TiB.
 pub const VOLUME_BYTES_MAX: u64 = 1 << 46;
-/// A volume ends on a whole block of the store.
+/// The size of a volume is a multiple of the store's block size.
 pub const VOLUME_ALIGN_BYTES: u64 = 4096;
+/// The number of events that are retained.
 pub const EVENTS_MAX: usize = 1_000;
+/// The length of an event's message.
 pub const EVENT_BYTES_MAX: usize = 1_024;
-/// Answers kept for retried proposals, and their bytes.
-pub const ANSWERS_MAX: usize = 4_096;
-pub const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// Encoded bytes of one proposal.
+/// The number of outcomes that are cached for retried proposals.
+pub const CACHED_OUTCOMES_MAX: usize = 4_096;
+/// The total encoded size of the cached outcomes.
+pub const CACHED_OUTCOME_BYTES_MAX: usize = 1 << 20;
+/// The encoded size of one proposal.
 pub const PROPOSAL_BYTES_MAX: usize = 8 << 20;
-/// Records of changed map parts kept for deltas.
+/// The number of map changes that are retained for computing deltas.
 pub const CHANGES_MAX: usize = 1 << 18;
-/// Labels of one disk, or asked for by one policy.
+/// The number of labels that one disk has or one policy requires.
 pub const LABELS_MAX: usize = 32;
-/// Members that may fill up at the same time, at most.
+/// The highest value of a concurrency limit for rebalancing.
 pub const MOVES_MAX: u32 = 65_536;
-/// Bytes per second: 1 TiB/s, above any disk.
+/// The highest bandwidth limit for rebalancing, in bytes per second (1 TiB/s).
 pub const RATE_MAX: u64 = 1 << 40;
-/// Fenced attachments remembered per volume.
+/// The number of fenced attachments that are recorded per volume.
 pub const FENCED_MAX: usize = 64;
-/// 2^31 shares; integers of placement stay far from overflow.
+/// The weight of a disk. The limit keeps the integer arithmetic of placement from overflowing.
 pub const WEIGHT_MAX: u32 = 1 << 31;
-/// Voters may be 1, 3, 5 or 7; one more while one is replaced.
+/// The number of voters: at most 7, plus one during a replacement.
 pub const VOTERS_MAX: usize = 8;
-/// Of a session lease, in milliseconds.
+/// The shortest lease that a peer may be configured with.
 pub const LEASE_MS_MIN: u64 = 500;
+/// The longest lease that a peer may be configured with.
 pub const LEASE_MS_MAX: u64 = 60_000;
-/// The newest cluster level that this program runs. WHO ADDS A COMMAND, or changes what `apply` does with one, or the
-/// snapshot, raises it (docs/internals/formats/meta.md, "Levels").
+/// The highest cluster level that this program supports. Raise it when you add a command, change
+/// what a command does, or change the snapshot (`docs/internals/formats/meta.md`, "Levels").
 pub const LEVEL_NEWEST: u32 = 1;

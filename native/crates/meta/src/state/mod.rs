@@ -1,72 +1,64 @@
-//! The cluster state: who is there, what is where, who may serve. A pure state machine.
+//! The cluster state: peers, disks, policies, PG tables, volumes and heads.
+//!
+//! [`ClusterState`] is a deterministic state machine. The service applies each committed
+//! [`Command`] to it and obtains an [`Outcome`]; all other code only reads it.
 
 mod apply;
-mod branch;
 mod change_log;
 mod cluster;
 mod command;
-mod counters;
-mod dedupe;
-mod disk;
-mod event;
-mod fill;
-mod following;
-mod growth;
-mod hearing;
-mod leases;
+mod json;
 pub mod limits;
-mod name;
 mod outcome;
-mod past;
-mod peer;
-mod pg;
-mod placing;
-mod policy;
+mod outcome_cache;
 mod proposal;
+mod records;
 mod recovery;
-mod restored;
 mod table_delta;
-mod token;
-mod upkeep;
-mod view;
-mod volume;
-mod voters;
+mod validate;
 
-pub use branch::Branch;
 pub use change_log::Touched;
 pub use cluster::{ClusterState, Genesis};
 pub use command::{Command, InSyncItem, JoinItem, RemovalReason, TakeBasis, Target};
-pub use counters::Counters;
-pub use disk::{Disk, DiskClass, NewDisk};
-pub use event::{Event, Severity};
-pub use fill::{FACTOR_ONE, FillFactors};
-pub use growth::MoveRates;
-pub use hearing::Hearing;
+pub use json::state_json;
 pub use outcome::{
     Applied, Fault, Kind, Outcome, PgOutcome, PgRefused, PgResult, Rejection, outcome_json,
 };
-pub use peer::{Address, AddressRole, Domains, NewPeer, Peer, Standing};
-pub use pg::PgTable;
-pub use placing::{ClassRule, Localize, Movement, Rules};
-pub use policy::{FailureDomain, NewPolicy, Policy, ReadMode, Redundancy};
 pub use proposal::Proposal;
-pub use restored::Restored;
-pub use table_delta::{PgMembers, TableDelta};
-pub use token::Token;
-pub use upkeep::{Settings, Upkeep};
-pub use view::state_json;
-pub use volume::{
+pub use records::counters::Counters;
+pub use records::disk::{Disk, DiskClass, NewDisk};
+pub use records::event::{Event, Severity};
+pub use records::maintenance::{Maintenance, Settings};
+pub use records::peer::{Address, AddressRole, Domains, MemberState, NewPeer, Peer};
+pub use records::pg::PgTable;
+pub use records::placement::{ClassRule, FACTOR_ONE, Localize, MoveRates, Movement, Rules};
+pub use records::policy::{FailureDomain, NewPolicy, Policy, ReadMode, Redundancy};
+pub use records::token::Token;
+pub use records::volume::{
     Attachment, Export, ExportKind, Fenced, Head, HeadOwner, Via, Volume, VolumeState,
 };
-pub use voters::{ConfChange, Voters};
+pub use records::voters::{ConfChange, Voters};
+pub use recovery::history::Branch;
+pub use recovery::inventory::RecoveryInventory;
+pub use recovery::restore::RestoreProgress;
+pub use table_delta::{PgMembers, TableDelta};
+
+// Shared by the submodules, but not exported.
+use change_log::ChangeLog;
+use outcome_cache::OutcomeCache;
+use records::disk::check_weight;
+use records::leases::Leases;
+use records::peer::check_addresses;
+use records::pg::{PG_MEMBERS_MAX, PgJson};
+use records::placement::{
+    AutoGrowPolicies, FACTOR_MAX, FACTOR_MIN, FillFactors, Growth, PlacementSettings, check_labels,
+};
+use records::policy::check_min_in_sync;
+use recovery::history::RecoveryHistory;
+use recovery::inventory::DiskReport;
+use validate::{check_name, check_text, is_name};
 
 #[cfg(test)]
 pub(crate) mod fixture;
-#[cfg(test)]
-mod growth_tests;
-#[cfg(test)]
-mod placing_tests;
-#[cfg(test)]
-mod property_tests;
 #[cfg(test)]
 mod tests;

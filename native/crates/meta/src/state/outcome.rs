@@ -1,4 +1,4 @@
-//! What a command did. Part of the determinism: equal on every replica, kept for retries.
+//! The results of commands. They are deterministic, and the state caches them to answer retries.
 
 use std::fmt;
 
@@ -10,79 +10,120 @@ use shoal_types::{
 
 use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct};
 
+/// The result of applying a command.
 pub type Outcome = Result<Applied, Rejection>;
 
+/// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Applied {
+    /// The command has no result value.
     Done,
+    /// A peer was admitted.
     Peer {
+        /// The ID of the peer.
         peer: PeerId,
     },
+    /// A disk was added.
     Disk {
+        /// The ID of the new disk.
         disk: DiskId,
     },
+    /// A policy was created.
     Policy {
+        /// The ID of the new policy.
         policy: PolicyId,
     },
+    /// A volume was created.
     Volume {
+        /// The ID of the new volume.
         volume: VolumeId,
+        /// Its lineage, which determines placement.
         lineage: LineageId,
+        /// Its first layer.
         layer: LayerId,
     },
+    /// A head was granted.
     Head {
+        /// The epoch of the new head.
         head_epoch: HeadEpoch,
     },
+    /// A volume was attached.
     Attached {
+        /// The generation of the attachment.
         generation: u64,
     },
+    /// An export was created, or already existed.
     Export {
+        /// The ID of the export.
         export: u64,
+        /// The generation of the attachment that serves it.
         generation: u64,
     },
-    /// One result per placement group asked for (or touched), in ascending order.
+    /// The command addressed PGs, each of which has its own result.
     Pgs {
+        /// One result per PG that was named or affected.
         results: Vec<PgResult>,
     },
 }
 
+/// The result of a command for one PG.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PgResult {
+    /// The PG concerned.
     pub pg: PgId,
+    /// Whether the PG changed.
     #[serde(flatten)]
     pub outcome: PgOutcome,
 }
 
+/// Whether a command changed a PG.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
 pub enum PgOutcome {
-    Changed { epoch: PgEpoch },
-    Refused { reason: PgRefused },
+    /// The PG changed.
+    Changed {
+        /// The new PG epoch.
+        epoch: PgEpoch,
+    },
+    /// The requested change was refused.
+    Refused {
+        /// The precondition that failed.
+        reason: PgRefused,
+    },
 }
 
-/// Why one placement group did not change.
+/// The reason why a change of one PG was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "reason", rename_all = "snake_case")]
 pub enum PgRefused {
-    /// No such placement group, or it has no members yet.
+    /// The PG does not exist or has no members yet.
     Unknown,
-    /// It changed since; look again.
+    /// The PG has changed since the caller read it.
     Stale {
+        /// The current PG epoch.
         current: PgEpoch,
     },
+    /// The disk is not a member of the PG.
     NotMember,
+    /// The disk is not in the in-sync set.
     NotInSync,
-    /// The disk is the last that holds every acknowledged write: the group blocks instead.
+    /// The disk is the last one with every acknowledged write. The PG blocks instead of evicting
+    /// it.
     LastInSync,
+    /// The disk is already in the in-sync set.
     AlreadyInSync,
     /// Another disk is joining.
     Busy {
+        /// The current joiner.
         disk: DiskId,
     },
     /// The disk is not joining under this epoch.
-    NoSession,
-    /// The source is not in sync, or worth nothing itself.
+    #[serde(rename = "no_session")]
+    NotJoining,
+    /// The source is not in sync, or is itself marked for a full rebuild.
     BadSource,
+    /// The new member list is invalid.
     BadMembers,
 }
 
@@ -95,225 +136,282 @@ impl From<InsyncError> for PgRefused {
             InsyncError::LastInSync => Self::LastInSync,
             InsyncError::AlreadyInSync => Self::AlreadyInSync,
             InsyncError::Busy { joining } => Self::Busy { disk: joining },
-            InsyncError::NoSession => Self::NoSession,
+            InsyncError::NoSession => Self::NotJoining,
             InsyncError::BadSource => Self::BadSource,
             InsyncError::BadMembers => Self::BadMembers,
         }
     }
 }
 
-/// Why a command changed nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+/// The reason why a command was rejected. A rejected command changes nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "code", rename_all = "snake_case")]
 pub enum Rejection {
+    /// The object does not exist.
+    #[error("{what} {id} does not exist")]
     NotFound {
+        /// The kind of object.
         what: Kind,
+        /// The requested ID; 0 for a token.
         id: u64,
     },
-    /// The name, key or path is taken by `id`.
+    /// The name, key or store UUID is already taken.
+    #[error("already taken by {what} {id}")]
     Exists {
+        /// The kind of object.
         what: Kind,
+        /// The object that has it; 0 for a token.
         id: u64,
     },
-    /// Compare-and-set: it changed since the asker looked.
+    /// A compare-and-set failed, because the value changed after the caller read it.
+    #[error("{what} changed: expected {expected}, found {current}")]
     Stale {
+        /// The kind of object.
         what: Kind,
+        /// The value in the command.
         expected: u64,
+        /// The value in the state.
         current: u64,
     },
-    /// Something still needs it.
+    /// The object cannot be removed while another one depends on it.
+    #[error("{what} {id} is in use by {by} {by_id}")]
     InUse {
+        /// The kind of the object to remove.
         what: Kind,
+        /// The ID of the object to remove.
         id: u64,
+        /// The kind of the dependent object.
         by: Kind,
+        /// The ID of the dependent object.
         by_id: u64,
     },
+    /// An argument is invalid.
+    #[error("{what}: {}", .fault.rule())]
     Invalid {
+        /// The kind of object.
         what: Kind,
+        /// The rule that was violated.
         fault: Fault,
     },
+    /// The command would create too many objects.
+    #[error("the {what} limit of {max} has been reached")]
     Limit {
+        /// The kind of object.
         what: Kind,
+        /// The maximum number.
         max: u64,
     },
-    /// Attached by another peer; detach it there, or take it over.
+    /// The volume is attached. Detach it first, or take it over.
+    #[error("volume {volume} is attached by peer {peer} (generation {generation})")]
     Attached {
+        /// The requested volume.
         volume: VolumeId,
+        /// The peer that has it attached.
         peer: PeerId,
+        /// The generation of that attachment.
         generation: u64,
     },
-    /// Not attached by this peer under this generation.
+    /// The volume is not attached to the given peer under the given generation.
+    #[error("volume {volume} has no such attachment (its generation is now {generation})")]
     NotAttached {
+        /// The requested volume.
         volume: VolumeId,
+        /// The current generation.
         generation: u64,
     },
     /// The head's owner may still hold its lease.
+    #[error("peer {peer} may still serve volume {volume} ({head_epoch:?})")]
     HeadHeld {
+        /// The requested volume.
         volume: VolumeId,
+        /// The current owner.
         peer: PeerId,
+        /// The current head epoch.
         head_epoch: HeadEpoch,
     },
+    /// The join token has already admitted another peer.
+    #[error("the token was used by peer {peer}")]
     TokenUsed {
+        /// The peer that it admitted.
         peer: PeerId,
     },
+    /// The join token is past its expiry.
+    #[error("the token has expired")]
     TokenExpired {
+        /// The expiry, in ms of cluster time.
         expires_ms: u64,
     },
-    /// The cluster level does not allow it yet: `cluster upgrade`.
+    /// The command requires a higher cluster level, which `cluster upgrade` sets.
+    #[error("needs cluster level {needed}, the cluster is at {level}")]
     Level {
+        /// The level that the command requires.
         needed: u32,
+        /// The current level.
         level: u32,
     },
-    /// One placement group's new members break a rule; nothing was changed.
+    /// The new members of a PG violate a placement rule. No PG was changed.
+    #[error("{pg}: {}", .fault.rule())]
     Placement {
+        /// The first invalid PG.
         pg: PgId,
+        /// The rule that was violated.
         fault: Fault,
     },
-    /// The group goes on from nothing older: `disk` is in sync, and its owner is there.
+    /// An outdated replica cannot be promoted, because an in-sync replica may still be available.
+    #[error("{pg} has an in-sync replica on disk {}, which peer {peer} can serve", .disk.0)]
     Served {
+        /// The requested PG.
         pg: PgId,
+        /// The disk with the in-sync replica.
         disk: DiskId,
+        /// The peer that owns the disk.
         peer: PeerId,
     },
-    /// The cluster was recovered, and waits for what its disks hold: so many have still to say it.
-    Hearing {
+    /// The cluster was recovered and is waiting for disks to report their replicas.
+    #[error("the cluster was just recovered: {disks} disks have not reported their replicas yet")]
+    #[serde(rename = "hearing")]
+    InventoryPending {
+        /// The number of disks that have not reported.
         disks: u64,
     },
-    /// These peers do not run `level`, or have not said so to this leader.
+    /// Some peers do not support the requested cluster level, or have not reported to this leader that
+    /// they do.
+    #[error("cluster level {level} is not supported by peers {}", join_ids(.peers))]
     Behind {
+        /// The requested level.
         level: u32,
+        /// The peers that block the upgrade.
         peers: Vec<PeerId>,
     },
 }
 
-/// What a rejection is about.
+fn join_ids(peers: &[PeerId]) -> String {
+    peers.iter().map(PeerId::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// The kind of object that a rejection refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
+    /// The cluster as a whole, or a cluster-wide setting.
     Cluster,
+    /// A peer.
     Peer,
+    /// A disk or its store.
     Disk,
+    /// A policy.
     Policy,
+    /// A placement group.
     Pg,
+    /// A volume.
     Volume,
+    /// The head of a volume.
     Head,
+    /// The attachment of a volume.
     Attachment,
+    /// An export of a volume.
     Export,
+    /// A join token.
     Token,
+    /// A Raft voter or learner.
     Voter,
+    /// The topology map.
     Map,
+    /// An entry of the event log.
     Event,
 }
 
-/// What is wrong with a value.
+/// The validation rule that a command violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
+    /// A name or label has the wrong syntax.
     Name,
+    /// A text is empty, too long or not printable.
     Text,
+    /// A peer has no addresses, too many, or one of invalid length.
     Address,
+    /// The size of a volume, or the size or reserve of a disk, is invalid.
     Size,
+    /// The logical block size is not supported.
     BlockSize,
+    /// The new size of a volume is smaller than the current one.
     Shrink,
+    /// A weight or fill factor is out of range.
     Weight,
+    /// The number of replicas is out of range.
     Redundancy,
+    /// `min_in_sync` is 0 or exceeds the number of replicas.
     MinInSync,
+    /// The PG count is not a power of two, is too large, or would shrink.
     PgCount,
+    /// The extent size is invalid.
     ExtentBlocks,
+    /// A number of members or labels, or a rebalance limit, is out of range.
     Count,
+    /// A disk appears twice in one PG.
     Duplicate,
+    /// A member is not a registered disk, or a leaving member is not in the PG.
     UnknownDisk,
+    /// A new member has weight 0, or it or its peer is draining or out.
     DiskOut,
+    /// A new member does not have the policy's disk class.
     WrongClass,
+    /// A new member lacks a label that the policy requires.
     WrongLabel,
+    /// Too many members share a failure domain.
     SameDomain,
+    /// The change would drop an in-sync member before its replacement is in sync.
     LosesInSync,
+    /// The table was planned by an older placement algorithm than the current one.
     Algorithm,
+    /// The rows of a table change are not in ascending order, or an index is out of range.
     Order,
+    /// The caller does not own the head.
     Basis,
+    /// The volume is being deleted.
     Deleting,
+    /// The object is not in a state that allows the command.
     State,
+    /// The feature or cluster level is not implemented in this version.
     Unsupported,
+    /// The command would give a disk to a witness.
     Witness,
+    /// The lease length is out of range.
     Lease,
 }
 
 impl Fault {
-    /// The rule, for people.
+    /// Describes the rule for the operator.
     pub const fn rule(self) -> &'static str {
         match self {
-            Self::Name => "a name is [a-z0-9][a-z0-9._-]{0,62}",
-            Self::Text => "text is printable and at most 255 bytes",
-            Self::Address => "1 to 16 addresses, each not empty",
-            Self::Size => "a size is a multiple of 4 KiB, above 0 and at most 64 TiB",
-            Self::BlockSize => "the block size is 512 or 4096",
-            Self::Shrink => "a volume only grows",
-            Self::Weight => "the weight is at most 2^31",
-            Self::Redundancy => "1 to 7 replicas",
-            Self::MinInSync => "min_in_sync lies between 1 and the number of replicas",
-            Self::PgCount => "pg_count is a power of two, at most 262144",
-            Self::ExtentBlocks => "blocks_per_extent is a multiple of 32, at most 65536",
-            Self::Count => "too many or no members",
-            Self::Duplicate => "the same twice",
+            Self::Name => "a name must match [a-z0-9][a-z0-9._-]{0,62}",
+            Self::Text => "text must be printable and at most 255 bytes",
+            Self::Address => "a peer must have 1 to 16 non-empty addresses",
+            Self::Size => "a size must be a multiple of 4 KiB, above 0 and at most 64 TiB",
+            Self::BlockSize => "the block size must be 512 or 4096",
+            Self::Shrink => "a volume cannot shrink",
+            Self::Weight => "the weight must be at most 2^31",
+            Self::Redundancy => "the number of replicas must be 1 to 7",
+            Self::MinInSync => "min_in_sync must be between 1 and the number of replicas",
+            Self::PgCount => "pg_count must be a power of two, at most 262144",
+            Self::ExtentBlocks => "blocks_per_extent must be a multiple of 32, at most 65536",
+            Self::Count => "a count is out of range",
+            Self::Duplicate => "a disk is listed twice",
             Self::UnknownDisk => "a member is not a disk of this cluster",
-            Self::DiskOut => "a new member is not in",
-            Self::WrongClass => "a member is of another class",
+            Self::DiskOut => "a new member is draining, out or without weight",
+            Self::WrongClass => "a member has the wrong disk class",
             Self::WrongLabel => "a member lacks a label",
             Self::SameDomain => "two members share a failure domain",
             Self::LosesInSync => "a member may leave only after its successor is in sync",
-            Self::Algorithm => "an older placement algorithm",
-            Self::Order => "it must grow",
-            Self::Basis => "the judgement does not fit the head's owner",
-            Self::Deleting => "it is being deleted",
-            Self::State => "not in this state",
-            Self::Unsupported => "this version does not do it",
-            Self::Witness => "a witness votes and stores nothing",
-            Self::Lease => "a lease lasts 1 to 60000 ms",
-        }
-    }
-}
-
-impl fmt::Display for Rejection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotFound { what, id } => write!(f, "no {what} {id}"),
-            Self::Exists { what, id } => write!(f, "already taken by {what} {id}"),
-            Self::Stale { what, expected, current } => {
-                write!(f, "{what} changed: {expected} expected, {current} now")
-            }
-            Self::InUse { what, id, by, by_id } => {
-                write!(f, "{what} {id} is in use by {by} {by_id}")
-            }
-            Self::Invalid { what, fault } => write!(f, "{what}: {}", fault.rule()),
-            Self::Limit { what, max } => write!(f, "at most {max} of {what}"),
-            Self::Attached { volume, peer, generation } => {
-                write!(f, "volume {volume} is attached by peer {peer} (generation {generation})")
-            }
-            Self::NotAttached { volume, generation } => {
-                write!(f, "volume {volume} is not attached so (generation now {generation})")
-            }
-            Self::HeadHeld { volume, peer, head_epoch } => {
-                write!(f, "peer {peer} may still serve volume {volume} ({head_epoch:?})")
-            }
-            Self::TokenUsed { peer } => write!(f, "the token was used by peer {peer}"),
-            Self::TokenExpired { .. } => write!(f, "the token has expired"),
-            Self::Level { needed, level } => {
-                write!(f, "needs cluster level {needed}, the cluster is at {level}")
-            }
-            Self::Placement { pg, fault } => write!(f, "{pg}: {}", fault.rule()),
-            Self::Served { pg, disk, peer } => write!(
-                f,
-                "{pg} has a copy in sync on disk {}, which peer {peer} is there to serve",
-                disk.0
-            ),
-            Self::Hearing { disks } => write!(
-                f,
-                "the cluster was just recovered: {disks} disks have still to say what they hold"
-            ),
-            Self::Behind { level, peers } => {
-                let peers: Vec<String> = peers.iter().map(PeerId::to_string).collect();
-                write!(f, "cluster level {level} is not run by peers {}", peers.join(", "))
-            }
+            Self::Algorithm => "the placement algorithm is older than the current one",
+            Self::Order => "PG indexes must be ascending and in range",
+            Self::Basis => "the caller does not own the head",
+            Self::Deleting => "deletion is in progress",
+            Self::State => "not allowed in the current state",
+            Self::Unsupported => "not supported by this version",
+            Self::Witness => "a witness cannot have disks",
+            Self::Lease => "a lease must last 1 to 60000 ms",
         }
     }
 }
@@ -338,7 +436,8 @@ impl fmt::Display for Kind {
     }
 }
 
-/// `{"applied": {...}}` or `{"rejected": {"code", "message", ...}}`.
+/// Converts an outcome to the JSON that the control plane receives: `{"applied": {...}}` or
+/// `{"rejected": {"code", "message", ...}}`.
 pub fn outcome_json(outcome: &Outcome) -> serde_json::Value {
     match outcome {
         Ok(applied) => serde_json::json!({ "applied": applied }),
@@ -365,7 +464,7 @@ codec_struct!(PgResult { pg, outcome });
 codec_enum!(PgOutcome: u8 { 1 => Changed { epoch }, 2 => Refused { reason } });
 codec_enum!(PgRefused: u8 {
     1 => Unknown, 2 => Stale { current }, 3 => NotMember, 4 => NotInSync, 5 => LastInSync,
-    6 => AlreadyInSync, 7 => Busy { disk }, 8 => NoSession, 9 => BadSource, 10 => BadMembers,
+    6 => AlreadyInSync, 7 => Busy { disk }, 8 => NotJoining, 9 => BadSource, 10 => BadMembers,
 });
 codec_enum!(Rejection: u8 {
     1 => NotFound { what, id },
@@ -383,7 +482,7 @@ codec_enum!(Rejection: u8 {
     13 => Placement { pg, fault },
     14 => Served { pg, disk, peer },
     15 => Behind { level, peers },
-    16 => Hearing { disks },
+    16 => InventoryPending { disks },
 });
 codec_enum!(Kind: u8 {
     1 => Cluster, 2 => Peer, 3 => Disk, 4 => Policy, 5 => Pg, 6 => Volume, 7 => Head,

@@ -1,30 +1,40 @@
-//! A command on its way through the log.
+//! The payload of a Raft log entry: a command with its ID and timestamp.
 
 use crate::codec::{Codec, DecodeError, Reader, codec_struct};
 use crate::hex::ProposalId;
+use crate::state::Command;
+use crate::state::limits::{LEVEL_NEWEST, PROPOSAL_BYTES_MAX};
 
-use super::command::Command;
-use super::limits::{LEVEL_NEWEST, PROPOSAL_BYTES_MAX};
-
-/// Everything that `apply` may not find out for itself comes with the command.
+/// A command together with the nondeterministic inputs that applying it needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// A retry carries the same id, is applied once, and gets the same answer.
+    /// The idempotency key. A retry has the same ID, is not applied again, and returns the first
+    /// outcome.
     pub id: ProposalId,
-    /// The proposer's wall clock. Cluster time is the greatest seen; it never runs backwards.
+    /// The proposer's wall clock, in ms since the Unix epoch. Cluster time is the maximum of these,
+    /// so it never decreases.
     pub time_ms: u64,
+    /// The change to apply.
     pub command: Command,
 }
 
 codec_struct!(Proposal { id, time_ms, command });
 
 impl Proposal {
-    /// Encoded, or its size if it is above the bound.
+    /// Encodes the proposal for the log.
+    ///
+    /// # Errors
+    /// The encoded size in bytes, if it exceeds [`PROPOSAL_BYTES_MAX`].
     pub fn encode(&self) -> Result<Vec<u8>, usize> {
         let bytes = crate::codec::encode(self);
         if bytes.len() > PROPOSAL_BYTES_MAX { Err(bytes.len()) } else { Ok(bytes) }
     }
 
+    /// Decodes a proposal.
+    ///
+    /// # Errors
+    /// If the bytes are malformed or too long, or if the command raises the cluster level beyond
+    /// [`LEVEL_NEWEST`].
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() > PROPOSAL_BYTES_MAX {
             let (value, max) = (bytes.len() as u64, PROPOSAL_BYTES_MAX as u64);
@@ -33,7 +43,7 @@ impl Proposal {
         let mut reader = Reader::new(bytes);
         let proposal = Self::get(&mut reader)?;
         reader.finish()?;
-        // It would go on by rules that the others have left.
+        // This peer must halt: it would otherwise apply later commands under outdated rules.
         match proposal.command {
             Command::SetClusterLevel { level } if level > LEVEL_NEWEST => {
                 let found = u64::from(level);

@@ -1,27 +1,30 @@
-//! Changes of a policy's table of groups, as placement proposes them.
+//! The changes of a PG table that placement proposes, and their compact encoding.
 
 use serde::{Deserialize, Serialize};
 use shoal_types::DiskId;
 
 use crate::codec::{Codec, DecodeError, Reader};
 
-/// Changed rows of a policy's table, in ascending order.
+/// The changed rows of a PG table, in ascending order of PG index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TableDelta(pub Vec<PgMembers>);
 
-/// The members of one group: those that shall stay, then those that leave once their successors
-/// are in sync (they keep serving until a later change drops them).
+/// The new member list of one PG.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PgMembers {
+    /// The index of the PG within its policy.
     pub index: u32,
+    /// The members that the PG should have.
     pub members: Vec<DiskId>,
+    /// Current members that keep serving until their replacements are in sync. A later change drops
+    /// them.
     #[serde(default)]
     pub leaving: Vec<DiskId>,
 }
 
-/// Two bytes per member: `disks u32 x id u64 (ascending) | rows u32 x (index u32, members u8,
+/// Uses two bytes per member: `disks u32 x id u64 (ascending) | rows u32 x (index u32, members u8,
 /// leaving u8, position u16 each)`.
 impl Codec for TableDelta {
     fn put(&self, out: &mut Vec<u8>) {
@@ -44,8 +47,8 @@ impl Codec for TableDelta {
 
     fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let disks: Vec<DiskId> = Codec::get(reader)?;
-        if disks.len() > super::limits::DISKS_MAX || !disks.is_sorted_by(|a, b| a < b) {
-            return Err(DecodeError::Malformed { what: "disks of a table" });
+        if disks.len() > crate::state::limits::DISKS_MAX || !disks.is_sorted_by(|a, b| a < b) {
+            return Err(DecodeError::Malformed { what: "disk list of a table change" });
         }
         let rows = reader.count()?;
         let mut delta = Vec::new();
@@ -64,5 +67,5 @@ impl Codec for TableDelta {
 
 fn get_disk(disks: &[DiskId], reader: &mut Reader<'_>) -> Result<DiskId, DecodeError> {
     let position = u16::get(reader)? as usize;
-    disks.get(position).copied().ok_or(DecodeError::Malformed { what: "member of a table" })
+    disks.get(position).copied().ok_or(DecodeError::Malformed { what: "member in a table change" })
 }

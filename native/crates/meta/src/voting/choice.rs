@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::PeerId;
 
-use crate::state::{ClusterState, Peer, Standing};
+use crate::state::{ClusterState, MemberState, Peer};
 
 pub const VOTERS_WANTED_MAX: usize = 5;
 
@@ -53,10 +53,10 @@ fn candidate<'a>(
     peer: &'a Peer,
     attendance: &impl Fn(PeerId) -> Attendance,
 ) -> Option<Candidate<'a>> {
-    if peer.state == Standing::Out || state.upkeep().never_vote.contains(&peer.id) {
+    if peer.state == MemberState::Out || state.maintenance().never_vote.contains(&peer.id) {
         return None;
     }
-    let is_draining = peer.state == Standing::Draining;
+    let is_draining = peer.state == MemberState::Draining;
     let votes = state.voters().voters.contains(&peer.id);
     let seen = attendance(peer.id);
     let takes_part = votes || seen == Attendance::Present && !is_draining;

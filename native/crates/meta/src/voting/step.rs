@@ -6,7 +6,7 @@ use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::PeerId;
 
 use super::Attendance;
-use crate::state::{ClusterState, ConfChange, Standing, Voters};
+use crate::state::{ClusterState, ConfChange, MemberState, Voters};
 
 /// Whether a voter answers, the least useful first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,8 +22,8 @@ pub enum Answers {
 
 impl Answers {
     pub fn of(state: &ClusterState, peer: PeerId, seen: Attendance) -> Self {
-        let forgets = state.upkeep().never_vote.contains(&peer);
-        let is_out = state.peers().get(&peer).is_some_and(|peer| peer.state == Standing::Out);
+        let forgets = state.maintenance().never_vote.contains(&peer);
+        let is_out = state.peers().get(&peer).is_some_and(|peer| peer.state == MemberState::Out);
         match (seen, is_out) {
             _ if forgets && !is_enabled(Mutant::HealthyVoterRemovedFirst) => Self::Never,
             (Attendance::Present, true) => Self::ForNow,

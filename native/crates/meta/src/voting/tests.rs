@@ -5,7 +5,7 @@ use shoal_types::PeerId;
 use super::*;
 use crate::seeded::{Seeded, seeds};
 use crate::state::fixture::{Cluster, new_peer};
-use crate::state::{Command, ConfChange, Domains, NewPeer, Standing, Voters};
+use crate::state::{Command, ConfChange, Domains, MemberState, NewPeer, Voters};
 
 /// A cluster of peers in these zones ("" for none), and who is there.
 struct Scene {
@@ -33,11 +33,11 @@ impl Scene {
         self.update(n, Some(domains), None);
     }
 
-    fn stand(&mut self, n: u64, state: Standing) {
+    fn stand(&mut self, n: u64, state: MemberState) {
         self.update(n, None, Some(state));
     }
 
-    fn update(&mut self, n: u64, domains: Option<Domains>, state: Option<Standing>) {
+    fn update(&mut self, n: u64, domains: Option<Domains>, state: Option<MemberState>) {
         let (peer, name, addresses, maintenance_until_ms) = (PeerId(n), None, None, None);
         let command =
             Command::UpdatePeer { peer, name, addresses, domains, state, maintenance_until_ms };
@@ -143,7 +143,7 @@ fn voters_spread_over_zones_and_move_when_that_gets_better() {
     scene.settle(1);
     assert_eq!(scene.voters(), [1, 2, 3], "nobody is made a voter while away");
     scene.seen.clear();
-    scene.stand(2, Standing::Out);
+    scene.stand(2, MemberState::Out);
     scene.settle(1);
     assert_eq!(scene.voters(), [1, 4, 5], "one of each zone");
 }
@@ -176,13 +176,13 @@ fn two_peers_have_one_voter_and_a_witness_makes_three() {
 fn a_leader_that_is_taken_out_hands_over_first() {
     let mut scene = Scene::new(&["", "", "", ""]);
     scene.settle(1);
-    scene.stand(1, Standing::Out);
+    scene.stand(1, MemberState::Out);
     let (_, leader) = scene.settle(1);
     assert_ne!(leader, 1);
     assert_eq!(scene.voters(), [2, 3, 4]);
     let mut scene = Scene::new(&["", "", ""]);
     scene.settle(1);
-    scene.stand(1, Standing::Out);
+    scene.stand(1, MemberState::Out);
     let (_, leader) = scene.settle(1);
     assert_eq!(scene.voters(), [leader]);
 }
@@ -196,14 +196,14 @@ fn who_is_taken_out_loses_its_vote_before_those_that_stay() {
         scene
     };
     let mut scene = voters();
-    scene.stand(3, Standing::Out);
+    scene.stand(3, MemberState::Out);
     assert_eq!(scene.settle(1).0, [3, 2].map(|n| ConfChange::Remove { peer: PeerId(n) }));
     let mut scene = voters();
-    scene.stand(1, Standing::Out);
+    scene.stand(1, MemberState::Out);
     assert_eq!(scene.step(1), Some(Step::HandOver { to: PeerId(2) }), "before anybody is removed");
     assert_eq!(scene.settle(1).0, [1, 3].map(|n| ConfChange::Remove { peer: PeerId(n) }));
     let mut scene = voters();
-    scene.stand(1, Standing::Out);
+    scene.stand(1, MemberState::Out);
     scene.seen = [(2, Attendance::Absent)].into();
     assert_eq!(scene.step(1), Some(Step::HandOver { to: PeerId(3) }), "to somebody who is there");
 }
@@ -212,15 +212,15 @@ fn who_is_taken_out_loses_its_vote_before_those_that_stay() {
 fn a_voter_that_is_being_left_stays_until_somebody_replaces_it() {
     let mut scene = Scene::new(&["", "", ""]);
     scene.settle(1);
-    scene.stand(3, Standing::Draining);
+    scene.stand(3, MemberState::Draining);
     assert_eq!(scene.wanted(1), [1, 2, 3], "else one peer would decide alone");
     scene.join(4, "");
     let (changes, _) = scene.settle(1);
     assert_eq!(scene.voters(), [1, 2, 4]);
     assert_eq!(changes.last(), Some(&ConfChange::Remove { peer: PeerId(3) }));
-    scene.stand(2, Standing::Draining);
+    scene.stand(2, MemberState::Draining);
     assert_eq!(scene.wanted(1), [1, 2, 4], "one that is being left, too, is no replacement");
-    scene.stand(2, Standing::Out);
+    scene.stand(2, MemberState::Out);
     assert_eq!(scene.wanted(1), [1]);
 }
 
@@ -228,7 +228,7 @@ fn a_voter_that_is_being_left_stays_until_somebody_replaces_it() {
 fn a_drain_is_no_reason_for_more_voters() {
     let mut scene = Scene::new(&["", "", "", ""]);
     scene.settle(1);
-    scene.stand(3, Standing::Draining);
+    scene.stand(3, MemberState::Draining);
     scene.join(5, "");
     assert_eq!(scene.wanted(1), [1, 2, 4]);
     scene.join(6, "");
@@ -262,7 +262,7 @@ fn whatever_happens_it_settles_and_a_majority_stays() {
                 0 => drop(scene.seen.insert(peer, Attendance::Absent)),
                 1 if peer != leader => drop(scene.seen.insert(peer, Attendance::Gone)),
                 2 => drop(scene.seen.remove(&peer)),
-                _ => scene.stand(peer, *random.pick(&[Standing::In, Standing::Out])),
+                _ => scene.stand(peer, *random.pick(&[MemberState::In, MemberState::Out])),
             }
             scene.seen.remove(&leader);
             (_, leader) = scene.settle(leader);

@@ -117,7 +117,7 @@ impl Supervisor {
         self.context.meta.barrier(move |result| {
             inlet.go_on(move |supervisor| {
                 let Admission { token, peer, answer, .. } = &admission;
-                let judge = |state: &ClusterState| state.judge_token(*token, peer);
+                let judge = |state: &ClusterState| state.check_token(*token, peer);
                 let refusal = match result.ok().and_then(|()| supervisor.context.meta.read(judge)) {
                     Some(Ok(_)) => return supervisor.use_token(admission),
                     Some(Err(rejection)) => refusal_of(&rejection),

@@ -65,7 +65,13 @@ pub(super) fn tell_copies(
     let (answer, heard) = sync_channel(1);
     let copies = recovered(found, vec![]).replicas(|pg| found.newest_stamp(pg));
     let (store, position) = (Hex(found.identity().store_uuid), found.log_position());
-    let command = Command::HearDisk { disk, store, position, lost_writes, copies };
+    let command = Command::ReportReplicas {
+        disk,
+        store,
+        log_position: position,
+        lost_writes,
+        replicas: copies,
+    };
     inlet.go_on(move |supervisor| {
         supervisor.propose(command, move |_, result| {
             let heard = match result {
@@ -94,11 +100,12 @@ pub(super) fn announce(
 ) -> Receiver<Result<Vec<PgId>, String>> {
     let (answer, announced) = sync_channel(1);
     let (uuid, session) = (Hex(store.identity().store_uuid), store.log_position());
-    let command = Command::AnnounceStore { disk, store: uuid, session };
+    let command = Command::AnnounceStore { disk, store: uuid, log_position: session };
     inlet.go_on(move |supervisor| {
         supervisor.propose(command, move |supervisor, result| {
             let worthless = || {
-                let known = supervisor.context.meta.read(|state| local::worthless(state, disk));
+                let known =
+                    supervisor.context.meta.read(|state| local::invalid_replicas(state, disk));
                 known.ok_or_else(|| "this peer is in no cluster".to_owned())
             };
             let heard = match result {
@@ -150,13 +157,13 @@ impl Coming {
             return report_unfit(supervisor, disk, position, answer);
         }
         // Never more than was heard: it is refused, and the refusal says what was.
-        let question = Command::AnnounceStore { disk, store, session: 0 };
+        let question = Command::AnnounceStore { disk, store, log_position: 0 };
         supervisor.propose(question, move |supervisor, result| match result {
             Ok(Err(Rejection::Stale { current, .. })) if current <= position => {
                 let is_fit = is_whole || supervisor.is_filled(disk);
                 drop(answer.send(Ok(if is_fit { Standing::Fit } else { Standing::Unfit })));
             }
-            Ok(Err(Rejection::Hearing { .. })) => drop(answer.send(Ok(Standing::Unheard))),
+            Ok(Err(Rejection::InventoryPending { .. })) => drop(answer.send(Ok(Standing::Unheard))),
             Ok(Err(Rejection::Stale { .. } | Rejection::Invalid { .. })) => {
                 report_unfit(supervisor, disk, position, answer);
             }
@@ -203,7 +210,7 @@ impl Supervisor {
         disk: DiskId,
         next: impl FnOnce(&mut Self, Result<(), String>) + Send + 'static,
     ) {
-        let sources = move |state: &ClusterState| local::sources_instead_of(state, disk);
+        let sources = move |state: &ClusterState| local::alternative_sources(state, disk);
         let asked = self.context.meta.read(sources).into_iter().flatten().flatten().collect();
         self.ask_who_serves(asked, move |supervisor, serving| {
             let is_missed =
@@ -258,7 +265,7 @@ fn waits_for(missed: &BTreeSet<DiskId>) -> String {
 /// ONLY ONCE IT IS DECIDED the store goes on: what is left unsaid here, the next start may not see.
 fn mark_unfit(supervisor: &Supervisor, disk: DiskId, answer: Answer) {
     supervisor.propose(Command::MarkStoreUnfit { disk }, move |supervisor, result| {
-        let is_last = |state: &ClusterState| local::is_last_worthless(state, disk);
+        let is_last = |state: &ClusterState| local::has_invalid_last_replica(state, disk);
         let said = match result {
             Ok(Ok(_)) if rebuild::is_out(&result) => Ok(Standing::Worthless),
             Ok(Ok(_)) if supervisor.context.meta.read(is_last) == Some(true) => Ok(Standing::Unfit),

@@ -73,7 +73,7 @@ impl Supervisor {
         if !self.is_current() || !self.adding.sharing.insert(disk) {
             return;
         }
-        let command = self.context.meta.read(|state| local::first_share(state, disk));
+        let command = self.context.meta.read(|state| local::set_initial_weight(state, disk));
         let Some(Some(command)) = command else { return self.added(disk) };
         self.propose(command, move |supervisor, result| match result {
             Ok(_) => supervisor.added(disk),

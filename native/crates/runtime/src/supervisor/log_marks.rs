@@ -146,7 +146,8 @@ impl Supervisor {
                 entry.is_fit && !matches!(entry.state, StoreState::Fenced | StoreState::Opening)
             };
             if self.stores.get(&disk).is_some_and(is_open) {
-                let command = Command::AnnounceStore { disk, store: Hex(store), session };
+                let command =
+                    Command::AnnounceStore { disk, store: Hex(store), log_position: session };
                 self.propose(command, |_, _| {});
             }
         }

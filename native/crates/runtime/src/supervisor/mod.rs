@@ -55,7 +55,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-use shoal_meta::local::Rejoins;
+use shoal_meta::local::ResyncBackoff;
 use shoal_types::{DiskId, MapEpoch, VolumeId};
 
 pub use context::Context;
@@ -134,10 +134,10 @@ pub struct Supervisor {
     first_look: first_look::FirstLook,
     pace: pace::PaceBook,
     purges: purges::Purges,
-    forgotten: shoal_meta::local::Forgotten,
+    forgotten: shoal_meta::local::DeletedVolumes,
     log_watch: log_marks::Watch,
     kept_map: kept_map::KeptMap,
-    rejoins: Rejoins,
+    rejoins: ResyncBackoff,
     session_news: session_news::SessionNews,
     cluster_time: door::ClusterTime,
     survey: whereabouts::Survey,
@@ -170,7 +170,7 @@ impl Supervisor {
             forgotten: Default::default(),
             log_watch: log_marks::Watch::default(),
             kept_map: kept_map::KeptMap::default(),
-            rejoins: Rejoins::default(),
+            rejoins: ResyncBackoff::default(),
             session_news: session_news::SessionNews::default(),
             cluster_time: door::ClusterTime::default(),
             survey: whereabouts::Survey::default(),

@@ -131,7 +131,7 @@ impl Supervisor {
     }
 
     fn bring_up_to_date(&self, disk: DiskId, pg: PgId) {
-        let command = self.context.meta.read(|state| local::bring_up_to_date(state, disk, pg));
+        let command = self.context.meta.read(|state| local::evict_for_resync(state, disk, pg));
         if let Some(Some(command)) = command {
             self.propose(command, |_, _| {});
         }
@@ -139,7 +139,7 @@ impl Supervisor {
 
     /// No room, or no way to a copy: this session is given up; others of the disk may have found theirs.
     fn give_up_join(&self, disk: DiskId, pg: PgId, why: JoinFailure) {
-        let join_at = self.context.meta.read(|state| local::join_of(state, disk, pg));
+        let join_at = self.context.meta.read(|state| local::join_epoch(state, disk, pg));
         if let Some(Some(join_at)) = join_at {
             self.cancel_join(disk, pg, join_at, why);
         }

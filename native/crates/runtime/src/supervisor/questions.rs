@@ -151,7 +151,7 @@ impl Supervisor {
     fn owners(&self, disks: impl FnOnce(&ClusterState) -> BTreeSet<DiskId>) -> BTreeSet<PeerId> {
         let me = self.peer_id();
         let owners = self.context.meta.read(|state| {
-            let there = disks(state).into_iter().filter(|disk| state.is_disk_there(*disk));
+            let there = disks(state).into_iter().filter(|disk| state.is_disk_available(*disk));
             let owners = there.filter_map(|disk| state.disks().get(&disk).map(|disk| disk.peer));
             let others: BTreeSet<PeerId> = owners.filter(|peer| Some(*peer) != me).collect();
             others.into_iter().take(PEERS_MAX).collect()

@@ -69,7 +69,7 @@ impl Supervisor {
     pub(super) fn heard_of(&self, disk: DiskId) -> Option<u64> {
         let known = self.context.meta.read(|state| {
             let record = state.disks().get(&disk)?;
-            Some((record.store.0, record.store_session))
+            Some((record.store.0, record.log_position))
         });
         let (store, session) = known.flatten()?;
         let mark = self.context.files.log_marks().read(disk, &store);
@@ -110,10 +110,10 @@ impl Supervisor {
 
     /// No group waits to be filled anew here: then the store may serve wherever it is a member.
     pub(super) fn is_filled(&self, disk: DiskId) -> bool {
-        self.context.meta.read(|state| local::is_filled(state, disk)) == Some(true)
+        self.context.meta.read(|state| local::is_rebuilt(state, disk)) == Some(true)
     }
 }
 
 pub(super) fn is_out(result: &Result<Outcome, MetaError>) -> bool {
-    result.as_ref().is_ok_and(local::is_out)
+    result.as_ref().is_ok_and(local::is_fully_evicted)
 }

@@ -91,7 +91,7 @@ impl Supervisor {
     fn begin_incarnation(&mut self, state: ClusterState, term: u64) -> Result<u32, String> {
         let me = self.peer_id().ok_or("this peer is in no cluster")?;
         let authority = self.authority_of(&state)?;
-        let state = state.recovered(me, Hex(authority.public().0), clock::wall_ms());
+        let state = state.recover_from(me, Hex(authority.public().0), clock::wall_ms());
         let named = |error: &dyn std::fmt::Display| format!("the new state: {error}");
         let dir = FsDir::open(self.context.files.meta_dir()).map_err(|error| named(&error))?;
         let mut log = DirLog::open(dir, state.cluster_id(), me.0);

@@ -7,7 +7,7 @@ use crate::os::clock;
 
 impl Supervisor {
     pub(super) fn on_join_failed(&mut self, disk: DiskId, pg: PgId, join_at: PgEpoch) {
-        if self.rejoins.failed((disk, pg), join_at, clock::now_ms()) {
+        if self.rejoins.record_failure((disk, pg), join_at, clock::now_ms()) {
             self.restart_join(disk, pg, join_at);
         }
     }

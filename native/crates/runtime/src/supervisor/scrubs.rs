@@ -289,7 +289,7 @@ impl Supervisor {
 
     /// ITS STORE SAYS SO ONCE, and nobody may lead just then: asked until it is decided.
     fn drain_failing(&mut self, disk: DiskId) {
-        let drain = self.context.meta.read(|state| local::leave_failing(state, disk));
+        let drain = self.context.meta.read(|state| local::drain_failing_disk(state, disk));
         if let Some(Some(command)) = drain {
             self.propose(command, move |supervisor, result| {
                 if result.is_err() {

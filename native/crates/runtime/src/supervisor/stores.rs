@@ -8,7 +8,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 use shoal_engine::member::{Member, MemberConfig, Recovered};
-use shoal_meta::local::{self, Forgotten, StoreNews, StoreTold};
+use shoal_meta::local::{self, DeletedVolumes, StoreUpdate, StoreViewTracker};
 use shoal_meta::state::ClusterState;
 use shoal_store::{Budget, Figures, LayerState, Store};
 use shoal_types::buffer::BufferPool;
@@ -63,10 +63,10 @@ pub struct StoreEntry {
     /// Its member says that the store lost writes: it takes part in nothing until it is full.
     pub is_fit: bool,
     pub figures: Option<Figures>,
-    pub told: StoreTold,
+    pub told: StoreViewTracker,
     pub deletions: Deletions,
     /// What was found on it, and not looked for in the cluster yet.
-    pub found: Forgotten,
+    pub found: DeletedVolumes,
     /// Stalls in short order, and the last one.
     pub stalls: (u32, u64),
     /// When its thread last said that it is slow, and what a command may take, in milliseconds.
@@ -91,9 +91,9 @@ impl StoreEntry {
             sender: None,
             is_fit: true,
             figures: None,
-            told: StoreTold::default(),
+            told: StoreViewTracker::default(),
             deletions: Deletions::default(),
-            found: Forgotten::default(),
+            found: DeletedVolumes::default(),
             stalls: (0, 0),
             slow: None,
             loss: None,
@@ -230,7 +230,7 @@ impl Supervisor {
         sender: Sender<StoreMessage>,
         figures: Figures,
         is_fit: bool,
-        (dropped, found): (HashSet<LayerId>, Forgotten),
+        (dropped, found): (HashSet<LayerId>, DeletedVolumes),
         known: Vec<PgId>,
     ) {
         let Some(entry) = self.stores.get_mut(&disk) else { return };
@@ -239,7 +239,7 @@ impl Supervisor {
         entry.figures = Some(figures);
         entry.is_fit = is_fit;
         (entry.loss, entry.is_replaceable) = (None, true);
-        entry.told = StoreTold::at_start(known);
+        entry.told = StoreViewTracker::at_start(known);
         entry.deletions = Deletions::known_at_start(dropped);
         entry.found = found;
         self.context.stores.insert(disk, sender.clone());
@@ -249,7 +249,7 @@ impl Supervisor {
         self.tell_class(disk, &sender);
         self.share_memory();
         self.kept_map.tell_again(disk);
-        let views = self.context.meta.read(|state| local::views_to_tell(state, None)).flatten();
+        let views = self.context.meta.read(|state| local::views_to_publish(state, None)).flatten();
         if self.is_current() {
             self.tell_store_views(disk, &views.unwrap_or_default());
             self.sync_deletions();
@@ -290,8 +290,8 @@ impl Supervisor {
         let Some(entry) = self.stores.get_mut(&disk) else { return };
         let Some(sender) = &entry.sender else { return };
         let (told, now_ms) = (&mut entry.told, clock::now_ms());
-        let news = self.context.meta.read(|state| told.news(state, disk, views, now_ms));
-        let Some(StoreNews { blocked, views, admitted }) = news else { return };
+        let news = self.context.meta.read(|state| told.update(state, disk, views, now_ms));
+        let Some(StoreUpdate { blocked, views, admitted }) = news else { return };
         if !blocked.is_empty() {
             entry.is_fit = false;
             sender.send(StoreMessage::NeedsReformat(blocked));
@@ -342,7 +342,7 @@ fn store_main(
     };
     let recovered = recovered(&store, worthless);
     let dropped = recovered.deleted_layers.iter().map(|(_, layer)| *layer).collect();
-    let found = Forgotten::found(
+    let found = DeletedVolumes::on_disk(
         recovered.heads.iter().map(|(volume, _)| *volume),
         recovered.layers.iter().map(|(_, layer)| *layer),
     );

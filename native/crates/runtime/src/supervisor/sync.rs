@@ -1,7 +1,7 @@
 //! What follows from a new cluster state: keys, addresses, views, heads, exports, deletions.
 
 use serde_json::json;
-use shoal_meta::local::{self, Forgotten};
+use shoal_meta::local::{self, DeletedVolumes};
 use shoal_meta::state::{AddressRole, ClusterState};
 use shoal_types::{DiskId, PeerId, VolumeId};
 use shoal_wire::identity::PublicKey;
@@ -87,7 +87,7 @@ impl Supervisor {
     /// Changed views since the last time, to stores and heads. False: it is too early for any.
     fn sync_views(&mut self) -> bool {
         let since = self.told_epoch;
-        let views = self.context.meta.read(|state| local::views_to_tell(state, since)).flatten();
+        let views = self.context.meta.read(|state| local::views_to_publish(state, since)).flatten();
         let Some(views) = views else { return false };
         if views.is_empty() {
             return true;
@@ -174,7 +174,7 @@ impl Supervisor {
             let Some(sender) = &entry.sender else { continue };
             let deletions = &mut entry.deletions;
             let news = |state: &ClusterState| {
-                let doomed = local::doomed_on(state, *disk);
+                let doomed = local::layers_to_purge(state, *disk);
                 doomed.filter(|(_, layer)| deletions.is_news(*layer)).collect::<Vec<_>>()
             };
             for (volume, layer) in self.context.meta.read(news).unwrap_or_default() {
@@ -186,13 +186,13 @@ impl Supervisor {
 
     /// The cluster has forgotten their volumes: all disks that it waited for have dropped them.
     fn forget_deleted(&mut self) {
-        let (mut found, mut dropped) = (Forgotten::default(), Vec::new());
+        let (mut found, mut dropped) = (DeletedVolumes::default(), Vec::new());
         for entry in self.stores.values_mut().filter(|entry| entry.sender.is_some()) {
             found.extend(std::mem::take(&mut entry.found));
             dropped.extend(entry.deletions.layers());
         }
         let forgotten = &mut self.forgotten;
-        let gone = self.context.meta.read(|state| forgotten.look(state, found, dropped));
+        let gone = self.context.meta.read(|state| forgotten.take_deleted(state, found, dropped));
         let (layers, volumes) = gone.unwrap_or_default().into_parts();
         for entry in self.stores.values_mut() {
             let Some(sender) = &entry.sender else { continue };

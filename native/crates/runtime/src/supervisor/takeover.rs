@@ -54,7 +54,7 @@ impl Supervisor {
         let (me, generation, key) = (self.peer_id(), entry.generation, entry.key);
         self.context.directory.remove(key);
         self.context.io_threads[entry.thread].send(IoMessage::CloseClients { key });
-        let remembered = |v: &Volume| local::is_remembered_as_fenced(v, me, generation);
+        let remembered = |v: &Volume| local::is_fenced(v, me, generation);
         let device = self.context.meta.read(|s| s.volumes().get(&volume).is_some_and(remembered));
         if device == Some(true) {
             return self.on_fenced(volume);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::member::{Member, MemberConfig, MemberEvent, MemberOutput, Recovered, ReplyTo};
-use shoal_meta::local::{Forgotten, StoreTold};
+use shoal_meta::local::{DeletedVolumes, StoreViewTracker};
 use shoal_types::{DiskId, LayerId, PgId, PgView, Request};
 
 use super::World;
@@ -42,9 +42,9 @@ pub struct DiskState {
     /// Layers that it had dropped when it was opened, or did since, until it may forget them.
     pub dropped: BTreeSet<LayerId>,
     /// What was found on it, and not looked for in the cluster yet.
-    pub found: Forgotten,
+    pub found: DeletedVolumes,
     /// What its member was told of groups, where services keep the record.
-    pub told: StoreTold,
+    pub told: StoreViewTracker,
     /// It never comes back; a blank one takes its place.
     pub is_dead: bool,
 }
@@ -70,8 +70,8 @@ impl DiskState {
             opened: None,
             opened_in: 0,
             dropped: BTreeSet::new(),
-            found: Forgotten::default(),
-            told: StoreTold::default(),
+            found: DeletedVolumes::default(),
+            told: StoreViewTracker::default(),
             is_dead: false,
         }
     }

@@ -1,17 +1,17 @@
-//! Which peer has a volume. One at a time; each attachment has a generation of its own.
+//! Applies the commands for attachments and exports. A volume is attached to at most one peer at a
+//! time, and each attachment has its own generation.
 
 use shoal_types::{PeerId, VolumeId};
 
-use super::super::cluster::ClusterState;
-use super::super::command::Command;
-use super::super::event::Severity;
-use super::super::limits::{EXPORTS_MAX, FENCED_MAX};
-use super::super::name::check_text;
-use super::super::outcome::{Applied, Fault, Kind, Outcome, Rejection};
-use super::super::volume::{Attachment, Export, ExportKind, Fenced, Via, Volume};
+use crate::state::limits::{EXPORTS_MAX, FENCED_MAX};
+use crate::state::{
+    Applied, Attachment, ClusterState, Command, Export, ExportKind, Fault, Fenced, Kind, Outcome,
+    Rejection, Severity, Via, Volume, check_text,
+};
 
 impl ClusterState {
-    /// A peer that has it already (by exports) keeps its generation and gets the device beside.
+    /// A peer that already holds the volume through exports keeps its generation and adds the
+    /// device.
     pub(super) fn attach(&mut self, command: &Command) -> Outcome {
         let Command::Attach { volume: id, peer, via, read_only, queues, takeover } = command else {
             unreachable!("dispatched by variant");
@@ -27,19 +27,19 @@ impl ClusterState {
             None => volume.generation + 1,
         };
         let (via, read_only, queues) = (*via, *read_only, *queues);
-        let volume = self.change_volume(*id);
+        let volume = self.volume_mut(*id);
         volume.generation = generation;
         volume.attachment = Some(Attachment { peer: *peer, generation, via, read_only, queues });
         Ok(Applied::Attached { generation })
     }
 
-    /// The old attachment loses its exports; a device is remembered as fenced until its peer
-    /// detaches it.
+    /// Fences the attachment `held` and returns the next generation. Its exports are deleted. Its
+    /// device is recorded as fenced until its peer detaches it.
     fn fence(&mut self, id: VolumeId, held: Attachment) -> u64 {
         self.exports.retain(|_, export| export.volume != id);
         let message = format!("attachment of peer {} was taken over", held.peer.0);
-        self.note(Severity::Warn, "attachment_fenced", message, format!("volume {}", id.0));
-        let volume = self.change_volume(id);
+        self.push_event(Severity::Warn, "attachment_fenced", message, format!("volume {}", id.0));
+        let volume = self.volume_mut(id);
         if held.via != Via::Export {
             volume.fenced.push(Fenced { peer: held.peer, generation: held.generation });
         }
@@ -50,7 +50,7 @@ impl ClusterState {
         let volume = self.volume(id)?;
         let fenced = Fenced { peer, generation };
         if volume.fenced.contains(&fenced) {
-            self.change_volume(id).fenced.retain(|f| *f != fenced);
+            self.volume_mut(id).fenced.retain(|f| *f != fenced);
             return Ok(Applied::Done);
         }
         let held = |a: Attachment| a.peer == peer && a.generation == generation;
@@ -58,7 +58,7 @@ impl ClusterState {
             return Err(Rejection::NotAttached { volume: id, generation: volume.generation });
         }
         if self.exports.values().any(|export| export.volume == id) {
-            let attachment = self.change_volume(id).attachment.as_mut();
+            let attachment = self.volume_mut(id).attachment.as_mut();
             attachment.expect("held").via = Via::Export;
         } else {
             self.end_attachment(id);
@@ -66,14 +66,15 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    /// The generation moves on: whoever still holds the old one can never take the head again.
+    /// Also raises the generation, so that a holder of the old one can never take the head again.
     fn end_attachment(&mut self, id: VolumeId) {
-        let volume = self.change_volume(id);
+        let volume = self.volume_mut(id);
         volume.attachment = None;
         volume.generation += 1;
     }
 
-    /// An export keeps the volume attached by itself; the same one again is the same export.
+    /// Attaches the volume if necessary. Creating an identical export again returns the existing
+    /// one.
     pub(super) fn create_export(
         &mut self,
         id: VolumeId,
@@ -108,7 +109,7 @@ impl ClusterState {
     }
 
     fn attach_for_export(&mut self, id: VolumeId, peer: PeerId) -> u64 {
-        let volume = self.change_volume(id);
+        let volume = self.volume_mut(id);
         if volume.attachment.is_none() {
             volume.generation += 1;
             let generation = volume.generation;
@@ -130,7 +131,8 @@ impl ClusterState {
     }
 }
 
-/// Compare-and-set on the generation, so that nobody fences an attachment he never saw.
+/// The takeover is a compare-and-set on the generation, so that a caller cannot fence an attachment
+/// that it has not seen.
 fn check_takeover(
     volume: &Volume,
     held: Attachment,

@@ -1,26 +1,20 @@
-//! Disks come, change and go.
+//! Applies the commands that add, change and remove disks and that record the state of their
+//! stores.
 
 use std::collections::BTreeSet;
 
 use shoal_engine::insync::PgRecord;
 use shoal_types::{DiskId, PgId};
 
-use super::super::change_log::Touched;
-use super::super::cluster::ClusterState;
-use super::super::command::Command;
-use super::super::disk::{Disk, NewDisk, check_weight};
-use super::super::event::Severity;
-use super::super::limits::DISKS_MAX;
-use super::super::name::check_text;
-use super::super::outcome::{
-    Applied, Fault, Kind, Outcome, PgOutcome, PgRefused, PgResult, Rejection,
-};
-use super::super::peer::Standing;
-use super::super::volume::VolumeState;
 use crate::hex::StoreUuid;
+use crate::state::limits::DISKS_MAX;
+use crate::state::{
+    Applied, ClusterState, Command, Disk, Fault, Kind, MemberState, NewDisk, Outcome, PgOutcome,
+    PgRefused, PgResult, Rejection, Severity, Touched, VolumeState, check_text, check_weight,
+};
 
-/// Positions of one log are nearer to each other; a store that is made anew begins its log farther away
-/// (docs/internals/formats/store.md).
+/// Two positions of the same log differ by fewer cells than this. A reformatted store starts its
+/// log further ahead (`docs/internals/formats/store.md`).
 pub(super) const SAME_LOG_CELLS: u64 = 1 << 45;
 
 impl ClusterState {
@@ -54,7 +48,7 @@ impl ClusterState {
         };
         let mut disk = self.disk(*id)?.clone();
         disk.state = state.unwrap_or(disk.state);
-        let standing = *state;
+        let new_state = *state;
         disk.weight = weight.unwrap_or(disk.weight);
         check_weight(disk.weight)?;
         disk.size_bytes = size_bytes.unwrap_or(disk.size_bytes);
@@ -69,12 +63,12 @@ impl ClusterState {
         if let Some(peer) = peer {
             disk.peer = self.peer(*peer)?.id;
         }
-        if let Some(standing) = standing {
-            if standing == Standing::Out {
-                // A person does without it: it is not waited for any more.
+        if let Some(new_state) = new_state {
+            if new_state == MemberState::Out {
+                // The operator has written the disk off, so a restore no longer waits for it.
                 self.restored.forget_disk(*id);
             }
-            self.note_disk_standing(*id, standing);
+            self.track_disk_state(*id, new_state);
         }
         if self.disks[id] != disk {
             self.disks.insert(*id, disk);
@@ -83,46 +77,54 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    /// Not part of the map: a start moves no data.
-    pub(super) fn announce_store(&mut self, id: DiskId, store: StoreUuid, session: u64) -> Outcome {
+    /// Records the store's log position. This does not change the map, because it moves no data.
+    pub(super) fn announce_store(
+        &mut self,
+        id: DiskId,
+        store: StoreUuid,
+        position: u64,
+    ) -> Outcome {
         let disk = self.disk(id)?;
         if disk.store != store {
             return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::State });
         }
-        if self.past.hearing.unheard.contains(&id) {
-            return Err(Rejection::Hearing { disks: 1 });
+        if self.history.inventory.unreported.contains(&id) {
+            return Err(Rejection::InventoryPending { disks: 1 });
         }
-        if session <= disk.store_session && !self.goes_on_from(disk, session) {
-            let current = disk.store_session;
-            return Err(Rejection::Stale { what: Kind::Disk, expected: session, current });
+        if position <= disk.log_position && !self.accepts_rollback(disk, position) {
+            let current = disk.log_position;
+            return Err(Rejection::Stale { what: Kind::Disk, expected: position, current });
         }
-        self.disks.get_mut(&id).expect("found above").store_session = session;
+        self.disks.get_mut(&id).expect("found above").log_position = position;
         Ok(Applied::Done)
     }
 
-    /// A store that lost writes, and is the last copy of some group all the same. All its groups know of the
-    /// loss. Once people go on from it, what was heard before it must not count as a loss at each start.
-    fn goes_on_from(&self, disk: &Disk, session: u64) -> bool {
+    /// Returns whether to accept a log position that went backwards.
+    ///
+    /// This is the case if the store lost writes, the loss is already recorded, and the store is
+    /// still the last replica of some PG. Once the operator continues from it, the older and higher
+    /// position must not make every start look like a new loss.
+    fn accepts_rollback(&self, disk: &Disk, position: u64) -> bool {
         let mut records = self.tables.values().flat_map(|table| table.records());
-        let is_last_copy = |record: &PgRecord| {
+        let is_last_replica = |record: &PgRecord| {
             record.is_in_sync(disk.id) && record.member(disk.id).is_some_and(|member| member.full)
         };
-        let went_back = disk.store_session - session;
-        session > 0 && (1..SAME_LOG_CELLS).contains(&went_back) && records.any(is_last_copy)
+        let went_back = disk.log_position - position;
+        position > 0 && (1..SAME_LOG_CELLS).contains(&went_back) && records.any(is_last_replica)
     }
 
     pub(super) fn mark_store_unfit(&mut self, id: DiskId) -> Outcome {
         self.disk(id)?;
         let others = self.disks.keys().filter(|other| **other != id);
-        let there: BTreeSet<DiskId> =
-            others.copied().filter(|other| self.is_disk_there(*other)).collect();
+        let available: BTreeSet<DiskId> =
+            others.copied().filter(|other| self.is_disk_available(*other)).collect();
         let mut results = Vec::new();
         for record in self.tables.values_mut().flat_map(|table| table.records_mut()) {
             let Some(member) = record.member(id) else { continue };
             if member.full && !record.is_in_sync(id) {
                 continue;
             }
-            let serves = |one: &DiskId| there.contains(one) && record.has_valid_data(*one);
+            let serves = |one: &DiskId| available.contains(one) && record.has_valid_data(*one);
             let is_served = record.in_sync.iter().any(serves);
             let marked = match is_served {
                 true => record.mark_full(id).map(drop),
@@ -139,8 +141,8 @@ impl ClusterState {
         }
         self.touch_pgs(results.iter().map(|r| r.pg));
         self.await_purges_again(id);
-        let message = "its store lost writes: to be filled anew".to_owned();
-        self.note(Severity::Error, "store_unfit", message, format!("disk {}", id.0));
+        let message = "the store lost writes and will be rebuilt".to_owned();
+        self.push_event(Severity::Error, "store_unfit", message, format!("disk {}", id.0));
         Ok(Applied::Pgs { results })
     }
 
@@ -153,11 +155,11 @@ impl ClusterState {
             return Err(Rejection::InUse { what: Kind::Disk, id: id.0, by, by_id });
         }
         self.disks.remove(&id);
-        self.placing.labels.remove(&id);
+        self.placement.labels.remove(&id);
         self.fill.0.remove(&id);
-        self.upkeep.forget_disk(id);
+        self.maintenance.forget_disk(id);
         self.restored.forget_disk(id);
-        self.past.hearing.forget_disk(id);
+        self.history.inventory.forget_disk(id);
         for gone in self.forget_lost_peers() {
             self.touch(Touched::Peer(gone));
         }
@@ -166,8 +168,8 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    /// What it knew of deleted volumes is gone with what it held, and it may be filled from one that has
-    /// not purged them yet.
+    /// Makes deleted volumes wait for the disk again. A reformatted store has forgotten the
+    /// deletions, and may be rebuilt from a source that has not purged them yet.
     fn await_purges_again(&mut self, id: DiskId) {
         for volume in self.volumes.values_mut() {
             let table = self.tables.get(&volume.policy);
@@ -180,7 +182,7 @@ impl ClusterState {
         }
     }
 
-    /// A disk that is gone for good has nothing left to purge.
+    /// Stops waiting for a removed disk to purge deleted volumes.
     fn forget_purges_of(&mut self, id: DiskId) {
         self.volumes.retain(|_, volume| match &mut volume.state {
             VolumeState::Active => true,

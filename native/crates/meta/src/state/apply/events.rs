@@ -1,10 +1,9 @@
-//! The ring of newest events.
+//! Appends to the bounded event log.
 
-use super::super::cluster::ClusterState;
-use super::super::event::{Event, Severity};
-use super::super::limits::{EVENT_BYTES_MAX, EVENTS_MAX};
-use super::super::name::check_text;
-use super::super::outcome::{Applied, Fault, Kind, Outcome, Rejection};
+use crate::state::limits::{EVENT_BYTES_MAX, EVENTS_MAX};
+use crate::state::{
+    Applied, ClusterState, Event, Fault, Kind, Outcome, Rejection, Severity, check_text,
+};
 
 impl ClusterState {
     pub(super) fn record_event(
@@ -23,19 +22,16 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    /// An event that the state machine itself records. ITS TEXT IS PART OF THE STATE: two versions
-    /// that word it differently would diverge, so it is never reworded without a cluster level.
-    pub(in super::super) fn note(
+    /// Records an event on behalf of the state machine. The text is part of the replicated state:
+    /// two versions that word it differently would diverge, so rewording it after a release
+    /// requires a new cluster level.
+    pub(in crate::state) fn push_event(
         &mut self,
         severity: Severity,
         code: &str,
         message: String,
         subject: String,
     ) {
-        self.push_event(severity, code, message, subject);
-    }
-
-    fn push_event(&mut self, severity: Severity, code: &str, message: String, subject: String) {
         self.counters.event += 1;
         let (id, time_ms) = (self.counters.event, self.time_ms);
         let code = code.to_owned();

@@ -1,28 +1,29 @@
-//! Who orders a volume's I/O (docs/internals/protocol.md rules 11, 28).
+//! Applies the commands for head ownership and lease length (`docs/internals/protocol.md`, rules 11
+//! and 28).
 
-use shoal_engine::mutants::{Mutant, is_enabled};
-use shoal_types::{HeadEpoch, PeerId, VolumeId};
+use shoal_types::{HeadEpoch, PeerId, VolumeId, mutant};
 
-use super::super::cluster::ClusterState;
-use super::super::command::{Command, TakeBasis};
-use super::super::event::Severity;
-use super::super::outcome::{Applied, Fault, Kind, Outcome, Rejection};
-use super::super::policy::ReadMode;
-use super::super::volume::{HeadOwner, Volume};
 use crate::hex::ProcessNonce;
+use crate::state::limits::LEASE_MS_MAX;
+use crate::state::{
+    Applied, Attachment, ClusterState, Command, Fault, HeadOwner, Kind, Outcome, ReadMode,
+    Rejection, Severity, TakeBasis, Volume,
+};
 
 impl ClusterState {
-    /// Rule 11: he + 1 for every take, under the attachment's generation, both compared here.
+    /// Grants the head under a new head epoch (rule 11). Both the attachment generation and the
+    /// previous head epoch must match.
     pub(super) fn take_head(&mut self, command: &Command) -> Outcome {
         let Command::TakeHead { volume: id, peer, process, generation, expected, basis } = command
         else {
             unreachable!("dispatched by variant");
         };
-        self.check_heard()?;
+        self.check_inventory_closed()?;
         let volume = self.active(*id)?;
-        let held = |a: &super::super::Attachment| a.peer == *peer && a.generation == *generation;
+        let held = |a: &Attachment| a.peer == *peer && a.generation == *generation;
         let held = volume.attachment.as_ref().is_some_and(held);
-        if !held && !is_enabled(Mutant::GenerationUnchecked) {
+        mutant!(GenerationUnchecked => let held = true);
+        if !held {
             return Err(Rejection::NotAttached { volume: *id, generation: volume.generation });
         }
         if volume.head.epoch != *expected {
@@ -32,21 +33,22 @@ impl ClusterState {
         self.check_basis(volume, *peer, *basis)?;
         let fenced = volume.head.owner.filter(|owner| owner.peer != *peer);
         let name = volume.name.clone();
-        let head = &mut self.change_volume(*id).head;
+        let head = &mut self.volume_mut(*id).head;
         head.epoch = head.epoch.next();
         let owner = HeadOwner { peer: *peer, process: *process, generation: *generation };
         head.owner = Some(owner);
         let head_epoch = head.epoch;
-        self.settle_reads(*id);
+        self.fix_read_mode(*id);
         if let Some(old) = fenced {
             let message =
                 format!("head of {name} moved from peer {} to peer {}", old.peer.0, peer.0);
-            self.note(Severity::Warn, "head_taken_over", message, format!("volume {}", id.0));
+            self.push_event(Severity::Warn, "head_taken_over", message, format!("volume {}", id.0));
         }
         Ok(Applied::Head { head_epoch })
     }
 
-    /// The leader's judgement must fit what the log knows: a judgement that was overtaken fails.
+    /// Checks the leader's reason for the takeover against the current owner. The reason may have
+    /// become outdated between proposal and commit.
     fn check_basis(
         &self,
         volume: &Volume,
@@ -68,7 +70,7 @@ impl ClusterState {
         }
     }
 
-    /// Idempotent for the owner that released before.
+    /// Releases the head. Repeating a release succeeds.
     pub(super) fn release_head(
         &mut self,
         id: VolumeId,
@@ -86,10 +88,54 @@ impl ClusterState {
                 Err(Rejection::Invalid { what: Kind::Head, fault: Fault::Basis })
             }
             _ => {
-                self.change_volume(id).head.owner = None;
-                self.forget_reads(id);
+                self.volume_mut(id).head.owner = None;
+                self.clear_read_mode(id);
                 Ok(Applied::Done)
             }
+        }
+    }
+
+    /// The leader raises the bound before it grants a longer lease, and lowers it only after all
+    /// longer leases have expired.
+    pub(super) fn set_longest_lease(&mut self, lease_ms: u64, expected: u64) -> Outcome {
+        let current = self.leases.longest_ms;
+        if current != expected {
+            return Err(Rejection::Stale { what: Kind::Cluster, expected, current });
+        }
+        if !(1..=LEASE_MS_MAX).contains(&lease_ms) {
+            return Err(Rejection::Invalid { what: Kind::Cluster, fault: Fault::Lease });
+        }
+        self.leases.longest_ms = lease_ms;
+        Ok(Applied::Done)
+    }
+
+    /// Fixes the read mode of a new head to the policy's current mode, for the lifetime of that
+    /// head.
+    pub(super) fn fix_read_mode(&mut self, id: VolumeId) {
+        let policy = self.volumes[&id].policy;
+        if self.policies[&policy].reads == ReadMode::Confirmed {
+            self.leases.confirmed.insert(id);
+        } else {
+            self.leases.confirmed.remove(&id);
+        }
+    }
+
+    pub(super) fn clear_read_mode(&mut self, id: VolumeId) {
+        self.leases.confirmed.remove(&id);
+    }
+
+    /// Returns an upper bound, in ms, on the length of any unexpired lease; 0 if none was ever
+    /// granted.
+    pub fn longest_lease_ms(&self) -> u64 {
+        self.leases.longest_ms
+    }
+
+    /// Returns the read mode of the volume's current head. It is meaningful only while the head has
+    /// an owner.
+    pub fn head_reads(&self, id: VolumeId) -> ReadMode {
+        match self.leases.confirmed.contains(&id) {
+            true => ReadMode::Confirmed,
+            false => ReadMode::Lease,
         }
     }
 }

@@ -1,14 +1,15 @@
-//! In-sync sets. The rules themselves are `shoal_engine::insync`; here they meet the groups.
+//! Applies the commands that change in-sync sets. The rules for one PG are in
+//! `shoal_engine::insync`; this module applies them to the PG tables.
 
 use std::collections::BTreeSet;
 
 use shoal_engine::insync::{InsyncError, PgRecord};
 use shoal_types::{DiskId, PgEpoch, PgId};
 
-use super::super::cluster::ClusterState;
-use super::super::command::{InSyncItem, JoinItem, RemovalReason, Target};
-use super::super::event::Severity;
-use super::super::outcome::{Applied, Outcome, PgOutcome, PgRefused, PgResult};
+use crate::state::{
+    Applied, ClusterState, InSyncItem, JoinItem, Outcome, PgOutcome, PgRefused, PgResult,
+    RemovalReason, Severity, Target,
+};
 
 impl ClusterState {
     pub(super) fn pg_remove(
@@ -25,33 +26,36 @@ impl ClusterState {
             }
         };
         if reason != RemovalReason::Ordered {
-            // It may be newer than those that came back: people alone give it up.
+            // A disk that is missing after a restore may be newer than those that returned, so only
+            // the operator may evict it.
             disks.retain(|disk| !self.restored.missing.contains(disk));
         }
-        let away = self.away_by_now(reason);
+        let unavailable = self.unavailable_disks(reason);
         let results = match only {
-            None => self.remove_everywhere(&disks, &away),
-            Some(pgs) => self.remove_from(&disks, pgs, &away),
+            None => self.remove_everywhere(&disks, &unavailable),
+            Some(pgs) => self.remove_from(&disks, pgs, &unavailable),
         };
         self.touch_changed(&results);
         if results.iter().any(|r| matches!(r.outcome, PgOutcome::Changed { .. })) {
-            self.note_removal(target, reason, &results);
+            self.record_eviction(target, reason, &results);
         }
         Ok(Applied::Pgs { results })
     }
 
-    /// WHAT THE LEADER SAW MAY BE LONG AGO: it appended the removal, ended, and came back with its log. Nothing is
-    /// left to disks that are known to be gone since.
-    fn away_by_now(&self, reason: RemovalReason) -> BTreeSet<DiskId> {
-        let is_judged = reason != RemovalReason::Ordered;
-        let away = self.disks.keys().filter(|disk| is_judged && !self.is_disk_there(**disk));
-        away.copied().collect()
+    /// Returns the disks that are unavailable at commit time, on which an automatic eviction must
+    /// not rely. The leader's checks may be old: it can append the eviction, crash, and commit it
+    /// after a restart.
+    fn unavailable_disks(&self, reason: RemovalReason) -> BTreeSet<DiskId> {
+        let is_automatic = reason != RemovalReason::Ordered;
+        let unavailable =
+            self.disks.keys().filter(|disk| is_automatic && !self.is_disk_available(**disk));
+        unavailable.copied().collect()
     }
 
     fn remove_everywhere(
         &mut self,
         disks: &BTreeSet<DiskId>,
-        away: &BTreeSet<DiskId>,
+        unavailable: &BTreeSet<DiskId>,
     ) -> Vec<PgResult> {
         let mut results = Vec::new();
         for record in self.tables.values_mut().flat_map(|table| table.records_mut()) {
@@ -62,7 +66,7 @@ impl ClusterState {
                 record.members.iter().map(|m| m.disk).filter(|d| disks.contains(d)).collect();
             let members: Vec<DiskId> = members.into_iter().filter(takes_part).collect();
             if !members.is_empty() {
-                results.push(remove_all(record, &members, away));
+                results.push(remove_all(record, &members, unavailable));
             }
         }
         results
@@ -72,7 +76,7 @@ impl ClusterState {
         &mut self,
         disks: &BTreeSet<DiskId>,
         pgs: &[(PgId, PgEpoch)],
-        away: &BTreeSet<DiskId>,
+        unavailable: &BTreeSet<DiskId>,
     ) -> Vec<PgResult> {
         let pgs: std::collections::BTreeMap<PgId, PgEpoch> = pgs.iter().copied().collect();
         let remove = |(pg, expected): (&PgId, &PgEpoch)| {
@@ -87,13 +91,13 @@ impl ClusterState {
                 record.members.iter().map(|m| m.disk).filter(|d| disks.contains(d)).collect();
             match members.is_empty() {
                 true => refused(*pg, PgRefused::NotMember),
-                false => remove_all(record, &members, away),
+                false => remove_all(record, &members, unavailable),
             }
         };
         pgs.iter().map(remove).collect()
     }
 
-    /// See `PgRecord::promote`: what was written after the disk left is given up.
+    /// See `PgRecord::promote`. Writes made after the disk left the in-sync set are lost.
     pub(super) fn pg_promote(&mut self, pg: PgId, disk: DiskId, expected: PgEpoch) -> Outcome {
         let name = self.disk(disk)?.path.clone();
         let table = self.tables.get_mut(&pg.policy);
@@ -107,34 +111,35 @@ impl ClusterState {
         let results = vec![result];
         self.touch_changed(&results);
         if matches!(results[0].outcome, PgOutcome::Changed { .. }) {
-            let message = format!("{pg} goes on from an older copy on disk {} ({name})", disk.0);
-            self.note(Severity::Error, "copy_promoted", message, format!("disk {}", disk.0));
+            let message =
+                format!("{pg} continues from an outdated replica on disk {} ({name})", disk.0);
+            self.push_event(Severity::Error, "copy_promoted", message, format!("disk {}", disk.0));
         }
         Ok(Applied::Pgs { results })
     }
 
-    fn note_removal(&mut self, target: Target, reason: RemovalReason, results: &[PgResult]) {
+    fn record_eviction(&mut self, target: Target, reason: RemovalReason, results: &[PgResult]) {
         let changed = |r: &&PgResult| matches!(r.outcome, PgOutcome::Changed { .. });
         let count = results.iter().filter(changed).count();
         let why = match reason {
-            RemovalReason::SessionLapsed => "its session lapsed",
-            RemovalReason::StoreOut => "its store is out",
+            RemovalReason::SessionLapsed => "its session expired",
+            RemovalReason::StoreOut => "its store is unavailable",
             RemovalReason::IndependentReports => "two peers cannot reach it",
             RemovalReason::LeaderProbe => "the leader cannot reach it",
-            RemovalReason::Ordered => "as ordered",
-            // That says it.
+            RemovalReason::Ordered => "on request",
+            // The `peer_left` event covers this case.
             RemovalReason::Leaves => return,
         };
         let subject = match target {
             Target::Disk(disk) => format!("disk {}", disk.0),
             Target::Peer(peer) => format!("peer {}", peer.0),
         };
-        let message = format!("left the in-sync sets of {count} placement groups: {why}");
-        self.note(Severity::Warn, "member_removed", message, subject);
+        let message = format!("evicted from the in-sync sets of {count} placement groups: {why}");
+        self.push_event(Severity::Warn, "member_removed", message, subject);
     }
 
     pub(super) fn pg_join(&mut self, items: &[JoinItem]) -> Outcome {
-        self.check_heard()?;
+        self.check_inventory_closed()?;
         self.each_pg(items.iter().map(|item| (item.pg, item)), |record, item| {
             record.join(item.disk, item.expected).map(|_| ())
         })
@@ -152,7 +157,7 @@ impl ClusterState {
         })
     }
 
-    /// One result per item, in the order given; items are independent of one another.
+    /// Applies `change` to each item independently, and returns the results in the same order.
     fn each_pg<T>(
         &mut self,
         items: impl Iterator<Item = (PgId, T)>,
@@ -179,13 +184,18 @@ impl ClusterState {
     }
 }
 
-/// A peer may hold several members of one group (failure domain `disk`): all but the last in-sync
-/// one leave. Refused only if nothing left.
-fn remove_all(record: &mut PgRecord, members: &[DiskId], away: &BTreeSet<DiskId>) -> PgResult {
+/// Evicts `members` from one PG, except for the last in-sync member. A peer can hold several
+/// members of a PG if the failure domain is `disk`. The result is a refusal only if none was
+/// evicted.
+fn remove_all(
+    record: &mut PgRecord,
+    members: &[DiskId],
+    unavailable: &BTreeSet<DiskId>,
+) -> PgResult {
     let before = record.epoch;
     let mut last_error = None;
     for disk in members {
-        let removed = match is_needed(record, *disk, away) {
+        let removed = match is_needed(record, *disk, unavailable) {
             true => Err(InsyncError::LastInSync),
             false => record.remove(*disk, None),
         };
@@ -197,11 +207,12 @@ fn remove_all(record: &mut PgRecord, members: &[DiskId], away: &BTreeSet<DiskId>
     }
 }
 
-/// No other copy in sync is there.
-fn is_needed(record: &PgRecord, disk: DiskId, away: &BTreeSet<DiskId>) -> bool {
-    let serves = |one: &DiskId| *one != disk && record.has_valid_data(*one) && !away.contains(one);
+/// Returns whether `disk` has the only valid in-sync replica that is available.
+fn is_needed(record: &PgRecord, disk: DiskId, unavailable: &BTreeSet<DiskId>) -> bool {
+    let serves =
+        |one: &DiskId| *one != disk && record.has_valid_data(*one) && !unavailable.contains(one);
     let counts = record.is_in_sync(disk) && record.has_valid_data(disk);
-    counts && !away.is_empty() && !record.in_sync.iter().any(serves)
+    counts && !unavailable.is_empty() && !record.in_sync.iter().any(serves)
 }
 
 fn changed(record: &PgRecord) -> PgResult {

@@ -1,66 +1,74 @@
-//! The one way in which the state changes. Validates first, then changes: a refused command
-//! leaves nothing behind but its answer.
+//! The state transition function, with one submodule per subject. Every handler validates before it
+//! mutates, so a rejected command changes nothing except the cached outcome.
 
 mod attachments;
 mod disks;
 mod events;
-mod growth;
 mod heads;
-mod hearing;
 mod in_sync;
-mod leases;
+mod maintenance;
 mod peers;
-mod placing;
+mod placement;
 mod policies;
-mod restoring;
+mod recovery;
 mod table;
 mod tokens;
-mod upkeep;
 mod volumes;
 
 use shoal_types::MapEpoch;
 
-use super::change_log::Touched;
-use super::cluster::ClusterState;
-use super::command::Command;
-use super::event::Severity;
-use super::limits::LEVEL_NEWEST;
-use super::outcome::{Applied, Fault, Kind, Outcome, Rejection};
-use super::proposal::Proposal;
-use super::voters::ConfChange;
+use crate::state::limits::LEVEL_NEWEST;
+use crate::state::{
+    Applied, ClusterState, Command, ConfChange, Fault, Kind, Outcome, Proposal, Rejection,
+    Severity, Touched,
+};
 
 impl ClusterState {
-    /// Applies the committed entry at `index`, which must be the next one.
+    /// Applies the committed proposal at log index `index`. A proposal whose ID is in the outcome
+    /// cache is not applied again and returns its first outcome.
+    ///
+    /// # Errors
+    /// A [`Rejection`] if the command is not valid in the current state.
+    ///
+    /// # Panics
+    /// If `index` does not directly follow [`Self::index`].
     pub fn apply(&mut self, index: u64, proposal: &Proposal) -> Outcome {
         self.step_to(index);
         self.time_ms = self.time_ms.max(proposal.time_ms);
-        if let Some(answer) = self.answers.get(proposal.id) {
-            return answer;
+        if let Some(outcome) = self.outcomes.get(proposal.id) {
+            return outcome;
         }
         let outcome = self.run(&proposal.command);
         self.close_epoch();
-        self.answers.remember(proposal.id, &outcome);
+        self.outcomes.remember(proposal.id, &outcome);
         outcome
     }
 
-    /// The answer given to a proposal that was applied before.
-    pub fn answer(&self, id: crate::hex::ProposalId) -> Option<Outcome> {
-        self.answers.get(id)
+    /// Returns the outcome of an applied proposal, unless it has left the bounded cache.
+    pub fn cached_outcome(&self, id: crate::hex::ProposalId) -> Option<Outcome> {
+        self.outcomes.get(id)
     }
 
-    /// An entry without content: a new leader's first.
+    /// Applies an empty entry, which a new leader appends first.
+    ///
+    /// # Panics
+    /// If `index` does not directly follow [`Self::index`].
     pub fn apply_empty(&mut self, index: u64) {
         self.step_to(index);
     }
 
-    /// Membership of the voters. Says whether it was carried out; equal on every replica.
+    /// Applies a Raft membership change. Returns `false` if the change is not allowed and was
+    /// ignored; the result is the same on every peer.
+    ///
+    /// # Panics
+    /// If `index` does not directly follow [`Self::index`].
     pub fn apply_conf_change(&mut self, index: u64, change: ConfChange) -> bool {
         self.step_to(index);
         let adds = !matches!(change, ConfChange::Remove { .. });
         let allowed = self.voters.allows(change) && (!adds || self.may_vote(change.peer()));
         if allowed {
             self.voters.change(change);
-            self.note_voter(change);
+            self.record_voter_change(change);
         }
         allowed
     }
@@ -78,12 +86,12 @@ impl ClusterState {
         let outcome = self.dispatch(command);
         assert!(
             outcome.is_ok() || self.derived.touched.is_empty(),
-            "a refused command changed the map: {command:?}"
+            "a rejected command changed the map: {command:?}"
         );
         outcome
     }
 
-    #[rustfmt::skip] // One line per command: a table, not a program.
+    #[rustfmt::skip] // One line per command, so that the match reads as a table.
     fn dispatch(&mut self, command: &Command) -> Outcome {
         use Command as C;
         match command {
@@ -92,7 +100,7 @@ impl ClusterState {
             C::AddPeer { .. } | C::UpdatePeer { .. } | C::RemovePeer { .. } => self.apply_peer(command),
             C::AddDisk { disk } => self.add_disk(disk),
             C::SetDisk { .. } => self.set_disk(command),
-            C::AnnounceStore { disk, store, session } => self.announce_store(*disk, *store, *session),
+            C::AnnounceStore { disk, store, log_position } => self.announce_store(*disk, *store, *log_position),
             C::MarkStoreUnfit { disk } => self.mark_store_unfit(*disk),
             C::RemoveDisk { disk } => self.remove_disk(*disk),
             C::CreatePolicy { policy } => self.create_policy(policy),
@@ -146,9 +154,9 @@ impl ClusterState {
                 self.set_policy_growth(*policy, *follows_disks),
             C::SetLongestLease { lease_ms, expected } =>
                 self.set_longest_lease(*lease_ms, *expected),
-            C::HearDisk { disk, store, position, lost_writes, copies } =>
-                self.hear_disk(*disk, *store, *position, *lost_writes, copies),
-            C::EndHearing {} => self.end_hearing(),
+            C::ReportReplicas { disk, store, log_position, lost_writes, replicas } =>
+                self.report_replicas(*disk, *store, *log_position, *lost_writes, replicas),
+            C::CloseInventory {} => self.close_inventory(),
         }
     }
 
@@ -163,7 +171,7 @@ impl ClusterState {
         self.level = level;
         self.touch(Touched::Cluster);
         let message = format!("cluster level is now {level}");
-        self.note(Severity::Info, "cluster_level_raised", message, "cluster".into());
+        self.push_event(Severity::Info, "cluster_level_raised", message, "cluster".into());
         Ok(Applied::Done)
     }
 
@@ -175,11 +183,12 @@ impl ClusterState {
         self.incarnation = self.incarnation.checked_add(1).expect("incarnations exhausted");
         self.touch(Touched::Cluster);
         let message = format!("incarnation is now {}", self.incarnation);
-        self.note(Severity::Warn, "incarnation_raised", message, "cluster".into());
+        self.push_event(Severity::Warn, "incarnation_raised", message, "cluster".into());
         Ok(Applied::Done)
     }
 
-    /// Something of the map changes under the next map epoch, which closes with this command.
+    /// Marks a part of the map as changed, and returns the map epoch that the current command will
+    /// produce.
     pub(super) fn touch(&mut self, touched: Touched) -> MapEpoch {
         self.derived.touched.insert(touched);
         self.map_epoch.next()

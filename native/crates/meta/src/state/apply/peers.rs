@@ -1,15 +1,12 @@
-//! Peers come, change and go.
+//! Applies the commands that add, change and remove peers.
 
 use shoal_types::PeerId;
 
-use super::super::change_log::Touched;
-use super::super::cluster::ClusterState;
-use super::super::command::Command;
-use super::super::event::Severity;
-use super::super::limits::PEERS_MAX;
-use super::super::name::check_name;
-use super::super::outcome::{Applied, Kind, Outcome, Rejection};
-use super::super::peer::{NewPeer, Peer, check_addresses};
+use crate::state::limits::PEERS_MAX;
+use crate::state::{
+    Applied, ClusterState, Command, Kind, NewPeer, Outcome, Peer, Rejection, Severity, Touched,
+    Volume, check_addresses, check_name,
+};
 
 impl ClusterState {
     pub(super) fn apply_peer(&mut self, command: &Command) -> Outcome {
@@ -17,7 +14,7 @@ impl ClusterState {
             Command::AddPeer { peer } => self.add_peer(peer),
             Command::UpdatePeer { peer, .. } => self.update_peer(*peer, command),
             Command::RemovePeer { peer } => self.remove_peer(*peer),
-            other => unreachable!("not about a peer: {other:?}"),
+            other => unreachable!("not a peer command: {other:?}"),
         }
     }
 
@@ -41,11 +38,11 @@ impl ClusterState {
         self.check_new_peer(peer)?;
         self.counters.peer += 1;
         let id = PeerId(self.counters.peer);
-        self.past.admit(peer.public_key);
+        self.history.admit(peer.public_key);
         self.peers.insert(id, peer.clone().into_peer(id, self.time_ms));
         self.touch(Touched::Peer(id));
         let message = format!("{} joined the cluster", peer.name);
-        self.note(Severity::Info, "peer_added", message, format!("peer {}", id.0));
+        self.push_event(Severity::Info, "peer_added", message, format!("peer {}", id.0));
         Ok(Applied::Peer { peer: id })
     }
 
@@ -74,7 +71,7 @@ impl ClusterState {
         peer.state = state.unwrap_or(peer.state);
         peer.maintenance_until_ms = maintenance_until_ms.unwrap_or(peer.maintenance_until_ms);
         if self.peers[&id] != peer {
-            self.note_standing(id, peer.state);
+            self.track_peer_state(id, peer.state);
             self.peers.insert(id, peer);
             self.touch(Touched::Peer(id));
         }
@@ -87,15 +84,15 @@ impl ClusterState {
             return Err(Rejection::InUse { what: Kind::Peer, id: id.0, by, by_id });
         }
         self.peers.remove(&id);
-        self.past.remove(id, key);
-        self.upkeep.forget_peer(id);
-        self.restored.lost.remove(&id);
+        self.history.remove(id, key);
+        self.maintenance.forget_peer(id);
+        self.restored.lost_peers.remove(&id);
         for volume in self.volumes.values_mut() {
             volume.fenced.retain(|fenced| fenced.peer != id);
         }
         self.touch(Touched::Peer(id));
         let message = format!("{name} was removed from the cluster");
-        self.note(Severity::Info, "peer_removed", message, format!("peer {}", id.0));
+        self.push_event(Severity::Info, "peer_removed", message, format!("peer {}", id.0));
         Ok(Applied::Done)
     }
 
@@ -106,7 +103,7 @@ impl ClusterState {
         if let Some(disk) = self.disks_of(id).next() {
             return Some((Kind::Disk, disk.id.0));
         }
-        let holds = |v: &&super::super::Volume| v.attachment.is_some_and(|a| a.peer == id);
+        let holds = |v: &&Volume| v.attachment.is_some_and(|a| a.peer == id);
         self.volumes.values().find(holds).map(|volume| (Kind::Volume, volume.id.0))
     }
 }

@@ -1,14 +1,12 @@
-//! Policies: created whole, changed little, deleted when nothing uses them.
+//! Applies the commands that create, change and delete policies.
 
 use shoal_types::PolicyId;
 
-use super::super::change_log::Touched;
-use super::super::cluster::ClusterState;
-use super::super::limits::{PGS_TOTAL_MAX, POLICIES_MAX};
-use super::super::name::check_name;
-use super::super::outcome::{Applied, Kind, Outcome, Rejection};
-use super::super::pg::PgTable;
-use super::super::policy::{NewPolicy, Policy, ReadMode, check_min_in_sync};
+use crate::state::limits::{PGS_TOTAL_MAX, POLICIES_MAX};
+use crate::state::{
+    Applied, ClusterState, Kind, NewPolicy, Outcome, PgTable, Policy, ReadMode, Rejection, Touched,
+    check_min_in_sync, check_name,
+};
 
 impl ClusterState {
     pub(super) fn policy(&self, id: PolicyId) -> Result<&Policy, Rejection> {
@@ -73,8 +71,8 @@ impl ClusterState {
         }
         self.policies.remove(&id);
         self.tables.remove(&id);
-        self.placing.rules.remove(&id);
-        self.following.0.remove(&id);
+        self.placement.rules.remove(&id);
+        self.auto_grow.0.remove(&id);
         self.touch(Touched::Policy(id));
         Ok(Applied::Done)
     }

@@ -1,19 +1,15 @@
-//! Placement's table, checked: whatever planned it, the rules hold or nothing changes.
+//! Validates and applies changes of a PG table. The control plane plans them, but the state machine
+//! enforces the placement rules and rejects an invalid change entirely.
 
 use std::collections::BTreeSet;
 
 use shoal_engine::insync::PgRecord;
 use shoal_types::{DiskId, MapEpoch, PgId, PolicyId};
 
-use super::super::change_log::Touched;
-use super::super::cluster::ClusterState;
-use super::super::disk::Disk;
-use super::super::outcome::{Applied, Fault, Kind, Outcome, PgOutcome, PgResult, Rejection};
-use super::super::peer::Standing;
-use super::super::pg::PG_MEMBERS_MAX;
-use super::super::policy::{FailureDomain, Policy};
-use super::super::table_delta::{PgMembers, TableDelta};
-use super::super::volume::VolumeState;
+use crate::state::{
+    Applied, ClusterState, Disk, FailureDomain, Fault, Kind, MemberState, Outcome, PG_MEMBERS_MAX,
+    PgMembers, PgOutcome, PgResult, Policy, Rejection, TableDelta, Touched, Volume, VolumeState,
+};
 
 impl ClusterState {
     pub(super) fn set_pg_table(
@@ -23,7 +19,7 @@ impl ClusterState {
         algorithm_version: u32,
         changes: &TableDelta,
     ) -> Outcome {
-        self.check_heard()?;
+        self.check_inventory_closed()?;
         let policy = self.policy(id)?;
         let newest = self.topology_epoch.max(policy.table_epoch);
         if expected < newest || expected > self.map_epoch {
@@ -50,7 +46,7 @@ impl ClusterState {
         Ok(Applied::Pgs { results })
     }
 
-    /// All or nothing: every row is checked before the first one changes.
+    /// Checks every row before any is applied.
     fn check_table(&self, policy: &Policy, changes: &TableDelta) -> Result<(), Rejection> {
         let mut before = None;
         for row in &changes.0 {
@@ -82,7 +78,7 @@ impl ClusterState {
             return Err(Fault::Duplicate);
         }
         match record {
-            // A group that was never written may begin with its own members only.
+            // A PG without members has no leaving members either.
             None if row.leaving.is_empty() => Ok(()),
             None => Err(Fault::Count),
             Some(record) if row.leaving.iter().all(|d| record.member(*d).is_some()) => {
@@ -114,18 +110,19 @@ impl ClusterState {
             }
             disks.push(disk);
         }
-        if self.breaks_bound(policy, &rules, &disks) {
+        if self.exceeds_domain_limit(policy, &rules, &disks) {
             return Err(Fault::SameDomain);
         }
         Ok(())
     }
 
     fn takes_data(&self, disk: &Disk) -> bool {
-        let ready = |standing| matches!(standing, Standing::In | Standing::Down);
+        let ready = |state| matches!(state, MemberState::In | MemberState::Down);
         ready(disk.state) && ready(self.peers[&disk.peer].state) && disk.weight > 0
     }
 
-    /// The place that holds so many members at most. An unnamed rack or zone: the peer stands for itself.
+    /// Returns a key that identifies the failure domain of `disk`. A peer without a rack or zone
+    /// name forms a domain of its own.
     pub(super) fn domain(&self, disk: &Disk, domain: FailureDomain) -> (u64, &str, &str) {
         let peer = &self.peers[&disk.peer];
         let alone = (disk.peer.0, "", "");
@@ -157,11 +154,11 @@ impl ClusterState {
         Some(PgResult { pg, outcome: PgOutcome::Changed { epoch } })
     }
 
-    /// A disk that becomes a member may copy a deleted volume's blocks from one that has not purged
-    /// them yet, so it is waited for too.
+    /// Makes deleted volumes wait for new members too, because those may copy blocks from a source
+    /// that has not purged them yet.
     fn await_purges_by_new_members(&mut self, policy: PolicyId) {
         let table = &self.tables[&policy];
-        let deleting = |v: &super::super::Volume| v.policy == policy && !v.is_active();
+        let deleting = |v: &Volume| v.policy == policy && !v.is_active();
         if !self.volumes.values().any(deleting) {
             return;
         }
@@ -175,12 +172,12 @@ impl ClusterState {
     }
 }
 
-/// A member leaves only when as many as the group needs are in sync without it.
+/// Allows members to be dropped only if enough in-sync members remain.
 fn check_in_sync_stays(record: &PgRecord, row: &PgMembers, all: &[DiskId]) -> Result<(), Fault> {
-    let whole = |disk: &&DiskId| record.member(**disk).is_some_and(|m| !m.full);
+    let is_valid = |disk: &&DiskId| record.member(**disk).is_some_and(|m| !m.full);
     let kept = record.in_sync.iter().filter(|d| all.contains(d)).count();
-    let kept_whole = record.in_sync.iter().filter(|d| all.contains(d)).filter(whole).count();
-    if kept_whole == 0 || kept < record.in_sync.len().min(row.members.len()) {
+    let kept_valid = record.in_sync.iter().filter(|d| all.contains(d)).filter(is_valid).count();
+    if kept_valid == 0 || kept < record.in_sync.len().min(row.members.len()) {
         return Err(Fault::LosesInSync);
     }
     Ok(())

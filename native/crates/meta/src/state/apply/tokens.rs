@@ -1,13 +1,12 @@
-//! Join tokens: single use, short-lived.
+//! Applies the commands for join tokens, which are single-use and short-lived.
 
 use shoal_types::PeerId;
 
-use super::super::cluster::ClusterState;
-use super::super::limits::TOKENS_MAX;
-use super::super::outcome::{Applied, Fault, Kind, Outcome, Rejection};
-use super::super::peer::{NewPeer, Peer, Standing};
-use super::super::token::Token;
 use crate::hex::TokenHash;
+use crate::state::limits::TOKENS_MAX;
+use crate::state::{
+    Applied, ClusterState, Fault, Kind, MemberState, NewPeer, Outcome, Peer, Rejection, Token,
+};
 
 impl ClusterState {
     pub(super) fn create_token(
@@ -31,13 +30,18 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    /// Whether some token still lets a stranger in at `now_ms` of the cluster's time.
+    /// Returns whether any unused token is still valid at cluster time `now_ms`.
     pub fn has_open_token(&self, now_ms: u64) -> bool {
         self.tokens.values().any(|token| token.used_by.is_none() && token.expires_ms > now_ms)
     }
 
-    /// What a token is worth to `peer`: the id that it got with it already, or none yet.
-    pub fn judge_token(
+    /// Checks whether the token admits `peer`. Returns the peer's ID if the token has already
+    /// admitted this same peer, and `None` if the token is unused.
+    ///
+    /// # Errors
+    /// [`Rejection::NotFound`], [`Rejection::TokenUsed`] or [`Rejection::TokenExpired`];
+    /// [`Rejection::Invalid`] if the token is for a witness and `peer` is not one.
+    pub fn check_token(
         &self,
         hash: TokenHash,
         peer: &NewPeer,
@@ -59,9 +63,9 @@ impl ClusterState {
         Ok(None)
     }
 
-    /// Two that race for one token are ordered by the log: the first one is admitted.
+    /// If two peers race for one token, the first in log order is admitted.
     pub(super) fn use_token(&mut self, hash: TokenHash, peer: &NewPeer) -> Outcome {
-        if let Some(peer) = self.judge_token(hash, peer)? {
+        if let Some(peer) = self.check_token(hash, peer)? {
             return Ok(Applied::Peer { peer });
         }
         let id = match self.admitted_before(peer) {
@@ -75,8 +79,9 @@ impl ClusterState {
         Ok(Applied::Peer { peer: id })
     }
 
-    /// A peer that ended while it was being admitted never learned its id. Who comes again with the
-    /// same key is the same one. ONLY IF IT NEVER VOTED and has no disk: what it did is not forgotten.
+    /// Finds an earlier admission of the same peer, which crashed before it learned its ID. The ID
+    /// is reused only if that peer has never voted and has no disks, because it would have
+    /// forgotten both.
     fn admitted_before(&self, wanted: &NewPeer) -> Option<PeerId> {
         let same = |peer: &&Peer| {
             peer.public_key == wanted.public_key
@@ -84,10 +89,10 @@ impl ClusterState {
                 && peer.addresses == wanted.addresses
                 && peer.domains == wanted.domains
                 && peer.witness == wanted.witness
-                && peer.state != Standing::Out
+                && peer.state != MemberState::Out
         };
         let id = self.peers.values().find(same)?.id;
-        let has_begun = self.upkeep.voted.contains(&id) || self.disks_of(id).next().is_some();
+        let has_begun = self.maintenance.voted.contains(&id) || self.disks_of(id).next().is_some();
         (!has_begun).then_some(id)
     }
 

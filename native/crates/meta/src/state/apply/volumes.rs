@@ -1,14 +1,14 @@
-//! Volumes: created thin, grown, renamed, deleted by tombstone.
+//! Applies the commands that create, resize, rename and delete volumes. A deleted volume remains as
+//! a tombstone until every disk has purged it.
 
 use std::collections::BTreeSet;
 
 use shoal_types::{DiskId, LayerId, LineageId, PolicyId, VolumeId};
 
-use super::super::cluster::ClusterState;
-use super::super::limits::{VOLUME_ALIGN_BYTES, VOLUME_BYTES_MAX, VOLUMES_MAX};
-use super::super::name::check_name;
-use super::super::outcome::{Applied, Fault, Kind, Outcome, Rejection};
-use super::super::volume::{Head, Volume, VolumeState};
+use crate::state::limits::{VOLUME_ALIGN_BYTES, VOLUME_BYTES_MAX, VOLUMES_MAX};
+use crate::state::{
+    Applied, ClusterState, Fault, Head, Kind, Outcome, Rejection, Volume, VolumeState, check_name,
+};
 
 impl ClusterState {
     pub(super) fn volume(&self, id: VolumeId) -> Result<&Volume, Rejection> {
@@ -16,14 +16,14 @@ impl ClusterState {
         volume.ok_or(Rejection::NotFound { what: Kind::Volume, id: id.0 })
     }
 
-    /// A volume that is not being deleted.
+    /// Looks up a volume that is not being deleted.
     pub(super) fn active(&self, id: VolumeId) -> Result<&Volume, Rejection> {
         let volume = self.volume(id)?;
         let deleting = Rejection::Invalid { what: Kind::Volume, fault: Fault::Deleting };
         if volume.is_active() { Ok(volume) } else { Err(deleting) }
     }
 
-    pub(super) fn change_volume(&mut self, id: VolumeId) -> &mut Volume {
+    pub(super) fn volume_mut(&mut self, id: VolumeId) -> &mut Volume {
         self.volumes.get_mut(&id).expect("looked up by the same command")
     }
 
@@ -89,14 +89,14 @@ impl ClusterState {
         if size_bytes < current {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Shrink });
         }
-        self.change_volume(id).size_bytes = size_bytes;
+        self.volume_mut(id).size_bytes = size_bytes;
         Ok(Applied::Done)
     }
 
     pub(super) fn rename_volume(&mut self, id: VolumeId, name: &str) -> Outcome {
         if self.active(id)?.name != name {
             self.check_volume_name(name)?;
-            name.clone_into(&mut self.change_volume(id).name);
+            name.clone_into(&mut self.volume_mut(id).name);
         }
         Ok(Applied::Done)
     }
@@ -110,17 +110,17 @@ impl ClusterState {
         let table = &self.tables[&volume.policy];
         let purge: BTreeSet<DiskId> =
             table.records().flat_map(|r| r.members.iter().map(|m| m.disk)).collect();
-        self.growth.grains.remove(&id);
-        self.forget_reads(id);
+        self.growth.volume_pg_counts.remove(&id);
+        self.clear_read_mode(id);
         if purge.is_empty() {
             self.volumes.remove(&id);
         } else {
-            self.change_volume(id).state = VolumeState::Deleting { purge };
+            self.volume_mut(id).state = VolumeState::Deleting { purge };
         }
         Ok(Applied::Done)
     }
 
-    /// Idempotent: a disk, or the whole tombstone, may be gone already.
+    /// Idempotent: it succeeds even if the disks or the whole tombstone were removed before.
     pub(super) fn purge_done(&mut self, id: VolumeId, disks: &[DiskId]) -> Outcome {
         let Some(volume) = self.volumes.get_mut(&id) else { return Ok(Applied::Done) };
         let VolumeState::Deleting { purge } = &mut volume.state else {

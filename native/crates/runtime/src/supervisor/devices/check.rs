@@ -161,7 +161,8 @@ impl Supervisor {
                 || head.is_some_and(|head| head.generation == generation)
                 || self.devices.forgetting.contains(&(volume, generation))
         };
-        let gone = self.context.meta.read(|state| local::gone_devices(state, me, is_here));
+        let gone =
+            self.context.meta.read(|state| local::detach_missing_devices(state, me, is_here));
         for command in gone.unwrap_or_default() {
             let Command::Detach { volume, generation, .. } = command else { continue };
             self.devices.forgetting.insert((volume, generation));

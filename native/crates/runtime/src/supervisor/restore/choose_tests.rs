@@ -55,7 +55,7 @@ fn the_newest_of_one_cluster_is_chosen_whatever_the_order() {
         found.rotate_left(1);
         assert_eq!(choose(&found).unwrap().index(), new.index());
     }
-    let (next, _) = old.restored_by(peer("p2", 3), Hex([9; 32]), 1).unwrap();
+    let (next, _) = old.restore_from_disks(peer("p2", 3), Hex([9; 32]), 1).unwrap();
     found.push(disk(4, 1, Ok(next)));
     assert_eq!(choose(&found).unwrap().incarnation(), 2, "a later incarnation is newer");
     let view = view(&found, choose(&found).unwrap(), &[]);
@@ -79,8 +79,8 @@ fn what_is_ambiguous_is_refused_by_name() {
 
 #[test]
 fn two_recoveries_that_went_on_apart_are_told_from_each_other() {
-    let one = state(1).restored_by(peer("a", 3), Hex([9; 32]), 1).unwrap().0;
-    let other = state(1).restored_by(peer("b", 4), Hex([8; 32]), 1).unwrap().0;
+    let one = state(1).restore_from_disks(peer("a", 3), Hex([9; 32]), 1).unwrap().0;
+    let other = state(1).restore_from_disks(peer("b", 4), Hex([8; 32]), 1).unwrap().0;
     let found = [disk(1, 1, Ok(one)), disk(2, 1, Ok(newer(other, 3))), disk(3, 1, Ok(state(1)))];
     assert!(matches!(choose(&found).unwrap_err(), Refused::Split(paths) if paths.len() == 2));
     assert_eq!(choose(&found[1..]).unwrap().incarnation(), 2);

@@ -92,7 +92,7 @@ impl Supervisor {
             witness: false,
         };
         let (state, me) = state
-            .restored_by(peer, Hex(authority.public().0), clock::wall_ms())
+            .restore_from_disks(peer, Hex(authority.public().0), clock::wall_ms())
             .map_err(|rejection| rejected(&rejection))?;
         // What was cut short before, a founding or another restore, is of no cluster.
         self.context.files.forget_cluster().map_err(|error| io(&error))?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_meta::state::{ClusterState, Command, Disk, Standing};
+use shoal_meta::state::{ClusterState, Command, Disk, MemberState};
 use shoal_types::{DiskId, PeerId};
 
 use super::places::of_help;
@@ -26,8 +26,10 @@ impl Absences {
         let before = std::mem::take(&mut self.seen);
         let before = if self.leader == leader { before } else { BTreeMap::new() };
         self.leader = leader;
-        let peers = state.upkeep().peers_down.iter().map(|(peer, since)| (Who::Peer(*peer), since));
-        let disks = state.upkeep().disks_down.iter().map(|(disk, since)| (Who::Disk(*disk), since));
+        let peers =
+            state.maintenance().peers_down.iter().map(|(peer, since)| (Who::Peer(*peer), since));
+        let disks =
+            state.maintenance().disks_down.iter().map(|(disk, since)| (Who::Disk(*disk), since));
         for (who, since) in peers.chain(disks) {
             let first_us = before.get(&who).filter(|known| known.0 == *since).map(|known| known.1);
             self.seen.insert(who, (*since, first_us.unwrap_or(now_us)));
@@ -42,8 +44,8 @@ impl Absences {
         limit_us: u64,
         width: usize,
     ) -> Option<Command> {
-        let is_in = |disk: &Disk| state.peers()[&disk.peer].state == Standing::In;
-        let upkeep = state.upkeep();
+        let is_in = |disk: &Disk| state.peers()[&disk.peer].state == MemberState::In;
+        let upkeep = state.maintenance();
         let is_back = |disk: &&Disk| {
             upkeep.given_up.contains(&disk.id) && !upkeep.disks_down.contains_key(&disk.id)
         };
@@ -56,7 +58,7 @@ impl Absences {
             |who: Who| self.seen.get(&who).is_some_and(|seen| seen.1 + limit_us <= now_us);
         let is_gone = |disk: &&Disk| {
             let alone = is_over(Who::Disk(disk.id)) && is_in(disk);
-            matches!(disk.state, Standing::In | Standing::Down)
+            matches!(disk.state, MemberState::In | MemberState::Down)
                 && (is_over(Who::Peer(disk.peer)) || alone)
         };
         let gone: Vec<DiskId> = state.disks().values().filter(is_gone).map(|d| d.id).collect();

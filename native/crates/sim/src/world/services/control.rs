@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_engine::insync::PgRecord;
 use shoal_meta::local;
 use shoal_meta::service::SessionState;
-use shoal_meta::state::{ClusterState, Command, JoinItem, RemovalReason, Standing, Target};
+use shoal_meta::state::{ClusterState, Command, JoinItem, MemberState, RemovalReason, Target};
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
 
 use super::goodbyes::removals;
@@ -43,7 +43,7 @@ impl World {
         let Some(sessions) = self.sessions_at(peer) else { return };
         let Some(state) = self.read(peer, ClusterState::clone) else { return };
         let mut commands = standings(&state, &sessions);
-        if state.hearing().is_open {
+        if state.inventory().is_open {
             // Nothing moves before it is known who has what.
             commands.into_iter().for_each(|command| self.propose(peer, command, After::Nothing));
             return;
@@ -108,13 +108,13 @@ fn standings(state: &ClusterState, sessions: &Sessions) -> Vec<Command> {
         let session = *sessions.get(&peer.id)?;
         let is_back = session.0 == SessionState::Live;
         let to = match peer.state {
-            Standing::In if is_away(session) => Standing::Down,
-            Standing::Down if is_back && !state.upkeep().left.contains_key(&peer.id) => {
-                Standing::In
+            MemberState::In if is_away(session) => MemberState::Down,
+            MemberState::Down if is_back && !state.maintenance().left.contains_key(&peer.id) => {
+                MemberState::In
             }
             _ => return None,
         };
-        Some(local::stand_peer(peer.id, to))
+        Some(local::set_peer_state(peer.id, to))
     });
     wrong.collect()
 }
@@ -122,13 +122,13 @@ fn standings(state: &ClusterState, sessions: &Sessions) -> Vec<Command> {
 /// `planEvictions` in `src/daemon/reconcile/removals.ts`: who went out for good, or lost writes, stops counting as
 /// far as another copy is there.
 fn evictions(state: &ClusterState, there: &Presence) -> Vec<Command> {
-    let is_out = |disk: &DiskId| state.disks()[disk].state == Standing::Out;
+    let is_out = |disk: &DiskId| state.disks()[disk].state == MemberState::Out;
     let is_gone = |disk: &DiskId| is_out(disk) && !there.staying.contains(disk);
     let mut only: BTreeMap<DiskId, Vec<(PgId, PgEpoch)>> = BTreeMap::new();
     for record in state.tables().values().flat_map(|table| table.records()) {
         let whole = || record.in_sync.iter().filter(|disk| record.has_valid_data(**disk));
         let is_served = whole().any(|disk| there.serving.contains(disk));
-        let is_given_up = |disk: &DiskId| state.upkeep().given_up.contains(disk);
+        let is_given_up = |disk: &DiskId| state.maintenance().given_up.contains(disk);
         let others = |disk: &DiskId| whole().any(|one| one != disk && there.left.contains(one));
         let may_leave = |disk: &DiskId| is_served || (!is_given_up(disk) && others(disk));
         let leaves =

@@ -3,7 +3,7 @@
 
 use shoal_engine::insync::PgRecord;
 use shoal_engine::member::{Member, MemberConfig};
-use shoal_meta::local::{self, Forgotten, StoreTold};
+use shoal_meta::local::{self, DeletedVolumes, StoreViewTracker};
 use shoal_meta::service::Unavailable;
 use shoal_meta::state::{ClusterState, Command, Outcome, Rejection};
 use shoal_types::DiskId;
@@ -50,7 +50,13 @@ impl World {
         let copies = recovered.replicas(|pg| state.store.newest_stamp(pg));
         let (store, position, lost_writes) = (uuid_of(disk), state.store.position(), false);
         let after = After::Heard { disk, life: state.life };
-        let command = Command::HearDisk { disk, store, position, lost_writes, copies };
+        let command = Command::ReportReplicas {
+            disk,
+            store,
+            log_position: position,
+            lost_writes,
+            replicas: copies,
+        };
         self.propose(self.plan.peer_of(disk), command, after);
     }
 
@@ -84,7 +90,7 @@ impl World {
     }
 
     fn tell_position(&mut self, disk: DiskId, session: u64, after: After) {
-        let command = Command::AnnounceStore { disk, store: uuid_of(disk), session };
+        let command = Command::AnnounceStore { disk, store: uuid_of(disk), log_position: session };
         self.propose(self.plan.peer_of(disk), command, after);
     }
 
@@ -95,7 +101,7 @@ impl World {
                 self.begin(disk, life);
             }
             // The cluster was recovered.
-            Ok(Err(Rejection::Hearing { .. })) => self.tell_copies(disk),
+            Ok(Err(Rejection::InventoryPending { .. })) => self.tell_copies(disk),
             Ok(Err(Rejection::Stale { .. } | Rejection::Invalid { .. })) => {
                 self.note(|| format!("{disk} has an older image"));
                 self.disk(disk).store.close();
@@ -142,15 +148,15 @@ impl World {
             let is_up = self.peers[owner as usize].alive && self.pause_left(owner).is_none();
             is_up && self.net.both_ways(peer, owner) && state.member.is_some() && !state.failed
         };
-        let groups = self.read(peer, |state| local::sources_instead_of(state, disk));
+        let groups = self.read(peer, |state| local::alternative_sources(state, disk));
         groups.is_some_and(|groups| groups.iter().all(|group| group.iter().any(serves)))
     }
 
     /// ORDER: out of all in-sync sets and marked, durably; only then it is formatted.
     pub(super) fn on_unfit(&mut self, disk: DiskId, result: Result<Outcome, Unavailable>) {
-        let is_last = |state: &ClusterState| local::is_last_worthless(state, disk);
+        let is_last = |state: &ClusterState| local::has_invalid_last_replica(state, disk);
         match result {
-            Ok(outcome) if local::is_out(&outcome) => self.format_anew(disk),
+            Ok(outcome) if local::is_fully_evicted(&outcome) => self.format_anew(disk),
             Ok(Ok(_)) if self.read(self.plan.peer_of(disk), is_last) == Some(true) => {
                 self.go_on_unfit(disk);
             }
@@ -202,7 +208,7 @@ impl World {
 
     fn format_anew(&mut self, disk: DiskId) {
         let peer = self.plan.peer_of(disk);
-        let session = self.read(peer, |s| s.disks().get(&disk).map(|d| d.store_session));
+        let session = self.read(peer, |s| s.disks().get(&disk).map(|d| d.log_position));
         let Some(Some(session)) = session else { return self.open_again(disk) };
         self.note(|| format!("{disk} is made anew"));
         let state = self.disk(disk);
@@ -222,14 +228,15 @@ impl World {
 
     fn serve(&mut self, disk: DiskId) {
         let peer = self.plan.peer_of(disk);
-        let worthless = self.read(peer, |state| local::worthless(state, disk)).unwrap_or_default();
+        let worthless =
+            self.read(peer, |state| local::invalid_replicas(state, disk)).unwrap_or_default();
         let state = self.disk(disk);
         let Some(mut recovered) = state.opened.take() else { return };
         recovered.unfit_pgs = worthless;
-        state.told = StoreTold::at_start(recovered.pgs.iter().map(|(pg, _)| *pg).collect());
+        state.told = StoreViewTracker::at_start(recovered.pgs.iter().map(|(pg, _)| *pg).collect());
         state.kept = None;
         state.dropped = recovered.deleted_layers.iter().map(|(_, layer)| *layer).collect();
-        state.found = Forgotten::found(
+        state.found = DeletedVolumes::on_disk(
             recovered.heads.iter().map(|(volume, _)| *volume),
             recovered.layers.iter().map(|(_, layer)| *layer),
         );

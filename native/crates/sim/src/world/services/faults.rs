@@ -87,9 +87,9 @@ impl World {
         let voters = self.voters();
         let full = voters.len() as u64 == super::setup::wanted_voters(self.plan.peers);
         let sound = |s: &shoal_meta::state::ClusterState| {
-            s.voters().voters.iter().all(|p| !s.upkeep().never_vote.contains(p))
+            s.voters().voters.iter().all(|p| !s.maintenance().never_vote.contains(p))
         };
-        let known = self.newest(|s| s.upkeep().never_vote.len() as u64).unwrap_or(0);
+        let known = self.newest(|s| s.maintenance().never_vote.len() as u64).unwrap_or(0);
         let may = voters.len() >= 3 && full && self.newest(sound) == Some(true);
         let services = self.services();
         may && services.lost_logs < LOST_LOGS_MAX && services.lost_logs == known

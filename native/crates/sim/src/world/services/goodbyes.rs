@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use shoal_meta::local;
 use shoal_meta::service::Unavailable;
-use shoal_meta::state::{ClusterState, Command, Disk, Outcome, Standing};
+use shoal_meta::state::{ClusterState, Command, Disk, MemberState, Outcome};
 use shoal_types::{DiskId, PeerId};
 
 use super::id_of;
@@ -39,7 +39,7 @@ impl World {
         let last = self.services().goodbyes.last;
         let is_out = |state: &ClusterState| {
             let last = last.and_then(|last| state.peers().get(&last));
-            last.is_none_or(|peer| peer.state == Standing::Out)
+            last.is_none_or(|peer| peer.state == MemberState::Out)
         };
         if self.newest(is_out) != Some(true)
             || self.newest(may_go) != Some(true)
@@ -51,9 +51,9 @@ impl World {
         self.services().goodbyes.last = Some(id_of(peer));
         let by = self.some_peer();
         for disk in disks {
-            self.propose(by, local::stand(disk, Standing::Out), After::Nothing);
+            self.propose(by, local::set_disk_state(disk, MemberState::Out), After::Nothing);
         }
-        let command = local::stand_peer(id_of(peer), Standing::Out);
+        let command = local::set_peer_state(id_of(peer), MemberState::Out);
         self.propose(by, command, After::Nothing);
         true
     }
@@ -81,11 +81,11 @@ impl World {
 
 /// Nothing is attached there, it need not vote, and its data has room elsewhere.
 fn may_go(state: &ClusterState, id: PeerId, width: usize) -> bool {
-    let has_room = |disk: &&Disk| disk.state == Standing::In && disk.peer != id;
+    let has_room = |disk: &&Disk| disk.state == MemberState::In && disk.peer != id;
     let places = state.disks().values().filter(has_room).map(|disk| disk.peer);
     let others: BTreeSet<PeerId> =
-        places.filter(|peer| state.peers()[peer].state == Standing::In).collect();
-    state.peers().get(&id).is_some_and(|peer| peer.state == Standing::In)
+        places.filter(|peer| state.peers()[peer].state == MemberState::In).collect();
+    state.peers().get(&id).is_some_and(|peer| peer.state == MemberState::In)
         && others.len() >= width.max(2)
         && !is_attached_to(state, id)
 }
@@ -98,8 +98,9 @@ fn unused(state: &ClusterState) -> impl Iterator<Item = &Disk> {
     let records = || state.tables().values().flat_map(|table| table.records());
     let is_used = move |disk: DiskId| records().any(|record| record.member(disk).is_some());
     // One that was given up may come back.
-    let is_out =
-        |disk: &&Disk| disk.state == Standing::Out && !state.upkeep().given_up.contains(&disk.id);
+    let is_out = |disk: &&Disk| {
+        disk.state == MemberState::Out && !state.maintenance().given_up.contains(&disk.id)
+    };
     state.disks().values().filter(is_out).filter(move |disk| !is_used(disk.id))
 }
 
@@ -114,7 +115,7 @@ pub fn removals(state: &ClusterState, there: &Presence) -> Vec<Command> {
         let has = |disk: &Disk| disk.peer == id;
         state.disks().values().any(has) || state.voters().contains(id) || is_attached_to(state, id)
     };
-    let out = state.peers().values().filter(|peer| peer.state == Standing::Out);
+    let out = state.peers().values().filter(|peer| peer.state == MemberState::Out);
     let free = out.filter(|peer| !is_needed(peer.id));
     free.map(|peer| Command::RemovePeer { peer: peer.id }).collect()
 }

@@ -109,7 +109,8 @@ impl World {
     fn on_purged(&mut self, peer: u64, disk: DiskId, volume: VolumeId, layer: LayerId) {
         if self.read(peer, |state| !state.volumes().contains_key(&volume)) == Some(true) {
             self.forget_layer(peer, layer);
-        } else if self.read(peer, |state| local::is_doomed(state, disk, layer)) == Some(true) {
+        } else if self.read(peer, |state| local::must_purge_layer(state, disk, layer)) == Some(true)
+        {
             self.purged(peer, disk, volume);
         } else if self.process(peer).deleting.remove(&(disk, layer)) {
             // The cluster may wait for this disk again: then it is told, and answers, anew.

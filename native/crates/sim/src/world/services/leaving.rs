@@ -1,7 +1,7 @@
 //! A peer that stops in order, and comes back: as `supervisor/shutdown.rs` and `leave.rs` of the data process have it.
 
 use shoal_meta::local;
-use shoal_meta::state::{Command, Standing};
+use shoal_meta::state::{Command, MemberState};
 
 use super::station::After;
 use super::{RecordEvent, id_of};
@@ -131,24 +131,24 @@ impl World {
         let of =
             |state: &shoal_meta::state::ClusterState| state.disks().get(&disk).map(|d| d.state);
         let to = match self.newest(of).flatten() {
-            Some(Standing::In) if !self.is_known_away(disk) => Standing::Draining,
-            Some(Standing::Draining) => Standing::In,
+            Some(MemberState::In) if !self.is_known_away(disk) => MemberState::Draining,
+            Some(MemberState::Draining) => MemberState::In,
             _ => return false,
         };
         let peer = self.some_peer();
-        self.propose(peer, local::stand(disk, to), After::Nothing);
+        self.propose(peer, local::set_disk_state(disk, to), After::Nothing);
         true
     }
 
     /// What was drained is used again.
     pub(super) fn end_drains(&mut self) {
         let drained = |state: &shoal_meta::state::ClusterState| {
-            let disks = state.disks().values().filter(|disk| disk.state == Standing::Draining);
+            let disks = state.disks().values().filter(|disk| disk.state == MemberState::Draining);
             disks.map(|disk| disk.id).collect::<Vec<_>>()
         };
         for disk in self.newest(drained).unwrap_or_default() {
             let peer = self.some_peer();
-            self.propose(peer, local::stand(disk, Standing::In), After::Nothing);
+            self.propose(peer, local::set_disk_state(disk, MemberState::In), After::Nothing);
         }
     }
 }

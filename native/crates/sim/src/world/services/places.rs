@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::PgRecord;
-use shoal_meta::state::{ClusterState, Command, PgMembers, Standing, TableDelta};
+use shoal_meta::state::{ClusterState, Command, MemberState, PgMembers, TableDelta};
 use shoal_types::{DiskId, PgId, PolicyId};
 
 use super::presence::{Presence, is_away};
@@ -30,7 +30,9 @@ impl Places {
         for record in records(seen.state) {
             let now = || record.members.iter().map(|m| m.disk).take(seen.width).collect();
             let row = self.wanted.entry(record.pg).or_insert_with(now);
-            row.retain(|disk| matches!(standing(seen.state, *disk), Standing::In | Standing::Down));
+            row.retain(|disk| {
+                matches!(standing(seen.state, *disk), MemberState::In | MemberState::Down)
+            });
             while row.len() < seen.width {
                 let Some(disk) = free_place(seen.state, row, rng) else { break };
                 row.push(disk);
@@ -76,18 +78,19 @@ fn records(state: &ClusterState) -> impl Iterator<Item = &PgRecord> {
 }
 
 /// A disk is no better off than its peer.
-fn standing(state: &ClusterState, disk: DiskId) -> Standing {
-    let Some(disk) = state.disks().get(&disk) else { return Standing::Out };
+fn standing(state: &ClusterState, disk: DiskId) -> MemberState {
+    let Some(disk) = state.disks().get(&disk) else { return MemberState::Out };
     let both = [disk.state, state.peers()[&disk.peer].state];
-    let worse = [Standing::Out, Standing::Draining, Standing::Down];
-    worse.into_iter().find(|one| both.contains(one)).unwrap_or(Standing::In)
+    let worse = [MemberState::Out, MemberState::Draining, MemberState::Down];
+    worse.into_iter().find(|one| both.contains(one)).unwrap_or(MemberState::In)
 }
 
 /// On a peer that has no other copy.
 fn free_place(state: &ClusterState, row: &[DiskId], rng: &mut Rng) -> Option<DiskId> {
     let peer = |disk: &DiskId| state.disks()[disk].peer;
     let taken: BTreeSet<_> = row.iter().map(peer).collect();
-    let is_free = |id: &DiskId| standing(state, *id) == Standing::In && !taken.contains(&peer(id));
+    let is_free =
+        |id: &DiskId| standing(state, *id) == MemberState::In && !taken.contains(&peer(id));
     let free: Vec<DiskId> = state.disks().keys().copied().filter(is_free).collect();
     rng.pick(&free).copied()
 }
@@ -110,14 +113,14 @@ fn next_row(seen: &Seen<'_>, record: &PgRecord, wanted: &[DiskId]) -> Option<PgM
 }
 
 fn is_there(seen: &Seen<'_>, disk: DiskId) -> bool {
-    standing(seen.state, disk) != Standing::Down && seen.there.serving.contains(&disk)
+    standing(seen.state, disk) != MemberState::Down && seen.there.serving.contains(&disk)
 }
 
 /// `leavingOf` there: for each one that leaves another is in sync, and there. Where nobody will succeed
 /// them, those out of sync stay as well; so do those that were only away for too long, until two are in sync.
 fn leaving_of(seen: &Seen<'_>, record: &PgRecord, wanted: &[DiskId]) -> Vec<DiskId> {
     let (state, width) = (seen.state, seen.width);
-    let may_stay = |disk: &DiskId| standing(state, *disk) != Standing::Out;
+    let may_stay = |disk: &DiskId| standing(state, *disk) != MemberState::Out;
     let serves = |disk: &&DiskId| record.is_in_sync(**disk) && is_there(seen, **disk);
     let settled = wanted.iter().filter(serves).count();
     let left = record.members.iter().map(|m| m.disk).filter(|disk| !wanted.contains(disk));
@@ -132,7 +135,7 @@ fn leaving_of(seen: &Seen<'_>, record: &PgRecord, wanted: &[DiskId]) -> Vec<Disk
     let back = choose(seen, others.into_iter().filter(may_stay).collect(), holes);
     let is_alone = record.in_sync.iter().filter(|d| is_there(seen, **d)).count() < width.min(2);
     let is_older = |disk: &DiskId| {
-        is_alone && state.upkeep().given_up.contains(disk) && record.has_valid_data(*disk)
+        is_alone && state.maintenance().given_up.contains(disk) && record.has_valid_data(*disk)
     };
     let stays = |disk: &DiskId| kept.contains(disk) || back.contains(disk) || is_older(disk);
     left.into_iter().filter(stays).collect()
@@ -142,9 +145,9 @@ fn leaving_of(seen: &Seen<'_>, record: &PgRecord, wanted: &[DiskId]) -> Vec<Disk
 fn choose(seen: &Seen<'_>, mut kept: Vec<DiskId>, count: usize) -> Vec<DiskId> {
     let burden = |disk: DiskId| match standing(seen.state, disk) {
         _ if !is_there(seen, disk) => 3,
-        Standing::Out => 2,
-        Standing::Draining => 1,
-        Standing::In | Standing::Down => 0,
+        MemberState::Out => 2,
+        MemberState::Draining => 1,
+        MemberState::In | MemberState::Down => 0,
     };
     while kept.len() > count {
         let heaviest = (0..kept.len()).max_by_key(|at| burden(kept[*at]));
@@ -157,12 +160,12 @@ fn choose(seen: &Seen<'_>, mut kept: Vec<DiskId>, count: usize) -> Vec<DiskId> {
 /// help nobody.
 pub fn of_help(state: &ClusterState, gone: &[DiskId], width: usize) -> Vec<DiskId> {
     let away = |disk: DiskId| gone.contains(&disk) || is_away(state, &state.disks()[&disk]);
-    let is_place = |disk: &DiskId| !away(*disk) && standing(state, *disk) == Standing::In;
+    let is_place = |disk: &DiskId| !away(*disk) && standing(state, *disk) == MemberState::In;
     let peers = state.disks().keys().filter(|d| is_place(d)).map(|d| state.disks()[d].peer);
     let places = peers.collect::<BTreeSet<_>>().len().min(width);
     let (mut movable, mut stuck) = (BTreeSet::new(), BTreeSet::new());
     for record in records(state) {
-        let stays = |disk: &DiskId| !away(*disk) && state.disks()[disk].state != Standing::Out;
+        let stays = |disk: &DiskId| !away(*disk) && state.disks()[disk].state != MemberState::Out;
         let left = record.members.iter().filter(|m| stays(&m.disk)).count();
         if left >= width {
             continue;

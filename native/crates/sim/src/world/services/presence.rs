@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_meta::state::{ClusterState, Disk, Standing};
+use shoal_meta::state::{ClusterState, Disk, MemberState};
 use shoal_types::{DiskId, PeerId};
 
 use crate::world::World;
@@ -59,8 +59,8 @@ fn disks_there(
 
 /// Down, or on a peer that is, or given up for that.
 pub fn is_away(state: &ClusterState, disk: &Disk) -> bool {
-    let is_peer_down = state.peers()[&disk.peer].state == Standing::Down;
-    disk.state == Standing::Down || is_peer_down || state.is_given_up_alone(disk.id)
+    let is_peer_down = state.peers()[&disk.peer].state == MemberState::Down;
+    disk.state == MemberState::Down || is_peer_down || state.is_given_up_while_peer_up(disk.id)
 }
 
 impl World {

@@ -222,7 +222,7 @@ impl World {
         let (survivor, time_ms) = (id_of(peer), self.now_of(peer).wall_ms);
         let records = state.tables().values().flat_map(|table| table.records());
         let known: Vec<_> = records.cloned().collect();
-        let state = state.recovered(survivor, key(98), time_ms);
+        let state = state.recover_from(survivor, key(98), time_ms);
         let incarnation = state.incarnation();
         self.note(|| format!("recovered by peer {peer}, as incarnation {incarnation}"));
         self.check_epochs_are_new(&state);

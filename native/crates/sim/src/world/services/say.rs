@@ -17,7 +17,7 @@ impl World {
                 self.give_up_join(peer, disk, pg);
             }
             ToCluster::Report { disk, reason: ReportReason::Behind { pg }, .. } => {
-                let command = self.read(peer, |state| local::bring_up_to_date(state, disk, pg));
+                let command = self.read(peer, |state| local::evict_for_resync(state, disk, pg));
                 if let Some(Some(command)) = command {
                     self.propose(peer, command, After::Nothing);
                 }
@@ -36,7 +36,7 @@ impl World {
             }
             ToCluster::JoinFailed { disk, pg, join_at, .. } => {
                 let now_ms = self.now_of(peer).boot_ms;
-                if self.process(peer).rejoins.failed((disk, pg), join_at, now_ms) {
+                if self.process(peer).rejoins.record_failure((disk, pg), join_at, now_ms) {
                     self.restart_join(peer, disk, pg, join_at);
                 }
             }
@@ -58,7 +58,7 @@ impl World {
     }
 
     fn give_up_join(&mut self, peer: u64, disk: DiskId, pg: PgId) {
-        if let Some(Some(join_at)) = self.read(peer, |state| local::join_of(state, disk, pg)) {
+        if let Some(Some(join_at)) = self.read(peer, |state| local::join_epoch(state, disk, pg)) {
             self.cancel_join(peer, disk, pg, join_at);
         }
     }

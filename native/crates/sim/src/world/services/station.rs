@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use shoal_meta::hex::{Hex, ProcessNonce, ProposalId};
-use shoal_meta::local::{Forgotten, Rejoins};
+use shoal_meta::local::{DeletedVolumes, ResyncBackoff};
 use shoal_meta::log_store::{DirLog, MemDir};
 use shoal_meta::service::{MetaService, Unavailable};
 use shoal_meta::state::{ClusterState, InSyncItem, Outcome, Voters};
@@ -59,8 +59,8 @@ pub struct Process {
     pub deleting: BTreeSet<(DiskId, LayerId)>,
     /// Disks that are held back: out until somebody says otherwise.
     pub held: BTreeSet<DiskId>,
-    pub rejoins: Rejoins,
-    pub forgotten: Forgotten,
+    pub rejoins: ResyncBackoff,
+    pub forgotten: DeletedVolumes,
     pub begun_us: u64,
     /// It stops in order.
     pub closing: Option<Closing>,
@@ -158,8 +158,8 @@ impl Process {
             standings_told: BTreeSet::new(),
             deleting: BTreeSet::new(),
             held: BTreeSet::new(),
-            rejoins: Rejoins::default(),
-            forgotten: Forgotten::default(),
+            rejoins: ResyncBackoff::default(),
+            forgotten: DeletedVolumes::default(),
             begun_us: 0,
             closing: None,
             is_returning: false,

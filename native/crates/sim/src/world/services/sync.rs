@@ -4,7 +4,7 @@
 use shoal_engine::head::HeadEvent;
 use shoal_engine::member::MemberEvent;
 use shoal_engine::mutants::{Mutant, is_enabled};
-use shoal_meta::local::{self, Forgotten, StoreNews};
+use shoal_meta::local::{self, DeletedVolumes, StoreUpdate};
 use shoal_meta::state::ClusterState;
 use shoal_types::{DiskId, HeadEpoch, LayerId, PgView, VolumeId};
 
@@ -51,7 +51,7 @@ impl World {
     /// False: it is too early for any.
     fn sync_views(&mut self, peer: u64) -> bool {
         let told = self.process(peer).told;
-        let views = self.read(peer, |state| local::views_to_tell(state, told)).flatten();
+        let views = self.read(peer, |state| local::views_to_publish(state, told)).flatten();
         let Some(views) = views else { return false };
         for disk in self.plan.disks_of(peer) {
             self.tell_disk(peer, disk, &views);
@@ -68,7 +68,7 @@ impl World {
         let services = self.record.services().expect("asked for in worlds that have them");
         let Some(state) = services.stations[peer as usize].state() else { return };
         let told = &mut self.disks.get_mut(&disk).expect("just seen").told;
-        let StoreNews { blocked, views, admitted } = told.news(state, disk, views, now_ms);
+        let StoreUpdate { blocked, views, admitted } = told.update(state, disk, views, now_ms);
         for pg in blocked {
             self.member_event(disk, MemberEvent::MarkUnfit { pg });
         }
@@ -80,7 +80,7 @@ impl World {
 
     pub(super) fn tell_all_views(&mut self, peer: u64, disk: DiskId) {
         if self.process(peer).is_current {
-            let views = self.read(peer, |state| local::views_to_tell(state, None)).flatten();
+            let views = self.read(peer, |state| local::views_to_publish(state, None)).flatten();
             self.tell_disk(peer, disk, &views.unwrap_or_default());
         }
     }
@@ -150,7 +150,7 @@ impl World {
         let lost = self.read(peer, |state| {
             let volume = state.volumes().get(&volume)?;
             let over = local::is_taken_over(volume, me, generation);
-            Some((over, local::is_remembered_as_fenced(volume, me, generation)))
+            Some((over, local::is_fenced(volume, me, generation)))
         });
         match lost.flatten() {
             Some((true, true)) => self.on_fenced(peer, volume),
@@ -176,7 +176,8 @@ impl World {
             if self.disks[&disk].member.is_none() {
                 continue;
             }
-            let doomed = |state: &ClusterState| local::doomed_on(state, disk).collect::<Vec<_>>();
+            let doomed =
+                |state: &ClusterState| local::layers_to_purge(state, disk).collect::<Vec<_>>();
             for (volume, layer) in self.read(peer, doomed).unwrap_or_default() {
                 if self.process(peer).deleting.insert((disk, layer)) {
                     self.member_event(disk, MemberEvent::DeleteLayer { volume, layer });
@@ -189,7 +190,7 @@ impl World {
     /// All disks have dropped them, and the cluster has forgotten their volumes.
     fn forget_deleted(&mut self, peer: u64) {
         let told = self.process(peer).deleting.iter().map(|(_, layer)| *layer);
-        let (mut dropped, mut found) = (told.collect::<Vec<LayerId>>(), Forgotten::default());
+        let (mut dropped, mut found) = (told.collect::<Vec<LayerId>>(), DeletedVolumes::default());
         for disk in self.plan.disks_of(peer) {
             let disk = self.disk(disk);
             found.extend(std::mem::take(&mut disk.found));
@@ -198,8 +199,10 @@ impl World {
         let services = self.record.services_mut().expect("asked for where there are some");
         let station = &mut services.stations[peer as usize];
         let mut forgotten = std::mem::take(&mut station.process.forgotten);
-        let gone =
-            station.state().map(|state| forgotten.look(state, found, dropped)).unwrap_or_default();
+        let gone = station
+            .state()
+            .map(|state| forgotten.take_deleted(state, found, dropped))
+            .unwrap_or_default();
         station.process.forgotten = forgotten;
         let (mut layers, mut volumes) = gone.into_parts();
         // In the same order each time.

@@ -63,10 +63,10 @@ impl News {
             volume_max: state.volumes().keys().next_back().map_or(0, |id| id.0),
             grants: state.volumes().values().map(Grant::of).collect(),
             deleting: state.volumes().values().filter(deleting).map(|v| v.id).collect(),
-            positions: state.disks().values().map(|d| (d.id, d.store_session)).collect(),
-            down: state.upkeep().peers_down.keys().copied().collect(),
+            positions: state.disks().values().map(|d| (d.id, d.log_position)).collect(),
+            down: state.maintenance().peers_down.keys().copied().collect(),
             disks: state.disks().keys().copied().collect(),
-            is_hearing: state.hearing().is_open,
+            is_hearing: state.inventory().is_open,
         }
     }
 }

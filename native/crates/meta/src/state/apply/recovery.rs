@@ -1,0 +1,194 @@
+//! Applies the commands of cluster recovery: the inventory of replicas after `cluster recover`, and
+//! the return of disks after `cluster recover --from-disks`.
+
+use std::collections::BTreeSet;
+
+use shoal_engine::insync::CompareOutcome;
+use shoal_types::pg::HeldReplica;
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
+
+use super::disks::SAME_LOG_CELLS;
+use crate::hex::StoreUuid;
+use crate::state::{
+    Applied, ClusterState, DiskReport, Fault, Kind, MemberState, Outcome, Rejection, Severity,
+    Touched, check_text,
+};
+
+impl ClusterState {
+    /// Records which replicas a disk holds (rule 32). Idempotent.
+    ///
+    /// `position` is the end of the disk's data log, in cells. A position below the recorded one
+    /// means that the disk lost writes, and its replicas are ignored. A position far above it means
+    /// that the disk was reformatted.
+    pub(super) fn report_replicas(
+        &mut self,
+        id: DiskId,
+        store: StoreUuid,
+        position: u64,
+        lost_writes: bool,
+        replicas: &[HeldReplica],
+    ) -> Outcome {
+        let disk = self.disk(id)?;
+        if disk.store != store {
+            return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::State });
+        }
+        let lost_writes = lost_writes || position < disk.log_position;
+        let is_reset = lost_writes || position - disk.log_position >= SAME_LOG_CELLS;
+        let inventory = &mut self.history.inventory;
+        if !inventory.unreported.remove(&id) {
+            return Ok(Applied::Done);
+        }
+        let replicas = if lost_writes { &[] } else { replicas };
+        inventory.reports.insert(id, DiskReport::new(is_reset, replicas));
+        if !inventory.is_open {
+            let waiting = inventory.waiting.clone();
+            self.compare_replicas(waiting);
+        }
+        Ok(Applied::Done)
+    }
+
+    /// Stops waiting for disks that have not reported, and selects the best replicas of every PG.
+    pub(super) fn close_inventory(&mut self) -> Outcome {
+        if !std::mem::take(&mut self.history.inventory.is_open) {
+            return Err(Rejection::Invalid { what: Kind::Cluster, fault: Fault::State });
+        }
+        let records = self.tables.values().flat_map(|table| table.records());
+        self.compare_replicas(records.map(|record| record.pg).collect());
+        Ok(Applied::Done)
+    }
+
+    /// Checks that heads, joins and table changes are allowed.
+    ///
+    /// # Errors
+    /// [`Rejection::InventoryPending`] while the inventory after a cluster recovery is open.
+    pub fn check_inventory_closed(&self) -> Result<(), Rejection> {
+        let inventory = &self.history.inventory;
+        let disks = inventory.unreported.len() as u64;
+        if inventory.is_open { Err(Rejection::InventoryPending { disks }) } else { Ok(()) }
+    }
+
+    fn compare_replicas(&mut self, pgs: BTreeSet<PgId>) {
+        let (inventory, mut changed, mut waiting) =
+            (&self.history.inventory, vec![], BTreeSet::new());
+        for pg in pgs {
+            let table = self.tables.get_mut(&pg.policy);
+            let Some(record) = table.and_then(|table| table.get_mut(pg.index)) else { continue };
+            let before = record.epoch;
+            if record.compare(|disk| inventory.replica_state(disk, pg)) == CompareOutcome::Pending {
+                waiting.insert(pg);
+            }
+            changed.extend((record.epoch != before).then_some(pg));
+        }
+        self.record_comparison(changed.len(), waiting.len());
+        self.history.inventory.wait_for(waiting);
+        self.touch_pgs(changed.into_iter());
+    }
+
+    fn record_comparison(&mut self, changed: usize, waiting: usize) {
+        let mut record = |severity, count: usize, code: &str, what: &str| {
+            if count > 0 {
+                let message = format!("{count} placement groups {what}");
+                self.push_event(severity, code, message, "cluster".into());
+            }
+        };
+        let better =
+            "continue from other replicas than the survivor had recorded; the rest are stale";
+        record(Severity::Warn, changed, "copies_compared", better);
+        let missing = "have no complete replica on the available disks; reconnect the other disks, \
+                       or see: shoal volume recover";
+        record(Severity::Error, waiting, "copies_missing", missing);
+    }
+
+    pub(super) fn return_disk(
+        &mut self,
+        id: DiskId,
+        store: StoreUuid,
+        peer: PeerId,
+        path: &str,
+        epochs: &[(PgId, PgEpoch)],
+    ) -> Outcome {
+        let disk = self.disk(id)?;
+        let is_back = disk.peer == peer && !self.restored.missing.contains(&id);
+        if disk.store != store {
+            return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::State });
+        }
+        if is_back {
+            return Ok(Applied::Done);
+        }
+        if !self.restored.missing.contains(&id) || self.restored.lost_peers.contains(&peer) {
+            return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::State });
+        }
+        if self.peer(peer)?.witness {
+            return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::Witness });
+        }
+        check_text(Kind::Disk, path)?;
+        let mut changed = self.record_installed_epochs(id, epochs);
+        self.restored.missing.remove(&id);
+        self.move_disk(id, peer, path);
+        changed.extend(self.evict_stale_members());
+        self.touch_pgs(changed.into_iter());
+        for gone in self.forget_lost_peers() {
+            self.touch(Touched::Peer(gone));
+        }
+        if self.restored.missing.is_empty() {
+            self.end_restore();
+        }
+        Ok(Applied::Done)
+    }
+
+    fn end_restore(&mut self) {
+        let in_doubt = self.pgs_in_doubt();
+        self.restored = Default::default();
+        let message = "all disks have returned".to_owned();
+        self.push_event(Severity::Info, "disks_returned", message, "cluster".into());
+        if in_doubt > 0 {
+            let message = format!(
+                "{in_doubt} placement groups changed after the restored state was saved; \
+                 their latest writes may be missing"
+            );
+            self.push_event(Severity::Error, "copies_in_doubt", message, "cluster".into());
+        }
+    }
+
+    fn move_disk(&mut self, id: DiskId, peer: PeerId, path: &str) {
+        let disk = self.disks.get_mut(&id).expect("looked up by the same command");
+        disk.peer = peer;
+        path.clone_into(&mut disk.path);
+        if disk.state == MemberState::Down {
+            disk.state = MemberState::In;
+        }
+        self.maintenance.disks_down.remove(&id);
+        self.touch(Touched::Disk(id));
+        let message = format!("disk {} ({path}) has returned", id.0);
+        self.push_event(Severity::Info, "disk_returned", message, format!("disk {}", id.0));
+    }
+
+    /// Records the disk's epochs that are newer than the restored state, and returns the PGs that
+    /// changed. Where the disk was evicted only after the restore, it is unknown how many writes it
+    /// had already missed, so its replica is marked for a full rebuild.
+    fn record_installed_epochs(
+        &mut self,
+        id: DiskId,
+        epochs: &[(PgId, PgEpoch)],
+    ) -> BTreeSet<PgId> {
+        for (pg, epoch) in epochs {
+            if self.restored.base_epochs.get(pg).is_some_and(|at| epoch > at) {
+                self.restored.newer_epochs.entry(*pg).or_default().insert(id, *epoch);
+            }
+        }
+        let mut changed = BTreeSet::new();
+        for record in self.tables.values_mut().flat_map(|table| table.records_mut()) {
+            let at = self.restored.base_epochs.get(&record.pg).copied();
+            let is_in_sync = record.is_in_sync(id);
+            // A member that was in sync at the restore is evicted as of the restored epoch (see
+            // `PgRecord::skip_epochs`).
+            let left_since = |out: PgEpoch| at.is_some_and(|at| out >= at);
+            let Some(member) = record.member(id) else { continue };
+            if !is_in_sync && !member.full && left_since(member.out_at) {
+                record.mark_full(id).expect("it is a member");
+                changed.insert(record.pg);
+            }
+        }
+        changed
+    }
+}

@@ -1,0 +1,63 @@
+//! Caches the outcomes of recent proposals, so that a retry returns the first outcome and is not
+//! applied again.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+
+use crate::codec::{Codec, DecodeError, Reader, decode, encode};
+use crate::hex::ProposalId;
+use crate::state::Outcome;
+use crate::state::limits::{CACHED_OUTCOME_BYTES_MAX, CACHED_OUTCOMES_MAX};
+
+/// A FIFO cache, bounded by count and by bytes. A retry is deduplicated only while its entry
+/// remains.
+#[derive(Clone, Debug, Default)]
+pub struct OutcomeCache {
+    order: VecDeque<(ProposalId, Bytes)>,
+    by_id: BTreeMap<ProposalId, Bytes>,
+    bytes: usize,
+}
+
+impl OutcomeCache {
+    pub fn get(&self, id: ProposalId) -> Option<Outcome> {
+        self.by_id.get(&id).map(|bytes| decode(bytes).expect("encoded by remember"))
+    }
+
+    pub fn remember(&mut self, id: ProposalId, outcome: &Outcome) {
+        self.push(id, encode(outcome).into());
+        while self.order.len() > CACHED_OUTCOMES_MAX || self.bytes > CACHED_OUTCOME_BYTES_MAX {
+            if self.order.len() == 1 {
+                break;
+            }
+            let (oldest, bytes) = self.order.pop_front().expect("longer than one");
+            self.bytes -= bytes.len();
+            self.by_id.remove(&oldest);
+        }
+    }
+
+    fn push(&mut self, id: ProposalId, bytes: Bytes) {
+        self.bytes += bytes.len();
+        self.by_id.insert(id, bytes.clone());
+        self.order.push_back((id, bytes));
+    }
+}
+
+impl Codec for OutcomeCache {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.order.put(out);
+    }
+
+    fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let mut cache = Self::default();
+        let order: VecDeque<(ProposalId, Bytes)> = Codec::get(reader)?;
+        for (id, bytes) in order {
+            let _: Outcome = decode(&bytes)?;
+            if cache.by_id.contains_key(&id) {
+                return Err(DecodeError::Malformed { what: "outcome cache" });
+            }
+            cache.push(id, bytes);
+        }
+        Ok(cache)
+    }
+}

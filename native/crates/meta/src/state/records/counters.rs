@@ -1,0 +1,28 @@
+//! The ID allocators of the cluster state.
+
+use serde::Serialize;
+
+use crate::codec::codec_struct;
+
+/// The last allocated ID of each kind, or 0 if there is none. IDs are never reused.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Counters {
+    /// The last peer ID.
+    pub peer: u64,
+    /// The last disk ID.
+    pub disk: u64,
+    /// The last policy ID.
+    pub policy: u32,
+    /// The last volume ID.
+    pub volume: u64,
+    /// The last lineage ID.
+    pub lineage: u64,
+    /// The last layer ID.
+    pub layer: u64,
+    /// The last export ID.
+    pub export: u64,
+    /// The last event ID.
+    pub event: u64,
+}
+
+codec_struct!(Counters { peer, disk, policy, volume, lineage, layer, export, event });

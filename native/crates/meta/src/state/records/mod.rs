@@ -1,0 +1,15 @@
+//! The records that make up the cluster state, with their validation and encodings. Only the
+//! `apply` and `recovery` modules change them.
+
+pub mod counters;
+pub mod disk;
+pub mod event;
+pub mod leases;
+pub mod maintenance;
+pub mod peer;
+pub mod pg;
+pub mod placement;
+pub mod policy;
+pub mod token;
+pub mod volume;
+pub mod voters;

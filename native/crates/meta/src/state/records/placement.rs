@@ -1,0 +1,194 @@
+//! The inputs of placement beyond a policy's own fields: additional rules, disk labels, fill
+//! factors, PG count growth and rebalance limits. The control plane reads them when it plans PG
+//! tables.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use shoal_types::{DiskId, PeerId, PolicyId, VolumeId};
+
+use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct};
+use crate::state::limits::{LABELS_MAX, MOVES_MAX, SHARDS_MAX};
+use crate::state::{DiskClass, FailureDomain, Fault, Kind, Rejection, check_text, is_name};
+
+/// The concurrency limits for rebalancing. They never delay the rebuild of a lost replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Movement {
+    /// Whether new moves are suspended. Moves in progress still finish.
+    pub paused: bool,
+    /// The maximum number of concurrent moves to one disk.
+    pub per_disk: u32,
+    /// The maximum number of concurrent moves to one peer.
+    pub per_peer: u32,
+    /// The maximum number of concurrent moves in the cluster.
+    pub total: u32,
+}
+
+impl Default for Movement {
+    fn default() -> Self {
+        Self { paused: false, per_disk: 4, per_peer: 8, total: 64 }
+    }
+}
+
+/// Placement rules that apply in addition to a policy's failure domain and disk class.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Rules {
+    /// The maximum number of members of one PG per domain of each kind. An entry for the policy's
+    /// failure domain overrides its default of 1.
+    pub max_per: BTreeMap<FailureDomain, u8>,
+    /// A member must have all of these labels.
+    pub labels: BTreeSet<String>,
+    /// A location that should hold one member of every PG.
+    pub localize: Option<Localize>,
+}
+
+/// A location that holds one member of every PG, as far as the topology allows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Localize {
+    /// A peer, by ID.
+    Peer(PeerId),
+    /// A zone, by name.
+    Zone(String),
+}
+
+/// A new value for a policy's disk class. A plain optional could not distinguish "any class" from
+/// "unchanged".
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClassRule {
+    /// Disks of any class may be members.
+    Any,
+    /// Only disks of this class may be members.
+    Only(DiskClass),
+}
+
+/// The rebalance limits, rules and labels that the operator has set.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PlacementSettings {
+    pub movement: Movement,
+    /// Policies without rules have no entry.
+    pub rules: BTreeMap<PolicyId, Rules>,
+    /// Disks without labels have no entry.
+    pub labels: BTreeMap<DiskId, BTreeSet<String>>,
+}
+
+impl Movement {
+    pub(in crate::state) fn check(&self) -> Result<(), Rejection> {
+        let fits = [self.per_disk, self.per_peer, self.total].iter().all(|n| *n <= MOVES_MAX);
+        if fits { Ok(()) } else { Err(invalid(Kind::Cluster, Fault::Count)) }
+    }
+}
+
+impl Rules {
+    pub(in crate::state) fn check(&self) -> Result<(), Rejection> {
+        check_labels(Kind::Policy, &self.labels)?;
+        if let Some(Localize::Zone(zone)) = &self.localize {
+            check_text(Kind::Policy, zone)?;
+        }
+        let fits = |count: &u8| (1..=SHARDS_MAX).contains(count);
+        let one_per_disk = self.max_per.get(&FailureDomain::Disk).is_none_or(|count| *count == 1);
+        if !one_per_disk || !self.max_per.values().all(fits) {
+            return Err(invalid(Kind::Policy, Fault::Count));
+        }
+        Ok(())
+    }
+
+    pub(in crate::state) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+pub(in crate::state) fn check_labels(
+    what: Kind,
+    labels: &BTreeSet<String>,
+) -> Result<(), Rejection> {
+    if labels.len() > LABELS_MAX {
+        return Err(invalid(what, Fault::Count));
+    }
+    if labels.iter().all(|label| is_name(label)) { Ok(()) } else { Err(invalid(what, Fault::Name)) }
+}
+
+fn invalid(what: Kind, fault: Fault) -> Rejection {
+    Rejection::Invalid { what, fault }
+}
+
+codec_struct!(Movement { paused, per_disk, per_peer, total });
+codec_struct!(Rules { max_per, labels, localize });
+codec_enum!(Localize: u8 { 1 => Peer(peer), 2 => Zone(zone) });
+codec_enum!(ClassRule: u8 { 1 => Any, 2 => Only(class) });
+codec_struct!(PlacementSettings { movement, rules, labels });
+
+/// The fill factor that leaves a disk's weight unchanged.
+pub const FACTOR_ONE: u16 = 1024;
+/// The lowest fill factor, which halves the weight.
+pub const FACTOR_MIN: u16 = 512;
+/// The highest fill factor, which doubles the weight.
+pub const FACTOR_MAX: u16 = 2048;
+
+/// Corrections of disk weights by measured usage, for disks whose factor is not [`FACTOR_ONE`].
+/// Placement balances the number of PGs, but PGs differ in how much is written to them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FillFactors(pub BTreeMap<DiskId, u16>);
+
+impl FillFactors {
+    pub fn of(&self, disk: DiskId) -> u16 {
+        self.0.get(&disk).copied().unwrap_or(FACTOR_ONE)
+    }
+
+    pub(in crate::state) fn set(&mut self, disk: DiskId, factor: u16) {
+        if factor == FACTOR_ONE {
+            self.0.remove(&disk);
+        } else {
+            self.0.insert(disk, factor);
+        }
+    }
+}
+
+impl Codec for FillFactors {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.put(out);
+    }
+
+    fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Codec::get(reader).map(Self)
+    }
+}
+
+/// The bandwidth limits for rebalancing. They do not apply to PGs that lack replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct MoveRates {
+    /// Bytes per second into one disk; 0 means unlimited.
+    pub disk_rate: u64,
+    /// Bytes per second into all disks of one peer; 0 means unlimited.
+    pub peer_rate: u64,
+}
+
+/// The state that concerns a growing cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Growth {
+    pub rates: MoveRates,
+    /// The PG count of each volume that is older than the last growth of its policy. An extent
+    /// never moves to another PG, because epochs, watermarks and store indexes are kept per PG.
+    pub volume_pg_counts: BTreeMap<VolumeId, u32>,
+}
+
+codec_struct!(MoveRates { disk_rate, peer_rate });
+codec_struct!(Growth { rates, volume_pg_counts });
+
+/// The policies whose PG count grows with the number of disks. All others keep the count that they
+/// were given.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AutoGrowPolicies(pub BTreeSet<PolicyId>);
+
+impl Codec for AutoGrowPolicies {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.put(out);
+    }
+
+    fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Codec::get(reader).map(Self)
+    }
+}

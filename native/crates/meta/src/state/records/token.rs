@@ -1,0 +1,23 @@
+//! The record of a join token.
+
+use serde::Serialize;
+use shoal_types::PeerId;
+
+use crate::codec::codec_struct;
+use crate::hex::TokenHash;
+
+/// A join token. Only its hash is stored, so a stolen copy of the state cannot be used to join.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Token {
+    /// The SHA-256 of the token's secret.
+    pub hash: TokenHash,
+    /// The expiry, in ms of cluster time.
+    pub expires_ms: u64,
+    /// The peer that used the token. A used token is kept until it expires, to distinguish it from
+    /// an unknown one.
+    pub used_by: Option<PeerId>,
+    /// Whether the token admits only a witness.
+    pub witness: bool,
+}
+
+codec_struct!(Token { hash, expires_ms, used_by, witness });

@@ -1,0 +1,178 @@
+//! The record of a volume, with its attachment, head and exports.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use shoal_types::{DiskId, HeadEpoch, LayerId, LineageId, PeerId, PolicyId, VolumeId};
+
+use crate::codec::{codec_enum, codec_struct};
+use crate::hex::ProcessNonce;
+
+/// A volume, or the tombstone of a deleted one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Volume {
+    /// Assigned at creation, and never reused.
+    pub id: VolumeId,
+    /// Unique among active volumes.
+    pub name: String,
+    /// The virtual size, a multiple of 4 KiB.
+    pub size_bytes: u64,
+    /// The logical block size in bytes that every front end advertises: 512 or 4096.
+    pub block_size: u32,
+    /// The policy that protects and places the volume.
+    pub policy: PolicyId,
+    /// Hashed with an extent's index to select the extent's PG.
+    pub lineage: LineageId,
+    /// The layers, oldest first. Writes go to the last one.
+    pub layers: Vec<LayerId>,
+    /// Whether the volume is active or being deleted.
+    pub state: VolumeState,
+    /// When the volume was created, in ms of cluster time.
+    pub created_ms: u64,
+    /// The epoch and owner of the volume's head.
+    pub head: Head,
+    /// The attachment generation, which grows with each attach and detach. A head can be taken only
+    /// under the current value.
+    pub generation: u64,
+    /// The current attachment, if any.
+    pub attachment: Option<Attachment>,
+    /// Attachments that were taken over. Their devices return EIO until their peers detach them.
+    pub fenced: Vec<Fenced>,
+}
+
+/// The life cycle state of a volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeState {
+    /// The volume can be used.
+    Active,
+    /// The volume is a tombstone, which is kept until its data has been purged.
+    Deleting {
+        /// The disks that have yet to purge it.
+        purge: BTreeSet<DiskId>,
+    },
+}
+
+/// The record of a volume's head, which orders its I/O (`docs/internals/protocol.md`, rule 1).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Head {
+    /// Incremented each time the head is taken. It is kept after a release, so no epoch is used
+    /// twice.
+    pub epoch: HeadEpoch,
+    /// The current owner, unless the head was released or never taken.
+    pub owner: Option<HeadOwner>,
+}
+
+/// The process that was granted a head.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct HeadOwner {
+    /// The peer that runs the head.
+    pub peer: PeerId,
+    /// The data process that took it.
+    pub process: ProcessNonce,
+    /// The attachment generation under which it was taken.
+    pub generation: u64,
+}
+
+/// A peer's exclusive use of a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Attachment {
+    /// The peer that exposes the volume.
+    pub peer: PeerId,
+    /// Identifies this attachment among those of the volume.
+    pub generation: u64,
+    /// The front end that exposes the volume.
+    pub via: Via,
+    /// Whether the device rejects writes. It is ignored if there is no device.
+    pub read_only: bool,
+    /// The number of device queues; 0 lets the peer choose.
+    pub queues: u16,
+}
+
+impl Attachment {
+    /// Returns whether writes are rejected. The flag belongs to the device, so exports that outlive
+    /// the device accept writes again.
+    pub fn is_read_only(&self) -> bool {
+        self.via != Via::Export && self.read_only
+    }
+}
+
+/// The kind of device through which a peer exposes a volume, in addition to any exports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Via {
+    /// A ublk device.
+    Ublk,
+    /// A device of the kernel's NBD client.
+    Nbd,
+    /// No device; the volume is attached only for its exports.
+    Export,
+}
+
+/// An attachment that was taken over and whose device has not been detached yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Fenced {
+    /// The peer that has the device.
+    pub peer: PeerId,
+    /// The generation of the old attachment.
+    pub generation: u64,
+}
+
+/// A socket on which a peer serves a volume to clients.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Export {
+    /// Assigned at creation, and never reused.
+    pub id: u64,
+    /// The exported volume.
+    pub volume: VolumeId,
+    /// The peer that serves the export and has the volume attached.
+    pub peer: PeerId,
+    /// The protocol.
+    pub kind: ExportKind,
+    /// The socket on which the export listens.
+    pub path: String,
+}
+
+/// The protocol of an export.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ExportKind {
+    /// The Network Block Device protocol.
+    Nbd,
+}
+
+impl Volume {
+    /// Returns whether the volume has not been deleted.
+    pub fn is_active(&self) -> bool {
+        self.state == VolumeState::Active
+    }
+
+    /// Returns the layer that receives writes.
+    pub fn top_layer(&self) -> LayerId {
+        *self.layers.last().expect("a volume has a layer from its creation")
+    }
+}
+
+codec_struct!(Volume {
+    id,
+    name,
+    size_bytes,
+    block_size,
+    policy,
+    lineage,
+    layers,
+    state,
+    created_ms,
+    head,
+    generation,
+    attachment,
+    fenced,
+});
+codec_enum!(VolumeState: u8 { 1 => Active, 2 => Deleting { purge } });
+codec_struct!(Head { epoch, owner });
+codec_struct!(HeadOwner { peer, process, generation });
+codec_struct!(Attachment { peer, generation, via, read_only, queues });
+codec_enum!(Via: u8 { 1 => Ublk, 2 => Nbd, 3 => Export });
+codec_struct!(Fenced { peer, generation });
+codec_struct!(Export { id, volume, peer, kind, path });
+codec_enum!(ExportKind: u8 { 1 => Nbd });

@@ -1,0 +1,62 @@
+//! The cluster's history of recoveries and removed peers.
+
+use std::collections::BTreeMap;
+
+use shoal_types::PeerId;
+
+use crate::codec::{Codec, DecodeError, Reader, codec_struct};
+use crate::hex::PublicKey;
+use crate::state::RecoveryInventory;
+use crate::state::limits::REMOVED_MAX;
+
+/// The state that recoveries and the removal of peers leave behind.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RecoveryHistory {
+    pub branch: Branch,
+    /// The keys of the most recently removed peers. A peer that was down during its removal still
+    /// considers itself a member, and could serve together with other such peers. Its key
+    /// identifies it, so that it can be notified.
+    pub removed: BTreeMap<PeerId, PublicKey>,
+    pub inventory: RecoveryInventory,
+}
+
+impl RecoveryHistory {
+    pub fn remove(&mut self, peer: PeerId, key: PublicKey) {
+        // A peer that was lost in a restore already has its real key recorded here.
+        self.removed.entry(peer).or_insert(key);
+        if self.removed.len() > REMOVED_MAX {
+            self.removed.pop_first();
+        }
+    }
+
+    /// Forgets the removal of `key`, which has joined again.
+    pub fn admit(&mut self, key: PublicKey) {
+        self.removed.retain(|_, other| *other != key);
+    }
+}
+
+impl Codec for Branch {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.put(out);
+    }
+
+    fn get(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Codec::get(reader).map(Self)
+    }
+}
+
+codec_struct!(RecoveryHistory { branch, removed, inventory });
+
+/// Identifies the recovery that the cluster descends from; 0 if it was never recovered.
+///
+/// Two independent recoveries start the same incarnation and assign the same IDs to different
+/// objects. The branch distinguishes them, and the later recovery has the greater value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Branch(pub u64);
+
+impl Branch {
+    /// Combines the cluster time of the recovery, in ms, with the low 16 bits of the survivor's ID.
+    pub fn new(time_ms: u64, survivor: PeerId) -> Self {
+        Self(time_ms << 16 | survivor.0 & 0xffff)
+    }
+}

@@ -1,0 +1,96 @@
+//! Disaster recovery: restarts a cluster that permanently lost its quorum from the state of one
+//! survivor.
+//!
+//! That state may lack the last entries that the lost voters committed. To avoid reusing any value
+//! that they assigned, the incarnation is raised and the log index, all epochs and all IDs skip
+//! ahead.
+
+pub(super) mod history;
+pub(super) mod inventory;
+pub(super) mod restore;
+
+use shoal_engine::insync::RECOVERY_JUMP;
+use shoal_types::{HeadEpoch, MapEpoch, PeerId, mutant};
+
+use crate::hex::PublicKey;
+use crate::state::{
+    Branch, ChangeLog, ClusterState, Maintenance, RecoveryInventory, Severity, Voters,
+};
+
+/// An upper bound on how far the lost voters may have advanced the log index, IDs and the map
+/// epoch.
+const JUMP: u64 = 1 << 32;
+/// The same bound for head epochs. Heads, like members, recognize a recovery by a jump of this
+/// size.
+const EPOCH_JUMP: u32 = RECOVERY_JUMP;
+
+impl ClusterState {
+    /// Returns the first state of the next incarnation, with `survivor` as its only voter.
+    /// `time_ms` is the wall clock in ms since the Unix epoch.
+    ///
+    /// # Panics
+    /// If `survivor` is not a peer of the cluster, or if a 32-bit counter overflows.
+    pub fn recover_from(
+        mut self,
+        survivor: PeerId,
+        authority_key: PublicKey,
+        time_ms: u64,
+    ) -> Self {
+        assert!(self.peers.contains_key(&survivor), "the survivor is a member");
+        self.incarnation = self.incarnation.checked_add(1).expect("incarnations exhausted");
+        self.authority_key = authority_key;
+        self.index += JUMP;
+        self.time_ms = self.time_ms.max(time_ms);
+        self.history.branch = Branch::new(self.time_ms, survivor);
+        // A restore from disks needs no inventory, because each disk reports its epochs when it
+        // returns.
+        self.history.inventory = match self.restored.missing.is_empty() {
+            true => RecoveryInventory::begin(self.disks.keys().copied()),
+            false => RecoveryInventory::default(),
+        };
+        self.map_epoch = MapEpoch(self.map_epoch.0 + JUMP);
+        self.topology_epoch = self.map_epoch;
+        self.voters = Voters { voters: [survivor].into(), learners: Default::default() };
+        let Maintenance { voted, never_vote, .. } = &mut self.maintenance;
+        voted.insert(survivor);
+        never_vote.remove(&survivor);
+        let skip_ids = true;
+        mutant!(IdsNotSkipped => let skip_ids = false);
+        if skip_ids {
+            self.jump_ids();
+        }
+        self.jump_epochs();
+        let name = &self.peers[&survivor].name;
+        let message = format!(
+            "the cluster was recovered from the state of {name}, as incarnation {}",
+            self.incarnation
+        );
+        self.push_event(Severity::Error, "cluster_recovered", message, "cluster".into());
+        self.derived.touched.clear();
+        self.derived.changes = ChangeLog::starting_at(self.map_epoch);
+        self
+    }
+
+    fn jump_ids(&mut self) {
+        let ids = &mut self.counters;
+        let wide =
+            [&mut ids.peer, &mut ids.disk, &mut ids.volume, &mut ids.lineage, &mut ids.layer];
+        wide.into_iter().for_each(|id| *id += JUMP);
+        ids.export += JUMP;
+        ids.policy = ids.policy.checked_add(EPOCH_JUMP).expect("policy ids exhausted");
+    }
+
+    fn jump_epochs(&mut self) {
+        for record in self.tables.values_mut().flat_map(|table| table.records_mut()) {
+            record.skip_epochs();
+        }
+        for volume in self.volumes.values_mut() {
+            volume.generation += u64::from(EPOCH_JUMP);
+            let jumped = volume.head.epoch.0.checked_add(EPOCH_JUMP);
+            volume.head.epoch = HeadEpoch(jumped.expect("epochs exhausted"));
+            if let Some(attachment) = &mut volume.attachment {
+                attachment.generation = volume.generation;
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Tests of the inventory of replicas after a cluster recovery.
+
+use shoal_types::pg::HeldReplica;
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId, VolumeId};
+
+use crate::hex::Hex;
+use crate::local::views_to_publish;
+use crate::state::fixture;
+use crate::state::fixture::{Cluster, POLICY};
+use crate::state::*;
+
+/// The minimum distance by which a reformat advances the log log_position.
+const REFORMAT_GAP: u64 = 1 << 46;
+
+/// Recovers, from peer 1, a cluster in which each of three disks has a replica of all eight PGs.
+fn recovered() -> Cluster {
+    let mut before = Cluster::new(3);
+    for disk in 1..=3 {
+        let (disk, store) = (DiskId(disk), Hex::from_u128(disk.into()));
+        before.ok(Command::AnnounceStore { disk, store, log_position: 100 });
+    }
+    before.ok(fixture::attach(VolumeId(1), 1, None));
+    let mut after = Cluster::empty();
+    let state = before.state.recover_from(PeerId(1), fixture::key(77), 0);
+    // Drop the outcome cache, because the fixture numbers its proposals from 1 again.
+    after.state = ClusterState::decode(&state.encode_for_disk()).unwrap();
+    after
+}
+
+fn pg(index: u32) -> PgId {
+    PgId { policy: POLICY, index }
+}
+
+/// Reports a replica of every PG that was in sync and written up to epoch `until`.
+fn report(disk: u64, log_position: u64, until: u32) -> Command {
+    let copy = |index| {
+        let (until, newest) = (PgEpoch(until), PgEpoch(until));
+        HeldReplica { pg: pg(index), until, newest, is_partial: false }
+    };
+    let replicas = if until > 0 { (0..8).map(copy).collect() } else { vec![] };
+    let (disk, store) = (DiskId(disk), Hex::from_u128(disk.into()));
+    Command::ReportReplicas { disk, store, log_position, lost_writes: false, replicas }
+}
+
+fn in_sync(cluster: &Cluster) -> Vec<u64> {
+    let record = cluster.state.pg(pg(0)).unwrap();
+    let mut disks: Vec<u64> = record.in_sync.iter().map(|disk| disk.0).collect();
+    disks.sort_unstable();
+    disks
+}
+
+#[test]
+fn nothing_is_served_or_moved_while_the_inventory_is_open() {
+    let mut cluster = recovered();
+    let waits = |rejection, disks| assert_eq!(rejection, Rejection::InventoryPending { disks });
+    let (volume, expected) = (VolumeId(1), cluster.state.volumes()[&VolumeId(1)].head.epoch);
+    let generation = cluster.state.volumes()[&volume].generation;
+    let (peer, process, basis) = (PeerId(1), Hex([1; 16]), TakeBasis::Free);
+    let take = Command::TakeHead { volume, peer, process, generation, expected, basis };
+    waits(cluster.refused(take.clone()), 3);
+    waits(cluster.refused(Command::PgJoin { items: vec![] }), 3);
+    let (disk, store) = (DiskId(1), Hex::from_u128(1));
+    waits(cluster.refused(Command::AnnounceStore { disk, store, log_position: 101 }), 1);
+    cluster.ok(report(1, 101, 5));
+    cluster.ok(Command::AnnounceStore { disk, store, log_position: 102 });
+    waits(cluster.refused(take.clone()), 2);
+    cluster.ok(report(2, 101, 4));
+    cluster.ok(report(3, 101, 5));
+    assert_eq!(in_sync(&cluster), [1, 2, 3]);
+    assert_eq!(views_to_publish(&cluster.state, None), None, "views are withheld from stores");
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(views_to_publish(&cluster.state, None).unwrap().len(), 8);
+    assert_eq!(in_sync(&cluster), [1, 3], "2 lacks what was written at epoch 5");
+    cluster.ok(take);
+    assert_eq!(
+        *cluster.state.inventory(),
+        RecoveryInventory::default(),
+        "the inventory is discarded"
+    );
+    cluster.refused(Command::CloseInventory {});
+}
+
+#[test]
+fn reformatted_and_rolled_back_disks_are_not_trusted() {
+    let mut cluster = recovered();
+    cluster.ok(report(1, 101 + REFORMAT_GAP, 0));
+    cluster.ok(report(2, 99, 6));
+    cluster.ok(report(3, 101, 5));
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(in_sync(&cluster), [3]);
+    let record = cluster.state.pg(pg(0)).unwrap();
+    assert!(!record.has_valid_data(DiskId(1)) && !record.has_valid_data(DiskId(2)));
+    // The disk was reformatted and then rebuilt.
+    let mut cluster = recovered();
+    cluster.ok(report(1, 101 + REFORMAT_GAP, 7));
+    cluster.ok(report(2, 101, 0));
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(in_sync(&cluster), [1]);
+}
+
+/// The disk's peer was down. PGs that only this disk holds were not served in the meantime.
+#[test]
+fn a_late_disk_reports_before_it_serves() {
+    let mut cluster = recovered();
+    cluster.ok(report(1, 101 + REFORMAT_GAP, 0));
+    cluster.ok(report(2, 101 + REFORMAT_GAP, 0));
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(in_sync(&cluster), [3]);
+    let event = cluster.state.events().back().unwrap();
+    assert_eq!((event.code.as_str(), event.severity), ("copies_missing", Severity::Error));
+    let again = ClusterState::decode(&cluster.state.encode()).unwrap();
+    assert_eq!(again.encode(), cluster.state.encode());
+    cluster.ok(report(3, 101, 5));
+    assert_eq!(
+        (in_sync(&cluster), cluster.state.inventory()),
+        (vec![3], &RecoveryInventory::default())
+    );
+
+    let mut cluster = recovered();
+    cluster.ok(report(1, 101, 5));
+    cluster.ok(Command::CloseInventory {});
+    assert_eq!(in_sync(&cluster), [1]);
+    cluster.ok(report(2, 101, 6));
+    assert_eq!(in_sync(&cluster), [1], "too late: others may have read and written since");
+}

@@ -1,0 +1,8 @@
+//! Tests of the state machine, by subject.
+
+mod commands;
+mod growth;
+mod inventory;
+mod placement;
+mod properties;
+mod restore;
