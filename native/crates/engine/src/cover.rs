@@ -1,55 +1,57 @@
-//! Branches worth taking, by name. With the feature `mutants` a simulator sees which of them its
-//! runs took; without it nothing of this is in the code.
+//! Named coverage points for rare branches of the protocol.
+//!
+//! With the `mutants` feature, each thread counts the points that it reaches, and the simulator
+//! reports those that no run reached. Without the feature, the points compile to nothing.
 
-/// Every name that `cover!` is called with.
+/// The names of all coverage points. Every `cover!` call must use one of them.
 pub const POINTS: &[&str] = &[
-    "a copy counts of which the survivor never heard",
-    "answer of a round that is over",
-    "answered without the members",
-    "bad block everywhere",
-    "bad block everywhere, and one joins",
-    "bad block under an older view",
-    "bad copy passed over",
-    "block by block",
-    "bytes kept that others lost",
-    "clean joiner takes over a newest version",
-    "clean joiner takes over watermarks",
-    "collect discarded by a view",
+    "block corrupt on all replicas",
+    "block corrupt on all replicas during a join",
+    "block not declared lost under a stale view",
+    "clean joiner adopts a newest version",
+    "clean joiner adopts watermarks",
+    "collect round discarded by a new view",
     "confirm round failed",
     "copied block by block",
-    "copy passed over a live write",
-    "entry gone before it was read",
+    "copy skipped for a live write",
+    "corrupt block under a stale view",
+    "entry replaced before it was read",
     "extents in several pages",
     "fenced by a newer head",
     "full join",
-    "join failed: no way to a source",
     "join failed: restarted",
     "join failed: source left",
+    "join failed: source unreachable",
     "join failed: store",
+    "joiner advances its watermark",
     "joiner copies what it may have lost",
-    "joiner moves its watermark",
-    "joiner passes over a source that is behind it",
+    "joiner skips a source that is behind it",
     "live write parked",
-    "no space: not even for the layer",
-    "no space: one asked first",
-    "no space: refused before anybody else was asked",
-    "no space: refused for good",
-    "no space: the old content is bad",
-    "no space: the old content is lost",
-    "no space: undone",
+    "local data kept for a lost block",
+    "no space: layer cannot be created",
+    "no space: old data corrupt",
+    "no space: old data lost",
+    "no space: one member probed first",
+    "no space: probe refused",
+    "no space: refused version refused again",
+    "no space: refused zeros count as acknowledged",
     "no space: undo resumed",
-    "no space: zeros that leave no trace",
-    "no space: zeros where nothing was",
-    "loss not judged by an older view",
-    "older copy found by a take-over",
-    "older copy leaves after a recovery",
-    "re-stamped in flight",
-    "repair from another copy",
-    "roll of a block that is lost",
-    "roll of a block that only the joiner has",
-    "roll of zeros",
-    "roll passes over a version that was never complete",
-    "write of an older epoch refused",
+    "no space: undone",
+    "no space: zeros resent without tombstones",
+    "read fails over from a corrupt replica",
+    "read retried block by block",
+    "recovery promotes a replica unknown to the survivor",
+    "repair from another replica",
+    "reply to a cancelled request",
+    "roll-forward of a block that only the joiner has",
+    "roll-forward of a lost block",
+    "roll-forward of zeros",
+    "roll-forward skips an incomplete version",
+    "stale or invalid write refused",
+    "stale replica found by a takeover",
+    "stale replica removed after a recovery",
+    "unwritten range served by the head",
+    "write restamped in flight",
 ];
 
 #[cfg(feature = "mutants")]
@@ -58,20 +60,23 @@ thread_local! {
         const { std::cell::RefCell::new(std::collections::BTreeMap::new()) };
 }
 
-/// This thread took the branch.
+/// Counts a hit of `point` on the current thread.
+///
+/// # Panics
+/// In debug builds, if `point` is not in [`POINTS`].
 #[cfg(feature = "mutants")]
 pub fn hit(point: &'static str) {
     debug_assert!(POINTS.contains(&point), "{point} is not listed");
     HIT.with_borrow_mut(|hit| *hit.entry(point).or_default() += 1);
 }
 
-/// What this thread took since the last call.
+/// Returns the current thread's hit count for each point that it reached, and resets the counts.
 #[cfg(feature = "mutants")]
 pub fn take() -> std::collections::BTreeMap<&'static str, u64> {
     HIT.take()
 }
 
-/// Nothing, in a build that cannot tell.
+/// Returns an empty map, because this build has no coverage points.
 #[cfg(not(feature = "mutants"))]
 pub fn take() -> std::collections::BTreeMap<&'static str, u64> {
     std::collections::BTreeMap::new()

@@ -1,11 +1,18 @@
-//! The replication protocol as sans-IO state machines: production runtime and simulator run the
-//! same code. Nothing in here reads a clock, draws a random number or touches network or disk.
-//! The rules, by number: `docs/internals/protocol.md`.
+//! The replication protocol, as sans-IO state machines.
 //!
-//! - [`insync`]: the cluster record of a PG and its compare-and-set changes; judging removals.
-//! - [`lease`]: holder and granter side of the session lease.
-//! - [`head`]: orders one volume's I/O.
-//! - [`member`]: guards one store; also the joiner's side of a resync.
+//! The production runtime and the simulator run the same code. Nothing in this crate reads a clock,
+//! draws a random number, or accesses the network or a disk: the caller passes events in and
+//! executes the commands that come out. Comments cite the numbered rules of
+//! `docs/internals/protocol.md`, which also defines the terms *version*, *stamp*, *watermark* and
+//! *unsettled*.
+//!
+//! - [`head`] orders the I/O of one volume and replicates it.
+//! - [`member`] guards one store against stale requests, and runs resyncs and repairs.
+//! - [`insync`] holds the cluster's record of a placement group (PG) and decides on evictions.
+//! - [`lease`] implements both sides of a peer's session lease.
+//! - [`mutants`] and [`cover`] support testing in the simulator.
+
+#![warn(missing_docs)]
 
 mod common;
 pub mod cover;

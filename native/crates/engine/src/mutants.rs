@@ -1,130 +1,136 @@
-//! Bugs planted on purpose, each a rule left out; compiled only with the feature `mutants`, and
-//! switched on per thread. The simulator must find them: else it would not find real ones.
+//! Deliberate bugs for mutation testing, each of which omits one rule of the protocol.
+//!
+//! The simulator must detect every mutant, which shows that it would also detect a real violation.
+//! Mutants exist only with the `mutants` feature and are enabled per thread. This list also covers
+//! those in the `meta` and `sim` crates.
 
-/// Names as in docs/internals/protocol.md, "What goes wrong".
+/// A deliberate bug. The prefixes H1 to H18 refer to the hazards in `docs/internals/protocol.md`,
+/// "What goes wrong".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutant {
     /// A write is acknowledged without the joiner.
     H1AckWithoutJoiner,
-    /// A write is acknowledged while one of its targets has not answered.
+    /// A write is acknowledged although one of its targets has not replied.
     AckWithoutAll,
-    /// Answers are counted, not members: one that was asked twice counts twice.
+    /// The head counts replies instead of members, so a member that received a resend counts twice.
     DuplicateCounted,
-    /// Collected answers outlive a change of the view.
+    /// The replies of a collect round are kept across a view change.
     H2RepliesOutliveEpoch,
     /// The joiner is left out of the collect round.
     H3JoinerLeftOut,
-    /// A resync goes by stamps alone.
+    /// A resync relies on the source's stamps alone, and ignores the joiner's own entries.
     H4StampsOnly,
-    /// A resync leaves out what was written in the first epoch without the member.
+    /// A resync omits the writes of the first epoch after the member left.
     ResyncSkipsAnEpoch,
-    /// A new stamp is acknowledged and not stored.
+    /// A member acknowledges a new stamp without storing it.
     H5StampNotStored,
     /// Acknowledgements count across epochs.
     H6AcksAcrossEpochs,
-    /// A joiner with leftovers moves its watermark.
+    /// A joiner advances its watermark while it still has leftovers.
     H7JoinerMovesWatermark,
-    /// The watermark of the new head is told during roll-forward.
+    /// A new head sends its watermark during the roll-forward.
     H8WatermarkInRollForward,
-    /// A joiner goes on in the session of before its restart.
+    /// A joiner resumes a resync under the same epoch after a restart.
     H9ResyncOutlivesRestart,
-    /// The source may leave while it is copied from.
+    /// A resync completes although its source left the in-sync set.
     H10SourceLeaves,
-    /// A session begins without the source's heads.
+    /// A resync starts without installing the source's head epochs.
     H11ResyncWithoutHeadEpochs,
-    /// Copies go over live writes.
+    /// A copied block overwrites a live write.
     H12CopyOverwritesLiveWrite,
     /// Reads are confirmed by the in-sync members alone.
     H13ConfirmWithoutJoiner,
-    /// A block is rolled forward under the version that it had.
+    /// A block is rolled forward under the head epoch of its old version.
     H14RollKeepsVersion,
-    /// A joiner that is cancelled counts as having been in sync.
+    /// A cancelled joiner is recorded as having been in sync.
     H15OutAtOfJoiner,
-    /// A wiped store comes back as if nothing had happened.
+    /// A wiped store returns without being marked `full`.
     H18WipeUnnoticed,
-    /// The lease is not looked at.
+    /// The head treats its lease as always valid.
     LeaseIgnored,
     /// Reads do not wait for writes of the same blocks.
     ReadPassesWrite,
-    /// The member answers before the store is done.
+    /// The member acknowledges a write before it is durable.
     AckBeforeDurable,
-    /// A member takes writes of an older PG epoch.
+    /// A member accepts requests with a stale PG epoch.
     StalePgAccepted,
-    /// A member takes writes of an older head.
+    /// A member accepts requests from a deposed head.
     StaleHeadAccepted,
-    /// A write without room at one member is refused and left at the others.
+    /// A write that one member refused for lack of space fails, but stays on the other members.
     NoSpaceNotUndone,
-    /// A write that a member refused for space is taken when it comes once more.
+    /// A member accepts a duplicate of a write that it refused for lack of space.
     RefusedWriteAccepted,
-    /// Nothing is rolled forward.
+    /// A takeover rolls nothing forward.
     NoRollForward,
-    /// An older image of a disk is taken for the disk.
+    /// An old image of a disk is accepted as current.
     RollbackUnnoticed,
-    /// The lease is counted from the reply.
+    /// The holder counts its lease from the reply instead of from the request.
     LeaseFromReply,
-    /// A head is granted while the old one's lease still runs.
+    /// A head is granted while the previous head's lease is still valid.
     LeaseExpiryNotAwaited,
     /// A removal does not raise the PG's epoch.
     RemovalWithoutEpoch,
-    /// A resync's source is any other member.
+    /// A resync uses any other member as its source, whether or not it is in sync.
     SourceNotInSync,
-    /// A joiner is read from.
+    /// A joiner serves reads.
     JoinerServesReads,
-    /// A resync passes over what is absent or zero at the source.
+    /// A resync skips blocks that are absent or zero at the source.
     DiscardsMissed,
-    /// A volume is taken again under the same head epoch.
+    /// A new head is granted under the previous head epoch.
     SameHeadEpoch,
-    /// Nobody compares bytes with their checksum.
+    /// Reads do not verify checksums.
     ChecksumIgnored,
     /// A failed write is acknowledged.
     WriteErrorIgnored,
-    /// The watermark passes over writes in flight.
+    /// The watermark advances past writes in flight.
     WatermarkTooHigh,
-    /// A joiner takes live writes of any session.
+    /// A joiner accepts live writes of any joining epoch.
     JoinEpochUnchecked,
-    /// Damage is told under a view that may be old.
+    /// A read fails with EIO without checking that the view is current.
     CorruptionUnderStaleView,
-    /// Zeros leave no trace while somebody is away or joins.
+    /// Zeros leave no tombstones even while a member is out of sync or joining.
     TombstonesSkipped,
-    /// A fenced device is taken back under a later attachment of its peer.
+    /// A fenced device resumes under a later attachment of its peer.
     FencedDeviceReattached,
-    /// The head of a fenced device is not given back.
+    /// The head of a fenced device is not released.
     FencedHeadNotReleased,
-    /// A dead session is restarted once, whatever the answer.
+    /// The restart of a failed resync is requested only once, even if the request fails.
     JoinRestartedOnce,
-    /// A leader grants leases without asking whether it still leads.
+    /// A leader grants leases without confirming that it is still the leader.
     LeaseUnconfirmed,
-    /// A new leader does not wait for leases of the one before.
+    /// A new leader does not wait for the leases of its predecessor to expire.
     OlderLeasesForgotten,
     /// A voter that lost its log votes again.
     LostLogVotes,
-    /// A head is taken without comparing the attachment's generation or peer.
+    /// A head is granted without checking the attachment's generation or peer.
     GenerationUnchecked,
-    /// A new lease counts before the state shows what was given away.
+    /// A peer uses a new lease before its state shows the heads that were reassigned.
     GrantBeforeState,
-    /// A sound voter is removed before one that lost its log.
+    /// A healthy voter is removed before one that lost its log.
     HealthyVoterRemovedFirst,
     /// A deleted volume's cells are never freed.
     DeletedLayerKept,
-    /// Heads of a peer's earlier process are not given back.
+    /// The heads of a peer's previous process are not released.
     OrphanedHeadsKept,
-    /// A block that others lost goes over the last good bytes.
+    /// A block that other members declared lost overwrites the last good data.
     LostBlockOverwritesData,
-    /// A recovery of the cluster skips no epochs of groups.
+    /// A cluster recovery does not skip PG epochs.
     EpochsNotSkipped,
-    /// A recovery of the cluster skips no ids: those of volumes that the survivor never heard of are used again.
+    /// A cluster recovery does not skip IDs, so it reuses those of volumes unknown to the surviving
+    /// voter.
     IdsNotSkipped,
-    /// After a recovery a copy counts that lacks what others have settled.
+    /// After a cluster recovery, a replica stays in sync although it lacks settled writes.
     StaleReplicaTrusted,
-    /// A copy leaves without asking whether those that are left serve.
+    /// A replica is evicted without checking that the remaining ones respond.
     EvictionWithoutProbe,
-    /// A store that was made anew is written to by whoever takes it for an in-sync member.
+    /// A reformatted store accepts writes from any head that considers it in sync.
     ReformattedStoreAdmitted,
-    /// A block's checksum is of its bytes alone.
+    /// A block's checksum covers its data but not its address.
     CrcWithoutAddress,
 }
 
 impl Mutant {
+    /// All mutants, for tests that iterate over them.
     pub const ALL: [Self; 59] = [
         Self::H1AckWithoutJoiner,
         Self::AckWithoutAll,
@@ -193,24 +199,25 @@ thread_local! {
     static ENABLED: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
 }
 
-/// Switches one bug on in this thread, or all off.
+/// Enables one mutant on the current thread, or disables all with `None`.
 #[cfg(feature = "mutants")]
-pub fn enable(bug: Option<Mutant>) {
-    ENABLED.with(|planted| planted.set(bug));
+pub fn enable(mutant: Option<Mutant>) {
+    ENABLED.with(|enabled| enabled.set(mutant));
     shoal_types::mutants::enable(
-        (bug == Some(Mutant::CrcWithoutAddress))
+        (mutant == Some(Mutant::CrcWithoutAddress))
             .then_some(shoal_types::mutants::Mutant::CrcWithoutAddress),
     );
 }
 
+/// Returns whether `mutant` is enabled on the current thread.
 #[cfg(feature = "mutants")]
-pub fn is_enabled(bug: Mutant) -> bool {
-    ENABLED.with(|planted| planted.get() == Some(bug))
+pub fn is_enabled(mutant: Mutant) -> bool {
+    ENABLED.with(|enabled| enabled.get() == Some(mutant))
 }
 
-/// Without the feature there are no bugs, and nothing of this is left in the code.
+/// Returns `false`. Without the `mutants` feature, the compiler removes all mutants.
 #[cfg(not(feature = "mutants"))]
 #[inline(always)]
-pub const fn is_enabled(_bug: Mutant) -> bool {
+pub const fn is_enabled(_mutant: Mutant) -> bool {
     false
 }

@@ -1,21 +1,7 @@
-//! The head, event by event. What it does under faults in whole clusters: crate `sim`.
+//! Tests of the head's reads, writes, views and life cycle.
 
-mod common;
-#[path = "head/extents.rs"]
-mod extents;
-#[path = "head/promoted.rs"]
-mod promoted;
-#[path = "head/roll.rs"]
-mod roll;
-#[path = "head/silence.rs"]
-mod silence;
-#[path = "head/space.rs"]
-mod space;
-#[path = "head/trace.rs"]
-mod trace;
-
+use super::harness::*;
 use bytes::Bytes;
-use common::*;
 use shoal_engine::head::*;
 use shoal_types::*;
 
@@ -43,7 +29,7 @@ fn new_view_restamps_and_forgets_acknowledgements() {
         let reply = written(&request).unwrap();
         bench.event(HeadEvent::Reply { disk, request_id, reply });
     }
-    assert!(bench.done.is_empty(), "an answer under the old stamp counts for nothing");
+    assert!(bench.done.is_empty(), "a reply under the old stamp is ignored");
     let stamps = |r: &Request| matches!(r, Request::Write(w) if w.pg_epoch == PgEpoch(2));
     assert!(bench.sent.iter().all(|(_, _, r)| stamps(r)));
     bench.answer_all(written);
@@ -51,7 +37,7 @@ fn new_view_restamps_and_forgets_acknowledgements() {
 }
 
 #[test]
-fn writes_wait_below_the_minimum_and_reads_go_on() {
+fn writes_wait_below_the_minimum_and_reads_continue() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::View(view(2, &[A], None)));
     bench.write(1, 0, 1);
@@ -66,7 +52,7 @@ fn writes_wait_below_the_minimum_and_reads_go_on() {
 }
 
 #[test]
-fn a_smaller_minimum_lets_what_waited_go_on_and_a_greater_one_holds_back() {
+fn lowering_min_in_sync_releases_writes_and_raising_it_blocks_them() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.write(1, 0, 1);
     bench.event(HeadEvent::View(view(2, &[A], None)));
@@ -87,13 +73,13 @@ fn a_smaller_minimum_lets_what_waited_go_on_and_a_greater_one_holds_back() {
 }
 
 #[test]
-fn overlapping_requests_take_turns() {
+fn overlapping_requests_run_in_arrival_order() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.write(1, 5, 1);
     bench.request(2, ClientOp::Read { offset: 5 * 4096, len: 4096 });
     bench.write(3, 5, 3);
     bench.write(4, 6, 4);
-    assert_eq!(bench.sent.len(), 6, "the first write and the one beside it");
+    assert_eq!(bench.sent.len(), 6, "the first write and the disjoint one");
     bench.answer_all(written);
     assert_eq!(bench.sent.len(), 1, "then the read alone");
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![data(5, 1)] }));
@@ -103,26 +89,26 @@ fn overlapping_requests_take_turns() {
     assert_eq!(order, [1, 4, 2, 3]);
 }
 
-/// A store does what it is sent in order, and each block of a discard takes its time.
+/// A store executes requests in order, and every discarded block takes time.
 #[test]
-fn a_large_discard_goes_piece_by_piece_and_a_write_beside_it_does_not_wait() {
+fn a_large_discard_is_serialized_and_does_not_block_other_writes() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.request(1, ClientOp::Zero { offset: 0, len: 63 * 4096 });
     bench.request(2, ClientOp::Zero { offset: 0, len: 32 * 4096 });
     bench.answer_all(|r| extents(r, &[0, 1]));
-    assert_eq!(bench.sent_to(), [A, B, C], "the first of two pieces");
+    assert_eq!(bench.sent_to(), [A, B, C], "the first of two sub-requests");
     bench.write(3, 63, 3);
     assert_eq!(bench.sent.len(), 6);
     bench.event(HeadEvent::View(view(2, &[A, B], None)));
     bench.answer_all(written);
     assert_eq!(bench.done, [(3, Ok(ClientReply::Written))]);
-    // Below the minimum it does not end.
+    // The discard does not complete below `min_in_sync`.
     bench.event(HeadEvent::View(view(3, &[A], None)));
     bench.answer_all(written);
     assert_eq!(bench.done.len(), 1);
     bench.event(HeadEvent::View(view(4, &[A, B], None)));
     for done in 2..=3 {
-        assert_eq!(bench.sent.len(), 2, "one piece at a time");
+        assert_eq!(bench.sent.len(), 2, "one sub-request at a time");
         bench.answer_all(written);
         assert_eq!(bench.done.len(), done);
     }
@@ -130,28 +116,28 @@ fn a_large_discard_goes_piece_by_piece_and_a_write_beside_it_does_not_wait() {
 }
 
 #[test]
-fn a_large_discard_goes_piece_by_piece_in_extents_that_no_message_fills() {
+fn a_large_discard_is_serialized_when_an_extent_exceeds_a_message() {
     let config = HeadConfig { size_bytes: 16 << 20, blocks_per_extent: 4096, ..config() };
     let mut bench = Bench::of(config, ReadMode::Lease).activated();
     bench.request(1, ClientOp::Zero { offset: 0, len: 16 << 20 });
     bench.answer_all(|r| extents(r, &[0]));
-    assert_eq!(bench.sent.len(), 3, "the first of sixteen pieces");
+    assert_eq!(bench.sent.len(), 3, "the first of sixteen sub-requests");
 }
 
 #[test]
-fn bad_copy_is_passed_over_and_reported() {
+fn a_corrupt_replica_is_reported_and_the_read_fails_over() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.request(1, ClientOp::Read { offset: 0, len: 8192 });
-    assert_eq!(bench.sent_to(), [B], "the local copy first");
-    // Right bytes at the wrong place: what a misdirected write looks like.
+    assert_eq!(bench.sent_to(), [B], "the local replica is read first");
+    // Valid data at the wrong address simulates a misdirected write.
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![data(0, 1), data(7, 2)] }));
     let bad = |c: &HeadCommand| matches!(c, HeadCommand::BadBlock { disk: B, block: 1, .. });
     assert!(bench.other.iter().any(bad));
     bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
     bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
-    // Every copy has something bad: block by block.
+    // Every replica has a corrupt block, so the head reads block by block.
     bench.answer_of(|d, _| (d == B).then(|| Reply::Blocks { blocks: vec![data(0, 1)] }));
-    // All of them twice, for one may be repaired meanwhile.
+    // Each replica is tried twice, because one may have been repaired meanwhile.
     for _ in 0..6 {
         assert!(bench.done.is_empty());
         bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
@@ -160,7 +146,7 @@ fn bad_copy_is_passed_over_and_reported() {
 }
 
 #[test]
-fn a_copy_that_was_repaired_meanwhile_is_asked_again() {
+fn a_replica_that_was_repaired_meanwhile_is_read_again() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.request(1, ClientOp::Read { offset: 0, len: 4096 });
     for _ in 0..3 {
@@ -168,7 +154,7 @@ fn a_copy_that_was_repaired_meanwhile_is_asked_again() {
     }
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![data(0, 1)] }));
     assert!(matches!(bench.done[..], [(1, Ok(_))]));
-    // So does one that was bad under an older view, when the good ones are gone.
+    // A replica that was corrupt under an older view is also retried once the good ones are gone.
     bench.request(2, ClientOp::Read { offset: 0, len: 4096 });
     bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
     bench.event(HeadEvent::View(view(2, &[B], None)));
@@ -177,7 +163,7 @@ fn a_copy_that_was_repaired_meanwhile_is_asked_again() {
 }
 
 #[test]
-fn damage_is_told_only_under_the_newest_view() {
+fn corruption_fails_a_read_only_under_the_newest_view() {
     let mut bench = Bench::active(ReadMode::Lease);
     let asked = |bench: &mut Bench| -> Vec<u64> {
         let number = |c: HeadCommand| match c {
@@ -192,17 +178,17 @@ fn damage_is_told_only_under_the_newest_view() {
         bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
     }
     assert_eq!(asked(&mut bench), [1], "the joiner may be in sync by now");
-    // What is told without being asked, and answers to older questions, may be older themselves.
+    // Unsolicited views and responses to earlier refreshes may be stale themselves.
     bench.event(HeadEvent::ViewRefreshed { view: view(2, &[A], Some(C)), refresh_id: 0 });
     bench.event(HeadEvent::View(view(2, &[A], Some(C))));
     assert!(bench.done.is_empty() && bench.sent.is_empty());
     bench.later(300_000);
-    assert_eq!(asked(&mut bench), [2], "an answer may be lost");
+    assert_eq!(asked(&mut bench), [2], "an unanswered refresh is repeated");
     bench.event(HeadEvent::ViewRefreshed { view: view(3, &[A, C], None), refresh_id: 1 });
     assert_eq!(bench.sent_to(), [A]);
     bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![data(0, 1)] }));
-    assert!(matches!(bench.done[..], [(1, Ok(_))]), "it is, and holds a good copy");
+    assert!(matches!(bench.done[..], [(1, Ok(_))]), "the former joiner has good data");
 
     bench.event(HeadEvent::MinInSync { count: 1 });
     bench.event(HeadEvent::View(view(4, &[A], Some(C))));
@@ -212,21 +198,21 @@ fn damage_is_told_only_under_the_newest_view() {
         bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
     }
     bench.later(300_000);
-    let last = asked(&mut bench).pop().expect("it is asked");
+    let last = asked(&mut bench).pop().expect("a refresh was requested");
     bench.event(HeadEvent::ViewRefreshed { view: view(4, &[A], Some(C)), refresh_id: last });
     bench.later(300_000);
     let eio = |op, offset| (op, Err(ClientError::BadBlock { offset }));
-    assert_eq!(bench.done[1..], [eio(2, 0), eio(3, 4096)], "nobody else came in sync");
+    assert_eq!(bench.done[1..], [eio(2, 0), eio(3, 4096)], "no other member became in sync");
 }
 
 #[test]
-fn sub_block_write_is_merged_under_the_hold() {
+fn a_partial_block_write_is_merged_under_the_lock() {
     let mut bench = Bench::active(ReadMode::Lease);
     let bytes = Bytes::from(vec![7u8; 512]);
     bench.request(1, ClientOp::Write { offset: 4096 + 512, data: bytes });
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![data(1, 5)] }));
     let Request::Write(write) = &bench.sent[0].2 else { panic!("a write follows") };
-    let Body::Data { data, crcs, .. } = &write.body else { panic!("with data") };
+    let Body::Data { data, crcs, .. } = &write.body else { panic!("the write has data") };
     assert!(data[..512].iter().all(|b| *b == 5) && data[1024..].iter().all(|b| *b == 5));
     assert!(data[512..1024].iter().all(|b| *b == 7));
     assert_eq!(crcs[0], checksum::block_crc(LAYER, 1, data));
@@ -235,7 +221,7 @@ fn sub_block_write_is_merged_under_the_hold() {
 }
 
 #[test]
-fn a_lapsed_lease_needs_a_round_that_began_after_the_read() {
+fn an_expired_lease_needs_a_round_that_started_after_the_read() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.now_us = 2_000_000;
     bench.request(1, ClientOp::Read { offset: 0, len: 4096 });
@@ -245,7 +231,7 @@ fn a_lapsed_lease_needs_a_round_that_began_after_the_read() {
     };
     bench.answer_all(blocks);
     assert!(bench.done.is_empty());
-    assert_eq!(bench.sent_to(), [A, B, C], "everyone is asked");
+    assert_eq!(bench.sent_to(), [A, B, C], "all members must confirm");
     bench.request(2, ClientOp::Read { offset: 0, len: 4096 });
     bench.answer_all(blocks);
     bench.answer_all(|r| matches!(r, Request::Confirm { .. }).then_some(Reply::Confirmed));
@@ -255,7 +241,7 @@ fn a_lapsed_lease_needs_a_round_that_began_after_the_read() {
 }
 
 #[test]
-fn a_newer_head_ends_this_one() {
+fn a_newer_head_fences_this_one() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.write(1, 0, 1);
     let installed = HeadEpoch(5);
@@ -268,7 +254,7 @@ fn a_newer_head_ends_this_one() {
 }
 
 #[test]
-fn raced_no_space_is_undone_everywhere() {
+fn a_write_that_loses_a_race_for_space_is_undone_everywhere() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.write(1, 0, 9);
     bench.answer_of(|disk, r| match disk {
@@ -278,7 +264,7 @@ fn raced_no_space_is_undone_everywhere() {
     });
     assert!(bench.done.is_empty());
     let read = bench.sent.iter().position(|(_, _, r)| matches!(r, Request::Read { .. })).unwrap();
-    assert_eq!(bench.sent[read].0, B, "the old content is where the write is not");
+    assert_eq!(bench.sent[read].0, B, "the refusing member has the old data");
     bench.answer_all(|r| {
         let blocks = vec![data(0, 4)];
         matches!(r, Request::Read { .. }).then_some(Reply::Blocks { blocks })
@@ -287,13 +273,13 @@ fn raced_no_space_is_undone_everywhere() {
         matches!(r, Request::Write(w)
         if w.version == Version::new(4, 2))
     });
-    assert_eq!(undo.count(), 3, "written back under a newer version, to everyone");
+    assert_eq!(undo.count(), 3, "all targets get the old data under a newer version");
     bench.answer_all(written);
     assert_eq!(bench.done, [(1, Err(ClientError::NoSpace))]);
 }
 
 #[test]
-fn a_holder_that_took_a_second_copy_of_what_it_refused_is_not_told_the_same_as_old() {
+fn an_undo_resumes_the_write_if_the_holder_accepted_a_duplicate() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.write(1, 0, 9);
     let refused = |disk| disk == B;
@@ -301,15 +287,15 @@ fn a_holder_that_took_a_second_copy_of_what_it_refused_is_not_told_the_same_as_o
         true => Some(Reply::Refused(Refusal::NoSpace)),
         false => written(r),
     });
-    // The copy found room between the refusal and this read.
+    // A duplicate of the request found space between the refusal and this read.
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![data(0, 9)] }));
-    assert_eq!(bench.sent.len(), 3, "forward, under a newer version");
+    assert_eq!(bench.sent.len(), 3, "the write resumes under a newer version");
     bench.answer_all(written);
     assert_eq!(bench.done, [(1, Ok(ClientReply::Written))]);
 }
 
 #[test]
-fn unknown_writes_of_older_heads_are_rolled_forward_before_anything_else() {
+fn in_doubt_writes_of_older_heads_are_rolled_forward_first() {
     let mut bench = Bench::new(ReadMode::Lease);
     bench.event(HeadEvent::Lease { valid_until_us: 1_000_000 });
     bench.request(1, ClientOp::Read { offset: 0, len: 4096 });
@@ -349,14 +335,14 @@ fn flush_and_close_wait_for_what_is_in_flight() {
     bench.event(HeadEvent::Close { deadline_us: 9_000_000 });
     bench.request(4, ClientOp::Flush);
     let refused = bench.done.iter().map(|(id, _)| *id).collect::<Vec<_>>();
-    assert_eq!(refused, [1, 4], "nothing to wait for; no new ones");
+    assert_eq!(refused, [1, 4], "one flush is immediate, and one is rejected");
     bench.answer_all(written);
     assert_eq!(bench.done.len(), 4, "{:?}", bench.done);
     assert!(matches!(bench.other.last(), Some(HeadCommand::Released)));
 }
 
 #[test]
-fn silent_members_are_reported_and_reads_go_elsewhere() {
+fn unresponsive_members_are_reported_and_reads_fail_over() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.request(1, ClientOp::Read { offset: 0, len: 4096 });
     bench.write(2, 9, 1);
@@ -372,12 +358,13 @@ fn silent_members_are_reported_and_reads_go_elsewhere() {
     assert!(bench.other.iter().any(reported));
     let before = bench.sent.len();
     bench.event(HeadEvent::Connected { disk: C });
-    assert_eq!(bench.sent.len(), before + 1, "what it owed is sent again");
+    assert_eq!(bench.sent.len(), before + 1, "the outstanding write is resent");
 }
 
-/// It may never come back; a head that is owed something looks at the clock, and reports.
+/// The disk may never return. An outstanding request would keep the head's timer running and the
+/// disk reported.
 #[test]
-fn a_disk_that_left_the_views_owes_nothing() {
+fn a_disk_that_left_all_views_is_not_reported() {
     let mut bench = Bench::new(ReadMode::Lease);
     bench.event(HeadEvent::Lease { valid_until_us: 1_000_000 });
     bench.event(HeadEvent::Disconnected { disk: C });
@@ -401,9 +388,9 @@ fn a_disk_that_left_the_views_owes_nothing() {
     assert!(!bench.other.iter().any(reports), "{:?}", bench.other);
 }
 
-/// Which of the groups has another store there the refusal does not say.
+/// The refusal does not identify the PG in which the store is unfit.
 #[test]
-fn a_confirmation_that_an_unfit_member_refused_has_each_view_refreshed() {
+fn an_unfit_refusal_of_a_confirmation_refreshes_each_view() {
     let mut bench = Bench::new(ReadMode::Confirmed);
     bench.head = Head::new(HeadConfig { pg_count: 2, ..config() });
     let first = view(1, &[A, B, C], None);
@@ -427,7 +414,7 @@ fn a_confirmation_that_an_unfit_member_refused_has_each_view_refreshed() {
 }
 
 #[test]
-fn a_read_that_no_copy_answers_does_not_pile_up_at_them() {
+fn an_unanswered_read_is_retried_with_backoff() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::Lease { valid_until_us: 99_000_000 });
     bench.event(HeadEvent::View(view(2, &[A], None)));
@@ -438,28 +425,28 @@ fn a_read_that_no_copy_answers_does_not_pile_up_at_them() {
     }
     let asked = bench.sent.iter().filter(|(_, _, r)| matches!(r, Request::Read { .. })).count();
     let at_most = (30_000_000 / patience_us).ilog2() as usize + 3;
-    assert!((4..=at_most).contains(&asked), "asked {asked} times in 30 s");
+    assert!((4..=at_most).contains(&asked), "sent {asked} times in 30 s");
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![BlockState::Absent] }));
     assert_eq!(bench.done, [(1, Ok(ClientReply::Read(vec![Segment::Zeros(4096)])))]);
 }
 
 #[test]
-fn a_view_that_was_told_before_the_grant_is_collected_after_it() {
+fn a_view_received_before_the_grant_is_collected_after_it() {
     let mut bench = Bench::new(ReadMode::Lease);
-    // A member left while the old owner's lease ran out.
+    // A member left while the previous owner's lease was expiring.
     bench.event(HeadEvent::View(view(2, &[A, B], None)));
     bench.grant(vec![view(2, &[A, B], None)]);
 }
 
 #[test]
-fn a_busy_head_looks_at_what_is_owed_as_well() {
+fn a_busy_head_still_reports_an_unresponsive_member() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::Lease { valid_until_us: 9_000_000 });
     bench.write(1, 0, 1);
     bench.answer_of(|disk, request| if disk == C { None } else { written(request) });
     let patience_us = config().timing.report_after_us;
     let mut ticks = 0;
-    // Reads of other blocks come and go all the time, each within a millisecond.
+    // Reads of other blocks arrive continuously, and each completes within a millisecond.
     for op_id in 2..4_000 {
         bench.now_us += 1_000;
         bench.request(op_id, ClientOp::Read { offset: 8 * 4096, len: 4096 });
@@ -476,13 +463,13 @@ fn a_busy_head_looks_at_what_is_owed_as_well() {
     let slow = |c: &HeadCommand| {
         matches!(c, HeadCommand::ReportUnreachable { disk: C, reason: ReportReason::Slow })
     };
-    assert!(bench.other.iter().any(slow), "who owes the write is reported");
+    assert!(bench.other.iter().any(slow), "the unresponsive member is reported");
 }
 
-/// It is filled anew, and has not heard of its session yet. Were it called worthless it would lose the
-/// groups in which it is in sync again.
+/// The joiner is being rebuilt but has not received the view yet. Reporting it as unfit would evict
+/// it from the PGs in which it is already in sync again.
 #[test]
-fn a_joiner_that_is_behind_the_head_is_not_called_worthless() {
+fn a_joiner_that_lags_behind_the_head_is_not_reported() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::View(view(2, &[A, B], Some(C))));
     bench.write(1, 0, 7);
@@ -490,7 +477,7 @@ fn a_joiner_that_is_behind_the_head_is_not_called_worthless() {
     let is_report = |c: &HeadCommand| matches!(c, HeadCommand::ReportUnreachable { .. });
     assert!(!bench.other.iter().any(is_report), "{:?}", bench.other);
     let asks = |c: &HeadCommand| matches!(c, HeadCommand::RefreshView { .. });
-    assert!(bench.other.iter().any(asks), "it looks whether its view is old");
+    assert!(bench.other.iter().any(asks), "the head refreshes its view");
     bench.later(200_000);
     bench.answer_all(written);
     assert_eq!(bench.done, [(1, Ok(ClientReply::Written))]);

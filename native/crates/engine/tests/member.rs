@@ -1,4 +1,5 @@
-//! The member, event by event: what it refuses, when it answers, what hostile bytes do to it.
+//! Tests of the member's request handling: what it refuses, when it replies, and how it treats
+//! malformed input.
 
 mod member_bench;
 
@@ -24,12 +25,12 @@ fn older_epochs_are_refused_with_the_newer_one() {
 }
 
 #[test]
-fn answers_only_when_durable_and_lists_only_after_that() {
+fn replies_and_lists_only_after_durability() {
     let mut bench = Bench::new(true);
     bench.request(Request::Write(write(3, 5, Role::InSync)));
     bench.request(install(4, 6));
     assert!(bench.replies.is_empty());
-    // Judged by the new epochs at once, before they are durable.
+    // The new epochs apply at once, before they are durable.
     bench.request(Request::Write(write(3, 6, Role::InSync)));
     assert_eq!(
         bench.replies.pop(),
@@ -47,7 +48,7 @@ fn answers_only_when_durable_and_lists_only_after_that() {
 }
 
 #[test]
-fn wrong_sums_and_sizes_never_reach_the_store() {
+fn wrong_checksums_and_sizes_never_reach_the_store() {
     let mut bench = Bench::new(true);
     let mut bad = write(3, 5, Role::InSync);
     bad.block = 9;
@@ -63,11 +64,11 @@ fn wrong_sums_and_sizes_never_reach_the_store() {
     assert_eq!(bench.refused(Request::Write(bad)), Refusal::Deleted);
     let (volume, layer, head_epoch) = (V, LayerId(99), HeadEpoch(3));
     let open = Request::OpenLayer { volume, layer, head_epoch };
-    assert_eq!(bench.refused(open), Refusal::Deleted, "what was deleted never comes back");
+    assert_eq!(bench.refused(open), Refusal::Deleted, "a deleted layer is never reopened");
 }
 
 #[test]
-fn a_write_without_room_installs_its_epochs_all_the_same() {
+fn a_write_refused_for_space_still_installs_its_epochs() {
     let mut bench = Bench::new(true);
     bench.request(Request::Write(write(6, 8, Role::InSync)));
     bench.store(Err(StoreError::NoSpace));
@@ -77,27 +78,26 @@ fn a_write_without_room_installs_its_epochs_all_the_same() {
     assert_eq!(bench.replies, [Reply::Refused(Refusal::NoSpace)]);
 }
 
-/// The network doubled it, or a head sent it again; meanwhile there is room. The head may have told its
-/// client that there was none.
+/// A duplicate arrives when there is space again. The head may already have failed the request.
 #[test]
-fn a_version_that_was_refused_for_space_is_never_taken() {
+fn a_version_that_was_refused_for_space_is_never_accepted() {
     let mut bench = Bench::new(true);
     bench.request(Request::Write(write(6, 8, Role::InSync)));
     bench.store(Err(StoreError::NoSpace));
     bench.store(Ok(StoreReply::Done));
     bench.request(Request::Write(write(6, 8, Role::InSync)));
     let op = bench.store(Ok(StoreReply::Done));
-    assert!(matches!(op, StoreOp::Raise(_)), "the store is not even asked: {op:?}");
+    assert!(matches!(op, StoreOp::Raise(_)), "the write does not reach the store: {op:?}");
     assert_eq!(bench.replies, vec![Reply::Refused(Refusal::NoSpace); 2]);
     bench.request(Request::Write(write(6, 9, Role::InSync)));
     let op = bench.store(Ok(StoreReply::Done));
-    assert!(matches!(op, StoreOp::Write { .. }), "a newer stamp decides anew: {op:?}");
+    assert!(matches!(op, StoreOp::Write { .. }), "a newer stamp is a new decision: {op:?}");
 }
 
-/// The write that told the newer watermark was refused itself: the store does not know that this one is
-/// decided.
+/// The write that carried the newer watermark was refused too, so the store does not know that the
+/// older write is resolved.
 #[test]
-fn what_was_refused_is_not_taken_below_a_watermark_that_was_refused_with_another_write() {
+fn a_refused_version_stays_refused_below_the_watermark_of_another_refused_write() {
     let mut bench = Bench::new(true);
     let late = write(6, 8, Role::InSync);
     let mut newer = late.clone();
@@ -113,9 +113,9 @@ fn what_was_refused_is_not_taken_below_a_watermark_that_was_refused_with_another
     assert!(matches!(op, StoreOp::Raise(_)), "{op:?}");
 }
 
-/// Where they found no room nothing was, and a head offers those of an undo until they are taken.
+/// The blocks were empty anyway, and a head retries the zeros of an undo until they are accepted.
 #[test]
-fn zeros_that_were_refused_may_come_back() {
+fn refused_zeros_may_be_accepted_later() {
     let mut bench = Bench::new(true);
     let mut zeros = write(6, 8, Role::InSync);
     zeros.body = Body::Zero { blocks: zeros.body.blocks() };
@@ -131,14 +131,14 @@ fn zeros_that_were_refused_may_come_back() {
     assert!(matches!(bench.replies[..], [Reply::Refused(Refusal::NoSpace), Reply::Written { .. }]));
 }
 
-/// Both copies are with the store when the first one is refused: the second decides.
+/// Both duplicates are in the store when the first is refused, so the second determines the result.
 #[test]
-fn a_refusal_waits_for_the_second_copy_of_the_same_write() {
+fn a_refusal_defers_to_a_duplicate_in_flight() {
     let mut bench = Bench::new(true);
     bench.request(Request::Write(write(6, 8, Role::InSync)));
     bench.request(Request::Write(write(6, 8, Role::InSync)));
     bench.store(Err(StoreError::NoSpace));
-    assert_eq!(bench.replies, [Reply::Refused(Refusal::NoResync)], "to be tried again");
+    assert_eq!(bench.replies, [Reply::Refused(Refusal::NoResync)], "the head must retry");
     bench.store(Ok(StoreReply::Done));
     assert!(matches!(bench.replies[1], Reply::Written { .. }));
     bench.request(Request::Write(write(6, 8, Role::InSync)));
@@ -156,10 +156,10 @@ fn a_fenced_store_refuses_everything() {
     assert_eq!(bench.refused(install(9, 9)), Refusal::Fenced);
 }
 
-/// Found by the search: a head collects under the epoch in which this member joined, while the
-/// member is in sync already. What it took live in its session no other member may have.
+/// A head collects under the epoch in which this member joined, but the member is already in sync.
+/// It may hold live writes from its resync that no other member has.
 #[test]
-fn a_late_round_of_the_joining_epoch_is_told_of_the_newer_one() {
+fn a_late_round_of_the_joining_epoch_is_refused_as_stale() {
     let mut bench = Bench::new(true);
     bench.join(8, false);
     let joining = Role::Joining { join_at: PgEpoch(8) };
@@ -180,9 +180,9 @@ fn a_late_round_of_the_joining_epoch_is_told_of_the_newer_one() {
     assert_eq!(bench.replies.pop(), Some(Reply::Refused(stale)));
 }
 
-/// The same after a restart, before anybody told it that it came in sync.
+/// As above, but after a restart and before the member has received the view that makes it in sync.
 #[test]
-fn a_joiner_that_restarted_does_not_say_that_it_holds_nothing() {
+fn a_restarted_joiner_does_not_claim_to_hold_nothing() {
     let round = |join_at| Request::Install {
         volume: V,
         pg: PG,
@@ -195,7 +195,7 @@ fn a_joiner_that_restarted_does_not_say_that_it_holds_nothing() {
     bench.request(round(5));
     bench.store(Ok(StoreReply::Done));
     assert_eq!(bench.replies.pop(), Some(Reply::Refused(Refusal::NoResync)));
-    // A session that never began took nothing.
+    // A resync that never started has accepted no writes.
     bench.request(round(7));
     bench.store(Ok(StoreReply::Done));
     let nothing =
@@ -203,38 +203,39 @@ fn a_joiner_that_restarted_does_not_say_that_it_holds_nothing() {
     assert!(bench.replies.pop().as_ref().is_some_and(nothing));
 }
 
-/// A take-over gave the block up, for nobody whom it reached could read it. This disk may have been away.
+/// A takeover declared the block lost because no reachable member could read it. This disk may have
+/// been unreachable.
 #[test]
-fn what_a_head_calls_lost_is_kept_where_its_bytes_are() {
+fn a_lost_write_keeps_local_data_that_matches_the_checksum() {
     let data = bytes::Bytes::from(vec![1u8; 4096]);
     let crc = checksum::block_crc(LAYER, 8, &data);
     let older = BlockState::Data { data: data.clone(), crc: crc ^ 1 };
     for (own, kept) in [(BlockState::Data { data, crc }, true), (older, false)] {
         let mut bench = Bench::new(true);
-        let whole = write(6, 8, Role::InSync);
-        let lost = message::WriteRequest { body: Body::Lost { crc }, ..whole.clone() };
+        let intact = write(6, 8, Role::InSync);
+        let lost = message::WriteRequest { body: Body::Lost { crc }, ..intact.clone() };
         bench.request(Request::Write(lost.clone()));
         let own = Ok(StoreReply::Versioned(vec![(Version::new(2, 2), PgEpoch(2), own)]));
-        let looked = bench.store(own);
-        assert_eq!(looked, StoreOp::Describe { pg: PG, layer: LAYER, block: 8 });
+        let described = bench.store(own);
+        assert_eq!(described, StoreOp::Describe { pg: PG, layer: LAYER, block: 8 });
         let StoreOp::Write { version, stamp, body, .. } = bench.store(Ok(StoreReply::Done)) else {
-            panic!("it is written")
+            panic!("expected a write")
         };
         assert_eq!((version, stamp), (lost.version, lost.pg_epoch));
-        assert_eq!(body, if kept { whole.body } else { lost.body });
+        assert_eq!(body, if kept { intact.body } else { lost.body });
         assert!(matches!(bench.replies[..], [Reply::Written { .. }]));
     }
 }
 
-/// The epochs count as of now, not as of when the store began to look.
+/// The epochs are checked when the local read completes, not when it starts.
 #[test]
-fn a_loss_of_a_deposed_head_is_refused_after_the_look() {
+fn a_lost_write_of_a_deposed_head_is_refused_after_the_local_read() {
     let mut bench = Bench::new(true);
     let lost = message::WriteRequest { body: Body::Lost { crc: 5 }, ..write(6, 8, Role::InSync) };
     bench.request(Request::Write(lost));
-    let look = bench.ops.remove(0);
+    let describe = bench.ops.remove(0);
     bench.request(install(7, 8));
-    bench.ops.insert(0, look);
+    bench.ops.insert(0, describe);
     bench.store(Ok(StoreReply::Versioned(vec![(
         Version::ZERO,
         PgEpoch::ZERO,
@@ -244,15 +245,15 @@ fn a_loss_of_a_deposed_head_is_refused_after_the_look() {
     assert_eq!(bench.replies, [Reply::Refused(Refusal::StaleHead { installed })]);
 }
 
-/// The link between the joiner and the only copy in sync is cut. Heads reach both, so every write goes to the
-/// joiner, too.
+/// The link between the joiner and the only in-sync replica is down. Heads reach both, so every
+/// write also goes to the joiner.
 #[test]
-fn a_joiner_that_reaches_no_source_holds_up_no_write() {
+fn a_joiner_without_a_reachable_source_blocks_no_write() {
     let mut bench = Bench::new(true);
     bench.join(8, false);
     bench.ask();
     bench.request(Request::Write(write(5, 8, Role::Joining { join_at: PgEpoch(8) })));
-    assert!(bench.replies.is_empty(), "it waits for the session to begin");
+    assert!(bench.replies.is_empty(), "the write waits for the resync to open");
     bench.event(MemberEvent::Disconnected { disk: S });
     assert_eq!(bench.replies, [Reply::Refused(Refusal::NoResync)]);
     let failed = bench.other.pop().unwrap();
@@ -260,7 +261,7 @@ fn a_joiner_that_reaches_no_source_holds_up_no_write() {
 }
 
 #[test]
-fn extents_are_told_as_reads_are_served_and_of_one_layer_alone() {
+fn extents_are_checked_like_reads_and_cover_one_layer() {
     let mut bench = Bench::new(true);
     let ask = |he, pe, after| Request::Extents {
         volume: V,

@@ -1,4 +1,4 @@
-//! What a store can say of its copies after a recovery of the cluster (rule 32).
+//! Tests of the replica history that a store reports after a cluster recovery (rule 32).
 
 mod member_bench;
 
@@ -6,24 +6,24 @@ use member_bench::*;
 use shoal_engine::member::*;
 use shoal_types::*;
 
-/// After a recovery the record may call a copy in sync that was just being filled. What the store says of it is durable
-/// before anything changes, and before it takes a write as one in sync.
+/// After a recovery, the record may count a partly rebuilt replica as in sync. The history must be
+/// durable before the resync changes any data, and before the replica accepts a write as in-sync.
 #[test]
-fn a_copy_is_a_part_from_its_first_change_until_it_counts() {
+fn a_replica_is_partial_from_the_start_of_a_resync_until_it_is_in_sync() {
     let mut bench = Bench::new(true);
     bench.join(8, false);
     bench.answer(Reply::JoinOpened { heads: vec![], layers: vec![], marks: vec![], more: false });
     assert!(is_partial(&bench), "though nothing else is durable yet: {:?}", bench.ops);
-    // Whoever leaves it so finds it so.
+    // The history survives a restart.
     let config = MemberConfig { disk: ME, admit_all_pgs: true, copy_window_bytes: 4096 };
     bench.member = Member::new(config, on_disk(&bench));
     bench.ops.clear();
-    // The head knows that it is in sync before this store's peer does.
+    // The head learns that the replica is in sync before the store's own peer does.
     bench.request(install(3, 9));
     assert!(!is_partial(&bench) && bench.ops.len() == 1);
-    let said = bench.of_pg.len();
+    let updates = bench.of_pg.len();
     bench.request(install(3, 9));
-    assert_eq!(bench.of_pg.len(), said, "once");
+    assert_eq!(bench.of_pg.len(), updates, "the history is written once");
 }
 
 fn is_partial(bench: &Bench) -> bool {

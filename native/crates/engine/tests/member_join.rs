@@ -1,4 +1,4 @@
-//! A member that joins, or is a source, event by event.
+//! Tests of resyncs, from the side of the joiner and of the source (rules 19–26).
 
 mod member_bench;
 
@@ -8,10 +8,10 @@ use shoal_engine::member::*;
 use shoal_types::*;
 
 #[test]
-fn resync_begins_with_what_was_left_over_and_spares_live_writes() {
+fn a_resync_starts_with_leftovers_and_preserves_live_writes() {
     let mut bench = Bench::new(true);
     bench.join(8, false);
-    // A live write that comes before the session is open waits for it.
+    // A live write that arrives before the resync is open waits for it.
     let live = write(5, 8, Role::Joining { join_at: PgEpoch(8) });
     bench.request(Request::Write(live));
     assert!(bench.replies.is_empty() && bench.ops.is_empty());
@@ -35,7 +35,7 @@ fn resync_begins_with_what_was_left_over_and_spares_live_writes() {
     bench.store(Ok(StoreReply::Unsettled { entries, more: false }));
     bench.answer(Reply::CopyList { entries: vec![], more: false });
     let StoreOp::Write { watermark, .. } = &bench.ops[0].1 else { panic!("the live write") };
-    assert_eq!(*watermark, None, "leftovers would look settled (H7)");
+    assert_eq!(*watermark, None, "leftovers would describe settled (H7)");
     bench.store(Ok(StoreReply::Done));
     let block = |byte: u8, at: u64| {
         let data = Bytes::from(vec![byte; 4096]);
@@ -44,11 +44,11 @@ fn resync_begins_with_what_was_left_over_and_spares_live_writes() {
         message::CopyBlock { version, stamp, state: BlockState::Data { data, crc } }
     };
     bench.answer(Reply::CopyBlocks { blocks: vec![block(3, 8)] });
-    assert!(bench.ops.is_empty(), "block 8 was written live: no copy goes over it");
+    assert!(bench.ops.is_empty(), "block 8 was written live: no copy overwrites it");
     bench.answer(Reply::CopyBlocks { blocks: vec![block(3, 70)] });
     let StoreOp::Copy { items, .. } = bench.store(Ok(StoreReply::Done)) else { panic!() };
     assert_eq!(items[0].version, Version::new(2, 2), "the source is right, even if older");
-    // Clean now: the source's watermark is taken over, and the rest is asked for.
+    // The resync is clean now, so it adopts the source's watermark and requests the rest.
     let StoreOp::Raise(raise) = bench.store(Ok(StoreReply::Done)) else { panic!() };
     assert_eq!(raise.watermarks, [(V, PG, Version::new(4, 1))]);
     bench.store(Ok(StoreReply::Changed { entries: vec![], more: false }));
@@ -57,9 +57,10 @@ fn resync_begins_with_what_was_left_over_and_spares_live_writes() {
     assert!(matches!(done, MemberOutput::JoinDone { source: S, .. }), "{done:?}");
 }
 
-/// The cluster forgot the volume; a source had told of its layer before, and its last head finishes only now.
+/// The cluster has forgotten the volume. A source listed its layer earlier, and its last head is
+/// still finishing a write.
 #[test]
-fn what_was_under_way_for_long_brings_no_deleted_layer_back() {
+fn late_messages_do_not_recreate_a_deleted_layer() {
     let mut bench = Bench::new(true);
     bench.event(MemberEvent::DeleteLayer { volume: VolumeId(1), layer: LAYER });
     bench.store(Ok(StoreReply::Done));
@@ -71,16 +72,18 @@ fn what_was_under_way_for_long_brings_no_deleted_layer_back() {
     bench.join(8, false);
     let (heads, marks) = (vec![(V, HeadEpoch(5))], vec![]);
     bench.answer(Reply::JoinOpened { heads, layers: vec![(V, LAYER)], marks, more: false });
-    let StoreOp::Raise(_) = bench.store(Ok(StoreReply::Done)) else { panic!("it is opened") };
+    let StoreOp::Raise(_) = bench.store(Ok(StoreReply::Done)) else {
+        panic!("the layer was reopened")
+    };
     bench.store(Ok(StoreReply::Unsettled { entries: vec![], more: false }));
     bench.ops.clear();
     let live = write(5, 8, Role::Joining { join_at: PgEpoch(8) });
     assert_eq!(bench.refused(Request::Write(live)), Refusal::Deleted);
 }
 
-/// Its peer forgets for all its disks, those too that the cluster did not wait for.
+/// A peer forgets a layer on all of its disks, including those for which the cluster did not wait.
 #[test]
-fn a_layer_that_was_forgotten_unseen_is_not_brought_by_a_source() {
+fn a_source_does_not_recreate_a_forgotten_layer_that_was_never_opened_here() {
     let (volume, layer) = (VolumeId(7), LayerId(70));
     let mut bench = Bench::new(true);
     for _ in 0..2 {
@@ -93,10 +96,10 @@ fn a_layer_that_was_forgotten_unseen_is_not_brought_by_a_source() {
     assert!(matches!(bench.ops[0].1, StoreOp::Raise(_)), "{:?}", bench.ops[0]);
 }
 
-/// The last that was written were zeros where nothing was: no copy tells their number, and who is in
-/// sync without it would be taken for one that lost them (rule 31).
+/// The last write was zeros on empty blocks, so no copied block carries its version. An in-sync
+/// member without that version would appear to have lost writes (rule 31).
 #[test]
-fn a_joiner_is_in_sync_only_with_the_newest_number_of_its_source() {
+fn a_joiner_finishes_only_with_the_newest_version_of_its_source() {
     let mut bench = Bench::new(true);
     bench.join(8, false);
     let newest = Version::new(4, 9);
@@ -115,11 +118,11 @@ fn a_joiner_is_in_sync_only_with_the_newest_number_of_its_source() {
     assert!(matches!(bench.other[..], [MemberOutput::JoinDone { .. }]), "{:?}", bench.other);
 }
 
-/// What a copy was passed over for must be durable before this member is in sync: the store may yet
-/// refuse it for space, and would have neither.
+/// A live write that displaced a copy must be durable before the member is in sync. The store may
+/// still refuse it for lack of space, and would then have neither.
 #[test]
-fn a_joiner_waits_for_the_live_writes_that_it_spared() {
-    for found_room in [true, false] {
+fn a_joiner_waits_for_live_writes_that_displaced_a_copy() {
+    for has_space in [true, false] {
         let mut bench = Bench::new(true);
         bench.join(8, false);
         bench.answer(Reply::JoinOpened {
@@ -139,15 +142,15 @@ fn a_joiner_waits_for_the_live_writes_that_it_spared() {
         let block = message::CopyBlock { version: Version::new(2, 2), stamp, state };
         bench.answer(Reply::CopyBlocks { blocks: vec![block] });
         assert!(bench.other.is_empty(), "{:?}", bench.other);
-        bench.store(if found_room { Ok(StoreReply::Done) } else { Err(StoreError::NoSpace) });
+        bench.store(if has_space { Ok(StoreReply::Done) } else { Err(StoreError::NoSpace) });
         let ended = matches!(bench.other[..], [MemberOutput::JoinDone { .. }]);
-        assert_eq!(ended, found_room, "{:?}", bench.other);
+        assert_eq!(ended, has_space, "{:?}", bench.other);
     }
 }
 
-/// In sync without the newest numbers, it would look like one that lost writes.
+/// An in-sync member without the newest versions would appear to have lost writes.
 #[test]
-fn a_joiner_without_room_for_marks_is_not_in_sync() {
+fn a_join_fails_without_space_for_the_marks() {
     let mut bench = Bench::new(true);
     bench.join(8, false);
     let marks = vec![(V, Version::new(4, 1), Version::new(4, 9))];
@@ -157,11 +160,11 @@ fn a_joiner_without_room_for_marks_is_not_in_sync() {
     bench.answer(Reply::CopyList { entries: vec![], more: false });
     bench.store(Err(StoreError::NoSpace));
     let failed = bench.other.pop().unwrap();
-    let without_room = JoinFailure::Store(StoreError::NoSpace);
-    assert!(matches!(failed, MemberOutput::JoinFailed { reason, .. } if reason == without_room));
+    let no_space = JoinFailure::Store(StoreError::NoSpace);
+    assert!(matches!(failed, MemberOutput::JoinFailed { reason, .. } if reason == no_space));
 }
 
-/// A joiner that has begun, with nothing left over, and knows of no more than the source's list.
+/// Returns a joiner without leftovers that is waiting only for the source's list.
 fn listing(layers: Vec<(VolumeId, LayerId)>) -> Bench {
     let mut bench = Bench::new(true);
     bench.join(8, false);
@@ -184,7 +187,7 @@ fn zeros() -> Reply {
 }
 
 #[test]
-fn a_layer_that_found_no_room_is_opened_again_by_the_next_session() {
+fn a_layer_refused_for_space_is_opened_again_by_the_next_resync() {
     let mut bench = Bench::new(true);
     for epoch in [8, 9] {
         bench.join(epoch, false);
@@ -199,9 +202,9 @@ fn a_layer_that_found_no_room_is_opened_again_by_the_next_session() {
     }
 }
 
-/// Nothing of that layer would be here, and in sync this member would answer zeros.
+/// Otherwise the member would become in sync without the layer's data, and return zeros.
 #[test]
-fn a_copy_into_a_layer_that_the_store_does_not_know_ends_the_session() {
+fn a_copy_into_a_missing_layer_fails_the_resync() {
     let mut bench = listing(vec![]);
     bench.answer(listed(1));
     bench.answer(zeros());
@@ -210,9 +213,10 @@ fn a_copy_into_a_layer_that_the_store_does_not_know_ends_the_session() {
     assert!(matches!(failed, MemberOutput::JoinFailed { .. }), "{failed:?}");
 }
 
-/// It has no room for the layer: zeros. What was left over here may be of a write that was refused.
+/// The source had no space for the layer, so it reads as zeros. Local leftovers may come from a
+/// refused write.
 #[test]
-fn what_the_source_has_no_layer_for_is_nothing_here_too() {
+fn a_layer_that_is_missing_at_the_source_is_copied_as_absent() {
     let mut bench = listing(vec![]);
     bench.answer(listed(0b101));
     bench.answer(Reply::Refused(Refusal::Deleted));
@@ -223,7 +227,7 @@ fn what_the_source_has_no_layer_for_is_nothing_here_too() {
 }
 
 #[test]
-fn a_bad_block_at_the_source_that_is_not_wanted_keeps_nobody_out() {
+fn an_unwanted_corrupt_block_at_the_source_does_not_fail_the_resync() {
     let mut bench = listing(vec![]);
     bench.answer(listed(0b101));
     bench.answer(Reply::Refused(Refusal::BadBlock));
@@ -236,9 +240,9 @@ fn a_bad_block_at_the_source_that_is_not_wanted_keeps_nobody_out() {
     assert!(matches!(bench.other[..], [MemberOutput::JoinDone { .. }]), "{:?}", bench.other);
 }
 
-/// Its source is asked for what it holds itself, in case nobody else has it.
+/// The source requests the joiner's old data, in case no other member has the block.
 #[test]
-fn a_joiner_shows_its_source_what_it_holds_and_takes_what_is_lost_as_such() {
+fn a_joiner_serves_repair_reads_to_its_source_and_stores_lost_blocks() {
     let mut bench = listing(vec![]);
     bench.answer(listed(1));
     let (join_at, layer) = (PgEpoch(8), LAYER);
@@ -249,8 +253,8 @@ fn a_joiner_shows_its_source_what_it_holds_and_takes_what_is_lost_as_such() {
     let (version, stamp, state) = (Version::new(4, 2), PgEpoch(2), BlockState::Lost { crc: 9 });
     let lost = message::CopyBlock { version, stamp, state: state.clone() };
     bench.answer(Reply::CopyBlocks { blocks: vec![lost] });
-    // Its own bytes are others, of an older write.
-    has_of_its_own(&mut bench, 0, data_of(0, 5));
+    // The local data is different, because it comes from an older write.
+    complete_local_read(&mut bench, 0, data_of(0, 5));
     let StoreOp::Copy { items, .. } = bench.store(Ok(StoreReply::Done)) else { panic!() };
     assert_eq!(items, [CopyItem { block: 0, version, stamp, state }]);
     assert!(matches!(bench.other[..], [MemberOutput::JoinDone { .. }]), "{:?}", bench.other);
@@ -267,48 +271,49 @@ fn crc_of(state: &BlockState) -> u32 {
     *crc
 }
 
-/// The store is asked for it before anything is changed.
-fn has_of_its_own(bench: &mut Bench, block: u64, state: BlockState) {
+/// Completes the read of the local block, which precedes any change.
+fn complete_local_read(bench: &mut Bench, block: u64, state: BlockState) {
     let own = vec![(Version::new(2, 2), PgEpoch(2), state)];
     let asked = bench.store(Ok(StoreReply::Versioned(own)));
     assert_eq!(asked, StoreOp::Describe { pg: PG, layer: LAYER, block });
 }
 
-/// Its source could not read the block, nor ask this disk for it: both may be here, and the data with them.
+/// The source could neither read the block nor reach this disk, which may hold the last good data.
 #[test]
-fn a_joiner_keeps_the_last_good_bytes_of_what_its_source_calls_lost() {
+fn a_joiner_keeps_good_data_for_a_block_that_its_source_lost() {
     let mut bench = listing(vec![]);
     bench.answer(listed(1));
     let own = data_of(0, 4);
     let (version, stamp, crc) = (Version::new(4, 2), PgEpoch(2), crc_of(&own));
     let lost = message::CopyBlock { version, stamp, state: BlockState::Lost { crc } };
     bench.answer(Reply::CopyBlocks { blocks: vec![lost] });
-    has_of_its_own(&mut bench, 0, own.clone());
+    complete_local_read(&mut bench, 0, own.clone());
     let StoreOp::Copy { items, .. } = bench.store(Ok(StoreReply::Done)) else { panic!() };
     assert_eq!(items, [CopyItem { block: 0, version, stamp, state: own }]);
     assert!(matches!(bench.other[..], [MemberOutput::JoinDone { .. }]), "{:?}", bench.other);
 }
 
-/// A live write came while the store looked: no copy goes over that.
+/// A live write arrives during the read of the local block, and must not be overwritten.
 #[test]
-fn what_is_lost_at_the_source_is_passed_over_for_a_live_write() {
+fn a_live_write_takes_precedence_over_a_lost_block() {
     let mut bench = listing(vec![]);
     bench.answer(listed(1 << 8));
     let (version, stamp, state) = (Version::new(4, 2), PgEpoch(2), BlockState::Lost { crc: 9 });
     let lost = message::CopyBlock { version, stamp, state };
     bench.answer(Reply::CopyBlocks { blocks: vec![lost] });
-    let look = bench.ops.remove(0);
+    let describe = bench.ops.remove(0);
     bench.request(Request::Write(write(5, 8, Role::Joining { join_at: PgEpoch(8) })));
-    bench.ops.insert(0, look);
-    has_of_its_own(&mut bench, 8, BlockState::Absent);
+    bench.ops.insert(0, describe);
+    complete_local_read(&mut bench, 8, BlockState::Absent);
     assert!(matches!(bench.store(Ok(StoreReply::Done)), StoreOp::Write { .. }));
     assert!(bench.ops.is_empty(), "{:?}", bench.ops);
     assert!(matches!(bench.other[..], [MemberOutput::JoinDone { .. }]), "{:?}", bench.other);
 }
 
-/// Its space would be lost to the disk. The epoch stays, and a view that is newer decides.
+/// The replica would otherwise occupy space forever. The epoch is kept, and only the current view
+/// permits the drop.
 #[test]
-fn what_is_held_of_a_group_that_moved_away_is_dropped() {
+fn the_replica_of_a_pg_that_moved_away_is_dropped() {
     let view = |epoch, members: Vec<DiskId>| {
         let (epoch, in_sync) = (PgEpoch(epoch), vec![S]);
         MemberEvent::View(PgView { pg: PG, epoch, in_sync, joining: None, members })
@@ -330,9 +335,9 @@ fn what_is_held_of_a_group_that_moved_away_is_dropped() {
     assert!(bench.ops.is_empty(), "{:?}", bench.ops);
 }
 
-/// Of as many volumes as there may be in a cluster: no message is longer than its limit.
+/// No message exceeds its size limit, even with as many volumes as a cluster can have.
 #[test]
-fn what_a_joiner_begins_with_comes_in_pages() {
+fn the_source_metadata_is_paged() {
     let volumes = 40_000;
     let recovered = Recovered {
         heads: (1..=volumes).map(|v| (VolumeId(v), HeadEpoch(3))).collect(),
@@ -351,7 +356,7 @@ fn what_a_joiner_begins_with_comes_in_pages() {
         let (request_id, request) = joiner.ask();
         source.request(request);
         source.store(Ok(StoreReply::Done));
-        let page = source.replies.pop().expect("an answer");
+        let page = source.replies.pop().expect("a reply");
         let rows = match &page {
             Reply::JoinOpened { heads, layers, marks, .. } => {
                 heads.len() + layers.len() + marks.len()
@@ -374,14 +379,14 @@ fn what_a_joiner_begins_with_comes_in_pages() {
             other => panic!("{other:?}"),
         }
     }
-    // Volume 1 and layer 10 were known, layer 99 was deleted here.
+    // Volume 1 and layer 10 already existed here, and layer 99 was deleted.
     assert_eq!((opened, raised), (volumes as usize - 2, volumes as usize - 1));
 }
 
-/// The source had served a head of it, never had its layer, and has not heard of the deletion: what a joiner
-/// took from it, nobody dropped again.
+/// The source served a head of the volume, never had its layer, and does not know of the deletion.
+/// Nothing would remove the state that a joiner adopted from it.
 #[test]
-fn a_joiner_takes_nothing_of_a_volume_that_it_saw_deleted() {
+fn a_joiner_adopts_nothing_of_a_volume_that_it_knows_is_deleted() {
     let deleted = VolumeId(7);
     let mut bench = Bench::new(true);
     bench.join(8, false);
@@ -407,7 +412,7 @@ fn a_joiner_takes_nothing_of_a_volume_that_it_saw_deleted() {
     assert_eq!(bench.refused(late), Refusal::Deleted);
 }
 
-/// A store would fill with what is known of volumes that were.
+/// The store would otherwise fill up with the metadata of deleted volumes.
 #[test]
 fn nothing_is_kept_of_a_volume_that_the_cluster_forgot() {
     let mut bench = Bench::new(true);
@@ -416,11 +421,11 @@ fn nothing_is_kept_of_a_volume_that_the_cluster_forgot() {
         bench.store(Ok(StoreReply::Done));
         bench.replies.pop()
     };
-    let known = opened(&mut bench);
+    let metadata = opened(&mut bench);
     assert!(
-        matches!(&known, Some(Reply::JoinOpened { heads, marks, .. })
+        matches!(&metadata, Some(Reply::JoinOpened { heads, marks, .. })
         if heads.len() == 1 && marks.len() == 1),
-        "{known:?}"
+        "{metadata:?}"
     );
     for layer in [LAYER, LayerId(99)] {
         bench.event(MemberEvent::DeleteLayer { volume: VolumeId(1), layer });
@@ -428,13 +433,13 @@ fn nothing_is_kept_of_a_volume_that_the_cluster_forgot() {
         bench.event(MemberEvent::ForgetLayer { layer });
         bench.store(Ok(StoreReply::Done));
     }
-    let known = opened(&mut bench);
+    let metadata = opened(&mut bench);
     let nothing = Reply::JoinOpened { heads: vec![], layers: vec![], marks: vec![], more: false };
-    assert_eq!(known, Some(nothing));
+    assert_eq!(metadata, Some(nothing));
 }
 
 #[test]
-fn a_session_of_before_the_restart_is_not_taken_up() {
+fn a_resync_from_before_a_restart_is_not_resumed() {
     let mut bench = Bench::new(true);
     bench.join(5, false);
     let reason = JoinFailure::Restarted;
@@ -448,7 +453,7 @@ fn a_replaced_store_serves_only_after_a_full_join() {
     assert_eq!(bench.refused(install(9, 9)), Refusal::Unfit);
     assert_eq!(bench.refused(Request::Write(write(9, 9, Role::InSync))), Refusal::Unfit);
     let open = Request::JoinOpen { pg: PG, join_at: PgEpoch(9), joiner: S, after: None };
-    assert_eq!(bench.refused(open), Refusal::Unfit, "nobody's source");
+    assert_eq!(bench.refused(open), Refusal::Unfit, "an unfit store is no source");
     bench.join(9, true);
     bench.answer(Reply::JoinOpened { heads: vec![], layers: vec![], marks: vec![], more: false });
     assert!(matches!(bench.ops[0].1, StoreOp::DropPg { .. }));
@@ -457,7 +462,7 @@ fn a_replaced_store_serves_only_after_a_full_join() {
 }
 
 #[test]
-fn a_copy_with_a_wrong_sum_ends_the_session() {
+fn a_copy_with_a_wrong_checksum_fails_the_resync() {
     let mut bench = Bench::new(false);
     bench.join(9, true);
     bench.answer(Reply::JoinOpened { heads: vec![], layers: vec![], marks: vec![], more: false });

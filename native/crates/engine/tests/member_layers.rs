@@ -1,4 +1,4 @@
-//! Volumes that the cluster forgot, and of which a disk still has something.
+//! Tests of volumes that the cluster has forgotten while a disk still holds state for them.
 
 mod member_bench;
 
@@ -6,9 +6,10 @@ use member_bench::{Bench, LAYER, PG, S, V};
 use shoal_engine::member::*;
 use shoal_types::*;
 
-/// This disk was in no group of it when it was deleted, so nobody waited for it. It tells no joiner of it.
+/// The disk was in none of the volume's PGs at the deletion, so the cluster did not wait for it. It
+/// must not list the volume to a joiner.
 #[test]
-fn what_was_never_said_to_be_deleted_is_forgotten_with_its_volume() {
+fn a_layer_is_forgotten_even_without_a_prior_deletion() {
     let mut bench = Bench::new(true);
     for layer in [LAYER, LayerId(99)] {
         bench.event(MemberEvent::ForgetLayer { layer });
@@ -22,9 +23,10 @@ fn what_was_never_said_to_be_deleted_is_forgotten_with_its_volume() {
     assert_eq!(bench.refused(open), Refusal::Deleted);
 }
 
-/// It had heard of a head, and ended before it heard of the layer. Then the volume was deleted while it was away.
+/// The store installed a head epoch and stopped before the layer was opened. The volume was then
+/// deleted while the store was offline.
 #[test]
-fn a_volume_of_which_only_the_head_is_known_is_forgotten_too() {
+fn a_volume_with_only_a_head_epoch_is_forgotten_too() {
     let mut bench = Bench::new(true);
     bench.event(MemberEvent::ForgetLayer { layer: LAYER });
     bench.store(Ok(StoreReply::Done));
@@ -48,5 +50,5 @@ fn a_volume_of_which_only_the_head_is_known_is_forgotten_too() {
         "{ops:?}"
     );
     bench.event(MemberEvent::ForgetVolume { volume });
-    assert!(bench.ops.is_empty(), "once");
+    assert!(bench.ops.is_empty(), "the event is idempotent");
 }

@@ -1,6 +1,10 @@
-//! While the later survivor of `cluster recover` was away, the others moved a group off this disk, and a minute later it
-//! dropped its copy. The survivor's record is older: there the disk only missed what came after `out_at`. Brought up to
-//! date on top of nothing, it would answer zeros for all that was written before.
+//! Tests of resyncs after a cluster recovery, for replicas that were dropped in the lost history
+//! (rule 22).
+//!
+//! While the surviving voter was offline, the others moved a PG off this disk, which dropped its
+//! replica a minute later. According to the survivor's older record, the disk missed only the
+//! writes after `out_at`. An incremental resync onto the empty replica would return zeros for all
+//! earlier writes.
 
 mod member_bench;
 
@@ -10,14 +14,15 @@ use shoal_engine::member::*;
 use shoal_types::*;
 
 #[test]
-fn a_copy_that_was_dropped_in_the_lost_history_is_filled_whole() {
-    // The survivor's record: both in sync at epoch 4.
+fn a_replica_dropped_in_the_lost_history_gets_a_full_copy() {
+    // In the survivor's record, both members are in sync at epoch 4.
     let mut record = PgRecord::new(PG, &[ME, S]);
     while record.epoch < PgEpoch(4) {
         record.epoch = record.epoch.next();
     }
     let mut bench = Bench::new(true);
-    // The lost voters: S is away; the group moves to others, and this disk drops its copy.
+    // In the lost history, S is offline, the PG moves to other disks, and this disk drops its
+    // replica.
     let others = vec![DiskId(8), DiskId(9)];
     let (in_sync, members) = (others.clone(), others);
     let moved = PgView { pg: PG, epoch: PgEpoch(10), in_sync, joining: None, members };
@@ -26,10 +31,10 @@ fn a_copy_that_was_dropped_in_the_lost_history_is_filled_whole() {
     assert!(matches!(bench.store(Ok(StoreReply::Done)), StoreOp::Raise(_)));
     assert!(
         matches!(bench.store(Ok(StoreReply::Done)), StoreOp::DropPg { .. }),
-        "nothing is left here"
+        "the replica is dropped"
     );
 
-    // `cluster recover` on S; this peer was away then, left the in-sync set, and comes back.
+    // `cluster recover` runs on S. This peer is offline, leaves the in-sync set, and then returns.
     record.skip_epochs();
     record.remove(ME, None).unwrap();
     record.join(ME, record.epoch).unwrap();
@@ -60,13 +65,11 @@ fn a_copy_that_was_dropped_in_the_lost_history_is_filled_whole() {
             other => panic!("{other:?}"),
         }
     }
-    assert!(
-        copied_since <= Some(PgEpoch(1)),
-        "{copied_since:?}: in sync without the blocks of before"
-    );
+    assert!(copied_since <= Some(PgEpoch(1)), "{copied_since:?}: in sync without the older blocks");
 }
 
-/// The survivor's record: both in sync at epoch 4, and ME out since the recovery.
+/// Returns the survivor's record: both members were in sync at epoch 4, and ME left after the
+/// recovery.
 fn recovered_record() -> PgRecord {
     let mut record = PgRecord::new(PG, &[ME, S]);
     while record.epoch < PgEpoch(4) {
@@ -77,11 +80,13 @@ fn recovered_record() -> PgRecord {
     record
 }
 
-/// The source restarts when the copying has only begun: what came so far is no copy of before.
+/// The source restarts early in the copy, so the data received so far is no basis for an
+/// incremental resync.
 #[test]
-fn a_copy_that_is_filled_whole_is_so_in_the_next_session_too() {
+fn a_restarted_full_copy_is_full_again() {
     let mut record = recovered_record();
-    // ME had settled (3, 7) with the lost voters, S has nothing beyond (2, 5): ME drops what it holds.
+    // ME settled (3, 7) under the lost voters, and S has nothing beyond (2, 5), so ME's data is
+    // replaced.
     let mut bench = Bench::new(true);
     for session in 1..=2 {
         record.join(ME, record.epoch).unwrap();
@@ -103,32 +108,29 @@ fn a_copy_that_is_filled_whole_is_so_in_the_next_session_too() {
         else {
             panic!("{:?}", bench.other)
         };
-        assert!(*since <= PgEpoch(1), "session {session} asks for what is newer than {since:?}");
+        assert!(*since <= PgEpoch(1), "resync {session} copies only from {since:?}");
     }
 }
 
-/// The source had left the group, and dropped its copy; the survivor had not heard of that.
+/// The source had left the PG and dropped its replica without the survivor's knowledge.
 #[test]
-fn a_copy_is_not_dropped_for_a_source_that_holds_nothing_of_the_group() {
+fn a_replica_is_not_dropped_for_a_source_that_holds_nothing_of_the_pg() {
     let (mut record, mut bench) = (recovered_record(), Bench::new(true));
     record.join(ME, record.epoch).unwrap();
     bench.event(MemberEvent::View(record.view()));
-    // Heads and layers are the store's; the group's marks went with its copy.
+    // Head epochs and layers belong to the store. The PG's marks were dropped with the replica.
     let (heads, layers) = (vec![(V, HeadEpoch(3))], vec![(V, LAYER)]);
     bench.answer(Reply::JoinOpened { heads, layers, marks: vec![], more: false });
     while !bench.ops.is_empty() {
         let reply = match &bench.ops[0].1 {
             StoreOp::Unsettled { .. } => StoreReply::Unsettled { entries: vec![], more: false },
             StoreOp::Changed { since, .. } => {
-                assert!(
-                    *since > PgEpoch(4),
-                    "what is older is not replaced by the nothing over there"
-                );
+                assert!(*since > PgEpoch(4), "an empty source must not replace older blocks");
                 StoreReply::Changed { entries: vec![], more: false }
             }
             _ => StoreReply::Done,
         };
         let op = bench.store(Ok(reply));
-        assert!(!matches!(op, StoreOp::DropPg { .. }), "the only copy that is left");
+        assert!(!matches!(op, StoreOp::DropPg { .. }), "this is the last replica");
     }
 }

@@ -1,14 +1,15 @@
-//! What a resync looks for that should be there.
+//! Tests that a resync restores acknowledged writes that a disk lost from its cache (rule 21).
 
 mod member_bench;
 
 use member_bench::*;
 use shoal_types::*;
 
-/// The end of its log was in a disk's cache when the power went. Nobody else would notice: the writes are complete, of
-/// an epoch in which this store was in sync, and newer ones hide that their numbers are missing.
+/// The tail of the log was in the disk's cache when the power failed. Nothing else would detect
+/// this: the writes are complete, they belong to an epoch in which the store was in sync, and newer
+/// writes hide the gap in the sequence numbers.
 #[test]
-fn what_a_disk_lost_although_it_had_called_it_stable_is_copied_first() {
+fn acknowledged_writes_lost_from_the_disk_cache_are_copied_first() {
     let mut bench = Bench::new(true);
     bench.join(8, false);
     let watermark = Version::new(4, 9);
@@ -20,16 +21,16 @@ fn what_a_disk_lost_although_it_had_called_it_stable_is_copied_first() {
     let entry = message::CopyEntry { volume, layer, block: 0, mask: 1, stamp };
     let asked = bench.answer(Reply::CopyList { entries: vec![entry], more: false });
     let Request::CopyRecent { until, above, after: None, .. } = asked else { panic!("{asked:?}") };
-    assert_eq!((until, above), (PgEpoch(4), vec![(V, Version::new(3, 7))]), "as it was found");
+    assert_eq!((until, above), (PgEpoch(4), vec![(V, Version::new(3, 7))]), "as recovered");
     let (version, state) = (Version::new(4, 8), BlockState::Zero);
     bench.answer(Reply::CopyBlocks { blocks: vec![message::CopyBlock { version, stamp, state }] });
     let copy = bench.store(Ok(StoreReply::Done));
     assert!(matches!(copy, StoreOp::Copy { .. }), "{copy:?}");
     let StoreOp::Raise(raise) = bench.store(Ok(StoreReply::Done)) else { panic!("not clean") };
-    assert_eq!(raise.watermarks, [(V, PG, watermark)], "it vouches for all up to it again");
+    assert_eq!(raise.watermarks, [(V, PG, watermark)], "all writes up to it are present again");
     bench.store(Ok(StoreReply::Changed { entries: vec![], more: false }));
     bench.answer(Reply::CopyList { entries: vec![], more: false });
-    // Without a start in between nothing is lost.
+    // Without a restart in between, nothing can have been lost.
     bench.other.clear();
     bench.join(12, false);
     let marks = vec![(V, Version::new(5, 1), Version::new(5, 1))];

@@ -1,4 +1,5 @@
-//! A bad block at a member: whom it asks, what it hands to its store, what it says in the end.
+//! Tests of block repair: which members are queried, what reaches the store, and which outcome is
+//! reported.
 
 use bytes::Bytes;
 use shoal_engine::member::*;
@@ -42,7 +43,7 @@ impl Bench {
         self.event(MemberEvent::Repair { pg: PG, layer: LAYER, block: BLOCK });
     }
 
-    /// A head's read, up to its store.
+    /// Submits a head's read, and returns the token of the store operation.
     fn read(&mut self, pg_epoch: PgEpoch) -> u64 {
         let (block, blocks) = (BLOCK - 1, 4);
         let (volume, head_epoch) = (VolumeId(1), HeadEpoch(3));
@@ -64,7 +65,7 @@ impl Bench {
         }
     }
 
-    /// The question that was sent, and to whom.
+    /// Takes the next repair read, and returns its destination and request ID.
     fn asked(&mut self) -> (DiskId, u64) {
         match self.out.remove(0) {
             MemberOutput::RemoteRequest { disk, request_id, request } => {
@@ -105,9 +106,9 @@ fn copy(byte: u8) -> Reply {
     Reply::CopyBlocks { blocks: vec![CopyBlock { version, stamp, state }] }
 }
 
-/// Where all copies are bad, members that repaired what they are asked would ask each other for ever.
+/// If all replicas were corrupt, the members would otherwise query each other forever.
 #[test]
-fn what_another_repair_asks_for_starts_none() {
+fn a_read_for_another_repair_starts_no_repair() {
     let mut bench = Bench::new(&[ME, S, T]);
     for (join_at, asks) in [(PgEpoch::ZERO, false), (PgEpoch(5), true)] {
         let request = Request::CopyRead { pg: PG, join_at, layer: LAYER, block: BLOCK, blocks: 1 };
@@ -117,7 +118,7 @@ fn what_another_repair_asks_for_starts_none() {
         let is_ask = |output: &MemberOutput| matches!(output, MemberOutput::RemoteRequest { .. });
         assert_eq!(bench.out.iter().any(is_ask), asks, "{join_at:?}");
         bench.out.retain(|output| !is_ask(output));
-        // A joiner waits for what becomes of the block.
+        // A joiner's read waits for the outcome of the repair.
         assert_eq!(bench.out.is_empty(), asks);
         if !asks {
             assert_eq!(bench.refusal(), Refusal::BadBlock);
@@ -125,8 +126,9 @@ fn what_another_repair_asks_for_starts_none() {
     }
 }
 
-/// Its source is the last one in sync, and cannot read the block any more.
-fn joiner_asks(joiner: DiskId) -> (Bench, (DiskId, u64)) {
+/// Returns the last in-sync member after a joiner requested a block that it cannot read, together
+/// with its repair read.
+fn joiner_reads_corrupt_block(joiner: DiskId) -> (Bench, (DiskId, u64)) {
     let mut bench = Bench::new(&[ME]);
     let (join_at, out_at, full) = (PgEpoch(10), PgEpoch(8), false);
     let joining = Some(pg::Joining { disk: joiner, join_at, out_at, full });
@@ -149,18 +151,18 @@ fn joiner_asks(joiner: DiskId) -> (Bench, (DiskId, u64)) {
 fn described(bench: &mut Bench, state: BlockState) -> Vec<CopyBlock> {
     let (token, op) = bench.store_op();
     assert_eq!(op, StoreOp::Describe { pg: PG, layer: LAYER, block: BLOCK });
-    let known = vec![(Version::new(3, 1), PgEpoch(1), state)];
-    bench.event(MemberEvent::Store { token, result: Ok(StoreReply::Versioned(known)) });
+    let describe = vec![(Version::new(3, 1), PgEpoch(1), state)];
+    bench.event(MemberEvent::Store { token, result: Ok(StoreReply::Versioned(describe)) });
     match bench.out.remove(0) {
         MemberOutput::Reply { to: ReplyTo(1), reply: Reply::CopyBlocks { blocks } } => blocks,
         other => panic!("{other:?}"),
     }
 }
 
-/// Another copy came in sync since the view that is known here, and may have what this one lost.
+/// Another replica may have become in sync since this view, and may have the block.
 #[test]
-fn nothing_is_lost_by_a_view_from_before_the_joiners_epoch() {
-    let (mut bench, asked) = joiner_asks(S);
+fn a_block_is_not_declared_lost_under_a_stale_view() {
+    let (mut bench, asked) = joiner_reads_corrupt_block(S);
     let open = Request::JoinOpen { pg: PG, join_at: PgEpoch(12), joiner: T, after: None };
     bench.event(MemberEvent::Request { to: ReplyTo(0), request: open });
     bench.store_op();
@@ -170,8 +172,8 @@ fn nothing_is_lost_by_a_view_from_before_the_joiners_epoch() {
 }
 
 #[test]
-fn a_block_that_nobody_can_read_keeps_no_joiner_out() {
-    let (mut bench, asked) = joiner_asks(S);
+fn a_lost_block_does_not_fail_a_resync() {
+    let (mut bench, asked) = joiner_reads_corrupt_block(S);
     assert_eq!(asked.0, S, "the joiner itself may have kept it");
     bench.answer(asked, Reply::Refused(Refusal::BadBlock));
     assert_eq!(bench.ended(), RepairOutcome::Lost);
@@ -180,21 +182,24 @@ fn a_block_that_nobody_can_read_keeps_no_joiner_out() {
 }
 
 #[test]
-fn what_the_joiner_kept_mends_its_source() {
-    let (mut bench, asked) = joiner_asks(T);
+fn the_joiners_old_data_repairs_its_source() {
+    let (mut bench, asked) = joiner_reads_corrupt_block(T);
     bench.answer(asked, copy(4));
     let (token, op) = bench.store_op();
-    assert!(matches!(op, StoreOp::Repair { in_sync: false, .. }), "it vouches for nothing: {op:?}");
+    assert!(
+        matches!(op, StoreOp::Repair { in_sync: false, .. }),
+        "the joiner is not in sync: {op:?}"
+    );
     bench.event(MemberEvent::Store { token, result: Ok(StoreReply::Done) });
     assert_eq!(bench.ended(), RepairOutcome::Repaired);
     let Reply::CopyBlocks { blocks } = copy(4) else { unreachable!() };
     assert_eq!(described(&mut bench, blocks[0].state.clone()), blocks);
 }
 
-/// It may stand still for ever.
+/// The joiner may never reply.
 #[test]
-fn a_joiner_that_left_is_waited_for_no_longer() {
-    let (mut bench, _) = joiner_asks(S);
+fn a_repair_stops_waiting_for_a_joiner_that_left() {
+    let (mut bench, _) = joiner_reads_corrupt_block(S);
     let (in_sync, members) = (vec![ME], vec![ME, S, T]);
     let view = PgView { pg: PG, epoch: PgEpoch(11), in_sync, joining: None, members };
     bench.event(MemberEvent::View(view));
@@ -216,13 +221,13 @@ fn a_read_that_fails_is_refused_and_its_block_repaired() {
 }
 
 #[test]
-fn a_head_of_an_older_view_hears_of_the_newer_one_before_it_gives_a_block_up() {
-    // The head's view may be from before S came in sync, and S has the block.
+fn a_corrupt_read_under_a_stale_view_is_refused_as_stale() {
+    // The head's view may predate S becoming in sync, and S has the block.
     let mut bench = Bench::new(&[ME, S]);
     bench.read_fails(PgEpoch(8));
     assert_eq!(bench.asked().0, S);
     assert_eq!(bench.refusal(), Refusal::StalePg { seen: PgEpoch(9) });
-    // The next one asks under the view of now, and one from beyond it is nothing to wait for.
+    // A head with the current view or a newer one learns of the corruption.
     for pg_epoch in [PgEpoch(9), PgEpoch(10)] {
         bench.read_fails(pg_epoch);
         assert_eq!(bench.refusal(), Refusal::BadBlock);
@@ -230,7 +235,7 @@ fn a_head_of_an_older_view_hears_of_the_newer_one_before_it_gives_a_block_up() {
 }
 
 #[test]
-fn a_newer_view_at_the_time_of_the_answer_counts() {
+fn the_view_at_the_time_of_the_reply_counts() {
     let mut bench = Bench::new(&[ME]);
     let token = bench.read(PgEpoch(9));
     let (in_sync, members) = (vec![ME, T], vec![ME, S, T]);
@@ -242,7 +247,7 @@ fn a_newer_view_at_the_time_of_the_answer_counts() {
 }
 
 #[test]
-fn bytes_that_the_store_will_not_have_are_asked_of_the_next() {
+fn data_that_the_store_rejects_is_requested_from_the_next_member() {
     let mut bench = Bench::new(&[ME, S, T]);
     bench.repair();
     bench.repair();
@@ -255,11 +260,11 @@ fn bytes_that_the_store_will_not_have_are_asked_of_the_next() {
     let second = bench.asked();
     assert_ne!(first.0, second.0);
     bench.answer(second, Reply::Refused(Refusal::BadBlock));
-    assert_eq!(bench.ended(), RepairOutcome::Postponed, "one copy is sound, though another one");
+    assert_eq!(bench.ended(), RepairOutcome::Postponed, "one replica has different valid data");
 }
 
 #[test]
-fn lost_is_only_what_every_copy_is_bad_of() {
+fn a_block_is_lost_only_if_every_replica_is_corrupt() {
     let mut bench = Bench::new(&[ME, S, T]);
     bench.repair();
     for _ in 0..2 {
@@ -270,19 +275,19 @@ fn lost_is_only_what_every_copy_is_bad_of() {
     let mut alone = Bench::new(&[ME]);
     alone.repair();
     assert_eq!(alone.ended(), RepairOutcome::Lost);
-    let mut away = Bench::new(&[ME, S, T]);
-    away.event(MemberEvent::Disconnected { disk: T });
-    away.repair();
-    let asked = away.asked();
+    let mut isolated = Bench::new(&[ME, S, T]);
+    isolated.event(MemberEvent::Disconnected { disk: T });
+    isolated.repair();
+    let asked = isolated.asked();
     assert_eq!(asked.0, S);
-    away.event(MemberEvent::Disconnected { disk: S });
-    assert_eq!(away.ended(), RepairOutcome::Postponed, "nobody could be asked");
-    away.answer(asked, copy(4));
-    assert!(away.out.is_empty(), "a late answer changes nothing");
+    isolated.event(MemberEvent::Disconnected { disk: S });
+    assert_eq!(isolated.ended(), RepairOutcome::Postponed, "no member was reachable");
+    isolated.answer(asked, copy(4));
+    assert!(isolated.out.is_empty(), "a late reply changes nothing");
 }
 
 #[test]
-fn wrong_sums_and_foreign_shapes_never_reach_the_store() {
+fn wrong_checksums_and_malformed_replies_never_reach_the_store() {
     let mut bench = Bench::new(&[ME, S, T]);
     bench.repair();
     let asked = bench.asked();
@@ -306,10 +311,10 @@ fn a_member_that_is_not_in_sync_waits_for_its_resync() {
     assert_eq!(bench.ended(), RepairOutcome::Postponed);
 }
 
-/// Where it may be the only one that knows: a head that gives the block up without its checksum would make
-/// sure that no bytes ever fit again.
+/// This member may be the only one with the checksum. If a head declared the block lost without it,
+/// no data could ever repair the block.
 #[test]
-fn a_head_that_has_nobody_else_to_ask_is_told_the_checksum_of_a_bad_block() {
+fn a_head_without_other_replicas_receives_the_checksum_of_a_corrupt_block() {
     let single_of = |bench: &mut Bench, pg_epoch| {
         let (volume, head_epoch) = (VolumeId(1), HeadEpoch(3));
         let (pg, layer, block) = (PG, LAYER, BLOCK);
@@ -319,7 +324,7 @@ fn a_head_that_has_nobody_else_to_ask_is_told_the_checksum_of_a_bad_block() {
         bench.event(MemberEvent::Store { token, result: BAD });
     };
     let single = |bench: &mut Bench| single_of(bench, PgEpoch(9));
-    let known = |bench: &mut Bench, newer_view: bool| {
+    let describe = |bench: &mut Bench, newer_view: bool| {
         let (token, op) = bench.store_op();
         assert_eq!(op, StoreOp::Describe { pg: PG, layer: LAYER, block: BLOCK });
         if newer_view {
@@ -328,31 +333,31 @@ fn a_head_that_has_nobody_else_to_ask_is_told_the_checksum_of_a_bad_block() {
             bench.event(MemberEvent::View(view));
         }
         let state = BlockState::Lost { crc: 77 };
-        let known = vec![(Version::new(3, 1), PgEpoch(1), state)];
-        bench.event(MemberEvent::Store { token, result: Ok(StoreReply::Versioned(known)) });
+        let describe = vec![(Version::new(3, 1), PgEpoch(1), state)];
+        bench.event(MemberEvent::Store { token, result: Ok(StoreReply::Versioned(describe)) });
         bench.out.remove(0)
     };
     let mut bench = Bench::new(&[ME]);
     single(&mut bench);
     assert_eq!(bench.ended(), RepairOutcome::Lost);
-    let told = known(&mut bench, false);
-    let MemberOutput::Reply { reply: Reply::Blocks { blocks }, .. } = told else {
-        panic!("{told:?}")
+    let output = describe(&mut bench, false);
+    let MemberOutput::Reply { reply: Reply::Blocks { blocks }, .. } = output else {
+        panic!("{output:?}")
     };
     assert_eq!(blocks, [BlockState::Lost { crc: 77 }]);
     single(&mut bench);
     bench.ended();
-    let told = known(&mut bench, true);
+    let output = describe(&mut bench, true);
     let stale = Reply::Refused(Refusal::StalePg { seen: PgEpoch(10) });
-    assert!(matches!(told, MemberOutput::Reply { reply, .. } if reply == stale), "T may have it");
+    assert!(matches!(output, MemberOutput::Reply { reply, .. } if reply == stale), "T may have it");
     let mut bench = Bench::new(&[ME, S, T]);
     single(&mut bench);
     bench.asked();
-    assert_eq!(bench.refusal(), Refusal::BadBlock, "at once: there are others");
+    assert_eq!(bench.refusal(), Refusal::BadBlock, "the head has other replicas to try");
     single_of(&mut bench, PgEpoch(10));
-    let told = known(&mut bench, false);
+    let output = describe(&mut bench, false);
     assert!(
-        matches!(told, MemberOutput::Reply { reply: Reply::Blocks { .. }, .. }),
-        "they may be out"
+        matches!(output, MemberOutput::Reply { reply: Reply::Blocks { .. }, .. }),
+        "the other members may have left"
     );
 }

@@ -1,4 +1,4 @@
-//! A store made in place of a lost one, and one that lost writes (rule 30).
+//! Tests of replacement stores and of stores that lost writes (rule 30).
 
 use shoal_engine::member::{Member, MemberConfig, MemberEvent, MemberOutput, Recovered, ReplyTo};
 use shoal_types::pg::Joining;
@@ -34,24 +34,24 @@ fn a_head_with_an_old_view_never_finds_an_empty_member() {
         assert!(matches!(outputs, [MemberOutput::Reply { reply: r, .. }] if *r == reply));
     };
     refused(&ask(&mut member, install(4, Role::InSync)), Refusal::Unfit);
-    // A full join begins: asked of the source, not answered yet.
+    // A full join starts, and the source has not replied yet.
     let join_at = PgEpoch(6);
     let joining = Joining { disk: ME, join_at, out_at: PgEpoch(4), full: true };
     let (in_sync, members) = (vec![SOURCE], vec![ME, SOURCE]);
     let view = PgView { pg: PG, epoch: join_at, in_sync, joining: Some(joining), members };
     member.handle(MemberEvent::View(view), &mut Vec::new());
-    // The head knows the epoch before, in which this disk was in sync.
+    // This head has the earlier epoch, in which this disk was in sync.
     let old = Refusal::StalePg { seen: join_at };
     refused(&ask(&mut member, install(4, Role::InSync)), old);
-    // The one that knows better is served.
+    // A head with the current view is served.
     let outputs = ask(&mut member, install(6, Role::Joining { join_at }));
     let to_store = |output: &MemberOutput| matches!(output, MemberOutput::Store { .. });
     assert!(!outputs.is_empty() && outputs.iter().all(to_store));
 }
 
-/// A group that was made with this disk never had another copy to be filled from.
+/// A PG that was created with this disk has no other replica to rebuild from.
 #[test]
-fn a_group_that_the_record_counts_it_in_is_served_from_that_epoch_on() {
+fn an_admitted_pg_is_served_from_that_epoch_on() {
     let mut member = unfit();
     member.handle(MemberEvent::Admit { pg: PG, epoch: PgEpoch(3) }, &mut Vec::new());
     let stale = ask(&mut member, install(2, Role::InSync));
@@ -62,7 +62,7 @@ fn a_group_that_the_record_counts_it_in_is_served_from_that_epoch_on() {
     assert!(!outputs.is_empty() && outputs.iter().all(to_store));
 }
 
-/// An older image of the last disk in sync: all that it knows is durable, and old.
+/// Returns a member on an old image of the last in-sync disk. Its state is durable but stale.
 fn rolled_back(unfit_pgs: Vec<PgId>) -> Member {
     let config = MemberConfig { disk: ME, admit_all_pgs: false, copy_window_bytes: 4096 };
     let recovered = Recovered {
@@ -77,7 +77,7 @@ fn rolled_back(unfit_pgs: Vec<PgId>) -> Member {
 
 const OTHER: PgId = PgId::new(1, 1);
 
-/// Everything that makes use of what a member holds, in this group.
+/// Returns one request of each kind that relies on the member's data in this PG.
 fn uses(pg: PgId) -> Vec<Request> {
     let (volume, layer, head_epoch, pg_epoch) = (VolumeId(1), LayerId(1), HeadEpoch(9), PgEpoch(5));
     vec![
@@ -93,7 +93,7 @@ fn is_unfit(outputs: &[MemberOutput]) -> bool {
 }
 
 #[test]
-fn an_older_image_of_the_last_copy_serves_nothing_until_the_group_goes_on_from_it() {
+fn an_old_image_of_the_last_replica_serves_nothing_until_it_is_promoted() {
     let mut member = rolled_back(vec![PG]);
     let alone = |epoch| {
         let (epoch, in_sync, members) = (PgEpoch(epoch), vec![ME], vec![ME]);
@@ -105,9 +105,9 @@ fn an_older_image_of_the_last_copy_serves_nothing_until_the_group_goes_on_from_i
         assert!(is_unfit(&outputs), "{outputs:?}");
     }
     for request in uses(OTHER) {
-        assert!(!is_unfit(&ask(&mut member, request)), "nothing was lost of that one");
+        assert!(!is_unfit(&ask(&mut member, request)), "the other PG is intact");
     }
-    // A person said so.
+    // The operator promotes the replica.
     member.handle(alone(6), &mut Vec::new());
     member.handle(MemberEvent::Admit { pg: PG, epoch: PgEpoch(6) }, &mut Vec::new());
     let stale = ask(&mut member, install(5, Role::InSync));
@@ -119,13 +119,13 @@ fn an_older_image_of_the_last_copy_serves_nothing_until_the_group_goes_on_from_i
 }
 
 #[test]
-fn a_store_that_is_found_to_have_lost_writes_while_it_serves_stops_at_once() {
+fn a_running_store_that_is_marked_unfit_stops_serving_at_once() {
     let config = MemberConfig { disk: ME, admit_all_pgs: true, copy_window_bytes: 4096 };
     let mut member = Member::new(config, Recovered::default());
     assert!(!is_unfit(&ask(&mut member, install(4, Role::InSync))));
     member.handle(MemberEvent::MarkUnfit { pg: PG }, &mut Vec::new());
     assert!(is_unfit(&ask(&mut member, install(4, Role::InSync))));
-    // It is filled anew, from whoever came back.
+    // The replica is rebuilt from a member that has returned.
     let join_at = PgEpoch(6);
     let joining = Joining { disk: ME, join_at, out_at: PgEpoch(4), full: true };
     let (in_sync, members) = (vec![SOURCE], vec![ME, SOURCE]);
@@ -134,9 +134,9 @@ fn a_store_that_is_found_to_have_lost_writes_while_it_serves_stops_at_once() {
     assert!(!is_unfit(&ask(&mut member, install(6, Role::Joining { join_at }))));
 }
 
-/// Its record says only that it lacks everything.
+/// The record does not mark the member `full`, but shows that it lacks everything.
 #[test]
-fn a_store_that_is_filled_from_the_beginning_takes_part_in_its_session() {
+fn a_store_that_is_resynced_from_the_first_epoch_is_admitted() {
     let mut member = unfit();
     let join_at = PgEpoch(6);
     let joining = Joining { disk: ME, join_at, out_at: PgEpoch::ZERO, full: false };

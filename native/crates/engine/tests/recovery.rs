@@ -1,6 +1,8 @@
-//! Lost voters went on without the survivor of `cluster recover`, wrote and settled something in a group, came back, and
-//! were brought up to date from the survivor. With the watermark of that other history, the next take-over would take the
-//! SURVIVOR for one that lost writes.
+//! Tests of takeovers and resyncs after a cluster recovery (rule 22).
+//!
+//! The lost voters continued without the surviving one, and settled writes in a PG. Their disks
+//! then return and resync from the survivor. The watermark of that diverged history must not make
+//! the survivor appear to have lost writes.
 
 mod common;
 mod member_bench;
@@ -12,8 +14,8 @@ use shoal_engine::member::*;
 use shoal_types::*;
 
 #[test]
-fn survivor_of_a_recovery_is_not_taken_for_one_that_lost_writes() {
-    // The record, as the survivor S knew it; it jumps, and the other one, ME, is away and leaves.
+fn the_survivor_of_a_recovery_is_not_reported_for_lost_writes() {
+    // The survivor S recovers its record. The other member, ME, is offline and leaves.
     let mut record = PgRecord::new(PG, &[ME, S]);
     while record.epoch < PgEpoch(4) {
         record.epoch = record.epoch.next();
@@ -22,9 +24,9 @@ fn survivor_of_a_recovery_is_not_taken_for_one_that_lost_writes() {
     record.remove(ME, None).unwrap();
     let join_at = record.join(ME, record.epoch).unwrap();
     let joining = record.view().joining.unwrap();
-    assert!(!joining.full && joining.out_at == PgEpoch(4), "brought up to date from there on");
+    assert!(!joining.full && joining.out_at == PgEpoch(4), "its resync starts at that epoch");
 
-    // ME went on under epoch 5, head 3, and settled (3, 7) there. S never heard of it: its newest is (2, 5).
+    // ME continued under epoch 5 and head 3, and settled (3, 7). The newest version on S is (2, 5).
     let (of_source, head_epoch) = (Version::new(2, 5), HeadEpoch(70_000));
     let mut bench = member_bench::Bench::new(true);
     bench.event(MemberEvent::View(record.view()));
@@ -41,19 +43,20 @@ fn survivor_of_a_recovery_is_not_taken_for_one_that_lost_writes() {
     bench.event(MemberEvent::View(view.clone()));
     assert_eq!(view.in_sync, [ME, S]);
 
-    // The next head takes the volume: what ME answers is its own word, S has nothing newer than before.
+    // The next head takes over. ME's reply comes from the real member, and S still has nothing
+    // newer.
     let (volume, pg, pg_epoch, role) = (V, PG, view.epoch, Role::InSync);
     bench.replies.clear();
     bench.request(Request::Install { volume, pg, head_epoch, pg_epoch, role, after: None });
     bench.store(Ok(StoreReply::Done));
     bench.store(Ok(StoreReply::Unsettled { entries: vec![], more: false }));
-    let word = bench.replies.pop().unwrap();
+    let member_reply = bench.replies.pop().unwrap();
 
     let mut head = common::Bench::new(ReadMode::Lease);
     head.event(HeadEvent::Granted { head_epoch, reads: ReadMode::Lease, views: vec![view] });
     head.answer_of(|disk, request| match request {
         Request::OpenLayer { .. } => Some(Reply::LayerOpened),
-        Request::Install { .. } if disk == ME => Some(word.clone()),
+        Request::Install { .. } if disk == ME => Some(member_reply.clone()),
         Request::Install { .. } => {
             let (entries, watermark, newest) = (vec![], of_source, of_source);
             Some(Reply::Installed { entries, watermark, newest, more: false })
@@ -64,17 +67,18 @@ fn survivor_of_a_recovery_is_not_taken_for_one_that_lost_writes() {
         HeadCommand::ReportUnreachable { disk, reason } => Some((*disk, *reason)),
         _ => None,
     });
-    assert_eq!(blamed, Some((S, ReportReason::Behind { pg: PG })), "in this group alone");
+    assert_eq!(blamed, Some((S, ReportReason::Behind { pg: PG })), "only in this PG");
 }
 
-/// What the joiner wrote beyond the recovery is replaced by what the source has, which is nothing. Gives the source.
+/// Runs a resync in which the source has nothing for the block that the joiner wrote in the lost
+/// history. Returns the source.
 fn copy_one_block(bench: &mut member_bench::Bench) -> DiskId {
     loop {
         if !bench.ops.is_empty() {
             let reply = match &bench.ops[0].1 {
                 StoreOp::Unsettled { .. } => StoreReply::Unsettled { entries: vec![], more: false },
                 StoreOp::Changed { .. } => {
-                    // What it wrote beyond the recovery: one block.
+                    // The joiner wrote one block in the lost history.
                     let (volume, layer, stamp) = (V, LAYER, PgEpoch(5));
                     let entry = message::CopyEntry { volume, layer, block: 0, mask: 1, stamp };
                     StoreReply::Changed { entries: vec![entry], more: false }
@@ -99,9 +103,10 @@ fn copy_one_block(bench: &mut member_bench::Bench) -> DiskId {
     }
 }
 
-/// The survivor knew head 5, and lost voters had gone on to head 9: less than the whole jump lies between.
+/// The survivor knew head epoch 5 and the lost voters had reached 9, so the gap is smaller than the
+/// full jump.
 #[test]
-fn heads_that_the_survivor_never_heard_of_make_nobody_unfit() {
+fn head_epochs_unknown_to_the_survivor_make_no_disk_unfit() {
     let view = PgView {
         pg: PG,
         epoch: PgEpoch(65_545),
@@ -128,9 +133,9 @@ fn heads_that_the_survivor_never_heard_of_make_nobody_unfit() {
     assert_eq!(reported.collect::<Vec<_>>(), [(S, ReportReason::Behind { pg: PG })]);
 }
 
-/// The source may have been filled only in part when all was lost.
+/// The source may have been only partly rebuilt when the voters were lost.
 #[test]
-fn what_this_store_has_of_before_a_recovery_is_not_given_up_for_a_source_without_it() {
+fn data_from_before_a_recovery_is_kept_even_if_the_source_lacks_it() {
     let mut bench = member_bench::Bench::new(true);
     let (join_at, out_at) = (PgEpoch(65_605), PgEpoch(4));
     let joining = Some(shoal_types::pg::Joining { disk: ME, join_at, out_at, full: false });
@@ -151,13 +156,14 @@ fn what_this_store_has_of_before_a_recovery_is_not_given_up_for_a_source_without
     assert_eq!(since, PgEpoch(5));
 }
 
-/// S was put out before the recovery, and the survivor had not heard of it; T has all that this store had.
+/// S was evicted before the recovery without the survivor's knowledge. T has everything that this
+/// store had.
 #[test]
-fn a_source_that_lacks_what_is_settled_here_is_passed_over() {
+fn a_source_that_lacks_settled_writes_is_skipped() {
     const T: DiskId = DiskId(3);
-    for is_there in [true, false] {
+    for is_reachable in [true, false] {
         let mut bench = member_bench::Bench::new(true);
-        if !is_there {
+        if !is_reachable {
             bench.event(MemberEvent::Disconnected { disk: T });
         }
         let (join_at, out_at) = (PgEpoch(65_605), PgEpoch(4));
@@ -171,7 +177,7 @@ fn a_source_that_lacks_what_is_settled_here_is_passed_over() {
         assert!(bench.ops.is_empty(), "nothing is replaced yet");
         match &bench.other[..] {
             [MemberOutput::RemoteRequest { disk: T, request: Request::JoinOpen { .. }, .. }] => {
-                assert!(is_there);
+                assert!(is_reachable);
             }
             [
                 MemberOutput::JoinFailed {
@@ -179,7 +185,7 @@ fn a_source_that_lacks_what_is_settled_here_is_passed_over() {
                     ..
                 },
             ] => {
-                assert!(!is_there, "it is waited for");
+                assert!(!is_reachable, "the join waits for T");
             }
             other => panic!("{other:?}"),
         }

@@ -1,5 +1,6 @@
-//! A hash map without randomness: the same run gives the same trace. Keys are ids and block
-//! numbers that the cluster hands out, so nobody can choose them to collide.
+//! Hash maps and sets without a random seed, so that equal inputs give equal iteration orders and
+//! simulator traces. The keys are IDs and block numbers that the cluster assigns, so an attacker
+//! cannot choose them to collide.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -7,7 +8,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 pub(crate) type FastMap<K, V> = HashMap<K, V, BuildHasherDefault<FastHasher>>;
 pub(crate) type FastSet<K> = HashSet<K, BuildHasherDefault<FastHasher>>;
 
-/// Multiply and rotate per word, finished by an xor-shift so that low bits depend on all.
+/// Rotates and multiplies once per word. A final xor-shift mixes the high bits into the low ones.
 #[derive(Default)]
 pub(crate) struct FastHasher(u64);
 

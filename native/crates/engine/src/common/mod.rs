@@ -1,4 +1,4 @@
-//! Containers with deterministic behaviour, made for many short-lived entries.
+//! Deterministic containers that the head and the member use for their many short-lived entries.
 
 mod fast_hash;
 mod range_locks;

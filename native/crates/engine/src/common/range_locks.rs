@@ -1,15 +1,16 @@
-//! Who may touch which blocks (rule 9): writes hold their blocks alone, reads share them; whoever
-//! came first goes first, so nobody starves.
+//! Reader-writer locks on block ranges, with which the head orders overlapping requests (rule 9).
+//! Writes lock their blocks exclusively and reads share them. Locks are granted in arrival order,
+//! so no request starves.
 //!
-//! Blocks are grouped by 32; a group lists its locks, held and waiting, in order of arrival. A
-//! lock counts the earlier ones that conflict with it, over all its groups; at zero it is held.
-//! All groups see the same order of arrival, so there is no deadlock.
+//! Blocks form groups of 32, and each group lists its held and waiting locks in arrival order. A
+//! lock counts the earlier locks that conflict with it across all of its groups, and is granted
+//! when that count reaches zero. All groups see the same arrival order, so there is no deadlock.
 
 use super::{FastMap, Key};
 
 const GROUP_BLOCKS: u64 = 32;
 
-/// The owner of a lock, as the head knows it.
+/// Identifies a lock by the key of the sub-request that owns it.
 pub(crate) type LockId = Key;
 
 #[derive(Clone, Debug)]
@@ -22,17 +23,17 @@ struct Entry {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RangeLocks {
     groups: FastMap<u64, Vec<Entry>>,
-    /// Emptied lists, kept for reuse.
+    /// Empty lists, kept to avoid allocations.
     spare: Vec<Vec<Entry>>,
-    /// Conflicts that each waiting lock still waits for.
+    /// For each waiting lock, the number of earlier locks that still conflict with it.
     blocked: FastMap<LockId, u32>,
 }
 
-/// Emptied lists kept at most.
+/// The maximum number of empty lists to keep.
 const SPARE_MAX: usize = 1024;
 
 impl RangeLocks {
-    /// Queues for `blocks` from `block`; says whether it is held at once.
+    /// Queues a lock on `blocks` blocks starting at `block`. Returns whether it is granted at once.
     pub(crate) fn acquire(&mut self, id: LockId, block: u64, blocks: u32, exclusive: bool) -> bool {
         let mut conflicts = 0;
         for (group, mask) in groups_of(block, blocks) {
@@ -47,15 +48,18 @@ impl RangeLocks {
         conflicts == 0
     }
 
-    /// Gives up a lock; those that are held because of it are appended to `freed`.
+    /// Releases or cancels a lock, and appends the locks that this grants to `freed`.
     pub(crate) fn release(&mut self, id: LockId, block: u64, blocks: u32, freed: &mut Vec<LockId>) {
         self.blocked.remove(&id);
         for (group, _) in groups_of(block, blocks) {
             let list = self.groups.get_mut(&group).expect("a lock's groups exist");
             let at = list.iter().position(|e| e.id == id).expect("a lock is in its groups");
-            let gone = list.remove(at);
-            for later in list[at..].iter().filter(|e| conflict(e, gone.mask, gone.exclusive)) {
-                let count = self.blocked.get_mut(&later.id).expect("a waiting lock is counted");
+            let released = list.remove(at);
+            for later in
+                list[at..].iter().filter(|e| conflict(e, released.mask, released.exclusive))
+            {
+                let count =
+                    self.blocked.get_mut(&later.id).expect("a waiting lock has a conflict count");
                 *count -= 1;
                 if *count == 0 {
                     self.blocked.remove(&later.id);
@@ -63,7 +67,7 @@ impl RangeLocks {
                 }
             }
             if list.is_empty() {
-                let empty = self.groups.remove(&group).expect("just seen");
+                let empty = self.groups.remove(&group).expect("checked above");
                 if self.spare.len() < SPARE_MAX {
                     self.spare.push(empty);
                 }
@@ -81,7 +85,7 @@ fn conflict(entry: &Entry, mask: u32, exclusive: bool) -> bool {
     entry.mask & mask != 0 && (entry.exclusive || exclusive)
 }
 
-/// The groups that a run touches, each with the mask of its blocks in there.
+/// Returns the groups that a block range touches, each with the mask of the blocks in the range.
 fn groups_of(block: u64, blocks: u32) -> impl Iterator<Item = (u64, u32)> {
     let end = block + u64::from(blocks);
     (block / GROUP_BLOCKS..end.div_ceil(GROUP_BLOCKS)).map(move |group| {
@@ -103,12 +107,12 @@ mod tests {
     }
 
     #[test]
-    fn readers_share_and_writers_take_turns() {
+    fn readers_share_and_writers_are_exclusive() {
         let mut locks = RangeLocks::default();
         assert!(locks.acquire(Key(1), 0, 8, false));
         assert!(locks.acquire(Key(2), 4, 8, false));
         assert!(!locks.acquire(Key(3), 7, 60, true));
-        assert!(!locks.acquire(Key(4), 7, 1, false), "behind the writer that came first");
+        assert!(!locks.acquire(Key(4), 7, 1, false), "waits for the earlier writer");
         assert!(locks.acquire(Key(5), 100, 1, true));
         assert!(release(&mut locks, 1, 0, 8).is_empty());
         assert_eq!(release(&mut locks, 2, 4, 8), [3]);
@@ -119,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_over_several_groups_waits_for_each() {
+    fn a_range_over_several_groups_waits_for_each() {
         let mut locks = RangeLocks::default();
         assert!(locks.acquire(Key(1), 31, 1, true));
         assert!(locks.acquire(Key(2), 64, 1, true));
@@ -129,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_lock_may_give_up() {
+    fn a_waiting_lock_can_be_cancelled() {
         let mut locks = RangeLocks::default();
         assert!(locks.acquire(Key(1), 0, 1, true));
         assert!(!locks.acquire(Key(2), 0, 2, true));

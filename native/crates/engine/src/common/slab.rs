@@ -1,8 +1,9 @@
-//! Entries under keys that are never used twice: a late answer cannot reach a later entry.
+//! A generational arena. Keys are never reused, so they can serve as request IDs: a late reply
+//! cannot match a later entry.
 
 use std::fmt;
 
-/// Index in the low half, generation in the high half; never 0.
+/// Holds the index in the low 32 bits and the generation in the high 32 bits. It is never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Key(pub(crate) u64);
 
@@ -21,18 +22,18 @@ impl Key {
 }
 
 #[derive(Clone, Debug)]
-struct Place<T> {
+struct Entry<T> {
     generation: u32,
     value: Option<T>,
 }
 
 #[derive(Clone)]
 pub(crate) struct Slab<T> {
-    places: Vec<Place<T>>,
+    entries: Vec<Entry<T>>,
     free: Vec<u32>,
 }
 
-/// Its entries; what was there before them decides nothing but later keys.
+/// Prints only the live entries. Removed entries affect nothing but the values of future keys.
 impl<T: fmt::Debug> fmt::Debug for Slab<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
@@ -41,58 +42,58 @@ impl<T: fmt::Debug> fmt::Debug for Slab<T> {
 
 impl<T> Default for Slab<T> {
     fn default() -> Self {
-        Self { places: Vec::new(), free: Vec::new() }
+        Self { entries: Vec::new(), free: Vec::new() }
     }
 }
 
 impl<T> Slab<T> {
     pub(crate) fn insert(&mut self, value: T) -> Key {
         if let Some(index) = self.free.pop() {
-            let place = &mut self.places[index as usize];
-            place.value = Some(value);
-            return Key::new(index as usize, place.generation);
+            let entry = &mut self.entries[index as usize];
+            entry.value = Some(value);
+            return Key::new(index as usize, entry.generation);
         }
-        self.places.push(Place { generation: 1, value: Some(value) });
-        Key::new(self.places.len() - 1, 1)
+        self.entries.push(Entry { generation: 1, value: Some(value) });
+        Key::new(self.entries.len() - 1, 1)
     }
 
     pub(crate) fn get(&self, key: Key) -> Option<&T> {
-        let place = self.places.get(key.index())?;
-        if place.generation == key.generation() { place.value.as_ref() } else { None }
+        let entry = self.entries.get(key.index())?;
+        if entry.generation == key.generation() { entry.value.as_ref() } else { None }
     }
 
     pub(crate) fn get_mut(&mut self, key: Key) -> Option<&mut T> {
-        let place = self.places.get_mut(key.index())?;
-        if place.generation == key.generation() { place.value.as_mut() } else { None }
+        let entry = self.entries.get_mut(key.index())?;
+        if entry.generation == key.generation() { entry.value.as_mut() } else { None }
     }
 
     pub(crate) fn remove(&mut self, key: Key) -> Option<T> {
-        let place = self.places.get_mut(key.index())?;
-        if place.generation != key.generation() {
+        let entry = self.entries.get_mut(key.index())?;
+        if entry.generation != key.generation() {
             return None;
         }
-        let value = place.value.take()?;
-        // A place whose generations are used up is left unused for good.
-        if let Some(next) = place.generation.checked_add(1) {
-            place.generation = next;
+        let value = entry.value.take()?;
+        // An entry whose generation counter is exhausted is retired permanently.
+        if let Some(next) = entry.generation.checked_add(1) {
+            entry.generation = next;
             self.free.push(key.index() as u32);
         }
         Some(value)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.entries.len() - self.free.len()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
-        self.places.iter().enumerate().filter_map(|(index, place)| {
-            place.value.as_ref().map(|value| (Key::new(index, place.generation), value))
+        self.entries.iter().enumerate().filter_map(|(index, entry)| {
+            entry.value.as_ref().map(|value| (Key::new(index, entry.generation), value))
         })
     }
 
     pub(crate) fn clear(&mut self) {
-        for index in 0..self.places.len() {
-            let generation = self.places[index].generation;
+        for index in 0..self.entries.len() {
+            let generation = self.entries[index].generation;
             self.remove(Key::new(index, generation));
         }
     }
@@ -103,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_dies_with_its_entry() {
+    fn a_key_is_invalid_after_removal() {
         let mut slab = Slab::default();
         let first = slab.insert('a');
         assert_eq!(slab.remove(first), Some('a'));

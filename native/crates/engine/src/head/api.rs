@@ -1,47 +1,63 @@
-//! What goes into a [`super::Head`] and what comes out. All times are microseconds of the same
-//! monotonic clock.
+//! The configuration, events and commands of a [`Head`](super::Head).
+//!
+//! The I/O threads of the runtime and the simulator use these types to drive a head. All times are
+//! in microseconds on the caller's monotonic clock. Rule numbers refer to
+//! `docs/internals/protocol.md`.
 
 use bytes::Bytes;
 use shoal_types::{
     DiskId, HeadEpoch, LayerId, LineageId, PgId, PgView, PolicyId, Reply, Request, VolumeId,
 };
 
-/// What a head needs to know of its volume. Fixed for the life of the head, but for `resize`.
+/// Describes the volume that a head serves.
+///
+/// Only the size and `min_in_sync` can change later, through [`HeadEvent::Resize`] and
+/// [`HeadEvent::MinInSync`].
 #[derive(Clone, Debug)]
 pub struct HeadConfig {
+    /// The volume whose I/O the head orders.
     pub volume: VolumeId,
+    /// The volume's lineage. It is hashed with an extent's index to find the extent's PG.
     pub lineage: LineageId,
-    /// The layer that takes the writes.
+    /// The layer that receives the writes.
     pub layer: LayerId,
+    /// The size of the volume in bytes.
     pub size_bytes: u64,
+    /// The policy whose PGs store the volume.
     pub policy: PolicyId,
+    /// The number of PGs in the policy. It must be a power of two.
     pub pg_count: u32,
+    /// The size of an extent, the unit of placement, in 4 KiB blocks. It must not be 0.
     pub blocks_per_extent: u32,
+    /// The number of in-sync members that a PG needs to accept writes (rule 7). It must not be 0.
     pub min_in_sync: u32,
-    /// Disks of the head's own peer: asked first for reads.
+    /// The disks of the head's own peer. Reads prefer them.
     pub local_disks: Vec<DiskId>,
+    /// Timeouts and retry intervals.
     pub timing: HeadTiming,
 }
 
-/// How a read is known not to come from a deposed head (rules 28, 29).
+/// How a head proves that it has not been deposed before it completes a read (rules 28, 29).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadMode {
-    /// By the lease while it is valid, by a confirmation round when it has lapsed.
+    /// The head relies on the session lease while it is valid, and on confirmation rounds
+    /// otherwise.
     Lease,
-    /// By a confirmation round always.
+    /// The head always runs a confirmation round.
     Confirmed,
 }
 
-/// Patience of a head, in microseconds.
+/// The timeouts of a head, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadTiming {
-    /// A member that owes a write, and answers nothing for so long, is reported.
+    /// A member is reported if it has an outstanding write and sends no reply at all for this long.
     pub report_after_us: u64,
-    /// A read unanswered for so long is asked of another copy as well.
+    /// A read that has no reply after this time is sent to another replica.
     pub read_retry_us: u64,
-    /// What was refused for a passing reason is sent again after so long.
+    /// The delay before a request is resent after a transient refusal.
     pub retry_us: u64,
-    /// A PG idle for so long sends its watermark by itself.
+    /// A PG that has had no write for this long sends its watermark in a separate message (rule
+    /// 10).
     pub settle_us: u64,
 }
 
@@ -56,48 +72,65 @@ impl Default for HeadTiming {
     }
 }
 
-/// A request of the volume's user. Offsets and lengths in bytes; any alignment.
+/// A request from the volume's client. Offsets and lengths need no alignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientOp {
+    /// Reads a range.
     Read {
+        /// The start of the range, in bytes.
         offset: u64,
+        /// The length of the range, in bytes.
         len: u32,
     },
+    /// Writes a range durably.
     Write {
+        /// The start of the range, in bytes.
         offset: u64,
+        /// The new contents.
         data: Bytes,
     },
-    /// Discard and write-zeroes alike: reads as zeros afterwards, space comes back.
+    /// Zeroes a range and frees its space. It implements both discard and write-zeroes.
     Zero {
+        /// The start of the range, in bytes.
         offset: u64,
+        /// The length of the range, in bytes.
         len: u64,
     },
-    /// What is stored, from `offset` on: answered like a read, but with fewer bytes than were asked
-    /// for where much is.
+    /// Finds the data and the holes in a range (rule 33). The reply has the form of a read's, but
+    /// covers only a prefix of the range if the range holds much data.
     Map {
+        /// The start of the range, in bytes.
         offset: u64,
+        /// The length of the range, in bytes.
         len: u64,
     },
-    /// Done when all writes that arrived before it are.
+    /// Completes when all writes that arrived before it have completed.
     Flush,
 }
 
+/// The result of a successful [`ClientOp`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientReply {
-    /// In order; the lengths add up to what was asked for (`Map`: to that or less).
+    /// The contents of the range, in order. The lengths add up to the requested length; for
+    /// [`ClientOp::Map`] they may add up to less.
     Read(Vec<Segment>),
+    /// The write or discard is durable on every in-sync replica.
     Written,
+    /// All earlier writes have completed.
     Flushed,
 }
 
-/// A part of a read's result.
+/// A contiguous part of the result of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Segment {
+    /// Stored data whose checksum has been verified.
     Data(Bytes),
+    /// A hole of this many bytes.
     Zeros(usize),
 }
 
 impl Segment {
+    /// Returns the length in bytes.
     pub fn len(&self) -> usize {
         match self {
             Self::Data(data) => data.len(),
@@ -105,177 +138,285 @@ impl Segment {
         }
     }
 
+    /// Returns whether the length is 0.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-/// Why a request failed. After `NoSpace` and `OutOfRange` a write (or at least one piece of it)
-/// did not happen; after all others it is *unknown*: it may or may not have happened.
+/// The reason why a [`ClientOp`] failed.
+///
+/// After `NoSpace` or `OutOfRange`, a write (or at least one of its sub-requests) did not take
+/// effect. After any other error its outcome is unknown: it may or may not have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ClientError {
-    /// Every copy of a block is bad, at this byte offset.
+    /// A block is corrupt on every in-sync replica (rule 27).
     BadBlock {
+        /// The position of the block in the volume, in bytes.
         offset: u64,
     },
-    /// Nothing of this request (or of one piece of it) was written.
+    /// A member is out of space. The request, or one of its sub-requests, wrote nothing.
     NoSpace,
+    /// The range extends beyond the end of the volume.
     OutOfRange,
-    /// Another head took over, or the attachment was fenced. EIO until detached.
+    /// Another head took over, or the attachment was fenced. The device returns EIO until it is
+    /// detached.
     Fenced,
-    /// The head is being released.
+    /// The head is being released or has been released.
     Closed,
-    /// The volume (or its layer) was deleted.
+    /// The volume or its layer was deleted.
     Deleted,
 }
 
+/// An input to [`Head::handle`](super::Head::handle).
 #[derive(Clone, Debug)]
 pub enum HeadEvent {
-    /// The cluster granted `head_epoch` (rule 11). `reads`: AS THE CLUSTER COUNTS ON from that commit
-    /// on, to the head's end. `views`: the volume's PGs, READ AT OR AFTER that commit (rule 12); PGs
-    /// left out are asked for by `RefreshView`.
-    Granted { head_epoch: HeadEpoch, reads: ReadMode, views: Vec<PgView> },
-    /// The cluster says another head holds the volume, or the attachment is fenced.
+    /// The cluster granted the volume to this head (rule 11). A head receives at most one grant.
+    Granted {
+        /// The new head epoch. It must not be zero.
+        head_epoch: HeadEpoch,
+        /// The read mode that the cluster recorded with the grant. The cluster relies on it for the
+        /// lifetime of the head.
+        reads: ReadMode,
+        /// The views of the volume's PGs. They must have been read at or after the commit of the
+        /// grant (rule 12). The head requests missing views with [`HeadCommand::RefreshView`].
+        views: Vec<PgView>,
+    },
+    /// The cluster state shows that another head holds the volume, or that the attachment is
+    /// fenced.
     Revoked,
-    /// A newer view of a PG. Older ones are ignored, so any source will do.
+    /// A view of a PG. The head ignores views that are not newer than its own, so this may come
+    /// from any source.
     View(PgView),
-    /// Answer to `RefreshView` with this number.
-    ViewRefreshed { view: PgView, refresh_id: u64 },
-    /// The session lease is valid until then (a later word replaces an earlier one; 0 = none).
-    Lease { valid_until_us: u64 },
-    /// `op_id` is the caller's and comes back in `Complete`.
-    Request { op_id: u64, op: ClientOp },
-    /// Answer to `Send` with this `request_id`. Late and duplicate ones are ignored.
-    Reply { disk: DiskId, request_id: u64, reply: Reply },
-    /// The connection to the disk broke: what was sent and not answered is lost or unknown. No
-    /// `Send` to it follows until `Connected`; the caller goes on trying to connect meanwhile.
-    Disconnected { disk: DiskId },
-    /// There is a connection (again).
-    Connected { disk: DiskId },
-    /// Time passed; see `Head::next_deadline_us`.
-    Tick,
-    /// The volume grew (or shrank: the caller made sure that nobody uses the end).
-    Resize { size_bytes: u64 },
-    /// The policy asks for so many members in sync from now on.
-    MinInSync { count: u32 },
-    /// Orderly release (rule 28): takes no new requests, finishes what is in flight until
-    /// `deadline_us`, drops the rest as unknown, then says `Released`.
-    Close { deadline_us: u64 },
-}
-
-#[derive(Clone, Debug)]
-pub enum HeadCommand {
-    /// Send to the disk's member. If there never was a connection: connect first, and if that
-    /// fails say `Disconnected`.
-    Send {
-        disk: DiskId,
-        request_id: u64,
-        request: Request,
-    },
-    Complete {
-        op_id: u64,
-        result: Result<ClientReply, ClientError>,
-        trace: OpTrace,
-    },
-    /// Ask the cluster to judge the removal of this disk. Repeated while the reason lasts.
-    ReportUnreachable {
-        disk: DiskId,
-        reason: ReportReason,
-    },
-    /// Fetch the view of this PG (linearizably: nothing newer was committed before this question)
-    /// and give it back as `Newest`. Not answered, it is asked again under another number.
-    RefreshView {
-        pg: PgId,
+    /// The response to a [`HeadCommand::RefreshView`].
+    ViewRefreshed {
+        /// The result of the linearizable read.
+        view: PgView,
+        /// The `refresh_id` of the command.
         refresh_id: u64,
     },
-    /// A copy failed its checksum; it is to be repaired from a good one.
-    BadBlock {
+    /// The expiry of the session lease changed. This replaces the previous value.
+    Lease {
+        /// The time at which the lease expires; 0 if there is no lease.
+        valid_until_us: u64,
+    },
+    /// The client submitted a request.
+    Request {
+        /// An ID chosen by the caller, which [`HeadCommand::Complete`] returns.
+        op_id: u64,
+        /// The operation to perform.
+        op: ClientOp,
+    },
+    /// A member replied to a [`HeadCommand::Send`]. Late and duplicate replies are ignored.
+    Reply {
+        /// The disk that replied.
         disk: DiskId,
+        /// The `request_id` of the command.
+        request_id: u64,
+        /// The member's reply.
+        reply: Reply,
+    },
+    /// The connection to a disk broke, so the outcome of its outstanding requests is unknown. The
+    /// head sends nothing to the disk until `Connected`; the caller must keep trying to reconnect.
+    Disconnected {
+        /// The disk that is unreachable.
+        disk: DiskId,
+    },
+    /// A connection to a disk was established or reestablished.
+    Connected {
+        /// The disk that is reachable.
+        disk: DiskId,
+    },
+    /// The time returned by [`Head::next_deadline_us`](super::Head::next_deadline_us) has come.
+    Tick,
+    /// The volume was resized. Before shrinking, the caller must ensure that the removed range is
+    /// unused.
+    Resize {
+        /// The new size in bytes.
+        size_bytes: u64,
+    },
+    /// The policy's `min_in_sync` changed.
+    MinInSync {
+        /// The new minimum. It must not be 0.
+        count: u32,
+    },
+    /// Starts an orderly release (rule 28). The head rejects new requests, waits for those in
+    /// flight, and then emits [`HeadCommand::Released`].
+    Close {
+        /// Requests that are still in flight at this time fail with an unknown outcome.
+        deadline_us: u64,
+    },
+}
+
+/// An output of [`Head::handle`](super::Head::handle). The caller must execute commands in order.
+#[derive(Clone, Debug)]
+pub enum HeadCommand {
+    /// Sends a request to a member. If there has never been a connection to the disk, the caller
+    /// connects first, and delivers [`HeadEvent::Disconnected`] if that fails.
+    Send {
+        /// The destination.
+        disk: DiskId,
+        /// The ID to return in [`HeadEvent::Reply`].
+        request_id: u64,
+        /// The message to send.
+        request: Request,
+    },
+    /// Completes a client request.
+    Complete {
+        /// The `op_id` of the [`HeadEvent::Request`].
+        op_id: u64,
+        /// The result for the client.
+        result: Result<ClientReply, ClientError>,
+        /// The latency breakdown of the request.
+        trace: OpTrace,
+    },
+    /// Asks the leader to consider evicting a disk. The head repeats the report while the reason
+    /// persists.
+    ReportUnreachable {
+        /// The disk that blocks the head.
+        disk: DiskId,
+        /// What the head observed.
+        reason: ReportReason,
+    },
+    /// Requests the current view of a PG. The read must be linearizable: no newer view may have
+    /// been committed before this command was emitted. If no response arrives, the head repeats the
+    /// command with a new ID.
+    RefreshView {
+        /// The PG whose view is needed.
         pg: PgId,
+        /// The ID to return in [`HeadEvent::ViewRefreshed`].
+        refresh_id: u64,
+    },
+    /// Reports a corrupt block, which should be repaired from a good replica.
+    BadBlock {
+        /// The disk that holds the corrupt replica.
+        disk: DiskId,
+        /// The PG of the block.
+        pg: PgId,
+        /// The layer of the block.
         layer: LayerId,
+        /// The block number within the volume.
         block: u64,
     },
-    /// Every PG is active: unknown writes of older heads are decided.
+    /// The takeover is complete in every PG, so all in-doubt writes of earlier heads are resolved.
     Active {
+        /// The epoch of this head.
         head_epoch: HeadEpoch,
     },
-    /// The end, orderly: reads have stopped, the lease may be given back.
+    /// The head has shut down in an orderly way. Reads have stopped, so the lease may be released.
     Released,
-    /// The end: a newer head exists. Everything was answered with `Fenced`.
+    /// The head has stopped because a newer head exists or the volume was deleted. All of its
+    /// requests have failed.
     Fenced {
+        /// The newer head epoch that a member reported. It is zero after [`HeadEvent::Revoked`],
+        /// and this head's own epoch after a deletion.
         installed: HeadEpoch,
     },
 }
 
+/// The reason why a disk is reported to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReportReason {
-    /// No connection.
+    /// The head has no connection to the disk.
     Disconnected,
-    /// Connected, but it has answered nothing for too long. It may have answered other heads.
+    /// The disk is connected, but has not replied to this head for too long. It may have replied to
+    /// other heads.
     Slow,
-    /// It answers, but for one request.
+    /// One request has been outstanding for too long, even if the disk replies to others.
     Overdue,
-    /// Its store is fenced after a disk error.
+    /// The store is fenced after a disk error.
     StoreFenced,
-    /// Its store was wiped, rolled back or damaged.
+    /// The store was wiped, rolled back or damaged.
     StoreUnfit,
-    /// Its newest version is older than what it acknowledged: it lost writes.
+    /// The member's newest version is older than a write that it acknowledged, so it lost writes.
     LostWrites,
-    /// The same of writes from before the cluster was recovered: of another history, or the survivor had not heard that
-    /// this copy was dropped. That says nothing about the rest of the disk.
-    Behind { pg: PgId },
-    /// It joins this group, and has no space for what the others have taken. There may be room for
-    /// other groups.
-    Full { pg: PgId },
-    /// It alone can have what was there before a write that it refused, and cannot read it.
+    /// Like `LostWrites`, but the missing writes predate a cluster recovery. They belong to a
+    /// diverged history, or the surviving voter did not know that this replica had been dropped.
+    /// The disk's other PGs may be intact.
+    Behind {
+        /// The PG in which the replica is behind.
+        pg: PgId,
+    },
+    /// The disk is joining a PG and has no space for a write that the other members accepted. It
+    /// may have space for other PGs.
+    Full {
+        /// The PG that the disk is joining.
+        pg: PgId,
+    },
+    /// The member refused a write for lack of space and cannot read the old data. No other member
+    /// is certain to have that data, so the write cannot be undone.
     Unreadable,
 }
 
-/// When a request passed which stage, and which member it waited for. Microseconds of the caller's
-/// clock; 0 = did not pass. Of a request in several pieces: first times are the earliest, last
-/// times the latest.
+/// The latency breakdown of one client request.
+///
+/// A timestamp is 0 if the request never reached that stage. If the request has several
+/// sub-requests, a "first" time is the earliest among them and a "last" time is the latest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OpTrace {
+    /// When the head received the request.
     pub arrived_us: u64,
-    /// Last piece first sent: what came before was waiting for overlaps, views or space.
+    /// When the last sub-request was first sent. Until then it waited for overlapping requests,
+    /// views or space.
     pub sent_us: u64,
+    /// When the first reply arrived.
     pub first_ack_us: u64,
+    /// When the last reply arrived.
     pub last_ack_us: u64,
+    /// The disk that sent the last reply.
     pub last_disk: DiskId,
+    /// The PG of the last reply.
     pub last_pg: PgId,
-    /// The longest wait for one disk, whether it answered or was given up; 0 below a millisecond.
+    /// The longest wait for a single disk, whether or not it replied. Waits below a millisecond
+    /// count as 0.
     pub waited_us: u64,
+    /// The disk that caused `waited_us`.
     pub waited_disk: DiskId,
+    /// The number of sub-requests into which the request was split.
     pub sub_requests: u32,
-    /// Times a piece was sent again (new view, reconnection, refusal, bad copy).
+    /// How often a sub-request was resent after a new view, a reconnection, a refusal or a corrupt
+    /// block.
     pub resends: u32,
 }
 
-/// What an observer may ask at any time.
+/// A snapshot of a head's state, for monitoring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeadStatus {
+    /// The stage of the head's life cycle.
     pub phase: HeadPhase,
+    /// The granted epoch; zero before the grant.
     pub head_epoch: HeadEpoch,
+    /// The number of PGs to which the volume's extents map.
     pub pgs: u32,
+    /// The number of PGs whose takeover is complete.
     pub pgs_active: u32,
-    /// PGs with fewer than `min_in_sync` members in sync: their writes wait.
+    /// The number of PGs with fewer than `min_in_sync` in-sync members. Writes to them wait.
     pub pgs_below_min: u32,
+    /// The number of client requests that have not completed.
     pub ops_in_flight: u32,
+    /// The number of sub-requests that have not completed, including those of a roll-forward.
     pub sub_requests_in_flight: u32,
-    /// Arrival of the oldest request in flight; 0 = none.
+    /// The arrival time of the oldest request in flight; 0 if there is none.
     pub oldest_arrived_us: u64,
+    /// The time at which the session lease expires; 0 if there is no lease.
     pub lease_valid_until_us: u64,
 }
 
+/// The stages of a head's life cycle.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum HeadPhase {
-    /// Not granted yet: requests wait.
+    /// The head has not been granted yet. Requests wait.
     #[default]
     Waiting,
-    /// Collecting or rolling forward in at least one PG (rules 12–15); others already serve.
+    /// At least one PG is collecting or rolling forward (rules 12–15). The others already serve
+    /// I/O.
     TakingOver,
+    /// The takeover is complete in every PG.
     Active,
+    /// The head rejects new requests and waits for those in flight.
     Closing,
+    /// The head has shut down in an orderly way. This phase is final.
     Released,
+    /// The head was deposed or its volume was deleted. This phase is final.
     Fenced,
 }

@@ -4,19 +4,22 @@ use super::Head;
 use super::api::{ClientError, HeadCommand, HeadPhase};
 
 impl Head {
+    /// Starts an orderly release (rule 28).
     pub(super) fn on_close(&mut self, deadline_us: u64) {
         self.phase = HeadPhase::Closing;
         self.close_deadline_us = deadline_us;
     }
 
-    /// READS STOP BEFORE `Released` IS SAID: whoever hears it may let the next head begin without
-    /// waiting for the lease.
+    /// Completes the release once no request is in flight or the deadline has passed.
+    ///
+    /// Reads must stop before `Released` is emitted, because the cluster may then start the next
+    /// head without waiting for the lease to expire.
     pub(super) fn finish_closing(&mut self) {
         if self.phase != HeadPhase::Closing {
             return;
         }
-        let late = self.now_us >= self.close_deadline_us;
-        if self.ops.len() > 0 && !late {
+        let is_past_deadline = self.now_us >= self.close_deadline_us;
+        if self.ops.len() > 0 && !is_past_deadline {
             return;
         }
         if self.is_granted() {

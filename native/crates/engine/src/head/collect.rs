@@ -1,9 +1,12 @@
-//! Take-over, first half: a collect round of one (head epoch, PG epoch) (rules 12, 13).
+//! The first half of a takeover: the collect round (rules 12, 13).
+//!
+//! A round belongs to one pair of head epoch and PG epoch. The head installs both on every target
+//! of the PG and gathers their unsettled entries, which it then passes to `roll_forward`.
 
 use std::collections::BTreeMap;
 
 use shoal_types::message::EntryInfo;
-use shoal_types::{DiskId, LayerId, Reply, Request, Role, Version};
+use shoal_types::{DiskId, LayerId, Reply, Request, Role, Version, mutant};
 
 use super::Head;
 use super::api::ReportReason;
@@ -15,36 +18,50 @@ use super::refusal::Next;
 use crate::common::Key;
 use crate::cover::cover;
 use crate::insync::RECOVERY_JUMP;
-use crate::mutants::{Mutant, is_enabled};
 
-/// Who reported a block unsettled: in-sync members only, with what they hold. Empty: only the
-/// joiner did (rule 14).
+/// The in-sync members that listed a block as unsettled, each with its entry. The list is empty if
+/// only the joiner listed the block (rule 14).
 pub(super) type Holders = Vec<(DiskId, EntryInfo)>;
 
+/// The state of one collect round.
 #[derive(Clone, Debug)]
 pub(super) struct Collect {
     asks: Vec<Ask>,
     items: BTreeMap<(LayerId, u64), Holders>,
 }
 
+/// The progress of a collect round at one member.
 #[derive(Clone, Debug)]
 struct Ask {
     disk: DiskId,
     role: Role,
     request: Option<Key>,
+    /// The paging cursor: the last entry received.
     after: Option<(LayerId, u64)>,
-    /// Refused for a passing reason: asked again at this time.
+    /// The time at which to resend the request after a transient refusal.
     retry_at_us: u64,
-    /// (newest version, watermark), once all pages are there.
+    /// The member's newest version and watermark, once all pages have arrived.
     done: Option<(Version, Version)>,
 }
 
+impl Collect {
+    /// Implements the mutant `H2RepliesOutliveEpoch`: reuses the results of an earlier round.
+    fn reuse_replies(&mut self, previous: Option<Box<Self>>) {
+        let Some(old) = previous else { return };
+        self.items = old.items;
+        let done = |d: DiskId| old.asks.iter().find(|a| a.disk == d).and_then(|a| a.done);
+        self.asks.iter_mut().for_each(|ask| ask.done = done(ask.disk));
+        self.asks[0].done = None;
+    }
+}
+
 impl Head {
-    /// Begins the round of the PG's view. Whatever an earlier round or roll-forward of this take
-    /// found is DISCARDED WHOLE: what it left under way is refused by every target once the new
-    /// epoch is installed there (H2).
+    /// Starts a collect round under the PG's current view.
+    ///
+    /// The results of any earlier round or roll-forward of this takeover are discarded entirely
+    /// (H2). Every target refuses their outstanding requests once it has installed the new epoch.
     pub(super) fn start_collect(&mut self, slot: Slot) {
-        let kept = self.drop_round(slot).filter(|_| is_enabled(Mutant::H2RepliesOutliveEpoch));
+        let previous = self.drop_round(slot);
         let pg = &mut self.pgs[slot];
         pg.seqs.clear();
         pg.listed = Listed::No;
@@ -56,18 +73,11 @@ impl Head {
             retry_at_us: u64::MAX,
             done: None,
         };
-        let mut asks: Vec<Ask> = pg.targets.iter().map(ask).collect();
-        if is_enabled(Mutant::H3JoinerLeftOut) {
-            asks.retain(|ask| ask.role == Role::InSync);
-        }
-        let mut items = BTreeMap::new();
-        if let Some(old) = kept {
-            items = old.items;
-            let done = |d: DiskId| old.asks.iter().find(|a| a.disk == d).and_then(|a| a.done);
-            asks.iter_mut().for_each(|ask| ask.done = done(ask.disk));
-            asks[0].done = None;
-        }
-        pg.phase = PgPhase::Collecting(Box::new(Collect { asks, items }));
+        let asks = pg.targets.iter().map(ask).collect();
+        let mut collect = Collect { asks, items: BTreeMap::new() };
+        mutant!(H3JoinerLeftOut => collect.asks.retain(|ask| ask.role == Role::InSync));
+        mutant!(H2RepliesOutliveEpoch => collect.reuse_replies(previous));
+        pg.phase = PgPhase::Collecting(Box::new(collect));
         for disk in self.pgs[slot].targets.clone() {
             self.open_layer(disk);
             if self.ask_of(slot, disk).is_some_and(|ask| ask.done.is_none()) {
@@ -76,10 +86,13 @@ impl Head {
         }
     }
 
-    /// A member in sync does not know this head, though the PG serves: it was promoted from an older copy
-    /// (`volume recover`) after the take-over, or lost writes. The same round as at a take-over installs
-    /// the head there, or finds the loss. Reads wait for it; while anything is being written there is no
-    /// round: a write installs the head, too, and leaves a loss to the next scrub. Says whether there is one.
+    /// Repeats the collect round in an active PG, because an in-sync member has not installed this
+    /// head's epoch (rule 12). Returns whether a round was started.
+    ///
+    /// The member was either promoted from a stale replica after the takeover (`volume recover`) or
+    /// lost writes. The round installs the epoch or detects the loss, and reads wait for it. No
+    /// round starts while a write is in flight: the write also installs the epoch, and a loss is
+    /// left to the next scrub.
     pub(super) fn collect_anew(&mut self, slot: Slot) -> bool {
         let reads = |key: &Key| {
             let work = self.pieces.get(*key).map(|piece| &piece.work);
@@ -91,7 +104,7 @@ impl Head {
         }
         for key in waiting {
             self.leave_active(key);
-            let piece = self.pieces.get_mut(key).expect("active pieces live");
+            let piece = self.pieces.get_mut(key).expect("sub-request exists");
             (piece.fetch, piece.confirm) = (Fetch::default(), Confirmation::None);
             piece.stage = Stage::Parked;
             self.pgs[slot].parked.push(key);
@@ -100,6 +113,7 @@ impl Head {
         true
     }
 
+    /// Cancels the PG's collect round or roll-forward. Returns the round, if one was in progress.
     fn drop_round(&mut self, slot: Slot) -> Option<Box<Collect>> {
         let phase = std::mem::replace(&mut self.pgs[slot].phase, PgPhase::Waiting);
         let dropped = match phase {
@@ -107,14 +121,14 @@ impl Head {
             _ => None,
         };
         if dropped.is_some() {
-            cover!("collect discarded by a view");
+            cover!("collect round discarded by a new view");
         }
         for ask in dropped.iter().flat_map(|collect| &collect.asks) {
             ask.request.map(|key| self.forget_sent(key));
         }
         for key in self.pgs[slot].active.clone() {
-            let piece = self.pieces.get(key).expect("active pieces live");
-            assert!(piece.owner == Owner::Roll, "clients are not served before the round is over");
+            let piece = self.pieces.get(key).expect("sub-request exists");
+            assert!(piece.owner == Owner::Roll, "a client request is active during a takeover");
             self.leave_active(key);
             self.pieces.remove(key);
         }
@@ -144,7 +158,7 @@ impl Head {
         let after = ask.after;
         let request = self.install_request(slot, disk, after);
         let key = self.send(disk, What::Install { pg: slot, after }, request);
-        self.ask_of(slot, disk).expect("just seen").request = Some(key);
+        self.ask_of(slot, disk).expect("checked above").request = Some(key);
     }
 
     fn ask_of(&mut self, slot: Slot, disk: DiskId) -> Option<&mut Ask> {
@@ -164,7 +178,7 @@ impl Head {
             }
             Reply::Refused(refusal) => {
                 if self.judge_refusal(slot, disk, &refusal) == Next::Retry {
-                    let ask = self.ask_of(slot, disk).expect("the round goes on");
+                    let ask = self.ask_of(slot, disk).expect("the round is in progress");
                     ask.retry_at_us = retry_at_us;
                 }
             }
@@ -181,16 +195,20 @@ impl Head {
         more: bool,
     ) {
         let PgPhase::Collecting(collect) = &mut self.pgs[slot].phase else { return };
-        let ask = collect.asks.iter_mut().find(|a| a.disk == disk).expect("asked");
+        let ask = collect
+            .asks
+            .iter_mut()
+            .find(|a| a.disk == disk)
+            .expect("the disk is a target of the round");
         let last = entries.last().map(|e| (e.layer, e.block));
         for entry in entries {
             let holders = collect.items.entry((entry.layer, entry.block)).or_default();
-            // A joiner's entries name blocks; values come from in-sync members only (rule 14).
+            // A joiner's entries only select blocks. Values come from in-sync members (rule 14).
             if ask.role == Role::InSync {
                 holders.push((disk, entry));
             }
         }
-        // A page that promises more must get further, or the round would never end.
+        // Request the next page only if the cursor advanced. Otherwise the round would never end.
         if more && last.is_some() && last > ask.after {
             ask.after = last;
             return self.ask_install(slot, disk);
@@ -202,13 +220,12 @@ impl Head {
     }
 
     fn end_collect(&mut self, slot: Slot) {
-        let loser = self.loser_of_writes(slot);
-        let counts =
-            |settled| is_enabled(Mutant::StaleReplicaTrusted) && self.is_of_before(settled);
-        if let Some((disk, settled)) = loser.filter(|(_, settled)| !counts(*settled)) {
-            // The PG waits until it is taken out: its word on anything is worth nothing.
+        let stale = self.loser_of_writes(slot);
+        mutant!(StaleReplicaTrusted => let stale = stale.filter(|m| !self.is_of_before(m.1)));
+        if let Some((disk, settled)) = stale {
+            // None of this member's replies can be trusted, so the PG waits for its eviction.
             let retry_at_us = self.now_us + self.config.timing.report_after_us;
-            let ask = self.ask_of(slot, disk).expect("it answered");
+            let ask = self.ask_of(slot, disk).expect("the disk replied in this round");
             ask.done = None;
             ask.after = None;
             ask.retry_at_us = retry_at_us;
@@ -217,7 +234,7 @@ impl Head {
                 disk,
                 match self.is_of_before(settled) {
                     true => {
-                        cover!("older copy found by a take-over");
+                        cover!("stale replica found by a takeover");
                         ReportReason::Behind { pg }
                     }
                     false => ReportReason::LostWrites,
@@ -225,20 +242,26 @@ impl Head {
             );
         }
         let phase = std::mem::replace(&mut self.pgs[slot].phase, PgPhase::Waiting);
-        let PgPhase::Collecting(collect) = phase else { unreachable!("ends once") };
+        let PgPhase::Collecting(collect) = phase else {
+            unreachable!("only a round in progress can finish")
+        };
         let in_sync = collect.asks.iter().filter(|a| a.role == Role::InSync);
         let watermarks = in_sync.filter_map(|a| Some((a.disk, a.done?.1))).collect();
         self.start_roll(slot, collect.items, watermarks);
     }
 
-    /// The cluster was recovered since. LOST VOTERS MAY HAVE GIVEN THE HEAD AWAY after the survivor's last word: less than
-    /// the whole jump lies between.
+    /// Returns whether the cluster was recovered after `version` was written.
+    ///
+    /// The lost voters may have granted head epochs that the surviving voter never saw, so the gap
+    /// can be smaller than the full `RECOVERY_JUMP`.
     fn is_of_before(&self, version: Version) -> bool {
         self.head_epoch.0 - version.head_epoch.0 >= RECOVERY_JUMP / 2
     }
 
-    /// An in-sync member stored every write up to any other's watermark; one whose newest version
-    /// is older lost some (docs/internals/protocol.md, "A store that went back").
+    /// Finds an in-sync member that lost writes, and returns it with the highest watermark.
+    ///
+    /// An in-sync member has stored every write up to any other member's watermark. If its newest
+    /// version is older, it lost writes (`docs/internals/protocol.md`, "Rolled-back stores").
     fn loser_of_writes(&self, slot: Slot) -> Option<(DiskId, Version)> {
         let PgPhase::Collecting(collect) = &self.pgs[slot].phase else { return None };
         let in_sync = || collect.asks.iter().filter(|a| a.role == Role::InSync);
@@ -247,7 +270,7 @@ impl Head {
         in_sync().find(lost).map(|a| (a.disk, settled))
     }
 
-    /// Asks again where a refusal was a passing one.
+    /// Resends the `Install` requests whose retry time has come.
     pub(super) fn retry_installs(&mut self, slot: Slot) {
         let now = self.now_us;
         let PgPhase::Collecting(collect) = &self.pgs[slot].phase else { return };

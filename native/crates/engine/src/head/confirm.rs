@@ -1,8 +1,12 @@
-//! Confirmed mode: one round at a time, for all reads that wait when it begins (rule 29).
+//! Confirmation rounds, which prove that the head is still current when it has no valid lease (rule
+//! 29).
+//!
+//! One round runs at a time. It covers all reads that are waiting when it starts, and a read may
+//! complete once every target of its PG has confirmed the head epoch and the PG epoch.
 
 use std::collections::BTreeMap;
 
-use shoal_types::{DiskId, PgId, Refusal, Reply, Request};
+use shoal_types::{DiskId, PgId, Refusal, Reply, Request, mutant};
 
 use super::Head;
 use super::links::What;
@@ -10,14 +14,14 @@ use super::pg::Slot;
 use super::piece::{Confirmation, Piece};
 use crate::common::Key;
 use crate::cover::cover;
-use crate::mutants::{Mutant, is_enabled};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Confirm {
-    /// Reads for the next round. A round begins after a read arrived, never before.
+    /// The reads that wait for the next round. A round is valid only for reads that arrived before
+    /// it started.
     pub(super) waiting: Vec<Key>,
     round: Option<Round>,
-    /// After a round that failed in part: not before this time.
+    /// The earliest start of the next round, after one that partly failed.
     not_before_us: u64,
 }
 
@@ -25,9 +29,10 @@ pub(super) struct Confirm {
 struct Round {
     started_us: u64,
     pieces: Vec<Key>,
-    /// Members of each PG that have not confirmed. A PG whose view changed is not in here.
+    /// For each PG, the number of members that have not confirmed yet. A PG is removed if its view
+    /// changes.
     missing: BTreeMap<Slot, u32>,
-    /// What each disk was asked about; `None` once it answered.
+    /// The PGs in the request to each disk; `None` once the disk has replied.
     asks: Vec<Option<Vec<Slot>>>,
     failed: bool,
 }
@@ -37,7 +42,7 @@ impl Confirm {
         *self = Self::default();
     }
 
-    /// The PG's view changed: what members of the old one confirm counts for nothing.
+    /// Discards the confirmations of a PG whose view changed.
     pub(super) fn drop_slot(&mut self, slot: Slot) {
         if let Some(round) = &mut self.round {
             round.missing.remove(&slot);
@@ -60,14 +65,12 @@ impl Head {
         let mut by_disk: BTreeMap<DiskId, Vec<Slot>> = BTreeMap::new();
         let mut missing = BTreeMap::new();
         for key in &pieces {
-            let slot = self.pieces.get(*key).expect("just seen").pg;
+            let slot = self.pieces.get(*key).expect("checked above").pg;
             if missing.contains_key(&slot) {
                 continue;
             }
-            let mut targets = &self.pgs[slot].targets[..];
-            if is_enabled(Mutant::H13ConfirmWithoutJoiner) {
-                targets = self.pgs[slot].in_sync();
-            }
+            let targets = &self.pgs[slot].targets[..];
+            mutant!(H13ConfirmWithoutJoiner => let targets = self.pgs[slot].in_sync());
             missing.insert(slot, targets.len() as u32);
             targets.iter().for_each(|disk| by_disk.entry(*disk).or_default().push(slot));
         }
@@ -103,7 +106,7 @@ impl Head {
                     Refusal::StalePg { .. } | Refusal::NotMember | Refusal::Unfit => {
                         self.refresh_asked(ask);
                     }
-                    // What is left is about the disk, whichever group was asked about.
+                    // The remaining refusals concern the whole disk, so the PG does not matter.
                     _ => {
                         self.judge_refusal(0, disk, &refusal);
                     }
@@ -116,14 +119,15 @@ impl Head {
         }
     }
 
-    /// Which of the PGs is newer at the member, or has another store there, it does not say.
+    /// Refreshes the view of every PG in a request, because the refusal does not identify the PG
+    /// that has a newer epoch or a different store.
     fn refresh_asked(&mut self, ask: u32) {
         let round = self.confirm.round.as_ref();
         let slots = round.and_then(|r| r.asks.get(ask as usize)).cloned().flatten();
         slots.into_iter().flatten().for_each(|slot| self.refresh_view(slot));
     }
 
-    /// Of all reads that wait for this answer.
+    /// Records the wait for `disk` in the trace of every read that depends on this request.
     pub(super) fn note_confirm_wait(&mut self, ask: u32, disk: DiskId, waited_us: u64) {
         let Some(round) = &self.confirm.round else { return };
         let Some(Some(slots)) = round.asks.get(ask as usize) else { return };
@@ -165,15 +169,15 @@ impl Head {
         self.end_confirm_round(false);
     }
 
-    /// Ends the round once everybody answered, or at once if `now`. What it did not confirm goes
-    /// into the next one.
-    fn end_confirm_round(&mut self, now: bool) {
-        let open = |r: &Round| !now && r.asks.iter().any(Option::is_some);
+    /// Ends the round if every disk has replied, or unconditionally if `force` is set. Unconfirmed
+    /// reads move to the next round.
+    fn end_confirm_round(&mut self, force: bool) {
+        let open = |r: &Round| !force && r.asks.iter().any(Option::is_some);
         if self.confirm.round.as_ref().is_none_or(open) {
             return;
         }
-        let round = self.confirm.round.take().expect("just seen");
-        if now || round.failed {
+        let round = self.confirm.round.take().expect("checked above");
+        if force || round.failed {
             self.confirm.not_before_us = self.now_us + self.config.timing.retry_us;
         }
         for key in round.pieces {
@@ -185,12 +189,13 @@ impl Head {
         }
     }
 
-    /// One silent member must not hold up the reads of PGs that it is not in.
+    /// Ends a round that has timed out, so that one unresponsive member does not block reads in PGs
+    /// to which it does not belong.
     pub(super) fn expire_confirm_round(&mut self) {
         let patience = self.config.timing.read_retry_us;
         let late = |r: &Round| self.now_us >= r.started_us + patience;
         if self.confirm.round.as_ref().is_some_and(late) {
-            // Before the next round: its asks have other numbers.
+            // Drop the requests first, because the next round reuses their indexes.
             self.forget_sent_where(|s| matches!(s.what, What::Confirm { .. }));
             self.end_confirm_round(true);
         }

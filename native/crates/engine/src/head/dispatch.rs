@@ -30,8 +30,8 @@ impl Head {
         }
     }
 
-    /// Works off what became possible: pieces that got their blocks, a confirmation round, the
-    /// end of closing.
+    /// Runs the work that an event made possible: it starts sub-requests that acquired their locks,
+    /// starts a confirmation round, and completes a takeover or a release.
     pub(super) fn pump(&mut self) {
         while let Some(key) = self.ready.pop_front() {
             self.start_piece(key);
@@ -45,7 +45,7 @@ impl Head {
     }
 
     fn on_granted(&mut self, head_epoch: HeadEpoch, reads: ReadMode, views: Vec<PgView>) {
-        assert!(!self.is_granted(), "one head lives through one grant");
+        assert!(!self.is_granted(), "a head is granted only once");
         assert!(head_epoch != HeadEpoch::ZERO, "head epochs start at 1");
         self.head_epoch = head_epoch;
         self.reads = reads;
@@ -59,7 +59,7 @@ impl Head {
             let pg = &self.pgs[slot];
             match pg.phase {
                 _ if pg.view.is_none() => self.refresh_view(slot),
-                // Its view was told before the grant and is still the newest: it came as no news.
+                // The view arrived before the grant and is still current, so `on_view` ignored it.
                 PgPhase::Waiting => self.start_collect(slot),
                 PgPhase::Collecting(_) | PgPhase::Rolling(_) | PgPhase::Active => {}
             }
@@ -70,10 +70,10 @@ impl Head {
         let key = Key(request_id);
         self.disk(disk).heard_us = self.now_us;
         if self.sent.get(key).is_none_or(|s| s.disk != disk) {
-            cover!("answer of a round that is over");
+            cover!("reply to a cancelled request");
             return;
         }
-        let sent = self.forget_sent(key).expect("just seen");
+        let sent = self.forget_sent(key).expect("checked above");
         match sent.what {
             What::Write { piece, target } => self.on_write_reply(piece, target, disk, reply),
             What::Fetch { piece } => self.on_fetch_reply(piece, disk, reply),
@@ -84,7 +84,8 @@ impl Head {
         }
     }
 
-    /// What still comes in after the end: requests are answered, the rest is nothing to us.
+    /// Handles an event after the head has stopped. Client requests fail, and other events are
+    /// ignored.
     pub(super) fn refuse_after_the_end(&mut self, event: HeadEvent) {
         if let HeadEvent::Request { op_id, .. } = event {
             let error = match self.phase {

@@ -1,6 +1,8 @@
-//! What was never written needs no message of its own (rule 33). Before a large discard, and before
-//! a look at what is stored, each group that the range falls into says once which extents hold
-//! anything. From then on the head knows: NOBODY ELSE WRITES.
+//! Tracks which extents may hold data, so that unwritten ranges need no I/O (rule 33).
+//!
+//! Before a large discard or a `Map` request, the head fetches the list of allocated extents from
+//! each PG in the range. One fetch is enough, because the head is the only writer and keeps the
+//! bitmap current from then on.
 
 use shoal_types::{DiskId, LayerId};
 
@@ -11,18 +13,18 @@ use super::piece::{Confirmation, Fetch, Owner, Piece, Stage, Work};
 use crate::common::{FastSet, Key};
 use crate::cover::cover;
 
-/// One bit for each extent of the volume: it may hold something.
+/// A bitmap with one bit per extent of the volume. A set bit means that the extent may hold data.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Extents {
     bits: Vec<u64>,
 }
 
-/// Whether the bits of a group's extents say all that is stored there.
+/// Whether the bitmap includes all allocated extents of a PG.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Listed {
     #[default]
     No,
-    /// This piece asks.
+    /// This sub-request is fetching the list.
     Asked(Key),
     Yes,
 }
@@ -40,7 +42,8 @@ impl Extents {
 }
 
 impl Head {
-    /// The volume has this size from now on. What lies behind the old end was left out of the lists.
+    /// Grows the bitmap to the volume's size. The lists must then be fetched again, because extents
+    /// beyond the old end were ignored.
     pub(super) fn make_room_for_extents(&mut self) {
         let words = self.config.size_bytes.div_ceil(self.extent_bytes()).div_ceil(64) as usize;
         if words > self.extents.bits.len() {
@@ -49,10 +52,10 @@ impl Head {
         }
     }
 
-    /// Has each group that the request falls into make sure of its extents; only then the rest of it
-    /// is cut.
+    /// Starts one listing sub-request for each PG in the request's range. The request itself is
+    /// split only after all of them have completed.
     pub(super) fn list_first(&mut self, key: Key, effect: Effect) {
-        let op = self.ops.get_mut(key).expect("just made");
+        let op = self.ops.get_mut(key).expect("inserted above");
         let (offset, end) = (op.offset, op.offset + op.len);
         op.later = Some(effect);
         let extent_bytes = self.extent_bytes();
@@ -65,20 +68,22 @@ impl Head {
                 self.ready.push_back(self.pieces.insert(piece));
             }
         }
-        self.ops.get_mut(key).expect("just seen").expect_parts(slots.len() as u32, &[]);
+        self.ops.get_mut(key).expect("checked above").expect_parts(slots.len() as u32, &[]);
     }
 
+    /// Starts a listing sub-request. Even if the list is cached, it needs the same proof of
+    /// ownership as a read.
     pub(super) fn begin_list(&mut self, key: Key) {
-        let slot = self.pieces.get(key).expect("a piece that begins lives").pg;
+        let slot = self.pieces.get(key).expect("sub-request exists").pg;
         match self.pgs[slot].listed {
             Listed::Yes => {
-                let piece = self.pieces.get_mut(key).expect("just seen");
+                let piece = self.pieces.get_mut(key).expect("checked above");
                 (piece.fetch.done, piece.times.sent_us) = (true, self.now_us);
                 self.enter_active(key);
                 self.try_finish_read(key);
             }
             Listed::Asked(other) if other != key && self.pieces.get(other).is_some() => {
-                self.pieces.get_mut(key).expect("just seen").stage = Stage::Parked;
+                self.pieces.get_mut(key).expect("checked above").stage = Stage::Parked;
                 self.pgs[slot].parked.push(key);
             }
             Listed::Asked(_) | Listed::No => {
@@ -88,10 +93,11 @@ impl Head {
         }
     }
 
-    /// The PG's view changed: who is in sync now may say something else.
+    /// Restarts a listing after a view change, because the new in-sync members may hold other
+    /// extents.
     pub(super) fn list_anew(&mut self, key: Key) {
         self.leave_active(key);
-        let piece = self.pieces.get_mut(key).expect("active pieces live");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         (piece.work, piece.fetch) = (Work::List(None), Fetch::default());
         piece.confirm = Confirmation::None;
         self.ready.push_back(key);
@@ -105,11 +111,11 @@ impl Head {
         next: Option<(LayerId, u64)>,
     ) {
         let now = self.now_us;
-        let piece = self.pieces.get_mut(key).expect("its answer just came");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         piece.answered(disk, now);
         let slot = piece.pg;
         let Work::List(after) = &mut piece.work else { return self.refetch(key, disk) };
-        // A page that promises more must get further.
+        // Reject a page that announces more but does not advance the cursor.
         if next.is_some() && next <= *after {
             return self.refetch(key, disk);
         }
@@ -119,19 +125,14 @@ impl Head {
             cover!("extents in several pages");
             return self.try_fetch(key);
         }
-        self.pieces.get_mut(key).expect("just seen").fetch.done = true;
+        self.pieces.get_mut(key).expect("checked above").fetch.done = true;
         self.pgs[slot].listed = Listed::Yes;
         self.unpark(slot);
         self.try_finish_read(key);
     }
 
-    /// The member is too old to tell: any extent may hold something.
-    pub(super) fn take_no_extents(&mut self, key: Key, disk: DiskId) {
-        self.extents.bits.fill(u64::MAX);
-        self.take_extents(key, disk, Vec::new(), None);
-    }
-
-    /// Where the extents end that hold nothing, from byte `at` on; `at` itself: there may be something.
+    /// Returns the end of the unallocated range that starts at byte `at`, limited to `end`. Returns
+    /// `at` if that extent may hold data.
     pub(super) fn hole_end(&self, at: u64, end: u64) -> u64 {
         let extent_bytes = self.extent_bytes();
         let mut extent = at / extent_bytes;

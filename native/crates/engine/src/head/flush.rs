@@ -4,22 +4,25 @@ use std::collections::VecDeque;
 
 use crate::common::Key;
 
-/// Writes between two flushes.
+/// The writes that arrived between two flushes.
 #[derive(Clone, Debug, Default)]
 struct Generation {
+    /// The number of these writes that are still in flight.
     open: u32,
-    /// Flushes that arrived at its end.
+    /// The flushes that arrived at the end of this generation.
     flushes: Vec<Key>,
 }
 
+/// Makes a flush wait for the writes that arrived before it, and for nothing else.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FlushOrder {
     generations: VecDeque<Generation>,
+    /// The number of the oldest generation in the queue.
     first: u64,
 }
 
 impl FlushOrder {
-    /// A write arrived; gives what `write_done` wants back.
+    /// Registers a write, and returns the generation to pass to `write_done`.
     pub(super) fn write_arrived(&mut self) -> u64 {
         if self.generations.is_empty() {
             self.generations.push_back(Generation::default());
@@ -29,17 +32,17 @@ impl FlushOrder {
         self.first + last as u64
     }
 
-    /// A write ended; flushes that are done by it are appended to `done`.
+    /// Registers the end of a write, and appends the flushes that this completes to `done`.
     pub(super) fn write_done(&mut self, generation: u64, done: &mut Vec<Key>) {
         self.generations[(generation - self.first) as usize].open -= 1;
         while self.generations.front().is_some_and(|g| g.open == 0) {
-            let ended = self.generations.pop_front().expect("just seen");
+            let ended = self.generations.pop_front().expect("checked above");
             self.first += 1;
             done.extend(ended.flushes);
         }
     }
 
-    /// A flush arrived; true: nothing to wait for.
+    /// Registers a flush. Returns `true` if it has nothing to wait for.
     pub(super) fn flush_arrived(&mut self, op: Key) -> bool {
         let Some(last) = self.generations.back_mut() else { return true };
         last.flushes.push(op);
@@ -57,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_for_earlier_writes_only() {
+    fn a_flush_waits_for_earlier_writes_only() {
         let mut order = FlushOrder::default();
         let mut done = Vec::new();
         assert!(order.flush_arrived(Key(9)));

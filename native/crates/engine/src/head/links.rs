@@ -1,4 +1,7 @@
-//! What is known of each disk, and what was sent to it and not answered yet.
+//! The head's link to each disk: connection state, outstanding requests, refusals and reports.
+//!
+//! Every message to a member goes through [`Head::send`]. The request stays in the `sent` table
+//! until it is answered or cancelled, so that it can be resent after a reconnection.
 
 use shoal_types::{DiskId, LayerId, Request};
 
@@ -7,34 +10,36 @@ use super::api::{HeadCommand, ReportReason};
 use super::pg::Slot;
 use crate::common::Key;
 
-/// Shorter waits for a disk explain no slow request.
+/// Waits shorter than this are not traced, because they cannot explain a slow request.
 const WAIT_NOTED_US: u64 = 1_000;
 
+/// The head's state for one disk.
 #[derive(Clone, Debug)]
 pub(super) struct Disk {
     pub(super) connected: bool,
-    /// Sent to it, or to be sent once it is connected, and not answered.
+    /// The number of requests without a reply, including those that wait for a connection.
     pub(super) owed: u32,
     pub(super) layer: LayerState,
-    /// Its last word on free space, in blocks.
+    /// The free space that the disk last reported, in blocks.
     pub(super) free_blocks: Option<u32>,
-    /// When it last refused a write for space.
+    /// When the disk last refused a write for lack of space.
     pub(super) refused_at_us: u64,
-    /// Blocks of data sent to it since, not acknowledged.
+    /// The number of data blocks that were sent to the disk and are not acknowledged yet.
     pub(super) promised_blocks: u32,
     pub(super) reported_at_us: Option<u64>,
-    /// When it last answered anything.
+    /// When the disk last replied to any request.
     pub(super) heard_us: u64,
-    /// It left a read waiting: until then others are read from first.
+    /// Reads prefer other replicas until this time, because a read from this disk timed out.
     pub(super) late_until_us: u64,
 }
 
+/// Whether the volume's layer exists in a disk's store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LayerState {
     Unknown,
     Asked,
     Open,
-    /// Its store has no room for one more layer, so it holds nothing of it. As of then.
+    /// At time `at_us` the store had no space for another layer, so it holds no data of this one.
     NoRoom {
         at_us: u64,
     },
@@ -56,16 +61,17 @@ impl Default for Disk {
     }
 }
 
-/// A request under way.
+/// An outstanding request to a member.
 #[derive(Clone, Debug)]
 pub(super) struct Sent {
     pub(super) disk: DiskId,
     pub(super) what: What,
     pub(super) sent_us: u64,
-    /// Blocks of data in it that its disk has not acknowledged.
+    /// The number of data blocks in the request, which count against the disk's free space.
     pub(super) promised_blocks: u32,
 }
 
+/// Identifies the handler for the reply to an outstanding request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum What {
     Write { piece: Key, target: u8 },
@@ -89,7 +95,7 @@ impl Head {
         self.disks.get(&disk).is_some_and(|d| self.now_us < d.late_until_us)
     }
 
-    /// Sends now, or when the disk is connected again.
+    /// Sends a request now, or once the disk is connected again. Returns its request ID.
     pub(super) fn send(&mut self, disk: DiskId, what: What, request: Request) -> Key {
         let key = self.sent.insert(Sent { disk, what, sent_us: self.now_us, promised_blocks: 0 });
         let link = self.disk(disk);
@@ -100,6 +106,7 @@ impl Head {
         key
     }
 
+    /// Removes an outstanding request. Any later reply to it is ignored.
     pub(super) fn forget_sent(&mut self, key: Key) -> Option<Sent> {
         let sent = self.sent.remove(key)?;
         let link = self.disk(sent.disk);
@@ -109,7 +116,8 @@ impl Head {
         Some(sent)
     }
 
-    /// ALSO OF WHOM NO ANSWER IS WANTED ANY MORE: a member that died answers last of all, never.
+    /// Traces the time spent waiting for a request. Cancelled requests count too, because the
+    /// slowest member may be one that failed and never replies.
     fn note_wait(&mut self, sent: &Sent) {
         let waited_us = self.now_us.saturating_sub(sent.sent_us);
         if waited_us < WAIT_NOTED_US {
@@ -126,15 +134,16 @@ impl Head {
         }
     }
 
-    /// Drops every request of a kind; their answers will be ignored.
-    pub(super) fn forget_sent_where(&mut self, gone: impl Fn(&Sent) -> bool) {
-        let keys: Vec<Key> = self.sent.iter().filter(|(_, s)| gone(s)).map(|(k, _)| k).collect();
+    /// Cancels every outstanding request that matches the predicate.
+    pub(super) fn forget_sent_where(&mut self, matches: impl Fn(&Sent) -> bool) {
+        let keys: Vec<Key> = self.sent.iter().filter(|(_, s)| matches(s)).map(|(k, _)| k).collect();
         for key in keys {
             self.forget_sent(key);
         }
     }
 
-    /// Writes and installs stay owed and are sent again on `Connected`; reads go elsewhere.
+    /// Handles a broken connection. Writes and installs stay outstanding and are resent on
+    /// `Connected`. Reads fail over to another replica.
     pub(super) fn on_disconnected(&mut self, disk: DiskId) {
         let link = self.disk(disk);
         link.connected = false;
@@ -179,9 +188,9 @@ impl Head {
             };
             match request {
                 Some(request) => {
-                    let sent = self.sent.get_mut(key).expect("listed just now").clone();
+                    let sent = self.sent.get_mut(key).expect("listed above").clone();
                     self.note_wait(&sent);
-                    self.sent.get_mut(key).expect("just seen").sent_us = self.now_us;
+                    self.sent.get_mut(key).expect("checked above").sent_us = self.now_us;
                     self.out.push(HeadCommand::Send { disk, request_id: key.0, request });
                 }
                 None => {
@@ -197,7 +206,7 @@ impl Head {
         self.sent.iter().filter(|(_, s)| s.disk == disk).map(|(k, s)| (k, s.what)).collect()
     }
 
-    /// Asks for a judgement, at most once per patience.
+    /// Reports a disk to the leader, at most once per `report_after_us`.
     pub(super) fn report(&mut self, disk: DiskId, reason: ReportReason) {
         let (now, patience) = (self.now_us, self.config.timing.report_after_us);
         let link = self.disk(disk);
@@ -208,7 +217,7 @@ impl Head {
         self.out.push(HeadCommand::ReportUnreachable { disk, reason });
     }
 
-    /// Only what somebody waits for is worth a report.
+    /// Reports a disk only if the head is waiting for it.
     pub(super) fn report_if_owed(&mut self, disk: DiskId, reason: ReportReason) {
         if self.disk(disk).owed > 0 {
             self.report(disk, reason);
@@ -228,7 +237,8 @@ impl Head {
         matches!(layer, Some(LayerState::NoRoom { .. }))
     }
 
-    /// A disk without room for the layer is asked again now and then.
+    /// Retries opening the layer on a disk that had no space for it, at most once per
+    /// `report_after_us`.
     pub(super) fn reopen_layer(&mut self, disk: DiskId) {
         let (now, patience) = (self.now_us, self.config.timing.report_after_us);
         let link = self.disk(disk);
@@ -238,7 +248,7 @@ impl Head {
         }
     }
 
-    /// Makes the layer known at a disk before its first write (idempotent).
+    /// Creates the layer on a disk before the first write. Idempotent.
     pub(super) fn open_layer(&mut self, disk: DiskId) {
         if self.disk(disk).layer != LayerState::Unknown {
             return;

@@ -1,13 +1,16 @@
-//! The head of one volume: orders its I/O, keeps its replicas equal.
+//! The head of a volume, which orders the volume's I/O and keeps its replicas identical.
 //!
-//! `Head::new(config)`, then `handle(now_us, event, &mut commands)` for every event; the commands
-//! are to be carried out in order. `next_deadline_us()` says when a `Tick` is due (`None`: nothing
-//! to wait for). `status()` is cheap. One head lives through one grant: after `Fenced` or
-//! `Released` make a new one for the next.
+//! The caller creates a [`Head`], passes every event to [`Head::handle`], and executes the
+//! resulting commands in order. It delivers a `Tick` at [`Head::next_deadline_us`]. A head serves a
+//! single grant: after `Fenced` or `Released`, the next grant needs a new head.
 //!
-//! A request is cut into pieces (`split`), each of which holds its blocks (`common::range_locks`)
-//! until it is done. What a piece does: `read_path`, `write_path`, `merge`, `undo`. What a PG goes
-//! through: `views`, `collect`, `roll`, then active. `links` keeps what is known of each disk.
+//! - A client request (`op`) is divided into sub-requests (`split`, `sub_request`). Each one holds
+//!   a range lock on its blocks until it completes.
+//! - A sub-request runs through `read_path` or `write_path`. `confirm` covers reads without a
+//!   lease, `extents` skips unwritten ranges, and `space` handles full members.
+//! - A PG (`pg`) receives a view (`views`), is taken over (`collect`, `roll_forward`), and then
+//!   becomes active.
+//! - `links` tracks each disk and its outstanding requests, and `timers` handles timeouts.
 
 mod api;
 mod closing;
@@ -52,7 +55,10 @@ use pg::PgTable;
 use piece::Piece;
 use split::Zeros;
 
-/// Orders one volume's I/O. See the module's text.
+/// The state machine that orders and replicates the I/O of one volume.
+///
+/// The simulator's state search compares heads by their `Debug` output, and omits the fields
+/// `trace: OpTrace` and `times: Times` by name.
 #[derive(Clone, Debug)]
 pub struct Head {
     config: HeadConfig,
@@ -62,11 +68,12 @@ pub struct Head {
     now_us: u64,
     lease_until_us: u64,
     next_seq: u64,
+    /// Whether `HeadCommand::Active` has been emitted.
     announced: bool,
     close_deadline_us: u64,
     pgs: PgTable,
     disks: BTreeMap<DiskId, Disk>,
-    /// Some disk has no room for the volume's layer.
+    /// Whether any disk has no space for the volume's layer.
     layers_without_room: bool,
     ops: Slab<Op>,
     pieces: Slab<Piece>,
@@ -75,24 +82,32 @@ pub struct Head {
     extents: Extents,
     flushes: FlushOrder,
     confirm: Confirm,
-    /// Pieces that just got their blocks.
+    /// The sub-requests that hold their locks and can start.
     ready: VecDeque<Key>,
     zeros: Zeros,
-    /// Writes to be sent to a target again, by time: (due, piece, target).
+    /// The writes to resend, ordered by time, as (due time, sub-request, target index).
     retries: VecDeque<(u64, Key, u8)>,
-    /// Pieces without a copy to ask, tried again by time.
+    /// The sub-requests that have no replica to read from. Every tick retries them.
     starved: Vec<Key>,
-    /// PGs whose watermark is not told yet.
+    /// The PGs whose watermark has not been sent yet.
     to_settle: Vec<pg::Slot>,
+    /// A scratch buffer for `RangeLocks::release`.
     freed: Vec<Key>,
     alarm: timers::Alarm,
     out: Vec<HeadCommand>,
 }
 
 impl Head {
+    /// Creates a head in the phase [`HeadPhase::Waiting`].
+    ///
+    /// # Panics
+    /// If `pg_count` is not a power of two, or if `blocks_per_extent` or `min_in_sync` is 0.
     pub fn new(config: HeadConfig) -> Self {
-        assert!(config.pg_count.is_power_of_two(), "PG count is a power of two");
-        assert!(config.blocks_per_extent > 0 && config.min_in_sync > 0, "impossible policy");
+        assert!(config.pg_count.is_power_of_two(), "pg_count must be a power of two");
+        assert!(
+            config.blocks_per_extent > 0 && config.min_in_sync > 0,
+            "blocks_per_extent and min_in_sync must not be 0"
+        );
         let mut head = Self {
             config,
             phase: HeadPhase::Waiting,
@@ -126,7 +141,13 @@ impl Head {
         head
     }
 
-    /// Takes one event; appends what is to be done about it.
+    /// Processes one event at time `now_us`, and appends the resulting commands to `commands`. A
+    /// time earlier than that of a previous call is treated as that previous time.
+    ///
+    /// # Panics
+    /// On a second grant, a grant of epoch zero, a `min_in_sync` of 0, or a view that has no
+    /// in-sync member or more than eight targets. Also if the head exhausts its 48-bit sequence
+    /// numbers.
     pub fn handle(&mut self, now_us: u64, event: HeadEvent, commands: &mut Vec<HeadCommand>) {
         self.now_us = self.now_us.max(now_us);
         if self.is_over() {

@@ -1,4 +1,7 @@
-//! A client's request, and how it ends.
+//! Client requests: their state while sub-requests are in flight, and their completion.
+//!
+//! `split` creates the sub-requests of an [`Op`]. This module gathers their results, orders flushes
+//! behind earlier writes, and fails all requests when the head stops.
 
 use bytes::Bytes;
 
@@ -15,7 +18,7 @@ pub(super) enum OpKind {
     Flush,
 }
 
-/// What a request does to its bytes.
+/// What a request does with its byte range.
 #[derive(Clone, Debug)]
 pub(super) enum Effect {
     Read,
@@ -24,21 +27,23 @@ pub(super) enum Effect {
     Zero,
 }
 
+/// A client request in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Op {
     pub(super) id: u64,
     pub(super) kind: OpKind,
     pub(super) offset: u64,
     pub(super) len: u64,
-    /// Pieces not ended.
+    /// The number of sub-requests that have not completed.
     pub(super) open: u32,
-    /// What the request is cut for once they are: it is known then where nothing is.
+    /// Set while the request waits for extent lists. It is split with this effect once they have
+    /// arrived.
     pub(super) later: Option<Effect>,
     pub(super) error: Option<ClientError>,
-    /// Of a read: what each piece found.
+    /// For a read, the result of each part.
     pub(super) parts: Vec<Vec<Segment>>,
     pub(super) trace: OpTrace,
-    /// Of a write: for the order of flushes.
+    /// For a write, its generation in the [`FlushOrder`].
     pub(super) generation: u64,
 }
 
@@ -49,7 +54,8 @@ impl Op {
         Self { id, kind, offset, len, open, later, error, parts, trace, generation }
     }
 
-    /// `holes`: those that are known to be zeros, and so many bytes of them.
+    /// Prepares for `parts` results. `holes` lists the parts that are known to be zeros and need no
+    /// sub-request, as (part number, length in bytes).
     pub(super) fn expect_parts(&mut self, parts: u32, holes: &[(u32, usize)]) {
         self.open = parts - holes.len() as u32;
         self.trace.sub_requests += self.open;
@@ -61,6 +67,7 @@ impl Op {
         }
     }
 
+    /// Merges the timestamps of a completed sub-request into the trace.
     fn note(&mut self, times: &Times, pg: shoal_types::PgId) {
         let trace = &mut self.trace;
         trace.resends += times.resends;
@@ -108,17 +115,18 @@ impl Head {
         self.out.push(HeadCommand::Complete { op_id, result: Err(error), trace });
     }
 
-    /// A piece ended: its blocks are free, its request may be done. `found`: what it read.
+    /// Completes a sub-request and releases its lock. Completes the client request if this was its
+    /// last sub-request. For a read, `result` holds the data.
     pub(super) fn finish_piece(&mut self, key: Key, result: Result<Vec<Segment>, ClientError>) {
         self.leave_active(key);
-        let piece = self.pieces.remove(key).expect("a piece ends once");
+        let piece = self.pieces.remove(key).expect("a sub-request completes once");
         let Owner::Op { op, part } = piece.owner else {
             return self.roll_piece_done(piece.pg);
         };
         self.unlock(key, &piece);
         self.ready.extend(self.zeros.end(piece.pg, key));
         let pg = self.pgs[piece.pg].id;
-        let entry = self.ops.get_mut(op).expect("a piece's request lives");
+        let entry = self.ops.get_mut(op).expect("the request outlives its sub-requests");
         entry.note(&piece.times, pg);
         match result {
             Ok(found) if entry.kind == OpKind::Read => entry.parts[part as usize] = found,
@@ -143,7 +151,7 @@ impl Head {
     }
 
     pub(super) fn finish_op(&mut self, key: Key) {
-        let mut op = self.ops.remove(key).expect("a request ends once");
+        let mut op = self.ops.remove(key).expect("a request completes only once");
         let result = match op.error {
             Some(error) => Err(error),
             None => Ok(op.reply()),
@@ -156,7 +164,7 @@ impl Head {
         }
     }
 
-    /// Everything ends with the same error, in order of arrival; nothing is waited for.
+    /// Fails all client requests with `error` in arrival order, and drops all work in progress.
     pub(super) fn fail_everything(&mut self, error: ClientError) {
         let mut open: Vec<(u64, u64, OpTrace)> =
             self.ops.iter().map(|(_, op)| (op.trace.arrived_us, op.id, op.trace)).collect();
@@ -177,7 +185,7 @@ impl Head {
         self.confirm.clear();
     }
 
-    /// A newer head exists: nothing that is in flight here will ever complete.
+    /// Stops the head because a newer one exists. No request in flight can complete any more.
     pub(super) fn fence(&mut self, installed: shoal_types::HeadEpoch) {
         cover!("fenced by a newer head");
         self.phase = HeadPhase::Fenced;

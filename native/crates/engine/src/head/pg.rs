@@ -1,4 +1,7 @@
-//! One PG of the volume, as its head sees it.
+//! The head's state for each PG of its volume.
+//!
+//! A [`Pg`] holds the current view, the takeover phase, the sub-requests that use the PG, and the
+//! sequence numbers from which its watermark is computed.
 
 use std::collections::VecDeque;
 
@@ -9,31 +12,36 @@ use super::extents::Listed;
 use super::roll::Roll;
 use crate::common::{FastMap, Key};
 
-/// Index into `PgTable`.
+/// An index into the [`PgTable`].
 pub(super) type Slot = u32;
 
 #[derive(Clone, Debug)]
 pub(super) struct Pg {
     pub(super) id: PgId,
     pub(super) view: Option<PgView>,
-    /// In-sync members, then the joiner: a write's acknowledgement bits follow this order.
+    /// The in-sync members, followed by the joiner. The bits of a write's `pending` mask use this
+    /// order.
     pub(super) targets: Vec<DiskId>,
     pub(super) phase: PgPhase,
-    /// Newest epoch that a refusal named; newer than the view's: the view is waited for.
+    /// The newest epoch that a refusal has named. While it exceeds the view's epoch, the head keeps
+    /// requesting a newer view.
     pub(super) wanted: PgEpoch,
+    /// When the view was last requested.
     pub(super) refresh_at_us: u64,
-    /// Questions for the newest view so far; their numbers begin with 1.
+    /// The ID of the last `RefreshView` command. IDs start at 1.
     pub(super) asked: u64,
-    /// The newest question that the view answers: nothing newer had been committed then.
+    /// The highest refresh ID that was answered with the current view. No newer view had been
+    /// committed when that refresh was requested.
     pub(super) answered: u64,
-    /// Pieces that hold their blocks and wait for the PG to serve them.
+    /// The sub-requests that hold their locks and wait until the PG can serve them.
     pub(super) parked: Vec<Key>,
-    /// Pieces at work: fetching, confirming or writing.
+    /// The sub-requests that are fetching, confirming or writing.
     pub(super) active: Vec<Key>,
     pub(super) listed: Listed,
     pub(super) seqs: SeqWindow,
-    /// Watermark as last sent by `Settle`.
+    /// The watermark that was last sent in a `Settle` message.
     pub(super) settle_sent: Version,
+    /// Whether the PG is in `Head::to_settle`.
     pub(super) settle_listed: bool,
     pub(super) written_at_us: u64,
 }
@@ -67,7 +75,7 @@ impl Pg {
         }
     }
 
-    /// Every member is in sync, and nobody joins.
+    /// Returns whether every member is in sync and none is joining.
     pub(super) fn is_whole(&self) -> bool {
         let whole = |v: &PgView| v.joining.is_none() && v.in_sync.len() == v.members.len();
         self.view.as_ref().is_some_and(whole)
@@ -77,7 +85,7 @@ impl Pg {
         matches!(self.phase, PgPhase::Active)
     }
 
-    /// Epoch of the view; `ZERO` without one.
+    /// Returns the epoch of the view, or `ZERO` if there is no view yet.
     pub(super) fn epoch(&self) -> PgEpoch {
         self.view.as_ref().map_or(PgEpoch::ZERO, |v| v.epoch)
     }
@@ -86,7 +94,7 @@ impl Pg {
         self.view.as_ref().map_or(&[], |v| &v.in_sync)
     }
 
-    /// In which role the view has this target (rules 4, 12).
+    /// Returns the role of a target in the current view (rules 4, 12).
     pub(super) fn role(&self, disk: DiskId) -> Role {
         let joining = self.view.as_ref().and_then(|v| v.joining);
         match joining.filter(|j| j.disk == disk) {
@@ -101,7 +109,7 @@ impl Pg {
     }
 }
 
-/// The PGs that the volume's extents fall into.
+/// The PGs to which the volume's extents map.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PgTable {
     pgs: Vec<Pg>,
@@ -109,7 +117,7 @@ pub(super) struct PgTable {
 }
 
 impl PgTable {
-    /// Makes sure that the PG is there; says whether it is new.
+    /// Adds the PG unless it is already present. Returns whether it was added.
     pub(super) fn add(&mut self, id: PgId) -> bool {
         if self.slot_of.contains_key(&id.index) {
             return false;
@@ -150,15 +158,16 @@ impl std::ops::IndexMut<Slot> for PgTable {
     }
 }
 
-/// Sequence numbers given out in one PG and not yet below its watermark (rule 10).
+/// The sequence numbers that were assigned in one PG and lie above its watermark (rule 10).
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeqWindow {
+    /// The numbers in ascending order, each with a flag that is set once its write is complete.
     open: VecDeque<(Seq, bool)>,
     complete: Seq,
 }
 
 impl SeqWindow {
-    /// Every write of this PG up to here is complete.
+    /// Returns the highest number up to which all writes in this PG are complete.
     pub(super) fn watermark(&self) -> Seq {
         self.complete
     }
@@ -174,8 +183,8 @@ impl SeqWindow {
         self.move_on();
     }
 
-    /// Not every member holds this number: THE WATERMARK NEVER STANDS ON IT, or a member that never
-    /// had it would look as if it had lost it.
+    /// Removes a number that some member does not hold. The watermark must never equal such a
+    /// number, or that member would appear to have lost a write.
     pub(super) fn withdraw(&mut self, seq: Seq) {
         let at = self.open.binary_search_by_key(&seq, |(s, _)| *s);
         self.open.remove(at.expect("a write in flight has an open number"));
@@ -214,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn watermark_steps_over_what_was_withdrawn() {
+    fn watermark_skips_withdrawn_numbers() {
         let mut seqs = SeqWindow::default();
         for seq in [3, 5, 9] {
             seqs.assign(Seq(seq));

@@ -1,4 +1,7 @@
-//! A piece: the part of a request that is one message to one PG.
+//! The state of a sub-request: the part of a client request, or of a roll-forward, that fits in one
+//! message to one PG.
+//!
+//! This module only defines the data. `read_path` and `write_path` advance it.
 
 use std::collections::VecDeque;
 
@@ -9,10 +12,11 @@ use shoal_types::{BlockState, Body, DiskId, LayerId, PgEpoch, Seq, Version};
 use super::pg::Slot;
 use crate::common::Key;
 
-/// So long a block may be bad everywhere before it is given up: longer than a disk tries by itself to read it.
+/// How long a block may be unreadable on every replica before it is declared lost. This is longer
+/// than a disk's own read retries take.
 const GIVE_UP_US: u64 = 10_000_000;
 
-/// Most members that a write goes to: seven replicas and a joiner.
+/// The maximum number of targets of a write: seven replicas and one joiner.
 pub(super) const TARGETS_MAX: usize = 8;
 
 #[derive(Clone, Debug)]
@@ -24,7 +28,7 @@ pub(super) struct Piece {
     pub(super) blocks: u32,
     pub(super) work: Work,
     pub(super) stage: Stage,
-    /// In the PG's `active` list, at `place`.
+    /// Whether the sub-request is in its PG's `active` list, at `active_index`.
     pub(super) listed: bool,
     pub(super) place: u32,
     pub(super) fetch: Fetch,
@@ -35,30 +39,34 @@ pub(super) struct Piece {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
-    /// Part number `part` of a client's request.
+    /// Part number `part` of a client request.
     Op { op: Key, part: u32 },
-    /// Roll-forward of a take-over.
+    /// The roll-forward of a takeover.
     Roll,
 }
 
+/// What a sub-request does. Most kinds turn into `Write` once the data to write is known.
 #[derive(Clone, Debug)]
 pub(super) enum Work {
     Read,
-    /// No blocks: which extents of the PG hold anything, from there on (rule 33).
+    /// Lists the allocated extents of the PG, starting after this cursor (rule 33). It covers no
+    /// blocks.
     List(Option<(LayerId, u64)>),
-    /// Whole blocks as the client gave them; summed when they are sent.
+    /// Writes whole blocks of client data. The checksums are computed when the write starts.
     Raw(Bytes),
     Write(Body),
-    /// One block of which the client writes a part: read, patch, then write.
+    /// Writes part of one block by read-modify-write.
     Merge(Patch),
-    /// Take-over: read the chosen value, then write it under a new version. Who reported the block
-    /// unsettled among the in-sync members; nobody: the in-sync value as it is (rule 14).
+    /// Reads the newest value of a block during a takeover, and rewrites it under a new version.
+    /// The list holds the in-sync members that reported the block as unsettled. If it is empty, the
+    /// current value of the in-sync members is used (rule 14).
     Roll(Vec<(DiskId, EntryInfo)>),
-    /// The write was refused for space by a member after another one took it: the old content is
-    /// read, then written back, run by run, and the client gets `NoSpace`.
+    /// Undoes a write that one member refused for lack of space after another may have accepted it.
+    /// The old data is read and written back run by run, and the client then receives `NoSpace`.
     Undo(Undo),
 }
 
+/// The change to a partly written block. `at` is a byte offset within the block.
 #[derive(Clone, Debug)]
 pub(super) enum Patch {
     Data { at: usize, data: Bytes },
@@ -67,46 +75,49 @@ pub(super) enum Patch {
 
 #[derive(Clone, Debug)]
 pub(super) struct Undo {
-    /// The in-sync member that refused: it still holds the old content.
+    /// The in-sync member that refused the write, and therefore still holds the old data.
     pub(super) holder: DiskId,
-    /// What the client wanted; written after all if the holder leaves.
+    /// The client's write. It is resumed if the holder leaves the in-sync set.
     pub(super) wanted: Body,
-    /// What is left to write back, after it was read; the first run is being written.
+    /// The runs of old data that remain to be written back, as (first block, body). The first one
+    /// is in flight.
     pub(super) runs: VecDeque<(u64, Body)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Waits for its blocks.
+    /// Waiting for its range lock.
     Locked,
-    /// Waits for its PG.
+    /// Waiting until its PG can serve it.
     Parked,
     Fetching,
-    /// Fetched; waits for a confirmation round.
+    /// The data has been fetched, and the read waits for a confirmation round.
     Confirming,
     Writing,
 }
 
-/// Where a fetch was asked for, and where not to ask (again).
+/// The progress of reading a sub-request's blocks from the replicas.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fetch {
     pub(super) request: Option<Key>,
-    /// Copies that failed their checksum.
+    /// The replicas that returned a corrupt block.
     pub(super) bad: Vec<DiskId>,
-    /// Copies that could not answer just now.
+    /// The replicas that failed for a transient reason.
     pub(super) avoid: Vec<DiskId>,
-    /// No copy is left to ask; it waits in the list of the starved.
+    /// Whether no replica is left to try, so that the sub-request waits in `Head::starved`.
     pub(super) starved: bool,
-    /// Every copy of the run had something bad: block by block now, from whoever has it good.
+    /// Whether every replica had a corrupt block in the range. The blocks are then read one at a
+    /// time, each from any replica that has it intact.
     pub(super) narrow: bool,
-    /// Every copy of the block was bad once: asked a second time, for one may be repaired by now.
+    /// Whether the block was corrupt on every replica once. All are tried a second time, because
+    /// one may have been repaired meanwhile.
     pub(super) again: bool,
-    /// That was said twice, under a view with a joiner, who may be in sync by now: waits for the
-    /// answer to this question for the newest view, or a later one.
-    pub(super) doubt: Option<u64>,
-    /// Checksum of the block that nobody can read; zero while no member knew it.
+    /// Set if both passes failed under a view with a joiner, which may be in sync by now. The read
+    /// then waits for the response to this view refresh or a later one.
+    pub(super) awaited_refresh: Option<u64>,
+    /// The expected checksum of the unreadable block; 0 while no member has reported it.
     pub(super) lost: u32,
-    /// When every copy had been found bad, twice.
+    /// When the block had first failed on every replica in both passes.
     pub(super) hopeless_at_us: Option<u64>,
     pub(super) found: Vec<BlockState>,
     pub(super) done: bool,
@@ -116,38 +127,41 @@ pub(super) struct Fetch {
 pub(super) enum Confirmation {
     #[default]
     None,
-    /// In the next round.
+    /// The read waits for the next round.
     Waiting,
-    /// In the round under way.
+    /// The read is part of the current round.
     Asked,
     Done,
 }
 
+/// The progress of writing a sub-request to its targets.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Writing {
     pub(super) version: Version,
-    /// Epoch of the view under which it was sent last (rules 6, 8).
+    /// The epoch of the view under which the write was last sent (rules 6, 8).
     pub(super) stamp: PgEpoch,
-    /// Bit i: `targets[i]` has not acknowledged version and stamp yet.
+    /// Bit `i` is set while `targets[i]` has not acknowledged this version and stamp.
     pub(super) pending: u8,
-    /// Numbers used before `version`; complete only together with it.
+    /// The sequence numbers that this sub-request used before `version`. They complete only
+    /// together with it.
     pub(super) earlier: Vec<Seq>,
     pub(super) requests: [Option<Key>; TARGETS_MAX],
-    /// It went to one target so far, which may lack room for it.
+    /// Set while the write has been sent to only one target, which may be out of space.
     pub(super) alone: Option<Alone>,
-    /// A target that refused this version refuses it for good: the next try needs a new one.
+    /// Whether a retry needs a new version, because a target refuses this one permanently.
     pub(super) renews: bool,
-    /// Some target does not hold all of its numbers.
+    /// Whether some target does not hold all of the sequence numbers, so that they must be
+    /// withdrawn.
     pub(super) unheld: bool,
-    /// Zeros for which a member has no room where nothing was.
+    /// Whether zeros are sent as `Clear`, because a member has no space for a tombstone (rule 31).
     pub(super) traceless: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Alone {
-    /// If the target refuses, the write is nowhere.
+    /// The write was sent once. If the target refuses it, no member holds it.
     Once,
-    /// An answer was lost: the target may have taken it before.
+    /// The write was resent after a lost reply, so the target may have accepted it earlier.
     Again,
 }
 
@@ -163,7 +177,7 @@ pub(super) struct Times {
     pub(super) first_ack_us: u64,
     pub(super) last_ack_us: u64,
     pub(super) last_disk: DiskId,
-    /// The longest wait for one disk, also where its answer never came.
+    /// The longest wait for a single disk, even if that disk never replied.
     pub(super) waited_us: u64,
     pub(super) waited_disk: DiskId,
     pub(super) resends: u32,
@@ -178,7 +192,8 @@ impl Times {
 }
 
 impl Fetch {
-    /// Every copy of the block is bad, and has been for long. Asked only where that is so now.
+    /// Returns whether the block has been unreadable for `UNREADABLE_TIMEOUT_US`. The first call
+    /// starts the timer, so call it only while the block is corrupt on every replica.
     pub(super) fn is_hopeless(&mut self, now_us: u64) -> bool {
         now_us >= *self.hopeless_at_us.get_or_insert(now_us) + GIVE_UP_US
     }
@@ -214,7 +229,7 @@ impl Piece {
         matches!(self.work, Work::Read | Work::List(_))
     }
 
-    /// What is being written now, and from which block.
+    /// Returns the first block and the body of the write in progress.
     pub(super) fn body(&self) -> (u64, &Body) {
         match &self.work {
             Work::Write(body) => (self.block, body),
@@ -223,8 +238,16 @@ impl Piece {
                 (*block, body)
             }
             Work::Read | Work::List(_) | Work::Raw(_) | Work::Merge(_) | Work::Roll(_) => {
-                unreachable!("not at writing")
+                unreachable!("the sub-request is not writing")
             }
+        }
+    }
+
+    /// Implements the mutant `DuplicateCounted`: after a resend, a reply also counts for another
+    /// target.
+    pub(super) fn count_ack_twice(&mut self) {
+        if self.times.resends > 0 {
+            self.write.pending &= self.write.pending.wrapping_sub(1);
         }
     }
 

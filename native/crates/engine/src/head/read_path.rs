@@ -1,8 +1,10 @@
-//! Reads: from one in-sync member, the local one first unless it is late; every block is verified here, and a bad
-//! copy is passed over (rules 27, 28).
+//! Fetches blocks for reads, partial writes, undos and roll-forwards (rules 27, 28).
+//!
+//! The head reads from one in-sync member, and prefers a local one unless it was slow recently. It
+//! verifies the checksum of every block, and fails over to another replica if one is corrupt.
 
 use shoal_types::message::EntryKind;
-use shoal_types::{BLOCK_BYTES, BlockState, DiskId, Refusal, Reply, Request, checksum};
+use shoal_types::{BLOCK_BYTES, BlockState, DiskId, Refusal, Reply, Request, checksum, mutant};
 
 use super::Head;
 use super::api::{ClientError, HeadCommand, ReadMode, Segment};
@@ -11,16 +13,15 @@ use super::piece::{Confirmation, Owner, Piece, Stage, Work};
 use super::refusal::Next;
 use crate::common::Key;
 use crate::cover::cover;
-use crate::mutants::{Mutant, is_enabled};
 
 impl Head {
     pub(super) fn begin_fetch(&mut self, key: Key) {
         let confirm = !self.lease_holds();
-        let piece = self.pieces.get_mut(key).expect("a piece that begins lives");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         piece.stage = Stage::Fetching;
         piece.times.sent_us = self.now_us;
         if confirm && piece.is_read() {
-            // The round may run beside the fetch (rule 29).
+            // The confirmation round may run concurrently with the fetch (rule 29).
             piece.confirm = Confirmation::Waiting;
             self.confirm.waiting.push(key);
         }
@@ -29,13 +30,14 @@ impl Head {
     }
 
     fn lease_holds(&self) -> bool {
-        let valid = self.now_us < self.lease_until_us || is_enabled(Mutant::LeaseIgnored);
+        let valid = self.now_us < self.lease_until_us;
+        mutant!(LeaseIgnored => let valid = true);
         self.reads == ReadMode::Lease && valid
     }
 
-    /// Asks the next copy that may have it; without one, fails or waits.
+    /// Sends the fetch to the best remaining replica. If there is none, the fetch fails or waits.
     pub(super) fn try_fetch(&mut self, key: Key) {
-        let piece = self.pieces.get(key).expect("a piece that fetches lives");
+        let piece = self.pieces.get(key).expect("sub-request exists");
         if let Work::Undo(undo) = &piece.work
             && !self.pgs[piece.pg].in_sync().contains(&undo.holder)
         {
@@ -57,31 +59,33 @@ impl Head {
         }
     }
 
+    /// Queues a fetch that has no replica to read from, until `wake_starved` retries it.
     fn starve(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("a piece that fetches lives");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         if !std::mem::replace(&mut piece.fetch.starved, true) {
             self.starved.push(key);
         }
     }
 
-    /// Copies that may answer, as of the view now.
+    /// Returns the replicas that may serve this fetch under the current view.
     fn copies(&self, piece: &Piece) -> Vec<DiskId> {
-        let in_sync = self.pgs[piece.pg].in_sync();
+        let pg = &self.pgs[piece.pg];
         match &piece.work {
             Work::Undo(undo) => vec![undo.holder],
             Work::Roll(holders) => self.roll_copies(piece, holders),
-            Work::Read if is_enabled(Mutant::JoinerServesReads) => {
-                self.pgs[piece.pg].targets.iter().rev().copied().collect()
+            Work::Read => {
+                mutant!(JoinerServesReads => return pg.targets.iter().rev().copied().collect());
+                pg.in_sync().to_vec()
             }
-            _ => in_sync.to_vec(),
+            _ => pg.in_sync().to_vec(),
         }
     }
 
     fn ask_copy(&mut self, key: Key, disk: DiskId) {
-        let piece = self.pieces.get(key).expect("a piece that fetches lives");
+        let piece = self.pieces.get(key).expect("sub-request exists");
         let request = self.fetch_request(piece, disk);
         let sent = self.send(disk, What::Fetch { piece: key }, request);
-        self.pieces.get_mut(key).expect("just seen").fetch.request = Some(sent);
+        self.pieces.get_mut(key).expect("checked above").fetch.request = Some(sent);
     }
 
     fn fetch_request(&self, piece: &Piece, disk: DiskId) -> Request {
@@ -120,9 +124,6 @@ impl Head {
             Reply::Blocks { blocks } => self.take_blocks(key, disk, blocks),
             Reply::Entry { state } => self.take_blocks(key, disk, vec![state]),
             Reply::Extents { extents, after } => self.take_extents(key, disk, extents, after),
-            Reply::Refused(Refusal::NotFound) if matches!(piece.work, Work::List(_)) => {
-                self.take_no_extents(key, disk);
-            }
             Reply::Refused(Refusal::BadBlock) => self.copy_is_bad(key, disk, None),
             Reply::Refused(refusal) => {
                 piece.answered(disk, now);
@@ -139,7 +140,7 @@ impl Head {
 
     fn take_blocks(&mut self, key: Key, disk: DiskId, blocks: Vec<BlockState>) {
         let now = self.now_us;
-        let piece = self.pieces.get_mut(key).expect("its answer just came");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         piece.answered(disk, now);
         let (first, count) = piece.fetch_range();
         if blocks.is_empty() || blocks.len() != count as usize {
@@ -158,13 +159,13 @@ impl Head {
         self.found(key, blocks);
     }
 
-    /// The next blocks of what is fetched; asks for the rest.
+    /// Appends verified blocks to the result, and fetches the remaining ones, if any.
     pub(super) fn found(&mut self, key: Key, blocks: Vec<BlockState>) {
-        let piece = self.pieces.get_mut(key).expect("a piece that fetches lives");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         let fetch = &mut piece.fetch;
         fetch.found.extend(blocks);
         if fetch.found.len() < piece.blocks as usize {
-            (fetch.again, fetch.doubt, fetch.lost) = (false, None, 0);
+            (fetch.again, fetch.awaited_refresh, fetch.lost) = (false, None, 0);
             fetch.hopeless_at_us = None;
             fetch.bad.clear();
             return self.try_fetch(key);
@@ -174,8 +175,8 @@ impl Head {
     }
 
     fn copy_is_bad(&mut self, key: Key, disk: DiskId, block: Option<u64>) {
-        let piece = self.pieces.get_mut(key).expect("its answer just came");
-        cover!("bad copy passed over");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
+        cover!("read fails over from a corrupt replica");
         piece.fetch.bad.push(disk);
         piece.times.resends += 1;
         let block = match block {
@@ -189,31 +190,36 @@ impl Head {
         self.try_fetch(key);
     }
 
-    /// Each copy has something bad in the run: go block by block. A single block that is bad
-    /// everywhere, twice, is an error for a client, and a stop for an undo or a take-over, which would
-    /// otherwise decide about data that nobody can read; unless that was never complete.
+    /// Handles a fetch for which every replica returned a corrupt block.
     ///
-    /// Twice: between the two rounds all of them were bad at once, and none had been the source of a
-    /// member that the view does not know. A joiner of the view may be in sync without any of them
-    /// having heard of it: then the newest view is asked for first (rule 27).
+    /// A range is retried block by block. A single block is tried on every replica a second time.
+    /// After that, a client receives an error. An undo or a takeover waits instead, because it
+    /// would otherwise decide on data that cannot be read; a takeover may skip a version that was
+    /// never complete.
+    ///
+    /// The second pass proves that all replicas were corrupt at the same time, and that none had
+    /// been the resync source of a member unknown to this view. A joiner in this view may already
+    /// be in sync without any replica knowing it, so in that case the head first refreshes the view
+    /// (rule 27).
     fn all_copies_bad(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("a piece that fetches lives");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         let (block, count) = piece.fetch_range();
         if count > 1 {
-            cover!("block by block");
+            cover!("read retried block by block");
             piece.fetch.narrow = true;
             piece.fetch.bad.clear();
             return self.try_fetch(key);
         }
         if !std::mem::replace(&mut piece.fetch.again, true) {
-            cover!("bad block everywhere");
+            cover!("block corrupt on all replicas");
             piece.fetch.bad.clear();
             return self.try_fetch(key);
         }
         if matches!(piece.work, Work::Read | Work::Merge(_)) {
-            let joins = self.pgs[piece.pg].view.as_ref().is_some_and(|v| v.joining.is_some());
-            if joins && !is_enabled(Mutant::CorruptionUnderStaleView) && !self.knows_newest(key) {
-                cover!("bad block everywhere, and one joins");
+            let has_joiner = self.pgs[piece.pg].view.as_ref().is_some_and(|v| v.joining.is_some());
+            mutant!(CorruptionUnderStaleView => let has_joiner = false);
+            if has_joiner && !self.knows_newest(key) {
+                cover!("block corrupt on all replicas during a join");
                 return self.starve(key);
             }
             let offset = block * BLOCK_BYTES as u64;
@@ -223,12 +229,12 @@ impl Head {
         {
             return;
         }
-        let piece = self.pieces.get_mut(key).expect("just seen");
+        let piece = self.pieces.get_mut(key).expect("checked above");
         piece.fetch.bad.clear();
         self.starve(key);
     }
 
-    /// This copy could not answer; another one may.
+    /// Retries a fetch on another replica after a transient failure of `disk`.
     pub(super) fn refetch(&mut self, key: Key, disk: DiskId) {
         let Some(piece) = self.pieces.get_mut(key) else { return };
         piece.fetch.request = None;
@@ -238,7 +244,7 @@ impl Head {
     }
 
     fn fetched(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("a piece that fetches lives");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         match &piece.work {
             Work::Read => self.try_finish_read(key),
             Work::Merge(_) => self.merge(key),
@@ -250,14 +256,17 @@ impl Head {
                 let states = std::mem::take(&mut piece.fetch.found);
                 self.undo_value(key, states);
             }
-            Work::List(_) | Work::Raw(_) | Work::Write(_) => unreachable!("they fetch no blocks"),
+            Work::List(_) | Work::Raw(_) | Work::Write(_) => {
+                unreachable!("this kind of work fetches no blocks")
+            }
         }
     }
 
-    /// Rules 28, 29: the lease is looked at when the answer leaves.
+    /// Completes a read if its data has arrived and the head is provably current. The lease is
+    /// checked now, as the result leaves the head (rules 28, 29).
     pub(super) fn try_finish_read(&mut self, key: Key) {
         let lease = self.lease_holds();
-        let piece = self.pieces.get_mut(key).expect("a read lives until it ends");
+        let piece = self.pieces.get_mut(key).expect("the read exists until it completes");
         if !piece.fetch.done {
             return;
         }
@@ -272,11 +281,12 @@ impl Head {
         let found = std::mem::take(&mut piece.fetch.found);
         let (block, owner) = (piece.block, piece.owner);
         let Owner::Op { op, .. } = owner else { unreachable!("only clients read") };
-        let op = self.ops.get(op).expect("a piece's request lives");
+        let op = self.ops.get(op).expect("the request outlives its sub-requests");
         let segments = segments(found, block, op.offset, op.offset + op.len);
         self.finish_piece(key, Ok(segments));
     }
 
+    /// Retries all fetches that had no replica to read from.
     pub(super) fn wake_starved(&mut self) {
         for key in std::mem::take(&mut self.starved) {
             let Some(piece) = self.pieces.get_mut(key) else { continue };
@@ -290,7 +300,7 @@ impl Head {
 }
 
 impl Piece {
-    /// The blocks that are asked for now.
+    /// Returns the first block and the block count of the next fetch.
     fn fetch_range(&self) -> (u64, u32) {
         match self.fetch.narrow {
             true => (self.block + self.fetch.found.len() as u64, 1),
@@ -299,11 +309,11 @@ impl Piece {
     }
 }
 
-/// A lost, torn or misdirected write, or a flipped bit, shows here.
+/// Verifies a block's checksum. This detects lost, torn and misdirected writes, and bit flips.
 fn is_sound(layer: shoal_types::LayerId, block: u64, state: &BlockState) -> bool {
     match state {
-        BlockState::Data { .. } if is_enabled(Mutant::ChecksumIgnored) => true,
         BlockState::Data { data, crc } => {
+            mutant!(ChecksumIgnored => return true);
             data.len() == BLOCK_BYTES && checksum::block_crc(layer, block, data) == *crc
         }
         BlockState::Absent | BlockState::Zero => true,
@@ -311,7 +321,8 @@ fn is_sound(layer: shoal_types::LayerId, block: u64, state: &BlockState) -> bool
     }
 }
 
-/// The part of `start..end` (bytes of the volume) that the blocks cover, without a copy.
+/// Converts blocks, starting at `block`, to the segments that cover the volume's bytes
+/// `start..end`. No data is copied.
 fn segments(found: Vec<BlockState>, block: u64, start: u64, end: u64) -> Vec<Segment> {
     let mut segments: Vec<Segment> = Vec::with_capacity(found.len());
     for (i, state) in found.into_iter().enumerate() {

@@ -7,17 +7,19 @@ use super::api::{ClientError, HeadCommand, HeadPhase, ReportReason};
 use super::links::LayerState;
 use super::pg::Slot;
 
+/// What to do with a request that a member refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// This head is over; nothing of it may be touched any more.
+    /// The head has stopped. The caller must not access its requests any more.
     Ended,
-    /// A newer view will send it again.
+    /// A newer view was requested, and its arrival resends the request.
     AwaitView,
-    /// Passing: try again in a while, or elsewhere.
+    /// The refusal is transient. Retry later or on another replica.
     Retry,
 }
 
 impl Head {
+    /// Applies the effects of a refusal that are common to all kinds of request.
     pub(super) fn judge_refusal(&mut self, slot: Slot, disk: DiskId, refusal: &Refusal) -> Next {
         match refusal {
             Refusal::StaleHead { installed } | Refusal::NotInstalled { installed }
@@ -30,9 +32,10 @@ impl Head {
                 self.want_view(slot, *seen);
                 return Next::AwaitView;
             }
-            // A store that was made anew serves only once the record says so (rule 30): a newer view
-            // leaves it out, or has it join; its member only has not heard of that yet. NOBODY IS TOLD: it
-            // may be in sync in other groups by now, and would lose these, too.
+            // A reformatted store serves a PG only once the cluster record allows it (rule 30). A
+            // newer view either excludes the disk or makes it a joiner, and the member may not have
+            // received that view yet. Do not report the disk: it may be in sync in other PGs by
+            // now, and would be evicted from those too.
             Refusal::NotMember | Refusal::Unfit => self.doubt_view(slot, disk),
             Refusal::Fenced => self.report(disk, ReportReason::StoreFenced),
             Refusal::NoSpace => self.report_full(disk, slot),
@@ -70,6 +73,7 @@ impl Head {
         }
     }
 
+    /// Stops the head because its layer was deleted.
     fn end_deleted(&mut self) {
         self.phase = HeadPhase::Fenced;
         self.fail_everything(ClientError::Deleted);

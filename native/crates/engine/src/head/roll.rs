@@ -1,10 +1,13 @@
-//! Take-over, second half: what the round found unsettled is decided by writing it again under a
-//! new version and the current stamp (rules 14, 15). Only then does the PG serve.
+//! The second half of a takeover: the roll-forward (rules 14, 15).
+//!
+//! Each block that the collect round found unsettled is rewritten to all targets under a new
+//! version and the current stamp, which resolves any in-doubt write. The PG serves clients only
+//! after that.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use shoal_types::message::EntryKind;
-use shoal_types::{BlockState, Body, DiskId, LayerId, Version};
+use shoal_types::{BlockState, Body, DiskId, LayerId, Version, mutant};
 
 use super::Head;
 use super::collect::Holders;
@@ -12,26 +15,25 @@ use super::pg::{PgPhase, Slot};
 use super::piece::{Fetch, Owner, Piece, Stage, Work};
 use crate::common::Key;
 use crate::cover::cover;
-use crate::mutants::{Mutant, is_enabled};
 
-/// Blocks of one PG rolled forward at once.
+/// The maximum number of blocks of one PG that are rolled forward concurrently.
 const ROLL_WINDOW: u32 = 32;
 
 #[derive(Clone, Debug)]
 pub(super) struct Roll {
     queue: VecDeque<((LayerId, u64), Holders)>,
     in_flight: u32,
-    /// Of the in-sync members, as they answered the round.
+    /// The watermarks that the in-sync members reported in the collect round.
     watermarks: Vec<(DiskId, Version)>,
 }
 
-/// What the round says of a version at an in-sync member that does not list it.
+/// The reason why an in-sync member did not list a version in the collect round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Unlisted {
-    /// It was complete long ago, and this member has it.
+    /// The version is at or below the member's watermark, so the member has it.
     Settled,
-    /// It never came here, so it was never complete: nobody was told that it was written, and nobody
-    /// has read it (rules 7, 9).
+    /// The member never received the version, so the write was never complete. No client has seen
+    /// it acknowledged or has read it (rules 7, 9).
     Never,
 }
 
@@ -43,9 +45,7 @@ impl Head {
         watermarks: Vec<(DiskId, Version)>,
     ) {
         let mut roll = Roll { queue: items.into_iter().collect(), in_flight: 0, watermarks };
-        if is_enabled(Mutant::NoRollForward) {
-            roll.queue.clear();
-        }
+        mutant!(NoRollForward => roll.queue.clear());
         self.pgs[slot].phase = PgPhase::Rolling(Box::new(roll));
         self.roll_on(slot);
     }
@@ -68,7 +68,7 @@ impl Head {
 
     fn roll_block(&mut self, slot: Slot, layer: LayerId, block: u64, holders: Holders) {
         if holders.is_empty() {
-            cover!("roll of a block that only the joiner has");
+            cover!("roll-forward of a block that only the joiner has");
         }
         let mut piece = Piece::new(Owner::Roll, slot, layer, block, 1, Work::Roll(holders));
         piece.stage = Stage::Fetching;
@@ -78,19 +78,21 @@ impl Head {
     }
 
     fn fetch_newest(&mut self, key: Key) {
-        let piece = self.pieces.get(key).expect("a piece that fetches lives");
-        let Work::Roll(holders) = &piece.work else { unreachable!("it is rolled") };
+        let piece = self.pieces.get(key).expect("sub-request exists");
+        let Work::Roll(holders) = &piece.work else {
+            unreachable!("the sub-request belongs to a roll-forward")
+        };
         let newest = holders.iter().map(|(_, e)| e).max_by_key(|e| e.version);
         if newest.is_some_and(|e| e.kind != EntryKind::Data) {
-            cover!("roll of zeros");
+            cover!("roll-forward of zeros");
             self.roll_value(key, BlockState::Zero);
         } else {
             self.try_fetch(key);
         }
     }
 
-    /// Copies of the newest version that anyone listed: those who list it, and, when all of these are
-    /// bad, those where it is settled.
+    /// Returns the replicas of the newest listed version: the members that listed it and, once all
+    /// of those have proved corrupt, the members on which it is settled.
     pub(super) fn roll_copies(&self, piece: &Piece, holders: &Holders) -> Vec<DiskId> {
         let in_sync = self.pgs[piece.pg].in_sync();
         let Some(newest) = newest_of(holders) else { return in_sync.to_vec() };
@@ -110,7 +112,7 @@ impl Head {
         version: Version,
     ) -> impl Iterator<Item = (DiskId, Unlisted)> {
         let PgPhase::Rolling(roll) = &self.pgs[piece.pg].phase else {
-            unreachable!("a block is rolled while its PG is")
+            unreachable!("blocks are rolled forward only in this phase")
         };
         let lists = move |d: DiskId| holders.iter().any(|(h, e)| *h == d && e.version == version);
         let others = roll.watermarks.iter().filter(move |(d, _)| !lists(*d));
@@ -119,10 +121,11 @@ impl Head {
         })
     }
 
-    /// Nobody can read the newest version any more. If it was never complete it may be passed over,
-    /// like a write that reached nobody; false: it may have been acknowledged.
+    /// Falls back to the next older version if the newest one is unreadable and was never complete.
+    /// Such a write is equivalent to one that reached no member. Returns `false` if it may have
+    /// been acknowledged.
     pub(super) fn pass_over_newest(&mut self, key: Key) -> bool {
-        let piece = self.pieces.get(key).expect("a piece that fetches lives");
+        let piece = self.pieces.get(key).expect("sub-request exists");
         let Work::Roll(holders) = &piece.work else { return false };
         let Some(newest) = newest_of(holders) else { return false };
         let (mut never, mut settled) = (false, false);
@@ -133,54 +136,61 @@ impl Head {
         if settled || !never {
             return false;
         }
-        cover!("roll passes over a version that was never complete");
-        let piece = self.pieces.get_mut(key).expect("just seen");
-        let Work::Roll(holders) = &mut piece.work else { unreachable!("just seen") };
+        cover!("roll-forward skips an incomplete version");
+        let piece = self.pieces.get_mut(key).expect("checked above");
+        let Work::Roll(holders) = &mut piece.work else { unreachable!("checked above") };
         holders.retain(|(_, e)| e.version < newest);
         piece.fetch = Fetch::default();
         self.fetch_newest(key);
         true
     }
 
-    /// It may have been acknowledged, and nobody can read it, for a while now. The rest of the group must not wait
-    /// for ever: from here on the block is lost, an error to readers, until it is written or its bytes turn up.
+    /// Declares a block lost if it may have been acknowledged and has been unreadable for the
+    /// timeout. Returns whether it did.
+    ///
+    /// The rest of the PG must not wait indefinitely. Reads of the block fail until it is
+    /// overwritten or its data is found again.
     pub(super) fn give_up_content(&mut self, key: Key) -> bool {
         let now = self.now_us;
-        let piece = self.pieces.get_mut(key).expect("a piece that fetches lives");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         if !matches!(piece.work, Work::Roll(_)) {
             return false;
         }
         if !piece.fetch.is_hopeless(now) {
             return false;
         }
-        cover!("roll of a block that is lost");
+        cover!("roll-forward of a lost block");
         let crc = piece.fetch.lost;
         self.roll_value(key, BlockState::Lost { crc });
         true
     }
 
-    /// The value is there: write it to everyone.
+    /// Writes the chosen value to all targets under a new version.
     pub(super) fn roll_value(&mut self, key: Key, state: BlockState) {
-        let piece = self.pieces.get_mut(key).expect("it was just fetched");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         let rolled = std::mem::replace(&mut piece.work, Work::Write(body_of(state)));
         self.give_version(key);
-        if let (true, Work::Roll(holders)) = (is_enabled(Mutant::H14RollKeepsVersion), rolled) {
-            let write = &mut self.pieces.get_mut(key).expect("just seen").write;
-            write.version.head_epoch = newest_of(&holders).unwrap_or(write.version).head_epoch;
-        }
+        mutant!(H14RollKeepsVersion => self.keep_old_head_epoch(key, &rolled));
         self.send_to_all(key);
+    }
+
+    /// Implements the mutant `H14RollKeepsVersion`.
+    fn keep_old_head_epoch(&mut self, key: Key, rolled: &Work) {
+        let Work::Roll(holders) = rolled else { return };
+        let write = &mut self.pieces.get_mut(key).expect("checked above").write;
+        write.version.head_epoch = newest_of(holders).unwrap_or(write.version).head_epoch;
     }
 
     pub(super) fn roll_piece_done(&mut self, slot: Slot) {
         let PgPhase::Rolling(roll) = &mut self.pgs[slot].phase else {
-            unreachable!("roll-forward ends with its last piece")
+            unreachable!("a roll-forward lasts until its last block completes")
         };
         roll.in_flight -= 1;
         self.roll_on(slot);
     }
 
-    /// From here on every unknown write of older heads is decided for good in this PG, and its
-    /// watermark may be told (rule 10: per PG, once *its* roll-forward is done).
+    /// Activates the PG. All in-doubt writes of earlier heads are now permanently resolved in it,
+    /// so its watermark may be sent, regardless of the other PGs (rule 10).
     fn become_active(&mut self, slot: Slot) {
         self.pgs[slot].phase = PgPhase::Active;
         self.list_settle(slot);
@@ -192,8 +202,8 @@ fn newest_of(holders: &Holders) -> Option<Version> {
     holders.iter().map(|(_, e)| e.version).max()
 }
 
-/// One block as a body. `Absent` becomes zeros: the same to a reader, and a value that can be
-/// compared by version.
+/// Converts one block to the body of a write. `Absent` becomes zeros, which read the same but carry
+/// a version that can be compared.
 pub(super) fn body_of(state: BlockState) -> Body {
     match state {
         BlockState::Data { data, crc } => {

@@ -9,11 +9,11 @@ use super::Head;
 use super::links::What;
 use super::pg::Slot;
 
-/// PGs in one message.
+/// The maximum number of PGs in one `Settle` message.
 const SETTLE_PGS_MAX: usize = 1024;
 
 impl Head {
-    /// Remembers a PG whose watermark is not told.
+    /// Queues a PG whose watermark has not been sent.
     pub(super) fn list_settle(&mut self, slot: Slot) {
         let pg = &mut self.pgs[slot];
         if !pg.settle_listed && pg.is_active() && pg.seqs.watermark() != Seq::ZERO {
@@ -22,13 +22,14 @@ impl Head {
         }
     }
 
-    /// Whoever is new in the view has not heard it.
+    /// Queues the watermark again, because a member that is new in the view has not received it.
     pub(super) fn relist_settle(&mut self, slot: Slot) {
         self.pgs[slot].settle_sent = Version::ZERO;
         self.list_settle(slot);
     }
 
-    /// A disk is back: what was told meanwhile was lost on it.
+    /// Queues the watermarks of a reconnected disk's PGs again, because the disk may have missed
+    /// them.
     pub(super) fn resettle(&mut self, disk: DiskId) {
         for slot in self.pgs.slots() {
             if self.pgs[slot].in_sync().contains(&disk) {
@@ -37,14 +38,18 @@ impl Head {
         }
     }
 
-    /// Tells what has rested long enough; all of it when `now`.
-    pub(super) fn settle(&mut self, now: bool) {
-        let mut told: BTreeMap<DiskId, Vec<(PgId, PgEpoch, Version)>> = BTreeMap::new();
-        let rest_us = self.config.timing.settle_us;
+    /// Sends the watermarks of the queued PGs that have been idle for `settle_us`, or of all queued
+    /// PGs if `force` is set.
+    ///
+    /// This leaves the next takeover nothing to roll forward. A lost message costs time but never
+    /// data.
+    pub(super) fn settle(&mut self, force: bool) {
+        let mut by_disk: BTreeMap<DiskId, Vec<(PgId, PgEpoch, Version)>> = BTreeMap::new();
+        let idle_us = self.config.timing.settle_us;
         for slot in std::mem::take(&mut self.to_settle) {
             let watermark = self.watermark(slot);
             let pg = &mut self.pgs[slot];
-            if !now && self.now_us < pg.written_at_us + rest_us {
+            if !force && self.now_us < pg.written_at_us + idle_us {
                 self.to_settle.push(slot);
                 continue;
             }
@@ -53,12 +58,13 @@ impl Head {
                 continue;
             }
             pg.settle_sent = watermark;
-            // In-sync members only: a joiner must not hear it outside its session (H7).
+            // Only in-sync members get it. A joiner must not receive a watermark outside of its
+            // resync (H7).
             for disk in pg.in_sync() {
-                told.entry(*disk).or_default().push((pg.id, pg.epoch(), watermark));
+                by_disk.entry(*disk).or_default().push((pg.id, pg.epoch(), watermark));
             }
         }
-        for (disk, pgs) in told {
+        for (disk, pgs) in by_disk {
             if self.is_connected(disk) {
                 pgs.chunks(SETTLE_PGS_MAX).for_each(|pgs| self.send_settle(disk, pgs.to_vec()));
             }

@@ -1,11 +1,13 @@
-//! From a request to its pieces: one extent, one message each; a block that is written in part is
-//! a piece of its own, so that everything else stays a slice of the client's buffer.
+//! Admits client requests and splits them into sub-requests.
+//!
+//! A sub-request lies within one extent and fits in one message. A partly written block gets its
+//! own sub-request, so that all the others can use slices of the client's buffer without copying.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
-use shoal_types::{BLOCK_BYTES, Body, PgId, buffer, checksum, placement_hash};
+use shoal_types::{BLOCK_BYTES, Body, PgId, buffer, checksum, mutant, placement_hash};
 
 use super::Head;
 use super::api::{ClientError, ClientOp, HeadPhase};
@@ -14,26 +16,29 @@ use super::pg::Slot;
 use super::piece::{Owner, Patch, Piece, Work};
 use crate::common::{FastMap, Key};
 use crate::cover::cover;
-use crate::mutants::{Mutant, is_enabled};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// Pieces of zeros that are smaller than this part of an extent, and than half a message, are sent at once.
+/// A discard sub-request bypasses the [`DiscardQueue`] if it is smaller than both an extent divided
+/// by this number and half a message.
 const SMALL_ZEROS_SHARE: u32 = 8;
 
-/// Most pieces that are read for one look at what is stored; whoever wants to know more asks again.
+/// The maximum number of sub-requests that read data for one `Map` request. The client issues
+/// another request for the rest.
 const MAPPED_PIECES_MAX: u32 = 4;
 
-/// Large pieces of zeros go ONE AFTER THE OTHER IN EACH PG. A store does what it is sent in order and has to
-/// look at each block: whatever came behind all of a huge discard would wait for seconds.
+/// Runs the large discard sub-requests of each PG one at a time.
+///
+/// A store executes requests in order and has to visit every discarded block. A request queued
+/// behind all parts of a huge discard would wait for seconds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Zeros {
-    /// Per PG the piece whose turn it is, and those behind it.
+    /// For each PG, the running sub-request and those that wait behind it.
     turns: FastMap<Slot, (Key, VecDeque<Key>)>,
 }
 
 impl Zeros {
-    /// Whether it is the piece's turn; if not, it gets one.
+    /// Returns whether the sub-request may run now. Otherwise it is queued.
     fn begin(&mut self, pg: Slot, key: Key) -> bool {
         let (first, behind) = self.turns.entry(pg).or_insert_with(|| (key, VecDeque::new()));
         if *first != key {
@@ -42,7 +47,7 @@ impl Zeros {
         *first == key
     }
 
-    /// A piece ended; gives the one whose turn it is now, if that changed.
+    /// Registers the end of a sub-request. If it was the running discard, returns the next one.
     pub(super) fn end(&mut self, pg: Slot, key: Key) -> Option<Key> {
         let (first, behind) = self.turns.get_mut(&pg).filter(|(first, _)| *first == key)?;
         let next = behind.pop_front();
@@ -95,10 +100,14 @@ impl Head {
         }
     }
 
-    /// Cuts and queues. None is started before all are queued, for a piece may end at once.
-    /// `is_listed`: the groups' extents are known, and what holds nothing is left out (rule 33).
+    /// Splits a request and queues its sub-requests. None starts before all are queued, because a
+    /// sub-request may complete immediately.
+    ///
+    /// If `is_listed` is set, the allocated extents are known and the unallocated ones are skipped
+    /// (rule 33).
     pub(super) fn split(&mut self, op: Key, effect: &Effect, is_listed: bool) {
-        let Op { offset, len, .. } = *self.ops.get(op).expect("a request that is cut lives");
+        let Op { offset, len, .. } =
+            *self.ops.get(op).expect("the request exists while it is split");
         let end = offset + len;
         let mut at = offset;
         let mut part = 0;
@@ -124,34 +133,35 @@ impl Head {
                 self.extents.add(block / u64::from(self.config.blocks_per_extent));
             }
             let key = self.pieces.insert(piece);
-            let passes = !exclusive && is_enabled(Mutant::ReadPassesWrite);
-            if self.locks.acquire(key, block, blocks, exclusive) || passes {
+            let granted = self.locks.acquire(key, block, blocks, exclusive);
+            mutant!(ReadPassesWrite => let granted = granted || !exclusive);
+            if granted {
                 held.push(key);
             }
             part += 1;
             at = stop;
         }
-        let entry = self.ops.get_mut(op).expect("just seen");
+        let entry = self.ops.get_mut(op).expect("checked above");
         entry.expect_parts(part, &holes);
         if entry.open == 0 {
             if !holes.is_empty() {
-                cover!("answered without the members");
+                cover!("unwritten range served by the head");
             }
             self.finish_op(op);
         }
         self.ready.extend(held);
     }
 
-    /// Where the piece that begins at byte `at` ends.
+    /// Returns the end, in bytes, of the sub-request that starts at byte `at`.
     fn piece_end(&self, at: u64, end: u64, read: bool) -> u64 {
         let extent = u64::from(self.config.blocks_per_extent) * BLOCK;
         let extent_end = (at / extent + 1) * extent;
-        let most = (at / BLOCK + u64::from(MESSAGE_BLOCKS_MAX)) * BLOCK;
-        let stop = end.min(extent_end).min(most);
+        let message_end = (at / BLOCK + u64::from(MESSAGE_BLOCKS_MAX)) * BLOCK;
+        let stop = end.min(extent_end).min(message_end);
         if read {
             return stop;
         }
-        // A block written in part stands alone, at the front as at the back.
+        // A partly written block at either end of the range forms its own sub-request.
         let first_whole = at.next_multiple_of(BLOCK);
         let last_whole = stop / BLOCK * BLOCK;
         match at == first_whole {
@@ -161,7 +171,7 @@ impl Head {
         }
     }
 
-    /// A piece that writes zeros, and may have to wait for its turn.
+    /// Starts a sub-request that writes zeros, or queues it behind another large one.
     pub(super) fn begin_zeros(&mut self, key: Key) {
         let Some(piece) = self.pieces.get(key) else { return };
         let large = (self.config.blocks_per_extent / SMALL_ZEROS_SHARE).min(MESSAGE_BLOCKS_MAX / 2);
@@ -180,7 +190,7 @@ impl Head {
         self.pgs.slot(index).expect("every extent of the volume has its PG")
     }
 
-    /// Makes sure that every PG is there which an extent of the volume falls into.
+    /// Adds every PG to which an extent of the volume maps.
     pub(super) fn add_pgs(&mut self) {
         self.make_room_for_extents();
         let config = &self.config;
@@ -193,7 +203,7 @@ impl Head {
             let index = placement_hash::pg_index(config.lineage, extent, config.pg_count);
             let id = PgId { policy: config.policy, index };
             if self.pgs.add(id) {
-                added.push(self.pgs.slot(index).expect("just added"));
+                added.push(self.pgs.slot(index).expect("inserted above"));
             }
         }
         if self.is_granted() {
@@ -206,7 +216,8 @@ impl Head {
         self.add_pgs();
     }
 
-    /// A body with its checksums: computed here and nowhere else on the way of a write.
+    /// Builds the body of a write. This is the only place on the write path where checksums
+    /// originate.
     pub(super) fn data_body(&self, block: u64, data: Bytes) -> Body {
         let layer = self.config.layer;
         let sum = |(i, bytes)| checksum::block_crc(layer, block + i as u64, bytes);
@@ -215,7 +226,7 @@ impl Head {
     }
 }
 
-/// What a piece does to bytes `at..stop` of a request that began at `offset`.
+/// Returns the work for the bytes `at..stop` of a request that starts at byte `offset`.
 fn work_of(effect: &Effect, offset: u64, at: u64, stop: u64) -> Work {
     let whole = at.is_multiple_of(BLOCK) && stop.is_multiple_of(BLOCK);
     let inside = (at % BLOCK) as usize;

@@ -1,11 +1,10 @@
 //! What an observer sees.
 
-use shoal_types::{HeadEpoch, PgId, PgView};
-
 use super::Head;
-use super::api::{HeadConfig, HeadStatus};
+use super::api::HeadStatus;
 
 impl Head {
+    /// Returns a snapshot for monitoring. It takes time linear in the number of PGs and requests.
     pub fn status(&self) -> HeadStatus {
         let min = self.config.min_in_sync as usize;
         let below = |pg: &&super::pg::Pg| pg.view.is_some() && pg.in_sync().len() < min;
@@ -25,19 +24,5 @@ impl Head {
                 .unwrap_or(0),
             lease_valid_until_us: self.lease_until_us,
         }
-    }
-
-    /// What this head knows of a PG.
-    pub fn view(&self, pg: PgId) -> Option<&PgView> {
-        let known = self.pgs.iter().find(|known| known.id == pg)?;
-        known.view.as_ref()
-    }
-
-    pub fn head_epoch(&self) -> HeadEpoch {
-        self.head_epoch
-    }
-
-    pub fn config(&self) -> &HeadConfig {
-        &self.config
     }
 }

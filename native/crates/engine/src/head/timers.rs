@@ -1,4 +1,7 @@
-//! What time does: tries again, reports who is silent, settles.
+//! The head's timer-driven work: retries, read timeouts, reports of unresponsive members, and the
+//! watermarks of idle PGs (rule 10).
+//!
+//! The head has no clock. It publishes its next deadline, and the caller delivers a `Tick`.
 
 use std::collections::BTreeMap;
 
@@ -10,26 +13,31 @@ use super::links::{Sent, What};
 use super::views::PATIENCE_RETRIES;
 use crate::common::Key;
 
-/// Times of the next `Tick`. ONCE SET THEY STAND until it came: a head that is always busy would
-/// otherwise push them ahead of itself, and never look at a member that owes it an answer.
+/// The deadlines for the next `Tick`.
+///
+/// A deadline does not move until the tick arrives. Otherwise a head that is always busy would
+/// postpone it indefinitely, and never notice a member that does not reply.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Alarm {
-    /// Something is waited for.
+    /// Set while the head is waiting for anything.
     wait_us: Option<u64>,
-    /// Watermarks are to be told.
+    /// Set while watermarks remain to be sent.
     settle_us: Option<u64>,
     ticks: u64,
 }
 
-/// Only a view may be missing once all PGs are active: they are looked at so many ticks apart.
+/// After the takeover, the PGs are checked only once in this many ticks, because only a view can be
+/// missing.
 const TICKS_BETWEEN_LOOKS: u64 = 10;
-/// A read waits up to 64 times as long as the first time before it asks once more.
+/// The read timeout doubles with each resend, up to this many times (a factor of 64).
 const FETCH_DOUBLINGS_MAX: u32 = 6;
-/// What a member leaves unanswered for so many times the patience is reported though it answers others.
+/// A request that is outstanding for this multiple of `report_after_us` is reported, even if the
+/// member replies to others.
 const OVERDUE: u64 = 20;
 
 impl Head {
-    /// When `Tick` is due; `None`: nothing is waited for.
+    /// Returns the time at which the caller must deliver
+    /// [`HeadEvent::Tick`](super::HeadEvent::Tick), or `None` if no timer is pending.
     pub fn next_deadline_us(&self) -> Option<u64> {
         self.alarm.wait_us.into_iter().chain(self.alarm.settle_us).min()
     }
@@ -76,7 +84,7 @@ impl Head {
             let owed = |p: &super::piece::Piece| {
                 p.write.requests.get(target as usize).is_some_and(Option::is_none)
             };
-            // Sent anew by a view change meanwhile, or done: nothing to do.
+            // There is nothing to do if the write completed or a view change has resent it.
             match self.pieces.get(key).filter(|p| owed(p)).map(|p| p.write.renews) {
                 Some(true) => self.send_new_version(key),
                 Some(false) => self.send_write(key, target),
@@ -97,14 +105,18 @@ impl Head {
         }
     }
 
-    /// Longer each time: where every copy stands still, questions must not pile up at them.
+    /// Returns the timeout of a fetch. It backs off exponentially, so that requests do not pile up
+    /// when every replica is stalled.
     fn fetch_patience_us(&self, piece: Key) -> u64 {
         let resends = self.pieces.get(piece).map_or(0, |piece| piece.times.resends);
         self.config.timing.read_retry_us << resends.min(FETCH_DOUBLINGS_MAX)
     }
 
-    /// UNDER LOAD A REQUEST IS OLD BEFORE ITS TURN COMES: a member that answers others meanwhile works.
-    /// What is overdue is said first: of one that is slow, other heads on this peer may have heard.
+    /// Returns the reason to report the member for an outstanding request, if there is one.
+    ///
+    /// Under load a request can be old merely from queueing, so a member that replies to other
+    /// requests is not slow. `Overdue` takes precedence, because the caller may drop a `Slow`
+    /// report if other heads on this peer received replies.
     fn complaint(&self, sent: &Sent) -> Option<ReportReason> {
         let patience_us = self.config.timing.report_after_us;
         let age_us = self.now_us.saturating_sub(sent.sent_us);
@@ -116,7 +128,8 @@ impl Head {
         is_silent.then_some(ReportReason::Slow)
     }
 
-    /// Reads that wait too long go elsewhere; members that leave a write waiting are reported.
+    /// Fails over reads that have timed out, and reports members that leave other requests
+    /// unanswered.
     fn look_at_waiting(&mut self) {
         let mut complaints: BTreeMap<DiskId, ReportReason> = BTreeMap::new();
         let mut hedge: Vec<(Key, Key, DiskId)> = vec![];
@@ -129,16 +142,16 @@ impl Head {
                 What::Settle | What::Fetch { .. } => {}
                 _ => {
                     let Some(reason) = self.complaint(sent) else { continue };
-                    let known = complaints.entry(sent.disk).or_insert(reason);
+                    let worst = complaints.entry(sent.disk).or_insert(reason);
                     if reason == ReportReason::Overdue {
-                        *known = reason;
+                        *worst = reason;
                     }
                 }
             }
         }
         for (request, piece, disk) in hedge {
             self.forget_sent(request);
-            // As long as it takes to put out one that has stalled.
+            // Avoid the disk for as long as the eviction of a stalled one takes.
             self.disk(disk).late_until_us = self.now_us + self.config.timing.report_after_us;
             self.refetch(piece, disk);
         }

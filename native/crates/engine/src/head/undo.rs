@@ -1,7 +1,7 @@
-//! A write that an in-sync member refused for space, while others may have taken it, is undone:
-//! the old content, which the refusing member still has, is written everywhere under a newer
-//! version, and only then does the client get `NoSpace`. So replicas never disagree about an
-//! answered write, and no block waits for space. Zeros and blocks that exist need none.
+//! A write that an in-sync member refused for space, while others may have taken it, is undone: the
+//! old content, which the refusing member still has, is written everywhere under a newer version,
+//! and only then does the client get `NoSpace`. So replicas never disagree about an answered write,
+//! and no block waits for space. Zeros and blocks that exist need none.
 
 use shoal_types::{BLOCK_BYTES, BlockState, Body, DiskId};
 
@@ -13,22 +13,23 @@ use crate::common::Key;
 use crate::cover::cover;
 
 impl Head {
+    /// Starts undoing a write by reading the old data from `holder`, the member that refused it.
     pub(super) fn start_undo(&mut self, key: Key, holder: DiskId) {
         self.begin_undo(key, holder);
         self.try_fetch(key);
     }
 
-    /// The member does not even know the layer: what it holds are zeros.
+    /// Undoes a write without a read. The holder does not have the layer, so its old data is zeros.
     pub(super) fn undo_to_zeros(&mut self, key: Key, holder: DiskId) {
         self.begin_undo(key, holder);
-        let blocks = self.pieces.get(key).expect("a piece at work lives").blocks;
+        let blocks = self.pieces.get(key).expect("sub-request exists").blocks;
         self.undo_value(key, vec![BlockState::Absent; blocks as usize]);
     }
 
     fn begin_undo(&mut self, key: Key, holder: DiskId) {
         cover!("no space: undone");
         self.forget_requests(key);
-        let piece = self.pieces.get_mut(key).expect("its answer just came");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         let undo = Undo { holder, wanted: Body::Zero { blocks: 0 }, runs: Default::default() };
         let work = std::mem::replace(&mut piece.work, Work::Undo(undo));
         let (Work::Write(body), Work::Undo(undo)) = (work, &mut piece.work) else {
@@ -39,43 +40,47 @@ impl Head {
         piece.fetch = Default::default();
     }
 
-    /// The holder left the in-sync set before its content was read, or took the write after all: the
-    /// others may all have taken it, so forward is the way that is left.
+    /// Abandons an undo and resumes the client's write. This happens if the holder left the in-sync
+    /// set before its data was read, or accepted the write after all. The other members may all
+    /// have the write, so it can only go forward.
     pub(super) fn resume_write(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("a piece at work lives");
-        let Work::Undo(undo) = &mut piece.work else { unreachable!("resumes an undo") };
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
+        let Work::Undo(undo) = &mut piece.work else { unreachable!("only an undo can be resumed") };
         cover!("no space: undo resumed");
         let wanted = std::mem::replace(&mut undo.wanted, Body::Zero { blocks: 0 });
         piece.work = Work::Write(wanted);
-        // Its number is still open; the next one shadows it.
+        // The old sequence number stays open until the new version, which supersedes it, completes.
         piece.stage = Stage::Writing;
         self.send_new_version(key);
     }
 
-    /// Nobody can read what the holder had, and the others may all have taken the write. It has to go, and
-    /// the write is resumed without it. THE LAST MEMBER IN SYNC CANNOT GO: what it cannot read for long is
-    /// lost, and is written back as such. True: that is done.
+    /// Handles an undo whose holder cannot read the old data, while all other members may have
+    /// overwritten theirs.
+    ///
+    /// The holder is reported, and the write resumes once it is evicted. The last in-sync member
+    /// cannot be evicted, so a block that it cannot read within the timeout is written back as
+    /// lost. Returns `true` in that case.
     pub(super) fn give_up_old_content(&mut self, key: Key) -> bool {
         let now = self.now_us;
-        let piece = self.pieces.get_mut(key).expect("a piece that fetches lives");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         let Work::Undo(Undo { holder, .. }) = piece.work else { return false };
         if self.pgs[piece.pg].in_sync() == [holder] {
             if !piece.fetch.is_hopeless(now) {
                 return false;
             }
-            cover!("no space: the old content is lost");
+            cover!("no space: old data lost");
             let crc = piece.fetch.lost;
             self.found(key, vec![BlockState::Lost { crc }]);
             return true;
         }
-        cover!("no space: the old content is bad");
+        cover!("no space: old data corrupt");
         self.report(holder, ReportReason::Unreadable);
         false
     }
 
-    /// The old content is there: write it back, run by run.
+    /// Starts writing the old data back, one run at a time.
     pub(super) fn undo_value(&mut self, key: Key, states: Vec<BlockState>) {
-        let piece = self.pieces.get_mut(key).expect("it was just fetched");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         let first = piece.block;
         let Work::Undo(undo) = &mut piece.work else { unreachable!("fetched for an undo") };
         if is_wanted(&undo.wanted, &states) {
@@ -92,19 +97,18 @@ impl Head {
     }
 
     pub(super) fn undo_run_done(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("a piece at work lives");
-        let Work::Undo(undo) = &mut piece.work else { unreachable!("an undo's run") };
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
+        let Work::Undo(undo) = &mut piece.work else { unreachable!("only an undo has runs") };
         undo.runs.pop_front();
         if !undo.runs.is_empty() {
             return self.send_new_version(key);
         }
-        self.finish_seqs(key);
-        self.finish_piece(key, Err(ClientError::NoSpace));
+        self.fail_no_space(key);
     }
 }
 
-/// The holder has what it refused: a second copy of the request (sent again, or doubled on its way)
-/// found room. Then nothing old is left to go back to, and going on needs no room any more.
+/// Returns whether the holder already has the data that it refused, because a resent or duplicated
+/// request found space. The old data is then gone, and resuming the write needs no more space.
 fn is_wanted(wanted: &Body, states: &[BlockState]) -> bool {
     let bytes = |i: usize| match wanted {
         Body::Data { data, .. } => data.get(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES),

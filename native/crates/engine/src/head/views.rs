@@ -1,6 +1,9 @@
-//! Views of PGs: what each change means for what is in flight (rules 8, 12, 29).
+//! Applies new PG views to the requests in flight, and requests newer views (rules 8, 12, 29).
+//!
+//! In an active PG, a new view restamps the writes and restarts the reads. During a takeover, it
+//! restarts the collect round.
 
-use shoal_types::{DiskId, PgEpoch, PgView};
+use shoal_types::{DiskId, PgEpoch, PgView, mutant};
 
 use super::Head;
 use super::api::HeadCommand;
@@ -10,9 +13,8 @@ use super::pg::{PgPhase, Slot};
 use super::piece::{Confirmation, Stage, TARGETS_MAX, Work};
 use crate::common::Key;
 use crate::cover::cover;
-use crate::mutants::{Mutant, is_enabled};
 
-/// A question for a view that is not answered is asked again after so many `retry_us`.
+/// An unanswered view refresh is repeated after this multiple of `retry_us`.
 pub(super) const PATIENCE_RETRIES: u64 = 10;
 
 impl Head {
@@ -29,7 +31,8 @@ impl Head {
         if !self.is_granted() {
             return;
         }
-        // A member that was no target before may be an older copy, and hold what no other one does.
+        // An in-sync member that was not a target before may be a promoted stale replica, and may
+        // hold extents that no other member has.
         if !self.pgs[slot].in_sync().iter().all(|disk| before.contains(disk)) {
             self.pgs[slot].listed = Listed::No;
         }
@@ -40,7 +43,8 @@ impl Head {
         before.into_iter().for_each(|disk| self.ask_no_stranger(disk));
     }
 
-    /// A disk that is in no view any more owes nothing: it may never come back, and whoever owes is reported.
+    /// Cancels the `OpenLayer` request to a disk that is no longer a target of any PG. The disk may
+    /// never return, and an outstanding request would keep it being reported.
     fn ask_no_stranger(&mut self, disk: DiskId) {
         if self.pgs.iter().any(|pg| pg.targets.contains(&disk)) {
             return;
@@ -52,7 +56,7 @@ impl Head {
         }
     }
 
-    /// A refusal named an epoch that is newer than the view.
+    /// Requests a view, because a refusal named an epoch newer than the current one.
     pub(super) fn want_view(&mut self, slot: Slot, seen: PgEpoch) {
         let pg = &mut self.pgs[slot];
         if seen > pg.wanted {
@@ -70,8 +74,10 @@ impl Head {
         self.out.push(HeadCommand::RefreshView { pg, refresh_id: asked });
     }
 
-    /// This member says that it does not count. Where the view has no other one the PG may stand still for long,
-    /// and all that wait for it ask again and again: then not each of them is worth a question.
+    /// Refreshes the view after `disk` refused to act as a member of the PG.
+    ///
+    /// If it is the only in-sync member, the PG may be blocked for a long time while every waiting
+    /// request keeps retrying. Refreshes are rate-limited in that case.
     pub(super) fn doubt_view(&mut self, slot: Slot, disk: DiskId) {
         let patience = self.config.timing.retry_us * PATIENCE_RETRIES;
         let pg = &self.pgs[slot];
@@ -86,21 +92,24 @@ impl Head {
         self.on_view(view);
         let Some(slot) = self.pgs.slot(index) else { return };
         let pg = &mut self.pgs[slot];
-        // Otherwise another word was faster, and what rested on the older view began anew with it.
+        // If the epochs differ, a newer view arrived first and has restarted the waiting reads.
         if pg.epoch() == epoch && asked > pg.answered {
             pg.answered = asked;
             self.wake_starved();
         }
     }
 
-    /// Whether the view of the PG is known to be the newest one after this piece found its damage;
-    /// asks, if it is not. A QUESTION THAT WAS ASKED BEFORE MAY HAVE BEEN ANSWERED BEFORE.
+    /// Returns whether the view was confirmed as current after this sub-request found its block
+    /// corrupt. If not, requests a refresh.
+    ///
+    /// A refresh that was requested earlier proves nothing, because it may also have been answered
+    /// earlier.
     pub(super) fn knows_newest(&mut self, key: Key) -> bool {
-        let piece = self.pieces.get_mut(key).expect("a piece in doubt lives");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         let (slot, now) = (piece.pg, self.now_us);
         let pg = &self.pgs[slot];
-        let doubt = *piece.fetch.doubt.get_or_insert(pg.asked + 1);
-        if doubt <= pg.answered {
+        let awaited_refresh = *piece.fetch.awaited_refresh.get_or_insert(pg.asked + 1);
+        if awaited_refresh <= pg.answered {
             return true;
         }
         let patience = self.config.timing.retry_us * PATIENCE_RETRIES;
@@ -110,20 +119,18 @@ impl Head {
         false
     }
 
-    /// Rule 8: every write in flight gets the new stamp, all its acknowledgements are forgotten,
-    /// and it is sent again to all targets of the new view.
+    /// Applies a new view to an active PG (rule 8). Every write in flight gets the new stamp, loses
+    /// its acknowledgements, and is resent to all targets of the new view.
     fn restamp(&mut self, slot: Slot, before: &[DiskId]) {
         for key in self.pgs[slot].active.clone() {
             let Some(piece) = self.pieces.get_mut(key) else { continue };
             match piece.stage {
                 Stage::Writing => {
-                    cover!("re-stamped in flight");
+                    cover!("write restamped in flight");
                     piece.times.resends += 1;
-                    let acked = piece.write.pending;
+                    let pending = piece.write.pending;
                     self.send_to_all(key);
-                    if is_enabled(Mutant::H6AcksAcrossEpochs) {
-                        self.keep_acks(key, before, acked);
-                    }
+                    mutant!(H6AcksAcrossEpochs => self.keep_acks(key, before, pending));
                 }
                 Stage::Fetching | Stage::Confirming => self.restart_read(key),
                 Stage::Locked | Stage::Parked => unreachable!("not in the active list"),
@@ -134,7 +141,8 @@ impl Head {
         self.unpark(slot);
     }
 
-    /// The planted bug H6 alone: what was acknowledged under another epoch counts.
+    /// Implements the mutant `H6AcksAcrossEpochs`: keeps the acknowledgements of the previous
+    /// epoch.
     fn keep_acks(&mut self, key: Key, before: &[DiskId], pending: u8) {
         let Some(piece) = self.pieces.get_mut(key) else { return };
         for (i, disk) in self.pgs[piece.pg].targets.iter().enumerate() {
@@ -146,31 +154,34 @@ impl Head {
         self.try_complete(key);
     }
 
-    /// Rule 29: a view change restarts the round; a fetch from a member that left goes elsewhere.
-    /// A copy that was bad counts again: those that were good may be gone, and it may be repaired.
+    /// Restarts a read after a view change (rule 29). It moves to the next confirmation round, and
+    /// a fetch from a member that left fails over.
+    ///
+    /// Corrupt replicas become candidates again: they may have been repaired, and the good ones may
+    /// be gone.
     fn restart_read(&mut self, key: Key) {
-        if matches!(self.pieces.get(key).expect("active pieces live").work, Work::List(_)) {
+        if matches!(self.pieces.get(key).expect("sub-request exists").work, Work::List(_)) {
             return self.list_anew(key);
         }
-        let piece = self.pieces.get_mut(key).expect("just seen");
+        let piece = self.pieces.get_mut(key).expect("checked above");
         if piece.confirm != Confirmation::None {
             piece.confirm = Confirmation::Waiting;
             self.confirm.waiting.push(key);
         }
         piece.fetch.avoid.clear();
         piece.fetch.bad.clear();
-        (piece.fetch.again, piece.fetch.doubt) = (false, None);
+        (piece.fetch.again, piece.fetch.awaited_refresh) = (false, None);
         let slot = piece.pg;
         let Some(request) = piece.fetch.request else { return };
         let asked = self.sent.get(request).map(|s| s.disk);
         if asked.is_some_and(|disk| !self.pgs[slot].in_sync().contains(&disk)) {
             self.forget_sent(request);
-            self.pieces.get_mut(key).expect("active pieces live").fetch.request = None;
+            self.pieces.get_mut(key).expect("sub-request exists").fetch.request = None;
             self.try_fetch(key);
         }
     }
 
-    /// Pieces that waited for the PG begin.
+    /// Starts the sub-requests that were waiting for the PG.
     pub(super) fn unpark(&mut self, slot: Slot) {
         let parked = std::mem::take(&mut self.pgs[slot].parked);
         self.ready.extend(parked);

@@ -1,8 +1,11 @@
-//! Writes: to every target of the view, complete when all of them hold it under that view's epoch
-//! (rules 6–9).
+//! Replicates writes (rules 6–9).
+//!
+//! A write goes to every target of the PG's view. It is complete when all of them have acknowledged
+//! its version under that view's epoch. This module also starts sub-requests and computes the
+//! watermark that each write carries.
 
 use shoal_types::message::WriteRequest;
-use shoal_types::{Body, DiskId, HeadEpoch, Refusal, Reply, Request, Role, Seq, Version};
+use shoal_types::{Body, DiskId, Refusal, Reply, Request, Role, Seq, Version, mutant};
 
 use super::Head;
 use super::api::ClientError;
@@ -12,10 +15,9 @@ use super::piece::{Owner, Piece, Stage, Work};
 use super::refusal::Next;
 use crate::common::Key;
 use crate::cover::cover;
-use crate::mutants::{Mutant, is_enabled};
 
 impl Head {
-    /// A piece holds its blocks: begin, or wait for the PG.
+    /// Starts a sub-request that holds its lock, or parks it until its PG can serve it.
     pub(super) fn start_piece(&mut self, key: Key) {
         let Some(piece) = self.pieces.get_mut(key) else { return };
         let pg = &mut self.pgs[piece.pg];
@@ -26,7 +28,7 @@ impl Head {
             return;
         }
         if self.is_shut_out(key) {
-            cover!("no space: not even for the layer");
+            cover!("no space: layer cannot be created");
             return self.finish_piece(key, Err(ClientError::NoSpace));
         }
         let Some(piece) = self.pieces.get(key) else { return };
@@ -36,18 +38,20 @@ impl Head {
             Work::Raw(data) => {
                 let (block, data) = (piece.block, data.clone());
                 let body = self.data_body(block, data);
-                self.pieces.get_mut(key).expect("just seen").work = Work::Write(body);
+                self.pieces.get_mut(key).expect("checked above").work = Work::Write(body);
                 self.begin_write(key);
             }
             Work::Write(_) => self.begin_zeros(key),
-            Work::Roll(_) | Work::Undo(_) => unreachable!("begins elsewhere"),
+            Work::Roll(_) | Work::Undo(_) => {
+                unreachable!("roll-forwards and undos do not start here")
+            }
         }
     }
 
-    /// What waited for more members than are asked for now goes on. A write that was sent under a
-    /// smaller number waits for the greater one too.
+    /// Applies a new `min_in_sync`. A lower value releases waiting writes. A higher value also
+    /// applies to writes that are already in flight.
     pub(super) fn on_min_in_sync(&mut self, count: u32) {
-        assert!(count > 0, "impossible policy");
+        assert!(count > 0, "min_in_sync must not be 0");
         self.config.min_in_sync = count;
         for slot in self.pgs.slots() {
             if !self.pgs[slot].is_active() {
@@ -65,7 +69,7 @@ impl Head {
         self.send_first_version(key);
     }
 
-    /// Gives the piece the next version of this head and sends it (rule 6).
+    /// Assigns the head's next version to the write, and sends it to all targets (rule 6).
     pub(super) fn send_new_version(&mut self, key: Key) {
         self.give_version(key);
         self.send_to_all(key);
@@ -73,10 +77,10 @@ impl Head {
 
     pub(super) fn give_version(&mut self, key: Key) {
         let seq = Seq(self.next_seq);
-        assert!(seq <= Seq::MAX, "48 bits of writes under one head epoch");
+        assert!(seq <= Seq::MAX, "the 48-bit sequence numbers are exhausted");
         self.next_seq += 1;
         let version = Version { head_epoch: self.head_epoch, seq };
-        let piece = self.pieces.get_mut(key).expect("a piece that writes lives");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         if piece.stage == Stage::Writing || matches!(piece.work, Work::Undo(_)) {
             piece.write.earlier.push(piece.write.version.seq);
         }
@@ -86,18 +90,18 @@ impl Head {
         self.pgs[slot].seqs.assign(seq);
     }
 
-    /// Stamps and sends to all targets.
+    /// Stamps the write and sends it to all targets.
     pub(super) fn send_to_all(&mut self, key: Key) {
         self.stamp(key);
         self.send_to_owing(key);
     }
 
-    /// Stamps with the view's epoch; earlier acknowledgements and answers under way count for
-    /// nothing (rules 7, 8).
+    /// Stamps the write with the view's epoch. Earlier acknowledgements and replies in transit no
+    /// longer count (rules 7, 8).
     pub(super) fn stamp(&mut self, key: Key) {
         self.forget_requests(key);
         let now = self.now_us;
-        let piece = self.pieces.get_mut(key).expect("a piece that writes lives");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         let pg = &self.pgs[piece.pg];
         let targets = pg.targets.len() as u8;
         piece.write.stamp = pg.epoch();
@@ -108,26 +112,26 @@ impl Head {
         }
     }
 
-    /// To every target that owes its acknowledgement.
+    /// Sends the write to every target that has not acknowledged it.
     pub(super) fn send_to_owing(&mut self, key: Key) {
         let Some(piece) = self.pieces.get(key) else { return };
         let targets = self.pgs[piece.pg].targets.len() as u8;
         (0..targets).for_each(|target| self.send_write(key, target));
     }
 
-    /// Sends (again) to one target that still owes its acknowledgement.
+    /// Sends or resends the write to one target, unless that target has acknowledged it.
     pub(super) fn send_write(&mut self, key: Key, target: u8) {
         let Some(request) = self.write_request(key, target) else { return };
-        let piece = self.pieces.get(key).expect("just seen");
+        let piece = self.pieces.get(key).expect("checked above");
         let disk = self.pgs[piece.pg].targets[target as usize];
         let promised = piece.body().1.data_blocks();
         let sent = self.send(disk, What::Write { piece: key, target }, request);
         self.promise_space(sent, promised);
-        let piece = self.pieces.get_mut(key).expect("just seen");
+        let piece = self.pieces.get_mut(key).expect("checked above");
         piece.write.requests[target as usize] = Some(sent);
     }
 
-    /// The message for one target; none if it owes nothing (any more).
+    /// Builds the message for one target. Returns `None` if no acknowledgement is pending from it.
     pub(super) fn write_request(&self, key: Key, target: u8) -> Option<Request> {
         let piece = self.pieces.get(key)?;
         if piece.stage != Stage::Writing || piece.write.pending & (1 << target) == 0 {
@@ -149,20 +153,22 @@ impl Head {
         }))
     }
 
-    /// Rule 10: nothing of this head counts as settled before the PG's roll-forward is complete.
+    /// Returns the watermark to send in a PG. It is zero until the PG's roll-forward is complete
+    /// (rule 10).
     pub(super) fn watermark(&self, slot: Slot) -> Version {
         let pg = &self.pgs[slot];
+        if !pg.is_active() {
+            mutant!(H8WatermarkInRollForward => return self.last_assigned_version());
+            return Version::ZERO;
+        }
+        mutant!(WatermarkTooHigh => return self.last_assigned_version());
         let seq = pg.seqs.watermark();
-        if pg.is_active() && is_enabled(Mutant::WatermarkTooHigh) {
-            return Version { head_epoch: self.head_epoch, seq: Seq(self.next_seq - 1) };
-        }
-        if !pg.is_active() && is_enabled(Mutant::H8WatermarkInRollForward) {
-            return Version { head_epoch: self.head_epoch, seq: Seq(self.next_seq - 1) };
-        }
-        if !pg.is_active() || seq == Seq::ZERO {
-            return Version { head_epoch: HeadEpoch::ZERO, seq: Seq::ZERO };
-        }
-        Version { head_epoch: self.head_epoch, seq }
+        if seq == Seq::ZERO { Version::ZERO } else { Version { head_epoch: self.head_epoch, seq } }
+    }
+
+    /// Returns the value that the watermark mutants send, which ignores writes in flight.
+    fn last_assigned_version(&self) -> Version {
+        Version { head_epoch: self.head_epoch, seq: Seq(self.next_seq - 1) }
     }
 
     pub(super) fn on_write_reply(&mut self, key: Key, target: u8, disk: DiskId, reply: Reply) {
@@ -172,21 +178,20 @@ impl Head {
         let write = &mut piece.write;
         match reply {
             Reply::Written { version, pg_epoch, free_blocks } => {
-                let fits = version == write.version && pg_epoch == write.stamp;
-                let has_room = fits && write.alone.take().is_some();
-                if fits {
+                let is_current = version == write.version && pg_epoch == write.stamp;
+                let has_room = is_current && write.alone.take().is_some();
+                if is_current {
                     write.pending &= !(1 << target);
-                    if is_enabled(Mutant::DuplicateCounted) && piece.times.resends > 0 {
-                        write.pending &= write.pending.wrapping_sub(1);
-                    }
+                    mutant!(DuplicateCounted => piece.count_ack_twice());
                     piece.answered(disk, now);
                 }
                 self.note_free_space(disk, free_blocks);
                 if has_room {
                     self.send_to_owing(key);
                 }
-                if !fits {
-                    // No member of ours says so: what was sent before is forgotten with its number.
+                if !is_current {
+                    // A correct member never causes this, because replies to earlier sends are
+                    // dropped by request ID.
                     self.retry_write(key, target);
                 }
                 self.try_complete(key);
@@ -212,25 +217,25 @@ impl Head {
         }
     }
 
-    /// Rule 7: every target of the stamp's epoch holds it under that stamp, and a client's write
-    /// is on `min_in_sync` members. Roll-forward needs no minimum: it acknowledges nothing new.
+    /// Completes the write if every target of the stamp's epoch has acknowledged it under that
+    /// stamp (rule 7).
+    ///
+    /// A client's write also needs `min_in_sync` in-sync members. A roll-forward does not, because
+    /// it acknowledges nothing new.
     pub(super) fn try_complete(&mut self, key: Key) {
         let Some(piece) = self.pieces.get(key) else { return };
-        let enough = self.pgs[piece.pg].in_sync().len() >= self.config.min_in_sync as usize;
-        let mut pending = piece.write.pending;
-        if is_enabled(Mutant::H1AckWithoutJoiner) {
-            pending &= (1 << self.pgs[piece.pg].in_sync().len()) - 1;
-        }
-        if is_enabled(Mutant::AckWithoutAll) && self.pgs[piece.pg].targets.len() > 1 {
-            pending &= pending.wrapping_sub(1);
-        }
+        let pg = &self.pgs[piece.pg];
+        let enough = pg.in_sync().len() >= self.config.min_in_sync as usize;
+        let pending = piece.write.pending;
+        mutant!(H1AckWithoutJoiner => let pending = pending & ((1 << pg.in_sync().len()) - 1));
+        mutant!(AckWithoutAll => let pending = without_one_target(pending, pg));
         if piece.stage != Stage::Writing || pending != 0 {
             return;
         }
         if !enough && piece.owner != Owner::Roll {
             return;
         }
-        assert!(piece.write.stamp == self.pgs[piece.pg].epoch(), "acknowledged under the view");
+        assert!(piece.write.stamp == pg.epoch(), "a write completed under a stale stamp");
         if matches!(piece.work, Work::Undo(_)) {
             return self.undo_run_done(key);
         }
@@ -238,10 +243,10 @@ impl Head {
         self.finish_piece(key, Ok(Vec::new()));
     }
 
-    /// Every number that the piece used is complete, at once: an earlier one only counts once the
-    /// write that shadows it is everywhere.
+    /// Completes all sequence numbers of a sub-request together. An earlier number is complete only
+    /// once the write that supersedes it is on every target.
     pub(super) fn finish_seqs(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("a piece that completes lives");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         let (slot, last) = (piece.pg, piece.write.version.seq);
         let (earlier, unheld) = (std::mem::take(&mut piece.write.earlier), piece.write.unheld);
         let seqs = &mut self.pgs[slot].seqs;
@@ -252,7 +257,7 @@ impl Head {
         self.list_settle(slot);
     }
 
-    /// Answers that may still come belong to sends that no longer count.
+    /// Cancels the outstanding write requests of a sub-request, so that their replies are ignored.
     pub(super) fn forget_requests(&mut self, key: Key) {
         let Some(piece) = self.pieces.get_mut(key) else { return };
         let requests = std::mem::take(&mut piece.write.requests);
@@ -261,18 +266,19 @@ impl Head {
         }
     }
 
-    /// The piece is at work in its PG: view changes must find it.
+    /// Adds the sub-request to its PG's `active` list, where view changes find it.
     pub(super) fn enter_active(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("a piece at work lives");
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
         let active = &mut self.pgs[piece.pg].active;
         piece.place = active.len() as u32;
         piece.listed = true;
         active.push(key);
     }
 
+    /// Cancels the sub-request's outstanding requests, and removes it from its PG's `active` list.
     pub(super) fn leave_active(&mut self, key: Key) {
         self.forget_requests(key);
-        let piece = self.pieces.get_mut(key).expect("a piece ends once");
+        let piece = self.pieces.get_mut(key).expect("a sub-request completes once");
         let (slot, place, fetch) = (piece.pg, piece.place as usize, piece.fetch.request.take());
         let listed = std::mem::take(&mut piece.listed);
         if let Some(request) = fetch {
@@ -282,19 +288,29 @@ impl Head {
             return;
         }
         let active = &mut self.pgs[slot].active;
-        assert!(active[place] == key, "the active list knows its pieces");
+        assert!(active[place] == key, "the index into the active list is stale");
         active.swap_remove(place);
         if let Some(moved) = active.get(place).copied() {
-            self.pieces.get_mut(moved).expect("active pieces live").place = place as u32;
+            self.pieces.get_mut(moved).expect("sub-request exists").place = place as u32;
         }
     }
 }
 
-/// Zeros need no entry where nothing was while everyone is in sync, nor at members in sync that have no
-/// room for one (rule 31). THOSE OF AN UNDO ARE ALWAYS KEPT: they have to be newer than what they
-/// replace, wherever that comes late.
+/// Implements the mutant `AckWithoutAll`: clears the lowest pending bit if there are several
+/// targets.
+fn without_one_target(pending: u8, pg: &Pg) -> u8 {
+    if pg.targets.len() > 1 { pending & pending.wrapping_sub(1) } else { pending }
+}
+
+/// Returns a `Clear` body if zeros may be sent to this target without leaving tombstones on
+/// unwritten blocks (rule 31).
+///
+/// That is allowed while all members are in sync, and for in-sync members after one had no space
+/// for a tombstone. The zeros of an undo always leave tombstones, so that they supersede a late
+/// duplicate of the undone write.
 pub(super) fn traceless(pg: &Pg, role: Role, piece: &Piece) -> Option<Body> {
     let Work::Write(Body::Zero { blocks }) = piece.work else { return None };
-    let may = pg.is_whole() || (piece.write.traceless && role == Role::InSync);
-    (may || is_enabled(Mutant::TombstonesSkipped)).then_some(Body::Clear { blocks })
+    let allowed = pg.is_whole() || (piece.write.traceless && role == Role::InSync);
+    mutant!(TombstonesSkipped => let allowed = true);
+    allowed.then_some(Body::Clear { blocks })
 }

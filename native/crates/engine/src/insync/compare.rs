@@ -1,37 +1,51 @@
-//! Which copies a group goes on from after a recovery of the cluster. The survivor's word on who is in sync may be old;
-//! what stores hold is not. EVERY ACKNOWLEDGED WRITE IS, WITH ITS STAMP, ON ALL THAT WERE IN SYNC THEN: a store that was
-//! not used as one in sync up to the newest stamp anywhere may lack writes, and one that was has all of them.
+//! Chooses the authoritative replicas of a PG after a cluster recovery (rule 32).
+//!
+//! The surviving voter's in-sync set may be out of date, but the contents of the stores are not.
+//! Every acknowledged write is stored, with its stamp, on all members that were in sync at the
+//! time. A replica therefore has all writes if it served as in-sync up to the newest stamp on any
+//! replica. Otherwise it may lack some.
 
 use std::cmp::Reverse;
 
-use shoal_types::{DiskId, PgEpoch};
+use shoal_types::{DiskId, PgEpoch, mutant};
 
 use super::record::{MemberRecord, PgRecord, RECOVERY_JUMP};
 use crate::cover::cover;
-use crate::mutants::{Mutant, is_enabled};
 
-/// What the store of one member says of the group.
+/// What a member's store has reported about its replica of a PG.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaState {
-    /// Nothing yet.
+    /// The store has not reported yet.
     Unreported,
-    /// It lost writes, was made anew, or was just being filled.
+    /// The store lost writes, was reformatted, or was in the middle of a resync.
     Invalid,
-    /// All that was acknowledged up to the epoch `until`; a group that was never written has `PgEpoch::ZERO` in both.
-    Valid { until: PgEpoch, newest: PgEpoch },
+    /// The replica has every write that was acknowledged up to the epoch `until`. Both fields are
+    /// `PgEpoch::ZERO` if the PG was never written.
+    Valid {
+        /// The newest epoch in which the replica served as in-sync.
+        until: PgEpoch,
+        /// The newest stamp of any block in the replica.
+        newest: PgEpoch,
+    },
 }
 
+/// The result of [`PgRecord::compare`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompareOutcome {
+    /// The recorded in-sync set is correct.
     Unchanged,
+    /// The in-sync set was corrected, under a new epoch.
     Changed,
-    /// Who may have the data has said nothing yet; nobody else has it.
+    /// No replica that has reported is known to have the data. The PG waits for further reports.
     Pending,
 }
 
 impl PgRecord {
-    /// Those in sync that lack something leave. Where all of them do, the best of the others take their place: they had
-    /// joined unheard of by the survivor, or nobody has anything newer.
+    /// Corrects the in-sync set from the reports of the members' stores (rule 32).
+    ///
+    /// In-sync members that lack writes are removed. If all of them do, the most complete other
+    /// replicas replace them: those either joined without the surviving voter's knowledge, or hold
+    /// the newest data that is left.
     pub fn compare(&mut self, held: impl Fn(DiskId) -> ReplicaState) -> CompareOutcome {
         let Some(stay) = self.best(&held) else {
             self.block();
@@ -43,13 +57,13 @@ impl PgRecord {
         for member in &mut self.members {
             match (self.in_sync.contains(&member.disk), before.contains(&member.disk)) {
                 (true, _) if waits => continue,
-                // They were compared: nothing that one of them has is missing in another.
+                // The remaining members were compared, and none lacks a write that another one has.
                 (true, _) => {
                     *member = MemberRecord { out_at: PgEpoch::ZERO, full: false, ..*member };
                     continue;
                 }
                 (false, true) => {
-                    cover!("older copy leaves after a recovery");
+                    cover!("stale replica removed after a recovery");
                     member.out_at = member.sure_until(epoch);
                 }
                 (false, false) => {}
@@ -70,12 +84,16 @@ impl PgRecord {
         }
     }
 
-    /// Of two stale copies people go on from the one with the later `out_at`, which the survivor may have known the
-    /// other way round, or not at all. IT IS ONLY EVER LOWERED: then more is copied, never less.
+    /// Orders the `out_at` of stale replicas by how recent their data is.
+    ///
+    /// The operator recovers from the stale replica with the highest `out_at`, but the surviving
+    /// voter may have recorded a different order or none. This only lowers `out_at`, so a resync
+    /// may copy more but never less.
     fn rank_stale(&mut self, held: &impl Fn(DiskId) -> ReplicaState) {
         let is_stale = |member: &&mut MemberRecord| {
             let joins = self.joining.is_some_and(|joining| joining.disk == member.disk);
-            // One that is the last anyway, as who is distrusted, must not pull the others down to it.
+            // A replica that already ranks last, such as a distrusted one, must not lower the
+            // others to its rank.
             let has_rank = !member.full && member.out_at != PgEpoch::ZERO;
             has_rank && !joins && !self.in_sync.contains(&member.disk)
         };
@@ -93,7 +111,8 @@ impl PgRecord {
         }
     }
 
-    /// An empty or half-filled copy must not be read as if it were whole: marked, it serves nothing (`mark_full`).
+    /// Blocks the PG by marking its in-sync members `full`, so that an empty or partial replica is
+    /// never read as if it were complete (see `mark_full`).
     fn block(&mut self) {
         let in_sync = &self.in_sync;
         let mut unmarked =
@@ -104,11 +123,10 @@ impl PgRecord {
         }
     }
 
-    /// `None`: nobody has the data, and nobody is left who may.
+    /// Returns the new in-sync set, or `None` if no member has the data and no unreported in-sync
+    /// member may have it.
     fn best(&self, held: &impl Fn(DiskId) -> ReplicaState) -> Option<Vec<DiskId>> {
-        if is_enabled(Mutant::StaleReplicaTrusted) {
-            return Some(self.in_sync.clone());
-        }
+        mutant!(StaleReplicaTrusted => return Some(self.in_sync.clone()));
         let whole = |member: &MemberRecord| match held(member.disk) {
             ReplicaState::Valid { until, newest } if self.counts(member, until) => {
                 Some((until, newest))
@@ -131,7 +149,7 @@ impl PgRecord {
         let is_served = self.members.iter().any(|m| of_survivor(&m.disk) && whole(m).is_some());
         match (is_served || unheard.is_empty(), complete.is_empty()) {
             (true, false) => {
-                cover!("a copy counts of which the survivor never heard");
+                cover!("recovery promotes a replica unknown to the survivor");
                 Some(complete)
             }
             (_, _) if !unheard.is_empty() => Some(unheard),
@@ -139,7 +157,8 @@ impl PgRecord {
         }
     }
 
-    /// What was worth nothing when the survivor heard of it last may have been filled since: then it knows a newer epoch.
+    /// Returns whether a member's report can be used. A member that the record marks `full` may
+    /// have been rebuilt since, in which case it reports a newer epoch.
     fn counts(&self, member: &MemberRecord, until: PgEpoch) -> bool {
         !member.full || until.0 + RECOVERY_JUMP > self.epoch.0
     }

@@ -1,87 +1,111 @@
-//! The leader's judgement of a removal: a head that alone cannot reach what others reach must not
-//! shrink in-sync sets.
+//! The leader's decision whether to evict a reported disk (`docs/internals/protocol.md`, "Disks
+//! that fail").
+//!
+//! A head that cannot reach a disk must not shrink in-sync sets if other peers can reach it. The
+//! metadata service gathers the [`Evidence`] and acts on the [`Verdict`]. Times are in milliseconds
+//! on the leader's clock.
 
 use shoal_types::{DiskId, PeerId};
 
-/// What a head (or member) says about a disk that it needs.
+/// A peer's report that a disk which it needs does not respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Report {
+    /// The peer that sent the report.
     pub reporter: PeerId,
+    /// The disk that does not respond.
     pub disk: DiskId,
+    /// When the leader received the report.
     pub reported_ms: u64,
-    /// There is a connection: the disk only answers nothing on it.
+    /// Whether the reporter has a connection to the disk, on which it receives no replies.
     pub is_connected: bool,
 }
 
-/// The leader's own attempt to reach the disk's peer on the data path.
+/// The result of the leader's own attempt to reach the disk over the data path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Probe {
+    /// There is no result yet.
     Unknown,
+    /// The disk replied.
     Reached,
-    /// Nothing came back, or not what was asked for.
+    /// The probe timed out or received an unexpected reply.
     Failed,
-    /// The host is there and says that nobody listens: the process is gone.
+    /// The host refused the connection, which indicates that the process is not running.
     Refused,
 }
 
-/// All that the leader knows about one disk at the moment of judging.
+/// Everything that the leader knows about one disk when it decides.
 #[derive(Clone, Copy, Debug)]
 pub struct Evidence<'a> {
+    /// The disk under consideration.
     pub disk: DiskId,
-    /// The peer that carries it.
+    /// The peer that owns the disk.
     pub owner: PeerId,
-    /// The owner's session lease ran out.
+    /// Whether the owner's session lease has expired.
     pub session_lapsed: bool,
-    /// The owner did not renew its lease when it should have, or its own connection to the leader ended.
+    /// Whether the owner missed a lease renewal, or its own connection to the leader ended.
     pub is_overdue: bool,
-    /// The store itself said that it is fenced or unfit.
+    /// Whether the store itself reported that it is fenced or unfit.
     pub store_failed: bool,
+    /// The reports received. Those about other disks and those from the owner are ignored.
     pub reports: &'a [Report],
-    /// Reports older than this are worth nothing.
+    /// Reports older than this are ignored.
     pub report_age_ms_max: u64,
-    /// From the first to the last report of it, without a pause.
+    /// The time from the first to the last report in the current uninterrupted series.
     pub reported_for_ms: u64,
+    /// The result of the leader's probe.
     pub probe: Probe,
-    /// Who probed, where that is one that reports, too.
+    /// The peer that ran the probe, if that peer can also be a reporter.
     pub prober: Option<PeerId>,
-    /// Peers that could report at all: alive, not the owner.
+    /// The number of peers that could report the disk: those that are alive, excluding the owner.
     pub possible_reporters: usize,
-    /// Peers that do not complain have volumes with copies on it.
+    /// Whether peers that have not reported the disk use volumes with replicas on it.
     pub serves_others: bool,
+    /// The current time.
     pub now_ms: u64,
 }
 
+/// The evidence that justified an eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RemovalReason {
+    /// The owner's session lease expired.
     SessionLapsed,
+    /// The store reported that it is fenced or unfit.
     StoreOut,
+    /// At least two peers have no connection to the disk.
     IndependentReports,
+    /// The leader's own probe confirmed a report.
     LeaderProbe,
 }
 
+/// The result of [`decide_removal`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Verdict {
+    /// The disk has failed, and should be evicted from its in-sync sets.
     Remove(RemovalReason),
-    /// Not proven; ask again with more evidence.
+    /// The failure is not proven. Decide again when there is more evidence.
     Wait,
-    /// Only this peer cannot reach what the leader reaches: its heads should go elsewhere.
+    /// Only this peer cannot reach the disk, while the leader can. Its heads should move elsewhere.
     BlameReporter(PeerId),
-    /// Writes wait for a disk that the leader reaches. IT MAY BE THE LOAD: it is out only where, and as
-    /// long as, the others can do without it.
+    /// Writes are waiting for a disk that the leader can reach. Load may be the cause, so the disk
+    /// is evicted only where, and for as long as, the other replicas suffice.
     RemoveIfRedundant,
 }
 
-/// Independent reporters that prove a loss: distinct peers, neither of them the owner.
+/// The number of distinct peers, excluding the owner, whose reports prove a failure.
 const REPORTERS_MIN: usize = 2;
-/// Where the leader reaches the disk, several have to say so again after so long: a full line moves on.
+/// How long several peers must keep reporting a disk that the leader can reach. A queue that is
+/// merely full drains within this time.
 const SEVERAL_WAIT_MS: u64 = 1_500;
-/// One alone is given in to after so long, if it has a connection: then its network is not at fault.
+/// How long a single connected peer must keep reporting. Its connection shows that its network is
+/// not at fault.
 const ONE_WAITS_MS: u64 = 15_000;
-/// One alone that has no connection is cut off after so long.
+/// How long a single peer must be without a connection before it counts as isolated.
 const CUT_OFF_MS: u64 = 10_000;
 
-/// Removal is safe whoever asks for it (an in-sync set only shrinks to holders of every
-/// acknowledged write); this decides whether it is *wise*.
+/// Decides whether a disk should be evicted.
+///
+/// An eviction is always safe, because every remaining in-sync member holds all acknowledged writes
+/// (rule 18). This function decides whether it is worth the loss of redundancy.
 pub fn decide_removal(evidence: &Evidence<'_>) -> Verdict {
     if evidence.session_lapsed {
         return Verdict::Remove(RemovalReason::SessionLapsed);
@@ -95,18 +119,18 @@ pub fn decide_removal(evidence: &Evidence<'_>) -> Verdict {
     if unconnected >= REPORTERS_MIN {
         return Verdict::Remove(RemovalReason::IndependentReports);
     }
-    // The leader's own eyes are a second pair unless it is the reporter itself; then a third pair is
-    // waited for, except in clusters too small to have one.
+    // The leader's probe is a second observation, unless the leader is itself the reporter. In that
+    // case another peer must confirm, except in clusters that are too small to have one.
     let are_several = reporters.len() >= REPORTERS_MIN;
     let are_others = are_several || evidence.prober.is_some_and(|prober| prober != first);
     let patience_ms = match (are_several, unconnected) {
         (false, 0) => ONE_WAITS_MS,
-        // NOBODY ELSE LOSES A COPY for one broken way (docs/decisions/0011).
+        // One broken link must not cost other peers a replica (docs/decisions/0011).
         (false, _) if evidence.serves_others => u64::MAX,
         _ => SEVERAL_WAIT_MS,
     };
     match evidence.probe {
-        // Seen from both sides: it takes no connection, and says nothing on its own.
+        // Both directions fail: the owner accepts no connection, and does not contact the leader.
         Probe::Refused if evidence.is_overdue => Verdict::Remove(RemovalReason::LeaderProbe),
         Probe::Failed | Probe::Refused
             if are_others || evidence.possible_reporters <= REPORTERS_MIN =>
@@ -119,7 +143,8 @@ pub fn decide_removal(evidence: &Evidence<'_>) -> Verdict {
     }
 }
 
-/// The peer that alone, and for long, has no way to a disk which the leader reaches.
+/// Returns the only peer without a connection to the disk, if the leader can reach the disk and the
+/// reports have lasted for at least 10 seconds.
 pub fn isolated_reporter(evidence: &Evidence<'_>) -> Option<PeerId> {
     let lasts = evidence.probe == Probe::Reached && evidence.reported_for_ms >= CUT_OFF_MS;
     match distinct_reporters(evidence, |report| !report.is_connected)[..] {

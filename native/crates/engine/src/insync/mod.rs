@@ -1,7 +1,8 @@
-//! In-sync sets as the cluster record keeps them (rules 1, 18, 19, 26, 30), all pure.
+//! In-sync sets, as the cluster state records them (rules 1, 18, 19, 26, 30, 32).
 //!
-//! The cluster state calls these inside its deterministic apply: equal record and arguments give
-//! equal results on every voter. Each change is a compare-and-set and gives epoch + 1.
+//! All functions are pure. The cluster state machine calls them while it applies a command, so
+//! equal inputs must give equal results on every voter. Each change of a [`PgRecord`] is a
+//! compare-and-set that increments its epoch.
 
 mod compare;
 mod judge;

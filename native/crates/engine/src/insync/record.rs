@@ -1,70 +1,98 @@
-//! One PG in the cluster record.
+//! The cluster's record of one PG, and the changes that the protocol allows.
+//!
+//! The cluster state owns one [`PgRecord`] per PG. Heads and members receive only the [`PgView`]
+//! that is derived from it. Rule numbers refer to `docs/internals/protocol.md`.
 
 use shoal_types::pg::Joining;
-use shoal_types::{DiskId, PgEpoch, PgId, PgView};
+use shoal_types::{DiskId, PgEpoch, PgId, PgView, mutant};
 
-use crate::mutants::{Mutant, is_enabled};
-
-/// Epochs of one PG, or of one head, that lost voters may have given out beyond what a survivor knows.
+/// The number of PG epochs and head epochs that a cluster recovery skips. The lost voters may have
+/// issued that many without the surviving voter's knowledge (rule 1).
 pub const RECOVERY_JUMP: u32 = 1 << 16;
 
-/// A PG as the cluster state keeps it.
+/// The membership of a PG in the cluster state (rule 1).
+///
+/// The methods that change it panic if the result violates the invariants of rule 1.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PgRecord {
+    /// The PG that this record describes.
     pub pg: PgId,
+    /// The PG epoch, which every change increments.
     pub epoch: PgEpoch,
-    /// The ordered member list with each member's history.
+    /// The ordered member list, with the history of each member.
     pub members: Vec<MemberRecord>,
-    /// Holders of every acknowledged write, in member order. Never empty.
+    /// The members that hold every acknowledged write, in member order. It is never empty.
     pub in_sync: Vec<DiskId>,
+    /// The member that is being resynced, if any.
     pub joining: Option<JoiningRecord>,
-    /// Newest epoch whose in-sync set was the whole member list.
+    /// The newest epoch in which all members were in sync.
     pub last_full: PgEpoch,
 }
 
+/// The history of one member of a PG.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct MemberRecord {
+    /// The disk that holds the replica.
     pub disk: DiskId,
-    /// Last epoch in which it was in sync; `ZERO` if it never was. While in sync it only tells
-    /// whether a recovery came in between (`jump`).
+    /// The last epoch in which the member was in sync; `ZERO` if it never was. While the member is
+    /// in sync, this only records whether a cluster recovery has happened (see
+    /// [`PgRecord::skip_epochs`]).
     pub out_at: PgEpoch,
-    /// What it holds is worth nothing: the next join drops it and copies everything.
+    /// Whether the replica is invalid and needs a full rebuild. The next join drops its data and
+    /// copies everything.
     pub full: bool,
 }
 
+/// A resync in progress (rule 19).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct JoiningRecord {
+    /// The member that is joining.
     pub disk: DiskId,
-    /// Epoch of the joining commit: the session's name.
+    /// The epoch in which the join was committed. It identifies the resync.
     pub join_at: PgEpoch,
 }
 
-/// Why a change was not made. Nothing was changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+/// The reason why a change of a [`PgRecord`] was rejected. The record is unchanged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum InsyncError {
-    /// The record moved on: read it again.
+    /// The expected epoch does not match. The caller must read the record again.
+    #[error("the PG has advanced to epoch {}", epoch.0)]
     Stale {
+        /// The current epoch.
         epoch: PgEpoch,
     },
+    /// The disk is not in the member list.
+    #[error("the disk is not a member of the PG")]
     NotMember,
+    /// The disk is neither in sync nor joining.
+    #[error("the disk is not in sync")]
     NotInSync,
-    /// The last of the in-sync set is never removed (rule 18); the PG blocks instead.
+    /// The last in-sync member is never removed. The PG blocks instead (rule 18).
+    #[error("the disk is the last in-sync member")]
     LastInSync,
+    /// The disk is in sync, so it needs no join or promotion.
+    #[error("the disk is already in sync")]
     AlreadyInSync,
-    /// Another member is joining: one at a time.
+    /// Only one member may join at a time.
+    #[error("disk {} is already joining", joining.0)]
     Busy {
+        /// The member that is joining.
         joining: DiskId,
     },
-    /// Not joining, or under another session (rule 25).
+    /// The disk is not joining, or is joining under another epoch (rule 25).
+    #[error("the resync is not in progress")]
     NoSession,
-    /// The source left the in-sync set, or is itself worth nothing (rule 26).
+    /// The source has left the in-sync set or is marked `full` (rule 26).
+    #[error("the source does not have valid data")]
     BadSource,
-    /// A new member list must keep at least one in-sync member, and name none twice.
+    /// A new member list contains a duplicate, or retains no valid in-sync member.
+    #[error("the member list has a duplicate or retains no in-sync member")]
     BadMembers,
 }
 
 impl MemberRecord {
-    /// Of one in sync: the newest epoch up to which all that it holds is of this history.
+    /// For an in-sync member, returns the newest epoch up to which its data is known to belong to
+    /// the current history. That is `epoch`, unless a cluster recovery has happened.
     pub(super) fn sure_until(&self, epoch: PgEpoch) -> PgEpoch {
         let is_jumped = epoch.0 - self.out_at.0 >= RECOVERY_JUMP;
         if is_jumped && self.out_at != PgEpoch::ZERO { self.out_at } else { epoch }
@@ -72,7 +100,10 @@ impl MemberRecord {
 }
 
 impl PgRecord {
-    /// A PG that was never written: all members hold the same nothing.
+    /// Creates the record of a new PG at epoch 1. All members are empty, and therefore in sync.
+    ///
+    /// # Panics
+    /// If `members` is empty.
     pub fn new(pg: PgId, members: &[DiskId]) -> Self {
         assert!(!members.is_empty(), "a PG has at least one member");
         let fresh =
@@ -87,15 +118,20 @@ impl PgRecord {
         }
     }
 
-    /// Of a cluster that was recovered so often, less one: beyond the epochs that lost voters may have given out
-    /// for a group of this name, of which the survivor never heard.
+    /// Creates the record of a new PG in a cluster that has been recovered `incarnation - 1` times.
+    ///
+    /// The first epoch lies beyond those that lost voters may have issued for a PG with the same
+    /// ID, of which the surviving voter has no record.
+    ///
+    /// # Panics
+    /// If `members` is empty or the epoch overflows.
     pub fn for_incarnation(pg: PgId, members: &[DiskId], incarnation: u32) -> Self {
         let jumps = incarnation.saturating_sub(1).checked_mul(RECOVERY_JUMP);
         let epoch = PgEpoch(jumps.and_then(|e| e.checked_add(1)).expect("epochs exhausted"));
         Self { epoch, last_full: epoch, ..Self::new(pg, members) }
     }
 
-    /// What heads and members are told.
+    /// Returns the view that is distributed to heads and members.
     pub fn view(&self) -> PgView {
         PgView {
             pg: self.pg,
@@ -114,21 +150,28 @@ impl PgRecord {
         }
     }
 
+    /// Returns whether `disk` is in the in-sync set.
     pub fn is_in_sync(&self, disk: DiskId) -> bool {
         self.in_sync.contains(&disk)
     }
 
+    /// Returns the history of `disk`, or `None` if it is not a member.
     pub fn member(&self, disk: DiskId) -> Option<&MemberRecord> {
         self.members.iter().find(|m| m.disk == disk)
     }
 
-    /// A member whose data counts, as far as it goes.
+    /// Returns whether `disk` is a member that is not marked `full`. Its data may still be stale.
     pub fn has_valid_data(&self, disk: DiskId) -> bool {
         self.member(disk).is_some_and(|member| !member.full)
     }
 
-    /// Rule 18. `expected`: the epoch the asker knew, or `None` when the removal was judged for
-    /// the disk as a whole (one command takes it out of all its PGs).
+    /// Removes a member from the in-sync set (rule 18), or cancels its join if it is joining.
+    ///
+    /// `expected` is the epoch that the requester knew. It is `None` if one command evicts the disk
+    /// from all of its PGs.
+    ///
+    /// # Errors
+    /// [`InsyncError::Stale`], [`InsyncError::NotInSync`] or [`InsyncError::LastInSync`].
     pub fn remove(&mut self, disk: DiskId, expected: Option<PgEpoch>) -> Result<(), InsyncError> {
         self.check_epoch(expected)?;
         if self.joining.is_some_and(|j| j.disk == disk) {
@@ -142,16 +185,19 @@ impl PgRecord {
         }
         let epoch = self.epoch;
         self.in_sync.retain(|d| *d != disk);
-        let member = self.member_mut(disk).expect("in sync is a member");
+        let member = self.member_mut(disk).expect("an in-sync disk is a member");
         member.out_at = member.sure_until(epoch);
-        if is_enabled(Mutant::RemovalWithoutEpoch) {
-            return Ok(());
-        }
+        mutant!(RemovalWithoutEpoch => return Ok(()));
         self.advance();
         Ok(())
     }
 
-    /// Rules 19 and 25: begins a session, or a new one for the same joiner. Gives its `join_at`.
+    /// Starts a resync of `disk`, or restarts it under a new epoch (rules 19, 25). Returns its
+    /// `join_at`.
+    ///
+    /// # Errors
+    /// [`InsyncError::Stale`] if the epoch is not `expected`; [`InsyncError::NotMember`],
+    /// [`InsyncError::AlreadyInSync`] or [`InsyncError::Busy`].
     pub fn join(&mut self, disk: DiskId, expected: PgEpoch) -> Result<PgEpoch, InsyncError> {
         self.check_epoch(Some(expected))?;
         if self.member(disk).is_none() {
@@ -169,8 +215,14 @@ impl PgRecord {
         Ok(join_at)
     }
 
-    /// Rule 26: all is copied. The source was in sync continuously since `join_at` iff it is in
-    /// sync now, for nobody else can have joined while this session was the PG's only one.
+    /// Adds the joiner to the in-sync set after it has copied everything from `source` (rule 26).
+    ///
+    /// The source has been in sync continuously since `join_at` if and only if it is in sync now,
+    /// because no other member can have joined during this resync.
+    ///
+    /// # Errors
+    /// [`InsyncError::NoSession`] if `disk` is not joining at `join_at`, or
+    /// [`InsyncError::BadSource`].
     pub fn mark_in_sync(
         &mut self,
         disk: DiskId,
@@ -180,19 +232,20 @@ impl PgRecord {
         if self.joining != Some(JoiningRecord { disk, join_at }) {
             return Err(InsyncError::NoSession);
         }
-        let any_source = is_enabled(Mutant::H10SourceLeaves) || is_enabled(Mutant::SourceNotInSync);
-        let source_left = !self.is_in_sync(source) && !any_source;
+        let source_left = !self.is_in_sync(source);
+        mutant!(H10SourceLeaves => let source_left = false);
+        mutant!(SourceNotInSync => let source_left = false);
         if source_left || self.member(source).is_none_or(|m| m.full) {
             return Err(InsyncError::BadSource);
         }
         self.joining = None;
         let epoch = self.epoch;
-        let known = self.known_of(source);
+        let complete_until = self.known_of(source);
         let member = self.member_mut(disk).expect("joiner is a member");
         member.full = false;
-        if known != epoch || member.sure_until(epoch) != epoch {
-            // Whatever it had of another history is gone.
-            member.out_at = known;
+        if complete_until != epoch || member.sure_until(epoch) != epoch {
+            // The resync has replaced any data from a diverged history.
+            member.out_at = complete_until;
         }
         self.in_sync.push(disk);
         self.sort_in_sync();
@@ -200,8 +253,10 @@ impl PgRecord {
         Ok(())
     }
 
-    /// Up to which epoch a copy of this member is sure to have everything. Two that were in sync at a recovery may
-    /// differ, and nobody has compared them: WHO IS FILLED FROM ONE MAY LACK WHAT THE OTHER HAS.
+    /// Returns the epoch up to which a replica copied from `source` is known to be complete.
+    ///
+    /// Two members that were in sync at a cluster recovery may differ until they are compared, so a
+    /// replica copied from one may lack writes that the other has.
     fn known_of(&self, source: DiskId) -> PgEpoch {
         let until =
             |disk: DiskId| self.member(disk).map_or(self.epoch, |m| m.sure_until(self.epoch));
@@ -212,7 +267,12 @@ impl PgRecord {
         }
     }
 
-    /// The joiner is gone or must start over. Never raises its `out_at`: it was not in sync.
+    /// Cancels the join of a member that failed or must start over. Its `out_at` does not change,
+    /// because it was not in sync (rule 1).
+    ///
+    /// # Errors
+    /// [`InsyncError::Stale`] if `expected` is set and differs from the epoch, or
+    /// [`InsyncError::NoSession`] if `disk` is not joining.
     pub fn cancel_join(
         &mut self,
         disk: DiskId,
@@ -223,16 +283,18 @@ impl PgRecord {
             return Err(InsyncError::NoSession);
         }
         self.joining = None;
-        if is_enabled(Mutant::H15OutAtOfJoiner) {
-            let epoch = self.epoch;
-            self.member_mut(disk).expect("joiner is a member").out_at = epoch;
-        }
+        mutant!(H15OutAtOfJoiner => self.member_mut(disk).expect("a member").out_at = self.epoch);
         self.advance();
         Ok(())
     }
 
-    /// Rule 30: its store lost writes. It leaves the in-sync set unless it is the last one, which
-    /// stays, marked, and serves nothing: the PG blocks. Says whether it left.
+    /// Marks a member whose store lost writes as needing a full rebuild (rule 30). Returns whether
+    /// it left the in-sync set or stopped joining.
+    ///
+    /// The last in-sync member stays in the set but serves nothing, so the PG blocks.
+    ///
+    /// # Errors
+    /// [`InsyncError::NotMember`].
     pub fn mark_full(&mut self, disk: DiskId) -> Result<bool, InsyncError> {
         self.member_mut(disk).ok_or(InsyncError::NotMember)?.full = true;
         match self.remove(disk, None) {
@@ -246,8 +308,15 @@ impl PgRecord {
         }
     }
 
-    /// The same where no other whole copy is there: WHAT IS LEFT OF IT MAY BE THE BEST THERE IS. In sync it stays, marked
-    /// (`mark_full`), and the PG blocks until another one is back. Out of sync it is brought up to date from the beginning.
+    /// Like [`mark_full`](Self::mark_full), but for when no other valid replica is available, so
+    /// that the remains of this one may be the best data left.
+    ///
+    /// An in-sync member stays in the set and is marked `full`, and the PG blocks until another
+    /// replica returns. Any other member keeps its data, and its next resync starts from the first
+    /// epoch.
+    ///
+    /// # Errors
+    /// [`InsyncError::NotMember`].
     pub fn distrust(&mut self, disk: DiskId) -> Result<(), InsyncError> {
         if self.joining.is_some_and(|j| j.disk == disk) {
             self.joining = None;
@@ -262,16 +331,22 @@ impl PgRecord {
         Ok(())
     }
 
-    /// ACKNOWLEDGED WRITES MAY BE LOST, and a person took that on: every holder of the newest is gone
-    /// for good, and the group goes on from `disk`, which is not in sync; or is the last one that is,
-    /// and lost writes itself (`mark_full`). What the others hold is of another history from now on, and
-    /// worth nothing.
+    /// Makes `disk` the only in-sync member. This may lose acknowledged writes, and requires the
+    /// operator's consent.
+    ///
+    /// It is used when every up-to-date replica is permanently gone. `disk` is either a stale
+    /// member, or the last in-sync member after it lost writes. The other members then hold a
+    /// diverged history, and are marked `full`.
+    ///
+    /// # Errors
+    /// [`InsyncError::Stale`], [`InsyncError::NotMember`], [`InsyncError::AlreadyInSync`] if `disk`
+    /// is in sync and valid, or [`InsyncError::BadSource`] if it is out of sync and marked `full`.
     pub fn promote(&mut self, disk: DiskId, expected: PgEpoch) -> Result<(), InsyncError> {
         self.check_epoch(Some(expected))?;
         let member = self.member(disk).ok_or(InsyncError::NotMember)?;
         match (self.is_in_sync(disk), member.full) {
             (true, false) => return Err(InsyncError::AlreadyInSync),
-            // Nobody knows what is left of it: it may have been dropped to be filled anew.
+            // Its contents are unknown, because a rebuild may already have dropped them.
             (false, true) => return Err(InsyncError::BadSource),
             (true, true) | (false, false) => {}
         }
@@ -282,30 +357,42 @@ impl PgRecord {
                 member.out_at = epoch;
             }
         }
-        self.member_mut(disk).expect("just seen").full = false;
+        self.member_mut(disk).expect("checked above").full = false;
         self.in_sync = vec![disk];
         self.joining = None;
         self.advance();
         Ok(())
     }
 
-    /// The cluster goes on from what one survivor knew, and skips what others may have given out.
-    /// Members in sync may have gone on without the survivor, and do so until they hear of this: WHAT
-    /// THEY TOOK BEYOND THE EPOCH KNOWN HERE IS OF ANOTHER HISTORY, and its stamps look old beside
-    /// those that come now. So, once out, they are brought up to date from this epoch on (rule 21).
+    /// Skips [`RECOVERY_JUMP`] epochs and cancels any join, when the cluster is recovered from one
+    /// surviving voter.
+    ///
+    /// In-sync members may have continued without that voter, and do so until they learn of the
+    /// recovery. What they accepted after the epoch recorded here belongs to a diverged history,
+    /// and its stamps look old next to the new ones. Once they leave the in-sync set, their resync
+    /// therefore starts from this epoch (rule 21).
+    ///
+    /// # Panics
+    /// If the epoch overflows.
     pub fn skip_epochs(&mut self) {
         let epoch = self.epoch;
         for member in self.members.iter_mut().filter(|m| self.in_sync.contains(&m.disk)) {
             member.out_at = member.sure_until(epoch);
         }
         self.joining = None;
-        let skipped = if is_enabled(Mutant::EpochsNotSkipped) { 1 } else { RECOVERY_JUMP };
+        let skipped = RECOVERY_JUMP;
+        mutant!(EpochsNotSkipped => let skipped = 1);
         self.epoch = PgEpoch(epoch.0.checked_add(skipped).expect("epochs exhausted"));
     }
 
-    /// Placement changed the member list. Members that stay keep their history; a new one is to
-    /// be filled whole, and so is one that comes back after it left the list. At least one in-sync
-    /// member stays: the planner moves a member out only after its successor is in sync.
+    /// Replaces the member list after a placement change.
+    ///
+    /// Retained members keep their history. A new member needs a full rebuild, even if it was in
+    /// the list earlier. At least one in-sync member must remain: the planner removes a member only
+    /// after its successor is in sync.
+    ///
+    /// # Errors
+    /// [`InsyncError::Stale`] or [`InsyncError::BadMembers`].
     pub fn set_members(
         &mut self,
         members: &[DiskId],
@@ -329,8 +416,8 @@ impl PgRecord {
         Ok(())
     }
 
-    /// Whether a tombstone with this stamp may go (rule 31; that it is settled is for the store to
-    /// know): some epoch ≥ `stamp` had every member in sync.
+    /// Returns whether all members were in sync in some epoch ≥ `stamp`. A tombstone with that
+    /// stamp may then be dropped, provided that the store finds it settled (rule 31).
     pub fn can_drop_tombstone(&self, stamp: PgEpoch) -> bool {
         self.last_full >= stamp
     }
@@ -347,8 +434,8 @@ impl PgRecord {
     }
 
     pub(super) fn sort_in_sync(&mut self) {
-        let place = |d: &DiskId| self.members.iter().position(|m| m.disk == *d);
-        self.in_sync.sort_by_key(place);
+        let position = |d: &DiskId| self.members.iter().position(|m| m.disk == *d);
+        self.in_sync.sort_by_key(position);
     }
 
     pub(super) fn advance(&mut self) {
@@ -359,14 +446,18 @@ impl PgRecord {
         self.check();
     }
 
-    /// The invariants of rule 1; broken means a bug, so the process stops.
+    /// Asserts the invariants of rule 1. A violation is a bug, so it stops the process.
     fn check(&self) {
         assert!(!self.in_sync.is_empty(), "{}: empty in-sync set", self.pg);
-        assert!(self.in_sync.iter().all(|d| self.member(*d).is_some()), "{}: stranger", self.pg);
+        assert!(
+            self.in_sync.iter().all(|d| self.member(*d).is_some()),
+            "{}: a non-member is in sync",
+            self.pg
+        );
         if let Some(joining) = self.joining {
             assert!(!self.is_in_sync(joining.disk), "{}: joiner is in sync", self.pg);
-            assert!(self.member(joining.disk).is_some(), "{}: joiner is a stranger", self.pg);
-            assert!(joining.join_at <= self.epoch, "{}: session of the future", self.pg);
+            assert!(self.member(joining.disk).is_some(), "{}: joiner is not a member", self.pg);
+            assert!(joining.join_at <= self.epoch, "{}: join_at is in the future", self.pg);
         }
     }
 }

@@ -1,3 +1,5 @@
+//! Tests of PG record changes, eviction decisions, and replica comparison after a recovery.
+
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
 
 use super::*;
@@ -34,26 +36,26 @@ fn last_in_sync_member_stays() {
     assert_eq!(pg.mark_in_sync(A, e, C), Err(InsyncError::BadSource));
 }
 
-/// Nothing else may be left to go on from: a person says so.
+/// If no other replica is left, the operator may choose this one.
 #[test]
-fn the_last_one_in_sync_goes_on_from_what_it_has_left() {
+fn the_last_in_sync_member_can_be_promoted_after_losing_writes() {
     let mut pg = record();
     assert_eq!(pg.promote(C, pg.epoch), Err(InsyncError::AlreadyInSync));
     pg.remove(A, None).unwrap();
     pg.remove(B, None).unwrap();
     pg.mark_full(A).unwrap();
     pg.mark_full(C).unwrap();
-    assert_eq!(pg.promote(A, pg.epoch), Err(InsyncError::BadSource), "it may be half filled");
+    assert_eq!(pg.promote(A, pg.epoch), Err(InsyncError::BadSource), "it may be partly rebuilt");
     let before = pg.epoch;
     pg.promote(C, before).unwrap();
     assert!(pg.epoch > before && pg.in_sync == [C] && !pg.member(C).unwrap().full);
-    assert!(pg.member(A).unwrap().full && pg.member(B).unwrap().full, "of another history");
+    assert!(pg.member(A).unwrap().full && pg.member(B).unwrap().full, "they have diverged");
     let session = pg.join(B, pg.epoch).unwrap();
     pg.mark_in_sync(B, session, C).unwrap();
 }
 
 #[test]
-fn join_ends_only_in_its_own_session() {
+fn a_join_completes_only_under_its_own_epoch() {
     let mut pg = record();
     pg.remove(C, None).unwrap();
     let first = pg.join(C, pg.epoch).unwrap();
@@ -70,9 +72,10 @@ fn join_ends_only_in_its_own_session() {
     assert_eq!(pg.joining, None);
 }
 
-/// What A took without the survivor C, in epochs that C never heard of, is found by its stamps.
+/// A may have accepted writes in epochs that the surviving voter C never saw. A resync finds them
+/// by their stamps.
 #[test]
-fn who_leaves_after_a_recovery_is_sure_only_of_what_was_before_it() {
+fn a_member_removed_after_a_recovery_resyncs_from_before_the_recovery() {
     let mut pg = record();
     pg.remove(B, None).unwrap();
     let known = pg.epoch;
@@ -80,7 +83,7 @@ fn who_leaves_after_a_recovery_is_sure_only_of_what_was_before_it() {
     assert!(pg.epoch.0 > known.0 + 1_000 && pg.in_sync == [A, C]);
     pg.remove(A, None).unwrap();
     assert_eq!(pg.member(A).unwrap().out_at, known);
-    assert_eq!(pg.member(B).unwrap().out_at, PgEpoch(1), "it was out before");
+    assert_eq!(pg.member(B).unwrap().out_at, PgEpoch(1), "it was removed before the recovery");
     for disk in [A, B] {
         let session = pg.join(disk, pg.epoch).unwrap();
         pg.mark_in_sync(disk, session, C).unwrap();
@@ -88,7 +91,7 @@ fn who_leaves_after_a_recovery_is_sure_only_of_what_was_before_it() {
     for disk in [A, B] {
         let last = pg.epoch;
         pg.remove(disk, None).unwrap();
-        assert_eq!(pg.member(disk).unwrap().out_at, last, "it was filled since");
+        assert_eq!(pg.member(disk).unwrap().out_at, last, "it was resynced since");
     }
 }
 
@@ -101,7 +104,7 @@ fn a_second_recovery_does_not_hide_the_first() {
     assert_eq!(pg.member(A).unwrap().out_at, PgEpoch(1));
 }
 
-/// H15: raising `out_at` of a mere joiner would hide what it missed before.
+/// Raising the `out_at` of a joiner would hide the writes that it missed earlier (H15).
 #[test]
 fn cancelled_joiner_keeps_its_out_at() {
     let mut pg = record();
@@ -114,7 +117,7 @@ fn cancelled_joiner_keeps_its_out_at() {
 }
 
 #[test]
-fn wiped_member_is_rebuilt_whole() {
+fn a_wiped_member_gets_a_full_rebuild() {
     let mut pg = record();
     assert_eq!(pg.mark_full(C), Ok(true));
     let join_at = pg.join(C, pg.epoch).unwrap();
@@ -127,7 +130,7 @@ fn wiped_member_is_rebuilt_whole() {
 }
 
 #[test]
-fn new_member_list_keeps_a_holder() {
+fn a_new_member_list_must_retain_an_in_sync_member() {
     let mut pg = record();
     let d = DiskId(4);
     assert_eq!(pg.set_members(&[d], pg.epoch), Err(InsyncError::BadMembers));
@@ -137,7 +140,7 @@ fn new_member_list_keeps_a_holder() {
     assert!(pg.member(d).unwrap().full);
     assert!(!pg.can_drop_tombstone(PgEpoch(2)));
     pg.set_members(&[B, d, A, C], pg.epoch).unwrap();
-    assert!(pg.member(C).unwrap().full, "it left the list: what it holds is forgotten");
+    assert!(pg.member(C).unwrap().full, "its history was dropped when it left the list");
 }
 
 fn evidence(reports: &[Report]) -> Evidence<'_> {
@@ -178,7 +181,7 @@ fn one_reporter_proves_nothing() {
 }
 
 #[test]
-fn the_leaders_probe_is_a_second_witness_or_all_that_there_is() {
+fn the_leader_probe_confirms_a_single_report() {
     let one = [report(2, 4500)];
     let big = Evidence { probe: Probe::Failed, ..evidence(&one) };
     assert_eq!(decide_removal(&big), Verdict::Wait);
@@ -187,7 +190,7 @@ fn the_leaders_probe_is_a_second_witness_or_all_that_there_is() {
     let others = Evidence { prober: Some(PeerId(3)), ..big };
     assert_eq!(decide_removal(&others), Verdict::Remove(RemovalReason::LeaderProbe));
     let refused = Evidence { probe: Probe::Refused, ..big };
-    assert_eq!(decide_removal(&refused), Verdict::Wait, "it may be refused here alone");
+    assert_eq!(decide_removal(&refused), Verdict::Wait, "only the leader may be refused");
     let overdue = Evidence { is_overdue: true, ..refused };
     assert_eq!(decide_removal(&overdue), Verdict::Remove(RemovalReason::LeaderProbe));
     assert_eq!(decide_removal(&Evidence { probe: Probe::Failed, ..overdue }), Verdict::Wait);
@@ -196,23 +199,27 @@ fn the_leaders_probe_is_a_second_witness_or_all_that_there_is() {
 }
 
 #[test]
-fn silence_under_load_is_no_loss_while_the_leader_reaches_the_disk() {
+fn a_slow_disk_is_not_evicted_outright_while_the_leader_reaches_it() {
     for two in [[silent(2, 4500), silent(3, 4900)], [report(2, 4500), silent(3, 4900)]] {
         let unknown = evidence(&two);
-        assert_eq!(decide_removal(&unknown), Verdict::Wait, "the leader looks for itself");
+        assert_eq!(decide_removal(&unknown), Verdict::Wait, "the leader probes first");
         let reached = Evidence { probe: Probe::Reached, ..unknown };
-        assert_eq!(decide_removal(&reached), Verdict::Wait, "it may be over at once");
+        assert_eq!(decide_removal(&reached), Verdict::Wait, "the delay may be brief");
         assert_eq!(
             decide_removal(&Evidence { reported_for_ms: 1_500, ..reached }),
             Verdict::RemoveIfRedundant
         );
         let failed = decide_removal(&Evidence { probe: Probe::Failed, ..unknown });
-        assert_eq!(failed, Verdict::Remove(RemovalReason::LeaderProbe), "also as one of the two");
+        assert_eq!(
+            failed,
+            Verdict::Remove(RemovalReason::LeaderProbe),
+            "the leader may be a reporter"
+        );
     }
 }
 
 #[test]
-fn one_who_waits_on_a_connection_is_given_in_to() {
+fn a_single_connected_reporter_prevails_after_a_timeout() {
     let one = [silent(2, 4900)];
     let after =
         |reported_for_ms| Evidence { probe: Probe::Reached, reported_for_ms, ..evidence(&one) };
@@ -222,7 +229,7 @@ fn one_who_waits_on_a_connection_is_given_in_to() {
 }
 
 #[test]
-fn one_without_a_way_costs_nobody_else_a_copy() {
+fn one_broken_link_does_not_cost_other_peers_a_replica() {
     let one = [report(2, 4900)];
     let after =
         |reported_for_ms| Evidence { probe: Probe::Reached, reported_for_ms, ..evidence(&one) };
@@ -239,7 +246,7 @@ fn one_without_a_way_costs_nobody_else_a_copy() {
 }
 
 #[test]
-fn who_was_filled_from_one_that_may_be_behind_may_be_so_too() {
+fn a_replica_copied_from_an_uncompared_source_may_be_behind() {
     let mut pg = record();
     pg.remove(C, None).unwrap();
     let known = pg.epoch;
@@ -250,7 +257,8 @@ fn who_was_filled_from_one_that_may_be_behind_may_be_so_too() {
     assert_eq!(pg.member(C).unwrap().out_at, known, "A may have what B lacks");
 }
 
-/// As stores tell it after a recovery; `None`: nothing yet.
+/// Compares the reports of A, B and C after a recovery. `None` means that the store has not
+/// reported.
 fn compare(pg: &mut PgRecord, told: [Option<ReplicaState>; 3]) -> CompareOutcome {
     pg.compare(|disk| told[disk.0 as usize - 1].unwrap_or(ReplicaState::Unreported))
 }
@@ -259,7 +267,7 @@ fn whole(until: u32, newest: u32) -> Option<ReplicaState> {
     Some(ReplicaState::Valid { until: PgEpoch(until), newest: PgEpoch(newest) })
 }
 
-/// Known at epoch 1 with all three in sync.
+/// Returns a record that was recovered at epoch 1, with all three members in sync.
 fn recovered() -> PgRecord {
     let mut pg = record();
     pg.skip_epochs();
@@ -267,7 +275,7 @@ fn recovered() -> PgRecord {
 }
 
 #[test]
-fn of_two_that_left_unheard_of_the_newer_one_left_later() {
+fn stale_replicas_are_ranked_by_their_reported_epochs() {
     for (of_b, of_c, newer, older) in [(2, 3, C, B), (3, 2, B, C)] {
         let mut pg = recovered();
         for _ in 0..2 {
@@ -279,7 +287,7 @@ fn of_two_that_left_unheard_of_the_newer_one_left_later() {
 }
 
 #[test]
-fn a_distrusted_copy_stays_behind_a_sound_one_whatever_it_says() {
+fn a_distrusted_replica_ranks_below_a_valid_one_regardless_of_its_report() {
     let mut pg = record();
     pg.remove(B, None).unwrap();
     pg.distrust(B).unwrap();
@@ -289,51 +297,52 @@ fn a_distrusted_copy_stays_behind_a_sound_one_whatever_it_says() {
 }
 
 #[test]
-fn who_lacks_what_others_wrote_since_the_survivors_word_leaves() {
+fn a_replica_that_lacks_writes_unknown_to_the_survivor_is_removed() {
     let mut pg = recovered();
     let before = pg.epoch;
-    // C left at epoch 2, and something was written after that. A took part in nothing since, and B has an older stamp.
+    // C left at epoch 2, and there were writes after that. A has served nothing since, and B has an
+    // older stamp.
     assert_eq!(compare(&mut pg, [whole(3, 3), whole(4, 1), whole(1, 1)]), CompareOutcome::Changed);
     assert_eq!((&pg.in_sync[..], pg.epoch), (&[A, B][..], before.next()));
     let left = *pg.member(C).unwrap();
-    assert!(!left.full && left.out_at == PgEpoch(1), "brought up to date from there on");
+    assert!(!left.full && left.out_at == PgEpoch(1), "its resync starts at that epoch");
 
     let mut pg = recovered();
     assert_eq!(
         compare(&mut pg, [whole(3, 1), whole(1, 1), whole(2, 1)]),
         CompareOutcome::Unchanged
     );
-    assert_eq!((pg.in_sync.len(), pg.epoch), (3, before), "epochs alone tell nothing");
+    assert_eq!((pg.in_sync.len(), pg.epoch), (3, before), "only stamps show missing writes");
     pg.remove(C, None).unwrap();
     assert_eq!(pg.member(C).unwrap().out_at, before, "they were compared");
 }
 
 #[test]
-fn who_is_empty_or_half_filled_counts_for_nothing() {
+fn an_empty_or_partial_replica_is_removed() {
     let mut pg = recovered();
     let told = [Some(ReplicaState::Invalid), whole(1, 1), whole(0, 0)];
     assert_eq!(compare(&mut pg, told), CompareOutcome::Changed);
     assert_eq!(pg.in_sync, [B]);
     assert!(pg.member(A).unwrap().full && !pg.member(C).unwrap().full);
-    // Nobody ever wrote there.
+    // The PG was never written.
     assert_eq!(compare(&mut recovered(), [whole(0, 0); 3]), CompareOutcome::Unchanged);
 }
 
 #[test]
-fn the_best_copy_counts_also_where_the_survivor_had_not_heard_of_it() {
+fn the_best_replica_wins_even_if_the_survivor_did_not_know_it() {
     let mut pg = record();
     pg.set_members(&[A, B], pg.epoch).unwrap();
     pg.set_members(&[A, B, C], pg.epoch).unwrap();
     assert!(pg.member(C).unwrap().full, "a new member");
     pg.skip_epochs();
-    // It was filled at epoch 4 and 5, and the others left.
+    // C was rebuilt in epochs 4 and 5, and the others then left.
     assert_eq!(compare(&mut pg, [whole(3, 3), whole(4, 3), whole(6, 6)]), CompareOutcome::Changed);
     assert_eq!(pg.in_sync, [C]);
     assert!(pg.has_valid_data(C) && pg.has_valid_data(A));
 }
 
 #[test]
-fn who_may_have_all_is_waited_for_where_nobody_else_has_anything() {
+fn an_unreported_in_sync_member_is_awaited_if_no_other_has_the_data() {
     let mut pg = recovered();
     pg.remove(C, None).unwrap();
     let told = [None, Some(ReplicaState::Invalid), whole(1, 1)];
@@ -341,12 +350,12 @@ fn who_may_have_all_is_waited_for_where_nobody_else_has_anything() {
     assert_eq!(pg.in_sync, [A], "C is older than whatever A has");
     assert_eq!(compare(&mut pg, [whole(2, 2), told[1], told[2]]), CompareOutcome::Unchanged);
     assert_eq!(pg.in_sync, [A]);
-    // Where one is there that has the data, nobody waits.
+    // The PG does not wait if a member with the data has reported.
     assert_eq!(compare(&mut recovered(), [None, whole(1, 1), None]), CompareOutcome::Changed);
 }
 
 #[test]
-fn one_that_lost_writes_before_the_survivors_word_does_not_count_again() {
+fn a_member_marked_full_before_the_recovery_stays_out() {
     let mut pg = record();
     pg.mark_full(A).unwrap();
     pg.skip_epochs();
@@ -358,13 +367,13 @@ fn one_that_lost_writes_before_the_survivors_word_does_not_count_again() {
 }
 
 #[test]
-fn nothing_is_read_from_a_copy_that_is_empty_and_alone() {
+fn a_pg_blocks_if_its_only_in_sync_replica_is_invalid() {
     let mut pg = recovered();
     pg.remove(B, None).unwrap();
     pg.remove(C, None).unwrap();
     let mut told = [Some(ReplicaState::Invalid), None, None];
     assert_eq!(compare(&mut pg, told), CompareOutcome::Pending);
-    assert!(pg.in_sync == [A] && !pg.has_valid_data(A), "the group blocks");
+    assert!(pg.in_sync == [A] && !pg.has_valid_data(A), "the PG blocks");
     told[1] = whole(1, 1);
     assert_eq!(compare(&mut pg, told), CompareOutcome::Changed);
     assert!(pg.in_sync == [B] && pg.has_valid_data(B) && !pg.has_valid_data(A));

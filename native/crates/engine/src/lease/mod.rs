@@ -1,11 +1,12 @@
-//! The session lease: one per peer, carries all its heads. Pure; times are milliseconds of a
-//! monotonic clock that counts suspend (CLOCK_BOOTTIME), each side's own.
+//! The session lease. Each peer holds one, which covers all of its heads.
 //!
-//! The holder counts from BEFORE it sent the request, the granter from AFTER it received it, and
-//! the granter adds the drift bound: the holder stops before the granter lets another one start.
+//! Times are in milliseconds on each side's own monotonic clock, which must include time spent in
+//! suspend (`CLOCK_BOOTTIME`). The holder counts from before it sent the request. The granter
+//! counts from after it received the request, and adds the drift bound. The holder therefore stops
+//! before the granter lets another head start.
 //!
-//! A granter must confirm, in a round begun after the request arrived, that it still is the
-//! leader; a new leader then needs to wait out no more than the longest lease that may run.
+//! Before it grants, the granter must confirm that it is still the leader, in a round that starts
+//! after the request arrived. A new leader then has to wait only for the longest possible lease.
 
 mod granter;
 mod holder;
@@ -13,11 +14,11 @@ mod holder;
 pub use granter::Granter;
 pub use holder::Holder;
 
-/// How far a clock's rate may be off, in percent of real time.
+/// The maximum error of a clock's rate, in percent of real time.
 pub const DRIFT_PERCENT: u64 = 5;
 
-/// What a lease of `duration_ms` on the slowest holder's clock lasts on the fastest granter's:
-/// the granter waits so long before it calls the lease over.
+/// Returns how long the granter must wait before it treats a lease of `duration_ms` as expired.
+/// This is the lease on the slowest holder's clock, as measured by the fastest granter's clock.
 pub fn granter_wait_ms(duration_ms: u64) -> u64 {
     (duration_ms * (100 + DRIFT_PERCENT)).div_ceil(100 - DRIFT_PERCENT)
 }

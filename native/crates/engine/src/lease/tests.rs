@@ -1,13 +1,15 @@
+//! Tests of lease expiry on both sides, including clock drift.
+
 use shoal_types::PeerId;
 
 use super::*;
 
 const P: PeerId = PeerId(7);
 
-/// The holder's clock may run 5 % slow while the granter's runs 5 % fast; real time is counted in
-/// microseconds here so that both can be derived from it.
+/// The holder's clock runs 5% slow and the granter's 5% fast. Both are derived from real time,
+/// which is counted in microseconds.
 #[test]
-fn holder_stops_before_granter_moves_on_under_worst_drift() {
+fn the_holder_expires_before_the_granter_under_worst_case_drift() {
     for duration_ms in [1u64, 20, 333, 1000, 4000, 60_000] {
         for delay_us in [0u64, 1, 1000, 900_000] {
             let mut holder = Holder::new();
@@ -28,7 +30,7 @@ fn holder_stops_before_granter_moves_on_under_worst_drift() {
 }
 
 #[test]
-fn new_granter_waits_out_what_it_did_not_grant() {
+fn a_new_granter_waits_for_inherited_leases() {
     let mut granter = Granter::new(1000, 4000);
     assert!(!granter.is_expired(P, 1000 + 4000));
     assert!(granter.is_expired(P, 1000 + granter_wait_ms(4000)));
@@ -41,7 +43,7 @@ fn new_granter_waits_out_what_it_did_not_grant() {
 }
 
 #[test]
-fn late_grant_does_not_shorten() {
+fn a_late_grant_does_not_shorten_the_lease() {
     let mut holder = Holder::new();
     holder.record_grant(500, 1000);
     holder.record_grant(100, 1000);
@@ -52,7 +54,7 @@ fn late_grant_does_not_shorten() {
 }
 
 #[test]
-fn how_long_there_was_always_a_lease_is_known_shortly_after_its_end() {
+fn the_start_of_a_lease_period_is_available_shortly_after_it_ends() {
     let mut holder = Holder::new();
     assert_eq!(holder.held_since_ms(0, 0), None);
     holder.record_grant(500, 1_000);

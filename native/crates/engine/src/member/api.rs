@@ -1,192 +1,300 @@
-//! What goes into a [`super::Member`] and what comes out.
+//! The configuration, events and outputs of a [`Member`](super::Member).
+//!
+//! The store threads of the runtime and the simulator use these types to drive a member. Rule
+//! numbers refer to `docs/internals/protocol.md`.
 
 use shoal_types::{
     DiskId, HeadEpoch, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreError,
     StoreOp, StoreReply, Version, VolumeId,
 };
 
-/// Where an answer goes: the caller's handle of (connection, request id). Comes back unchanged.
+/// The caller's opaque handle for a connection and request ID. The member returns it with the
+/// reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ReplyTo(pub u64);
 
-/// What the store recovered at start.
+/// The durable state with which a member starts (rule 2).
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
+    /// The installed head epoch of each volume.
     pub heads: Vec<(VolumeId, HeadEpoch)>,
+    /// The newest epoch seen in each PG.
     pub pgs: Vec<(PgId, PgEpoch)>,
-    /// Watermark and newest version of each (volume, PG).
+    /// Tuples of volume, PG, watermark and newest version. Volume 0 encodes the history of the
+    /// replica itself; see [`Recovered::replicas`].
     pub watermarks: Vec<(VolumeId, PgId, Version, Version)>,
+    /// The layers that exist in the store.
     pub layers: Vec<(VolumeId, LayerId)>,
-    /// Deleted, not yet forgotten.
+    /// The layers that were deleted but not yet forgotten.
     pub deleted_layers: Vec<(VolumeId, LayerId)>,
-    /// PGs in which the cluster record marks this disk `full`: nothing of them is served before a `full`
-    /// join of the PG began, or `Admit` said that the PG goes on from what is here.
+    /// The PGs in which the cluster record marks this disk `full`. The member refuses their
+    /// requests until a `full` join starts or [`MemberEvent::Admit`] arrives (rule 30).
     pub unfit_pgs: Vec<PgId>,
 }
 
+/// The fixed settings of a member.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
+    /// The disk that holds the member's store.
     pub disk: DiskId,
-    /// False: it refuses everything in each PG of which it has no epoch, until a join of that PG began or
-    /// `Admit` came. A store that was made in place of a lost one would otherwise be written to by heads that
-    /// still take it for an in-sync member (rule 30). What a store holds durably of a PG does not tell that
-    /// it is worth something: `Recovered::worthless` names those where it is not. True only where nothing is
-    /// ever made anew.
+    /// Whether the member serves PGs for which it has no durable epoch.
+    ///
+    /// If `false`, it refuses such a PG until a join starts or [`MemberEvent::Admit`] arrives.
+    /// Otherwise a head with a stale view could use an empty replacement store as an in-sync member
+    /// (rule 30). `true` is safe only if stores are never reformatted. A durable epoch alone does
+    /// not prove that the data is valid; see [`Recovered::unfit_pgs`].
     pub admit_all_pgs: bool,
-    /// Most bytes of a resync asked for and not yet stored, per PG.
+    /// The limit, per PG, on resync data that has been requested and not yet stored, in bytes.
     pub copy_window_bytes: u32,
 }
 
+/// An input to [`Member::handle`](super::Member::handle).
 #[derive(Clone, Debug)]
 pub enum MemberEvent {
+    /// A head or another member sent a request.
     Request {
+        /// The handle to return with the reply.
         to: ReplyTo,
+        /// The decoded message.
         request: Request,
     },
-    /// The store finished the op of this token.
+    /// The store completed a [`MemberOutput::Store`] operation.
     Store {
+        /// The token of the operation.
         token: u64,
+        /// The store's result.
         result: Result<StoreReply, StoreError>,
     },
-    /// A view of a PG of which this disk is (or was) a member. Older ones are ignored. One that
-    /// names this disk as the joiner starts the session; one that does not ends it.
+    /// A view of a PG of which this disk is or was a member. Older views are ignored. A view that
+    /// names this disk as the joiner starts a resync, and any other view ends it.
     View(PgView),
-    /// Answer to `Ask`.
+    /// Another member replied to a [`MemberOutput::RemoteRequest`].
     RemoteReply {
+        /// The disk that replied.
         disk: DiskId,
+        /// The `request_id` of the request.
         request_id: u64,
+        /// The other member's reply.
         reply: Reply,
     },
-    /// The connection to another disk (a copy's source) broke.
+    /// The connection to another disk, such as the source of a resync, broke.
     Disconnected {
+        /// The disk that is unreachable.
         disk: DiskId,
     },
+    /// The connection to another disk was established. Outstanding requests to it are resent.
     Connected {
+        /// The disk that is reachable.
         disk: DiskId,
     },
-    /// A volume's layer was deleted in the cluster state.
+    /// A layer was deleted in the cluster state.
     DeleteLayer {
+        /// The volume that owned the layer.
         volume: VolumeId,
+        /// The layer whose blocks are to be freed.
         layer: LayerId,
     },
-    /// The view of this epoch leaves this disk out, and has for a while: what it holds of the group may go.
+    /// This disk has been absent from a PG's member list for long enough that its replica may be
+    /// dropped.
     RemovedFromPg {
+        /// The PG whose replica is to be dropped.
         pg: PgId,
+        /// The epoch of the view that excludes the disk. The event is ignored unless that view is
+        /// the current one.
         epoch: PgEpoch,
     },
-    /// Every member confirmed its deletion: the tombstone may go.
+    /// Every member has confirmed the deletion of a layer, so its tombstone may be dropped.
     ForgetLayer {
+        /// The deleted layer.
         layer: LayerId,
     },
-    /// The cluster forgot the volume, and all its layers were forgotten here.
+    /// The cluster has forgotten a volume, and this member has forgotten all of its layers.
     ForgetVolume {
+        /// The deleted volume.
         volume: VolumeId,
     },
-    /// A block of this store cannot be read: fetch its bytes from another in-sync member. Reads that
-    /// fail do so by themselves.
+    /// Repairs a corrupt block of this store from another replica. A read that fails starts a
+    /// repair without this event.
     Repair {
+        /// The PG of the block.
         pg: PgId,
+        /// The layer of the block.
         layer: LayerId,
+        /// The block number within the volume.
         block: u64,
     },
-    /// The cluster record counts this disk as in sync in a group from this epoch on, and nothing says that
-    /// its data is worth nothing there: a group that was made with it, or was filled meanwhile (rule 30).
+    /// The cluster record counts this disk as in sync and does not mark it `full`. The PG was
+    /// created with this disk, or the replica has been rebuilt since (rule 30).
     Admit {
+        /// The PG that the member may serve.
         pg: PgId,
+        /// The epoch from which the member may serve it.
         epoch: PgEpoch,
     },
-    /// The cluster record counts this disk as the last in sync, and says that it lost writes: the PG
-    /// blocks, until a `full` join or `Admit` (rule 30).
+    /// This disk is the last in-sync member of a PG and has lost writes. The PG blocks until a
+    /// `full` join or `Admit` (rule 30).
     MarkUnfit {
+        /// The PG that the member must refuse.
         pg: PgId,
     },
-    /// The store reported that it cannot go on (or was found unfit): refuse everything.
+    /// The store has failed or was found unfit. The member refuses all further I/O.
     StoreFenced,
 }
 
+/// An output of [`Member::handle`](super::Member::handle). The caller must execute outputs in
+/// order.
 #[derive(Clone, Debug)]
 pub enum MemberOutput {
-    /// Submit to the store, in this order.
-    Store { token: u64, op: StoreOp },
-    /// Answer a request. Everything it promises is durable.
-    Reply { to: ReplyTo, reply: Reply },
-    /// As the joiner: ask another disk's member.
-    RemoteRequest { disk: DiskId, request_id: u64, request: Request },
-    /// All is copied: ask the cluster to mark this disk in sync (rule 26). Said once; the caller
-    /// asks until a newer view of the PG shows that it was heard.
-    JoinDone { pg: PgId, join_at: PgEpoch, source: DiskId },
-    /// This session cannot end well: ask the cluster for a new joining epoch (rule 25). Said once;
-    /// the caller asks, with growing pauses, until a newer view of the PG comes.
-    JoinFailed { pg: PgId, join_at: PgEpoch, reason: JoinFailure },
-    /// What came of a bad block.
-    RepairEnded { pg: PgId, layer: LayerId, block: u64, outcome: RepairOutcome },
-    /// The layer is gone durably.
-    LayerDeleted { layer: LayerId },
-    /// The store is out for good; every request is refused from here on.
-    StoreLost { error: StoreError },
+    /// Submits an operation to the store. Operations must become durable in this order.
+    Store {
+        /// The ID to return in [`MemberEvent::Store`].
+        token: u64,
+        /// The operation to submit.
+        op: StoreOp,
+    },
+    /// Replies to a request. Everything that the reply acknowledges is durable.
+    Reply {
+        /// The handle that came with the request.
+        to: ReplyTo,
+        /// The message to send.
+        reply: Reply,
+    },
+    /// Sends a request to another member, for a resync or a repair.
+    RemoteRequest {
+        /// The destination.
+        disk: DiskId,
+        /// The ID to return in [`MemberEvent::RemoteReply`].
+        request_id: u64,
+        /// The message to send.
+        request: Request,
+    },
+    /// A resync has copied everything, so the cluster should mark this disk in sync (rule 26). This
+    /// is emitted once. The caller retries until a newer view of the PG arrives.
+    JoinDone {
+        /// The PG that was resynced.
+        pg: PgId,
+        /// The joining epoch of the resync.
+        join_at: PgEpoch,
+        /// The disk from which the data was copied.
+        source: DiskId,
+    },
+    /// A resync cannot complete, so the cluster should issue a new joining epoch (rule 25). This is
+    /// emitted once. The caller retries with backoff until a newer view of the PG arrives.
+    JoinFailed {
+        /// The PG that was being resynced.
+        pg: PgId,
+        /// The joining epoch of the failed resync.
+        join_at: PgEpoch,
+        /// The cause of the failure.
+        reason: JoinFailure,
+    },
+    /// The repair of a corrupt block has ended.
+    RepairEnded {
+        /// The PG of the block.
+        pg: PgId,
+        /// The layer of the block.
+        layer: LayerId,
+        /// The block number within the volume.
+        block: u64,
+        /// Whether the block is readable again.
+        outcome: RepairOutcome,
+    },
+    /// The deletion of a layer is durable.
+    LayerDeleted {
+        /// The deleted layer.
+        layer: LayerId,
+    },
+    /// The store has failed permanently. The member refuses all further I/O.
+    StoreLost {
+        /// The error that the store returned.
+        error: StoreError,
+    },
 }
 
+/// The result of repairing one block (`docs/internals/protocol.md`, "Bad blocks").
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairOutcome {
-    /// Durable; or the block was written or deleted meanwhile.
+    /// The repair is durable, or the block was overwritten or deleted meanwhile.
     Repaired,
-    /// Every in-sync member was asked, and every copy is bad.
+    /// Every in-sync member was queried, and the block is corrupt on all of them.
     Lost,
-    /// Someone could not be asked, or holds other bytes just now: to be tried again later.
+    /// A member was unreachable or currently holds different data. The repair should be retried
+    /// later.
     Postponed,
 }
 
+/// The reason why a resync failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinFailure {
-    /// A session of this epoch ran before the restart; what it wrote live is not known any more.
+    /// A resync of this epoch may have run before a restart, and the set of blocks that it received
+    /// live is lost (rule 25).
     Restarted,
     /// No other member is in sync.
     NoSource,
+    /// The source left the in-sync set, disconnected while another source was available, or sent an
+    /// unexpected reply.
     SourceLeft {
+        /// The source of the resync.
         source: DiskId,
     },
+    /// The source refused a request or returned corrupt data.
     SourceRefused {
+        /// The source of the resync.
         source: DiskId,
+        /// The source's refusal; `BadBlock` for corrupt data.
         refusal: Refusal,
     },
-    /// The only source is out of reach, and live writes wait already.
+    /// A required source is unreachable before the resync accepts live writes, so those writes are
+    /// blocked.
     SourceUnreachable {
+        /// The disk that could not be reached.
         source: DiskId,
     },
+    /// An operation on the local store failed.
     Store(StoreError),
 }
 
 impl JoinFailure {
-    /// To begin anew at once would not help: the session is given up, so that heads write without this member.
+    /// Returns whether an immediate retry would fail too. The caller then cancels the join instead
+    /// of restarting it, so that heads can write without this member.
     pub fn is_persistent(&self) -> bool {
         matches!(self, Self::SourceUnreachable { .. } | Self::Store(StoreError::NoSpace))
     }
 }
 
-/// How far a resync is.
+/// The progress of one resync into this store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JoinProgress {
+    /// The PG that is being resynced.
     pub pg: PgId,
+    /// The joining epoch, which identifies the resync.
     pub join_at: PgEpoch,
+    /// The disk from which the data is copied.
     pub source: DiskId,
+    /// The current step.
     pub phase: JoinPhase,
+    /// The number of blocks that have been copied durably.
     pub blocks_copied: u64,
+    /// `blocks_copied` in bytes.
     pub bytes_copied: u64,
-    /// Blocks known so far to be needed; grows while the source's list is read.
+    /// The number of blocks that are known to need copying. It grows while the source's list is
+    /// being read.
     pub blocks_listed: u64,
-    /// The source said that its list goes on.
+    /// Whether the source has announced more pages of its list.
     pub lists_more: bool,
 }
 
+/// The steps of a resync, in order. The variant names appear in lower case in status JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum JoinPhase {
-    /// Asking the source to install the epoch (rule 20).
+    /// The source installs the joining epoch (rule 20).
     Opening,
-    /// Installing it here, and listing what may be left over here (rule 21).
+    /// The joiner installs the epochs and lists its own unsettled entries (rule 21).
     Listing,
-    /// Replacing what was unsettled here.
+    /// The joiner replaces its unsettled entries with the source's data.
     Cleaning,
-    /// Copying the rest (rule 23).
+    /// The joiner copies the remaining blocks (rule 23).
     Copying,
+    /// Everything is copied, and the joiner waits to be marked in sync (rule 26).
     Done,
 }

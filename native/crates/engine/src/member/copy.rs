@@ -1,29 +1,33 @@
-//! The copying itself (rules 23, 24): first what was left over here, then what the source changed.
+//! The joiner's copy loop (rules 21, 23, 24).
+//!
+//! The joiner first replaces its own unsettled entries and fetches the recent writes that its disk
+//! may have lost. It then copies every block that changed at the source. `join` starts this loop
+//! once the resync accepts live writes.
 
 use shoal_types::buffer::AlignedBuf;
 use shoal_types::message::{CopyBlock, CopyEntry};
 use shoal_types::{
     BLOCK_BYTES, BlockState, CopyItem, LayerId, PgEpoch, PgId, Refusal, Request, StoreOp, Version,
-    checksum,
+    checksum, mutant,
 };
 
 use super::api::{JoinFailure, JoinPhase};
 use super::session::{AskedWhat, CopyRun, GROUP_BLOCKS, JoinStep};
 use super::{Member, MemberOutput};
 use crate::cover::cover;
-use crate::mutants::{Mutant, is_enabled};
 
-/// Chunks of this store listed at once.
+/// The number of chunks per page when the local store is listed.
 const PAGE_CHUNKS: u32 = 1024;
-/// The source's next page is asked for when so few groups are queued.
+/// The next page of the source's list is requested when at most this many runs are queued.
 const QUEUE_LOW: usize = 512;
 
 impl Member {
-    /// Keeps the window full; goes to the next phase when there is nothing left in this one.
+    /// Keeps the copy window full, and advances to the next phase when the current one has no work
+    /// left.
     pub(super) fn copy_on(&mut self, pg: PgId) {
         let window = u64::from(self.config.copy_window_bytes);
         loop {
-            let session = self.sessions.get_mut(&pg).expect("current");
+            let session = self.sessions.get_mut(&pg).expect("resync exists");
             let full = session.in_flight_bytes > 0 && session.in_flight_bytes >= window;
             if full {
                 break;
@@ -52,25 +56,27 @@ impl Member {
         self.out.push(MemberOutput::JoinDone { pg, join_at, source });
     }
 
-    /// The source's list from its cursor on, one page at a time.
+    /// Requests the next page of the source's list, unless one is outstanding or the list is
+    /// complete.
     pub(super) fn ask_list(&mut self, pg: PgId) {
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         if session.list_done || std::mem::replace(&mut session.list_asked, true) {
             return;
         }
-        // A `full` join has nothing of its own: everything is asked for. SO IT IS AFTER A RECOVERY: the record went back to
-        // a survivor who may not have heard that this copy was dropped, or was being filled.
-        let has_all = !session.full && !session.is_recovered();
-        let since = if has_all { session.changed_since() } else { PgEpoch::ZERO };
+        // A `full` join has no data, so it requests everything. So does a join after a cluster
+        // recovery: the surviving voter may not have known that this replica was dropped or was
+        // being rebuilt.
+        let is_incremental = !session.full && !session.is_recovered();
+        let since = if is_incremental { session.changed_since() } else { PgEpoch::ZERO };
         let (join_at, after) = (session.join_at, session.list_after);
         self.ask_source(pg, Request::CopyList { pg, join_at, since, after }, AskedWhat::List);
     }
 
     pub(super) fn take_list(&mut self, pg: PgId, entries: Vec<CopyEntry>, more: bool) {
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         session.list_asked = false;
         let last = entries.last().map(|e| (e.layer, e.block));
-        // A page that promises more must get further, or the copy would never end.
+        // Continue only if the cursor advanced. Otherwise the copy would never end.
         session.list_done = !(more && last.is_some() && last > session.list_after);
         session.list_after = last;
         for entry in &entries {
@@ -79,7 +85,8 @@ impl Member {
         self.copy_on(pg);
     }
 
-    /// Margin: what this store itself holds with a stamp that the others may not have.
+    /// Lists the local blocks with a stamp above `out_at`, which the other members may not have.
+    /// They are copied as a safety margin (rule 21).
     pub(super) fn list_own(&mut self, pg: PgId, after: Option<(LayerId, u64)>) {
         let since = self.sessions[&pg].changed_since();
         let op = StoreOp::Changed { pg, since, after, limit: PAGE_CHUNKS };
@@ -87,7 +94,7 @@ impl Member {
     }
 
     pub(super) fn take_own_list(&mut self, pg: PgId, entries: Vec<CopyEntry>, more: bool) {
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         for entry in &entries {
             runs_of(entry).into_iter().flatten().for_each(|run| session.flag(run));
         }
@@ -98,10 +105,12 @@ impl Member {
         self.copy_on(pg);
     }
 
+    /// Verifies a run that the source returned, and stores it. A lost block is first compared with
+    /// the local one.
     pub(super) fn take_copy(&mut self, pg: PgId, run: CopyRun, blocks: Vec<CopyBlock>) {
         let (first, count) = run.span();
-        let sound = |(i, b): (usize, &CopyBlock)| is_sound(run.layer, first + i as u64, &b.state);
-        if blocks.len() != count as usize || !blocks.iter().enumerate().all(sound) {
+        let valid = |(i, b): (usize, &CopyBlock)| is_sound(run.layer, first + i as u64, &b.state);
+        if blocks.len() != count as usize || !blocks.iter().enumerate().all(valid) {
             let source = self.sessions[&pg].source;
             let refusal = Refusal::BadBlock;
             return self.fail_join(pg, JoinFailure::SourceRefused { source, refusal });
@@ -118,38 +127,36 @@ impl Member {
         }
     }
 
-    /// Blocks of a run as they are to be here.
+    /// Writes the wanted blocks of a run to the store, except those that were written live.
     pub(super) fn store_copy(&mut self, pg: PgId, run: CopyRun, blocks: Vec<CopyBlock>) {
         let first = run.span().0;
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         let mut items = Vec::with_capacity(blocks.len());
         let is_sparse = run.mask.count_ones() as usize * 2 < blocks.len();
         for (i, copied) in blocks.into_iter().enumerate() {
             let block = first + i as u64;
             let wanted = run.mask & (1 << (block % GROUP_BLOCKS)) != 0;
-            // WRITTEN LIVE UNDER THIS SESSION WINS: a later write of the block is on its way here
-            // too, for every head's view names this joiner, so no copy can be the newer one.
-            let live = session.is_live(run.layer, block)
-                && !is_enabled(Mutant::H12CopyOverwritesLiveWrite);
+            // A live write of this resync takes precedence (rule 24). Every head's view includes
+            // this joiner, so any later write of the block also arrives here.
+            let live = session.is_live(run.layer, block);
+            mutant!(H12CopyOverwritesLiveWrite => let live = false);
             if wanted && live {
-                cover!("copy passed over a live write");
+                cover!("copy skipped for a live write");
                 session.await_live();
             }
             if wanted && !live {
                 let CopyBlock { version, stamp, mut state } = copied;
-                // What was read in between is not to be kept with it.
+                // Copy the data, so that it does not pin the buffer of the unwanted blocks around
+                // it.
                 if let BlockState::Data { data, .. } = &mut state
                     && is_sparse
                 {
                     *data = AlignedBuf::from_slice(data).freeze();
                 }
-                let data = matches!(state, BlockState::Data { .. });
-                if !data && is_enabled(Mutant::DiscardsMissed) {
-                    continue;
-                }
                 items.push(CopyItem { block, version, stamp, state });
             }
         }
+        mutant!(DiscardsMissed => items.retain(|i| matches!(i.state, BlockState::Data { .. })));
         if items.is_empty() {
             return self.copy_ended(pg, run, 0);
         }
@@ -161,8 +168,10 @@ impl Member {
         self.submit_step(pg, step, op);
     }
 
-    /// A source without room for the layer has zeros in it, and so must this store: what was left over here
-    /// may be of a write that was refused.
+    /// Handles a run whose layer does not exist at the source.
+    ///
+    /// Unless the layer was deleted, the source had no space for it and reads as zeros. This store
+    /// must do the same, because its leftovers may come from a write that was refused.
     pub(super) fn no_layer_at_source(&mut self, pg: PgId, run: CopyRun) {
         if self.gone.has(run.layer) {
             return self.copy_ended(pg, run, 0);
@@ -172,18 +181,19 @@ impl Member {
         self.take_copy(pg, run, vec![nothing; run.span().1 as usize]);
     }
 
-    /// One bad block at the source, wanted or only in between, does not keep the others from coming.
+    /// Requeues a run as single blocks, so that one corrupt block at the source does not block the
+    /// others. That block may not even be wanted.
     pub(super) fn copy_block_by_block(&mut self, pg: PgId, run: CopyRun) {
         cover!("copied block by block");
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         session.in_flight_bytes -= run.bytes();
         session.queue.extend(run.each_block());
         self.copy_on(pg);
     }
 
-    /// A run is durable here (or needs nothing).
+    /// Accounts for a run that is durable or needed no write, and continues copying.
     pub(super) fn copy_ended(&mut self, pg: PgId, run: CopyRun, blocks: u32) {
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         session.in_flight_bytes -= run.bytes();
         session.blocks_copied += u64::from(blocks);
         session.bytes_copied += u64::from(blocks) * BLOCK_BYTES as u64;
@@ -192,14 +202,14 @@ impl Member {
 }
 
 impl CopyRun {
-    /// From the first wanted block to the last.
+    /// Returns the first block and the length of the smallest range that covers the wanted blocks.
     fn span(&self) -> (u64, u32) {
         let from = self.mask.trailing_zeros();
         let to = 32 - self.mask.leading_zeros();
         (self.group * GROUP_BLOCKS + u64::from(from), to - from)
     }
 
-    /// More than one block is read for it.
+    /// Returns whether the run spans more than one block.
     pub(super) fn is_wide(&self) -> bool {
         self.span().1 > 1
     }
@@ -214,16 +224,16 @@ impl CopyRun {
     }
 }
 
-/// An entry's blocks by group: one group, or two where its first block is not a group's first.
+/// Splits an entry's blocks by group. An entry that is not aligned to a group may span two.
 pub(super) fn runs_of(entry: &CopyEntry) -> [Option<CopyRun>; 2] {
     let shift = (entry.block % GROUP_BLOCKS) as u32;
     let group = entry.block / GROUP_BLOCKS;
-    let wide = u64::from(entry.mask) << shift;
+    let shifted = u64::from(entry.mask) << shift;
     let run = |group: u64, mask: u32| {
         let (volume, layer) = (entry.volume, entry.layer);
         (mask != 0).then_some(CopyRun { volume, layer, group, mask })
     };
-    [run(group, wide as u32), run(group.wrapping_add(1), (wide >> 32) as u32)]
+    [run(group, shifted as u32), run(group.wrapping_add(1), (shifted >> 32) as u32)]
 }
 
 fn is_sound(layer: LayerId, block: u64, state: &BlockState) -> bool {

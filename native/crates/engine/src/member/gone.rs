@@ -1,5 +1,8 @@
-//! Layers that were deleted. What names one comes too late, however long it was under way: a head that lost
-//! its volume finishes, a source told a joiner of its layers before it dropped them itself.
+//! The set of deleted layers, which the member uses to reject late requests.
+//!
+//! A request can name a deleted layer after an arbitrary delay. For example, a head may finish its
+//! writes after it has lost its volume, or a source may have listed the layer to a joiner before
+//! deleting it.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +10,17 @@ use shoal_types::{LayerId, VolumeId};
 
 use crate::common::FastMap;
 
-/// Of those that the store forgot. No layer's number is used again, so the lowest are the oldest.
+/// The maximum number of layers to remember after the store has forgotten them. Layer IDs are never
+/// reused, so the lowest are the oldest.
 const FORGOTTEN_MAX: usize = 65_536;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Gone {
-    /// Where the store knows them, too, also after a restart.
+    /// The deleted layers that the store also records. They survive a restart.
     deleted: FastMap<LayerId, VolumeId>,
-    /// With their volumes, as far as they were known here.
+    /// The layers that the store has forgotten, each with its volume if that was known.
     forgotten: BTreeMap<LayerId, Option<VolumeId>>,
-    /// How many layers of each volume are in either.
+    /// For each volume, the number of its layers in the two maps.
     volumes: FastMap<VolumeId, u32>,
 }
 
@@ -42,7 +46,8 @@ impl Gone {
         }
     }
 
-    /// Nobody waits for it to be dropped any more. Gives its volume, if no other deleted layer is of that.
+    /// Marks a layer as forgotten, because the cluster no longer waits for its deletion. Returns
+    /// its volume if that has no other deleted layer left to forget.
     pub fn forget(&mut self, layer: LayerId) -> Option<VolumeId> {
         let volume = self.deleted.remove(&layer);
         self.forgotten.entry(layer).or_insert(volume);

@@ -1,5 +1,9 @@
-//! How far the copy of a PG goes, and whether a resync into it is over: told after a recovery of the cluster, when the
-//! record may be older. THE EPOCH SEEN SAYS NOTHING OF IT: a joiner installs it before it has anything.
+//! The durable history of each replica: up to which epoch it was in sync, and whether a resync into
+//! it is unfinished (rule 32).
+//!
+//! The store reports this after a cluster recovery, when the cluster record may be out of date. The
+//! newest PG epoch seen cannot replace it, because a joiner installs that epoch before it has any
+//! data.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +14,15 @@ use super::job::Job;
 use super::session::JoinStep;
 use super::{Member, Recovered};
 
-/// No volume has this number: its marks are the PG's own (docs/internals/formats/store.md).
+/// A volume ID that is never assigned. Its marks store the history of the PG's replica
+/// (`docs/internals/formats/store.md`).
 const OF_PG: VolumeId = VolumeId(0);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct History {
-    /// Newest epoch under which this copy was used as one in sync. Its watermark.
+    /// The newest epoch in which this replica served as in-sync. It is stored as the watermark.
     whole_at: PgEpoch,
-    /// Epoch of the newest resync that began here. Its newest version.
+    /// The epoch of the newest resync that started here. It is stored as the newest version.
     filled_at: PgEpoch,
 }
 
@@ -28,17 +33,19 @@ impl History {
 }
 
 impl Member {
-    /// Out of what the store recovered; the rest are marks of volumes.
+    /// Moves the histories out of the recovered marks, so that only the marks of real volumes
+    /// remain.
     pub(super) fn take_histories(&mut self) {
         let of_pgs: Vec<PgId> =
             self.marks.keys().filter(|(_, v)| *v == OF_PG).map(|(pg, _)| *pg).collect();
         for pg in of_pgs {
-            let marks = self.marks.remove(&(pg, OF_PG)).expect("just seen");
+            let marks = self.marks.remove(&(pg, OF_PG)).expect("checked above");
             self.pgs.entry(pg).or_default().history = history(marks.watermark, marks.newest);
         }
     }
 
-    /// Durable before the session changes anything. By itself, for there may be no room: epochs always find some.
+    /// Records the start of a resync, durably and before the resync changes any data. This is a
+    /// separate operation because the store may be full, and epochs always fit.
     pub(super) fn begin_filling(&mut self, pg: PgId, join_at: PgEpoch) {
         self.pgs.entry(pg).or_default().history.filled_at = join_at;
         let newest = vec![(OF_PG, pg, version_of(join_at))];
@@ -46,7 +53,8 @@ impl Member {
         self.submit_step(pg, JoinStep::Begin, StoreOp::Raise(raise));
     }
 
-    /// The cluster counts this copy as in sync. BEFORE IT TAKES A WRITE AS SUCH: that may be acknowledged at once.
+    /// Records that the cluster counts this replica as in sync. This must precede any write in that
+    /// role, because the write may be acknowledged immediately.
     pub(super) fn be_whole(&mut self, pg: PgId, epoch: PgEpoch) {
         let history = &mut self.pgs.entry(pg).or_default().history;
         if epoch > history.whole_at {
@@ -56,7 +64,7 @@ impl Member {
         }
     }
 
-    /// The resync into it is over, though nobody has used it yet.
+    /// Records that a resync has completed, even if no head has used the replica yet.
     pub(super) fn end_filling(&mut self, pg: PgId, epoch: PgEpoch) {
         if self.pgs.get(&pg).is_some_and(|state| state.history.is_partial()) {
             self.be_whole(pg, epoch);
@@ -65,7 +73,8 @@ impl Member {
 }
 
 impl Recovered {
-    /// Every PG of which the store holds a copy. `newest`: the newest stamp of a block there.
+    /// Describes every replica in the store, for the comparison after a cluster recovery (rule 32).
+    /// `newest` returns the newest stamp of any block in a PG.
     pub fn replicas(&self, newest: impl Fn(PgId) -> PgEpoch) -> Vec<HeldReplica> {
         let own = self.watermarks.iter().filter(|(volume, ..)| *volume == OF_PG);
         let histories: BTreeMap<PgId, History> =

@@ -1,4 +1,5 @@
-//! Collect rounds, confirmations and idle watermarks (rules 12, 29, 10).
+//! The member's handlers for a head's control requests: collect rounds (rule 12), confirmations
+//! (rule 29) and the watermarks of idle PGs (rule 10).
 
 use shoal_types::message::EntryInfo;
 use shoal_types::{
@@ -8,9 +9,10 @@ use shoal_types::{
 use super::job::Job;
 use super::{Marks, Member, ReplyTo};
 
-/// Entries in one page of a collect.
+/// The number of entries in one page of a collect reply.
 const PAGE_ENTRIES: u32 = 1024;
 
+/// The fields of an `Install` request.
 #[derive(Clone, Debug)]
 pub(super) struct Round {
     pub(super) volume: VolumeId,
@@ -44,8 +46,10 @@ impl Member {
         self.submit(Job::Install { to, round }, StoreOp::Raise(raise));
     }
 
-    /// THE LIST IS MADE AFTER THE EPOCHS ARE DURABLE: every write that was admitted before them is
-    /// durable by then and in the list, so an older head cannot complete one that it leaves out.
+    /// Lists the unsettled entries, now that the epochs are durable.
+    ///
+    /// The order is essential. Every write that was admitted before the epochs is durable by now
+    /// and appears in the list, so an older head cannot complete a write that the list omits.
     pub(super) fn installed(&mut self, to: ReplyTo, round: Round) {
         let Round { volume, pg, head_epoch, role, after, .. } = round;
         if let Role::Joining { join_at } = role
@@ -60,16 +64,19 @@ impl Member {
         self.submit(Job::List { to, volume, pg, head_epoch }, op);
     }
 
-    /// A joiner has nothing to list before its session. AFTER IT there may be live writes that no
-    /// other member took, and this one may be in sync already under an epoch that the head has not
-    /// seen: then the round must not end without them.
+    /// Checks that the resync `join_at` has not run yet, in which case the joiner has nothing to
+    /// list.
+    ///
+    /// After the resync, this member may hold live writes that no other member accepted, and may
+    /// already be in sync under an epoch that the head has not seen. The round must not finish
+    /// without those writes.
     fn check_not_joined(&self, round: &Round, join_at: PgEpoch) -> Result<(), Refusal> {
         let Some(state) = self.pgs.get(&round.pg) else { return Ok(()) };
-        let told = state.view.as_ref().map_or(PgEpoch::ZERO, |view| view.epoch);
-        if told > round.pg_epoch {
-            return Err(Refusal::StalePg { seen: told });
+        let view_epoch = state.view.as_ref().map_or(PgEpoch::ZERO, |view| view.epoch);
+        if view_epoch > round.pg_epoch {
+            return Err(Refusal::StalePg { seen: view_epoch });
         }
-        let may_have_run = told >= join_at || state.seen_before >= join_at;
+        let may_have_run = view_epoch >= join_at || state.seen_before >= join_at;
         if may_have_run { Err(Refusal::NoResync) } else { Ok(()) }
     }
 
@@ -117,8 +124,8 @@ impl Member {
         self.submit(Job::Answer { to, reply: Reply::Confirmed }, StoreOp::Raise(raise));
     }
 
-    /// Watermarks in role in-sync. What does not fit any more is passed over, not refused: the
-    /// others in the message are still true.
+    /// Raises the watermarks of PGs in which this member is in sync. Outdated entries are skipped
+    /// rather than refused, because the others in the message are still valid.
     pub(super) fn on_settle(
         &mut self,
         to: ReplyTo,

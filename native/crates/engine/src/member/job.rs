@@ -1,9 +1,12 @@
-//! Store operations under way, and what their end means.
+//! The store operations that a member has in flight, and the handling of their results.
+//!
+//! Each operation is paired with a [`Job`], which records how to continue. The job's key is the
+//! token that the store returns.
 
 use shoal_types::message::{EntryInfo, WriteRequest};
 use shoal_types::{
     HeadEpoch, LayerId, PgEpoch, PgId, Raise, Refusal, Reply, StoreError, StoreOp, StoreReply,
-    Version, VolumeId,
+    Version, VolumeId, mutant,
 };
 
 use super::install::Round;
@@ -12,8 +15,8 @@ use super::repair::BlockAt;
 use super::session::JoinStep;
 use super::{Member, MemberOutput, RepairOutcome, ReplyTo};
 use crate::common::Key;
-use crate::mutants::{Mutant, is_enabled};
 
+/// The continuation of a store operation.
 #[derive(Clone, Debug)]
 pub(super) enum Job {
     Write {
@@ -22,15 +25,15 @@ pub(super) enum Job {
         pg: PgId,
         version: Version,
         stamp: PgEpoch,
-        /// Not zeros.
+        /// Whether the write carries data rather than zeros.
         data: bool,
     },
-    /// At the own block, before it is written as lost.
+    /// Reads the local block before a write marks it as lost.
     Look {
         to: ReplyTo,
         write: Box<WriteRequest>,
     },
-    /// Answer with this once it is durable.
+    /// Sends this reply once the operation is durable.
     Answer {
         to: ReplyTo,
         reply: Reply,
@@ -40,10 +43,10 @@ pub(super) enum Job {
         pg: PgId,
         layer: LayerId,
         pg_epoch: PgEpoch,
-        /// Of more than one block.
+        /// Whether the read covers more than one block.
         wide: bool,
     },
-    /// For a head that reads a single block which is bad: what is known of it.
+    /// Fetches the metadata of a corrupt block for a head that read only this block.
     Damage {
         to: ReplyTo,
         pg: PgId,
@@ -80,9 +83,9 @@ pub(super) enum Job {
         to: ReplyTo,
         pg: PgId,
         layer: LayerId,
-        /// Of more than one block.
+        /// Whether the read covers more than one block.
         wide: bool,
-        /// Asked by another member's repair.
+        /// Whether the read serves another member's repair.
         for_repair: bool,
     },
     Repair(BlockAt),
@@ -98,7 +101,7 @@ pub(super) enum Job {
         join_at: PgEpoch,
         step: JoinStep,
     },
-    /// Nobody waits for it.
+    /// An operation whose result is not needed.
     Silent,
 }
 
@@ -121,11 +124,11 @@ impl Job {
             Self::DeleteLayer { .. } | Self::Join { .. } | Self::Repair(_) | Self::Silent => None,
         }
     }
-}
 
-impl Job {
-    /// The block that it found bad here, to be repaired. WHAT A REPAIR ASKS FOR STARTS NONE: where all copies
-    /// are bad the members would ask each other for ever.
+    /// Returns the address to repair after this job found `block` corrupt.
+    ///
+    /// A read for another member's repair never starts a repair. If all replicas were corrupt, the
+    /// members would otherwise query each other forever.
     fn reads(&self, block: u64) -> Option<BlockAt> {
         match self {
             Self::CopyRead { for_repair: true, .. } => None,
@@ -137,8 +140,8 @@ impl Job {
         }
     }
 
-    /// A resync and a take-over need to know of a single block that it is lost: what is refused they ask for
-    /// again and again.
+    /// Returns whether the reply waits for the repair. A resync or a takeover must learn that a
+    /// single block is lost, because it would retry a refusal forever.
     fn waits_for_repair(&self) -> bool {
         matches!(self, Self::CopyRead { wide: false, .. } | Self::Entry { .. })
     }
@@ -147,7 +150,7 @@ impl Job {
 impl Member {
     pub(super) fn on_store(&mut self, token: u64, result: Result<StoreReply, StoreError>) {
         let key = Key(token);
-        let job = self.jobs.remove(key).expect("the store answers each token once");
+        let job = self.jobs.remove(key).expect("the store completes each token once");
         match result {
             Ok(reply) => {
                 let pg = if let Job::Write { pg, .. } = &job { Some(*pg) } else { None };
@@ -180,11 +183,11 @@ impl Member {
             (Job::Read { to, .. }, StoreReply::Blocks(blocks)) => {
                 self.reply(to, Reply::Blocks { blocks });
             }
-            (Job::Damage { to, pg, pg_epoch }, StoreReply::Versioned(known)) => {
-                self.tell_damage(to, pg, pg_epoch, known);
+            (Job::Damage { to, pg, pg_epoch }, StoreReply::Versioned(metadata)) => {
+                self.tell_damage(to, pg, pg_epoch, metadata);
             }
             (Job::Extents { to, within }, StoreReply::Changed { entries, more }) => {
-                self.reply(to, within.of(&entries, more));
+                self.reply(to, within.reply(&entries, more));
             }
             (Job::Install { to, round }, StoreReply::Done) => self.installed(to, round),
             (Job::List { to, volume, pg, head_epoch }, StoreReply::Unsettled { entries, more }) => {
@@ -207,7 +210,7 @@ impl Member {
             }
             (Job::Join { pg, join_at, step }, reply) => self.join_step(pg, join_at, step, reply),
             (Job::Silent, _) => {}
-            (job, reply) => panic!("the store answered {job:?} with {reply:?}"),
+            (job, reply) => panic!("unexpected store reply to {job:?}: {reply:?}"),
         }
     }
 
@@ -228,7 +231,7 @@ impl Member {
             Job::Repair(at) => self.repair_refused(at, error),
             Job::Join { pg, join_at, step } => self.join_step_failed(pg, join_at, step, error),
             Job::Write { to, volume, pg, version, stamp, data } => {
-                // It was marked as written live, and is not: the session's memory is wrong.
+                // A resync has marked these blocks as written live, which is now false.
                 self.fail_live_write(pg, error);
                 if error == StoreError::NoSpace {
                     if self.is_under_way(volume, pg, version, stamp) {
@@ -262,24 +265,26 @@ impl Member {
         }
     }
 
-    /// Zeros that come back do no harm: nothing was where they found no room.
+    /// Remembers that a data write was refused for lack of space. Zeros need no such record: the
+    /// blocks that had no space for them were empty, so a late duplicate is harmless.
     fn remember_refusal(&mut self, volume: VolumeId, pg: PgId, version: Version, stamp: PgEpoch) {
         let watermark = self.marks.get(&(pg, volume)).map_or(Version::ZERO, |m| m.watermark);
         self.refused.entry((pg, volume)).or_default().add(version, stamp, watermark);
     }
 
-    /// A second copy of a write whose first one found no room: it decides. Until then the head tries
-    /// again.
+    /// Returns whether a duplicate of this write is still in the store. If so, its result is the
+    /// one that counts, and the head is asked to retry meanwhile.
     fn is_under_way(&self, volume: VolumeId, pg: PgId, version: Version, stamp: PgEpoch) -> bool {
+        mutant!(RefusedWriteAccepted => return false);
         let same = |job: &Job| {
             matches!(job, Job::Write { volume: v, pg: p, version: n, stamp: s, .. }
                 if (*v, *p, *n, *s) == (volume, pg, version, stamp))
         };
-        self.jobs.iter().any(|(_, job)| same(job)) && !is_enabled(Mutant::RefusedWriteAccepted)
+        self.jobs.iter().any(|(_, job)| same(job))
     }
 
-    /// The epochs of a write that found no room are installed all the same, and durably, for this
-    /// member judges by them already.
+    /// Refuses a write for lack of space, after making its epochs durable. The member already
+    /// enforces those epochs in memory (rule 5).
     pub(super) fn refuse_no_space(
         &mut self,
         to: ReplyTo,

@@ -1,9 +1,13 @@
-//! A session from its start to the first copy (rules 20–22).
+//! The joiner's side of a resync, from its start to the first copied block (rules 20–22).
+//!
+//! The joiner fetches the source's epochs, layers and marks, makes them durable, and lists its own
+//! unsettled entries. It then accepts live writes, and `copy` takes over. This module also
+//! dispatches the replies and handles the failures of all phases.
 
 use shoal_types::message::CopyBlock;
 use shoal_types::{
     DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Raise, Refusal, Reply, Request, StoreError, StoreOp,
-    StoreReply, Version, VolumeId,
+    StoreReply, Version, VolumeId, mutant,
 };
 
 use super::api::{JoinFailure, JoinPhase};
@@ -13,11 +17,11 @@ use super::session::{Asked, AskedWhat, CopyRun, GROUP_BLOCKS, JoinStep, Session}
 use super::{Member, MemberOutput};
 use crate::common::Key;
 use crate::cover::cover;
-use crate::mutants::{Mutant, is_enabled};
 
-/// Entries of this store listed at once.
+/// The number of entries per page when the local store is listed.
 const PAGE_ENTRIES: u32 = 1024;
-/// Epochs or marks in one operation: of 112 bytes at most, in half a MiB.
+/// The maximum number of epochs or marks in one store operation. Each takes at most 112 bytes, and
+/// the operation must fit in 512 KiB.
 const RAISE_ITEMS: usize = 4096;
 
 impl Member {
@@ -26,7 +30,7 @@ impl Member {
         if full {
             cover!("full join");
         }
-        // Either way everything is copied.
+        // Both cases copy everything.
         if full || out_at == PgEpoch::ZERO {
             self.readmit(pg, join_at);
         }
@@ -39,10 +43,12 @@ impl Member {
         self.ask_source(pg, request, AskedWhat::Open { after });
     }
 
-    /// Rule 30: this is the way back in, by a full join or because the record counts this disk. ONLY FOR WHAT
-    /// CARRIES THAT EPOCH OR A NEWER ONE: a head that still takes this disk for an in-sync member would
-    /// otherwise find an empty one.
-    /// Nothing is durable of that yet; after a crash the store is unfit as before.
+    /// Admits the store to a PG, because a full join starts or the cluster record counts it as in
+    /// sync (rule 30).
+    ///
+    /// Only requests with `epoch` or a newer one are admitted. Otherwise a head with a stale view
+    /// would find an empty in-sync member. The admission is not durable yet, so the store is unfit
+    /// again after a crash.
     pub(super) fn readmit(&mut self, pg: PgId, epoch: PgEpoch) {
         let was_worthless = self.unfit_pgs.remove(&pg);
         let is_new = !self.config.admit_all_pgs && self.readmitted.insert(pg);
@@ -64,7 +70,7 @@ impl Member {
         if self.asks.get(key).is_none_or(|a| a.disk != disk) {
             return;
         }
-        let asked = self.asks.remove(key).expect("just seen");
+        let asked = self.asks.remove(key).expect("checked above");
         if let AskedWhat::Repair(at) = asked.what {
             return self.take_repair(at, disk, asked.join_at == PgEpoch::ZERO, reply);
         }
@@ -78,7 +84,7 @@ impl Member {
                 let last = last.max(heads.iter().map(|(volume, _)| *volume).max());
                 let last = last.max(marks.iter().map(|(volume, ..)| *volume).max());
                 self.take_opened(pg, heads, layers, marks);
-                // A page that promises more must get further, or this would never end.
+                // Continue only if the cursor advanced. Otherwise paging would never end.
                 match more && last > after {
                     true => self.ask_open(pg, last),
                     false if self.ask_another(pg) => {}
@@ -114,41 +120,47 @@ impl Member {
         layers: Vec<(VolumeId, LayerId)>,
         marks: Vec<(VolumeId, Version, Version)>,
     ) {
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         session.heads.extend(heads);
         session.layers.extend(layers);
         session.marks.extend(marks);
     }
 
-    /// AFTER A RECOVERY AN OLDER COPY MAY COUNT AS IN SYNC, until the next take-over compares them. A source that never
-    /// had what this store took may be one: all others are asked first, and one that cannot be is waited for. Where
-    /// all are so, the newest of them is the source: what is here is of another history, or nobody else took it.
+    /// Switches to another source if the current one is behind this store. Returns `false` if the
+    /// resync should proceed with the current source.
+    ///
+    /// After a cluster recovery, a stale replica may count as in sync until the next takeover
+    /// compares it. A source that lacks a version which this store accepted may be such a replica.
+    /// All other in-sync members are therefore tried first, and the join fails for now if one is
+    /// unreachable. If all are behind, the newest becomes the source: the local data then belongs
+    /// to a diverged history, or no other member accepted it.
     fn ask_another(&mut self, pg: PgId) -> bool {
         let Some(newest) = self.source_behind(pg) else { return false };
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         session.passed_over.push((newest, session.source));
         let passed_over = &session.passed_over;
-        let view = self.pgs[&pg].view.as_ref().expect("it names this joiner");
+        let view = self.pgs[&pg].view.as_ref().expect("a resync has a view");
         let is_new = |disk: &&DiskId| passed_over.iter().all(|(_, other)| other != *disk);
         let others = || view.in_sync.iter().filter(is_new);
-        let there = others().find(|disk| !self.disconnected.contains(disk)).copied();
-        if let Some(source) = others().next().copied().filter(|_| there.is_none()) {
+        let reachable = others().find(|disk| !self.disconnected.contains(disk)).copied();
+        if let Some(source) = others().next().copied().filter(|_| reachable.is_none()) {
             self.fail_join(pg, JoinFailure::SourceUnreachable { source });
             return true;
         }
-        let best = passed_over.iter().max().map(|(_, disk)| *disk).filter(|_| there.is_none());
+        let best = passed_over.iter().max().map(|(_, disk)| *disk).filter(|_| reachable.is_none());
         session.is_chosen = best.is_some();
         if best == Some(session.source) {
             return false;
         }
-        cover!("joiner passes over a source that is behind it");
-        session.source = there.or(best).expect("one was just passed over");
+        cover!("joiner skips a source that is behind it");
+        session.source = reachable.or(best).expect("at least one source was skipped");
         (session.heads, session.layers, session.marks) = Default::default();
         self.ask_open(pg, None);
         true
     }
 
-    /// Its newest versions, if it lacks one that was taken here before a recovery.
+    /// Returns the source's newest version of each volume, if the source lacks a version that this
+    /// store accepted before a cluster recovery.
     fn source_behind(&self, pg: PgId) -> Option<Vec<(VolumeId, Version)>> {
         let session = &self.sessions[&pg];
         if !session.is_recovered() || session.full || session.is_chosen {
@@ -165,14 +177,16 @@ impl Member {
         is_behind.then_some(newest)
     }
 
+    /// Returns whether the resync `join_at` is still running and has not failed.
     pub(super) fn is_current(&self, pg: PgId, join_at: PgEpoch) -> bool {
         self.sessions.get(&pg).is_some_and(|s| s.join_at == join_at && !s.failed)
     }
 
-    /// Rule 21: the source's heads and the session's epoch, DURABLE HERE BEFORE ANY LIVE WRITE.
+    /// Installs the source's head epochs and the joining epoch. They must be durable before any
+    /// live write is accepted (rule 21).
     fn begin_session(&mut self, pg: PgId) {
         self.set_phase(pg, JoinPhase::Listing);
-        let layers = std::mem::take(&mut self.sessions.get_mut(&pg).expect("current").layers);
+        let layers = std::mem::take(&mut self.sessions.get_mut(&pg).expect("resync exists").layers);
         if self.sessions[&pg].full {
             self.marks.retain(|(of, _), _| *of != pg);
             self.submit_step(pg, JoinStep::Begin, StoreOp::DropPg { pg });
@@ -185,15 +199,13 @@ impl Member {
                 self.submit_step(pg, JoinStep::OpenLayer { layer }, op);
             }
         }
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         let (mut volumes, join_at) = (std::mem::take(&mut session.heads), session.join_at);
         {
             let is_deleted = self.is_deleted();
             volumes.retain(|(volume, he)| *he > self.head_epoch(*volume) && !is_deleted(*volume));
         }
-        if is_enabled(Mutant::H11ResyncWithoutHeadEpochs) {
-            volumes.clear();
-        }
+        mutant!(H11ResyncWithoutHeadEpochs => volumes.clear());
         volumes.iter().for_each(|(volume, he)| self.raise_head(*volume, *he));
         self.raise_pg(pg, join_at);
         let pgs = vec![(pg, self.pg_epoch(pg))];
@@ -201,15 +213,16 @@ impl Member {
         self.submit_raise(pg, JoinStep::Begin, raise);
     }
 
-    /// A store takes no operation above half a batch of its log.
+    /// Submits a `Raise` in parts, because a store accepts no operation larger than half a log
+    /// batch.
     fn submit_raise(&mut self, pg: PgId, step: JoinStep, raise: Raise) {
-        for piece in raise.split(RAISE_ITEMS) {
-            self.submit_step(pg, step, StoreOp::Raise(piece));
+        for part in raise.split(RAISE_ITEMS) {
+            self.submit_step(pg, step, StoreOp::Raise(part));
         }
     }
 
     pub(super) fn submit_step(&mut self, pg: PgId, step: JoinStep, op: StoreOp) {
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         session.open_steps += 1;
         let join_at = session.join_at;
         self.submit(Job::Join { pg, join_at, step }, op);
@@ -225,7 +238,7 @@ impl Member {
         if !self.is_current(pg, join_at) {
             return;
         }
-        self.sessions.get_mut(&pg).expect("current").open_steps -= 1;
+        self.sessions.get_mut(&pg).expect("resync exists").open_steps -= 1;
         match (step, reply) {
             (JoinStep::Begin | JoinStep::OpenLayer { .. }, _) => {
                 if self.sessions[&pg].open_steps == 0 {
@@ -234,7 +247,7 @@ impl Member {
             }
             (JoinStep::Leftovers { volume }, StoreReply::Unsettled { entries, more }) => {
                 let after = entries.last().map(|e| (e.layer, e.block)).filter(|_| more);
-                let session = self.sessions.get_mut(&pg).expect("current");
+                let session = self.sessions.get_mut(&pg).expect("resync exists");
                 for entry in entries {
                     session.flag(group_of(volume, entry.layer, entry.block));
                 }
@@ -254,18 +267,17 @@ impl Member {
                 self.store_copy(pg, run, vec![CopyBlock { version, stamp, state }]);
             }
             (JoinStep::Copy { run, blocks }, _) => self.copy_ended(pg, run, blocks),
-            (step, reply) => panic!("the store answered {step:?} with {reply:?}"),
+            (step, reply) => panic!("unexpected store reply to {step:?}: {reply:?}"),
         }
     }
 
-    /// What this store holds unsettled in the PG, of every volume that it knows there.
+    /// Lists the leftovers: this store's unsettled entries in the PG, for every volume that it has
+    /// there.
     fn list_leftovers(&mut self, pg: PgId) {
-        let known = self.marks.keys().filter(|(of, _)| *of == pg).map(|(_, volume)| *volume);
-        let mut volumes: Vec<VolumeId> = known.collect();
+        let in_pg = self.marks.keys().filter(|(of, _)| *of == pg).map(|(_, volume)| *volume);
+        let mut volumes: Vec<VolumeId> = in_pg.collect();
         volumes.sort_unstable();
-        if is_enabled(Mutant::H4StampsOnly) {
-            volumes.clear();
-        }
+        mutant!(H4StampsOnly => volumes.clear());
         for volume in &volumes {
             self.list_leftovers_of(pg, *volume, None);
         }
@@ -279,10 +291,10 @@ impl Member {
         self.submit_step(pg, JoinStep::Leftovers { volume }, op);
     }
 
-    /// Rule 22: from here on live writes are taken; first those that came early.
+    /// Starts accepting live writes, beginning with those that were parked (rule 22).
     fn accept_live_writes(&mut self, pg: PgId) {
         self.set_phase(pg, JoinPhase::Cleaning);
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         session.accepts = true;
         for (to, request) in std::mem::take(&mut session.parked) {
             self.on_request(to, request);
@@ -291,25 +303,33 @@ impl Member {
         self.copy_on(pg);
     }
 
-    /// Everything that was left over here is replaced durably by what the source holds, and what may be lost here is
-    /// there. From here on no entry at or below a watermark can be a leftover, so watermarks may move (rule 5).
+    /// Marks the resync as clean: all leftovers have been durably replaced by the source's data,
+    /// and any writes that the disk may have lost are restored.
+    ///
+    /// No entry at or below a watermark can be a leftover any more, so watermarks may advance (rule
+    /// 5).
     pub(super) fn become_clean(&mut self, pg: PgId) {
         self.reopened.remove(&pg);
         self.set_phase(pg, JoinPhase::Copying);
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         session.clean = true;
         let marks = std::mem::take(&mut session.marks);
         self.take_over_marks(pg, marks);
-        if self.sessions[&pg].full || is_enabled(Mutant::H4StampsOnly) {
-            self.sessions.get_mut(&pg).expect("current").own_done = true;
+        let skip_own_list = self.sessions[&pg].full;
+        mutant!(H4StampsOnly => let skip_own_list = true);
+        if skip_own_list {
+            self.sessions.get_mut(&pg).expect("resync exists").own_done = true;
         } else {
             self.list_own(pg, None);
         }
         self.ask_list(pg);
     }
 
-    /// The newest version as well (rule 31): zeros that left no entry come with no copy, and who is in
-    /// sync without their number looks like one that lost them. So a join ends where there is no room for it.
+    /// Adopts the source's watermarks and newest versions (rules 5, 31).
+    ///
+    /// Zeros that left no entry are not copied, and an in-sync member without their sequence number
+    /// would appear to have lost writes. The join therefore fails if there is no space for the
+    /// marks.
     fn take_over_marks(&mut self, pg: PgId, mut marks: Vec<(VolumeId, Version, Version)>) {
         {
             let is_deleted = self.is_deleted();
@@ -319,12 +339,12 @@ impl Member {
         for (volume, watermark, newest) in marks {
             let own = self.marks.entry((pg, volume)).or_default();
             if watermark > own.watermark {
-                cover!("clean joiner takes over watermarks");
+                cover!("clean joiner adopts watermarks");
                 own.watermark = watermark;
                 raise.watermarks.push((volume, pg, watermark));
             }
             if newest > own.newest.max(own.watermark) {
-                cover!("clean joiner takes over a newest version");
+                cover!("clean joiner adopts a newest version");
                 own.newest = newest;
                 raise.newest.push((volume, pg, newest));
             }
@@ -335,11 +355,11 @@ impl Member {
     }
 
     pub(super) fn set_phase(&mut self, pg: PgId, phase: JoinPhase) {
-        self.sessions.get_mut(&pg).expect("current").phase = phase;
+        self.sessions.get_mut(&pg).expect("resync exists").phase = phase;
     }
 
-    /// The session cannot end well. Live writes are taken as before, so that no head waits for the
-    /// next one to begin.
+    /// Marks the resync as failed. Live writes are still accepted, so that heads need not wait for
+    /// the next resync to start.
     pub(super) fn fail_join(&mut self, pg: PgId, reason: JoinFailure) {
         let Some(session) = self.sessions.get_mut(&pg).filter(|s| !s.failed) else { return };
         session.failed = true;
@@ -366,10 +386,10 @@ impl Member {
         if !self.is_current(pg, join_at) {
             return;
         }
-        self.sessions.get_mut(&pg).expect("current").open_steps -= 1;
+        self.sessions.get_mut(&pg).expect("resync exists").open_steps -= 1;
         match (step, error) {
-            // The layer was deleted meanwhile: its blocks need no copy. Any other that the store does not
-            // know found no room when it was opened.
+            // The layer was deleted meanwhile, so its blocks need no copy. Any other missing layer
+            // could not be created for lack of space, which fails the join.
             (JoinStep::Look { run, .. } | JoinStep::Copy { run, .. }, StoreError::NoLayer)
                 if self.gone.has(run.layer) =>
             {
@@ -382,6 +402,7 @@ impl Member {
         }
     }
 
+    /// Fails the resync because a live write failed in the store (rule 25).
     pub(super) fn fail_live_write(&mut self, pg: PgId, error: StoreError) {
         let accepts = |s: &&mut Session| s.accepts;
         if let Some(session) = self.sessions.get_mut(&pg).filter(accepts) {
@@ -391,6 +412,7 @@ impl Member {
     }
 }
 
+/// Returns a run that contains only `block`.
 pub(super) fn group_of(volume: VolumeId, layer: LayerId, block: u64) -> CopyRun {
     let mask = 1 << (block % GROUP_BLOCKS);
     CopyRun { volume, layer, group: block / GROUP_BLOCKS, mask }

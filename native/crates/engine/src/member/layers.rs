@@ -1,11 +1,13 @@
-//! Layers: known before their first write, gone by name.
+//! The life cycle of layers in a member.
+//!
+//! A head opens a layer before its first write. The cluster later deletes it, and forgets it once
+//! every member has confirmed the deletion. The state of a volume is dropped with its last layer.
 
-use shoal_types::{HeadEpoch, LayerId, Raise, Refusal, StoreOp, VolumeId};
+use shoal_types::{HeadEpoch, LayerId, Raise, Refusal, StoreOp, VolumeId, mutant};
 
 use super::job::Job;
 use super::{Member, ReplyTo};
 use crate::common::FastSet;
-use crate::mutants::{Mutant, is_enabled};
 
 impl Member {
     pub(super) fn on_open_layer(
@@ -33,35 +35,43 @@ impl Member {
     pub(super) fn on_delete_layer(&mut self, volume: VolumeId, layer: LayerId) {
         let is_known = self.layers.remove(&layer).is_some() || self.gone.has(layer);
         if !is_known {
-            // THE STORE REMEMBERS what it dropped, for this is said once: after a restart a source that has not
-            // dropped it yet would bring it here, for good.
+            // The deletion arrives only once, so the store must record it even for an unknown
+            // layer. Otherwise, after a restart, a resync from a source that still has the layer
+            // would recreate it permanently.
             self.submit(Job::Silent, StoreOp::OpenLayer { volume, layer });
         }
         self.gone.delete(volume, layer);
         if !self.has_layer_of(volume) {
             self.refused.retain(|(_, of), _| *of != volume);
         }
-        self.submit(Job::DeleteLayer { layer }, unless_kept(StoreOp::DeleteLayer { layer }));
+        let op = StoreOp::DeleteLayer { layer };
+        mutant!(DeletedLayerKept => let op = StoreOp::Raise(Raise::default()));
+        self.submit(Job::DeleteLayer { layer }, op);
     }
 
     pub(super) fn on_forget_layer(&mut self, layer: LayerId) {
-        // Where nobody waited for this disk it hears of the deletion only now.
+        // If the cluster did not wait for this disk, this is its first notice of the deletion.
         if let Some(volume) = self.layers.remove(&layer) {
             self.gone.delete(volume, layer);
         }
         if let Some(volume) = self.gone.forget(layer).filter(|v| !self.has_layer_of(*v)) {
             self.forget_volume(volume);
         }
-        self.submit(Job::Silent, unless_kept(StoreOp::ForgetLayer { layer }));
+        let op = StoreOp::ForgetLayer { layer };
+        mutant!(DeletedLayerKept => let op = StoreOp::Raise(Raise::default()));
+        self.submit(Job::Silent, op);
     }
 
-    /// A head was heard of, and its layer was not before the store ended: nobody would ever drop that epoch, and
-    /// joiners would be told of it. A store forgets a volume with its last layer; SO IT IS GIVEN ONE.
+    /// Drops the head epoch of a volume that has no layer here, because the store stopped before
+    /// the layer was opened.
+    ///
+    /// The epoch would otherwise stay forever and spread to joiners. A store forgets a volume only
+    /// with its last layer, so this creates a placeholder layer and forgets that.
     pub(super) fn on_forget_volume(&mut self, volume: VolumeId) {
         if !self.heads.contains_key(&volume) || self.has_layer_of(volume) {
             return;
         }
-        // Layers are numbered from 1.
+        // Real layer IDs count up from 1, so this one is unused.
         let layer = LayerId(u64::MAX - volume.0);
         self.gone.delete(volume, layer);
         self.submit(Job::Silent, StoreOp::OpenLayer { volume, layer });
@@ -72,28 +82,27 @@ impl Member {
         self.layers.values().any(|of| *of == volume)
     }
 
-    /// NOTHING IS KEPT of a volume of which only deleted layers are known: nobody would drop it again. A head
-    /// that hears this asks for its layer, and ends if that is gone.
+    /// Refuses a volume of which only deleted layers are known, because nothing would ever remove
+    /// state that is stored for it. A head that receives this refusal reopens its layer, and stops
+    /// if that was deleted.
     pub(super) fn check_volume(&self, volume: VolumeId) -> Result<(), Refusal> {
-        let is_gone = self.gone.has_layer_of(volume) && !self.has_layer_of(volume);
-        if is_gone { Err(Refusal::Deleted) } else { Ok(()) }
+        let is_deleted = self.gone.has_layer_of(volume) && !self.has_layer_of(volume);
+        if is_deleted { Err(Refusal::Deleted) } else { Ok(()) }
     }
 
-    /// The same for many, which the source of a joiner may not know to be deleted.
+    /// Returns the test of `check_volume` as a predicate that is efficient for many volumes. The
+    /// source of a resync may list volumes that it does not know to be deleted.
     pub(super) fn is_deleted(&self) -> impl Fn(VolumeId) -> bool + '_ {
-        let living: FastSet<VolumeId> = self.layers.values().copied().collect();
-        move |volume| !living.contains(&volume) && self.gone.has_layer_of(volume)
+        let live: FastSet<VolumeId> = self.layers.values().copied().collect();
+        move |volume| !live.contains(&volume) && self.gone.has_layer_of(volume)
     }
 
-    /// As the store does once the layer's blocks are gone: rows of volumes that were would fill it.
+    /// Drops the in-memory state of a volume. The store does the same once the layer's blocks are
+    /// freed, or the rows of deleted volumes would fill it.
     fn forget_volume(&mut self, volume: VolumeId) {
         self.heads.remove(&volume);
         for pg in self.pgs.keys() {
             self.marks.remove(&(*pg, volume));
         }
     }
-}
-
-fn unless_kept(op: StoreOp) -> StoreOp {
-    if is_enabled(Mutant::DeletedLayerKept) { StoreOp::Raise(Raise::default()) } else { op }
 }

@@ -1,13 +1,18 @@
-//! The member of one store: refuses what is old, turns requests into store operations, answers
-//! when they are durable; as a joiner brings its store up to date.
+//! The member, which sits in front of one store. It refuses requests with stale epochs, turns the
+//! others into store operations, and replies once those are durable. As a joiner, it also resyncs
+//! its store from another member.
 //!
-//! `Member::new(config, recovered)`, then `handle(event, &mut outputs)` for every event; outputs
-//! are to be carried out in order (store operations above all, for their order is the order of
-//! durability). Before each `Store` event the caller says how much room the store has
-//! (`set_free_blocks`). `progress()` lists the resyncs under way.
+//! The caller creates a [`Member`], passes every event to [`Member::handle`], and executes the
+//! outputs in order. That matters most for store operations, whose order is the order of
+//! durability. Before each `Store` event, the caller updates [`Member::set_free_blocks`].
 //!
-//! Epochs are raised in memory when the operation that raises them is submitted: a later request
-//! is judged by them at once, and cannot become durable before them.
+//! Epochs advance in memory as soon as the operation that raises them is submitted. Later requests
+//! are checked against them immediately, and cannot become durable before them (rule 5).
+//!
+//! - `write`, `read`, `install` and `layers` serve heads, and `job` handles the store's results.
+//! - `views` starts a resync, `resync` holds its state, and `join` and `copy` run it. `source`
+//!   serves the other side.
+//! - `repair` restores corrupt blocks from other replicas.
 
 mod api;
 mod copy;
@@ -29,7 +34,7 @@ mod write;
 
 use shoal_types::{
     DiskId, HeadEpoch, LayerId, MapEpoch, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreOp,
-    Version, VolumeId,
+    Version, VolumeId, mutant,
 };
 
 pub use api::{
@@ -38,33 +43,33 @@ pub use api::{
 };
 
 use crate::common::{FastMap, FastSet, Key, Slab};
-use crate::mutants::{Mutant, is_enabled};
 use gone::Gone;
 use history::History;
 use job::Job;
-use refused::Refused;
+use refused::RefusedVersions;
 use repair::{BlockAt, Repair};
 use session::{Asked, Session};
 use source::PAGE_CHUNKS;
 
-/// Guards one store. See the module's text.
+/// The state machine that enforces the replication protocol for one store.
 #[derive(Clone, Debug)]
 pub struct Member {
     config: MemberConfig,
     fenced: bool,
-    /// PGs in which an unfit store was admitted again by a `full` join: those whose epoch it ever
-    /// made durable, for it refuses whatever else would.
+    /// The PGs that the store may serve even without `admit_all_pgs`. Any PG with a durable epoch
+    /// qualifies, because only an admitted store can have made one durable (rule 30).
     readmitted: FastSet<PgId>,
-    /// PGs in which the record says that what this store holds is worth nothing (an older image, or one
-    /// that lost its log's tail): refused, whatever was durable here.
+    /// The PGs in which the cluster record marks this store's data as invalid, because it is an old
+    /// image or lost the tail of its log. They are refused regardless of any durable epoch.
     unfit_pgs: FastSet<PgId>,
     heads: FastMap<VolumeId, HeadEpoch>,
     pgs: FastMap<PgId, PgState>,
     marks: FastMap<(PgId, VolumeId), Marks>,
-    /// Groups in which the disk may lack what it acknowledged last before the start: see `recent.rs`.
+    /// The PGs in which the disk may have lost the last writes that it acknowledged before this
+    /// start. See `fetch_recent`.
     reopened: FastSet<PgId>,
-    /// Of pairs in which something was refused for space, and may come once more.
-    refused: FastMap<(PgId, VolumeId), Refused>,
+    /// The writes that were refused for lack of space and may arrive again.
+    refused: FastMap<(PgId, VolumeId), RefusedVersions>,
     layers: FastMap<LayerId, VolumeId>,
     gone: Gone,
     sessions: FastMap<PgId, Session>,
@@ -79,16 +84,18 @@ pub struct Member {
 
 #[derive(Clone, Debug, Default)]
 struct PgState {
+    /// The newest PG epoch in any accepted request. Older requests are refused.
     seen: PgEpoch,
-    /// As recovered at start: a session of this epoch or an older one may have run before.
+    /// The value of `seen` at startup. A resync of this epoch or an older one may have run before
+    /// the restart.
     seen_before: PgEpoch,
     view: Option<PgView>,
-    /// Sessions that failed; the next one takes another source.
+    /// The number of failed resyncs. It rotates the choice of the source.
     failures: u32,
     history: History,
 }
 
-/// Of one (volume, PG).
+/// The watermark and the newest version of one volume in one PG.
 #[derive(Clone, Copy, Debug, Default)]
 struct Marks {
     watermark: Version,
@@ -96,6 +103,7 @@ struct Marks {
 }
 
 impl Member {
+    /// Creates a member from the state that its store recovered at startup.
     pub fn new(config: MemberConfig, recovered: Recovered) -> Self {
         let pg = |(pg, seen)| (pg, PgState { seen, seen_before: seen, ..PgState::default() });
         let mark = |(volume, pg, watermark, newest)| ((pg, volume), Marks { watermark, newest });
@@ -124,7 +132,11 @@ impl Member {
         member
     }
 
-    /// Takes one event; appends what is to be done about it.
+    /// Processes one event, and appends the resulting outputs to `outputs`.
+    ///
+    /// # Panics
+    /// If a [`MemberEvent::Store`] has an unknown token, or a reply that does not match its
+    /// operation.
     pub fn handle(&mut self, event: MemberEvent, outputs: &mut Vec<MemberOutput>) {
         match event {
             MemberEvent::Request { to, request } => self.on_request(to, request),
@@ -151,38 +163,35 @@ impl Member {
         outputs.append(&mut self.out);
     }
 
-    /// Blocks that the store can still admit above its soft limit; told to heads with each
-    /// acknowledgement.
+    /// Sets the number of blocks that the store can still admit within its soft limit. Every write
+    /// acknowledgement reports it to the head.
     pub fn set_free_blocks(&mut self, free_blocks: u32) {
         self.free_blocks = free_blocks;
     }
 
+    /// Sets the topology map epoch that the member returns in reply to a ping.
     pub fn set_map_epoch(&mut self, map_epoch: MapEpoch) {
         self.map_epoch = map_epoch;
     }
 
-    pub fn disk(&self) -> DiskId {
-        self.config.disk
-    }
-
-    /// Newest head epoch installed for the volume (perhaps not durable yet).
-    pub fn head_epoch(&self, volume: VolumeId) -> HeadEpoch {
+    /// Returns the installed head epoch of a volume, which may not be durable yet.
+    fn head_epoch(&self, volume: VolumeId) -> HeadEpoch {
         self.heads.get(&volume).copied().unwrap_or(HeadEpoch::ZERO)
     }
 
-    /// Newest epoch seen of the PG (perhaps not durable yet).
-    pub fn pg_epoch(&self, pg: PgId) -> PgEpoch {
+    /// Returns the newest epoch seen in a PG, which may not be durable yet.
+    fn pg_epoch(&self, pg: PgId) -> PgEpoch {
         self.pgs.get(&pg).map_or(PgEpoch::ZERO, |p| p.seen)
     }
 
-    /// Resyncs into this store, in order of PG.
+    /// Returns the progress of all resyncs into this store, sorted by PG.
     pub fn progress(&self) -> Vec<JoinProgress> {
         let mut all: Vec<JoinProgress> = self.sessions.values().map(Session::progress).collect();
         all.sort_by_key(|p| p.pg);
         all
     }
 
-    /// Bytes of all resyncs into this store that are asked for or on their way to the disk.
+    /// Returns the number of bytes that resyncs into this store have requested and not yet stored.
     pub fn copying_bytes(&self) -> u64 {
         self.sessions.values().filter(|s| !s.failed).map(|s| s.in_flight_bytes).sum()
     }
@@ -255,31 +264,29 @@ impl Member {
         key
     }
 
-    /// Rule 30: whether the store may take part in this PG at all.
+    /// Checks that the store may take part in this PG at all (rule 30).
     fn check_fit(&self, pg: PgId) -> Result<(), Refusal> {
         if self.fenced {
             return Err(Refusal::Fenced);
         }
-        let anew = is_enabled(Mutant::ReformattedStoreAdmitted);
-        let is_known = self.config.admit_all_pgs || self.readmitted.contains(&pg) || anew;
-        let is_fit = is_known && !self.unfit_pgs.contains(&pg);
+        let is_admitted = self.config.admit_all_pgs || self.readmitted.contains(&pg);
+        mutant!(ReformattedStoreAdmitted => let is_admitted = true);
+        let is_fit = is_admitted && !self.unfit_pgs.contains(&pg);
         if is_fit { Ok(()) } else { Err(Refusal::Unfit) }
     }
 
+    /// Refuses a head that is older than the installed one (rule 4).
     fn check_head(&self, volume: VolumeId, head_epoch: HeadEpoch) -> Result<(), Refusal> {
         let installed = self.head_epoch(volume);
-        let known = is_enabled(Mutant::StaleHeadAccepted);
-        if head_epoch < installed && !known {
-            Err(Refusal::StaleHead { installed })
-        } else {
-            Ok(())
-        }
+        mutant!(StaleHeadAccepted => return Ok(()));
+        if head_epoch < installed { Err(Refusal::StaleHead { installed }) } else { Ok(()) }
     }
 
+    /// Refuses a PG epoch that is older than the newest one seen (rule 4).
     fn check_pg(&self, pg: PgId, pg_epoch: PgEpoch) -> Result<(), Refusal> {
         let seen = self.pg_epoch(pg);
-        let known = is_enabled(Mutant::StalePgAccepted);
-        if pg_epoch < seen && !known { Err(Refusal::StalePg { seen }) } else { Ok(()) }
+        mutant!(StalePgAccepted => return Ok(()));
+        if pg_epoch < seen { Err(Refusal::StalePg { seen }) } else { Ok(()) }
     }
 
     fn raise_head(&mut self, volume: VolumeId, head_epoch: HeadEpoch) {

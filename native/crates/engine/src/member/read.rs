@@ -1,19 +1,19 @@
-//! Reads for heads (rule 27) and of single entries in a take-over.
+//! The member's handlers for a head's reads: block ranges (rule 27), extent lists (rule 33), and
+//! single entries during a takeover (rule 14).
 
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{CopyEntry, EntryInfo};
 use shoal_types::{
     BlockState, HeadEpoch, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, StoreOp, Version,
-    VolumeId,
+    VolumeId, mutant,
 };
 
 use super::job::Job;
 use super::repair::BlockAt;
 use super::{Member, ReplyTo};
 use crate::cover::cover;
-use crate::mutants::{Mutant, is_enabled};
 
-/// Consecutive blocks of one layer.
+/// A range of consecutive blocks in one layer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
     pub(super) pg: PgId,
@@ -29,10 +29,10 @@ impl Run {
     }
 }
 
-/// Chunks that are looked through for one page of extents.
+/// The number of chunks that are scanned for one page of extents.
 const PAGE_CHUNKS: u32 = 16_384;
 
-/// Of which layer, and how large they are.
+/// The layer and the extent size of an `Extents` request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Extents {
     pub(super) layer: LayerId,
@@ -40,8 +40,9 @@ pub(super) struct Extents {
 }
 
 impl Extents {
-    /// Those that a page of chunks falls into. Behind the layer come others: then that was all.
-    pub(super) fn of(&self, chunks: &[CopyEntry], more: bool) -> Reply {
+    /// Builds the reply from a page of chunks. The list is complete once the page reaches another
+    /// layer.
+    pub(super) fn reply(&self, chunks: &[CopyEntry], more: bool) -> Reply {
         let size = u64::from(self.blocks_per_extent.max(1));
         let own = || chunks.iter().take_while(|chunk| chunk.layer == self.layer);
         let bits = |mask: u32| (0..u64::from(u32::BITS)).filter(move |bit| mask >> bit & 1 == 1);
@@ -76,7 +77,7 @@ impl Member {
         self.submit(Job::Read { to, pg, layer, pg_epoch, wide: blocks > 1 }, op);
     }
 
-    /// Rule 27.
+    /// Checks that this member may serve a read under these epochs (rule 27).
     fn check_read(
         &self,
         (volume, pg): (VolumeId, PgId),
@@ -90,7 +91,8 @@ impl Member {
         self.check_layer(volume, layer)
     }
 
-    /// Rule 33. What a resync would copy is all there is: from the index in memory, without the data.
+    /// Lists the allocated extents (rule 33). These are the blocks that a full resync would copy,
+    /// and they come from the in-memory index without reading any data.
     pub(super) fn on_extents(
         &mut self,
         to: ReplyTo,
@@ -108,22 +110,24 @@ impl Member {
         self.submit(Job::Extents { to, within }, op);
     }
 
-    /// The head may not know of a member that came in sync since and holds a good copy: it hears of
-    /// the newer view first, and only then that this copy is bad.
+    /// Refuses a read of a corrupt block. If the head's view is stale, the refusal names the newer
+    /// epoch instead, because a member with a good replica may have become in sync since.
     pub(super) fn refuse_bad_read(&mut self, to: ReplyTo, pg: PgId, pg_epoch: PgEpoch) {
         let view = self.pgs.get(&pg).and_then(|p| p.view.as_ref());
         match view.map(|view| view.epoch).filter(|seen| *seen > pg_epoch) {
             Some(seen) => {
-                cover!("bad block under an older view");
+                cover!("corrupt block under a stale view");
                 self.refuse(to, Refusal::StalePg { seen });
             }
             None => self.refuse(to, Refusal::BadBlock),
         }
     }
 
-    /// A head that may have to give the block up needs its checksum: WITHOUT IT NO BYTES EVER FIT AGAIN. One
-    /// that has other copies to ask does not wait until this disk has tried once more. Whether it has, only a
-    /// view as new as the head's can say.
+    /// Handles a corrupt block in a single-block read.
+    ///
+    /// A head that may have to declare the block lost needs its checksum, because no data could
+    /// ever repair it otherwise. A head that has other replicas to try is refused at once, and does
+    /// not wait for another disk access. Only a view as new as the head's shows which case applies.
     pub(super) fn describe_damage(&mut self, to: ReplyTo, at: BlockAt, pg_epoch: PgEpoch) {
         let BlockAt { pg, layer, block } = at;
         let view = self.pgs.get(&pg).and_then(|p| p.view.as_ref());
@@ -141,10 +145,10 @@ impl Member {
         to: ReplyTo,
         pg: PgId,
         pg_epoch: PgEpoch,
-        known: Vec<(Version, PgEpoch, BlockState)>,
+        metadata: Vec<(Version, PgEpoch, BlockState)>,
     ) {
         let view = self.pgs.get(&pg).and_then(|p| p.view.as_ref());
-        let blocks: Vec<BlockState> = known.into_iter().map(|(_, _, state)| state).collect();
+        let blocks: Vec<BlockState> = metadata.into_iter().map(|(_, _, state)| state).collect();
         let is_lost = matches!(blocks[..], [BlockState::Lost { .. }]);
         if is_lost && view.is_some_and(|view| view.epoch > pg_epoch) {
             return self.refuse_bad_read(to, pg, pg_epoch);
@@ -152,7 +156,7 @@ impl Member {
         self.reply(to, Reply::Blocks { blocks });
     }
 
-    /// Exactly the head's epoch, neither older nor newer.
+    /// Checks that exactly this head epoch is installed, neither an older nor a newer one.
     pub(super) fn check_serves(
         &self,
         volume: VolumeId,
@@ -163,13 +167,11 @@ impl Member {
         if installed == head_epoch { Ok(()) } else { Err(Refusal::NotInstalled { installed }) }
     }
 
-    /// Never by a joiner, nor by one that knows that it is out.
+    /// Refuses a read if this member is a joiner, or knows that it has left the in-sync set.
     fn check_in_sync(&self, pg: PgId, pg_epoch: PgEpoch) -> Result<(), Refusal> {
         let Some(view) = self.pgs.get(&pg).and_then(|p| p.view.as_ref()) else { return Ok(()) };
-        if is_enabled(Mutant::JoinerServesReads)
-            || view.epoch < pg_epoch
-            || view.is_in_sync(self.config.disk)
-        {
+        mutant!(JoinerServesReads => return Ok(()));
+        if view.epoch < pg_epoch || view.is_in_sync(self.config.disk) {
             return Ok(());
         }
         if view.epoch > pg_epoch {
@@ -213,7 +215,7 @@ impl Member {
                 self.reply(to, Reply::Entry { state });
             }
             _ => {
-                cover!("entry gone before it was read");
+                cover!("entry replaced before it was read");
                 self.refuse(to, Refusal::NotFound);
             }
         }

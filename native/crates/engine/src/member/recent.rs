@@ -1,5 +1,5 @@
-//! What a disk may have lost although it had called it stable: the last writes before a power cut. A resync looks for
-//! them, for the cluster counts them as acknowledged by this store (rule 21).
+//! What a disk may have lost although it had called it stable: the last writes before a power cut.
+//! A resync looks for them, for the cluster counts them as acknowledged by this store (rule 21).
 
 use shoal_types::message::CopyEntry;
 use shoal_types::{LayerId, PgEpoch, PgId, Request, Version, VolumeId};
@@ -9,26 +9,31 @@ use super::copy::runs_of;
 use super::session::AskedWhat;
 use crate::cover::cover;
 
-/// Volumes in one request: of 20 bytes each.
+/// The maximum number of volumes in one `CopyRecent` request. Each takes 20 bytes.
 const VOLUMES_MAX: usize = 16_384;
 
 impl Member {
-    /// A WATERMARK THAT A START FOUND VOUCHES FOR ALL UP TO IT: the log holds them in front of it. What the source has
-    /// above it, of the time when this store was in sync, is copied, though it should be here.
+    /// Fetches the writes that the disk may have lost in a power failure although it had reported
+    /// them as durable. The cluster counts them as acknowledged by this store (rule 21).
+    ///
+    /// A watermark that was recovered at startup proves that all writes up to it are present,
+    /// because they precede it in the log. Anything above it that the source stamped while this
+    /// store was in sync is copied again.
     pub(super) fn look_for_recent(&mut self, pg: PgId) {
         let session = &self.sessions[&pg];
         let copies_all = session.full || session.is_recovered() || session.out_at == PgEpoch::ZERO;
         if copies_all || !self.reopened.contains(&pg) {
             return;
         }
-        let known = |volume| self.marks.get(&(pg, volume)).map_or(Version::ZERO, |m| m.watermark);
+        let own_watermark =
+            |volume| self.marks.get(&(pg, volume)).map_or(Version::ZERO, |m| m.watermark);
         let has_more = |(volume, watermark, newest): &(VolumeId, Version, Version)| {
-            let known = known(*volume);
-            (*watermark.max(newest) > known).then_some((*volume, known))
+            let own_watermark = own_watermark(*volume);
+            (*watermark.max(newest) > own_watermark).then_some((*volume, own_watermark))
         };
         let above: Vec<_> = session.marks.iter().filter_map(has_more).collect();
-        let pieces = above.chunks(VOLUMES_MAX).map(<[_]>::to_vec).collect();
-        self.sessions.get_mut(&pg).expect("current").recent = pieces;
+        let batches = above.chunks(VOLUMES_MAX).map(<[_]>::to_vec).collect();
+        self.sessions.get_mut(&pg).expect("resync exists").recent = batches;
         self.ask_recent(pg, None);
     }
 
@@ -47,13 +52,13 @@ impl Member {
         entries: Vec<CopyEntry>,
         more: bool,
     ) {
-        let session = self.sessions.get_mut(&pg).expect("current");
+        let session = self.sessions.get_mut(&pg).expect("resync exists");
         for run in entries.iter().flat_map(runs_of).flatten() {
             cover!("joiner copies what it may have lost");
             session.flag(run);
         }
         let last = entries.last().map(|entry| (entry.layer, entry.block));
-        // A page that promises more must get further, or this would never end.
+        // Continue only if the cursor advanced. Otherwise paging would never end.
         let next = last.filter(|_| more && last > after);
         if next.is_none() {
             session.recent.pop();

@@ -1,30 +1,34 @@
-//! Data that this store refused for space, in one (volume, PG). A REFUSED VERSION IS NEVER TAKEN under that
-//! stamp: its head may have told the client so, and a second copy of the request, doubled or late on
-//! its way, would otherwise put it here alone. Under a newer stamp it is a new decision; older ones are
-//! refused for their epoch.
+//! Remembers the data writes that the store refused for lack of space
+//! (`docs/internals/protocol.md`, "No space").
 //!
-//! In memory only: a request goes to the process that its connection was made to, so none that this
-//! one refused reaches the next.
+//! A refused version must never be accepted later under the same stamp. The head may already have
+//! failed the request, and a duplicated or delayed message would then store the data on this
+//! replica alone. A newer stamp is a new decision, and an older one fails the epoch check.
+//!
+//! The record is kept only in memory. A request reaches only the process to which its connection
+//! was made, so a refused request cannot reach the next process.
 
 use std::collections::BTreeSet;
 
 use shoal_types::{PgEpoch, Version};
 
-/// Versions that are remembered one by one.
+/// The maximum number of versions that are remembered individually.
 const VERSIONS_MAX: usize = 64;
 
+/// The refused versions of one volume in one PG, under the newest stamp.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Refused {
+pub(super) struct RefusedVersions {
     stamp: PgEpoch,
     versions: BTreeSet<Version>,
-    /// Up to here everything is refused: it is decided (at or below the watermark), or more was refused
-    /// than is remembered. A head that hears that of a version that it sent to others, too, undoes it.
+    /// All versions up to this one are refused. They are either at or below the watermark and thus
+    /// resolved, or were dropped from `versions` to bound its size. If a head has sent such a
+    /// version to other members too, it undoes the write.
     floor: Version,
 }
 
-impl Refused {
-    /// `watermark`: the newest that any write told, for WHAT TOLD IT MAY HAVE BEEN REFUSED ITSELF, and the
-    /// store not know of it.
+impl RefusedVersions {
+    /// Records a refusal. `watermark` is the newest one in any write received. The store may not
+    /// have it, because that write may have been refused too.
     pub(super) fn add(&mut self, version: Version, stamp: PgEpoch, watermark: Version) {
         if stamp < self.stamp {
             return;
@@ -36,7 +40,7 @@ impl Refused {
         self.versions.insert(version);
         self.versions.retain(|version| *version > self.floor);
         if self.versions.len() > VERSIONS_MAX {
-            self.floor = self.versions.pop_first().expect("more than none").max(self.floor);
+            self.floor = self.versions.pop_first().expect("the set is not empty").max(self.floor);
         }
     }
 
@@ -56,31 +60,31 @@ mod tests {
     }
 
     #[test]
-    fn what_was_refused_stays_so() {
-        let mut refused = Refused::default();
+    fn a_refused_version_stays_refused() {
+        let mut refused = RefusedVersions::default();
         assert!(!refused.has(version(1), STAMP));
         refused.add(version(7), STAMP, Version::ZERO);
         refused.add(version(9), STAMP, Version::ZERO);
         assert!(refused.has(version(7), STAMP) && refused.has(version(9), STAMP));
         assert!(!refused.has(version(8), STAMP), "another write");
-        assert!(!refused.has(version(7), PgEpoch(6)), "decided anew");
+        assert!(!refused.has(version(7), PgEpoch(6)), "a newer stamp is a new decision");
         refused.add(version(12), STAMP, version(8));
-        assert_eq!(refused.versions.len(), 2, "what is settled takes no memory");
+        assert_eq!(refused.versions.len(), 2, "settled versions are not stored");
         assert!(refused.has(version(7), STAMP) && !refused.has(version(10), STAMP));
         refused.add(version(5), PgEpoch(4), Version::ZERO);
-        assert!(!refused.has(version(5), PgEpoch(4)), "the epoch refuses that");
+        assert!(!refused.has(version(5), PgEpoch(4)), "the epoch check refuses it");
         refused.add(version(13), PgEpoch(6), Version::ZERO);
         assert!(!refused.has(version(4), PgEpoch(6)), "nothing of an older stamp remains");
     }
 
     #[test]
     fn memory_is_bounded_and_forgets_no_refusal() {
-        let mut refused = Refused::default();
+        let mut refused = RefusedVersions::default();
         for seq in 1..10_000 {
             refused.add(version(2 * seq), STAMP, Version::ZERO);
             assert!(refused.versions.len() <= VERSIONS_MAX);
         }
         assert!((1..10_000).all(|seq| refused.has(version(2 * seq), STAMP)));
-        assert!(!refused.has(version(2 * 9_999 - 1), STAMP), "a newer one is not drawn in");
+        assert!(!refused.has(version(2 * 9_999 - 1), STAMP), "newer versions are unaffected");
     }
 }

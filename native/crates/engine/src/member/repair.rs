@@ -1,9 +1,15 @@
-//! Repair of single blocks that this store cannot read any more.
+//! Repairs corrupt blocks, and protects the last good data of lost ones
+//! (`docs/internals/protocol.md`, "Bad blocks").
 //!
-//! The bytes come from any in-sync member, and the store takes them only if they fit the checksum
-//! that it recorded for the block when it was written: so neither the asked member's epochs nor the
-//! order of anything else matters, and versions and stamps stay what they are. A block that is
-//! written meanwhile keeps the newer content (docs/internals/protocol.md, "Bad blocks").
+//! A repair fetches the block from another replica. The store accepts the data only if it matches
+//! the checksum that was recorded when the block was written. Neither the other member's epochs nor
+//! ordering matter, and the version and stamp stay unchanged. A block that is overwritten meanwhile
+//! keeps the newer data.
+//!
+//! A block that no reachable member could read is written or copied as *lost*: a checksum without
+//! data. This disk may have been unreachable at the time and still hold the last good data. The
+//! member therefore reads its own block first, and if the checksum matches, it updates only the
+//! version and stamp.
 
 use shoal_types::{
     BlockState, DiskId, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreError,
@@ -16,7 +22,7 @@ use super::{Member, MemberOutput, RepairOutcome};
 use crate::common::Key;
 use crate::cover::cover;
 
-/// Blocks under repair at once; more are postponed.
+/// The maximum number of concurrent repairs. Further ones are postponed.
 pub(super) const REPAIRS_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -28,27 +34,29 @@ pub(super) struct BlockAt {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Repair {
-    /// The question that is out.
+    /// The outstanding request to another member.
     asked: Option<Key>,
     tried: Vec<DiskId>,
-    /// Those that said that their copy is bad, too.
+    /// The members that reported their replica as corrupt too.
     bad: Vec<DiskId>,
-    /// Reads that wait for the outcome.
+    /// The reads that wait for the outcome.
     askers: Vec<Job>,
 }
 
 impl Member {
-    /// Room for more repairs.
+    /// Returns whether another [`MemberEvent::Repair`](super::MemberEvent::Repair) would start now
+    /// rather than be postponed.
     pub fn can_repair(&self) -> bool {
         self.repairs.len() < REPAIRS_MAX
     }
 
-    /// Some are under way.
+    /// Returns whether any repair is in progress.
     pub fn is_repairing(&self) -> bool {
         !self.repairs.is_empty()
     }
 
-    /// `asker` is answered once it is known what became of the block.
+    /// Starts repairing a block, unless that is already in progress. `waiter` is answered once the
+    /// outcome is known.
     pub(super) fn repair_for(&mut self, at: BlockAt, asker: Option<Job>) {
         if let Some(repair) = self.repairs.get_mut(&at) {
             return repair.askers.extend(asker);
@@ -62,8 +70,10 @@ impl Member {
         self.ask_for_repair(at);
     }
 
-    /// The next one that was not asked yet: a member in sync, in the end the one that is being filled, which may
-    /// have kept what the others lost. A member that is not in sync itself waits: its resync brings what it needs.
+    /// Requests the block from the next untried member. The in-sync members come first. The joiner
+    /// comes last, because it may still have what the others lost.
+    ///
+    /// If this member is not in sync itself, the repair is postponed: its resync brings the data.
     fn ask_for_repair(&mut self, at: BlockAt) {
         let view = self.pgs.get(&at.pg).and_then(|p| p.view.as_ref());
         let Some(view) = view.filter(|view| view.is_in_sync(self.config.disk)) else {
@@ -71,7 +81,7 @@ impl Member {
         };
         let repair = &self.repairs[&at];
         let others = || view.in_sync.iter().copied().filter(|d| *d != self.config.disk);
-        // Of no epoch: whoever has bytes that fit will do.
+        // These requests carry no epoch, because any data that matches the checksum is correct.
         let copies = others().map(|disk| (disk, PgEpoch::ZERO));
         let copies = copies.chain(view.joining.map(|joining| (joining.disk, joining.join_at)));
         let may = |(disk, _): &(DiskId, PgEpoch)| {
@@ -89,23 +99,25 @@ impl Member {
         let request = Request::CopyRead { pg, join_at, layer, block, blocks: 1 };
         let what = AskedWhat::Repair(at);
         let key = self.asks.insert(Asked { pg, join_at, disk, request: request.clone(), what });
-        let repair = self.repairs.get_mut(&at).expect("just seen");
+        let repair = self.repairs.get_mut(&at).expect("checked above");
         repair.tried.push(disk);
         repair.asked = Some(key);
         self.out.push(MemberOutput::RemoteRequest { disk, request_id: key.0, request });
     }
 
-    /// SOMEBODY MAY HAVE COME IN SYNC SINCE AN OLDER VIEW, with good bytes: a joiner's request brings its epoch here
-    /// before the view does.
+    /// Returns whether the view is as new as the epoch seen. A joiner's request can deliver an
+    /// epoch before its view arrives, and a member with good data may have become in sync in
+    /// between.
     fn is_newest_known(&self, view: &PgView) -> bool {
         if view.epoch < self.pg_epoch(view.pg) {
-            cover!("loss not judged by an older view");
+            cover!("block not declared lost under a stale view");
             return false;
         }
         true
     }
 
-    /// `in_sync`: the disk that answered was asked as a member in sync.
+    /// Handles another member's reply to a repair read. `in_sync` is whether it was queried as an
+    /// in-sync member.
     pub(super) fn take_repair(&mut self, at: BlockAt, disk: DiskId, in_sync: bool, reply: Reply) {
         let Some(repair) = self.repairs.get_mut(&at) else { return };
         repair.asked = None;
@@ -118,7 +130,7 @@ impl Member {
                     return self.ask_for_repair(at);
                 }
                 let BlockAt { pg, layer, block } = at;
-                cover!("repair from another copy");
+                cover!("repair from another replica");
                 let op = StoreOp::Repair { pg, layer, block, data, crc, in_sync };
                 self.submit(Job::Repair(at), op);
             }
@@ -130,10 +142,10 @@ impl Member {
         }
     }
 
-    /// The store would not have the bytes.
+    /// Handles the store's rejection of the repair data.
     pub(super) fn repair_refused(&mut self, at: BlockAt, error: StoreError) {
         match error {
-            // Not what was recorded here: another copy may be.
+            // The data does not match the recorded checksum. Another replica's may.
             StoreError::BadBlock { .. } => self.ask_for_repair(at),
             StoreError::NoLayer => self.repair_ended(at, RepairOutcome::Repaired),
             _ => self.repair_ended(at, RepairOutcome::Postponed),
@@ -141,22 +153,22 @@ impl Member {
     }
 
     pub(super) fn repair_ended(&mut self, at: BlockAt, outcome: RepairOutcome) {
-        let repair = self.repairs.remove(&at).expect("it ends once");
+        let repair = self.repairs.remove(&at).expect("a repair ends only once");
         let BlockAt { pg, layer, block } = at;
         self.out.push(MemberOutput::RepairEnded { pg, layer, block, outcome });
         for job in repair.askers {
-            // A TAKE-OVER GIVES THE BLOCK UP BY ITSELF in the end. Without its checksum that would go over the
-            // good bytes of a disk that comes back.
+            // A takeover eventually declares the block lost, so it needs the checksum even now.
+            // Without it, the lost block would overwrite the good data of a disk that returns.
             if outcome == RepairOutcome::Postponed && !matches!(job, Job::Entry { .. }) {
                 self.refuse_job(&job, Refusal::BadBlock);
             } else {
-                // The block as it is now, or what it should be.
+                // Return the repaired block, or else its expected checksum.
                 self.submit(job, StoreOp::Describe { pg, layer, block });
             }
         }
     }
 
-    /// What was asked of disks like this one is asked of another.
+    /// Redirects the outstanding repair reads that match `is_lost` to the next member.
     pub(super) fn repairs_lost_with(&mut self, is_lost: impl Fn(&Asked) -> bool) {
         let asked = self.repairs.iter().filter_map(|(at, repair)| Some((*at, repair.asked?)));
         let mut lost: Vec<(BlockAt, Key)> =
@@ -164,7 +176,7 @@ impl Member {
         lost.sort_unstable();
         for (at, key) in lost {
             self.asks.remove(key);
-            self.repairs.get_mut(&at).expect("just listed").asked = None;
+            self.repairs.get_mut(&at).expect("listed above").asked = None;
             self.ask_for_repair(at);
         }
     }

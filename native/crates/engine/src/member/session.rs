@@ -1,10 +1,12 @@
-//! One resync into this store: a session of one joining epoch (rules 19–26). It lives in memory
-//! only; a restart ends it.
+//! The state of one resync into this store (rules 19–26).
+//!
+//! A resync belongs to one joining epoch. Its state exists only in memory, so a restart ends it.
+//! `join` and `copy` advance it.
 
 use std::collections::VecDeque;
 
 use shoal_types::{
-    DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Request, Version, VolumeId, pg::Joining,
+    DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Request, Version, VolumeId, mutant, pg::Joining,
 };
 
 use super::ReplyTo;
@@ -13,17 +15,16 @@ use super::repair::BlockAt;
 use crate::common::{FastMap, FastSet, Key};
 use crate::cover::cover;
 use crate::insync::RECOVERY_JUMP;
-use crate::mutants::{Mutant, is_enabled};
 
-/// Blocks in one unit of a copy: as many as a copy list's mask has bits.
+/// The number of blocks in a group, the unit of copying. It equals the width of a copy list's mask.
 pub(super) const GROUP_BLOCKS: u64 = 32;
-/// Live writes that wait for the session to open.
+/// The maximum number of live writes that may wait for the resync to open.
 const PARKED_MAX: usize = 4096;
 
-/// Which blocks of a group; bit i = block `group * GROUP_BLOCKS + i`.
+/// A set of blocks, as one mask per layer and group. Bit `i` is block `group * GROUP_BLOCKS + i`.
 pub(super) type Groups = FastMap<(LayerId, u64), u32>;
 
-/// Blocks of one group to be copied.
+/// The blocks to copy in one group.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CopyRun {
     pub(super) volume: VolumeId,
@@ -32,7 +33,7 @@ pub(super) struct CopyRun {
     pub(super) mask: u32,
 }
 
-/// What the joiner asked its source.
+/// An outstanding request to another member.
 #[derive(Clone, Debug)]
 pub(super) struct Asked {
     pub(super) pg: PgId,
@@ -42,6 +43,7 @@ pub(super) struct Asked {
     pub(super) what: AskedWhat,
 }
 
+/// Identifies the handler for the reply to a [`RemoteCall`].
 #[derive(Clone, Copy, Debug)]
 pub(super) enum AskedWhat {
     Open {
@@ -52,34 +54,35 @@ pub(super) enum AskedWhat {
         after: Option<(LayerId, u64)>,
     },
     Read(CopyRun),
-    /// For a bad block here; no part of a session.
+    /// A read that repairs a local block. It does not belong to a resync.
     Repair(BlockAt),
 }
 
-/// What a store operation of a session was for.
+/// The purpose of a store operation in a resync.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum JoinStep {
-    /// Epochs of the source, the drop of a `full` join, and layers: all must be durable.
+    /// Stores the source's epochs, or drops the data for a `full` join. All such steps, and those
+    /// that open layers, must be durable before the resync continues.
     Begin,
     OpenLayer {
         layer: LayerId,
     },
-    /// Own leftovers of a volume.
+    /// Lists the local unsettled entries of a volume.
     Leftovers {
         volume: VolumeId,
     },
-    /// Own blocks with a stamp that the others may not have.
+    /// Lists the local blocks with a stamp that the other members may not have.
     OwnChanged,
-    /// The source's marks, which no block may bring.
+    /// Stores the source's marks, which the copied blocks may not carry.
     Marks,
-    /// At this disk's own block, which its source cannot read.
+    /// Reads the local version of a block that is lost at the source.
     Look {
         run: CopyRun,
         version: Version,
         stamp: PgEpoch,
         crc: u32,
     },
-    /// A copy of so many blocks.
+    /// Stores `blocks` copied blocks.
     Copy {
         run: CopyRun,
         blocks: u32,
@@ -93,36 +96,41 @@ pub(super) struct Session {
     pub(super) out_at: PgEpoch,
     pub(super) full: bool,
     pub(super) source: DiskId,
-    /// Sources that lack what this store took, with what each has of every volume.
+    /// The sources that were skipped because they are behind this store, each with its newest
+    /// version of every volume.
     pub(super) passed_over: Vec<(Vec<(VolumeId, Version)>, DiskId)>,
-    /// All were asked, and this source is the newest.
+    /// Whether all sources were tried and the current one is the newest.
     pub(super) is_chosen: bool,
     pub(super) phase: JoinPhase,
-    /// Live writes are taken (rule 22).
+    /// Whether live writes are accepted (rule 22).
     pub(super) accepts: bool,
-    /// Nothing is left of what was unsettled here when the session began.
+    /// Whether all entries that were unsettled here at the start have been replaced (rule 5).
     pub(super) clean: bool,
     pub(super) failed: bool,
+    /// The live writes that arrived before the resync could accept them.
     pub(super) parked: Vec<(ReplyTo, Request)>,
-    /// Written live under this session: no copy goes over these (rule 24).
+    /// The blocks that were written live during this resync. A copy never overwrites them (rule
+    /// 24).
     pub(super) live: Groups,
-    /// Such writes that the store has not answered, and those of them that a copy was passed over for: until
-    /// these are durable, the store may yet have neither.
+    /// The live writes that the store has not completed yet.
     pub(super) live_open: FastSet<Key>,
+    /// The subset of `live_open` for which a copy may have been skipped. Until they are durable,
+    /// the store could end up with neither.
     pub(super) awaited: FastSet<Key>,
-    /// Copied or queued because this store held something there itself: the source's list need
-    /// not bring them again.
+    /// The blocks that were queued because of this store's own state. They are not queued again
+    /// when the source lists them.
     pub(super) flagged: Groups,
     pub(super) queue: VecDeque<CopyRun>,
-    /// Source's layers, heads and marks, until they are taken over.
+    /// The source's layers, head epochs and marks, until they are adopted.
     pub(super) layers: Vec<(VolumeId, LayerId)>,
     pub(super) heads: Vec<(VolumeId, HeadEpoch)>,
     pub(super) marks: Vec<(VolumeId, Version, Version)>,
-    /// Volumes of which the source may have what was lost here, with what this store vouches for: one request each.
+    /// The volumes in which this disk may have lost recent writes, each with the local watermark.
+    /// Each inner list is one request.
     pub(super) recent: Vec<Vec<(VolumeId, Version)>>,
-    /// Steps of the phase that are not done.
+    /// The number of store operations in flight.
     pub(super) open_steps: u32,
-    /// Bytes asked for or on their way to the disk.
+    /// The number of bytes that were requested and are not yet stored.
     pub(super) in_flight_bytes: u64,
     pub(super) list_done: bool,
     pub(super) list_asked: bool,
@@ -169,28 +177,29 @@ impl Session {
         }
     }
 
-    /// Nothing of this phase is on its way to the store.
+    /// Returns whether the current phase has nothing queued or in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.queue.is_empty() && self.in_flight_bytes == 0 && self.awaited.is_empty()
     }
 
-    /// Everything is listed.
+    /// Returns whether both the source's list and the local list are complete.
     pub(super) fn is_whole(&self) -> bool {
         self.list_done && self.own_done && self.open_steps == 0
     }
 
-    /// A copy was passed over for a live write: any that is open may be the one.
+    /// Waits for all live writes in flight, because a copy was skipped in favor of one of them.
     pub(super) fn await_live(&mut self) {
         self.awaited.extend(&self.live_open);
     }
 
-    /// True if that was the last one that anything waited for.
+    /// Registers the completion of a live write. Returns `true` if it was the last awaited one.
     pub(super) fn live_ended(&mut self, key: Key) -> bool {
         self.live_open.remove(&key);
         self.awaited.remove(&key) && self.awaited.is_empty()
     }
 
-    /// Keeps a live write that came before the session is open; gives it back if it cannot.
+    /// Holds a live write until the resync accepts it. Returns the reply handle as an error if the
+    /// resync has failed or too many writes are waiting.
     pub(super) fn park(&mut self, to: ReplyTo, request: Request) -> Result<(), ReplyTo> {
         if self.failed || self.parked.len() >= PARKED_MAX {
             return Err(to);
@@ -204,18 +213,19 @@ impl Session {
         mark(&mut self.live, layer, block, blocks);
     }
 
-    /// Queues what is not queued yet of a group that this store flagged itself.
+    /// Queues the blocks of a run that this store's own state makes suspect, unless they are
+    /// already queued.
     pub(super) fn flag(&mut self, run: CopyRun) {
-        let known = self.flagged.entry((run.layer, run.group)).or_default();
-        let mask = run.mask & !*known;
-        *known |= run.mask;
+        let flagged = self.flagged.entry((run.layer, run.group)).or_default();
+        let mask = run.mask & !*flagged;
+        *flagged |= run.mask;
         self.push(CopyRun { mask, ..run });
     }
 
-    /// Queues what the source lists, less what was flagged here.
+    /// Queues the blocks of a run from the source's list, except those that were flagged locally.
     pub(super) fn list(&mut self, run: CopyRun) {
-        let known = self.flagged.get(&(run.layer, run.group)).copied().unwrap_or(0);
-        self.push(CopyRun { mask: run.mask & !known, ..run });
+        let flagged = self.flagged.get(&(run.layer, run.group)).copied().unwrap_or(0);
+        self.push(CopyRun { mask: run.mask & !flagged, ..run });
     }
 
     fn push(&mut self, run: CopyRun) {
@@ -230,15 +240,13 @@ impl Session {
         mask & (1 << (block % GROUP_BLOCKS)) != 0
     }
 
-    /// The first epoch of which this member may lack something (rule 23).
+    /// Returns the first epoch from which this member may lack writes (rule 23).
     pub(super) fn changed_since(&self) -> PgEpoch {
-        if is_enabled(Mutant::ResyncSkipsAnEpoch) {
-            return self.out_at.next().next();
-        }
+        mutant!(ResyncSkipsAnEpoch => return self.out_at.next().next());
         self.out_at.next()
     }
 
-    /// The cluster was recovered since this member was in sync.
+    /// Returns whether the cluster was recovered after this member was last in sync.
     pub(super) fn is_recovered(&self) -> bool {
         self.join_at.0 - self.out_at.0 >= RECOVERY_JUMP
     }
@@ -257,7 +265,7 @@ impl Session {
     }
 }
 
-/// Sets the bits of a run of blocks.
+/// Adds a range of blocks to the set.
 fn mark(groups: &mut Groups, layer: LayerId, block: u64, blocks: u32) {
     for block in block..block + u64::from(blocks) {
         *groups.entry((layer, block / GROUP_BLOCKS)).or_default() |= 1 << (block % GROUP_BLOCKS);

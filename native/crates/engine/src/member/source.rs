@@ -1,4 +1,7 @@
 //! The source's side of a resync (rules 20, 23).
+//!
+//! The source installs the joining epoch, and then serves metadata, block lists and blocks to the
+//! joiner. It keeps no state per resync. Repair reads from other members use the same handlers.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +15,10 @@ use super::job::Job;
 use super::read::Run;
 use super::{Marks, Member, ReplyTo};
 
-/// Rows in one page of what a joiner begins with: at most 32 bytes each, in a message of 1 MiB.
+/// The maximum number of rows in one `JoinOpened` page. A row takes at most 32 bytes, and a message
+/// at most 1 MiB.
 const PAGE_ROWS: usize = 16_384;
-/// Chunks in one page of a copy list.
+/// The number of chunks in one page of a copy list.
 pub(super) const PAGE_CHUNKS: u32 = 1024;
 
 impl Member {
@@ -39,7 +43,7 @@ impl Member {
         self.submit(Job::JoinOpen { to, pg, after }, StoreOp::Raise(raise));
     }
 
-    /// One that is itself not in sync, or whose store is worth nothing, is nobody's source.
+    /// Checks that this member may act as a source: it must be in sync, and its store must be fit.
     fn check_source(&self, pg: PgId, join_at: PgEpoch) -> Result<(), Refusal> {
         self.check_fit(pg)?;
         if self.sessions.contains_key(&pg) {
@@ -54,8 +58,10 @@ impl Member {
         }
     }
 
-    /// The epoch is durable here: no write that leaves the joiner out is accepted any more.
-    /// Of a deleted volume nothing is told: the joiner may have been told already to forget it.
+    /// Replies to `JoinOpen` once the epoch is durable. From now on, this member refuses any write
+    /// that omits the joiner.
+    ///
+    /// Deleted volumes are left out, because the joiner may already have forgotten them.
     pub(super) fn join_opened_here(&mut self, to: ReplyTo, pg: PgId, after: Option<VolumeId>) {
         let page = {
             let is_deleted = self.is_deleted();
@@ -79,7 +85,8 @@ impl Member {
     }
 
     pub(super) fn on_copy_read(&mut self, to: ReplyTo, join_at: PgEpoch, run: Run) {
-        // Whoever fills this store asks for its own old copy of what is lost there.
+        // The source of a resync into this store may request this store's old data for a block that
+        // it has lost.
         let of_joiner = self.sessions.get(&run.pg).is_some_and(|s| s.join_at == join_at);
         let mut checked = match of_joiner {
             true => self.check_fit(run.pg),
@@ -100,7 +107,7 @@ impl Member {
         self.submit(Job::CopyRead { to, pg, layer, wide, for_repair }, op);
     }
 
-    /// Copies are served only under an epoch that was installed here (rule 23).
+    /// Checks that the joining epoch was installed here, which copies require (rule 23).
     fn check_copy(&self, pg: PgId, join_at: PgEpoch) -> Result<(), Refusal> {
         self.check_source(pg, join_at)?;
         if self.pg_epoch(pg) < join_at { Err(Refusal::NoResync) } else { Ok(()) }
@@ -112,7 +119,8 @@ impl Member {
     }
 }
 
-/// As many volumes as one message holds, the lowest first; of each all there is.
+/// Builds a `JoinOpened` page from as many volumes as fit in one message, lowest ID first. A volume
+/// is never split across pages.
 fn opened_page(
     mut heads: Vec<(VolumeId, HeadEpoch)>,
     mut layers: Vec<(VolumeId, LayerId)>,

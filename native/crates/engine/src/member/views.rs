@@ -1,8 +1,10 @@
-//! Views from the cluster record: they start and end sessions. Epochs that count for refusals come
-//! from messages and sessions alone, for only those are durable here.
+//! The member's reaction to new PG views and to connection changes.
+//!
+//! Views start and end resyncs. They do not raise the epochs that the member enforces: those come
+//! from requests and resyncs, which make them durable.
 
 use shoal_types::pg::Joining;
-use shoal_types::{DiskId, PgEpoch, PgId, PgView, Raise, Refusal, StoreOp};
+use shoal_types::{DiskId, PgEpoch, PgId, PgView, Raise, Refusal, StoreOp, mutant};
 
 use super::api::JoinFailure;
 use super::history::History;
@@ -10,7 +12,6 @@ use super::job::Job;
 use super::session::Session;
 use super::{Member, MemberOutput};
 use crate::cover::cover;
-use crate::mutants::{Mutant, is_enabled};
 
 impl Member {
     pub(super) fn on_view(&mut self, view: PgView) {
@@ -33,7 +34,7 @@ impl Member {
         if is_in_sync {
             self.end_filling(pg, epoch);
         }
-        // Who was put out may never answer.
+        // An evicted member may never reply.
         self.repairs_lost_with(|asked| asked.pg == pg && !targets.contains(&asked.disk));
     }
 
@@ -42,9 +43,11 @@ impl Member {
             return self.check_source_left(pg);
         }
         self.end_session(pg);
-        let again = is_enabled(Mutant::H9ResyncOutlivesRestart);
-        if joining.join_at <= self.pgs[&pg].seen_before && !again {
-            // One session per joining epoch, and it may have been this one (rule 25).
+        let may_have_run = joining.join_at <= self.pgs[&pg].seen_before;
+        mutant!(H9ResyncOutlivesRestart => let may_have_run = false);
+        if may_have_run {
+            // A joining epoch allows only one resync, which may have run before the restart (rule
+            // 25).
             cover!("join failed: restarted");
             let (join_at, reason) = (joining.join_at, JoinFailure::Restarted);
             return self.out.push(MemberOutput::JoinFailed { pg, join_at, reason });
@@ -57,24 +60,30 @@ impl Member {
         self.open_session(pg);
     }
 
-    /// An in-sync member, a connected one if there is one; after a failure another than before.
+    /// Chooses an in-sync member as the source, preferably a connected one. Each failure rotates
+    /// the choice.
     fn choose_source(&self, pg: PgId) -> Option<DiskId> {
         let state = &self.pgs[&pg];
         let view = state.view.as_ref()?;
         let turn = (pg.index.wrapping_add(state.failures)) as usize % view.in_sync.len();
-        if is_enabled(Mutant::SourceNotInSync) {
-            return view.members.iter().copied().rfind(|d| *d != self.config.disk);
-        }
+        mutant!(SourceNotInSync => return self.last_other_member(view));
         let spread = || view.in_sync[turn..].iter().chain(&view.in_sync[..turn]).copied();
         let connected = |d: &DiskId| !self.disconnected.contains(d);
         spread().find(connected).or_else(|| spread().next())
     }
 
-    /// Rule 26 needs the source in sync from the joining epoch on, without a gap.
+    /// Implements the mutant `SourceNotInSync`: chooses a source regardless of the in-sync set.
+    fn last_other_member(&self, view: &PgView) -> Option<DiskId> {
+        view.members.iter().copied().rfind(|d| *d != self.config.disk)
+    }
+
+    /// Fails the resync if its source has left the in-sync set. Rule 26 requires the source to be
+    /// in sync continuously from the joining epoch on.
     fn check_source_left(&mut self, pg: PgId) {
         let source = self.sessions[&pg].source;
-        let view = self.pgs[&pg].view.as_ref().expect("just set");
-        if !view.is_in_sync(source) && !is_enabled(Mutant::H10SourceLeaves) {
+        let view = self.pgs[&pg].view.as_ref().expect("the view was just stored");
+        mutant!(H10SourceLeaves => return);
+        if !view.is_in_sync(source) {
             cover!("join failed: source left");
             self.fail_join(pg, JoinFailure::SourceLeft { source });
         }
@@ -87,8 +96,9 @@ impl Member {
         }
     }
 
-    /// A member that comes back is filled anew: nothing of this is wanted again. The epoch stays, so that no
-    /// head of before writes here.
+    /// Drops the replica of a PG to which this disk no longer belongs. If the disk becomes a member
+    /// again, it gets a full rebuild. The epoch is kept, so that no head with an older view can
+    /// write here.
     pub(super) fn on_left(&mut self, pg: PgId, epoch: PgEpoch) {
         let view = self.pgs.get(&pg).and_then(|state| state.view.as_ref());
         let is_out =
@@ -108,28 +118,28 @@ impl Member {
     pub(super) fn on_disconnected(&mut self, disk: DiskId) {
         self.disconnected.insert(disk);
         self.repairs_lost_with(|asked| asked.disk == disk);
-        let mut hit: Vec<PgId> =
+        let mut affected: Vec<PgId> =
             self.sessions.values().filter(|s| s.source == disk).map(|s| s.pg).collect();
-        hit.sort_unstable();
-        for pg in hit {
+        affected.sort_unstable();
+        for pg in affected {
             let other = self.choose_source(pg).is_some_and(|s| s != disk);
             if other {
                 self.fail_join(pg, JoinFailure::SourceLeft { source: disk });
             } else if !self.sessions[&pg].accepts {
-                cover!("join failed: no way to a source");
+                cover!("join failed: source unreachable");
                 self.fail_join(pg, JoinFailure::SourceUnreachable { source: disk });
             }
         }
     }
 
-    /// What was asked of it and not answered is asked again: the source may have lost it, and
-    /// each question can be answered twice.
+    /// Resends the outstanding requests to a reconnected disk, which may have lost them. All such
+    /// requests are idempotent.
     pub(super) fn on_connected(&mut self, disk: DiskId) {
         if !self.disconnected.remove(&disk) {
             return;
         }
-        let again = self.asks.iter().filter(|(_, a)| a.disk == disk);
-        let asks: Vec<_> = again.map(|(key, a)| (key.0, a.request.clone())).collect();
+        let outstanding = self.asks.iter().filter(|(_, a)| a.disk == disk);
+        let asks: Vec<_> = outstanding.map(|(key, a)| (key.0, a.request.clone())).collect();
         for (request_id, request) in asks {
             self.out.push(MemberOutput::RemoteRequest { disk, request_id, request });
         }

@@ -1,13 +1,17 @@
-//! Writes (rules 4, 5).
+//! The member's handler for writes (rules 4, 5).
+//!
+//! It checks the epochs, the role and the checksums of a write, and submits it to the store. `job`
+//! sends the acknowledgement once the write is durable.
 
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{Encoding, WriteRequest};
-use shoal_types::{BLOCK_BYTES, Body, Refusal, Reply, Request, Role, StoreOp, Version, checksum};
+use shoal_types::{
+    BLOCK_BYTES, Body, PgEpoch, Refusal, Reply, Request, Role, StoreOp, Version, checksum, mutant,
+};
 
 use super::job::Job;
 use super::{Member, ReplyTo};
 use crate::cover::cover;
-use crate::mutants::{Mutant, is_enabled};
 
 impl Member {
     pub(super) fn on_write(&mut self, to: ReplyTo, write: WriteRequest) {
@@ -19,11 +23,11 @@ impl Member {
 
     pub(super) fn take_write(&mut self, to: ReplyTo, write: WriteRequest) {
         if let Err(refusal) = self.check_write(&write) {
-            cover!("write of an older epoch refused");
+            cover!("stale or invalid write refused");
             return self.refuse(to, refusal);
         }
         if self.was_refused(&write) {
-            cover!("no space: refused for good");
+            cover!("no space: refused version refused again");
             let WriteRequest { volume, pg, version, pg_epoch, .. } = write;
             return self.refuse_no_space(to, volume, pg, version, pg_epoch);
         }
@@ -35,7 +39,9 @@ impl Member {
             let Some(session) = self.sessions.get_mut(&write.pg) else {
                 return self.refuse(to, Refusal::NoResync);
             };
-            if session.join_at != join_at && !is_enabled(Mutant::JoinEpochUnchecked) {
+            let is_same_join = session.join_at == join_at;
+            mutant!(JoinEpochUnchecked => let is_same_join = true);
+            if !is_same_join {
                 return self.refuse(to, Refusal::NoResync);
             }
             if !session.accepts {
@@ -45,11 +51,12 @@ impl Member {
                 };
             }
             session.written_live(write.layer, write.block, write.body.blocks());
-            // A joiner that still holds leftovers must not call them settled (H7).
-            let may = session.clean || is_enabled(Mutant::H7JoinerMovesWatermark);
-            watermark = watermark.filter(|_| may);
+            // A joiner that still holds leftovers must not mark them as settled (H7).
+            let is_clean = session.clean;
+            mutant!(H7JoinerMovesWatermark => let is_clean = true);
+            watermark = watermark.filter(|_| is_clean);
             if watermark.is_some() {
-                cover!("joiner moves its watermark");
+                cover!("joiner advances its watermark");
             }
         }
         self.submit_write(to, write, watermark);
@@ -66,20 +73,27 @@ impl Member {
         let data = body.data_blocks() > 0;
         let job = Job::Write { to, volume, pg, version, stamp, data };
         let op = StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body };
-        if is_enabled(Mutant::AckBeforeDurable) {
-            let free_blocks = self.free_blocks;
-            self.reply(to, Reply::Written { version, pg_epoch: stamp, free_blocks });
-            self.submit(Job::Silent, op);
-            return;
-        }
+        mutant!(AckBeforeDurable => return self.ack_early(to, version, stamp, op));
         let key = self.submit(job, op);
         if matches!(role, Role::Joining { .. }) {
-            self.sessions.get_mut(&pg).expect("it took the write").live_open.insert(key);
+            self.sessions
+                .get_mut(&pg)
+                .expect("the resync accepted the write")
+                .live_open
+                .insert(key);
         }
     }
 
+    /// Implements the mutant `AckBeforeDurable`.
+    fn ack_early(&mut self, to: ReplyTo, version: Version, pg_epoch: PgEpoch, op: StoreOp) {
+        self.reply(to, Reply::Written { version, pg_epoch, free_blocks: self.free_blocks });
+        self.submit(Job::Silent, op);
+    }
+
+    /// Returns whether this data write was already refused for lack of space under the same stamp.
     fn was_refused(&self, write: &WriteRequest) -> bool {
-        if self.refused.is_empty() || is_enabled(Mutant::RefusedWriteAccepted) {
+        mutant!(RefusedWriteAccepted => return false);
+        if self.refused.is_empty() {
             return false;
         }
         let refused = self.refused.get(&(write.pg, write.volume));
@@ -98,13 +112,13 @@ impl Member {
     }
 
     fn newer_watermark(&self, write: &WriteRequest) -> Option<Version> {
-        let known =
+        let current =
             self.marks.get(&(write.pg, write.volume)).map_or(Version::ZERO, |m| m.watermark);
-        (write.watermark > known).then_some(write.watermark)
+        (write.watermark > current).then_some(write.watermark)
     }
 }
 
-/// Bytes from outside: sizes and sums must fit before anything relies on them.
+/// Validates the sizes and checksums of a write, which is untrusted input from the network.
 fn is_sound(write: &WriteRequest) -> bool {
     let blocks = write.body.blocks();
     if blocks == 0 || blocks > MESSAGE_BLOCKS_MAX {

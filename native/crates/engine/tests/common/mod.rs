@@ -1,5 +1,4 @@
-//! A head with hand-fed members: each test says what they answer.
-#![allow(dead_code)] // not every test file needs all of it
+//! A test harness that drives one head. Each test supplies the members' replies.
 
 use bytes::Bytes;
 use shoal_engine::head::*;
@@ -12,6 +11,7 @@ pub const C: DiskId = DiskId(3);
 pub const PG: PgId = PgId::new(1, 0);
 pub const LAYER: LayerId = LayerId(10);
 
+/// A head, together with the commands that it has emitted.
 pub struct Bench {
     pub head: Head,
     pub reads: ReadMode,
@@ -54,7 +54,7 @@ impl Bench {
         Self { head, reads, now_us: 1, sent: vec![], done: vec![], traces: vec![], other: vec![] }
     }
 
-    /// Granted, collected (nothing unsettled), active, with a lease.
+    /// Returns an active head with a valid lease and nothing to roll forward.
     pub fn active(reads: ReadMode) -> Self {
         Self::new(reads).activated()
     }
@@ -65,7 +65,7 @@ impl Bench {
         self
     }
 
-    /// Granted, and collected where nothing is unsettled.
+    /// Grants the head, and completes a collect round that finds nothing unsettled.
     pub fn grant(&mut self, views: Vec<PgView>) {
         let (head_epoch, reads) = (HeadEpoch(4), self.reads);
         self.event(HeadEvent::Granted { head_epoch, reads, views });
@@ -103,7 +103,8 @@ impl Bench {
         self.request(op_id, ClientOp::Write { offset: block * 4096, data });
     }
 
-    /// Answers everything sent so far to which `answer` knows one; the rest stays.
+    /// Replies to each sent request for which `answer` returns a reply. The others stay
+    /// outstanding.
     pub fn answer_all(&mut self, answer: impl Fn(&Request) -> Option<Reply>) {
         self.answer_of(|_, request| answer(request));
     }
@@ -138,7 +139,7 @@ pub fn written(request: &Request) -> Option<Reply> {
     Some(Reply::Written { version, pg_epoch, free_blocks: 1000 })
 }
 
-/// Those that hold anything.
+/// Replies to an `Extents` request with the allocated extents `held`.
 pub fn extents(request: &Request, held: &[u64]) -> Option<Reply> {
     let reply = || Reply::Extents { extents: held.to_vec(), after: None };
     matches!(request, Request::Extents { .. }).then(reply)

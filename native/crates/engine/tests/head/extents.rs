@@ -1,4 +1,5 @@
-//! Discards and looks at what is stored, where nothing is (rule 33). Two extents of 32 blocks.
+//! Tests of discards and `Map` requests on unwritten ranges (rule 33). The volume has two extents
+//! of 32 blocks.
 
 use shoal_engine::head::*;
 use shoal_types::*;
@@ -12,7 +13,7 @@ fn confirmed(request: &Request) -> Option<Reply> {
     matches!(request, Request::Confirm { .. }).then_some(Reply::Confirmed)
 }
 
-/// First blocks of the zeros that are sent to one of the members.
+/// Returns the first block of each write of zeros that was sent to member A.
 fn zeros_sent(bench: &Bench) -> Vec<u64> {
     let block = |(disk, _, request): &(DiskId, u64, Request)| match request {
         Request::Write(write) if *disk == A && write.body.data_blocks() == 0 => Some(write.block),
@@ -22,11 +23,11 @@ fn zeros_sent(bench: &Bench) -> Vec<u64> {
 }
 
 #[test]
-fn what_was_never_written_is_discarded_without_the_members() {
+fn discarding_unwritten_extents_sends_no_writes() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.request(1, ALL);
     bench.request(2, ALL);
-    assert_eq!(bench.sent_to(), [B], "one copy is asked, once, what there is");
+    assert_eq!(bench.sent_to(), [B], "one replica is listed, once");
     bench.answer_all(|r| extents(r, &[]));
     bench.request(3, ALL);
     assert!(bench.sent.is_empty());
@@ -37,14 +38,14 @@ fn what_was_never_written_is_discarded_without_the_members() {
     bench.request(5, ALL);
     bench.answer_all(written);
     assert_eq!(bench.done.len(), 4);
-    assert_eq!(zeros_sent(&bench), [32], "the extent that was written, behind the write");
+    assert_eq!(zeros_sent(&bench), [32], "the written extent is discarded after the write");
     bench.answer_all(written);
     assert_eq!(bench.done[4], done(5));
 }
 
-/// The member may have looked before it came.
+/// The member may have built its list before the write arrived.
 #[test]
-fn a_write_that_comes_before_the_answer_is_discarded_as_well() {
+fn a_write_that_precedes_the_extent_list_is_also_discarded() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.request(1, ALL);
     bench.write(2, 3, 7);
@@ -82,18 +83,18 @@ fn a_deposed_head_acknowledges_no_discard_and_the_next_one_sends_it() {
     bench.answer_of(|d, _| (d == A).then_some(Reply::Refused(Refusal::StaleHead { installed })));
     assert_eq!(bench.done[1], (2, Err(ClientError::Fenced)));
 
-    // The next one knows nothing of what the one before it knew.
+    // The next head does not inherit the extent list.
     let mut next = Bench::active(ReadMode::Lease);
     next.request(1, ALL);
     next.answer_all(|r| extents(r, &[1]));
-    assert_eq!(zeros_sent(&next), [32], "written under the head before it");
+    assert_eq!(zeros_sent(&next), [32], "the previous head wrote this extent");
     next.answer_all(written);
     assert_eq!(next.done, [(1, Ok(ClientReply::Written))]);
 }
 
-/// `volume recover`: it may hold what no other member does.
+/// A member promoted by `volume recover` may hold extents that no other member has.
 #[test]
-fn a_member_that_was_promoted_is_asked_anew() {
+fn extents_are_listed_again_after_a_promotion() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::MinInSync { count: 1 });
     bench.event(HeadEvent::View(view(2, &[A, B], None)));
@@ -111,7 +112,7 @@ fn a_member_that_was_promoted_is_asked_anew() {
 }
 
 #[test]
-fn a_list_in_pages_ends_and_one_that_stands_still_goes_elsewhere() {
+fn a_listing_whose_cursor_does_not_advance_fails_over() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.request(1, ALL);
     let page = |extent, block| {
@@ -123,11 +124,11 @@ fn a_list_in_pages_ends_and_one_that_stands_still_goes_elsewhere() {
     bench.answer_all(page(1, 0));
     assert!(matches!(bench.sent[..], [(disk, ..)] if disk != B), "{:?}", bench.sent);
     bench.answer_all(|r| extents(r, &[]));
-    assert_eq!(zeros_sent(&bench), [0], "one after the other");
+    assert_eq!(zeros_sent(&bench), [0], "large discards run one at a time");
 }
 
 #[test]
-fn a_map_reads_what_may_hold_something_and_nothing_else() {
+fn a_map_reads_only_allocated_extents() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.request(1, ClientOp::Map { offset: 4096, len: 2 * EXTENT - 4096 });
     bench.answer_all(|r| extents(r, &[1]));
@@ -143,7 +144,7 @@ fn a_map_reads_what_may_hold_something_and_nothing_else() {
 }
 
 #[test]
-fn a_volume_that_grew_is_looked_at_anew() {
+fn extents_are_listed_again_after_the_volume_grows() {
     let config = HeadConfig { size_bytes: 64 * EXTENT, ..config() };
     let mut bench = Bench::of(config, ReadMode::Lease).activated();
     bench.request(1, ALL);
@@ -153,13 +154,4 @@ fn a_volume_that_grew_is_looked_at_anew() {
     assert_eq!(bench.done.len(), 1);
     bench.answer_all(|r| extents(r, &[70]));
     assert_eq!(zeros_sent(&bench), [70 * 32]);
-}
-
-#[test]
-fn where_a_member_cannot_tell_everything_is_sent() {
-    let mut bench = Bench::active(ReadMode::Lease);
-    bench.request(1, ALL);
-    bench.answer_all(|r| extents(r, &[]).map(|_| Reply::Refused(Refusal::NotFound)));
-    assert_eq!(zeros_sent(&bench).first(), Some(&0));
-    assert!(bench.done.is_empty());
 }

@@ -1,4 +1,4 @@
-//! Members in sync that do not know the head, or serve nothing.
+//! Tests of in-sync members that have not installed the head's epoch or are unfit (rules 12, 30).
 
 use shoal_engine::head::*;
 use shoal_types::*;
@@ -11,9 +11,9 @@ fn not_installed(request: &Request) -> Option<Reply> {
         .then_some(Reply::Refused(Refusal::NotInstalled { installed }))
 }
 
-/// `volume recover` makes a member the only one in sync that missed the take-over.
+/// `volume recover` makes a member that missed the takeover the only in-sync one.
 #[test]
-fn a_member_that_was_promoted_under_an_active_head_is_read_once_it_installed_it() {
+fn a_promoted_member_is_read_after_it_installs_the_head_epoch() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::View(view(2, &[C], None)));
     bench.request(1, ClientOp::Read { offset: 0, len: 4096 });
@@ -29,14 +29,14 @@ fn a_member_that_was_promoted_under_an_active_head_is_read_once_it_installed_it(
     assert_eq!(ended, [1, 2]);
 }
 
-/// It answered for the head once, so what it knew of it was durable.
+/// The member acknowledged the head epoch earlier, so the epoch had been durable.
 #[test]
-fn a_member_that_forgot_the_head_is_found_to_have_lost_writes() {
+fn a_member_that_forgot_the_head_epoch_is_reported_for_lost_writes() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.request(1, ClientOp::Read { offset: 0, len: 4096 });
     assert_eq!(bench.sent_to(), [B]);
     bench.answer_all(not_installed);
-    assert_eq!(bench.sent_to(), [A, B, C], "a round");
+    assert_eq!(bench.sent_to(), [A, B, C], "a collect round starts");
     bench.answer_of(|disk, _| {
         let watermark = if disk == B { Version::new(2, 7) } else { Version::new(4, 3) };
         let newest = watermark;
@@ -46,12 +46,12 @@ fn a_member_that_forgot_the_head_is_found_to_have_lost_writes() {
         matches!(c, HeadCommand::ReportUnreachable { disk: B, reason: ReportReason::LostWrites })
     };
     assert!(bench.other.iter().any(reported), "{:?}", bench.other);
-    assert!(bench.done.is_empty() && bench.sent.is_empty(), "nothing is read until it is out");
+    assert!(bench.done.is_empty() && bench.sent.is_empty(), "reads wait for the eviction");
 }
 
-/// No round over writes in flight: their versions would be decided twice.
+/// A collect round must not run over writes in flight, or their versions would be resolved twice.
 #[test]
-fn a_write_installs_the_head_as_well() {
+fn a_write_also_installs_the_head_epoch() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::MinInSync { count: 1 });
     bench.event(HeadEvent::View(view(2, &[C], None)));
@@ -65,9 +65,9 @@ fn a_write_installs_the_head_as_well() {
     assert_eq!(bench.done.len(), 2);
 }
 
-/// All that wait for the PG ask every few milliseconds, for as long as it takes.
+/// Every request that waits for the PG retries every few milliseconds, indefinitely.
 #[test]
-fn a_group_that_stands_still_is_not_asked_about_without_end() {
+fn view_refreshes_of_a_blocked_pg_are_rate_limited() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::View(view(2, &[A], None)));
     bench.request(1, ClientOp::Read { offset: 0, len: 4096 });
@@ -77,5 +77,5 @@ fn a_group_that_stands_still_is_not_asked_about_without_end() {
     }
     let asked = |c: &&HeadCommand| matches!(c, HeadCommand::RefreshView { .. });
     let asked = bench.other.iter().filter(asked).count();
-    assert!((2..=11).contains(&asked), "asked {asked} times in 2 s");
+    assert!((2..=11).contains(&asked), "refreshed {asked} times in 2 s");
 }

@@ -1,4 +1,5 @@
-//! Take-over of a PG in which the newest version of a block cannot be read where it is listed.
+//! Tests of takeovers in which the newest version of a block is unreadable on the members that list
+//! it (rule 14).
 
 use super::common::*;
 use shoal_engine::head::*;
@@ -12,7 +13,8 @@ fn entry(version: Version) -> EntryInfo {
     EntryInfo { layer: LAYER, block: 0, version, stamp: PgEpoch(1), kind: EntryKind::Data }
 }
 
-/// B lists the newest version; what A and C say is given as (entries, watermark).
+/// Starts a takeover in which B lists the newest version. `others` is the reply of A and C, as
+/// (entries, watermark).
 fn taken_over(others: &(Vec<EntryInfo>, Version)) -> Bench {
     let mut bench = Bench::new(ReadMode::Lease);
     bench.event(HeadEvent::Lease { valid_until_us: 1_000_000 });
@@ -28,13 +30,13 @@ fn taken_over(others: &(Vec<EntryInfo>, Version)) -> Bench {
             _ => Reply::LayerOpened,
         })
     });
-    // Asked twice: it may be repaired meanwhile.
+    // B is tried twice, because the block may have been repaired meanwhile.
     assert_eq!(bench.sent_to(), [B]);
     bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
     bench
 }
 
-fn rolls(bench: &mut Bench, fill: u8) {
+fn assert_rolls(bench: &mut Bench, fill: u8) {
     assert_eq!(bench.sent_to(), [A, B, C]);
     let is_it = |body: &Body| match (body, data(0, fill)) {
         (Body::Data { data, .. }, BlockState::Data { data: wanted, .. }) => *data == wanted,
@@ -44,18 +46,18 @@ fn rolls(bench: &mut Bench, fill: u8) {
 }
 
 #[test]
-fn a_version_that_was_never_complete_is_passed_over() {
+fn a_version_that_was_never_complete_is_skipped() {
     let mut bench = taken_over(&(vec![entry(OLD)], Version::ZERO));
     bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
     let asks_old =
         |r: &Request| matches!(r, Request::ReadEntry { entry, .. } if entry.version == OLD);
     assert!(bench.sent.iter().all(|(disk, _, r)| *disk != B && asks_old(r)), "{:?}", bench.sent);
     bench.answer_all(|_| Some(Reply::Entry { state: data(0, 8) }));
-    rolls(&mut bench, 8);
+    assert_rolls(&mut bench, 8);
 }
 
 #[test]
-fn with_no_older_one_in_the_lists_what_the_others_hold_is_rolled() {
+fn the_settled_value_is_rolled_if_no_older_version_is_listed() {
     let mut bench = taken_over(&(vec![], OLD));
     bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
     assert!(matches!(bench.sent[..], [(_, _, Request::Read { .. })]), "{:?}", bench.sent);
@@ -63,23 +65,23 @@ fn with_no_older_one_in_the_lists_what_the_others_hold_is_rolled() {
         bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
     }
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![data(0, 8)] }));
-    rolls(&mut bench, 8);
+    assert_rolls(&mut bench, 8);
 }
 
 #[test]
-fn a_version_that_is_settled_elsewhere_is_read_there_and_never_passed_over() {
+fn a_version_that_is_settled_elsewhere_is_read_there_and_never_skipped() {
     let mut bench = taken_over(&(vec![], NEWEST));
-    // B again, or one of those where it is settled; only what they hold is taken.
+    // The head tries B again, and then a member on which the version is settled.
     while bench.sent_to() == [B] {
         bench.answer_all(|_| Some(Reply::Refused(Refusal::BadBlock)));
     }
     assert!(matches!(bench.sent[..], [(A | C, _, Request::Read { .. })]), "{:?}", bench.sent);
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![data(0, 9)] }));
-    rolls(&mut bench, 9);
+    assert_rolls(&mut bench, 9);
 }
 
 #[test]
-fn a_version_that_everyone_lists_is_waited_for() {
+fn a_version_that_all_members_list_is_awaited() {
     let mut bench = taken_over(&(vec![entry(NEWEST)], OLD));
     for round in 0..12 {
         let asked = bench.sent.len();
@@ -90,8 +92,8 @@ fn a_version_that_everyone_lists_is_waited_for() {
     assert!(!writes, "it may have been acknowledged");
 }
 
-/// Every member said that it cannot read the newest version, for long.
-fn given_up() -> Bench {
+/// Returns a head after every member has failed to read the newest version for the whole timeout.
+fn declared_lost() -> Bench {
     let mut bench = taken_over(&(vec![entry(NEWEST)], OLD));
     while !matches!(bench.sent[..], [(_, _, Request::Write(_)), ..]) {
         bench.answer_all(|_| Some(Reply::Entry { state: BlockState::Lost { crc: 77 } }));
@@ -100,10 +102,10 @@ fn given_up() -> Bench {
     bench
 }
 
-/// Whatever else the group holds must not wait for ever.
+/// The other blocks of the PG must not wait indefinitely.
 #[test]
-fn a_version_that_nobody_can_read_for_long_is_lost() {
-    let mut bench = given_up();
+fn a_version_that_stays_unreadable_is_declared_lost() {
+    let mut bench = declared_lost();
     assert_eq!(bench.sent_to(), [A, B, C]);
     let marks = |r: &Request| matches!(r, Request::Write(w) if w.body == Body::Lost { crc: 77 });
     assert!(bench.sent.iter().all(|(_, _, r)| marks(r)), "{:?}", bench.sent);
@@ -114,10 +116,10 @@ fn a_version_that_nobody_can_read_for_long_is_lost() {
     assert!(matches!(bench.done[..], [(1, Ok(_))]), "the rest is served: {:?}", bench.done);
 }
 
-/// The last member in sync may have no room for an entry, and nothing readable to go back to.
+/// The last in-sync member may have no space for an entry, and no readable data to restore.
 #[test]
-fn a_loss_that_finds_no_room_is_sent_until_it_does() {
-    let mut bench = given_up();
+fn a_lost_block_that_is_refused_for_space_is_retried() {
+    let mut bench = declared_lost();
     let version = |bench: &Bench| match &bench.sent[0].2 {
         Request::Write(write) => write.version,
         other => panic!("{other:?}"),
@@ -135,9 +137,10 @@ fn a_loss_that_finds_no_room_is_sent_until_it_does() {
     assert_eq!(bench.head.status().phase, HeadPhase::Active);
 }
 
-/// Only a joiner lists the block; what the others hold is settled, and bad. One of them lost the checksum, too.
+/// Only the joiner lists the block. The in-sync replicas are settled and corrupt, and one of them
+/// has also lost the checksum.
 #[test]
-fn a_loss_keeps_the_checksum_that_anybody_knows() {
+fn a_lost_block_keeps_the_checksum_that_any_member_reports() {
     let mut bench = Bench::new(ReadMode::Lease);
     let views = vec![view(2, &[A, B], Some(C))];
     bench.event(HeadEvent::Granted { head_epoch: HeadEpoch(4), reads: ReadMode::Lease, views });
@@ -151,7 +154,7 @@ fn a_loss_keeps_the_checksum_that_anybody_knows() {
     while !matches!(bench.sent[..], [(_, _, Request::Write(_)), ..]) {
         bench.answer_of(|disk, request| {
             assert!(matches!(request, Request::Read { blocks: 1, .. }), "{request:?}");
-            // It is asked first.
+            // B is read first.
             let crc = if disk == B { 77 } else { 0 };
             Some(Reply::Blocks { blocks: vec![BlockState::Lost { crc }] })
         });

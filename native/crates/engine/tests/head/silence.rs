@@ -1,31 +1,32 @@
-//! Whom a head reports for its silence, and when.
+//! Tests of when a head reports or avoids an unresponsive member.
 
 use shoal_engine::head::*;
 use shoal_types::{BlockState, Reply, Request};
 
 use super::common::*;
 
-/// When C is reported first, and why, if it answers one write each 100 ms until `until_us`, and then nothing.
-fn complaint(until_us: u64, keeps_one: bool) -> Option<(u64, ReportReason)> {
+/// Returns the time and the reason of the first report of C, which acknowledges one write every 100
+/// ms until `until_us` and then stops. With `keeps_one`, it never acknowledges its first write.
+fn first_report(until_us: u64, keeps_one: bool) -> Option<(u64, ReportReason)> {
     let mut bench = Bench::active(ReadMode::Lease);
     for block in 0..60 {
         bench.write(block + 1, block, 1);
     }
     bench.answer_of(|disk, request| if disk == C { None } else { written(request) });
-    let (mut line, mut blocks) = (std::mem::take(&mut bench.sent), 60..);
+    let (mut queue, mut blocks) = (std::mem::take(&mut bench.sent), 60..);
     if keeps_one {
-        line.remove(0);
+        queue.remove(0);
     }
     while bench.now_us < 60_000_000 {
         bench.later(100_000);
         if bench.now_us <= until_us {
-            let (disk, request_id, request) = line.remove(0);
+            let (disk, request_id, request) = queue.remove(0);
             let reply = written(&request).unwrap();
             bench.event(HeadEvent::Reply { disk, request_id, reply });
             let block = blocks.next().unwrap();
             bench.write(block + 1, block % 60, 1);
             bench.answer_of(|disk, request| if disk == C { None } else { written(request) });
-            line.append(&mut bench.sent);
+            queue.append(&mut bench.sent);
         }
         let reason = bench.other.iter().find_map(|command| match command {
             HeadCommand::ReportUnreachable { disk, reason } => Some((*disk, *reason)),
@@ -39,23 +40,24 @@ fn complaint(until_us: u64, keeps_one: bool) -> Option<(u64, ReportReason)> {
     None
 }
 
-/// Its 60 writes take six seconds each, as behind a slow network.
+/// Each of the 60 queued writes takes six seconds, as on a slow network.
 #[test]
-fn a_member_with_a_long_line_is_reported_when_it_falls_silent_and_not_before() {
+fn a_member_with_a_long_queue_is_reported_only_when_it_stops_replying() {
     let patience_us = config().timing.report_after_us;
-    assert_eq!(complaint(u64::MAX, false), None);
-    let (at_us, reason) = complaint(20_000_000, false).unwrap();
+    assert_eq!(first_report(u64::MAX, false), None);
+    let (at_us, reason) = first_report(20_000_000, false).unwrap();
     assert_eq!(reason, ReportReason::Slow);
     let silent_us = at_us - 20_000_000;
     assert!((patience_us - 100_000..=patience_us + 100_000).contains(&silent_us), "{silent_us}");
-    let (at_us, reason) = complaint(u64::MAX, true).unwrap();
+    let (at_us, reason) = first_report(u64::MAX, true).unwrap();
     assert_eq!(reason, ReportReason::Overdue);
     assert!((20 * patience_us..21 * patience_us).contains(&at_us), "{at_us}");
 }
 
-/// Other heads on this peer hear of it: that it is slow is not passed on then, that a write is overdue is.
+/// The runtime drops a `Slow` report if other heads on this peer receive replies from the disk, but
+/// forwards `Overdue`.
 #[test]
-fn a_write_that_a_silent_member_leaves_waiting_is_overdue() {
+fn an_unanswered_write_eventually_becomes_overdue() {
     let patience_us = config().timing.report_after_us;
     let mut bench = Bench::active(ReadMode::Lease);
     bench.write(1, 0, 1);
@@ -77,10 +79,10 @@ fn a_write_that_a_silent_member_leaves_waiting_is_overdue() {
 }
 
 #[test]
-fn after_one_read_that_waited_the_next_ones_go_elsewhere_at_once() {
+fn reads_avoid_a_replica_after_one_timeout() {
     let timing = config().timing;
     let mut bench = Bench::active(ReadMode::Lease);
-    let asked_for = |bench: &mut Bench, op_id| {
+    let read_targets = |bench: &mut Bench, op_id| {
         bench.sent.clear();
         let op = ClientOp::Read { offset: 0, len: 4096 };
         bench.event(HeadEvent::Request { op_id, op });
@@ -91,11 +93,11 @@ fn after_one_read_that_waited_the_next_ones_go_elsewhere_at_once() {
         let blocks = || Reply::Blocks { blocks: vec![BlockState::Absent] };
         bench.answer_of(|disk, _| (disk != B).then(blocks));
     };
-    assert_eq!(asked_for(&mut bench, 1), [B], "the local copy");
+    assert_eq!(read_targets(&mut bench, 1), [B], "the local replica");
     bench.later(timing.read_retry_us);
     answer(&mut bench);
-    assert_eq!(asked_for(&mut bench, 2), [A]);
+    assert_eq!(read_targets(&mut bench, 2), [A]);
     answer(&mut bench);
     bench.later(timing.report_after_us);
-    assert_eq!(asked_for(&mut bench, 3), [B], "it is tried again");
+    assert_eq!(read_targets(&mut bench, 3), [B], "it is tried again");
 }

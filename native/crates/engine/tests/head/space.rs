@@ -1,5 +1,5 @@
-//! Full members: they decide, one is asked before the others, nobody is left with a write that was
-//! refused, and what needs no room goes on.
+//! Tests of writes to members that are out of space (`docs/internals/protocol.md`, "No space"). A
+//! refused write must remain on no replica, and writes that need no space must continue.
 
 use super::common::*;
 use shoal_engine::head::*;
@@ -13,7 +13,7 @@ fn deleted(_: &Request) -> Option<Reply> {
     Some(Reply::Refused(Refusal::Deleted))
 }
 
-fn told_mark(bench: &Bench) -> Version {
+fn sent_watermark(bench: &Bench) -> Version {
     match &bench.sent[0].2 {
         Request::Write(write) => write.watermark,
         other => panic!("{other:?}"),
@@ -24,7 +24,7 @@ fn zero(bench: &mut Bench, op: u64, block: u64) {
     bench.request(op, ClientOp::Zero { offset: block * 4096, len: 4096 });
 }
 
-fn told(request: &Request, free_blocks: u32) -> Option<Reply> {
+fn written_with_free(request: &Request, free_blocks: u32) -> Option<Reply> {
     match written(request) {
         Some(Reply::Written { version, pg_epoch, .. }) => {
             Some(Reply::Written { version, pg_epoch, free_blocks })
@@ -33,26 +33,26 @@ fn told(request: &Request, free_blocks: u32) -> Option<Reply> {
     }
 }
 
-/// All members said that they have no room; C has the least.
+/// Returns a head whose members are all nearly full. C has the least space.
 fn full() -> Bench {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.write(1, 0, 9);
-    bench.answer_of(|disk, r| told(r, if disk == C { 0 } else { 1 }));
+    bench.answer_of(|disk, r| written_with_free(r, if disk == C { 0 } else { 1 }));
     bench.done.clear();
     bench
 }
 
 #[test]
-fn what_one_full_member_refuses_reaches_nobody_else() {
+fn a_write_refused_by_the_probed_member_reaches_no_other() {
     let mut bench = full();
     bench.write(2, 1, 9);
-    assert_eq!(bench.sent_to(), [C], "the one with the least room alone");
+    assert_eq!(bench.sent_to(), [C], "only the fullest member is probed");
     bench.answer_all(no_space);
     assert_eq!(bench.done, [(2, Err(ClientError::NoSpace))]);
     assert!(bench.sent.is_empty(), "there is nothing to undo");
     zero(&mut bench, 3, 0);
-    assert_eq!(bench.sent.len(), 3, "zeros need no room");
-    assert_eq!(told_mark(&bench), Version::new(4, 1), "C never had the number that it refused");
+    assert_eq!(bench.sent.len(), 3, "zeros need no space");
+    assert_eq!(sent_watermark(&bench), Version::new(4, 1), "C never had the number that it refused");
     bench.answer_all(written);
     assert_eq!(bench.done[1], (3, Ok(ClientReply::Written)));
 }
@@ -63,69 +63,69 @@ fn an_overwrite_on_a_full_pool_goes_to_all() {
     for op in 2..5 {
         bench.write(op, 0, op as u8);
         assert_eq!(bench.sent_to(), [C]);
-        bench.answer_all(|r| told(r, 0));
-        assert_eq!(bench.sent_to(), [A, B], "C took it");
-        bench.answer_of(|_, r| told(r, 1));
+        bench.answer_all(|r| written_with_free(r, 0));
+        assert_eq!(bench.sent_to(), [A, B], "C accepted the probe");
+        bench.answer_of(|_, r| written_with_free(r, 1));
         assert_eq!(bench.done.pop(), Some((op, Ok(ClientReply::Written))));
     }
 }
 
 #[test]
-fn requests_in_flight_do_not_share_one_room() {
+fn requests_in_flight_reserve_space() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.write(1, 0, 9);
-    bench.answer_all(|r| told(r, 1));
+    bench.answer_all(|r| written_with_free(r, 1));
     bench.write(2, 1, 9);
-    assert_eq!(bench.sent.len(), 3, "room for one");
+    assert_eq!(bench.sent.len(), 3, "there is space for one block");
     bench.write(3, 2, 9);
-    assert_eq!(bench.sent.len(), 4, "and not for two");
+    assert_eq!(bench.sent.len(), 4, "the second write is probed");
 }
 
-/// C took what `by` refuses.
+/// Returns a head with a write that C accepted and `by` refused.
 fn refused_by(by: DiskId) -> Bench {
     let mut bench = full();
     bench.write(2, 1, 9);
-    bench.answer_all(|r| told(r, 0));
-    bench.answer_of(|disk, r| if disk == by { no_space(r) } else { told(r, 0) });
+    bench.answer_all(|r| written_with_free(r, 0));
+    bench.answer_of(|disk, r| if disk == by { no_space(r) } else { written_with_free(r, 0) });
     bench
 }
 
-/// The second member refuses what the first one took: undone, as if all had been asked at once. A refuses
-/// the undo, too, at first. Who got the second try of it, and under which number?
+/// Undoes a write that A refused after C accepted it. A also refuses the first attempt of the undo.
+/// Returns the targets and the version of the second attempt.
 fn undone_at_the_second_try(old: BlockState) -> (Vec<DiskId>, Version) {
     let mut bench = refused_by(A);
     assert!(bench.done.is_empty());
-    assert_eq!(bench.sent_to(), [A], "the old content is read where the write is not");
+    assert_eq!(bench.sent_to(), [A], "the refusing member has the old data");
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![old.clone()] }));
     assert_eq!(bench.sent_to(), [A, B, C]);
-    bench.answer_of(|disk, r| if disk == A { no_space(r) } else { told(r, 0) });
+    bench.answer_of(|disk, r| if disk == A { no_space(r) } else { written_with_free(r, 0) });
     bench.later(50_000);
     let again = bench.sent_to();
     let Request::Write(write) = &bench.sent[0].2 else { panic!("an undo writes") };
     let version = write.version;
-    bench.answer_all(|r| told(r, 0));
+    bench.answer_all(|r| written_with_free(r, 0));
     assert_eq!(bench.done, [(2, Err(ClientError::NoSpace))]);
     (again, version)
 }
 
 #[test]
-fn what_another_member_refuses_is_undone() {
+fn a_write_that_another_member_refuses_is_undone() {
     let zeros = undone_at_the_second_try(BlockState::Absent);
-    assert_eq!(zeros, (vec![A], Version::new(4, 3)), "zeros are tried until they are taken");
+    assert_eq!(zeros, (vec![A], Version::new(4, 3)), "zeros are retried under the same version");
     let data = bytes::Bytes::from(vec![7; 4096]);
     let crc = checksum::block_crc(LAYER, 1, &data);
     let data = undone_at_the_second_try(BlockState::Data { data, crc });
-    assert_eq!(data, (vec![A, B, C], Version::new(4, 4)), "its number is refused for good");
+    assert_eq!(data, (vec![A, B, C], Version::new(4, 4)), "data needs a new version");
 }
 
-/// What it refused, the others may have overwritten: nobody else has the old content, and if it cannot be
-/// read nothing would ever end.
+/// The other members may have overwritten the old data. If the refusing member cannot read it, the
+/// undo would never finish.
 #[test]
-fn who_refuses_and_cannot_tell_what_was_there_is_put_out() {
+fn a_member_that_refuses_and_cannot_read_the_old_data_is_reported() {
     let mut bench = refused_by(A);
     let bad = |_: &Request| Some(Reply::Refused(Refusal::BadBlock));
     bench.answer_all(bad);
-    assert_eq!(bench.sent_to(), [A], "once more: it may be mended by now");
+    assert_eq!(bench.sent_to(), [A], "the block may have been repaired");
     bench.answer_all(bad);
     let report = |command: &HeadCommand| {
         matches!(
@@ -139,13 +139,14 @@ fn who_refuses_and_cannot_tell_what_was_there_is_put_out() {
         bench.later(50_000);
         bench.answer_all(|r| match r {
             Request::Install { .. } => Some(installed(vec![])),
-            _ => told(r, 9),
+            _ => written_with_free(r, 9),
         });
     }
     assert_eq!(bench.done, [(2, Ok(ClientReply::Written))], "{:?}", bench.sent);
 }
 
-/// A is the last one in sync. It refuses a write of `blocks` from block 1 on that C, which joins, has taken.
+/// A is the last in-sync member. It refuses a write of `blocks` blocks at block 1, which the joiner
+/// C has accepted.
 fn refused_by_the_last(blocks: usize) -> Bench {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::MinInSync { count: 1 });
@@ -156,17 +157,18 @@ fn refused_by_the_last(blocks: usize) -> Bench {
     bench
 }
 
-/// All that goes out is a write of this to A and C; they take it.
-fn takes(bench: &mut Bench, block: u64, body: &Body) {
+/// Asserts that the only outstanding requests write `body` to A and C, and acknowledges them.
+fn expect_write(bench: &mut Bench, block: u64, body: &Body) {
     assert_eq!(bench.sent_to(), [A, C]);
     let is_it = |r: &Request| matches!(r, Request::Write(w) if w.block == block && w.body == *body);
     assert!(bench.sent.iter().all(|(_, _, r)| is_it(r)), "{:?}", bench.sent);
     bench.answer_all(written);
 }
 
-/// The last one in sync cannot be put out: what it cannot read for long is lost, and the rest is as it was.
+/// The last in-sync member cannot be evicted. Blocks that stay unreadable are written back as lost,
+/// and the others are restored.
 #[test]
-fn what_the_last_member_in_sync_cannot_read_is_undone_as_lost() {
+fn blocks_that_the_last_in_sync_member_cannot_read_are_undone_as_lost() {
     let mut bench = refused_by_the_last(3);
     let since = bench.now_us;
     while !matches!(bench.sent[..], [(_, _, Request::Write(_)), ..]) {
@@ -182,25 +184,25 @@ fn what_the_last_member_in_sync_cannot_read_is_undone_as_lost() {
         });
         bench.later(100_000);
     }
-    assert!(bench.now_us > since + 20_000_000, "each block has its time");
-    takes(&mut bench, 1, &Body::Zero { blocks: 1 });
-    takes(&mut bench, 2, &Body::Lost { crc: 2 });
-    takes(&mut bench, 3, &Body::Lost { crc: 3 });
+    assert!(bench.now_us > since + 20_000_000, "each block has its own timeout");
+    expect_write(&mut bench, 1, &Body::Zero { blocks: 1 });
+    expect_write(&mut bench, 2, &Body::Lost { crc: 2 });
+    expect_write(&mut bench, 3, &Body::Lost { crc: 3 });
     assert_eq!(bench.done, [(1, Err(ClientError::NoSpace))]);
     let is_report = |c: &HeadCommand| matches!(c, HeadCommand::ReportUnreachable { .. });
     assert!(!bench.other.iter().any(is_report), "{:?}", bench.other);
 }
 
-/// The way to its disk was gone for a moment.
+/// The path to the member's disk failed briefly.
 #[test]
-fn what_the_last_member_in_sync_can_read_again_is_not_lost() {
+fn a_block_that_becomes_readable_again_is_not_lost() {
     let mut bench = refused_by_the_last(1);
     for _ in 0..20 {
         bench.answer_all(|r| match r {
             Request::Read { .. } => {
                 Some(Reply::Blocks { blocks: vec![BlockState::Lost { crc: 77 }] })
             }
-            _ => panic!("given up: {r:?}"),
+            _ => panic!("declared lost too early: {r:?}"),
         });
         bench.later(50_000);
     }
@@ -209,17 +211,17 @@ fn what_the_last_member_in_sync_can_read_again_is_not_lost() {
     let old = BlockState::Data { data: data.clone(), crc };
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![old.clone()] }));
     let encoding = message::Encoding::PLAIN;
-    takes(&mut bench, 1, &Body::Data { data, crcs: vec![crc], encoding });
+    expect_write(&mut bench, 1, &Body::Data { data, crcs: vec![crc], encoding });
     assert_eq!(bench.done, [(1, Err(ClientError::NoSpace))]);
 }
 
-/// All say that there is no room. If the one that has none were not asked first, every new block would
-/// be taken by another one, and undone.
+/// All members report no free space. Unless the one that is really full is probed first, another
+/// member accepts every new block, which must then be undone.
 #[test]
-fn who_said_no_last_is_asked_first() {
+fn the_member_that_refused_last_is_probed_first() {
     let mut bench = refused_by(B);
     bench.answer_all(|_| Some(Reply::Blocks { blocks: vec![BlockState::Absent] }));
-    bench.answer_all(|r| told(r, 0));
+    bench.answer_all(|r| written_with_free(r, 0));
     assert_eq!(bench.done, [(2, Err(ClientError::NoSpace))]);
     bench.later(1);
     for op in 3..6 {
@@ -230,23 +232,23 @@ fn who_said_no_last_is_asked_first() {
     }
 }
 
-/// Its first answer was lost with the connection. It may have been a yes.
+/// The first reply was lost with the connection, and may have been an acknowledgement.
 #[test]
-fn a_refusal_of_what_was_sent_twice_is_undone() {
+fn a_refusal_of_a_resent_write_is_undone() {
     let mut bench = full();
     bench.write(2, 1, 9);
     bench.event(HeadEvent::Disconnected { disk: C });
     bench.sent.clear();
     bench.event(HeadEvent::Connected { disk: C });
-    assert_eq!(bench.sent_to(), [C], "still alone");
+    assert_eq!(bench.sent_to(), [C], "the probe is resent");
     bench.answer_all(no_space);
     assert!(bench.done.is_empty());
     assert!(matches!(bench.sent[0], (C, _, Request::Read { .. })));
 }
 
-/// A new view sends to everyone in it. What the member said before counts for nothing.
+/// A new view resends the write to all of its targets, and earlier replies no longer count.
 #[test]
-fn a_view_change_ends_the_asking_of_one() {
+fn a_view_change_ends_the_space_probe() {
     let mut bench = full();
     bench.write(2, 1, 9);
     bench.event(HeadEvent::View(view(2, &[A, B], None)));
@@ -256,20 +258,20 @@ fn a_view_change_ends_the_asking_of_one() {
     assert_eq!(bench.done, [(2, Ok(ClientReply::Written))]);
 }
 
-/// A joiner without room decides nothing: it is not the one that is asked.
+/// A joiner's refusal never fails a write, so probing it would be pointless.
 #[test]
-fn a_full_joiner_is_not_asked_first() {
+fn a_full_joiner_is_not_probed() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::View(view(2, &[A, B], Some(C))));
     bench.write(1, 0, 9);
-    bench.answer_of(|disk, r| told(r, if disk == C { 0 } else { 100 }));
+    bench.answer_of(|disk, r| written_with_free(r, if disk == C { 0 } else { 100 }));
     bench.write(2, 1, 9);
     assert_eq!(bench.sent.len(), 3);
 }
 
-/// Its other groups may have found room: what is said is in which one it did not.
+/// The report names the PG, because the disk may have space for its other PGs.
 #[test]
-fn a_full_joiner_is_reported_for_its_group_and_who_is_in_sync_is_not() {
+fn a_full_joiner_is_reported_for_its_pg_and_an_in_sync_member_is_not() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::View(view(2, &[A, B], Some(C))));
     bench.write(1, 0, 9);
@@ -282,10 +284,10 @@ fn a_full_joiner_is_reported_for_its_group_and_who_is_in_sync_is_not() {
     assert_eq!(reports.collect::<Vec<_>>(), [(C, ReportReason::Full { pg: PG })]);
 }
 
-/// While a member joins, zeros are kept. One that is in sync and has no room for them holds nothing there:
-/// it is sent zeros that leave no trace, the joiner is not.
+/// While a member is joining, zeros leave tombstones. An in-sync member without space for one holds
+/// nothing there, so the in-sync members receive `Clear`. The joiner does not.
 #[test]
-fn only_a_joiner_has_to_keep_zeros_for_which_there_is_no_room() {
+fn only_the_joiner_must_keep_tombstones_when_space_runs_out() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::View(view(2, &[A, B], Some(C))));
     zero(&mut bench, 1, 8);
@@ -304,27 +306,27 @@ fn only_a_joiner_has_to_keep_zeros_for_which_there_is_no_room() {
     bench.answer_all(written);
     assert_eq!(bench.done, [(1, Ok(ClientReply::Written))]);
     zero(&mut bench, 2, 8);
-    assert_eq!(told_mark(&bench), Version::ZERO, "the numbers of it are withdrawn");
+    assert_eq!(sent_watermark(&bench), Version::ZERO, "the sequence numbers are withdrawn");
 }
 
-/// A store whose tables are full refuses zeros only where it holds nothing of the volume.
+/// A store with full tables refuses zeros only if it holds nothing of the volume.
 #[test]
-fn zeros_that_are_refused_are_there_already() {
+fn refused_zeros_count_as_acknowledged() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.write(1, 0, 9);
     bench.answer_all(written);
     zero(&mut bench, 2, 8);
     bench.answer_of(|disk, r| if disk == B { no_space(r) } else { written(r) });
     assert_eq!(bench.done[1], (2, Ok(ClientReply::Written)));
-    // The watermark stays behind: B never had that number.
+    // The watermark does not advance, because B never had that sequence number.
     zero(&mut bench, 3, 0);
-    assert_eq!(told_mark(&bench), Version::new(4, 1));
+    assert_eq!(sent_watermark(&bench), Version::new(4, 1));
     bench.answer_all(written);
     zero(&mut bench, 4, 0);
-    assert_eq!(told_mark(&bench), Version::new(4, 3), "complete, and everything before it");
+    assert_eq!(sent_watermark(&bench), Version::new(4, 3), "all writes up to it are complete");
 }
 
-/// Granted; B's store has no room for the layer. Its answer comes when the rest is settled.
+/// Returns a granted head for which only B's reply to `OpenLayer` is outstanding.
 fn without_layer() -> Bench {
     let mut bench = Bench::new(ReadMode::Lease);
     bench.event(HeadEvent::Lease { valid_until_us: 9_000_000 });
@@ -345,17 +347,17 @@ fn refuse_layer(bench: &mut Bench) {
     });
 }
 
-/// It cannot even name the volume's layer: ENOSPC at once, nobody is asked, and it is over when there
-/// is room.
+/// If a store cannot even create the layer, writes fail at once without being sent. They succeed
+/// again when there is space.
 #[test]
-fn a_layer_that_finds_no_room_is_no_space() {
+fn no_space_for_the_layer_fails_writes() {
     let mut bench = without_layer();
     refuse_layer(&mut bench);
     bench.write(1, 0, 9);
     assert_eq!(bench.done, [(1, Err(ClientError::NoSpace))]);
-    assert!(bench.sent.is_empty(), "nobody was asked");
+    assert!(bench.sent.is_empty(), "nothing was sent");
     bench.request(2, ClientOp::Read { offset: 10 * 4096, len: 4096 });
-    assert_eq!(bench.sent.len(), 1, "the others know what there is");
+    assert_eq!(bench.sent.len(), 1, "the other members can serve reads");
     bench.answer_all(deleted);
     bench.sent.clear();
     bench.later(2_000_000);
@@ -370,9 +372,9 @@ fn a_layer_that_finds_no_room_is_no_space() {
     assert!(bench.done.contains(&(4, Ok(ClientReply::Written))), "{:?}", bench.done);
 }
 
-/// A write that was sent before the store's word on the layer came is undone: B holds nothing.
+/// The write was sent before B refused the layer. It is undone to zeros, because B holds nothing.
 #[test]
-fn a_write_ahead_of_a_layer_that_finds_no_room_is_undone() {
+fn a_write_sent_before_the_layer_was_refused_is_undone() {
     let mut bench = without_layer();
     bench.write(1, 0, 9);
     refuse_layer(&mut bench);

@@ -1,4 +1,4 @@
-//! Whom a slow request waited for.
+//! Tests that the trace of a slow request names the disk that delayed it.
 
 use shoal_engine::head::*;
 use shoal_types::*;
@@ -7,9 +7,10 @@ use super::common::*;
 
 const SECOND_US: u64 = 1_000_000;
 
-/// The others answered at once, and again when the view changed: they are last, and not to blame.
+/// The other members reply at once, and again after the view change. They reply last, but did not
+/// cause the delay.
 #[test]
-fn a_member_that_never_answers_is_who_a_write_waited_for() {
+fn a_write_is_attributed_to_the_member_that_never_replied() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.write(1, 0, 7);
     bench.answer_of(|disk, request| if disk == C { None } else { written(request) });
@@ -22,11 +23,11 @@ fn a_member_that_never_answers_is_who_a_write_waited_for() {
 }
 
 #[test]
-fn a_copy_that_stands_still_is_who_a_read_waited_for() {
+fn a_read_is_attributed_to_the_stalled_replica() {
     let mut bench = Bench::active(ReadMode::Lease);
     bench.event(HeadEvent::Lease { valid_until_us: 99 * SECOND_US });
     bench.request(1, ClientOp::Read { offset: 0, len: 4096 });
-    let [slow] = bench.sent_to()[..] else { panic!("one copy is read") };
+    let [slow] = bench.sent_to()[..] else { panic!("one replica is read") };
     bench.later(SECOND_US);
     let read = |disk, _: &Request| {
         (disk != slow).then(|| Reply::Blocks { blocks: vec![BlockState::Absent] })
@@ -37,7 +38,7 @@ fn a_copy_that_stands_still_is_who_a_read_waited_for() {
 }
 
 #[test]
-fn a_member_that_does_not_confirm_is_who_a_read_waited_for() {
+fn a_read_is_attributed_to_the_member_that_did_not_confirm() {
     let mut bench = Bench::active(ReadMode::Confirmed);
     bench.event(HeadEvent::Lease { valid_until_us: 0 });
     bench.request(1, ClientOp::Read { offset: 0, len: 4096 });

@@ -1,5 +1,5 @@
-//! A member with a hand-fed store and source: each test says what they answer.
-#![allow(dead_code)] // not every test file needs all of it
+//! A test harness that drives one member. Each test supplies the results of the store and the
+//! replies of the source.
 
 use bytes::Bytes;
 use shoal_engine::member::*;
@@ -13,13 +13,14 @@ pub const PG: PgId = PgId::new(1, 0);
 pub const V: VolumeId = VolumeId(1);
 pub const LAYER: LayerId = LayerId(10);
 
+/// A member, together with the outputs that it has emitted.
 pub struct Bench {
     pub member: Member,
     pub to: u64,
     pub ops: Vec<(u64, StoreOp)>,
     pub replies: Vec<Reply>,
     pub other: Vec<MemberOutput>,
-    /// What was said of the PG itself, and was durable at once: which resync began, and which is over.
+    /// The updates of the replica's history, which the harness completes immediately.
     pub of_pg: Vec<Raise>,
 }
 
@@ -88,7 +89,7 @@ impl Bench {
             MemberOutput::RemoteRequest { disk, request_id, request } if disk == S => {
                 (request_id, request)
             }
-            other => panic!("nothing is asked: {other:?}"),
+            other => panic!("expected a request to the source: {other:?}"),
         }
     }
 
