@@ -9,7 +9,7 @@ import { partitions } from '../helpers/partitions.ts'
 import { sleep } from '../helpers/sleep.ts'
 
 const limitMs = 180_000
-/** Beyond all patience of the leader (`engine/src/insync/judge.rs`). */
+/** Beyond all patience of the leader (`engine/src/insync/eviction.rs`). */
 const judgedMs = 20_000
 const lookMs = 5_000
 const patienceMs = 600_000

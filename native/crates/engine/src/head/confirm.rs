@@ -11,7 +11,7 @@ use shoal_types::{DiskId, PgId, Refusal, Reply, Request, mutant};
 use super::Head;
 use super::links::What;
 use super::pg::Slot;
-use super::piece::{Confirmation, Piece};
+use super::sub_request::{Confirmation, Piece};
 use crate::common::Key;
 use crate::cover::cover;
 

@@ -9,7 +9,7 @@ use shoal_types::{DiskId, LayerId};
 use super::Head;
 use super::op::Effect;
 use super::pg::Slot;
-use super::piece::{Confirmation, Fetch, Owner, Piece, Stage, Work};
+use super::sub_request::{Confirmation, Fetch, Owner, Piece, Stage, Work};
 use crate::common::{FastSet, Key};
 use crate::cover::cover;
 

@@ -13,47 +13,39 @@
 //! - `links` tracks each disk and its outstanding requests, and `timers` handles timeouts.
 
 mod api;
-mod closing;
 mod collect;
 mod confirm;
-mod dispatch;
 mod extents;
-mod flush;
 mod links;
-mod merge;
 mod op;
 mod pg;
-mod piece;
 mod read_path;
-mod refusal;
-mod roll;
-mod settle;
+mod roll_forward;
 mod space;
 mod split;
-mod status;
+mod sub_request;
 mod timers;
-mod undo;
 mod views;
 mod write_path;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use shoal_types::{DiskId, HeadEpoch};
+use shoal_types::{DiskId, HeadEpoch, PgView, Reply};
+
+use crate::common::{Key, RangeLocks, Slab};
+use crate::cover::cover;
+use confirm::Confirm;
+use extents::Extents;
+use links::{Disk, Sent, What};
+use op::{FlushOrder, Op};
+use pg::{PgPhase, PgTable};
+use split::Zeros;
+use sub_request::Piece;
 
 pub use api::{
     ClientError, ClientOp, ClientReply, HeadCommand, HeadConfig, HeadEvent, HeadPhase, HeadStatus,
     HeadTiming, OpTrace, ReadMode, ReportReason, Segment,
 };
-
-use crate::common::{Key, RangeLocks, Slab};
-use confirm::Confirm;
-use extents::Extents;
-use flush::FlushOrder;
-use links::{Disk, Sent};
-use op::Op;
-use pg::PgTable;
-use piece::Piece;
-use split::Zeros;
 
 /// The state machine that orders and replicates the I/O of one volume.
 ///
@@ -166,5 +158,151 @@ impl Head {
 
     fn is_granted(&self) -> bool {
         self.head_epoch != HeadEpoch::ZERO
+    }
+
+    pub(super) fn dispatch(&mut self, event: HeadEvent) {
+        match event {
+            HeadEvent::Granted { head_epoch, reads, views } => {
+                self.on_granted(head_epoch, reads, views);
+            }
+            HeadEvent::Revoked => self.fence(HeadEpoch::ZERO),
+            HeadEvent::View(view) => self.on_view(view),
+            HeadEvent::ViewRefreshed { view, refresh_id: asked } => self.on_newest(view, asked),
+            HeadEvent::Lease { valid_until_us } => self.lease_until_us = valid_until_us,
+            HeadEvent::Request { op_id, op } => self.on_request(op_id, op),
+            HeadEvent::Reply { disk, request_id, reply } => self.on_reply(disk, request_id, reply),
+            HeadEvent::Disconnected { disk } => self.on_disconnected(disk),
+            HeadEvent::Connected { disk } => self.on_connected(disk),
+            HeadEvent::Tick => self.on_tick(),
+            HeadEvent::Resize { size_bytes } => self.on_resize(size_bytes),
+            HeadEvent::MinInSync { count } => self.on_min_in_sync(count),
+            HeadEvent::Close { deadline_us } => self.on_close(deadline_us),
+        }
+    }
+
+    /// Runs the work that an event made possible: it starts sub-requests that acquired their locks,
+    /// starts a confirmation round, and completes a takeover or a release.
+    pub(super) fn pump(&mut self) {
+        while let Some(key) = self.ready.pop_front() {
+            self.start_piece(key);
+        }
+        if self.is_over() {
+            return;
+        }
+        self.start_confirm_round();
+        self.announce_active();
+        self.finish_closing();
+    }
+
+    fn on_granted(&mut self, head_epoch: HeadEpoch, reads: ReadMode, views: Vec<PgView>) {
+        assert!(!self.is_granted(), "a head is granted only once");
+        assert!(head_epoch != HeadEpoch::ZERO, "head epochs start at 1");
+        self.head_epoch = head_epoch;
+        self.reads = reads;
+        if self.phase == HeadPhase::Waiting {
+            self.phase = HeadPhase::TakingOver;
+        }
+        for view in views {
+            self.on_view(view);
+        }
+        for slot in self.pgs.slots() {
+            let pg = &self.pgs[slot];
+            match pg.phase {
+                _ if pg.view.is_none() => self.refresh_view(slot),
+                // The view arrived before the grant and is still current, so `on_view` ignored it.
+                PgPhase::Waiting => self.start_collect(slot),
+                PgPhase::Collecting(_) | PgPhase::Rolling(_) | PgPhase::Active => {}
+            }
+        }
+    }
+
+    fn on_reply(&mut self, disk: DiskId, request_id: u64, reply: Reply) {
+        let key = Key(request_id);
+        self.disk(disk).heard_us = self.now_us;
+        if self.sent.get(key).is_none_or(|s| s.disk != disk) {
+            cover!("reply to a cancelled request");
+            return;
+        }
+        let sent = self.forget_sent(key).expect("checked above");
+        match sent.what {
+            What::Write { piece, target } => self.on_write_reply(piece, target, disk, reply),
+            What::Fetch { piece } => self.on_fetch_reply(piece, disk, reply),
+            What::Install { pg, .. } => self.on_install_reply(pg, disk, reply),
+            What::OpenLayer => self.on_layer_reply(disk, reply),
+            What::Confirm { ask } => self.on_confirm_reply(ask, disk, reply),
+            What::Settle => self.on_settle_reply(reply),
+        }
+    }
+
+    /// Handles an event after the head has stopped. Client requests fail, and other events are
+    /// ignored.
+    pub(super) fn refuse_after_the_end(&mut self, event: HeadEvent) {
+        if let HeadEvent::Request { op_id, .. } = event {
+            let error = match self.phase {
+                HeadPhase::Fenced => ClientError::Fenced,
+                _ => ClientError::Closed,
+            };
+            let trace = OpTrace { arrived_us: self.now_us, ..OpTrace::default() };
+            self.out.push(HeadCommand::Complete { op_id, result: Err(error), trace });
+        }
+    }
+
+    fn announce_active(&mut self) {
+        if self.announced || !self.is_granted() || !self.pgs.iter().all(|pg| pg.is_active()) {
+            return;
+        }
+        self.announced = true;
+        if self.phase == HeadPhase::TakingOver {
+            self.phase = HeadPhase::Active;
+        }
+        self.out.push(HeadCommand::Active { head_epoch: self.head_epoch });
+    }
+
+    /// Starts an orderly release (rule 28).
+    pub(super) fn on_close(&mut self, deadline_us: u64) {
+        self.phase = HeadPhase::Closing;
+        self.close_deadline_us = deadline_us;
+    }
+
+    /// Completes the release once no request is in flight or the deadline has passed.
+    ///
+    /// Reads must stop before `Released` is emitted, because the cluster may then start the next
+    /// head without waiting for the lease to expire.
+    pub(super) fn finish_closing(&mut self) {
+        if self.phase != HeadPhase::Closing {
+            return;
+        }
+        let is_past_deadline = self.now_us >= self.close_deadline_us;
+        if self.ops.len() > 0 && !is_past_deadline {
+            return;
+        }
+        if self.is_granted() {
+            self.settle(true);
+        }
+        self.phase = HeadPhase::Released;
+        self.fail_everything(ClientError::Closed);
+        self.out.push(HeadCommand::Released);
+    }
+
+    /// Returns a snapshot for monitoring. It takes time linear in the number of PGs and requests.
+    pub fn status(&self) -> HeadStatus {
+        let min = self.config.min_in_sync as usize;
+        let below = |pg: &&pg::Pg| pg.view.is_some() && pg.in_sync().len() < min;
+        HeadStatus {
+            phase: self.phase,
+            head_epoch: self.head_epoch,
+            pgs: self.pgs.len() as u32,
+            pgs_active: self.pgs.iter().filter(|pg| pg.is_active()).count() as u32,
+            pgs_below_min: self.pgs.iter().filter(below).count() as u32,
+            ops_in_flight: self.ops.len() as u32,
+            sub_requests_in_flight: self.pieces.len() as u32,
+            oldest_arrived_us: self
+                .ops
+                .iter()
+                .map(|(_, op)| op.trace.arrived_us)
+                .min()
+                .unwrap_or(0),
+            lease_valid_until_us: self.lease_until_us,
+        }
     }
 }

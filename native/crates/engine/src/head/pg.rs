@@ -9,7 +9,7 @@ use shoal_types::{DiskId, PgEpoch, PgId, PgView, Role, Seq, Version};
 
 use super::collect::Collect;
 use super::extents::Listed;
-use super::roll::Roll;
+use super::roll_forward::Roll;
 use crate::common::{FastMap, Key};
 
 /// An index into the [`PgTable`].

@@ -8,9 +8,8 @@ use shoal_types::{BLOCK_BYTES, BlockState, DiskId, Refusal, Reply, Request, chec
 
 use super::Head;
 use super::api::{ClientError, HeadCommand, ReadMode, Segment};
-use super::links::What;
-use super::piece::{Confirmation, Owner, Piece, Stage, Work};
-use super::refusal::Next;
+use super::links::{Next, What};
+use super::sub_request::{Confirmation, Owner, Piece, Stage, Work};
 use crate::common::Key;
 use crate::cover::cover;
 

@@ -13,7 +13,7 @@ use super::Head;
 use super::api::{ClientError, ClientOp, HeadPhase};
 use super::op::{Effect, Op, OpKind};
 use super::pg::Slot;
-use super::piece::{Owner, Patch, Piece, Work};
+use super::sub_request::{Owner, Patch, Piece, Work};
 use crate::common::{FastMap, Key};
 use crate::cover::cover;
 

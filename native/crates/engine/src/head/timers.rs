@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use shoal_types::DiskId;
+use shoal_types::{DiskId, PgEpoch, PgId, Refusal, Reply, Request, Seq, Version};
 
 use super::Head;
 use super::api::{HeadPhase, ReportReason};
 use super::links::{Sent, What};
+use super::pg::Slot;
 use super::views::PATIENCE_RETRIES;
 use crate::common::Key;
 
@@ -81,7 +82,7 @@ impl Head {
                 break;
             }
             self.retries.pop_front();
-            let owed = |p: &super::piece::Piece| {
+            let owed = |p: &super::sub_request::Piece| {
                 p.write.requests.get(target as usize).is_some_and(Option::is_none)
             };
             // There is nothing to do if the write completed or a view change has resent it.
@@ -163,5 +164,81 @@ impl Head {
         let lost = |d: &(&DiskId, &super::links::Disk)| !d.1.connected && d.1.owed > 0;
         let lost: Vec<DiskId> = self.disks.iter().filter(lost).map(|(d, _)| *d).collect();
         lost.into_iter().for_each(|disk| self.report(disk, ReportReason::Disconnected));
+    }
+}
+
+/// The maximum number of PGs in one `Settle` message.
+const SETTLE_PGS_MAX: usize = 1024;
+
+impl Head {
+    /// Queues a PG whose watermark has not been sent.
+    pub(super) fn list_settle(&mut self, slot: Slot) {
+        let pg = &mut self.pgs[slot];
+        if !pg.settle_listed && pg.is_active() && pg.seqs.watermark() != Seq::ZERO {
+            pg.settle_listed = true;
+            self.to_settle.push(slot);
+        }
+    }
+
+    /// Queues the watermark again, because a member that is new in the view has not received it.
+    pub(super) fn relist_settle(&mut self, slot: Slot) {
+        self.pgs[slot].settle_sent = Version::ZERO;
+        self.list_settle(slot);
+    }
+
+    /// Queues the watermarks of a reconnected disk's PGs again, because the disk may have missed
+    /// them.
+    pub(super) fn resettle(&mut self, disk: DiskId) {
+        for slot in self.pgs.slots() {
+            if self.pgs[slot].in_sync().contains(&disk) {
+                self.relist_settle(slot);
+            }
+        }
+    }
+
+    /// Sends the watermarks of the queued PGs that have been idle for `settle_us`, or of all queued
+    /// PGs if `force` is set.
+    ///
+    /// This leaves the next takeover nothing to roll forward. A lost message costs time but never
+    /// data.
+    pub(super) fn settle(&mut self, force: bool) {
+        let mut by_disk: BTreeMap<DiskId, Vec<(PgId, PgEpoch, Version)>> = BTreeMap::new();
+        let idle_us = self.config.timing.settle_us;
+        for slot in std::mem::take(&mut self.to_settle) {
+            let watermark = self.watermark(slot);
+            let pg = &mut self.pgs[slot];
+            if !force && self.now_us < pg.written_at_us + idle_us {
+                self.to_settle.push(slot);
+                continue;
+            }
+            pg.settle_listed = false;
+            if watermark <= pg.settle_sent {
+                continue;
+            }
+            pg.settle_sent = watermark;
+            // Only in-sync members get it. A joiner must not receive a watermark outside of its
+            // resync (H7).
+            for disk in pg.in_sync() {
+                by_disk.entry(*disk).or_default().push((pg.id, pg.epoch(), watermark));
+            }
+        }
+        for (disk, pgs) in by_disk {
+            if self.is_connected(disk) {
+                pgs.chunks(SETTLE_PGS_MAX).for_each(|pgs| self.send_settle(disk, pgs.to_vec()));
+            }
+        }
+    }
+
+    fn send_settle(&mut self, disk: DiskId, pgs: Vec<(PgId, PgEpoch, Version)>) {
+        let (volume, head_epoch) = (self.config.volume, self.head_epoch);
+        self.send(disk, What::Settle, Request::Settle { volume, head_epoch, pgs });
+    }
+
+    pub(super) fn on_settle_reply(&mut self, reply: Reply) {
+        if let Reply::Refused(Refusal::StaleHead { installed }) = reply
+            && installed > self.head_epoch
+        {
+            self.fence(installed);
+        }
     }
 }

@@ -10,7 +10,7 @@ use super::api::HeadCommand;
 use super::extents::Listed;
 use super::links::{LayerState, What};
 use super::pg::{PgPhase, Slot};
-use super::piece::{Confirmation, Stage, TARGETS_MAX, Work};
+use super::sub_request::{Confirmation, Stage, TARGETS_MAX, Work};
 use crate::common::Key;
 use crate::cover::cover;
 

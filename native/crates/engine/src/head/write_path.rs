@@ -4,15 +4,18 @@
 //! its version under that view's epoch. This module also starts sub-requests and computes the
 //! watermark that each write carries.
 
+use bytes::Bytes;
+use shoal_types::buffer::AlignedBuf;
 use shoal_types::message::WriteRequest;
-use shoal_types::{Body, DiskId, Refusal, Reply, Request, Role, Seq, Version, mutant};
+use shoal_types::{
+    BLOCK_BYTES, BlockState, Body, DiskId, Refusal, Reply, Request, Role, Seq, Version, mutant,
+};
 
 use super::Head;
 use super::api::ClientError;
-use super::links::What;
+use super::links::{Next, What};
 use super::pg::{Pg, Slot};
-use super::piece::{Owner, Piece, Stage, Work};
-use super::refusal::Next;
+use super::sub_request::{Owner, Patch, Piece, Stage, Work};
 use crate::common::Key;
 use crate::cover::cover;
 
@@ -313,4 +316,31 @@ pub(super) fn traceless(pg: &Pg, role: Role, piece: &Piece) -> Option<Body> {
     let allowed = pg.is_whole() || (piece.write.traceless && role == Role::InSync);
     mutant!(TombstonesSkipped => let allowed = true);
     allowed.then_some(Body::Clear { blocks })
+}
+
+impl Head {
+    /// Finishes the read-modify-write of a partial block: patches the block that was just read, and
+    /// writes it. The sub-request holds the block's exclusive lock throughout.
+    pub(super) fn merge(&mut self, key: Key) {
+        let piece = self.pieces.get_mut(key).expect("sub-request exists");
+        let old = std::mem::take(&mut piece.fetch.found).remove(0);
+        let Work::Merge(patch) = &piece.work else { unreachable!("fetched for a merge") };
+        let (block, data) = (piece.block, patched(&old, patch));
+        let body = self.data_body(block, data);
+        self.pieces.get_mut(key).expect("checked above").work = Work::Write(body);
+        self.send_first_version(key);
+    }
+}
+
+fn patched(old: &BlockState, patch: &Patch) -> Bytes {
+    let mut block = match old {
+        BlockState::Data { data, .. } => AlignedBuf::from_slice(data),
+        BlockState::Absent | BlockState::Zero => AlignedBuf::zeroed(BLOCK_BYTES),
+        BlockState::Lost { .. } => unreachable!("a read never returns a lost block"),
+    };
+    match patch {
+        Patch::Data { at, data } => block[*at..at + data.len()].copy_from_slice(data),
+        Patch::Zeros { at, len } => block[*at..at + len].fill(0),
+    }
+    Bytes::from_owner(block)
 }

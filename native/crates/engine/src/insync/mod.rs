@@ -5,11 +5,11 @@
 //! compare-and-set that increments its epoch.
 
 mod compare;
-mod judge;
+mod eviction;
 mod record;
 
 pub use compare::{CompareOutcome, ReplicaState};
-pub use judge::{
+pub use eviction::{
     Evidence, Probe, RemovalReason, Report, Verdict, decide_removal, isolated_reporter,
 };
 pub use record::{InsyncError, JoiningRecord, MemberRecord, PgRecord, RECOVERY_JUMP};

@@ -11,7 +11,7 @@ use shoal_types::pg::HeldReplica;
 use shoal_types::{PgEpoch, PgId, Raise, StoreOp, Version, VolumeId};
 
 use super::job::Job;
-use super::session::JoinStep;
+use super::resync::JoinStep;
 use super::{Member, Recovered};
 
 /// A volume ID that is never assigned. Its marks store the history of the PG's replica

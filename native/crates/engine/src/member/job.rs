@@ -12,7 +12,7 @@ use shoal_types::{
 use super::install::Round;
 use super::read::Extents;
 use super::repair::BlockAt;
-use super::session::JoinStep;
+use super::resync::JoinStep;
 use super::{Member, MemberOutput, RepairOutcome, ReplyTo};
 use crate::common::Key;
 

@@ -12,8 +12,8 @@ use shoal_types::{
 
 use super::api::{JoinFailure, JoinPhase};
 use super::job::Job;
-use super::lost::kept_of;
-use super::session::{Asked, AskedWhat, CopyRun, GROUP_BLOCKS, JoinStep, Session};
+use super::repair::kept_of;
+use super::resync::{Asked, AskedWhat, CopyRun, GROUP_BLOCKS, JoinStep, Session};
 use super::{Member, MemberOutput};
 use crate::common::Key;
 use crate::cover::cover;

@@ -16,18 +16,16 @@
 
 mod api;
 mod copy;
-mod gone;
+mod deleted_layers;
 mod history;
 mod install;
 mod job;
 mod join;
 mod layers;
-mod lost;
 mod read;
-mod recent;
 mod refused;
 mod repair;
-mod session;
+mod resync;
 mod source;
 mod views;
 mod write;
@@ -43,12 +41,12 @@ pub use api::{
 };
 
 use crate::common::{FastMap, FastSet, Key, Slab};
-use gone::Gone;
+use deleted_layers::Gone;
 use history::History;
 use job::Job;
 use refused::RefusedVersions;
 use repair::{BlockAt, Repair};
-use session::{Asked, Session};
+use resync::{Asked, Session};
 use source::PAGE_CHUNKS;
 
 /// The state machine that enforces the replication protocol for one store.

@@ -11,14 +11,15 @@
 //! member therefore reads its own block first, and if the checksum matches, it updates only the
 //! version and stamp.
 
+use shoal_types::message::{Encoding, WriteRequest};
 use shoal_types::{
-    BlockState, DiskId, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreError,
-    StoreOp, checksum,
+    BlockState, Body, DiskId, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreError,
+    StoreOp, Version, checksum, mutant,
 };
 
 use super::job::Job;
-use super::session::{Asked, AskedWhat};
-use super::{Member, MemberOutput, RepairOutcome};
+use super::resync::{Asked, AskedWhat};
+use super::{Member, MemberOutput, RepairOutcome, ReplyTo};
 use crate::common::Key;
 use crate::cover::cover;
 
@@ -179,5 +180,39 @@ impl Member {
             self.repairs.get_mut(&at).expect("listed above").asked = None;
             self.ask_for_repair(at);
         }
+    }
+
+    /// Reads the local block before a write marks it as lost. The write counts as not yet received
+    /// until `on_own_block_checked` validates it.
+    pub(super) fn look_before_loss(&mut self, to: ReplyTo, write: WriteRequest) {
+        let (pg, layer, block) = (write.pg, write.layer, write.block);
+        let write = Box::new(write);
+        self.submit(Job::Look { to, write }, StoreOp::Describe { pg, layer, block });
+    }
+
+    pub(super) fn loss_looked_at(
+        &mut self,
+        to: ReplyTo,
+        mut write: WriteRequest,
+        own: Vec<(Version, PgEpoch, BlockState)>,
+    ) {
+        let Body::Lost { crc } = write.body else { unreachable!("only lost blocks are checked") };
+        if let BlockState::Data { data, crc } = kept_of(own, crc) {
+            write.body = Body::Data { data, crcs: vec![crc], encoding: Encoding::PLAIN };
+        }
+        self.take_write(to, write);
+    }
+}
+
+/// Returns the state to store for a block that other members consider lost: the local data if it
+/// has the expected checksum, and `Lost` otherwise.
+pub(super) fn kept_of(own: Vec<(Version, PgEpoch, BlockState)>, lost_crc: u32) -> BlockState {
+    mutant!(LostBlockOverwritesData => return BlockState::Lost { crc: lost_crc });
+    match own.into_iter().next() {
+        Some((_, _, BlockState::Data { data, crc })) if crc == lost_crc => {
+            cover!("local data kept for a lost block");
+            BlockState::Data { data, crc }
+        }
+        _ => BlockState::Lost { crc: lost_crc },
     }
 }

@@ -9,7 +9,7 @@ use shoal_types::{DiskId, PgEpoch, PgId, PgView, Raise, Refusal, StoreOp, mutant
 use super::api::JoinFailure;
 use super::history::History;
 use super::job::Job;
-use super::session::Session;
+use super::resync::Session;
 use super::{Member, MemberOutput};
 use crate::cover::cover;
 

@@ -4,7 +4,7 @@
 use shoal_engine::head::*;
 use shoal_types::*;
 
-use super::common::*;
+use super::harness::*;
 
 const EXTENT: u64 = 32 * 4096;
 const ALL: ClientOp = ClientOp::Zero { offset: 0, len: 2 * EXTENT };

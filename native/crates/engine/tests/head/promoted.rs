@@ -3,7 +3,7 @@
 use shoal_engine::head::*;
 use shoal_types::*;
 
-use super::common::*;
+use super::harness::*;
 
 fn not_installed(request: &Request) -> Option<Reply> {
     let installed = HeadEpoch(2);

@@ -1,9 +1,10 @@
 //! Tests of writes to members that are out of space (`docs/internals/protocol.md`, "No space"). A
 //! refused write must remain on no replica, and writes that need no space must continue.
 
-use super::common::*;
 use shoal_engine::head::*;
 use shoal_types::*;
+
+use super::harness::*;
 
 fn no_space(_: &Request) -> Option<Reply> {
     Some(Reply::Refused(Refusal::NoSpace))
@@ -52,7 +53,11 @@ fn a_write_refused_by_the_probed_member_reaches_no_other() {
     assert!(bench.sent.is_empty(), "there is nothing to undo");
     zero(&mut bench, 3, 0);
     assert_eq!(bench.sent.len(), 3, "zeros need no space");
-    assert_eq!(sent_watermark(&bench), Version::new(4, 1), "C never had the number that it refused");
+    assert_eq!(
+        sent_watermark(&bench),
+        Version::new(4, 1),
+        "C never had the number that it refused"
+    );
     bench.answer_all(written);
     assert_eq!(bench.done[1], (3, Ok(ClientReply::Written)));
 }

@@ -3,7 +3,7 @@
 use shoal_engine::head::*;
 use shoal_types::*;
 
-use super::common::*;
+use super::harness::*;
 
 const SECOND_US: u64 = 1_000_000;
 

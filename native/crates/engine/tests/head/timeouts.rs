@@ -3,7 +3,7 @@
 use shoal_engine::head::*;
 use shoal_types::{BlockState, Reply, Request};
 
-use super::common::*;
+use super::harness::*;
 
 /// Returns the time and the reason of the first report of C, which acknowledges one write every 100
 /// ms until `until_us` and then stops. With `keeps_one`, it never acknowledges its first write.

@@ -6,12 +6,11 @@
 //! writes after `out_at`. An incremental resync onto the empty replica would return zeros for all
 //! earlier writes.
 
-mod member_bench;
-
-use member_bench::{Bench, LAYER, ME, PG, S, V};
 use shoal_engine::insync::PgRecord;
 use shoal_engine::member::*;
 use shoal_types::*;
+
+use super::harness::{Bench, LAYER, ME, PG, S, V};
 
 #[test]
 fn a_replica_dropped_in_the_lost_history_gets_a_full_copy() {

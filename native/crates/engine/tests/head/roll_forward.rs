@@ -1,10 +1,11 @@
 //! Tests of takeovers in which the newest version of a block is unreadable on the members that list
 //! it (rule 14).
 
-use super::common::*;
 use shoal_engine::head::*;
 use shoal_types::message::{EntryInfo, EntryKind};
 use shoal_types::*;
+
+use super::harness::*;
 
 const OLD: Version = Version::new(3, 8);
 const NEWEST: Version = Version::new(3, 9);

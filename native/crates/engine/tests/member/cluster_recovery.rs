@@ -4,14 +4,13 @@
 //! then return and resync from the survivor. The watermark of that diverged history must not make
 //! the survivor appear to have lost writes.
 
-mod common;
-mod member_bench;
-
-use member_bench::{LAYER, ME, PG, S, V};
 use shoal_engine::head::*;
 use shoal_engine::insync::PgRecord;
 use shoal_engine::member::*;
 use shoal_types::*;
+
+use super::harness::{self, LAYER, ME, PG, S, V};
+use crate::head;
 
 #[test]
 fn the_survivor_of_a_recovery_is_not_reported_for_lost_writes() {
@@ -28,7 +27,7 @@ fn the_survivor_of_a_recovery_is_not_reported_for_lost_writes() {
 
     // ME continued under epoch 5 and head 3, and settled (3, 7). The newest version on S is (2, 5).
     let (of_source, head_epoch) = (Version::new(2, 5), HeadEpoch(70_000));
-    let mut bench = member_bench::Bench::new(true);
+    let mut bench = harness::Bench::new(true);
     bench.event(MemberEvent::View(record.view()));
     let (heads, layers) = (vec![(V, HeadEpoch(2))], vec![(V, LAYER)]);
     bench.answer(Reply::JoinOpened {
@@ -52,7 +51,7 @@ fn the_survivor_of_a_recovery_is_not_reported_for_lost_writes() {
     bench.store(Ok(StoreReply::Unsettled { entries: vec![], more: false }));
     let member_reply = bench.replies.pop().unwrap();
 
-    let mut head = common::Bench::new(ReadMode::Lease);
+    let mut head = head::harness::Bench::new(ReadMode::Lease);
     head.event(HeadEvent::Granted { head_epoch, reads: ReadMode::Lease, views: vec![view] });
     head.answer_of(|disk, request| match request {
         Request::OpenLayer { .. } => Some(Reply::LayerOpened),
@@ -72,7 +71,7 @@ fn the_survivor_of_a_recovery_is_not_reported_for_lost_writes() {
 
 /// Runs a resync in which the source has nothing for the block that the joiner wrote in the lost
 /// history. Returns the source.
-fn copy_one_block(bench: &mut member_bench::Bench) -> DiskId {
+fn copy_one_block(bench: &mut harness::Bench) -> DiskId {
     loop {
         if !bench.ops.is_empty() {
             let reply = match &bench.ops[0].1 {
@@ -115,7 +114,7 @@ fn head_epochs_unknown_to_the_survivor_make_no_disk_unfit() {
         members: vec![ME, S],
     };
     let (head_epoch, reads) = (HeadEpoch(65_542), ReadMode::Lease);
-    let mut head = common::Bench::new(reads);
+    let mut head = head::harness::Bench::new(reads);
     head.event(HeadEvent::Granted { head_epoch, reads, views: vec![view] });
     head.answer_of(|disk, request| match request {
         Request::OpenLayer { .. } => Some(Reply::LayerOpened),
@@ -136,7 +135,7 @@ fn head_epochs_unknown_to_the_survivor_make_no_disk_unfit() {
 /// The source may have been only partly rebuilt when the voters were lost.
 #[test]
 fn data_from_before_a_recovery_is_kept_even_if_the_source_lacks_it() {
-    let mut bench = member_bench::Bench::new(true);
+    let mut bench = harness::Bench::new(true);
     let (join_at, out_at) = (PgEpoch(65_605), PgEpoch(4));
     let joining = Some(shoal_types::pg::Joining { disk: ME, join_at, out_at, full: false });
     let (in_sync, members) = (vec![S], vec![ME, S]);
@@ -162,7 +161,7 @@ fn data_from_before_a_recovery_is_kept_even_if_the_source_lacks_it() {
 fn a_source_that_lacks_settled_writes_is_skipped() {
     const T: DiskId = DiskId(3);
     for is_reachable in [true, false] {
-        let mut bench = member_bench::Bench::new(true);
+        let mut bench = harness::Bench::new(true);
         if !is_reachable {
             bench.event(MemberEvent::Disconnected { disk: T });
         }

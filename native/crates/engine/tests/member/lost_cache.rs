@@ -1,9 +1,8 @@
 //! Tests that a resync restores acknowledged writes that a disk lost from its cache (rule 21).
 
-mod member_bench;
-
-use member_bench::*;
 use shoal_types::*;
+
+use super::harness::*;
 
 /// The tail of the log was in the disk's cache when the power failed. Nothing else would detect
 /// this: the writes are complete, they belong to an epoch in which the store was in sync, and newer

@@ -1,9 +1,10 @@
 //! Tests of the head's reads, writes, views and life cycle.
 
-use super::harness::*;
 use bytes::Bytes;
 use shoal_engine::head::*;
 use shoal_types::*;
+
+use super::harness::*;
 
 #[test]
 fn write_completes_when_every_target_holds_it() {

@@ -12,7 +12,7 @@ use shoal_types::{BlockState, Body, DiskId, LayerId, Version, mutant};
 use super::Head;
 use super::collect::Holders;
 use super::pg::{PgPhase, Slot};
-use super::piece::{Fetch, Owner, Piece, Stage, Work};
+use super::sub_request::{Fetch, Owner, Piece, Stage, Work};
 use crate::common::Key;
 use crate::cover::cover;
 

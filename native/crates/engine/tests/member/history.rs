@@ -1,10 +1,9 @@
 //! Tests of the replica history that a store reports after a cluster recovery (rule 32).
 
-mod member_bench;
-
-use member_bench::*;
 use shoal_engine::member::*;
 use shoal_types::*;
+
+use super::harness::*;
 
 /// After a recovery, the record may count a partly rebuilt replica as in sync. The history must be
 /// durable before the resync changes any data, and before the replica accepts a write as in-sync.

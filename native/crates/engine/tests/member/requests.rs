@@ -1,12 +1,11 @@
 //! Tests of the member's request handling: what it refuses, when it replies, and how it treats
 //! malformed input.
 
-mod member_bench;
-
-use member_bench::*;
 use shoal_engine::member::*;
 
 use shoal_types::*;
+
+use super::harness::*;
 
 #[test]
 fn older_epochs_are_refused_with_the_newer_one() {

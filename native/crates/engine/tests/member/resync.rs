@@ -1,11 +1,10 @@
 //! Tests of resyncs, from the side of the joiner and of the source (rules 19–26).
 
-mod member_bench;
-
 use bytes::Bytes;
-use member_bench::*;
 use shoal_engine::member::*;
 use shoal_types::*;
+
+use super::harness::*;
 
 #[test]
 fn a_resync_starts_with_leftovers_and_preserves_live_writes() {

@@ -1,10 +1,9 @@
 //! Tests of volumes that the cluster has forgotten while a disk still holds state for them.
 
-mod member_bench;
-
-use member_bench::{Bench, LAYER, PG, S, V};
 use shoal_engine::member::*;
 use shoal_types::*;
+
+use super::harness::{Bench, LAYER, PG, S, V};
 
 /// The disk was in none of the volume's PGs at the deletion, so the cluster did not wait for it. It
 /// must not list the volume to a joiner.

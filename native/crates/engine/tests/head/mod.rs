@@ -1,0 +1,10 @@
+//! Tests of a head, driven event by event.
+
+mod extents;
+pub mod harness;
+mod io;
+mod promoted;
+mod roll_forward;
+mod space;
+mod timeouts;
+mod trace;

@@ -1,0 +1,12 @@
+//! Tests of a member, driven event by event.
+
+mod cluster_recovery;
+mod dropped_replicas;
+mod harness;
+mod history;
+mod layers;
+mod lost_cache;
+mod repair;
+mod requests;
+mod resync;
+mod unfit;
