@@ -1,4 +1,5 @@
-//! Tests of single heads and members against scripted replies. The `sim` crate tests whole clusters under faults.
+//! Tests of single heads and members against scripted replies. The `sim` crate tests whole clusters
+//! under faults.
 
 mod head;
 mod member;

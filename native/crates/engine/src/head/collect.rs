@@ -10,9 +10,9 @@ use shoal_types::{DiskId, LayerId, Reply, Request, Role, Version, mutant};
 
 use super::Head;
 use super::api::ReportReason;
-use super::extents::Listed;
-use super::links::{Next, What};
-use super::pg::{PgPhase, Slot};
+use super::extents::ExtentListing;
+use super::links::{Purpose, RefusalAction};
+use super::pg::{PgPhase, PgRef};
 use super::sub_request::{Confirmation, Fetch, Owner, Stage, Work};
 use crate::common::Key;
 use crate::cover::cover;
@@ -25,13 +25,13 @@ pub(super) type Holders = Vec<(DiskId, EntryInfo)>;
 /// The state of one collect round.
 #[derive(Clone, Debug)]
 pub(super) struct Collect {
-    asks: Vec<Ask>,
+    targets: Vec<Target>,
     items: BTreeMap<(LayerId, u64), Holders>,
 }
 
 /// The progress of a collect round at one member.
 #[derive(Clone, Debug)]
-struct Ask {
+struct Target {
     disk: DiskId,
     role: Role,
     request: Option<Key>,
@@ -48,9 +48,9 @@ impl Collect {
     fn reuse_replies(&mut self, previous: Option<Box<Self>>) {
         let Some(old) = previous else { return };
         self.items = old.items;
-        let done = |d: DiskId| old.asks.iter().find(|a| a.disk == d).and_then(|a| a.done);
-        self.asks.iter_mut().for_each(|ask| ask.done = done(ask.disk));
-        self.asks[0].done = None;
+        let done = |d: DiskId| old.targets.iter().find(|t| t.disk == d).and_then(|t| t.done);
+        self.targets.iter_mut().for_each(|target| target.done = done(target.disk));
+        self.targets[0].done = None;
     }
 }
 
@@ -59,12 +59,12 @@ impl Head {
     ///
     /// The results of any earlier round or roll-forward of this takeover are discarded entirely
     /// (H2). Every target refuses their outstanding requests once it has installed the new epoch.
-    pub(super) fn start_collect(&mut self, slot: Slot) {
-        let previous = self.drop_round(slot);
-        let pg = &mut self.pgs[slot];
+    pub(super) fn start_collect(&mut self, pg_ref: PgRef) {
+        let previous = self.discard_round(pg_ref);
+        let pg = &mut self.pgs[pg_ref];
         pg.seqs.clear();
-        pg.listed = Listed::No;
-        let ask = |disk: &DiskId| Ask {
+        pg.extent_listing = ExtentListing::Missing;
+        let target = |disk: &DiskId| Target {
             disk: *disk,
             role: pg.role(*disk),
             request: None,
@@ -72,15 +72,15 @@ impl Head {
             retry_at_us: u64::MAX,
             done: None,
         };
-        let asks = pg.targets.iter().map(ask).collect();
-        let mut collect = Collect { asks, items: BTreeMap::new() };
-        mutant!(H3JoinerLeftOut => collect.asks.retain(|ask| ask.role == Role::InSync));
+        let targets = pg.targets.iter().map(target).collect();
+        let mut collect = Collect { targets, items: BTreeMap::new() };
+        mutant!(H3JoinerLeftOut => collect.targets.retain(|target| target.role == Role::InSync));
         mutant!(H2RepliesOutliveEpoch => collect.reuse_replies(previous));
         pg.phase = PgPhase::Collecting(Box::new(collect));
-        for disk in self.pgs[slot].targets.clone() {
+        for disk in self.pgs[pg_ref].targets.clone() {
             self.open_layer(disk);
-            if self.ask_of(slot, disk).is_some_and(|ask| ask.done.is_none()) {
-                self.ask_install(slot, disk);
+            if self.collect_target(pg_ref, disk).is_some_and(|target| target.done.is_none()) {
+                self.send_install(pg_ref, disk);
             }
         }
     }
@@ -92,29 +92,29 @@ impl Head {
     /// lost writes. The round installs the epoch or detects the loss, and reads wait for it. No
     /// round starts while a write is in flight: the write also installs the epoch, and a loss is
     /// left to the next scrub.
-    pub(super) fn collect_anew(&mut self, slot: Slot) -> bool {
+    pub(super) fn recollect(&mut self, pg_ref: PgRef) -> bool {
         let reads = |key: &Key| {
-            let work = self.pieces.get(*key).map(|piece| &piece.work);
+            let work = self.sub_requests.get(*key).map(|sub| &sub.work);
             matches!(work, Some(Work::Read | Work::List(_) | Work::Merge(_)))
         };
-        let waiting = self.pgs[slot].active.clone();
-        if !self.pgs[slot].is_active() || !waiting.iter().all(reads) {
+        let waiting = self.pgs[pg_ref].active.clone();
+        if !self.pgs[pg_ref].is_active() || !waiting.iter().all(reads) {
             return false;
         }
         for key in waiting {
             self.leave_active(key);
-            let piece = self.pieces.get_mut(key).expect("sub-request exists");
-            (piece.fetch, piece.confirm) = (Fetch::default(), Confirmation::None);
-            piece.stage = Stage::Parked;
-            self.pgs[slot].parked.push(key);
+            let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+            (sub.fetch, sub.confirm) = (Fetch::default(), Confirmation::None);
+            sub.stage = Stage::Parked;
+            self.pgs[pg_ref].parked.push(key);
         }
-        self.start_collect(slot);
+        self.start_collect(pg_ref);
         true
     }
 
     /// Cancels the PG's collect round or roll-forward. Returns the round, if one was in progress.
-    fn drop_round(&mut self, slot: Slot) -> Option<Box<Collect>> {
-        let phase = std::mem::replace(&mut self.pgs[slot].phase, PgPhase::Waiting);
+    fn discard_round(&mut self, pg_ref: PgRef) -> Option<Box<Collect>> {
+        let phase = std::mem::replace(&mut self.pgs[pg_ref].phase, PgPhase::Waiting);
         let dropped = match phase {
             PgPhase::Collecting(collect) => Some(collect),
             _ => None,
@@ -122,25 +122,28 @@ impl Head {
         if dropped.is_some() {
             cover!("collect round discarded by a new view");
         }
-        for ask in dropped.iter().flat_map(|collect| &collect.asks) {
-            ask.request.map(|key| self.forget_sent(key));
+        for target in dropped.iter().flat_map(|collect| &collect.targets) {
+            target.request.map(|key| self.forget_sent(key));
         }
-        for key in self.pgs[slot].active.clone() {
-            let piece = self.pieces.get(key).expect("sub-request exists");
-            assert!(piece.owner == Owner::Roll, "a client request is active during a takeover");
+        for key in self.pgs[pg_ref].active.clone() {
+            let sub = self.sub_requests.get(key).expect("sub-request exists");
+            assert!(
+                sub.owner == Owner::RollForward,
+                "a client request is active during a takeover"
+            );
             self.leave_active(key);
-            self.pieces.remove(key);
+            self.sub_requests.remove(key);
         }
         dropped
     }
 
     pub(super) fn install_request(
         &self,
-        slot: Slot,
+        pg_ref: PgRef,
         disk: DiskId,
         after: Option<(LayerId, u64)>,
     ) -> Request {
-        let pg = &self.pgs[slot];
+        let pg = &self.pgs[pg_ref];
         Request::Install {
             volume: self.config.volume,
             pg: pg.id,
@@ -151,87 +154,88 @@ impl Head {
         }
     }
 
-    fn ask_install(&mut self, slot: Slot, disk: DiskId) {
-        let Some(ask) = self.ask_of(slot, disk) else { return };
-        ask.retry_at_us = u64::MAX;
-        let after = ask.after;
-        let request = self.install_request(slot, disk, after);
-        let key = self.send(disk, What::Install { pg: slot, after }, request);
-        self.ask_of(slot, disk).expect("checked above").request = Some(key);
+    fn send_install(&mut self, pg_ref: PgRef, disk: DiskId) {
+        let Some(target) = self.collect_target(pg_ref, disk) else { return };
+        target.retry_at_us = u64::MAX;
+        let after = target.after;
+        let request = self.install_request(pg_ref, disk, after);
+        let key = self.send(disk, Purpose::Install { pg: pg_ref, after }, request);
+        self.collect_target(pg_ref, disk).expect("checked above").request = Some(key);
     }
 
-    fn ask_of(&mut self, slot: Slot, disk: DiskId) -> Option<&mut Ask> {
-        match &mut self.pgs[slot].phase {
-            PgPhase::Collecting(collect) => collect.asks.iter_mut().find(|a| a.disk == disk),
+    fn collect_target(&mut self, pg_ref: PgRef, disk: DiskId) -> Option<&mut Target> {
+        match &mut self.pgs[pg_ref].phase {
+            PgPhase::Collecting(collect) => collect.targets.iter_mut().find(|t| t.disk == disk),
             _ => None,
         }
     }
 
-    pub(super) fn on_install_reply(&mut self, slot: Slot, disk: DiskId, reply: Reply) {
+    pub(super) fn on_install_reply(&mut self, pg_ref: PgRef, disk: DiskId, reply: Reply) {
         let retry_at_us = self.now_us + self.config.timing.retry_us;
-        let Some(ask) = self.ask_of(slot, disk) else { return };
-        ask.request = None;
+        let Some(target) = self.collect_target(pg_ref, disk) else { return };
+        target.request = None;
         match reply {
             Reply::Installed { entries, watermark, newest, more } => {
-                self.take_page(slot, disk, entries, (newest, watermark), more);
+                self.on_install_page(pg_ref, disk, entries, (newest, watermark), more);
             }
             Reply::Refused(refusal) => {
-                if self.judge_refusal(slot, disk, &refusal) == Next::Retry {
-                    let ask = self.ask_of(slot, disk).expect("the round is in progress");
-                    ask.retry_at_us = retry_at_us;
+                if self.handle_refusal(pg_ref, disk, &refusal) == RefusalAction::Retry {
+                    let target =
+                        self.collect_target(pg_ref, disk).expect("the round is in progress");
+                    target.retry_at_us = retry_at_us;
                 }
             }
-            _ => ask.retry_at_us = retry_at_us,
+            _ => target.retry_at_us = retry_at_us,
         }
     }
 
-    fn take_page(
+    fn on_install_page(
         &mut self,
-        slot: Slot,
+        pg_ref: PgRef,
         disk: DiskId,
         entries: Vec<EntryInfo>,
         versions: (Version, Version),
         more: bool,
     ) {
-        let PgPhase::Collecting(collect) = &mut self.pgs[slot].phase else { return };
-        let ask = collect
-            .asks
+        let PgPhase::Collecting(collect) = &mut self.pgs[pg_ref].phase else { return };
+        let target = collect
+            .targets
             .iter_mut()
-            .find(|a| a.disk == disk)
+            .find(|t| t.disk == disk)
             .expect("the disk is a target of the round");
         let last = entries.last().map(|e| (e.layer, e.block));
         for entry in entries {
             let holders = collect.items.entry((entry.layer, entry.block)).or_default();
             // A joiner's entries only select blocks. Values come from in-sync members (rule 14).
-            if ask.role == Role::InSync {
+            if target.role == Role::InSync {
                 holders.push((disk, entry));
             }
         }
         // Request the next page only if the cursor advanced. Otherwise the round would never end.
-        if more && last.is_some() && last > ask.after {
-            ask.after = last;
-            return self.ask_install(slot, disk);
+        if more && last.is_some() && last > target.after {
+            target.after = last;
+            return self.send_install(pg_ref, disk);
         }
-        ask.done = Some(versions);
-        if collect.asks.iter().all(|a| a.done.is_some()) {
-            self.end_collect(slot);
+        target.done = Some(versions);
+        if collect.targets.iter().all(|t| t.done.is_some()) {
+            self.finish_collect(pg_ref);
         }
     }
 
-    fn end_collect(&mut self, slot: Slot) {
-        let stale = self.loser_of_writes(slot);
-        mutant!(StaleReplicaTrusted => let stale = stale.filter(|m| !self.is_of_before(m.1)));
+    fn finish_collect(&mut self, pg_ref: PgRef) {
+        let stale = self.find_rolled_back_member(pg_ref);
+        mutant!(StaleReplicaTrusted => let stale = stale.filter(|m| !self.predates_recovery(m.1)));
         if let Some((disk, settled)) = stale {
             // None of this member's replies can be trusted, so the PG waits for its eviction.
             let retry_at_us = self.now_us + self.config.timing.report_after_us;
-            let ask = self.ask_of(slot, disk).expect("the disk replied in this round");
-            ask.done = None;
-            ask.after = None;
-            ask.retry_at_us = retry_at_us;
-            let pg = self.pgs[slot].id;
+            let target = self.collect_target(pg_ref, disk).expect("the disk replied in this round");
+            target.done = None;
+            target.after = None;
+            target.retry_at_us = retry_at_us;
+            let pg = self.pgs[pg_ref].id;
             return self.report(
                 disk,
-                match self.is_of_before(settled) {
+                match self.predates_recovery(settled) {
                     true => {
                         cover!("stale replica found by a takeover");
                         ReportReason::Behind { pg }
@@ -240,20 +244,20 @@ impl Head {
                 },
             );
         }
-        let phase = std::mem::replace(&mut self.pgs[slot].phase, PgPhase::Waiting);
+        let phase = std::mem::replace(&mut self.pgs[pg_ref].phase, PgPhase::Waiting);
         let PgPhase::Collecting(collect) = phase else {
             unreachable!("only a round in progress can finish")
         };
-        let in_sync = collect.asks.iter().filter(|a| a.role == Role::InSync);
-        let watermarks = in_sync.filter_map(|a| Some((a.disk, a.done?.1))).collect();
-        self.start_roll(slot, collect.items, watermarks);
+        let in_sync = collect.targets.iter().filter(|t| t.role == Role::InSync);
+        let watermarks = in_sync.filter_map(|t| Some((t.disk, t.done?.1))).collect();
+        self.start_roll_forward(pg_ref, collect.items, watermarks);
     }
 
     /// Returns whether the cluster was recovered after `version` was written.
     ///
     /// The lost voters may have granted head epochs that the surviving voter never saw, so the gap
     /// can be smaller than the full `RECOVERY_JUMP`.
-    fn is_of_before(&self, version: Version) -> bool {
+    fn predates_recovery(&self, version: Version) -> bool {
         self.head_epoch.0 - version.head_epoch.0 >= RECOVERY_JUMP / 2
     }
 
@@ -261,20 +265,20 @@ impl Head {
     ///
     /// An in-sync member has stored every write up to any other member's watermark. If its newest
     /// version is older, it lost writes (`docs/internals/protocol.md`, "Rolled-back stores").
-    fn loser_of_writes(&self, slot: Slot) -> Option<(DiskId, Version)> {
-        let PgPhase::Collecting(collect) = &self.pgs[slot].phase else { return None };
-        let in_sync = || collect.asks.iter().filter(|a| a.role == Role::InSync);
-        let settled = in_sync().filter_map(|a| a.done).map(|(_, wm)| wm).max()?;
-        let lost = |a: &&Ask| a.done.is_some_and(|(newest, wm)| newest.max(wm) < settled);
-        in_sync().find(lost).map(|a| (a.disk, settled))
+    fn find_rolled_back_member(&self, pg_ref: PgRef) -> Option<(DiskId, Version)> {
+        let PgPhase::Collecting(collect) = &self.pgs[pg_ref].phase else { return None };
+        let in_sync = || collect.targets.iter().filter(|t| t.role == Role::InSync);
+        let settled = in_sync().filter_map(|t| t.done).map(|(_, wm)| wm).max()?;
+        let lost = |t: &&Target| t.done.is_some_and(|(newest, wm)| newest.max(wm) < settled);
+        in_sync().find(lost).map(|t| (t.disk, settled))
     }
 
     /// Resends the `Install` requests whose retry time has come.
-    pub(super) fn retry_installs(&mut self, slot: Slot) {
+    pub(super) fn retry_installs(&mut self, pg_ref: PgRef) {
         let now = self.now_us;
-        let PgPhase::Collecting(collect) = &self.pgs[slot].phase else { return };
+        let PgPhase::Collecting(collect) = &self.pgs[pg_ref].phase else { return };
         let due: Vec<DiskId> =
-            collect.asks.iter().filter(|a| a.retry_at_us <= now).map(|a| a.disk).collect();
-        due.into_iter().for_each(|disk| self.ask_install(slot, disk));
+            collect.targets.iter().filter(|t| t.retry_at_us <= now).map(|t| t.disk).collect();
+        due.into_iter().for_each(|disk| self.send_install(pg_ref, disk));
     }
 }

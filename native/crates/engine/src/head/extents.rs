@@ -8,8 +8,8 @@ use shoal_types::{DiskId, LayerId};
 
 use super::Head;
 use super::op::Effect;
-use super::pg::Slot;
-use super::sub_request::{Confirmation, Fetch, Owner, Piece, Stage, Work};
+use super::pg::PgRef;
+use super::sub_request::{Confirmation, Fetch, Owner, Stage, SubRequest, Work};
 use crate::common::{FastSet, Key};
 use crate::cover::cover;
 
@@ -21,12 +21,12 @@ pub(super) struct Extents {
 
 /// Whether the bitmap includes all allocated extents of a PG.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Listed {
+pub(super) enum ExtentListing {
     #[default]
-    No,
+    Missing,
     /// This sub-request is fetching the list.
-    Asked(Key),
-    Yes,
+    Requested(Key),
+    Complete,
 }
 
 impl Extents {
@@ -44,50 +44,54 @@ impl Extents {
 impl Head {
     /// Grows the bitmap to the volume's size. The lists must then be fetched again, because extents
     /// beyond the old end were ignored.
-    pub(super) fn make_room_for_extents(&mut self) {
+    pub(super) fn grow_extent_bitmap(&mut self) {
         let words = self.config.size_bytes.div_ceil(self.extent_bytes()).div_ceil(64) as usize;
         if words > self.extents.bits.len() {
             self.extents.bits.resize(words, 0);
-            self.pgs.slots().for_each(|slot| self.pgs[slot].listed = Listed::No);
+            self.pgs
+                .refs()
+                .for_each(|pg_ref| self.pgs[pg_ref].extent_listing = ExtentListing::Missing);
         }
     }
 
     /// Starts one listing sub-request for each PG in the request's range. The request itself is
     /// split only after all of them have completed.
-    pub(super) fn list_first(&mut self, key: Key, effect: Effect) {
+    pub(super) fn list_extents(&mut self, key: Key, effect: Effect) {
         let op = self.ops.get_mut(key).expect("inserted above");
         let (offset, end) = (op.offset, op.offset + op.len);
-        op.later = Some(effect);
+        op.deferred_effect = Some(effect);
         let extent_bytes = self.extent_bytes();
-        let mut slots: FastSet<Slot> = FastSet::default();
+        let mut pg_refs: FastSet<PgRef> = FastSet::default();
         for extent in offset / extent_bytes..end.div_ceil(extent_bytes) {
-            let slot = self.slot_of_extent(extent);
-            if slots.insert(slot) {
-                let owner = Owner::Op { op: key, part: slots.len() as u32 - 1 };
-                let piece = Piece::new(owner, slot, self.config.layer, 0, 0, Work::List(None));
-                self.ready.push_back(self.pieces.insert(piece));
+            let pg_ref = self.pg_of_extent(extent);
+            if pg_refs.insert(pg_ref) {
+                let owner = Owner::Op { op: key, part: pg_refs.len() as u32 - 1 };
+                let sub = SubRequest::new(owner, pg_ref, self.config.layer, 0, 0, Work::List(None));
+                self.ready.push_back(self.sub_requests.insert(sub));
             }
         }
-        self.ops.get_mut(key).expect("checked above").expect_parts(slots.len() as u32, &[]);
+        self.ops.get_mut(key).expect("checked above").expect_parts(pg_refs.len() as u32, &[]);
     }
 
     /// Starts a listing sub-request. Even if the list is cached, it needs the same proof of
     /// ownership as a read.
     pub(super) fn begin_list(&mut self, key: Key) {
-        let slot = self.pieces.get(key).expect("sub-request exists").pg;
-        match self.pgs[slot].listed {
-            Listed::Yes => {
-                let piece = self.pieces.get_mut(key).expect("checked above");
-                (piece.fetch.done, piece.times.sent_us) = (true, self.now_us);
+        let pg_ref = self.sub_requests.get(key).expect("sub-request exists").pg;
+        match self.pgs[pg_ref].extent_listing {
+            ExtentListing::Complete => {
+                let sub = self.sub_requests.get_mut(key).expect("checked above");
+                (sub.fetch.done, sub.times.sent_us) = (true, self.now_us);
                 self.enter_active(key);
                 self.try_finish_read(key);
             }
-            Listed::Asked(other) if other != key && self.pieces.get(other).is_some() => {
-                self.pieces.get_mut(key).expect("checked above").stage = Stage::Parked;
-                self.pgs[slot].parked.push(key);
+            ExtentListing::Requested(other)
+                if other != key && self.sub_requests.get(other).is_some() =>
+            {
+                self.sub_requests.get_mut(key).expect("checked above").stage = Stage::Parked;
+                self.pgs[pg_ref].parked.push(key);
             }
-            Listed::Asked(_) | Listed::No => {
-                self.pgs[slot].listed = Listed::Asked(key);
+            ExtentListing::Requested(_) | ExtentListing::Missing => {
+                self.pgs[pg_ref].extent_listing = ExtentListing::Requested(key);
                 self.begin_fetch(key);
             }
         }
@@ -95,15 +99,15 @@ impl Head {
 
     /// Restarts a listing after a view change, because the new in-sync members may hold other
     /// extents.
-    pub(super) fn list_anew(&mut self, key: Key) {
+    pub(super) fn restart_listing(&mut self, key: Key) {
         self.leave_active(key);
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        (piece.work, piece.fetch) = (Work::List(None), Fetch::default());
-        piece.confirm = Confirmation::None;
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        (sub.work, sub.fetch) = (Work::List(None), Fetch::default());
+        sub.confirm = Confirmation::None;
         self.ready.push_back(key);
     }
 
-    pub(super) fn take_extents(
+    pub(super) fn on_extents(
         &mut self,
         key: Key,
         disk: DiskId,
@@ -111,10 +115,10 @@ impl Head {
         next: Option<(LayerId, u64)>,
     ) {
         let now = self.now_us;
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        piece.answered(disk, now);
-        let slot = piece.pg;
-        let Work::List(after) = &mut piece.work else { return self.refetch(key, disk) };
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        sub.record_reply(disk, now);
+        let pg_ref = sub.pg;
+        let Work::List(after) = &mut sub.work else { return self.refetch(key, disk) };
         // Reject a page that announces more but does not advance the cursor.
         if next.is_some() && next <= *after {
             return self.refetch(key, disk);
@@ -125,9 +129,9 @@ impl Head {
             cover!("extents in several pages");
             return self.try_fetch(key);
         }
-        self.pieces.get_mut(key).expect("checked above").fetch.done = true;
-        self.pgs[slot].listed = Listed::Yes;
-        self.unpark(slot);
+        self.sub_requests.get_mut(key).expect("checked above").fetch.done = true;
+        self.pgs[pg_ref].extent_listing = ExtentListing::Complete;
+        self.unpark(pg_ref);
         self.try_finish_read(key);
     }
 

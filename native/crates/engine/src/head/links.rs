@@ -7,56 +7,56 @@ use shoal_types::{DiskId, LayerId, Refusal, Reply, Request};
 
 use super::Head;
 use super::api::{ClientError, HeadCommand, HeadPhase, ReportReason};
-use super::pg::Slot;
+use super::pg::PgRef;
 use crate::common::Key;
 
 /// Waits shorter than this are not traced, because they cannot explain a slow request.
-const WAIT_NOTED_US: u64 = 1_000;
+const TRACED_WAIT_MIN_US: u64 = 1_000;
 
 /// The head's state for one disk.
 #[derive(Clone, Debug)]
-pub(super) struct Disk {
+pub(super) struct Link {
     pub(super) connected: bool,
     /// The number of requests without a reply, including those that wait for a connection.
-    pub(super) owed: u32,
+    pub(super) outstanding: u32,
     pub(super) layer: LayerState,
     /// The free space that the disk last reported, in blocks.
     pub(super) free_blocks: Option<u32>,
     /// When the disk last refused a write for lack of space.
     pub(super) refused_at_us: u64,
     /// The number of data blocks that were sent to the disk and are not acknowledged yet.
-    pub(super) promised_blocks: u32,
+    pub(super) reserved_blocks: u32,
     pub(super) reported_at_us: Option<u64>,
     /// When the disk last replied to any request.
-    pub(super) heard_us: u64,
+    pub(super) last_reply_us: u64,
     /// Reads prefer other replicas until this time, because a read from this disk timed out.
-    pub(super) late_until_us: u64,
+    pub(super) slow_until_us: u64,
 }
 
 /// Whether the volume's layer exists in a disk's store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LayerState {
     Unknown,
-    Asked,
+    Requested,
     Open,
     /// At time `at_us` the store had no space for another layer, so it holds no data of this one.
-    NoRoom {
+    NoSpace {
         at_us: u64,
     },
 }
 
-impl Default for Disk {
+impl Default for Link {
     fn default() -> Self {
         Self {
             connected: true,
-            owed: 0,
+            outstanding: 0,
             layer: LayerState::Unknown,
             free_blocks: None,
             refused_at_us: 0,
-            promised_blocks: 0,
+            reserved_blocks: 0,
             reported_at_us: None,
-            heard_us: 0,
-            late_until_us: 0,
+            last_reply_us: 0,
+            slow_until_us: 0,
         }
     }
 }
@@ -65,41 +65,42 @@ impl Default for Disk {
 #[derive(Clone, Debug)]
 pub(super) struct Sent {
     pub(super) disk: DiskId,
-    pub(super) what: What,
+    pub(super) purpose: Purpose,
     pub(super) sent_us: u64,
     /// The number of data blocks in the request, which count against the disk's free space.
-    pub(super) promised_blocks: u32,
+    pub(super) reserved_blocks: u32,
 }
 
 /// Identifies the handler for the reply to an outstanding request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum What {
-    Write { piece: Key, target: u8 },
-    Fetch { piece: Key },
-    Install { pg: Slot, after: Option<(LayerId, u64)> },
+pub(super) enum Purpose {
+    Write { sub: Key, target: u8 },
+    Fetch { sub: Key },
+    Install { pg: PgRef, after: Option<(LayerId, u64)> },
     OpenLayer,
-    Confirm { ask: u32 },
+    Confirm { index: u32 },
     Settle,
 }
 
 impl Head {
-    pub(super) fn disk(&mut self, disk: DiskId) -> &mut Disk {
-        self.disks.entry(disk).or_default()
+    pub(super) fn link(&mut self, disk: DiskId) -> &mut Link {
+        self.links.entry(disk).or_default()
     }
 
     pub(super) fn is_connected(&self, disk: DiskId) -> bool {
-        self.disks.get(&disk).is_none_or(|d| d.connected)
+        self.links.get(&disk).is_none_or(|d| d.connected)
     }
 
-    pub(super) fn is_late(&self, disk: DiskId) -> bool {
-        self.disks.get(&disk).is_some_and(|d| self.now_us < d.late_until_us)
+    pub(super) fn is_slow(&self, disk: DiskId) -> bool {
+        self.links.get(&disk).is_some_and(|d| self.now_us < d.slow_until_us)
     }
 
     /// Sends a request now, or once the disk is connected again. Returns its request ID.
-    pub(super) fn send(&mut self, disk: DiskId, what: What, request: Request) -> Key {
-        let key = self.sent.insert(Sent { disk, what, sent_us: self.now_us, promised_blocks: 0 });
-        let link = self.disk(disk);
-        link.owed += 1;
+    pub(super) fn send(&mut self, disk: DiskId, purpose: Purpose, request: Request) -> Key {
+        let key =
+            self.sent.insert(Sent { disk, purpose, sent_us: self.now_us, reserved_blocks: 0 });
+        let link = self.link(disk);
+        link.outstanding += 1;
         if link.connected {
             self.out.push(HeadCommand::Send { disk, request_id: key.0, request });
         }
@@ -109,28 +110,28 @@ impl Head {
     /// Removes an outstanding request. Any later reply to it is ignored.
     pub(super) fn forget_sent(&mut self, key: Key) -> Option<Sent> {
         let sent = self.sent.remove(key)?;
-        let link = self.disk(sent.disk);
-        link.owed -= 1;
-        link.promised_blocks -= sent.promised_blocks;
-        self.note_wait(&sent);
+        let link = self.link(sent.disk);
+        link.outstanding -= 1;
+        link.reserved_blocks -= sent.reserved_blocks;
+        self.record_wait(&sent);
         Some(sent)
     }
 
     /// Traces the time spent waiting for a request. Cancelled requests count too, because the
     /// slowest member may be one that failed and never replies.
-    fn note_wait(&mut self, sent: &Sent) {
+    fn record_wait(&mut self, sent: &Sent) {
         let waited_us = self.now_us.saturating_sub(sent.sent_us);
-        if waited_us < WAIT_NOTED_US {
+        if waited_us < TRACED_WAIT_MIN_US {
             return;
         }
-        match sent.what {
-            What::Write { piece, .. } | What::Fetch { piece } => {
-                if let Some(piece) = self.pieces.get_mut(piece) {
-                    piece.times.waited(sent.disk, waited_us);
+        match sent.purpose {
+            Purpose::Write { sub, .. } | Purpose::Fetch { sub } => {
+                if let Some(sub) = self.sub_requests.get_mut(sub) {
+                    sub.times.record_wait(sent.disk, waited_us);
                 }
             }
-            What::Confirm { ask } => self.note_confirm_wait(ask, sent.disk, waited_us),
-            What::Install { .. } | What::OpenLayer | What::Settle => {}
+            Purpose::Confirm { index } => self.record_confirm_wait(index, sent.disk, waited_us),
+            Purpose::Install { .. } | Purpose::OpenLayer | Purpose::Settle => {}
         }
     }
 
@@ -145,51 +146,51 @@ impl Head {
     /// Handles a broken connection. Writes and installs stay outstanding and are resent on
     /// `Connected`. Reads fail over to another replica.
     pub(super) fn on_disconnected(&mut self, disk: DiskId) {
-        let link = self.disk(disk);
+        let link = self.link(disk);
         link.connected = false;
         link.reported_at_us = None;
-        let lost: Vec<(Key, What)> = self.sent_to(disk);
-        for (key, what) in lost {
-            match what {
-                What::Write { .. } | What::Install { .. } | What::OpenLayer => {}
-                What::Fetch { piece } => {
+        let lost: Vec<(Key, Purpose)> = self.sent_to(disk);
+        for (key, purpose) in lost {
+            match purpose {
+                Purpose::Write { .. } | Purpose::Install { .. } | Purpose::OpenLayer => {}
+                Purpose::Fetch { sub } => {
                     self.forget_sent(key);
-                    self.refetch(piece, disk);
+                    self.refetch(sub, disk);
                 }
-                What::Confirm { ask } => {
+                Purpose::Confirm { index } => {
                     self.forget_sent(key);
-                    self.confirm_failed(ask);
+                    self.on_confirm_failed(index);
                 }
-                What::Settle => {
+                Purpose::Settle => {
                     self.forget_sent(key);
                 }
             }
         }
-        self.report_if_owed(disk, ReportReason::Disconnected);
+        self.report_if_waiting(disk, ReportReason::Disconnected);
     }
 
     pub(super) fn on_connected(&mut self, disk: DiskId) {
-        let link = self.disk(disk);
+        let link = self.link(disk);
         if std::mem::replace(&mut link.connected, true) {
             return;
         }
         link.reported_at_us = None;
-        for (key, what) in self.sent_to(disk) {
-            let request = match what {
-                What::Write { piece, target } => {
-                    if let Some(piece) = self.pieces.get_mut(piece) {
-                        piece.write.sent_again();
+        for (key, purpose) in self.sent_to(disk) {
+            let request = match purpose {
+                Purpose::Write { sub, target } => {
+                    if let Some(sub) = self.sub_requests.get_mut(sub) {
+                        sub.write.mark_resent();
                     }
-                    self.write_request(piece, target)
+                    self.write_request(sub, target)
                 }
-                What::Install { pg, after } => Some(self.install_request(pg, disk, after)),
-                What::OpenLayer => Some(self.layer_request()),
-                What::Fetch { .. } | What::Confirm { .. } | What::Settle => None,
+                Purpose::Install { pg, after } => Some(self.install_request(pg, disk, after)),
+                Purpose::OpenLayer => Some(self.layer_request()),
+                Purpose::Fetch { .. } | Purpose::Confirm { .. } | Purpose::Settle => None,
             };
             match request {
                 Some(request) => {
                     let sent = self.sent.get_mut(key).expect("listed above").clone();
-                    self.note_wait(&sent);
+                    self.record_wait(&sent);
                     self.sent.get_mut(key).expect("checked above").sent_us = self.now_us;
                     self.out.push(HeadCommand::Send { disk, request_id: key.0, request });
                 }
@@ -198,19 +199,19 @@ impl Head {
                 }
             }
         }
-        self.resettle(disk);
+        self.requeue_settle_for_disk(disk);
         self.wake_starved();
     }
 
-    fn sent_to(&self, disk: DiskId) -> Vec<(Key, What)> {
-        self.sent.iter().filter(|(_, s)| s.disk == disk).map(|(k, s)| (k, s.what)).collect()
+    fn sent_to(&self, disk: DiskId) -> Vec<(Key, Purpose)> {
+        self.sent.iter().filter(|(_, s)| s.disk == disk).map(|(k, s)| (k, s.purpose)).collect()
     }
 
     /// Reports a disk to the leader, at most once per `report_after_us`.
     pub(super) fn report(&mut self, disk: DiskId, reason: ReportReason) {
-        let (now, patience) = (self.now_us, self.config.timing.report_after_us);
-        let link = self.disk(disk);
-        if link.reported_at_us.is_some_and(|at| now < at + patience) {
+        let (now, timeout_us) = (self.now_us, self.config.timing.report_after_us);
+        let link = self.link(disk);
+        if link.reported_at_us.is_some_and(|at| now < at + timeout_us) {
             return;
         }
         link.reported_at_us = Some(now);
@@ -218,8 +219,8 @@ impl Head {
     }
 
     /// Reports a disk only if the head is waiting for it.
-    pub(super) fn report_if_owed(&mut self, disk: DiskId, reason: ReportReason) {
-        if self.disk(disk).owed > 0 {
+    pub(super) fn report_if_waiting(&mut self, disk: DiskId, reason: ReportReason) {
+        if self.link(disk).outstanding > 0 {
             self.report(disk, reason);
         }
     }
@@ -233,16 +234,16 @@ impl Head {
     }
 
     pub(super) fn has_no_layer(&self, disk: DiskId) -> bool {
-        let layer = self.disks.get(&disk).map(|d| d.layer);
-        matches!(layer, Some(LayerState::NoRoom { .. }))
+        let layer = self.links.get(&disk).map(|d| d.layer);
+        matches!(layer, Some(LayerState::NoSpace { .. }))
     }
 
     /// Retries opening the layer on a disk that had no space for it, at most once per
     /// `report_after_us`.
     pub(super) fn reopen_layer(&mut self, disk: DiskId) {
-        let (now, patience) = (self.now_us, self.config.timing.report_after_us);
-        let link = self.disk(disk);
-        if matches!(link.layer, LayerState::NoRoom { at_us } if now >= at_us + patience) {
+        let (now, timeout_us) = (self.now_us, self.config.timing.report_after_us);
+        let link = self.link(disk);
+        if matches!(link.layer, LayerState::NoSpace { at_us } if now >= at_us + timeout_us) {
             link.layer = LayerState::Unknown;
             self.open_layer(disk);
         }
@@ -250,20 +251,20 @@ impl Head {
 
     /// Creates the layer on a disk before the first write. Idempotent.
     pub(super) fn open_layer(&mut self, disk: DiskId) {
-        if self.disk(disk).layer != LayerState::Unknown {
+        if self.link(disk).layer != LayerState::Unknown {
             return;
         }
-        self.disk(disk).layer = LayerState::Asked;
+        self.link(disk).layer = LayerState::Requested;
         let request = self.layer_request();
-        self.send(disk, What::OpenLayer, request);
+        self.send(disk, Purpose::OpenLayer, request);
     }
 }
 
 /// What to do with a request that a member refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum RefusalAction {
     /// The head has stopped. The caller must not access its requests any more.
-    Ended,
+    Stop,
     /// A newer view was requested, and its arrival resends the request.
     AwaitView,
     /// The refusal is transient. Retry later or on another replica.
@@ -272,27 +273,32 @@ pub(super) enum Next {
 
 impl Head {
     /// Applies the effects of a refusal that are common to all kinds of request.
-    pub(super) fn judge_refusal(&mut self, slot: Slot, disk: DiskId, refusal: &Refusal) -> Next {
+    pub(super) fn handle_refusal(
+        &mut self,
+        pg_ref: PgRef,
+        disk: DiskId,
+        refusal: &Refusal,
+    ) -> RefusalAction {
         match refusal {
             Refusal::StaleHead { installed } | Refusal::NotInstalled { installed }
                 if *installed > self.head_epoch =>
             {
                 self.fence(*installed);
-                return Next::Ended;
+                return RefusalAction::Stop;
             }
-            Refusal::StalePg { seen } if *seen > self.pgs[slot].epoch() => {
-                self.want_view(slot, *seen);
-                return Next::AwaitView;
+            Refusal::StalePg { seen } if *seen > self.pgs[pg_ref].epoch() => {
+                self.want_view(pg_ref, *seen);
+                return RefusalAction::AwaitView;
             }
             // A reformatted store serves a PG only once the cluster record allows it (rule 30). A
             // newer view either excludes the disk or makes it a joiner, and the member may not have
             // received that view yet. Do not report the disk: it may be in sync in other PGs by
             // now, and would be evicted from those too.
-            Refusal::NotMember | Refusal::Unfit => self.doubt_view(slot, disk),
+            Refusal::NotMember | Refusal::Unfit => self.refresh_after_refusal(pg_ref, disk),
             Refusal::Fenced => self.report(disk, ReportReason::StoreFenced),
-            Refusal::NoSpace => self.report_full(disk, slot),
+            Refusal::NoSpace => self.report_full(disk, pg_ref),
             Refusal::Deleted => {
-                let link = self.disk(disk);
+                let link = self.link(disk);
                 if link.layer == LayerState::Open {
                     link.layer = LayerState::Unknown;
                 }
@@ -306,18 +312,18 @@ impl Head {
             | Refusal::BadBlock
             | Refusal::NotFound => {}
         }
-        Next::Retry
+        RefusalAction::Retry
     }
 
     pub(super) fn on_layer_reply(&mut self, disk: DiskId, reply: Reply) {
-        self.disk(disk).layer = match reply {
+        self.link(disk).layer = match reply {
             Reply::LayerOpened => LayerState::Open,
-            Reply::Refused(Refusal::NoSpace) => LayerState::NoRoom { at_us: self.now_us },
+            Reply::Refused(Refusal::NoSpace) => LayerState::NoSpace { at_us: self.now_us },
             _ => LayerState::Unknown,
         };
-        self.layers_without_room = self.disks.keys().any(|disk| self.has_no_layer(*disk));
+        self.any_layer_refused = self.links.keys().any(|disk| self.has_no_layer(*disk));
         match reply {
-            Reply::Refused(Refusal::Deleted) => self.end_deleted(),
+            Reply::Refused(Refusal::Deleted) => self.stop_deleted(),
             Reply::Refused(Refusal::StaleHead { installed }) if installed > self.head_epoch => {
                 self.fence(installed);
             }
@@ -326,9 +332,9 @@ impl Head {
     }
 
     /// Stops the head because its layer was deleted.
-    fn end_deleted(&mut self) {
+    fn stop_deleted(&mut self) {
         self.phase = HeadPhase::Fenced;
-        self.fail_everything(ClientError::Deleted);
+        self.fail_all(ClientError::Deleted);
         self.out.push(HeadCommand::Fenced { installed: self.head_epoch });
     }
 }

@@ -36,11 +36,11 @@ use crate::common::{Key, RangeLocks, Slab};
 use crate::cover::cover;
 use confirm::Confirm;
 use extents::Extents;
-use links::{Disk, Sent, What};
+use links::{Link, Purpose, Sent};
 use op::{FlushOrder, Op};
 use pg::{PgPhase, PgTable};
-use split::Zeros;
-use sub_request::Piece;
+use split::DiscardQueue;
+use sub_request::SubRequest;
 
 pub use api::{
     ClientError, ClientOp, ClientReply, HeadCommand, HeadConfig, HeadEvent, HeadPhase, HeadStatus,
@@ -64,11 +64,11 @@ pub struct Head {
     announced: bool,
     close_deadline_us: u64,
     pgs: PgTable,
-    disks: BTreeMap<DiskId, Disk>,
+    links: BTreeMap<DiskId, Link>,
     /// Whether any disk has no space for the volume's layer.
-    layers_without_room: bool,
+    any_layer_refused: bool,
     ops: Slab<Op>,
-    pieces: Slab<Piece>,
+    sub_requests: Slab<SubRequest>,
     sent: Slab<Sent>,
     locks: RangeLocks,
     extents: Extents,
@@ -76,13 +76,13 @@ pub struct Head {
     confirm: Confirm,
     /// The sub-requests that hold their locks and can start.
     ready: VecDeque<Key>,
-    zeros: Zeros,
+    discards: DiscardQueue,
     /// The writes to resend, ordered by time, as (due time, sub-request, target index).
     retries: VecDeque<(u64, Key, u8)>,
     /// The sub-requests that have no replica to read from. Every tick retries them.
     starved: Vec<Key>,
     /// The PGs whose watermark has not been sent yet.
-    to_settle: Vec<pg::Slot>,
+    to_settle: Vec<pg::PgRef>,
     /// A scratch buffer for `RangeLocks::release`.
     freed: Vec<Key>,
     alarm: timers::Alarm,
@@ -111,17 +111,17 @@ impl Head {
             announced: false,
             close_deadline_us: u64::MAX,
             pgs: PgTable::default(),
-            disks: BTreeMap::new(),
-            layers_without_room: false,
+            links: BTreeMap::new(),
+            any_layer_refused: false,
             ops: Slab::default(),
-            pieces: Slab::default(),
+            sub_requests: Slab::default(),
             sent: Slab::default(),
             locks: RangeLocks::default(),
             extents: Extents::default(),
             flushes: FlushOrder::default(),
             confirm: Confirm::default(),
             ready: VecDeque::new(),
-            zeros: Zeros::default(),
+            discards: DiscardQueue::default(),
             retries: VecDeque::new(),
             starved: Vec::new(),
             to_settle: Vec::new(),
@@ -142,8 +142,8 @@ impl Head {
     /// numbers.
     pub fn handle(&mut self, now_us: u64, event: HeadEvent, commands: &mut Vec<HeadCommand>) {
         self.now_us = self.now_us.max(now_us);
-        if self.is_over() {
-            self.refuse_after_the_end(event);
+        if self.is_stopped() {
+            self.handle_after_stop(event);
         } else {
             self.dispatch(event);
             self.pump();
@@ -152,7 +152,7 @@ impl Head {
         commands.append(&mut self.out);
     }
 
-    fn is_over(&self) -> bool {
+    fn is_stopped(&self) -> bool {
         matches!(self.phase, HeadPhase::Released | HeadPhase::Fenced)
     }
 
@@ -167,7 +167,9 @@ impl Head {
             }
             HeadEvent::Revoked => self.fence(HeadEpoch::ZERO),
             HeadEvent::View(view) => self.on_view(view),
-            HeadEvent::ViewRefreshed { view, refresh_id: asked } => self.on_newest(view, asked),
+            HeadEvent::ViewRefreshed { view, refresh_id } => {
+                self.on_view_refreshed(view, refresh_id)
+            }
             HeadEvent::Lease { valid_until_us } => self.lease_until_us = valid_until_us,
             HeadEvent::Request { op_id, op } => self.on_request(op_id, op),
             HeadEvent::Reply { disk, request_id, reply } => self.on_reply(disk, request_id, reply),
@@ -184,9 +186,9 @@ impl Head {
     /// starts a confirmation round, and completes a takeover or a release.
     pub(super) fn pump(&mut self) {
         while let Some(key) = self.ready.pop_front() {
-            self.start_piece(key);
+            self.start_sub_request(key);
         }
-        if self.is_over() {
+        if self.is_stopped() {
             return;
         }
         self.start_confirm_round();
@@ -205,38 +207,38 @@ impl Head {
         for view in views {
             self.on_view(view);
         }
-        for slot in self.pgs.slots() {
-            let pg = &self.pgs[slot];
+        for pg_ref in self.pgs.refs() {
+            let pg = &self.pgs[pg_ref];
             match pg.phase {
-                _ if pg.view.is_none() => self.refresh_view(slot),
+                _ if pg.view.is_none() => self.refresh_view(pg_ref),
                 // The view arrived before the grant and is still current, so `on_view` ignored it.
-                PgPhase::Waiting => self.start_collect(slot),
-                PgPhase::Collecting(_) | PgPhase::Rolling(_) | PgPhase::Active => {}
+                PgPhase::Waiting => self.start_collect(pg_ref),
+                PgPhase::Collecting(_) | PgPhase::RollingForward(_) | PgPhase::Active => {}
             }
         }
     }
 
     fn on_reply(&mut self, disk: DiskId, request_id: u64, reply: Reply) {
         let key = Key(request_id);
-        self.disk(disk).heard_us = self.now_us;
+        self.link(disk).last_reply_us = self.now_us;
         if self.sent.get(key).is_none_or(|s| s.disk != disk) {
             cover!("reply to a cancelled request");
             return;
         }
         let sent = self.forget_sent(key).expect("checked above");
-        match sent.what {
-            What::Write { piece, target } => self.on_write_reply(piece, target, disk, reply),
-            What::Fetch { piece } => self.on_fetch_reply(piece, disk, reply),
-            What::Install { pg, .. } => self.on_install_reply(pg, disk, reply),
-            What::OpenLayer => self.on_layer_reply(disk, reply),
-            What::Confirm { ask } => self.on_confirm_reply(ask, disk, reply),
-            What::Settle => self.on_settle_reply(reply),
+        match sent.purpose {
+            Purpose::Write { sub, target } => self.on_write_reply(sub, target, disk, reply),
+            Purpose::Fetch { sub } => self.on_fetch_reply(sub, disk, reply),
+            Purpose::Install { pg, .. } => self.on_install_reply(pg, disk, reply),
+            Purpose::OpenLayer => self.on_layer_reply(disk, reply),
+            Purpose::Confirm { index } => self.on_confirm_reply(index, disk, reply),
+            Purpose::Settle => self.on_settle_reply(reply),
         }
     }
 
     /// Handles an event after the head has stopped. Client requests fail, and other events are
     /// ignored.
-    pub(super) fn refuse_after_the_end(&mut self, event: HeadEvent) {
+    pub(super) fn handle_after_stop(&mut self, event: HeadEvent) {
         if let HeadEvent::Request { op_id, .. } = event {
             let error = match self.phase {
                 HeadPhase::Fenced => ClientError::Fenced,
@@ -280,7 +282,7 @@ impl Head {
             self.settle(true);
         }
         self.phase = HeadPhase::Released;
-        self.fail_everything(ClientError::Closed);
+        self.fail_all(ClientError::Closed);
         self.out.push(HeadCommand::Released);
     }
 
@@ -295,7 +297,7 @@ impl Head {
             pgs_active: self.pgs.iter().filter(|pg| pg.is_active()).count() as u32,
             pgs_below_min: self.pgs.iter().filter(below).count() as u32,
             ops_in_flight: self.ops.len() as u32,
-            sub_requests_in_flight: self.pieces.len() as u32,
+            sub_requests_in_flight: self.sub_requests.len() as u32,
             oldest_arrived_us: self
                 .ops
                 .iter()

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::Head;
 use super::api::{ClientError, ClientReply, HeadCommand, HeadPhase, OpTrace, Segment};
-use super::sub_request::{Owner, Piece, Times};
+use super::sub_request::{Owner, SubRequest, Times};
 use crate::common::Key;
 use crate::cover::cover;
 
@@ -40,7 +40,7 @@ pub(super) struct Op {
     pub(super) open: u32,
     /// Set while the request waits for extent lists. It is split with this effect once they have
     /// arrived.
-    pub(super) later: Option<Effect>,
+    pub(super) deferred_effect: Option<Effect>,
     pub(super) error: Option<ClientError>,
     /// For a read, the result of each part.
     pub(super) parts: Vec<Vec<Segment>>,
@@ -52,8 +52,8 @@ pub(super) struct Op {
 impl Op {
     pub(super) fn new(id: u64, kind: OpKind, offset: u64, len: u64, now_us: u64) -> Self {
         let trace = OpTrace { arrived_us: now_us, ..OpTrace::default() };
-        let (open, later, error, parts, generation) = (0, None, None, vec![], 0);
-        Self { id, kind, offset, len, open, later, error, parts, trace, generation }
+        let (open, deferred_effect, error, parts, generation) = (0, None, None, vec![], 0);
+        Self { id, kind, offset, len, open, deferred_effect, error, parts, trace, generation }
     }
 
     /// Prepares for `parts` results. `holes` lists the parts that are known to be zeros and need no
@@ -70,7 +70,7 @@ impl Op {
     }
 
     /// Merges the timestamps of a completed sub-request into the trace.
-    fn note(&mut self, times: &Times, pg: shoal_types::PgId) {
+    fn record_times(&mut self, times: &Times, pg: shoal_types::PgId) {
         let trace = &mut self.trace;
         trace.resends += times.resends;
         trace.sent_us = trace.sent_us.max(times.sent_us);
@@ -119,17 +119,21 @@ impl Head {
 
     /// Completes a sub-request and releases its lock. Completes the client request if this was its
     /// last sub-request. For a read, `result` holds the data.
-    pub(super) fn finish_piece(&mut self, key: Key, result: Result<Vec<Segment>, ClientError>) {
+    pub(super) fn finish_sub_request(
+        &mut self,
+        key: Key,
+        result: Result<Vec<Segment>, ClientError>,
+    ) {
         self.leave_active(key);
-        let piece = self.pieces.remove(key).expect("a sub-request completes once");
-        let Owner::Op { op, part } = piece.owner else {
-            return self.roll_piece_done(piece.pg);
+        let sub = self.sub_requests.remove(key).expect("a sub-request completes once");
+        let Owner::Op { op, part } = sub.owner else {
+            return self.on_block_rolled(sub.pg);
         };
-        self.unlock(key, &piece);
-        self.ready.extend(self.zeros.end(piece.pg, key));
-        let pg = self.pgs[piece.pg].id;
+        self.unlock(key, &sub);
+        self.ready.extend(self.discards.end(sub.pg, key));
+        let pg = self.pgs[sub.pg].id;
         let entry = self.ops.get_mut(op).expect("the request outlives its sub-requests");
-        entry.note(&piece.times, pg);
+        entry.record_times(&sub.times, pg);
         match result {
             Ok(found) if entry.kind == OpKind::Read => entry.parts[part as usize] = found,
             Ok(_) => {}
@@ -139,15 +143,15 @@ impl Head {
         if entry.open > 0 {
             return;
         }
-        match entry.later.take().filter(|_| entry.error.is_none()) {
+        match entry.deferred_effect.take().filter(|_| entry.error.is_none()) {
             Some(effect) => self.split(op, &effect, true),
             None => self.finish_op(op),
         }
     }
 
-    fn unlock(&mut self, key: Key, piece: &Piece) {
+    fn unlock(&mut self, key: Key, sub: &SubRequest) {
         let mut freed = std::mem::take(&mut self.freed);
-        self.locks.release(key, piece.block, piece.blocks, &mut freed);
+        self.locks.release(key, sub.block, sub.blocks, &mut freed);
         self.ready.extend(freed.drain(..));
         self.freed = freed;
     }
@@ -167,7 +171,7 @@ impl Head {
     }
 
     /// Fails all client requests with `error` in arrival order, and drops all work in progress.
-    pub(super) fn fail_everything(&mut self, error: ClientError) {
+    pub(super) fn fail_all(&mut self, error: ClientError) {
         let mut open: Vec<(u64, u64, OpTrace)> =
             self.ops.iter().map(|(_, op)| (op.trace.arrived_us, op.id, op.trace)).collect();
         open.sort_by_key(|(arrived, id, _)| (*arrived, *id));
@@ -175,12 +179,12 @@ impl Head {
             self.out.push(HeadCommand::Complete { op_id, result: Err(error), trace });
         }
         self.ops.clear();
-        self.pieces.clear();
+        self.sub_requests.clear();
         self.sent.clear();
         self.locks.clear();
         self.flushes.clear();
         self.ready.clear();
-        self.zeros.clear();
+        self.discards.clear();
         self.retries.clear();
         self.starved.clear();
         self.to_settle.clear();
@@ -191,7 +195,7 @@ impl Head {
     pub(super) fn fence(&mut self, installed: shoal_types::HeadEpoch) {
         cover!("fenced by a newer head");
         self.phase = HeadPhase::Fenced;
-        self.fail_everything(ClientError::Fenced);
+        self.fail_all(ClientError::Fenced);
         self.out.push(HeadCommand::Fenced { installed });
     }
 }

@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 use shoal_types::{DiskId, PgEpoch, PgId, PgView, Role, Seq, Version};
 
 use super::collect::Collect;
-use super::extents::Listed;
-use super::roll_forward::Roll;
+use super::extents::ExtentListing;
+use super::roll_forward::RollForward;
 use crate::common::{FastMap, Key};
 
 /// An index into the [`PgTable`].
-pub(super) type Slot = u32;
+pub(super) type PgRef = u32;
 
 #[derive(Clone, Debug)]
 pub(super) struct Pg {
@@ -25,24 +25,24 @@ pub(super) struct Pg {
     pub(super) phase: PgPhase,
     /// The newest epoch that a refusal has named. While it exceeds the view's epoch, the head keeps
     /// requesting a newer view.
-    pub(super) wanted: PgEpoch,
+    pub(super) wanted_epoch: PgEpoch,
     /// When the view was last requested.
     pub(super) refresh_at_us: u64,
     /// The ID of the last `RefreshView` command. IDs start at 1.
-    pub(super) asked: u64,
+    pub(super) last_refresh_id: u64,
     /// The highest refresh ID that was answered with the current view. No newer view had been
     /// committed when that refresh was requested.
-    pub(super) answered: u64,
+    pub(super) answered_refresh_id: u64,
     /// The sub-requests that hold their locks and wait until the PG can serve them.
     pub(super) parked: Vec<Key>,
     /// The sub-requests that are fetching, confirming or writing.
     pub(super) active: Vec<Key>,
-    pub(super) listed: Listed,
+    pub(super) extent_listing: ExtentListing,
     pub(super) seqs: SeqWindow,
     /// The watermark that was last sent in a `Settle` message.
     pub(super) settle_sent: Version,
     /// Whether the PG is in `Head::to_settle`.
-    pub(super) settle_listed: bool,
+    pub(super) settle_queued: bool,
     pub(super) written_at_us: u64,
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Pg {
 pub(super) enum PgPhase {
     Waiting,
     Collecting(Box<Collect>),
-    Rolling(Box<Roll>),
+    RollingForward(Box<RollForward>),
     Active,
 }
 
@@ -61,22 +61,22 @@ impl Pg {
             view: None,
             targets: Vec::new(),
             phase: PgPhase::Waiting,
-            wanted: PgEpoch::ZERO,
+            wanted_epoch: PgEpoch::ZERO,
             refresh_at_us: 0,
-            asked: 0,
-            answered: 0,
+            last_refresh_id: 0,
+            answered_refresh_id: 0,
             parked: Vec::new(),
             active: Vec::new(),
-            listed: Listed::No,
+            extent_listing: ExtentListing::Missing,
             seqs: SeqWindow::default(),
             settle_sent: Version::ZERO,
-            settle_listed: false,
+            settle_queued: false,
             written_at_us: 0,
         }
     }
 
     /// Returns whether every member is in sync and none is joining.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_fully_in_sync(&self) -> bool {
         let whole = |v: &PgView| v.joining.is_none() && v.in_sync.len() == v.members.len();
         self.view.as_ref().is_some_and(whole)
     }
@@ -113,30 +113,30 @@ impl Pg {
 #[derive(Clone, Debug, Default)]
 pub(super) struct PgTable {
     pgs: Vec<Pg>,
-    slot_of: FastMap<u32, Slot>,
+    by_index: FastMap<u32, PgRef>,
 }
 
 impl PgTable {
     /// Adds the PG unless it is already present. Returns whether it was added.
     pub(super) fn add(&mut self, id: PgId) -> bool {
-        if self.slot_of.contains_key(&id.index) {
+        if self.by_index.contains_key(&id.index) {
             return false;
         }
-        self.slot_of.insert(id.index, self.pgs.len() as Slot);
+        self.by_index.insert(id.index, self.pgs.len() as PgRef);
         self.pgs.push(Pg::new(id));
         true
     }
 
-    pub(super) fn slot(&self, pg_index: u32) -> Option<Slot> {
-        self.slot_of.get(&pg_index).copied()
+    pub(super) fn lookup(&self, pg_index: u32) -> Option<PgRef> {
+        self.by_index.get(&pg_index).copied()
     }
 
     pub(super) fn len(&self) -> usize {
         self.pgs.len()
     }
 
-    pub(super) fn slots(&self) -> std::ops::Range<Slot> {
-        0..self.pgs.len() as Slot
+    pub(super) fn refs(&self) -> std::ops::Range<PgRef> {
+        0..self.pgs.len() as PgRef
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Pg> {
@@ -144,17 +144,17 @@ impl PgTable {
     }
 }
 
-impl std::ops::Index<Slot> for PgTable {
+impl std::ops::Index<PgRef> for PgTable {
     type Output = Pg;
 
-    fn index(&self, slot: Slot) -> &Pg {
-        &self.pgs[slot as usize]
+    fn index(&self, pg_ref: PgRef) -> &Pg {
+        &self.pgs[pg_ref as usize]
     }
 }
 
-impl std::ops::IndexMut<Slot> for PgTable {
-    fn index_mut(&mut self, slot: Slot) -> &mut Pg {
-        &mut self.pgs[slot as usize]
+impl std::ops::IndexMut<PgRef> for PgTable {
+    fn index_mut(&mut self, pg_ref: PgRef) -> &mut Pg {
+        &mut self.pgs[pg_ref as usize]
     }
 }
 
@@ -180,7 +180,7 @@ impl SeqWindow {
     pub(super) fn finish(&mut self, seq: Seq) {
         let at = self.open.binary_search_by_key(&seq, |(s, _)| *s);
         self.open[at.expect("a write in flight has an open number")].1 = true;
-        self.move_on();
+        self.advance();
     }
 
     /// Removes a number that some member does not hold. The watermark must never equal such a
@@ -188,10 +188,10 @@ impl SeqWindow {
     pub(super) fn withdraw(&mut self, seq: Seq) {
         let at = self.open.binary_search_by_key(&seq, |(s, _)| *s);
         self.open.remove(at.expect("a write in flight has an open number"));
-        self.move_on();
+        self.advance();
     }
 
-    fn move_on(&mut self) {
+    fn advance(&mut self) {
         while let Some((seq, true)) = self.open.front() {
             self.complete = *seq;
             self.open.pop_front();

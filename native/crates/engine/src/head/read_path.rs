@@ -8,20 +8,20 @@ use shoal_types::{BLOCK_BYTES, BlockState, DiskId, Refusal, Reply, Request, chec
 
 use super::Head;
 use super::api::{ClientError, HeadCommand, ReadMode, Segment};
-use super::links::{Next, What};
-use super::sub_request::{Confirmation, Owner, Piece, Stage, Work};
+use super::links::{Purpose, RefusalAction};
+use super::sub_request::{Confirmation, Owner, Stage, SubRequest, Work};
 use crate::common::Key;
 use crate::cover::cover;
 
 impl Head {
     pub(super) fn begin_fetch(&mut self, key: Key) {
         let confirm = !self.lease_holds();
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        piece.stage = Stage::Fetching;
-        piece.times.sent_us = self.now_us;
-        if confirm && piece.is_read() {
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        sub.stage = Stage::Fetching;
+        sub.times.sent_us = self.now_us;
+        if confirm && sub.is_read() {
             // The confirmation round may run concurrently with the fetch (rule 29).
-            piece.confirm = Confirmation::Waiting;
+            sub.confirm = Confirmation::Waiting;
             self.confirm.waiting.push(key);
         }
         self.enter_active(key);
@@ -36,42 +36,42 @@ impl Head {
 
     /// Sends the fetch to the best remaining replica. If there is none, the fetch fails or waits.
     pub(super) fn try_fetch(&mut self, key: Key) {
-        let piece = self.pieces.get(key).expect("sub-request exists");
-        if let Work::Undo(undo) = &piece.work
-            && !self.pgs[piece.pg].in_sync().contains(&undo.holder)
+        let sub = self.sub_requests.get(key).expect("sub-request exists");
+        if let Work::Undo(undo) = &sub.work
+            && !self.pgs[sub.pg].in_sync().contains(&undo.holder)
         {
             return self.resume_write(key);
         }
-        let copies = self.copies(piece);
-        let may = |d: &&DiskId| {
-            !piece.fetch.bad.contains(d) && !piece.fetch.avoid.contains(d) && self.is_connected(**d)
+        let replicas = self.replicas(sub);
+        let usable = |d: &&DiskId| {
+            !sub.fetch.corrupt.contains(d) && !sub.fetch.avoid.contains(d) && self.is_connected(**d)
         };
         let local = |d: &&DiskId| self.config.local_disks.contains(d);
-        let turn = (piece.block >> 5) as usize % copies.len().max(1);
-        let spread = || copies[turn..].iter().chain(&copies[..turn]).filter(may);
-        let chosen = spread().min_by_key(|d| (self.is_late(**d), !local(d))).copied();
-        let all_bad = copies.iter().all(|d| piece.fetch.bad.contains(d));
+        let rotation = (sub.block >> 5) as usize % replicas.len().max(1);
+        let spread = || replicas[rotation..].iter().chain(&replicas[..rotation]).filter(usable);
+        let chosen = spread().min_by_key(|d| (self.is_slow(**d), !local(d))).copied();
+        let all_corrupt = replicas.iter().all(|d| sub.fetch.corrupt.contains(d));
         match chosen {
-            Some(disk) => self.ask_copy(key, disk),
-            None if all_bad => self.all_copies_bad(key),
+            Some(disk) => self.send_fetch(key, disk),
+            None if all_corrupt => self.on_all_replicas_corrupt(key),
             None => self.starve(key),
         }
     }
 
     /// Queues a fetch that has no replica to read from, until `wake_starved` retries it.
     fn starve(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        if !std::mem::replace(&mut piece.fetch.starved, true) {
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        if !std::mem::replace(&mut sub.fetch.starved, true) {
             self.starved.push(key);
         }
     }
 
     /// Returns the replicas that may serve this fetch under the current view.
-    fn copies(&self, piece: &Piece) -> Vec<DiskId> {
-        let pg = &self.pgs[piece.pg];
-        match &piece.work {
+    fn replicas(&self, sub: &SubRequest) -> Vec<DiskId> {
+        let pg = &self.pgs[sub.pg];
+        match &sub.work {
             Work::Undo(undo) => vec![undo.holder],
-            Work::Roll(holders) => self.roll_copies(piece, holders),
+            Work::RollForward(holders) => self.roll_forward_replicas(sub, holders),
             Work::Read => {
                 mutant!(JoinerServesReads => return pg.targets.iter().rev().copied().collect());
                 pg.in_sync().to_vec()
@@ -80,26 +80,26 @@ impl Head {
         }
     }
 
-    fn ask_copy(&mut self, key: Key, disk: DiskId) {
-        let piece = self.pieces.get(key).expect("sub-request exists");
-        let request = self.fetch_request(piece, disk);
-        let sent = self.send(disk, What::Fetch { piece: key }, request);
-        self.pieces.get_mut(key).expect("checked above").fetch.request = Some(sent);
+    fn send_fetch(&mut self, key: Key, disk: DiskId) {
+        let sub = self.sub_requests.get(key).expect("sub-request exists");
+        let request = self.fetch_request(sub, disk);
+        let sent = self.send(disk, Purpose::Fetch { sub: key }, request);
+        self.sub_requests.get_mut(key).expect("checked above").fetch.request = Some(sent);
     }
 
-    fn fetch_request(&self, piece: &Piece, disk: DiskId) -> Request {
+    fn fetch_request(&self, sub: &SubRequest, disk: DiskId) -> Request {
         let (volume, head_epoch) = (self.config.volume, self.head_epoch);
-        let pg = &self.pgs[piece.pg];
-        if let Work::Roll(holders) = &piece.work {
+        let pg = &self.pgs[sub.pg];
+        if let Work::RollForward(holders) = &sub.work {
             let best = holders.iter().filter(|(d, _)| *d == disk).map(|(_, e)| *e);
             if let Some(entry) = best.max_by_key(|e| e.version) {
                 assert!(entry.kind == EntryKind::Data, "zeros need no fetch");
                 return Request::ReadEntry { volume, pg: pg.id, head_epoch, entry };
             }
         }
-        let (block, blocks) = piece.fetch_range();
-        let (pg, pg_epoch, layer) = (pg.id, pg.epoch(), piece.layer);
-        if let Work::List(after) = piece.work {
+        let (block, blocks) = sub.fetch_range();
+        let (pg, pg_epoch, layer) = (pg.id, pg.epoch(), sub.layer);
+        if let Work::List(after) = sub.work {
             let blocks_per_extent = self.config.blocks_per_extent;
             return Request::Extents {
                 volume,
@@ -116,20 +116,20 @@ impl Head {
 
     pub(super) fn on_fetch_reply(&mut self, key: Key, disk: DiskId, reply: Reply) {
         let now = self.now_us;
-        let Some(piece) = self.pieces.get_mut(key) else { return };
-        piece.fetch.request = None;
-        let slot = piece.pg;
+        let Some(sub) = self.sub_requests.get_mut(key) else { return };
+        sub.fetch.request = None;
+        let pg_ref = sub.pg;
         match reply {
-            Reply::Blocks { blocks } => self.take_blocks(key, disk, blocks),
-            Reply::Entry { state } => self.take_blocks(key, disk, vec![state]),
-            Reply::Extents { extents, after } => self.take_extents(key, disk, extents, after),
-            Reply::Refused(Refusal::BadBlock) => self.copy_is_bad(key, disk, None),
+            Reply::Blocks { blocks } => self.on_blocks(key, disk, blocks),
+            Reply::Entry { state } => self.on_blocks(key, disk, vec![state]),
+            Reply::Extents { extents, after } => self.on_extents(key, disk, extents, after),
+            Reply::Refused(Refusal::BadBlock) => self.on_corrupt_replica(key, disk, None),
             Reply::Refused(refusal) => {
-                piece.answered(disk, now);
-                let is_unknown = matches!(refusal, Refusal::NotInstalled { .. });
-                match self.judge_refusal(slot, disk, &refusal) {
-                    Next::Ended => {}
-                    _ if is_unknown && self.collect_anew(slot) => {}
+                sub.record_reply(disk, now);
+                let is_not_installed = matches!(refusal, Refusal::NotInstalled { .. });
+                match self.handle_refusal(pg_ref, disk, &refusal) {
+                    RefusalAction::Stop => {}
+                    _ if is_not_installed && self.recollect(pg_ref) => {}
                     _ => self.refetch(key, disk),
                 }
             }
@@ -137,52 +137,53 @@ impl Head {
         }
     }
 
-    fn take_blocks(&mut self, key: Key, disk: DiskId, blocks: Vec<BlockState>) {
+    fn on_blocks(&mut self, key: Key, disk: DiskId, blocks: Vec<BlockState>) {
         let now = self.now_us;
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        piece.answered(disk, now);
-        let (first, count) = piece.fetch_range();
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        sub.record_reply(disk, now);
+        let (first, count) = sub.fetch_range();
         if blocks.is_empty() || blocks.len() != count as usize {
             return self.refetch(key, disk);
         }
-        let layer = piece.layer;
+        let layer = sub.layer;
         if let [BlockState::Lost { crc }] = blocks[..]
             && crc != 0
         {
-            piece.fetch.lost = crc;
+            sub.fetch.lost_crc = crc;
         }
-        let bad = |(i, state): (usize, &BlockState)| !is_sound(layer, first + i as u64, state);
-        if let Some(at) = blocks.iter().enumerate().position(bad) {
-            return self.copy_is_bad(key, disk, Some(first + at as u64));
+        let is_corrupt =
+            |(i, state): (usize, &BlockState)| !passes_checksum(layer, first + i as u64, state);
+        if let Some(at) = blocks.iter().enumerate().position(is_corrupt) {
+            return self.on_corrupt_replica(key, disk, Some(first + at as u64));
         }
-        self.found(key, blocks);
+        self.append_blocks(key, blocks);
     }
 
     /// Appends verified blocks to the result, and fetches the remaining ones, if any.
-    pub(super) fn found(&mut self, key: Key, blocks: Vec<BlockState>) {
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        let fetch = &mut piece.fetch;
+    pub(super) fn append_blocks(&mut self, key: Key, blocks: Vec<BlockState>) {
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        let fetch = &mut sub.fetch;
         fetch.found.extend(blocks);
-        if fetch.found.len() < piece.blocks as usize {
-            (fetch.again, fetch.awaited_refresh, fetch.lost) = (false, None, 0);
-            fetch.hopeless_at_us = None;
-            fetch.bad.clear();
+        if fetch.found.len() < sub.blocks as usize {
+            (fetch.second_pass, fetch.awaited_refresh, fetch.lost_crc) = (false, None, 0);
+            fetch.unreadable_since_us = None;
+            fetch.corrupt.clear();
             return self.try_fetch(key);
         }
-        piece.fetch.done = true;
-        self.fetched(key);
+        sub.fetch.done = true;
+        self.on_fetched(key);
     }
 
-    fn copy_is_bad(&mut self, key: Key, disk: DiskId, block: Option<u64>) {
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
+    fn on_corrupt_replica(&mut self, key: Key, disk: DiskId, block: Option<u64>) {
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
         cover!("read fails over from a corrupt replica");
-        piece.fetch.bad.push(disk);
-        piece.times.resends += 1;
+        sub.fetch.corrupt.push(disk);
+        sub.times.resends += 1;
         let block = match block {
             Some(block) => Some(block),
-            None => (piece.fetch_range().1 == 1).then_some(piece.fetch_range().0),
+            None => (sub.fetch_range().1 == 1).then_some(sub.fetch_range().0),
         };
-        let (pg, layer) = (self.pgs[piece.pg].id, piece.layer);
+        let (pg, layer) = (self.pgs[sub.pg].id, sub.layer);
         if let Some(block) = block {
             self.out.push(HeadCommand::BadBlock { disk, pg, layer, block });
         }
@@ -200,60 +201,62 @@ impl Head {
     /// been the resync source of a member unknown to this view. A joiner in this view may already
     /// be in sync without any replica knowing it, so in that case the head first refreshes the view
     /// (rule 27).
-    fn all_copies_bad(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        let (block, count) = piece.fetch_range();
+    fn on_all_replicas_corrupt(&mut self, key: Key) {
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        let (block, count) = sub.fetch_range();
         if count > 1 {
             cover!("read retried block by block");
-            piece.fetch.narrow = true;
-            piece.fetch.bad.clear();
+            sub.fetch.block_by_block = true;
+            sub.fetch.corrupt.clear();
             return self.try_fetch(key);
         }
-        if !std::mem::replace(&mut piece.fetch.again, true) {
+        if !std::mem::replace(&mut sub.fetch.second_pass, true) {
             cover!("block corrupt on all replicas");
-            piece.fetch.bad.clear();
+            sub.fetch.corrupt.clear();
             return self.try_fetch(key);
         }
-        if matches!(piece.work, Work::Read | Work::Merge(_)) {
-            let has_joiner = self.pgs[piece.pg].view.as_ref().is_some_and(|v| v.joining.is_some());
+        if matches!(sub.work, Work::Read | Work::Merge(_)) {
+            let has_joiner = self.pgs[sub.pg].view.as_ref().is_some_and(|v| v.joining.is_some());
             mutant!(CorruptionUnderStaleView => let has_joiner = false);
-            if has_joiner && !self.knows_newest(key) {
+            if has_joiner && !self.is_view_confirmed(key) {
                 cover!("block corrupt on all replicas during a join");
                 return self.starve(key);
             }
             let offset = block * BLOCK_BYTES as u64;
-            return self.finish_piece(key, Err(ClientError::BadBlock { offset }));
+            return self.finish_sub_request(key, Err(ClientError::BadBlock { offset }));
         }
-        if self.pass_over_newest(key) || self.give_up_content(key) || self.give_up_old_content(key)
+        if self.skip_incomplete_version(key)
+            || self.declare_lost(key)
+            || self.on_old_data_unreadable(key)
         {
             return;
         }
-        let piece = self.pieces.get_mut(key).expect("checked above");
-        piece.fetch.bad.clear();
+        let sub = self.sub_requests.get_mut(key).expect("checked above");
+        sub.fetch.corrupt.clear();
         self.starve(key);
     }
 
     /// Retries a fetch on another replica after a transient failure of `disk`.
     pub(super) fn refetch(&mut self, key: Key, disk: DiskId) {
-        let Some(piece) = self.pieces.get_mut(key) else { return };
-        piece.fetch.request = None;
-        piece.fetch.avoid.push(disk);
-        piece.times.resends += 1;
+        let Some(sub) = self.sub_requests.get_mut(key) else { return };
+        sub.fetch.request = None;
+        sub.fetch.avoid.push(disk);
+        sub.times.resends += 1;
         self.try_fetch(key);
     }
 
-    fn fetched(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        match &piece.work {
+    fn on_fetched(&mut self, key: Key) {
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        match &sub.work {
             Work::Read => self.try_finish_read(key),
             Work::Merge(_) => self.merge(key),
-            Work::Roll(_) => {
-                let state = std::mem::take(&mut piece.fetch.found).remove(0);
+            Work::RollForward(_) => {
+                let state = std::mem::take(&mut sub.fetch.found).remove(0);
                 self.roll_value(key, state);
             }
             Work::Undo(_) => {
-                let states = std::mem::take(&mut piece.fetch.found);
-                self.undo_value(key, states);
+                let states = std::mem::take(&mut sub.fetch.found);
+                self.write_back(key, states);
             }
             Work::List(_) | Work::Raw(_) | Work::Write(_) => {
                 unreachable!("this kind of work fetches no blocks")
@@ -265,43 +268,43 @@ impl Head {
     /// checked now, as the result leaves the head (rules 28, 29).
     pub(super) fn try_finish_read(&mut self, key: Key) {
         let lease = self.lease_holds();
-        let piece = self.pieces.get_mut(key).expect("the read exists until it completes");
-        if !piece.fetch.done {
+        let sub = self.sub_requests.get_mut(key).expect("the read exists until it completes");
+        if !sub.fetch.done {
             return;
         }
-        if !lease && piece.confirm != Confirmation::Done {
-            piece.stage = Stage::Confirming;
-            if piece.confirm == Confirmation::None {
-                piece.confirm = Confirmation::Waiting;
+        if !lease && sub.confirm != Confirmation::Done {
+            sub.stage = Stage::Confirming;
+            if sub.confirm == Confirmation::None {
+                sub.confirm = Confirmation::Waiting;
                 self.confirm.waiting.push(key);
             }
             return;
         }
-        let found = std::mem::take(&mut piece.fetch.found);
-        let (block, owner) = (piece.block, piece.owner);
+        let found = std::mem::take(&mut sub.fetch.found);
+        let (block, owner) = (sub.block, sub.owner);
         let Owner::Op { op, .. } = owner else { unreachable!("only clients read") };
         let op = self.ops.get(op).expect("the request outlives its sub-requests");
         let segments = segments(found, block, op.offset, op.offset + op.len);
-        self.finish_piece(key, Ok(segments));
+        self.finish_sub_request(key, Ok(segments));
     }
 
     /// Retries all fetches that had no replica to read from.
     pub(super) fn wake_starved(&mut self) {
         for key in std::mem::take(&mut self.starved) {
-            let Some(piece) = self.pieces.get_mut(key) else { continue };
-            piece.fetch.starved = false;
-            piece.fetch.avoid.clear();
-            if piece.stage == Stage::Fetching && piece.fetch.request.is_none() {
+            let Some(sub) = self.sub_requests.get_mut(key) else { continue };
+            sub.fetch.starved = false;
+            sub.fetch.avoid.clear();
+            if sub.stage == Stage::Fetching && sub.fetch.request.is_none() {
                 self.try_fetch(key);
             }
         }
     }
 }
 
-impl Piece {
+impl SubRequest {
     /// Returns the first block and the block count of the next fetch.
     fn fetch_range(&self) -> (u64, u32) {
-        match self.fetch.narrow {
+        match self.fetch.block_by_block {
             true => (self.block + self.fetch.found.len() as u64, 1),
             false => (self.block, self.blocks),
         }
@@ -309,7 +312,7 @@ impl Piece {
 }
 
 /// Verifies a block's checksum. This detects lost, torn and misdirected writes, and bit flips.
-fn is_sound(layer: shoal_types::LayerId, block: u64, state: &BlockState) -> bool {
+fn passes_checksum(layer: shoal_types::LayerId, block: u64, state: &BlockState) -> bool {
     match state {
         BlockState::Data { data, crc } => {
             mutant!(ChecksumIgnored => return true);

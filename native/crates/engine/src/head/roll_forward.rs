@@ -11,8 +11,8 @@ use shoal_types::{BlockState, Body, DiskId, LayerId, Version, mutant};
 
 use super::Head;
 use super::collect::Holders;
-use super::pg::{PgPhase, Slot};
-use super::sub_request::{Fetch, Owner, Piece, Stage, Work};
+use super::pg::{PgPhase, PgRef};
+use super::sub_request::{Fetch, Owner, Stage, SubRequest, Work};
 use crate::common::Key;
 use crate::cover::cover;
 
@@ -20,7 +20,7 @@ use crate::cover::cover;
 const ROLL_WINDOW: u32 = 32;
 
 #[derive(Clone, Debug)]
-pub(super) struct Roll {
+pub(super) struct RollForward {
     queue: VecDeque<((LayerId, u64), Holders)>,
     in_flight: u32,
     /// The watermarks that the in-sync members reported in the collect round.
@@ -34,52 +34,59 @@ enum Unlisted {
     Settled,
     /// The member never received the version, so the write was never complete. No client has seen
     /// it acknowledged or has read it (rules 7, 9).
-    Never,
+    NeverReceived,
 }
 
 impl Head {
-    pub(super) fn start_roll(
+    pub(super) fn start_roll_forward(
         &mut self,
-        slot: Slot,
+        pg_ref: PgRef,
         items: BTreeMap<(LayerId, u64), Holders>,
         watermarks: Vec<(DiskId, Version)>,
     ) {
-        let mut roll = Roll { queue: items.into_iter().collect(), in_flight: 0, watermarks };
+        let mut roll = RollForward { queue: items.into_iter().collect(), in_flight: 0, watermarks };
         mutant!(NoRollForward => roll.queue.clear());
-        self.pgs[slot].phase = PgPhase::Rolling(Box::new(roll));
-        self.roll_on(slot);
+        self.pgs[pg_ref].phase = PgPhase::RollingForward(Box::new(roll));
+        self.continue_roll_forward(pg_ref);
     }
 
-    fn roll_on(&mut self, slot: Slot) {
+    fn continue_roll_forward(&mut self, pg_ref: PgRef) {
         loop {
-            let PgPhase::Rolling(roll) = &mut self.pgs[slot].phase else { return };
+            let PgPhase::RollingForward(roll) = &mut self.pgs[pg_ref].phase else { return };
             if roll.in_flight >= ROLL_WINDOW {
                 return;
             }
             let Some(((layer, block), holders)) = roll.queue.pop_front() else { break };
             roll.in_flight += 1;
-            self.roll_block(slot, layer, block, holders);
+            self.roll_block(pg_ref, layer, block, holders);
         }
-        let PgPhase::Rolling(roll) = &self.pgs[slot].phase else { return };
+        let PgPhase::RollingForward(roll) = &self.pgs[pg_ref].phase else { return };
         if roll.in_flight == 0 {
-            self.become_active(slot);
+            self.become_active(pg_ref);
         }
     }
 
-    fn roll_block(&mut self, slot: Slot, layer: LayerId, block: u64, holders: Holders) {
+    fn roll_block(&mut self, pg_ref: PgRef, layer: LayerId, block: u64, holders: Holders) {
         if holders.is_empty() {
             cover!("roll-forward of a block that only the joiner has");
         }
-        let mut piece = Piece::new(Owner::Roll, slot, layer, block, 1, Work::Roll(holders));
-        piece.stage = Stage::Fetching;
-        let key = self.pieces.insert(piece);
+        let mut sub = SubRequest::new(
+            Owner::RollForward,
+            pg_ref,
+            layer,
+            block,
+            1,
+            Work::RollForward(holders),
+        );
+        sub.stage = Stage::Fetching;
+        let key = self.sub_requests.insert(sub);
         self.enter_active(key);
         self.fetch_newest(key);
     }
 
     fn fetch_newest(&mut self, key: Key) {
-        let piece = self.pieces.get(key).expect("sub-request exists");
-        let Work::Roll(holders) = &piece.work else {
+        let sub = self.sub_requests.get(key).expect("sub-request exists");
+        let Work::RollForward(holders) = &sub.work else {
             unreachable!("the sub-request belongs to a roll-forward")
         };
         let newest = holders.iter().map(|(_, e)| e).max_by_key(|e| e.version);
@@ -93,54 +100,54 @@ impl Head {
 
     /// Returns the replicas of the newest listed version: the members that listed it and, once all
     /// of those have proved corrupt, the members on which it is settled.
-    pub(super) fn roll_copies(&self, piece: &Piece, holders: &Holders) -> Vec<DiskId> {
-        let in_sync = self.pgs[piece.pg].in_sync();
+    pub(super) fn roll_forward_replicas(&self, sub: &SubRequest, holders: &Holders) -> Vec<DiskId> {
+        let in_sync = self.pgs[sub.pg].in_sync();
         let Some(newest) = newest_of(holders) else { return in_sync.to_vec() };
         let lists = |d: &&DiskId| holders.iter().any(|(h, e)| h == *d && e.version == newest);
-        let mut copies: Vec<DiskId> = in_sync.iter().filter(lists).copied().collect();
-        if copies.iter().all(|d| piece.fetch.bad.contains(d)) {
-            let settled = self.unlisted(piece, holders, newest);
-            copies.extend(settled.filter(|(_, why)| *why == Unlisted::Settled).map(|(d, _)| d));
+        let mut replicas: Vec<DiskId> = in_sync.iter().filter(lists).copied().collect();
+        if replicas.iter().all(|d| sub.fetch.corrupt.contains(d)) {
+            let settled = self.unlisted(sub, holders, newest);
+            replicas.extend(settled.filter(|(_, why)| *why == Unlisted::Settled).map(|(d, _)| d));
         }
-        copies
+        replicas
     }
 
     fn unlisted(
         &self,
-        piece: &Piece,
+        sub: &SubRequest,
         holders: &Holders,
         version: Version,
     ) -> impl Iterator<Item = (DiskId, Unlisted)> {
-        let PgPhase::Rolling(roll) = &self.pgs[piece.pg].phase else {
+        let PgPhase::RollingForward(roll) = &self.pgs[sub.pg].phase else {
             unreachable!("blocks are rolled forward only in this phase")
         };
         let lists = move |d: DiskId| holders.iter().any(|(h, e)| *h == d && e.version == version);
         let others = roll.watermarks.iter().filter(move |(d, _)| !lists(*d));
         others.map(move |(d, watermark)| {
-            (*d, if *watermark >= version { Unlisted::Settled } else { Unlisted::Never })
+            (*d, if *watermark >= version { Unlisted::Settled } else { Unlisted::NeverReceived })
         })
     }
 
     /// Falls back to the next older version if the newest one is unreadable and was never complete.
     /// Such a write is equivalent to one that reached no member. Returns `false` if it may have
     /// been acknowledged.
-    pub(super) fn pass_over_newest(&mut self, key: Key) -> bool {
-        let piece = self.pieces.get(key).expect("sub-request exists");
-        let Work::Roll(holders) = &piece.work else { return false };
+    pub(super) fn skip_incomplete_version(&mut self, key: Key) -> bool {
+        let sub = self.sub_requests.get(key).expect("sub-request exists");
+        let Work::RollForward(holders) = &sub.work else { return false };
         let Some(newest) = newest_of(holders) else { return false };
         let (mut never, mut settled) = (false, false);
-        for (_, why) in self.unlisted(piece, holders, newest) {
-            never |= why == Unlisted::Never;
+        for (_, why) in self.unlisted(sub, holders, newest) {
+            never |= why == Unlisted::NeverReceived;
             settled |= why == Unlisted::Settled;
         }
         if settled || !never {
             return false;
         }
         cover!("roll-forward skips an incomplete version");
-        let piece = self.pieces.get_mut(key).expect("checked above");
-        let Work::Roll(holders) = &mut piece.work else { unreachable!("checked above") };
+        let sub = self.sub_requests.get_mut(key).expect("checked above");
+        let Work::RollForward(holders) = &mut sub.work else { unreachable!("checked above") };
         holders.retain(|(_, e)| e.version < newest);
-        piece.fetch = Fetch::default();
+        sub.fetch = Fetch::default();
         self.fetch_newest(key);
         true
     }
@@ -150,51 +157,51 @@ impl Head {
     ///
     /// The rest of the PG must not wait indefinitely. Reads of the block fail until it is
     /// overwritten or its data is found again.
-    pub(super) fn give_up_content(&mut self, key: Key) -> bool {
+    pub(super) fn declare_lost(&mut self, key: Key) -> bool {
         let now = self.now_us;
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        if !matches!(piece.work, Work::Roll(_)) {
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        if !matches!(sub.work, Work::RollForward(_)) {
             return false;
         }
-        if !piece.fetch.is_hopeless(now) {
+        if !sub.fetch.has_timed_out(now) {
             return false;
         }
         cover!("roll-forward of a lost block");
-        let crc = piece.fetch.lost;
+        let crc = sub.fetch.lost_crc;
         self.roll_value(key, BlockState::Lost { crc });
         true
     }
 
     /// Writes the chosen value to all targets under a new version.
     pub(super) fn roll_value(&mut self, key: Key, state: BlockState) {
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        let rolled = std::mem::replace(&mut piece.work, Work::Write(body_of(state)));
-        self.give_version(key);
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        let rolled = std::mem::replace(&mut sub.work, Work::Write(body_of(state)));
+        self.assign_version(key);
         mutant!(H14RollKeepsVersion => self.keep_old_head_epoch(key, &rolled));
         self.send_to_all(key);
     }
 
     /// Implements the mutant `H14RollKeepsVersion`.
     fn keep_old_head_epoch(&mut self, key: Key, rolled: &Work) {
-        let Work::Roll(holders) = rolled else { return };
-        let write = &mut self.pieces.get_mut(key).expect("checked above").write;
+        let Work::RollForward(holders) = rolled else { return };
+        let write = &mut self.sub_requests.get_mut(key).expect("checked above").write;
         write.version.head_epoch = newest_of(holders).unwrap_or(write.version).head_epoch;
     }
 
-    pub(super) fn roll_piece_done(&mut self, slot: Slot) {
-        let PgPhase::Rolling(roll) = &mut self.pgs[slot].phase else {
+    pub(super) fn on_block_rolled(&mut self, pg_ref: PgRef) {
+        let PgPhase::RollingForward(roll) = &mut self.pgs[pg_ref].phase else {
             unreachable!("a roll-forward lasts until its last block completes")
         };
         roll.in_flight -= 1;
-        self.roll_on(slot);
+        self.continue_roll_forward(pg_ref);
     }
 
     /// Activates the PG. All in-doubt writes of earlier heads are now permanently resolved in it,
     /// so its watermark may be sent, regardless of the other PGs (rule 10).
-    fn become_active(&mut self, slot: Slot) {
-        self.pgs[slot].phase = PgPhase::Active;
-        self.list_settle(slot);
-        self.unpark(slot);
+    fn become_active(&mut self, pg_ref: PgRef) {
+        self.pgs[pg_ref].phase = PgPhase::Active;
+        self.queue_settle(pg_ref);
+        self.unpark(pg_ref);
     }
 }
 

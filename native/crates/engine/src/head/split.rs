@@ -12,8 +12,8 @@ use shoal_types::{BLOCK_BYTES, Body, PgId, buffer, checksum, mutant, placement_h
 use super::Head;
 use super::api::{ClientError, ClientOp, HeadPhase};
 use super::op::{Effect, Op, OpKind};
-use super::pg::Slot;
-use super::sub_request::{Owner, Patch, Piece, Work};
+use super::pg::PgRef;
+use super::sub_request::{Owner, Patch, SubRequest, Work};
 use crate::common::{FastMap, Key};
 use crate::cover::cover;
 
@@ -21,26 +21,26 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// A discard sub-request bypasses the [`DiscardQueue`] if it is smaller than both an extent divided
 /// by this number and half a message.
-const SMALL_ZEROS_SHARE: u32 = 8;
+const SMALL_DISCARD_DIVISOR: u32 = 8;
 
 /// The maximum number of sub-requests that read data for one `Map` request. The client issues
 /// another request for the rest.
-const MAPPED_PIECES_MAX: u32 = 4;
+const MAP_SUB_REQUESTS_MAX: u32 = 4;
 
 /// Runs the large discard sub-requests of each PG one at a time.
 ///
 /// A store executes requests in order and has to visit every discarded block. A request queued
 /// behind all parts of a huge discard would wait for seconds.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Zeros {
+pub(super) struct DiscardQueue {
     /// For each PG, the running sub-request and those that wait behind it.
-    turns: FastMap<Slot, (Key, VecDeque<Key>)>,
+    queues: FastMap<PgRef, (Key, VecDeque<Key>)>,
 }
 
-impl Zeros {
+impl DiscardQueue {
     /// Returns whether the sub-request may run now. Otherwise it is queued.
-    fn begin(&mut self, pg: Slot, key: Key) -> bool {
-        let (first, behind) = self.turns.entry(pg).or_insert_with(|| (key, VecDeque::new()));
+    fn begin(&mut self, pg: PgRef, key: Key) -> bool {
+        let (first, behind) = self.queues.entry(pg).or_insert_with(|| (key, VecDeque::new()));
         if *first != key {
             behind.push_back(key);
         }
@@ -48,18 +48,18 @@ impl Zeros {
     }
 
     /// Registers the end of a sub-request. If it was the running discard, returns the next one.
-    pub(super) fn end(&mut self, pg: Slot, key: Key) -> Option<Key> {
-        let (first, behind) = self.turns.get_mut(&pg).filter(|(first, _)| *first == key)?;
+    pub(super) fn end(&mut self, pg: PgRef, key: Key) -> Option<Key> {
+        let (first, behind) = self.queues.get_mut(&pg).filter(|(first, _)| *first == key)?;
         let next = behind.pop_front();
         match next {
             Some(next) => *first = next,
-            None => drop(self.turns.remove(&pg)),
+            None => drop(self.queues.remove(&pg)),
         }
         next
     }
 
     pub(super) fn clear(&mut self) {
-        self.turns.clear();
+        self.queues.clear();
     }
 }
 
@@ -95,7 +95,7 @@ impl Head {
             Effect::Read | Effect::Data(_) => false,
         };
         match is_listed_first {
-            true => self.list_first(key, effect),
+            true => self.list_extents(key, effect),
             false => self.split(key, &effect, false),
         }
     }
@@ -119,20 +119,20 @@ impl Head {
                 (part, at) = (part + 1, hole_end);
                 continue;
             }
-            if matches!(effect, Effect::Map) && part - holes.len() as u32 == MAPPED_PIECES_MAX {
+            if matches!(effect, Effect::Map) && part - holes.len() as u32 == MAP_SUB_REQUESTS_MAX {
                 break;
             }
-            let stop = self.piece_end(at, end, matches!(effect, Effect::Read | Effect::Map));
+            let stop = self.sub_request_end(at, end, matches!(effect, Effect::Read | Effect::Map));
             let (block, blocks) = (at / BLOCK, (stop.div_ceil(BLOCK) - at / BLOCK) as u32);
             let work = work_of(effect, offset, at, stop);
-            let pg = self.slot_of_extent(block / u64::from(self.config.blocks_per_extent));
+            let pg = self.pg_of_extent(block / u64::from(self.config.blocks_per_extent));
             let owner = Owner::Op { op, part };
-            let piece = Piece::new(owner, pg, self.config.layer, block, blocks, work);
-            let exclusive = !piece.is_read();
-            if !matches!(piece.work, Work::Read | Work::Write(_)) {
+            let sub = SubRequest::new(owner, pg, self.config.layer, block, blocks, work);
+            let exclusive = !sub.is_read();
+            if !matches!(sub.work, Work::Read | Work::Write(_)) {
                 self.extents.add(block / u64::from(self.config.blocks_per_extent));
             }
-            let key = self.pieces.insert(piece);
+            let key = self.sub_requests.insert(sub);
             let granted = self.locks.acquire(key, block, blocks, exclusive);
             mutant!(ReadPassesWrite => let granted = granted || !exclusive);
             if granted {
@@ -153,7 +153,7 @@ impl Head {
     }
 
     /// Returns the end, in bytes, of the sub-request that starts at byte `at`.
-    fn piece_end(&self, at: u64, end: u64, read: bool) -> u64 {
+    fn sub_request_end(&self, at: u64, end: u64, read: bool) -> u64 {
         let extent = u64::from(self.config.blocks_per_extent) * BLOCK;
         let extent_end = (at / extent + 1) * extent;
         let message_end = (at / BLOCK + u64::from(MESSAGE_BLOCKS_MAX)) * BLOCK;
@@ -173,10 +173,11 @@ impl Head {
 
     /// Starts a sub-request that writes zeros, or queues it behind another large one.
     pub(super) fn begin_zeros(&mut self, key: Key) {
-        let Some(piece) = self.pieces.get(key) else { return };
-        let large = (self.config.blocks_per_extent / SMALL_ZEROS_SHARE).min(MESSAGE_BLOCKS_MAX / 2);
-        let is_small = piece.blocks < large;
-        if is_small || self.zeros.begin(piece.pg, key) {
+        let Some(sub) = self.sub_requests.get(key) else { return };
+        let large =
+            (self.config.blocks_per_extent / SMALL_DISCARD_DIVISOR).min(MESSAGE_BLOCKS_MAX / 2);
+        let is_small = sub.blocks < large;
+        if is_small || self.discards.begin(sub.pg, key) {
             self.begin_write(key);
         }
     }
@@ -185,14 +186,14 @@ impl Head {
         u64::from(self.config.blocks_per_extent) * BLOCK
     }
 
-    pub(super) fn slot_of_extent(&self, extent: u64) -> Slot {
+    pub(super) fn pg_of_extent(&self, extent: u64) -> PgRef {
         let index = placement_hash::pg_index(self.config.lineage, extent, self.config.pg_count);
-        self.pgs.slot(index).expect("every extent of the volume has its PG")
+        self.pgs.lookup(index).expect("every extent of the volume has its PG")
     }
 
     /// Adds every PG to which an extent of the volume maps.
     pub(super) fn add_pgs(&mut self) {
-        self.make_room_for_extents();
+        self.grow_extent_bitmap();
         let config = &self.config;
         let extent_bytes = u64::from(config.blocks_per_extent) * BLOCK;
         let mut added = Vec::new();
@@ -203,11 +204,11 @@ impl Head {
             let index = placement_hash::pg_index(config.lineage, extent, config.pg_count);
             let id = PgId { policy: config.policy, index };
             if self.pgs.add(id) {
-                added.push(self.pgs.slot(index).expect("inserted above"));
+                added.push(self.pgs.lookup(index).expect("inserted above"));
             }
         }
         if self.is_granted() {
-            added.into_iter().for_each(|slot| self.refresh_view(slot));
+            added.into_iter().for_each(|pg_ref| self.refresh_view(pg_ref));
         }
     }
 

@@ -9,28 +9,28 @@ use bytes::Bytes;
 use shoal_types::message::EntryInfo;
 use shoal_types::{BlockState, Body, DiskId, LayerId, PgEpoch, Seq, Version};
 
-use super::pg::Slot;
+use super::pg::PgRef;
 use crate::common::Key;
 
 /// How long a block may be unreadable on every replica before it is declared lost. This is longer
 /// than a disk's own read retries take.
-const GIVE_UP_US: u64 = 10_000_000;
+const UNREADABLE_TIMEOUT_US: u64 = 10_000_000;
 
 /// The maximum number of targets of a write: seven replicas and one joiner.
 pub(super) const TARGETS_MAX: usize = 8;
 
 #[derive(Clone, Debug)]
-pub(super) struct Piece {
+pub(super) struct SubRequest {
     pub(super) owner: Owner,
-    pub(super) pg: Slot,
+    pub(super) pg: PgRef,
     pub(super) layer: LayerId,
     pub(super) block: u64,
     pub(super) blocks: u32,
     pub(super) work: Work,
     pub(super) stage: Stage,
     /// Whether the sub-request is in its PG's `active` list, at `active_index`.
-    pub(super) listed: bool,
-    pub(super) place: u32,
+    pub(super) in_active_list: bool,
+    pub(super) active_index: u32,
     pub(super) fetch: Fetch,
     pub(super) confirm: Confirmation,
     pub(super) write: Writing,
@@ -42,7 +42,7 @@ pub(super) enum Owner {
     /// Part number `part` of a client request.
     Op { op: Key, part: u32 },
     /// The roll-forward of a takeover.
-    Roll,
+    RollForward,
 }
 
 /// What a sub-request does. Most kinds turn into `Write` once the data to write is known.
@@ -60,7 +60,7 @@ pub(super) enum Work {
     /// Reads the newest value of a block during a takeover, and rewrites it under a new version.
     /// The list holds the in-sync members that reported the block as unsettled. If it is empty, the
     /// current value of the in-sync members is used (rule 14).
-    Roll(Vec<(DiskId, EntryInfo)>),
+    RollForward(Vec<(DiskId, EntryInfo)>),
     /// Undoes a write that one member refused for lack of space after another may have accepted it.
     /// The old data is read and written back run by run, and the client then receives `NoSpace`.
     Undo(Undo),
@@ -78,7 +78,7 @@ pub(super) struct Undo {
     /// The in-sync member that refused the write, and therefore still holds the old data.
     pub(super) holder: DiskId,
     /// The client's write. It is resumed if the holder leaves the in-sync set.
-    pub(super) wanted: Body,
+    pub(super) new_body: Body,
     /// The runs of old data that remain to be written back, as (first block, body). The first one
     /// is in flight.
     pub(super) runs: VecDeque<(u64, Body)>,
@@ -101,24 +101,24 @@ pub(super) enum Stage {
 pub(super) struct Fetch {
     pub(super) request: Option<Key>,
     /// The replicas that returned a corrupt block.
-    pub(super) bad: Vec<DiskId>,
+    pub(super) corrupt: Vec<DiskId>,
     /// The replicas that failed for a transient reason.
     pub(super) avoid: Vec<DiskId>,
     /// Whether no replica is left to try, so that the sub-request waits in `Head::starved`.
     pub(super) starved: bool,
     /// Whether every replica had a corrupt block in the range. The blocks are then read one at a
     /// time, each from any replica that has it intact.
-    pub(super) narrow: bool,
+    pub(super) block_by_block: bool,
     /// Whether the block was corrupt on every replica once. All are tried a second time, because
     /// one may have been repaired meanwhile.
-    pub(super) again: bool,
+    pub(super) second_pass: bool,
     /// Set if both passes failed under a view with a joiner, which may be in sync by now. The read
     /// then waits for the response to this view refresh or a later one.
     pub(super) awaited_refresh: Option<u64>,
     /// The expected checksum of the unreadable block; 0 while no member has reported it.
-    pub(super) lost: u32,
+    pub(super) lost_crc: u32,
     /// When the block had first failed on every replica in both passes.
-    pub(super) hopeless_at_us: Option<u64>,
+    pub(super) unreadable_since_us: Option<u64>,
     pub(super) found: Vec<BlockState>,
     pub(super) done: bool,
 }
@@ -130,7 +130,7 @@ pub(super) enum Confirmation {
     /// The read waits for the next round.
     Waiting,
     /// The read is part of the current round.
-    Asked,
+    Requested,
     Done,
 }
 
@@ -147,27 +147,27 @@ pub(super) struct Writing {
     pub(super) earlier: Vec<Seq>,
     pub(super) requests: [Option<Key>; TARGETS_MAX],
     /// Set while the write has been sent to only one target, which may be out of space.
-    pub(super) alone: Option<Alone>,
+    pub(super) space_probe: Option<SpaceProbe>,
     /// Whether a retry needs a new version, because a target refuses this one permanently.
-    pub(super) renews: bool,
+    pub(super) needs_new_version: bool,
     /// Whether some target does not hold all of the sequence numbers, so that they must be
     /// withdrawn.
-    pub(super) unheld: bool,
+    pub(super) withdraw_seqs: bool,
     /// Whether zeros are sent as `Clear`, because a member has no space for a tombstone (rule 31).
-    pub(super) traceless: bool,
+    pub(super) skip_tombstones: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Alone {
+pub(super) enum SpaceProbe {
     /// The write was sent once. If the target refuses it, no member holds it.
-    Once,
+    SentOnce,
     /// The write was resent after a lost reply, so the target may have accepted it earlier.
-    Again,
+    Resent,
 }
 
 impl Writing {
-    pub(super) fn sent_again(&mut self) {
-        self.alone = self.alone.map(|_| Alone::Again);
+    pub(super) fn mark_resent(&mut self) {
+        self.space_probe = self.space_probe.map(|_| SpaceProbe::Resent);
     }
 }
 
@@ -184,7 +184,7 @@ pub(super) struct Times {
 }
 
 impl Times {
-    pub(super) fn waited(&mut self, disk: DiskId, waited_us: u64) {
+    pub(super) fn record_wait(&mut self, disk: DiskId, waited_us: u64) {
         if waited_us > self.waited_us {
             (self.waited_us, self.waited_disk) = (waited_us, disk);
         }
@@ -194,15 +194,15 @@ impl Times {
 impl Fetch {
     /// Returns whether the block has been unreadable for `UNREADABLE_TIMEOUT_US`. The first call
     /// starts the timer, so call it only while the block is corrupt on every replica.
-    pub(super) fn is_hopeless(&mut self, now_us: u64) -> bool {
-        now_us >= *self.hopeless_at_us.get_or_insert(now_us) + GIVE_UP_US
+    pub(super) fn has_timed_out(&mut self, now_us: u64) -> bool {
+        now_us >= *self.unreadable_since_us.get_or_insert(now_us) + UNREADABLE_TIMEOUT_US
     }
 }
 
-impl Piece {
+impl SubRequest {
     pub(super) fn new(
         owner: Owner,
-        pg: Slot,
+        pg: PgRef,
         layer: LayerId,
         block: u64,
         blocks: u32,
@@ -216,13 +216,18 @@ impl Piece {
             blocks,
             work,
             stage: Stage::Locked,
-            listed: false,
-            place: 0,
+            in_active_list: false,
+            active_index: 0,
             fetch: Fetch::default(),
             confirm: Confirmation::None,
             write: Writing::default(),
             times: Times::default(),
         }
+    }
+
+    /// Returns whether the sub-request belongs to a client request rather than a roll-forward.
+    pub(super) fn is_client(&self) -> bool {
+        self.owner != Owner::RollForward
     }
 
     pub(super) fn is_read(&self) -> bool {
@@ -237,7 +242,7 @@ impl Piece {
                 let (block, body) = undo.runs.front().expect("an undo writes its first run");
                 (*block, body)
             }
-            Work::Read | Work::List(_) | Work::Raw(_) | Work::Merge(_) | Work::Roll(_) => {
+            Work::Read | Work::List(_) | Work::Raw(_) | Work::Merge(_) | Work::RollForward(_) => {
                 unreachable!("the sub-request is not writing")
             }
         }
@@ -251,7 +256,7 @@ impl Piece {
         }
     }
 
-    pub(super) fn answered(&mut self, disk: DiskId, now_us: u64) {
+    pub(super) fn record_reply(&mut self, disk: DiskId, now_us: u64) {
         if self.times.first_ack_us == 0 {
             self.times.first_ack_us = now_us;
         }

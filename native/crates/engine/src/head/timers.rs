@@ -9,9 +9,9 @@ use shoal_types::{DiskId, PgEpoch, PgId, Refusal, Reply, Request, Seq, Version};
 
 use super::Head;
 use super::api::{HeadPhase, ReportReason};
-use super::links::{Sent, What};
-use super::pg::Slot;
-use super::views::PATIENCE_RETRIES;
+use super::links::{Purpose, Sent};
+use super::pg::PgRef;
+use super::views::REFRESH_TIMEOUT_RETRIES;
 use crate::common::Key;
 
 /// The deadlines for the next `Tick`.
@@ -29,12 +29,12 @@ pub(super) struct Alarm {
 
 /// After the takeover, the PGs are checked only once in this many ticks, because only a view can be
 /// missing.
-const TICKS_BETWEEN_LOOKS: u64 = 10;
+const TICKS_PER_PG_CHECK: u64 = 10;
 /// The read timeout doubles with each resend, up to this many times (a factor of 64).
 const FETCH_DOUBLINGS_MAX: u32 = 6;
 /// A request that is outstanding for this multiple of `report_after_us` is reported, even if the
 /// member replies to others.
-const OVERDUE: u64 = 20;
+const OVERDUE_FACTOR: u64 = 20;
 
 impl Head {
     /// Returns the time at which the caller must deliver
@@ -46,22 +46,23 @@ impl Head {
     pub(super) fn set_alarm(&mut self) {
         let (now, timing) = (self.now_us, self.config.timing);
         let after = |old: Option<u64>, us: u64| Some(old.unwrap_or(now + us));
-        let settles = !self.is_over() && !self.to_settle.is_empty();
+        let settles = !self.is_stopped() && !self.to_settle.is_empty();
         let Alarm { wait_us, settle_us, ticks } = self.alarm;
         self.alarm = Alarm {
-            wait_us: if self.waits() { after(wait_us, timing.retry_us) } else { None },
+            wait_us: if self.is_waiting() { after(wait_us, timing.retry_us) } else { None },
             settle_us: if settles { after(settle_us, timing.settle_us) } else { None },
             ticks,
         };
     }
 
-    fn waits(&self) -> bool {
-        let owed = self.sent.len() + self.ops.len() + self.retries.len() + self.starved.len() > 0;
-        let waits = owed
+    fn is_waiting(&self) -> bool {
+        let outstanding =
+            self.sent.len() + self.ops.len() + self.retries.len() + self.starved.len() > 0;
+        let waits = outstanding
             || !self.confirm.waiting.is_empty()
             || (self.is_granted() && !self.announced)
             || self.phase == HeadPhase::Closing;
-        waits && !self.is_over()
+        waits && !self.is_stopped()
     }
 
     pub(super) fn on_tick(&mut self) {
@@ -69,10 +70,10 @@ impl Head {
         self.retry_writes();
         self.wake_starved();
         self.expire_confirm_round();
-        if !self.announced || self.alarm.ticks.is_multiple_of(TICKS_BETWEEN_LOOKS) {
+        if !self.announced || self.alarm.ticks.is_multiple_of(TICKS_PER_PG_CHECK) {
             self.tick_pgs();
         }
-        self.look_at_waiting();
+        self.check_timeouts();
         self.settle(false);
     }
 
@@ -82,11 +83,16 @@ impl Head {
                 break;
             }
             self.retries.pop_front();
-            let owed = |p: &super::sub_request::Piece| {
+            let outstanding = |p: &super::sub_request::SubRequest| {
                 p.write.requests.get(target as usize).is_some_and(Option::is_none)
             };
             // There is nothing to do if the write completed or a view change has resent it.
-            match self.pieces.get(key).filter(|p| owed(p)).map(|p| p.write.renews) {
+            match self
+                .sub_requests
+                .get(key)
+                .filter(|p| outstanding(p))
+                .map(|p| p.write.needs_new_version)
+            {
                 Some(true) => self.send_new_version(key),
                 Some(false) => self.send_write(key, target),
                 None => {}
@@ -95,21 +101,21 @@ impl Head {
     }
 
     fn tick_pgs(&mut self) {
-        let patience = self.config.timing.retry_us * PATIENCE_RETRIES;
-        for slot in self.pgs.slots() {
-            let pg = &self.pgs[slot];
-            let behind = pg.wanted > pg.epoch() || pg.view.is_none();
-            if self.is_granted() && behind && self.now_us >= pg.refresh_at_us + patience {
-                self.refresh_view(slot);
+        let timeout_us = self.config.timing.retry_us * REFRESH_TIMEOUT_RETRIES;
+        for pg_ref in self.pgs.refs() {
+            let pg = &self.pgs[pg_ref];
+            let behind = pg.wanted_epoch > pg.epoch() || pg.view.is_none();
+            if self.is_granted() && behind && self.now_us >= pg.refresh_at_us + timeout_us {
+                self.refresh_view(pg_ref);
             }
-            self.retry_installs(slot);
+            self.retry_installs(pg_ref);
         }
     }
 
     /// Returns the timeout of a fetch. It backs off exponentially, so that requests do not pile up
     /// when every replica is stalled.
-    fn fetch_patience_us(&self, piece: Key) -> u64 {
-        let resends = self.pieces.get(piece).map_or(0, |piece| piece.times.resends);
+    fn fetch_timeout_us(&self, sub: Key) -> u64 {
+        let resends = self.sub_requests.get(sub).map_or(0, |sub| sub.times.resends);
         self.config.timing.read_retry_us << resends.min(FETCH_DOUBLINGS_MAX)
     }
 
@@ -118,51 +124,51 @@ impl Head {
     /// Under load a request can be old merely from queueing, so a member that replies to other
     /// requests is not slow. `Overdue` takes precedence, because the caller may drop a `Slow`
     /// report if other heads on this peer received replies.
-    fn complaint(&self, sent: &Sent) -> Option<ReportReason> {
-        let patience_us = self.config.timing.report_after_us;
+    fn report_reason(&self, sent: &Sent) -> Option<ReportReason> {
+        let timeout_us = self.config.timing.report_after_us;
         let age_us = self.now_us.saturating_sub(sent.sent_us);
-        if age_us >= patience_us * OVERDUE {
+        if age_us >= timeout_us * OVERDUE_FACTOR {
             return Some(ReportReason::Overdue);
         }
-        let heard_us = || self.disks.get(&sent.disk).map_or(0, |disk| disk.heard_us);
-        let is_silent = age_us >= patience_us && self.now_us - heard_us() >= patience_us;
+        let last_reply_us = || self.links.get(&sent.disk).map_or(0, |disk| disk.last_reply_us);
+        let is_silent = age_us >= timeout_us && self.now_us - last_reply_us() >= timeout_us;
         is_silent.then_some(ReportReason::Slow)
     }
 
     /// Fails over reads that have timed out, and reports members that leave other requests
     /// unanswered.
-    fn look_at_waiting(&mut self) {
-        let mut complaints: BTreeMap<DiskId, ReportReason> = BTreeMap::new();
+    fn check_timeouts(&mut self) {
+        let mut reports: BTreeMap<DiskId, ReportReason> = BTreeMap::new();
         let mut hedge: Vec<(Key, Key, DiskId)> = vec![];
         for (key, sent) in self.sent.iter() {
             let age = self.now_us.saturating_sub(sent.sent_us);
-            match sent.what {
-                What::Fetch { piece } if age >= self.fetch_patience_us(piece) => {
-                    hedge.push((key, piece, sent.disk));
+            match sent.purpose {
+                Purpose::Fetch { sub } if age >= self.fetch_timeout_us(sub) => {
+                    hedge.push((key, sub, sent.disk));
                 }
-                What::Settle | What::Fetch { .. } => {}
+                Purpose::Settle | Purpose::Fetch { .. } => {}
                 _ => {
-                    let Some(reason) = self.complaint(sent) else { continue };
-                    let worst = complaints.entry(sent.disk).or_insert(reason);
+                    let Some(reason) = self.report_reason(sent) else { continue };
+                    let worst = reports.entry(sent.disk).or_insert(reason);
                     if reason == ReportReason::Overdue {
                         *worst = reason;
                     }
                 }
             }
         }
-        for (request, piece, disk) in hedge {
+        for (request, sub, disk) in hedge {
             self.forget_sent(request);
             // Avoid the disk for as long as the eviction of a stalled one takes.
-            self.disk(disk).late_until_us = self.now_us + self.config.timing.report_after_us;
-            self.refetch(piece, disk);
+            self.link(disk).slow_until_us = self.now_us + self.config.timing.report_after_us;
+            self.refetch(sub, disk);
         }
-        for (disk, reason) in complaints {
+        for (disk, reason) in reports {
             if self.is_connected(disk) {
                 self.report(disk, reason);
             }
         }
-        let lost = |d: &(&DiskId, &super::links::Disk)| !d.1.connected && d.1.owed > 0;
-        let lost: Vec<DiskId> = self.disks.iter().filter(lost).map(|(d, _)| *d).collect();
+        let lost = |d: &(&DiskId, &super::links::Link)| !d.1.connected && d.1.outstanding > 0;
+        let lost: Vec<DiskId> = self.links.iter().filter(lost).map(|(d, _)| *d).collect();
         lost.into_iter().for_each(|disk| self.report(disk, ReportReason::Disconnected));
     }
 }
@@ -172,26 +178,26 @@ const SETTLE_PGS_MAX: usize = 1024;
 
 impl Head {
     /// Queues a PG whose watermark has not been sent.
-    pub(super) fn list_settle(&mut self, slot: Slot) {
-        let pg = &mut self.pgs[slot];
-        if !pg.settle_listed && pg.is_active() && pg.seqs.watermark() != Seq::ZERO {
-            pg.settle_listed = true;
-            self.to_settle.push(slot);
+    pub(super) fn queue_settle(&mut self, pg_ref: PgRef) {
+        let pg = &mut self.pgs[pg_ref];
+        if !pg.settle_queued && pg.is_active() && pg.seqs.watermark() != Seq::ZERO {
+            pg.settle_queued = true;
+            self.to_settle.push(pg_ref);
         }
     }
 
     /// Queues the watermark again, because a member that is new in the view has not received it.
-    pub(super) fn relist_settle(&mut self, slot: Slot) {
-        self.pgs[slot].settle_sent = Version::ZERO;
-        self.list_settle(slot);
+    pub(super) fn requeue_settle(&mut self, pg_ref: PgRef) {
+        self.pgs[pg_ref].settle_sent = Version::ZERO;
+        self.queue_settle(pg_ref);
     }
 
     /// Queues the watermarks of a reconnected disk's PGs again, because the disk may have missed
     /// them.
-    pub(super) fn resettle(&mut self, disk: DiskId) {
-        for slot in self.pgs.slots() {
-            if self.pgs[slot].in_sync().contains(&disk) {
-                self.relist_settle(slot);
+    pub(super) fn requeue_settle_for_disk(&mut self, disk: DiskId) {
+        for pg_ref in self.pgs.refs() {
+            if self.pgs[pg_ref].in_sync().contains(&disk) {
+                self.requeue_settle(pg_ref);
             }
         }
     }
@@ -204,14 +210,14 @@ impl Head {
     pub(super) fn settle(&mut self, force: bool) {
         let mut by_disk: BTreeMap<DiskId, Vec<(PgId, PgEpoch, Version)>> = BTreeMap::new();
         let idle_us = self.config.timing.settle_us;
-        for slot in std::mem::take(&mut self.to_settle) {
-            let watermark = self.watermark(slot);
-            let pg = &mut self.pgs[slot];
+        for pg_ref in std::mem::take(&mut self.to_settle) {
+            let watermark = self.watermark(pg_ref);
+            let pg = &mut self.pgs[pg_ref];
             if !force && self.now_us < pg.written_at_us + idle_us {
-                self.to_settle.push(slot);
+                self.to_settle.push(pg_ref);
                 continue;
             }
-            pg.settle_listed = false;
+            pg.settle_queued = false;
             if watermark <= pg.settle_sent {
                 continue;
             }
@@ -231,7 +237,7 @@ impl Head {
 
     fn send_settle(&mut self, disk: DiskId, pgs: Vec<(PgId, PgEpoch, Version)>) {
         let (volume, head_epoch) = (self.config.volume, self.head_epoch);
-        self.send(disk, What::Settle, Request::Settle { volume, head_epoch, pgs });
+        self.send(disk, Purpose::Settle, Request::Settle { volume, head_epoch, pgs });
     }
 
     pub(super) fn on_settle_reply(&mut self, reply: Reply) {

@@ -13,39 +13,39 @@ use shoal_types::{
 
 use super::Head;
 use super::api::ClientError;
-use super::links::{Next, What};
-use super::pg::{Pg, Slot};
-use super::sub_request::{Owner, Patch, Piece, Stage, Work};
+use super::links::{Purpose, RefusalAction};
+use super::pg::{Pg, PgRef};
+use super::sub_request::{Patch, Stage, SubRequest, Work};
 use crate::common::Key;
 use crate::cover::cover;
 
 impl Head {
     /// Starts a sub-request that holds its lock, or parks it until its PG can serve it.
-    pub(super) fn start_piece(&mut self, key: Key) {
-        let Some(piece) = self.pieces.get_mut(key) else { return };
-        let pg = &mut self.pgs[piece.pg];
-        let enough = pg.in_sync().len() >= self.config.min_in_sync as usize;
-        if !pg.is_active() || (!piece.is_read() && !enough) {
-            piece.stage = Stage::Parked;
+    pub(super) fn start_sub_request(&mut self, key: Key) {
+        let Some(sub) = self.sub_requests.get_mut(key) else { return };
+        let pg = &mut self.pgs[sub.pg];
+        let has_min_in_sync = pg.in_sync().len() >= self.config.min_in_sync as usize;
+        if !pg.is_active() || (!sub.is_read() && !has_min_in_sync) {
+            sub.stage = Stage::Parked;
             pg.parked.push(key);
             return;
         }
-        if self.is_shut_out(key) {
+        if self.lacks_layer(key) {
             cover!("no space: layer cannot be created");
-            return self.finish_piece(key, Err(ClientError::NoSpace));
+            return self.finish_sub_request(key, Err(ClientError::NoSpace));
         }
-        let Some(piece) = self.pieces.get(key) else { return };
-        match &piece.work {
+        let Some(sub) = self.sub_requests.get(key) else { return };
+        match &sub.work {
             Work::Read | Work::Merge(_) => self.begin_fetch(key),
             Work::List(_) => self.begin_list(key),
             Work::Raw(data) => {
-                let (block, data) = (piece.block, data.clone());
+                let (block, data) = (sub.block, data.clone());
                 let body = self.data_body(block, data);
-                self.pieces.get_mut(key).expect("checked above").work = Work::Write(body);
+                self.sub_requests.get_mut(key).expect("checked above").work = Work::Write(body);
                 self.begin_write(key);
             }
             Work::Write(_) => self.begin_zeros(key),
-            Work::Roll(_) | Work::Undo(_) => {
+            Work::RollForward(_) | Work::Undo(_) => {
                 unreachable!("roll-forwards and undos do not start here")
             }
         }
@@ -56,14 +56,14 @@ impl Head {
     pub(super) fn on_min_in_sync(&mut self, count: u32) {
         assert!(count > 0, "min_in_sync must not be 0");
         self.config.min_in_sync = count;
-        for slot in self.pgs.slots() {
-            if !self.pgs[slot].is_active() {
+        for pg_ref in self.pgs.refs() {
+            if !self.pgs[pg_ref].is_active() {
                 continue;
             }
-            for key in self.pgs[slot].active.clone() {
+            for key in self.pgs[pg_ref].active.clone() {
                 self.try_complete(key);
             }
-            self.unpark(slot);
+            self.unpark(pg_ref);
         }
     }
 
@@ -74,29 +74,29 @@ impl Head {
 
     /// Assigns the head's next version to the write, and sends it to all targets (rule 6).
     pub(super) fn send_new_version(&mut self, key: Key) {
-        self.give_version(key);
+        self.assign_version(key);
         self.send_to_all(key);
     }
 
-    pub(super) fn give_version(&mut self, key: Key) {
+    pub(super) fn assign_version(&mut self, key: Key) {
         let seq = Seq(self.next_seq);
         assert!(seq <= Seq::MAX, "the 48-bit sequence numbers are exhausted");
         self.next_seq += 1;
         let version = Version { head_epoch: self.head_epoch, seq };
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        if piece.stage == Stage::Writing || matches!(piece.work, Work::Undo(_)) {
-            piece.write.earlier.push(piece.write.version.seq);
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        if sub.stage == Stage::Writing || matches!(sub.work, Work::Undo(_)) {
+            sub.write.earlier.push(sub.write.version.seq);
         }
-        piece.stage = Stage::Writing;
-        piece.write.version = version;
-        let slot = piece.pg;
-        self.pgs[slot].seqs.assign(seq);
+        sub.stage = Stage::Writing;
+        sub.write.version = version;
+        let pg_ref = sub.pg;
+        self.pgs[pg_ref].seqs.assign(seq);
     }
 
     /// Stamps the write and sends it to all targets.
     pub(super) fn send_to_all(&mut self, key: Key) {
         self.stamp(key);
-        self.send_to_owing(key);
+        self.send_to_pending(key);
     }
 
     /// Stamps the write with the view's epoch. Earlier acknowledgements and replies in transit no
@@ -104,62 +104,62 @@ impl Head {
     pub(super) fn stamp(&mut self, key: Key) {
         self.forget_requests(key);
         let now = self.now_us;
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        let pg = &self.pgs[piece.pg];
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        let pg = &self.pgs[sub.pg];
         let targets = pg.targets.len() as u8;
-        piece.write.stamp = pg.epoch();
-        piece.write.pending = ((1u16 << targets) - 1) as u8;
-        (piece.write.alone, piece.write.renews) = (None, false);
-        if piece.times.sent_us == 0 {
-            piece.times.sent_us = now;
+        sub.write.stamp = pg.epoch();
+        sub.write.pending = ((1u16 << targets) - 1) as u8;
+        (sub.write.space_probe, sub.write.needs_new_version) = (None, false);
+        if sub.times.sent_us == 0 {
+            sub.times.sent_us = now;
         }
     }
 
     /// Sends the write to every target that has not acknowledged it.
-    pub(super) fn send_to_owing(&mut self, key: Key) {
-        let Some(piece) = self.pieces.get(key) else { return };
-        let targets = self.pgs[piece.pg].targets.len() as u8;
+    pub(super) fn send_to_pending(&mut self, key: Key) {
+        let Some(sub) = self.sub_requests.get(key) else { return };
+        let targets = self.pgs[sub.pg].targets.len() as u8;
         (0..targets).for_each(|target| self.send_write(key, target));
     }
 
     /// Sends or resends the write to one target, unless that target has acknowledged it.
     pub(super) fn send_write(&mut self, key: Key, target: u8) {
         let Some(request) = self.write_request(key, target) else { return };
-        let piece = self.pieces.get(key).expect("checked above");
-        let disk = self.pgs[piece.pg].targets[target as usize];
-        let promised = piece.body().1.data_blocks();
-        let sent = self.send(disk, What::Write { piece: key, target }, request);
-        self.promise_space(sent, promised);
-        let piece = self.pieces.get_mut(key).expect("checked above");
-        piece.write.requests[target as usize] = Some(sent);
+        let sub = self.sub_requests.get(key).expect("checked above");
+        let disk = self.pgs[sub.pg].targets[target as usize];
+        let reserved = sub.body().1.data_blocks();
+        let sent = self.send(disk, Purpose::Write { sub: key, target }, request);
+        self.reserve_space(sent, reserved);
+        let sub = self.sub_requests.get_mut(key).expect("checked above");
+        sub.write.requests[target as usize] = Some(sent);
     }
 
     /// Builds the message for one target. Returns `None` if no acknowledgement is pending from it.
     pub(super) fn write_request(&self, key: Key, target: u8) -> Option<Request> {
-        let piece = self.pieces.get(key)?;
-        if piece.stage != Stage::Writing || piece.write.pending & (1 << target) == 0 {
+        let sub = self.sub_requests.get(key)?;
+        if sub.stage != Stage::Writing || sub.write.pending & (1 << target) == 0 {
             return None;
         }
-        let pg = &self.pgs[piece.pg];
-        let (block, body) = piece.body();
+        let pg = &self.pgs[sub.pg];
+        let (block, body) = sub.body();
         let role = pg.role(pg.targets[target as usize]);
         Some(Request::Write(WriteRequest {
             volume: self.config.volume,
             pg: pg.id,
-            layer: piece.layer,
+            layer: sub.layer,
             block,
-            version: piece.write.version,
-            pg_epoch: piece.write.stamp,
-            watermark: self.watermark(piece.pg),
+            version: sub.write.version,
+            pg_epoch: sub.write.stamp,
+            watermark: self.watermark(sub.pg),
             role,
-            body: traceless(pg, role, piece).unwrap_or_else(|| body.clone()),
+            body: as_clear(pg, role, sub).unwrap_or_else(|| body.clone()),
         }))
     }
 
     /// Returns the watermark to send in a PG. It is zero until the PG's roll-forward is complete
     /// (rule 10).
-    pub(super) fn watermark(&self, slot: Slot) -> Version {
-        let pg = &self.pgs[slot];
+    pub(super) fn watermark(&self, pg_ref: PgRef) -> Version {
+        let pg = &self.pgs[pg_ref];
         if !pg.is_active() {
             mutant!(H8WatermarkInRollForward => return self.last_assigned_version());
             return Version::ZERO;
@@ -176,21 +176,21 @@ impl Head {
 
     pub(super) fn on_write_reply(&mut self, key: Key, target: u8, disk: DiskId, reply: Reply) {
         let (now, no_layer) = (self.now_us, self.has_no_layer(disk));
-        let Some(piece) = self.pieces.get_mut(key) else { return };
-        piece.write.requests[target as usize] = None;
-        let write = &mut piece.write;
+        let Some(sub) = self.sub_requests.get_mut(key) else { return };
+        sub.write.requests[target as usize] = None;
+        let write = &mut sub.write;
         match reply {
             Reply::Written { version, pg_epoch, free_blocks } => {
                 let is_current = version == write.version && pg_epoch == write.stamp;
-                let has_room = is_current && write.alone.take().is_some();
+                let probe_passed = is_current && write.space_probe.take().is_some();
                 if is_current {
                     write.pending &= !(1 << target);
-                    mutant!(DuplicateCounted => piece.count_ack_twice());
-                    piece.answered(disk, now);
+                    mutant!(DuplicateCounted => sub.count_ack_twice());
+                    sub.record_reply(disk, now);
                 }
-                self.note_free_space(disk, free_blocks);
-                if has_room {
-                    self.send_to_owing(key);
+                self.set_free_space(disk, free_blocks);
+                if probe_passed {
+                    self.send_to_pending(key);
                 }
                 if !is_current {
                     // A correct member never causes this, because replies to earlier sends are
@@ -202,8 +202,8 @@ impl Head {
             Reply::Refused(Refusal::NoSpace) => self.on_no_space(key, target, disk),
             Reply::Refused(Refusal::Deleted) if no_layer => self.on_no_layer(key, target, disk),
             Reply::Refused(refusal) => {
-                let slot = piece.pg;
-                if self.judge_refusal(slot, disk, &refusal) == Next::Retry {
+                let pg_ref = sub.pg;
+                if self.handle_refusal(pg_ref, disk, &refusal) == RefusalAction::Retry {
                     self.retry_write(key, target);
                 }
             }
@@ -214,9 +214,9 @@ impl Head {
     pub(super) fn retry_write(&mut self, key: Key, target: u8) {
         let due = self.now_us + self.config.timing.retry_us;
         self.retries.push_back((due, key, target));
-        if let Some(piece) = self.pieces.get_mut(key) {
-            piece.times.resends += 1;
-            piece.write.sent_again();
+        if let Some(sub) = self.sub_requests.get_mut(key) {
+            sub.times.resends += 1;
+            sub.write.mark_resent();
         }
     }
 
@@ -226,44 +226,45 @@ impl Head {
     /// A client's write also needs `min_in_sync` in-sync members. A roll-forward does not, because
     /// it acknowledges nothing new.
     pub(super) fn try_complete(&mut self, key: Key) {
-        let Some(piece) = self.pieces.get(key) else { return };
-        let pg = &self.pgs[piece.pg];
-        let enough = pg.in_sync().len() >= self.config.min_in_sync as usize;
-        let pending = piece.write.pending;
+        let Some(sub) = self.sub_requests.get(key) else { return };
+        let pg = &self.pgs[sub.pg];
+        let has_min_in_sync = pg.in_sync().len() >= self.config.min_in_sync as usize;
+        let pending = sub.write.pending;
         mutant!(H1AckWithoutJoiner => let pending = pending & ((1 << pg.in_sync().len()) - 1));
         mutant!(AckWithoutAll => let pending = without_one_target(pending, pg));
-        if piece.stage != Stage::Writing || pending != 0 {
+        if sub.stage != Stage::Writing || pending != 0 {
             return;
         }
-        if !enough && piece.owner != Owner::Roll {
+        if !has_min_in_sync && sub.is_client() {
             return;
         }
-        assert!(piece.write.stamp == pg.epoch(), "a write completed under a stale stamp");
-        if matches!(piece.work, Work::Undo(_)) {
-            return self.undo_run_done(key);
+        assert!(sub.write.stamp == pg.epoch(), "a write completed under a stale stamp");
+        if matches!(sub.work, Work::Undo(_)) {
+            return self.on_undo_run_done(key);
         }
         self.finish_seqs(key);
-        self.finish_piece(key, Ok(Vec::new()));
+        self.finish_sub_request(key, Ok(Vec::new()));
     }
 
     /// Completes all sequence numbers of a sub-request together. An earlier number is complete only
     /// once the write that supersedes it is on every target.
     pub(super) fn finish_seqs(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        let (slot, last) = (piece.pg, piece.write.version.seq);
-        let (earlier, unheld) = (std::mem::take(&mut piece.write.earlier), piece.write.unheld);
-        let seqs = &mut self.pgs[slot].seqs;
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        let (pg_ref, last) = (sub.pg, sub.write.version.seq);
+        let (earlier, withdraw_seqs) =
+            (std::mem::take(&mut sub.write.earlier), sub.write.withdraw_seqs);
+        let seqs = &mut self.pgs[pg_ref].seqs;
         for seq in earlier.into_iter().chain([last]) {
-            if unheld { seqs.withdraw(seq) } else { seqs.finish(seq) }
+            if withdraw_seqs { seqs.withdraw(seq) } else { seqs.finish(seq) }
         }
-        self.pgs[slot].written_at_us = self.now_us;
-        self.list_settle(slot);
+        self.pgs[pg_ref].written_at_us = self.now_us;
+        self.queue_settle(pg_ref);
     }
 
     /// Cancels the outstanding write requests of a sub-request, so that their replies are ignored.
     pub(super) fn forget_requests(&mut self, key: Key) {
-        let Some(piece) = self.pieces.get_mut(key) else { return };
-        let requests = std::mem::take(&mut piece.write.requests);
+        let Some(sub) = self.sub_requests.get_mut(key) else { return };
+        let requests = std::mem::take(&mut sub.write.requests);
         for request in requests.into_iter().flatten() {
             self.forget_sent(request);
         }
@@ -271,30 +272,32 @@ impl Head {
 
     /// Adds the sub-request to its PG's `active` list, where view changes find it.
     pub(super) fn enter_active(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        let active = &mut self.pgs[piece.pg].active;
-        piece.place = active.len() as u32;
-        piece.listed = true;
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        let active = &mut self.pgs[sub.pg].active;
+        sub.active_index = active.len() as u32;
+        sub.in_active_list = true;
         active.push(key);
     }
 
     /// Cancels the sub-request's outstanding requests, and removes it from its PG's `active` list.
     pub(super) fn leave_active(&mut self, key: Key) {
         self.forget_requests(key);
-        let piece = self.pieces.get_mut(key).expect("a sub-request completes once");
-        let (slot, place, fetch) = (piece.pg, piece.place as usize, piece.fetch.request.take());
-        let listed = std::mem::take(&mut piece.listed);
+        let sub = self.sub_requests.get_mut(key).expect("a sub-request completes once");
+        let (pg_ref, active_index, fetch) =
+            (sub.pg, sub.active_index as usize, sub.fetch.request.take());
+        let was_active = std::mem::take(&mut sub.in_active_list);
         if let Some(request) = fetch {
             self.forget_sent(request);
         }
-        if !listed {
+        if !was_active {
             return;
         }
-        let active = &mut self.pgs[slot].active;
-        assert!(active[place] == key, "the index into the active list is stale");
-        active.swap_remove(place);
-        if let Some(moved) = active.get(place).copied() {
-            self.pieces.get_mut(moved).expect("sub-request exists").place = place as u32;
+        let active = &mut self.pgs[pg_ref].active;
+        assert!(active[active_index] == key, "the index into the active list is stale");
+        active.swap_remove(active_index);
+        if let Some(moved) = active.get(active_index).copied() {
+            self.sub_requests.get_mut(moved).expect("sub-request exists").active_index =
+                active_index as u32;
         }
     }
 }
@@ -311,9 +314,9 @@ fn without_one_target(pending: u8, pg: &Pg) -> u8 {
 /// That is allowed while all members are in sync, and for in-sync members after one had no space
 /// for a tombstone. The zeros of an undo always leave tombstones, so that they supersede a late
 /// duplicate of the undone write.
-pub(super) fn traceless(pg: &Pg, role: Role, piece: &Piece) -> Option<Body> {
-    let Work::Write(Body::Zero { blocks }) = piece.work else { return None };
-    let allowed = pg.is_whole() || (piece.write.traceless && role == Role::InSync);
+pub(super) fn as_clear(pg: &Pg, role: Role, sub: &SubRequest) -> Option<Body> {
+    let Work::Write(Body::Zero { blocks }) = sub.work else { return None };
+    let allowed = pg.is_fully_in_sync() || (sub.write.skip_tombstones && role == Role::InSync);
     mutant!(TombstonesSkipped => let allowed = true);
     allowed.then_some(Body::Clear { blocks })
 }
@@ -322,12 +325,12 @@ impl Head {
     /// Finishes the read-modify-write of a partial block: patches the block that was just read, and
     /// writes it. The sub-request holds the block's exclusive lock throughout.
     pub(super) fn merge(&mut self, key: Key) {
-        let piece = self.pieces.get_mut(key).expect("sub-request exists");
-        let old = std::mem::take(&mut piece.fetch.found).remove(0);
-        let Work::Merge(patch) = &piece.work else { unreachable!("fetched for a merge") };
-        let (block, data) = (piece.block, patched(&old, patch));
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        let old = std::mem::take(&mut sub.fetch.found).remove(0);
+        let Work::Merge(patch) = &sub.work else { unreachable!("fetched for a merge") };
+        let (block, data) = (sub.block, patched(&old, patch));
         let body = self.data_body(block, data);
-        self.pieces.get_mut(key).expect("checked above").work = Work::Write(body);
+        self.sub_requests.get_mut(key).expect("checked above").work = Work::Write(body);
         self.send_first_version(key);
     }
 }

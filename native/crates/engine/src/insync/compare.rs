@@ -46,17 +46,17 @@ impl PgRecord {
     /// In-sync members that lack writes are removed. If all of them do, the most complete other
     /// replicas replace them: those either joined without the surviving voter's knowledge, or hold
     /// the newest data that is left.
-    pub fn compare(&mut self, held: impl Fn(DiskId) -> ReplicaState) -> CompareOutcome {
-        let Some(stay) = self.best(&held) else {
+    pub fn compare(&mut self, state: impl Fn(DiskId) -> ReplicaState) -> CompareOutcome {
+        let Some(stay) = self.choose_in_sync(&state) else {
             self.block();
             return CompareOutcome::Pending;
         };
-        let waits = stay.iter().all(|disk| held(*disk) == ReplicaState::Unreported);
+        let is_pending = stay.iter().all(|disk| state(*disk) == ReplicaState::Unreported);
         let before = std::mem::replace(&mut self.in_sync, stay);
         let epoch = self.epoch;
         for member in &mut self.members {
             match (self.in_sync.contains(&member.disk), before.contains(&member.disk)) {
-                (true, _) if waits => continue,
+                (true, _) if is_pending => continue,
                 // The remaining members were compared, and none lacks a write that another one has.
                 (true, _) => {
                     *member = MemberRecord { out_at: PgEpoch::ZERO, full: false, ..*member };
@@ -64,20 +64,20 @@ impl PgRecord {
                 }
                 (false, true) => {
                     cover!("stale replica removed after a recovery");
-                    member.out_at = member.sure_until(epoch);
+                    member.out_at = member.trusted_until(epoch);
                 }
                 (false, false) => {}
             }
-            member.full |= held(member.disk) == ReplicaState::Invalid;
+            member.full |= state(member.disk) == ReplicaState::Invalid;
         }
         self.sort_in_sync();
-        self.rank_stale(&held);
+        self.rank_stale(&state);
         let is_same = self.in_sync == before;
         if !is_same {
             self.joining = None;
             self.advance();
         }
-        match (waits, is_same) {
+        match (is_pending, is_same) {
             (true, _) => CompareOutcome::Pending,
             (false, true) => CompareOutcome::Unchanged,
             (false, false) => CompareOutcome::Changed,
@@ -89,7 +89,7 @@ impl PgRecord {
     /// The operator recovers from the stale replica with the highest `out_at`, but the surviving
     /// voter may have recorded a different order or none. This only lowers `out_at`, so a resync
     /// may copy more but never less.
-    fn rank_stale(&mut self, held: &impl Fn(DiskId) -> ReplicaState) {
+    fn rank_stale(&mut self, state: &impl Fn(DiskId) -> ReplicaState) {
         let is_stale = |member: &&mut MemberRecord| {
             let joins = self.joining.is_some_and(|joining| joining.disk == member.disk);
             // A replica that already ranks last, such as a distrusted one, must not lower the
@@ -97,17 +97,18 @@ impl PgRecord {
             let has_rank = !member.full && member.out_at != PgEpoch::ZERO;
             has_rank && !joins && !self.in_sync.contains(&member.disk)
         };
-        let heard = |member: &MemberRecord| match held(member.disk) {
+        let reported_until = |member: &MemberRecord| match state(member.disk) {
             ReplicaState::Valid { until, .. } => Some(until),
             ReplicaState::Unreported | ReplicaState::Invalid => None,
         };
         let stale = self.members.iter_mut().filter(is_stale);
-        let mut stale: Vec<_> = stale.filter_map(|member| Some((heard(member)?, member))).collect();
+        let mut stale: Vec<_> =
+            stale.filter_map(|member| Some((reported_until(member)?, member))).collect();
         stale.sort_by_key(|(until, member)| Reverse((*until, member.out_at)));
         for at in 1..stale.len() {
             let is_older = stale[at].0 < stale[at - 1].0;
-            let most = PgEpoch(stale[at - 1].1.out_at.0.saturating_sub(u32::from(is_older)));
-            stale[at].1.out_at = stale[at].1.out_at.min(most);
+            let limit = PgEpoch(stale[at - 1].1.out_at.0.saturating_sub(u32::from(is_older)));
+            stale[at].1.out_at = stale[at].1.out_at.min(limit);
         }
     }
 
@@ -125,41 +126,42 @@ impl PgRecord {
 
     /// Returns the new in-sync set, or `None` if no member has the data and no unreported in-sync
     /// member may have it.
-    fn best(&self, held: &impl Fn(DiskId) -> ReplicaState) -> Option<Vec<DiskId>> {
+    fn choose_in_sync(&self, state: &impl Fn(DiskId) -> ReplicaState) -> Option<Vec<DiskId>> {
         mutant!(StaleReplicaTrusted => return Some(self.in_sync.clone()));
-        let whole = |member: &MemberRecord| match held(member.disk) {
-            ReplicaState::Valid { until, newest } if self.counts(member, until) => {
+        let valid_epochs = |member: &MemberRecord| match state(member.disk) {
+            ReplicaState::Valid { until, newest } if self.is_trusted(member, until) => {
                 Some((until, newest))
             }
             _ => None,
         };
-        let newest = self.members.iter().filter_map(whole).map(|(_, newest)| newest).max();
+        let newest = self.members.iter().filter_map(valid_epochs).map(|(_, newest)| newest).max();
         let is_complete =
-            |m: &&MemberRecord| whole(m).is_some_and(|(until, _)| Some(until) >= newest);
+            |m: &&MemberRecord| valid_epochs(m).is_some_and(|(until, _)| Some(until) >= newest);
         let complete: Vec<DiskId> =
             self.members.iter().filter(is_complete).map(|m| m.disk).collect();
-        let of_survivor = |disk: &DiskId| self.in_sync.contains(disk);
-        let counted: Vec<DiskId> = complete.iter().copied().filter(of_survivor).collect();
+        let is_recorded = |disk: &DiskId| self.in_sync.contains(disk);
+        let counted: Vec<DiskId> = complete.iter().copied().filter(is_recorded).collect();
         if !counted.is_empty() {
             return Some(counted);
         }
-        let unheard =
-            self.in_sync.iter().copied().filter(|disk| held(*disk) == ReplicaState::Unreported);
-        let unheard: Vec<DiskId> = unheard.collect();
-        let is_served = self.members.iter().any(|m| of_survivor(&m.disk) && whole(m).is_some());
-        match (is_served || unheard.is_empty(), complete.is_empty()) {
+        let unreported =
+            self.in_sync.iter().copied().filter(|disk| state(*disk) == ReplicaState::Unreported);
+        let unreported: Vec<DiskId> = unreported.collect();
+        let is_served =
+            self.members.iter().any(|m| is_recorded(&m.disk) && valid_epochs(m).is_some());
+        match (is_served || unreported.is_empty(), complete.is_empty()) {
             (true, false) => {
                 cover!("recovery promotes a replica unknown to the survivor");
                 Some(complete)
             }
-            (_, _) if !unheard.is_empty() => Some(unheard),
+            (_, _) if !unreported.is_empty() => Some(unreported),
             (_, _) => None,
         }
     }
 
     /// Returns whether a member's report can be used. A member that the record marks `full` may
     /// have been rebuilt since, in which case it reports a newer epoch.
-    fn counts(&self, member: &MemberRecord, until: PgEpoch) -> bool {
+    fn is_trusted(&self, member: &MemberRecord, until: PgEpoch) -> bool {
         !member.full || until.0 + RECOVERY_JUMP > self.epoch.0
     }
 }

@@ -95,12 +95,12 @@ pub enum Verdict {
 const REPORTERS_MIN: usize = 2;
 /// How long several peers must keep reporting a disk that the leader can reach. A queue that is
 /// merely full drains within this time.
-const SEVERAL_WAIT_MS: u64 = 1_500;
+const MULTIPLE_REPORTERS_TIMEOUT_MS: u64 = 1_500;
 /// How long a single connected peer must keep reporting. Its connection shows that its network is
 /// not at fault.
-const ONE_WAITS_MS: u64 = 15_000;
+const SINGLE_REPORTER_TIMEOUT_MS: u64 = 15_000;
 /// How long a single peer must be without a connection before it counts as isolated.
-const CUT_OFF_MS: u64 = 10_000;
+const ISOLATION_TIMEOUT_MS: u64 = 10_000;
 
 /// Decides whether a disk should be evicted.
 ///
@@ -123,11 +123,11 @@ pub fn decide_removal(evidence: &Evidence<'_>) -> Verdict {
     // case another peer must confirm, except in clusters that are too small to have one.
     let are_several = reporters.len() >= REPORTERS_MIN;
     let are_others = are_several || evidence.prober.is_some_and(|prober| prober != first);
-    let patience_ms = match (are_several, unconnected) {
-        (false, 0) => ONE_WAITS_MS,
+    let timeout_ms = match (are_several, unconnected) {
+        (false, 0) => SINGLE_REPORTER_TIMEOUT_MS,
         // One broken link must not cost other peers a replica (docs/decisions/0011).
         (false, _) if evidence.serves_others => u64::MAX,
-        _ => SEVERAL_WAIT_MS,
+        _ => MULTIPLE_REPORTERS_TIMEOUT_MS,
     };
     match evidence.probe {
         // Both directions fail: the owner accepts no connection, and does not contact the leader.
@@ -137,7 +137,7 @@ pub fn decide_removal(evidence: &Evidence<'_>) -> Verdict {
         {
             Verdict::Remove(RemovalReason::LeaderProbe)
         }
-        Probe::Reached if evidence.reported_for_ms >= patience_ms => Verdict::RemoveIfRedundant,
+        Probe::Reached if evidence.reported_for_ms >= timeout_ms => Verdict::RemoveIfRedundant,
         Probe::Reached if !are_several => Verdict::BlameReporter(first),
         Probe::Reached | Probe::Failed | Probe::Refused | Probe::Unknown => Verdict::Wait,
     }
@@ -146,7 +146,8 @@ pub fn decide_removal(evidence: &Evidence<'_>) -> Verdict {
 /// Returns the only peer without a connection to the disk, if the leader can reach the disk and the
 /// reports have lasted for at least 10 seconds.
 pub fn isolated_reporter(evidence: &Evidence<'_>) -> Option<PeerId> {
-    let lasts = evidence.probe == Probe::Reached && evidence.reported_for_ms >= CUT_OFF_MS;
+    let lasts =
+        evidence.probe == Probe::Reached && evidence.reported_for_ms >= ISOLATION_TIMEOUT_MS;
     match distinct_reporters(evidence, |report| !report.is_connected)[..] {
         [peer] if lasts => Some(peer),
         _ => None,

@@ -93,7 +93,7 @@ pub enum InsyncError {
 impl MemberRecord {
     /// For an in-sync member, returns the newest epoch up to which its data is known to belong to
     /// the current history. That is `epoch`, unless a cluster recovery has happened.
-    pub(super) fn sure_until(&self, epoch: PgEpoch) -> PgEpoch {
+    pub(super) fn trusted_until(&self, epoch: PgEpoch) -> PgEpoch {
         let is_jumped = epoch.0 - self.out_at.0 >= RECOVERY_JUMP;
         if is_jumped && self.out_at != PgEpoch::ZERO { self.out_at } else { epoch }
     }
@@ -186,7 +186,7 @@ impl PgRecord {
         let epoch = self.epoch;
         self.in_sync.retain(|d| *d != disk);
         let member = self.member_mut(disk).expect("an in-sync disk is a member");
-        member.out_at = member.sure_until(epoch);
+        member.out_at = member.trusted_until(epoch);
         mutant!(RemovalWithoutEpoch => return Ok(()));
         self.advance();
         Ok(())
@@ -240,10 +240,10 @@ impl PgRecord {
         }
         self.joining = None;
         let epoch = self.epoch;
-        let complete_until = self.known_of(source);
+        let complete_until = self.complete_until(source);
         let member = self.member_mut(disk).expect("joiner is a member");
         member.full = false;
-        if complete_until != epoch || member.sure_until(epoch) != epoch {
+        if complete_until != epoch || member.trusted_until(epoch) != epoch {
             // The resync has replaced any data from a diverged history.
             member.out_at = complete_until;
         }
@@ -257,9 +257,9 @@ impl PgRecord {
     ///
     /// Two members that were in sync at a cluster recovery may differ until they are compared, so a
     /// replica copied from one may lack writes that the other has.
-    fn known_of(&self, source: DiskId) -> PgEpoch {
+    fn complete_until(&self, source: DiskId) -> PgEpoch {
         let until =
-            |disk: DiskId| self.member(disk).map_or(self.epoch, |m| m.sure_until(self.epoch));
+            |disk: DiskId| self.member(disk).map_or(self.epoch, |m| m.trusted_until(self.epoch));
         let mut others = self.in_sync.iter().filter(|other| **other != source);
         match others.any(|other| until(*other) != self.epoch) {
             true => until(source),
@@ -377,7 +377,7 @@ impl PgRecord {
     pub fn skip_epochs(&mut self) {
         let epoch = self.epoch;
         for member in self.members.iter_mut().filter(|m| self.in_sync.contains(&m.disk)) {
-            member.out_at = member.sure_until(epoch);
+            member.out_at = member.trusted_until(epoch);
         }
         self.joining = None;
         let skipped = RECOVERY_JUMP;

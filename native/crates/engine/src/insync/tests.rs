@@ -50,8 +50,8 @@ fn the_last_in_sync_member_can_be_promoted_after_losing_writes() {
     pg.promote(C, before).unwrap();
     assert!(pg.epoch > before && pg.in_sync == [C] && !pg.member(C).unwrap().full);
     assert!(pg.member(A).unwrap().full && pg.member(B).unwrap().full, "they have diverged");
-    let session = pg.join(B, pg.epoch).unwrap();
-    pg.mark_in_sync(B, session, C).unwrap();
+    let join_at = pg.join(B, pg.epoch).unwrap();
+    pg.mark_in_sync(B, join_at, C).unwrap();
 }
 
 #[test]
@@ -85,8 +85,8 @@ fn a_member_removed_after_a_recovery_resyncs_from_before_the_recovery() {
     assert_eq!(pg.member(A).unwrap().out_at, known);
     assert_eq!(pg.member(B).unwrap().out_at, PgEpoch(1), "it was removed before the recovery");
     for disk in [A, B] {
-        let session = pg.join(disk, pg.epoch).unwrap();
-        pg.mark_in_sync(disk, session, C).unwrap();
+        let join_at = pg.join(disk, pg.epoch).unwrap();
+        pg.mark_in_sync(disk, join_at, C).unwrap();
     }
     for disk in [A, B] {
         let last = pg.epoch;
@@ -165,7 +165,7 @@ fn report(peer: u64, at: u64) -> Report {
     Report { reporter: PeerId(peer), disk: A, reported_ms: at, is_connected: false }
 }
 
-fn silent(peer: u64, at: u64) -> Report {
+fn connected_report(peer: u64, at: u64) -> Report {
     Report { is_connected: true, ..report(peer, at) }
 }
 
@@ -200,7 +200,10 @@ fn the_leader_probe_confirms_a_single_report() {
 
 #[test]
 fn a_slow_disk_is_not_evicted_outright_while_the_leader_reaches_it() {
-    for two in [[silent(2, 4500), silent(3, 4900)], [report(2, 4500), silent(3, 4900)]] {
+    for two in [
+        [connected_report(2, 4500), connected_report(3, 4900)],
+        [report(2, 4500), connected_report(3, 4900)],
+    ] {
         let unknown = evidence(&two);
         assert_eq!(decide_removal(&unknown), Verdict::Wait, "the leader probes first");
         let reached = Evidence { probe: Probe::Reached, ..unknown };
@@ -220,7 +223,7 @@ fn a_slow_disk_is_not_evicted_outright_while_the_leader_reaches_it() {
 
 #[test]
 fn a_single_connected_reporter_prevails_after_a_timeout() {
-    let one = [silent(2, 4900)];
+    let one = [connected_report(2, 4900)];
     let after =
         |reported_for_ms| Evidence { probe: Probe::Reached, reported_for_ms, ..evidence(&one) };
     assert_eq!(decide_removal(&after(14_999)), Verdict::BlameReporter(PeerId(2)));
@@ -251,19 +254,19 @@ fn a_replica_copied_from_an_uncompared_source_may_be_behind() {
     pg.remove(C, None).unwrap();
     let known = pg.epoch;
     pg.skip_epochs();
-    let session = pg.join(C, pg.epoch).unwrap();
-    pg.mark_in_sync(C, session, B).unwrap();
+    let join_at = pg.join(C, pg.epoch).unwrap();
+    pg.mark_in_sync(C, join_at, B).unwrap();
     pg.remove(C, None).unwrap();
     assert_eq!(pg.member(C).unwrap().out_at, known, "A may have what B lacks");
 }
 
 /// Compares the reports of A, B and C after a recovery. `None` means that the store has not
 /// reported.
-fn compare(pg: &mut PgRecord, told: [Option<ReplicaState>; 3]) -> CompareOutcome {
-    pg.compare(|disk| told[disk.0 as usize - 1].unwrap_or(ReplicaState::Unreported))
+fn compare(pg: &mut PgRecord, reports: [Option<ReplicaState>; 3]) -> CompareOutcome {
+    pg.compare(|disk| reports[disk.0 as usize - 1].unwrap_or(ReplicaState::Unreported))
 }
 
-fn whole(until: u32, newest: u32) -> Option<ReplicaState> {
+fn valid(until: u32, newest: u32) -> Option<ReplicaState> {
     Some(ReplicaState::Valid { until: PgEpoch(until), newest: PgEpoch(newest) })
 }
 
@@ -279,7 +282,7 @@ fn stale_replicas_are_ranked_by_their_reported_epochs() {
     for (of_b, of_c, newer, older) in [(2, 3, C, B), (3, 2, B, C)] {
         let mut pg = recovered();
         for _ in 0..2 {
-            compare(&mut pg, [whole(5, 5), whole(of_b, of_b), whole(of_c, of_c)]);
+            compare(&mut pg, [valid(5, 5), valid(of_b, of_b), valid(of_c, of_c)]);
             let out_at = |disk| pg.member(disk).unwrap().out_at;
             assert_eq!((out_at(newer), out_at(older)), (PgEpoch(1), PgEpoch::ZERO));
         }
@@ -292,7 +295,7 @@ fn a_distrusted_replica_ranks_below_a_valid_one_regardless_of_its_report() {
     pg.remove(B, None).unwrap();
     pg.distrust(B).unwrap();
     pg.skip_epochs();
-    compare(&mut pg, [whole(9, 9), whole(8, 8), whole(3, 3)]);
+    compare(&mut pg, [valid(9, 9), valid(8, 8), valid(3, 3)]);
     assert!(!pg.is_in_sync(C) && pg.member(C).unwrap().out_at > pg.member(B).unwrap().out_at);
 }
 
@@ -302,14 +305,14 @@ fn a_replica_that_lacks_writes_unknown_to_the_survivor_is_removed() {
     let before = pg.epoch;
     // C left at epoch 2, and there were writes after that. A has served nothing since, and B has an
     // older stamp.
-    assert_eq!(compare(&mut pg, [whole(3, 3), whole(4, 1), whole(1, 1)]), CompareOutcome::Changed);
+    assert_eq!(compare(&mut pg, [valid(3, 3), valid(4, 1), valid(1, 1)]), CompareOutcome::Changed);
     assert_eq!((&pg.in_sync[..], pg.epoch), (&[A, B][..], before.next()));
     let left = *pg.member(C).unwrap();
     assert!(!left.full && left.out_at == PgEpoch(1), "its resync starts at that epoch");
 
     let mut pg = recovered();
     assert_eq!(
-        compare(&mut pg, [whole(3, 1), whole(1, 1), whole(2, 1)]),
+        compare(&mut pg, [valid(3, 1), valid(1, 1), valid(2, 1)]),
         CompareOutcome::Unchanged
     );
     assert_eq!((pg.in_sync.len(), pg.epoch), (3, before), "only stamps show missing writes");
@@ -320,12 +323,12 @@ fn a_replica_that_lacks_writes_unknown_to_the_survivor_is_removed() {
 #[test]
 fn an_empty_or_partial_replica_is_removed() {
     let mut pg = recovered();
-    let told = [Some(ReplicaState::Invalid), whole(1, 1), whole(0, 0)];
-    assert_eq!(compare(&mut pg, told), CompareOutcome::Changed);
+    let reports = [Some(ReplicaState::Invalid), valid(1, 1), valid(0, 0)];
+    assert_eq!(compare(&mut pg, reports), CompareOutcome::Changed);
     assert_eq!(pg.in_sync, [B]);
     assert!(pg.member(A).unwrap().full && !pg.member(C).unwrap().full);
     // The PG was never written.
-    assert_eq!(compare(&mut recovered(), [whole(0, 0); 3]), CompareOutcome::Unchanged);
+    assert_eq!(compare(&mut recovered(), [valid(0, 0); 3]), CompareOutcome::Unchanged);
 }
 
 #[test]
@@ -336,7 +339,7 @@ fn the_best_replica_wins_even_if_the_survivor_did_not_know_it() {
     assert!(pg.member(C).unwrap().full, "a new member");
     pg.skip_epochs();
     // C was rebuilt in epochs 4 and 5, and the others then left.
-    assert_eq!(compare(&mut pg, [whole(3, 3), whole(4, 3), whole(6, 6)]), CompareOutcome::Changed);
+    assert_eq!(compare(&mut pg, [valid(3, 3), valid(4, 3), valid(6, 6)]), CompareOutcome::Changed);
     assert_eq!(pg.in_sync, [C]);
     assert!(pg.has_valid_data(C) && pg.has_valid_data(A));
 }
@@ -345,13 +348,13 @@ fn the_best_replica_wins_even_if_the_survivor_did_not_know_it() {
 fn an_unreported_in_sync_member_is_awaited_if_no_other_has_the_data() {
     let mut pg = recovered();
     pg.remove(C, None).unwrap();
-    let told = [None, Some(ReplicaState::Invalid), whole(1, 1)];
-    assert_eq!(compare(&mut pg, told), CompareOutcome::Pending);
+    let reports = [None, Some(ReplicaState::Invalid), valid(1, 1)];
+    assert_eq!(compare(&mut pg, reports), CompareOutcome::Pending);
     assert_eq!(pg.in_sync, [A], "C is older than whatever A has");
-    assert_eq!(compare(&mut pg, [whole(2, 2), told[1], told[2]]), CompareOutcome::Unchanged);
+    assert_eq!(compare(&mut pg, [valid(2, 2), reports[1], reports[2]]), CompareOutcome::Unchanged);
     assert_eq!(pg.in_sync, [A]);
     // The PG does not wait if a member with the data has reported.
-    assert_eq!(compare(&mut recovered(), [None, whole(1, 1), None]), CompareOutcome::Changed);
+    assert_eq!(compare(&mut recovered(), [None, valid(1, 1), None]), CompareOutcome::Changed);
 }
 
 #[test]
@@ -360,7 +363,7 @@ fn a_member_marked_full_before_the_recovery_stays_out() {
     pg.mark_full(A).unwrap();
     pg.skip_epochs();
     assert_eq!(
-        compare(&mut pg, [whole(1, 1), whole(0, 0), whole(0, 0)]),
+        compare(&mut pg, [valid(1, 1), valid(0, 0), valid(0, 0)]),
         CompareOutcome::Unchanged
     );
     assert_eq!(pg.in_sync, [B, C]);
@@ -371,10 +374,10 @@ fn a_pg_blocks_if_its_only_in_sync_replica_is_invalid() {
     let mut pg = recovered();
     pg.remove(B, None).unwrap();
     pg.remove(C, None).unwrap();
-    let mut told = [Some(ReplicaState::Invalid), None, None];
-    assert_eq!(compare(&mut pg, told), CompareOutcome::Pending);
+    let mut reports = [Some(ReplicaState::Invalid), None, None];
+    assert_eq!(compare(&mut pg, reports), CompareOutcome::Pending);
     assert!(pg.in_sync == [A] && !pg.has_valid_data(A), "the PG blocks");
-    told[1] = whole(1, 1);
-    assert_eq!(compare(&mut pg, told), CompareOutcome::Changed);
+    reports[1] = valid(1, 1);
+    assert_eq!(compare(&mut pg, reports), CompareOutcome::Changed);
     assert!(pg.in_sync == [B] && pg.has_valid_data(B) && !pg.has_valid_data(A));
 }

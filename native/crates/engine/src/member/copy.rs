@@ -12,7 +12,7 @@ use shoal_types::{
 };
 
 use super::api::{JoinFailure, JoinPhase};
-use super::resync::{AskedWhat, CopyRun, GROUP_BLOCKS, JoinStep};
+use super::resync::{CallPurpose, CopyRun, GROUP_BLOCKS, JoinStep};
 use super::{Member, MemberOutput};
 use crate::cover::cover;
 
@@ -24,101 +24,101 @@ const QUEUE_LOW: usize = 512;
 impl Member {
     /// Keeps the copy window full, and advances to the next phase when the current one has no work
     /// left.
-    pub(super) fn copy_on(&mut self, pg: PgId) {
+    pub(super) fn continue_copy(&mut self, pg: PgId) {
         let window = u64::from(self.config.copy_window_bytes);
         loop {
-            let session = self.sessions.get_mut(&pg).expect("resync exists");
-            let full = session.in_flight_bytes > 0 && session.in_flight_bytes >= window;
+            let resync = self.resyncs.get_mut(&pg).expect("resync exists");
+            let full = resync.in_flight_bytes > 0 && resync.in_flight_bytes >= window;
             if full {
                 break;
             }
-            let Some(run) = session.queue.pop_front() else { break };
-            session.in_flight_bytes += run.bytes();
-            let join_at = session.join_at;
+            let Some(run) = resync.queue.pop_front() else { break };
+            resync.in_flight_bytes += run.bytes();
+            let join_at = resync.join_at;
             let (block, blocks) = run.span();
             let request = Request::CopyRead { pg, join_at, layer: run.layer, block, blocks };
-            self.ask_source(pg, request, AskedWhat::Read(run));
+            self.send_to_source(pg, request, CallPurpose::Read(run));
         }
-        let session = &self.sessions[&pg];
-        let idle = session.is_idle();
-        match session.phase {
-            JoinPhase::Cleaning if idle && session.recent.is_empty() => self.become_clean(pg),
-            JoinPhase::Copying if idle && session.is_whole() => self.done(pg),
-            JoinPhase::Copying if session.queue.len() <= QUEUE_LOW => self.ask_list(pg),
+        let resync = &self.resyncs[&pg];
+        let idle = resync.is_idle();
+        match resync.phase {
+            JoinPhase::Cleaning if idle && resync.recent.is_empty() => self.become_clean(pg),
+            JoinPhase::Copying if idle && resync.is_fully_listed() => self.finish_resync(pg),
+            JoinPhase::Copying if resync.queue.len() <= QUEUE_LOW => self.request_list(pg),
             _ => {}
         }
     }
 
-    fn done(&mut self, pg: PgId) {
+    fn finish_resync(&mut self, pg: PgId) {
         self.set_phase(pg, JoinPhase::Done);
-        let session = &self.sessions[&pg];
-        let (join_at, source) = (session.join_at, session.source);
+        let resync = &self.resyncs[&pg];
+        let (join_at, source) = (resync.join_at, resync.source);
         self.out.push(MemberOutput::JoinDone { pg, join_at, source });
     }
 
     /// Requests the next page of the source's list, unless one is outstanding or the list is
     /// complete.
-    pub(super) fn ask_list(&mut self, pg: PgId) {
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
-        if session.list_done || std::mem::replace(&mut session.list_asked, true) {
+    pub(super) fn request_list(&mut self, pg: PgId) {
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
+        if resync.list_done || std::mem::replace(&mut resync.list_requested, true) {
             return;
         }
         // A `full` join has no data, so it requests everything. So does a join after a cluster
         // recovery: the surviving voter may not have known that this replica was dropped or was
         // being rebuilt.
-        let is_incremental = !session.full && !session.is_recovered();
-        let since = if is_incremental { session.changed_since() } else { PgEpoch::ZERO };
-        let (join_at, after) = (session.join_at, session.list_after);
-        self.ask_source(pg, Request::CopyList { pg, join_at, since, after }, AskedWhat::List);
+        let is_incremental = !resync.full && !resync.follows_recovery();
+        let since = if is_incremental { resync.changed_since() } else { PgEpoch::ZERO };
+        let (join_at, after) = (resync.join_at, resync.list_after);
+        self.send_to_source(pg, Request::CopyList { pg, join_at, since, after }, CallPurpose::List);
     }
 
-    pub(super) fn take_list(&mut self, pg: PgId, entries: Vec<CopyEntry>, more: bool) {
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
-        session.list_asked = false;
+    pub(super) fn on_source_list(&mut self, pg: PgId, entries: Vec<CopyEntry>, more: bool) {
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
+        resync.list_requested = false;
         let last = entries.last().map(|e| (e.layer, e.block));
         // Continue only if the cursor advanced. Otherwise the copy would never end.
-        session.list_done = !(more && last.is_some() && last > session.list_after);
-        session.list_after = last;
+        resync.list_done = !(more && last.is_some() && last > resync.list_after);
+        resync.list_after = last;
         for entry in &entries {
-            runs_of(entry).into_iter().flatten().for_each(|run| session.list(run));
+            runs_of(entry).into_iter().flatten().for_each(|run| resync.queue_listed(run));
         }
-        self.copy_on(pg);
+        self.continue_copy(pg);
     }
 
     /// Lists the local blocks with a stamp above `out_at`, which the other members may not have.
     /// They are copied as a safety margin (rule 21).
     pub(super) fn list_own(&mut self, pg: PgId, after: Option<(LayerId, u64)>) {
-        let since = self.sessions[&pg].changed_since();
+        let since = self.resyncs[&pg].changed_since();
         let op = StoreOp::Changed { pg, since, after, limit: PAGE_CHUNKS };
         self.submit_step(pg, JoinStep::OwnChanged, op);
     }
 
-    pub(super) fn take_own_list(&mut self, pg: PgId, entries: Vec<CopyEntry>, more: bool) {
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
+    pub(super) fn on_own_list(&mut self, pg: PgId, entries: Vec<CopyEntry>, more: bool) {
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
         for entry in &entries {
-            runs_of(entry).into_iter().flatten().for_each(|run| session.flag(run));
+            runs_of(entry).into_iter().flatten().for_each(|run| resync.queue_flagged(run));
         }
         match entries.last() {
             Some(last) if more => self.list_own(pg, Some((last.layer, last.block))),
-            _ => session.own_done = true,
+            _ => resync.own_done = true,
         }
-        self.copy_on(pg);
+        self.continue_copy(pg);
     }
 
     /// Verifies a run that the source returned, and stores it. A lost block is first compared with
     /// the local one.
-    pub(super) fn take_copy(&mut self, pg: PgId, run: CopyRun, blocks: Vec<CopyBlock>) {
+    pub(super) fn on_copy_blocks(&mut self, pg: PgId, run: CopyRun, blocks: Vec<CopyBlock>) {
         let (first, count) = run.span();
-        let valid = |(i, b): (usize, &CopyBlock)| is_sound(run.layer, first + i as u64, &b.state);
+        let valid = |(i, b): (usize, &CopyBlock)| is_valid(run.layer, first + i as u64, &b.state);
         if blocks.len() != count as usize || !blocks.iter().enumerate().all(valid) {
-            let source = self.sessions[&pg].source;
+            let source = self.resyncs[&pg].source;
             let refusal = Refusal::BadBlock;
             return self.fail_join(pg, JoinFailure::SourceRefused { source, refusal });
         }
         let lost = |b: &CopyBlock| matches!(b.state, BlockState::Lost { .. });
         match blocks[..] {
             [CopyBlock { version, stamp, state: BlockState::Lost { crc } }] => {
-                let step = JoinStep::Look { run, version, stamp, crc };
+                let step = JoinStep::CheckOwnBlock { run, version, stamp, crc };
                 let (layer, block) = (run.layer, first);
                 self.submit_step(pg, step, StoreOp::Describe { pg, layer, block });
             }
@@ -130,7 +130,7 @@ impl Member {
     /// Writes the wanted blocks of a run to the store, except those that were written live.
     pub(super) fn store_copy(&mut self, pg: PgId, run: CopyRun, blocks: Vec<CopyBlock>) {
         let first = run.span().0;
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
         let mut items = Vec::with_capacity(blocks.len());
         let is_sparse = run.mask.count_ones() as usize * 2 < blocks.len();
         for (i, copied) in blocks.into_iter().enumerate() {
@@ -138,11 +138,11 @@ impl Member {
             let wanted = run.mask & (1 << (block % GROUP_BLOCKS)) != 0;
             // A live write of this resync takes precedence (rule 24). Every head's view includes
             // this joiner, so any later write of the block also arrives here.
-            let live = session.is_live(run.layer, block);
+            let live = resync.is_live(run.layer, block);
             mutant!(H12CopyOverwritesLiveWrite => let live = false);
             if wanted && live {
                 cover!("copy skipped for a live write");
-                session.await_live();
+                resync.await_live();
             }
             if wanted && !live {
                 let CopyBlock { version, stamp, mut state } = copied;
@@ -158,7 +158,7 @@ impl Member {
         }
         mutant!(DiscardsMissed => items.retain(|i| matches!(i.state, BlockState::Data { .. })));
         if items.is_empty() {
-            return self.copy_ended(pg, run, 0);
+            return self.on_run_copied(pg, run, 0);
         }
         let newest = items.iter().map(|i| i.version).max().unwrap_or(Version::ZERO);
         let marks = self.marks.entry((pg, run.volume)).or_default();
@@ -172,32 +172,32 @@ impl Member {
     ///
     /// Unless the layer was deleted, the source had no space for it and reads as zeros. This store
     /// must do the same, because its leftovers may come from a write that was refused.
-    pub(super) fn no_layer_at_source(&mut self, pg: PgId, run: CopyRun) {
-        if self.gone.has(run.layer) {
-            return self.copy_ended(pg, run, 0);
+    pub(super) fn on_layer_missing_at_source(&mut self, pg: PgId, run: CopyRun) {
+        if self.deleted_layers.contains(run.layer) {
+            return self.on_run_copied(pg, run, 0);
         }
         let (version, stamp, state) = (Version::ZERO, PgEpoch::ZERO, BlockState::Absent);
         let nothing = CopyBlock { version, stamp, state };
-        self.take_copy(pg, run, vec![nothing; run.span().1 as usize]);
+        self.on_copy_blocks(pg, run, vec![nothing; run.span().1 as usize]);
     }
 
     /// Requeues a run as single blocks, so that one corrupt block at the source does not block the
     /// others. That block may not even be wanted.
     pub(super) fn copy_block_by_block(&mut self, pg: PgId, run: CopyRun) {
         cover!("copied block by block");
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
-        session.in_flight_bytes -= run.bytes();
-        session.queue.extend(run.each_block());
-        self.copy_on(pg);
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
+        resync.in_flight_bytes -= run.bytes();
+        resync.queue.extend(run.each_block());
+        self.continue_copy(pg);
     }
 
     /// Accounts for a run that is durable or needed no write, and continues copying.
-    pub(super) fn copy_ended(&mut self, pg: PgId, run: CopyRun, blocks: u32) {
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
-        session.in_flight_bytes -= run.bytes();
-        session.blocks_copied += u64::from(blocks);
-        session.bytes_copied += u64::from(blocks) * BLOCK_BYTES as u64;
-        self.copy_on(pg);
+    pub(super) fn on_run_copied(&mut self, pg: PgId, run: CopyRun, blocks: u32) {
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
+        resync.in_flight_bytes -= run.bytes();
+        resync.blocks_copied += u64::from(blocks);
+        resync.bytes_copied += u64::from(blocks) * BLOCK_BYTES as u64;
+        self.continue_copy(pg);
     }
 }
 
@@ -210,7 +210,7 @@ impl CopyRun {
     }
 
     /// Returns whether the run spans more than one block.
-    pub(super) fn is_wide(&self) -> bool {
+    pub(super) fn is_multi_block(&self) -> bool {
         self.span().1 > 1
     }
 
@@ -236,7 +236,7 @@ pub(super) fn runs_of(entry: &CopyEntry) -> [Option<CopyRun>; 2] {
     [run(group, shifted as u32), run(group.wrapping_add(1), (shifted >> 32) as u32)]
 }
 
-fn is_sound(layer: LayerId, block: u64, state: &BlockState) -> bool {
+fn is_valid(layer: LayerId, block: u64, state: &BlockState) -> bool {
     match state {
         BlockState::Data { data, crc } => {
             data.len() == BLOCK_BYTES && checksum::block_crc(layer, block, data) == *crc
@@ -255,9 +255,9 @@ impl Member {
     /// A watermark that was recovered at startup proves that all writes up to it are present,
     /// because they precede it in the log. Anything above it that the source stamped while this
     /// store was in sync is copied again.
-    pub(super) fn look_for_recent(&mut self, pg: PgId) {
-        let session = &self.sessions[&pg];
-        let copies_all = session.full || session.is_recovered() || session.out_at == PgEpoch::ZERO;
+    pub(super) fn fetch_recent(&mut self, pg: PgId) {
+        let resync = &self.resyncs[&pg];
+        let copies_all = resync.full || resync.follows_recovery() || resync.out_at == PgEpoch::ZERO;
         if copies_all || !self.reopened.contains(&pg) {
             return;
         }
@@ -267,39 +267,39 @@ impl Member {
             let own_watermark = own_watermark(*volume);
             (*watermark.max(newest) > own_watermark).then_some((*volume, own_watermark))
         };
-        let above: Vec<_> = session.marks.iter().filter_map(has_more).collect();
+        let above: Vec<_> = resync.marks.iter().filter_map(has_more).collect();
         let batches = above.chunks(VOLUMES_MAX).map(<[_]>::to_vec).collect();
-        self.sessions.get_mut(&pg).expect("resync exists").recent = batches;
-        self.ask_recent(pg, None);
+        self.resyncs.get_mut(&pg).expect("resync exists").recent = batches;
+        self.request_recent(pg, None);
     }
 
-    fn ask_recent(&mut self, pg: PgId, after: Option<(LayerId, u64)>) {
-        let session = &self.sessions[&pg];
-        let Some(above) = session.recent.last().cloned() else { return };
-        let (join_at, until) = (session.join_at, session.out_at);
+    fn request_recent(&mut self, pg: PgId, after: Option<(LayerId, u64)>) {
+        let resync = &self.resyncs[&pg];
+        let Some(above) = resync.recent.last().cloned() else { return };
+        let (join_at, until) = (resync.join_at, resync.out_at);
         let request = Request::CopyRecent { pg, join_at, until, above, after };
-        self.ask_source(pg, request, AskedWhat::Recent { after });
+        self.send_to_source(pg, request, CallPurpose::Recent { after });
     }
 
-    pub(super) fn take_recent(
+    pub(super) fn on_recent_list(
         &mut self,
         pg: PgId,
         after: Option<(LayerId, u64)>,
         entries: Vec<CopyEntry>,
         more: bool,
     ) {
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
         for run in entries.iter().flat_map(runs_of).flatten() {
             cover!("joiner copies what it may have lost");
-            session.flag(run);
+            resync.queue_flagged(run);
         }
         let last = entries.last().map(|entry| (entry.layer, entry.block));
         // Continue only if the cursor advanced. Otherwise paging would never end.
         let next = last.filter(|_| more && last > after);
         if next.is_none() {
-            session.recent.pop();
+            resync.recent.pop();
         }
-        self.ask_recent(pg, next);
-        self.copy_on(pg);
+        self.request_recent(pg, next);
+        self.continue_copy(pg);
     }
 }

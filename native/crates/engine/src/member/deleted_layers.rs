@@ -15,7 +15,7 @@ use crate::common::FastMap;
 const FORGOTTEN_MAX: usize = 65_536;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Gone {
+pub(super) struct DeletedLayers {
     /// The deleted layers that the store also records. They survive a restart.
     deleted: FastMap<LayerId, VolumeId>,
     /// The layers that the store has forgotten, each with its volume if that was known.
@@ -24,14 +24,14 @@ pub(super) struct Gone {
     volumes: FastMap<VolumeId, u32>,
 }
 
-impl Gone {
+impl DeletedLayers {
     pub fn new(deleted: Vec<(VolumeId, LayerId)>) -> Self {
-        let mut gone = Self::default();
-        deleted.into_iter().for_each(|(volume, layer)| gone.delete(volume, layer));
-        gone
+        let mut set = Self::default();
+        deleted.into_iter().for_each(|(volume, layer)| set.delete(volume, layer));
+        set
     }
 
-    pub fn has(&self, layer: LayerId) -> bool {
+    pub fn contains(&self, layer: LayerId) -> bool {
         self.deleted.contains_key(&layer) || self.forgotten.contains_key(&layer)
     }
 
@@ -40,7 +40,7 @@ impl Gone {
     }
 
     pub fn delete(&mut self, volume: VolumeId, layer: LayerId) {
-        if !self.has(layer) {
+        if !self.contains(layer) {
             self.deleted.insert(layer, volume);
             *self.volumes.entry(volume).or_default() += 1;
         }

@@ -34,7 +34,7 @@ impl Member {
             return self.refuse(to, refusal);
         }
         if round.role == Role::InSync {
-            self.be_whole(round.pg, round.pg_epoch);
+            self.record_in_sync(round.pg, round.pg_epoch);
         }
         self.raise_head(round.volume, round.head_epoch);
         self.raise_pg(round.pg, round.pg_epoch);
@@ -50,10 +50,10 @@ impl Member {
     ///
     /// The order is essential. Every write that was admitted before the epochs is durable by now
     /// and appears in the list, so an older head cannot complete a write that the list omits.
-    pub(super) fn installed(&mut self, to: ReplyTo, round: Round) {
+    pub(super) fn on_installed(&mut self, to: ReplyTo, round: Round) {
         let Round { volume, pg, head_epoch, role, after, .. } = round;
         if let Role::Joining { join_at } = role
-            && self.sessions.get(&pg).is_none_or(|s| s.join_at != join_at)
+            && self.resyncs.get(&pg).is_none_or(|s| s.join_at != join_at)
         {
             return match self.check_not_joined(&round, join_at) {
                 Ok(()) => self.reply(to, nothing_unsettled()),
@@ -76,11 +76,11 @@ impl Member {
         if view_epoch > round.pg_epoch {
             return Err(Refusal::StalePg { seen: view_epoch });
         }
-        let may_have_run = view_epoch >= join_at || state.seen_before >= join_at;
+        let may_have_run = view_epoch >= join_at || state.seen_at_start >= join_at;
         if may_have_run { Err(Refusal::NoResync) } else { Ok(()) }
     }
 
-    pub(super) fn listed(
+    pub(super) fn on_unsettled_listed(
         &mut self,
         to: ReplyTo,
         (volume, pg, head_epoch): (VolumeId, PgId, HeadEpoch),
@@ -121,7 +121,7 @@ impl Member {
         }
         newer.iter().for_each(|(pg, pg_epoch)| self.raise_pg(*pg, *pg_epoch));
         let raise = Raise { pgs: newer, ..Raise::default() };
-        self.submit(Job::Answer { to, reply: Reply::Confirmed }, StoreOp::Raise(raise));
+        self.submit(Job::Reply { to, reply: Reply::Confirmed }, StoreOp::Raise(raise));
     }
 
     /// Raises the watermarks of PGs in which this member is in sync. Outdated entries are skipped
@@ -143,7 +143,7 @@ impl Member {
         let mut watermarks = Vec::new();
         for (pg, pg_epoch, watermark) in pgs {
             let current = self.check_fit(pg).and_then(|()| self.check_pg(pg, pg_epoch)).is_ok();
-            if !current || self.sessions.contains_key(&pg) {
+            if !current || self.resyncs.contains_key(&pg) {
                 continue;
             }
             let marks = self.marks.entry((pg, volume)).or_default();
@@ -156,7 +156,7 @@ impl Member {
             return self.reply(to, Reply::Settled);
         }
         let raise = Raise { watermarks, ..Raise::default() };
-        self.submit(Job::Answer { to, reply: Reply::Settled }, StoreOp::Raise(raise));
+        self.submit(Job::Reply { to, reply: Reply::Settled }, StoreOp::Raise(raise));
     }
 }
 

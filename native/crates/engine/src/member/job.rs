@@ -29,12 +29,12 @@ pub(super) enum Job {
         data: bool,
     },
     /// Reads the local block before a write marks it as lost.
-    Look {
+    CheckOwnBlock {
         to: ReplyTo,
         write: Box<WriteRequest>,
     },
     /// Sends this reply once the operation is durable.
-    Answer {
+    Reply {
         to: ReplyTo,
         reply: Reply,
     },
@@ -44,10 +44,10 @@ pub(super) enum Job {
         layer: LayerId,
         pg_epoch: PgEpoch,
         /// Whether the read covers more than one block.
-        wide: bool,
+        multi_block: bool,
     },
     /// Fetches the metadata of a corrupt block for a head that read only this block.
-    Damage {
+    DescribeCorrupt {
         to: ReplyTo,
         pg: PgId,
         pg_epoch: PgEpoch,
@@ -84,7 +84,7 @@ pub(super) enum Job {
         pg: PgId,
         layer: LayerId,
         /// Whether the read covers more than one block.
-        wide: bool,
+        multi_block: bool,
         /// Whether the read serves another member's repair.
         for_repair: bool,
     },
@@ -102,17 +102,17 @@ pub(super) enum Job {
         step: JoinStep,
     },
     /// An operation whose result is not needed.
-    Silent,
+    Background,
 }
 
 impl Job {
-    fn asker(&self) -> Option<ReplyTo> {
+    fn reply_to(&self) -> Option<ReplyTo> {
         match self {
             Self::Write { to, .. }
-            | Self::Look { to, .. }
-            | Self::Answer { to, .. }
+            | Self::CheckOwnBlock { to, .. }
+            | Self::Reply { to, .. }
             | Self::Read { to, .. }
-            | Self::Damage { to, .. }
+            | Self::DescribeCorrupt { to, .. }
             | Self::Extents { to, .. }
             | Self::Install { to, .. }
             | Self::List { to, .. }
@@ -121,7 +121,9 @@ impl Job {
             | Self::CopyList { to }
             | Self::CopyRead { to, .. }
             | Self::OpenLayer { to, .. } => Some(*to),
-            Self::DeleteLayer { .. } | Self::Join { .. } | Self::Repair(_) | Self::Silent => None,
+            Self::DeleteLayer { .. } | Self::Join { .. } | Self::Repair(_) | Self::Background => {
+                None
+            }
         }
     }
 
@@ -129,7 +131,7 @@ impl Job {
     ///
     /// A read for another member's repair never starts a repair. If all replicas were corrupt, the
     /// members would otherwise query each other forever.
-    fn reads(&self, block: u64) -> Option<BlockAt> {
+    fn block_to_repair(&self, block: u64) -> Option<BlockAt> {
         match self {
             Self::CopyRead { for_repair: true, .. } => None,
             Self::Read { pg, layer, .. } | Self::CopyRead { pg, layer, .. } => {
@@ -143,7 +145,7 @@ impl Job {
     /// Returns whether the reply waits for the repair. A resync or a takeover must learn that a
     /// single block is lost, because it would retry a refusal forever.
     fn waits_for_repair(&self) -> bool {
-        matches!(self, Self::CopyRead { wide: false, .. } | Self::Entry { .. })
+        matches!(self, Self::CopyRead { multi_block: false, .. } | Self::Entry { .. })
     }
 }
 
@@ -154,87 +156,91 @@ impl Member {
         match result {
             Ok(reply) => {
                 let pg = if let Job::Write { pg, .. } = &job { Some(*pg) } else { None };
-                self.job_done(job, reply);
-                pg.into_iter().for_each(|pg| self.live_write_done(pg, key));
+                self.on_job_done(job, reply);
+                pg.into_iter().for_each(|pg| self.on_live_write_done(pg, key));
             }
-            Err(error) => self.job_failed(job, error),
+            Err(error) => self.on_job_failed(job, error),
         }
     }
 
-    fn live_write_done(&mut self, pg: PgId, key: Key) {
-        if let Some(session) = self.sessions.get_mut(&pg)
-            && session.live_ended(key)
-            && !session.failed
+    fn on_live_write_done(&mut self, pg: PgId, key: Key) {
+        if let Some(resync) = self.resyncs.get_mut(&pg)
+            && resync.complete_live_write(key)
+            && !resync.failed
         {
-            self.copy_on(pg);
+            self.continue_copy(pg);
         }
     }
 
-    fn job_done(&mut self, job: Job, result: StoreReply) {
+    fn on_job_done(&mut self, job: Job, result: StoreReply) {
         match (job, result) {
             (Job::Write { to, version, stamp, .. }, StoreReply::Done) => {
                 let free_blocks = self.free_blocks;
                 self.reply(to, Reply::Written { version, pg_epoch: stamp, free_blocks });
             }
-            (Job::Look { to, write }, StoreReply::Versioned(own)) => {
-                self.loss_looked_at(to, *write, own);
+            (Job::CheckOwnBlock { to, write }, StoreReply::Versioned(own)) => {
+                self.on_own_block_checked(to, *write, own);
             }
-            (Job::Answer { to, reply }, StoreReply::Done) => self.reply(to, reply),
+            (Job::Reply { to, reply }, StoreReply::Done) => self.reply(to, reply),
             (Job::Read { to, .. }, StoreReply::Blocks(blocks)) => {
                 self.reply(to, Reply::Blocks { blocks });
             }
-            (Job::Damage { to, pg, pg_epoch }, StoreReply::Versioned(metadata)) => {
-                self.tell_damage(to, pg, pg_epoch, metadata);
+            (Job::DescribeCorrupt { to, pg, pg_epoch }, StoreReply::Versioned(metadata)) => {
+                self.on_corrupt_block_described(to, pg, pg_epoch, metadata);
             }
             (Job::Extents { to, within }, StoreReply::Changed { entries, more }) => {
                 self.reply(to, within.reply(&entries, more));
             }
-            (Job::Install { to, round }, StoreReply::Done) => self.installed(to, round),
+            (Job::Install { to, round }, StoreReply::Done) => self.on_installed(to, round),
             (Job::List { to, volume, pg, head_epoch }, StoreReply::Unsettled { entries, more }) => {
-                self.listed(to, (volume, pg, head_epoch), entries, more)
+                self.on_unsettled_listed(to, (volume, pg, head_epoch), entries, more)
             }
             (Job::Entry { to, entry, .. }, StoreReply::Versioned(blocks)) => {
-                self.entry_read(to, entry, blocks);
+                self.on_entry_read(to, entry, blocks);
             }
             (Job::JoinOpen { to, pg, after }, StoreReply::Done) => {
-                self.join_opened_here(to, pg, after);
+                self.on_join_epoch_durable(to, pg, after);
             }
             (Job::CopyList { to }, StoreReply::Changed { entries, more }) => {
                 self.reply(to, Reply::CopyList { entries, more });
             }
-            (Job::Repair(at), StoreReply::Done) => self.repair_ended(at, RepairOutcome::Repaired),
-            (Job::CopyRead { to, .. }, StoreReply::Versioned(blocks)) => self.copy_read(to, blocks),
+            (Job::Repair(at), StoreReply::Done) => self.finish_repair(at, RepairOutcome::Repaired),
+            (Job::CopyRead { to, .. }, StoreReply::Versioned(blocks)) => {
+                self.on_copy_read_done(to, blocks)
+            }
             (Job::OpenLayer { to, .. }, StoreReply::Done) => self.reply(to, Reply::LayerOpened),
             (Job::DeleteLayer { layer }, StoreReply::Done) => {
                 self.out.push(MemberOutput::LayerDeleted { layer });
             }
-            (Job::Join { pg, join_at, step }, reply) => self.join_step(pg, join_at, step, reply),
-            (Job::Silent, _) => {}
+            (Job::Join { pg, join_at, step }, reply) => {
+                self.on_join_step_done(pg, join_at, step, reply)
+            }
+            (Job::Background, _) => {}
             (job, reply) => panic!("unexpected store reply to {job:?}: {reply:?}"),
         }
     }
 
-    fn job_failed(&mut self, job: Job, error: StoreError) {
+    fn on_job_failed(&mut self, job: Job, error: StoreError) {
         if error == StoreError::Fenced && !self.fenced {
             self.fenced = true;
             self.out.push(MemberOutput::StoreLost { error });
         }
         if let StoreError::BadBlock { block } = error
-            && let Some(at) = job.reads(block)
+            && let Some(at) = job.block_to_repair(block)
         {
             if job.waits_for_repair() {
-                return self.repair_for(at, Some(job));
+                return self.start_repair(at, Some(job));
             }
-            self.repair_for(at, None);
+            self.start_repair(at, None);
         }
         match job {
-            Job::Repair(at) => self.repair_refused(at, error),
-            Job::Join { pg, join_at, step } => self.join_step_failed(pg, join_at, step, error),
+            Job::Repair(at) => self.on_repair_rejected(at, error),
+            Job::Join { pg, join_at, step } => self.on_join_step_failed(pg, join_at, step, error),
             Job::Write { to, volume, pg, version, stamp, data } => {
                 // A resync has marked these blocks as written live, which is now false.
                 self.fail_live_write(pg, error);
                 if error == StoreError::NoSpace {
-                    if self.is_under_way(volume, pg, version, stamp) {
+                    if self.has_duplicate_in_flight(volume, pg, version, stamp) {
                         return self.refuse(to, Refusal::NoResync);
                     }
                     if data {
@@ -248,11 +254,11 @@ impl Member {
                 self.layers.remove(&layer);
                 self.refuse(to, refusal_of(error));
             }
-            Job::Read { to, pg, layer, pg_epoch, wide } => match error {
-                StoreError::BadBlock { block } if !wide => {
-                    self.describe_damage(to, BlockAt { pg, layer, block }, pg_epoch);
+            Job::Read { to, pg, layer, pg_epoch, multi_block } => match error {
+                StoreError::BadBlock { block } if !multi_block => {
+                    self.describe_corrupt_block(to, BlockAt { pg, layer, block }, pg_epoch);
                 }
-                StoreError::BadBlock { .. } => self.refuse_bad_read(to, pg, pg_epoch),
+                StoreError::BadBlock { .. } => self.refuse_corrupt_read(to, pg, pg_epoch),
                 _ => self.refuse(to, refusal_of(error)),
             },
             job => self.refuse_job(&job, refusal_of(error)),
@@ -260,7 +266,7 @@ impl Member {
     }
 
     pub(super) fn refuse_job(&mut self, job: &Job, refusal: Refusal) {
-        if let Some(to) = job.asker() {
+        if let Some(to) = job.reply_to() {
             self.refuse(to, refusal);
         }
     }
@@ -274,7 +280,13 @@ impl Member {
 
     /// Returns whether a duplicate of this write is still in the store. If so, its result is the
     /// one that counts, and the head is asked to retry meanwhile.
-    fn is_under_way(&self, volume: VolumeId, pg: PgId, version: Version, stamp: PgEpoch) -> bool {
+    fn has_duplicate_in_flight(
+        &self,
+        volume: VolumeId,
+        pg: PgId,
+        version: Version,
+        stamp: PgEpoch,
+    ) -> bool {
         mutant!(RefusedWriteAccepted => return false);
         let same = |job: &Job| {
             matches!(job, Job::Write { volume: v, pg: p, version: n, stamp: s, .. }
@@ -299,7 +311,7 @@ impl Member {
             ..Raise::default()
         };
         let reply = Reply::Refused(Refusal::NoSpace);
-        self.submit(Job::Answer { to, reply }, StoreOp::Raise(raise));
+        self.submit(Job::Reply { to, reply }, StoreOp::Raise(raise));
     }
 }
 

@@ -12,8 +12,8 @@ use shoal_types::{
 
 use super::api::{JoinFailure, JoinPhase};
 use super::job::Job;
-use super::repair::kept_of;
-use super::resync::{Asked, AskedWhat, CopyRun, GROUP_BLOCKS, JoinStep, Session};
+use super::repair::state_for_lost_block;
+use super::resync::{CallPurpose, CopyRun, GROUP_BLOCKS, JoinStep, RemoteCall, Resync};
 use super::{Member, MemberOutput};
 use crate::common::Key;
 use crate::cover::cover;
@@ -25,22 +25,22 @@ const PAGE_ENTRIES: u32 = 1024;
 const RAISE_ITEMS: usize = 4096;
 
 impl Member {
-    pub(super) fn open_session(&mut self, pg: PgId) {
-        let Session { join_at, full, out_at, .. } = self.sessions[&pg];
+    pub(super) fn open_resync(&mut self, pg: PgId) {
+        let Resync { join_at, full, out_at, .. } = self.resyncs[&pg];
         if full {
             cover!("full join");
         }
         // Both cases copy everything.
         if full || out_at == PgEpoch::ZERO {
-            self.readmit(pg, join_at);
+            self.admit(pg, join_at);
         }
-        self.ask_open(pg, None);
+        self.request_open(pg, None);
     }
 
-    fn ask_open(&mut self, pg: PgId, after: Option<VolumeId>) {
-        let (join_at, joiner) = (self.sessions[&pg].join_at, self.config.disk);
+    fn request_open(&mut self, pg: PgId, after: Option<VolumeId>) {
+        let (join_at, joiner) = (self.resyncs[&pg].join_at, self.config.disk);
         let request = Request::JoinOpen { pg, join_at, joiner, after };
-        self.ask_source(pg, request, AskedWhat::Open { after });
+        self.send_to_source(pg, request, CallPurpose::Open { after });
     }
 
     /// Admits the store to a PG, because a full join starts or the cluster record counts it as in
@@ -49,61 +49,61 @@ impl Member {
     /// Only requests with `epoch` or a newer one are admitted. Otherwise a head with a stale view
     /// would find an empty in-sync member. The admission is not durable yet, so the store is unfit
     /// again after a crash.
-    pub(super) fn readmit(&mut self, pg: PgId, epoch: PgEpoch) {
-        let was_worthless = self.unfit_pgs.remove(&pg);
-        let is_new = !self.config.admit_all_pgs && self.readmitted.insert(pg);
-        if was_worthless || is_new {
+    pub(super) fn admit(&mut self, pg: PgId, epoch: PgEpoch) {
+        let was_unfit = self.unfit_pgs.remove(&pg);
+        let is_new = !self.config.admit_all_pgs && self.admitted.insert(pg);
+        if was_unfit || is_new {
             self.raise_pg(pg, epoch);
         }
     }
 
-    pub(super) fn ask_source(&mut self, pg: PgId, request: Request, what: AskedWhat) {
-        let session = &self.sessions[&pg];
-        let (disk, join_at) = (session.source, session.join_at);
-        let asked = Asked { pg, join_at, disk, request: request.clone(), what };
-        let request_id = self.asks.insert(asked).0;
+    pub(super) fn send_to_source(&mut self, pg: PgId, request: Request, purpose: CallPurpose) {
+        let resync = &self.resyncs[&pg];
+        let (disk, join_at) = (resync.source, resync.join_at);
+        let call = RemoteCall { pg, join_at, disk, request: request.clone(), purpose };
+        let request_id = self.remote_calls.insert(call).0;
         self.out.push(MemberOutput::RemoteRequest { disk, request_id, request });
     }
 
-    pub(super) fn on_answer(&mut self, disk: DiskId, request_id: u64, reply: Reply) {
+    pub(super) fn on_remote_reply(&mut self, disk: DiskId, request_id: u64, reply: Reply) {
         let key = Key(request_id);
-        if self.asks.get(key).is_none_or(|a| a.disk != disk) {
+        if self.remote_calls.get(key).is_none_or(|a| a.disk != disk) {
             return;
         }
-        let asked = self.asks.remove(key).expect("checked above");
-        if let AskedWhat::Repair(at) = asked.what {
-            return self.take_repair(at, disk, asked.join_at == PgEpoch::ZERO, reply);
+        let call = self.remote_calls.remove(key).expect("checked above");
+        if let CallPurpose::Repair(at) = call.purpose {
+            return self.on_repair_reply(at, disk, call.join_at == PgEpoch::ZERO, reply);
         }
-        if !self.is_current(asked.pg, asked.join_at) {
+        if !self.is_current(call.pg, call.join_at) {
             return;
         }
-        let pg = asked.pg;
-        match (asked.what, reply) {
-            (AskedWhat::Open { after }, Reply::JoinOpened { heads, layers, marks, more }) => {
+        let pg = call.pg;
+        match (call.purpose, reply) {
+            (CallPurpose::Open { after }, Reply::JoinOpened { heads, layers, marks, more }) => {
                 let last = layers.iter().map(|(volume, _)| *volume).max();
                 let last = last.max(heads.iter().map(|(volume, _)| *volume).max());
                 let last = last.max(marks.iter().map(|(volume, ..)| *volume).max());
-                self.take_opened(pg, heads, layers, marks);
+                self.on_opened_page(pg, heads, layers, marks);
                 // Continue only if the cursor advanced. Otherwise paging would never end.
                 match more && last > after {
-                    true => self.ask_open(pg, last),
-                    false if self.ask_another(pg) => {}
-                    false => self.begin_session(pg),
+                    true => self.request_open(pg, last),
+                    false if self.switch_source_if_behind(pg) => {}
+                    false => self.install_source_state(pg),
                 }
             }
-            (AskedWhat::List, Reply::CopyList { entries, more }) => {
-                self.take_list(pg, entries, more);
+            (CallPurpose::List, Reply::CopyList { entries, more }) => {
+                self.on_source_list(pg, entries, more);
             }
-            (AskedWhat::Recent { after }, Reply::CopyList { entries, more }) => {
-                self.take_recent(pg, after, entries, more);
+            (CallPurpose::Recent { after }, Reply::CopyList { entries, more }) => {
+                self.on_recent_list(pg, after, entries, more);
             }
-            (AskedWhat::Read(run), Reply::CopyBlocks { blocks }) => {
-                self.take_copy(pg, run, blocks);
+            (CallPurpose::Read(run), Reply::CopyBlocks { blocks }) => {
+                self.on_copy_blocks(pg, run, blocks);
             }
-            (AskedWhat::Read(run), Reply::Refused(Refusal::Deleted)) => {
-                self.no_layer_at_source(pg, run);
+            (CallPurpose::Read(run), Reply::Refused(Refusal::Deleted)) => {
+                self.on_layer_missing_at_source(pg, run);
             }
-            (AskedWhat::Read(run), Reply::Refused(Refusal::BadBlock)) if run.is_wide() => {
+            (CallPurpose::Read(run), Reply::Refused(Refusal::BadBlock)) if run.is_multi_block() => {
                 self.copy_block_by_block(pg, run);
             }
             (_, Reply::Refused(refusal)) => {
@@ -113,17 +113,17 @@ impl Member {
         }
     }
 
-    fn take_opened(
+    fn on_opened_page(
         &mut self,
         pg: PgId,
         heads: Vec<(VolumeId, HeadEpoch)>,
         layers: Vec<(VolumeId, LayerId)>,
         marks: Vec<(VolumeId, Version, Version)>,
     ) {
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
-        session.heads.extend(heads);
-        session.layers.extend(layers);
-        session.marks.extend(marks);
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
+        resync.heads.extend(heads);
+        resync.layers.extend(layers);
+        resync.marks.extend(marks);
     }
 
     /// Switches to another source if the current one is behind this store. Returns `false` if the
@@ -134,39 +134,40 @@ impl Member {
     /// All other in-sync members are therefore tried first, and the join fails for now if one is
     /// unreachable. If all are behind, the newest becomes the source: the local data then belongs
     /// to a diverged history, or no other member accepted it.
-    fn ask_another(&mut self, pg: PgId) -> bool {
+    fn switch_source_if_behind(&mut self, pg: PgId) -> bool {
         let Some(newest) = self.source_behind(pg) else { return false };
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
-        session.passed_over.push((newest, session.source));
-        let passed_over = &session.passed_over;
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
+        resync.skipped_sources.push((newest, resync.source));
+        let skipped_sources = &resync.skipped_sources;
         let view = self.pgs[&pg].view.as_ref().expect("a resync has a view");
-        let is_new = |disk: &&DiskId| passed_over.iter().all(|(_, other)| other != *disk);
+        let is_new = |disk: &&DiskId| skipped_sources.iter().all(|(_, other)| other != *disk);
         let others = || view.in_sync.iter().filter(is_new);
         let reachable = others().find(|disk| !self.disconnected.contains(disk)).copied();
         if let Some(source) = others().next().copied().filter(|_| reachable.is_none()) {
             self.fail_join(pg, JoinFailure::SourceUnreachable { source });
             return true;
         }
-        let best = passed_over.iter().max().map(|(_, disk)| *disk).filter(|_| reachable.is_none());
-        session.is_chosen = best.is_some();
-        if best == Some(session.source) {
+        let best =
+            skipped_sources.iter().max().map(|(_, disk)| *disk).filter(|_| reachable.is_none());
+        resync.is_chosen = best.is_some();
+        if best == Some(resync.source) {
             return false;
         }
         cover!("joiner skips a source that is behind it");
-        session.source = reachable.or(best).expect("at least one source was skipped");
-        (session.heads, session.layers, session.marks) = Default::default();
-        self.ask_open(pg, None);
+        resync.source = reachable.or(best).expect("at least one source was skipped");
+        (resync.heads, resync.layers, resync.marks) = Default::default();
+        self.request_open(pg, None);
         true
     }
 
     /// Returns the source's newest version of each volume, if the source lacks a version that this
     /// store accepted before a cluster recovery.
     fn source_behind(&self, pg: PgId) -> Option<Vec<(VolumeId, Version)>> {
-        let session = &self.sessions[&pg];
-        if !session.is_recovered() || session.full || session.is_chosen {
+        let resync = &self.resyncs[&pg];
+        if !resync.follows_recovery() || resync.full || resync.is_chosen {
             return None;
         }
-        let marks = session.marks.iter();
+        let marks = resync.marks.iter();
         let mut newest: Vec<_> = marks.map(|(v, wm, newest)| (*v, *newest.max(wm))).collect();
         newest.sort_unstable();
         let of = |volume| newest.iter().find(|(of, _)| *of == volume).map(|(_, version)| *version);
@@ -179,28 +180,28 @@ impl Member {
 
     /// Returns whether the resync `join_at` is still running and has not failed.
     pub(super) fn is_current(&self, pg: PgId, join_at: PgEpoch) -> bool {
-        self.sessions.get(&pg).is_some_and(|s| s.join_at == join_at && !s.failed)
+        self.resyncs.get(&pg).is_some_and(|s| s.join_at == join_at && !s.failed)
     }
 
     /// Installs the source's head epochs and the joining epoch. They must be durable before any
     /// live write is accepted (rule 21).
-    fn begin_session(&mut self, pg: PgId) {
+    fn install_source_state(&mut self, pg: PgId) {
         self.set_phase(pg, JoinPhase::Listing);
-        let layers = std::mem::take(&mut self.sessions.get_mut(&pg).expect("resync exists").layers);
-        if self.sessions[&pg].full {
+        let layers = std::mem::take(&mut self.resyncs.get_mut(&pg).expect("resync exists").layers);
+        if self.resyncs[&pg].full {
             self.marks.retain(|(of, _), _| *of != pg);
             self.submit_step(pg, JoinStep::Begin, StoreOp::DropPg { pg });
         }
-        self.begin_filling(pg, self.sessions[&pg].join_at);
+        self.record_resync_start(pg, self.resyncs[&pg].join_at);
         for (volume, layer) in layers {
-            if !self.layers.contains_key(&layer) && !self.gone.has(layer) {
+            if !self.layers.contains_key(&layer) && !self.deleted_layers.contains(layer) {
                 self.layers.insert(layer, volume);
                 let op = StoreOp::OpenLayer { volume, layer };
                 self.submit_step(pg, JoinStep::OpenLayer { layer }, op);
             }
         }
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
-        let (mut volumes, join_at) = (std::mem::take(&mut session.heads), session.join_at);
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
+        let (mut volumes, join_at) = (std::mem::take(&mut resync.heads), resync.join_at);
         {
             let is_deleted = self.is_deleted();
             volumes.retain(|(volume, he)| *he > self.head_epoch(*volume) && !is_deleted(*volume));
@@ -222,13 +223,13 @@ impl Member {
     }
 
     pub(super) fn submit_step(&mut self, pg: PgId, step: JoinStep, op: StoreOp) {
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
-        session.open_steps += 1;
-        let join_at = session.join_at;
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
+        resync.open_steps += 1;
+        let join_at = resync.join_at;
         self.submit(Job::Join { pg, join_at, step }, op);
     }
 
-    pub(super) fn join_step(
+    pub(super) fn on_join_step_done(
         &mut self,
         pg: PgId,
         join_at: PgEpoch,
@@ -238,35 +239,35 @@ impl Member {
         if !self.is_current(pg, join_at) {
             return;
         }
-        self.sessions.get_mut(&pg).expect("resync exists").open_steps -= 1;
+        self.resyncs.get_mut(&pg).expect("resync exists").open_steps -= 1;
         match (step, reply) {
             (JoinStep::Begin | JoinStep::OpenLayer { .. }, _) => {
-                if self.sessions[&pg].open_steps == 0 {
+                if self.resyncs[&pg].open_steps == 0 {
                     self.list_leftovers(pg);
                 }
             }
             (JoinStep::Leftovers { volume }, StoreReply::Unsettled { entries, more }) => {
                 let after = entries.last().map(|e| (e.layer, e.block)).filter(|_| more);
-                let session = self.sessions.get_mut(&pg).expect("resync exists");
+                let resync = self.resyncs.get_mut(&pg).expect("resync exists");
                 for entry in entries {
-                    session.flag(group_of(volume, entry.layer, entry.block));
+                    resync.queue_flagged(group_of(volume, entry.layer, entry.block));
                 }
                 if after.is_some() {
                     self.list_leftovers_of(pg, volume, after);
                 }
-                if self.sessions[&pg].open_steps == 0 {
+                if self.resyncs[&pg].open_steps == 0 {
                     self.accept_live_writes(pg);
                 }
             }
             (JoinStep::OwnChanged, StoreReply::Changed { entries, more }) => {
-                self.take_own_list(pg, entries, more);
+                self.on_own_list(pg, entries, more);
             }
-            (JoinStep::Marks, _) => self.copy_on(pg),
-            (JoinStep::Look { run, version, stamp, crc }, StoreReply::Versioned(own)) => {
-                let state = kept_of(own, crc);
+            (JoinStep::Marks, _) => self.continue_copy(pg),
+            (JoinStep::CheckOwnBlock { run, version, stamp, crc }, StoreReply::Versioned(own)) => {
+                let state = state_for_lost_block(own, crc);
                 self.store_copy(pg, run, vec![CopyBlock { version, stamp, state }]);
             }
-            (JoinStep::Copy { run, blocks }, _) => self.copy_ended(pg, run, blocks),
+            (JoinStep::Copy { run, blocks }, _) => self.on_run_copied(pg, run, blocks),
             (step, reply) => panic!("unexpected store reply to {step:?}: {reply:?}"),
         }
     }
@@ -294,13 +295,13 @@ impl Member {
     /// Starts accepting live writes, beginning with those that were parked (rule 22).
     fn accept_live_writes(&mut self, pg: PgId) {
         self.set_phase(pg, JoinPhase::Cleaning);
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
-        session.accepts = true;
-        for (to, request) in std::mem::take(&mut session.parked) {
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
+        resync.accepts_live = true;
+        for (to, request) in std::mem::take(&mut resync.parked) {
             self.on_request(to, request);
         }
-        self.look_for_recent(pg);
-        self.copy_on(pg);
+        self.fetch_recent(pg);
+        self.continue_copy(pg);
     }
 
     /// Marks the resync as clean: all leftovers have been durably replaced by the source's data,
@@ -311,18 +312,18 @@ impl Member {
     pub(super) fn become_clean(&mut self, pg: PgId) {
         self.reopened.remove(&pg);
         self.set_phase(pg, JoinPhase::Copying);
-        let session = self.sessions.get_mut(&pg).expect("resync exists");
-        session.clean = true;
-        let marks = std::mem::take(&mut session.marks);
-        self.take_over_marks(pg, marks);
-        let skip_own_list = self.sessions[&pg].full;
+        let resync = self.resyncs.get_mut(&pg).expect("resync exists");
+        resync.clean = true;
+        let marks = std::mem::take(&mut resync.marks);
+        self.adopt_marks(pg, marks);
+        let skip_own_list = self.resyncs[&pg].full;
         mutant!(H4StampsOnly => let skip_own_list = true);
         if skip_own_list {
-            self.sessions.get_mut(&pg).expect("resync exists").own_done = true;
+            self.resyncs.get_mut(&pg).expect("resync exists").own_done = true;
         } else {
             self.list_own(pg, None);
         }
-        self.ask_list(pg);
+        self.request_list(pg);
     }
 
     /// Adopts the source's watermarks and newest versions (rules 5, 31).
@@ -330,7 +331,7 @@ impl Member {
     /// Zeros that left no entry are not copied, and an in-sync member without their sequence number
     /// would appear to have lost writes. The join therefore fails if there is no space for the
     /// marks.
-    fn take_over_marks(&mut self, pg: PgId, mut marks: Vec<(VolumeId, Version, Version)>) {
+    fn adopt_marks(&mut self, pg: PgId, mut marks: Vec<(VolumeId, Version, Version)>) {
         {
             let is_deleted = self.is_deleted();
             marks.retain(|(volume, ..)| !is_deleted(*volume));
@@ -355,17 +356,17 @@ impl Member {
     }
 
     pub(super) fn set_phase(&mut self, pg: PgId, phase: JoinPhase) {
-        self.sessions.get_mut(&pg).expect("resync exists").phase = phase;
+        self.resyncs.get_mut(&pg).expect("resync exists").phase = phase;
     }
 
     /// Marks the resync as failed. Live writes are still accepted, so that heads need not wait for
     /// the next resync to start.
     pub(super) fn fail_join(&mut self, pg: PgId, reason: JoinFailure) {
-        let Some(session) = self.sessions.get_mut(&pg).filter(|s| !s.failed) else { return };
-        session.failed = true;
-        session.queue.clear();
-        let join_at = session.join_at;
-        let parked = std::mem::take(&mut session.parked);
+        let Some(resync) = self.resyncs.get_mut(&pg).filter(|s| !s.failed) else { return };
+        resync.failed = true;
+        resync.queue.clear();
+        let join_at = resync.join_at;
+        let parked = std::mem::take(&mut resync.parked);
         self.pgs.entry(pg).or_default().failures += 1;
         for (to, _) in parked {
             self.refuse(to, Refusal::NoResync);
@@ -373,7 +374,7 @@ impl Member {
         self.out.push(MemberOutput::JoinFailed { pg, join_at, reason });
     }
 
-    pub(super) fn join_step_failed(
+    pub(super) fn on_join_step_failed(
         &mut self,
         pg: PgId,
         join_at: PgEpoch,
@@ -386,14 +387,15 @@ impl Member {
         if !self.is_current(pg, join_at) {
             return;
         }
-        self.sessions.get_mut(&pg).expect("resync exists").open_steps -= 1;
+        self.resyncs.get_mut(&pg).expect("resync exists").open_steps -= 1;
         match (step, error) {
             // The layer was deleted meanwhile, so its blocks need no copy. Any other missing layer
             // could not be created for lack of space, which fails the join.
-            (JoinStep::Look { run, .. } | JoinStep::Copy { run, .. }, StoreError::NoLayer)
-                if self.gone.has(run.layer) =>
-            {
-                self.copy_ended(pg, run, 0);
+            (
+                JoinStep::CheckOwnBlock { run, .. } | JoinStep::Copy { run, .. },
+                StoreError::NoLayer,
+            ) if self.deleted_layers.contains(run.layer) => {
+                self.on_run_copied(pg, run, 0);
             }
             _ => {
                 cover!("join failed: store");
@@ -404,9 +406,9 @@ impl Member {
 
     /// Fails the resync because a live write failed in the store (rule 25).
     pub(super) fn fail_live_write(&mut self, pg: PgId, error: StoreError) {
-        let accepts = |s: &&mut Session| s.accepts;
-        if let Some(session) = self.sessions.get_mut(&pg).filter(accepts) {
-            session.accepts = false;
+        let accepts_live = |s: &&mut Resync| s.accepts_live;
+        if let Some(resync) = self.resyncs.get_mut(&pg).filter(accepts_live) {
+            resync.accepts_live = false;
             self.fail_join(pg, JoinFailure::Store(error));
         }
     }

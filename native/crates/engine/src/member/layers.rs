@@ -25,7 +25,7 @@ impl Member {
         if let Err(refusal) = checked {
             return self.refuse(to, refusal);
         }
-        if taken || self.gone.has(layer) {
+        if taken || self.deleted_layers.contains(layer) {
             return self.refuse(to, Refusal::Deleted);
         }
         self.layers.insert(layer, volume);
@@ -33,14 +33,14 @@ impl Member {
     }
 
     pub(super) fn on_delete_layer(&mut self, volume: VolumeId, layer: LayerId) {
-        let is_known = self.layers.remove(&layer).is_some() || self.gone.has(layer);
+        let is_known = self.layers.remove(&layer).is_some() || self.deleted_layers.contains(layer);
         if !is_known {
             // The deletion arrives only once, so the store must record it even for an unknown
             // layer. Otherwise, after a restart, a resync from a source that still has the layer
             // would recreate it permanently.
-            self.submit(Job::Silent, StoreOp::OpenLayer { volume, layer });
+            self.submit(Job::Background, StoreOp::OpenLayer { volume, layer });
         }
-        self.gone.delete(volume, layer);
+        self.deleted_layers.delete(volume, layer);
         if !self.has_layer_of(volume) {
             self.refused.retain(|(_, of), _| *of != volume);
         }
@@ -52,14 +52,14 @@ impl Member {
     pub(super) fn on_forget_layer(&mut self, layer: LayerId) {
         // If the cluster did not wait for this disk, this is its first notice of the deletion.
         if let Some(volume) = self.layers.remove(&layer) {
-            self.gone.delete(volume, layer);
+            self.deleted_layers.delete(volume, layer);
         }
-        if let Some(volume) = self.gone.forget(layer).filter(|v| !self.has_layer_of(*v)) {
+        if let Some(volume) = self.deleted_layers.forget(layer).filter(|v| !self.has_layer_of(*v)) {
             self.forget_volume(volume);
         }
         let op = StoreOp::ForgetLayer { layer };
         mutant!(DeletedLayerKept => let op = StoreOp::Raise(Raise::default()));
-        self.submit(Job::Silent, op);
+        self.submit(Job::Background, op);
     }
 
     /// Drops the head epoch of a volume that has no layer here, because the store stopped before
@@ -73,8 +73,8 @@ impl Member {
         }
         // Real layer IDs count up from 1, so this one is unused.
         let layer = LayerId(u64::MAX - volume.0);
-        self.gone.delete(volume, layer);
-        self.submit(Job::Silent, StoreOp::OpenLayer { volume, layer });
+        self.deleted_layers.delete(volume, layer);
+        self.submit(Job::Background, StoreOp::OpenLayer { volume, layer });
         self.on_forget_layer(layer);
     }
 
@@ -86,7 +86,7 @@ impl Member {
     /// state that is stored for it. A head that receives this refusal reopens its layer, and stops
     /// if that was deleted.
     pub(super) fn check_volume(&self, volume: VolumeId) -> Result<(), Refusal> {
-        let is_deleted = self.gone.has_layer_of(volume) && !self.has_layer_of(volume);
+        let is_deleted = self.deleted_layers.has_layer_of(volume) && !self.has_layer_of(volume);
         if is_deleted { Err(Refusal::Deleted) } else { Ok(()) }
     }
 
@@ -94,7 +94,7 @@ impl Member {
     /// source of a resync may list volumes that it does not know to be deleted.
     pub(super) fn is_deleted(&self) -> impl Fn(VolumeId) -> bool + '_ {
         let live: FastSet<VolumeId> = self.layers.values().copied().collect();
-        move |volume| !live.contains(&volume) && self.gone.has_layer_of(volume)
+        move |volume| !live.contains(&volume) && self.deleted_layers.has_layer_of(volume)
     }
 
     /// Drops the in-memory state of a volume. The store does the same once the layer's blocks are

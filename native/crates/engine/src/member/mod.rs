@@ -41,12 +41,12 @@ pub use api::{
 };
 
 use crate::common::{FastMap, FastSet, Key, Slab};
-use deleted_layers::Gone;
+use deleted_layers::DeletedLayers;
 use history::History;
 use job::Job;
 use refused::RefusedVersions;
 use repair::{BlockAt, Repair};
-use resync::{Asked, Session};
+use resync::{RemoteCall, Resync};
 use source::PAGE_CHUNKS;
 
 /// The state machine that enforces the replication protocol for one store.
@@ -56,7 +56,7 @@ pub struct Member {
     fenced: bool,
     /// The PGs that the store may serve even without `admit_all_pgs`. Any PG with a durable epoch
     /// qualifies, because only an admitted store can have made one durable (rule 30).
-    readmitted: FastSet<PgId>,
+    admitted: FastSet<PgId>,
     /// The PGs in which the cluster record marks this store's data as invalid, because it is an old
     /// image or lost the tail of its log. They are refused regardless of any durable epoch.
     unfit_pgs: FastSet<PgId>,
@@ -69,11 +69,11 @@ pub struct Member {
     /// The writes that were refused for lack of space and may arrive again.
     refused: FastMap<(PgId, VolumeId), RefusedVersions>,
     layers: FastMap<LayerId, VolumeId>,
-    gone: Gone,
-    sessions: FastMap<PgId, Session>,
+    deleted_layers: DeletedLayers,
+    resyncs: FastMap<PgId, Resync>,
     repairs: FastMap<BlockAt, Repair>,
     jobs: Slab<Job>,
-    asks: Slab<Asked>,
+    remote_calls: Slab<RemoteCall>,
     disconnected: FastSet<DiskId>,
     free_blocks: u32,
     map_epoch: MapEpoch,
@@ -86,7 +86,7 @@ struct PgState {
     seen: PgEpoch,
     /// The value of `seen` at startup. A resync of this epoch or an older one may have run before
     /// the restart.
-    seen_before: PgEpoch,
+    seen_at_start: PgEpoch,
     view: Option<PgView>,
     /// The number of failed resyncs. It rotates the choice of the source.
     failures: u32,
@@ -103,12 +103,12 @@ struct Marks {
 impl Member {
     /// Creates a member from the state that its store recovered at startup.
     pub fn new(config: MemberConfig, recovered: Recovered) -> Self {
-        let pg = |(pg, seen)| (pg, PgState { seen, seen_before: seen, ..PgState::default() });
+        let pg = |(pg, seen)| (pg, PgState { seen, seen_at_start: seen, ..PgState::default() });
         let mark = |(volume, pg, watermark, newest)| ((pg, volume), Marks { watermark, newest });
         let mut member = Self {
             config,
             fenced: false,
-            readmitted: recovered.pgs.iter().map(|(pg, _)| *pg).collect(),
+            admitted: recovered.pgs.iter().map(|(pg, _)| *pg).collect(),
             unfit_pgs: recovered.unfit_pgs.into_iter().collect(),
             heads: recovered.heads.into_iter().collect(),
             pgs: recovered.pgs.into_iter().map(pg).collect(),
@@ -116,17 +116,17 @@ impl Member {
             marks: recovered.watermarks.into_iter().map(mark).collect(),
             refused: FastMap::default(),
             layers: recovered.layers.into_iter().map(|(volume, layer)| (layer, volume)).collect(),
-            gone: Gone::new(recovered.deleted_layers),
-            sessions: FastMap::default(),
+            deleted_layers: DeletedLayers::new(recovered.deleted_layers),
+            resyncs: FastMap::default(),
             repairs: FastMap::default(),
             jobs: Slab::default(),
-            asks: Slab::default(),
+            remote_calls: Slab::default(),
             disconnected: FastSet::default(),
             free_blocks: 0,
             map_epoch: MapEpoch::ZERO,
             out: Vec::new(),
         };
-        member.take_histories();
+        member.load_histories();
         member
     }
 
@@ -141,18 +141,18 @@ impl Member {
             MemberEvent::Store { token, result } => self.on_store(token, result),
             MemberEvent::View(view) => self.on_view(view),
             MemberEvent::RemoteReply { disk, request_id, reply } => {
-                self.on_answer(disk, request_id, reply);
+                self.on_remote_reply(disk, request_id, reply);
             }
             MemberEvent::Disconnected { disk } => self.on_disconnected(disk),
             MemberEvent::Connected { disk } => self.on_connected(disk),
             MemberEvent::DeleteLayer { volume, layer } => self.on_delete_layer(volume, layer),
-            MemberEvent::RemovedFromPg { pg, epoch } => self.on_left(pg, epoch),
+            MemberEvent::RemovedFromPg { pg, epoch } => self.on_removed_from_pg(pg, epoch),
             MemberEvent::ForgetLayer { layer } => self.on_forget_layer(layer),
             MemberEvent::ForgetVolume { volume } => self.on_forget_volume(volume),
             MemberEvent::Repair { pg, layer, block } => {
-                self.repair_for(BlockAt { pg, layer, block }, None);
+                self.start_repair(BlockAt { pg, layer, block }, None);
             }
-            MemberEvent::Admit { pg, epoch } => self.readmit(pg, epoch),
+            MemberEvent::Admit { pg, epoch } => self.admit(pg, epoch),
             MemberEvent::MarkUnfit { pg } => {
                 self.unfit_pgs.insert(pg);
             }
@@ -184,14 +184,14 @@ impl Member {
 
     /// Returns the progress of all resyncs into this store, sorted by PG.
     pub fn progress(&self) -> Vec<JoinProgress> {
-        let mut all: Vec<JoinProgress> = self.sessions.values().map(Session::progress).collect();
+        let mut all: Vec<JoinProgress> = self.resyncs.values().map(Resync::progress).collect();
         all.sort_by_key(|p| p.pg);
         all
     }
 
     /// Returns the number of bytes that resyncs into this store have requested and not yet stored.
     pub fn copying_bytes(&self) -> u64 {
-        self.sessions.values().filter(|s| !s.failed).map(|s| s.in_flight_bytes).sum()
+        self.resyncs.values().filter(|s| !s.failed).map(|s| s.in_flight_bytes).sum()
     }
 
     fn on_request(&mut self, to: ReplyTo, request: Request) {
@@ -267,7 +267,7 @@ impl Member {
         if self.fenced {
             return Err(Refusal::Fenced);
         }
-        let is_admitted = self.config.admit_all_pgs || self.readmitted.contains(&pg);
+        let is_admitted = self.config.admit_all_pgs || self.admitted.contains(&pg);
         mutant!(ReformattedStoreAdmitted => let is_admitted = true);
         let is_fit = is_admitted && !self.unfit_pgs.contains(&pg);
         if is_fit { Ok(()) } else { Err(Refusal::Unfit) }

@@ -23,7 +23,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         (1..=MESSAGE_BLOCKS_MAX).contains(&self.blocks)
             && self.block.checked_add(u64::from(self.blocks)).is_some()
     }
@@ -68,13 +68,13 @@ impl Member {
     ) {
         let checked = self
             .check_read((volume, run.pg), run.layer, (head_epoch, pg_epoch))
-            .and_then(|()| if run.is_sound() { Ok(()) } else { Err(Refusal::NotFound) });
+            .and_then(|()| if run.is_valid() { Ok(()) } else { Err(Refusal::NotFound) });
         if let Err(refusal) = checked {
             return self.refuse(to, refusal);
         }
         let Run { pg, layer, block, blocks } = run;
         let op = StoreOp::Read { pg, layer, block, blocks };
-        self.submit(Job::Read { to, pg, layer, pg_epoch, wide: blocks > 1 }, op);
+        self.submit(Job::Read { to, pg, layer, pg_epoch, multi_block: blocks > 1 }, op);
     }
 
     /// Checks that this member may serve a read under these epochs (rule 27).
@@ -112,7 +112,7 @@ impl Member {
 
     /// Refuses a read of a corrupt block. If the head's view is stale, the refusal names the newer
     /// epoch instead, because a member with a good replica may have become in sync since.
-    pub(super) fn refuse_bad_read(&mut self, to: ReplyTo, pg: PgId, pg_epoch: PgEpoch) {
+    pub(super) fn refuse_corrupt_read(&mut self, to: ReplyTo, pg: PgId, pg_epoch: PgEpoch) {
         let view = self.pgs.get(&pg).and_then(|p| p.view.as_ref());
         match view.map(|view| view.epoch).filter(|seen| *seen > pg_epoch) {
             Some(seen) => {
@@ -128,19 +128,22 @@ impl Member {
     /// A head that may have to declare the block lost needs its checksum, because no data could
     /// ever repair it otherwise. A head that has other replicas to try is refused at once, and does
     /// not wait for another disk access. Only a view as new as the head's shows which case applies.
-    pub(super) fn describe_damage(&mut self, to: ReplyTo, at: BlockAt, pg_epoch: PgEpoch) {
+    pub(super) fn describe_corrupt_block(&mut self, to: ReplyTo, at: BlockAt, pg_epoch: PgEpoch) {
         let BlockAt { pg, layer, block } = at;
         let view = self.pgs.get(&pg).and_then(|p| p.view.as_ref());
         let has_others = |view: &PgView| view.joining.is_none() && view.in_sync.len() > 1;
         let needs_none =
             |view: &PgView| view.epoch > pg_epoch || (view.epoch == pg_epoch && has_others(view));
         if view.is_some_and(needs_none) {
-            return self.refuse_bad_read(to, pg, pg_epoch);
+            return self.refuse_corrupt_read(to, pg, pg_epoch);
         }
-        self.submit(Job::Damage { to, pg, pg_epoch }, StoreOp::Describe { pg, layer, block });
+        self.submit(
+            Job::DescribeCorrupt { to, pg, pg_epoch },
+            StoreOp::Describe { pg, layer, block },
+        );
     }
 
-    pub(super) fn tell_damage(
+    pub(super) fn on_corrupt_block_described(
         &mut self,
         to: ReplyTo,
         pg: PgId,
@@ -151,7 +154,7 @@ impl Member {
         let blocks: Vec<BlockState> = metadata.into_iter().map(|(_, _, state)| state).collect();
         let is_lost = matches!(blocks[..], [BlockState::Lost { .. }]);
         if is_lost && view.is_some_and(|view| view.epoch > pg_epoch) {
-            return self.refuse_bad_read(to, pg, pg_epoch);
+            return self.refuse_corrupt_read(to, pg, pg_epoch);
         }
         self.reply(to, Reply::Blocks { blocks });
     }
@@ -204,7 +207,7 @@ impl Member {
         self.submit(Job::Entry { to, pg, entry }, op);
     }
 
-    pub(super) fn entry_read(
+    pub(super) fn on_entry_read(
         &mut self,
         to: ReplyTo,
         entry: EntryInfo,

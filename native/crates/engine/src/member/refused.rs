@@ -44,7 +44,7 @@ impl RefusedVersions {
         }
     }
 
-    pub(super) fn has(&self, version: Version, stamp: PgEpoch) -> bool {
+    pub(super) fn contains(&self, version: Version, stamp: PgEpoch) -> bool {
         stamp == self.stamp && (version <= self.floor || self.versions.contains(&version))
     }
 }
@@ -62,19 +62,19 @@ mod tests {
     #[test]
     fn a_refused_version_stays_refused() {
         let mut refused = RefusedVersions::default();
-        assert!(!refused.has(version(1), STAMP));
+        assert!(!refused.contains(version(1), STAMP));
         refused.add(version(7), STAMP, Version::ZERO);
         refused.add(version(9), STAMP, Version::ZERO);
-        assert!(refused.has(version(7), STAMP) && refused.has(version(9), STAMP));
-        assert!(!refused.has(version(8), STAMP), "another write");
-        assert!(!refused.has(version(7), PgEpoch(6)), "a newer stamp is a new decision");
+        assert!(refused.contains(version(7), STAMP) && refused.contains(version(9), STAMP));
+        assert!(!refused.contains(version(8), STAMP), "another write");
+        assert!(!refused.contains(version(7), PgEpoch(6)), "a newer stamp is a new decision");
         refused.add(version(12), STAMP, version(8));
         assert_eq!(refused.versions.len(), 2, "settled versions are not stored");
-        assert!(refused.has(version(7), STAMP) && !refused.has(version(10), STAMP));
+        assert!(refused.contains(version(7), STAMP) && !refused.contains(version(10), STAMP));
         refused.add(version(5), PgEpoch(4), Version::ZERO);
-        assert!(!refused.has(version(5), PgEpoch(4)), "the epoch check refuses it");
+        assert!(!refused.contains(version(5), PgEpoch(4)), "the epoch check refuses it");
         refused.add(version(13), PgEpoch(6), Version::ZERO);
-        assert!(!refused.has(version(4), PgEpoch(6)), "nothing of an older stamp remains");
+        assert!(!refused.contains(version(4), PgEpoch(6)), "nothing of an older stamp remains");
     }
 
     #[test]
@@ -84,7 +84,7 @@ mod tests {
             refused.add(version(2 * seq), STAMP, Version::ZERO);
             assert!(refused.versions.len() <= VERSIONS_MAX);
         }
-        assert!((1..10_000).all(|seq| refused.has(version(2 * seq), STAMP)));
-        assert!(!refused.has(version(2 * 9_999 - 1), STAMP), "newer versions are unaffected");
+        assert!((1..10_000).all(|seq| refused.contains(version(2 * seq), STAMP)));
+        assert!(!refused.contains(version(2 * 9_999 - 1), STAMP), "newer versions are unaffected");
     }
 }

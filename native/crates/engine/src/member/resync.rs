@@ -35,17 +35,17 @@ pub(super) struct CopyRun {
 
 /// An outstanding request to another member.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct RemoteCall {
     pub(super) pg: PgId,
     pub(super) join_at: PgEpoch,
     pub(super) disk: DiskId,
     pub(super) request: Request,
-    pub(super) what: AskedWhat,
+    pub(super) purpose: CallPurpose,
 }
 
 /// Identifies the handler for the reply to a [`RemoteCall`].
 #[derive(Clone, Copy, Debug)]
-pub(super) enum AskedWhat {
+pub(super) enum CallPurpose {
     Open {
         after: Option<VolumeId>,
     },
@@ -76,7 +76,7 @@ pub(super) enum JoinStep {
     /// Stores the source's marks, which the copied blocks may not carry.
     Marks,
     /// Reads the local version of a block that is lost at the source.
-    Look {
+    CheckOwnBlock {
         run: CopyRun,
         version: Version,
         stamp: PgEpoch,
@@ -90,7 +90,7 @@ pub(super) enum JoinStep {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Session {
+pub(super) struct Resync {
     pub(super) pg: PgId,
     pub(super) join_at: PgEpoch,
     pub(super) out_at: PgEpoch,
@@ -98,12 +98,12 @@ pub(super) struct Session {
     pub(super) source: DiskId,
     /// The sources that were skipped because they are behind this store, each with its newest
     /// version of every volume.
-    pub(super) passed_over: Vec<(Vec<(VolumeId, Version)>, DiskId)>,
+    pub(super) skipped_sources: Vec<(Vec<(VolumeId, Version)>, DiskId)>,
     /// Whether all sources were tried and the current one is the newest.
     pub(super) is_chosen: bool,
     pub(super) phase: JoinPhase,
     /// Whether live writes are accepted (rule 22).
-    pub(super) accepts: bool,
+    pub(super) accepts_live: bool,
     /// Whether all entries that were unsettled here at the start have been replaced (rule 5).
     pub(super) clean: bool,
     pub(super) failed: bool,
@@ -133,7 +133,7 @@ pub(super) struct Session {
     /// The number of bytes that were requested and are not yet stored.
     pub(super) in_flight_bytes: u64,
     pub(super) list_done: bool,
-    pub(super) list_asked: bool,
+    pub(super) list_requested: bool,
     pub(super) list_after: Option<(LayerId, u64)>,
     pub(super) own_done: bool,
     pub(super) blocks_copied: u64,
@@ -141,7 +141,7 @@ pub(super) struct Session {
     pub(super) blocks_listed: u64,
 }
 
-impl Session {
+impl Resync {
     pub(super) fn new(pg: PgId, joining: Joining, source: DiskId) -> Self {
         Self {
             pg,
@@ -149,10 +149,10 @@ impl Session {
             out_at: joining.out_at,
             full: joining.full,
             source,
-            passed_over: Vec::new(),
+            skipped_sources: Vec::new(),
             is_chosen: false,
             phase: JoinPhase::Opening,
-            accepts: false,
+            accepts_live: false,
             clean: false,
             failed: false,
             parked: Vec::new(),
@@ -168,7 +168,7 @@ impl Session {
             open_steps: 0,
             in_flight_bytes: 0,
             list_done: false,
-            list_asked: false,
+            list_requested: false,
             list_after: None,
             own_done: false,
             blocks_copied: 0,
@@ -183,7 +183,7 @@ impl Session {
     }
 
     /// Returns whether both the source's list and the local list are complete.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_fully_listed(&self) -> bool {
         self.list_done && self.own_done && self.open_steps == 0
     }
 
@@ -193,7 +193,7 @@ impl Session {
     }
 
     /// Registers the completion of a live write. Returns `true` if it was the last awaited one.
-    pub(super) fn live_ended(&mut self, key: Key) -> bool {
+    pub(super) fn complete_live_write(&mut self, key: Key) -> bool {
         self.live_open.remove(&key);
         self.awaited.remove(&key) && self.awaited.is_empty()
     }
@@ -209,13 +209,13 @@ impl Session {
         Ok(())
     }
 
-    pub(super) fn written_live(&mut self, layer: LayerId, block: u64, blocks: u32) {
+    pub(super) fn mark_written_live(&mut self, layer: LayerId, block: u64, blocks: u32) {
         mark(&mut self.live, layer, block, blocks);
     }
 
     /// Queues the blocks of a run that this store's own state makes suspect, unless they are
     /// already queued.
-    pub(super) fn flag(&mut self, run: CopyRun) {
+    pub(super) fn queue_flagged(&mut self, run: CopyRun) {
         let flagged = self.flagged.entry((run.layer, run.group)).or_default();
         let mask = run.mask & !*flagged;
         *flagged |= run.mask;
@@ -223,7 +223,7 @@ impl Session {
     }
 
     /// Queues the blocks of a run from the source's list, except those that were flagged locally.
-    pub(super) fn list(&mut self, run: CopyRun) {
+    pub(super) fn queue_listed(&mut self, run: CopyRun) {
         let flagged = self.flagged.get(&(run.layer, run.group)).copied().unwrap_or(0);
         self.push(CopyRun { mask: run.mask & !flagged, ..run });
     }
@@ -247,7 +247,7 @@ impl Session {
     }
 
     /// Returns whether the cluster was recovered after this member was last in sync.
-    pub(super) fn is_recovered(&self) -> bool {
+    pub(super) fn follows_recovery(&self) -> bool {
         self.join_at.0 - self.out_at.0 >= RECOVERY_JUMP
     }
 

@@ -46,7 +46,7 @@ impl Member {
     /// Checks that this member may act as a source: it must be in sync, and its store must be fit.
     fn check_source(&self, pg: PgId, join_at: PgEpoch) -> Result<(), Refusal> {
         self.check_fit(pg)?;
-        if self.sessions.contains_key(&pg) {
+        if self.resyncs.contains_key(&pg) {
             return Err(Refusal::NoResync);
         }
         let view = self.pgs.get(&pg).and_then(|p| p.view.as_ref());
@@ -62,7 +62,7 @@ impl Member {
     /// that omits the joiner.
     ///
     /// Deleted volumes are left out, because the joiner may already have forgotten them.
-    pub(super) fn join_opened_here(&mut self, to: ReplyTo, pg: PgId, after: Option<VolumeId>) {
+    pub(super) fn on_join_epoch_durable(&mut self, to: ReplyTo, pg: PgId, after: Option<VolumeId>) {
         let page = {
             let is_deleted = self.is_deleted();
             let due = |volume: &VolumeId| Some(*volume) > after && !is_deleted(*volume);
@@ -87,15 +87,15 @@ impl Member {
     pub(super) fn on_copy_read(&mut self, to: ReplyTo, join_at: PgEpoch, run: Run) {
         // The source of a resync into this store may request this store's old data for a block that
         // it has lost.
-        let of_joiner = self.sessions.get(&run.pg).is_some_and(|s| s.join_at == join_at);
-        let mut checked = match of_joiner {
+        let is_from_source = self.resyncs.get(&run.pg).is_some_and(|s| s.join_at == join_at);
+        let mut checked = match is_from_source {
             true => self.check_fit(run.pg),
             false => self.check_copy(run.pg, join_at),
         };
         if !self.layers.contains_key(&run.layer) {
             checked = checked.and(Err(Refusal::Deleted));
         }
-        if !run.is_sound() {
+        if !run.is_valid() {
             checked = Err(Refusal::NotFound);
         }
         if let Err(refusal) = checked {
@@ -103,8 +103,8 @@ impl Member {
         }
         let Run { pg, layer, block, blocks } = run;
         let op = StoreOp::ReadVersioned { pg, layer, block, blocks };
-        let (wide, for_repair) = (blocks > 1, of_joiner || join_at == PgEpoch::ZERO);
-        self.submit(Job::CopyRead { to, pg, layer, wide, for_repair }, op);
+        let (multi_block, for_repair) = (blocks > 1, is_from_source || join_at == PgEpoch::ZERO);
+        self.submit(Job::CopyRead { to, pg, layer, multi_block, for_repair }, op);
     }
 
     /// Checks that the joining epoch was installed here, which copies require (rule 23).
@@ -113,7 +113,11 @@ impl Member {
         if self.pg_epoch(pg) < join_at { Err(Refusal::NoResync) } else { Ok(()) }
     }
 
-    pub(super) fn copy_read(&mut self, to: ReplyTo, blocks: Vec<(Version, PgEpoch, BlockState)>) {
+    pub(super) fn on_copy_read_done(
+        &mut self,
+        to: ReplyTo,
+        blocks: Vec<(Version, PgEpoch, BlockState)>,
+    ) {
         let block = |(version, stamp, state)| CopyBlock { version, stamp, state };
         self.reply(to, Reply::CopyBlocks { blocks: blocks.into_iter().map(block).collect() });
     }

@@ -9,7 +9,7 @@ use shoal_types::{DiskId, PgEpoch, PgId, PgView, Raise, Refusal, StoreOp, mutant
 use super::api::JoinFailure;
 use super::history::History;
 use super::job::Job;
-use super::resync::Session;
+use super::resync::Resync;
 use super::{Member, MemberOutput};
 use crate::cover::cover;
 
@@ -28,22 +28,22 @@ impl Member {
         let targets: Vec<DiskId> = view.targets().collect();
         state.view = Some(view);
         match joining {
-            Some(joining) => self.join_as_told(pg, joining),
-            None => self.end_session(pg),
+            Some(joining) => self.start_or_continue_join(pg, joining),
+            None => self.end_resync(pg),
         }
         if is_in_sync {
-            self.end_filling(pg, epoch);
+            self.record_resync_end(pg, epoch);
         }
         // An evicted member may never reply.
-        self.repairs_lost_with(|asked| asked.pg == pg && !targets.contains(&asked.disk));
+        self.redirect_repairs(|call| call.pg == pg && !targets.contains(&call.disk));
     }
 
-    fn join_as_told(&mut self, pg: PgId, joining: Joining) {
-        if self.sessions.get(&pg).is_some_and(|s| s.join_at == joining.join_at) {
+    fn start_or_continue_join(&mut self, pg: PgId, joining: Joining) {
+        if self.resyncs.get(&pg).is_some_and(|s| s.join_at == joining.join_at) {
             return self.check_source_left(pg);
         }
-        self.end_session(pg);
-        let may_have_run = joining.join_at <= self.pgs[&pg].seen_before;
+        self.end_resync(pg);
+        let may_have_run = joining.join_at <= self.pgs[&pg].seen_at_start;
         mutant!(H9ResyncOutlivesRestart => let may_have_run = false);
         if may_have_run {
             // A joining epoch allows only one resync, which may have run before the restart (rule
@@ -56,8 +56,8 @@ impl Member {
             let (join_at, reason) = (joining.join_at, JoinFailure::NoSource);
             return self.out.push(MemberOutput::JoinFailed { pg, join_at, reason });
         };
-        self.sessions.insert(pg, Session::new(pg, joining, source));
-        self.open_session(pg);
+        self.resyncs.insert(pg, Resync::new(pg, joining, source));
+        self.open_resync(pg);
     }
 
     /// Chooses an in-sync member as the source, preferably a connected one. Each failure rotates
@@ -65,9 +65,9 @@ impl Member {
     fn choose_source(&self, pg: PgId) -> Option<DiskId> {
         let state = &self.pgs[&pg];
         let view = state.view.as_ref()?;
-        let turn = (pg.index.wrapping_add(state.failures)) as usize % view.in_sync.len();
+        let rotation = (pg.index.wrapping_add(state.failures)) as usize % view.in_sync.len();
         mutant!(SourceNotInSync => return self.last_other_member(view));
-        let spread = || view.in_sync[turn..].iter().chain(&view.in_sync[..turn]).copied();
+        let spread = || view.in_sync[rotation..].iter().chain(&view.in_sync[..rotation]).copied();
         let connected = |d: &DiskId| !self.disconnected.contains(d);
         spread().find(connected).or_else(|| spread().next())
     }
@@ -80,7 +80,7 @@ impl Member {
     /// Fails the resync if its source has left the in-sync set. Rule 26 requires the source to be
     /// in sync continuously from the joining epoch on.
     fn check_source_left(&mut self, pg: PgId) {
-        let source = self.sessions[&pg].source;
+        let source = self.resyncs[&pg].source;
         let view = self.pgs[&pg].view.as_ref().expect("the view was just stored");
         mutant!(H10SourceLeaves => return);
         if !view.is_in_sync(source) {
@@ -89,9 +89,9 @@ impl Member {
         }
     }
 
-    pub(super) fn end_session(&mut self, pg: PgId) {
-        let Some(session) = self.sessions.remove(&pg) else { return };
-        for (to, _) in session.parked {
+    pub(super) fn end_resync(&mut self, pg: PgId) {
+        let Some(resync) = self.resyncs.remove(&pg) else { return };
+        for (to, _) in resync.parked {
             self.refuse(to, Refusal::NoResync);
         }
     }
@@ -99,7 +99,7 @@ impl Member {
     /// Drops the replica of a PG to which this disk no longer belongs. If the disk becomes a member
     /// again, it gets a full rebuild. The epoch is kept, so that no head with an older view can
     /// write here.
-    pub(super) fn on_left(&mut self, pg: PgId, epoch: PgEpoch) {
+    pub(super) fn on_removed_from_pg(&mut self, pg: PgId, epoch: PgEpoch) {
         let view = self.pgs.get(&pg).and_then(|state| state.view.as_ref());
         let is_out =
             |view: &PgView| view.epoch == epoch && !view.members.contains(&self.config.disk);
@@ -108,24 +108,24 @@ impl Member {
         }
         self.raise_pg(pg, epoch);
         let raise = Raise { pgs: vec![(pg, self.pg_epoch(pg))], ..Raise::default() };
-        self.submit(Job::Silent, StoreOp::Raise(raise));
+        self.submit(Job::Background, StoreOp::Raise(raise));
         self.pgs.entry(pg).or_default().history = History::default();
         self.marks.retain(|(of, _), _| *of != pg);
         self.refused.retain(|(of, _), _| *of != pg);
-        self.submit(Job::Silent, StoreOp::DropPg { pg });
+        self.submit(Job::Background, StoreOp::DropPg { pg });
     }
 
     pub(super) fn on_disconnected(&mut self, disk: DiskId) {
         self.disconnected.insert(disk);
-        self.repairs_lost_with(|asked| asked.disk == disk);
+        self.redirect_repairs(|call| call.disk == disk);
         let mut affected: Vec<PgId> =
-            self.sessions.values().filter(|s| s.source == disk).map(|s| s.pg).collect();
+            self.resyncs.values().filter(|s| s.source == disk).map(|s| s.pg).collect();
         affected.sort_unstable();
         for pg in affected {
             let other = self.choose_source(pg).is_some_and(|s| s != disk);
             if other {
                 self.fail_join(pg, JoinFailure::SourceLeft { source: disk });
-            } else if !self.sessions[&pg].accepts {
+            } else if !self.resyncs[&pg].accepts_live {
                 cover!("join failed: source unreachable");
                 self.fail_join(pg, JoinFailure::SourceUnreachable { source: disk });
             }
@@ -138,9 +138,9 @@ impl Member {
         if !self.disconnected.remove(&disk) {
             return;
         }
-        let outstanding = self.asks.iter().filter(|(_, a)| a.disk == disk);
-        let asks: Vec<_> = outstanding.map(|(key, a)| (key.0, a.request.clone())).collect();
-        for (request_id, request) in asks {
+        let outstanding = self.remote_calls.iter().filter(|(_, a)| a.disk == disk);
+        let remote_calls: Vec<_> = outstanding.map(|(key, a)| (key.0, a.request.clone())).collect();
+        for (request_id, request) in remote_calls {
             self.out.push(MemberOutput::RemoteRequest { disk, request_id, request });
         }
     }

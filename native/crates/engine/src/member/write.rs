@@ -16,12 +16,12 @@ use crate::cover::cover;
 impl Member {
     pub(super) fn on_write(&mut self, to: ReplyTo, write: WriteRequest) {
         match write.body {
-            Body::Lost { .. } => self.look_before_loss(to, write),
-            _ => self.take_write(to, write),
+            Body::Lost { .. } => self.check_own_block(to, write),
+            _ => self.accept_write(to, write),
         }
     }
 
-    pub(super) fn take_write(&mut self, to: ReplyTo, write: WriteRequest) {
+    pub(super) fn accept_write(&mut self, to: ReplyTo, write: WriteRequest) {
         if let Err(refusal) = self.check_write(&write) {
             cover!("stale or invalid write refused");
             return self.refuse(to, refusal);
@@ -33,26 +33,26 @@ impl Member {
         }
         let mut watermark = self.newer_watermark(&write);
         if write.role == Role::InSync {
-            self.be_whole(write.pg, write.pg_epoch);
+            self.record_in_sync(write.pg, write.pg_epoch);
         }
         if let Role::Joining { join_at } = write.role {
-            let Some(session) = self.sessions.get_mut(&write.pg) else {
+            let Some(resync) = self.resyncs.get_mut(&write.pg) else {
                 return self.refuse(to, Refusal::NoResync);
             };
-            let is_same_join = session.join_at == join_at;
+            let is_same_join = resync.join_at == join_at;
             mutant!(JoinEpochUnchecked => let is_same_join = true);
             if !is_same_join {
                 return self.refuse(to, Refusal::NoResync);
             }
-            if !session.accepts {
-                return match session.park(to, Request::Write(write)) {
+            if !resync.accepts_live {
+                return match resync.park(to, Request::Write(write)) {
                     Ok(()) => {}
                     Err(to) => self.refuse(to, Refusal::NoResync),
                 };
             }
-            session.written_live(write.layer, write.block, write.body.blocks());
+            resync.mark_written_live(write.layer, write.block, write.body.blocks());
             // A joiner that still holds leftovers must not mark them as settled (H7).
-            let is_clean = session.clean;
+            let is_clean = resync.clean;
             mutant!(H7JoinerMovesWatermark => let is_clean = true);
             watermark = watermark.filter(|_| is_clean);
             if watermark.is_some() {
@@ -76,18 +76,14 @@ impl Member {
         mutant!(AckBeforeDurable => return self.ack_early(to, version, stamp, op));
         let key = self.submit(job, op);
         if matches!(role, Role::Joining { .. }) {
-            self.sessions
-                .get_mut(&pg)
-                .expect("the resync accepted the write")
-                .live_open
-                .insert(key);
+            self.resyncs.get_mut(&pg).expect("the resync accepted the write").live_open.insert(key);
         }
     }
 
     /// Implements the mutant `AckBeforeDurable`.
     fn ack_early(&mut self, to: ReplyTo, version: Version, pg_epoch: PgEpoch, op: StoreOp) {
         self.reply(to, Reply::Written { version, pg_epoch, free_blocks: self.free_blocks });
-        self.submit(Job::Silent, op);
+        self.submit(Job::Background, op);
     }
 
     /// Returns whether this data write was already refused for lack of space under the same stamp.
@@ -98,7 +94,7 @@ impl Member {
         }
         let refused = self.refused.get(&(write.pg, write.volume));
         let data = write.body.data_blocks() > 0;
-        data && refused.is_some_and(|refused| refused.has(write.version, write.pg_epoch))
+        data && refused.is_some_and(|refused| refused.contains(write.version, write.pg_epoch))
     }
 
     fn check_write(&self, write: &WriteRequest) -> Result<(), Refusal> {
@@ -108,7 +104,7 @@ impl Member {
         if self.layers.get(&write.layer) != Some(&write.volume) {
             return Err(Refusal::Deleted);
         }
-        if is_sound(write) { Ok(()) } else { Err(Refusal::BadBlock) }
+        if is_valid(write) { Ok(()) } else { Err(Refusal::BadBlock) }
     }
 
     fn newer_watermark(&self, write: &WriteRequest) -> Option<Version> {
@@ -119,7 +115,7 @@ impl Member {
 }
 
 /// Validates the sizes and checksums of a write, which is untrusted input from the network.
-fn is_sound(write: &WriteRequest) -> bool {
+fn is_valid(write: &WriteRequest) -> bool {
     let blocks = write.body.blocks();
     if blocks == 0 || blocks > MESSAGE_BLOCKS_MAX {
         return false;

@@ -14,77 +14,79 @@ fn confirmed(request: &Request) -> Option<Reply> {
 }
 
 /// Returns the first block of each write of zeros that was sent to member A.
-fn zeros_sent(bench: &Bench) -> Vec<u64> {
+fn zeros_sent(harness: &Harness) -> Vec<u64> {
     let block = |(disk, _, request): &(DiskId, u64, Request)| match request {
         Request::Write(write) if *disk == A && write.body.data_blocks() == 0 => Some(write.block),
         _ => None,
     };
-    bench.sent.iter().filter_map(block).collect()
+    harness.sent.iter().filter_map(block).collect()
 }
 
 #[test]
 fn discarding_unwritten_extents_sends_no_writes() {
-    let mut bench = Bench::active(ReadMode::Lease);
-    bench.request(1, ALL);
-    bench.request(2, ALL);
-    assert_eq!(bench.sent_to(), [B], "one replica is listed, once");
-    bench.answer_all(|r| extents(r, &[]));
-    bench.request(3, ALL);
-    assert!(bench.sent.is_empty());
+    let mut harness = Harness::active(ReadMode::Lease);
+    harness.request(1, ALL);
+    harness.request(2, ALL);
+    assert_eq!(harness.sent_to(), [B], "one replica is listed, once");
+    harness.answer_all(|r| extents(r, &[]));
+    harness.request(3, ALL);
+    assert!(harness.sent.is_empty());
     let done = |op| (op, Ok(ClientReply::Written));
-    assert_eq!(bench.done, [done(1), done(2), done(3)]);
+    assert_eq!(harness.done, [done(1), done(2), done(3)]);
 
-    bench.write(4, 40, 7);
-    bench.request(5, ALL);
-    bench.answer_all(written);
-    assert_eq!(bench.done.len(), 4);
-    assert_eq!(zeros_sent(&bench), [32], "the written extent is discarded after the write");
-    bench.answer_all(written);
-    assert_eq!(bench.done[4], done(5));
+    harness.write(4, 40, 7);
+    harness.request(5, ALL);
+    harness.answer_all(written);
+    assert_eq!(harness.done.len(), 4);
+    assert_eq!(zeros_sent(&harness), [32], "the written extent is discarded after the write");
+    harness.answer_all(written);
+    assert_eq!(harness.done[4], done(5));
 }
 
 /// The member may have built its list before the write arrived.
 #[test]
 fn a_write_that_precedes_the_extent_list_is_also_discarded() {
-    let mut bench = Bench::active(ReadMode::Lease);
-    bench.request(1, ALL);
-    bench.write(2, 3, 7);
-    bench.answer_all(written);
-    bench.answer_all(|r| extents(r, &[]));
-    assert_eq!(zeros_sent(&bench), [0]);
-    bench.answer_all(written);
-    assert_eq!(bench.done.len(), 2);
+    let mut harness = Harness::active(ReadMode::Lease);
+    harness.request(1, ALL);
+    harness.write(2, 3, 7);
+    harness.answer_all(written);
+    harness.answer_all(|r| extents(r, &[]));
+    assert_eq!(zeros_sent(&harness), [0]);
+    harness.answer_all(written);
+    assert_eq!(harness.done.len(), 2);
 }
 
 #[test]
 fn a_head_without_a_lease_has_to_be_confirmed() {
-    let mut bench = Bench::active(ReadMode::Lease);
-    bench.request(1, ALL);
-    bench.answer_all(|r| extents(r, &[]));
-    assert_eq!(bench.done.len(), 1);
-    bench.now_us = 2_000_000;
-    bench.request(2, ALL);
-    assert_eq!(bench.sent_to(), [A, B, C]);
-    bench.answer_of(|disk, r| if disk == C { None } else { confirmed(r) });
-    assert_eq!(bench.done.len(), 1, "two of three are not all");
-    bench.answer_all(confirmed);
-    assert_eq!(bench.done[1], (2, Ok(ClientReply::Written)));
+    let mut harness = Harness::active(ReadMode::Lease);
+    harness.request(1, ALL);
+    harness.answer_all(|r| extents(r, &[]));
+    assert_eq!(harness.done.len(), 1);
+    harness.now_us = 2_000_000;
+    harness.request(2, ALL);
+    assert_eq!(harness.sent_to(), [A, B, C]);
+    harness.answer_by_disk(|disk, r| if disk == C { None } else { confirmed(r) });
+    assert_eq!(harness.done.len(), 1, "two of three are not all");
+    harness.answer_all(confirmed);
+    assert_eq!(harness.done[1], (2, Ok(ClientReply::Written)));
 }
 
 #[test]
 fn a_deposed_head_acknowledges_no_discard_and_the_next_one_sends_it() {
-    let mut bench = Bench::active(ReadMode::Confirmed);
-    bench.request(1, ALL);
-    bench.answer_all(|r| extents(r, &[]));
-    bench.answer_all(confirmed);
-    assert_eq!(bench.done.len(), 1);
-    bench.request(2, ALL);
+    let mut harness = Harness::active(ReadMode::Confirmed);
+    harness.request(1, ALL);
+    harness.answer_all(|r| extents(r, &[]));
+    harness.answer_all(confirmed);
+    assert_eq!(harness.done.len(), 1);
+    harness.request(2, ALL);
     let installed = HeadEpoch(5);
-    bench.answer_of(|d, _| (d == A).then_some(Reply::Refused(Refusal::StaleHead { installed })));
-    assert_eq!(bench.done[1], (2, Err(ClientError::Fenced)));
+    harness.answer_by_disk(|d, _| {
+        (d == A).then_some(Reply::Refused(Refusal::StaleHead { installed }))
+    });
+    assert_eq!(harness.done[1], (2, Err(ClientError::Fenced)));
 
     // The next head does not inherit the extent list.
-    let mut next = Bench::active(ReadMode::Lease);
+    let mut next = Harness::active(ReadMode::Lease);
     next.request(1, ALL);
     next.answer_all(|r| extents(r, &[1]));
     assert_eq!(zeros_sent(&next), [32], "the previous head wrote this extent");
@@ -95,49 +97,49 @@ fn a_deposed_head_acknowledges_no_discard_and_the_next_one_sends_it() {
 /// A member promoted by `volume recover` may hold extents that no other member has.
 #[test]
 fn extents_are_listed_again_after_a_promotion() {
-    let mut bench = Bench::active(ReadMode::Lease);
-    bench.event(HeadEvent::MinInSync { count: 1 });
-    bench.event(HeadEvent::View(view(2, &[A, B], None)));
-    bench.request(1, ALL);
-    bench.answer_all(|r| extents(r, &[]));
-    bench.event(HeadEvent::View(view(3, &[C], None)));
-    bench.request(2, ALL);
-    assert_eq!(bench.sent_to(), [C]);
-    bench.answer_all(|_| Some(Reply::Refused(Refusal::NotInstalled { installed: HeadEpoch(2) })));
-    bench.answer_all(|_| Some(installed(vec![])));
-    bench.answer_all(|r| extents(r, &[0]));
-    assert_eq!(bench.done.len(), 1);
-    bench.answer_all(written);
-    assert_eq!(bench.done[1], (2, Ok(ClientReply::Written)));
+    let mut harness = Harness::active(ReadMode::Lease);
+    harness.event(HeadEvent::MinInSync { count: 1 });
+    harness.event(HeadEvent::View(view(2, &[A, B], None)));
+    harness.request(1, ALL);
+    harness.answer_all(|r| extents(r, &[]));
+    harness.event(HeadEvent::View(view(3, &[C], None)));
+    harness.request(2, ALL);
+    assert_eq!(harness.sent_to(), [C]);
+    harness.answer_all(|_| Some(Reply::Refused(Refusal::NotInstalled { installed: HeadEpoch(2) })));
+    harness.answer_all(|_| Some(installed(vec![])));
+    harness.answer_all(|r| extents(r, &[0]));
+    assert_eq!(harness.done.len(), 1);
+    harness.answer_all(written);
+    assert_eq!(harness.done[1], (2, Ok(ClientReply::Written)));
 }
 
 #[test]
 fn a_listing_whose_cursor_does_not_advance_fails_over() {
-    let mut bench = Bench::active(ReadMode::Lease);
-    bench.request(1, ALL);
+    let mut harness = Harness::active(ReadMode::Lease);
+    harness.request(1, ALL);
     let page = |extent, block| {
         let after = Some((LAYER, block));
         move |_: &Request| Some(Reply::Extents { extents: vec![extent], after })
     };
-    bench.answer_all(page(0, 0));
-    assert!(matches!(bench.sent[..], [(B, _, Request::Extents { after: Some((LAYER, 0)), .. })]));
-    bench.answer_all(page(1, 0));
-    assert!(matches!(bench.sent[..], [(disk, ..)] if disk != B), "{:?}", bench.sent);
-    bench.answer_all(|r| extents(r, &[]));
-    assert_eq!(zeros_sent(&bench), [0], "large discards run one at a time");
+    harness.answer_all(page(0, 0));
+    assert!(matches!(harness.sent[..], [(B, _, Request::Extents { after: Some((LAYER, 0)), .. })]));
+    harness.answer_all(page(1, 0));
+    assert!(matches!(harness.sent[..], [(disk, ..)] if disk != B), "{:?}", harness.sent);
+    harness.answer_all(|r| extents(r, &[]));
+    assert_eq!(zeros_sent(&harness), [0], "large discards run one at a time");
 }
 
 #[test]
 fn a_map_reads_only_allocated_extents() {
-    let mut bench = Bench::active(ReadMode::Lease);
-    bench.request(1, ClientOp::Map { offset: 4096, len: 2 * EXTENT - 4096 });
-    bench.answer_all(|r| extents(r, &[1]));
+    let mut harness = Harness::active(ReadMode::Lease);
+    harness.request(1, ClientOp::Map { offset: 4096, len: 2 * EXTENT - 4096 });
+    harness.answer_all(|r| extents(r, &[1]));
     let reads = |r: &Request| matches!(r, Request::Read { block: 32, blocks: 32, .. });
-    assert!(bench.sent.len() == 1 && reads(&bench.sent[0].2), "{:?}", bench.sent);
+    assert!(harness.sent.len() == 1 && reads(&harness.sent[0].2), "{:?}", harness.sent);
     let mut blocks = vec![BlockState::Absent; 32];
     blocks[31] = data(63, 5);
-    bench.answer_all(|_| Some(Reply::Blocks { blocks: blocks.clone() }));
-    let [(1, Ok(ClientReply::Read(segments)))] = &bench.done[..] else { panic!() };
+    harness.answer_all(|_| Some(Reply::Blocks { blocks: blocks.clone() }));
+    let [(1, Ok(ClientReply::Read(segments)))] = &harness.done[..] else { panic!() };
     let lengths: Vec<usize> = segments.iter().map(Segment::len).collect();
     assert_eq!(lengths, [31 * 4096, 31 * 4096, 4096]);
     assert!(matches!(segments[..], [Segment::Zeros(_), Segment::Zeros(_), Segment::Data(_)]));
@@ -146,12 +148,12 @@ fn a_map_reads_only_allocated_extents() {
 #[test]
 fn extents_are_listed_again_after_the_volume_grows() {
     let config = HeadConfig { size_bytes: 64 * EXTENT, ..config() };
-    let mut bench = Bench::of(config, ReadMode::Lease).activated();
-    bench.request(1, ALL);
-    bench.answer_all(|r| extents(r, &[70]));
-    bench.event(HeadEvent::Resize { size_bytes: 128 * EXTENT });
-    bench.request(2, ClientOp::Zero { offset: 70 * EXTENT, len: EXTENT });
-    assert_eq!(bench.done.len(), 1);
-    bench.answer_all(|r| extents(r, &[70]));
-    assert_eq!(zeros_sent(&bench), [70 * 32]);
+    let mut harness = Harness::of(config, ReadMode::Lease).activated();
+    harness.request(1, ALL);
+    harness.answer_all(|r| extents(r, &[70]));
+    harness.event(HeadEvent::Resize { size_bytes: 128 * EXTENT });
+    harness.request(2, ClientOp::Zero { offset: 70 * EXTENT, len: EXTENT });
+    assert_eq!(harness.done.len(), 1);
+    harness.answer_all(|r| extents(r, &[70]));
+    assert_eq!(zeros_sent(&harness), [70 * 32]);
 }

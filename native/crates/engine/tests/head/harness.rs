@@ -12,7 +12,7 @@ pub const PG: PgId = PgId::new(1, 0);
 pub const LAYER: LayerId = LayerId(10);
 
 /// A head, together with the commands that it has emitted.
-pub struct Bench {
+pub struct Harness {
     pub head: Head,
     pub reads: ReadMode,
     pub now_us: u64,
@@ -44,7 +44,7 @@ pub fn config() -> HeadConfig {
     }
 }
 
-impl Bench {
+impl Harness {
     pub fn new(reads: ReadMode) -> Self {
         Self::of(config(), reads)
     }
@@ -106,10 +106,10 @@ impl Bench {
     /// Replies to each sent request for which `answer` returns a reply. The others stay
     /// outstanding.
     pub fn answer_all(&mut self, answer: impl Fn(&Request) -> Option<Reply>) {
-        self.answer_of(|_, request| answer(request));
+        self.answer_by_disk(|_, request| answer(request));
     }
 
-    pub fn answer_of(&mut self, answer: impl Fn(DiskId, &Request) -> Option<Reply>) {
+    pub fn answer_by_disk(&mut self, answer: impl Fn(DiskId, &Request) -> Option<Reply>) {
         for (disk, request_id, request) in std::mem::take(&mut self.sent) {
             match answer(disk, &request) {
                 Some(reply) => self.event(HeadEvent::Reply { disk, request_id, reply }),
@@ -118,7 +118,7 @@ impl Bench {
         }
     }
 
-    pub fn later(&mut self, us: u64) {
+    pub fn advance(&mut self, us: u64) {
         self.now_us += us;
         self.event(HeadEvent::Tick);
     }

@@ -27,33 +27,33 @@ fn the_survivor_of_a_recovery_is_not_reported_for_lost_writes() {
 
     // ME continued under epoch 5 and head 3, and settled (3, 7). The newest version on S is (2, 5).
     let (of_source, head_epoch) = (Version::new(2, 5), HeadEpoch(70_000));
-    let mut bench = harness::Bench::new(true);
-    bench.event(MemberEvent::View(record.view()));
+    let mut harness = harness::Harness::new(true);
+    harness.event(MemberEvent::View(record.view()));
     let (heads, layers) = (vec![(V, HeadEpoch(2))], vec![(V, LAYER)]);
-    bench.answer(Reply::JoinOpened {
+    harness.answer(Reply::JoinOpened {
         heads,
         layers,
         marks: vec![(V, of_source, of_source)],
         more: false,
     });
-    let source = copy_one_block(&mut bench);
+    let source = copy_one_block(&mut harness);
     record.mark_in_sync(ME, join_at, source).unwrap();
     let view = record.view();
-    bench.event(MemberEvent::View(view.clone()));
+    harness.event(MemberEvent::View(view.clone()));
     assert_eq!(view.in_sync, [ME, S]);
 
     // The next head takes over. ME's reply comes from the real member, and S still has nothing
     // newer.
     let (volume, pg, pg_epoch, role) = (V, PG, view.epoch, Role::InSync);
-    bench.replies.clear();
-    bench.request(Request::Install { volume, pg, head_epoch, pg_epoch, role, after: None });
-    bench.store(Ok(StoreReply::Done));
-    bench.store(Ok(StoreReply::Unsettled { entries: vec![], more: false }));
-    let member_reply = bench.replies.pop().unwrap();
+    harness.replies.clear();
+    harness.request(Request::Install { volume, pg, head_epoch, pg_epoch, role, after: None });
+    harness.store(Ok(StoreReply::Done));
+    harness.store(Ok(StoreReply::Unsettled { entries: vec![], more: false }));
+    let member_reply = harness.replies.pop().unwrap();
 
-    let mut head = head::harness::Bench::new(ReadMode::Lease);
+    let mut head = head::harness::Harness::new(ReadMode::Lease);
     head.event(HeadEvent::Granted { head_epoch, reads: ReadMode::Lease, views: vec![view] });
-    head.answer_of(|disk, request| match request {
+    head.answer_by_disk(|disk, request| match request {
         Request::OpenLayer { .. } => Some(Reply::LayerOpened),
         Request::Install { .. } if disk == ME => Some(member_reply.clone()),
         Request::Install { .. } => {
@@ -71,10 +71,10 @@ fn the_survivor_of_a_recovery_is_not_reported_for_lost_writes() {
 
 /// Runs a resync in which the source has nothing for the block that the joiner wrote in the lost
 /// history. Returns the source.
-fn copy_one_block(bench: &mut harness::Bench) -> DiskId {
+fn copy_one_block(harness: &mut harness::Harness) -> DiskId {
     loop {
-        if !bench.ops.is_empty() {
-            let reply = match &bench.ops[0].1 {
+        if !harness.ops.is_empty() {
+            let reply = match &harness.ops[0].1 {
                 StoreOp::Unsettled { .. } => StoreReply::Unsettled { entries: vec![], more: false },
                 StoreOp::Changed { .. } => {
                     // The joiner wrote one block in the lost history.
@@ -84,17 +84,17 @@ fn copy_one_block(bench: &mut harness::Bench) -> DiskId {
                 }
                 _ => StoreReply::Done,
             };
-            bench.store(Ok(reply));
+            harness.store(Ok(reply));
             continue;
         }
-        match bench.other.first() {
+        match harness.other.first() {
             Some(MemberOutput::RemoteRequest { request: Request::CopyList { .. }, .. }) => {
-                bench.answer(Reply::CopyList { entries: vec![], more: false });
+                harness.answer(Reply::CopyList { entries: vec![], more: false });
             }
             Some(MemberOutput::RemoteRequest { request: Request::CopyRead { .. }, .. }) => {
                 let (version, stamp, state) = (Version::ZERO, PgEpoch::ZERO, BlockState::Absent);
                 let block = message::CopyBlock { version, stamp, state };
-                bench.answer(Reply::CopyBlocks { blocks: vec![block] });
+                harness.answer(Reply::CopyBlocks { blocks: vec![block] });
             }
             Some(MemberOutput::JoinDone { source, .. }) => return *source,
             other => panic!("{other:?}"),
@@ -114,9 +114,9 @@ fn head_epochs_unknown_to_the_survivor_make_no_disk_unfit() {
         members: vec![ME, S],
     };
     let (head_epoch, reads) = (HeadEpoch(65_542), ReadMode::Lease);
-    let mut head = head::harness::Bench::new(reads);
+    let mut head = head::harness::Harness::new(reads);
     head.event(HeadEvent::Granted { head_epoch, reads, views: vec![view] });
-    head.answer_of(|disk, request| match request {
+    head.answer_by_disk(|disk, request| match request {
         Request::OpenLayer { .. } => Some(Reply::LayerOpened),
         Request::Install { .. } => {
             let newest = Version::new(if disk == ME { 9 } else { 5 }, 100);
@@ -135,22 +135,22 @@ fn head_epochs_unknown_to_the_survivor_make_no_disk_unfit() {
 /// The source may have been only partly rebuilt when the voters were lost.
 #[test]
 fn data_from_before_a_recovery_is_kept_even_if_the_source_lacks_it() {
-    let mut bench = harness::Bench::new(true);
+    let mut harness = harness::Harness::new(true);
     let (join_at, out_at) = (PgEpoch(65_605), PgEpoch(4));
     let joining = Some(shoal_types::pg::Joining { disk: ME, join_at, out_at, full: false });
     let (in_sync, members) = (vec![S], vec![ME, S]);
-    bench.event(MemberEvent::View(PgView { pg: PG, epoch: join_at, in_sync, joining, members }));
+    harness.event(MemberEvent::View(PgView { pg: PG, epoch: join_at, in_sync, joining, members }));
     let settled = Version::new(3, 100);
     let (heads, layers) = (vec![(V, HeadEpoch(70_000))], vec![(V, LAYER)]);
     let marks = vec![(V, settled, settled)];
-    bench.answer(Reply::JoinOpened { heads, layers, marks, more: false });
+    harness.answer(Reply::JoinOpened { heads, layers, marks, more: false });
     let since = loop {
-        let reply = match &bench.ops[0].1 {
+        let reply = match &harness.ops[0].1 {
             StoreOp::Changed { since, .. } => break *since,
             StoreOp::Unsettled { .. } => StoreReply::Unsettled { entries: vec![], more: false },
             _ => StoreReply::Done,
         };
-        bench.store(Ok(reply));
+        harness.store(Ok(reply));
     };
     assert_eq!(since, PgEpoch(5));
 }
@@ -161,20 +161,20 @@ fn data_from_before_a_recovery_is_kept_even_if_the_source_lacks_it() {
 fn a_source_that_lacks_settled_writes_is_skipped() {
     const T: DiskId = DiskId(3);
     for is_reachable in [true, false] {
-        let mut bench = harness::Bench::new(true);
+        let mut harness = harness::Harness::new(true);
         if !is_reachable {
-            bench.event(MemberEvent::Disconnected { disk: T });
+            harness.event(MemberEvent::Disconnected { disk: T });
         }
         let (join_at, out_at) = (PgEpoch(65_605), PgEpoch(4));
         let joining = Some(shoal_types::pg::Joining { disk: ME, join_at, out_at, full: false });
         let (in_sync, members) = (vec![S, T], vec![ME, S, T]);
         let view = PgView { pg: PG, epoch: join_at, in_sync, joining, members };
-        bench.event(MemberEvent::View(view));
+        harness.event(MemberEvent::View(view));
         let (older, heads) = (Version::new(2, 5), vec![(V, HeadEpoch(70_000))]);
         let (layers, marks) = (vec![(V, LAYER)], vec![(V, older, older)]);
-        bench.answer(Reply::JoinOpened { heads, layers, marks, more: false });
-        assert!(bench.ops.is_empty(), "nothing is replaced yet");
-        match &bench.other[..] {
+        harness.answer(Reply::JoinOpened { heads, layers, marks, more: false });
+        assert!(harness.ops.is_empty(), "nothing is replaced yet");
+        match &harness.other[..] {
             [MemberOutput::RemoteRequest { disk: T, request: Request::JoinOpen { .. }, .. }] => {
                 assert!(is_reachable);
             }

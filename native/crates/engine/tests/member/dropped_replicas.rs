@@ -10,7 +10,7 @@ use shoal_engine::insync::PgRecord;
 use shoal_engine::member::*;
 use shoal_types::*;
 
-use super::harness::{Bench, LAYER, ME, PG, S, V};
+use super::harness::{Harness, LAYER, ME, PG, S, V};
 
 #[test]
 fn a_replica_dropped_in_the_lost_history_gets_a_full_copy() {
@@ -19,17 +19,17 @@ fn a_replica_dropped_in_the_lost_history_gets_a_full_copy() {
     while record.epoch < PgEpoch(4) {
         record.epoch = record.epoch.next();
     }
-    let mut bench = Bench::new(true);
+    let mut harness = Harness::new(true);
     // In the lost history, S is offline, the PG moves to other disks, and this disk drops its
     // replica.
     let others = vec![DiskId(8), DiskId(9)];
     let (in_sync, members) = (others.clone(), others);
     let moved = PgView { pg: PG, epoch: PgEpoch(10), in_sync, joining: None, members };
-    bench.event(MemberEvent::View(moved));
-    bench.event(MemberEvent::RemovedFromPg { pg: PG, epoch: PgEpoch(10) });
-    assert!(matches!(bench.store(Ok(StoreReply::Done)), StoreOp::Raise(_)));
+    harness.event(MemberEvent::View(moved));
+    harness.event(MemberEvent::RemovedFromPg { pg: PG, epoch: PgEpoch(10) });
+    assert!(matches!(harness.store(Ok(StoreReply::Done)), StoreOp::Raise(_)));
     assert!(
-        matches!(bench.store(Ok(StoreReply::Done)), StoreOp::DropPg { .. }),
+        matches!(harness.store(Ok(StoreReply::Done)), StoreOp::DropPg { .. }),
         "the replica is dropped"
     );
 
@@ -37,28 +37,28 @@ fn a_replica_dropped_in_the_lost_history_gets_a_full_copy() {
     record.skip_epochs();
     record.remove(ME, None).unwrap();
     record.join(ME, record.epoch).unwrap();
-    bench.event(MemberEvent::View(record.view()));
+    harness.event(MemberEvent::View(record.view()));
     let marks = vec![(V, Version::new(2, 5), Version::new(2, 5))];
     let (heads, layers) = (vec![(V, HeadEpoch(2))], vec![(V, LAYER)]);
-    bench.answer(Reply::JoinOpened { heads, layers, marks, more: false });
+    harness.answer(Reply::JoinOpened { heads, layers, marks, more: false });
     let mut copied_since = None;
     loop {
-        if !bench.ops.is_empty() {
-            let reply = match &bench.ops[0].1 {
+        if !harness.ops.is_empty() {
+            let reply = match &harness.ops[0].1 {
                 StoreOp::Unsettled { .. } => StoreReply::Unsettled { entries: vec![], more: false },
                 StoreOp::Changed { .. } => StoreReply::Changed { entries: vec![], more: false },
                 _ => StoreReply::Done,
             };
-            bench.store(Ok(reply));
+            harness.store(Ok(reply));
             continue;
         }
-        match bench.other.first() {
+        match harness.other.first() {
             Some(MemberOutput::RemoteRequest {
                 request: Request::CopyList { since, .. }, ..
             }) => {
                 copied_since = Some(*since);
                 // S holds blocks of epochs 1 to 4 only.
-                bench.answer(Reply::CopyList { entries: vec![], more: false });
+                harness.answer(Reply::CopyList { entries: vec![], more: false });
             }
             Some(MemberOutput::JoinDone { .. }) => break,
             other => panic!("{other:?}"),
@@ -86,42 +86,42 @@ fn a_restarted_full_copy_is_full_again() {
     let mut record = recovered_record();
     // ME settled (3, 7) under the lost voters, and S has nothing beyond (2, 5), so ME's data is
     // replaced.
-    let mut bench = Bench::new(true);
-    for session in 1..=2 {
+    let mut harness = Harness::new(true);
+    for resync in 1..=2 {
         record.join(ME, record.epoch).unwrap();
-        bench.other.clear();
-        bench.event(MemberEvent::View(record.view()));
+        harness.other.clear();
+        harness.event(MemberEvent::View(record.view()));
         let marks = vec![(V, Version::new(2, 5), Version::new(2, 5))];
         let (heads, layers) = (vec![(V, HeadEpoch(2))], vec![(V, LAYER)]);
-        bench.answer(Reply::JoinOpened { heads, layers, marks, more: false });
-        while !bench.ops.is_empty() {
-            let reply = match &bench.ops[0].1 {
+        harness.answer(Reply::JoinOpened { heads, layers, marks, more: false });
+        while !harness.ops.is_empty() {
+            let reply = match &harness.ops[0].1 {
                 StoreOp::Unsettled { .. } => StoreReply::Unsettled { entries: vec![], more: false },
                 StoreOp::Changed { .. } => StoreReply::Changed { entries: vec![], more: false },
                 _ => StoreReply::Done,
             };
-            bench.store(Ok(reply));
+            harness.store(Ok(reply));
         }
         let Some(MemberOutput::RemoteRequest { request: Request::CopyList { since, .. }, .. }) =
-            bench.other.first()
+            harness.other.first()
         else {
-            panic!("{:?}", bench.other)
+            panic!("{:?}", harness.other)
         };
-        assert!(*since <= PgEpoch(1), "resync {session} copies only from {since:?}");
+        assert!(*since <= PgEpoch(1), "resync {resync} copies only from {since:?}");
     }
 }
 
 /// The source had left the PG and dropped its replica without the survivor's knowledge.
 #[test]
 fn a_replica_is_not_dropped_for_a_source_that_holds_nothing_of_the_pg() {
-    let (mut record, mut bench) = (recovered_record(), Bench::new(true));
+    let (mut record, mut harness) = (recovered_record(), Harness::new(true));
     record.join(ME, record.epoch).unwrap();
-    bench.event(MemberEvent::View(record.view()));
+    harness.event(MemberEvent::View(record.view()));
     // Head epochs and layers belong to the store. The PG's marks were dropped with the replica.
     let (heads, layers) = (vec![(V, HeadEpoch(3))], vec![(V, LAYER)]);
-    bench.answer(Reply::JoinOpened { heads, layers, marks: vec![], more: false });
-    while !bench.ops.is_empty() {
-        let reply = match &bench.ops[0].1 {
+    harness.answer(Reply::JoinOpened { heads, layers, marks: vec![], more: false });
+    while !harness.ops.is_empty() {
+        let reply = match &harness.ops[0].1 {
             StoreOp::Unsettled { .. } => StoreReply::Unsettled { entries: vec![], more: false },
             StoreOp::Changed { since, .. } => {
                 assert!(*since > PgEpoch(4), "an empty source must not replace older blocks");
@@ -129,7 +129,7 @@ fn a_replica_is_not_dropped_for_a_source_that_holds_nothing_of_the_pg() {
             }
             _ => StoreReply::Done,
         };
-        let op = bench.store(Ok(reply));
+        let op = harness.store(Ok(reply));
         assert!(!matches!(op, StoreOp::DropPg { .. }), "this is the last replica");
     }
 }

@@ -14,17 +14,17 @@ pub const V: VolumeId = VolumeId(1);
 pub const LAYER: LayerId = LayerId(10);
 
 /// A member, together with the outputs that it has emitted.
-pub struct Bench {
+pub struct Harness {
     pub member: Member,
     pub to: u64,
     pub ops: Vec<(u64, StoreOp)>,
     pub replies: Vec<Reply>,
     pub other: Vec<MemberOutput>,
     /// The updates of the replica's history, which the harness completes immediately.
-    pub of_pg: Vec<Raise>,
+    pub history: Vec<Raise>,
 }
 
-impl Bench {
+impl Harness {
     pub fn new(admit_all_pgs: bool) -> Self {
         let config = MemberConfig { disk: ME, admit_all_pgs, copy_window_bytes: 1 << 20 };
         let recovered = Recovered {
@@ -36,8 +36,8 @@ impl Bench {
             ..Recovered::default()
         };
         let member = Member::new(config, recovered);
-        let (ops, replies, other, of_pg) = (vec![], vec![], vec![], vec![]);
-        Self { member, to: 0, ops, replies, other, of_pg }
+        let (ops, replies, other, history) = (vec![], vec![], vec![], vec![]);
+        Self { member, to: 0, ops, replies, other, history }
     }
 
     pub fn event(&mut self, event: MemberEvent) {
@@ -45,8 +45,8 @@ impl Bench {
         self.member.handle(event, &mut outputs);
         for output in outputs {
             match output {
-                MemberOutput::Store { token, op: StoreOp::Raise(raise) } if is_of_pg(&raise) => {
-                    self.of_pg.push(raise);
+                MemberOutput::Store { token, op: StoreOp::Raise(raise) } if is_history(&raise) => {
+                    self.history.push(raise);
                     self.event(MemberEvent::Store { token, result: Ok(StoreReply::Done) });
                 }
                 MemberOutput::Store { token, op } => self.ops.push((token, op)),
@@ -84,7 +84,7 @@ impl Bench {
         self.event(MemberEvent::View(view));
     }
 
-    pub fn ask(&mut self) -> (u64, Request) {
+    pub fn take_request(&mut self) -> (u64, Request) {
         match self.other.remove(0) {
             MemberOutput::RemoteRequest { disk, request_id, request } if disk == S => {
                 (request_id, request)
@@ -94,13 +94,13 @@ impl Bench {
     }
 
     pub fn answer(&mut self, reply: Reply) -> Request {
-        let (request_id, request) = self.ask();
+        let (request_id, request) = self.take_request();
         self.event(MemberEvent::RemoteReply { disk: S, request_id, reply });
         request
     }
 }
 
-fn is_of_pg(raise: &Raise) -> bool {
+fn is_history(raise: &Raise) -> bool {
     raise.newest.iter().chain(&raise.watermarks).any(|(volume, ..)| *volume == VolumeId(0))
 }
 

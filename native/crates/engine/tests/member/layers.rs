@@ -3,32 +3,32 @@
 use shoal_engine::member::*;
 use shoal_types::*;
 
-use super::harness::{Bench, LAYER, PG, S, V};
+use super::harness::{Harness, LAYER, PG, S, V};
 
 /// The disk was in none of the volume's PGs at the deletion, so the cluster did not wait for it. It
 /// must not list the volume to a joiner.
 #[test]
 fn a_layer_is_forgotten_even_without_a_prior_deletion() {
-    let mut bench = Bench::new(true);
+    let mut harness = Harness::new(true);
     for layer in [LAYER, LayerId(99)] {
-        bench.event(MemberEvent::ForgetLayer { layer });
-        assert_eq!(bench.store(Ok(StoreReply::Done)), StoreOp::ForgetLayer { layer });
+        harness.event(MemberEvent::ForgetLayer { layer });
+        assert_eq!(harness.store(Ok(StoreReply::Done)), StoreOp::ForgetLayer { layer });
     }
-    bench.request(Request::JoinOpen { pg: PG, join_at: PgEpoch(8), joiner: S, after: None });
-    bench.store(Ok(StoreReply::Done));
+    harness.request(Request::JoinOpen { pg: PG, join_at: PgEpoch(8), joiner: S, after: None });
+    harness.store(Ok(StoreReply::Done));
     let nothing = Reply::JoinOpened { heads: vec![], layers: vec![], marks: vec![], more: false };
-    assert_eq!(bench.replies, [nothing]);
+    assert_eq!(harness.replies, [nothing]);
     let open = Request::OpenLayer { volume: V, layer: LAYER, head_epoch: HeadEpoch(3) };
-    assert_eq!(bench.refused(open), Refusal::Deleted);
+    assert_eq!(harness.refused(open), Refusal::Deleted);
 }
 
 /// The store installed a head epoch and stopped before the layer was opened. The volume was then
 /// deleted while the store was offline.
 #[test]
 fn a_volume_with_only_a_head_epoch_is_forgotten_too() {
-    let mut bench = Bench::new(true);
-    bench.event(MemberEvent::ForgetLayer { layer: LAYER });
-    bench.store(Ok(StoreReply::Done));
+    let mut harness = Harness::new(true);
+    harness.event(MemberEvent::ForgetLayer { layer: LAYER });
+    harness.store(Ok(StoreReply::Done));
     let volume = VolumeId(7);
     let install = Request::Install {
         volume,
@@ -38,16 +38,16 @@ fn a_volume_with_only_a_head_epoch_is_forgotten_too() {
         role: Role::InSync,
         after: None,
     };
-    bench.request(install);
-    bench.store(Ok(StoreReply::Done));
-    bench.ops.clear();
-    bench.event(MemberEvent::ForgetVolume { volume });
-    let ops: Vec<StoreOp> = bench.ops.drain(..).map(|(_, op)| op).collect();
+    harness.request(install);
+    harness.store(Ok(StoreReply::Done));
+    harness.ops.clear();
+    harness.event(MemberEvent::ForgetVolume { volume });
+    let ops: Vec<StoreOp> = harness.ops.drain(..).map(|(_, op)| op).collect();
     assert!(
         matches!(ops[..], [StoreOp::OpenLayer { volume: v, layer: a }, StoreOp::ForgetLayer { layer: b }]
             if v == volume && a == b),
         "{ops:?}"
     );
-    bench.event(MemberEvent::ForgetVolume { volume });
-    assert!(bench.ops.is_empty(), "the event is idempotent");
+    harness.event(MemberEvent::ForgetVolume { volume });
+    assert!(harness.ops.is_empty(), "the event is idempotent");
 }

@@ -9,33 +9,34 @@ use super::harness::*;
 /// writes hide the gap in the sequence numbers.
 #[test]
 fn acknowledged_writes_lost_from_the_disk_cache_are_copied_first() {
-    let mut bench = Bench::new(true);
-    bench.join(8, false);
+    let mut harness = Harness::new(true);
+    harness.join(8, false);
     let watermark = Version::new(4, 9);
     let marks = vec![(V, watermark, watermark)];
-    bench.answer(Reply::JoinOpened { heads: vec![], layers: vec![], marks, more: false });
-    bench.store(Ok(StoreReply::Done));
-    bench.store(Ok(StoreReply::Unsettled { entries: vec![], more: false }));
+    harness.answer(Reply::JoinOpened { heads: vec![], layers: vec![], marks, more: false });
+    harness.store(Ok(StoreReply::Done));
+    harness.store(Ok(StoreReply::Unsettled { entries: vec![], more: false }));
     let (volume, layer, stamp) = (V, LAYER, PgEpoch(2));
     let entry = message::CopyEntry { volume, layer, block: 0, mask: 1, stamp };
-    let asked = bench.answer(Reply::CopyList { entries: vec![entry], more: false });
-    let Request::CopyRecent { until, above, after: None, .. } = asked else { panic!("{asked:?}") };
+    let sent = harness.answer(Reply::CopyList { entries: vec![entry], more: false });
+    let Request::CopyRecent { until, above, after: None, .. } = sent else { panic!("{sent:?}") };
     assert_eq!((until, above), (PgEpoch(4), vec![(V, Version::new(3, 7))]), "as recovered");
     let (version, state) = (Version::new(4, 8), BlockState::Zero);
-    bench.answer(Reply::CopyBlocks { blocks: vec![message::CopyBlock { version, stamp, state }] });
-    let copy = bench.store(Ok(StoreReply::Done));
+    harness
+        .answer(Reply::CopyBlocks { blocks: vec![message::CopyBlock { version, stamp, state }] });
+    let copy = harness.store(Ok(StoreReply::Done));
     assert!(matches!(copy, StoreOp::Copy { .. }), "{copy:?}");
-    let StoreOp::Raise(raise) = bench.store(Ok(StoreReply::Done)) else { panic!("not clean") };
+    let StoreOp::Raise(raise) = harness.store(Ok(StoreReply::Done)) else { panic!("not clean") };
     assert_eq!(raise.watermarks, [(V, PG, watermark)], "all writes up to it are present again");
-    bench.store(Ok(StoreReply::Changed { entries: vec![], more: false }));
-    bench.answer(Reply::CopyList { entries: vec![], more: false });
+    harness.store(Ok(StoreReply::Changed { entries: vec![], more: false }));
+    harness.answer(Reply::CopyList { entries: vec![], more: false });
     // Without a restart in between, nothing can have been lost.
-    bench.other.clear();
-    bench.join(12, false);
+    harness.other.clear();
+    harness.join(12, false);
     let marks = vec![(V, Version::new(5, 1), Version::new(5, 1))];
-    bench.answer(Reply::JoinOpened { heads: vec![], layers: vec![], marks, more: false });
-    bench.store(Ok(StoreReply::Done));
-    bench.store(Ok(StoreReply::Unsettled { entries: vec![], more: false }));
-    let next = bench.ask().1;
+    harness.answer(Reply::JoinOpened { heads: vec![], layers: vec![], marks, more: false });
+    harness.store(Ok(StoreReply::Done));
+    harness.store(Ok(StoreReply::Unsettled { entries: vec![], more: false }));
+    let next = harness.take_request().1;
     assert!(matches!(next, Request::CopyList { .. }), "{next:?}");
 }

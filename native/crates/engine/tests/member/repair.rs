@@ -12,14 +12,14 @@ const T: DiskId = DiskId(3);
 const PG: PgId = PgId::new(1, 0);
 const LAYER: LayerId = LayerId(10);
 const BLOCK: u64 = 7;
-const BAD: Result<StoreReply, StoreError> = Err(StoreError::BadBlock { block: BLOCK });
+const CORRUPT: Result<StoreReply, StoreError> = Err(StoreError::BadBlock { block: BLOCK });
 
-struct Bench {
+struct Harness {
     member: Member,
     out: Vec<MemberOutput>,
 }
 
-impl Bench {
+impl Harness {
     fn new(in_sync: &[DiskId]) -> Self {
         let config = MemberConfig { disk: ME, admit_all_pgs: true, copy_window_bytes: 1 << 20 };
         let recovered = Recovered {
@@ -28,11 +28,11 @@ impl Bench {
             layers: vec![(VolumeId(1), LAYER)],
             ..Recovered::default()
         };
-        let mut bench = Self { member: Member::new(config, recovered), out: vec![] };
+        let mut harness = Self { member: Member::new(config, recovered), out: vec![] };
         let (in_sync, members) = (in_sync.to_vec(), vec![ME, S, T]);
         let view = PgView { pg: PG, epoch: PgEpoch(9), in_sync, joining: None, members };
-        bench.event(MemberEvent::View(view));
-        bench
+        harness.event(MemberEvent::View(view));
+        harness
     }
 
     fn event(&mut self, event: MemberEvent) {
@@ -55,7 +55,7 @@ impl Bench {
 
     fn read_fails(&mut self, pg_epoch: PgEpoch) {
         let token = self.read(pg_epoch);
-        self.event(MemberEvent::Store { token, result: BAD });
+        self.event(MemberEvent::Store { token, result: CORRUPT });
     }
 
     fn refusal(&mut self) -> Refusal {
@@ -66,7 +66,7 @@ impl Bench {
     }
 
     /// Takes the next repair read, and returns its destination and request ID.
-    fn asked(&mut self) -> (DiskId, u64) {
+    fn take_request(&mut self) -> (DiskId, u64) {
         match self.out.remove(0) {
             MemberOutput::RemoteRequest { disk, request_id, request } => {
                 let Request::CopyRead { pg, layer, block, blocks, .. } = request else {
@@ -109,51 +109,52 @@ fn copy(byte: u8) -> Reply {
 /// If all replicas were corrupt, the members would otherwise query each other forever.
 #[test]
 fn a_read_for_another_repair_starts_no_repair() {
-    let mut bench = Bench::new(&[ME, S, T]);
-    for (join_at, asks) in [(PgEpoch::ZERO, false), (PgEpoch(5), true)] {
+    let mut harness = Harness::new(&[ME, S, T]);
+    for (join_at, starts_repair) in [(PgEpoch::ZERO, false), (PgEpoch(5), true)] {
         let request = Request::CopyRead { pg: PG, join_at, layer: LAYER, block: BLOCK, blocks: 1 };
-        bench.event(MemberEvent::Request { to: ReplyTo(1), request });
-        let token = bench.store_op().0;
-        bench.event(MemberEvent::Store { token, result: BAD });
-        let is_ask = |output: &MemberOutput| matches!(output, MemberOutput::RemoteRequest { .. });
-        assert_eq!(bench.out.iter().any(is_ask), asks, "{join_at:?}");
-        bench.out.retain(|output| !is_ask(output));
+        harness.event(MemberEvent::Request { to: ReplyTo(1), request });
+        let token = harness.store_op().0;
+        harness.event(MemberEvent::Store { token, result: CORRUPT });
+        let is_remote =
+            |output: &MemberOutput| matches!(output, MemberOutput::RemoteRequest { .. });
+        assert_eq!(harness.out.iter().any(is_remote), starts_repair, "{join_at:?}");
+        harness.out.retain(|output| !is_remote(output));
         // A joiner's read waits for the outcome of the repair.
-        assert_eq!(bench.out.is_empty(), asks);
-        if !asks {
-            assert_eq!(bench.refusal(), Refusal::BadBlock);
+        assert_eq!(harness.out.is_empty(), starts_repair);
+        if !starts_repair {
+            assert_eq!(harness.refusal(), Refusal::BadBlock);
         }
     }
 }
 
 /// Returns the last in-sync member after a joiner requested a block that it cannot read, together
 /// with its repair read.
-fn joiner_reads_corrupt_block(joiner: DiskId) -> (Bench, (DiskId, u64)) {
-    let mut bench = Bench::new(&[ME]);
+fn joiner_reads_corrupt_block(joiner: DiskId) -> (Harness, (DiskId, u64)) {
+    let mut harness = Harness::new(&[ME]);
     let (join_at, out_at, full) = (PgEpoch(10), PgEpoch(8), false);
     let joining = Some(pg::Joining { disk: joiner, join_at, out_at, full });
     let (in_sync, members) = (vec![ME], vec![ME, S, T]);
     let view = PgView { pg: PG, epoch: PgEpoch(10), in_sync, joining, members };
-    bench.event(MemberEvent::View(view));
+    harness.event(MemberEvent::View(view));
     let open = Request::JoinOpen { pg: PG, join_at: PgEpoch(10), joiner, after: None };
-    bench.event(MemberEvent::Request { to: ReplyTo(0), request: open });
-    let token = bench.store_op().0;
-    bench.event(MemberEvent::Store { token, result: Ok(StoreReply::Done) });
-    bench.out.clear();
+    harness.event(MemberEvent::Request { to: ReplyTo(0), request: open });
+    let token = harness.store_op().0;
+    harness.event(MemberEvent::Store { token, result: Ok(StoreReply::Done) });
+    harness.out.clear();
     let request = Request::CopyRead { pg: PG, join_at, layer: LAYER, block: BLOCK, blocks: 1 };
-    bench.event(MemberEvent::Request { to: ReplyTo(1), request });
-    let token = bench.store_op().0;
-    bench.event(MemberEvent::Store { token, result: BAD });
-    let asked = bench.asked();
-    (bench, asked)
+    harness.event(MemberEvent::Request { to: ReplyTo(1), request });
+    let token = harness.store_op().0;
+    harness.event(MemberEvent::Store { token, result: CORRUPT });
+    let call = harness.take_request();
+    (harness, call)
 }
 
-fn described(bench: &mut Bench, state: BlockState) -> Vec<CopyBlock> {
-    let (token, op) = bench.store_op();
+fn described(harness: &mut Harness, state: BlockState) -> Vec<CopyBlock> {
+    let (token, op) = harness.store_op();
     assert_eq!(op, StoreOp::Describe { pg: PG, layer: LAYER, block: BLOCK });
     let describe = vec![(Version::new(3, 1), PgEpoch(1), state)];
-    bench.event(MemberEvent::Store { token, result: Ok(StoreReply::Versioned(describe)) });
-    match bench.out.remove(0) {
+    harness.event(MemberEvent::Store { token, result: Ok(StoreReply::Versioned(describe)) });
+    match harness.out.remove(0) {
         MemberOutput::Reply { to: ReplyTo(1), reply: Reply::CopyBlocks { blocks } } => blocks,
         other => panic!("{other:?}"),
     }
@@ -162,200 +163,200 @@ fn described(bench: &mut Bench, state: BlockState) -> Vec<CopyBlock> {
 /// Another replica may have become in sync since this view, and may have the block.
 #[test]
 fn a_block_is_not_declared_lost_under_a_stale_view() {
-    let (mut bench, asked) = joiner_reads_corrupt_block(S);
+    let (mut harness, call) = joiner_reads_corrupt_block(S);
     let open = Request::JoinOpen { pg: PG, join_at: PgEpoch(12), joiner: T, after: None };
-    bench.event(MemberEvent::Request { to: ReplyTo(0), request: open });
-    bench.store_op();
-    bench.answer(asked, Reply::Refused(Refusal::BadBlock));
-    assert_eq!(bench.ended(), RepairOutcome::Postponed);
-    assert_eq!(bench.refusal(), Refusal::BadBlock, "the joiner goes to another source");
+    harness.event(MemberEvent::Request { to: ReplyTo(0), request: open });
+    harness.store_op();
+    harness.answer(call, Reply::Refused(Refusal::BadBlock));
+    assert_eq!(harness.ended(), RepairOutcome::Postponed);
+    assert_eq!(harness.refusal(), Refusal::BadBlock, "the joiner goes to another source");
 }
 
 #[test]
 fn a_lost_block_does_not_fail_a_resync() {
-    let (mut bench, asked) = joiner_reads_corrupt_block(S);
-    assert_eq!(asked.0, S, "the joiner itself may have kept it");
-    bench.answer(asked, Reply::Refused(Refusal::BadBlock));
-    assert_eq!(bench.ended(), RepairOutcome::Lost);
+    let (mut harness, call) = joiner_reads_corrupt_block(S);
+    assert_eq!(call.0, S, "the joiner itself may have kept it");
+    harness.answer(call, Reply::Refused(Refusal::BadBlock));
+    assert_eq!(harness.ended(), RepairOutcome::Lost);
     let lost = BlockState::Lost { crc: 77 };
-    assert_eq!(described(&mut bench, lost.clone())[0].state, lost);
+    assert_eq!(described(&mut harness, lost.clone())[0].state, lost);
 }
 
 #[test]
 fn the_joiners_old_data_repairs_its_source() {
-    let (mut bench, asked) = joiner_reads_corrupt_block(T);
-    bench.answer(asked, copy(4));
-    let (token, op) = bench.store_op();
+    let (mut harness, call) = joiner_reads_corrupt_block(T);
+    harness.answer(call, copy(4));
+    let (token, op) = harness.store_op();
     assert!(
         matches!(op, StoreOp::Repair { in_sync: false, .. }),
         "the joiner is not in sync: {op:?}"
     );
-    bench.event(MemberEvent::Store { token, result: Ok(StoreReply::Done) });
-    assert_eq!(bench.ended(), RepairOutcome::Repaired);
+    harness.event(MemberEvent::Store { token, result: Ok(StoreReply::Done) });
+    assert_eq!(harness.ended(), RepairOutcome::Repaired);
     let Reply::CopyBlocks { blocks } = copy(4) else { unreachable!() };
-    assert_eq!(described(&mut bench, blocks[0].state.clone()), blocks);
+    assert_eq!(described(&mut harness, blocks[0].state.clone()), blocks);
 }
 
 /// The joiner may never reply.
 #[test]
 fn a_repair_stops_waiting_for_a_joiner_that_left() {
-    let (mut bench, _) = joiner_reads_corrupt_block(S);
+    let (mut harness, _) = joiner_reads_corrupt_block(S);
     let (in_sync, members) = (vec![ME], vec![ME, S, T]);
     let view = PgView { pg: PG, epoch: PgEpoch(11), in_sync, joining: None, members };
-    bench.event(MemberEvent::View(view));
-    assert_eq!(bench.ended(), RepairOutcome::Lost);
+    harness.event(MemberEvent::View(view));
+    assert_eq!(harness.ended(), RepairOutcome::Lost);
 }
 
 #[test]
 fn a_read_that_fails_is_refused_and_its_block_repaired() {
-    let mut bench = Bench::new(&[ME, S, T]);
-    bench.read_fails(PgEpoch(9));
-    let asked = bench.asked();
-    assert_eq!(bench.refusal(), Refusal::BadBlock);
-    bench.answer(asked, copy(4));
-    let (token, op) = bench.store_op();
+    let mut harness = Harness::new(&[ME, S, T]);
+    harness.read_fails(PgEpoch(9));
+    let call = harness.take_request();
+    assert_eq!(harness.refusal(), Refusal::BadBlock);
+    harness.answer(call, copy(4));
+    let (token, op) = harness.store_op();
     assert!(matches!(op, StoreOp::Repair { block: BLOCK, .. }));
-    bench.event(MemberEvent::Store { token, result: Ok(StoreReply::Done) });
-    assert_eq!(bench.ended(), RepairOutcome::Repaired);
-    assert!(!bench.member.is_repairing());
+    harness.event(MemberEvent::Store { token, result: Ok(StoreReply::Done) });
+    assert_eq!(harness.ended(), RepairOutcome::Repaired);
+    assert!(!harness.member.is_repairing());
 }
 
 #[test]
 fn a_corrupt_read_under_a_stale_view_is_refused_as_stale() {
     // The head's view may predate S becoming in sync, and S has the block.
-    let mut bench = Bench::new(&[ME, S]);
-    bench.read_fails(PgEpoch(8));
-    assert_eq!(bench.asked().0, S);
-    assert_eq!(bench.refusal(), Refusal::StalePg { seen: PgEpoch(9) });
+    let mut harness = Harness::new(&[ME, S]);
+    harness.read_fails(PgEpoch(8));
+    assert_eq!(harness.take_request().0, S);
+    assert_eq!(harness.refusal(), Refusal::StalePg { seen: PgEpoch(9) });
     // A head with the current view or a newer one learns of the corruption.
     for pg_epoch in [PgEpoch(9), PgEpoch(10)] {
-        bench.read_fails(pg_epoch);
-        assert_eq!(bench.refusal(), Refusal::BadBlock);
+        harness.read_fails(pg_epoch);
+        assert_eq!(harness.refusal(), Refusal::BadBlock);
     }
 }
 
 #[test]
 fn the_view_at_the_time_of_the_reply_counts() {
-    let mut bench = Bench::new(&[ME]);
-    let token = bench.read(PgEpoch(9));
+    let mut harness = Harness::new(&[ME]);
+    let token = harness.read(PgEpoch(9));
     let (in_sync, members) = (vec![ME, T], vec![ME, S, T]);
     let view = PgView { pg: PG, epoch: PgEpoch(10), in_sync, joining: None, members };
-    bench.event(MemberEvent::View(view));
-    bench.event(MemberEvent::Store { token, result: BAD });
-    assert_eq!(bench.asked().0, T);
-    assert_eq!(bench.refusal(), Refusal::StalePg { seen: PgEpoch(10) });
+    harness.event(MemberEvent::View(view));
+    harness.event(MemberEvent::Store { token, result: CORRUPT });
+    assert_eq!(harness.take_request().0, T);
+    assert_eq!(harness.refusal(), Refusal::StalePg { seen: PgEpoch(10) });
 }
 
 #[test]
 fn data_that_the_store_rejects_is_requested_from_the_next_member() {
-    let mut bench = Bench::new(&[ME, S, T]);
-    bench.repair();
-    bench.repair();
-    let first = bench.asked();
-    assert!(bench.out.is_empty(), "one repair of a block at a time");
-    bench.answer(first, copy(4));
-    let (token, _) = bench.store_op();
+    let mut harness = Harness::new(&[ME, S, T]);
+    harness.repair();
+    harness.repair();
+    let first = harness.take_request();
+    assert!(harness.out.is_empty(), "one repair of a block at a time");
+    harness.answer(first, copy(4));
+    let (token, _) = harness.store_op();
     let bad = Err(StoreError::BadBlock { block: BLOCK });
-    bench.event(MemberEvent::Store { token, result: bad });
-    let second = bench.asked();
+    harness.event(MemberEvent::Store { token, result: bad });
+    let second = harness.take_request();
     assert_ne!(first.0, second.0);
-    bench.answer(second, Reply::Refused(Refusal::BadBlock));
-    assert_eq!(bench.ended(), RepairOutcome::Postponed, "one replica has different valid data");
+    harness.answer(second, Reply::Refused(Refusal::BadBlock));
+    assert_eq!(harness.ended(), RepairOutcome::Postponed, "one replica has different valid data");
 }
 
 #[test]
 fn a_block_is_lost_only_if_every_replica_is_corrupt() {
-    let mut bench = Bench::new(&[ME, S, T]);
-    bench.repair();
+    let mut harness = Harness::new(&[ME, S, T]);
+    harness.repair();
     for _ in 0..2 {
-        let asked = bench.asked();
-        bench.answer(asked, Reply::Refused(Refusal::BadBlock));
+        let call = harness.take_request();
+        harness.answer(call, Reply::Refused(Refusal::BadBlock));
     }
-    assert_eq!(bench.ended(), RepairOutcome::Lost);
-    let mut alone = Bench::new(&[ME]);
+    assert_eq!(harness.ended(), RepairOutcome::Lost);
+    let mut alone = Harness::new(&[ME]);
     alone.repair();
     assert_eq!(alone.ended(), RepairOutcome::Lost);
-    let mut isolated = Bench::new(&[ME, S, T]);
+    let mut isolated = Harness::new(&[ME, S, T]);
     isolated.event(MemberEvent::Disconnected { disk: T });
     isolated.repair();
-    let asked = isolated.asked();
-    assert_eq!(asked.0, S);
+    let call = isolated.take_request();
+    assert_eq!(call.0, S);
     isolated.event(MemberEvent::Disconnected { disk: S });
     assert_eq!(isolated.ended(), RepairOutcome::Postponed, "no member was reachable");
-    isolated.answer(asked, copy(4));
+    isolated.answer(call, copy(4));
     assert!(isolated.out.is_empty(), "a late reply changes nothing");
 }
 
 #[test]
 fn wrong_checksums_and_malformed_replies_never_reach_the_store() {
-    let mut bench = Bench::new(&[ME, S, T]);
-    bench.repair();
-    let asked = bench.asked();
+    let mut harness = Harness::new(&[ME, S, T]);
+    harness.repair();
+    let call = harness.take_request();
     let Reply::CopyBlocks { mut blocks } = copy(4) else { unreachable!() };
     if let BlockState::Data { crc, .. } = &mut blocks[0].state {
         *crc ^= 1;
     }
-    bench.answer(asked, Reply::CopyBlocks { blocks });
-    let asked = bench.asked();
-    bench.answer(asked, Reply::CopyBlocks { blocks: vec![] });
-    assert_eq!(bench.ended(), RepairOutcome::Postponed);
+    harness.answer(call, Reply::CopyBlocks { blocks });
+    let call = harness.take_request();
+    harness.answer(call, Reply::CopyBlocks { blocks: vec![] });
+    assert_eq!(harness.ended(), RepairOutcome::Postponed);
 }
 
 #[test]
 fn a_member_that_is_not_in_sync_waits_for_its_resync() {
-    let mut bench = Bench::new(&[S, T]);
-    bench.repair();
-    assert_eq!(bench.ended(), RepairOutcome::Postponed);
-    bench.event(MemberEvent::StoreFenced);
-    bench.repair();
-    assert_eq!(bench.ended(), RepairOutcome::Postponed);
+    let mut harness = Harness::new(&[S, T]);
+    harness.repair();
+    assert_eq!(harness.ended(), RepairOutcome::Postponed);
+    harness.event(MemberEvent::StoreFenced);
+    harness.repair();
+    assert_eq!(harness.ended(), RepairOutcome::Postponed);
 }
 
 /// This member may be the only one with the checksum. If a head declared the block lost without it,
 /// no data could ever repair the block.
 #[test]
 fn a_head_without_other_replicas_receives_the_checksum_of_a_corrupt_block() {
-    let single_of = |bench: &mut Bench, pg_epoch| {
+    let single_of = |harness: &mut Harness, pg_epoch| {
         let (volume, head_epoch) = (VolumeId(1), HeadEpoch(3));
         let (pg, layer, block) = (PG, LAYER, BLOCK);
         let request = Request::Read { volume, pg, layer, block, blocks: 1, head_epoch, pg_epoch };
-        bench.event(MemberEvent::Request { to: ReplyTo(1), request });
-        let token = bench.store_op().0;
-        bench.event(MemberEvent::Store { token, result: BAD });
+        harness.event(MemberEvent::Request { to: ReplyTo(1), request });
+        let token = harness.store_op().0;
+        harness.event(MemberEvent::Store { token, result: CORRUPT });
     };
-    let single = |bench: &mut Bench| single_of(bench, PgEpoch(9));
-    let describe = |bench: &mut Bench, newer_view: bool| {
-        let (token, op) = bench.store_op();
+    let single = |harness: &mut Harness| single_of(harness, PgEpoch(9));
+    let describe = |harness: &mut Harness, newer_view: bool| {
+        let (token, op) = harness.store_op();
         assert_eq!(op, StoreOp::Describe { pg: PG, layer: LAYER, block: BLOCK });
         if newer_view {
             let (in_sync, members) = (vec![ME, T], vec![ME, S, T]);
             let view = PgView { pg: PG, epoch: PgEpoch(10), in_sync, joining: None, members };
-            bench.event(MemberEvent::View(view));
+            harness.event(MemberEvent::View(view));
         }
         let state = BlockState::Lost { crc: 77 };
         let describe = vec![(Version::new(3, 1), PgEpoch(1), state)];
-        bench.event(MemberEvent::Store { token, result: Ok(StoreReply::Versioned(describe)) });
-        bench.out.remove(0)
+        harness.event(MemberEvent::Store { token, result: Ok(StoreReply::Versioned(describe)) });
+        harness.out.remove(0)
     };
-    let mut bench = Bench::new(&[ME]);
-    single(&mut bench);
-    assert_eq!(bench.ended(), RepairOutcome::Lost);
-    let output = describe(&mut bench, false);
+    let mut harness = Harness::new(&[ME]);
+    single(&mut harness);
+    assert_eq!(harness.ended(), RepairOutcome::Lost);
+    let output = describe(&mut harness, false);
     let MemberOutput::Reply { reply: Reply::Blocks { blocks }, .. } = output else {
         panic!("{output:?}")
     };
     assert_eq!(blocks, [BlockState::Lost { crc: 77 }]);
-    single(&mut bench);
-    bench.ended();
-    let output = describe(&mut bench, true);
+    single(&mut harness);
+    harness.ended();
+    let output = describe(&mut harness, true);
     let stale = Reply::Refused(Refusal::StalePg { seen: PgEpoch(10) });
     assert!(matches!(output, MemberOutput::Reply { reply, .. } if reply == stale), "T may have it");
-    let mut bench = Bench::new(&[ME, S, T]);
-    single(&mut bench);
-    bench.asked();
-    assert_eq!(bench.refusal(), Refusal::BadBlock, "the head has other replicas to try");
-    single_of(&mut bench, PgEpoch(10));
-    let output = describe(&mut bench, false);
+    let mut harness = Harness::new(&[ME, S, T]);
+    single(&mut harness);
+    harness.take_request();
+    assert_eq!(harness.refusal(), Refusal::BadBlock, "the head has other replicas to try");
+    single_of(&mut harness, PgEpoch(10));
+    let output = describe(&mut harness, false);
     assert!(
         matches!(output, MemberOutput::Reply { reply: Reply::Blocks { .. }, .. }),
         "the other members may have left"

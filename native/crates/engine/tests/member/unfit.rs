@@ -15,7 +15,7 @@ fn install(pg_epoch: u32, role: Role) -> Request {
     Request::Install { volume, pg: PG, head_epoch, pg_epoch, role, after: None }
 }
 
-fn ask(member: &mut Member, request: Request) -> Vec<MemberOutput> {
+fn submit(member: &mut Member, request: Request) -> Vec<MemberOutput> {
     let mut outputs = Vec::new();
     member.handle(MemberEvent::Request { to: ReplyTo(1), request }, &mut outputs);
     outputs
@@ -33,7 +33,7 @@ fn a_head_with_an_old_view_never_finds_an_empty_member() {
         let reply = Reply::Refused(refusal);
         assert!(matches!(outputs, [MemberOutput::Reply { reply: r, .. }] if *r == reply));
     };
-    refused(&ask(&mut member, install(4, Role::InSync)), Refusal::Unfit);
+    refused(&submit(&mut member, install(4, Role::InSync)), Refusal::Unfit);
     // A full join starts, and the source has not replied yet.
     let join_at = PgEpoch(6);
     let joining = Joining { disk: ME, join_at, out_at: PgEpoch(4), full: true };
@@ -42,9 +42,9 @@ fn a_head_with_an_old_view_never_finds_an_empty_member() {
     member.handle(MemberEvent::View(view), &mut Vec::new());
     // This head has the earlier epoch, in which this disk was in sync.
     let old = Refusal::StalePg { seen: join_at };
-    refused(&ask(&mut member, install(4, Role::InSync)), old);
+    refused(&submit(&mut member, install(4, Role::InSync)), old);
     // A head with the current view is served.
-    let outputs = ask(&mut member, install(6, Role::Joining { join_at }));
+    let outputs = submit(&mut member, install(6, Role::Joining { join_at }));
     let to_store = |output: &MemberOutput| matches!(output, MemberOutput::Store { .. });
     assert!(!outputs.is_empty() && outputs.iter().all(to_store));
 }
@@ -54,10 +54,10 @@ fn a_head_with_an_old_view_never_finds_an_empty_member() {
 fn an_admitted_pg_is_served_from_that_epoch_on() {
     let mut member = unfit();
     member.handle(MemberEvent::Admit { pg: PG, epoch: PgEpoch(3) }, &mut Vec::new());
-    let stale = ask(&mut member, install(2, Role::InSync));
+    let stale = submit(&mut member, install(2, Role::InSync));
     let old = Reply::Refused(Refusal::StalePg { seen: PgEpoch(3) });
     assert!(matches!(&stale[..], [MemberOutput::Reply { reply, .. }] if *reply == old));
-    let outputs = ask(&mut member, install(3, Role::InSync));
+    let outputs = submit(&mut member, install(3, Role::InSync));
     let to_store = |output: &MemberOutput| matches!(output, MemberOutput::Store { .. });
     assert!(!outputs.is_empty() && outputs.iter().all(to_store));
 }
@@ -101,19 +101,19 @@ fn an_old_image_of_the_last_replica_serves_nothing_until_it_is_promoted() {
     };
     member.handle(alone(5), &mut Vec::new());
     for request in uses(PG) {
-        let outputs = ask(&mut member, request);
+        let outputs = submit(&mut member, request);
         assert!(is_unfit(&outputs), "{outputs:?}");
     }
     for request in uses(OTHER) {
-        assert!(!is_unfit(&ask(&mut member, request)), "the other PG is intact");
+        assert!(!is_unfit(&submit(&mut member, request)), "the other PG is intact");
     }
     // The operator promotes the replica.
     member.handle(alone(6), &mut Vec::new());
     member.handle(MemberEvent::Admit { pg: PG, epoch: PgEpoch(6) }, &mut Vec::new());
-    let stale = ask(&mut member, install(5, Role::InSync));
+    let stale = submit(&mut member, install(5, Role::InSync));
     let old = Reply::Refused(Refusal::StalePg { seen: PgEpoch(6) });
     assert!(matches!(&stale[..], [MemberOutput::Reply { reply, .. }] if *reply == old));
-    let outputs = ask(&mut member, install(6, Role::InSync));
+    let outputs = submit(&mut member, install(6, Role::InSync));
     let to_store = |output: &MemberOutput| matches!(output, MemberOutput::Store { .. });
     assert!(!outputs.is_empty() && outputs.iter().all(to_store));
 }
@@ -122,16 +122,16 @@ fn an_old_image_of_the_last_replica_serves_nothing_until_it_is_promoted() {
 fn a_running_store_that_is_marked_unfit_stops_serving_at_once() {
     let config = MemberConfig { disk: ME, admit_all_pgs: true, copy_window_bytes: 4096 };
     let mut member = Member::new(config, Recovered::default());
-    assert!(!is_unfit(&ask(&mut member, install(4, Role::InSync))));
+    assert!(!is_unfit(&submit(&mut member, install(4, Role::InSync))));
     member.handle(MemberEvent::MarkUnfit { pg: PG }, &mut Vec::new());
-    assert!(is_unfit(&ask(&mut member, install(4, Role::InSync))));
+    assert!(is_unfit(&submit(&mut member, install(4, Role::InSync))));
     // The replica is rebuilt from a member that has returned.
     let join_at = PgEpoch(6);
     let joining = Joining { disk: ME, join_at, out_at: PgEpoch(4), full: true };
     let (in_sync, members) = (vec![SOURCE], vec![ME, SOURCE]);
     let view = PgView { pg: PG, epoch: join_at, in_sync, joining: Some(joining), members };
     member.handle(MemberEvent::View(view), &mut Vec::new());
-    assert!(!is_unfit(&ask(&mut member, install(6, Role::Joining { join_at }))));
+    assert!(!is_unfit(&submit(&mut member, install(6, Role::Joining { join_at }))));
 }
 
 /// The record does not mark the member `full`, but shows that it lacks everything.
@@ -143,7 +143,7 @@ fn a_store_that_is_resynced_from_the_first_epoch_is_admitted() {
     let (in_sync, members) = (vec![SOURCE], vec![ME, SOURCE]);
     let view = PgView { pg: PG, epoch: join_at, in_sync, joining: Some(joining), members };
     member.handle(MemberEvent::View(view), &mut Vec::new());
-    let answer = ask(&mut member, install(6, Role::Joining { join_at }));
+    let answer = submit(&mut member, install(6, Role::Joining { join_at }));
     let refused = |o: &MemberOutput| {
         matches!(o, MemberOutput::Reply { reply: Reply::Refused(Refusal::Unfit), .. })
     };
