@@ -81,7 +81,7 @@ pub enum InsyncError {
     },
     /// The disk is not joining, or is joining under another epoch (rule 25).
     #[error("the resync is not in progress")]
-    NoSession,
+    NoResync,
     /// The source has left the in-sync set or is marked `full` (rule 26).
     #[error("the source does not have valid data")]
     BadSource,
@@ -221,7 +221,7 @@ impl PgRecord {
     /// because no other member can have joined during this resync.
     ///
     /// # Errors
-    /// [`InsyncError::NoSession`] if `disk` is not joining at `join_at`, or
+    /// [`InsyncError::NoResync`] if `disk` is not joining at `join_at`, or
     /// [`InsyncError::BadSource`].
     pub fn mark_in_sync(
         &mut self,
@@ -230,7 +230,7 @@ impl PgRecord {
         source: DiskId,
     ) -> Result<(), InsyncError> {
         if self.joining != Some(JoiningRecord { disk, join_at }) {
-            return Err(InsyncError::NoSession);
+            return Err(InsyncError::NoResync);
         }
         let source_left = !self.is_in_sync(source);
         mutant!(H10SourceLeaves => let source_left = false);
@@ -272,7 +272,7 @@ impl PgRecord {
     ///
     /// # Errors
     /// [`InsyncError::Stale`] if `expected` is set and differs from the epoch, or
-    /// [`InsyncError::NoSession`] if `disk` is not joining.
+    /// [`InsyncError::NoResync`] if `disk` is not joining.
     pub fn cancel_join(
         &mut self,
         disk: DiskId,
@@ -280,7 +280,7 @@ impl PgRecord {
     ) -> Result<(), InsyncError> {
         self.check_epoch(expected)?;
         if self.joining.is_none_or(|j| j.disk != disk) {
-            return Err(InsyncError::NoSession);
+            return Err(InsyncError::NoResync);
         }
         self.joining = None;
         mutant!(H15OutAtOfJoiner => self.member_mut(disk).expect("a member").out_at = self.epoch);

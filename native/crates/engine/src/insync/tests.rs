@@ -62,7 +62,7 @@ fn a_join_completes_only_under_its_own_epoch() {
     assert_eq!(pg.join(A, pg.epoch), Err(InsyncError::AlreadyInSync));
     let second = pg.join(C, pg.epoch).unwrap();
     assert!(second > first);
-    assert_eq!(pg.mark_in_sync(C, first, A), Err(InsyncError::NoSession));
+    assert_eq!(pg.mark_in_sync(C, first, A), Err(InsyncError::NoResync));
     pg.remove(A, None).unwrap();
     assert_eq!(pg.mark_in_sync(C, second, A), Err(InsyncError::BadSource));
     assert_eq!(pg.join(A, pg.epoch), Err(InsyncError::Busy { joining: C }));

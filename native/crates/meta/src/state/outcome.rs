@@ -136,7 +136,7 @@ impl From<InsyncError> for PgRefused {
             InsyncError::LastInSync => Self::LastInSync,
             InsyncError::AlreadyInSync => Self::AlreadyInSync,
             InsyncError::Busy { joining } => Self::Busy { disk: joining },
-            InsyncError::NoSession => Self::NotJoining,
+            InsyncError::NoResync => Self::NotJoining,
             InsyncError::BadSource => Self::BadSource,
             InsyncError::BadMembers => Self::BadMembers,
         }
