@@ -91,7 +91,7 @@ addon('reports why a configuration is rejected', async () => {
   assert.match(await startError('{"dir": "/"}'), /missing field/)
   assert.match(
     await startError(JSON.stringify({ ...dataConfig(dir), io_threads: 0 })),
-    /not 1 to 64/,
+    /must be between 1 and 64/,
   )
   assert.match(
     await startError(JSON.stringify({ ...dataConfig(dir), more: 1 })),
@@ -101,7 +101,7 @@ addon('reports why a configuration is rejected', async () => {
 
 addon('forceDetach fails for a device that does not exist', () => {
   const detach = () => native().forceDetach(join(dir, 'devices'), 'vol')
-  assert.throws(detach, /no device of this peer shows a volume 'vol'/)
+  assert.throws(detach, /no device of this peer serves volume 'vol'/)
 })
 
 async function startError(json: string): Promise<string> {

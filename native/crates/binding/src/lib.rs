@@ -1,5 +1,7 @@
-//! The Node-API face of the data plane: a handful of functions, no objects, no callbacks.
-//! `src/native.ts` is its only importer.
+//! The Node-API addon through which TypeScript starts and runs the data plane. It exports a few
+//! plain functions and holds no state. `src/native.ts` is its only importer.
+
+#![warn(missing_docs)]
 
 use mimalloc::MiMalloc;
 use napi::bindgen_prelude::{Error, Result, spawn_blocking};
@@ -9,27 +11,34 @@ use shoal_runtime::process;
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// Version of the addon; control refuses one that is not its own.
+/// Returns the addon's version. The control process refuses an addon of another version.
 #[napi]
 pub fn version() -> String {
     env!("CARGO_PKG_VERSION").to_owned()
 }
 
-/// The data process' whole life. `config`: JSON, see `runtime::config`. Resolves with the exit
-/// code; rejects if it could not start.
+/// Runs the data process until it stops, and resolves with its exit code. `config` is the JSON text
+/// described in docs/internals/formats/data-config.md.
+///
+/// # Errors
+/// Rejects if the data process cannot start.
 #[napi]
 pub async fn run_data(config: String) -> Result<i32> {
     let run = spawn_blocking(move || shoal_runtime::run(&config));
     run.await.map_err(|panic| failure(&panic))?.map_err(|error| failure(&error))
 }
 
-/// Ends this process at once with `code`, once `run_data` is over.
+/// Exits this process immediately with `code`. Call it after `run_data` has resolved.
 #[napi]
 pub fn leave(code: i32) {
     process::leave(code)
 }
 
-/// Start the data process detached, marked as an I/O flusher before exec. Returns its pid.
+/// Starts a detached data process, marked as an I/O flusher, and returns its PID. `env` is its
+/// whole environment as `KEY=value` entries. Its output is appended to `log_path`.
+///
+/// # Errors
+/// If `argv` is empty, the log cannot be opened or the program cannot be executed.
 #[napi]
 pub fn spawn_data(argv: Vec<String>, env: Vec<String>, log_path: String) -> Result<u32> {
     let pairs: Vec<(String, String)> = env
@@ -40,38 +49,54 @@ pub fn spawn_data(argv: Vec<String>, env: Vec<String>, log_path: String) -> Resu
     process::spawn_data(&argv, &pairs, &log_path).map_err(|error| failure(&error))
 }
 
-/// Lock an open file until it is closed; false when another process holds it.
+/// Locks an open file until it is closed. Returns false if another process holds the lock.
+///
+/// # Errors
+/// Any other error of flock(2).
 #[napi]
 pub fn lock_file(fd: i32) -> Result<bool> {
     process::lock_file(fd).map_err(|error| failure(&error))
 }
 
-/// Tell the service manager a state (sd_notify). `socket`: value of NOTIFY_SOCKET.
+/// Sends `state` to the service manager, as in sd_notify(3). `socket` is `$NOTIFY_SOCKET`.
+///
+/// # Errors
+/// If the address is invalid or the datagram cannot be sent.
 #[napi]
 pub fn notify(socket: String, state: String) -> Result<()> {
     process::notify(&socket, &state).map_err(|error| failure(&error))
 }
 
-/// Process, user and group at the other end of a unix socket.
+/// The identity of the process at the other end of a Unix socket.
 #[napi(object)]
 pub struct PeerCredentials {
+    /// Its process ID.
     pub pid: i32,
+    /// Its effective user ID.
     pub uid: u32,
+    /// Its effective group ID.
     pub gid: u32,
 }
 
+/// Returns the `SO_PEERCRED` of a connected Unix socket.
+///
+/// # Errors
+/// If `fd` is not a socket.
 #[napi]
 pub fn peer_credentials(fd: i32) -> Result<PeerCredentials> {
     let found = process::peer_credentials(fd).map_err(|error| failure(&error))?;
     Ok(PeerCredentials { pid: found.pid, uid: found.uid, gid: found.gid })
 }
 
-/// Takes the device of a volume down with no daemon running; gives its path. `device_dir`: the
-/// peer's directory of device files.
+/// Removes a volume's device by force while no daemon is running, and returns the device's path.
+/// `device_dir` is the peer's device directory; `volume` is a name or a device path.
+///
+/// # Errors
+/// If `volume` does not match exactly one device, or the removal fails.
 #[napi]
 pub fn force_detach(device_dir: String, volume: String) -> Result<String> {
     let dir = std::path::Path::new(&device_dir);
-    shoal_runtime::devices::force_detach(dir, &volume).map_err(|error| failure(&error))
+    shoal_runtime::force_detach(dir, &volume).map_err(|error| failure(&error))
 }
 
 fn failure(error: &dyn std::fmt::Display) -> Error {

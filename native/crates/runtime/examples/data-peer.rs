@@ -1,11 +1,11 @@
-//! The data process without Node, and a client of its control socket: for guests where every
-//! instruction is emulated, and for a look at a running peer.
+//! Runs the data process without Node, and provides a minimal client for its control socket. It is
+//! used in fully emulated VMs, where Node is too slow, and to inspect a running peer.
 //!
 //! ```text
-//! data-peer run CONFIG                the data process itself, as the daemon starts it
-//! data-peer call SOCKET METHOD JSON   one request of control; prints the result
-//! data-peer join SOCKET              lets every member that is out of sync join, as control would
-//! data-peer detach DIR VOLUME         takes a device down with no daemon running
+//! data-peer run CONFIG                run the data process
+//! data-peer call SOCKET METHOD JSON   send one control request and print the result
+//! data-peer join SOCKET               start a join for each PG with an out-of-sync member
+//! data-peer detach DIR VOLUME         remove a device while no daemon is running
 //! ```
 
 use std::error::Error;
@@ -16,7 +16,7 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 
-/// Largest answer that is taken, in bytes.
+/// The largest reply that is accepted.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
@@ -31,11 +31,11 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
         }
         ["join", socket] => join(socket),
         ["detach", dir, volume] => {
-            let path = shoal_runtime::devices::force_detach(Path::new(dir), volume)?;
+            let path = shoal_runtime::force_detach(Path::new(dir), volume)?;
             println!("{path}");
             Ok(ExitCode::SUCCESS)
         }
-        _ => Err("usage: see the head of this file".into()),
+        _ => Err("usage: data-peer run|call|join|detach ARGUMENTS".into()),
     }
 }
 
@@ -61,7 +61,7 @@ fn call(socket: &str, method: &str, params: &Value) -> Result<Answer, Box<dyn Er
     send(&mut stream, &json!({ "id": 2, "method": method, "params": params }))?;
     loop {
         let mut message = receive(&mut stream)?;
-        // Events, and the answer to the hello, are passed over.
+        // Skip events and the reply to the hello.
         if message["id"] == 2 {
             let error = message.get_mut("error").map(Value::take);
             return Ok(error.map_or_else(|| Ok(message["result"].take()), Err));
@@ -86,7 +86,7 @@ fn join(socket: &str) -> Result<ExitCode, Box<dyn Error>> {
     if items.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    // New for each state: the same proposal again is the same one.
+    // Derive the ID from the state's index, so that a retry counts as the same proposal.
     let id = format!("{:032x}", state["index"].as_u64().unwrap_or(0));
     let command = json!({ "type": "pg_join", "items": items });
     let params = json!({ "command": command, "proposal_id": id });
@@ -104,7 +104,7 @@ fn receive(stream: &mut UnixStream) -> Result<Value, Box<dyn Error>> {
     stream.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length) as usize;
     if length > ANSWER_BYTES_MAX {
-        return Err(format!("an answer of {length} bytes").into());
+        return Err(format!("the reply is too long ({length} bytes)").into());
     }
     let mut body = vec![0; length];
     stream.read_exact(&mut body)?;

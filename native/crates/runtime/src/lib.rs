@@ -1,24 +1,28 @@
-//! The threads of the data process: they own sockets, disks and devices, and drive the state
-//! machines of `engine`, `store`, `meta` and `nbd`, which decide.
+//! The runtime of the data process: the threads that own its sockets, disks and devices.
+//!
+//! The threads drive the sans-IO state machines of the crates `engine`, `store`, `meta` and `nbd`,
+//! which make all protocol decisions. [`run()`] starts them. The Node-API binding is the only
+//! production caller; [`disk`], [`ring`] and [`threads::store`] are public for the benchmarks.
 
-#![warn(clippy::print_stderr)]
+#![warn(clippy::print_stderr, missing_docs)]
 
 #[macro_use]
 mod say;
 
-pub mod config;
-pub mod control;
-pub mod devices;
+mod config;
+mod control;
+mod devices;
 pub mod disk;
 #[cfg(test)]
 mod golden;
-pub mod metrics;
-pub mod net;
-pub mod os;
+mod metrics;
+mod net;
+mod os;
 pub mod process;
 pub mod ring;
 mod run;
-pub mod supervisor;
+mod supervisor;
 pub mod threads;
 
+pub use devices::{DeviceError, force_detach};
 pub use run::run;

@@ -128,8 +128,11 @@ pub fn notify(socket: &str, state: &str) -> io::Result<()> {
 /// Who is at the other end of a unix socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerCredentials {
+    /// The process ID.
     pub pid: i32,
+    /// The effective user ID.
     pub uid: u32,
+    /// The effective group ID.
     pub gid: u32,
 }
 

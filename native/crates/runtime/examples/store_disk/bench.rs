@@ -1,4 +1,4 @@
-//! A store on a file, driven as a store's thread drives it, by whoever measures it.
+//! A store on a file, which the benchmark drives the way a store thread would.
 
 use std::error::Error;
 use std::path::Path;
@@ -11,6 +11,7 @@ use shoal_store::{Budget, Figures, FormatParams, Identity, Output, Params, Store
 use shoal_types::buffer::{AlignedBuf, BufferPool};
 use shoal_types::checksum::block_crc;
 use shoal_types::message::{Body, Encoding};
+use shoal_types::rng::SeededRng;
 use shoal_types::{
     BLOCK_BYTES, DiskId, LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId,
 };
@@ -21,6 +22,7 @@ const BLOCKS_PER_EXTENT: u64 = 1024;
 const LAYER: LayerId = LayerId(1);
 const VOLUME: VolumeId = VolumeId(1);
 
+/// An open store with its disk and ring.
 pub struct Bench {
     disk: DiskFile,
     pub store: Box<Store>,
@@ -28,12 +30,12 @@ pub struct Bench {
     _inbox: Mailbox<()>,
     pool: BufferPool,
     pub seq: u64,
-    random: u64,
+    random: SeededRng,
     done: Vec<Completion<Tag>>,
 }
 
 impl Bench {
-    /// A new, empty store in the file.
+    /// Creates an empty store in the file at `path`.
     pub fn format(path: &Path) -> Result<(), Box<dyn Error>> {
         prepare_file(path, DISK_BYTES, DISK_BYTES, |_, _| {})?;
         let disk = DiskFile::open_when_free(path)?;
@@ -44,6 +46,7 @@ impl Bench {
         Ok(())
     }
 
+    /// Opens the store, and also returns its recovery statistics.
     pub fn open(path: &Path, budget: Budget) -> Result<(Self, Figures), Box<dyn Error>> {
         let disk = DiskFile::open_when_free(path)?;
         let (_sender, inbox) = mailbox::<()>()?;
@@ -58,22 +61,19 @@ impl Bench {
         let opened = recover(&disk, params, &mut reactor)?.map_err(|error| format!("{error:?}"));
         let (found, figures) = opened?;
         let store = begin(&disk, found, &mut reactor)?.map_err(|error| error.to_string())?;
-        // Far above what an earlier opening wrote.
+        // Start far above any sequence number of an earlier run.
         let seq = store.newest_version(VOLUME, PgId::new(1, 0)).seq.0 + (1 << 32);
         let (pool, done) = (BufferPool::new(256 << 20), Vec::new());
-        let random = 0x9E37_79B9_7F4A_7C15;
+        let random = SeededRng::new(1);
         let bench = Self { disk, store, reactor, _inbox: inbox, pool, seq, random, done };
         Ok((bench, figures))
     }
 
     pub fn next_random(&mut self) -> u64 {
-        // xorshift64: places have to differ, no more.
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        self.random
+        self.random.next_u64()
     }
 
+    /// Builds the next write, of `blocks` blocks starting at `block`.
     pub fn write(&mut self, block: u64, blocks: u64) -> StoreOp {
         self.seq += 1;
         let mut data = self.pool.take(blocks as usize * BLOCK_BYTES);
@@ -93,15 +93,16 @@ impl Bench {
         }
     }
 
+    /// Runs until `count` operations have completed.
     pub fn run_until(&mut self, count: usize) {
         let mut finished = 0;
         while finished < count {
-            finished += self.turn().len();
+            finished += self.run_once().len();
         }
     }
 
-    /// The same, and wait for something if nothing was done.
-    pub fn turn(&mut self) -> Vec<usize> {
+    /// Like `poll`, but waits for the disk if nothing has completed.
+    pub fn run_once(&mut self) -> Vec<usize> {
         let mut finished = self.poll();
         if finished.is_empty() {
             self.reactor.wait(None, &mut self.done).expect("io_uring works");
@@ -115,7 +116,7 @@ impl Bench {
         finished
     }
 
-    /// Give the disk what the store wants; the tokens of what is done.
+    /// Submits the store's disk commands, and returns the tokens of completed operations.
     pub fn poll(&mut self) -> Vec<usize> {
         let mut finished = Vec::new();
         while let Some(output) = self.store.poll() {

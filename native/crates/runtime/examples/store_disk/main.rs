@@ -1,6 +1,6 @@
-//! Speed of one store on a real file, without network: `store_disk FILE [SECONDS]`.
-//! Prints one JSON object per line; `npm run bench` puts them beside the raw disk's.
-// A benchmark has to look at the clock.
+//! Benchmarks one store on a real file, without a network: `store_disk FILE [SECONDS]`. It prints
+//! one JSON object per line, which `npm run bench` compares with the raw disk.
+// A benchmark needs the real clock.
 #![allow(clippy::disallowed_methods)]
 
 mod bench;
@@ -16,10 +16,10 @@ use shoal_types::BLOCK_BYTES;
 use crate::bench::Bench;
 
 const DATA_BLOCKS: u64 = 1 << 18;
-/// Checksums of the data set take 1 MiB; the small cache holds an eighth of them.
+/// The data set's checksums take 1 MiB. This cache holds an eighth of them.
 const CRC_CACHE_SMALL: u64 = 128 << 10;
 
-/// One kind of load.
+/// One workload.
 struct Shape {
     name: &'static str,
     is_write: bool,
@@ -70,7 +70,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     starts::measure(path, budget)
 }
 
-/// Every block of the data set once, so that reads find data and writes overwrite.
+/// Writes the whole data set once, so that reads find data and writes are overwrites.
 fn fill(bench: &mut Bench) {
     bench.open_layer();
     for block in (0..DATA_BLOCKS).step_by(256) {
@@ -91,12 +91,12 @@ fn measure(bench: &mut Bench, shape: &Shape, name: &str, time: Duration) {
     }
     let mut out = shape.depth;
     while out > 0 {
-        let finished = bench.turn();
+        let finished = bench.run_once();
         let now = Instant::now();
-        let goes_on = now.duration_since(started) < time;
+        let is_running = now.duration_since(started) < time;
         for slot in finished {
             latencies_us.push(now.duration_since(sent[slot]).as_micros() as u32);
-            if goes_on {
+            if is_running {
                 send(bench, shape, slot);
                 sent[slot] = now;
             } else {
@@ -108,9 +108,10 @@ fn measure(bench: &mut Bench, shape: &Shape, name: &str, time: Duration) {
 }
 
 fn send(bench: &mut Bench, shape: &Shape, slot: usize) {
-    let places = DATA_BLOCKS / shape.blocks;
-    let place = if shape.is_random { bench.next_random() % places } else { bench.seq % places };
-    let block = place * shape.blocks;
+    let positions = DATA_BLOCKS / shape.blocks;
+    let position =
+        if shape.is_random { bench.next_random() % positions } else { bench.seq % positions };
+    let block = position * shape.blocks;
     let op = if shape.is_write {
         bench.write(block, shape.blocks)
     } else {
@@ -135,7 +136,7 @@ fn report(name: &str, shape: &Shape, took: Duration, cpu_us: u64, mut latencies_
     );
 }
 
-/// Processor time of this process, user and system.
+/// Returns the user and system CPU time of this process.
 fn cpu_us() -> u64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: a plain system call that fills `time`.

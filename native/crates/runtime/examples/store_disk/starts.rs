@@ -1,4 +1,4 @@
-//! How long a store takes to open: a large index with an empty log, and a full log.
+//! Measures how long a store with a large index takes to open, with an empty and with a full log.
 
 use std::error::Error;
 use std::path::Path;
@@ -9,12 +9,13 @@ use shoal_store::Budget;
 use crate::bench::Bench;
 
 const CHUNK_BLOCKS: u64 = shoal_types::geometry::CHUNK_BLOCKS_DEFAULT as u64;
-/// One block of each: the most index that so much data can have.
+/// One block is written per chunk, which gives the largest index for this amount of data.
 const CHUNKS: u64 = 400_000;
 const DEPTH: usize = 64;
-/// About what the log of such a store holds before it is folded.
+/// Roughly the number of blocks that this store's log holds before a fold.
 const LOG_BLOCKS: u64 = 30_000;
 
+/// Formats `path`, runs both measurements and prints the results.
 pub fn measure(path: &Path, budget: Budget) -> Result<(), Box<dyn Error>> {
     Bench::format(path)?;
     let (mut bench, _) = Bench::open(path, budget)?;
@@ -32,25 +33,25 @@ pub fn measure(path: &Path, budget: Budget) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Until what was asked for is begun and over.
+/// Runs the store until the requested background work has started and finished.
 fn settle(bench: &mut Bench) {
     bench.poll();
     while !bench.store.is_idle() {
-        bench.turn();
+        bench.run_once();
     }
 }
 
-/// The first block of so many chunks.
-fn write(bench: &mut Bench, count: u64, mut place: impl FnMut(&mut Bench) -> u64) {
+/// Writes the first block of `count` chunks, which `pick_chunk` selects.
+fn write(bench: &mut Bench, count: u64, mut pick_chunk: impl FnMut(&mut Bench) -> u64) {
     let (mut sent, mut out) = (0, 0);
     while sent < count || out > 0 {
         while sent < count && out < DEPTH {
-            let chunk = place(bench) % CHUNKS;
+            let chunk = pick_chunk(bench) % CHUNKS;
             let op = bench.write(chunk * CHUNK_BLOCKS, 1);
             bench.store.submit(0, op);
             (sent, out) = (sent + 1, out + 1);
         }
-        out -= bench.turn().len();
+        out -= bench.run_once().len();
     }
 }
 

@@ -1,4 +1,5 @@
-//! One connected control process: a thread that reads, a thread that writes.
+//! Serves one connection from the control process, with a reader thread and a writer thread. The
+//! reader turns frames into [`Call`]s; the writer drains a bounded queue of replies and events.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -12,58 +13,61 @@ use serde_json::Value;
 
 use super::frame::{self, ControlError, RequestFrame};
 
-/// Messages waiting for a client that does not read; one more and it is cut off. It comes back
-/// and asks anew: a stalled control process must cost the data process nothing.
+/// The most messages queued for one client. A client that falls further behind is disconnected and
+/// must reconnect and retry, so that a stalled control process cannot affect the data process.
 const QUEUE_MESSAGES_MAX: usize = 4096;
 
-/// A client that does not read its last answer is not waited for longer.
-const LAST_WORD_MAX: Duration = Duration::from_secs(1);
+/// How long [`Responder::answer_and_flush`] waits for a client that does not read.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A request, and the way to answer it.
+/// A control request, together with the handle that answers it.
 pub struct Call {
+    /// The method name (docs/internals/formats/control.md).
     pub method: String,
+    /// The parameters; null if the request has none.
     pub params: Value,
     pub responder: Responder,
 }
 
-/// Answers one request, once, from any thread. Dropped unanswered, it says so.
+/// Answers one request, once, from any thread. Dropping it unanswered sends an `internal` error.
 pub struct Responder {
     id: u64,
     link: Option<Arc<Link>>,
 }
 
-/// The writing side of a client.
+/// The sending half of a client connection.
 pub struct Link {
     queue: SyncSender<Queued>,
     stream: UnixStream,
-    /// Nothing more comes from the client.
+    /// Set when the reader thread has finished.
     has_ended: Arc<AtomicBool>,
 }
 
 struct Queued {
     message: Value,
-    /// Told when it was written; dropped when that failed.
+    /// Signalled once the message is written; dropped if the write fails.
     written: Option<SyncSender<()>>,
 }
 
 impl Responder {
-    /// Set once the connection that the request came on has ended.
+    /// Returns a flag that is set when the requesting connection closes.
     pub fn disconnect_flag(&self) -> Arc<AtomicBool> {
         self.link.as_ref().map(|link| link.has_ended.clone()).unwrap_or_default()
     }
 
+    /// Queues the reply without blocking.
     pub fn answer(mut self, outcome: Result<Value, ControlError>) {
         if let Some(link) = self.link.take() {
             link.send(frame::answer(self.id, outcome));
         }
     }
 
-    /// The same, and wait until it is written: for whoever ends the process next.
+    /// Queues the reply and waits up to a second until it is written. Use it before exiting.
     pub fn answer_and_flush(mut self, outcome: Result<Value, ControlError>) {
         let Some(link) = self.link.take() else { return };
         let (written, ended) = sync_channel(1);
         if link.queue(frame::answer(self.id, outcome), Some(written)) {
-            let _the_client_may_be_gone = ended.recv_timeout(LAST_WORD_MAX);
+            let _ = ended.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 }
@@ -71,14 +75,14 @@ impl Responder {
 impl Drop for Responder {
     fn drop(&mut self) {
         if let Some(link) = self.link.take() {
-            let lost = ControlError::new("internal", "the request was dropped; ask again");
+            let lost = ControlError::new("internal", "the request was dropped; retry it");
             link.send(frame::answer(self.id, Err(lost)));
         }
     }
 }
 
 impl Link {
-    /// False: the client is gone or hopelessly behind.
+    /// Queues a message. Returns false if the client has disconnected or its queue is full.
     pub fn send(&self, message: Value) -> bool {
         self.queue(message, None)
     }
@@ -87,7 +91,7 @@ impl Link {
         match self.queue.try_send(Queued { message, written }) {
             Ok(()) => true,
             Err(TrySendError::Full(_)) => {
-                // The reader thread sees the end and the client is forgotten.
+                // The reader thread then sees end of file and unregisters the client.
                 let _ = self.stream.shutdown(std::net::Shutdown::Both);
                 false
             }
@@ -96,7 +100,11 @@ impl Link {
     }
 }
 
-/// Serve `stream` until it ends. `on_call` is called on the reader thread.
+/// Starts the two threads that serve `stream`. Both callbacks run on the reader thread: `on_call`
+/// for each request, and `on_end` once the connection has closed.
+///
+/// # Errors
+/// If the socket cannot be duplicated or a thread cannot be started.
 pub fn serve(
     stream: UnixStream,
     on_call: impl Fn(Call) + Send + 'static,
@@ -122,10 +130,10 @@ fn write_all(mut stream: UnixStream, messages: Receiver<Queued>) {
             break;
         }
         if let Some(written) = written {
-            let _nobody_may_wait = written.send(());
+            let _ = written.send(());
         }
     }
-    // Everything that was owed is written: the last `Link` is gone, or the client is.
+    // Either the last `Link` was dropped and the queue is drained, or the client disconnected.
     let _ = stream.shutdown(std::net::Shutdown::Both);
 }
 

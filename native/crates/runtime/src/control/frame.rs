@@ -1,22 +1,24 @@
-//! Frames: `u32 LE length | JSON`. A request is one frame; an answer or an event that does not fit into
-//! one is several, of which all but the last have bit 31 of the length set.
+//! Framing of the control protocol (docs/internals/formats/control.md): `u32 LE length | JSON`.
+//!
+//! A request is always one frame. A larger reply or event spans several frames, and all but the
+//! last have bit 31 of the length set.
 
 use std::io::{self, Read, Write};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// Largest frame in bytes, either way.
+/// The largest frame in either direction, in bytes.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
 
-/// Largest answer or event in bytes: above the state of the largest cluster that the limits allow, and
-/// below what control can hold as one text.
+/// The largest reply or event, in bytes. It exceeds the state of the largest permitted cluster, and
+/// still fits into one string in the control process.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
-/// In a frame's length: the message goes on in the next frame.
+/// The flag in a frame's length which indicates that the message continues in the next frame.
 const MORE: u32 = 1 << 31;
 
-/// A request as control sent it.
+/// The JSON body of a request.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RequestFrame {
@@ -26,37 +28,45 @@ pub struct RequestFrame {
     pub params: Value,
 }
 
-/// What went wrong, for a program (`code`, `data`) and for people (`message`).
+/// The error reply to a control request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ControlError {
+    /// A stable, machine-readable code (docs/internals/formats/control.md).
     pub code: &'static str,
+    /// A description for the operator.
     pub message: String,
+    /// Machine-readable details, or null.
     pub data: Value,
 }
 
 impl ControlError {
+    /// Creates an error without details.
     pub fn new(code: &'static str, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), data: Value::Null }
     }
 
+    /// Attaches machine-readable details.
     pub fn with(mut self, data: Value) -> Self {
         self.data = data;
         self
     }
 
+    /// Creates an error for a malformed request or invalid parameters.
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new("bad_request", message)
     }
 
+    /// Creates an error for an object that does not exist.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new("not_found", message)
     }
 
+    /// Creates an error for a temporary condition; the caller may retry.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new("unavailable", message)
     }
 
-    /// An error of the operating system while doing `what`.
+    /// Wraps an operating system error, choosing the code by errno. `what` prefixes the message.
     pub fn io(what: &str, error: &io::Error) -> Self {
         let code = match error.raw_os_error() {
             Some(libc::ENOSPC) => "no_space",
@@ -68,7 +78,11 @@ impl ControlError {
     }
 }
 
-/// The next whole frame; `Ok(None)` at an orderly end.
+/// Reads the body of the next frame. Returns `None` if the stream ends between frames.
+///
+/// # Errors
+/// `InvalidData` if the frame exceeds [`FRAME_BYTES_MAX`], `UnexpectedEof` if it is truncated, or
+/// the stream's error.
 pub fn read_frame(stream: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
     let mut header = [0u8; 4];
     if stream.read(&mut header[..1])? == 0 {
@@ -80,7 +94,7 @@ pub fn read_frame(stream: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "control frame is too long"));
     }
     let mut body = Vec::new();
-    // `take` grows the buffer as bytes arrive: a length alone allocates nothing.
+    // The buffer grows only as bytes arrive, so a length header alone cannot force an allocation.
     stream.take(length as u64).read_to_end(&mut body)?;
     if body.len() < length {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -88,14 +102,19 @@ pub fn read_frame(stream: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(body))
 }
 
-/// One message, in as many frames as it takes. WHAT THE READER WOULD REFUSE IS NOT SENT, for it would
-/// end the connection: who asked is told so instead, and an event is left out.
+/// Writes one message, split into as many frames as needed.
+///
+/// The reader would close the connection on a message above [`MESSAGE_BYTES_MAX`]. Such a reply is
+/// therefore replaced by an error, and such an event is dropped.
+///
+/// # Errors
+/// The stream's write error.
 pub fn write_message(stream: &mut impl Write, message: &Value) -> io::Result<()> {
     let body = serde_json::to_vec(message)?;
     if body.len() <= MESSAGE_BYTES_MAX {
         return write_frames(stream, &body);
     }
-    say!("control: a message of {} bytes is too long to send", body.len());
+    tracing::warn!(bytes = body.len(), "dropping a control message that is too long to send");
     match message["id"].as_u64() {
         Some(id) => write_frames(stream, &serde_json::to_vec(&answer(id, Err(too_long(&body))))?),
         None => Ok(()),
@@ -116,10 +135,11 @@ fn write_frames(stream: &mut impl Write, body: &[u8]) -> io::Result<()> {
 }
 
 fn too_long(body: &[u8]) -> ControlError {
-    let message = format!("the answer has {} bytes, which is too long to send", body.len());
+    let message = format!("the reply is too long to send ({} bytes)", body.len());
     ControlError::new("unsupported", message)
 }
 
+/// Builds the reply to request `id`.
 pub fn answer(id: u64, outcome: Result<Value, ControlError>) -> Value {
     match outcome {
         Ok(result) => json!({ "id": id, "result": result }),
@@ -130,6 +150,7 @@ pub fn answer(id: u64, outcome: Result<Value, ControlError>) -> Value {
     }
 }
 
+/// Builds an event message.
 pub fn event(name: &str, data: Value) -> Value {
     json!({ "event": name, "data": data })
 }

@@ -1,4 +1,6 @@
-//! The control socket: what the control process asks of the data process (docs/internals/formats/control.md).
+//! The control socket, over which the control process sends requests to the data process and
+//! receives events (docs/internals/formats/control.md). This module owns the connections and the
+//! framing; the supervisor handles the requests.
 
 mod client;
 mod frame;
@@ -7,5 +9,5 @@ mod server;
 mod tests;
 
 pub use client::{Call, Responder};
-pub use frame::{ControlError, FRAME_BYTES_MAX};
+pub use frame::ControlError;
 pub use server::ControlServer;

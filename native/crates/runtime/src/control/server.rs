@@ -1,4 +1,5 @@
-//! Listens on the control socket and remembers who is connected.
+//! Accepts connections on the control socket. It tracks the connected clients so that the
+//! supervisor can broadcast events to them.
 
 use std::collections::HashMap;
 use std::io;
@@ -15,14 +16,18 @@ use crate::os::socket_file;
 
 type Clients = Arc<Mutex<HashMap<u64, Arc<Link>>>>;
 
+/// The listening control socket. Dropping it removes the socket file.
 pub struct ControlServer {
     path: PathBuf,
     clients: Clients,
 }
 
 impl ControlServer {
-    /// Listen at `path` (mode 0600; a stale socket is replaced: the caller holds the peer
-    /// directory's lock). Every request goes to `on_call`.
+    /// Listens at `path` with mode 0600, and passes every request to `on_call`. A stale socket is
+    /// replaced, so the caller must hold the lock of the peer directory.
+    ///
+    /// # Errors
+    /// If the socket cannot be bound or the accepting thread cannot be started.
     pub fn start(
         path: &Path,
         on_call: impl Fn(Call) + Send + Sync + Clone + 'static,
@@ -36,7 +41,7 @@ impl ControlServer {
         Ok(Self { path: path.to_owned(), clients })
     }
 
-    /// Tell every connected client.
+    /// Sends an event to every connected client, without blocking.
     pub fn broadcast(&self, name: &str, data: Value) {
         let message = frame::event(name, data);
         let clients = self.clients.lock().expect("control clients poisoned");
@@ -60,7 +65,7 @@ fn accept_all(
     for (key, stream) in (0u64..).zip(listener.incoming()) {
         let Ok(stream) = stream else { continue };
         if let Err(error) = admit(key, stream, clients, on_call.clone()) {
-            say!("control: a client could not be served: {error}");
+            tracing::warn!(%error, "failed to serve a control connection");
         }
     }
 }
@@ -71,7 +76,7 @@ fn admit(
     clients: &Clients,
     on_call: impl Fn(Call) + Send + 'static,
 ) -> io::Result<()> {
-    // The table stays locked until the client is in it, so that its end cannot come before.
+    // Hold the lock until the client is inserted, so that `on_end` cannot run first.
     let mut table = clients.lock().expect("control clients poisoned");
     let leaving = clients.clone();
     let on_end = move || {

@@ -1,3 +1,5 @@
+//! Tests of the control socket's framing and connection handling.
+
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -5,8 +7,8 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
-use super::frame::{MESSAGE_BYTES_MAX, read_frame, write_message};
-use super::{Call, ControlServer, FRAME_BYTES_MAX};
+use super::frame::{FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, read_frame, write_message};
+use super::{Call, ControlServer};
 
 fn start(name: &str) -> (ControlServer, PathBuf) {
     let path = std::env::temp_dir().join(format!("shoal-{name}-{}.sock", std::process::id()));
@@ -19,7 +21,7 @@ fn start(name: &str) -> (ControlServer, PathBuf) {
     (ControlServer::start(&path, echo).unwrap(), path)
 }
 
-fn ask(stream: &mut UnixStream, request: &Value) -> Value {
+fn call(stream: &mut UnixStream, request: &Value) -> Value {
     write_message(stream, request).unwrap();
     serde_json::from_slice(&read_frame(stream).unwrap().unwrap()).unwrap()
 }
@@ -28,22 +30,21 @@ fn ask(stream: &mut UnixStream, request: &Value) -> Value {
 fn requests_are_answered_and_events_arrive() {
     let (server, path) = start("echo");
     let mut stream = UnixStream::connect(&path).unwrap();
-    let reply = ask(&mut stream, &json!({ "id": 3, "method": "hello", "params": { "a": 1 } }));
+    let reply = call(&mut stream, &json!({ "id": 3, "method": "hello", "params": { "a": 1 } }));
     assert_eq!(reply, json!({ "id": 3, "result": { "method": "hello", "params": { "a": 1 } } }));
     server.broadcast("state.changed", json!({ "index": 9 }));
     let event: Value = serde_json::from_slice(&read_frame(&mut stream).unwrap().unwrap()).unwrap();
     assert_eq!(event, json!({ "event": "state.changed", "data": { "index": 9 } }));
 }
 
-/// Whoever got the answer's last byte finds it written: nothing is left to a thread that may not run
-/// any more.
+/// The process may exit right after the call, so the writer thread must have nothing left to do.
 #[test]
-fn the_last_answer_is_written_when_it_was_given() {
-    let path = std::env::temp_dir().join(format!("shoal-last-word-{}", std::process::id()));
-    let (told, answered) = std::sync::mpsc::channel();
+fn answer_and_flush_returns_after_the_reply_is_written() {
+    let path = std::env::temp_dir().join(format!("shoal-flush-{}", std::process::id()));
+    let (sender, answered) = std::sync::mpsc::channel();
     let last = move |call: Call| {
         call.responder.answer_and_flush(Ok(json!({ "last": true })));
-        told.send(()).unwrap();
+        sender.send(()).unwrap();
     };
     let _server = ControlServer::start(&path, last).unwrap();
     let mut stream = UnixStream::connect(&path).unwrap();
@@ -59,25 +60,25 @@ fn the_last_answer_is_written_when_it_was_given() {
 fn a_dropped_request_is_answered_with_an_error() {
     let (_server, path) = start("lost");
     let mut stream = UnixStream::connect(&path).unwrap();
-    let reply = ask(&mut stream, &json!({ "id": 4, "method": "lost" }));
+    let reply = call(&mut stream, &json!({ "id": 4, "method": "lost" }));
     assert_eq!(reply["error"]["code"], "internal");
 }
 
 #[test]
-fn garbage_ends_only_the_one_who_sent_it() {
+fn a_malformed_request_closes_only_its_own_connection() {
     let (_server, path) = start("garbage");
     let mut good = UnixStream::connect(&path).unwrap();
     let mut long = UnixStream::connect(&path).unwrap();
     long.write_all(&(FRAME_BYTES_MAX as u32 + 1).to_le_bytes()).unwrap();
     assert!(read_frame(&mut long).unwrap().is_none(), "an over-long frame closes");
     let mut wrong = UnixStream::connect(&path).unwrap();
-    let reply = ask(&mut wrong, &json!({ "id": 1, "methud": "hello" }));
+    let reply = call(&mut wrong, &json!({ "id": 1, "methud": "hello" }));
     assert_eq!(reply["error"]["code"], "bad_request");
     assert!(read_frame(&mut wrong).unwrap().is_none());
-    assert_eq!(ask(&mut good, &json!({ "id": 5, "method": "x" }))["id"], 5);
+    assert_eq!(call(&mut good, &json!({ "id": 5, "method": "x" }))["id"], 5);
 }
 
-/// As control does: all but the last frame of a message have bit 31 of their length set.
+/// Reassembles a message as the control process does. Returns the frame count and the message.
 fn read_message(stream: &mut impl Read) -> (usize, Value) {
     let (mut frames, mut whole) = (0, Vec::new());
     loop {
@@ -103,7 +104,7 @@ fn written(message: &Value) -> Vec<u8> {
 }
 
 #[test]
-fn a_message_is_as_many_frames_as_it_takes() {
+fn long_messages_are_split_into_frames() {
     let envelope = serde_json::to_vec(&json!({ "id": 8, "result": "" })).unwrap().len();
     for (bytes, frames) in [
         (FRAME_BYTES_MAX, 1),
@@ -119,7 +120,7 @@ fn a_message_is_as_many_frames_as_it_takes() {
 }
 
 #[test]
-fn what_control_would_refuse_is_not_sent_and_who_asked_is_told() {
+fn an_oversized_reply_becomes_an_error_and_an_oversized_event_is_dropped() {
     let long = "x".repeat(MESSAGE_BYTES_MAX);
     let (_, reply) = read_message(&mut &written(&json!({ "id": 8, "result": long }))[..]);
     assert_eq!((&reply["id"], &reply["error"]["code"]), (&json!(8), &json!("unsupported")));
@@ -127,7 +128,7 @@ fn what_control_would_refuse_is_not_sent_and_who_asked_is_told() {
 }
 
 #[test]
-fn a_long_answer_leaves_the_connection_as_it_was() {
+fn a_connection_stays_usable_after_a_multi_frame_reply() {
     let path = std::env::temp_dir().join(format!("shoal-long-{}.sock", std::process::id()));
     let long = |call: Call| call.responder.answer(Ok(json!("x".repeat(40 << 20))));
     let _server = ControlServer::start(&path, long).unwrap();
@@ -140,16 +141,16 @@ fn a_long_answer_leaves_the_connection_as_it_was() {
 }
 
 #[test]
-fn a_request_is_forsaken_when_its_connection_ends() {
-    let path = std::env::temp_dir().join(format!("shoal-forsaken-{}", std::process::id()));
-    let (told, asked) = std::sync::mpsc::channel();
-    let _server = ControlServer::start(&path, move |call| told.send(call).unwrap()).unwrap();
+fn the_disconnect_flag_is_set_when_the_connection_closes() {
+    let path = std::env::temp_dir().join(format!("shoal-disconnect-{}", std::process::id()));
+    let (sender, calls) = std::sync::mpsc::channel();
+    let _server = ControlServer::start(&path, move |call| sender.send(call).unwrap()).unwrap();
     let mut stream = UnixStream::connect(&path).unwrap();
     write_message(&mut stream, &json!({ "id": 1, "method": "long" })).unwrap();
-    let is_forsaken = asked.recv().unwrap().responder.disconnect_flag();
-    assert!(!is_forsaken.load(Ordering::Relaxed));
+    let is_disconnected = calls.recv().unwrap().responder.disconnect_flag();
+    assert!(!is_disconnected.load(Ordering::Relaxed));
     drop(stream);
-    while !is_forsaken.load(Ordering::Relaxed) {
+    while !is_disconnected.load(Ordering::Relaxed) {
         std::thread::yield_now();
     }
 }

@@ -1,5 +1,6 @@
-//! Attachments whose device was taken down while no daemon ran: an empty file
-//! `detached-VOLUME-GENERATION` beside the device files, until the daemon has told the cluster.
+//! Markers for attachments whose device was removed while no daemon was running. Each is an empty
+//! file `detached-VOLUME-GENERATION` in the device directory (docs/internals/formats/ublk.md). The
+//! supervisor deletes it after ending the attachment in the cluster state.
 
 use std::fs;
 use std::io;
@@ -9,21 +10,29 @@ use shoal_types::VolumeId;
 
 const PREFIX: &str = "detached-";
 
+/// Creates the marker of an attachment.
+///
+/// # Errors
+/// If the file cannot be written.
 pub fn record(dir: &Path, volume: VolumeId, generation: u64) -> io::Result<()> {
     fs::write(file(dir, volume, generation), b"")
 }
 
+/// Returns the volume and generation of every marker, or nothing if `dir` cannot be read.
 pub fn list(dir: &Path) -> Vec<(VolumeId, u64)> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
-    let noted = entries.flatten().filter_map(|entry| {
+    let markers = entries.flatten().filter_map(|entry| {
         let name = entry.file_name();
         let (volume, generation) = name.to_str()?.strip_prefix(PREFIX)?.split_once('-')?;
         Some((VolumeId(volume.parse().ok()?), generation.parse().ok()?))
     });
-    noted.collect()
+    markers.collect()
 }
 
-/// The cluster knows.
+/// Removes a marker if it exists.
+///
+/// # Errors
+/// If the file exists and cannot be removed.
 pub fn remove(dir: &Path, volume: VolumeId, generation: u64) -> io::Result<()> {
     match fs::remove_file(file(dir, volume, generation)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -40,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_are_kept_until_they_are_told() {
+    fn markers_are_listed_until_they_are_removed() {
         let dir = std::env::temp_dir().join(format!("shoal-detached-{}", std::process::id()));
         assert_eq!(list(&dir), []);
         fs::create_dir(&dir).unwrap();

@@ -1,4 +1,5 @@
-//! Taking a device down with no daemon running.
+//! Removes a device by force while no daemon is running. The CLI calls it through the binding, as
+//! the way out when I/O hangs on a device whose daemon cannot be started.
 
 use std::ffi::OsString;
 use std::fs;
@@ -9,10 +10,10 @@ use shoal_ublk::DeviceDir;
 
 use super::nbd::{self, NbdDevice};
 use super::owner::Owner;
-use super::{TakeDownError, detached, ublk, ublk_path};
+use super::{DeviceError, TakeDownError, detached, ublk, ublk_path};
 
-/// A rename reaches the links, but not what the kernel keeps with an nbd device: THE NAME THERE MAY BE
-/// ANOTHER VOLUME'S BY NOW.
+/// The directory of the volume links. A rename updates the link but not an nbd device's backend
+/// identifier, so the name in the identifier may now belong to another volume.
 const LINK_DIR: &str = "/dev/shoal";
 
 struct Candidate {
@@ -44,11 +45,16 @@ impl Candidate {
     }
 }
 
-/// The device of the volume `name` is taken away from whoever uses it; gives its path, by which it
-/// may be named as well. `dir`: the peer's directory of device files. The daemon tells the cluster
-/// when it comes back.
-pub fn force_detach(dir: &Path, name: &str) -> Result<String, String> {
-    let found = candidates(dir).map_err(|error| error.to_string())?;
+/// Removes a device even if it is in use, and returns its path.
+///
+/// `name` is a volume name or a device path, and `dir` is the peer's device directory. The daemon
+/// reports the detach to the cluster at its next start.
+///
+/// # Errors
+/// [`DeviceError::NotFound`] or [`DeviceError::Ambiguous`] unless `name` matches exactly one device
+/// of this peer, or the error of the removal.
+pub fn force_detach(dir: &Path, name: &str) -> Result<String, DeviceError> {
+    let found = candidates(dir)?;
     let device = choose(found, name, &links(Path::new(LINK_DIR)))?;
     let taken = match &device.at {
         At::Ublk(number) => ublk::take_down(dir, *number, true),
@@ -56,14 +62,14 @@ pub fn force_detach(dir: &Path, name: &str) -> Result<String, String> {
     };
     match taken {
         Ok(()) => {}
-        Err(TakeDownError::InUse(_)) => unreachable!("force does not ask"),
+        Err(TakeDownError::InUse(_)) => unreachable!("a forced removal ignores users"),
         Err(TakeDownError::Failed(why) | TakeDownError::Incomplete(why)) => return Err(why),
     }
-    detached::record(dir, device.volume, device.generation).map_err(|error| error.to_string())?;
+    detached::record(dir, device.volume, device.generation)?;
     Ok(device.path.display().to_string())
 }
 
-/// Damaged files are passed over.
+/// Lists this peer's devices, skipping damaged records.
 fn candidates(dir: &Path) -> std::io::Result<Vec<Candidate>> {
     let files = DeviceDir::open(dir)?;
     let records = files.devices()?.into_iter().filter_map(|number| files.read(number).ok()?);
@@ -79,44 +85,45 @@ fn candidates(dir: &Path) -> std::io::Result<Vec<Candidate>> {
     Ok(ublk.chain(nbd.map(Candidate::nbd)).collect())
 }
 
-/// A FILE OUTLIVES ITS DEVICE, at a reboot: the number may be another daemon's by now.
+/// A record survives a reboot, after which its number may belong to another daemon's device.
 fn is_foreign(number: u32, owner: Owner) -> bool {
     let info = ublk::control().and_then(|control| control.info(number));
     info.is_ok_and(|info| info.owner != Some(owner.tag))
 }
 
-/// Names, and where they lead.
+/// Returns the name and target of each link in `dir`.
 fn links(dir: &Path) -> Vec<(OsString, PathBuf)> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let link = |entry: fs::DirEntry| Some((entry.file_name(), fs::read_link(entry.path()).ok()?));
     entries.flatten().filter_map(link).collect()
 }
 
-/// The name that was stored with a device counts only where no link names it.
+/// Selects the device that `name` refers to. A device's stored name counts only if no link points
+/// to the device.
 fn choose(
     candidates: Vec<Candidate>,
     name: &str,
     links: &[(OsString, PathBuf)],
-) -> Result<Candidate, String> {
-    let is_meant = |device: &Candidate| {
+) -> Result<Candidate, DeviceError> {
+    let is_match = |device: &Candidate| {
         let mut named = links.iter().filter(|(_, to)| *to == device.path).peekable();
-        let is_called = match named.peek() {
+        let has_name = match named.peek() {
             Some(_) => named.any(|(link, _)| link == name),
             None => device.name == name,
         };
-        is_called || device.path == Path::new(name)
+        has_name || device.path == Path::new(name)
     };
-    let mut meant: Vec<Candidate> = candidates.into_iter().filter(is_meant).collect();
-    // One that was taken away before is meant only where there is no other.
-    if meant.iter().any(|device| !device.is_force_detached()) {
-        meant.retain(|device| !device.is_force_detached());
+    let mut matching: Vec<Candidate> = candidates.into_iter().filter(is_match).collect();
+    // A device that was already force-detached is selected only if nothing else matches.
+    if matching.iter().any(|device| !device.is_force_detached()) {
+        matching.retain(|device| !device.is_force_detached());
     }
-    if meant.len() > 1 {
-        let paths: Vec<String> = meant.iter().map(|one| one.path.display().to_string()).collect();
-        let paths = paths.join(" and ");
-        return Err(format!("{paths} may both be meant by '{name}': name the device by its path"));
+    if matching.len() > 1 {
+        let paths: Vec<String> =
+            matching.iter().map(|one| one.path.display().to_string()).collect();
+        return Err(DeviceError::Ambiguous(name.to_owned(), paths));
     }
-    meant.pop().ok_or_else(|| format!("no device of this peer shows a volume '{name}'"))
+    matching.pop().ok_or_else(|| DeviceError::NotFound(name.to_owned()))
 }
 
 #[cfg(test)]
@@ -124,8 +131,12 @@ mod tests {
     use super::*;
     use crate::devices::fixture;
 
-    /// Of volumes that were called so when they were attached. `link`: a name, and where it leads.
-    fn chosen(names: &[&str], name: &str, link: Option<(&str, &str)>) -> Result<String, String> {
+    /// Selects among devices that were attached under `names`. `link` is a name and its target.
+    fn chosen(
+        names: &[&str],
+        name: &str,
+        link: Option<(&str, &str)>,
+    ) -> Result<String, DeviceError> {
         let device = |(number, name): (usize, &&str)| Candidate {
             name: (*name).to_owned(),
             path: ublk_path(number as u32),
@@ -158,22 +169,22 @@ mod tests {
     }
 
     #[test]
-    fn a_device_that_was_taken_away_before_is_not_meant_beside_the_one_in_its_place() {
+    fn a_force_detached_device_is_skipped_in_favour_of_its_replacement() {
         let device = |index, is_force_detached| {
             Candidate::nbd(NbdDevice { is_force_detached, ..fixture::nbd(index) })
         };
-        let chosen = |devices| choose(devices, "db", &[]).map(|device| device.path);
+        let chosen = |devices| choose(devices, "db", &[]).unwrap().path;
         let both = vec![device(0, true), device(1, false)];
-        assert_eq!(chosen(both), Ok(PathBuf::from("/dev/nbd1")));
-        assert_eq!(chosen(vec![device(0, true)]), Ok(PathBuf::from("/dev/nbd0")));
+        assert_eq!(chosen(both), PathBuf::from("/dev/nbd1"));
+        assert_eq!(chosen(vec![device(0, true)]), PathBuf::from("/dev/nbd0"));
     }
 
     #[test]
-    fn whoever_may_mean_two_devices_is_asked() {
+    fn an_ambiguous_name_is_rejected() {
         let link = Some(("a", "/dev/ublkb1"));
-        let why = chosen(&["a", "a"], "a", link).unwrap_err();
+        let why = chosen(&["a", "a"], "a", link).unwrap_err().to_string();
         assert!(why.contains("/dev/ublkb0 and /dev/ublkb1"), "{why}");
-        let why = chosen(&["a", "b"], "a", link).unwrap_err();
+        let why = chosen(&["a", "b"], "a", link).unwrap_err().to_string();
         assert!(why.contains("by its path"), "{why}");
     }
 }

@@ -1,4 +1,5 @@
-//! What lies beside the device files, and what the kernel keeps of an nbd device (docs/internals/formats/ublk.md).
+//! Pins the formats of the marker files in the device directory and of the nbd backend identifier
+//! (docs/internals/formats/ublk.md).
 
 use std::fs;
 
@@ -13,7 +14,7 @@ use crate::golden;
 const GOLDEN: &str = "device-notes.txt";
 
 #[test]
-fn notes_beside_the_device_files() {
+fn marker_files_match_the_golden_file() {
     let dir = std::env::temp_dir().join(format!("shoal-golden-notes-{}", std::process::id()));
     fs::create_dir_all(&dir).unwrap();
     fs::write(dir.join("owner"), "00000abc\n").unwrap();
@@ -27,7 +28,7 @@ fn notes_beside_the_device_files() {
         name: "db-0.data".into(),
     };
     assert_eq!(device.owner, OwnerTag(0xabc));
-    nbd_tombstones::note(&dir, device.index, &device.backend()).unwrap();
+    nbd_tombstones::record(&dir, device.index, &device.backend()).unwrap();
     detached::record(&dir, VolumeId(0x1f), 18).unwrap();
     let mut lines: Vec<String> = fs::read_dir(&dir)
         .unwrap()
@@ -39,10 +40,10 @@ fn notes_beside_the_device_files() {
         .collect();
     lines.sort();
     golden::check(GOLDEN, &lines.concat());
-    assert!(nbd_tombstones::is_noted(&dir, 3, &device.backend()));
+    assert!(nbd_tombstones::exists(&dir, 3, &device.backend()));
     assert_eq!(detached::list(&dir), [(VolumeId(0x1f), 18)]);
     fs::remove_dir_all(&dir).unwrap();
-    // A new tag is written as the one that was read.
+    // A newly generated tag is written in the same format.
     let made = Owner::of(&dir).unwrap();
     assert_eq!(fs::read_to_string(dir.join("owner")).unwrap(), format!("{:08x}\n", made.tag.0));
     fs::remove_dir_all(&dir).unwrap();

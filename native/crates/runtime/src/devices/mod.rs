@@ -1,8 +1,10 @@
-//! Blocking work on the kernel's block devices: added, started, taken back, taken down. Each call is
-//! made on a thread of its own, never on one that serves I/O: some of them return only after I/O of
-//! theirs was answered (docs/internals/formats/ublk.md). Nothing is decided here.
+//! Blocking operations on the kernel's ublk and nbd block devices: add, start, recover and remove
+//! (docs/internals/formats/ublk.md). The supervisor makes all decisions and runs each call on a
+//! helper thread. An I/O thread must never call them, because some return only after their own I/O
+//! to the device has been served.
 
 pub mod detached;
+mod error;
 mod force_detach;
 #[cfg(test)]
 mod golden_tests;
@@ -13,6 +15,7 @@ pub mod sweep;
 pub mod ublk;
 mod users;
 
+pub use error::{DeviceError, TakeDownError};
 pub use force_detach::force_detach;
 
 use std::path::{Path, PathBuf};
@@ -23,10 +26,10 @@ use shoal_ublk::Claim;
 
 use crate::control::ControlError;
 
-pub const DEV_DIR: &str = "/dev";
+const DEV_DIR: &str = "/dev";
 const BLOCK_CLASS_DIR: &str = "/sys/block";
 
-/// A volume that is to be a device.
+/// The attachment that a device is to serve, and the device's geometry.
 #[derive(Clone, Debug)]
 pub struct DeviceRequest {
     pub volume: VolumeId,
@@ -36,47 +39,40 @@ pub struct DeviceRequest {
     pub size_bytes: u64,
     pub logical_block_bytes: u32,
     pub read_only: bool,
-    /// 0: as fits.
+    /// The number of ublk queues; 0 selects the default.
     pub queues: u16,
 }
 
-/// Why a device was not taken down.
-#[derive(Debug)]
-pub enum TakeDownError {
-    /// Mounted, mapped or open; by whom, as far as that can be seen.
-    InUse(Vec<String>),
-    Failed(String),
-    /// The kernel has begun to, and is not done: IT IS NO DEVICE ANY MORE.
-    Incomplete(String),
-}
-
-/// By what this kernel can show a volume. `wanted`: `None` takes what there is, ublk first, unless
-/// its driver makes no more devices.
+/// Selects the driver for a new device. With `None`, ublk is preferred, and nbd is used if ublk is
+/// unavailable or has reached its device limit.
+///
+/// # Errors
+/// `unsupported`, with the reason, if no suitable driver is available.
 pub fn choose_driver(wanted: Option<Via>) -> Result<Via, ControlError> {
-    let ublk = || ublk::is_there().map(|()| Via::Ublk);
-    let nbd = || nbd::is_there().map(|()| Via::Nbd);
-    let found = match wanted {
-        Some(Via::Nbd) => nbd(),
-        Some(_) => ublk(),
-        None => ublk()
-            .and_then(|via| ublk::has_room().map(|()| via))
-            .or_else(|first| nbd().map_err(|second| format!("{first}; {second}"))),
-    };
-    found.map_err(|why| {
-        let message = format!("no device on this peer: {why}");
+    let ublk = || ublk::check_available().map(|()| Via::Ublk);
+    let nbd = || nbd::check_available().map(|()| Via::Nbd);
+    let unsupported = |why: &dyn std::fmt::Display| {
+        let message = format!("cannot create a device on this peer: {why}");
         let hint = "export the volume instead: shoal export create";
         ControlError::new("unsupported", message).with(serde_json::json!({ "next": hint }))
-    })
+    };
+    match wanted {
+        Some(Via::Nbd) => nbd().map_err(|error| unsupported(&error)),
+        Some(_) => ublk().map_err(|error| unsupported(&error)),
+        None => ublk().and_then(|via| ublk::check_capacity().map(|()| via)).or_else(|first| {
+            nbd().map_err(|second| unsupported(&format_args!("{first}; {second}")))
+        }),
+    }
 }
 
-/// The exclusive hold on a block device that nobody has open; none: there is no such device.
+/// Claims a block device exclusively if it has no users. Returns `None` if it does not exist.
 fn claim_unused(path: &Path) -> Result<Option<Claim>, TakeDownError> {
-    let name = path.file_name().and_then(|name| name.to_str()).expect("a device of ours");
+    let name = path.file_name().and_then(|name| name.to_str()).expect("a device path has a name");
     if !Path::new(BLOCK_CLASS_DIR).join(name).exists() {
         return Ok(None);
     }
-    patiently(|| {
-        let failed = |error| TakeDownError::Failed(format!("{}: {error}", path.display()));
+    retry_while_in_use(|| {
+        let failed = |error| DeviceError::Claim(path.to_owned(), error);
         let claim = Claim::take(path).map_err(failed)?;
         let users = users::users_of(name);
         if claim.is_some() && users.is_empty() {
@@ -87,9 +83,11 @@ fn claim_unused(path: &Path) -> Result<Option<Claim>, TakeDownError> {
     })
 }
 
-/// Whoever only looks at a device is waited for: udev does whenever somebody has written to it.
-fn patiently<T>(mut step: impl FnMut() -> Result<T, TakeDownError>) -> Result<T, TakeDownError> {
-    for _ in 1..LOOKS_IN_USE {
+/// Retries `step` briefly while the device is in use, since udev probes it after every write.
+fn retry_while_in_use<T>(
+    mut step: impl FnMut() -> Result<T, TakeDownError>,
+) -> Result<T, TakeDownError> {
+    for _ in 1..IN_USE_ATTEMPTS {
         match step() {
             Err(TakeDownError::InUse(_)) => pause(),
             result => return result,
@@ -98,22 +96,22 @@ fn patiently<T>(mut step: impl FnMut() -> Result<T, TakeDownError>) -> Result<T,
     step()
 }
 
-/// `/dev/ublkbN`.
+/// Returns the path `/dev/ublkbN`.
 pub fn ublk_path(number: u32) -> PathBuf {
     Path::new(DEV_DIR).join(format!("ublkb{number}"))
 }
 
-#[allow(clippy::disallowed_methods)] // the kernel signals nothing when it is done
+#[allow(clippy::disallowed_methods)] // The kernel does not signal when it has finished.
 fn pause() {
-    std::thread::sleep(PAUSE);
+    std::thread::sleep(POLL_INTERVAL);
 }
 
-/// Between two looks at whether the kernel is done with something.
-const PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
-/// Looks, before it is given up: 10 seconds.
-const LOOKS_MAX: usize = 500;
-/// Looks at a device that is in use, before that is said.
-const LOOKS_IN_USE: usize = 10;
+/// The interval between polls of the kernel.
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
+/// The number of polls before an operation fails; 10 seconds in total.
+const POLLS_MAX: usize = 500;
+/// The number of attempts before a device is reported as in use.
+const IN_USE_ATTEMPTS: usize = 10;
 
 #[cfg(test)]
 pub(crate) mod fixture {
@@ -122,7 +120,7 @@ pub(crate) mod fixture {
 
     use super::nbd::NbdDevice;
 
-    /// Of attachment 5 of volume 1.
+    /// Returns an nbd device for attachment generation 5 of volume 1.
     pub fn nbd(index: u32) -> NbdDevice {
         NbdDevice {
             index,
@@ -135,7 +133,7 @@ pub(crate) mod fixture {
         }
     }
 
-    /// Of device 3.
+    /// Returns the record of ublk device 3.
     pub fn record() -> DeviceRecord {
         DeviceRecord {
             device: 3,

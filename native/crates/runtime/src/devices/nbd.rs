@@ -1,5 +1,6 @@
-//! Devices of the kernel's nbd client. What a device is lies in its backend identifier, which the
-//! kernel keeps with it: no file is needed to take it back. One tells that it MUST NOT BE (`cut`).
+//! Creates, reconnects and removes devices of the kernel's nbd client, the fallback without ublk.
+//! The kernel stores each device's identity in its backend identifier, so recovery needs no record
+//! file. Only a tombstone (`nbd_tombstones`) marks a device that must not be reconnected.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -13,22 +14,23 @@ use shoal_ublk::OwnerTag;
 
 use super::owner::Owner;
 use super::{
-    BLOCK_CLASS_DIR, DeviceRequest, LOOKS_MAX, TakeDownError, claim_unused, nbd_tombstones, pause,
+    BLOCK_CLASS_DIR, DeviceError, DeviceRequest, POLLS_MAX, TakeDownError, claim_unused,
+    nbd_tombstones, pause,
 };
 
-/// How long I/O waits for a daemon that is gone, in seconds: a day. Then it fails.
+/// How long I/O waits for the daemon to return before it fails: one day.
 const DEAD_CONNECTION_SECONDS: u64 = 86_400;
-/// How soon requests of a dead connection are tried on the new one. THE KERNEL LOGS A LINE for each
-/// request that waits longer, again and again: a longer interval would have every restart pay for that.
+/// How soon the requests of a dead connection are retried on the new one. The kernel logs a line
+/// per waiting request at every interval, but a longer interval would slow down every restart.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A device of ours, as its backend identifier tells.
+/// An nbd device of this peer, as described by its backend identifier.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NbdDevice {
     pub index: u32,
-    /// The tag of the daemon that made it.
+    /// The tag of the daemon that created it.
     pub owner: OwnerTag,
-    /// It was taken away by force, and is there for as long as somebody has it open.
+    /// The device was force-detached, and exists only because it is still open.
     pub is_force_detached: bool,
     pub volume: VolumeId,
     pub incarnation: u64,
@@ -37,17 +39,19 @@ pub struct NbdDevice {
 }
 
 impl NbdDevice {
+    /// Returns the path `/dev/nbdN`.
     pub fn path(&self) -> PathBuf {
         device_path(self.index)
     }
 
-    /// `shoal:OWNER:VOLUME:INCARNATION:GENERATION:NAME`, numbers in hexadecimal.
+    /// Returns the backend identifier `shoal:OWNER:VOLUME:INCARNATION:GENERATION:NAME`, with
+    /// numbers in hexadecimal.
     pub fn backend(&self) -> String {
         let Self { owner, volume, incarnation, generation, name, .. } = self;
         format!("shoal:{:x}:{:x}:{incarnation:x}:{generation:x}:{name}", owner.0, volume.0)
     }
 
-    /// None: not ours.
+    /// Parses a backend identifier. Returns `None` if the device does not belong to this peer.
     fn parse(index: u32, backend: &str, ours: Owner) -> Option<Self> {
         let mut parts = backend.trim_end().splitn(6, ':');
         if parts.next() != Some("shoal") {
@@ -64,90 +68,96 @@ impl NbdDevice {
     }
 }
 
-pub fn is_there() -> Result<(), String> {
+/// Checks that the nbd driver can be used.
+///
+/// # Errors
+/// [`DeviceError::NbdMissing`], or the netlink error.
+pub fn check_available() -> Result<(), DeviceError> {
     control().map(drop)
 }
 
-fn control() -> Result<NbdControl, String> {
-    NbdControl::open().map_err(told)
+fn control() -> Result<NbdControl, DeviceError> {
+    Ok(NbdControl::open()?)
 }
 
-fn told(error: KernelError) -> String {
-    match error {
-        KernelError::NoModule => "no nbd in the kernel; try modprobe nbd".into(),
-        KernelError::Refused(errno) => {
-            format!("the kernel's nbd: {}", std::io::Error::from_raw_os_error(errno))
-        }
-        other => format!("the kernel's nbd: {other:?}"),
-    }
-}
-
-/// Devices of the daemon that keeps its device files in `dir`.
+/// Lists the nbd devices of the peer whose device directory is `dir`, and prunes its tombstones.
+///
+/// # Errors
+/// If `dir` cannot be read or written.
 pub fn sweep(dir: &Path) -> io::Result<Vec<NbdDevice>> {
     sweep_class(Path::new(BLOCK_CLASS_DIR), dir, Owner::of(dir)?)
 }
 
 fn sweep_class(class: &Path, dir: &Path, ours: Owner) -> io::Result<Vec<NbdDevice>> {
-    nbd_tombstones::forget_gone(dir, |index| backend_at(class, index))?;
+    nbd_tombstones::prune(dir, |index| backend_at(class, index))?;
     let Ok(entries) = std::fs::read_dir(class) else { return Ok(Vec::new()) };
     let found = entries.flatten().filter_map(|entry| {
         let index = entry.file_name().to_str()?.strip_prefix("nbd")?.parse().ok()?;
         let backend = backend_at(class, index)?;
-        let is_force_detached = nbd_tombstones::is_noted(dir, index, &backend);
+        let is_force_detached = nbd_tombstones::exists(dir, index, &backend);
         Some(NbdDevice { is_force_detached, ..NbdDevice::parse(index, &backend, ours)? })
     });
     Ok(found.collect())
 }
 
-/// What the kernel keeps with the device that has this index now. `dir`: that of all block devices.
+/// Returns the current backend identifier of device `index`. `dir` is `/sys/block`.
 fn backend_at(dir: &Path, index: u32) -> Option<String> {
     let backend = std::fs::read_to_string(dir.join(format!("nbd{index}/backend"))).ok()?;
     Some(backend.trim_end().to_owned())
 }
 
-/// The kernel gives the index of a device that was disconnected to somebody else.
-fn is_there_still(dir: &Path, device: &NbdDevice) -> bool {
+/// Checks that the index still refers to `device`. The kernel reuses it after a disconnect.
+fn is_current(dir: &Path, device: &NbdDevice) -> bool {
     backend_at(dir, device.index).is_some_and(|backend| backend == device.backend())
 }
 
-/// Sets up a device on one end of a socket pair whose other end is served already. `dir`: of the
-/// device files.
+/// Creates a device on `socket`, whose other end must already be served by an I/O thread. `dir` is
+/// the device directory.
+///
+/// # Errors
+/// If `dir` is inaccessible or the driver rejects the device.
 pub fn connect(
     dir: &Path,
-    wanted: &DeviceRequest,
+    request: &DeviceRequest,
     export: &Export,
     socket: &OwnedFd,
-) -> Result<NbdDevice, String> {
+) -> Result<NbdDevice, DeviceError> {
     let mut device = NbdDevice {
         index: 0,
-        owner: Owner::of(dir).map_err(|error| error.to_string())?.tag,
+        owner: Owner::of(dir)?.tag,
         is_force_detached: false,
-        volume: wanted.volume,
-        incarnation: wanted.incarnation,
-        generation: wanted.generation,
-        name: wanted.name.clone(),
+        volume: request.volume,
+        incarnation: request.incarnation,
+        generation: request.generation,
+        name: request.name.clone(),
     };
     let backend = device.backend();
-    let block = wanted.logical_block_bytes;
+    let block = request.logical_block_bytes;
     let connect = Connect {
         dead_connection_seconds: DEAD_CONNECTION_SECONDS,
         ..Connect::new(export, block, &backend, socket.as_raw_fd())
     };
     let mut control = control()?;
     let class = Path::new(BLOCK_CLASS_DIR);
-    nbd_tombstones::forget_gone(dir, |index| backend_at(class, index))
-        .map_err(|error| error.to_string())?;
-    device.index = control.connect(&connect).map_err(told)?;
-    // Somebody may have let go of that one only now.
-    if let Err(error) = nbd_tombstones::forget(dir, device.index) {
-        say!("nbd{} will be taken for the one before it: {error}", device.index);
+    nbd_tombstones::prune(dir, |index| backend_at(class, index))?;
+    device.index = control.connect(&connect)?;
+    // The previous device at this index may have been closed only after the pruning above.
+    if let Err(error) = nbd_tombstones::remove(dir, device.index) {
+        tracing::warn!(
+            index = device.index,
+            %error,
+            "failed to remove a stale nbd tombstone; the device may appear force-detached"
+        );
     }
-    control.set_retry_interval(device.index, RETRY_INTERVAL).map_err(|e| e.to_string())?;
+    control.set_retry_interval(device.index, RETRY_INTERVAL)?;
     Ok(device)
 }
 
-/// Gives a device the new socket; what was in flight is sent again on it.
-pub fn reconnect(device: &NbdDevice, socket: &OwnedFd) -> Result<(), String> {
+/// Gives a device a new socket, on which the kernel resends the requests in flight.
+///
+/// # Errors
+/// [`DeviceError::NbdStillConnected`] after 10 seconds, or the driver's error.
+pub fn reconnect(device: &NbdDevice, socket: &OwnedFd) -> Result<(), DeviceError> {
     let mut control = control()?;
     let reconfigure = Reconfigure {
         index: device.index,
@@ -155,37 +165,41 @@ pub fn reconnect(device: &NbdDevice, socket: &OwnedFd) -> Result<(), String> {
         backend: device.backend(),
         size: None,
     };
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         match control.reconfigure(&reconfigure) {
-            // It has not noticed yet that the old connection is dead.
+            // The kernel has not yet noticed that the old connection is dead.
             Err(KernelError::Refused(libc::ENOSPC)) => pause(),
-            result => return result.map_err(told),
+            result => return Ok(result?),
         }
     }
-    Err("the kernel's nbd keeps its old connection".into())
+    Err(DeviceError::NbdStillConnected)
 }
 
-/// WHOEVER HAS ITS INDEX BY NOW IS LEFT ALONE, for ours is gone then.
+/// Disconnects a device. Does nothing if its index now belongs to another device.
+///
+/// # Errors
+/// [`TakeDownError::InUse`] if the device has users and `force` is not set, otherwise
+/// [`TakeDownError::Failed`].
 pub fn take_down(dir: &Path, device: &NbdDevice, force: bool) -> Result<(), TakeDownError> {
-    if !is_there_still(Path::new(BLOCK_CLASS_DIR), device) {
+    if !is_current(Path::new(BLOCK_CLASS_DIR), device) {
         return Ok(());
     }
-    // Held until it is disconnected: nobody can mount it meanwhile.
+    // The claim prevents a mount until the device is disconnected.
     let _claim = if force { None } else { claim_unused(&device.path())? };
-    let disconnect = || control().and_then(|mut c| c.disconnect(device.index).map_err(told));
-    let disconnected = if force { cut_off(dir, device, disconnect) } else { disconnect() };
+    let disconnect = || Ok(control()?.disconnect(device.index)?);
+    let disconnected = if force { force_disconnect(dir, device, disconnect) } else { disconnect() };
     disconnected.map_err(TakeDownError::Failed)
 }
 
-/// THE NOTE COMES FIRST: whoever has the device open keeps it in the kernel, and if it was connected
-/// again, an old mount would write over what others have written since.
-fn cut_off(
+/// Writes the tombstone, and only then disconnects. An open device stays in the kernel, and if it
+/// were reconnected, a stale mount would overwrite newer data.
+fn force_disconnect(
     dir: &Path,
     device: &NbdDevice,
-    disconnect: impl FnOnce() -> Result<(), String>,
-) -> Result<(), String> {
-    let noted = nbd_tombstones::note(dir, device.index, &device.backend());
-    noted.map_err(|error| format!("no note can be made of it: {error}"))?;
+    disconnect: impl FnOnce() -> Result<(), DeviceError>,
+) -> Result<(), DeviceError> {
+    let recorded = nbd_tombstones::record(dir, device.index, &device.backend());
+    recorded.map_err(DeviceError::Tombstone)?;
     disconnect()
 }
 
@@ -211,47 +225,50 @@ mod tests {
     fn an_index_is_ours_only_while_the_kernel_keeps_our_backend_with_it() {
         let dir = std::env::temp_dir().join(format!("shoal-nbd-{}", std::process::id()));
         std::fs::create_dir_all(dir.join("nbd3")).unwrap();
-        assert!(!is_there_still(&dir, &device()), "not connected");
+        assert!(!is_current(&dir, &device()), "not connected");
         let connect = |to: &NbdDevice| {
             std::fs::write(dir.join("nbd3/backend"), to.backend() + "\n").unwrap();
         };
         connect(&device());
-        assert!(is_there_still(&dir, &device()));
+        assert!(is_current(&dir, &device()));
         connect(&NbdDevice { generation: 19, ..device() });
-        assert!(!is_there_still(&dir, &device()), "a later attachment has it");
+        assert!(!is_current(&dir, &device()), "a later attachment has it");
         connect(&NbdDevice { owner: OwnerTag(1), ..device() });
-        assert!(!is_there_still(&dir, &device()), "another daemon has it");
+        assert!(!is_current(&dir, &device()), "another daemon has it");
         std::fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]
-    fn a_device_that_was_cut_off_is_told_from_the_one_in_its_place() {
+    fn a_force_detached_device_is_distinguished_from_its_replacement() {
         let dir = std::env::temp_dir().join(format!("shoal-nbd-cut-{}", std::process::id()));
         let class = dir.join("block");
         let connect = |index: u32, to: &NbdDevice| {
             std::fs::create_dir_all(class.join(format!("nbd{index}"))).unwrap();
             std::fs::write(class.join(format!("nbd{index}/backend")), to.backend() + "\n").unwrap();
         };
-        let cut = || {
+        let detached_flags = || {
             let mut found = sweep_class(&class, &dir, OURS).unwrap();
             found.sort_by_key(|device| device.index);
             found.iter().map(|device| (device.index, device.is_force_detached)).collect::<Vec<_>>()
         };
         connect(3, &device());
-        let killed = || Err(format!("with {:?} on disk", cut()));
-        assert_eq!(cut_off(&dir, &device(), killed).unwrap_err(), "with [(3, true)] on disk");
-        // Attached anew under the same generation, while the old one is mounted.
+        let killed = || {
+            assert_eq!(detached_flags(), [(3, true)], "the tombstone precedes the disconnect");
+            Err(DeviceError::NbdMissing)
+        };
+        assert!(matches!(force_disconnect(&dir, &device(), killed), Err(DeviceError::NbdMissing)));
+        // The volume is reattached under the same generation while the old device is mounted.
         connect(4, &device());
-        assert_eq!(cut(), [(3, true), (4, false)]);
+        assert_eq!(detached_flags(), [(3, true), (4, false)]);
         std::fs::remove_file(class.join("nbd3/backend")).unwrap();
-        assert_eq!(cut(), [(4, false)]);
+        assert_eq!(detached_flags(), [(4, false)]);
         connect(3, &device());
-        assert_eq!(cut(), [(3, false), (4, false)], "a new one has the index");
+        assert_eq!(detached_flags(), [(3, false), (4, false)], "a new one has the index");
         std::fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]
-    fn a_backend_tells_the_device_and_only_to_its_owner() {
+    fn a_backend_identifier_parses_only_for_its_owner() {
         let backend = device().backend();
         assert_eq!(backend, "shoal:abc:1f:1:12:db-0.data");
         assert_eq!(NbdDevice::parse(3, &backend, OURS), Some(device()));

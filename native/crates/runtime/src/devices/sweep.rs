@@ -1,4 +1,5 @@
-//! ublk devices that an earlier process left.
+//! Finds the ublk devices that a previous data process left behind, so that the supervisor can
+//! recover them at startup. It also removes leftovers that belong to no volume.
 
 use std::io;
 use std::path::Path;
@@ -7,41 +8,49 @@ use shoal_ublk::{
     Control, ControlError, DeviceDir, DeviceInfo, DeviceRecord, Verdict, judge, list,
 };
 
+use super::DeviceError;
 use super::owner::Owner;
 use super::ublk::control;
 
+/// The ublk devices found at startup.
 #[derive(Default)]
 pub struct SweepResult {
+    /// The records of the devices to recover.
     pub ours: Vec<DeviceRecord>,
-    /// Why a device was left alone that is ours, or may be: nobody can say of which volume it is.
+    /// One explanation for each device that may be this peer's, but was left untouched because its
+    /// volume is unknown.
     pub unknown: Vec<String>,
 }
 
-/// What one device of the kernel is.
+/// The classification of one kernel device.
 #[derive(PartialEq, Eq, Debug)]
 enum Found {
-    /// Another program's, or another daemon's; or gone by now.
+    /// It belongs to another program or daemon, or no longer exists.
     Foreign,
     Ours(DeviceRecord),
-    /// Ours, and of no volume: it never was started, was stopped, or has no file.
+    /// It is this peer's but serves no volume: it was never started, was stopped, or has no record.
     Leftover,
     Unknown(String),
 }
 
-/// WHOEVER CALLS HOLDS THE LOCK OF THE PEER'S DIRECTORY: nobody else serves its devices. Those that
-/// never belonged to a volume are removed, and so are files of devices that the kernel has forgotten.
-pub fn sweep(dir: &Path) -> Result<SweepResult, String> {
-    let told = |error: io::Error| error.to_string();
-    let owner = Owner::of(dir).map_err(told)?;
-    let files = DeviceDir::open(dir).map_err(told)?;
-    let numbers = list::devices(Path::new(list::CLASS_DIR)).map_err(told)?;
-    let mut swept = SweepResult::default();
+/// Scans the kernel's ublk devices. Removes this peer's devices that serve no volume, and the
+/// records of devices that no longer exist.
+///
+/// The caller must hold the lock of the peer directory, so that no other process serves them.
+///
+/// # Errors
+/// If the device directory `dir`, sysfs or the ublk control device is inaccessible.
+pub fn sweep(dir: &Path) -> Result<SweepResult, DeviceError> {
+    let owner = Owner::of(dir)?;
+    let files = DeviceDir::open(dir)?;
+    let numbers = list::devices(Path::new(list::CLASS_DIR))?;
+    let mut result = SweepResult::default();
     let mut kept = Vec::new();
     if !numbers.is_empty() {
         let control = match control() {
-            // Never allowed to make one, most likely: they are all of other programs.
-            Err(_) if files.devices().map_err(told)?.is_empty() => return Ok(swept),
-            control => control.map_err(|error| error.to_string())?,
+            // This peer probably never had permission to create a device, so all are foreign.
+            Err(_) if files.devices()?.is_empty() => return Ok(result),
+            control => control?,
         };
         for number in numbers {
             match classify(control.info(number), files.read(number), owner) {
@@ -49,21 +58,21 @@ pub fn sweep(dir: &Path) -> Result<SweepResult, String> {
                 Found::Leftover => remove(&control, number),
                 Found::Ours(record) => {
                     kept.push(number);
-                    swept.ours.push(record);
+                    result.ours.push(record);
                 }
                 Found::Unknown(why) => {
                     kept.push(number);
-                    swept.unknown.push(format!("ublk device {number}: {why}"));
+                    result.unknown.push(format!("ublk device {number}: {why}"));
                 }
             }
         }
     }
-    for number in files.devices().map_err(told)? {
+    for number in files.devices()? {
         if !kept.contains(&number) {
-            files.remove(number).map_err(told)?;
+            files.remove(number)?;
         }
     }
-    Ok(swept)
+    Ok(result)
 }
 
 fn classify(
@@ -73,29 +82,29 @@ fn classify(
 ) -> Found {
     let info = match info {
         Ok(info) => info,
-        // Invalid: made by a user without privileges, and only by its path it can be asked for.
+        // EINVAL indicates an unprivileged user's device, which can be queried only by path.
         Err(error) if error.is_gone() || error.errno() == Some(libc::EINVAL) => {
             return Found::Foreign;
         }
-        // One of ours that may hold a user's I/O has a file.
+        // Every device of this peer that can hold user I/O has a record.
         Err(_) if matches!(file, Ok(None)) => return Found::Foreign,
         Err(error) => return Found::Unknown(error.to_string()),
     };
     let record = file.as_ref().ok().and_then(Option::as_ref);
-    // A number in `info.server` that lives is another process by now.
+    // If the PID in `info.server` is alive, it has been reused by another process.
     match (judge(&info, owner.tag, record, false), file) {
         (Verdict::Foreign | Verdict::Served, _) => Found::Foreign,
         (Verdict::Recover, Ok(Some(record))) => Found::Ours(record),
         (Verdict::Dead, _) | (_, Ok(None)) => Found::Leftover,
-        (_, Ok(Some(_))) => Found::Unknown("its file is that of another device".into()),
-        (_, Err(error)) => Found::Unknown(format!("its file cannot be read: {error}")),
+        (_, Ok(Some(_))) => Found::Unknown("its record describes another device".into()),
+        (_, Err(error)) => Found::Unknown(format!("its record cannot be read: {error}")),
     }
 }
 
 fn remove(control: &Control, number: u32) {
-    say!("ublk device {number} belongs to no volume and is removed");
+    tracing::info!(device = number, "removing a ublk device that belongs to no volume");
     if let Err(error) = control.stop(number).and_then(|()| control.delete_async(number)) {
-        say!("it is left behind: {error}");
+        tracing::warn!(device = number, %error, "failed to remove a ublk device");
     }
 }
 
@@ -124,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_that_only_its_user_may_ask_about_is_foreign() {
+    fn a_device_that_only_its_creator_can_query_is_foreign() {
         assert_eq!(classify(refused(libc::EINVAL), Ok(None), OWNER), Found::Foreign);
         assert_eq!(classify(refused(libc::EPERM), Ok(None), OWNER), Found::Foreign);
         let ours = classify(refused(libc::EPERM), Ok(Some(record())), OWNER);

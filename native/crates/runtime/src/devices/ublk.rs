@@ -1,4 +1,6 @@
-//! Devices of the ublk driver. Sequences: docs/internals/formats/ublk.md.
+//! Adds, starts, recovers and removes ublk devices, and keeps their record files in step. The
+//! command sequences are specified in docs/internals/formats/ublk.md. The I/O threads serve the
+//! queues.
 
 use std::io;
 use std::path::Path;
@@ -14,27 +16,34 @@ use shoal_ublk::{
 use super::owner::Owner;
 use super::users::users_of;
 use super::{
-    DEV_DIR, DeviceRequest, LOOKS_MAX, TakeDownError, claim_unused, patiently, pause, ublk_path,
+    DEV_DIR, DeviceError, DeviceRequest, POLLS_MAX, TakeDownError, claim_unused, pause,
+    retry_while_in_use, ublk_path,
 };
 
-/// All tags of a device enter the ring of its I/O thread together.
+/// The queue limit. All tags of a device must fit into its I/O thread's ring in one submission.
 const QUEUES_MAX: u16 =
     (crate::threads::io::RING_ENTRIES / shoal_ublk::device_spec::DEPTH_DEFAULT as u32) as u16;
-/// How long a new device waits for its partitions.
-const PARTITIONS_PATIENCE: Duration = Duration::from_secs(5);
-/// Queues of a device for which nobody asked for a number: one thread serves them all.
+/// How long starting a new device waits for `partx`.
+const PARTX_TIMEOUT: Duration = Duration::from_secs(5);
+/// The default number of queues. One thread serves all of them.
 const QUEUES_DEFAULT: u16 = 4;
 
-pub fn is_there() -> Result<(), String> {
-    let features = control().and_then(|control| control.features()).map_err(|e| e.to_string())?;
-    let lacking = features.missing(Features::REQUIRED);
-    if lacking.is_empty() { Ok(()) } else { Err(ControlError::Lacks(lacking).to_string()) }
+/// Checks that the ublk driver is accessible and has the required features.
+///
+/// # Errors
+/// [`DeviceError::Ublk`] otherwise.
+pub fn check_available() -> Result<(), DeviceError> {
+    let lacking = control()?.features()?.missing(Features::REQUIRED);
+    if lacking.is_empty() { Ok(()) } else { Err(ControlError::Lacks(lacking).into()) }
 }
 
-/// Whether the driver makes another device, as far as it tells before it is asked for one.
-pub fn has_room() -> Result<(), String> {
-    let devices = list::devices(Path::new(list::CLASS_DIR)).map_err(|error| error.to_string())?;
-    limit::check(Path::new(limit::PATH), devices.len()).map_err(|error| error.to_string())
+/// Checks that the driver is below its device limit, as far as sysfs shows.
+///
+/// # Errors
+/// If the limit is reached or the devices cannot be listed.
+pub fn check_capacity() -> Result<(), DeviceError> {
+    let devices = list::devices(Path::new(list::CLASS_DIR))?;
+    Ok(limit::check(Path::new(limit::PATH), devices.len())?)
 }
 
 pub(super) fn control() -> Result<Control, ControlError> {
@@ -44,42 +53,48 @@ pub(super) fn control() -> Result<Control, ControlError> {
     )
 }
 
-/// Makes the device; it is not started.
-pub fn add(dir: &Path, wanted: &DeviceRequest) -> Result<(Arc<Device>, DeviceRecord), String> {
-    let owner = Owner::of(dir).map_err(|error| error.to_string())?.tag;
-    let dir = DeviceDir::open(dir).map_err(|error| error.to_string())?;
+/// Adds a device, writes its record to `dir` and opens it. The device is not started.
+///
+/// # Errors
+/// The error of the failed step. A device that was already added is deleted again.
+pub fn add(
+    dir: &Path,
+    request: &DeviceRequest,
+) -> Result<(Arc<Device>, DeviceRecord), DeviceError> {
+    let owner = Owner::of(dir)?.tag;
+    let dir = DeviceDir::open(dir)?;
     let spec = DeviceSpec {
-        logical_block_bytes: wanted.logical_block_bytes,
-        read_only: wanted.read_only,
-        queues: queues(wanted.queues),
-        ..DeviceSpec::new(wanted.size_bytes, owner)
+        logical_block_bytes: request.logical_block_bytes,
+        read_only: request.read_only,
+        queues: queues(request.queues),
+        ..DeviceSpec::new(request.size_bytes, owner)
     };
-    let control = control().map_err(|error| error.to_string())?;
-    let info = control.add(&spec).map_err(|error| error.to_string())?;
-    let record = record_of(wanted, &spec, &info);
+    let control = control()?;
+    let info = control.add(&spec)?;
+    let record = record_of(request, &spec, &info);
     let opened = dir.write(&record).and_then(|()| open(info, &record, owner));
     opened.map(|device| (device, record)).map_err(|error| {
         let number = info.device;
         if let Err(error) = free(&dir, number, || control.delete_async(number)) {
-            say!("ublk device {number} is left behind: {error}");
+            tracing::warn!(device = number, %error, "failed to remove a ublk device");
         }
-        format!("ublk device {number}: {error}")
+        DeviceError::UblkSetup(number, error)
     })
 }
 
-fn queues(asked: u16) -> u16 {
+fn queues(requested: u16) -> u16 {
     let cores = std::thread::available_parallelism().map_or(1, usize::from) as u16;
-    let wanted = if asked == 0 { QUEUES_DEFAULT } else { asked };
-    wanted.min(cores).clamp(1, QUEUES_MAX)
+    let request = if requested == 0 { QUEUES_DEFAULT } else { requested };
+    request.min(cores).clamp(1, QUEUES_MAX)
 }
 
-fn record_of(wanted: &DeviceRequest, spec: &DeviceSpec, info: &DeviceInfo) -> DeviceRecord {
+fn record_of(request: &DeviceRequest, spec: &DeviceSpec, info: &DeviceInfo) -> DeviceRecord {
     DeviceRecord {
         device: info.device,
-        volume: wanted.volume,
-        name: wanted.name.clone(),
-        incarnation: wanted.incarnation,
-        generation: wanted.generation,
+        volume: request.volume,
+        name: request.name.clone(),
+        incarnation: request.incarnation,
+        generation: request.generation,
         size_bytes: spec.size_bytes,
         logical_block_bytes: spec.logical_block_bytes,
         queues: info.queues,
@@ -96,85 +111,103 @@ fn open(info: DeviceInfo, record: &DeviceRecord, owner: OwnerTag) -> io::Result<
     Device::open(Path::new(DEV_DIR), info, &record.spec(owner)).map(Arc::new)
 }
 
-/// Asks the kernel to forget the dead server, and opens the device for serving it.
-pub fn recover(dir: &Path, record: &DeviceRecord) -> Result<Arc<Device>, String> {
-    let owner = Owner::of(dir).map_err(|error| error.to_string())?.tag;
-    let control = control().map_err(|error| error.to_string())?;
-    let mut looks = 0;
-    while recovery::begin(&control, record.device).map_err(|e| e.to_string())? == Begun::NotYet {
-        looks += 1;
-        if looks == LOOKS_MAX {
-            return Err(format!("device {} is still held by its dead server", record.device));
+/// Begins the recovery of a device whose server has exited, and opens it for serving.
+///
+/// # Errors
+/// [`DeviceError::UblkStillHeld`] after 10 seconds, or the driver's error.
+pub fn recover(dir: &Path, record: &DeviceRecord) -> Result<Arc<Device>, DeviceError> {
+    let owner = Owner::of(dir)?.tag;
+    let control = control()?;
+    let mut polls = 0;
+    while recovery::begin(&control, record.device)? == Begun::NotYet {
+        polls += 1;
+        if polls == POLLS_MAX {
+            return Err(DeviceError::UblkStillHeld(record.device));
         }
         pause();
     }
-    let info = control.info(record.device).map_err(|error| error.to_string())?;
-    open(info, record, owner).map_err(|error| error.to_string())
+    let info = control.info(record.device)?;
+    Ok(open(info, record, owner)?)
 }
 
-/// `is_new`: never started; otherwise taken back, and its I/O goes on.
-pub fn start(number: u32, is_new: bool) -> Result<(), String> {
-    let control = control().map_err(|error| error.to_string())?;
+/// Starts a new device (`is_new`), or ends the recovery of an existing one so that its I/O resumes.
+/// An I/O thread must already serve the queues.
+///
+/// # Errors
+/// The driver's error.
+pub fn start(number: u32, is_new: bool) -> Result<(), DeviceError> {
+    let control = control()?;
     let started = if is_new { control.start(number) } else { control.end_recovery(number) };
-    started.map_err(|error| error.to_string())?;
+    started?;
     if is_new {
         add_partitions(&ublk_path(number));
     }
     Ok(())
 }
 
-/// The kernel does not look for them (`process::drop_admin`). NEVER READ HERE: if this process ends,
-/// whoever reads waits for the next one, and may only be somebody else. Without partx there are none.
+/// Runs `partx`, if it is installed, because the kernel skips the partition scan for this server
+/// (`process::drop_admin`).
+///
+/// This process must never read the device itself. If it exited during the read, the read would
+/// wait for the next data process, which cannot start until this one is gone.
 fn add_partitions(path: &Path) {
     let mut partx = Command::new("partx");
     partx.arg("--add").arg(path).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let Ok(mut child) = partx.spawn() else { return };
-    let (told, ended) = std::sync::mpsc::sync_channel(1);
-    std::thread::spawn(move || told.send(child.wait()));
-    let _or_they_come_later = ended.recv_timeout(PARTITIONS_PATIENCE);
+    let (sender, ended) = std::sync::mpsc::sync_channel(1);
+    std::thread::spawn(move || sender.send(child.wait()));
+    let _ = ended.recv_timeout(PARTX_TIMEOUT);
 }
 
-/// Replaces the device file: renamed, or fenced.
+/// Replaces a device's record, after a rename or a fence.
+///
+/// # Errors
+/// If the file cannot be written.
 pub fn rewrite(dir: &Path, record: &DeviceRecord) -> io::Result<()> {
     DeviceDir::open(dir)?.write(record)
 }
 
-/// Without force: refused while anybody holds it. By force it is taken away, and its last holder
-/// frees the number. Works whether or not a server lives, unless that server owes answers.
+/// Removes a device. With `force` it is removed even while in use, and its number is freed when the
+/// last user closes it. This works with or without a server, unless a live server has unanswered
+/// requests.
+///
+/// # Errors
+/// [`TakeDownError::InUse`] if the device has users and `force` is not set,
+/// [`TakeDownError::Incomplete`] on a timeout, otherwise [`TakeDownError::Failed`].
 pub fn take_down(dir: &Path, number: u32, force: bool) -> Result<(), TakeDownError> {
-    let control = control().map_err(|error| TakeDownError::Failed(error.to_string()))?;
+    let control = control().map_err(DeviceError::from)?;
     let stopped = if force { stopped(control.stop(number)) } else { stop_unused(&control, number) };
     stopped?;
-    // The block device is gone for good. What is left is its number, which a start frees as well.
+    // The block device is gone. Only its number remains, which the next startup would also free.
     let delete = || if force { control.delete_async(number) } else { control.delete(number) };
-    let freed = DeviceDir::open(dir).map_err(|error| error.to_string());
-    if let Err(why) = freed.and_then(|dir| free(&dir, number, delete)) {
-        say!("ublk device {number} is stopped, but its number is not free: {why}");
+    let files = DeviceDir::open(dir).map_err(DeviceError::from);
+    if let Err(error) = files.and_then(|files| free(&files, number, delete)) {
+        tracing::warn!(device = number, %error, "failed to delete a stopped ublk device");
     }
     Ok(())
 }
 
-/// `delete`: in the kernel. THE FILE GOES FIRST: the next device may have the number at once, and then
-/// the file is that one's.
+/// Removes the record, and only then calls `delete` to delete the kernel device. The number can be
+/// reused immediately, after which the record would belong to the new device.
 fn free(
     dir: &DeviceDir,
     number: u32,
     delete: impl FnOnce() -> Result<(), ControlError>,
-) -> Result<(), String> {
-    dir.remove(number).map_err(|error| error.to_string())?;
+) -> Result<(), DeviceError> {
+    dir.remove(number)?;
     match delete() {
-        Err(error) if !error.is_gone() => Err(error.to_string()),
+        Err(error) if !error.is_gone() => Err(error.into()),
         _ => Ok(()),
     }
 }
 
 fn stop_unused(control: &Control, number: u32) -> Result<(), TakeDownError> {
-    let features = control.features().map_err(|error| TakeDownError::Failed(error.to_string()))?;
+    let features = control.features().map_err(DeviceError::from)?;
     if !features.missing(Features::SAFE_STOP).is_empty() {
         let _claim = claim_unused(&ublk_path(number))?;
         return stopped(control.stop(number));
     }
-    patiently(|| match control.try_stop(number) {
+    retry_while_in_use(|| match control.try_stop(number) {
         Err(error) if error.is_busy() => {
             Err(TakeDownError::InUse(users_of(&format!("ublkb{number}"))))
         }
@@ -184,10 +217,8 @@ fn stop_unused(control: &Control, number: u32) -> Result<(), TakeDownError> {
 
 fn stopped(result: Result<(), ControlError>) -> Result<(), TakeDownError> {
     match result {
-        Err(error @ ControlError::TimedOut { .. }) => {
-            Err(TakeDownError::Incomplete(error.to_string()))
-        }
-        Err(error) if !error.is_gone() => Err(TakeDownError::Failed(error.to_string())),
+        Err(error @ ControlError::TimedOut { .. }) => Err(TakeDownError::Incomplete(error.into())),
+        Err(error) if !error.is_gone() => Err(TakeDownError::Failed(error.into())),
         _ => Ok(()),
     }
 }
@@ -204,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_gets_the_number_next_keeps_his_file() {
+    fn freeing_a_number_keeps_the_record_of_the_next_device() {
         let path = std::env::temp_dir().join(format!("shoal-free-{}", std::process::id()));
         let dir = DeviceDir::open(&path).unwrap();
         dir.write(&record(1)).unwrap();

@@ -1,6 +1,8 @@
-//! Who has a block device open. An exclusive open conflicts with file systems, mappings and swap
-//! alone: emulators, loop devices and NVMe targets hold a disk without one, and the kernel tells
-//! nobody how often a disk is open. So it is looked for where each of them can be seen.
+//! Finds the users of a block device before it is removed.
+//!
+//! An exclusive open detects only file systems, device-mapper targets and swap. Emulators, loop
+//! devices and NVMe targets open a disk non-exclusively, and the kernel does not expose an open
+//! count. This module therefore searches procfs, sysfs and configfs for them.
 
 use std::ffi::CString;
 use std::fs;
@@ -14,13 +16,13 @@ const NVME_TARGET_DIR: &str = "/sys/kernel/config/nvmet/subsystems";
 
 /// A disk and its partitions.
 struct Disk {
-    /// `S_IFBLK`; tests have only character devices.
+    /// The file type: `S_IFBLK`, except in tests, which only have character devices.
     kind: u32,
-    /// Major and minor of each.
+    /// The major and minor number of the disk and of each partition.
     numbers: Vec<(u32, u32)>,
 }
 
-/// By what a person finds them. `name`: of the disk below /sys/block. Not this process itself.
+/// Describes each user of the disk `/sys/block/NAME` for the operator, excluding this process.
 pub fn users_of(name: &str) -> Vec<String> {
     let disk =
         Disk { kind: libc::S_IFBLK, numbers: numbers(&Path::new(BLOCK_CLASS_DIR).join(name)) };
@@ -48,12 +50,12 @@ fn processes(disk: &Disk) -> Vec<String> {
     });
     let users =
         processes.filter(|process| entries(&process.join("fd")).iter().any(|fd| disk.is(fd)));
-    let told = users.map(|process| {
+    let descriptions = users.map(|process| {
         let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
         let id = process.file_name().unwrap_or_default().display().to_string();
         format!("{} (process {id})", name.trim_end())
     });
-    told.collect()
+    descriptions.collect()
 }
 
 fn loop_devices(class: &Path, disk: &Disk) -> Vec<String> {
@@ -68,11 +70,11 @@ fn nvme_targets(subsystems: &Path, disk: &Disk) -> Vec<String> {
     let mut users = Vec::new();
     for subsystem in entries(subsystems) {
         let is_user = entries(&subsystem.join("namespaces")).iter().any(|namespace| {
-            let says = |file, value: &str| {
+            let has_value = |file, value: &str| {
                 fs::read_to_string(namespace.join(file)).is_ok_and(|text| text.trim_end() == value)
             };
             let path = fs::read_to_string(namespace.join("device_path")).unwrap_or_default();
-            says("enable", "1") && disk.is(Path::new(path.trim_end()))
+            has_value("enable", "1") && disk.is(Path::new(path.trim_end()))
         });
         if is_user {
             let name = subsystem.file_name().unwrap_or_default().display().to_string();
@@ -83,14 +85,15 @@ fn nvme_targets(subsystems: &Path, disk: &Disk) -> Vec<String> {
 }
 
 impl Disk {
-    /// Whatever the node is called: containers give it names of their own.
+    /// Returns whether `path` is a node of this disk. It compares device numbers, because
+    /// containers use their own node names.
     fn is(&self, path: &Path) -> bool {
         let Ok(path) = CString::new(path.as_os_str().as_bytes()) else { return false };
         // SAFETY: all zeros is a valid value.
         let mut found: libc::statx = unsafe { std::mem::zeroed() };
-        // What a file on a dead server is shall not be asked there: it would hang.
+        // Use cached attributes, since a file on an unreachable server would block the call.
         let flags = libc::AT_STATX_DONT_SYNC;
-        // SAFETY: a path that ends with a zero, and a buffer of its type.
+        // SAFETY: `path` is NUL-terminated, and `found` is a valid `statx` buffer.
         let result = unsafe {
             libc::statx(libc::AT_FDCWD, path.as_ptr(), flags, libc::STATX_TYPE, &raw mut found)
         };
@@ -101,7 +104,7 @@ impl Disk {
     }
 }
 
-/// None where the directory cannot be read: its process has ended, or nothing of the kind is there.
+/// Lists a directory. Returns nothing if it is unreadable, for example after its process exited.
 fn entries(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).collect()
@@ -113,7 +116,7 @@ mod tests {
 
     use super::*;
 
-    /// /dev/full: nobody else has it open.
+    /// Uses /dev/full, which no other process has open.
     fn disk() -> Disk {
         Disk { kind: libc::S_IFCHR, numbers: vec![(1, 7)] }
     }
@@ -126,8 +129,8 @@ mod tests {
         let others = processes(&Disk { kind: libc::S_IFBLK, ..disk() });
         sleep.kill().unwrap();
         sleep.wait().unwrap();
-        let wanted = format!("(process {})", sleep.id());
-        assert!(users.iter().any(|user| user.ends_with(&wanted)), "{users:?}");
+        let expected = format!("(process {})", sleep.id());
+        assert!(users.iter().any(|user| user.ends_with(&expected)), "{users:?}");
         assert!(others.is_empty(), "another kind of device: {others:?}");
     }
 

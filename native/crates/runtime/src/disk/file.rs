@@ -1,4 +1,4 @@
-//! An open disk: exclusive, unbuffered, its size known.
+//! Opens a block device or file for a store: exclusively, and with `O_DIRECT` where possible.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -8,35 +8,43 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-/// The kernel frees the last request of a ring, and with it the file, a moment after its answer; also after
-/// the end of the process that had it.
-const LET_GO_MAX: Duration = Duration::from_secs(1);
-const LET_GO_STEP: Duration = Duration::from_millis(5);
+/// How long to wait for a busy disk. The kernel releases a ring's last request, and with it the
+/// file, shortly after its completion, and possibly after the owning process has exited.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// The kind of object that backs a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskKind {
     /// A whole device or a partition.
     Raw,
+    /// A regular file.
     File,
 }
 
+/// An open disk and its properties.
 #[derive(Debug)]
 pub struct DiskFile {
     file: File,
+    /// Whether it is a block device or a file.
     pub kind: DiskKind,
-    /// Size in bytes, rounded down to whole blocks.
+    /// The size in bytes, rounded down to whole blocks.
     pub size: u64,
-    /// False where the file system has no O_DIRECT (tmpfs): then the page cache is in the way and
+    /// False if the file system lacks `O_DIRECT` (tmpfs). I/O then goes through the page cache, and
     /// `RWF_DSYNC` still makes writes durable.
     pub direct: bool,
-    /// The call that submits a command may itself wait for the disk. So it is with FUSE: io_uring takes a
-    /// file that can be polled for one that does not block.
-    pub blocks: bool,
+    /// True if submitting a command can itself block on the disk. This happens on FUSE, because
+    /// io_uring assumes that a pollable file does not block.
+    pub submit_blocks: bool,
 }
 
 impl DiskFile {
-    /// Open for reading and writing. A device that is mounted or held by another program is
-    /// refused (`EBUSY`), because O_EXCL on a block device is the kernel's own lock.
+    /// Opens a disk exclusively for reading and writing, using `O_EXCL` on a block device and
+    /// `flock` on a file.
+    ///
+    /// # Errors
+    /// `EBUSY` if the disk is mounted or held by another program, `InvalidInput` if `path` is
+    /// neither a block device nor a file, or the error of a system call.
     pub fn open(path: &Path) -> io::Result<Self> {
         let kind = kind_of(path)?;
         let exclusive = if kind == DiskKind::Raw { libc::O_EXCL } else { 0 };
@@ -47,48 +55,57 @@ impl DiskFile {
         if kind == DiskKind::File {
             lock(&file)?;
         }
-        Self::of(file, kind, direct)
+        Self::from_file(file, kind, direct)
     }
 
-    /// For reading alone, whoever else has it.
+    /// Opens a disk for reading without locking it, even if another program holds it.
+    ///
+    /// # Errors
+    /// As for [`Self::open`], except `EBUSY`.
     pub fn open_read_only(path: &Path) -> io::Result<Self> {
         let kind = kind_of(path)?;
         let (file, direct) =
             or_buffered(|flags| OpenOptions::new().read(true).custom_flags(flags).open(path))?;
-        Self::of(file, kind, direct)
+        Self::from_file(file, kind, direct)
     }
 
-    /// The same, and waits a second while the disk is busy: what held it may have been this program.
-    #[allow(clippy::disallowed_methods)] // the kernel tells nobody when it has let go
+    /// Like [`Self::open`], but retries for a second while the disk is busy, since the previous
+    /// holder may have been this program.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    #[allow(clippy::disallowed_methods)] // The kernel does not signal the release.
     pub fn open_when_free(path: &Path) -> io::Result<Self> {
         let mut waited = Duration::ZERO;
         loop {
             match Self::open(path) {
-                Err(error) if is_busy(&error) && waited < LET_GO_MAX => {
-                    thread::sleep(LET_GO_STEP);
-                    waited += LET_GO_STEP;
+                Err(error) if is_busy(&error) && waited < RELEASE_TIMEOUT => {
+                    thread::sleep(RELEASE_POLL_INTERVAL);
+                    waited += RELEASE_POLL_INTERVAL;
                 }
                 opened => return opened,
             }
         }
     }
 
-    fn of(file: File, kind: DiskKind, direct: bool) -> io::Result<Self> {
+    fn from_file(file: File, kind: DiskKind, direct: bool) -> io::Result<Self> {
         let size = size_of_disk(&file, kind)? & !4095;
-        let blocks = kind == DiskKind::File && is_on_fuse(&file);
-        Ok(Self { file, kind, size, direct, blocks })
+        let submit_blocks = kind == DiskKind::File && is_on_fuse(&file);
+        Ok(Self { file, kind, size, direct, submit_blocks })
     }
 
+    /// Returns the descriptor for io_uring submissions. It is valid as long as `self`.
     pub fn fd(&self) -> RawFd {
         self.file.as_raw_fd()
     }
 
+    /// Returns the file for blocking I/O. Buffers must be block-aligned if `direct` is set.
     pub fn file(&self) -> &File {
         &self.file
     }
 }
 
-/// Unbuffered where the file system can.
+/// Opens with `O_DIRECT`, or without it if it is unsupported. The flag reports which was used.
 fn or_buffered(open: impl Fn(i32) -> io::Result<File>) -> io::Result<(File, bool)> {
     match open(libc::O_DIRECT) {
         Ok(file) => Ok((file, true)),
@@ -99,7 +116,7 @@ fn or_buffered(open: impl Fn(i32) -> io::Result<File>) -> io::Result<(File, bool
 
 fn is_on_fuse(file: &File) -> bool {
     let mut found = std::mem::MaybeUninit::<libc::statfs>::uninit();
-    // SAFETY: the kernel has filled `found` where it succeeds.
+    // SAFETY: `found` is read only after a successful call has initialized it.
     unsafe {
         libc::fstatfs(file.as_raw_fd(), found.as_mut_ptr()) == 0
             && found.assume_init().f_type == libc::FUSE_SUPER_MAGIC
@@ -121,7 +138,7 @@ fn kind_of(path: &Path) -> io::Result<DiskKind> {
     }
 }
 
-/// Two processes must never serve one file; for devices O_EXCL does the same.
+/// Locks a file so that two processes never serve it. `O_EXCL` does the same for block devices.
 fn lock(file: &File) -> io::Result<()> {
     // SAFETY: flock takes no pointers.
     let status = unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) };
@@ -158,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_is_let_go_of_a_moment_later_is_waited_for() {
+    fn open_when_free_waits_for_a_disk_to_be_released() {
         let path = fresh("let-go");
         let held = DiskFile::open(&path).unwrap();
         assert!(is_busy(&DiskFile::open(&path).unwrap_err()));
@@ -167,14 +184,14 @@ mod tests {
             thread::spawn(move || DiskFile::open_when_free(&path).map(|_| ()))
         };
         #[allow(clippy::disallowed_methods, reason = "the other thread must find it busy")]
-        thread::sleep(LET_GO_STEP * 4);
+        thread::sleep(RELEASE_POLL_INTERVAL * 4);
         drop(held);
         waiting.join().unwrap().unwrap();
         std::fs::remove_file(path).unwrap();
     }
 
     #[test]
-    fn one_that_another_program_has_is_refused() {
+    fn a_disk_that_stays_locked_is_refused() {
         let path = fresh("held");
         let _held = DiskFile::open(&path).unwrap();
         assert!(is_busy(&DiskFile::open_when_free(&path).unwrap_err()));

@@ -1,4 +1,5 @@
-//! The disk a store lives on: a whole device, a partition or a file.
+//! Access to the disk under a store: a whole device, a partition or a file. The supervisor opens,
+//! prepares and probes disks; the store thread submits its I/O through [`port`].
 
 mod file;
 pub mod port;

@@ -1,4 +1,5 @@
-//! Carries out a store's disk commands on the thread's ring.
+//! Translates a store's disk commands into io_uring submissions, and completions back into results.
+//! The caller owns the ring.
 
 use std::os::fd::RawFd;
 
@@ -9,22 +10,29 @@ use shoal_types::buffer::{AlignedBuf, BufferPool, is_aligned};
 
 use super::DiskFile;
 
-/// More parts than this are joined into one buffer (the kernel's limit is 1024).
+/// A write with more buffers than this is copied into one. The kernel's limit is 1024.
 const WRITE_PARTS_MAX: usize = 512;
 
-/// A command in flight; owns the memory that the kernel works on.
+/// A disk command in flight. It owns the memory that the kernel accesses.
+#[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum DiskOp {
+    /// A read of `length` bytes into `buffer`.
     Read { id: IoId, buffer: AlignedBuf, length: usize },
+    /// A write of `bufs`, `length` bytes in total. `parts` points into `bufs`.
     Write { id: IoId, bufs: Vec<Bytes>, parts: Box<[libc::iovec]>, length: usize, durable: bool },
+    /// An fdatasync.
     Sync { id: IoId },
 }
 
-/// What a finished command gives back to the store.
+/// The result of a command as the store expects it. Only a read returns bytes.
 pub type DiskDone = (IoId, Result<Option<Bytes>, IoError>);
 
-/// The ring entry for `io`, or the answer where nothing is to be done: `Discard` is a hint which
-/// would turn written extents of a file into unwritten ones, and slow their next write down.
-/// `pool`: memory of reads.
+/// Builds the submission entry for `io`. Read buffers come from `pool`.
+///
+/// # Errors
+/// Returns the command's final result if there is nothing to submit. This applies to `Discard`,
+/// which is ignored: it would turn a file's written extents into unwritten ones and slow down their
+/// next write.
 pub fn prepare(
     disk: &DiskFile,
     pool: &BufferPool,
@@ -44,8 +52,8 @@ pub fn prepare(
         }
         IoKind::Discard { .. } => return Err((id, Ok(None))),
     };
-    // A worker of the kernel waits then: THIS THREAD HAS TO NOTICE A DISK THAT ANSWERS NOTHING.
-    Ok((if disk.blocks { entry.flags(squeue::Flags::ASYNC) } else { entry }, op))
+    // With ASYNC a kernel worker blocks instead of this thread, which must detect a stalled disk.
+    Ok((if disk.submit_blocks { entry.flags(squeue::Flags::ASYNC) } else { entry }, op))
 }
 
 fn read(
@@ -81,7 +89,7 @@ fn write(
     (entry, DiskOp::Write { id, bufs, parts, length, durable })
 }
 
-/// O_DIRECT takes only whole aligned parts: copy what is not, keep what is.
+/// Copies the buffers that do not meet the alignment that `O_DIRECT` requires.
 fn aligned(bufs: Vec<Bytes>) -> Vec<Bytes> {
     if bufs.len() > WRITE_PARTS_MAX {
         let mut joined = AlignedBuf::with_capacity(bufs.iter().map(Bytes::len).sum());
@@ -93,8 +101,8 @@ fn aligned(bufs: Vec<Bytes>) -> Vec<Bytes> {
         .collect()
 }
 
-/// Turn the kernel's result into the store's. A short transfer is an error: the store asked for
-/// bytes that exist.
+/// Converts a completion's `result` for the store. A short transfer becomes `EIO`, because the
+/// store only accesses ranges within the disk.
 pub fn finish(op: DiskOp, result: i32) -> DiskDone {
     let failed = |code: i32| Err(IoError { code });
     match op {

@@ -1,4 +1,5 @@
-//! Making a file fit to be a disk, and looking at what is on a disk before it is touched.
+//! Preallocates a file for use as a disk, and probes a disk's contents before it is formatted. Both
+//! operations block.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io;
@@ -11,15 +12,20 @@ use shoal_types::buffer::AlignedBuf;
 
 use super::DiskFile;
 
-/// One write while a file is filled, in bytes.
+/// The size of each write while a file is zero-filled.
 const FILL_BYTES: usize = 4 << 20;
 const FILE_MODE: u32 = 0o600;
 
-/// Makes `path` `size` bytes long, ALL OF IT ALLOCATED: the file system must not be found full later, after
-/// we acknowledged. The first `filled` bytes are written with zeros, for what was only allocated costs a
-/// journal commit of the file system with every first write (measured: 1.4 to 3.8 times slower).
-/// What the file already holds is kept. NOBODY BUT ITS OWNER MAY OPEN IT, whatever the umask and whoever made
-/// it: all volumes' blocks are in it. `progress(done, total)` in bytes.
+/// Creates `path` or extends it to `size` bytes, preserving its contents.
+///
+/// The whole file is allocated, so that the file system cannot run out of space after a write was
+/// acknowledged. The first `filled` bytes are also zero-filled, because the first write to an
+/// unwritten extent costs a journal commit (measured: 1.4 to 3.8 times slower). The mode becomes
+/// 0600 regardless of the umask or the previous mode, since the file holds volume data.
+/// `progress(done, total)` reports the zero-filling in bytes.
+///
+/// # Errors
+/// The error of a system call, such as `ENOSPC`.
 pub fn prepare_file(
     path: &Path,
     size: u64,
@@ -47,9 +53,9 @@ pub fn prepare_file(
     file.sync_all()
 }
 
-/// False where the file system cannot.
+/// Allocates the first `size` bytes. Returns false if the file system does not support that.
 fn allocate(file: &File, size: u64) -> io::Result<bool> {
-    // SAFETY: an open file and plain numbers.
+    // SAFETY: the descriptor is open, and fallocate takes no pointers.
     match unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, size as libc::off_t) } {
         0 => Ok(true),
         _ => match io::Error::last_os_error() {
@@ -59,7 +65,10 @@ fn allocate(file: &File, size: u64) -> io::Result<bool> {
     }
 }
 
-/// What is on a disk: both ends tell, where every signature lies.
+/// Identifies a disk's contents from the signatures at its start and its end.
+///
+/// # Errors
+/// If either end cannot be read.
 pub fn probe_disk(disk: &DiskFile) -> io::Result<Probe> {
     let length = PROBE_BYTES.min(disk.size as usize) & !4095;
     let read = |offset| -> io::Result<Vec<u8>> {
@@ -85,21 +94,21 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_allocated_whole_and_filled_as_far_as_asked() {
+    fn allocates_the_whole_file_and_fills_the_requested_prefix() {
         for filled in [0, 1 << 20, 8 << 20] {
             let path = fresh(&filled.to_string());
-            let mut told = Vec::new();
-            prepare_file(&path, 8 << 20, filled, |done, _| told.push(done)).unwrap();
+            let mut reported = Vec::new();
+            prepare_file(&path, 8 << 20, filled, |done, _| reported.push(done)).unwrap();
             let found = std::fs::metadata(&path).unwrap();
             assert_eq!(found.len(), 8 << 20);
             assert!(found.blocks() * 512 >= 8 << 20, "{} blocks", found.blocks());
-            assert_eq!(told.last().copied().unwrap_or(0), filled);
+            assert_eq!(reported.last().copied().unwrap_or(0), filled);
             std::fs::remove_file(path).unwrap();
         }
     }
 
     #[test]
-    fn what_a_file_holds_is_kept() {
+    fn preserves_existing_contents() {
         let path = fresh("kept");
         std::fs::write(&path, [7; 4096]).unwrap();
         prepare_file(&path, 1 << 20, 1 << 20, |_, _| {}).unwrap();
@@ -113,14 +122,14 @@ mod tests {
     }
 
     #[test]
-    fn nobody_else_may_open_a_file_that_is_a_disk() {
+    fn restricts_the_file_to_its_owner() {
         let path = fresh("mode");
         prepare_file(&path, 1 << 20, 0, |_, _| {}).unwrap();
-        assert_eq!(mode_of(&path), 0o600, "one that is made");
+        assert_eq!(mode_of(&path), 0o600, "a new file");
         for before in [0o644, 0o666] {
             std::fs::set_permissions(&path, Permissions::from_mode(before)).unwrap();
             prepare_file(&path, 1 << 20, 0, |_, _| {}).unwrap();
-            assert_eq!(mode_of(&path), 0o600, "one that was there as {before:o}");
+            assert_eq!(mode_of(&path), 0o600, "an existing file with mode {before:o}");
         }
         std::fs::remove_file(path).unwrap();
     }

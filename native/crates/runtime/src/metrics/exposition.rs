@@ -1,11 +1,12 @@
-//! Prometheus' text form: the lines of a family stand together, below what it means and of which kind
-//! it is.
+//! Builds the Prometheus text exposition format. Samples may be added in any order; they are
+//! grouped by metric family, below that family's `HELP` and `TYPE` lines.
 
 use std::fmt::{Display, Write};
 
+/// A metrics page under construction.
 #[derive(Debug, Default)]
 pub struct Exposition {
-    /// In the order in which they were first told.
+    /// The families, in order of first use.
     families: Vec<Family>,
 }
 
@@ -16,17 +17,17 @@ struct Family {
 }
 
 impl Exposition {
-    /// A value that goes up and down, or one that only grows: those end in `_total`.
-    /// `labels` is `key="value",…` without braces.
+    /// Adds a sample: a counter if `name` ends in `_total`, otherwise a gauge. `labels` has the
+    /// form `key="value",…`, without braces.
     pub fn add(&mut self, name: &'static str, help: &str, labels: &str, value: impl Display) {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         let _ = writeln!(self.family(name, help, kind), "{name}{{{labels}}} {value}");
     }
 
-    /// Where the lines of a family go.
+    /// Returns the text of a family for appending samples, and creates the family if necessary.
     pub fn family(&mut self, name: &'static str, help: &str, kind: &str) -> &mut String {
-        let known = self.families.iter().position(|family| family.name == name);
-        let index = known.unwrap_or_else(|| {
+        let existing = self.families.iter().position(|family| family.name == name);
+        let index = existing.unwrap_or_else(|| {
             let text = format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
             self.families.push(Family { name, text });
             self.families.len() - 1
@@ -34,6 +35,7 @@ impl Exposition {
         &mut self.families[index].text
     }
 
+    /// Returns the finished page.
     pub fn text(self) -> String {
         self.families.into_iter().map(|family| family.text).collect()
     }
@@ -44,16 +46,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_belongs_together_stands_together_and_is_explained_once() {
+    fn samples_are_grouped_by_family_under_one_header() {
         let mut out = Exposition::default();
         for disk in ["disk=\"1\"", "disk=\"2\""] {
             out.add("free_bytes", "Room.", disk, 5);
             out.add("folds_total", "Folds.", disk, 0.5);
         }
-        let wanted = "# HELP free_bytes Room.\n# TYPE free_bytes gauge\n\
+        let expected = "# HELP free_bytes Room.\n# TYPE free_bytes gauge\n\
             free_bytes{disk=\"1\"} 5\nfree_bytes{disk=\"2\"} 5\n\
             # HELP folds_total Folds.\n# TYPE folds_total counter\n\
             folds_total{disk=\"1\"} 0.5\nfolds_total{disk=\"2\"} 0.5\n";
-        assert_eq!(out.text(), wanted);
+        assert_eq!(out.text(), expected);
     }
 }

@@ -1,34 +1,38 @@
-//! A latency histogram that one thread writes and others read, without locks.
+//! A lock-free latency histogram for Prometheus. One thread records; any thread may render it.
 
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Exposition;
 
-/// Upper bound of the first bucket, in microseconds; each next one is twice as wide.
+/// The upper bound of the first bucket. Each further bound is twice the previous one.
 const FIRST_BOUND_US: u64 = 16;
-/// 16 us, 32 us, … 16.8 s.
+/// The number of finite buckets: 16 us, 32 us, … 16.8 s.
 const BUCKETS: usize = 21;
 
+/// Latency counts in power-of-two buckets.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    /// The last one counts what is beyond all bounds.
+    /// The count per bucket. The last bucket is `+Inf`.
     buckets: [AtomicU64; BUCKETS + 1],
     sum_us: AtomicU64,
 }
 
 impl Histogram {
+    /// Adds one observation.
     pub fn record(&self, microseconds: u64) {
         let bucket = bucket_of(microseconds);
         self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
         self.sum_us.fetch_add(microseconds, Ordering::Relaxed);
     }
 
+    /// Returns the number of observations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
     }
 
-    /// Cumulative buckets in seconds, sum, count. `labels` is `key="value",…` without braces.
+    /// Writes the cumulative buckets and the sum, in seconds, and the count. `labels` has the form
+    /// `key="value",…`, without braces.
     pub fn render(&self, out: &mut Exposition, name: &'static str, help: &str, labels: &str) {
         let out = out.family(name, help, "histogram");
         let mut total = 0;
@@ -46,7 +50,7 @@ impl Histogram {
     }
 }
 
-/// Index of the narrowest bucket whose bound is not below `microseconds`.
+/// Returns the index of the first bucket whose bound is at least `microseconds`.
 fn bucket_of(microseconds: u64) -> usize {
     let wide = microseconds.saturating_sub(1) / FIRST_BOUND_US;
     let index = (u64::BITS - wide.leading_zeros()) as usize;

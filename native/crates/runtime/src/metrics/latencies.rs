@@ -1,9 +1,10 @@
-//! Latencies of one measurement, of which quantiles are asked for.
+//! A high-resolution, log-linear histogram from which the built-in benchmark computes quantiles.
 
-/// Steps between a number and its double: a quantile is right to 1.6 %.
+/// The number of buckets per power of two. Quantiles are accurate to 1.6%.
 const STEPS: u64 = 64;
 const BUCKETS: usize = ((u64::BITS - STEPS.ilog2() + 1) as u64 * STEPS) as usize;
 
+/// The latency distribution of one benchmark run.
 pub struct Latencies {
     counts: Vec<u64>,
     total: u64,
@@ -17,22 +18,25 @@ impl Default for Latencies {
 }
 
 impl Latencies {
+    /// Adds one observation.
     pub fn record(&mut self, microseconds: u64) {
         self.counts[bucket_of(microseconds)] += 1;
         self.total += 1;
         self.max_us = self.max_us.max(microseconds);
     }
 
+    /// Returns the number of observations.
     pub fn count(&self) -> u64 {
         self.total
     }
 
+    /// Returns the exact maximum, or 0 without observations.
     pub fn max_us(&self) -> u64 {
         self.max_us
     }
 
-    /// Microseconds within which this share of them ended; 0 when there are none.
-    pub fn within_us(&self, share: f64) -> u64 {
+    /// Returns the quantile `share` (0 to 1), or 0 without observations.
+    pub fn quantile_us(&self, share: f64) -> u64 {
         let wanted = (self.total as f64 * share).ceil().max(1.0) as u64;
         let mut seen = 0;
         let reached = self.counts.iter().position(|count| {
@@ -43,13 +47,13 @@ impl Latencies {
     }
 }
 
-/// Numbers below two times `STEPS` have a bucket each; every further doubling has `STEPS`.
+/// Values below `2 * STEPS` have a bucket each. Every further power of two has `STEPS` buckets.
 fn bucket_of(microseconds: u64) -> usize {
     let shift = microseconds.max(STEPS).ilog2() - STEPS.ilog2();
     (u64::from(shift) * STEPS + (microseconds >> shift)) as usize
 }
 
-/// The largest number of a bucket.
+/// Returns the largest value in a bucket.
 fn bound_of(bucket: usize) -> u64 {
     let shift = (bucket as u64 / STEPS).saturating_sub(1);
     let step = bucket as u64 - shift * STEPS;
@@ -61,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_is_in_a_bucket_that_ends_soon_after_it() {
+    fn bucket_bounds_have_a_small_relative_error() {
         for power in 0..64 {
             for number in
                 [1 << power, (1 << power) + 1, (1u64 << power).wrapping_mul(2).wrapping_sub(1)]
@@ -76,10 +80,10 @@ mod tests {
     #[test]
     fn quantiles_are_those_of_a_sorted_list() {
         let mut latencies = Latencies::default();
-        assert_eq!(latencies.within_us(0.5), 0);
+        assert_eq!(latencies.quantile_us(0.5), 0);
         (1..=1000).for_each(|us| latencies.record(us));
         for (share, exact) in [(0.0, 1), (0.1, 100), (0.5, 500), (0.99, 990), (1.0, 1000)] {
-            let found = latencies.within_us(share);
+            let found = latencies.quantile_us(share);
             assert!(found >= exact && found - exact <= exact / STEPS, "{share}: {found}");
         }
         assert_eq!((latencies.count(), latencies.max_us()), (1000, 1000));

@@ -1,4 +1,5 @@
-//! What the data plane counts of itself: latency histograms, and the slowest operations.
+//! Metrics of the data plane: latency histograms and a log of slow operations. The I/O threads
+//! record them, and the supervisor renders them for the control process.
 
 mod exposition;
 mod histogram;

@@ -1,4 +1,5 @@
-//! The slowest operations of late: which member and which stage cost the time.
+//! A bounded log of recent slow operations, which shows the stage and the member that caused each
+//! delay. All I/O threads share one log.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -8,63 +9,67 @@ use shoal_engine::head::OpTrace;
 
 use crate::threads::io::OpKind;
 
-/// Operations below this are never slow, in microseconds.
+/// The latency from which an operation counts as slow.
 const SLOW_US: u64 = 10_000;
-/// Remembered operations.
-const KEPT_MAX: usize = 256;
-/// For so long, in milliseconds, one is not pushed out by faster ones.
-const OF_LATE_MS: u64 = 600_000;
+/// The capacity of the log.
+const ENTRIES_MAX: usize = 256;
+/// Until an entry reaches this age, a full log drops its fastest entry instead of its oldest.
+const RETENTION_MS: u64 = 600_000;
 
-/// One slow operation. All times in microseconds.
+/// One slow operation. `offset` and `length` are in bytes.
 #[derive(Clone, Debug, Serialize)]
 pub struct SlowOp {
     pub volume: String,
     pub op: &'static str,
     pub offset: u64,
     pub length: u64,
-    /// Wall clock at completion, milliseconds since 1970.
+    /// The completion time, in milliseconds since the Unix epoch.
     pub at_ms: u64,
     pub total_us: u64,
-    /// Waiting for overlaps, views or space before the last piece was sent.
+    /// The time spent waiting for overlapping writes, PG views or space, until the last sub-request
+    /// was sent.
     pub queued_us: u64,
-    /// From there to the first answer.
+    /// The time from the last send to the first reply.
     pub first_ack_us: u64,
-    /// From the first answer to the last.
+    /// The time from the first reply to the last.
     pub last_ack_us: u64,
-    /// The disk that answered last, and for which PG.
+    /// The disk that replied last; `last_pg` is the PG of that reply.
     pub last_disk: u64,
     pub last_pg: String,
-    /// The disk that was waited for longest, and how long: also one that never answered, and was given up.
-    /// `None`: none for a millisecond.
+    /// The disk with the longest wait (`waited_us`), even if it never replied and was evicted.
+    /// `None` if no wait reached a millisecond.
     pub waited_disk: Option<u64>,
     pub waited_us: u64,
     pub resends: u32,
 }
 
+/// The slowest recent operations of all volumes.
 #[derive(Debug, Default)]
 pub struct SlowLog {
-    kept: Mutex<VecDeque<SlowOp>>,
+    entries: Mutex<VecDeque<SlowOp>>,
 }
 
 impl SlowLog {
+    /// Returns whether an operation with this latency belongs in the log.
     pub fn is_slow(total_us: u64) -> bool {
         total_us >= SLOW_US
     }
 
-    pub fn note(&self, op: SlowOp) {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        if kept.len() == KEPT_MAX {
-            let is_old = kept[0].at_ms.abs_diff(op.at_ms) > OF_LATE_MS;
-            let fastest = (0..kept.len()).min_by_key(|at| kept[*at].total_us);
-            kept.remove(fastest.filter(|_| !is_old).unwrap_or(0));
+    /// Adds an operation, dropping another one if the log is full.
+    pub fn record(&self, op: SlowOp) {
+        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        if entries.len() == ENTRIES_MAX {
+            let is_old = entries[0].at_ms.abs_diff(op.at_ms) > RETENTION_MS;
+            let fastest = (0..entries.len()).min_by_key(|at| entries[*at].total_us);
+            entries.remove(fastest.filter(|_| !is_old).unwrap_or(0));
         }
-        kept.push_back(op);
+        entries.push_back(op);
     }
 
-    /// The slowest first, at most `limit`.
+    /// Returns up to `limit` operations, slowest first.
     pub fn slowest(&self, limit: usize) -> Vec<SlowOp> {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut list: Vec<SlowOp> = kept.iter().cloned().collect();
+        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut list: Vec<SlowOp> = entries.iter().cloned().collect();
         list.sort_by_key(|op| std::cmp::Reverse(op.total_us));
         list.truncate(limit);
         list
@@ -72,6 +77,8 @@ impl SlowLog {
 }
 
 impl SlowOp {
+    /// Builds an entry from a head's trace. `now_us` is the completion time on the boot clock, and
+    /// `at_ms` the same instant on the wall clock.
     pub fn new(
         volume: &str,
         kind: OpKind,
@@ -105,17 +112,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_wait_outlives_many_short_ones_until_it_is_old() {
+    fn a_very_slow_entry_survives_faster_ones_until_it_expires() {
         let log = SlowLog::default();
-        let note = |total_us, at_ms| {
+        let record = |total_us, at_ms| {
             let trace = OpTrace::default();
-            log.note(SlowOp::new("v", OpKind::Write, (0, 4096), &trace, (total_us, at_ms)));
+            log.record(SlowOp::new("v", OpKind::Write, (0, 4096), &trace, (total_us, at_ms)));
         };
-        note(2_000_000, 0);
-        (0..2 * KEPT_MAX).for_each(|_| note(SLOW_US, OF_LATE_MS));
+        record(2_000_000, 0);
+        (0..2 * ENTRIES_MAX).for_each(|_| record(SLOW_US, RETENTION_MS));
         assert_eq!(log.slowest(1)[0].total_us, 2_000_000);
-        note(SLOW_US, OF_LATE_MS + 1);
+        record(SLOW_US, RETENTION_MS + 1);
         assert_eq!(log.slowest(1)[0].total_us, SLOW_US);
-        assert_eq!(log.slowest(usize::MAX).len(), KEPT_MAX);
+        assert_eq!(log.slowest(usize::MAX).len(), ENTRIES_MAX);
     }
 }

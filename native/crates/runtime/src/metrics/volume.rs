@@ -1,22 +1,24 @@
-//! Counters of one volume's head.
+//! Per-volume I/O metrics. The volume's I/O thread records them, and the supervisor renders them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{Exposition, Histogram};
 use crate::threads::io::OpKind;
 
+/// The latency, byte and error counts of one volume, by kind of operation.
 #[derive(Debug, Default)]
 pub struct VolumeMetrics {
     latency: [Histogram; OpKind::ALL.len()],
     bytes: [AtomicU64; OpKind::ALL.len()],
     errors: [AtomicU64; OpKind::ALL.len()],
-    /// Stages of a replicated write: waiting at the head, and for the last member.
+    /// The two stages of a write: queued at the head, then waiting for the last member.
     queued: Histogram,
     replicated: Histogram,
 }
 
 impl VolumeMetrics {
-    pub fn completed(&self, kind: OpKind, bytes: u64, total_us: u64, failed: bool) {
+    /// Records a completed operation.
+    pub fn record_op(&self, kind: OpKind, bytes: u64, total_us: u64, failed: bool) {
         let slot = kind as usize;
         self.latency[slot].record(total_us);
         self.bytes[slot].fetch_add(bytes, Ordering::Relaxed);
@@ -25,12 +27,13 @@ impl VolumeMetrics {
         }
     }
 
-    pub fn staged(&self, queued_us: u64, replicated_us: u64) {
+    /// Records the durations of the two stages of a write.
+    pub fn record_write_stages(&self, queued_us: u64, replicated_us: u64) {
         self.queued.record(queued_us);
         self.replicated.record(replicated_us);
     }
 
-    /// `volume`: its name (no character needs escaping).
+    /// Writes the metrics with the label `volume`. Volume names never need escaping.
     pub fn render(&self, out: &mut Exposition, volume: &str) {
         for kind in OpKind::ALL {
             let slot = kind as usize;
@@ -38,16 +41,16 @@ impl VolumeMetrics {
                 continue;
             }
             let labels = format!("volume=\"{volume}\",op=\"{}\"", kind.name());
-            let help = "What clients waited for an operation.";
+            let help = "Operation latency as seen by clients.";
             self.latency[slot].render(out, "shoal_volume_op_seconds", help, &labels);
             let bytes = self.bytes[slot].load(Ordering::Relaxed);
             let errors = self.errors[slot].load(Ordering::Relaxed);
-            out.add("shoal_volume_bytes_total", "What operations were about.", &labels, bytes);
+            out.add("shoal_volume_bytes_total", "Bytes covered by operations.", &labels, bytes);
             out.add("shoal_volume_errors_total", "Operations that failed.", &labels, errors);
         }
         for (stage, histogram) in [("queued", &self.queued), ("replicated", &self.replicated)] {
             let labels = format!("volume=\"{volume}\",stage=\"{stage}\"");
-            let help = "Stages of a write: waiting at the head, then for the last member.";
+            let help = "Write latency by stage: queued at the head, then replicated.";
             histogram.render(out, "shoal_volume_write_stage_seconds", help, &labels);
         }
     }

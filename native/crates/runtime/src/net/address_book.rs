@@ -1,4 +1,5 @@
-//! Who carries which disk, and where to reach whom; a copy of what the cluster state says.
+//! A cache of the peers' addresses and the disks' owners. The supervisor copies them from the
+//! cluster state, so that other threads can dial without locking that state.
 
 use std::collections::HashMap;
 use std::sync::{PoisonError, RwLock};
@@ -6,12 +7,12 @@ use std::sync::{PoisonError, RwLock};
 use shoal_types::{DiskId, PeerId};
 use shoal_wire::identity::PublicKey;
 
-/// How to reach one peer.
+/// The identity and addresses of one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerAddress {
     pub peer: PeerId,
     pub key: PublicKey,
-    /// `host:port` of the data plane, best first.
+    /// The `host:port` addresses of its data process, in order of preference.
     pub addresses: Vec<String>,
 }
 
@@ -21,13 +22,14 @@ struct Tables {
     owners: HashMap<DiskId, PeerId>,
 }
 
-/// Shared by all threads; replaced whole when the cluster state changes.
+/// The address cache that all threads share.
 #[derive(Debug, Default)]
 pub struct AddressBook {
     tables: RwLock<Tables>,
 }
 
 impl AddressBook {
+    /// Replaces the entire contents atomically.
     pub fn replace(
         &self,
         peers: impl IntoIterator<Item = PeerAddress>,
@@ -38,17 +40,19 @@ impl AddressBook {
         *self.tables.write().unwrap_or_else(PoisonError::into_inner) = tables;
     }
 
+    /// Looks up a peer.
     pub fn peer(&self, peer: PeerId) -> Option<PeerAddress> {
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
         tables.peers.get(&peer).cloned()
     }
 
-    pub fn names(&self, disk: DiskId) -> bool {
+    /// Returns whether `disk` is in the topology map.
+    pub fn has_disk(&self, disk: DiskId) -> bool {
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
         tables.owners.contains_key(&disk)
     }
 
-    /// The peer that carries `disk`.
+    /// Looks up the peer that owns `disk`.
     pub fn owner(&self, disk: DiskId) -> Option<PeerAddress> {
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
         tables.peers.get(tables.owners.get(&disk)?).cloned()

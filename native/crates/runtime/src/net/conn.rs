@@ -1,6 +1,8 @@
-//! One encrypted connection on the ring: at most one receive and one send in flight. What is to
-//! be sent gathers until the end of a turn, and goes out as one run of records.
+//! One encrypted peer connection, driven by a thread's ring with at most one receive and one send
+//! in flight. Outgoing frames accumulate during an event-loop iteration and are then encrypted and
+//! sent together.
 
+use std::fmt::Display;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use io_uring::{opcode, types};
@@ -18,32 +20,32 @@ use super::established::{EarlyFrame, Established};
 use crate::ring::Tag;
 use crate::ring::{POLL_FIRST, Reactor, Sends};
 
-/// Send memory kept by a connection that had a burst, in bytes.
-const SEND_KEPT_BYTES_MAX: usize = 1 << 20;
+/// The send buffer capacity that a connection retains after a burst.
+const SEND_RETAINED_BYTES_MAX: usize = 1 << 20;
 
-/// Who asked, and under which number of theirs.
+/// An outstanding request: its originator, and the originator's ID for it.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
+struct Outstanding {
     owner: u64,
     request_id: u64,
     serial: u32,
 }
 
+/// An established connection and its outstanding requests.
 pub struct PeerConn {
     socket: OwnedFd,
     link: Link,
     pub greeting: Greeting,
     outgoing: Outgoing,
-    /// Sealed and waiting for the send in flight to end.
+    /// Encrypted bytes that wait for the send in flight to complete.
     filling: SendBuf,
     in_flight: SendBuf,
-    /// Requests of ours that wait for an answer. The id on the wire is key | serial << 32.
-    asked: Slab<Asked>,
+    /// Requests that await a reply. The ID on the wire is `key | serial << 32`.
+    outstanding: Slab<Outstanding>,
     serial: u32,
     receiving: bool,
     sends: Sends,
     dead: bool,
-    reason: Option<String>,
 }
 
 impl PeerConn {
@@ -55,31 +57,32 @@ impl PeerConn {
             outgoing: Outgoing::new(),
             filling: established.unsent,
             in_flight: SendBuf::new(),
-            asked: Slab::new(),
+            outstanding: Slab::new(),
             serial: 0,
             receiving: false,
             sends: Sends::default(),
             dead: false,
-            reason: None,
         }
     }
 
+    /// Queues a request to the store on `disk`. Its reply carries `owner` and `request_id`.
     pub fn request(&mut self, disk: DiskId, owner: u64, request_id: u64, request: &Request) {
         self.serial = self.serial.wrapping_add(1);
-        let key = self.asked.insert(Asked { owner, request_id, serial: self.serial });
+        let key = self.outstanding.insert(Outstanding { owner, request_id, serial: self.serial });
         let wire_id = key as u64 | u64::from(self.serial) << 32;
         if let Err(error) = codec::encode_request(&mut self.outgoing, wire_id, disk, request) {
-            panic!("a request of ours breaks the limits of its frame: {error}");
+            panic!("an outgoing request exceeds the frame limits: {error}");
         }
     }
 
+    /// Queues the reply to the request that arrived with `wire_id`.
     pub fn reply(&mut self, disk: DiskId, wire_id: u64, reply: &Reply) {
         if let Err(error) = codec::encode_reply(&mut self.outgoing, wire_id, disk, reply) {
-            panic!("an answer of ours breaks the limits of its frame: {error}");
+            panic!("an outgoing reply exceeds the frame limits: {error}");
         }
     }
 
-    /// Opaque frames of the cluster state and of consensus.
+    /// Returns the output queue, for frames other than store requests and replies.
     pub fn outgoing(&mut self) -> &mut Outgoing {
         &mut self.outgoing
     }
@@ -88,24 +91,21 @@ impl PeerConn {
         self.dead
     }
 
-    pub fn is_quiet(&self) -> bool {
+    /// Returns whether no ring operation is in flight.
+    pub fn is_idle(&self) -> bool {
         !self.receiving && !self.sends.in_flight()
     }
 
-    /// Whether its peer is a member no more: then it is over.
-    pub fn end_if_revoked(&mut self) -> bool {
+    /// Closes the connection if its peer has left the cluster, and returns whether it has.
+    pub fn close_if_revoked(&mut self) -> bool {
         let is_revoked = self.link.is_revoked();
         if is_revoked {
-            self.fail("the peer was removed from the cluster".to_owned());
+            self.close("the peer was removed from the cluster");
         }
         is_revoked
     }
 
-    pub fn reason(&mut self) -> String {
-        self.reason.take().unwrap_or_else(|| "closed".to_owned())
-    }
-
-    /// Seal what gathered, start what can be started.
+    /// Encrypts the queued frames, and starts a send and a receive where none is in flight.
     pub fn pump(&mut self, key: usize, reactor: &mut Reactor<Tag>) {
         if self.dead {
             return;
@@ -114,7 +114,7 @@ impl PeerConn {
             let sealed = self.link.seal(&self.outgoing, &mut self.filling);
             self.outgoing.clear();
             if let Err(error) = sealed {
-                return self.fail(error.to_string());
+                return self.close(error);
             }
         }
         self.start_send(key, reactor);
@@ -124,12 +124,12 @@ impl PeerConn {
     fn start_send(&mut self, key: usize, reactor: &mut Reactor<Tag>) {
         if self.sends.in_flight() {
             if !self.filling.is_empty() {
-                reactor.hurry();
+                reactor.expedite_quiet();
             }
             return;
         }
         if self.in_flight.is_empty() {
-            self.in_flight.shrink(SEND_KEPT_BYTES_MAX);
+            self.in_flight.shrink(SEND_RETAINED_BYTES_MAX);
             std::mem::swap(&mut self.in_flight, &mut self.filling);
         }
         let bytes = self.in_flight.filled();
@@ -138,11 +138,11 @@ impl PeerConn {
         }
         let fd = types::Fd(self.socket.as_raw_fd());
         let length = bytes.len().min(1 << 30);
-        // A connection always receives: its end wakes the thread.
+        // A receive is always in flight, and it wakes the thread if the connection closes.
         let flags = self.sends.prepare(length, false);
         let entry = opcode::Send::new(fd, bytes.as_ptr(), length as u32).flags(flags).build();
-        // SAFETY: `in_flight` is not touched until the completion, and the connection is kept
-        // until then.
+        // SAFETY: `in_flight` is not modified, and the connection is not dropped, until the
+        // completion.
         unsafe { self.sends.start(entry, Tag::PeerSend(key), reactor) };
     }
 
@@ -155,79 +155,84 @@ impl PeerConn {
         let entry = opcode::Recv::new(fd, space.as_mut_ptr(), space.len() as u32)
             .ioprio(POLL_FIRST)
             .build();
-        // SAFETY: the session keeps its memory in place until `received`, and the connection is
-        // kept until the completion.
+        // SAFETY: the link keeps its buffer in place until `received`, and the connection is not
+        // dropped until the completion.
         unsafe { reactor.push(entry, Tag::PeerRecv(key)) };
         self.receiving = true;
     }
 
     pub fn on_send(&mut self, result: i32) {
-        self.sends.ended(result);
+        self.sends.on_completion(result);
         match result {
             0.. => self.in_flight.sent(result as usize),
-            _ if is_passing(result) => {}
-            _ => self.fail(format!("send: {}", std::io::Error::from_raw_os_error(-result))),
+            _ if is_transient(result) => {}
+            _ => self.close(format!("send: {}", std::io::Error::from_raw_os_error(-result))),
         }
     }
 
     pub fn on_recv(&mut self, key: usize, result: i32, events: &mut Vec<ConnEvent>) {
         self.receiving = false;
         match result {
-            1.. if !self.dead => self.take_in(key, result as usize, events),
-            0 => self.fail("the other side closed".to_owned()),
-            _ if is_passing(result) => {}
-            _ => self.fail(format!("receive: {}", std::io::Error::from_raw_os_error(-result))),
+            1.. if !self.dead => self.decode(key, result as usize, events),
+            0 => self.close("closed by the peer"),
+            _ if is_transient(result) => {}
+            _ => self.close(format!("receive: {}", std::io::Error::from_raw_os_error(-result))),
         }
     }
 
-    fn take_in(&mut self, key: usize, count: usize, events: &mut Vec<ConnEvent>) {
+    fn decode(&mut self, key: usize, count: usize, events: &mut Vec<ConnEvent>) {
         self.link.received(count);
-        let Self { link, filling, asked, outgoing, .. } = self;
-        let mut desk = Desk { conn: key, asked, outgoing, events };
-        let advanced = link.advance(filling, &mut desk);
+        let Self { link, filling, outstanding, outgoing, .. } = self;
+        let mut decoder = FrameDecoder { conn: key, outstanding, outgoing, events };
+        let advanced = link.advance(filling, &mut decoder);
         match advanced {
             Ok(LinkStatus::Open) => {}
-            Ok(_) => self.fail(match self.link.goaway() {
-                Some(reason) => format!("the other side goes away: {reason:?}"),
-                None => "the other side closed".to_owned(),
+            Ok(_) => self.close(match self.link.goaway() {
+                Some(reason) => format!("the peer sent GOAWAY: {reason:?}"),
+                None => "closed by the peer".to_owned(),
             }),
-            Err(error) => self.fail(error.to_string()),
+            Err(error) => self.close(error),
         }
     }
 
-    /// Frames that came in with the end of the hello.
-    pub fn take_early(&mut self, key: usize, early: Vec<EarlyFrame>, events: &mut Vec<ConnEvent>) {
+    /// Processes the frames that arrived together with the end of the handshake.
+    pub fn decode_early(
+        &mut self,
+        key: usize,
+        early: Vec<EarlyFrame>,
+        events: &mut Vec<ConnEvent>,
+    ) {
         for EarlyFrame { kind, wire_id, flags, meta, payload } in early {
             let header = Header { flags, ..Header::new(kind, wire_id) };
             let frame = Frame { header, meta: &meta, payload };
-            let Self { asked, outgoing, .. } = self;
-            let mut desk = Desk { conn: key, asked, outgoing, events };
-            if let Err(error) = desk.take(&frame) {
-                return self.fail(error.to_string());
+            let Self { outstanding, outgoing, .. } = self;
+            let mut decoder = FrameDecoder { conn: key, outstanding, outgoing, events };
+            if let Err(error) = decoder.take(&frame) {
+                return self.close(error);
             }
         }
     }
 
-    /// Nothing more in either direction; operations in flight end soon.
-    pub fn fail(&mut self, reason: String) {
+    /// Shuts the socket down in both directions, so that operations in flight complete soon.
+    pub fn close(&mut self, reason: impl Display) {
         if !self.dead {
             self.dead = true;
-            self.reason = Some(reason);
+            tracing::debug!(peer = %self.greeting.peer, %reason, "closing a peer connection");
             // SAFETY: the descriptor is open; shutting a socket down twice is harmless.
             unsafe { libc::shutdown(self.socket.as_raw_fd(), libc::SHUT_RDWR) };
         }
     }
 }
 
-/// Turns frames of the other side into events. An error ends the connection.
-struct Desk<'a> {
+/// Converts incoming frames into events. An error closes the connection.
+struct FrameDecoder<'a> {
     conn: usize,
-    asked: &'a mut Slab<Asked>,
+    outstanding: &'a mut Slab<Outstanding>,
     outgoing: &'a mut Outgoing,
     events: &'a mut Vec<ConnEvent>,
 }
 
-impl LinkHandler for Desk<'_> {
+impl LinkHandler for FrameDecoder<'_> {
     fn serves(&mut self, _: &Greeting) -> bool {
         false
     }
@@ -237,16 +242,16 @@ impl LinkHandler for Desk<'_> {
     }
 }
 
-impl Desk<'_> {
+impl FrameDecoder<'_> {
     fn take(&mut self, frame: &Frame<'_>) -> Result<(), CodecError> {
         let (conn, wire_id) = (self.conn, frame.header.request_id);
         let event = match frame.header.kind {
             Kind::Request => {
                 let request = codec::decode_request(frame)?;
-                ConnEvent::Request { conn, disk: frame.header.store, wire_id, request }
+                ConnEvent::Request { conn, wire_id, request }
             }
             Kind::Reply => {
-                let Asked { owner, request_id, .. } = self.asked_as(wire_id)?;
+                let Outstanding { owner, request_id, .. } = self.take_outstanding(wire_id)?;
                 let reply = codec::decode_reply(frame)?;
                 ConnEvent::Reply { conn, owner, request_id, reply }
             }
@@ -263,17 +268,17 @@ impl Desk<'_> {
         Ok(())
     }
 
-    /// The question that this is the answer to.
-    fn asked_as(&mut self, wire_id: u64) -> Result<Asked, CodecError> {
+    /// Removes and returns the outstanding request that a reply refers to.
+    fn take_outstanding(&mut self, wire_id: u64) -> Result<Outstanding, CodecError> {
         let key = (wire_id & u64::from(u32::MAX)) as usize;
-        let is_ours = |asked: &&Asked| u64::from(asked.serial) == wire_id >> 32;
-        match self.asked.get(key).filter(is_ours) {
-            Some(_) => Ok(self.asked.remove(key)),
+        let is_ours = |outstanding: &&Outstanding| u64::from(outstanding.serial) == wire_id >> 32;
+        match self.outstanding.get(key).filter(is_ours) {
+            Some(_) => Ok(self.outstanding.remove(key)),
             None => Err(Malformed::Value { field: "request id", value: wire_id }.into()),
         }
     }
 }
 
-fn is_passing(result: i32) -> bool {
+fn is_transient(result: i32) -> bool {
     matches!(-result, libc::EINTR | libc::EAGAIN)
 }

@@ -1,9 +1,8 @@
-//! The encrypted connections of one ring thread.
+//! The set of encrypted connections that one thread drives on its ring. The thread feeds in
+//! completions, and receives decoded frames as [`ConnEvent`]s.
 
 use shoal_types::{DiskId, Reply, Request};
 use shoal_wire::frame::{Kind, Outgoing};
-use shoal_wire::hello::Greeting;
-use shoal_wire::older;
 use slab::Slab;
 
 use super::Established;
@@ -11,22 +10,24 @@ use super::conn::PeerConn;
 use crate::ring::Reactor;
 use crate::ring::Tag;
 
+/// An event on the connection with the key `conn`.
 #[derive(Debug)]
 pub enum ConnEvent {
-    /// The other side asks the store on `disk`; answer with `send_reply` and this `wire_id`.
-    Request { conn: usize, disk: DiskId, wire_id: u64, request: Request },
-    /// The answer to `send_request`.
+    /// A request for this connection's store. Answer it with `send_reply` and this `wire_id`.
+    Request { conn: usize, wire_id: u64, request: Request },
+    /// The reply to a `send_request`.
     Reply { conn: usize, owner: u64, request_id: u64, reply: Reply },
-    /// A frame of consensus, cluster state or API, or a pong.
+    /// A consensus, cluster state or API frame, or a pong.
     Service { conn: usize, kind: Kind, wire_id: u64, flags: u16, bytes: Vec<u8> },
-    /// Over; its key will be used again.
-    Closed { conn: usize, reason: String },
+    /// The connection has closed. Its key will be reused.
+    Closed { conn: usize },
 }
 
+/// The connections of one thread, addressed by key.
 #[derive(Default)]
 pub struct PeerConns {
     conns: Slab<PeerConn>,
-    /// Connections that have something to do before the next wait.
+    /// The connections that the next `flush` must visit.
     touched: Vec<usize>,
 }
 
@@ -35,7 +36,7 @@ impl PeerConns {
         Self::default()
     }
 
-    /// Take a connection over; its key.
+    /// Takes ownership of a connection and returns its key.
     pub fn adopt(
         &mut self,
         mut established: Established,
@@ -45,15 +46,15 @@ impl PeerConns {
         let early = std::mem::take(&mut established.early);
         let key = self.conns.insert(PeerConn::new(established));
         let conn = &mut self.conns[key];
-        // WHO IT IS WAS SETTLED WHEN TLS ENDED, its hello may have come long after: a peer that was
-        // removed meanwhile would be missed by all later looks at the members.
-        if conn.end_if_revoked() {
+        // Membership was checked during the TLS handshake, and the hello may have come much later.
+        // `close_revoked` has missed a peer that was removed in between, so check again.
+        if conn.close_if_revoked() {
             self.touched.push(key);
             return key;
         }
-        conn.take_early(key, early, events);
+        conn.decode_early(key, early, events);
         conn.pump(key, reactor);
-        // What came early may have ended it.
+        // An early frame may have closed the connection.
         self.touched.push(key);
         key
     }
@@ -62,16 +63,15 @@ impl PeerConns {
         self.conns.len()
     }
 
+    #[cfg(test)]
     pub fn is_empty(&self) -> bool {
         self.conns.is_empty()
     }
 
-    pub fn greeting(&self, conn: usize) -> Option<Greeting> {
-        self.conns.get(conn).map(|conn| conn.greeting)
-    }
-
-    /// Gives the answer at once where the other side is too old to be asked.
-    #[must_use]
+    /// Queues a request to the store on `disk`. Its reply carries `owner` and `request_id`.
+    ///
+    /// # Panics
+    /// If `conn` has already been reported as closed.
     pub fn send_request(
         &mut self,
         conn: usize,
@@ -79,17 +79,12 @@ impl PeerConns {
         owner: u64,
         request_id: u64,
         request: &Request,
-    ) -> Option<Reply> {
-        let to = &mut self.conns[conn];
-        let answer = older::answer_for(to.greeting.protocol, request);
-        if answer.is_none() {
-            to.request(disk, owner, request_id, request);
-            self.touched.push(conn);
-        }
-        answer
+    ) {
+        self.conns[conn].request(disk, owner, request_id, request);
+        self.touched.push(conn);
     }
 
-    /// Answers are dropped when their connection is gone: the asker knows it by then.
+    /// Queues a reply. It is dropped if the connection has closed, which the requester detects.
     pub fn send_reply(&mut self, conn: usize, disk: DiskId, wire_id: u64, reply: &Reply) {
         if let Some(to) = self.conns.get_mut(conn) {
             to.reply(disk, wire_id, reply);
@@ -97,46 +92,51 @@ impl PeerConns {
         }
     }
 
-    /// Where opaque frames of this connection are appended.
+    /// Returns a connection's queue for service frames, or `None` if the connection has closed.
     pub fn outgoing(&mut self, conn: usize) -> Option<&mut Outgoing> {
         self.touched.push(conn);
         self.conns.get_mut(conn).map(PeerConn::outgoing)
     }
 
+    /// Handles the completion of a [`Tag::PeerRecv`].
     pub fn on_recv(&mut self, conn: usize, result: i32, events: &mut Vec<ConnEvent>) {
         self.conns[conn].on_recv(conn, result, events);
         self.touched.push(conn);
     }
 
+    /// Handles the completion of a [`Tag::PeerSend`].
     pub fn on_send(&mut self, conn: usize, result: i32) {
         self.conns[conn].on_send(result);
         self.touched.push(conn);
     }
 
+    /// Closes a connection. `flush` reports it once its operations have completed.
     pub fn close(&mut self, conn: usize) {
         if let Some(to) = self.conns.get_mut(conn) {
-            to.fail("closed here".to_owned());
+            to.close("closed locally");
             self.touched.push(conn);
         }
     }
 
+    /// Closes every connection.
     pub fn close_all(&mut self) {
         for (key, conn) in self.conns.iter_mut() {
-            conn.fail("closed here".to_owned());
+            conn.close("closed locally");
             self.touched.push(key);
         }
     }
 
-    /// Close connections with peers that are members no more.
+    /// Closes the connections to peers that have left the cluster.
     pub fn close_revoked(&mut self) {
         for (key, conn) in &mut self.conns {
-            if conn.end_if_revoked() {
+            if conn.close_if_revoked() {
                 self.touched.push(key);
             }
         }
     }
 
-    /// Once per turn, last: everything that gathered goes out; who is gone is told.
+    /// Sends the queued frames and reports closed connections. Call it at the end of each
+    /// event-loop iteration.
     pub fn flush(&mut self, reactor: &mut Reactor<Tag>, events: &mut Vec<ConnEvent>) {
         let mut touched = std::mem::take(&mut self.touched);
         touched.sort_unstable();
@@ -144,10 +144,9 @@ impl PeerConns {
         for key in touched.drain(..) {
             let Some(conn) = self.conns.get_mut(key) else { continue };
             conn.pump(key, reactor);
-            if conn.is_dead() && conn.is_quiet() {
-                let reason = conn.reason();
+            if conn.is_dead() && conn.is_idle() {
                 self.conns.remove(key);
-                events.push(ConnEvent::Closed { conn: key, reason });
+                events.push(ConnEvent::Closed { conn: key });
             }
         }
         self.touched = touched;
@@ -158,8 +157,8 @@ impl PeerConns {
 mod tests {
     use std::net::{TcpListener, TcpStream};
 
+    use shoal_types::PeerId;
     use shoal_types::buffer::BufferPool;
-    use shoal_types::{PeerId, PgEpoch, PgId};
     use shoal_wire::hello::{Greeter, Purpose};
     use shoal_wire::identity::SecretKey;
     use shoal_wire::session::{Endpoint, SessionLimits};
@@ -182,7 +181,7 @@ mod tests {
         (trust, Membership { greeter, credential: Vec::new() })
     }
 
-    /// Peer 1, connected to peer 2.
+    /// Returns both ends of a connection: peer 1, which accepted, and peer 2, which dialled.
     fn established() -> (Established, Established) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -199,28 +198,12 @@ mod tests {
     }
 
     #[test]
-    fn an_older_peer_is_not_sent_what_it_does_not_know() {
-        let (_, inbox) = mailbox::<()>().unwrap();
-        let mut reactor = Reactor::new(64, inbox.wake_fd()).unwrap();
-        let mut conns = PeerConns::new();
-        let (mut older, newest) = established();
-        older.greeting.protocol = 1;
-        let (pg, join_at, until) = (PgId::new(1, 0), PgEpoch(3), PgEpoch(1));
-        let recent = Request::CopyRecent { pg, join_at, until, above: vec![], after: None };
-        for (end, is_sent) in [(older, false), (newest, true)] {
-            let key = conns.adopt(end, &mut reactor, &mut Vec::new());
-            assert_eq!(conns.send_request(key, DiskId(1), 0, 1, &recent).is_none(), is_sent);
-            assert_eq!(conns.outgoing(key).unwrap().is_empty(), !is_sent);
-        }
-    }
-
-    #[test]
-    fn a_connection_that_begins_with_nonsense_is_closed() {
+    fn an_invalid_early_frame_closes_the_connection() {
         let (_, inbox) = mailbox::<()>().unwrap();
         let mut reactor = Reactor::new(64, inbox.wake_fd()).unwrap();
         let (mut conns, mut events) = (PeerConns::new(), Vec::new());
         let (mut accepted, _other_end) = established();
-        // An answer to what nobody asked.
+        // A reply without a request.
         let (meta, payload) = (Vec::new(), bytes::Bytes::new());
         accepted.early.push(EarlyFrame { kind: Kind::Reply, wire_id: 9, flags: 0, meta, payload });
         let key = conns.adopt(accepted, &mut reactor, &mut events);

@@ -1,6 +1,6 @@
-//! Dials members, each on a short-lived thread: connect, TLS, hello, hand over.
+//! Opens connections to cluster members. Each dial runs on a short-lived thread that connects,
+//! performs the TLS handshake and the hello, and passes the result to a callback.
 
-use std::fmt;
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
@@ -14,48 +14,55 @@ use super::handshake::{Handshake, HandshakeError};
 use super::trust_root::TrustRoot;
 use super::{Established, PeerAddress};
 
-/// Patience with one address.
-const CONNECT_MAX: Duration = Duration::from_millis(1500);
+/// The TCP connect timeout for each address.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 
+/// The peer to dial, and the purpose of the connection.
 pub struct DialTarget {
     pub address: PeerAddress,
     pub purpose: Purpose,
 }
 
+/// Dials peers asynchronously. All threads share one.
 pub struct Dialer {
     trust: Arc<TrustRoot>,
-    /// Where any peer may be, whatever the cluster knows of it.
-    elsewhere: Arc<[String]>,
+    /// Addresses to try for any peer after its known addresses.
+    fallbacks: Arc<[String]>,
 }
 
 impl Dialer {
+    /// Creates a dialer without fallback addresses.
+    #[cfg(test)]
     pub fn new(trust: Arc<TrustRoot>) -> Self {
         Self::with_fallback_addresses(trust, Vec::new())
     }
 
-    /// WHERE ALL HAVE MOVED nobody could tell the others: who does not answer at its own addresses is
-    /// looked for at these, and known by its key.
-    pub fn with_fallback_addresses(trust: Arc<TrustRoot>, elsewhere: Vec<String>) -> Self {
-        Self { trust, elsewhere: elsewhere.into() }
+    /// Creates a dialer that tries `fallbacks` for a peer that is unreachable at its known
+    /// addresses, and identifies the peer by its key. This lets a cluster re-form after all peers
+    /// have changed address, when no peer could announce the change.
+    pub fn with_fallback_addresses(trust: Arc<TrustRoot>, fallbacks: Vec<String>) -> Self {
+        Self { trust, fallbacks: fallbacks.into() }
     }
 
-    /// It greeted with an incarnation that this peer has left since: the other side would take it for one that
-    /// was left behind, as long as the connection lasts.
+    /// Returns whether this peer's incarnation has advanced since the connection's hello. The other
+    /// side would treat this peer as outdated for as long as the connection lasts.
     pub fn is_outdated(&self, dialled: &Established) -> bool {
         let own = self.trust.membership().map(|membership| membership.greeter.incarnation);
         own.is_some_and(|own| dialled.greeting.incarnation < own)
     }
 
-    /// `done` is called once, on another thread.
+    /// Starts a dial. `done` is called exactly once, on the dialling thread, or on the caller's if
+    /// no thread can be started.
     pub fn dial(
         &self,
         target: DialTarget,
         done: impl FnOnce(Result<Box<Established>, DialError>) + Send + 'static,
     ) {
         let trust = self.trust.clone();
-        // THOSE WHO DECIDE learn the new addresses so, and tell all others.
-        let elsewhere = match target.purpose {
-            Purpose::Meta => self.elsewhere.clone(),
+        // Only cluster state connections use the fallbacks. The voters learn the new addresses that
+        // way, and distribute them to all other peers.
+        let fallbacks = match target.purpose {
+            Purpose::Meta => self.fallbacks.clone(),
             _ => Arc::default(),
         };
         let shared = Arc::new(std::sync::Mutex::new(Some(done)));
@@ -67,50 +74,50 @@ impl Dialer {
         };
         let spawned = thread::Builder::new()
             .name("dial".into())
-            .spawn(move || finish(dial_member(&trust, &target, &elsewhere).map(Box::new)));
+            .spawn(move || finish(dial_member(&trust, &target, &fallbacks).map(Box::new)));
         if let Err(error) = spawned
             && let Some(done) = shared.lock().expect("dial result poisoned").take()
         {
-            done(Err(DialError::other(format!("no thread to dial: {error}"))));
+            done(Err(DialError::other(format!("failed to start a dial thread: {error}"))));
         }
     }
 }
 
-#[derive(Debug)]
+/// A failed dial. The message describes the last attempt.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
 pub struct DialError {
     message: String,
-    /// At every address of the peer the host is there and nobody listens.
+    /// Every known address refused the connection: the host is up, but no process listens.
     pub is_refused: bool,
-    /// The peer goes on from another recovery of the cluster.
+    /// The peer's branch, if it descends from a different recovery of the cluster.
     pub branch: Option<u64>,
-    /// The cluster has removed this peer, says a member of it.
+    /// A member reported that this peer has been removed from the cluster.
     pub is_removal: bool,
 }
 
 impl DialError {
+    /// Creates an error for a dial that could not be attempted.
     pub fn other(message: impl Into<String>) -> Self {
         Self { message: message.into(), is_refused: false, branch: None, is_removal: false }
     }
 }
 
-impl fmt::Display for DialError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-/// Try the peer's addresses in order, then those where any peer may be. Blocks.
+/// Tries the peer's addresses in order, and then `fallbacks`. Blocks.
+///
+/// # Errors
+/// [`DialError`] if no address yields an authenticated connection, or there is no membership.
 pub fn dial_member(
     trust: &TrustRoot,
     target: &DialTarget,
-    elsewhere: &[String],
+    fallbacks: &[String],
 ) -> Result<Established, DialError> {
     let membership =
-        trust.membership().ok_or_else(|| DialError::other("this peer is in no cluster"))?;
+        trust.membership().ok_or_else(|| DialError::other("this peer is not in a cluster"))?;
     let mut last = "the peer has no address".to_owned();
     let (mut refusals, mut branch, mut is_removal) = (0, None, false);
     let own = &target.address.addresses;
-    let others = elsewhere.iter().filter(|address| !own.contains(address));
+    let others = fallbacks.iter().filter(|address| !own.contains(address));
     for (at, address) in own.iter().chain(others).enumerate() {
         let attempt = |socket: TcpStream| -> Result<Established, HandshakeError> {
             let dial = Dial::Member(target.address.key);
@@ -134,11 +141,14 @@ pub fn dial_member(
     Err(DialError { message: last, is_refused, branch, is_removal })
 }
 
-/// Connect to `host:port` within the time limit, whatever addresses the name has.
+/// Connects to `host:port`, trying each resolved address with a timeout. Blocks.
+///
+/// # Errors
+/// The resolver's error, or that of the last attempt.
 pub fn connect(address: &str) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
     for resolved in address.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&resolved, CONNECT_MAX) {
+        match TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT) {
             Ok(stream) => return Ok(stream),
             Err(error) => last = error,
         }

@@ -1,4 +1,4 @@
-//! A connection whose two ends know each other: TLS is up and the hello was accepted.
+//! An authenticated connection, as a handshake thread passes it to a ring thread.
 
 use std::os::fd::OwnedFd;
 
@@ -8,18 +8,18 @@ use shoal_wire::hello::Greeting;
 use shoal_wire::link::Link;
 use shoal_wire::session::SendBuf;
 
-/// Ready to be adopted by a ring thread.
+/// A connection that has completed TLS and the hello, ready for `PeerConns::adopt`.
 pub struct Established {
     pub socket: OwnedFd,
     pub link: Link,
     pub greeting: Greeting,
-    /// Sealed and not sent yet.
+    /// Encrypted bytes that have not been sent yet.
     pub unsent: SendBuf,
-    /// Came in with the end of the hello.
+    /// Frames that arrived together with the end of the hello.
     pub early: Vec<EarlyFrame>,
 }
 
-/// A frame, copied out of the decoder.
+/// An owned copy of a decoded frame.
 pub struct EarlyFrame {
     pub kind: Kind,
     pub wire_id: u64,
@@ -29,7 +29,8 @@ pub struct EarlyFrame {
 }
 
 impl EarlyFrame {
-    pub fn of(frame: &Frame<'_>) -> Self {
+    /// Copies a frame out of the decoder's buffer.
+    pub fn copy_from(frame: &Frame<'_>) -> Self {
         let header = frame.header;
         Self {
             kind: header.kind,

@@ -1,8 +1,7 @@
-//! The beginning of a connection, on a thread of its own with blocking reads and a time limit.
-//! Whatever fails here costs nobody else anything.
+//! The TLS handshake and hello of a connection (docs/internals/formats/wire.md). They run on a
+//! dedicated thread with blocking I/O and timeouts, so a slow or hostile peer cannot delay others.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
@@ -20,33 +19,41 @@ use super::socket_options::set_options;
 use super::trust_root::{Membership, TrustRoot};
 use crate::os::clock;
 
-/// Longest silence during a handshake.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// Longest time from the hello to the frame that must follow it: one byte now and then would hold
-/// a place for ever.
-const FRAME_MAX: Duration = Duration::from_secs(5);
+/// The timeout of each read and write during a handshake.
+const IO_TIMEOUT: Duration = Duration::from_secs(3);
+/// The total time allowed for the frame that follows the hello. Without it, a client could hold a
+/// handshake slot indefinitely by trickling bytes.
+const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Debug)]
+/// The reason why a handshake failed.
+#[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
+    /// The socket failed.
+    #[error(transparent)]
     Io(io::Error),
+    /// TLS failed, or one side rejected the hello.
+    #[error("{0}")]
     Link(LinkError),
-    /// The other side closed in the middle.
+    /// The connection was closed before the handshake finished.
+    #[error("the remote side closed the connection")]
     Ended,
+    /// A timeout expired.
+    #[error("the remote side did not respond in time")]
     TooSlow,
 }
 
 impl HandshakeError {
-    /// The other side looked at our key, and wants nothing of us.
+    /// Returns whether the remote side rejected this peer's key.
     pub fn is_denial(&self) -> bool {
         matches!(self, Self::Link(LinkError::Session(error)) if error.is_denial())
     }
 
-    /// The other side knows this peer as one that was removed from the cluster.
+    /// Returns whether the remote side reported that this peer was removed from the cluster.
     pub fn is_removal(&self) -> bool {
         matches!(self, Self::Link(LinkError::Refused(HelloRefusal::Removed)))
     }
 
-    /// The recovery from which the other side goes on, if it is not ours.
+    /// Returns the remote side's branch if it descends from a different recovery of the cluster.
     pub fn other_branch(&self) -> Option<u64> {
         match self {
             Self::Link(LinkError::Refused(HelloRefusal::OtherBranch { branch })) => Some(*branch),
@@ -55,7 +62,7 @@ impl HandshakeError {
     }
 }
 
-/// A connection in its first phase.
+/// A connection that has completed the hello and still uses blocking I/O.
 pub struct Handshake {
     socket: TcpStream,
     pub link: Link,
@@ -63,24 +70,28 @@ pub struct Handshake {
     frames: VecDeque<EarlyFrame>,
 }
 
-/// Decides by `serves`, keeps the frames that come with the end of the hello.
-struct Desk<'a> {
+/// Accepts or rejects a purpose through `serves`, and collects frames that follow the hello.
+struct HelloHandler<'a> {
     serves: &'a mut dyn FnMut(Purpose) -> bool,
     frames: &'a mut VecDeque<EarlyFrame>,
 }
 
-impl LinkHandler for Desk<'_> {
+impl LinkHandler for HelloHandler<'_> {
     fn serves(&mut self, greeting: &Greeting) -> bool {
         (self.serves)(greeting.purpose)
     }
 
     fn frame(&mut self, _: &Greeting, frame: Frame<'_>) -> Result<(), CodecError> {
-        self.frames.push_back(EarlyFrame::of(&frame));
+        self.frames.push_back(EarlyFrame::copy_from(&frame));
         Ok(())
     }
 }
 
 impl Handshake {
+    /// Performs the client side of the handshake. Blocks.
+    ///
+    /// # Errors
+    /// [`HandshakeError`] on an I/O error, a timeout, or a rejection by either side.
     pub fn dial(
         socket: TcpStream,
         trust: &TrustRoot,
@@ -94,7 +105,11 @@ impl Handshake {
         Self::new(socket, link)?.open(&mut |_| false)
     }
 
-    /// `serves`: whether this purpose is served here now.
+    /// Performs the server side of the handshake. `serves` decides whether a purpose is currently
+    /// accepted. Blocks.
+    ///
+    /// # Errors
+    /// As for [`Self::dial`].
     pub fn accept(
         socket: TcpStream,
         trust: &TrustRoot,
@@ -109,8 +124,8 @@ impl Handshake {
 
     fn new(socket: TcpStream, link: Link) -> io::Result<Self> {
         set_options(&socket)?;
-        socket.set_read_timeout(Some(SILENCE_MAX))?;
-        socket.set_write_timeout(Some(SILENCE_MAX))?;
+        socket.set_read_timeout(Some(IO_TIMEOUT))?;
+        socket.set_write_timeout(Some(IO_TIMEOUT))?;
         Ok(Self { socket, link, out: SendBuf::new(), frames: VecDeque::new() })
     }
 
@@ -125,9 +140,9 @@ impl Handshake {
         &mut self,
         serves: &mut dyn FnMut(Purpose) -> bool,
     ) -> Result<LinkStatus, HandshakeError> {
-        let mut desk = Desk { serves, frames: &mut self.frames };
-        let advanced = self.link.advance(&mut self.out, &mut desk);
-        // Also after an error: it tells the other side why.
+        let mut handler = HelloHandler { serves, frames: &mut self.frames };
+        let advanced = self.link.advance(&mut self.out, &mut handler);
+        // Flush even after an error, because the output carries the reason to the remote side.
         self.flush()?;
         match advanced? {
             LinkStatus::Closed => Err(HandshakeError::Ended),
@@ -135,6 +150,10 @@ impl Handshake {
         }
     }
 
+    /// Sends one small frame. Blocks.
+    ///
+    /// # Errors
+    /// If encryption or the write fails.
     pub fn send(&mut self, kind: Kind, meta: &[u8]) -> Result<(), HandshakeError> {
         let mut frames = Outgoing::new();
         frames.push(Header::new(kind, 0), meta).expect("greetings are short");
@@ -142,12 +161,15 @@ impl Handshake {
         self.flush()
     }
 
-    /// The next frame's meta, if it is of this kind.
+    /// Returns the metadata of the next frame of `kind`, skipping other frames. Blocks.
+    ///
+    /// # Errors
+    /// [`HandshakeError::TooSlow`] after five seconds, or the connection's error.
     pub fn receive(&mut self, kind: Kind) -> Result<Vec<u8>, HandshakeError> {
-        self.receive_within(kind, FRAME_MAX)
+        self.receive_within(kind, FIRST_FRAME_TIMEOUT)
     }
 
-    /// For an answer that takes the other side its time.
+    /// Like [`Self::receive`], with the timeout `limit`, for a reply that takes longer.
     pub fn receive_within(
         &mut self,
         kind: Kind,
@@ -190,11 +212,15 @@ impl Handshake {
         Ok(())
     }
 
+    /// Returns the remote side's identity and the purpose of the connection.
     pub fn greeting(&self) -> Greeting {
         *self.link.greeting().expect("a handshake that is returned is open")
     }
 
-    /// Hand over to a ring thread.
+    /// Clears the socket's timeouts, so that a ring thread can adopt the connection.
+    ///
+    /// # Errors
+    /// If the socket options cannot be set.
     pub fn finish(self) -> io::Result<Established> {
         self.socket.set_read_timeout(None)?;
         self.socket.set_write_timeout(None)?;
@@ -221,16 +247,5 @@ impl From<io::Error> for HandshakeError {
 impl From<LinkError> for HandshakeError {
     fn from(error: LinkError) -> Self {
         Self::Link(error)
-    }
-}
-
-impl fmt::Display for HandshakeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => error.fmt(f),
-            Self::Link(error) => error.fmt(f),
-            Self::Ended => write!(f, "the other side closed"),
-            Self::TooSlow => write!(f, "the other side does not answer"),
-        }
     }
 }

@@ -1,67 +1,77 @@
-//! Room for handshakes: a bounded number at once, each with a thread. WHO DIALS MUCH KEEPS NOBODY
-//! OUT: when all places are taken, the network that holds most of them loses its oldest.
+//! Limits the number of concurrent inbound handshakes, each of which occupies a thread. When all
+//! slots are taken, the network that holds the most slots loses its oldest, so that a flood from
+//! one source cannot lock out other peers.
 
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, Shutdown, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-/// Handshakes at once; more wait in the kernel's queue until one has ended.
-pub const PLACES_MAX: usize = 64;
-/// Joins that the cluster decides on at once. These are not ended, and must leave room.
+/// The limit on concurrent handshakes. Further connections wait in the listen backlog.
+pub const SLOTS_MAX: usize = 64;
+/// The limit on concurrent join requests. They are never aborted, so they must leave slots free.
 const JOINS_MAX: usize = 16;
 
+/// The table of handshakes in progress.
 #[derive(Default)]
-pub struct Places {
-    taken: Mutex<Vec<Taken>>,
-    left: Condvar,
+pub struct HandshakeSlots {
+    entries: Mutex<Vec<Entry>>,
+    released: Condvar,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Greeting,
     Joining,
-    /// Its thread notices soon.
-    Ended,
+    /// The socket was shut down, and its thread is about to release the slot.
+    Aborted,
 }
 
-struct Taken {
+struct Entry {
     socket: Arc<TcpStream>,
     network: IpAddr,
     phase: Phase,
 }
 
-/// One handshake's place, free again when this is dropped.
-pub struct Place {
-    places: Arc<Places>,
+/// The slot of one handshake. Dropping it releases the slot.
+pub struct HandshakeSlot {
+    slots: Arc<HandshakeSlots>,
     socket: Arc<TcpStream>,
 }
 
-impl Places {
-    /// Blocks only until a thread has noticed that its connection was ended.
-    pub fn enter(self: &Arc<Self>, socket: &TcpStream, from: IpAddr) -> io::Result<Place> {
+impl HandshakeSlots {
+    /// Takes a slot. If none is free, aborts another handshake and blocks until its thread exits.
+    ///
+    /// # Errors
+    /// If the socket cannot be duplicated.
+    pub fn acquire(
+        self: &Arc<Self>,
+        socket: &TcpStream,
+        from: IpAddr,
+    ) -> io::Result<HandshakeSlot> {
         let socket = Arc::new(socket.try_clone()?);
-        let mut taken = self.lock();
-        while taken.len() >= PLACES_MAX {
-            end_one(&mut taken);
-            taken = self.left.wait(taken).unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.lock();
+        while entries.len() >= SLOTS_MAX {
+            abort_one(&mut entries);
+            entries = self.released.wait(entries).unwrap_or_else(PoisonError::into_inner);
         }
         let (network, phase) = (network_of(from), Phase::Greeting);
-        taken.push(Taken { socket: socket.clone(), network, phase });
-        Ok(Place { places: self.clone(), socket })
+        entries.push(Entry { socket: socket.clone(), network, phase });
+        Ok(HandshakeSlot { slots: self.clone(), socket })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Taken>> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Vec<Entry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Place {
-    /// The cluster decides now, which takes its time. False: it has to decide on enough others.
+impl HandshakeSlot {
+    /// Protects this slot from being aborted while the cluster decides on a join. Returns false if
+    /// too many joins are pending or the handshake was already aborted.
     pub fn begin_join(&self) -> bool {
-        let mut taken = self.places.lock();
-        let joins = taken.iter().filter(|place| place.phase == Phase::Joining).count();
-        let own = taken.iter_mut().find(|place| Arc::ptr_eq(&place.socket, &self.socket));
+        let mut entries = self.slots.lock();
+        let joins = entries.iter().filter(|slot| slot.phase == Phase::Joining).count();
+        let own = entries.iter_mut().find(|slot| Arc::ptr_eq(&slot.socket, &self.socket));
         match own {
             Some(own) if own.phase == Phase::Greeting && joins < JOINS_MAX => {
                 own.phase = Phase::Joining;
@@ -72,31 +82,32 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for HandshakeSlot {
     fn drop(&mut self) {
-        self.places.lock().retain(|place| !Arc::ptr_eq(&place.socket, &self.socket));
-        self.places.left.notify_one();
+        self.slots.lock().retain(|slot| !Arc::ptr_eq(&slot.socket, &self.socket));
+        self.slots.released.notify_one();
     }
 }
 
-/// Unless one that was ended is about to leave.
-fn end_one(taken: &mut [Taken]) {
-    if taken.iter().any(|place| place.phase == Phase::Ended) {
+/// Aborts one handshake, unless an aborted one is already about to release its slot.
+fn abort_one(entries: &mut [Entry]) {
+    if entries.iter().any(|slot| slot.phase == Phase::Aborted) {
         return;
     }
     let mut held: HashMap<IpAddr, usize> = HashMap::new();
-    taken.iter().for_each(|place| *held.entry(place.network).or_default() += 1);
-    let most = |place: &&mut Taken| held[&place.network];
-    let greeting = taken.iter_mut().filter(|place| place.phase == Phase::Greeting);
-    // They stand in order of arrival, and of equals the last is taken: from behind, the oldest.
-    if let Some(place) = greeting.rev().max_by_key(most) {
-        place.phase = Phase::Ended;
-        // One that the other side closed meanwhile is over as well.
-        let _over = place.socket.shutdown(Shutdown::Both);
+    entries.iter().for_each(|slot| *held.entry(slot.network).or_default() += 1);
+    let slots_of_network = |slot: &&mut Entry| held[&slot.network];
+    let greeting = entries.iter_mut().filter(|slot| slot.phase == Phase::Greeting);
+    // Slots are in arrival order and `max_by_key` returns the last maximum, so reversing selects
+    // the oldest.
+    if let Some(slot) = greeting.rev().max_by_key(slots_of_network) {
+        slot.phase = Phase::Aborted;
+        // The call fails if the remote side has already closed, which has the same effect.
+        let _ = slot.socket.shutdown(Shutdown::Both);
     }
 }
 
-/// Who has one IPv6 address has all of its network's.
+/// Maps an IPv6 address to its /64 prefix, because one host can use every address in it.
 fn network_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64).into(),

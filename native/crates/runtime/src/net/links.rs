@@ -1,6 +1,6 @@
-//! From a thread to the stores it talks to: a mailbox where the store is in this process, one
-//! encrypted connection where it is not. Heads (I/O threads) and joining members (store threads)
-//! use the same.
+//! Routes a thread's requests to stores: through a port if the store is in this process, and over
+//! one encrypted connection per disk otherwise. It dials on demand and redials with backoff. Heads
+//! on I/O threads and joining members on store threads both use it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,52 +10,53 @@ use shoal_types::{DiskId, Reply, Request};
 use super::conns::{ConnEvent, PeerConns};
 use super::dialer::{DialError, DialTarget, Dialer};
 use super::{AddressBook, Established};
+use crate::ring::Reactor;
 use crate::ring::Tag;
-use crate::ring::{Reactor, Sender};
-use crate::threads::store::StoreMessage;
 use shoal_wire::hello::Purpose;
 
-/// First pause after a failed dial; doubles up to the longest.
-const BACKOFF_FIRST_US: u64 = 50_000;
-const BACKOFF_LONGEST_US: u64 = 2_000_000;
-/// A store that answered anybody so lately works.
-const HEARD_US: u64 = 1_000_000;
+/// The backoff after the first failed dial. It doubles up to the maximum.
+const BACKOFF_MIN_US: u64 = 50_000;
+const BACKOFF_MAX_US: u64 = 2_000_000;
+/// A store that has replied to any request within this time counts as responsive.
+const RESPONSIVE_US: u64 = 1_000_000;
 
-/// What reaches a thread's links from outside of its ring.
+/// A message from another thread to a thread's [`Links`].
 pub enum LinkMessage {
-    /// A dial ended.
+    /// A dial has finished.
     Dialled { disk: DiskId, result: Result<Box<Established>, DialError> },
-    /// A store of this process opened or closed.
-    Local { disk: DiskId, store: Option<Sender<StoreMessage>> },
-    /// The address book may name fewer disks than before.
+    /// A store of this process has opened, or has closed (`None`).
+    Local { disk: DiskId, store: Option<StorePort> },
+    /// Disks may have been removed from the address book.
     DisksChanged,
-    /// A local store's answer. `owner` and `request_id` as given to `send`.
+    /// A local store's reply, with the `owner` and `request_id` that were passed to `send`.
     Reply { disk: DiskId, owner: u64, request_id: u64, reply: Reply },
 }
 
-/// Where a local store sends its answers.
+/// Delivers a message to the thread that owns a [`Links`].
 pub type ReplyPort = Arc<dyn Fn(LinkMessage) + Send + Sync>;
 
-/// What links tell their thread.
+/// Delivers requests to a store of this process.
+pub type StorePort = Arc<dyn LocalStore>;
+
+/// The inbox of a store in this process. The store thread's sender implements it.
+pub trait LocalStore: Send + Sync {
+    /// Queues a request. The store replies through `port` with [`LinkMessage::Reply`].
+    fn submit(&self, port: ReplyPort, owner: u64, request_id: u64, request: Request);
+}
+
+/// An event that [`Links`] reports to its thread.
 pub enum LinkEvent {
-    Reply {
-        disk: DiskId,
-        owner: u64,
-        request_id: u64,
-        reply: Reply,
-    },
-    Connected {
-        disk: DiskId,
-    },
-    /// What was sent and not answered is lost or unknown.
-    Disconnected {
-        disk: DiskId,
-    },
+    /// A store replied to a request.
+    Reply { disk: DiskId, owner: u64, request_id: u64, reply: Reply },
+    /// The store has become reachable.
+    Connected { disk: DiskId },
+    /// The store is unreachable. The outcome of unanswered requests is unknown.
+    Disconnected { disk: DiskId },
 }
 
 enum State {
-    Local(Sender<StoreMessage>),
-    /// Requests wait for the first dial to end.
+    Local(StorePort),
+    /// Requests are queued until the dial finishes.
     Dialling {
         waiting: Vec<(u64, u64, Request)>,
     },
@@ -71,21 +72,23 @@ enum State {
 struct Link {
     state: State,
     backoff_us: u64,
-    /// When the store last answered anybody of this thread.
-    heard_us: u64,
+    /// The time of the store's latest reply to this thread.
+    last_reply_us: u64,
 }
 
+/// One thread's links to stores, by disk.
 pub struct Links {
     port: ReplyPort,
     book: Arc<AddressBook>,
     dialer: Arc<Dialer>,
     links: HashMap<DiskId, Link>,
-    locals: HashMap<DiskId, Sender<StoreMessage>>,
-    /// Disk of each outgoing connection.
+    locals: HashMap<DiskId, StorePort>,
+    /// The disk of each outgoing connection.
     by_conn: HashMap<usize, DiskId>,
 }
 
 impl Links {
+    /// Creates an empty set of links. `port` must deliver to the calling thread's `on_message`.
     pub fn new(port: ReplyPort, book: Arc<AddressBook>, dialer: Arc<Dialer>) -> Self {
         Self {
             port,
@@ -97,7 +100,8 @@ impl Links {
         }
     }
 
-    /// Send, or connect and then send. Where there is no way, `Disconnected` follows.
+    /// Sends a request, dialling first if necessary. Reports `Disconnected` if the store is
+    /// unreachable. The reply carries `owner` and `request_id`.
     pub fn send(
         &mut self,
         disk: DiskId,
@@ -112,44 +116,36 @@ impl Links {
         }
         let link = self.links.get_mut(&disk).expect("opened above");
         match &mut link.state {
-            State::Local(store) => store.send(StoreMessage::Request {
-                port: self.port.clone(),
-                owner,
-                request_id,
-                request,
-            }),
+            State::Local(store) => store.submit(self.port.clone(), owner, request_id, request),
             State::Dialling { waiting } => waiting.push((owner, request_id, request)),
-            State::Up { conn } => {
-                if let Some(reply) = conns.send_request(*conn, disk, owner, request_id, &request) {
-                    events.push(LinkEvent::Reply { disk, owner, request_id, reply });
-                }
-            }
+            State::Up { conn } => conns.send_request(*conn, disk, owner, request_id, &request),
             State::Down { .. } => events.push(LinkEvent::Disconnected { disk }),
         }
     }
 
-    /// A group names this disk: what waits for it has no time for the long pause of one that was away
-    /// for minutes. It is over after the first one's length.
-    pub fn hasten(&mut self, now_us: u64, disk: DiskId) {
+    /// Resets a link's backoff to the minimum. Call it when a PG view lists the disk: writes then
+    /// wait for it, and must not sit out the long backoff of a disk that was down for minutes.
+    pub fn reset_backoff(&mut self, now_us: u64, disk: DiskId) {
         let Some(link) = self.links.get_mut(&disk) else { return };
         let State::Down { since_us, retry_at_us } = &mut link.state else { return };
-        *retry_at_us = (*retry_at_us).min(*since_us + BACKOFF_FIRST_US);
-        link.backoff_us = BACKOFF_FIRST_US;
+        *retry_at_us = (*retry_at_us).min(*since_us + BACKOFF_MIN_US);
+        link.backoff_us = BACKOFF_MIN_US;
         if *retry_at_us <= now_us {
             link.state = State::Dialling { waiting: Vec::new() };
             self.dial(disk);
         }
     }
 
-    /// What one waits for may stand in line behind all that others have sent.
-    pub fn hears(&self, disk: DiskId, now_us: u64) -> bool {
+    /// Returns whether the store has recently replied to any request of this thread. If so, a late
+    /// request may merely be queued behind others.
+    pub fn is_responsive(&self, disk: DiskId, now_us: u64) -> bool {
         let link = self.links.get(&disk);
-        link.is_some_and(|link| now_us.saturating_sub(link.heard_us) < HEARD_US)
+        link.is_some_and(|link| now_us.saturating_sub(link.last_reply_us) < RESPONSIVE_US)
     }
 
-    fn heard(&mut self, disk: DiskId, now_us: u64) {
+    fn record_reply(&mut self, disk: DiskId, now_us: u64) {
         if let Some(link) = self.links.get_mut(&disk) {
-            link.heard_us = now_us;
+            link.last_reply_us = now_us;
         }
     }
 
@@ -161,7 +157,7 @@ impl Links {
                 State::Dialling { waiting: Vec::new() }
             }
         };
-        self.links.insert(disk, Link { state, backoff_us: BACKOFF_FIRST_US, heard_us: 0 });
+        self.links.insert(disk, Link { state, backoff_us: BACKOFF_MIN_US, last_reply_us: 0 });
     }
 
     fn dial(&self, disk: DiskId) {
@@ -172,10 +168,11 @@ impl Links {
                 let purpose = Purpose::Replication(disk);
                 self.dialer.dial(DialTarget { address, purpose }, done);
             }
-            None => done(Err(DialError::other(format!("no peer is known to carry {disk}")))),
+            None => done(Err(DialError::other(format!("the owner of {disk} is unknown")))),
         }
     }
 
+    /// Handles a message that arrived through the [`ReplyPort`] or from the supervisor.
     pub fn on_message(
         &mut self,
         now_us: u64,
@@ -186,7 +183,7 @@ impl Links {
     ) {
         match message {
             LinkMessage::Reply { disk, owner, request_id, reply } => {
-                self.heard(disk, now_us);
+                self.record_reply(disk, now_us);
                 events.push(LinkEvent::Reply { disk, owner, request_id, reply });
             }
             LinkMessage::Local { disk, store } => {
@@ -194,12 +191,14 @@ impl Links {
             }
             LinkMessage::DisksChanged => self.forget_removed(conns, events),
             LinkMessage::Dialled { disk, result: Ok(established) } => {
-                // The accepting side of replication only answers: nothing comes early.
+                // The accepting side of a replication connection only replies, so there are no
+                // early frames.
                 let conn = conns.adopt(*established, reactor, &mut Vec::new());
                 self.on_up(disk, conn, conns, events);
             }
             LinkMessage::Dialled { disk, result: Err(_) } => {
-                // LATE ONES ARE OF NO CONSEQUENCE: a store that opened here meanwhile is not told of again.
+                // Ignore a stale failure. If the store has opened locally meanwhile, no further
+                // message would bring the link back up.
                 let state = self.links.get(&disk).map(|link| &link.state);
                 if matches!(state, Some(State::Dialling { .. })) {
                     self.on_down(now_us, disk, events);
@@ -212,7 +211,7 @@ impl Links {
         &mut self,
         now_us: u64,
         disk: DiskId,
-        store: Option<Sender<StoreMessage>>,
+        store: Option<StorePort>,
         conns: &mut PeerConns,
         events: &mut Vec<LinkEvent>,
     ) {
@@ -221,7 +220,8 @@ impl Links {
             Some(store) => {
                 self.locals.insert(disk, store.clone());
                 if was_used {
-                    // WHATEVER WAS UNDER WAY ELSEWHERE IS LOST: say so before the new way opens.
+                    // Requests in flight on the old link are lost. Report that before the new link
+                    // opens.
                     events.push(LinkEvent::Disconnected { disk });
                     self.forget(disk, conns);
                     self.open(disk);
@@ -248,13 +248,13 @@ impl Links {
         match std::mem::replace(&mut link.state, State::Up { conn }) {
             State::Dialling { waiting } => {
                 self.by_conn.insert(conn, disk);
-                link.backoff_us = BACKOFF_FIRST_US;
+                link.backoff_us = BACKOFF_MIN_US;
                 events.push(LinkEvent::Connected { disk });
                 for (owner, request_id, request) in waiting {
                     self.send(disk, owner, request_id, request, conns, events);
                 }
             }
-            // It became local meanwhile.
+            // The store has become local during the dial.
             other => {
                 link.state = other;
                 conns.close(conn);
@@ -265,11 +265,11 @@ impl Links {
     fn on_down(&mut self, now_us: u64, disk: DiskId, events: &mut Vec<LinkEvent>) {
         let Some(link) = self.links.get_mut(&disk) else { return };
         link.state = State::Down { since_us: now_us, retry_at_us: now_us + link.backoff_us };
-        link.backoff_us = (link.backoff_us * 2).min(BACKOFF_LONGEST_US);
+        link.backoff_us = (link.backoff_us * 2).min(BACKOFF_MAX_US);
         events.push(LinkEvent::Disconnected { disk });
     }
 
-    /// An event of a connection. Gives back what is not about a link of ours.
+    /// Handles a connection event. Returns the event if it does not concern a link.
     pub fn on_conn(
         &mut self,
         now_us: u64,
@@ -279,7 +279,7 @@ impl Links {
         match event {
             ConnEvent::Reply { conn, owner, request_id, reply } => {
                 let disk = *self.by_conn.get(&conn)?;
-                self.heard(disk, now_us);
+                self.record_reply(disk, now_us);
                 events.push(LinkEvent::Reply { disk, owner, request_id, reply });
                 None
             }
@@ -292,7 +292,7 @@ impl Links {
         }
     }
 
-    /// Dial again what is due.
+    /// Redials the links whose backoff has expired.
     pub fn tick(&mut self, now_us: u64) {
         let is_due = |link: &Link| match link.state {
             State::Down { retry_at_us, .. } => retry_at_us <= now_us,
@@ -307,6 +307,7 @@ impl Links {
         }
     }
 
+    /// Returns the time of the next redial, if any.
     pub fn next_deadline_us(&self) -> Option<u64> {
         let due = |link: &Link| match link.state {
             State::Down { retry_at_us, .. } => Some(retry_at_us),
@@ -315,16 +316,16 @@ impl Links {
         self.links.values().filter_map(due).min()
     }
 
-    /// Who left the map never answers again, and would be dialled for ever.
+    /// Drops the links to disks that have left the map, which would otherwise be redialled forever.
     fn forget_removed(&mut self, conns: &mut PeerConns, events: &mut Vec<LinkEvent>) {
-        let removed = self.links.keys().filter(|disk| !self.book.names(**disk));
+        let removed = self.links.keys().filter(|disk| !self.book.has_disk(**disk));
         for disk in removed.copied().collect::<Vec<_>>() {
             events.push(LinkEvent::Disconnected { disk });
             self.forget(disk, conns);
         }
     }
 
-    /// Close and forget.
+    /// Closes and removes a link.
     fn forget(&mut self, disk: DiskId, conns: &mut PeerConns) {
         if let Some(Link { state: State::Up { conn }, .. }) = self.links.remove(&disk) {
             self.by_conn.remove(&conn);
@@ -343,9 +344,15 @@ mod tests {
 
     use super::*;
     use crate::net::TrustRoot;
-    use crate::ring::{Mailbox, mailbox};
+    use crate::ring::{Mailbox, Sender, mailbox};
 
     const DISK: DiskId = DiskId(1);
+
+    impl LocalStore for Sender<Request> {
+        fn submit(&self, _: ReplyPort, _: u64, _: u64, request: Request) {
+            self.send(request);
+        }
+    }
 
     fn links(book: Arc<AddressBook>) -> Links {
         let (pool, keys) = (BufferPool::new(1 << 20), MemberKeys::new([]));
@@ -362,14 +369,14 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_left_the_map_is_not_dialled_any_more() {
+    fn a_removed_disk_is_not_redialled() {
         let book = Arc::new(AddressBook::default());
         let (mut links, (_wakes, mut reactor)) = (links(book.clone()), reactor());
         let (mut conns, mut events) = (PeerConns::new(), Vec::new());
         let (removed, stays) = (DISK, DiskId(2));
         for disk in [removed, stays] {
             let state = State::Down { since_us: 1, retry_at_us: 2 };
-            links.links.insert(disk, Link { state, backoff_us: BACKOFF_LONGEST_US, heard_us: 0 });
+            links.links.insert(disk, Link { state, backoff_us: BACKOFF_MAX_US, last_reply_us: 0 });
         }
         book.replace([], [(stays, PeerId(1))]);
         links.on_message(1, LinkMessage::DisksChanged, &mut conns, &mut reactor, &mut events);
@@ -378,14 +385,14 @@ mod tests {
     }
 
     #[test]
-    fn a_dial_that_ends_late_does_not_cut_off_the_store_that_opened_here() {
+    fn a_late_dial_failure_does_not_disconnect_a_local_store() {
         let (mut links, (_wakes, mut reactor)) = (links(Arc::default()), reactor());
         let (mut conns, mut events) = (PeerConns::new(), Vec::new());
-        let (store, mut inbox) = mailbox().unwrap();
+        let (store, mut inbox) = mailbox::<Request>().unwrap();
 
         links.open(DISK);
         for message in [
-            LinkMessage::Local { disk: DISK, store: Some(store) },
+            LinkMessage::Local { disk: DISK, store: Some(Arc::new(store)) },
             LinkMessage::Dialled { disk: DISK, result: Err(DialError::other("too late")) },
         ] {
             links.on_message(1, message, &mut conns, &mut reactor, &mut events);
@@ -397,11 +404,14 @@ mod tests {
         links.send(DISK, 1, 1, read, &mut conns, &mut events);
         assert_eq!(inbox.take().len(), 1);
 
-        let now_us = 9 * HEARD_US;
-        assert!(!links.hears(DISK, now_us));
+        let now_us = 9 * RESPONSIVE_US;
+        assert!(!links.is_responsive(DISK, now_us));
         let reply = Reply::Settled;
         let answer = LinkMessage::Reply { disk: DISK, owner: 1, request_id: 1, reply };
         links.on_message(now_us, answer, &mut conns, &mut reactor, &mut events);
-        assert!(links.hears(DISK, now_us + HEARD_US - 1) && !links.hears(DISK, now_us + HEARD_US));
+        assert!(
+            links.is_responsive(DISK, now_us + RESPONSIVE_US - 1)
+                && !links.is_responsive(DISK, now_us + RESPONSIVE_US)
+        );
     }
 }

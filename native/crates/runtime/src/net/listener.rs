@@ -1,5 +1,5 @@
-//! Accepts peers. Each connection gets a short-lived thread for its handshake, a bounded number at
-//! once, and is then handed to whoever serves its purpose.
+//! Accepts connections from other peers. Each handshake runs on a short-lived thread, with a limit
+//! on how many run at once. The established connection is then passed to an [`AcceptHandler`].
 
 #[cfg(test)]
 mod tests;
@@ -18,72 +18,73 @@ use shoal_wire::link::LinkError;
 
 use super::Established;
 use super::handshake::{Handshake, HandshakeError};
-use super::handshake_slots::{Place, Places};
+use super::handshake_slots::{HandshakeSlot, HandshakeSlots};
 use super::trust_root::TrustRoot;
 
-/// Where accepted connections go.
+/// Routes accepted connections. Its methods run on handshake threads.
 pub trait AcceptHandler: Send + Sync + 'static {
-    /// Whether this purpose is served here now.
+    /// Returns whether connections for this purpose are currently accepted.
     fn serves(&self, purpose: Purpose) -> bool;
-    /// Take over an established connection of a member.
+    /// Takes ownership of a member's established connection.
     fn receive(&self, purpose: Purpose, established: Established);
-    /// A stranger shows a token. Blocks until the cluster has decided.
+    /// Handles a join request, which presents a token. Blocks until the cluster has decided.
     fn join(&self, request: &JoinRequest, joiner: &PublicKey) -> JoinReply;
-    /// Somebody was refused; said once, with the reason, on our side only.
+    /// Reports a failed or rejected handshake, for the local log only.
     fn refused(&self, from: SocketAddr, why: &HandshakeError);
 }
 
+/// The listening socket for peer connections.
 pub struct Listener {
     socket: Arc<TcpListener>,
 }
 
 impl Listener {
-    /// Listen on `address` and serve until the process ends.
+    /// Listens on `address` (`host:port`) and accepts connections until the process exits.
+    ///
+    /// # Errors
+    /// If the address cannot be bound or the accepting thread cannot be started.
     pub fn start(
         address: &str,
         trust: Arc<TrustRoot>,
-        receptionist: Arc<dyn AcceptHandler>,
+        handler: Arc<dyn AcceptHandler>,
     ) -> io::Result<Self> {
         let socket = Arc::new(TcpListener::bind(address)?);
         let listener = socket.clone();
         thread::Builder::new()
             .name("peer-accept".into())
-            .spawn(move || accept_all(&listener, &trust, &receptionist))?;
+            .spawn(move || accept_all(&listener, &trust, &handler))?;
         Ok(Self { socket })
     }
 
-    /// The last thing it does: the next process may listen at once, though the kernel keeps all that
-    /// this one has open for as long as a disk of it answers nothing.
+    /// Releases the port just before the process exits, so that its successor can bind at once.
+    /// Exiting is not enough: the kernel keeps all descriptors open while one of the process's
+    /// disks hangs.
     pub fn shutdown(&self) {
         // SAFETY: the socket is open.
         unsafe { libc::shutdown(self.socket.as_raw_fd(), libc::SHUT_RDWR) };
     }
 }
 
-fn accept_all(
-    listener: &TcpListener,
-    trust: &Arc<TrustRoot>,
-    receptionist: &Arc<dyn AcceptHandler>,
-) {
-    let places = Arc::new(Places::default());
+fn accept_all(listener: &TcpListener, trust: &Arc<TrustRoot>, handler: &Arc<dyn AcceptHandler>) {
+    let slots = Arc::new(HandshakeSlots::default());
     loop {
         let Ok((socket, from)) = listener.accept() else {
-            // Out of descriptors, most likely: give connections time to end.
+            // The process is probably out of descriptors. Give other connections time to close.
             pause();
             continue;
         };
-        // Dropped if there is no descriptor or thread for it: the other side dials again.
-        let Ok(place) = places.enter(&socket, from.ip()) else { continue };
-        let (trust, receptionist) = (trust.clone(), receptionist.clone());
+        // Without a descriptor or a thread the connection is dropped, and the peer redials.
+        let Ok(slot) = slots.acquire(&socket, from.ip()) else { continue };
+        let (trust, handler) = (trust.clone(), handler.clone());
         let _dropped = thread::Builder::new().name("handshake".into()).spawn(move || {
-            if let Err(error) = serve(socket, &trust, &*receptionist, &place) {
-                receptionist.refused(from, &error);
+            if let Err(error) = serve(socket, &trust, &*handler, &slot) {
+                handler.refused(from, &error);
             }
         });
     }
 }
 
-/// A tenth of a second.
+/// Sleeps for 100 ms.
 fn pause() {
     // SAFETY: no descriptors are given, so poll only waits.
     unsafe { libc::poll(std::ptr::null_mut(), 0, 100) };
@@ -92,19 +93,19 @@ fn pause() {
 fn serve(
     socket: TcpStream,
     trust: &TrustRoot,
-    receptionist: &dyn AcceptHandler,
-    place: &Place,
+    handler: &dyn AcceptHandler,
+    slot: &HandshakeSlot,
 ) -> Result<(), HandshakeError> {
     let Some(membership) = trust.membership() else { return Ok(()) };
     let handshake = Handshake::accept(socket, trust, &membership, |purpose| {
-        purpose == Purpose::Join || receptionist.serves(purpose)
+        purpose == Purpose::Join || handler.serves(purpose)
     })?;
     let peer = handshake.link.peer().ok_or(HandshakeError::Ended)?;
     match handshake.greeting().purpose {
-        // Also a member, which may not know that it is one.
-        Purpose::Join => admit(handshake, &peer.key, receptionist, place),
+        // A member may also ask to join, if it never learned that it was admitted.
+        Purpose::Join => admit(handshake, &peer.key, handler, slot),
         purpose => {
-            receptionist.receive(purpose, handshake.finish()?);
+            handler.receive(purpose, handshake.finish()?);
             Ok(())
         }
     }
@@ -113,13 +114,13 @@ fn serve(
 fn admit(
     mut handshake: Handshake,
     joiner: &PublicKey,
-    receptionist: &dyn AcceptHandler,
-    place: &Place,
+    handler: &dyn AcceptHandler,
+    slot: &HandshakeSlot,
 ) -> Result<(), HandshakeError> {
     let request = JoinRequest::decode(&handshake.receive(Kind::Join)?)
         .map_err(|error| HandshakeError::Link(LinkError::Hello(error)))?;
-    let reply = match place.begin_join() {
-        true => receptionist.join(&request, joiner),
+    let reply = match slot.begin_join() {
+        true => handler.join(&request, joiner),
         false => JoinReply::Refused(JoinRefusal::Unavailable),
     };
     let reply = reply.encode().map_err(|error| HandshakeError::Link(LinkError::Hello(error)))?;

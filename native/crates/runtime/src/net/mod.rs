@@ -1,4 +1,7 @@
-//! Connections to other peers: dialled, accepted, encrypted, and who is behind them.
+//! Connections between the data processes of different peers (docs/internals/formats/wire.md).
+//!
+//! [`Dialer`] and [`Listener`] authenticate connections on short-lived threads. A ring thread then
+//! drives them through its [`PeerConns`], and reaches stores by disk ID through its [`Links`].
 
 mod address_book;
 mod conn;
@@ -14,9 +17,9 @@ mod trust_root;
 
 pub use address_book::{AddressBook, PeerAddress};
 pub use conns::{ConnEvent, PeerConns};
-pub use dialer::{DialError, DialTarget, Dialer, connect, dial_member};
+pub use dialer::{DialError, DialTarget, Dialer, connect};
 pub use established::Established;
 pub use handshake::{Handshake, HandshakeError};
-pub use links::{LinkEvent, LinkMessage, Links, ReplyPort};
+pub use links::{LinkEvent, LinkMessage, Links, LocalStore, ReplyPort};
 pub use listener::{AcceptHandler, Listener};
 pub use trust_root::{Membership, TrustRoot};

@@ -1,24 +1,27 @@
-//! What the kernel is told about a connection between peers.
+//! The TCP options that both ends set on a peer connection.
 
 use std::io;
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
 
-/// What was sent and nobody acknowledged for so long ends the connection, milliseconds. Otherwise the pauses
-/// between the kernel's tries double up to two minutes, and a network that works again is not used.
+/// Data that stays unacknowledged for this long closes the connection. Otherwise the retransmission
+/// backoff would grow to two minutes, and leave a recovered network unused.
 const UNACKNOWLEDGED_MAX_MS: libc::c_int = 5_000;
-/// Silence after which the kernel asks whether the other host is there, seconds: it may have lost its power.
-const KEEPALIVE_AFTER_S: libc::c_int = 5;
-const KEEPALIVE_EVERY_S: libc::c_int = 2;
+/// The idle time before the first keepalive probe, which detects a host that has lost power.
+const KEEPALIVE_IDLE_S: libc::c_int = 5;
+const KEEPALIVE_INTERVAL_S: libc::c_int = 2;
 const KEEPALIVE_TRIES: libc::c_int = 3;
 
-/// Small frames leave at once, and a host that is silently gone is noticed, by both ends.
+/// Disables Nagle's algorithm, and enables the detection of a dead host.
+///
+/// # Errors
+/// The error of `setsockopt`.
 pub fn set_options(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
     set(socket, libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1)?;
     let tcp = |option, value| set(socket, libc::IPPROTO_TCP, option, value);
-    tcp(libc::TCP_KEEPIDLE, KEEPALIVE_AFTER_S)?;
-    tcp(libc::TCP_KEEPINTVL, KEEPALIVE_EVERY_S)?;
+    tcp(libc::TCP_KEEPIDLE, KEEPALIVE_IDLE_S)?;
+    tcp(libc::TCP_KEEPINTVL, KEEPALIVE_INTERVAL_S)?;
     tcp(libc::TCP_KEEPCNT, KEEPALIVE_TRIES)?;
     tcp(libc::TCP_USER_TIMEOUT, UNACKNOWLEDGED_MAX_MS)
 }

@@ -1,5 +1,5 @@
-//! Who we are, and whom we believe; shared by everything that dials or accepts.
-//! With it comes what all connections share.
+//! This peer's identity and the keys that it trusts. The dialer and the listener share them, and
+//! the supervisor updates them when the membership changes.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -8,32 +8,35 @@ use shoal_wire::hello::Greeter;
 use shoal_wire::session::Endpoint;
 use shoal_wire::trust::MemberKeys;
 
-/// What a member says of itself.
+/// The identity that a member presents in a handshake.
 #[derive(Clone, Debug)]
 pub struct Membership {
     pub greeter: Greeter,
-    /// The signed membership record, shown to strangers that join.
+    /// The signed membership record, which is presented to joining peers.
     pub credential: Vec<u8>,
 }
 
-/// One for a process. Outside of a cluster there is no membership, and nothing is accepted.
+/// The process-wide state of all handshakes.
 pub struct TrustRoot {
     pub endpoint: Endpoint,
     pub keys: Arc<MemberKeys>,
-    /// Payload memory of all connections.
+    /// The payload buffers of all connections.
     pub pool: BufferPool,
     membership: RwLock<Option<Membership>>,
 }
 
 impl TrustRoot {
+    /// Creates a trust root without a membership.
     pub fn new(endpoint: Endpoint, keys: Arc<MemberKeys>, pool: BufferPool) -> Self {
         Self { endpoint, keys, pool, membership: RwLock::new(None) }
     }
 
+    /// Returns this peer's membership. Outside a cluster there is none, and nothing is accepted.
     pub fn membership(&self) -> Option<Membership> {
         self.membership.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Replaces the membership for future handshakes.
     pub fn set_membership(&self, membership: Option<Membership>) {
         *self.membership.write().unwrap_or_else(PoisonError::into_inner) = membership;
     }

@@ -3,4 +3,4 @@
 pub mod clock;
 pub mod machine;
 pub mod random;
-pub(crate) mod socket_file;
+pub mod socket_file;

@@ -1,4 +1,5 @@
-//! Unix sockets in the file system, and what may be in their place.
+//! Binds Unix sockets to paths without destroying other files. Used for the control and NBD
+//! sockets.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -6,15 +7,21 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
-/// Listens at `path`. A socket that a killed process left there is replaced. ANYTHING ELSE IS LEFT ALONE:
-/// a path is what somebody wrote into a settings file, and may be mistaken.
+/// Listens at `path` with the permission bits `mode`.
+///
+/// A stale socket left by a killed process is replaced. Nothing else is removed, because the path
+/// comes from a configuration file and may be wrong.
+///
+/// # Errors
+/// `AlreadyExists` if `path` is not a socket, `AddrInUse` if another process listens on it, or the
+/// error of a system call.
 pub fn listen(path: &Path, mode: u32) -> io::Result<UnixListener> {
     match fs::symlink_metadata(path) {
         Ok(found) if !found.file_type().is_socket() => {
-            return Err(refusal(io::ErrorKind::AlreadyExists, path, "is no socket"));
+            return Err(refusal(io::ErrorKind::AlreadyExists, path, "is not a socket"));
         }
         Ok(_) if UnixStream::connect(path).is_ok() => {
-            return Err(refusal(io::ErrorKind::AddrInUse, path, "is served by another process"));
+            return Err(refusal(io::ErrorKind::AddrInUse, path, "is in use by another process"));
         }
         Ok(_) => fs::remove_file(path)?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -26,7 +33,7 @@ pub fn listen(path: &Path, mode: u32) -> io::Result<UnixListener> {
 }
 
 fn refusal(kind: io::ErrorKind, path: &Path, why: &str) -> io::Error {
-    io::Error::new(kind, format!("{} {why}: name another path", path.display()))
+    io::Error::new(kind, format!("{} {why}: choose another path", path.display()))
 }
 
 #[cfg(test)]
@@ -34,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_socket_that_nobody_serves_is_replaced() {
+    fn replaces_only_a_stale_socket() {
         let dir = std::env::temp_dir().join(format!("shoal-socket-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let path = dir.join("a");

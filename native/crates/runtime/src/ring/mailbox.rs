@@ -1,18 +1,19 @@
-//! A queue into a ring thread. A wake-up is written only for a receiver that sleeps, so a busy one
-//! costs its senders no system call.
+//! A multi-producer queue into a thread that sleeps on an io_uring. Senders write the eventfd only
+//! when the receiver is asleep, so a busy receiver costs them no system call.
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::{Arc, Mutex};
 
-/// Messages of one part. Fewer cost more system calls than they gain.
-const PART_LEAST: usize = 8;
-/// A long queue goes in larger parts, so that long turns of the receiver do not bound its rate.
-const PARTS: usize = 4;
+/// The smallest partial batch. Smaller batches cost more in system calls than they gain.
+const BATCH_MIN: usize = 8;
+/// A partial batch takes at least one in this many queued messages, so that slow event-loop
+/// iterations do not limit the receiver's throughput.
+const BATCH_DIVISOR: usize = 4;
 
 struct Queue<M> {
     messages: Vec<M>,
-    /// The receiver waits, or is about to: the next message has to wake it.
+    /// The receiver is asleep or about to sleep, so the next message must wake it.
     asleep: bool,
 }
 
@@ -21,23 +22,26 @@ struct Shared<M> {
     eventfd: OwnedFd,
 }
 
-/// The sending half; cheap to clone.
+/// The sending half of a mailbox. It is cheap to clone.
 pub struct Sender<M>(Arc<Shared<M>>);
 
-/// The receiving half; owned by the ring thread.
+/// The receiving half of a mailbox, owned by the ring's thread.
 pub struct Mailbox<M> {
     shared: Arc<Shared<M>>,
     spare: Vec<M>,
 }
 
-/// A mailbox and its first sender.
+/// Creates an unbounded mailbox and its first sender.
+///
+/// # Errors
+/// If the eventfd cannot be created.
 pub fn mailbox<M>() -> io::Result<(Sender<M>, Mailbox<M>)> {
     // SAFETY: eventfd takes no pointers; a negative result is checked.
     let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC) };
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: fd is open and ours alone.
+    // SAFETY: `fd` is open and has no other owner.
     let eventfd = unsafe { OwnedFd::from_raw_fd(fd) };
     let queue = Mutex::new(Queue { messages: Vec::new(), asleep: false });
     let shared = Arc::new(Shared { queue, eventfd });
@@ -51,6 +55,7 @@ impl<M> Clone for Sender<M> {
 }
 
 impl<M> Sender<M> {
+    /// Queues a message, and wakes the receiver if it is asleep.
     pub fn send(&self, message: M) {
         let sleeps = {
             let mut queue = self.0.queue.lock().expect("mailbox poisoned");
@@ -64,44 +69,50 @@ impl<M> Sender<M> {
 
     fn wake(&self) {
         let one = 1u64.to_ne_bytes();
-        // SAFETY: `one` is 8 readable bytes. Nobody reads the counter: 2^64 wake-ups never come.
+        // SAFETY: `one` is 8 readable bytes. The counter is never reset, but it would take 2^64
+        // wake-ups to overflow.
         let written =
             unsafe { libc::write(self.0.eventfd.as_raw_fd(), one.as_ptr().cast(), one.len()) };
-        assert_eq!(written, 8, "eventfd refused a wake-up");
+        assert_eq!(written, 8, "failed to write to the eventfd");
     }
 }
 
 impl<M> Mailbox<M> {
+    /// Returns the eventfd to pass to [`Reactor::new`](super::Reactor::new).
     pub fn wake_fd(&self) -> RawFd {
         self.shared.eventfd.as_raw_fd()
     }
 
-    /// Whether nothing is there to be taken. Then the next message writes a wake-up.
+    /// Returns whether the queue is empty. If so, the next message signals the eventfd.
     pub(super) fn may_sleep(&self) -> bool {
         let mut queue = self.shared.queue.lock().expect("mailbox poisoned");
         queue.asleep = queue.messages.is_empty();
         queue.asleep
     }
 
-    /// Everything sent so far, in order. Give the vector back with `recycle` to keep its memory.
+    /// Takes all queued messages, in order. Pass the vector to [`Self::recycle`] to reuse it.
     pub fn take(&mut self) -> Vec<M> {
         let mut queue = self.shared.queue.lock().expect("mailbox poisoned");
         queue.asleep = false;
         std::mem::replace(&mut queue.messages, std::mem::take(&mut self.spare))
     }
 
-    /// The same, but of many that `may_wait` only the oldest few; the rest keeps the receiver awake. WHAT IS
-    /// HANDED ON IN ONE LOT COMES BACK IN ONE: client, threads and disk would work in turns, not side by side.
+    /// Like [`Self::take`], but leaves part of a long queue for later, which keeps the receiver
+    /// awake. Only trailing messages for which `may_wait` holds are left.
+    ///
+    /// Requests that are submitted in one batch also complete in one batch. Without splitting, the
+    /// client, the threads and the disk would alternate instead of working in parallel.
     pub fn take_part(&mut self, may_wait: impl Fn(&M) -> bool) -> Vec<M> {
         let mut queue = self.shared.queue.lock().expect("mailbox poisoned");
         queue.asleep = false;
         let messages = &mut queue.messages;
-        let part = PART_LEAST.max(messages.len() / PARTS).min(messages.len());
+        let part = BATCH_MIN.max(messages.len() / BATCH_DIVISOR).min(messages.len());
         let left = messages[part..].iter().rev().take_while(|message| may_wait(message)).count();
         self.spare.extend(messages.drain(..messages.len() - left));
         std::mem::take(&mut self.spare)
     }
 
+    /// Accepts a drained batch so that its allocation can be reused.
     pub fn recycle(&mut self, mut drained: Vec<M>) {
         drained.clear();
         if drained.capacity() > self.spare.capacity() {
@@ -109,6 +120,7 @@ impl<M> Mailbox<M> {
         }
     }
 
+    /// Returns another sender for this mailbox.
     pub fn sender(&self) -> Sender<M> {
         Sender(self.shared.clone())
     }

@@ -1,4 +1,6 @@
-//! One io_uring per thread, and the ways other threads wake it.
+//! The event-loop building blocks of the I/O, store and meta threads. Each thread owns one
+//! [`Reactor`], which wraps its io_uring, and one [`Mailbox`], through which other threads reach
+//! it.
 
 mod mailbox;
 mod reactor;
@@ -13,6 +15,6 @@ pub use reactor::{Completion, Reactor};
 pub use sends::Sends;
 pub use tag::Tag;
 
-/// `IORING_RECVSEND_POLL_FIRST`: a receive that follows another finds nothing, mostly, so the kernel
-/// need not look before it waits.
+/// `IORING_RECVSEND_POLL_FIRST`. A receive that directly follows another usually finds no data, so
+/// the kernel should poll without first attempting it.
 pub const POLL_FIRST: u16 = 1;

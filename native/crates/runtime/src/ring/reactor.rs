@@ -1,5 +1,5 @@
-//! A ring with typed completions. The tag of an operation owns its buffers, and the reactor owns
-//! the tag until the kernel is done with them.
+//! An io_uring with typed completions. An operation's tag owns its buffers, and the reactor owns
+//! the tag until the kernel has finished with them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,35 +11,42 @@ use slab::Slab;
 
 use super::Mailbox;
 
-/// Key of the poll for wake-ups; slab keys stay far below it.
+/// The user data of the eventfd poll. Slab keys stay far below it.
 const WAKE: u64 = u64::MAX;
-/// Operations that never report back (cancels).
+/// The user data of cancellations, whose completions are ignored.
 const SILENT: u64 = u64::MAX - 1;
-/// Marks the key of a quiet operation.
+/// The flag in the user data of a quiet operation; see [`Reactor::push_quiet`].
 const QUIET: u64 = 1 << 62;
 
-/// A finished operation: what it was, and the kernel's result (negative errno on failure).
+/// A completed operation.
 pub struct Completion<T> {
+    /// The tag with which the operation was submitted.
     pub tag: T,
+    /// The kernel's result; a negative errno on failure.
     pub result: i32,
 }
 
+/// One thread's io_uring, together with the tags of its operations in flight.
 pub struct Reactor<T> {
     ring: IoUring,
     tags: Slab<T>,
-    /// Operations that end while they are submitted, and what they come to unless the kernel says
-    /// otherwise.
+    /// The quiet operations in flight, each with the result to report if it posts no completion.
     quiet: Vec<(u64, i32)>,
-    hurried: bool,
-    /// Entries that found the submission queue full; handed over in order by `wait`.
+    /// The next `wait` must not sleep.
+    skip_sleep: bool,
+    /// Entries that did not fit into the submission queue. `wait` submits them in order.
     backlog: VecDeque<squeue::Entry>,
     wake_fd: RawFd,
     wake_armed: bool,
 }
 
 impl<T> Reactor<T> {
-    /// `entries`: submission queue size; more may be in flight. `wake_fd`: the mailbox's eventfd.
-    /// Must be created on the thread that uses it (SINGLE_ISSUER).
+    /// Creates a ring with a submission queue of `entries`; more operations may be in flight.
+    /// `wake_fd` is the eventfd of the thread's mailbox. Only the calling thread may use the ring
+    /// (`IORING_SETUP_SINGLE_ISSUER`).
+    ///
+    /// # Errors
+    /// If io_uring is disabled or lacks a required feature.
     pub fn new(entries: u32, wake_fd: RawFd) -> io::Result<Self> {
         let ring = IoUring::builder()
             .setup_single_issuer()
@@ -50,57 +57,60 @@ impl<T> Reactor<T> {
             ring,
             tags: Slab::new(),
             quiet: Vec::new(),
-            hurried: false,
+            skip_sleep: false,
             backlog: VecDeque::new(),
             wake_fd,
             wake_armed: false,
         })
     }
 
+    /// Returns the number of operations whose completion has not been reported yet.
     pub fn in_flight(&self) -> usize {
         self.tags.len()
     }
 
-    /// Queue one operation; it is handed to the kernel by the next `wait`. The key names it in
-    /// `cancel`.
+    /// Queues an operation, which the next `wait` submits. Returns its key for [`Self::cancel`].
     ///
     /// # Safety
-    /// Every pointer in `entry` must stay valid while `tag` lives unmoved on the heap: buffers
-    /// belong to `tag`.
+    /// Every pointer in `entry` must stay valid until the completion is reported, for example
+    /// because it points to heap memory that `tag` owns.
     pub unsafe fn push(&mut self, entry: squeue::Entry, tag: T) -> usize {
         let key = self.tags.insert(tag);
         self.push_raw(entry.user_data(key as u64));
         key
     }
 
-    /// The same for an operation that ends within the call that submits it, such as a send that does
-    /// not block. IT WAKES NOBODY: unless it fails, its completion, with the result `whole`, is told
-    /// by the next `wait` that returns for another reason, or at once after `hurry`.
+    /// Queues an operation that finishes during submission, such as a non-blocking send.
+    ///
+    /// Its success does not wake the thread. It is reported, with `success_result`, by the next
+    /// `wait` that returns for another reason, or immediately after [`Self::expedite_quiet`].
     ///
     /// # Safety
-    /// As for `push`.
-    pub unsafe fn push_quiet(&mut self, entry: squeue::Entry, tag: T, whole: i32) {
+    /// As for [`Self::push`].
+    pub unsafe fn push_quiet(&mut self, entry: squeue::Entry, tag: T, success_result: i32) {
         let key = self.tags.insert(tag) as u64 | QUIET;
-        self.quiet.push((key, whole));
+        self.quiet.push((key, success_result));
         self.push_raw(entry.flags(squeue::Flags::SKIP_SUCCESS).user_data(key));
     }
 
-    /// Somebody waits for the end of quiet operations: if there are any, the next `wait` does not
-    /// sleep.
-    pub fn hurry(&mut self) {
-        self.hurried |= !self.quiet.is_empty();
+    /// Prevents the next `wait` from sleeping if quiet operations are pending.
+    pub fn expedite_quiet(&mut self) {
+        self.skip_sleep |= !self.quiet.is_empty();
     }
 
-    /// There is work to go on with: the next `wait` does not sleep.
+    /// Prevents the next `wait` from sleeping, because the caller has more work to do.
     pub fn stay_awake(&mut self) {
-        self.hurried = true;
+        self.skip_sleep = true;
     }
 
-    /// Hand `batch` to the kernel in one call and alone. False: nothing of it was taken, because
-    /// completions must be reaped first; ask again after the next `wait`.
+    /// Submits `batch` in a system call of its own. Returns false, with none of it submitted, if
+    /// completions must be reaped first; retry after the next `wait`.
+    ///
+    /// # Errors
+    /// `InvalidInput` if the batch exceeds the submission queue, or the error of `io_uring_enter`.
     ///
     /// # Safety
-    /// As for `push`, for each of them.
+    /// As for [`Self::push`], for every entry.
     pub unsafe fn submit_together(
         &mut self,
         batch: impl ExactSizeIterator<Item = (squeue::Entry, T)>,
@@ -115,7 +125,7 @@ impl<T> Reactor<T> {
         }
         let room = self.ring.submission().capacity();
         if batch.len() > room {
-            let message = format!("{} operations together, the ring takes {room}", batch.len());
+            let message = format!("a batch of {} exceeds the ring size of {room}", batch.len());
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
         if !self.backlog.is_empty() || !self.ring.submission().is_empty() {
@@ -125,12 +135,12 @@ impl<T> Reactor<T> {
             let key = self.tags.insert(tag);
             self.push_raw(entry.user_data(key as u64));
         }
-        assert!(self.backlog.is_empty(), "the room was checked");
+        assert!(self.backlog.is_empty(), "the capacity was checked above");
         self.submit_all()?;
         Ok(true)
     }
 
-    /// What an interruption left is submitted by the next call.
+    /// Submits until the submission queue is empty, retrying after interruptions.
     fn submit_all(&mut self) -> io::Result<()> {
         while !self.ring.submission().is_empty() {
             match self.ring.submit() {
@@ -141,18 +151,13 @@ impl<T> Reactor<T> {
         Ok(())
     }
 
-    /// The tag of a queued operation, for filling in what needs its own key.
-    pub fn tag_mut(&mut self, key: usize) -> &mut T {
-        &mut self.tags[key]
-    }
-
-    /// Ask the kernel to give up an operation; its completion still comes.
+    /// Asks the kernel to cancel an operation. Its completion is still reported.
     pub fn cancel(&mut self, key: usize) {
         self.push_raw(opcode::AsyncCancel::new(key as u64).build().user_data(SILENT));
     }
 
     fn push_raw(&mut self, entry: squeue::Entry) {
-        // SAFETY: the caller of `push` vouches for the pointers; cancels have none.
+        // SAFETY: the caller of `push` guarantees the pointers, and cancellations have none.
         let full =
             !self.backlog.is_empty() || unsafe { self.ring.submission().push(&entry) }.is_err();
         if full {
@@ -160,7 +165,7 @@ impl<T> Reactor<T> {
         }
     }
 
-    /// Hand the backlog to the kernel; what remains waits until completions were reaped.
+    /// Submits the backlog. Some entries may remain until completions have been reaped.
     fn submit_backlog(&mut self) -> io::Result<()> {
         while !self.backlog.is_empty() {
             match self.ring.submit() {
@@ -179,19 +184,26 @@ impl<T> Reactor<T> {
         Ok(())
     }
 
-    /// The same as `wait`, and a message wakes it, too. Take the messages afterwards, whatever it was.
+    /// Like [`Self::wait`], but also returns when `inbox` has a message. The caller must drain the
+    /// mailbox after every call.
+    ///
+    /// # Errors
+    /// As for [`Self::wait`].
     pub fn wait_with<M>(
         &mut self,
         inbox: &Mailbox<M>,
         timeout: Option<Duration>,
         done: &mut Vec<Completion<T>>,
     ) -> io::Result<()> {
-        self.hurried |= !inbox.may_sleep();
+        self.skip_sleep |= !inbox.may_sleep();
         self.wait(timeout, done)
     }
 
-    /// Submit, sleep until something completes or `timeout` passes, and put what completed into
-    /// `done`.
+    /// Submits the queued operations, sleeps until one completes or `timeout` expires, and appends
+    /// the completions to `done`.
+    ///
+    /// # Errors
+    /// If `io_uring_enter` fails with a non-transient error.
     pub fn wait(
         &mut self,
         timeout: Option<Duration>,
@@ -212,25 +224,25 @@ impl<T> Reactor<T> {
                 }
             }
         }
-        self.end_quiet(done);
+        self.complete_quiet(done);
         Ok(())
     }
 
-    /// WHAT THE KERNEL HAS TAKEN AND DID NOT COMPLAIN ABOUT is done, once no complaint can be on its
-    /// way any more.
-    fn end_quiet(&mut self, done: &mut Vec<Completion<T>>) {
+    /// Reports the remaining quiet operations as successful. This is valid only once all of them
+    /// are submitted and no failure can be waiting in the overflow list.
+    fn complete_quiet(&mut self, done: &mut Vec<Completion<T>>) {
         if self.quiet.is_empty() {
             return;
         }
         let submission = self.ring.submission();
         if !self.backlog.is_empty() || !submission.is_empty() || submission.cq_overflow() {
-            self.hurried = true;
+            self.skip_sleep = true;
             return;
         }
         drop(submission);
-        for (key, whole) in self.quiet.drain(..) {
+        for (key, success_result) in self.quiet.drain(..) {
             let tag = self.tags.remove((key & !QUIET) as usize);
-            done.push(Completion { tag, result: whole });
+            done.push(Completion { tag, result: success_result });
         }
     }
 
@@ -238,26 +250,26 @@ impl<T> Reactor<T> {
         if self.wake_armed {
             return;
         }
-        // It answers each write of the eventfd once, however often, and nobody needs to read that.
+        // A multishot poll fires once for every write, so the eventfd never has to be read.
         let poll = opcode::PollAdd::new(types::Fd(self.wake_fd), libc::POLLIN as u32).multi(true);
         self.push_raw(poll.build().user_data(WAKE));
         self.wake_armed = true;
     }
 
-    /// Submits, and has the kernel finish what is ready. Does not sleep.
-    fn look(&mut self) -> io::Result<usize> {
+    /// Submits, and lets the kernel run deferred completion work, without sleeping.
+    fn enter_nonblocking(&mut self) -> io::Result<usize> {
         /// `IORING_ENTER_GETEVENTS`
         const GET_EVENTS: u32 = 1;
         let count = self.ring.submission().len() as u32;
-        // SAFETY: no argument is passed; the callers of `push` vouch for the entries.
+        // SAFETY: no argument pointer is passed, and the callers of `push` guarantee the entries.
         unsafe { self.ring.submitter().enter::<()>(count, 0, GET_EVENTS, None) }
     }
 
     fn enter(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.submit_backlog()?;
-        let hurried = std::mem::take(&mut self.hurried) || !self.backlog.is_empty();
+        let skip_sleep = std::mem::take(&mut self.skip_sleep) || !self.backlog.is_empty();
         let entered = match timeout {
-            _ if hurried => self.look(),
+            _ if skip_sleep => self.enter_nonblocking(),
             None => self.ring.submit_and_wait(1),
             Some(limit) => {
                 let spec = types::Timespec::from(limit);
@@ -273,7 +285,7 @@ impl<T> Reactor<T> {
     }
 }
 
-/// The wait ended early (time-out, signal) or the completion queue must be reaped first.
+/// Returns whether the wait merely ended early (timeout, signal) or completions must be reaped.
 fn is_transient(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ETIME | libc::EINTR | libc::EBUSY | libc::EAGAIN))
 }

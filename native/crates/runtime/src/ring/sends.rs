@@ -1,22 +1,25 @@
-//! The sends of one socket, one at a time. Where the socket has room a send ends while it is
-//! submitted, and wakes nobody; after one that found too little, the next one waits for more.
+//! Chooses how each send on a socket is submitted. Normally a send is non-blocking and finishes
+//! during submission, without waking the thread. After a short send, the next one waits for buffer
+//! space.
 
 use io_uring::squeue;
 
 use super::Reactor;
 
-const PATIENTLY: libc::c_int = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
-/// WITHOUT `MSG_WAITALL` THE KERNEL WOULD BE SILENT about a send of which only a part found room.
-const AT_ONCE: libc::c_int = PATIENTLY | libc::MSG_DONTWAIT;
+const BLOCKING: libc::c_int = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
+/// `MSG_WAITALL` is needed here too: without it, a short send counts as a success, and its
+/// completion is suppressed.
+const NONBLOCKING: libc::c_int = BLOCKING | libc::MSG_DONTWAIT;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum State {
     #[default]
     Idle,
-    AtOnce,
-    Patient,
+    Nonblocking,
+    Blocking,
 }
 
+/// The send state of one socket, which has at most one send in flight.
 #[derive(Default)]
 pub struct Sends {
     state: State,
@@ -25,39 +28,45 @@ pub struct Sends {
 }
 
 impl Sends {
+    /// Returns whether a send was prepared and has not completed.
     pub fn in_flight(&self) -> bool {
         self.state != State::Idle
     }
 
-    /// Bytes of the newest send.
+    /// Returns the length of the latest send, in bytes.
     pub fn length(&self) -> u64 {
         self.length as u64
     }
 
-    /// Decides how the next `length` bytes are sent, and gives the flags for it. `is_awaited`: the
-    /// end of this send must wake the thread, because nothing else of this socket would.
+    /// Chooses the mode for a send of `length` bytes, and returns its `MSG_*` flags. Set
+    /// `is_awaited` if the completion must wake the thread because no other event on the socket
+    /// would.
+    ///
+    /// # Panics
+    /// If a send is already in flight.
     pub fn prepare(&mut self, length: usize, is_awaited: bool) -> libc::c_int {
         assert!(!self.in_flight(), "one send at a time");
         self.length = length;
-        self.state = if is_awaited || self.is_full { State::Patient } else { State::AtOnce };
-        if self.state == State::Patient { PATIENTLY } else { AT_ONCE }
+        self.state = if is_awaited || self.is_full { State::Blocking } else { State::Nonblocking };
+        if self.state == State::Blocking { BLOCKING } else { NONBLOCKING }
     }
 
-    /// Hands over what was prepared.
+    /// Queues the prepared send.
     ///
     /// # Safety
-    /// As for `Reactor::push`.
+    /// As for [`Reactor::push`].
     pub unsafe fn start<T>(&self, entry: squeue::Entry, tag: T, reactor: &mut Reactor<T>) {
-        // SAFETY: the caller vouches for the pointers.
+        // SAFETY: the caller guarantees the pointers.
         unsafe {
             match self.state {
-                State::AtOnce => reactor.push_quiet(entry, tag, self.length as i32),
+                State::Nonblocking => reactor.push_quiet(entry, tag, self.length as i32),
                 _ => drop(reactor.push(entry, tag)),
             }
         }
     }
 
-    pub fn ended(&mut self, result: i32) {
+    /// Records the result of the send in flight.
+    pub fn on_completion(&mut self, result: i32) {
         self.state = State::Idle;
         self.is_full = result != self.length as i32;
     }

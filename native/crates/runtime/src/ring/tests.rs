@@ -1,3 +1,5 @@
+//! Tests of the reactor, the mailbox and quiet sends on a real io_uring.
+
 use std::io::Read;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
@@ -25,14 +27,14 @@ fn a_message_from_another_thread_wakes_the_reactor() {
 }
 
 #[test]
-fn what_may_wait_is_taken_in_parts_and_holds_nothing_else_back() {
+fn take_part_splits_a_long_queue_without_delaying_urgent_messages() {
     let (sender, mut inbox) = mailbox::<u32>().unwrap();
     let mut reactor = Reactor::<()>::new(8, inbox.wake_fd()).unwrap();
     let urgent = 40;
     (0..60).for_each(|i| sender.send(i));
     let mut parts: Vec<Vec<u32>> = Vec::new();
     while parts.concat().len() < 60 {
-        // Nobody wakes it for what was left.
+        // The remaining messages must end the wait without a new wake-up.
         reactor.wait_with(&inbox, None, &mut Vec::new()).unwrap();
         parts.push(inbox.take_part(|message| *message != urgent));
     }
@@ -77,23 +79,27 @@ fn a_cancelled_operation_completes_with_an_error() {
 }
 
 #[test]
-fn a_send_that_finds_room_wakes_nobody_and_is_told_with_the_next_event() {
+fn a_complete_send_does_not_wake_the_thread_and_is_reported_with_the_next_event() {
     let (sender, mut inbox) = mailbox::<()>().unwrap();
     let (ours, mut theirs) = UnixStream::pair().unwrap();
     let mut reactor = Reactor::<Vec<u8>>::new(8, inbox.wake_fd()).unwrap();
     let (mut sends, mut done) = (Sends::default(), Vec::new());
     start(&mut sends, &ours, vec![7; 100], false, &mut reactor);
     reactor.wait(Some(Duration::ZERO), &mut done).unwrap();
-    assert_eq!(done.iter().map(|c| c.result).collect::<Vec<_>>(), [100], "time passed: told");
+    assert_eq!(
+        done.iter().map(|c| c.result).collect::<Vec<_>>(),
+        [100],
+        "reported after the timeout"
+    );
 
-    sends.ended(100);
+    sends.on_completion(100);
     start(&mut sends, &ours, vec![8; 50], false, &mut reactor);
-    reactor.hurry();
+    reactor.expedite_quiet();
     done.clear();
     reactor.wait(None, &mut done).unwrap();
-    assert_eq!(done.pop().map(|c| c.result), Some(50), "somebody waits for it: told at once");
+    assert_eq!(done.pop().map(|c| c.result), Some(50), "reported immediately when expedited");
 
-    sends.ended(50);
+    sends.on_completion(50);
     start(&mut sends, &ours, vec![9; 20], false, &mut reactor);
     let thread = std::thread::spawn(move || {
         theirs.read_exact(&mut [0; 170]).unwrap();
@@ -106,7 +112,7 @@ fn a_send_that_finds_room_wakes_nobody_and_is_told_with_the_next_event() {
 }
 
 #[test]
-fn a_send_that_finds_too_little_room_is_told_and_the_next_one_waits() {
+fn a_short_send_is_reported_and_the_next_send_blocks() {
     let (_sender, inbox) = mailbox::<()>().unwrap();
     let (ours, mut theirs) = UnixStream::pair().unwrap();
     let mut reactor = Reactor::<Vec<u8>>::new(8, inbox.wake_fd()).unwrap();
@@ -114,9 +120,9 @@ fn a_send_that_finds_too_little_room_is_told_and_the_next_one_waits() {
     let bytes: Vec<u8> = (0..4_000_000u32).map(|i| (i % 251) as u8).collect();
     start(&mut sends, &ours, bytes.clone(), false, &mut reactor);
     reactor.wait(None, &mut done).unwrap();
-    let first = done.pop().expect("nobody reads yet").result;
-    assert!((1..bytes.len() as i32).contains(&first), "a part finds room: {first}");
-    sends.ended(first);
+    let first = done.pop().expect("a short send completes without a reader").result;
+    assert!((1..bytes.len() as i32).contains(&first), "the send is short: {first}");
+    sends.on_completion(first);
 
     let rest = bytes[first as usize..].to_vec();
     let length = rest.len() as i32;
@@ -127,7 +133,7 @@ fn a_send_that_finds_too_little_room_is_told_and_the_next_one_waits() {
     });
     start(&mut sends, &ours, rest, false, &mut reactor);
     reactor.wait(None, &mut done).unwrap();
-    assert_eq!(done.pop().map(|c| c.result), Some(length), "it waits until all has found room");
+    assert_eq!(done.pop().map(|c| c.result), Some(length), "the rest is sent in full");
     reader.join().unwrap();
 }
 

@@ -80,7 +80,7 @@ impl Supervisor {
         founded
             .recv()
             .map_err(|_| internal("the cluster state's thread is gone".to_owned()))?
-            .map_err(|error| ControlError::new("io", error))?;
+            .map_err(|error| ControlError::new("io", error.to_string()))?;
         Ok(file)
     }
 

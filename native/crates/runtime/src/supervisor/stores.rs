@@ -263,7 +263,8 @@ impl Supervisor {
     }
 
     pub(super) fn tell_local(&self, disk: DiskId, store: Option<&Sender<StoreMessage>>) {
-        let message = || LinkMessage::Local { disk, store: store.cloned() };
+        let message =
+            || LinkMessage::Local { disk, store: store.map(|store| Arc::new(store.clone()) as _) };
         for thread in &self.context.io_threads {
             thread.send(IoMessage::Link(message()));
         }
@@ -361,7 +362,10 @@ fn store_main(
         Arc::new(move |disk, notice| inlet.send(Event::Store(disk, notice)))
     };
     for (other, store) in links.locals {
-        sender.send(StoreMessage::Link(LinkMessage::Local { disk: other, store: Some(store) }));
+        sender.send(StoreMessage::Link(LinkMessage::Local {
+            disk: other,
+            store: Some(Arc::new(store)),
+        }));
     }
     let thread = StoreThread::new(StoreParts {
         disk,

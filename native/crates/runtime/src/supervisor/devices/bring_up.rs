@@ -36,7 +36,7 @@ impl Supervisor {
                 let step = move || ublk::recover(&dir, &record);
                 self.off_thread(step, move |supervisor, opened| match opened {
                     Ok(device) => supervisor.serve_device(volume, device, false),
-                    Err(why) => supervisor.on_device_failed(volume, why),
+                    Err(why) => supervisor.on_device_failed(volume, why.to_string()),
                 });
             }
             _ => {
@@ -49,7 +49,7 @@ impl Supervisor {
                         }
                         supervisor.serve_device(volume, device, true);
                     }
-                    Err(why) => supervisor.on_device_failed(volume, why),
+                    Err(why) => supervisor.on_device_failed(volume, why.to_string()),
                 });
             }
         }
@@ -91,7 +91,7 @@ impl Supervisor {
         let step = move || ublk::start(number, is_new);
         self.off_thread(step, move |supervisor, started| match started {
             Ok(()) => supervisor.on_device_up(volume),
-            Err(why) => supervisor.on_device_failed(volume, why),
+            Err(why) => supervisor.on_device_failed(volume, why.to_string()),
         });
     }
 

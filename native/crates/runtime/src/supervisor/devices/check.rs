@@ -22,7 +22,7 @@ const ASK_MS: u64 = 500;
 
 /// What the kernel and the device files tell.
 struct Found {
-    ublk: Result<SweepResult, String>,
+    ublk: Result<SweepResult, crate::DeviceError>,
     nbd: Vec<NbdDevice>,
     detached: Vec<(VolumeId, u64)>,
 }

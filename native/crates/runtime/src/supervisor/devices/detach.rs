@@ -108,8 +108,8 @@ impl Supervisor {
                 return self.end_attachment(volume, Some(generation), force, told);
             }
             Err(TakeDownError::InUse(users)) => (in_use(&name, &path, &users), false),
-            Err(TakeDownError::Failed(why)) => (ControlError::new("io", why), false),
-            Err(TakeDownError::Incomplete(why)) => (ControlError::new("io", why), true),
+            Err(TakeDownError::Failed(why)) => (ControlError::new("io", why.to_string()), false),
+            Err(TakeDownError::Incomplete(why)) => (ControlError::new("io", why.to_string()), true),
         };
         // By force, it answers EIO by now.
         let was_fenced = entry.fenced;

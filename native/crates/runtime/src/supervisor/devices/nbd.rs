@@ -65,7 +65,7 @@ impl Supervisor {
         &mut self,
         volume: VolumeId,
         connected: Connected,
-        device: Result<NbdDevice, String>,
+        device: Result<NbdDevice, crate::DeviceError>,
     ) {
         match device {
             Ok(device) => {
@@ -75,7 +75,7 @@ impl Supervisor {
                 self.on_device_up(volume);
                 self.fence_nbd(volume);
             }
-            Err(why) => self.on_device_failed(volume, why),
+            Err(why) => self.on_device_failed(volume, why.to_string()),
         }
     }
 

@@ -1,4 +1,5 @@
-//! Which volumes this peer exports, for all NBD clients of all threads.
+//! The table of this peer's NBD exports. The supervisor updates it, and all I/O threads look up
+//! export names in it during negotiation.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -7,22 +8,23 @@ use shoal_nbd::{Export, ExportEntry, Exports, LookupError};
 
 use super::HeadKey;
 
-/// An export and the place that serves it.
+/// An export, and the head that serves it.
 #[derive(Clone, Debug)]
 pub struct ExportTarget {
     pub export: Export,
-    /// Index of the I/O thread that has the volume's head.
+    /// The index of the I/O thread that runs the head.
     pub thread: usize,
     pub head: HeadKey,
 }
 
+/// The exports of this peer, shared by all threads.
 #[derive(Debug, Default)]
 pub struct ExportDirectory {
     table: RwLock<Table>,
 }
 
-/// A HEAD IS FOUND UNDER ONE NAME ONLY, AND A NAME LEADS TO ONE HEAD: a volume may get another name
-/// while it is exported, and the old one may be a new volume's by then.
+/// A one-to-one mapping between names and heads. An exported volume can be renamed, and its old
+/// name may already belong to a new volume.
 #[derive(Debug, Default)]
 struct Table {
     by_name: BTreeMap<String, ExportTarget>,
@@ -30,14 +32,14 @@ struct Table {
 }
 
 impl Table {
-    fn insert(&mut self, served: ExportTarget) {
-        if self.names.get(&served.head) != Some(&served.export.name) {
-            self.remove(served.head);
+    fn insert(&mut self, target: ExportTarget) {
+        if self.names.get(&target.head) != Some(&target.export.name) {
+            self.remove(target.head);
         }
-        let name = served.export.name.clone();
-        self.names.insert(served.head, name.clone());
-        if let Some(other) = self.by_name.insert(name, served.clone())
-            && other.head != served.head
+        let name = target.export.name.clone();
+        self.names.insert(target.head, name.clone());
+        if let Some(other) = self.by_name.insert(name, target.clone())
+            && other.head != target.head
         {
             self.names.remove(&other.head);
         }
@@ -50,21 +52,23 @@ impl Table {
 }
 
 impl ExportDirectory {
-    /// Also under a new name: the head's old one is gone.
-    pub fn insert(&self, served: ExportTarget) {
-        self.write().insert(served);
+    /// Adds or updates an export. It replaces the head's previous name and the name's previous
+    /// head.
+    pub fn insert(&self, target: ExportTarget) {
+        self.write().insert(target);
     }
 
-    /// Whatever its name is. False: it was not there.
+    /// Removes a head's export. Returns false if it had none.
     pub fn remove(&self, head: HeadKey) -> bool {
         self.write().remove(head)
     }
 
+    /// Looks up an export by name.
     pub fn get(&self, name: &str) -> Option<ExportTarget> {
         self.read().by_name.get(name).cloned()
     }
 
-    /// Is the head to be found?
+    /// Returns whether the head is exported.
     pub fn has(&self, head: HeadKey) -> bool {
         self.read().names.contains_key(&head)
     }
@@ -80,21 +84,21 @@ impl ExportDirectory {
 
 impl Exports for ExportDirectory {
     fn list(&self) -> Vec<ExportEntry> {
-        let entry = |served: &ExportTarget| ExportEntry {
-            name: served.export.name.clone(),
-            description: served.export.description.clone(),
+        let entry = |target: &ExportTarget| ExportEntry {
+            name: target.export.name.clone(),
+            description: target.export.description.clone(),
         };
         self.read().by_name.values().map(entry).collect()
     }
 
-    /// The empty name means the only export, if there is one only.
+    /// Looks up an export. The empty name selects the only export, if there is exactly one.
     fn find(&self, name: &str) -> Result<Export, LookupError> {
         let by_name = &self.read().by_name;
         let found = match name {
             "" if by_name.len() == 1 => by_name.values().next(),
             _ => by_name.get(name),
         };
-        found.map(|served| served.export.clone()).ok_or(LookupError::Unknown)
+        found.map(|target| target.export.clone()).ok_or(LookupError::Unknown)
     }
 }
 
@@ -104,14 +108,14 @@ mod tests {
 
     use super::*;
 
-    fn served(name: &str, head: HeadKey) -> ExportTarget {
+    fn target(name: &str, head: HeadKey) -> ExportTarget {
         let (name, description) = (name.to_owned(), String::new());
         let blocks = BlockSizes::BLOCKS;
         let export = Export { name, description, size: 4096, blocks, read_only: false };
         ExportTarget { export, thread: 0, head }
     }
 
-    /// Name and head of each.
+    /// Returns the name and head of every export.
     fn all(directory: &ExportDirectory) -> Vec<(String, HeadKey)> {
         let names = directory.list().into_iter().map(|entry| entry.name);
         names.map(|name| (name.clone(), directory.get(&name).unwrap().head)).collect()
@@ -120,9 +124,9 @@ mod tests {
     #[test]
     fn a_renamed_head_is_found_under_its_new_name_only() {
         let directory = ExportDirectory::default();
-        directory.insert(served("a", 1));
-        directory.insert(served("a", 1));
-        directory.insert(served("b", 1));
+        directory.insert(target("a", 1));
+        directory.insert(target("a", 1));
+        directory.insert(target("b", 1));
         assert_eq!(all(&directory), [("b".to_owned(), 1)]);
         assert!(directory.has(1));
         assert!(directory.remove(1));
@@ -131,25 +135,25 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_head_takes_no_other_one_away() {
+    fn removing_a_head_does_not_remove_the_new_owner_of_its_name() {
         let directory = ExportDirectory::default();
-        directory.insert(served("a", 1));
-        // The new "a" may be told of before the old one's new name.
-        directory.insert(served("a", 2));
+        directory.insert(target("a", 1));
+        // The new "a" may be inserted before the old one is renamed.
+        directory.insert(target("a", 2));
         assert!(!directory.remove(1), "its name is another's");
-        directory.insert(served("b", 1));
+        directory.insert(target("b", 1));
         assert_eq!(all(&directory), [("a".to_owned(), 2), ("b".to_owned(), 1)]);
         assert!(directory.remove(1));
         assert_eq!(all(&directory), [("a".to_owned(), 2)]);
     }
 
     #[test]
-    fn two_heads_may_change_names() {
+    fn two_heads_can_swap_names() {
         let directory = ExportDirectory::default();
-        directory.insert(served("a", 1));
-        directory.insert(served("b", 2));
-        directory.insert(served("b", 1));
-        directory.insert(served("a", 2));
+        directory.insert(target("a", 1));
+        directory.insert(target("b", 2));
+        directory.insert(target("b", 1));
+        directory.insert(target("a", 2));
         assert_eq!(all(&directory), [("a".to_owned(), 2), ("b".to_owned(), 1)]);
         assert!(directory.remove(2) && directory.remove(1));
     }

@@ -1,4 +1,4 @@
-//! A head and what belongs to it on its thread.
+//! A head together with the name, metrics and timer that its I/O thread keeps for it.
 
 use std::sync::Arc;
 
@@ -11,36 +11,39 @@ use super::{HeadKey, OpKind};
 use crate::metrics::{SlowLog, SlowOp, VolumeMetrics};
 use crate::os::clock;
 
-pub struct Host {
+/// One entry of the [`HeadTable`](super::head_table::HeadTable).
+pub struct HostedHead {
     pub volume: VolumeId,
     pub name: String,
     pub head: Head,
     metrics: Arc<VolumeMetrics>,
-    /// Its thread looks at it then, at the latest.
-    pub alarm_us: Option<u64>,
+    /// The time of the head's earliest pending timer.
+    pub timer_us: Option<u64>,
 }
 
-impl Host {
+impl HostedHead {
     pub fn new(new: NewHead) -> Self {
         Self {
             volume: new.volume,
             name: new.name,
             head: Head::new(new.config),
             metrics: new.metrics,
-            alarm_us: None,
+            timer_us: None,
         }
     }
 
-    /// The alarm to be set, if the head cannot wait for the one that it has.
-    pub fn earlier_alarm(&mut self) -> Option<u64> {
+    /// Returns a new timer to set if the head's deadline is earlier than its current timer.
+    pub fn earlier_timer(&mut self) -> Option<u64> {
         let due_us = self.head.next_deadline_us()?;
-        self.alarm_us.is_none_or(|at_us| due_us < at_us).then(|| *self.alarm_us.insert(due_us))
+        self.timer_us.is_none_or(|at_us| due_us < at_us).then(|| *self.timer_us.insert(due_us))
     }
 
+    /// Returns the head's status for the supervisor.
     pub fn report(&self, key: HeadKey, nbd_clients: u32) -> HeadReport {
         HeadReport { key, volume: self.volume, status: self.head.status(), nbd_clients }
     }
 
+    /// Records a completed operation in the metrics and, if it was slow, in the slow log.
     pub fn measure(
         &self,
         completed: &Completed,
@@ -50,15 +53,16 @@ impl Host {
         slow: &SlowLog,
     ) {
         let total_us = now_us.saturating_sub(trace.arrived_us);
-        self.metrics.completed(completed.kind, completed.length, total_us, failed);
+        self.metrics.record_op(completed.kind, completed.length, total_us, failed);
         if completed.kind == OpKind::Write && trace.sent_us != 0 {
             let queued_us = trace.sent_us.saturating_sub(trace.arrived_us);
-            self.metrics.staged(queued_us, trace.last_ack_us.saturating_sub(trace.sent_us));
+            self.metrics
+                .record_write_stages(queued_us, trace.last_ack_us.saturating_sub(trace.sent_us));
         }
         if SlowLog::is_slow(total_us) {
             let range = (completed.offset, completed.length);
             let times = (now_us, clock::wall_ms());
-            slow.note(SlowOp::new(&self.name, completed.kind, range, trace, times));
+            slow.record(SlowOp::new(&self.name, completed.kind, range, trace, times));
         }
     }
 }

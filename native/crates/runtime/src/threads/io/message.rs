@@ -1,4 +1,5 @@
-//! What other threads tell an I/O thread, and what it tells the supervisor.
+//! The messages that an I/O thread receives from other threads, and the reports and notices that it
+//! sends to the supervisor.
 
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
@@ -16,53 +17,41 @@ use super::ublk_front::NewDevice;
 use crate::metrics::VolumeMetrics;
 use crate::net::LinkMessage;
 
+/// A request or event for an I/O thread.
 pub enum IoMessage {
-    /// Make a head (phase waiting); what its clients ask waits with it.
+    /// Creates a head. It queues client requests until it is granted an epoch.
     AddHead(Box<NewHead>),
-    Head {
-        key: HeadKey,
-        event: HeadEvent,
-    },
-    /// For every head of this thread.
-    Lease {
-        valid_until_us: u64,
-    },
-    /// Its volume has another name.
-    Rename {
-        key: HeadKey,
-        name: String,
-    },
-    /// Forget a head. Its clients are disconnected, and may ask again for what waits in it.
-    RemoveHead {
-        key: HeadKey,
-    },
-    /// Disconnect the NBD clients of a volume for good: what they still ask is an error.
-    CloseClients {
-        key: HeadKey,
-    },
-    /// The same, but the kernel's client stays: a device needs no export.
-    EndExport {
-        key: HeadKey,
-    },
-    /// Accept NBD clients here.
+    /// Passes an event to one head.
+    Head { key: HeadKey, event: HeadEvent },
+    /// Updates the session lease of every head on this thread.
+    Lease { valid_until_us: u64 },
+    /// Updates the name of a head's volume.
+    Rename { key: HeadKey, name: String },
+    /// Removes a head. Its clients are disconnected, and may resend their unanswered requests.
+    RemoveHead { key: HeadKey },
+    /// Permanently disconnects a volume's NBD clients. Their further requests fail.
+    CloseClients { key: HeadKey },
+    /// Like `CloseClients`, but keeps the kernel's client, since a device needs no export.
+    EndExport { key: HeadKey },
+    /// Starts accepting NBD clients on this thread.
     Listen(UnixListener),
-    /// A client that negotiated on another thread, for a head of this one.
+    /// Takes over a client that negotiated elsewhere and whose head is on this thread.
     AdoptNbd(Box<MovedClient>),
+    /// A message for the thread's links to stores.
     Link(LinkMessage),
-    /// Serve a ublk device.
+    /// Starts serving a ublk device.
     AddDevice(Box<NewDevice>),
-    /// The volume's ublk device answers EIO from now on; then tell.
-    FenceDevice {
-        volume: VolumeId,
-        done: Box<dyn FnOnce() + Send>,
-    },
-    /// Measure a head of this thread.
+    /// Makes the volume's ublk device fail all requests with EIO, and then calls `done`.
+    FenceDevice { volume: VolumeId, done: Box<dyn FnOnce() + Send> },
+    /// Runs a benchmark load on a head of this thread.
     Load(Box<LoadRequest>),
+    /// Requests the status of every head on this thread.
     Status(SyncSender<Vec<HeadReport>>),
-    /// Close everything and end the thread.
+    /// Closes all connections and ends the thread.
     Stop,
 }
 
+/// The parameters of [`IoMessage::AddHead`].
 pub struct NewHead {
     pub key: HeadKey,
     pub volume: VolumeId,
@@ -71,19 +60,20 @@ pub struct NewHead {
     pub metrics: Arc<VolumeMetrics>,
 }
 
+/// An NBD client that has finished negotiation, on its way to its head's thread.
 pub struct MovedClient {
     pub head: HeadKey,
     pub socket: OwnedFd,
     pub connection: Connection,
-    /// Requests parsed with the end of the negotiation.
+    /// Requests that were parsed together with the end of the negotiation.
     pub requests: Vec<Request>,
-    /// The kernel's client: it is never told of an end, it is given a new connection.
+    /// Whether this is the kernel's nbd client. It never gets a shutdown error; it is reconnected.
     pub is_kernel: bool,
-    /// Dropped with its connection: whoever counts clients, or misses one, sees it by that.
+    /// Dropped with the connection, so that the token's creator can count or watch its clients.
     pub token: Option<ClientToken>,
 }
 
-/// One head as an observer sees it.
+/// The status of one head.
 #[derive(Clone, Copy, Debug)]
 pub struct HeadReport {
     pub key: HeadKey,
@@ -92,8 +82,8 @@ pub struct HeadReport {
     pub nbd_clients: u32,
 }
 
-/// What a head wants of the cluster (`ReportUnreachable`, `RefreshView`, `BadBlock`, `Active`,
-/// `Released`, `Fenced`), passed on by its thread.
+/// A head's command that needs the cluster (`ReportUnreachable`, `RefreshView`, `BadBlock`,
+/// `Active`, `Released` or `Fenced`), forwarded to the supervisor.
 #[derive(Debug)]
 pub struct HeadNotice {
     pub key: HeadKey,

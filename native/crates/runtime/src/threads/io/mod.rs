@@ -1,5 +1,6 @@
-//! An I/O thread: the heads of some volumes, their clients' requests, and the connections to the
-//! stores. A volume lives on one of these threads, so that no lock and no hop is on its path.
+//! The I/O thread, which runs the heads of some volumes, serves their NBD and ublk clients, and
+//! owns their connections to the stores. Each volume stays on one thread, so its I/O path has no
+//! lock and no thread hop. The supervisor controls the thread through [`IoMessage`].
 
 mod action;
 mod exports;
@@ -21,8 +22,8 @@ use shoal_types::buffer::BufferPool;
 
 use action::{Completed, FrontAction};
 pub use exports::{ExportDirectory, ExportTarget};
-use head_table::Hosts;
-use hosted_head::Host;
+use head_table::HeadTable;
+use hosted_head::HostedHead;
 use load_front::LoadFront;
 pub use load_front::{Load, LoadError, LoadReport, LoadRequest};
 pub use message::{HeadNotice, HeadReport, IoMessage, MovedClient, NewHead};
@@ -37,21 +38,22 @@ use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{Completion, Mailbox, Reactor, Sender};
 
-/// Names a head; never used twice by one process.
+/// Identifies a head. A process never reuses a key.
 pub type HeadKey = u64;
 
-/// Tells the supervisor.
+/// Delivers the heads' notices to the supervisor. It must not block.
 pub type HeadSink = Arc<dyn Fn(HeadNotice) + Send + Sync>;
 
-/// Ring entries of an I/O thread.
+/// The size of an I/O thread's submission queue.
 pub const RING_ENTRIES: u32 = 1024;
 
+/// The state of one I/O thread.
 pub struct IoThread {
     reactor: Reactor<Tag>,
     inbox: Mailbox<IoMessage>,
-    /// All I/O threads, this one among them, by index.
+    /// The senders of all I/O threads, including this one, by index.
     threads: Vec<Sender<IoMessage>>,
-    hosts: Hosts,
+    heads: HeadTable,
     nbd: NbdFront,
     ublk: UblkFront,
     load: LoadFront,
@@ -67,8 +69,9 @@ pub struct IoThread {
     actions: Vec<FrontAction>,
 }
 
-/// Everything an I/O thread is made of.
+/// The components from which an [`IoThread`] is built.
 pub struct IoParts {
+    /// This thread's position in `threads`.
     pub index: usize,
     pub reactor: Reactor<Tag>,
     pub inbox: Mailbox<IoMessage>,
@@ -81,12 +84,13 @@ pub struct IoParts {
 }
 
 impl IoThread {
+    /// Builds the thread's state. Call it on the thread that created the reactor.
     pub fn new(parts: IoParts) -> Self {
         Self {
             reactor: parts.reactor,
             inbox: parts.inbox,
             threads: parts.threads,
-            hosts: Hosts::default(),
+            heads: HeadTable::default(),
             nbd: NbdFront::new(parts.index, parts.directory, parts.pool.clone()),
             ublk: UblkFront::new(parts.pool),
             load: LoadFront::default(),
@@ -103,7 +107,10 @@ impl IoThread {
         }
     }
 
-    /// Serve until told to stop.
+    /// Runs the event loop until [`IoMessage::Stop`].
+    ///
+    /// # Panics
+    /// If io_uring fails.
     pub fn run(mut self) {
         let mut done = Vec::new();
         loop {
@@ -124,7 +131,7 @@ impl IoThread {
 
     fn timeout(&self) -> Option<Duration> {
         let (links, nbd) = (self.links.next_deadline_us(), self.nbd.next_deadline_us());
-        let all = [self.hosts.next_deadline_us(), links, nbd, self.load.next_deadline_us()];
+        let all = [self.heads.next_deadline_us(), links, nbd, self.load.next_deadline_us()];
         let due_us = all.into_iter().flatten().min()?;
         Some(Duration::from_micros(due_us.saturating_sub(self.now_us).max(1)))
     }
@@ -133,7 +140,7 @@ impl IoThread {
         self.links.tick(self.now_us);
         self.nbd.tick(self.now_us, &mut self.reactor);
         self.load.tick(self.now_us);
-        self.hosts.tick(self.now_us);
+        self.heads.tick(self.now_us);
     }
 
     fn on_completion(&mut self, tag: Tag, result: i32) {
@@ -163,28 +170,28 @@ impl IoThread {
     fn on_message(&mut self, message: IoMessage) {
         match message {
             IoMessage::AddHead(new) => self.add_head(*new),
-            IoMessage::Head { key, event } => self.tell_head(key, event),
+            IoMessage::Head { key, event } => self.dispatch_to_head(key, event),
             IoMessage::Lease { valid_until_us } => {
                 self.lease_until_us = valid_until_us;
-                self.tell_all(&HeadEvent::Lease { valid_until_us });
+                self.broadcast(&HeadEvent::Lease { valid_until_us });
             }
-            IoMessage::Rename { key, name } => self.hosts.rename(key, name),
+            IoMessage::Rename { key, name } => self.heads.rename(key, name),
             IoMessage::RemoveHead { key } => {
-                // What is on its way to it, or from it, gets there first.
+                // Deliver the requests that are already queued for the head.
                 self.take_actions();
-                // One that was never granted has answered nothing yet.
-                self.tell_head(key, HeadEvent::Close { deadline_us: 0 });
+                // Closing fails the queued requests of a head that was never granted.
+                self.dispatch_to_head(key, HeadEvent::Close { deadline_us: 0 });
                 self.run_heads();
-                self.hosts.remove(key);
-                self.nbd.head_gone(key);
-                self.ublk.head_gone(key);
-                self.load.head_gone(key, self.now_us);
+                self.heads.remove(key);
+                self.nbd.head_removed(key);
+                self.ublk.head_removed(key);
+                self.load.head_removed(key, self.now_us);
             }
             IoMessage::CloseClients { key } => self.nbd.close_clients(key),
             IoMessage::EndExport { key } => self.nbd.end_export(key),
             IoMessage::Listen(listener) => self.nbd.listen(listener, &mut self.reactor),
             IoMessage::AdoptNbd(client) => {
-                let has_head = self.hosts.has(client.head);
+                let has_head = self.heads.has(client.head);
                 self.nbd.adopt(*client, has_head, &mut self.actions);
             }
             IoMessage::Link(message) => self.links.on_message(
@@ -199,10 +206,11 @@ impl IoThread {
                 self.ublk.fence(volume, &mut self.reactor);
                 done();
             }
-            IoMessage::Load(order) => self.start_load(*order),
+            IoMessage::Load(request) => self.start_load(*request),
             IoMessage::Status(answer) => {
-                let report = |(key, host): (HeadKey, &Host)| host.report(key, self.nbd.count(key));
-                let _nobody_waits = answer.send(self.hosts.iter().map(report).collect());
+                let report =
+                    |(key, hosted): (HeadKey, &HostedHead)| hosted.report(key, self.nbd.count(key));
+                let _ = answer.send(self.heads.iter().map(report).collect());
             }
             IoMessage::Stop => {
                 self.stopping = true;
@@ -213,28 +221,28 @@ impl IoThread {
         }
     }
 
-    fn start_load(&mut self, mut order: LoadRequest) {
-        if order.load.writes && self.is_used(order.head) {
-            return order.answer(Err(LoadError::InUse));
+    fn start_load(&mut self, mut request: LoadRequest) {
+        if request.load.writes && self.is_used(request.head) {
+            return request.answer(Err(LoadError::InUse));
         }
-        let has_head = self.hosts.has(order.head);
-        self.load.start(order, has_head, self.now_us, &mut self.actions);
+        let has_head = self.heads.has(request.head);
+        self.load.start(request, has_head, self.now_us, &mut self.actions);
     }
 
-    /// By an NBD client, or by a device, whether or not it has asked for anything yet.
+    /// Returns whether the head has an NBD client or a device, even an idle one.
     fn is_used(&self, head: HeadKey) -> bool {
-        let volume = self.hosts.get(head).map(|host| host.volume);
+        let volume = self.heads.get(head).map(|hosted| hosted.volume);
         self.nbd.has_clients(head) || volume.is_some_and(|volume| self.ublk.has_device(volume))
     }
 
     fn add_head(&mut self, new: NewHead) {
         let (key, valid_until_us) = (new.key, self.lease_until_us);
-        self.ublk.head_came(new.volume, key, &mut self.reactor, &mut self.actions);
-        self.hosts.insert(key, Host::new(new));
-        self.tell_head(key, HeadEvent::Lease { valid_until_us });
+        self.ublk.head_added(new.volume, key, &mut self.reactor, &mut self.actions);
+        self.heads.insert(key, HostedHead::new(new));
+        self.dispatch_to_head(key, HeadEvent::Lease { valid_until_us });
     }
 
-    fn tell_head(&mut self, key: HeadKey, event: HeadEvent) {
+    fn dispatch_to_head(&mut self, key: HeadKey, event: HeadEvent) {
         let views = match &event {
             HeadEvent::View(view) | HeadEvent::ViewRefreshed { view, .. } => {
                 std::slice::from_ref(view)
@@ -243,13 +251,13 @@ impl IoThread {
             _ => &[],
         };
         for disk in views.iter().flat_map(PgView::targets) {
-            self.links.hasten(self.now_us, disk);
+            self.links.reset_backoff(self.now_us, disk);
         }
-        self.hosts.tell(self.now_us, key, event);
+        self.heads.dispatch(self.now_us, key, event);
     }
 
-    /// Carry everything to the end: connection events to the heads, requests to the heads, the
-    /// heads' orders to connections and clients.
+    /// Runs until no work remains: passes connection events and client requests to the heads, and
+    /// executes the heads' commands.
     fn settle(&mut self) {
         loop {
             self.take_conn_events();
@@ -268,8 +276,8 @@ impl IoThread {
     }
 
     fn start_devices(&mut self) {
-        let hosts = &self.hosts;
-        let head_of = |volume| hosts.iter().find(|(_, h)| h.volume == volume).map(|(key, _)| key);
+        let heads = &self.heads;
+        let head_of = |volume| heads.iter().find(|(_, h)| h.volume == volume).map(|(key, _)| key);
         self.ublk.start(&mut self.reactor, head_of);
     }
 
@@ -277,13 +285,13 @@ impl IoThread {
         self.conn_events.is_empty()
             && self.link_events.is_empty()
             && self.actions.is_empty()
-            && self.hosts.commands.is_empty()
+            && self.heads.commands.is_empty()
     }
 
     fn take_conn_events(&mut self) {
         let mut events = std::mem::take(&mut self.conn_events);
         for event in events.drain(..) {
-            // All connections of an I/O thread are dialled links: nothing else comes.
+            // Every connection of an I/O thread is a dialled link, so no event is left over.
             self.links.on_conn(self.now_us, event, &mut self.link_events);
         }
         self.conn_events = events;
@@ -294,25 +302,26 @@ impl IoThread {
         for event in events.drain(..) {
             match event {
                 LinkEvent::Reply { disk, owner, request_id, reply } => {
-                    self.tell_head(owner, HeadEvent::Reply { disk, request_id, reply });
+                    self.dispatch_to_head(owner, HeadEvent::Reply { disk, request_id, reply });
                 }
-                LinkEvent::Connected { disk } => self.tell_all(&HeadEvent::Connected { disk }),
+                LinkEvent::Connected { disk } => self.broadcast(&HeadEvent::Connected { disk }),
                 LinkEvent::Disconnected { disk } => {
-                    self.tell_all(&HeadEvent::Disconnected { disk });
+                    self.broadcast(&HeadEvent::Disconnected { disk });
                 }
             }
         }
         self.link_events = events;
     }
 
-    fn tell_all(&mut self, event: &HeadEvent) {
-        self.hosts.tell_all(self.now_us, event);
+    fn broadcast(&mut self, event: &HeadEvent) {
+        self.heads.broadcast(self.now_us, event);
     }
 
     fn take_actions(&mut self) {
-        // BEFORE A USER'S FIRST REQUEST IS HANDED OVER: whoever asks is known to its front end.
+        // Stop a write load before a user's first request reaches the head. Any user with a queued
+        // request is already registered with its front end.
         if self.load.writes_to().is_some_and(|head| self.is_used(head)) {
-            self.load.give_way(self.now_us);
+            self.load.yield_to_user(self.now_us);
         }
         let mut actions = std::mem::take(&mut self.actions);
         for action in actions.drain(..) {
@@ -320,9 +329,9 @@ impl IoThread {
                 FrontAction::Move { thread, client } => {
                     self.threads[thread].send(IoMessage::AdoptNbd(client));
                 }
-                FrontAction::Ask { head, op_id, op } => {
-                    if self.hosts.has(head) && !self.load.is_void(op_id) {
-                        self.hosts.tell(self.now_us, head, HeadEvent::Request { op_id, op });
+                FrontAction::Submit { head, op_id, op } => {
+                    if self.heads.has(head) && !self.load.is_obsolete(op_id) {
+                        self.heads.dispatch(self.now_us, head, HeadEvent::Request { op_id, op });
                     } else {
                         self.complete(op_id, Err(ClientError::Closed));
                     }
@@ -333,7 +342,8 @@ impl IoThread {
         self.actions = actions;
     }
 
-    /// None: nobody waits for it any more.
+    /// Passes a result to the operation's front end. Returns `None` if it no longer has a
+    /// requester.
     fn complete(
         &mut self,
         op_id: u64,
@@ -349,12 +359,12 @@ impl IoThread {
     }
 
     fn run_heads(&mut self) {
-        while let Some((key, command)) = self.hosts.commands.pop_front() {
-            self.carry_out(key, command);
+        while let Some((key, command)) = self.heads.commands.pop_front() {
+            self.execute(key, command);
         }
     }
 
-    fn carry_out(&mut self, key: HeadKey, command: HeadCommand) {
+    fn execute(&mut self, key: HeadKey, command: HeadCommand) {
         match command {
             HeadCommand::Send { disk, request_id, request } => {
                 let (conns, events) = (&mut self.conns, &mut self.link_events);
@@ -363,16 +373,16 @@ impl IoThread {
             HeadCommand::Complete { op_id, result, trace } => {
                 let failed = result.is_err();
                 let completed = self.complete(op_id, result);
-                if let (Some(completed), Some(host)) = (completed, self.hosts.get(key)) {
-                    // The clock is read anew: the request took part of this turn, too.
-                    host.measure(&completed, failed, &trace, clock::now_us(), &self.slow);
+                if let (Some(completed), Some(hosted)) = (completed, self.heads.get(key)) {
+                    // Read the clock again, because the latency includes part of this iteration.
+                    hosted.measure(&completed, failed, &trace, clock::now_us(), &self.slow);
                 }
             }
             HeadCommand::ReportUnreachable { disk, reason: ReportReason::Slow }
-                if self.links.hears(disk, self.now_us) => {}
+                if self.links.is_responsive(disk, self.now_us) => {}
             command => {
-                let Some(host) = self.hosts.get(key) else { return };
-                (self.notices)(HeadNotice { key, volume: host.volume, command });
+                let Some(hosted) = self.heads.get(key) else { return };
+                (self.notices)(HeadNotice { key, volume: hosted.volume, command });
             }
         }
     }

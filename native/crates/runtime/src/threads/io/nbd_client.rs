@@ -1,4 +1,5 @@
-//! One NBD client on the ring: at most one receive and one send in flight.
+//! The socket I/O of one NBD client, with at most one receive and one send in flight on the ring.
+//! The protocol itself is in [`Connection`].
 
 use std::io::IoSlice;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -9,10 +10,10 @@ use shoal_nbd::Connection;
 use crate::ring::Tag;
 use crate::ring::{POLL_FIRST, Reactor, Sends};
 
-/// Parts of one send.
+/// The most buffers in one send.
 const SEND_PARTS_MAX: usize = 64;
 
-/// Heap memory that the kernel reads while an operation is in flight.
+/// The message headers that the kernel reads during an operation. They live on the heap.
 struct Vectors {
     recv: [libc::iovec; 2],
     recv_header: libc::msghdr,
@@ -20,18 +21,19 @@ struct Vectors {
     send_header: libc::msghdr,
 }
 
+/// One client's socket and protocol state.
 pub struct NbdClient {
     socket: OwnedFd,
     pub connection: Connection,
     vectors: Box<Vectors>,
     receiving: bool,
     sends: Sends,
-    /// Once all is sent, it is closed.
+    /// The connection closes once all replies are sent.
     ending: bool,
-    /// The socket failed or was closed: nothing more is received or sent.
+    /// The socket failed or was closed, so nothing more is received or sent.
     dead: bool,
-    /// There was no room to receive more, so that its end is not seen.
-    pub deaf: bool,
+    /// Receiving is paused for lack of buffer space, so a disconnect would go unnoticed.
+    pub is_recv_paused: bool,
 }
 
 impl NbdClient {
@@ -53,13 +55,12 @@ impl NbdClient {
             sends: Sends::default(),
             ending: false,
             dead: false,
-            deaf: false,
+            is_recv_paused: false,
         }
     }
 
-    /// Start what can be started. `key` names this client in completions; it must stay boxed or
-    /// otherwise unmoved in its parts that the kernel sees (they are on the heap). `leaving`: it
-    /// is about to move to another thread, nothing more is received here.
+    /// Starts a receive and a send where possible. `key` identifies this client in completions. If
+    /// `leaving` is set, the client is about to move to another thread, and no receive starts.
     pub fn pump(&mut self, key: usize, reactor: &mut Reactor<Tag>, leaving: bool) {
         if !self.dead && self.connection.finished().is_some() {
             self.close();
@@ -78,7 +79,7 @@ impl NbdClient {
             return;
         }
         let Some(targets) = self.connection.recv_targets() else {
-            self.deaf = true;
+            self.is_recv_paused = true;
             return;
         };
         let mut parts = 0;
@@ -92,8 +93,8 @@ impl NbdClient {
         self.vectors.recv_header.msg_iovlen = parts as _;
         let entry =
             opcode::RecvMsg::new(fd, &raw mut self.vectors.recv_header).ioprio(POLL_FIRST).build();
-        // SAFETY: the connection keeps its targets in place until `received`, and the client is
-        // kept until the completion came.
+        // SAFETY: the connection keeps its buffers in place until `received`, and the client is not
+        // dropped until the completion.
         unsafe { reactor.push(entry, Tag::NbdRecv(key)) };
         self.receiving = true;
     }
@@ -101,7 +102,7 @@ impl NbdClient {
     fn start_send(&mut self, key: usize, reactor: &mut Reactor<Tag>) {
         if self.sends.in_flight() {
             if self.connection.outgoing_bytes() > self.sends.length() {
-                reactor.hurry();
+                reactor.expedite_quiet();
             }
             return;
         }
@@ -118,46 +119,47 @@ impl NbdClient {
         self.vectors.send_header.msg_iovlen = count as _;
         let fd = types::Fd(self.socket.as_raw_fd());
         let length: usize = slices[..count].iter().map(|slice| slice.len()).sum();
-        let goes_on = (length as u64) < self.connection.outgoing_bytes();
-        // One that is not received from is about to end, too, or waits for room.
-        let is_awaited = self.ending || !self.receiving || goes_on;
+        let has_more = (length as u64) < self.connection.outgoing_bytes();
+        // Without a receive in flight, the client is closing or waiting for buffer space.
+        let is_awaited = self.ending || !self.receiving || has_more;
         let flags = self.sends.prepare(length, is_awaited);
         let entry = opcode::SendMsg::new(fd, (&raw const self.vectors.send_header).cast())
             .flags(flags as u32)
             .build();
-        // SAFETY: the connection keeps what it showed in place until `advance`; the vectors are on
-        // the heap; the client is kept until the completion came.
+        // SAFETY: the connection keeps the slices in place until `advance`, the vectors are on the
+        // heap, and the client is not dropped until the completion.
         unsafe { self.sends.start(entry, Tag::NbdSend(key), reactor) };
     }
 
-    /// Where nothing is received the kernel is asked. One that closed only its sending side still listens.
+    /// Returns whether the client has disconnected, polling the socket if receiving is paused. A
+    /// client that closed only its sending side still counts as connected.
     pub fn is_gone(&mut self) -> bool {
-        let mut look = libc::pollfd { fd: self.socket.as_raw_fd(), events: 0, revents: 0 };
-        // SAFETY: one descriptor, and no wait.
-        if self.deaf && !self.dead && unsafe { libc::poll(&raw mut look, 1, 0) } > 0 {
+        let mut pollfd = libc::pollfd { fd: self.socket.as_raw_fd(), events: 0, revents: 0 };
+        // SAFETY: the pointer refers to exactly one `pollfd`.
+        if self.is_recv_paused && !self.dead && unsafe { libc::poll(&raw mut pollfd, 1, 0) } > 0 {
             self.close();
         }
         self.dead
     }
 
-    /// A receive ended.
+    /// Handles the completion of a receive.
     pub fn on_recv(&mut self, result: i32) {
         self.receiving = false;
         match result {
-            // SAFETY: the kernel wrote so many bytes to the targets given to it.
+            // SAFETY: the kernel has written `result` bytes to the receive buffers.
             1.. if !self.dead => unsafe { self.connection.received(result as usize) },
             0 => self.close(),
-            _ if is_passing(result) => {}
+            _ if is_transient(result) => {}
             _ => self.close(),
         }
     }
 
-    /// A send ended.
+    /// Handles the completion of a send.
     pub fn on_send(&mut self, result: i32) {
-        self.sends.ended(result);
+        self.sends.on_completion(result);
         match result {
             0.. => self.connection.advance(result as usize),
-            _ if is_passing(result) => {}
+            _ if is_transient(result) => {}
             _ => self.close(),
         }
     }
@@ -166,24 +168,25 @@ impl NbdClient {
         self.dead
     }
 
-    /// Nothing of it is in the kernel's hands: it may be moved to another thread or dropped.
-    pub fn is_quiet(&self) -> bool {
+    /// Returns whether no ring operation is in flight, so that the client can be moved or dropped.
+    pub fn is_idle(&self) -> bool {
         !self.receiving && !self.sends.in_flight()
     }
 
-    /// In order: what was asked before is answered, then it is closed.
+    /// Shuts down gracefully: answers the requests received so far, and then closes.
     pub fn end(&mut self) {
         self.ending = true;
         self.connection.shutdown();
     }
 
-    /// Answers given before are sent, then it is closed: it asks for the rest when it is back.
+    /// Sends the replies already queued, and then closes. The client resends its other requests
+    /// after reconnecting.
     pub fn leave(&mut self) {
         self.ending = true;
         self.connection.leave();
     }
 
-    /// Both ways at once; operations in flight end with an error or zero.
+    /// Closes both directions immediately. Operations in flight complete with an error or zero.
     pub fn close(&mut self) {
         if !self.dead {
             self.dead = true;
@@ -192,13 +195,16 @@ impl NbdClient {
         }
     }
 
-    /// Take it apart, to go on with it on another thread.
+    /// Returns the socket and protocol state, for a move to another thread.
+    ///
+    /// # Panics
+    /// If a ring operation is in flight.
     pub fn into_parts(self) -> (OwnedFd, Connection) {
-        assert!(self.is_quiet(), "the kernel still works on this client");
+        assert!(self.is_idle(), "an operation is still in flight");
         (self.socket, self.connection)
     }
 }
 
-fn is_passing(result: i32) -> bool {
+fn is_transient(result: i32) -> bool {
     matches!(-result, libc::EINTR | libc::EAGAIN)
 }

@@ -1,5 +1,5 @@
-//! The NBD clients of one I/O thread: accepts, negotiates, turns requests into the head's, and
-//! answers back.
+//! The NBD front end of one I/O thread. It accepts and negotiates clients, moves each to the thread
+//! of its volume's head, and translates between NBD requests and head operations.
 
 use std::collections::VecDeque;
 use std::os::fd::{FromRawFd, OwnedFd};
@@ -20,34 +20,35 @@ use super::{ExportDirectory, HeadKey};
 use crate::ring::Reactor;
 use crate::ring::Tag;
 
-/// Clients accepted here, whichever thread they are on by now; more are closed at once.
+/// The limit on clients accepted by this thread, including moved ones. Others are closed at once.
 const CLIENTS_MAX: usize = 1024;
-/// Whoever has not chosen an export by then is closed: silence would hold a seat for ever.
-const NEGOTIATION_MAX_US: u64 = 10_000_000;
-/// Pause before clients are accepted again when that failed.
-const ACCEPT_PAUSE_US: u64 = 100_000;
+/// A client that has not selected an export by then is closed, so that it cannot hold its slot.
+const NEGOTIATION_TIMEOUT_US: u64 = 10_000_000;
+/// The backoff after a failed accept.
+const ACCEPT_BACKOFF_US: u64 = 100_000;
 
-/// Held by each client for as long as it is connected: the accepting thread counts them.
+/// Held by each connected client. The accepting thread counts clients by the reference count.
 pub type ClientToken = Arc<()>;
 
 struct Client {
     io: NbdClient,
     head: Option<HeadKey>,
-    /// Handed to a head and not completed: their completions name this client.
+    /// The number of operations submitted to the head. Their completions refer to this client.
     ops: usize,
-    /// Waiting to be moved to the thread of its volume, with what it asked meanwhile.
+    /// The thread that the client is waiting to move to, and the requests received meanwhile.
     moving: Option<(usize, Vec<Request>)>,
-    /// The kernel's client. ITS CONNECTION IS CUT WHERE OTHERS ARE TOLD OF THE END: whether its
-    /// device gets errors is decided where that is fenced.
+    /// Whether this is the kernel's nbd client. It is disconnected where other clients get a
+    /// shutdown error, because only fencing may make its device fail I/O.
     is_kernel: bool,
     token: Option<ClientToken>,
-    /// None: it negotiated elsewhere.
+    /// `None` if the client negotiated on another thread.
     accepted_at_us: Option<u64>,
 }
 
 impl Client {
-    /// Its export is gone for good, or another peer's: what it asked before is answered, the rest
-    /// is an error. Without one it would ask again, and write into what others wrote since.
+    /// Disconnects a client whose export has ended or moved to another peer. Earlier requests are
+    /// answered and later ones fail. Without that error, the client would resend them and overwrite
+    /// newer data.
     fn disconnect(&mut self) {
         if self.is_kernel {
             self.io.close();
@@ -57,44 +58,46 @@ impl Client {
     }
 }
 
-/// A request in a head's hands.
+/// A request that was submitted to a head.
 struct PendingOp {
     client: usize,
     tag: NbdTag,
     kind: OpKind,
     offset: u64,
     length: u64,
-    /// Bytes behind these that are still to be written: zeros that keep their space.
+    /// The bytes still to write after this piece, for a `WRITE_ZEROES` with `NO_HOLE`.
     left: u64,
 }
 
+/// The NBD clients of one thread, and their requests in flight.
 pub struct NbdFront {
     thread: usize,
     directory: Arc<ExportDirectory>,
     pool: BufferPool,
-    /// Of all clients that it accepts, whichever thread they are on by now.
+    /// The memory budget of all clients accepted by this thread, including moved ones.
     allowance: Arc<Allowance>,
     listener: Option<UnixListener>,
-    /// Ring key of the accept in flight.
+    /// The ring key of the accept in flight.
     accepting: Option<usize>,
-    /// None is in flight until then.
+    /// The time of the next accept, during a backoff.
     accept_at_us: Option<u64>,
     clients: Slab<Client>,
     tokens: ClientToken,
-    /// (when, client) of each that was accepted, until its time to negotiate is over.
+    /// The accept time and key of each client whose negotiation timeout has not expired.
     accepted: VecDeque<(u64, usize)>,
     ops: Slab<PendingOp>,
-    /// Clients that have something to do before the next wait.
+    /// The clients that the next `flush` must visit.
     touched: Vec<usize>,
 }
 
 impl NbdFront {
+    /// Creates the front end of the I/O thread with the index `thread`.
     pub fn new(thread: usize, directory: Arc<ExportDirectory>, pool: BufferPool) -> Self {
         let (clients, ops) = (Slab::new(), Slab::new());
         Self {
             thread,
             directory,
-            // As much as the pool keeps at hand: a part of the peer's memory.
+            // The budget equals the pool's idle limit, which is a share of the peer's memory.
             allowance: Allowance::new(pool.idle_bytes_max() as u64),
             pool,
             listener: None,
@@ -108,6 +111,7 @@ impl NbdFront {
         }
     }
 
+    /// Starts accepting clients.
     pub fn listen(&mut self, listener: UnixListener, reactor: &mut Reactor<Tag>) {
         self.listener = Some(listener);
         self.accept_next(reactor);
@@ -122,11 +126,12 @@ impl NbdFront {
         self.accepting = Some(unsafe { reactor.push(entry, Tag::NbdAccept) });
     }
 
+    /// Handles the completion of an accept, and starts the next one.
     pub fn on_accept(&mut self, result: i32, now_us: u64, reactor: &mut Reactor<Tag>) {
         self.accepting = None;
         if result < 0 {
-            // Out of descriptors, most likely: give connections time to end.
-            self.accept_at_us = Some(now_us + ACCEPT_PAUSE_US);
+            // The process is probably out of descriptors. Give other connections time to close.
+            self.accept_at_us = Some(now_us + ACCEPT_BACKOFF_US);
             return;
         }
         // SAFETY: the kernel gave us this descriptor.
@@ -142,21 +147,22 @@ impl NbdFront {
         self.accept_next(reactor);
     }
 
-    /// When `tick` has something to do.
+    /// Returns when `tick` has work.
     pub fn next_deadline_us(&self) -> Option<u64> {
-        let late_at_us = self.accepted.front().map(|(at_us, _)| at_us + NEGOTIATION_MAX_US);
+        let late_at_us = self.accepted.front().map(|(at_us, _)| at_us + NEGOTIATION_TIMEOUT_US);
         self.accept_at_us.into_iter().chain(late_at_us).min()
     }
 
+    /// Resumes accepting after a backoff, and closes clients whose negotiation has timed out.
     pub fn tick(&mut self, now_us: u64, reactor: &mut Reactor<Tag>) {
         if self.accept_at_us.take_if(|at| *at <= now_us).is_some() {
             self.accept_next(reactor);
         }
         while let Some(&(at_us, key)) = self.accepted.front()
-            && at_us + NEGOTIATION_MAX_US <= now_us
+            && at_us + NEGOTIATION_TIMEOUT_US <= now_us
         {
             self.accepted.pop_front();
-            // Its key may be another one's by now.
+            // The key may have been reused by another client.
             let client = self.clients.get_mut(key).filter(|c| c.accepted_at_us == Some(at_us));
             if let Some(client) = client.filter(|c| c.io.connection.is_negotiating()) {
                 client.io.close();
@@ -179,8 +185,8 @@ impl NbdFront {
         key
     }
 
-    /// A client that negotiated elsewhere. Its head or its export may have ended while it was on its
-    /// way: then it has to come again. `has_head`: this thread has its head.
+    /// Takes over a client that negotiated elsewhere. If its head (`has_head`) or its export has
+    /// ended in the meantime, it is disconnected and must reconnect.
     pub fn adopt(&mut self, moved: MovedClient, has_head: bool, actions: &mut Vec<FrontAction>) {
         let is_exported = moved.is_kernel || self.directory.has(moved.head);
         let key = self.insert(moved.socket, moved.connection);
@@ -191,26 +197,29 @@ impl NbdFront {
             return client.io.leave();
         }
         for request in moved.requests {
-            self.ask(key, request, actions);
+            self.submit(key, request, actions);
         }
         self.take_events(key, actions);
     }
 
+    /// Handles the completion of a receive, and submits the requests that it contained.
     pub fn on_recv(&mut self, key: usize, result: i32, actions: &mut Vec<FrontAction>) {
         self.clients[key].io.on_recv(result);
         self.take_events(key, actions);
-        self.clients[key].io.deaf = false;
+        self.clients[key].io.is_recv_paused = false;
         self.touched.push(key);
     }
 
+    /// Handles the completion of a send.
     pub fn on_send(&mut self, key: usize, result: i32, actions: &mut Vec<FrontAction>) {
         self.clients[key].io.on_send(result);
-        // Room in the outbox may let more requests through.
+        // Free space in the output queue may allow more requests.
         self.take_events(key, actions);
         self.touched.push(key);
     }
 
-    /// WHAT WAITED FOR ROOM ENDS WITH ITS CLIENT, which may have asked again elsewhere, and written something newer.
+    /// Handles a client's parsed events. Buffered requests of a disconnected client are dropped,
+    /// because it may have resent them elsewhere and written newer data since.
     fn take_events(&mut self, key: usize, actions: &mut Vec<FrontAction>) {
         while !self.clients[key].io.is_gone()
             && let Some(event) = self.clients[key].io.connection.next_event()
@@ -219,7 +228,7 @@ impl NbdFront {
                 Event::Opened(export) => self.opened(key, &export.name),
                 Event::Request(request) => match &mut self.clients[key].moving {
                     Some((_, requests)) => requests.push(request),
-                    None => self.ask(key, request, actions),
+                    None => self.submit(key, request, actions),
                 },
             }
         }
@@ -236,9 +245,9 @@ impl NbdFront {
         }
     }
 
-    fn ask(&mut self, key: usize, request: Request, actions: &mut Vec<FrontAction>) {
+    fn submit(&mut self, key: usize, request: Request, actions: &mut Vec<FrontAction>) {
         let (kind, op) = match translate::client_op(&request) {
-            Ok(Some(asked)) => asked,
+            Ok(Some(submitted)) => submitted,
             nothing => {
                 let connection = &mut self.clients[key].io.connection;
                 match nothing {
@@ -257,10 +266,10 @@ impl NbdFront {
         let left = whole - length;
         let pending = PendingOp { client: key, tag, kind, offset, length, left };
         let op_id = self.ops.insert(pending) as u64;
-        actions.push(FrontAction::Ask { head, op_id, op });
+        actions.push(FrontAction::Submit { head, op_id, op });
     }
 
-    /// A head finished (or there is no such head: `ClientError::Closed`).
+    /// Handles a head's result. `ClientError::Closed` means that the head no longer exists.
     pub fn complete(
         &mut self,
         op_id: u64,
@@ -268,7 +277,8 @@ impl NbdFront {
         actions: &mut Vec<FrontAction>,
     ) -> Completed {
         let PendingOp { client, left, .. } = self.ops[op_id as usize];
-        // WHOEVER ASKED IS GONE: others may have written behind the first piece since, and were answered.
+        // Stop if the client has disconnected, since others may have written to the remaining
+        // range.
         if result.is_ok() && left > 0 && !self.clients[client].io.is_gone() {
             return self.write_next(op_id, actions);
         }
@@ -278,7 +288,8 @@ impl NbdFront {
         let connection = &mut client.io.connection;
         match result {
             Ok(ClientReply::Read(segments)) if op.kind == OpKind::Status => {
-                // Where much is stored the client has to ask again for the rest.
+                // The result may cover only a prefix of the range; the client then asks for the
+                // rest.
                 op.length = segments.iter().map(|segment| segment.len() as u64).sum();
                 connection.reply_block_status(op.tag, &translate::extents(&segments));
             }
@@ -286,9 +297,9 @@ impl NbdFront {
                 connection.reply_read(op.tag, translate::read_parts(segments));
             }
             Ok(ClientReply::Written | ClientReply::Flushed) => connection.reply_ok(op.tag),
-            // The head ends, and the process with it, most likely. Its clients are disconnected
-            // then (`head_gone`), and ask again for what was not answered: AN ERROR WOULD GET
-            // TO THEIR USERS, who need not notice a restart.
+            // The head is closing, probably with the process. Send no error, which would reach the
+            // application: `head_gone` disconnects the client, and it resends the request after the
+            // restart.
             Err(ClientError::Closed) if !connection.is_shut_down() => {}
             Err(error) => connection.reply_error(op.tag, translate::errno(error)),
         }
@@ -296,7 +307,7 @@ impl NbdFront {
         Completed { kind: op.kind, offset: op.offset, length: op.length }
     }
 
-    /// The next piece of a request that is written in several.
+    /// Submits the next piece of a request that is written in several pieces.
     fn write_next(&mut self, op_id: u64, actions: &mut Vec<FrontAction>) -> Completed {
         let op = &mut self.ops[op_id as usize];
         let done = Completed { kind: op.kind, offset: op.offset, length: op.length };
@@ -305,16 +316,17 @@ impl NbdFront {
         let ClientOp::Write { data, .. } = &next else { unreachable!("zeros are written") };
         op.length = data.len() as u64;
         op.left -= op.length;
-        let head = self.clients[op.client].head.expect("it was asked before");
-        actions.push(FrontAction::Ask { head, op_id, op: next });
+        let head = self.clients[op.client].head.expect("the first piece went to a head");
+        actions.push(FrontAction::Submit { head, op_id, op: next });
         done
     }
 
-    /// Start what can be started, move what is to be moved, forget who is gone. Once per turn.
+    /// Starts socket I/O, moves clients and drops closed ones. Call it once per event-loop
+    /// iteration.
     pub fn flush(&mut self, reactor: &mut Reactor<Tag>, actions: &mut Vec<FrontAction>) {
         let mut touched = std::mem::take(&mut self.touched);
         for key in touched.drain(..) {
-            // A key may come twice, and its client may be gone by then.
+            // A key can be listed twice, and its client may have been removed by then.
             if self.clients.contains(key) {
                 self.flush_one(key, reactor, actions);
             }
@@ -331,7 +343,7 @@ impl NbdFront {
     ) {
         let client = &mut self.clients[key];
         let may_move = client.moving.is_some() && client.io.connection.outgoing_bytes() == 0;
-        if may_move && client.io.is_quiet() && !client.io.is_dead() {
+        if may_move && client.io.is_idle() && !client.io.is_dead() {
             let client = self.clients.remove(key);
             let (thread, requests) = client.moving.expect("checked above");
             let head = client.head.expect("moves to a head");
@@ -342,34 +354,34 @@ impl NbdFront {
             return;
         }
         client.io.pump(key, reactor, client.moving.is_some());
-        if client.io.is_dead() && client.io.is_quiet() && client.ops == 0 {
+        if client.io.is_dead() && client.io.is_idle() && client.ops == 0 {
             self.clients.remove(key);
         }
     }
 
-    /// The head has ended. Whoever was not told that its export did may find it again.
-    pub fn head_gone(&mut self, head: HeadKey) {
+    /// Disconnects the clients of a removed head without an error, so that they can reconnect.
+    pub fn head_removed(&mut self, head: HeadKey) {
         self.each(|client| client.head == Some(head), |client| client.io.leave());
     }
 
-    /// Another peer has the volume: its clients here are disconnected for good.
+    /// Permanently disconnects a head's clients, because another peer has taken over the volume.
     pub fn close_clients(&mut self, head: HeadKey) {
         self.each(|client| client.head == Some(head), Client::disconnect);
     }
 
-    /// The same when only its export ends: the kernel's client is there for a device.
+    /// Like `close_clients`, but keeps the kernel's client, which serves a device.
     pub fn end_export(&mut self, head: HeadKey) {
         self.each(|client| client.head == Some(head) && !client.is_kernel, Client::disconnect);
     }
 
-    fn each(&mut self, is_meant: impl Fn(&Client) -> bool, end: impl Fn(&mut Client)) {
-        for (key, client) in self.clients.iter_mut().filter(|(_, client)| is_meant(client)) {
+    fn each(&mut self, matches: impl Fn(&Client) -> bool, end: impl Fn(&mut Client)) {
+        for (key, client) in self.clients.iter_mut().filter(|(_, client)| matches(client)) {
             end(client);
             self.touched.push(key);
         }
     }
 
-    /// Accept nobody any more, drop everybody.
+    /// Stops accepting, and closes every client.
     pub fn stop(&mut self, reactor: &mut Reactor<Tag>) {
         self.accept_at_us = None;
         self.accepted.clear();
@@ -382,11 +394,13 @@ impl NbdFront {
         }
     }
 
-    /// Any at all: also one that is about to end may have been answered.
+    /// Returns whether the head has any client. A closing one counts, as it may have received
+    /// replies.
     pub fn has_clients(&self, head: HeadKey) -> bool {
         self.clients.iter().any(|(_, client)| client.head == Some(head))
     }
 
+    /// Returns the number of a head's connected clients, excluding the kernel's.
     pub fn count(&self, head: HeadKey) -> u32 {
         let of = |client: &&Client| {
             client.head == Some(head) && !client.io.is_dead() && !client.is_kernel

@@ -1,4 +1,5 @@
-//! A load and the users of its volume, on a thread that nobody runs. The tests answer for its head.
+//! Tests of the I/O thread, mainly of how a load interacts with a volume's users. The tests step
+//! the event loop and complete the head's operations themselves.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -19,12 +20,12 @@ use crate::ring::mailbox;
 const HEAD: HeadKey = 7;
 const VOLUME: VolumeId = VolumeId(1);
 const SIZE_BYTES: u64 = 1 << 20;
-/// Nothing here takes so long, unless nobody is woken for it.
+/// A wait lasts this long only if a wake-up is missing.
 const LONG: Duration = Duration::from_secs(5);
 
 type Answer = Receiver<Result<LoadReport, LoadError>>;
 
-/// With a head that was not granted yet: it keeps what it is asked.
+/// Returns a thread with one head that has not been granted, and so queues every request.
 fn thread() -> IoThread {
     let (sender, inbox) = mailbox().unwrap();
     let (pool, keys) = (BufferPool::new(1 << 20), MemberKeys::new([]));
@@ -61,7 +62,7 @@ fn thread() -> IoThread {
     thread
 }
 
-/// Two requests in flight.
+/// Starts a load with a queue depth of two.
 fn start(thread: &mut IoThread, writes: bool) -> Answer {
     let (depth, seconds) = (2, 3_600);
     let (block_bytes, size_bytes) = (4096, SIZE_BYTES);
@@ -77,7 +78,7 @@ fn export() -> Export {
     Export { name, description, size: SIZE_BYTES, blocks, read_only: false }
 }
 
-/// The device of the kernel's nbd client, or an ordinary client; its other end.
+/// Connects the kernel's nbd client or an ordinary one, and returns the client's end.
 fn connect(thread: &mut IoThread, is_kernel: bool) -> UnixStream {
     let (theirs, ours) = UnixStream::pair().unwrap();
     let connection = Connection::for_kernel(export(), Limits::default(), BufferPool::new(1 << 20));
@@ -87,29 +88,29 @@ fn connect(thread: &mut IoThread, is_kernel: bool) -> UnixStream {
     theirs
 }
 
-/// What the thread does until something has completed, and about that.
-fn turn(thread: &mut IoThread) {
+/// Runs one iteration of the event loop.
+fn run_once(thread: &mut IoThread) {
     thread.settle();
     let mut done = Vec::new();
     thread.reactor.wait(Some(LONG), &mut done).unwrap();
-    assert!(!done.is_empty(), "nothing happens any more");
+    assert!(!done.is_empty(), "no completion arrived");
     for Completion { tag, result } in done {
         thread.on_completion(tag, result);
     }
     thread.settle();
 }
 
-/// What the head is to be asked next.
-fn to_ask(thread: &IoThread) -> Vec<u64> {
-    let ask = |action: &FrontAction| match action {
-        FrontAction::Ask { op_id, .. } => *op_id,
-        FrontAction::Move { .. } => panic!("nobody moves"),
+/// Returns the operations that are waiting to be submitted to the head.
+fn queued_ops(thread: &IoThread) -> Vec<u64> {
+    let submit = |action: &FrontAction| match action {
+        FrontAction::Submit { op_id, .. } => *op_id,
+        FrontAction::Move { .. } => panic!("unexpected move"),
     };
-    thread.actions.iter().map(ask).collect()
+    thread.actions.iter().map(submit).collect()
 }
 
 fn ops_of_head(thread: &IoThread) -> u32 {
-    thread.hosts.get(HEAD).unwrap().head.status().ops_in_flight
+    thread.heads.get(HEAD).unwrap().head.status().ops_in_flight
 }
 
 #[test]
@@ -127,12 +128,12 @@ fn a_volume_in_use_is_read_and_not_written() {
 fn no_write_of_a_load_reaches_the_head_once_there_is_a_user() {
     let mut thread = thread();
     let answer = start(&mut thread, true);
-    let ops = to_ask(&thread);
+    let ops = queued_ops(&thread);
     thread.take_actions();
     assert_eq!(ops_of_head(&thread), 2);
-    // The next one is made up already when the client comes.
+    // The load has already generated its next request when the client connects.
     thread.complete(ops[0], Ok(ClientReply::Written));
-    assert_eq!(to_ask(&thread).len(), 1);
+    assert_eq!(queued_ops(&thread).len(), 1);
     let _client = connect(&mut thread, true);
     thread.take_actions();
     assert_eq!((ops_of_head(&thread), answer.try_recv().is_err()), (2, true));
@@ -142,28 +143,28 @@ fn no_write_of_a_load_reaches_the_head_once_there_is_a_user() {
 }
 
 #[test]
-fn a_head_may_go_while_a_load_has_another_request_for_it() {
+fn a_head_can_be_removed_while_a_load_has_a_request_queued() {
     let mut thread = thread();
     let answer = start(&mut thread, true);
-    let op_id = to_ask(&thread)[0];
+    let op_id = queued_ops(&thread)[0];
     thread.take_actions();
     let (result, trace) = (Ok(ClientReply::Written), OpTrace::default());
-    thread.hosts.commands.push_back((HEAD, HeadCommand::Complete { op_id, result, trace }));
+    thread.heads.commands.push_back((HEAD, HeadCommand::Complete { op_id, result, trace }));
     thread.on_message(IoMessage::RemoveHead { key: HEAD });
     assert_eq!(answer.try_recv().unwrap(), Err(LoadError::Failed(ClientError::Closed)));
-    assert_eq!(to_ask(&thread).len(), 1, "nobody is there to be asked");
+    assert_eq!(queued_ops(&thread).len(), 1, "one request has no head");
     thread.take_actions();
     assert!(thread.actions.is_empty());
 }
 
 #[test]
-fn what_waits_in_a_head_when_it_goes_gets_no_answer_unless_its_export_ended() {
+fn requests_queued_in_a_removed_head_get_no_reply_unless_the_export_ended() {
     let [error, nothing] = [&108u32.to_be_bytes()[..], &[]];
-    assert_eq!(answers_when_a_head_goes(false), [nothing, nothing], "they ask again");
+    assert_eq!(answers_when_a_head_goes(false), [nothing, nothing], "the clients resend");
     assert_eq!(answers_when_a_head_goes(true), [error, nothing], "ESHUTDOWN");
 }
 
-/// The error codes that an ordinary client and the kernel's get for a read.
+/// Returns the error codes that an ordinary client and the kernel's client get for a read.
 fn answers_when_a_head_goes(is_taken_over: bool) -> [Vec<u8>; 2] {
     let mut thread = thread();
     let mut clients = [false, true].map(|is_kernel| connect(&mut thread, is_kernel));
@@ -173,14 +174,14 @@ fn answers_when_a_head_goes(is_taken_over: bool) -> [Vec<u8>; 2] {
     read[24..].copy_from_slice(&4096u32.to_be_bytes());
     clients.iter_mut().for_each(|client| client.write_all(&read).unwrap());
     while ops_of_head(&thread) < 2 {
-        turn(&mut thread);
+        run_once(&mut thread);
     }
     if is_taken_over {
         thread.on_message(IoMessage::CloseClients { key: HEAD });
     }
     thread.on_message(IoMessage::RemoveHead { key: HEAD });
     while thread.nbd.has_clients(HEAD) {
-        turn(&mut thread);
+        run_once(&mut thread);
     }
     clients.map(|mut client| {
         let mut answer = Vec::new();
@@ -190,30 +191,30 @@ fn answers_when_a_head_goes(is_taken_over: bool) -> [Vec<u8>; 2] {
 }
 
 #[test]
-fn a_slow_request_is_told_under_the_name_that_its_volume_has_now() {
+fn a_slow_request_is_logged_under_the_current_volume_name() {
     let mut thread = thread();
     thread.on_message(IoMessage::Rename { key: HEAD, name: "b".to_owned() });
     let (read, trace) =
         (Completed { kind: OpKind::Read, offset: 0, length: 4096 }, OpTrace::default());
-    thread.hosts.get(HEAD).unwrap().measure(&read, false, &trace, 3_600_000_000, &thread.slow);
+    thread.heads.get(HEAD).unwrap().measure(&read, false, &trace, 3_600_000_000, &thread.slow);
     assert_eq!(thread.slow.slowest(1)[0].volume, "b");
 }
 
 #[test]
-fn a_head_that_waits_is_woken_each_time_and_one_that_is_gone_is_not() {
+fn timers_fire_for_a_waiting_head_but_not_for_a_removed_one() {
     let mut thread = thread();
-    assert_eq!(thread.hosts.next_deadline_us(), None);
+    assert_eq!(thread.heads.next_deadline_us(), None);
     let _answer = start(&mut thread, false);
     thread.take_actions();
-    let (mut now_us, hosts) = (thread.now_us, &mut thread.hosts);
+    let (mut now_us, heads) = (thread.now_us, &mut thread.heads);
     for _ in 0..3 {
-        let due_us = hosts.next_deadline_us().expect("requests wait");
+        let due_us = heads.next_deadline_us().expect("requests wait");
         assert!(due_us > now_us);
-        assert_eq!(hosts.get(HEAD).unwrap().head.next_deadline_us(), Some(due_us));
+        assert_eq!(heads.get(HEAD).unwrap().head.next_deadline_us(), Some(due_us));
         now_us = due_us;
-        hosts.tick(now_us);
+        heads.tick(now_us);
     }
-    hosts.remove(HEAD);
-    hosts.tick(u64::MAX);
-    assert_eq!(hosts.next_deadline_us(), None);
+    heads.remove(HEAD);
+    heads.tick(u64::MAX);
+    assert_eq!(heads.next_deadline_us(), None);
 }

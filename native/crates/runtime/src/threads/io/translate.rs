@@ -1,4 +1,5 @@
-//! Between a front end's words and the head's.
+//! Translates NBD requests into head operations, and head results into NBD replies. The ublk front
+//! end shares the discard rounding and the operation kinds.
 
 use std::sync::LazyLock;
 
@@ -9,10 +10,10 @@ use shoal_types::BLOCK_BYTES;
 use shoal_types::buffer::AlignedBuf;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 
-/// Zeros that keep their space are written in pieces of this size, in bytes, one after the other.
+/// The size of the sequential writes that implement `WRITE_ZEROES` with `NO_HOLE`.
 const ZEROS_BYTES_MAX: usize = MESSAGE_BLOCKS_MAX as usize * BLOCK_BYTES;
 
-/// How a request is measured and traced.
+/// The category of an operation in metrics and in the slow log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OpKind {
     Read,
@@ -23,8 +24,10 @@ pub enum OpKind {
 }
 
 impl OpKind {
+    /// Every kind, in order of discriminant.
     pub const ALL: [Self; 5] = [Self::Read, Self::Write, Self::Zero, Self::Flush, Self::Status];
 
+    /// Returns the value of the `op` metric label.
     pub fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -36,8 +39,11 @@ impl OpKind {
     }
 }
 
-/// What the head is asked for an NBD request; `None`: nothing is to be done. Of zeros that keep their
-/// space it is the first piece.
+/// Returns the head operation for an NBD request, or `None` if there is nothing to do. For
+/// `WRITE_ZEROES` with `NO_HOLE` it returns only the first piece.
+///
+/// # Errors
+/// [`Errno::NotSupported`] if such a request also demands `FAST_ZERO`.
 pub fn client_op(request: &Request) -> Result<Option<(OpKind, ClientOp)>, Errno> {
     let (offset, len) = (request.offset, request.length);
     Ok(match &request.command {
@@ -62,16 +68,17 @@ pub fn client_op(request: &Request) -> Result<Option<(OpKind, ClientOp)>, Errno>
     })
 }
 
-/// The first piece of zeros that take their space on the disks, as any data does.
+/// Returns a write for the first piece of a range of zeros that must occupy disk space.
 pub fn write_zeros(offset: u64, len: u64) -> ClientOp {
     static ZEROS: LazyLock<Bytes> = LazyLock::new(|| AlignedBuf::zeroed(ZEROS_BYTES_MAX).freeze());
-    // In memory as on the volume: block boundaries are aligned.
+    // Align the buffer so that block boundaries in memory match those of the volume.
     let lead = (offset % BLOCK_BYTES as u64) as usize;
     let end = (lead as u64 + len).min(ZEROS_BYTES_MAX as u64) as usize;
     ClientOp::Write { offset, data: ZEROS.slice(lead..end) }
 }
 
-/// A discard is a hint: its parts of blocks are left alone, so that it never reads.
+/// Shrinks a discard's byte range to whole blocks; `None` if it contains none. A discard is only a
+/// hint, and skipping partial blocks avoids a read-modify-write.
 pub fn whole_blocks(offset: u64, len: u64) -> Option<(u64, u64)> {
     let block = BLOCK_BYTES as u64;
     let first = offset.next_multiple_of(block);
@@ -79,6 +86,7 @@ pub fn whole_blocks(offset: u64, len: u64) -> Option<(u64, u64)> {
     (first < end).then(|| (first, end - first))
 }
 
+/// Converts a read result into the parts of an NBD reply.
 pub fn read_parts(segments: Vec<Segment>) -> Vec<ReadPart> {
     let part = |segment| match segment {
         Segment::Data(data) => ReadPart::Data(data),
@@ -87,7 +95,7 @@ pub fn read_parts(segments: Vec<Segment>) -> Vec<ReadPart> {
     segments.into_iter().map(part).collect()
 }
 
-/// Allocation as a read shows it: what is not stored reads as zeros.
+/// Converts a map result into `base:allocation` extents. Unallocated ranges read as zeros.
 pub fn extents(segments: &[Segment]) -> Vec<Extent> {
     let extent = |segment: &Segment| {
         let zero = matches!(segment, Segment::Zeros(_));
@@ -96,6 +104,7 @@ pub fn extents(segments: &[Segment]) -> Vec<Extent> {
     segments.iter().map(extent).collect()
 }
 
+/// Maps a head's error to an NBD error code.
 pub fn errno(error: ClientError) -> Errno {
     match error {
         ClientError::NoSpace => Errno::NoSpace,
@@ -110,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zeros_that_keep_their_space_are_written_in_aligned_pieces() {
+    fn no_hole_zeros_are_written_in_aligned_pieces() {
         let (mut offset, end) = (512, (5 << 20) + 512);
         let mut pieces = Vec::new();
         while offset < end {
@@ -127,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_discard_keeps_the_parts_of_blocks_at_its_edges() {
+    fn a_discard_skips_partial_blocks() {
         assert_eq!(whole_blocks(0, 4096), Some((0, 4096)));
         assert_eq!(whole_blocks(1, 8191), Some((4096, 4096)));
         assert_eq!(whole_blocks(512, 4096), None);

@@ -1,4 +1,5 @@
-//! How other threads reach the cluster state.
+//! The interface through which other threads use the cluster state. [`MetaShared`] gives read
+//! access under a mutex, and [`MetaHandle`] sends requests to the meta thread.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -15,36 +16,40 @@ use super::MetaMessage;
 use crate::os::clock;
 use crate::ring::Sender;
 
-/// The cluster state's service on a directory of files.
+/// The cluster state service, with its log stored in a directory.
 pub type Service = MetaService<DirLog<FsDir>>;
 
-/// Why nothing is known of a proposal's fate, or why there was none.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The reason why a request was not made, or why its outcome is unknown.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetaError {
     /// This peer belongs to no cluster.
+    #[error("this peer is not in a cluster")]
     NoCluster,
-    /// Its cluster has removed this peer.
+    /// This peer was removed from its cluster.
+    #[error("this peer was removed from the cluster")]
     Removed,
-    /// Not done, or not known to be done; asking again with the same proposal id is safe.
+    /// The request may or may not have taken effect. Retrying with the same proposal ID is safe.
+    #[error("the cluster state is unavailable: {0:?}")]
     Unavailable(Unavailable),
 }
 
-/// Called once, on the cluster state's thread: it must not block.
+/// A completion callback. It runs once, on the meta thread, and must not block.
 pub type Done<T> = Box<dyn FnOnce(Result<T, MetaError>) + Send>;
 
-/// A command that was applied (or rejected), here as well as there.
+/// The result of a command that was committed and then applied or rejected on this peer.
 #[derive(Clone, Debug)]
 pub struct Proposed {
     pub outcome: Outcome,
+    /// The command's index in the consensus log.
     pub index: u64,
 }
 
-/// The service, driven by its own thread and read by all others.
+/// The cluster state service, which the meta thread drives and all other threads read.
 #[derive(Default)]
 pub struct MetaShared {
     service: Mutex<Option<Box<Service>>>,
-    /// The cluster removed this peer: its last state is shown, AND NOTHING IS DONE BY IT.
-    left: Mutex<Option<Box<ClusterState>>>,
+    /// The last state known before this peer was removed. It is displayed, but never acted on.
+    final_state: Mutex<Option<Box<ClusterState>>>,
 }
 
 impl MetaShared {
@@ -53,7 +58,8 @@ impl MetaShared {
         service.as_deref().map(read)
     }
 
-    /// Read the state as applied here. Keep it short: the cluster state's thread waits.
+    /// Runs `read` on the locally applied state, if there is one. `read` blocks the meta thread, so
+    /// it must be brief.
     pub fn read<R>(&self, read: impl FnOnce(&ClusterState) -> R) -> Option<R> {
         self.with(|service| service.state().map(read)).flatten()
     }
@@ -62,71 +68,73 @@ impl MetaShared {
         update(&mut self.service.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// This peer is a member no more: there is no state to act on from now on.
+    /// Stops the service after this peer's removal, and keeps its state for display only.
     pub fn mark_removed(&self) {
         if let Some(service) = self.update(Option::take) {
             self.set_final_state(service.state().cloned());
         }
     }
 
-    /// None: whatever it left is forgotten.
+    /// Sets or clears the state that is displayed after a removal.
     pub fn set_final_state(&self, state: Option<ClusterState>) {
-        *self.left.lock().unwrap_or_else(PoisonError::into_inner) = state.map(Box::new);
+        *self.final_state.lock().unwrap_or_else(PoisonError::into_inner) = state.map(Box::new);
     }
 
-    /// Why there is nobody to ask.
-    pub(super) fn absence(&self) -> MetaError {
+    /// Returns the error that explains why there is no service.
+    pub(super) fn absence_error(&self) -> MetaError {
         self.read_final_state(|_| MetaError::Removed).unwrap_or(MetaError::NoCluster)
     }
 
-    /// The state of the cluster that removed this peer, as it was known last.
+    /// Runs `read` on the last known state of the cluster that removed this peer, if any.
     pub fn read_final_state<R>(&self, read: impl FnOnce(&ClusterState) -> R) -> Option<R> {
-        self.left.lock().unwrap_or_else(PoisonError::into_inner).as_deref().map(read)
+        self.final_state.lock().unwrap_or_else(PoisonError::into_inner).as_deref().map(read)
     }
 
-    /// What a recovery begins with: the newest state, and the term of the log.
+    /// Returns the starting point of a cluster recovery: the newest state and the log's term.
     pub fn recovery_base(&self) -> Option<(ClusterState, u64)> {
         self.with(Service::legacy).flatten()
     }
 
-    /// For people: as far as this peer hears it.
+    /// Returns the leader as this peer currently sees it, for display only.
     pub fn leader(&self) -> Option<PeerId> {
         self.with(|service| service.present_leader()).flatten()
     }
 
+    /// Returns whether this peer is the leader.
     pub fn is_leader(&self) -> bool {
         self.with(|service| service.is_leader()).unwrap_or(false)
     }
 
-    /// A leader granted or renewed this peer's session lately.
+    /// Returns whether this peer holds an unexpired session lease, and so recently reached a
+    /// leader.
     pub fn is_reachable(&self) -> bool {
         let now_ms = clock::now_ms();
         self.with(|service| service.lease_until_ms() > now_ms).unwrap_or(false)
     }
 
-    /// Why this peer does not vote, though it should: its consensus log cannot be written.
+    /// Returns the write error of the consensus log, if one prevents this peer from voting.
     pub fn log_fault(&self) -> Option<String> {
         self.with(|service| service.log_fault().map(str::to_owned)).flatten()
     }
 
-    /// This peer has voted, and its consensus log is lost.
+    /// Returns whether this peer has voted in the past and has since lost its consensus log.
     pub fn lost_log(&self) -> bool {
         self.with(|service| service.lost_log()).unwrap_or(false)
     }
 
-    /// The log by which this peer decides alone is older than what a disk keeps, and kept `before` this
-    /// process began.
-    pub fn is_log_older_than(&self, kept: MapOrder, before: bool) -> bool {
-        let kept = (kept.incarnation, kept.index);
-        self.with(|service| service.is_outlived_by(kept, before)).unwrap_or(false)
+    /// Returns whether this peer is the sole voter and its log is older than the state `saved` on a
+    /// disk. `before` means that the disk already held that state when this process started.
+    pub fn is_log_older_than(&self, saved: MapOrder, before: bool) -> bool {
+        let saved = (saved.incarnation, saved.index);
+        self.with(|service| service.is_outlived_by(saved, before)).unwrap_or(false)
     }
 
-    /// Another peer goes on from another recovery of the cluster.
+    /// Returns a peer that descends from a different recovery of the cluster, if one was seen.
     pub fn rival(&self) -> Option<Rival> {
         self.with(Service::rival).flatten()
     }
 
-    /// Sessions as the leader sees them, with the ms that are left of each; `None` elsewhere.
+    /// Returns each peer's session state and remaining milliseconds. Only the leader has them.
     pub fn sessions(&self) -> Option<Vec<(PeerId, SessionState, u64)>> {
         let now_ms = clock::now_ms();
         let line = |(peer, (state, until_ms)): (PeerId, (SessionState, u64))| {
@@ -139,6 +147,7 @@ impl MetaShared {
     }
 }
 
+/// A cloneable handle to the meta thread.
 #[derive(Clone)]
 pub struct MetaHandle {
     inbox: Sender<MetaMessage>,
@@ -146,27 +155,31 @@ pub struct MetaHandle {
 }
 
 impl MetaHandle {
-    pub fn new(inbox: Sender<MetaMessage>, shared: Arc<MetaShared>) -> Self {
+    pub(super) fn new(inbox: Sender<MetaMessage>, shared: Arc<MetaShared>) -> Self {
         Self { inbox, shared }
     }
 
+    /// Returns the read-only view of the service.
     pub fn shared(&self) -> &MetaShared {
         &self.shared
     }
 
+    /// See [`MetaShared::read`].
     pub fn read<R>(&self, read: impl FnOnce(&ClusterState) -> R) -> Option<R> {
         self.shared.read(read)
     }
 
+    /// See [`MetaShared::sessions`].
     pub fn sessions(&self) -> Option<Vec<(PeerId, SessionState, u64)>> {
         self.shared.sessions()
     }
 
+    /// Queues a message for the meta thread.
     pub fn send(&self, message: MetaMessage) {
         self.inbox.send(message);
     }
 
-    /// Commit `command`. `done` comes after it was applied on this peer.
+    /// Proposes `command`. `done` is called once this peer has applied it, or on failure.
     pub fn propose(
         &self,
         id: ProposalId,
@@ -177,7 +190,8 @@ impl MetaHandle {
         self.inbox.send(MetaMessage::Propose { id, command: Box::new(command), done });
     }
 
-    /// Take the head of a volume that is attached here: a new head epoch, or why not.
+    /// Requests a new head epoch for a volume that is attached here under `generation`. `expected`
+    /// is the head epoch that the caller last saw.
     pub fn take_head(
         &self,
         volume: VolumeId,
@@ -189,17 +203,17 @@ impl MetaHandle {
         self.inbox.send(MetaMessage::TakeHead { volume, generation, expected, done });
     }
 
-    /// Let the leader judge whether a disk is to leave its in-sync sets.
+    /// Reports a disk to the leader, which decides whether to evict it from its in-sync sets.
     pub fn report(&self, disk: DiskId, reason: ReportReason) {
         self.inbox.send(MetaMessage::Report { disk, kind: local::report_kind(reason) });
     }
 
-    /// A disk of this peer answers far too slowly.
+    /// Reports to the leader that a disk of this peer is far too slow.
     pub fn report_slow(&self, disk: DiskId) {
         self.inbox.send(MetaMessage::Report { disk, kind: ReportKind::StoreSlow });
     }
 
-    /// `done` comes once this peer has applied everything that was committed before the call.
+    /// Calls `done` once this peer has applied everything that was committed before the call.
     pub fn barrier(&self, done: impl FnOnce(Result<(), MetaError>) + Send + 'static) {
         self.inbox.send(MetaMessage::Barrier { done: Box::new(done) });
     }

@@ -1,4 +1,5 @@
-//! What other threads ask of the cluster state's thread.
+//! The messages that the meta thread receives from other threads, and the notices that it sends to
+//! the supervisor.
 
 use std::sync::mpsc::SyncSender;
 
@@ -9,79 +10,50 @@ use shoal_meta::state::{ClusterState, Command};
 use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
 use shoal_wire::hello::Purpose;
 
-use super::ClusterFile;
 use super::handle::{Done, Proposed};
 use super::peer_message::PeerMessage;
+use super::{ClusterFile, OpenError};
 use crate::net::{DialError, Established};
 
+/// A request or event for the meta thread.
 pub enum MetaMessage {
-    /// Begin a cluster with this state; durable before the answer.
-    CreateCluster {
-        state: Box<ClusterState>,
-        answer: SyncSender<Result<(), String>>,
-    },
-    /// This peer became a member (or found at start that it is one).
-    Joined {
-        file: Box<ClusterFile>,
-    },
-    Propose {
-        id: ProposalId,
-        command: Box<Command>,
-        done: Done<Proposed>,
-    },
-    TakeHead {
-        volume: VolumeId,
-        generation: u64,
-        expected: HeadEpoch,
-        done: Done<Proposed>,
-    },
-    Barrier {
-        done: Done<()>,
-    },
-    Report {
-        disk: DiskId,
-        kind: ReportKind,
-    },
-    /// What a disk of this peer keeps is newer than the log by which the peer decides alone.
-    StaleLog {
-        disk: DiskId,
-        state: Box<ClusterState>,
-    },
-    /// To the data process of another peer.
-    SendToPeer {
-        to: PeerId,
-        message: PeerMessage,
-    },
-    /// Another peer's connection, for consensus or for questions.
+    /// Creates the consensus log of a new cluster. The log is durable before the answer is sent.
+    CreateCluster { state: Box<ClusterState>, answer: SyncSender<Result<(), OpenError>> },
+    /// This peer has become a member, so the service must be opened.
+    Joined { file: Box<ClusterFile> },
+    /// See [`MetaHandle::propose`](super::MetaHandle::propose).
+    Propose { id: ProposalId, command: Box<Command>, done: Done<Proposed> },
+    /// See [`MetaHandle::take_head`](super::MetaHandle::take_head).
+    TakeHead { volume: VolumeId, generation: u64, expected: HeadEpoch, done: Done<Proposed> },
+    /// See [`MetaHandle::barrier`](super::MetaHandle::barrier).
+    Barrier { done: Done<()> },
+    /// Reports a faulty disk to the leader.
+    Report { disk: DiskId, kind: ReportKind },
+    /// A local disk holds a newer state than the log of this peer, the sole voter. The thread saves
+    /// that state, sets the log aside and exits the process.
+    StaleLog { disk: DiskId, state: Box<ClusterState> },
+    /// Sends a query or reply to another peer's data process, without delivery guarantee.
+    SendToPeer { to: PeerId, message: PeerMessage },
+    /// Another peer has connected, for consensus or for queries.
     Accepted(Box<Established>),
-    Dialled {
-        peer: PeerId,
-        purpose: Purpose,
-        result: Result<Box<Established>, DialError>,
-    },
-    /// The leader's own attempt to reach a disk ended.
-    Probed {
-        disk: DiskId,
-        probe: Probe,
-    },
-    /// Close connections with peers that are members no more.
+    /// A dial by this thread has finished.
+    Dialled { peer: PeerId, purpose: Purpose, result: Result<Box<Established>, DialError> },
+    /// The leader's probe of a disk has finished.
+    Probed { disk: DiskId, probe: Probe },
+    /// Closes the connections to peers that have left the cluster.
     MembersChanged,
-    /// This peer greets as another one now, so to speak: connections begin anew.
+    /// Closes all connections, because the identity that this peer presents has changed.
     Reconnect,
-    /// This peer is a member no more, and has no state to go by: whoever waits is told.
+    /// This peer was removed from the cluster. All pending requests fail.
     Removed,
-    /// This peer votes and cannot admit peers: another voter may have the authority's key.
+    /// Asks the other voters for the authority key, which this voter needs to admit peers.
     RequestKey,
-    SendKey {
-        to: PeerId,
-        seed: Hex<32>,
-    },
-    /// The control process asked for something: it lives.
+    /// Sends the authority key to a voter that requested it.
+    SendKey { to: PeerId, seed: Hex<32> },
+    /// The control process has made a request, which shows that it is alive.
     ControlAlive,
-    /// Give the lease back, then end the thread.
-    Stop {
-        answer: SyncSender<()>,
-    },
+    /// Releases the session lease and ends the thread.
+    Stop { answer: SyncSender<()> },
 }
 
 /// What the metadata thread reports to the supervisor.

@@ -1,6 +1,6 @@
-//! The thread of the cluster state: consensus where this peer votes, following where it does not,
-//! the session lease, and the leader's judgements. The service decides; this thread gives it
-//! time, messages and a directory.
+//! The meta thread, which runs the cluster state service: consensus on a voter, following on other
+//! peers, the session lease and the leader's eviction decisions. The service (crate `meta`) makes
+//! all decisions; this thread supplies its clock, connections and log directory.
 
 mod cluster_file;
 mod handle;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use shoal_types::DiskId;
 
 pub use cluster_file::{ClusterFile, Contact};
-pub use handle::{Done, MetaError, MetaHandle, MetaShared, Proposed};
+pub use handle::{MetaError, MetaHandle, MetaShared, Proposed};
 pub use message::{MetaMessage, MetaNotice};
 pub use peer_message::PeerMessage;
 use thread::MetaThread;
@@ -26,15 +26,26 @@ use thread::MetaThread;
 use crate::net::{AddressBook, Dialer};
 use crate::ring::{Reactor, mailbox};
 
-/// Name of the thread.
+/// The name of the thread, by which the panic hook recognizes it.
 pub const NAME: &str = "meta";
-/// Ring entries of the thread.
+/// The size of the thread's submission queue.
 const RING_ENTRIES: u32 = 128;
 
-/// What the thread starts with.
+/// A failure to create or open the consensus log.
+#[derive(Debug, thiserror::Error)]
+#[error("{dir}: {source}", dir = .dir.display())]
+pub struct OpenError {
+    dir: PathBuf,
+    source: Box<dyn std::error::Error + Send + Sync>,
+}
+
+/// The configuration and dependencies of the meta thread.
 pub struct MetaStart {
+    /// The directory of the consensus log and the state cache.
     pub dir: PathBuf,
+    /// This peer's membership, if it is in a cluster.
     pub cluster: Option<ClusterFile>,
+    /// The random ID of this process.
     pub process: [u8; 16],
     pub lease_ms: u64,
     pub book: Arc<AddressBook>,
@@ -45,7 +56,10 @@ pub struct MetaStart {
     pub notify: Box<dyn Fn(MetaNotice) + Send>,
 }
 
-/// Start the thread. A member's state is there when this returns, as far as its log has it.
+/// Starts the thread. On return, a member's state has been loaded as far as its log has it.
+///
+/// # Errors
+/// If the thread or its ring cannot be created, or the service cannot be opened.
 pub fn start(mut start: MetaStart) -> io::Result<MetaHandle> {
     let (sender, inbox) = mailbox()?;
     let shared = Arc::new(MetaShared::default());
@@ -54,31 +68,28 @@ pub fn start(mut start: MetaStart) -> io::Result<MetaHandle> {
     std::thread::Builder::new().name(NAME.into()).spawn(move || {
         let _guard = AbortOnPanic;
         let cluster = start.cluster.take();
-        let made = Reactor::new(RING_ENTRIES, inbox.wake_fd()).map_err(|e| e.to_string());
+        let made = Reactor::new(RING_ENTRIES, inbox.wake_fd());
         let made = made.map(|reactor| MetaThread::new(start, shared, reactor, inbox));
         let opened = made.and_then(|mut thread| {
             if let Some(file) = &cluster {
-                thread.enter(file)?;
+                thread.open_service(file).map_err(io::Error::other)?;
             }
             Ok(thread)
         });
         match opened {
             Ok(thread) => {
-                let _the_starter_waits = ready.send(Ok(()));
+                let _ = ready.send(Ok(()));
                 thread.run();
             }
             Err(error) => drop(ready.send(Err(error))),
         }
     })?;
-    match started.recv() {
-        Ok(Ok(())) => Ok(handle),
-        Ok(Err(error)) => Err(io::Error::other(error)),
-        Err(_) => Err(io::Error::other("the cluster state's thread ended at its start")),
-    }
+    started.recv().map_err(|_| io::Error::other("the meta thread exited during startup"))??;
+    Ok(handle)
 }
 
-/// The library's panics are caught inside the service; one that comes up to here has left the
-/// cluster state in the middle of something.
+/// Aborts the process on a panic. The service catches panics of the Raft library; any other panic
+/// may have left the cluster state half updated.
 struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {

@@ -1,5 +1,6 @@
-//! One connection per other peer and purpose, for the cluster state's messages or for questions: dialled when there is
-//! something to say, or accepted; whichever came last is used.
+//! The meta thread's connections to other peers, one per peer and purpose. A connection is dialled
+//! on demand or accepted, and the newest one is used for sending. This module also splits and
+//! reassembles messages that exceed one frame.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,52 +15,46 @@ use crate::net::{AddressBook, ConnEvent, DialError, DialTarget, Dialer, Establis
 use crate::ring::Tag;
 use crate::ring::{Reactor, Sender};
 
-/// Messages that wait for a dial to end; older ones are dropped, for all of them are repeated.
+/// The most messages queued during a dial. Further ones are dropped, since senders retry.
 const WAITING_MAX: usize = 256;
-/// Longest message that is put together from several frames, in bytes.
+/// The largest message that is reassembled from several frames.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
-/// Pause after a failed dial.
-const REDIAL_US: u64 = 300_000;
+/// The backoff after a failed dial.
+const REDIAL_BACKOFF_US: u64 = 300_000;
 
-enum Way {
+enum LinkState {
     Dialling { waiting: Vec<PeerMessage> },
     Up { conn: usize },
     Down { until_us: u64 },
 }
 
+/// The connections for one [`Purpose`].
 pub struct MetaPeers {
     purpose: Purpose,
     inbox: Sender<MetaMessage>,
     book: Arc<AddressBook>,
     dialer: Arc<Dialer>,
-    ways: HashMap<PeerId, Way>,
-    by_conn: HashMap<usize, Side>,
+    links: HashMap<PeerId, LinkState>,
+    by_conn: HashMap<usize, ConnState>,
 }
 
-/// What is known of a connection.
-struct Side {
+/// The receive state of one connection.
+struct ConnState {
     peer: PeerId,
-    /// A message of several frames, as far as it came.
+    /// The frames received so far of an incomplete message.
     partial: Vec<u8>,
-    /// Of the incarnation that the other side greeted with.
+    /// The incarnation in the remote side's hello.
     incarnation: u64,
 }
 
-/// What came in.
+/// A complete message or a disconnect.
 pub enum Incoming {
-    Message {
-        from: PeerId,
-        bytes: Vec<u8>,
-        incarnation: u64,
-    },
-    /// A question to this peer, or an answer to one of its own.
-    PeerMessage {
-        from: PeerId,
-        letter: PeerMessage,
-    },
-    Disconnected {
-        peer: PeerId,
-    },
+    /// A message for the cluster state service.
+    Message { from: PeerId, bytes: Vec<u8>, incarnation: u64 },
+    /// A query to this peer, or the reply to one of its own.
+    Query { from: PeerId, message: PeerMessage },
+    /// The connection that was used for sending to `peer` has closed.
+    Disconnected { peer: PeerId },
 }
 
 impl MetaPeers {
@@ -69,10 +64,10 @@ impl MetaPeers {
         book: Arc<AddressBook>,
         dialer: Arc<Dialer>,
     ) -> Self {
-        Self { purpose, inbox, book, dialer, ways: HashMap::new(), by_conn: HashMap::new() }
+        Self { purpose, inbox, book, dialer, links: HashMap::new(), by_conn: HashMap::new() }
     }
 
-    /// It comes from a connection of this purpose.
+    /// Returns whether the event belongs to one of these connections.
     pub fn is_own(&self, event: &ConnEvent) -> bool {
         match event {
             ConnEvent::Service { conn, .. } | ConnEvent::Closed { conn, .. } => {
@@ -82,17 +77,18 @@ impl MetaPeers {
         }
     }
 
-    /// Best effort, as the service expects: what cannot be sent now is dropped.
-    pub fn send(&mut self, now_us: u64, to: PeerId, letter: PeerMessage, conns: &mut PeerConns) {
-        match self.ways.get_mut(&to) {
-            Some(Way::Up { conn }) => push(conns, *conn, &letter),
-            Some(Way::Dialling { waiting }) => {
+    /// Sends a message, dialling if necessary. It is dropped during a backoff or if the queue is
+    /// full, which the service tolerates.
+    pub fn send(&mut self, now_us: u64, to: PeerId, message: PeerMessage, conns: &mut PeerConns) {
+        match self.links.get_mut(&to) {
+            Some(LinkState::Up { conn }) => push(conns, *conn, &message),
+            Some(LinkState::Dialling { waiting }) => {
                 if waiting.len() < WAITING_MAX {
-                    waiting.push(letter);
+                    waiting.push(message);
                 }
             }
-            Some(Way::Down { until_us }) if *until_us > now_us => {}
-            Some(Way::Down { .. }) | None => self.dial(to, letter),
+            Some(LinkState::Down { until_us }) if *until_us > now_us => {}
+            Some(LinkState::Down { .. }) | None => self.dial(to, message),
         }
     }
 
@@ -100,7 +96,7 @@ impl MetaPeers {
         let inbox = self.inbox.clone();
         let purpose = self.purpose;
         let done = move |result| inbox.send(MetaMessage::Dialled { peer: to, purpose, result });
-        self.ways.insert(to, Way::Dialling { waiting: vec![first] });
+        self.links.insert(to, LinkState::Dialling { waiting: vec![first] });
         match self.book.peer(to) {
             Some(address) => {
                 self.dialer.dial(DialTarget { address, purpose }, done);
@@ -109,6 +105,7 @@ impl MetaPeers {
         }
     }
 
+    /// Adopts a dialled connection, or starts the backoff if the dial failed.
     pub fn on_dialled(
         &mut self,
         now_us: u64,
@@ -121,13 +118,15 @@ impl MetaPeers {
         match result.ok().filter(|established| !self.dialer.is_outdated(established)) {
             Some(established) => self.up(peer, *established, conns, reactor, events),
             None => {
-                if let Some(Way::Dialling { .. }) = self.ways.get(&peer) {
-                    self.ways.insert(peer, Way::Down { until_us: now_us + REDIAL_US });
+                if let Some(LinkState::Dialling { .. }) = self.links.get(&peer) {
+                    self.links
+                        .insert(peer, LinkState::Down { until_us: now_us + REDIAL_BACKOFF_US });
                 }
             }
         }
     }
 
+    /// Adopts a connection that another peer has opened.
     pub fn on_accepted(
         &mut self,
         established: Established,
@@ -149,42 +148,46 @@ impl MetaPeers {
     ) {
         let incarnation = established.greeting.incarnation;
         let conn = conns.adopt(established, reactor, events);
-        self.by_conn.insert(conn, Side { peer, partial: Vec::new(), incarnation });
-        if let Some(Way::Dialling { waiting }) = self.ways.insert(peer, Way::Up { conn }) {
-            waiting.iter().for_each(|letter| push(conns, conn, letter));
+        self.by_conn.insert(conn, ConnState { peer, partial: Vec::new(), incarnation });
+        if let Some(LinkState::Dialling { waiting }) =
+            self.links.insert(peer, LinkState::Up { conn })
+        {
+            waiting.iter().for_each(|message| push(conns, conn, message));
         }
     }
 
+    /// Handles a connection event. Returns nothing while a message is incomplete.
     pub fn on_event(&mut self, event: ConnEvent, conns: &mut PeerConns) -> Option<Incoming> {
         match event {
             ConnEvent::Service { conn, kind, wire_id, flags: bits, bytes }
                 if matches!(kind, Kind::Meta | Kind::Api) =>
             {
-                let side = self.by_conn.get_mut(&conn)?;
-                side.partial.extend_from_slice(&bytes);
-                if side.partial.len() > MESSAGE_BYTES_MAX {
+                let conn_state = self.by_conn.get_mut(&conn)?;
+                conn_state.partial.extend_from_slice(&bytes);
+                if conn_state.partial.len() > MESSAGE_BYTES_MAX {
                     conns.close(conn);
                     return None;
                 }
                 if bits & flags::MORE != 0 {
                     return None;
                 }
-                let bytes = std::mem::take(&mut side.partial);
-                let (from, incarnation) = (side.peer, side.incarnation);
+                let bytes = std::mem::take(&mut conn_state.partial);
+                let (from, incarnation) = (conn_state.peer, conn_state.incarnation);
                 if kind == Kind::Meta {
                     return Some(Incoming::Message { from, bytes, incarnation });
                 }
                 let is_reply = bits & flags::REPLY != 0;
-                Some(Incoming::PeerMessage {
+                Some(Incoming::Query {
                     from,
-                    letter: PeerMessage { kind, id: wire_id, is_reply, bytes },
+                    message: PeerMessage { kind, id: wire_id, is_reply, bytes },
                 })
             }
             ConnEvent::Closed { conn, .. } => {
-                let side = self.by_conn.remove(&conn)?;
-                let peer = side.peer;
-                if matches!(self.ways.get(&peer), Some(Way::Up { conn: used }) if *used == conn) {
-                    self.ways.remove(&peer);
+                let conn_state = self.by_conn.remove(&conn)?;
+                let peer = conn_state.peer;
+                let link = self.links.get(&peer);
+                if matches!(link, Some(LinkState::Up { conn: used }) if *used == conn) {
+                    self.links.remove(&peer);
                     return Some(Incoming::Disconnected { peer });
                 }
                 None
@@ -194,13 +197,13 @@ impl MetaPeers {
     }
 }
 
-/// One message as one or more frames.
-fn push(conns: &mut PeerConns, conn: usize, letter: &PeerMessage) {
+/// Queues one message as one or more frames.
+fn push(conns: &mut PeerConns, conn: usize, message: &PeerMessage) {
     let Some(out) = conns.outgoing(conn) else { return };
-    let mut parts = letter.bytes.chunks(SERVICE_BYTES_MAX as usize).peekable();
+    let mut parts = message.bytes.chunks(SERVICE_BYTES_MAX as usize).peekable();
     while let Some(part) = parts.next() {
         let bits = if parts.peek().is_some() { flags::MORE } else { 0 };
-        let header = letter.header();
+        let header = message.header();
         let header = Header { flags: header.flags | bits, ..header };
         out.push(header, part).expect("parts fit a frame");
     }

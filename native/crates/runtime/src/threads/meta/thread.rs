@@ -1,4 +1,5 @@
-//! The loop of the cluster state's thread.
+//! The event loop of the meta thread. It passes messages, connection events and ticks to the
+//! cluster state service, and executes the service's outputs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,23 +19,24 @@ use shoal_wire::identity::PublicKey;
 use super::handle::{Done, MetaError, MetaShared, Proposed, Service};
 use super::peer_message::PeerMessage;
 use super::peers::{Incoming, MetaPeers};
-use super::state_cache::{Keeper, known};
-use super::unreachable_disks::Blame;
-use super::{ClusterFile, Contact, MetaMessage, MetaNotice, MetaStart};
+use super::state_cache::{StateCache, load_cached};
+use super::unreachable_disks::UnreachableDisks;
+use super::{ClusterFile, Contact, MetaMessage, MetaNotice, MetaStart, OpenError};
 use crate::net::{ConnEvent, DialError, DialTarget, Established, PeerAddress, PeerConns};
 use crate::os::{clock, random};
 use crate::ring::Tag;
 use crate::ring::{Completion, Mailbox, Reactor, Sender};
 
-/// Between two ticks of consensus, in ms.
+/// The interval between two consensus ticks.
 const TICK_MS: u64 = 100;
-/// How often a leader calls those that do not answer to it, in ms.
-const CALL_EVERY_MS: u64 = 1_000;
-/// Bytes of a start's last messages are given this long to leave.
-const FAREWELL: Duration = Duration::from_millis(100);
-/// Longest time that somebody else may take to lead instead.
-const HAND_OVER_MS: u64 = 400;
+/// The interval at which a leader contacts peers that hold no lease from it.
+const CONTACT_INTERVAL_MS: u64 = 1_000;
+/// How long a stopping thread waits for its last messages to be sent.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long a stopping leader waits for another voter to take over.
+const HAND_OVER_TIMEOUT_MS: u64 = 400;
 
+/// The state of the meta thread.
 pub struct MetaThread {
     start: MetaStart,
     shared: Arc<MetaShared>,
@@ -42,18 +44,18 @@ pub struct MetaThread {
     inbox: Mailbox<MetaMessage>,
     conns: PeerConns,
     peers: MetaPeers,
-    /// For questions about peers, and their answers.
-    desk: MetaPeers,
+    /// The connections for peer queries and their replies.
+    queries: MetaPeers,
     proposals: HashMap<ProposalId, Vec<Done<Proposed>>>,
     barriers: HashMap<u64, Done<()>>,
     next_barrier: u64,
     lease_until_ms: u64,
     pace: Pace,
     events: Vec<ConnEvent>,
-    keeper: Keeper,
-    blame: Blame,
-    call_at_ms: u64,
-    stop_asked: Option<SyncSender<()>>,
+    cache: StateCache,
+    unreachable: UnreachableDisks,
+    contact_at_ms: u64,
+    stop_request: Option<SyncSender<()>>,
     stopping: Option<SyncSender<()>>,
 }
 
@@ -64,11 +66,11 @@ impl MetaThread {
         reactor: Reactor<Tag>,
         inbox: Mailbox<MetaMessage>,
     ) -> Self {
-        let keeper = Keeper::start(start.dir.clone());
-        let ways = |purpose| {
+        let cache = StateCache::start(start.dir.clone());
+        let links = |purpose| {
             MetaPeers::new(purpose, inbox.sender(), start.book.clone(), start.dialer.clone())
         };
-        let (peers, desk) = (ways(Purpose::Meta), ways(Purpose::Api));
+        let (peers, queries) = (links(Purpose::Meta), links(Purpose::Api));
         Self {
             start,
             shared,
@@ -76,47 +78,49 @@ impl MetaThread {
             inbox,
             conns: PeerConns::new(),
             peers,
-            desk,
+            queries,
             proposals: HashMap::new(),
             barriers: HashMap::new(),
             next_barrier: 1,
             lease_until_ms: 0,
             pace: Pace::default(),
             events: Vec::new(),
-            keeper,
-            blame: Blame::default(),
-            call_at_ms: 0,
-            stop_asked: None,
+            cache,
+            unreachable: UnreachableDisks::default(),
+            contact_at_ms: 0,
+            stop_request: None,
             stopping: None,
         }
     }
 
-    /// Open the service of a member.
-    pub fn enter(&mut self, file: &ClusterFile) -> Result<(), String> {
-        let named =
-            |error: &dyn std::fmt::Display| format!("{}: {error}", self.start.dir.display());
-        let dir = FsDir::open(&self.start.dir).map_err(|error| named(&error))?;
+    /// Opens the service of a member. For a removed peer it only loads the cached state.
+    ///
+    /// # Errors
+    /// If the log directory or the service cannot be opened.
+    pub fn open_service(&mut self, file: &ClusterFile) -> Result<(), OpenError> {
+        let dir = FsDir::open(&self.start.dir).map_err(|error| self.open_error(error))?;
         let mut log = DirLog::open(dir, file.cluster_id, file.peer_id);
         let has_log = log.exists();
         let mut config = ServiceConfig::new(file.peer(), Hex(self.start.process), random::number());
         config.lease_ms = self.start.lease_ms;
         config.raft_tick_ms = TICK_MS;
         let contacts = file.contacts.iter().map(|contact| PeerId(contact.peer_id)).collect();
-        let state = known(&self.start.dir, file.cluster_id);
+        let state = load_cached(&self.start.dir, file.cluster_id);
         if file.removed && state.is_some() {
             self.shared.set_final_state(state);
             return Ok(());
         }
         let init = ServiceInit { log, has_log, state, contacts };
-        let service = MetaService::open(config, init, now()).map_err(|error| named(&error))?;
-        self.know_contacts(file);
+        let service =
+            MetaService::open(config, init, now()).map_err(|error| self.open_error(error))?;
+        self.seed_address_book(file);
         self.shared.update(|slot| *slot = Some(Box::new(service)));
         self.drive(|_| Ok(()));
         Ok(())
     }
 
-    /// Until the state is known, the contacts' addresses are all there is.
-    fn know_contacts(&self, file: &ClusterFile) {
+    /// Seeds the address book with the contacts, the only known addresses until the state arrives.
+    fn seed_address_book(&self, file: &ClusterFile) {
         let address = |contact: &Contact| PeerAddress {
             peer: PeerId(contact.peer_id),
             key: PublicKey(contact.public_key.0),
@@ -125,21 +129,22 @@ impl MetaThread {
         self.start.book.replace(file.contacts.iter().map(address), []);
     }
 
+    /// Runs the event loop until [`MetaMessage::Stop`].
     pub fn run(mut self) {
         loop {
             self.settle();
             if self.is_finished() {
                 return;
             }
-            self.turn();
-            if let Some(answer) = self.stop_asked.take() {
+            self.run_once();
+            if let Some(answer) = self.stop_request.take() {
                 self.stop(answer);
             }
         }
     }
 
-    /// Waits for whatever comes, at most until the next tick, and deals with it.
-    fn turn(&mut self) {
+    /// Waits for events, at most until the next tick, and handles them.
+    fn run_once(&mut self) {
         let mut done = Vec::new();
         let wait = Duration::from_millis(self.pace.at_ms.saturating_sub(clock::now_ms()));
         self.reactor.wait_with(&self.inbox, Some(wait), &mut done).expect("io_uring failed");
@@ -154,28 +159,28 @@ impl MetaThread {
         if self.pace.is_due(clock::now_ms()) {
             self.drive(|service| service.tick(now()));
             self.call_absent();
-            self.keep_state();
+            self.cache_state();
         }
     }
 
     fn call_absent(&mut self) {
         let now_ms = clock::now_ms();
-        if now_ms < self.call_at_ms || !self.shared.is_leader() {
+        if now_ms < self.contact_at_ms || !self.shared.is_leader() {
             return;
         }
-        self.call_at_ms = now_ms + CALL_EVERY_MS;
+        self.contact_at_ms = now_ms + CONTACT_INTERVAL_MS;
         self.drive(|service| {
             service.call_absent(now());
             Ok(())
         });
     }
 
-    fn keep_state(&mut self) {
-        let (keeper, now_ms) = (&mut self.keeper, clock::now_ms());
+    fn cache_state(&mut self) {
+        let (cache, now_ms) = (&mut self.cache, clock::now_ms());
         self.shared.update(|slot| {
             let Some(service) = slot.as_deref() else { return };
             if let Some(state) = service.state() {
-                keeper.offer(state, service.is_state_logged(), now_ms);
+                cache.offer(state, service.is_state_logged(), now_ms);
             }
         });
     }
@@ -186,13 +191,13 @@ impl MetaThread {
             self.conns.close_all();
             return false;
         }
-        let _nobody_waits = answer.send(());
+        let _ = answer.send(());
         true
     }
 
     fn take_messages(&mut self) {
         let mut batch = self.inbox.take();
-        self.together(|thread| {
+        self.batched(|thread| {
             for message in batch.drain(..) {
                 thread.on_message(message);
             }
@@ -200,8 +205,8 @@ impl MetaThread {
         self.inbox.recycle(batch);
     }
 
-    /// One sync of the log for everything that `work` brings.
-    fn together(&mut self, work: impl FnOnce(&mut Self)) {
+    /// Runs `work` with a single log sync for all entries that it appends.
+    fn batched(&mut self, work: impl FnOnce(&mut Self)) {
         self.drive(|service| {
             service.hold();
             Ok(())
@@ -213,21 +218,21 @@ impl MetaThread {
     fn on_message(&mut self, message: MetaMessage) {
         match message {
             MetaMessage::CreateCluster { state, answer } => {
-                let _nobody_waits = answer.send(self.found(&state));
+                let _ = answer.send(self.create_log(&state));
             }
             MetaMessage::Joined { file } => {
-                if let Err(error) = self.enter(&file) {
-                    say!("the cluster state cannot be opened: {error}");
+                if let Err(error) = self.open_service(&file) {
+                    tracing::error!(%error, "failed to open the cluster state");
                 }
             }
             MetaMessage::Propose { id, command, done } => {
-                if self.expect(id, done) {
+                if self.register_proposal(id, done) {
                     self.drive(|service| service.propose(id, *command, now()));
                 }
             }
             MetaMessage::TakeHead { volume, generation, expected, done } => {
                 let id = Hex(random::bytes());
-                if self.expect(id, done) {
+                if self.register_proposal(id, done) {
                     self.drive(|service| {
                         service.take_head(id, volume, generation, expected, now())
                     });
@@ -240,10 +245,10 @@ impl MetaThread {
             MetaMessage::Probed { disk, probe } => {
                 self.drive(|service| service.probed(disk, probe, now()));
             }
-            MetaMessage::SendToPeer { to, message: letter } => {
-                self.desk.send(clock::now_us(), to, letter, &mut self.conns);
+            MetaMessage::SendToPeer { to, message } => {
+                self.queries.send(clock::now_us(), to, message, &mut self.conns);
             }
-            MetaMessage::StaleLog { disk, state } => self.end_outlived(disk, &state),
+            MetaMessage::StaleLog { disk, state } => self.exit_with_stale_log(disk, &state),
             MetaMessage::Accepted(established) => self.on_accepted(*established),
             MetaMessage::Dialled { peer, purpose, result } => {
                 self.on_dialled(peer, purpose, result);
@@ -259,7 +264,7 @@ impl MetaThread {
                 service.control_spoke(now());
                 Ok(())
             }),
-            MetaMessage::Stop { answer } => self.stop_asked = Some(answer),
+            MetaMessage::Stop { answer } => self.stop_request = Some(answer),
         }
     }
 
@@ -269,70 +274,72 @@ impl MetaThread {
             done(Err(MetaError::Removed));
         });
         self.barriers.drain().for_each(|(_, done)| done(Err(MetaError::Removed)));
-        let keeper = &mut self.keeper;
-        if let Some(Err(error)) = self.shared.read_final_state(|state| keeper.keep_last(state)) {
-            say!("the cluster state could not be kept: {error}");
+        let cache = &mut self.cache;
+        if let Some(Err(error)) = self.shared.read_final_state(|state| cache.save_final(state)) {
+            tracing::warn!(%error, "failed to cache the cluster state");
         }
-        self.keeper = Keeper::start(self.start.dir.clone());
+        self.cache = StateCache::start(self.start.dir.clone());
     }
 
-    /// An older copy of this peer's directory was put back, and whoever decides by it gives out ids that are
-    /// in use. THE STATE COMES FIRST: the next start knows it, has no log, and waits for a person.
-    fn end_outlived(&mut self, disk: DiskId, state: &ClusterState) {
+    /// Exits because an older copy of the peer directory was restored, whose log would reissue IDs
+    /// that are in use. The state is saved before the log is set aside, so that the next start
+    /// knows the state, has no log, and waits for the operator.
+    fn exit_with_stale_log(&mut self, disk: DiskId, state: &ClusterState) {
         let peer = self.shared.update(|slot| slot.as_deref().map(Service::peer));
         let Some(peer) = peer else { return };
-        let given_up = self.keeper.keep_last(state).map_err(LogError::from).and_then(|()| {
+        let set_aside = self.cache.save_final(state).map_err(LogError::from).and_then(|()| {
             let dir = FsDir::open(&self.start.dir)?;
             DirLog::open(dir, state.cluster_id(), peer.0).set_aside()
         });
-        say!(
-            "the consensus log is older than the cluster state on {disk} (index {}): an older copy of {} \
-             was put back, and nothing is decided by it",
-            state.index(),
-            self.start.dir.display()
+        tracing::error!(
+        %disk,
+        index = state.index(),
+        dir = %self.start.dir.display(),
+        "the consensus log is older than the cluster state on a disk; an older copy of the \
+         directory was restored, and its log will not be used"
         );
-        if let Err(error) = given_up {
-            say!("it cannot be put aside: {error}");
+        if let Err(error) = set_aside {
+            tracing::error!(%error, "failed to set the stale consensus log aside");
         }
         std::process::exit(70);
     }
 
-    /// Somebody else leads before this peer goes, if there is anybody.
+    /// Transfers the leadership to another voter, if there is one, before this peer stops.
     fn hand_over(&mut self) {
         let mut begun = false;
         self.drive(|service| {
             begun = service.hand_over_leadership(now())?;
             Ok(())
         });
-        let deadline_ms = clock::now_ms() + HAND_OVER_MS;
+        let deadline_ms = clock::now_ms() + HAND_OVER_TIMEOUT_MS;
         let leads =
             |slot: &mut Option<Box<Service>>| slot.as_deref().is_some_and(Service::is_leading);
         while begun && self.shared.update(leads) && clock::now_ms() < deadline_ms {
             self.settle();
-            self.turn();
+            self.run_once();
         }
     }
 
-    fn keep_last_state(&mut self) {
-        let keeper = &mut self.keeper;
+    fn cache_final_state(&mut self) {
+        let cache = &mut self.cache;
         self.shared.update(|slot| {
             if let Some(state) = slot.as_deref().and_then(Service::state)
-                && let Err(error) = keeper.keep_last(state)
+                && let Err(error) = cache.save_final(state)
             {
-                say!("the cluster state could not be kept: {error}");
+                tracing::warn!(%error, "failed to cache the cluster state");
             }
         });
     }
 
-    /// THE LEASE IS GIVEN BACK FIRST, and the message is given time to leave.
+    /// Releases the lease, and gives that message time to be sent before the connections close.
     fn stop(&mut self, answer: SyncSender<()>) {
         self.hand_over();
-        self.keep_last_state();
+        self.cache_final_state();
         self.drive(|service| service.end_session(now()));
         self.settle();
         let mut done = Vec::new();
-        self.reactor.hurry();
-        let _on_the_way = self.reactor.wait(Some(FAREWELL), &mut done);
+        self.reactor.expedite_quiet();
+        let _ = self.reactor.wait(Some(FLUSH_TIMEOUT), &mut done);
         for Completion { tag, result } in done {
             match tag {
                 Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.events),
@@ -343,18 +350,20 @@ impl MetaThread {
         self.stopping = Some(answer);
     }
 
-    fn found(&self, state: &ClusterState) -> Result<(), String> {
-        let named =
-            |error: &dyn std::fmt::Display| format!("{}: {error}", self.start.dir.display());
-        let dir = FsDir::open(&self.start.dir).map_err(|error| named(&error))?;
-        let mut log = DirLog::open(dir, state.cluster_id(), 1);
-        raft::found(&mut log, state).map_err(|error| named(&error))
+    fn open_error(&self, source: impl std::error::Error + Send + Sync + 'static) -> OpenError {
+        OpenError { dir: self.start.dir.clone(), source: Box::new(source) }
     }
 
-    /// Remember who waits for a proposal. False: there is no cluster, and it was told.
-    fn expect(&mut self, id: ProposalId, done: Done<Proposed>) -> bool {
+    fn create_log(&self, state: &ClusterState) -> Result<(), OpenError> {
+        let dir = FsDir::open(&self.start.dir).map_err(|error| self.open_error(error))?;
+        let mut log = DirLog::open(dir, state.cluster_id(), 1);
+        raft::found(&mut log, state).map_err(|error| self.open_error(error))
+    }
+
+    /// Registers the callback of a proposal. Without a service, fails it and returns false.
+    fn register_proposal(&mut self, id: ProposalId, done: Done<Proposed>) -> bool {
         if self.shared.update(|slot| slot.is_none()) {
-            done(Err(self.shared.absence()));
+            done(Err(self.shared.absence_error()));
             return false;
         }
         self.proposals.entry(id).or_default().push(done);
@@ -363,7 +372,7 @@ impl MetaThread {
 
     fn barrier(&mut self, done: Done<()>) {
         if self.shared.update(|slot| slot.is_none()) {
-            return done(Err(self.shared.absence()));
+            return done(Err(self.shared.absence_error()));
         }
         let token = self.next_barrier;
         self.next_barrier += 1;
@@ -371,12 +380,12 @@ impl MetaThread {
         self.drive(|service| service.barrier(token, now()));
     }
 
-    /// Connections' events to the service, until there are none.
+    /// Passes connection events to the service and flushes its output, until no events remain.
     fn settle(&mut self) {
         loop {
             let events = std::mem::take(&mut self.events);
             if !events.is_empty() {
-                self.together(|thread| events.into_iter().for_each(|e| thread.on_event(e)));
+                self.batched(|thread| events.into_iter().for_each(|e| thread.on_event(e)));
             }
             self.conns.flush(&mut self.reactor, &mut self.events);
             if self.events.is_empty() {
@@ -386,8 +395,8 @@ impl MetaThread {
     }
 
     fn on_event(&mut self, event: ConnEvent) {
-        if self.desk.is_own(&event) {
-            return self.on_letter(event);
+        if self.queries.is_own(&event) {
+            return self.on_query_event(event);
         }
         match self.peers.on_event(event, &mut self.conns) {
             Some(Incoming::Message { from, bytes, incarnation }) => self.drive(|service| {
@@ -400,16 +409,16 @@ impl MetaThread {
             Some(Incoming::Disconnected { peer }) => {
                 self.drive(|service| service.disconnected(peer, now()));
             }
-            Some(Incoming::PeerMessage { .. }) | None => {}
+            Some(Incoming::Query { .. }) | None => {}
         }
     }
 
     fn on_accepted(&mut self, established: Established) {
-        let ways = match established.greeting.purpose {
-            Purpose::Api => &mut self.desk,
+        let links = match established.greeting.purpose {
+            Purpose::Api => &mut self.queries,
             _ => &mut self.peers,
         };
-        ways.on_accepted(established, &mut self.conns, &mut self.reactor, &mut self.events);
+        links.on_accepted(established, &mut self.conns, &mut self.reactor, &mut self.events);
     }
 
     fn on_dialled(
@@ -425,22 +434,22 @@ impl MetaThread {
             (self.start.notify)(MetaNotice::Removed);
         }
         let (conns, events) = (&mut self.conns, &mut self.events);
-        let ways = match purpose {
-            Purpose::Api => &mut self.desk,
+        let links = match purpose {
+            Purpose::Api => &mut self.queries,
             _ => &mut self.peers,
         };
-        ways.on_dialled(clock::now_us(), peer, result, conns, &mut self.reactor, events);
+        links.on_dialled(clock::now_us(), peer, result, conns, &mut self.reactor, events);
     }
 
-    /// The supervisor answers questions, and asked them.
-    fn on_letter(&mut self, event: ConnEvent) {
-        let incoming = self.desk.on_event(event, &mut self.conns);
-        if let Some(Incoming::PeerMessage { from, letter }) = incoming {
-            (self.start.notify)(MetaNotice::Query { from, message: letter });
+    /// Forwards peer queries and their replies to the supervisor.
+    fn on_query_event(&mut self, event: ConnEvent) {
+        let incoming = self.queries.on_event(event, &mut self.conns);
+        if let Some(Incoming::Query { from, message }) = incoming {
+            (self.start.notify)(MetaNotice::Query { from, message });
         }
     }
 
-    /// Let the service do something, then do what it says. A fatal error ends the process.
+    /// Calls the service and executes its outputs. A fatal error exits the process.
     fn drive(&mut self, act: impl FnOnce(&mut Service) -> Result<(), Fatal>) {
         let acted = self.shared.update(|slot| {
             let service = slot.as_deref_mut()?;
@@ -451,24 +460,24 @@ impl MetaThread {
             None => self.pace = Pace { at_ms: clock::now_ms() + TICK_MS, awake_ms: u64::MAX },
             Some(Ok((outputs, lease_until_ms, pace))) => {
                 self.pace = pace;
-                outputs.into_iter().for_each(|output| self.carry_out(output));
-                self.tell_lease(lease_until_ms);
+                outputs.into_iter().for_each(|output| self.execute(output));
+                self.report_lease(lease_until_ms);
             }
             Some(Err(fatal)) => {
-                say!("the cluster state cannot go on: {fatal}");
+                tracing::error!(error = %fatal, "the cluster state service failed; exiting");
                 std::process::exit(70);
             }
         }
     }
 
-    fn tell_lease(&mut self, lease_until_ms: u64) {
+    fn report_lease(&mut self, lease_until_ms: u64) {
         if lease_until_ms != self.lease_until_ms {
             self.lease_until_ms = lease_until_ms;
             (self.start.notify)(MetaNotice::Lease { valid_until_us: lease_until_ms * 1_000 });
         }
     }
 
-    fn carry_out(&mut self, output: Output) {
+    fn execute(&mut self, output: Output) {
         match output {
             Output::Send { to, bytes } => {
                 self.peers.send(clock::now_us(), to, PeerMessage::meta(bytes), &mut self.conns);
@@ -489,16 +498,18 @@ impl MetaThread {
             Output::KeyWanted { from } => (self.start.notify)(MetaNotice::KeyWanted { from }),
             Output::Key { seed } => (self.start.notify)(MetaNotice::Key { seed }),
             Output::GaveWay => (self.start.notify)(MetaNotice::Yielded),
-            Output::LogFailed { why } => say!("this peer goes on without a vote: {why}"),
+            Output::LogFailed { why } => {
+                tracing::error!(error = %why, "the consensus log failed; voting is suspended")
+            }
             Output::Blamed { disk } => {
-                if self.blame.is_news(disk, clock::now_ms()) {
-                    say!("others reach {disk}, this peer does not: its network is at fault");
+                if self.unreachable.record(disk, clock::now_ms()) {
+                    tracing::warn!(%disk, "only this peer cannot reach a disk; check its network");
                 }
             }
         }
     }
 
-    /// The leader's own look: a connection to the very store.
+    /// Probes a disk for the leader by connecting to its store.
     fn probe(&self, disk: DiskId, peer: PeerId) {
         let inbox: Sender<MetaMessage> = self.inbox.sender();
         let done = move |probe| inbox.send(MetaMessage::Probed { disk, probe });

@@ -1,44 +1,46 @@
-//! What the thread sees of its disk's health, told to the supervisor.
+//! Feeds the store thread's disk completions to the latency tracker and to the stall and slow-disk
+//! detectors, and reports their findings to the supervisor.
 
 use shoal_meta::state::DiskClass;
 
-use super::slow_ssd_detector::FastDisk;
+use super::slow_ssd_detector::SlowSsdDetector;
 use super::{StoreNotice, StoreThread};
 use crate::disk::DiskKind;
 use crate::disk::port::DiskOp;
 
 impl StoreThread {
-    /// Of a file, `ssd` says only that nobody named a class; and it shares its disk with others.
-    pub(super) fn watch_as(&mut self, class: DiskClass) {
+    /// Configures the detectors for the disk's class. A file of class `ssd` is not held to SSD
+    /// latency, because that class is only the default and the file shares its disk.
+    pub(super) fn set_class(&mut self, class: DiskClass) {
         let is_fast = match class {
             DiskClass::Nvme => true,
             DiskClass::Ssd => self.file.kind == DiskKind::Raw,
             DiskClass::Hdd => false,
         };
-        self.fast_disk = is_fast.then(FastDisk::default);
-        self.supply.is_rotating = class == DiskClass::Hdd;
+        self.slow_ssd = is_fast.then(SlowSsdDetector::default);
+        self.source_throttle.is_rotating = class == DiskClass::Hdd;
     }
 
-    pub(super) fn note_answer(&mut self, op: &DiskOp, issued_us: u64) {
+    pub(super) fn record_completion(&mut self, op: &DiskOp, issued_us: u64) {
         let now_us = self.now_us;
-        self.latency.answered(op, issued_us, now_us);
-        if self.stall.answered(now_us) {
-            self.tell(StoreNotice::Resumed);
+        self.latency.on_completed(op, issued_us, now_us);
+        if self.stall.on_completed(now_us) {
+            self.notify(StoreNotice::Resumed);
         }
-        let fast_disk = self.fast_disk.as_mut();
-        if let Some(limit_us) = fast_disk.and_then(|disk| disk.answered(op, issued_us, now_us)) {
-            // Whether being filled excuses it was judged already.
-            self.tell(StoreNotice::Slow { limit_ms: limit_us / 1_000, is_severe: true });
+        let slow_ssd = self.slow_ssd.as_mut();
+        if let Some(limit_us) = slow_ssd.and_then(|disk| disk.on_completed(op, issued_us, now_us)) {
+            // The SSD detector has already accounted for resync load.
+            self.notify(StoreNotice::Slow { limit_ms: limit_us / 1_000, is_severe: true });
         }
     }
 
-    pub(super) fn look_at_disk(&mut self) {
-        if self.stall.look(self.now_us) {
-            self.tell(StoreNotice::Stalled);
+    pub(super) fn check_disk(&mut self) {
+        if self.stall.check(self.now_us) {
+            self.notify(StoreNotice::Stalled);
         }
-        if self.slowness.look(self.now_us) {
-            let limit_ms = self.slowness.limit_us() / 1_000;
-            self.tell(StoreNotice::Slow { limit_ms, is_severe: self.slowness.is_severe() });
+        if self.slow_disk.check(self.now_us) {
+            let limit_ms = self.slow_disk.limit_us() / 1_000;
+            self.notify(StoreNotice::Slow { limit_ms, is_severe: self.slow_disk.is_severe() });
         }
     }
 }

@@ -1,78 +1,84 @@
-//! While clients use a store, a resync copies in turns: a little, and then nothing for as long as that
-//! took. So it is as considerate on a slow disk or network as on a fast one, and never starves.
+//! Limits resync traffic while clients use a store: a short burst of copying, then a pause as long
+//! as the burst took. This adapts to the speed of the disk and network, and never starves the
+//! resync. Both resync throttles use it.
 
-/// Clients that asked nothing for so long are gone, in microseconds.
-pub(super) const GONE_US: u64 = 50_000;
-/// Copied in one turn: what a request of a client may wait behind.
-pub(super) const TURN_BYTES: u64 = 256 << 10;
-/// A turn that takes longer waits for somebody who stands still: the next one begins.
-const TURN_US_MAX: u64 = 1_000_000;
-/// A rest grows to so many times its turn, and to so long: a resync always keeps a share, and a rate.
-const REST_TURNS_MAX: u64 = 7;
-const REST_US_MAX: u64 = 5_000;
+/// Clients count as idle after this long without a request.
+pub(super) const CLIENT_IDLE_US: u64 = 50_000;
+/// The size of a burst, and so the most data that a client request queues behind.
+pub(super) const BURST_BYTES: u64 = 256 << 10;
+/// A burst that takes longer is waiting for a stalled peer or disk, and is abandoned.
+const BURST_US_MAX: u64 = 1_000_000;
+/// The limits of an extended pause, as a multiple of its burst and in absolute time. They guarantee
+/// the resync a minimum share and rate.
+const PAUSE_BURSTS_MAX: u64 = 7;
+const PAUSE_US_MAX: u64 = 5_000;
 
+/// The current burst or pause of one throttle.
 #[derive(Default)]
-pub(super) struct Turns {
-    /// Until then clients are taken to be there.
+pub(super) struct DutyCycle {
+    /// Clients count as active until this time.
     clients_until_us: u64,
-    turn: Option<Turn>,
-    rest: Rest,
+    burst: Option<Burst>,
+    pause: Pause,
 }
 
 #[derive(Default)]
-struct Rest {
+struct Pause {
     until_us: u64,
-    /// That the turn before it took.
-    turn_us: u64,
+    /// The duration of the preceding burst.
+    burst_us: u64,
     latest_us: u64,
 }
 
-struct Turn {
+struct Burst {
     begun_us: u64,
     bytes: u64,
 }
 
-impl Turns {
+impl DutyCycle {
+    /// Records a client request.
     pub fn note_client(&mut self, now_us: u64) {
-        self.clients_until_us = now_us + GONE_US;
+        self.clients_until_us = now_us + CLIENT_IDLE_US;
     }
 
-    /// A rest that is made use of grows by a turn: who keeps a store busy would queue behind a half of it.
-    pub fn lengthen_rest(&mut self, now_us: u64) {
-        let Rest { until_us, turn_us, latest_us } = self.rest;
+    /// Extends the current pause by one burst duration, because a client is using it. Otherwise a
+    /// client that saturates the store would queue behind the resync half of the time.
+    pub fn extend_pause(&mut self, now_us: u64) {
+        let Pause { until_us, burst_us, latest_us } = self.pause;
         if now_us < until_us && until_us < latest_us {
-            self.rest.until_us = latest_us.min(until_us + turn_us);
+            self.pause.until_us = latest_us.min(until_us + burst_us);
         }
     }
 
-    /// When more may be copied, unless the turn ends before.
+    /// Returns when more may be copied, unless the burst ends earlier.
     pub fn due_us(&self) -> u64 {
-        let due_us = match &self.turn {
-            Some(turn) if turn.bytes < TURN_BYTES => 0,
-            Some(turn) => turn.begun_us + TURN_US_MAX,
-            None => self.rest.until_us,
+        let due_us = match &self.burst {
+            Some(burst) if burst.bytes < BURST_BYTES => 0,
+            Some(burst) => burst.begun_us + BURST_US_MAX,
+            None => self.pause.until_us,
         };
         due_us.min(self.clients_until_us)
     }
 
-    /// Whether a turn was given up: what it still waits for must not hold up the next ones.
-    pub fn give_up_late(&mut self, now_us: u64) -> bool {
-        self.turn.take_if(|turn| now_us >= turn.begun_us + TURN_US_MAX).is_some()
+    /// Abandons an overdue burst. If this returns true, the caller must stop counting that burst's
+    /// outstanding requests.
+    pub fn abandon_overdue(&mut self, now_us: u64) -> bool {
+        self.burst.take_if(|burst| now_us >= burst.begun_us + BURST_US_MAX).is_some()
     }
 
-    /// Whether that is part of a turn: not without clients.
+    /// Accounts for `bytes`. Returns whether they belong to a burst, which requires active clients.
     pub fn take(&mut self, now_us: u64, bytes: u64) -> bool {
-        self.turn.get_or_insert(Turn { begun_us: now_us, bytes: 0 }).bytes += bytes;
-        self.turn.take_if(|_| now_us >= self.clients_until_us);
-        self.turn.is_some()
+        self.burst.get_or_insert(Burst { begun_us: now_us, bytes: 0 }).bytes += bytes;
+        self.burst.take_if(|_| now_us >= self.clients_until_us);
+        self.burst.is_some()
     }
 
-    /// Nothing is under way any more.
+    /// Ends the burst, once none of its requests is in flight, and starts the pause.
     pub fn end(&mut self, now_us: u64) {
-        if let Some(Turn { begun_us, .. }) = self.turn.take() {
-            let turn_us = now_us.saturating_sub(begun_us).min(TURN_US_MAX);
-            let latest_us = now_us + REST_US_MAX.min(REST_TURNS_MAX * turn_us);
-            self.rest = Rest { until_us: now_us + turn_us, turn_us, latest_us };
+        if let Some(Burst { begun_us, .. }) = self.burst.take() {
+            let burst_us = now_us.saturating_sub(begun_us).min(BURST_US_MAX);
+            let latest_us = now_us + PAUSE_US_MAX.min(PAUSE_BURSTS_MAX * burst_us);
+            self.pause = Pause { until_us: now_us + burst_us, burst_us, latest_us };
         }
     }
 }

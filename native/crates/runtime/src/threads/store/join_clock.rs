@@ -1,24 +1,27 @@
-//! Since when each member of this store fills up: without it nobody can say when it is done.
+//! Tracks when each join of this store started, so that the control plane can estimate its
+//! remaining time.
 
 use std::collections::BTreeMap;
 
 use shoal_engine::member::JoinProgress;
 use shoal_types::{DiskId, PgEpoch, PgId, PgView};
 
-/// A join that runs.
+/// A join in progress.
 #[derive(Clone, Debug)]
 pub struct RunningJoin {
     pub progress: JoinProgress,
-    /// Since this process knows of it, in milliseconds.
+    /// The time since this process learned of the join.
     pub running_ms: u64,
 }
 
+/// The join epoch and start time of each PG that this disk is joining.
 #[derive(Default)]
 pub struct JoinClock {
     begun: BTreeMap<PgId, (PgEpoch, u64)>,
 }
 
 impl JoinClock {
+    /// Starts, restarts or clears the clocks of the PGs in `views`. `own` is this store's disk.
     pub fn note(&mut self, own: DiskId, views: &[PgView], now_ms: u64) {
         for view in views {
             let Some(joining) = view.joining.filter(|joining| joining.disk == own) else {
@@ -32,6 +35,7 @@ impl JoinClock {
         }
     }
 
+    /// Adds the elapsed time to each join's progress.
     pub fn running(&self, joins: Vec<JoinProgress>, now_ms: u64) -> Vec<RunningJoin> {
         let since = |pg: &PgId| self.begun.get(pg).map_or(now_ms, |(_, at_ms)| *at_ms);
         let of = |progress: JoinProgress| {

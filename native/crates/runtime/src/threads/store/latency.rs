@@ -1,26 +1,28 @@
-//! How long the disk takes for small reads and writes: the median of the newest ones, which a few
-//! outliers do not move. Shown, and compared with other disks of the class by the control plane.
+//! Tracks the median latency of a disk's recent small reads and writes. The control plane displays
+//! it and compares it with other disks of the same class.
 
 use crate::disk::port::DiskOp;
 
-/// Samples of each kind; odd, so that there is one in the middle.
+/// The number of samples kept per kind. It is odd, so that the median is a sample.
 const SAMPLES: usize = 127;
-/// Fewer say nothing.
+/// With fewer samples the median is reported as unknown.
 const SAMPLES_MIN: usize = 32;
-/// Once there are enough, from one to the next: a busy moment is not what is usual, and would be shown for long.
-const APART_US: u64 = 100_000;
-/// Larger commands measure the bandwidth.
+/// The minimum spacing of samples after the first `SAMPLES_MIN`. It stops a short burst from
+/// replacing all samples and dominating the median for a long time.
+const SAMPLE_SPACING_US: u64 = 100_000;
+/// Larger commands are skipped, because bandwidth dominates their latency.
 const SMALL_BYTES: usize = 64 << 10;
-/// What the disk did longer ago says nothing of today.
+/// The median becomes unknown if the newest sample is older than this.
 const STALE_US: u64 = 600_000_000;
 
+/// The latency samples of one disk.
 #[derive(Default)]
 pub(super) struct Latency {
     reads: Window,
     writes: Window,
 }
 
-/// Medians in microseconds; 0: not known.
+/// The median latencies of a disk; 0 means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Medians {
     pub read_us: u64,
@@ -40,7 +42,8 @@ impl Default for Window {
 }
 
 impl Latency {
-    pub fn answered(&mut self, op: &DiskOp, issued_us: u64, now_us: u64) {
+    /// Records a completed command.
+    pub fn on_completed(&mut self, op: &DiskOp, issued_us: u64, now_us: u64) {
         match op {
             DiskOp::Read { length, .. } if *length <= SMALL_BYTES => &mut self.reads,
             DiskOp::Write { length, .. } if *length <= SMALL_BYTES => &mut self.writes,
@@ -56,7 +59,7 @@ impl Latency {
 
 impl Window {
     fn add(&mut self, took_us: u64, now_us: u64) {
-        if self.taken >= SAMPLES_MIN && now_us < self.newest_us + APART_US {
+        if self.taken >= SAMPLES_MIN && now_us < self.newest_us + SAMPLE_SPACING_US {
             return;
         }
         self.samples[self.taken % SAMPLES] = u32::try_from(took_us).unwrap_or(u32::MAX);
@@ -80,9 +83,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_middle_of_the_newest() {
+    fn reports_the_median_of_recent_samples() {
         let mut window = Window::default();
-        let at = |i: u64| i * APART_US;
+        let at = |i: u64| i * SAMPLE_SPACING_US;
         (0..SAMPLES_MIN as u64 - 1).for_each(|i| window.add(100, i));
         assert_eq!(window.median(31), 0, "too few");
         (31..200).for_each(|i| window.add(if i % 3 == 0 { 50_000 } else { 200 }, at(i)));

@@ -1,6 +1,9 @@
-//! Lost blocks of which this store has a copy: it says when one can be read again. Each is read once when
-//! it is first heard of, for that may have been long ago, and again when something was put there: A DISK
-//! THAT FAILS MAY TAKE SECONDS FOR EACH TRY.
+//! Watches the lost blocks of which this store has a replica, and reports when one becomes
+//! readable.
+//!
+//! A block is read once when it is first watched, since it may have been lost long ago, and again
+//! only after a write or repair. It is not polled, because each attempt can take seconds on a
+//! failing disk.
 
 use std::collections::BTreeSet;
 
@@ -9,28 +12,31 @@ use shoal_types::{StoreError, StoreOp, StoreReply};
 
 use super::{StoreNotice, StoreThread};
 
-/// Of its reads; neither the member's nor those of scrubs are so.
+/// The store token of these reads. It is distinct from the member's and the scrubs' tokens.
 const TOKEN: u64 = 1 << 62;
 
+/// Returns whether a store token belongs to this module.
 pub(super) fn is_own(token: u64) -> bool {
     token == TOKEN
 }
 
+/// The watched blocks, and those of them that are due for a read.
 #[derive(Default)]
-pub(super) struct LostCopies {
+pub(super) struct LostBlockWatcher {
     watched: BTreeSet<BadBlock>,
     unread: BTreeSet<BadBlock>,
     reading: Option<BadBlock>,
 }
 
-impl LostCopies {
+impl LostBlockWatcher {
+    /// Replaces the set of watched blocks, and schedules a read of each new one.
     pub fn watch(&mut self, blocks: BTreeSet<BadBlock>) {
         self.unread.retain(|block| blocks.contains(block));
         self.unread.extend(blocks.difference(&self.watched));
         self.watched = blocks;
     }
 
-    /// What an op puts in place of a block is read behind it.
+    /// Schedules a read of each watched block that `op` overwrites.
     pub fn note(&mut self, op: &StoreOp) {
         if self.watched.is_empty() {
             return;
@@ -45,7 +51,7 @@ impl LostCopies {
                 let repaired = BadBlock { pg: *pg, layer: *layer, block: *block };
                 self.unread.extend(self.watched.get(&repaired));
             }
-            // Copies come to who is not in sync: nobody asks it yet.
+            // Resync writes go only to members that are out of sync and serve no reads yet.
             _ => {}
         }
     }
@@ -60,15 +66,15 @@ impl LostCopies {
         Some(StoreOp::Read { pg, layer, block, blocks: 1 })
     }
 
-    /// The block, if it is lost no more.
+    /// Handles the result of the current read. Returns the block if it is no longer lost.
     fn on_read(&mut self, result: &Result<StoreReply, StoreError>) -> Option<BadBlock> {
         self.reading.take().filter(|block| result.is_ok() && self.watched.contains(block))
     }
 }
 
 impl StoreThread {
-    /// True if there is something new for the store.
-    pub(super) fn look_at_lost(&mut self) -> bool {
+    /// Submits the next read, if one is due. Returns whether it did.
+    pub(super) fn read_next_lost_block(&mut self) -> bool {
         let read = self.lost.next();
         let is_new = read.is_some();
         read.into_iter().for_each(|op| self.store.submit(TOKEN, op));
@@ -78,7 +84,7 @@ impl StoreThread {
     pub(super) fn on_lost_read(&mut self, result: &Result<StoreReply, StoreError>) {
         if let Some(block) = self.lost.on_read(result) {
             self.scrubs.forget(block);
-            self.tell(StoreNotice::Readable(block));
+            self.notify(StoreNotice::Readable(block));
         }
     }
 }
@@ -94,7 +100,7 @@ mod tests {
         BadBlock { pg: PgId::new(1, 0), layer: LayerId(1), block }
     }
 
-    fn read(lost: &mut LostCopies) -> Option<u64> {
+    fn read(lost: &mut LostBlockWatcher) -> Option<u64> {
         match lost.next()? {
             StoreOp::Read { block, blocks: 1, .. } => Some(block),
             other => panic!("{other:?}"),
@@ -117,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_lost_block_is_read_once_and_again_when_it_was_written() {
-        let (mut lost, bad) = (LostCopies::default(), Err(StoreError::BadBlock { block: 0 }));
+        let (mut lost, bad) = (LostBlockWatcher::default(), Err(StoreError::BadBlock { block: 0 }));
         lost.watch([at(4), at(9)].into());
         for block in [4, 9] {
             assert_eq!(read(&mut lost), Some(block));
@@ -126,7 +132,7 @@ mod tests {
         }
         lost.watch([at(4), at(9)].into());
         lost.note(&zeros(5, 4));
-        assert_eq!(read(&mut lost), None, "nothing was put there");
+        assert_eq!(read(&mut lost), None, "no watched block was written");
         lost.note(&zeros(8, 2));
         assert_eq!(read(&mut lost), Some(9));
         assert_eq!(lost.on_read(&Ok(StoreReply::Done)), Some(at(9)));
@@ -134,8 +140,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_while_it_is_read_is_read_again() {
-        let mut lost = LostCopies::default();
+    fn a_block_written_during_its_read_is_read_again() {
+        let mut lost = LostBlockWatcher::default();
         lost.watch([at(4)].into());
         assert_eq!(read(&mut lost), Some(4));
         lost.note(&zeros(4, 1));

@@ -1,4 +1,5 @@
-//! What other threads tell a store's thread, and what it tells the supervisor.
+//! The messages that a store thread receives from other threads, and the reports and notices that
+//! it sends to the supervisor.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::SyncSender;
@@ -13,125 +14,111 @@ use super::join_clock::RunningJoin;
 use super::latency::Medians;
 use super::resync_throttle::ThrottleSettings;
 use super::scrubs::{ScrubProgress, ScrubRequest, ScrubResult};
-use crate::net::{Established, LinkMessage, ReplyPort};
+use crate::net::{Established, LinkMessage, LocalStore, ReplyPort};
+use crate::ring::Sender;
 
+/// A request or event for a store thread.
 pub enum StoreMessage {
-    /// From a head or joiner of this process; answered through `port`.
-    Request {
-        port: ReplyPort,
-        owner: u64,
-        request_id: u64,
-        request: Request,
-    },
-    /// Another peer's connection to this store.
+    /// A request from a head or joining member in this process. The reply goes through `port`.
+    Request { port: ReplyPort, owner: u64, request_id: u64, request: Request },
+    /// Another peer has connected to this store.
     Accepted(Box<Established>),
-    /// New views of PGs that this disk is, was or becomes a member of.
+    /// New views of the PGs of which this disk is, was or is becoming a member.
     Views(Vec<PgView>),
-    /// PGs in which a store that was made anew counts, from these epochs on.
+    /// The PGs in which a reformatted store counts as a member, each from the given epoch.
     Admit(Vec<(PgId, PgEpoch)>),
-    /// PGs that block: this disk is the last one in sync, and lost writes.
+    /// The PGs that are blocked because this disk is their last in-sync member and has lost writes.
     NeedsReformat(Vec<PgId>),
-    /// How fast it may be filled.
+    /// New limits for resyncs to this disk.
     Throttle(ThrottleSettings),
-    /// What may be expected of its disk.
+    /// The disk's class, which determines the expected latency.
     Class(DiskClass),
-    /// Its memory from now on.
+    /// The store's new memory budget.
     Budget(Budget),
+    /// Queues a scrub.
     Scrub(ScrubRequest),
-    /// Lost blocks of which it has a copy that counts.
+    /// Replaces the set of lost blocks for which this store holds a current replica.
     WatchLost(BTreeSet<BadBlock>),
-    /// The cluster state, to be kept on the disk.
-    SaveMap {
-        order: MapOrder,
-        body: Bytes,
-    },
+    /// Saves the encoded cluster state on the disk.
+    SaveMap { order: MapOrder, body: Bytes },
+    /// Deletes a layer's data. [`StoreNotice::LayerDeleted`] follows.
     DeleteLayer(VolumeId, LayerId),
-    /// A group that moved away by this epoch.
-    PgMovedAway {
-        pg: PgId,
-        epoch: PgEpoch,
-    },
+    /// The PG has moved off this disk as of `epoch`.
+    PgMovedAway { pg: PgId, epoch: PgEpoch },
+    /// Drops what the member still records about a deleted layer.
     ForgetLayer(LayerId),
+    /// Drops what the member still records about a deleted volume.
     ForgetVolume(VolumeId),
+    /// A message for the links through which this store reads from other stores.
     Link(LinkMessage),
-    /// Close connections with peers that are members no more.
+    /// Closes the connections to peers that have left the cluster.
     MembersChanged,
-    Report {
-        layers: Vec<LayerId>,
-        answer: SyncSender<StoreReport>,
-    },
-    /// Finish what is under way, then end the thread and drop the sender.
+    /// Requests a [`StoreReport`] that includes the usage of `layers`.
+    Report { layers: Vec<LayerId>, answer: SyncSender<StoreReport> },
+    /// Finishes the work in progress, signals the sender and ends the thread.
     Stop(SyncSender<()>),
 }
 
+impl LocalStore for Sender<StoreMessage> {
+    fn submit(&self, port: ReplyPort, owner: u64, request_id: u64, request: Request) {
+        self.send(StoreMessage::Request { port, owner, request_id, request });
+    }
+}
+
 impl StoreMessage {
+    /// Returns whether this is a client read from a head in this process.
     pub fn is_read(&self) -> bool {
         matches!(self, Self::Request { request: Request::Read { .. }, .. })
     }
 }
 
-/// A store as an observer sees it.
+/// The status of a store.
 #[derive(Clone, Debug)]
 pub struct StoreReport {
-    pub disk: DiskId,
     pub stats: Stats,
     pub latency: Medians,
     pub free_blocks: u64,
-    /// Blocks stored of each layer that was asked for.
+    /// The number of stored blocks of each requested layer.
     pub usage: Vec<(LayerId, u64)>,
     pub joins: Vec<RunningJoin>,
     pub scrub: Option<ScrubProgress>,
     pub connections: usize,
 }
 
-/// What a store wants of the cluster.
+/// An event that a store thread reports to the supervisor.
 #[derive(Debug)]
 pub enum StoreNotice {
-    /// The disk does not keep the cluster state.
+    /// The store refused to save the cluster state.
     MapRefused(MapRefused),
-    JoinDone {
-        pg: PgId,
-        join_at: PgEpoch,
-        source: DiskId,
-    },
-    JoinFailed {
-        pg: PgId,
-        join_at: PgEpoch,
-        reason: JoinFailure,
-    },
-    /// Bad blocks that reads met, and what came of them.
-    Repairs {
-        repaired: u64,
-        postponed: u64,
-        lost: Vec<BadBlock>,
-    },
+    /// The join that started at epoch `join_at` has copied everything from `source`.
+    JoinDone { pg: PgId, join_at: PgEpoch, source: DiskId },
+    /// The join that started at epoch `join_at` has failed.
+    JoinFailed { pg: PgId, join_at: PgEpoch, reason: JoinFailure },
+    /// The outcomes of repairs of corrupt blocks since the previous notice.
+    Repairs { repaired: u64, postponed: u64, lost: Vec<BadBlock> },
     /// A lost block was written, discarded or repaired.
     Readable(BadBlock),
+    /// A scrub and all of its repairs have finished.
     ScrubDone(ScrubResult),
-    /// How far the scrub of everything is, to be kept for the next start; `None`: it is over.
+    /// The position of the background scrub, to persist for the next start. `None`: a full scrub
+    /// has finished.
     ScrubCursor(Option<(u32, u64)>),
-    /// The disk fails more than a disk should.
-    Failing {
-        read_errors: u64,
-        bad_blocks: u64,
-    },
-    LayerDeleted {
-        layer: LayerId,
-    },
-    /// The disk has answered nothing for too long.
+    /// The disk's error counts exceed the limits for a healthy disk.
+    Failing { read_errors: u64, bad_blocks: u64 },
+    /// A [`StoreMessage::DeleteLayer`] has finished.
+    LayerDeleted { layer: LayerId },
+    /// The disk has not completed any command for too long.
     Stalled,
-    /// It answers again.
+    /// A stalled disk has completed a command.
     Resumed,
-    /// Most commands take longer than this, and have for a second: repeated as long as it is so.
+    /// Most commands have exceeded `limit_ms` for a second. Repeated while the condition lasts.
     Slow {
         limit_ms: u64,
-        /// Several times longer, even.
+        /// The disk is too slow for resync load to explain it.
         is_severe: bool,
     },
-    /// A log write or sync failed: the store is out for good.
+    /// A log write or sync failed, so the store is permanently fenced.
     Fenced,
-    /// The member found its store unsound.
-    Lost {
-        error: StoreError,
-    },
+    /// The member found that the store can no longer be trusted.
+    Lost { error: StoreError },
 }

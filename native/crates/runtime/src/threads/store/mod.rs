@@ -1,5 +1,6 @@
-//! The thread of one store: it owns the disk, the member that guards it, and the sockets of the
-//! heads that write to it. Receive, decrypt, append, acknowledge: no other thread in between.
+//! The store thread, of which the supervisor starts one per disk. It owns the disk, the store, the
+//! member that guards the store, and the connections of the heads that write to it. A write is
+//! received, decrypted, logged and acknowledged without leaving the thread.
 
 mod disk_health;
 mod duty_cycle;
@@ -27,21 +28,20 @@ use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, Reply, Request};
 
 use join_clock::JoinClock;
-pub use join_clock::RunningJoin;
+pub(crate) use join_clock::RunningJoin;
 use latency::Latency;
-pub use latency::Medians;
-use lost_blocks::LostCopies;
-pub use message::{StoreMessage, StoreNotice, StoreReport};
+use lost_blocks::LostBlockWatcher;
+pub(crate) use message::{StoreMessage, StoreNotice, StoreReport};
 pub use open::{RING_ENTRIES, begin, format, recover};
-use resync_source_throttle::Supply;
-use resync_throttle::{Ask, Pace};
-pub use resync_throttle::{PeerThrottle, PolicyWidth, ThrottleSettings};
+use resync_source_throttle::SourceThrottle;
+pub(crate) use resync_throttle::{PeerThrottle, PolicyWidth, ThrottleSettings};
+use resync_throttle::{PendingRequest, ResyncThrottle};
 use routes::{Route, Routes};
 use scrubs::Scrubs;
-pub use scrubs::{SCRUB_INTERVAL_MS, ScrubProgress, ScrubRequest, ScrubResult};
-use slow_disk_detector::Slowness;
-use slow_ssd_detector::FastDisk;
-use stall_detector::Stall;
+pub(crate) use scrubs::{SCRUB_INTERVAL_MS, ScrubRequest, ScrubResult};
+use slow_disk_detector::SlowDiskDetector;
+use slow_ssd_detector::SlowSsdDetector;
+use stall_detector::StallDetector;
 
 use crate::disk::{DiskFile, port};
 use crate::net::{ConnEvent, LinkEvent, Links, PeerConns};
@@ -49,10 +49,11 @@ use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{Completion, Mailbox, Reactor};
 
-/// Tells the supervisor.
-pub type NoticeSink = Arc<dyn Fn(DiskId, StoreNotice) + Send + Sync>;
+/// Delivers a store's notices to the supervisor. It must not block.
+pub(crate) type NoticeSink = Arc<dyn Fn(DiskId, StoreNotice) + Send + Sync>;
 
-pub struct StoreThread {
+/// The state of one store thread.
+pub(crate) struct StoreThread {
     disk: DiskId,
     file: DiskFile,
     pool: BufferPool,
@@ -65,18 +66,18 @@ pub struct StoreThread {
     routes: Routes,
     notices: NoticeSink,
     position: Arc<AtomicU64>,
-    fence_told: bool,
+    fence_reported: bool,
     scrubs: Scrubs,
-    lost: LostCopies,
-    stall: Stall,
+    lost: LostBlockWatcher,
+    stall: StallDetector,
     latency: Latency,
-    pace: Pace,
-    supply: Supply,
-    slowness: Slowness,
-    fast_disk: Option<FastDisk>,
+    throttle: ResyncThrottle,
+    source_throttle: SourceThrottle,
+    slow_disk: SlowDiskDetector,
+    slow_ssd: Option<SlowSsdDetector>,
     join_clock: JoinClock,
     stopping: Option<std::sync::mpsc::SyncSender<()>>,
-    /// When this turn began.
+    /// The start of the current event-loop iteration.
     now_us: u64,
     conn_events: Vec<ConnEvent>,
     link_events: Vec<LinkEvent>,
@@ -84,11 +85,11 @@ pub struct StoreThread {
     member_outputs: Vec<MemberOutput>,
 }
 
-/// Everything a store's thread is made of.
-pub struct StoreParts {
+/// The components from which a [`StoreThread`] is built.
+pub(crate) struct StoreParts {
     pub disk: DiskId,
     pub file: DiskFile,
-    /// Memory of what is read.
+    /// The buffers for disk reads.
     pub pool: BufferPool,
     pub store: Box<Store>,
     pub member: Member,
@@ -97,11 +98,12 @@ pub struct StoreParts {
     pub links: Links,
     pub peer_throttle: PeerThrottle,
     pub notices: NoticeSink,
-    /// How far the log has come, for others to look at.
+    /// Where the thread publishes the store's log position for other threads.
     pub position: Arc<AtomicU64>,
 }
 
 impl StoreThread {
+    /// Builds the thread's state. Call it on the thread that created the reactor.
     pub fn new(parts: StoreParts) -> Self {
         Self {
             disk: parts.disk,
@@ -116,15 +118,15 @@ impl StoreThread {
             routes: Routes::default(),
             notices: parts.notices,
             position: parts.position,
-            fence_told: false,
+            fence_reported: false,
             scrubs: Scrubs::default(),
-            lost: LostCopies::default(),
-            stall: Stall::default(),
+            lost: LostBlockWatcher::default(),
+            stall: StallDetector::default(),
             latency: Latency::default(),
-            pace: Pace::new(parts.disk, parts.peer_throttle),
-            supply: Supply::default(),
-            slowness: Slowness::default(),
-            fast_disk: None,
+            throttle: ResyncThrottle::new(parts.disk, parts.peer_throttle),
+            source_throttle: SourceThrottle::default(),
+            slow_disk: SlowDiskDetector::default(),
+            slow_ssd: None,
             join_clock: JoinClock::default(),
             stopping: None,
             now_us: clock::now_us(),
@@ -135,7 +137,10 @@ impl StoreThread {
         }
     }
 
-    /// Serve until told to stop.
+    /// Runs the event loop until [`StoreMessage::Stop`].
+    ///
+    /// # Panics
+    /// If io_uring fails.
     pub fn run(mut self) {
         let mut done = Vec::new();
         loop {
@@ -154,8 +159,9 @@ impl StoreThread {
         }
     }
 
-    /// THE KERNEL MUST BE DONE WITH ALL BUFFERS before the thread drops them: connections are
-    /// closed once the store is at rest, and the end waits for their last operations.
+    /// Advances the shutdown, and returns whether it is complete. The kernel must have finished
+    /// with all buffers before they are dropped, so connections are closed once the store is idle,
+    /// and their last operations are awaited.
     fn is_finished(&mut self) -> bool {
         let Some(answer) = &self.stopping else { return false };
         if !(self.store.is_idle() || self.store.is_fenced()) {
@@ -165,7 +171,7 @@ impl StoreThread {
             self.conns.close_all();
             return false;
         }
-        let _nobody_waits = answer.send(());
+        let _ = answer.send(());
         true
     }
 
@@ -177,9 +183,9 @@ impl StoreThread {
             .into_iter()
             .chain(self.scrubs.wake_us())
             .chain(self.stall.due_us())
-            .chain(self.pace.due_us(self.member.copying_bytes()))
-            .chain(self.supply.due_us())
-            .chain(self.slowness.due_us());
+            .chain(self.throttle.due_us(self.member.copying_bytes()))
+            .chain(self.source_throttle.due_us())
+            .chain(self.slow_disk.due_us());
         let due_us = store_us.into_iter().chain(others).min()?;
         Some(Duration::from_micros(due_us.saturating_sub(self.now_us).max(1)))
     }
@@ -187,15 +193,15 @@ impl StoreThread {
     fn tick(&mut self) {
         self.store.tick(self.now_us / 1_000);
         self.links.tick(self.now_us);
-        self.look_at_disk();
+        self.check_disk();
     }
 
     fn on_completion(&mut self, tag: Tag, result: i32) {
         match tag {
             Tag::Timed(op, issued_us) => {
-                self.note_answer(&op, issued_us);
+                self.record_completion(&op, issued_us);
                 let (id, result) = port::finish(op, result);
-                self.slowness.answered(id.0, self.now_us);
+                self.slow_disk.on_completed(id.0, self.now_us);
                 self.store.on_io(id, result);
             }
             Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
@@ -205,13 +211,14 @@ impl StoreThread {
             | Tag::NbdSend(_)
             | Tag::NbdAccept
             | Tag::Ublk { .. } => {
-                unreachable!("a store that serves times its disk, and has no NBD clients")
+                unreachable!("a store thread has only timed disk commands and peer connections")
             }
         }
     }
 
     fn take_messages(&mut self) {
-        // Reads alone: writes share a commit, and what the cluster says comes before what sockets bring later.
+        // Only reads may be deferred. Writes should share one commit, and cluster updates must be
+        // handled before requests that arrive later on the sockets.
         let mut batch = self.inbox.take_part(StoreMessage::is_read);
         for message in batch.drain(..) {
             self.on_message(message);
@@ -236,19 +243,19 @@ impl StoreThread {
                 let worthless = |pg| MemberEvent::MarkUnfit { pg };
                 self.member_events.extend(pgs.into_iter().map(worthless));
             }
-            StoreMessage::Throttle(order) => self.pace.set(order),
-            StoreMessage::Class(class) => self.watch_as(class),
+            StoreMessage::Throttle(settings) => self.throttle.set(settings),
+            StoreMessage::Class(class) => self.set_class(class),
             StoreMessage::Budget(budget) => self.store.set_budget(budget),
             StoreMessage::Views(views) => {
                 self.join_clock.note(self.disk, &views, clock::now_ms());
-                self.pace.note(&views);
+                self.throttle.note(&views);
                 self.member_events.extend(views.into_iter().map(MemberEvent::View));
             }
-            StoreMessage::Scrub(order) => self.scrubs.add(order),
+            StoreMessage::Scrub(request) => self.scrubs.add(request),
             StoreMessage::WatchLost(blocks) => self.lost.watch(blocks),
             StoreMessage::SaveMap { order, body } => {
                 if let Err(refused) = self.store.keep_map(order, &body) {
-                    self.tell(StoreNotice::MapRefused(refused));
+                    self.notify(StoreNotice::MapRefused(refused));
                 }
             }
             StoreMessage::DeleteLayer(volume, layer) => {
@@ -272,7 +279,7 @@ impl StoreThread {
             ),
             StoreMessage::MembersChanged => self.conns.close_revoked(),
             StoreMessage::Report { layers, answer } => {
-                let _nobody_waits = answer.send(self.report(&layers));
+                let _ = answer.send(self.report(&layers));
             }
             StoreMessage::Stop(answer) => {
                 self.store.close();
@@ -281,14 +288,14 @@ impl StoreThread {
         }
     }
 
-    /// Carry everything to the end: events of connections to the member, the member's orders to
-    /// the store, the store's to the disk, its results back, and the answers out.
+    /// Runs until no work remains: passes connection events to the member, its operations to the
+    /// store, and the store's commands to the disk, and then sends the replies.
     fn settle(&mut self) {
         loop {
-            self.ask_on();
+            self.send_resync_requests();
             self.take_conn_events();
             self.take_link_events();
-            self.supply_on();
+            self.serve_resync_reads();
             let before = self.member_events.len();
             self.run_member();
             let moved = self.run_store();
@@ -305,7 +312,7 @@ impl StoreThread {
         let mut events = std::mem::take(&mut self.conn_events);
         for event in events.drain(..) {
             match self.links.on_conn(self.now_us, event, &mut self.link_events) {
-                Some(ConnEvent::Request { conn, wire_id, request, .. }) => {
+                Some(ConnEvent::Request { conn, wire_id, request }) => {
                     let to = self.routes.insert(Route::Remote { conn, wire_id });
                     self.on_request(to, request);
                 }
@@ -318,21 +325,21 @@ impl StoreThread {
 
     fn on_request(&mut self, to: ReplyTo, request: Request) {
         if resync_throttle::copied_bytes(&request) > 0 {
-            return self.supply.push(to, request);
+            return self.source_throttle.push(to, request);
         }
-        let is_of_client = matches!(request, Request::Write(_) | Request::Read { .. });
-        if is_of_client && self.pace.note_client(self.now_us) {
-            self.supply.note_client(self.now_us);
+        let is_client_io = matches!(request, Request::Write(_) | Request::Read { .. });
+        if is_client_io && self.throttle.note_client(self.now_us) {
+            self.source_throttle.note_client(self.now_us);
             if matches!(request, Request::Read { .. }) {
-                self.supply.note_reader(self.now_us);
+                self.source_throttle.note_reader(self.now_us);
             }
         }
         self.member_events.push(MemberEvent::Request { to, request });
     }
 
-    /// Hands on what resyncs of others read here, as far as it may go now.
-    fn supply_on(&mut self) {
-        while let Some((to, request)) = self.supply.pop(self.now_us) {
+    /// Passes other members' resync reads to the member, as far as the source throttle allows.
+    fn serve_resync_reads(&mut self) {
+        while let Some((to, request)) = self.source_throttle.pop(self.now_us) {
             self.member_events.push(MemberEvent::Request { to, request });
         }
     }
@@ -355,13 +362,13 @@ impl StoreThread {
         let mut outputs = std::mem::take(&mut self.member_outputs);
         for event in events.drain(..) {
             self.member.handle(event, &mut outputs);
-            outputs.drain(..).for_each(|output| self.carry_out(output));
+            outputs.drain(..).for_each(|output| self.execute(output));
         }
         events.append(&mut self.member_events);
         (self.member_events, self.member_outputs) = (events, outputs);
     }
 
-    fn carry_out(&mut self, output: MemberOutput) {
+    fn execute(&mut self, output: MemberOutput) {
         match output {
             MemberOutput::Store { token, op } => {
                 self.lost.note(&op);
@@ -369,33 +376,35 @@ impl StoreThread {
             }
             MemberOutput::Reply { to, reply } => self.answer(to, reply),
             MemberOutput::RemoteRequest { disk, request_id, request } => {
-                self.pace.push(Ask { disk, request_id, request });
+                self.throttle.push(PendingRequest { disk, request_id, request });
             }
             MemberOutput::JoinDone { pg, join_at, source } => {
-                self.tell(StoreNotice::JoinDone { pg, join_at, source });
+                self.notify(StoreNotice::JoinDone { pg, join_at, source });
             }
             MemberOutput::JoinFailed { pg, join_at, reason } => {
-                self.tell(StoreNotice::JoinFailed { pg, join_at, reason });
+                self.notify(StoreNotice::JoinFailed { pg, join_at, reason });
             }
             MemberOutput::RepairEnded { pg, layer, block, outcome } => {
                 self.scrubs.repair_ended(BadBlock { pg, layer, block }, outcome);
             }
-            MemberOutput::LayerDeleted { layer } => self.tell(StoreNotice::LayerDeleted { layer }),
-            MemberOutput::StoreLost { error } => self.tell(StoreNotice::Lost { error }),
+            MemberOutput::LayerDeleted { layer } => {
+                self.notify(StoreNotice::LayerDeleted { layer })
+            }
+            MemberOutput::StoreLost { error } => self.notify(StoreNotice::Lost { error }),
         }
     }
 
-    /// Sends what the member asks of others, as far as it may go now.
-    fn ask_on(&mut self) {
-        let next = |own: &mut Self| own.pace.pop(own.now_us, own.member.copying_bytes());
-        while let Some(Ask { disk, request_id, request }) = next(self) {
+    /// Sends the member's requests to other stores, as far as the resync throttle allows.
+    fn send_resync_requests(&mut self) {
+        let next = |own: &mut Self| own.throttle.pop(own.now_us, own.member.copying_bytes());
+        while let Some(PendingRequest { disk, request_id, request }) = next(self) {
             let (conns, events) = (&mut self.conns, &mut self.link_events);
             self.links.send(disk, 0, request_id, request, conns, events);
         }
     }
 
     fn answer(&mut self, to: ReplyTo, reply: Reply) {
-        let Some(reply) = self.supply.answered(to, reply, self.now_us) else { return };
+        let Some(reply) = self.source_throttle.on_completed(to, reply, self.now_us) else { return };
         match self.routes.take(to) {
             Route::Local { port, owner, request_id } => {
                 let disk = self.disk;
@@ -404,18 +413,19 @@ impl StoreThread {
             Route::Remote { conn, wire_id } => {
                 self.conns.send_reply(conn, self.disk, wire_id, &reply);
             }
-            Route::Nowhere => {}
+            Route::Closed => {}
         }
     }
 
-    /// Whether the store had anything to say.
+    /// Drains the store's outputs. Returns whether there was any progress.
     fn run_store(&mut self) -> bool {
         let mut moved = self.run_scrubs();
         self.position.store(self.store.log_position(), Ordering::Relaxed);
         while let Some(output) = self.store.poll() {
             moved |= output != Output::More;
             match output {
-                // Served first is whoever waits, without a sleep.
+                // The store has more work. Serve waiting requests first, then continue without
+                // sleeping.
                 Output::More => {
                     self.reactor.stay_awake();
                     break;
@@ -432,20 +442,20 @@ impl StoreThread {
                 }
             }
         }
-        if self.store.is_fenced() && !self.fence_told {
-            self.fence_told = true;
+        if self.store.is_fenced() && !self.fence_reported {
+            self.fence_reported = true;
             self.member_events.push(MemberEvent::StoreFenced);
-            self.tell(StoreNotice::Fenced);
+            self.notify(StoreNotice::Fenced);
         }
         moved
     }
 
     fn start_io(&mut self, io: DiskIo) {
         let now_us = clock::now_us();
-        self.slowness.issued(&io, now_us);
+        self.slow_disk.on_submitted(&io, now_us);
         match port::prepare(&self.file, &self.pool, io) {
             Ok((entry, op)) => {
-                self.stall.issued(now_us);
+                self.stall.on_submitted(now_us);
                 // SAFETY: the tag owns the buffers.
                 let _key = unsafe { self.reactor.push(entry, Tag::Timed(op, now_us)) };
             }
@@ -453,13 +463,12 @@ impl StoreThread {
         }
     }
 
-    fn tell(&self, notice: StoreNotice) {
+    fn notify(&self, notice: StoreNotice) {
         (self.notices)(self.disk, notice);
     }
 
     fn report(&self, layers: &[shoal_types::LayerId]) -> StoreReport {
         StoreReport {
-            disk: self.disk,
             stats: self.store.stats(),
             latency: self.latency.medians(clock::now_us()),
             free_blocks: self.store.free_blocks_soft(),

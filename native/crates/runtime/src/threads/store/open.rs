@@ -1,4 +1,5 @@
-//! Formatting and recovering a store: its state machines, driven on the thread's ring.
+//! Formats and opens a store. Each function drives one of the store's startup state machines on a
+//! ring and blocks until it finishes.
 
 use std::io;
 use std::time::Duration;
@@ -14,21 +15,21 @@ use crate::disk::{DiskFile, port};
 use crate::ring::Tag;
 use crate::ring::{Completion, Reactor, mailbox};
 
-/// Ring entries of a store's thread.
+/// The size of a store thread's submission queue.
 pub const RING_ENTRIES: u32 = 512;
-/// Idle memory of the reads of a recovery, in bytes.
+/// The idle read buffers that are retained during a recovery.
 const READS_IDLE_BYTES: usize = 16 << 20;
-/// Longest sleep while a job runs; every completion wakes it at once.
+/// The longest sleep while a job runs. Any completion ends it early.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// A state machine that asks for disk commands until it is over.
+/// A state machine that issues disk commands until it has a result.
 trait DiskJob {
     type Result;
     fn poll(&mut self) -> Option<DiskIo>;
     fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>);
     fn take(&mut self) -> Option<Self::Result>;
 
-    /// So long the command that was polled last has to wait.
+    /// Returns the delay to apply before the command that was polled last.
     fn pause_ms(&mut self) -> Option<u64> {
         None
     }
@@ -86,7 +87,10 @@ impl DiskJob for Opening {
     }
 }
 
-/// Make a store on `disk`. Blocks.
+/// Formats `disk` as an empty store.
+///
+/// # Errors
+/// The outer error is a failure of the ring; the inner one is a failure of the format.
 pub fn format(disk: &DiskFile, params: FormatParams) -> io::Result<Result<(), FormatError>> {
     let (_sender, inbox) = mailbox::<()>()?;
     let mut reactor = Reactor::new(RING_ENTRIES, inbox.wake_fd())?;
@@ -96,7 +100,10 @@ pub fn format(disk: &DiskFile, params: FormatParams) -> io::Result<Result<(), Fo
     }
 }
 
-/// Read the store on `disk`, on the ring that will serve it. Blocks.
+/// Reads the store on `disk` and replays its logs. `reactor` must have nothing in flight.
+///
+/// # Errors
+/// The outer error is a failure of the ring; the inner one means that the store cannot be read.
 pub fn recover(
     disk: &DiskFile,
     params: Params,
@@ -105,7 +112,10 @@ pub fn recover(
     run(&mut Recovery::new(params), disk, reactor)
 }
 
-/// Write the first record of its run. Blocks.
+/// Writes the first log record of a recovered store's new run, and returns the running store.
+///
+/// # Errors
+/// The outer error is a failure of the ring; the inner one is a failed write.
 pub fn begin(
     disk: &DiskFile,
     found: Found,
@@ -126,7 +136,7 @@ fn run<J: DiskJob>(
             if let Some(pause_ms) = job.pause_ms() {
                 #[allow(
                     clippy::disallowed_methods,
-                    reason = "a disk tells nobody that it reads again"
+                    reason = "a disk does not signal when a retry can succeed"
                 )]
                 std::thread::sleep(Duration::from_millis(pause_ms));
             }

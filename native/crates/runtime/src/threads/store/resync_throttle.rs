@@ -1,32 +1,36 @@
-//! Holds back what a resync asks for. All groups of a store together copy so much at once: a client's write
-//! waits behind it, here and at the source. Data that only moves also goes at so many bytes per
-//! second into this disk, and into all disks of its peer; GROUPS THAT LACK COPIES DO NOT WAIT FOR THAT. Beside
-//! clients both copy in [`Turns`].
+//! Throttles the reads that this store's joining members send to their resync sources.
+//!
+//! All PGs of a store share one window of bytes in flight, because client writes queue behind
+//! resync traffic both here and at the source. Rebalancing is also rate-limited per disk and per
+//! peer; degraded PGs are exempt from those rates. While clients are active, all copying follows a
+//! [`DutyCycle`].
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use shoal_types::{BLOCK_BYTES, DiskId, PgEpoch, PgId, PgView, PolicyId, Request};
 
-use super::duty_cycle::Turns;
+use super::duty_cycle::DutyCycle;
 
-/// What may go at once after a rest, in time at the set rate.
-const BURST_US: u64 = 100_000;
-/// Copied at once into one store: asked for, or on its way to the disk.
+/// The burst allowed after an idle period, as time at the configured rate.
+const BUCKET_DEPTH_US: u64 = 100_000;
+/// The limit on bytes that one store has requested but not yet written.
 const WINDOW_BYTES: u64 = 1 << 20;
-/// What has come no further for so long waits for a source that stands still, and holds up no other.
-const STUCK_US: u64 = 1_000_000;
+/// Bytes without progress for this long are attributed to a stalled source, and no longer count
+/// against the window.
+const STALL_US: u64 = 1_000_000;
 
-/// What people set, and how many members a group of each policy has when it is whole.
+/// The operator's rebalance rates, and the replica counts of each policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ThrottleSettings {
-    /// Bytes per second; 0: no bound.
+    /// The rate limit per disk, in bytes per second; 0 means unlimited.
     pub disk_rate: u64,
+    /// The rate limit per peer, in the same unit.
     pub peer_rate: u64,
     pub widths: BTreeMap<PolicyId, PolicyWidth>,
 }
 
-/// Of a policy's groups.
+/// The replica counts of a policy's PGs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PolicyWidth {
     pub replicas: u8,
@@ -34,63 +38,66 @@ pub struct PolicyWidth {
 }
 
 impl PolicyWidth {
-    /// Of a policy that is not known yet: nothing is held back.
+    /// The assumption for a policy that is not known yet. It disables the rate limits.
     const UNKNOWN: Self = Self { replicas: u8::MAX, min_in_sync: 1 };
 
-    /// Writes wait for a group with so few in sync, or it is down to its last copy, or lacks two.
+    /// Returns whether a PG blocks writes, is down to its last replica, or lacks two or more.
     fn is_urgent(self, in_sync: usize) -> bool {
-        let lacks = usize::from(self.replicas).saturating_sub(in_sync);
-        in_sync < usize::from(self.min_in_sync) || lacks >= 2 || (lacks == 1 && in_sync == 1)
+        let missing = usize::from(self.replicas).saturating_sub(in_sync);
+        in_sync < usize::from(self.min_in_sync) || missing >= 2 || (missing == 1 && in_sync == 1)
     }
 }
 
-/// One bound for all stores of a process.
+/// The rate limit that all stores of a process share.
 #[derive(Clone, Default)]
 pub struct PeerThrottle(Arc<Mutex<Bucket>>);
 
 #[derive(Default)]
 struct Bucket {
     rate: u64,
-    /// The next one may go then.
+    /// The earliest time for the next request.
     free_at_us: u64,
 }
 
-/// A question to a source that waits for its turn.
-pub(super) struct Ask {
+/// A queued request to a source.
+pub(super) struct PendingRequest {
     pub disk: DiskId,
     pub request_id: u64,
     pub request: Request,
 }
 
-pub(super) struct Pace {
+/// The queues and limits of one store's outgoing resync requests.
+pub(super) struct ResyncThrottle {
     own: DiskId,
     widths: BTreeMap<PolicyId, PolicyWidth>,
     bucket: Bucket,
     peer: PeerThrottle,
-    /// Groups that are filled here and have all their copies without it.
-    moving: HashSet<PgId>,
-    /// What copies no blocks: nothing holds it back, for clients may wait until a session is open.
-    free: VecDeque<Ask>,
-    /// Blocks of groups that lack copies.
-    lacking: VecDeque<Ask>,
-    /// Blocks of the others: after those, and at the set rates.
-    spare: VecDeque<Ask>,
-    /// That both are to bring.
-    held_bytes: u64,
-    /// Under way when it was last looked at, and since when it is as much.
-    under_way: (u64, u64),
-    /// Of these, what does not count any more.
-    stuck_bytes: u64,
-    turns: Turns,
-    /// Groups here that are being filled, and cannot wait.
+    /// The PGs that this disk is joining although they are fully replicated without it.
+    rebalancing: HashSet<PgId>,
+    /// Requests that copy no blocks. They are never delayed, because clients may be waiting for a
+    /// resync to open.
+    unthrottled: VecDeque<PendingRequest>,
+    /// Block reads for degraded PGs.
+    degraded: VecDeque<PendingRequest>,
+    /// Block reads for rebalancing. They follow the degraded ones and are rate-limited.
+    rebalance: VecDeque<PendingRequest>,
+    /// The bytes that the requests in those two queues will fetch.
+    queued_bytes: u64,
+    /// The bytes in flight at the last check, and the time when that number last changed.
+    in_flight: (u64, u64),
+    /// The bytes in flight that no longer count against the window.
+    stalled_bytes: u64,
+    duty_cycle: DutyCycle,
+    /// The urgent PGs of this disk that have a join in progress.
     urgent: HashSet<PgId>,
 }
 
 impl PeerThrottle {
     fn with<R>(&self, then: impl FnOnce(&mut Bucket) -> R) -> R {
-        then(&mut self.0.lock().expect("nobody panics with it"))
+        then(&mut self.0.lock().expect("peer throttle poisoned"))
     }
 
+    /// Sets the rate in bytes per second; 0 means unlimited.
     pub fn set(&self, rate: u64) {
         self.with(|bucket| bucket.set(rate));
     }
@@ -109,37 +116,37 @@ impl Bucket {
 
     fn take(&mut self, now_us: u64, bytes: u64) {
         if let Some(cost_us) = (bytes * 1_000_000).checked_div(self.rate) {
-            self.free_at_us = self.free_at_us.max(now_us.saturating_sub(BURST_US)) + cost_us;
+            self.free_at_us = self.free_at_us.max(now_us.saturating_sub(BUCKET_DEPTH_US)) + cost_us;
         }
     }
 }
 
-impl Pace {
+impl ResyncThrottle {
     pub fn new(own: DiskId, peer: PeerThrottle) -> Self {
         Self {
             own,
             widths: BTreeMap::new(),
             bucket: Bucket::default(),
             peer,
-            moving: HashSet::new(),
-            free: VecDeque::new(),
-            lacking: VecDeque::new(),
-            spare: VecDeque::new(),
-            held_bytes: 0,
-            under_way: (0, 0),
-            stuck_bytes: 0,
-            turns: Turns::default(),
+            rebalancing: HashSet::new(),
+            unthrottled: VecDeque::new(),
+            degraded: VecDeque::new(),
+            rebalance: VecDeque::new(),
+            queued_bytes: 0,
+            in_flight: (0, 0),
+            stalled_bytes: 0,
+            duty_cycle: DutyCycle::default(),
             urgent: HashSet::new(),
         }
     }
 
-    pub fn set(&mut self, order: ThrottleSettings) {
-        self.widths = order.widths;
+    pub fn set(&mut self, settings: ThrottleSettings) {
+        self.widths = settings.widths;
         self.urgent.retain(|pg| self.widths.contains_key(&pg.policy));
-        self.bucket.set(order.disk_rate);
+        self.bucket.set(settings.disk_rate);
     }
 
-    /// A group that lost a copy meanwhile stops waiting.
+    /// Reclassifies PGs by their new views. A PG that has lost a replica is no longer rate-limited.
     pub fn note(&mut self, views: &[PgView]) {
         for view in views {
             let width = self.widths.get(&view.pg.policy).copied().unwrap_or(PolicyWidth::UNKNOWN);
@@ -150,98 +157,100 @@ impl Pace {
             };
             let joins = view.joining.is_some_and(|joining| joining.disk == self.own);
             if joins && view.in_sync.len() >= usize::from(width.replicas) {
-                self.moving.insert(view.pg);
-            } else if self.moving.remove(&view.pg) {
-                let spare = std::mem::take(&mut self.spare);
-                spare.into_iter().for_each(|ask| self.enqueue(ask));
+                self.rebalancing.insert(view.pg);
+            } else if self.rebalancing.remove(&view.pg) {
+                let rebalance = std::mem::take(&mut self.rebalance);
+                rebalance.into_iter().for_each(|pending| self.enqueue(pending));
             }
         }
     }
 
-    /// Whether copies give way to it. NOT WHILE A GROUP IS URGENT: its loss is worse than a wait.
+    /// Records a client request, and returns whether copying yields to it. Copying does not yield
+    /// while a PG is urgent, since losing that PG is worse than client latency.
     pub fn note_client(&mut self, now_us: u64) -> bool {
         if self.urgent.is_empty() {
-            self.turns.note_client(now_us);
+            self.duty_cycle.note_client(now_us);
         }
         self.urgent.is_empty()
     }
 
-    pub fn push(&mut self, ask: Ask) {
-        self.held_bytes += copied_bytes(&ask.request);
-        self.enqueue(ask);
+    pub fn push(&mut self, pending: PendingRequest) {
+        self.queued_bytes += copied_bytes(&pending.request);
+        self.enqueue(pending);
     }
 
-    fn enqueue(&mut self, ask: Ask) {
-        let queue = match &ask.request {
-            request if copied_bytes(request) == 0 => &mut self.free,
-            Request::CopyRead { pg, .. } if self.moving.contains(pg) => &mut self.spare,
-            _ => &mut self.lacking,
+    fn enqueue(&mut self, pending: PendingRequest) {
+        let queue = match &pending.request {
+            request if copied_bytes(request) == 0 => &mut self.unthrottled,
+            Request::CopyRead { pg, .. } if self.rebalancing.contains(pg) => &mut self.rebalance,
+            _ => &mut self.degraded,
         };
-        queue.push_back(ask);
+        queue.push_back(pending);
     }
 
-    /// The next one whose turn it is. `copying`: bytes that all resyncs here asked for and that are not
-    /// stored yet, those held here among them.
-    pub fn pop(&mut self, now_us: u64, copying: u64) -> Option<Ask> {
-        if let Some(ask) = self.free.pop_front() {
-            return Some(ask);
+    /// Returns the next request that may be sent. `copying` is the number of bytes that this
+    /// store's resyncs have requested and not yet stored, including those still queued here.
+    pub fn pop(&mut self, now_us: u64, copying: u64) -> Option<PendingRequest> {
+        if let Some(pending) = self.unthrottled.pop_front() {
+            return Some(pending);
         }
-        self.look(now_us, copying);
+        self.check(now_us, copying);
         if self.due_us(copying)? > now_us {
             return None;
         }
-        let ask = self.lacking.pop_front().or_else(|| self.pop_spare(now_us))?;
-        self.held_bytes -= copied_bytes(&ask.request);
-        self.turns.take(now_us, copied_bytes(&ask.request));
-        Some(ask)
+        let pending = self.degraded.pop_front().or_else(|| self.pop_rebalance(now_us))?;
+        self.queued_bytes -= copied_bytes(&pending.request);
+        self.duty_cycle.take(now_us, copied_bytes(&pending.request));
+        Some(pending)
     }
 
-    fn look(&mut self, now_us: u64, copying: u64) {
-        let bytes = copying.saturating_sub(self.held_bytes);
-        let (before, since_us) = self.under_way;
+    fn check(&mut self, now_us: u64, copying: u64) {
+        let bytes = copying.saturating_sub(self.queued_bytes);
+        let (before, since_us) = self.in_flight;
         if bytes != before {
-            self.under_way = (bytes, now_us);
-            self.stuck_bytes = self.stuck_bytes.min(bytes);
-        } else if now_us >= since_us + STUCK_US {
-            self.stuck_bytes = bytes;
+            self.in_flight = (bytes, now_us);
+            self.stalled_bytes = self.stalled_bytes.min(bytes);
+        } else if now_us >= since_us + STALL_US {
+            self.stalled_bytes = bytes;
         }
-        if self.turns.give_up_late(now_us) {
-            self.stuck_bytes = bytes;
+        if self.duty_cycle.abandon_overdue(now_us) {
+            self.stalled_bytes = bytes;
         }
-        if bytes <= self.stuck_bytes {
-            self.turns.end(now_us);
+        if bytes <= self.stalled_bytes {
+            self.duty_cycle.end(now_us);
         }
     }
 
-    fn pop_spare(&mut self, now_us: u64) -> Option<Ask> {
-        let ask = self.spare.pop_front()?;
-        let cost = copied_bytes(&ask.request);
+    fn pop_rebalance(&mut self, now_us: u64) -> Option<PendingRequest> {
+        let pending = self.rebalance.pop_front()?;
+        let cost = copied_bytes(&pending.request);
         self.bucket.take(now_us, cost);
         self.peer.with(|bucket| bucket.take(now_us, cost));
-        Some(ask)
+        Some(pending)
     }
 
-    /// When the next one may go; nothing if none waits.
+    /// Returns when the next request may be sent, or `None` if nothing is queued.
     pub fn due_us(&self, copying: u64) -> Option<u64> {
-        if !self.free.is_empty() {
+        if !self.unthrottled.is_empty() {
             return Some(0);
         }
-        if self.lacking.is_empty() && self.spare.is_empty() {
+        if self.degraded.is_empty() && self.rebalance.is_empty() {
             return None;
         }
-        // What is stored makes room, too, and wakes the thread by itself.
-        if copying.saturating_sub(self.held_bytes + self.stuck_bytes) >= WINDOW_BYTES {
-            return Some(self.under_way.1 + STUCK_US);
+        // A completed write also opens the window, and wakes the thread by itself.
+        if copying.saturating_sub(self.queued_bytes + self.stalled_bytes) >= WINDOW_BYTES {
+            return Some(self.in_flight.1 + STALL_US);
         }
-        if !self.lacking.is_empty() {
-            return Some(self.turns.due_us());
+        if !self.degraded.is_empty() {
+            return Some(self.duty_cycle.due_us());
         }
         let rates_us = self.bucket.free_at_us().max(self.peer.with(|bucket| bucket.free_at_us()));
-        Some(rates_us.max(self.turns.due_us()))
+        Some(rates_us.max(self.duty_cycle.due_us()))
     }
 }
 
-/// That the answer brings to a resync. The repair of a block is none, unless it asks a joiner.
+/// Returns the bytes that a request fetches for a resync. A block repair counts as 0, unless it
+/// reads from a joining member.
 pub(super) fn copied_bytes(request: &Request) -> u64 {
     match request {
         Request::CopyRead { join_at: PgEpoch::ZERO, .. } => 0,
@@ -270,46 +279,46 @@ mod tests {
         PgView { pg: pg(index), epoch: PgEpoch(2), members: in_sync.clone(), in_sync, joining }
     }
 
-    fn ask(index: u32, blocks: u32) -> Ask {
+    fn pending(index: u32, blocks: u32) -> PendingRequest {
         let (pg, join_at, layer) = (pg(index), PgEpoch(2), LayerId(1));
         let request = Request::CopyRead { pg, join_at, layer, block: 0, blocks };
-        Ask { disk: DiskId(1), request_id: u64::from(index), request }
+        PendingRequest { disk: DiskId(1), request_id: u64::from(index), request }
     }
 
-    fn pace(disk_rate: u64, peer: &PeerThrottle) -> Pace {
-        let mut pace = Pace::new(OWN, peer.clone());
+    fn throttle(disk_rate: u64, peer: &PeerThrottle) -> ResyncThrottle {
+        let mut throttle = ResyncThrottle::new(OWN, peer.clone());
         let widths = [(PolicyId(1), PolicyWidth { replicas: 3, min_in_sync: 2 })].into();
-        pace.set(ThrottleSettings { disk_rate, peer_rate: 0, widths });
-        pace.note(&[view(1, 3), view(2, 2)]);
-        pace
+        throttle.set(ThrottleSettings { disk_rate, peer_rate: 0, widths });
+        throttle.note(&[view(1, 3), view(2, 2)]);
+        throttle
     }
 
-    /// Runs it like a thread that wakes when it is told to; gives the time it took.
-    fn drain(pace: &mut Pace, mut now_us: u64) -> u64 {
+    /// Drains the throttle as the thread would, sleeping until each deadline. Returns the duration.
+    fn drain(throttle: &mut ResyncThrottle, mut now_us: u64) -> u64 {
         let begun = now_us;
-        while let Some(due) = pace.due_us(pace.held_bytes) {
+        while let Some(due) = throttle.due_us(throttle.queued_bytes) {
             now_us = now_us.max(due);
-            while pace.pop(now_us, pace.held_bytes).is_some() {}
+            while throttle.pop(now_us, throttle.queued_bytes).is_some() {}
         }
         now_us - begun
     }
 
     #[test]
-    fn so_many_bytes_in_a_second() {
-        let mut pace = pace(1 << 20, &PeerThrottle::default());
-        (0..80).for_each(|_| pace.push(ask(1, 32)));
-        let took_us = drain(&mut pace, 5_000_000);
-        // 10 MiB at 1 MiB/s, less the burst and the last one's own time.
+    fn rebalancing_is_limited_to_the_disk_rate() {
+        let mut throttle = throttle(1 << 20, &PeerThrottle::default());
+        (0..80).for_each(|_| throttle.push(pending(1, 32)));
+        let took_us = drain(&mut throttle, 5_000_000);
+        // 10 MiB at 1 MiB/s, minus the burst and the duration of the last request.
         assert!((9_700_000..10_000_001).contains(&took_us), "{took_us}");
     }
 
     #[test]
-    fn all_stores_of_a_peer_share_its_bound() {
+    fn all_stores_of_a_peer_share_its_rate() {
         let peer = PeerThrottle::default();
         peer.set(2 << 20);
-        let (mut one, mut other) = (pace(0, &peer), pace(0, &peer));
-        (0..80).for_each(|_| one.push(ask(1, 32)));
-        (0..80).for_each(|_| other.push(ask(1, 32)));
+        let (mut one, mut other) = (throttle(0, &peer), throttle(0, &peer));
+        (0..80).for_each(|_| one.push(pending(1, 32)));
+        (0..80).for_each(|_| other.push(pending(1, 32)));
         let (mut now_us, mut sent) = (1_000_000, 0u64);
         while now_us < 3_000_000 {
             sent += u64::from(one.pop(now_us, 0).is_some());
@@ -322,62 +331,64 @@ mod tests {
     }
 
     #[test]
-    fn groups_that_lack_copies_pass_by() {
-        let mut pace = pace(4096, &PeerThrottle::default());
-        (0..3).for_each(|_| pace.push(ask(1, 32)));
-        assert_eq!(pace.pop(1_000_000, 0).unwrap().request_id, 1, "the burst");
-        pace.push(ask(2, 32));
-        assert_eq!(pace.pop(1_000_000, 0).unwrap().request_id, 2);
-        assert!(pace.pop(1_000_000, 0).is_none());
-        pace.note(&[view(1, 2)]);
-        assert_eq!(drain(&mut pace, 1_000_000), 0, "it lost a copy meanwhile");
-        assert!(pace.due_us(0).is_none());
+    fn degraded_pgs_bypass_the_rate_limit() {
+        let mut throttle = throttle(4096, &PeerThrottle::default());
+        (0..3).for_each(|_| throttle.push(pending(1, 32)));
+        assert_eq!(throttle.pop(1_000_000, 0).unwrap().request_id, 1, "the burst");
+        throttle.push(pending(2, 32));
+        assert_eq!(throttle.pop(1_000_000, 0).unwrap().request_id, 2);
+        assert!(throttle.pop(1_000_000, 0).is_none());
+        throttle.note(&[view(1, 2)]);
+        assert_eq!(drain(&mut throttle, 1_000_000), 0, "the PG has become degraded");
+        assert!(throttle.due_us(0).is_none());
     }
 
     #[test]
-    fn all_groups_together_copy_so_much_at_once() {
-        let mut pace = pace(0, &PeerThrottle::default());
+    fn all_pgs_share_one_window() {
+        let mut throttle = throttle(0, &PeerThrottle::default());
         let ask_bytes = 32 * BLOCK_BYTES as u64;
-        (0..20).for_each(|i| pace.push(ask(i, 32)));
-        let open = |pace: &mut Pace, stored: u64| {
-            (0..20).filter(|_| pace.pop(0, 20 * ask_bytes - stored * ask_bytes).is_some()).count()
+        (0..20).for_each(|i| throttle.push(pending(i, 32)));
+        let open = |throttle: &mut ResyncThrottle, stored: u64| {
+            (0..20)
+                .filter(|_| throttle.pop(0, 20 * ask_bytes - stored * ask_bytes).is_some())
+                .count()
         };
-        assert_eq!(open(&mut pace, 0), 8);
+        assert_eq!(open(&mut throttle, 0), 8);
         let (pg, join_at, after) = (pg(3), PgEpoch(2), None);
         let request = Request::JoinOpen { pg, join_at, joiner: OWN, after };
-        pace.push(Ask { disk: DiskId(1), request_id: 99, request });
-        assert_eq!(pace.pop(0, 20 * ask_bytes).unwrap().request_id, 99, "no block waits for it");
-        assert_eq!(pace.due_us(20 * ask_bytes), Some(STUCK_US), "unless something is stored");
-        assert_eq!(open(&mut pace, 3), 3);
+        throttle.push(PendingRequest { disk: DiskId(1), request_id: 99, request });
+        assert_eq!(throttle.pop(0, 20 * ask_bytes).unwrap().request_id, 99, "it copies no blocks");
+        assert_eq!(throttle.due_us(20 * ask_bytes), Some(STALL_US), "unless something is stored");
+        assert_eq!(open(&mut throttle, 3), 3);
     }
 
     #[test]
-    fn a_source_that_stands_still_holds_up_no_other() {
-        let mut pace = pace(0, &PeerThrottle::default());
+    fn a_stalled_source_does_not_block_others() {
+        let mut throttle = throttle(0, &PeerThrottle::default());
         let copying = 20 * 32 * BLOCK_BYTES as u64;
-        (0..20).for_each(|i| pace.push(ask(i, 32)));
-        let mut open = |now_us| (0..20).filter(|_| pace.pop(now_us, copying).is_some()).count();
-        assert_eq!([open(5), open(STUCK_US - 1), open(2 * STUCK_US)], [8, 0, 8]);
+        (0..20).for_each(|i| throttle.push(pending(i, 32)));
+        let mut open = |now_us| (0..20).filter(|_| throttle.pop(now_us, copying).is_some()).count();
+        assert_eq!([open(5), open(STALL_US - 1), open(2 * STALL_US)], [8, 0, 8]);
     }
 
     #[test]
-    fn beside_clients_it_copies_in_turns_unless_a_group_lacks_two_copies() {
-        let mut pace = pace(0, &PeerThrottle::default());
+    fn copying_yields_to_clients_unless_a_pg_lacks_two_replicas() {
+        let mut throttle = throttle(0, &PeerThrottle::default());
         let ask_bytes = 32 * BLOCK_BYTES as u64;
-        (0..20).for_each(|_| pace.push(ask(2, 32)));
-        let open = |pace: &mut Pace, now_us, stored: u64| {
-            pace.note_client(now_us);
-            (0..20).filter(|_| pace.pop(now_us, (20 - stored) * ask_bytes).is_some()).count()
+        (0..20).for_each(|_| throttle.push(pending(2, 32)));
+        let open = |throttle: &mut ResyncThrottle, now_us, stored: u64| {
+            throttle.note_client(now_us);
+            (0..20).filter(|_| throttle.pop(now_us, (20 - stored) * ask_bytes).is_some()).count()
         };
-        assert_eq!(open(&mut pace, 1_000, 0), 2);
-        assert_eq!(open(&mut pace, 3_000, 2), 0, "it rests");
-        assert_eq!(open(&mut pace, 5_000, 2), 2);
-        pace.note(&[PgView { members: vec![DiskId(1), DiskId(2), OWN], ..view(2, 1) }]);
-        assert_eq!(open(&mut pace, 100_000, 4), 8);
+        assert_eq!(open(&mut throttle, 1_000, 0), 2);
+        assert_eq!(open(&mut throttle, 3_000, 2), 0, "it rests");
+        assert_eq!(open(&mut throttle, 5_000, 2), 2);
+        throttle.note(&[PgView { members: vec![DiskId(1), DiskId(2), OWN], ..view(2, 1) }]);
+        assert_eq!(open(&mut throttle, 100_000, 4), 8);
     }
 
     #[test]
-    fn what_writes_wait_for_is_urgent_and_so_is_a_last_copy() {
+    fn a_pg_is_urgent_if_it_blocks_writes_or_has_one_replica_left() {
         let urgent = |replicas, min_in_sync, in_sync| {
             PolicyWidth { replicas, min_in_sync }.is_urgent(in_sync)
         };
@@ -386,35 +397,35 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_stands_still_makes_one_turn_long_and_not_all() {
-        let mut pace = pace(0, &PeerThrottle::default());
+    fn a_stalled_source_prolongs_only_one_burst() {
+        let mut throttle = throttle(0, &PeerThrottle::default());
         let ask_bytes = 32 * BLOCK_BYTES as u64;
-        (0..20).for_each(|_| pace.push(ask(2, 32)));
+        (0..20).for_each(|_| throttle.push(pending(2, 32)));
         let mut open = |now_us, stored: u64| {
-            pace.note_client(now_us);
-            (0..20).filter(|_| pace.pop(now_us, (20 - stored) * ask_bytes).is_some()).count()
+            throttle.note_client(now_us);
+            (0..20).filter(|_| throttle.pop(now_us, (20 - stored) * ask_bytes).is_some()).count()
         };
         assert_eq!([open(1_000, 0), open(6_000, 1), open(1_001_000, 1)], [2, 0, 2]);
         assert_eq!([open(1_002_000, 3), open(1_003_000, 3)], [0, 2]);
     }
 
     #[test]
-    fn a_repair_waits_behind_no_resync() {
-        let mut pace = pace(0, &PeerThrottle::default());
-        (0..20).for_each(|_| pace.push(ask(2, 32)));
+    fn a_repair_does_not_queue_behind_a_resync() {
+        let mut throttle = throttle(0, &PeerThrottle::default());
+        (0..20).for_each(|_| throttle.push(pending(2, 32)));
         let (pg, join_at, layer) = (pg(2), PgEpoch::ZERO, LayerId(1));
         let request = Request::CopyRead { pg, join_at, layer, block: 0, blocks: 1 };
-        pace.push(Ask { disk: DiskId(1), request_id: 99, request });
-        assert_eq!(pace.pop(0, 0).unwrap().request_id, 99);
+        throttle.push(PendingRequest { disk: DiskId(1), request_id: 99, request });
+        assert_eq!(throttle.pop(0, 0).unwrap().request_id, 99);
     }
 
     #[test]
-    fn without_a_bound_nothing_waits() {
-        let mut pace = pace(0, &PeerThrottle::default());
-        (0..100).for_each(|_| pace.push(ask(1, 32)));
-        assert_eq!(drain(&mut pace, 0), 0);
+    fn nothing_is_delayed_without_a_rate_limit() {
+        let mut throttle = throttle(0, &PeerThrottle::default());
+        (0..100).for_each(|_| throttle.push(pending(1, 32)));
+        assert_eq!(drain(&mut throttle, 0), 0);
         let unknown = PgView { pg: PgId { policy: PolicyId(9), index: 1 }, ..view(1, 7) };
-        pace.note(&[unknown]);
-        assert!(pace.moving.len() == 1, "of a policy that is not known nothing is held back");
+        throttle.note(&[unknown]);
+        assert!(throttle.rebalancing.len() == 1, "an unknown policy is not rate-limited");
     }
 }

@@ -1,10 +1,12 @@
-//! Where answers of the member go: one entry per request in its hands.
+//! Remembers where the member's replies must go. The store thread adds one route for each request
+//! that it passes to the member.
 
 use shoal_engine::member::ReplyTo;
 use slab::Slab;
 
 use crate::net::ReplyPort;
 
+/// The origin of a request.
 pub enum Route {
     Local {
         port: ReplyPort,
@@ -15,29 +17,36 @@ pub enum Route {
         conn: usize,
         wire_id: u64,
     },
-    /// Its connection is gone.
-    Nowhere,
+    /// The requester's connection has closed.
+    Closed,
 }
 
+/// The routes of all unanswered requests.
 #[derive(Default)]
 pub struct Routes {
     routes: Slab<Route>,
 }
 
 impl Routes {
+    /// Stores a route, and returns the token that the member attaches to its reply.
     pub fn insert(&mut self, route: Route) -> ReplyTo {
         ReplyTo(self.routes.insert(route) as u64)
     }
 
+    /// Removes and returns a route.
+    ///
+    /// # Panics
+    /// If `to` was already taken.
     pub fn take(&mut self, to: ReplyTo) -> Route {
         self.routes.remove(to.0 as usize)
     }
 
-    /// A connection ended: what it asked is still worked on, the answers are dropped.
+    /// Marks the routes of a closed connection. Its requests still run, but the replies are
+    /// dropped.
     pub fn forget(&mut self, closed: usize) {
         for (_, route) in self.routes.iter_mut() {
             if matches!(route, Route::Remote { conn, .. } if *conn == closed) {
-                *route = Route::Nowhere;
+                *route = Route::Closed;
             }
         }
     }

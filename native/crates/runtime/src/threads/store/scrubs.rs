@@ -1,5 +1,6 @@
-//! Scrubs of one store, one after the other: carries their reads to the store, what they find to
-//! the member, which repairs it, and what came of it to the supervisor.
+//! Runs the scrubs of one store, one at a time. It submits their reads to the store, passes corrupt
+//! blocks to the member for repair, and reports the outcomes to the supervisor. It also aggregates
+//! the outcomes of repairs that client reads trigger.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,52 +10,58 @@ use shoal_types::{BLOCK_BYTES, LayerId, StoreError, StoreReply};
 
 use super::{StoreNotice, StoreThread};
 
-/// Tokens of scrubs; the member's never get so far.
+/// The first store token for scrubs. The member's tokens never reach it.
 const SCRUB_TOKENS: u64 = 1 << 63;
-/// Bytes per second of a scrub that someone asked for, and of one that runs by itself.
-const ORDERED_RATE: u64 = 256 << 20;
+/// The rates of a requested scrub and of a background scrub, in bytes per second.
+const REQUESTED_RATE: u64 = 256 << 20;
 const BACKGROUND_RATE: u64 = 16 << 20;
-/// A store is scrubbed by itself so often, in milliseconds.
+/// The interval between two background scrubs of a store.
 pub const SCRUB_INTERVAL_MS: u64 = 7 * 24 * 3600 * 1000;
-/// How often the place of a scrub is kept for the next start.
-const KEEP_EVERY_US: u64 = 30_000_000;
-/// Beside a scrub other repairs are told so often at most: scrubs of other disks may cause thousands.
-const TELL_EVERY_US: u64 = 10_000_000;
-/// Lost blocks that one result names; more are counted.
+/// The interval at which a background scrub's cursor is persisted.
+const CURSOR_INTERVAL_US: u64 = 30_000_000;
+/// The minimum interval between repair notices during a scrub. Scrubs of other disks can trigger
+/// thousands of repairs.
+const REPORT_INTERVAL_US: u64 = 10_000_000;
+/// The most lost blocks that one result lists. Further ones are only counted.
 const LOST_MAX: usize = 4096;
-/// Blocks that are remembered as told; beyond that some are told again.
-const TOLD_MAX: usize = 1 << 14;
-/// A disk with more of these is failing: it is drained, while it still can be copied from.
+/// The most blocks remembered as reported. Beyond that, some are reported again.
+const REPORTED_MAX: usize = 1 << 14;
+/// The error counts above which a disk is failing, and is drained while it is still readable.
 const READ_ERRORS_MAX: u64 = 200;
 const BAD_BLOCKS_MAX: u64 = 20_000;
 
+/// A scrub to run.
 #[derive(Clone, Debug)]
 pub struct ScrubRequest {
-    /// Who asked; 0: nobody.
+    /// The scrub request ID; 0 for a background scrub.
     pub id: u64,
-    /// `None`: everything, and the metadata.
+    /// The layers to scrub. `None` means all layers and the metadata.
     pub layers: Option<BTreeSet<LayerId>>,
-    /// Where one that nobody asked for was when the store was last closed.
+    /// The cursor at which an interrupted background scrub resumes.
     pub resume: Option<(u32, u64)>,
 }
 
+/// The outcome of a finished scrub. All counts are in blocks.
 #[derive(Clone, Debug)]
 pub struct ScrubResult {
     pub request: ScrubRequest,
     pub figures: ScrubFigures,
     pub repaired: u64,
-    /// Bad, and could not be repaired now.
+    /// Corrupt blocks that could not be repaired yet.
     pub postponed: u64,
+    /// Blocks without a good replica, up to a limit.
     pub lost: Vec<BadBlock>,
-    /// How many more are lost.
+    /// The number of further lost blocks, per layer.
     pub unlisted: BTreeMap<LayerId, u64>,
 }
 
+/// The progress of the running scrub.
 #[derive(Clone, Copy, Debug)]
 pub struct ScrubProgress {
+    /// The scrub request ID; 0 for a background scrub.
     pub request_id: u64,
     pub figures: ScrubFigures,
-    /// Seconds left at the pace so far; `None`: too early to say.
+    /// The estimated seconds remaining at the rate so far; `None` until a block has been checked.
     pub eta_s: Option<u64>,
 }
 
@@ -70,39 +77,42 @@ struct Running {
     request: ScrubRequest,
     scrub: Scrub,
     started_us: u64,
-    kept_us: u64,
+    cursor_saved_us: u64,
     all_read: bool,
     findings: Findings,
 }
 
-/// Of one scrub. What reads of clients meet meanwhile is not among them, and does not wait for its end.
+/// The findings of one scrub. Corrupt blocks that clients hit meanwhile are reported separately,
+/// without waiting for the scrub to end.
 #[derive(Default)]
 struct Findings {
-    /// Bad, and their repairs have not ended.
+    /// Corrupt blocks whose repair has not finished.
     open: BTreeSet<BadBlock>,
     tally: Tally,
-    /// So many of the lost were told before the end.
-    told: usize,
+    /// The number of entries in `tally.lost` that were already reported.
+    reported: usize,
 }
 
+/// The scrub queue and the repair statistics of one store.
 #[derive(Default)]
 pub(super) struct Scrubs {
     queue: VecDeque<ScrubRequest>,
     running: Option<Running>,
-    /// Of one that runs by itself and was put aside.
-    aside: Findings,
-    /// Found, not yet with the member.
+    /// The findings of a suspended background scrub.
+    suspended: Findings,
+    /// Corrupt blocks that have not been passed to the member yet.
     found: VecDeque<BadBlock>,
     wake_us: Option<u64>,
     next_token: u64,
-    /// What is told as soon as no repair is under way.
+    /// The outcomes to report as soon as no repair is in progress.
     tally: Tally,
-    tell_from_us: u64,
-    /// What was told of blocks that could not be repaired: a client may read them again and again.
-    told: BTreeMap<BadBlock, RepairOutcome>,
-    failing_told: bool,
+    next_report_us: u64,
+    /// The last reported outcome of each unrepaired block, which a client may read repeatedly.
+    reported: BTreeMap<BadBlock, RepairOutcome>,
+    failing_reported: bool,
 }
 
+/// Returns whether a store token belongs to a scrub.
 pub(super) fn is_scrub(token: u64) -> bool {
     token >= SCRUB_TOKENS
 }
@@ -123,43 +133,46 @@ impl Tally {
 }
 
 impl Findings {
-    /// A pass by itself takes days, and whoever goes on at its place does not come by these again.
-    fn tell_lost(&mut self, to: &mut Tally) {
-        let untold = &self.tally.lost[self.told..];
-        untold.iter().for_each(|block| to.add(*block, RepairOutcome::Lost));
-        self.told = self.tally.lost.len();
+    /// Adds the unreported lost blocks to `to`. A background scrub takes days, and does not revisit
+    /// these blocks when it resumes from its cursor.
+    fn report_lost(&mut self, to: &mut Tally) {
+        let unreported = &self.tally.lost[self.reported..];
+        unreported.iter().for_each(|block| to.add(*block, RepairOutcome::Lost));
+        self.reported = self.tally.lost.len();
     }
 }
 
 impl Scrubs {
-    /// One that someone asked for goes before one that nobody did, which begins anew where it was.
+    /// Queues a scrub. A requested scrub preempts a background one, which later resumes.
     pub fn add(&mut self, request: ScrubRequest) {
         if request.id == 0 {
             return self.queue.push_back(request);
         }
         self.queue.push_front(request);
         if let Some(mut running) = self.running.take_if(|running| running.request.id == 0) {
-            running.findings.tell_lost(&mut self.tally);
-            self.aside = running.findings;
+            running.findings.report_lost(&mut self.tally);
+            self.suspended = running.findings;
             let resume = running.scrub.cursor();
             self.queue.push_back(ScrubRequest { resume, ..running.request });
         }
     }
 
+    /// Returns when the running scrub's rate limit allows its next read.
     pub fn wake_us(&self) -> Option<u64> {
         self.wake_us
     }
 
+    /// Attributes a repair's outcome to the scrubs that found the block, or else to client reads.
     pub fn repair_ended(&mut self, block: BadBlock, outcome: RepairOutcome) {
-        if self.aside.open.remove(&block) {
-            self.aside.tally.add(block, outcome);
+        if self.suspended.open.remove(&block) {
+            self.suspended.tally.add(block, outcome);
         }
         if let Some(Running { findings, .. }) = &mut self.running
             && findings.open.remove(&block)
         {
             return findings.tally.add(block, outcome);
         }
-        if self.is_news(block, outcome) {
+        if self.should_report(block, outcome) {
             self.tally.add(block, outcome);
         }
     }
@@ -170,22 +183,23 @@ impl Scrubs {
         self.found.push_back(bad);
     }
 
-    /// It can be read again: the next loss of it is news.
+    /// Forgets a block that is readable again, so that another loss of it is reported.
     pub fn forget(&mut self, block: BadBlock) {
-        self.told.remove(&block);
+        self.reported.remove(&block);
     }
 
-    fn is_news(&mut self, block: BadBlock, outcome: RepairOutcome) -> bool {
+    fn should_report(&mut self, block: BadBlock, outcome: RepairOutcome) -> bool {
         if outcome == RepairOutcome::Repaired {
-            self.told.remove(&block);
+            self.reported.remove(&block);
             return true;
         }
-        if self.told.len() >= TOLD_MAX {
-            self.told.clear();
+        if self.reported.len() >= REPORTED_MAX {
+            self.reported.clear();
         }
-        self.told.insert(block, outcome) != Some(outcome)
+        self.reported.insert(block, outcome) != Some(outcome)
     }
 
+    /// Returns the progress of the running scrub, if any.
     pub fn progress(&self, now_us: u64) -> Option<ScrubProgress> {
         let running = self.running.as_ref()?;
         let figures = running.scrub.figures();
@@ -195,57 +209,60 @@ impl Scrubs {
         Some(ScrubProgress { request_id: running.request.id, figures, eta_s })
     }
 
-    /// Where one that runs by itself is in the data, every now and then: when all before it is judged.
-    fn place_to_keep(&mut self, now_us: u64) -> Option<(u32, u64)> {
+    /// Returns the background scrub's cursor when it is due to be persisted and no repair of an
+    /// earlier block is pending.
+    fn cursor_to_save(&mut self, now_us: u64) -> Option<(u32, u64)> {
         let is_due = |running: &&mut Running| {
-            now_us >= running.kept_us + KEEP_EVERY_US && running.findings.open.is_empty()
+            now_us >= running.cursor_saved_us + CURSOR_INTERVAL_US
+                && running.findings.open.is_empty()
         };
         let running =
             self.running.as_mut().filter(|running| running.request.id == 0).filter(is_due)?;
-        running.kept_us = now_us;
-        running.findings.tell_lost(&mut self.tally);
+        running.cursor_saved_us = now_us;
+        running.findings.report_lost(&mut self.tally);
         running.scrub.cursor()
     }
 
     fn start_next(&mut self, now_us: u64) {
         let Some(request) = self.queue.pop_front() else { return };
-        let rate = if request.id == 0 { BACKGROUND_RATE } else { ORDERED_RATE };
-        // Answers of one that was put aside must not reach the next.
+        let rate = if request.id == 0 { BACKGROUND_RATE } else { REQUESTED_RATE };
+        // Use a new token range, so that completions of a suspended scrub do not reach this one.
         self.next_token = self.next_token.max(SCRUB_TOKENS) + (1 << 40);
         let mut scrub = Scrub::new(request.layers.clone(), rate, self.next_token);
         if let Some(cursor) = request.resume {
             scrub.resume(cursor);
         }
         let findings =
-            if request.id == 0 { std::mem::take(&mut self.aside) } else { Findings::default() };
-        let (started_us, kept_us, all_read) = (now_us, now_us, false);
-        self.running = Some(Running { request, scrub, started_us, kept_us, all_read, findings });
+            if request.id == 0 { std::mem::take(&mut self.suspended) } else { Findings::default() };
+        let (started_us, cursor_saved_us, all_read) = (now_us, now_us, false);
+        self.running =
+            Some(Running { request, scrub, started_us, cursor_saved_us, all_read, findings });
     }
 }
 
-/// Of blocks: so many are left, so many took `spent_us`.
+/// Estimates the seconds for `left` blocks, given that `done` blocks took `spent_us`.
 fn eta_s(left: u64, done: u64, spent_us: u64) -> Option<u64> {
     let left_us = (u128::from(left) * u128::from(spent_us)).checked_div(u128::from(done))?;
     u64::try_from(left_us / 1_000_000).ok()
 }
 
 impl StoreThread {
-    /// True if there is something new for the store.
+    /// Advances scrubs, repairs and lost-block reads. Returns whether there was any progress.
     pub(super) fn run_scrubs(&mut self) -> bool {
         if self.store.is_fenced() || self.stopping.is_some() {
-            // It will never end.
+            // The running scrub can never finish.
             self.scrubs.running = None;
             self.scrubs.wake_us = None;
             return false;
         }
-        self.hand_to_member();
-        self.tell_repairs();
-        let looks = self.look_at_lost();
+        self.submit_repair();
+        self.report_repairs();
+        let has_read_lost = self.read_next_lost_block();
         if self.scrubs.running.is_none() {
             self.scrubs.wake_us = None;
             self.scrubs.start_next(self.now_us);
         }
-        self.step_scrub(self.now_us) || looks
+        self.step_scrub(self.now_us) || has_read_lost
     }
 
     fn step_scrub(&mut self, now_us: u64) -> bool {
@@ -265,9 +282,9 @@ impl StoreThread {
             }
             moved = true;
         }
-        if let Some(at) = self.scrubs.place_to_keep(now_us) {
-            self.tell_tally();
-            self.tell(StoreNotice::ScrubCursor(Some(at)));
+        if let Some(at) = self.scrubs.cursor_to_save(now_us) {
+            self.report_tally();
+            self.notify(StoreNotice::ScrubCursor(Some(at)));
         }
         self.end_scrub() || moved
     }
@@ -282,8 +299,8 @@ impl StoreThread {
         }
     }
 
-    /// As many at a time as the member repairs at once.
-    fn hand_to_member(&mut self) {
+    /// Passes a corrupt block to the member if it has capacity for another repair.
+    fn submit_repair(&mut self) {
         while self.member.can_repair()
             && self.member_events.is_empty()
             && let Some(BadBlock { pg, layer, block }) = self.scrubs.found.pop_front()
@@ -299,57 +316,59 @@ impl StoreThread {
             || self.member_events.iter().any(handed)
     }
 
-    /// The end waits for the repairs of what was found.
+    /// Finishes the running scrub once everything is read and all its repairs have ended.
     fn end_scrub(&mut self) -> bool {
         if self.is_repairing() || self.scrubs.running.as_ref().is_none_or(|r| !r.all_read) {
             return false;
         }
         let Running { request, scrub, findings, .. } =
             self.scrubs.running.take().expect("just seen");
-        // What was repaired goes over the bad cells now, not at the next fold that comes.
+        // Fold now, so that the repaired blocks overwrite the corrupt cells without delay.
         self.store.fold();
         let Tally { repaired, postponed, lost, unlisted } = findings.tally;
         let figures = scrub.figures();
         if request.layers.is_none() {
-            // Whoever asked for it, all was read: what waits to do so by itself is done.
+            // The whole store was read, which also satisfies any queued background scrub.
             self.scrubs.queue.retain(|waiting| waiting.id != 0);
-            self.scrubs.aside = Findings::default();
-            self.tell(StoreNotice::ScrubCursor(None));
+            self.scrubs.suspended = Findings::default();
+            self.notify(StoreNotice::ScrubCursor(None));
         }
         let result = ScrubResult { request, figures, repaired, postponed, lost, unlisted };
-        self.tell(StoreNotice::ScrubDone(result));
+        self.notify(StoreNotice::ScrubDone(result));
         true
     }
 
-    /// One word for all blocks that reads found since the last one.
-    fn tell_repairs(&mut self) {
+    /// Reports a failing disk, and the repairs since the previous notice.
+    fn report_repairs(&mut self) {
         let (read_errors, bad_blocks) = self.store.read_failures();
         let failing = read_errors > READ_ERRORS_MAX || bad_blocks > BAD_BLOCKS_MAX;
-        if failing && !std::mem::replace(&mut self.scrubs.failing_told, true) {
-            self.tell(StoreNotice::Failing { read_errors, bad_blocks });
+        if failing && !std::mem::replace(&mut self.scrubs.failing_reported, true) {
+            self.notify(StoreNotice::Failing { read_errors, bad_blocks });
         }
-        let is_early = self.scrubs.running.is_some() && self.now_us < self.scrubs.tell_from_us;
+        let is_early = self.scrubs.running.is_some() && self.now_us < self.scrubs.next_report_us;
         if !(self.scrubs.tally.is_empty() || is_early || self.is_repairing()) {
-            self.tell_tally();
+            self.report_tally();
         }
     }
 
-    fn tell_tally(&mut self) {
+    fn report_tally(&mut self) {
         if self.scrubs.tally.is_empty() {
             return;
         }
-        self.scrubs.tell_from_us = self.now_us + TELL_EVERY_US;
+        self.scrubs.next_report_us = self.now_us + REPORT_INTERVAL_US;
         let Tally { repaired, postponed, lost, .. } = std::mem::take(&mut self.scrubs.tally);
-        self.tell(StoreNotice::Repairs { repaired, postponed, lost });
+        self.notify(StoreNotice::Repairs { repaired, postponed, lost });
     }
 }
 
 impl ScrubProgress {
+    /// Returns the bytes checked or skipped so far.
     pub fn bytes_done(&self) -> u64 {
         let ScrubFigures { blocks_total, blocks_passed, blocks_checked, .. } = self.figures;
         (blocks_passed + blocks_checked).min(blocks_total) * BLOCK_BYTES as u64
     }
 
+    /// Returns the bytes that the scrub covers.
     pub fn bytes_total(&self) -> u64 {
         self.figures.blocks_total * BLOCK_BYTES as u64
     }
@@ -362,17 +381,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_scrub_that_runs_by_itself_and_has_come_to_data_keeps_its_place() {
-        let place = |id, resume| {
+    fn only_a_background_scrub_past_the_metadata_saves_its_cursor() {
+        let cursor = |id, resume| {
             let mut scrubs = Scrubs::default();
             scrubs.add(ScrubRequest { id, layers: None, resume });
             scrubs.start_next(0);
-            assert_eq!(scrubs.place_to_keep(KEEP_EVERY_US - 1), None, "too early");
-            scrubs.place_to_keep(KEEP_EVERY_US)
+            assert_eq!(scrubs.cursor_to_save(CURSOR_INTERVAL_US - 1), None, "too early");
+            scrubs.cursor_to_save(CURSOR_INTERVAL_US)
         };
-        assert_eq!(place(0, Some((1, 5))), Some((1, 5)));
-        assert_eq!(place(7, Some((1, 5))), None, "someone asked for it");
-        assert_eq!(place(0, None), None, "metadata takes as long as it takes");
+        assert_eq!(cursor(0, Some((1, 5))), Some((1, 5)));
+        assert_eq!(cursor(7, Some((1, 5))), None, "a requested scrub");
+        assert_eq!(cursor(0, None), None, "the metadata check has no cursor");
     }
 
     fn block(block: u64) -> BadBlock {
@@ -387,11 +406,11 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_meet_beside_a_scrub_does_not_wait_for_its_end() {
+    fn repairs_from_client_reads_are_reported_during_a_scrub() {
         for mut scrubs in [running(0), running(7)] {
             scrubs.note_bad(block(1));
             scrubs.repair_ended(block(1), RepairOutcome::Repaired);
-            assert!(scrubs.tally.is_empty(), "the scrub's own waits for its end");
+            assert!(scrubs.tally.is_empty(), "the scrub reports its own repairs at its end");
             scrubs.repair_ended(block(2), RepairOutcome::Repaired);
             (0..3).for_each(|_| scrubs.repair_ended(block(3), RepairOutcome::Lost));
             assert_eq!((scrubs.tally.repaired, scrubs.tally.lost), (1, vec![block(3)]));
@@ -399,19 +418,19 @@ mod tests {
     }
 
     #[test]
-    fn a_scrub_by_itself_tells_of_lost_blocks_when_it_keeps_its_place() {
+    fn a_background_scrub_reports_lost_blocks_when_it_saves_its_cursor() {
         let mut scrubs = running(0);
         scrubs.note_bad(block(1));
-        assert_eq!(scrubs.place_to_keep(KEEP_EVERY_US), None, "it may be lost");
+        assert_eq!(scrubs.cursor_to_save(CURSOR_INTERVAL_US), None, "it may be lost");
         scrubs.repair_ended(block(1), RepairOutcome::Lost);
         for times in [1, 2] {
-            scrubs.place_to_keep(times * KEEP_EVERY_US).unwrap();
+            scrubs.cursor_to_save(times * CURSOR_INTERVAL_US).unwrap();
             assert_eq!(scrubs.tally.lost, [block(1)]);
         }
     }
 
     #[test]
-    fn a_scrub_that_is_put_aside_forgets_nothing() {
+    fn a_suspended_scrub_keeps_its_findings() {
         let mut scrubs = running(0);
         (1..=3).for_each(|at| scrubs.note_bad(block(at)));
         scrubs.repair_ended(block(1), RepairOutcome::Lost);
@@ -426,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn one_repair_ends_what_two_scrubs_found() {
+    fn one_repair_resolves_the_findings_of_two_scrubs() {
         let mut scrubs = running(0);
         scrubs.note_bad(block(1));
         scrubs.add(ScrubRequest { id: 7, layers: Some(BTreeSet::new()), resume: None });
@@ -434,26 +453,26 @@ mod tests {
         scrubs.note_bad(block(1));
         scrubs.repair_ended(block(1), RepairOutcome::Repaired);
         scrubs.start_next(0);
-        assert!(scrubs.place_to_keep(KEEP_EVERY_US).is_some());
+        assert!(scrubs.cursor_to_save(CURSOR_INTERVAL_US).is_some());
     }
 
     #[test]
-    fn half_of_a_large_disk_is_left_for_as_long_as_the_first_took() {
+    fn the_estimate_does_not_overflow_on_a_large_disk() {
         let (half, days_s) = (10 << 28, 8 * 24 * 3600);
         assert_eq!(eta_s(half, half, days_s * 1_000_000), Some(days_s));
         assert_eq!(eta_s(half, 0, 1), None);
     }
 
     #[test]
-    fn a_block_that_is_read_again_and_again_is_told_once() {
+    fn a_repeated_outcome_for_a_block_is_reported_once() {
         let mut scrubs = Scrubs::default();
-        let mut told = |outcome| {
+        let mut reported = |outcome| {
             scrubs.repair_ended(block(5), outcome);
             !std::mem::take(&mut scrubs.tally).is_empty()
         };
         use RepairOutcome::{Lost, Postponed, Repaired};
         let outcomes = [Postponed, Postponed, Lost, Lost, Repaired, Repaired, Lost];
-        let news = [true, false, true, false, true, true, true];
-        assert_eq!(outcomes.map(&mut told), news);
+        let expected = [true, false, true, false, true, true, true];
+        assert_eq!(outcomes.map(&mut reported), expected);
     }
 }

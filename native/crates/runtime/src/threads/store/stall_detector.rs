@@ -1,56 +1,60 @@
-//! Notices a disk that answers nothing any more, although it was asked.
+//! Detects a disk that has commands in flight but completes none. The store thread reports the
+//! stall, so that the disk can be evicted.
 
-/// So long without any answer, and the disk counts as stalled. Writes wait for it until it is out
-/// of the in-sync sets, so this is most of what a stall costs its users.
+/// A disk is stalled after this long without a completion. Writes wait for it until it is evicted,
+/// so this timeout is most of the delay that clients see.
 const STALL_US: u64 = 1_500_000;
 
-/// Between two looks while something is owed.
-const LOOK_US: u64 = 250_000;
+/// The interval between checks while commands are in flight.
+const CHECK_INTERVAL_US: u64 = 250_000;
 
+/// The stall state of one disk.
 #[derive(Default)]
-pub(super) struct Stall {
-    out: u32,
-    /// Silence that this thread was awake for. One that stood still itself (a stopped process, a
-    /// suspended machine) has seen nothing of the disk meanwhile.
-    silence_us: u64,
-    looked_us: u64,
-    told: bool,
+pub(super) struct StallDetector {
+    in_flight: u32,
+    /// The time without completions during which this thread was running. Time that the thread
+    /// itself lost, in a stopped process or a suspended machine, says nothing about the disk.
+    stalled_us: u64,
+    checked_us: u64,
+    reported: bool,
 }
 
-impl Stall {
-    pub fn issued(&mut self, now_us: u64) {
-        if self.out == 0 {
-            self.moved(now_us);
+impl StallDetector {
+    /// Records the submission of a command.
+    pub fn on_submitted(&mut self, now_us: u64) {
+        if self.in_flight == 0 {
+            self.reset(now_us);
         }
-        self.out += 1;
+        self.in_flight += 1;
     }
 
-    /// True if it had been stalled.
-    pub fn answered(&mut self, now_us: u64) -> bool {
-        self.out -= 1;
-        self.moved(now_us);
-        std::mem::take(&mut self.told)
+    /// Records a completion. Returns true if it ends a stall.
+    pub fn on_completed(&mut self, now_us: u64) -> bool {
+        self.in_flight -= 1;
+        self.reset(now_us);
+        std::mem::take(&mut self.reported)
     }
 
-    fn moved(&mut self, now_us: u64) {
-        (self.silence_us, self.looked_us) = (0, now_us);
+    fn reset(&mut self, now_us: u64) {
+        (self.stalled_us, self.checked_us) = (0, now_us);
     }
 
-    /// True once when it stalls.
-    pub fn look(&mut self, now_us: u64) -> bool {
-        if self.out == 0 || self.told {
+    /// Returns true once at the start of each stall.
+    pub fn check(&mut self, now_us: u64) -> bool {
+        if self.in_flight == 0 || self.reported {
             return false;
         }
-        self.silence_us += now_us.saturating_sub(self.looked_us).min(2 * LOOK_US);
-        self.looked_us = now_us;
-        self.told = self.silence_us >= STALL_US;
-        self.told
+        self.stalled_us += now_us.saturating_sub(self.checked_us).min(2 * CHECK_INTERVAL_US);
+        self.checked_us = now_us;
+        self.reported = self.stalled_us >= STALL_US;
+        self.reported
     }
 
-    /// When to look again.
+    /// Returns when to call `check` next, or `None` if the disk is idle or already reported.
     pub fn due_us(&self) -> Option<u64> {
-        let left_us = STALL_US.saturating_sub(self.silence_us);
-        (self.out > 0 && !self.told).then_some(self.looked_us + left_us.min(LOOK_US))
+        let left_us = STALL_US.saturating_sub(self.stalled_us);
+        (self.in_flight > 0 && !self.reported)
+            .then_some(self.checked_us + left_us.min(CHECK_INTERVAL_US))
     }
 }
 
@@ -58,10 +62,10 @@ impl Stall {
 mod tests {
     use super::*;
 
-    /// Looks whenever it is due; when it says that the disk stalled.
-    fn watch(stall: &mut Stall, until_us: u64) -> Option<u64> {
+    /// Runs every check up to `until_us`, and returns the time at which a stall is reported.
+    fn watch(stall: &mut StallDetector, until_us: u64) -> Option<u64> {
         while let Some(due_us) = stall.due_us().filter(|due_us| *due_us <= until_us) {
-            if stall.look(due_us) {
+            if stall.check(due_us) {
                 return Some(due_us);
             }
         }
@@ -69,28 +73,28 @@ mod tests {
     }
 
     #[test]
-    fn silence_counts_only_while_something_is_owed() {
-        let mut stall = Stall::default();
-        assert!(!stall.look(STALL_US * 9) && stall.due_us().is_none());
-        stall.issued(100);
-        stall.issued(200);
+    fn time_counts_only_while_commands_are_in_flight() {
+        let mut stall = StallDetector::default();
+        assert!(!stall.check(STALL_US * 9) && stall.due_us().is_none());
+        stall.on_submitted(100);
+        stall.on_submitted(200);
         assert_eq!(watch(&mut stall, STALL_US), None);
-        assert!(!stall.answered(STALL_US), "an answer to one of two");
+        assert!(!stall.on_completed(STALL_US), "one of two commands completes");
         assert_eq!(watch(&mut stall, 9 * STALL_US), Some(2 * STALL_US));
-        assert!(stall.due_us().is_none() && !stall.look(3 * STALL_US), "said once");
-        assert!(stall.answered(3 * STALL_US), "it moves again");
-        stall.issued(4 * STALL_US);
+        assert!(stall.due_us().is_none() && !stall.check(3 * STALL_US), "reported once");
+        assert!(stall.on_completed(3 * STALL_US), "the stall ends");
+        stall.on_submitted(4 * STALL_US);
         assert_eq!(watch(&mut stall, 9 * STALL_US), Some(5 * STALL_US));
     }
 
     #[test]
-    fn a_thread_that_stood_still_does_not_blame_the_disk() {
-        let mut stall = Stall::default();
-        stall.issued(0);
-        assert!(!stall.look(60 * STALL_US), "the first look after a long pause");
-        assert!(!stall.answered(60 * STALL_US + 5));
-        stall.issued(61 * STALL_US);
-        assert!(!stall.look(90 * STALL_US));
-        assert!(watch(&mut stall, 99 * STALL_US).is_some(), "it is silent all the same");
+    fn a_paused_thread_does_not_report_a_stall() {
+        let mut stall = StallDetector::default();
+        stall.on_submitted(0);
+        assert!(!stall.check(60 * STALL_US), "the first check after a long pause");
+        assert!(!stall.on_completed(60 * STALL_US + 5));
+        stall.on_submitted(61 * STALL_US);
+        assert!(!stall.check(90 * STALL_US));
+        assert!(watch(&mut stall, 99 * STALL_US).is_some(), "a real stall is still detected");
     }
 }

@@ -1,4 +1,5 @@
-//! What is to be measured, and what came of it.
+//! The parameters and results of a benchmark load. The supervisor creates a [`LoadRequest`] and
+//! sends it to the volume's I/O thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,18 +9,21 @@ use shoal_engine::head::ClientError;
 use crate::metrics::Latencies;
 use crate::threads::io::HeadKey;
 
+/// The shape of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     pub writes: bool,
     pub is_random: bool,
+    /// The size of each request.
     pub block_bytes: u32,
-    /// Requests in flight.
+    /// The number of requests in flight.
     pub depth: u32,
     pub seconds: u32,
-    /// Of the volume; at least one block.
+    /// The size of the volume; at least `block_bytes`.
     pub size_bytes: u64,
 }
 
+/// The request count, duration and latency quantiles of a finished load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoadReport {
     pub requests: u64,
@@ -30,48 +34,56 @@ pub struct LoadReport {
     pub max_us: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The reason why a load failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
-    /// Another one runs on the same thread.
+    /// Another load is running on the same thread.
+    #[error("another load is running")]
     Busy,
-    /// The volume was to be written, and somebody uses it.
+    /// The load writes, and the volume has a user.
+    #[error("the volume is in use")]
     InUse,
-    /// The first request that failed ends a load.
+    /// A request failed, which ends the load.
+    #[error("a request failed: {0:?}")]
     Failed(ClientError),
-    /// So many requests have no answer yet, long after the end.
+    /// This many requests were still in flight long after the end.
+    #[error("{0} requests did not complete")]
     Unanswered(u32),
 }
 
 type Done = Box<dyn FnOnce(Result<LoadReport, LoadError>) + Send>;
 
+/// A load to run on a head, with the callback for its result.
 pub struct LoadRequest {
     pub head: HeadKey,
     pub load: Load,
-    /// Whoever asked has gone.
-    is_forsaken: Arc<AtomicBool>,
+    /// Set when the requester has disconnected.
+    is_cancelled: Arc<AtomicBool>,
     done: Option<Done>,
 }
 
 impl LoadRequest {
+    /// Creates a request. Setting `is_cancelled` ends the load early. `done` runs once, on the I/O
+    /// thread, and must not block.
     pub fn new(
         head: HeadKey,
         load: Load,
-        is_forsaken: Arc<AtomicBool>,
+        is_cancelled: Arc<AtomicBool>,
         done: impl FnOnce(Result<LoadReport, LoadError>) + Send + 'static,
     ) -> Self {
-        Self { head, load, is_forsaken, done: Some(Box::new(done)) }
+        Self { head, load, is_cancelled, done: Some(Box::new(done)) }
     }
 
-    pub fn is_forsaken(&self) -> bool {
-        self.is_forsaken.load(Ordering::Relaxed)
+    pub fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Relaxed)
     }
 
-    /// Then only late answers of the head are waited for.
+    /// Returns whether the result was delivered, so that only late completions remain.
     pub fn is_answered(&self) -> bool {
         self.done.is_none()
     }
 
-    /// Tells whoever asked; only the first one counts.
+    /// Delivers the result. Later calls do nothing.
     pub fn answer(&mut self, result: Result<LoadReport, LoadError>) {
         if let Some(done) = self.done.take() {
             done(result);
@@ -84,9 +96,9 @@ impl LoadReport {
         Self {
             requests: latencies.count(),
             elapsed_us,
-            p50_us: latencies.within_us(0.5),
-            p99_us: latencies.within_us(0.99),
-            p999_us: latencies.within_us(0.999),
+            p50_us: latencies.quantile_us(0.5),
+            p99_us: latencies.quantile_us(0.99),
+            p999_us: latencies.quantile_us(0.999),
             max_us: latencies.max_us(),
         }
     }

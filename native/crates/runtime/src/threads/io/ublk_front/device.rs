@@ -1,4 +1,4 @@
-//! A device on its I/O thread, and a request of it that is not answered yet.
+//! The ublk front end's records of its devices and of their unanswered requests.
 
 use std::io;
 use std::sync::Arc;
@@ -8,40 +8,42 @@ use shoal_ublk::{Device, Request};
 
 use super::super::HeadKey;
 
-/// A device to serve.
+/// An opened ublk device that an I/O thread is to serve.
 pub struct NewDevice {
     pub volume: VolumeId,
     pub device: Arc<Device>,
-    /// Answers EIO to everything.
+    /// Whether the device fails every request with EIO.
     pub fenced: bool,
-    /// All tags are fetched and the descriptors mapped: the device may be started. Called once, on
-    /// the I/O thread: it must not block.
+    /// Called once all tags are fetched and the descriptors are mapped, so that the device can be
+    /// started. It runs on the I/O thread and must not block.
     pub done: Box<dyn FnOnce(io::Result<()>) + Send>,
 }
 
-/// Its queues name it by its key.
-pub struct Served {
+/// A device that this thread serves. Its queues refer to it by slab key.
+pub struct ServedDevice {
     pub volume: VolumeId,
     /// The number in /dev/ublkbN.
     pub number: u32,
-    /// None: there is no head now, and requests wait for the next one.
+    /// The volume's head. While there is none, requests are parked.
     pub head: Option<HeadKey>,
-    /// Keys of its queues that are not closed.
+    /// The keys of its open queues.
     pub queues: Vec<usize>,
 }
 
-/// A request that the kernel waits for.
+/// A request from the kernel.
 pub struct PendingOp {
     pub queue: usize,
     pub request: Request,
-    pub place: Place,
+    pub state: OpState,
 }
 
+/// The progress of a [`PendingOp`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Place {
+pub enum OpState {
+    /// It was submitted to this head.
     InHead(HeadKey),
-    /// Waits for a head.
+    /// It is waiting for a head.
     Parked,
-    /// Answered with EIO, while a head still works on it.
+    /// It was failed with EIO while this head was still processing it.
     Abandoned(HeadKey),
 }

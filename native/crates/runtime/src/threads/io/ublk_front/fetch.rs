@@ -1,40 +1,41 @@
-//! Bringing a device up on this thread.
+//! Starts serving a ublk device: creates its queues, submits the initial fetch of every tag, and
+//! maps the request descriptors.
 
 use std::io;
 
 use shoal_types::VolumeId;
 use shoal_ublk::Queue;
 
-use super::{NewDevice, Served, Slot, UblkFront};
+use super::{NewDevice, ServedDevice, Slot, UblkFront};
 use crate::ring::Reactor;
 use crate::ring::Tag;
 use crate::threads::io::HeadKey;
 
 impl UblkFront {
-    /// Serve a device; `start` does it.
+    /// Queues a device for the next call of `start`.
     pub fn add(&mut self, new: NewDevice) {
-        self.coming.push(new);
+        self.starting.push(new);
     }
 
-    /// Start what was added; what finds no room in the ring waits for the next turn. `head_of`:
-    /// the volume's head on this thread.
+    /// Starts the queued devices. One that does not fit into the ring waits for the next call.
+    /// `head_of` returns a volume's head on this thread.
     pub fn start(
         &mut self,
         reactor: &mut Reactor<Tag>,
         head_of: impl Fn(VolumeId) -> Option<HeadKey>,
     ) {
-        for new in std::mem::take(&mut self.coming) {
+        for new in std::mem::take(&mut self.starting) {
             let head = head_of(new.volume);
             match self.fetch(&new, head, reactor) {
                 Ok(true) => (new.done)(Ok(())),
-                Ok(false) => self.coming.push(new),
+                Ok(false) => self.starting.push(new),
                 Err(error) => (new.done)(Err(error)),
             }
         }
     }
 
-    /// THE FETCHES OF ALL QUEUES ENTER IN ONE CALL, AND THE DESCRIPTORS ARE MAPPED AFTER IT
-    /// (docs/internals/formats/ublk.md). False: not now.
+    /// Submits the fetches of all queues in one system call, and only then maps the descriptors, as
+    /// docs/internals/formats/ublk.md requires. Returns false if the caller must retry later.
     fn fetch(
         &mut self,
         new: &NewDevice,
@@ -47,7 +48,7 @@ impl UblkFront {
             let fetches = self.queues[key].queue.fetch_all();
             entries.extend(fetches.map(|(tag, entry)| (entry, Tag::Ublk { queue: key, tag })));
         }
-        // SAFETY: user copy: the entries name no memory.
+        // SAFETY: with user copy, the entries contain no pointers.
         let taken = unsafe { reactor.submit_together(entries.into_iter()) };
         if !matches!(taken, Ok(true)) {
             self.forget(device);
@@ -70,7 +71,7 @@ impl UblkFront {
             queues.push(queue);
         }
         let (volume, number) = (new.volume, info.device);
-        let device = self.devices.insert(Served { volume, number, head, queues: Vec::new() });
+        let device = self.devices.insert(ServedDevice { volume, number, head, queues: Vec::new() });
         for queue in queues {
             let key = self.queues.insert(Slot { queue, device });
             self.devices[device].queues.push(key);
@@ -78,7 +79,7 @@ impl UblkFront {
         Ok(device)
     }
 
-    /// Nothing of it has reached the kernel.
+    /// Removes a device for which nothing has been submitted to the kernel.
     fn forget(&mut self, device: usize) {
         for key in self.devices.remove(device).queues {
             self.queues.remove(key);

@@ -1,9 +1,9 @@
-//! The ublk devices of one I/O thread: turns their requests into the heads', and commits the
-//! answers. All queues of all devices live in the thread's one ring.
+//! The ublk front end of one I/O thread. It translates the kernel's requests into head operations
+//! and commits the results. All queues of all its devices share the thread's ring.
 //!
-//! A REQUEST IS NEVER FAILED BECAUSE ITS HEAD GOES AWAY: it is parked until the next head of the
-//! volume comes, or until the process ends and the next one takes the device back: the kernel then
-//! sends it again. Only a fenced device answers EIO.
+//! A request never fails because its head is removed. It is parked until the volume has a new head,
+//! or until the next process recovers the device and the kernel reissues it. Only a fenced device
+//! fails such requests, with EIO.
 
 mod device;
 mod fetch;
@@ -16,32 +16,33 @@ use shoal_ublk::{Event, Queue, Request};
 use slab::Slab;
 
 pub use device::NewDevice;
-use device::{PendingOp, Place, Served};
+use device::{OpState, PendingOp, ServedDevice};
 
 use super::HeadKey;
 use super::action::{Completed, FrontAction};
 use crate::ring::Reactor;
 use crate::ring::Tag;
 
-/// Marks the operations of this front end; slab keys stay far below it.
+/// The bit that marks this front end's operation IDs. Slab keys stay far below it.
 const OP_MARK: u64 = 1 << 63;
 
 struct Slot {
     queue: Queue,
-    /// Key of its device.
+    /// The key of the queue's device.
     device: usize,
 }
 
+/// The ublk devices of one thread, and their requests in flight.
 pub struct UblkFront {
     pool: BufferPool,
-    devices: Slab<Served>,
+    devices: Slab<ServedDevice>,
     queues: Slab<Slot>,
     ops: Slab<PendingOp>,
-    /// Not fetched yet.
-    coming: Vec<NewDevice>,
-    /// What the kernel was told: queue, tag, result.
+    /// The devices whose tags have not been fetched yet.
+    starting: Vec<NewDevice>,
+    /// The results committed to the kernel, as (queue, tag, result).
     #[cfg(test)]
-    told: Vec<(usize, u16, Result<u32, i32>)>,
+    committed: Vec<(usize, u16, Result<u32, i32>)>,
 }
 
 impl UblkFront {
@@ -52,24 +53,24 @@ impl UblkFront {
             devices,
             queues,
             ops,
-            coming: Vec::new(),
+            starting: Vec::new(),
             #[cfg(test)]
-            told: Vec::new(),
+            committed: Vec::new(),
         }
     }
 
-    /// Is this operation of a ublk device?
+    /// Returns whether the operation belongs to a ublk device.
     pub fn owns(op_id: u64) -> bool {
         op_id & OP_MARK != 0
     }
 
-    /// Also one that is only about to be served.
+    /// Returns whether the volume has a device, including one that has not been started.
     pub fn has_device(&self, volume: VolumeId) -> bool {
-        let is_coming = self.coming.iter().any(|new| new.volume == volume);
-        is_coming || self.devices.iter().any(|(_, device)| device.volume == volume)
+        let is_starting = self.starting.iter().any(|new| new.volume == volume);
+        is_starting || self.devices.iter().any(|(_, device)| device.volume == volume)
     }
 
-    /// An entry of a queue completed.
+    /// Handles the completion of a fetch or commit on queue `key`.
     pub fn on_cqe(
         &mut self,
         key: usize,
@@ -80,33 +81,33 @@ impl UblkFront {
     ) {
         match self.queues[key].queue.on_cqe(tag, result) {
             Event::Request(request) => {
-                let op = PendingOp { queue: key, request, place: Place::Parked };
+                let op = PendingOp { queue: key, request, state: OpState::Parked };
                 let op = self.ops.insert(op);
-                self.ask(op, reactor, actions);
+                self.submit(op, reactor, actions);
             }
             Event::Refuse { tag, errno } => self.commit(key, tag, Err(errno), reactor),
             Event::Draining | Event::Closed => self.close_if_done(key),
             Event::Failed { tag, errno } => {
                 let device = self.devices[self.queues[key].device].number;
-                say!("ublk device {device}: tag {tag} of a queue failed with errno {errno}");
+                tracing::error!(device, tag, errno, "a ublk queue command failed");
                 self.close_if_done(key);
             }
         }
     }
 
-    /// Hand a request to the head, or let it wait for one.
-    fn ask(&mut self, key: usize, reactor: &mut Reactor<Tag>, actions: &mut Vec<FrontAction>) {
+    /// Submits a request to the device's head, or parks it if there is none.
+    fn submit(&mut self, key: usize, reactor: &mut Reactor<Tag>, actions: &mut Vec<FrontAction>) {
         let op = &mut self.ops[key];
         let slot = &self.queues[op.queue];
         let Some(head) = self.devices[slot.device].head else {
-            op.place = Place::Parked;
+            op.state = OpState::Parked;
             return;
         };
         match request::client_op(&slot.queue, &op.request, &self.pool) {
-            Ok(Some(asked)) => {
-                op.place = Place::InHead(head);
+            Ok(Some(submitted)) => {
+                op.state = OpState::InHead(head);
                 let op_id = key as u64 | OP_MARK;
-                actions.push(FrontAction::Ask { head, op_id, op: asked });
+                actions.push(FrontAction::Submit { head, op_id, op: submitted });
             }
             Ok(None) => self.finish(key, Ok(0), reactor),
             Err(error) => {
@@ -116,7 +117,7 @@ impl UblkFront {
         }
     }
 
-    /// A head finished (or there is no such head any more: `ClientError::Closed`).
+    /// Handles a head's result. `ClientError::Closed` means that the head no longer exists.
     pub fn complete(
         &mut self,
         op_id: u64,
@@ -124,12 +125,12 @@ impl UblkFront {
         reactor: &mut Reactor<Tag>,
     ) -> Completed {
         let key = (op_id & !OP_MARK) as usize;
-        let PendingOp { queue, request, place } = &mut self.ops[key];
+        let PendingOp { queue, request, state } = &mut self.ops[key];
         let (queue, request) = (*queue, *request);
         let completed = completed(&request);
-        match (result, *place) {
-            (_, Place::Abandoned(_)) => drop(self.ops.remove(key)),
-            (Err(ClientError::Closed), _) => *place = Place::Parked,
+        match (result, *state) {
+            (_, OpState::Abandoned(_)) => drop(self.ops.remove(key)),
+            (Err(ClientError::Closed), _) => *state = OpState::Parked,
             (Err(ClientError::Fenced), _) => {
                 let device = self.queues[queue].device;
                 self.finish(key, Err(libc::EIO), reactor);
@@ -160,14 +161,14 @@ impl UblkFront {
         reactor: &mut Reactor<Tag>,
     ) {
         #[cfg(test)]
-        self.told.push((queue, tag, result));
+        self.committed.push((queue, tag, result));
         let entry = self.queues[queue].queue.commit(tag, result);
-        // SAFETY: user copy: the entry names no memory.
+        // SAFETY: with user copy, the entry contains no pointers.
         unsafe { reactor.push(entry, Tag::Ublk { queue, tag }) };
     }
 
-    /// The volume has a head on this thread: what waited for one goes on.
-    pub fn head_came(
+    /// Attaches a volume's new head, and submits the parked requests to it.
+    pub fn head_added(
         &mut self,
         volume: VolumeId,
         head: HeadKey,
@@ -179,38 +180,38 @@ impl UblkFront {
             device.head = Some(head);
         }
         let of = |op: &PendingOp| self.devices[self.queues[op.queue].device].volume;
-        for key in self.ops_where(|op| op.place == Place::Parked && of(op) == volume) {
-            self.ask(key, reactor, actions);
+        for key in self.ops_where(|op| op.state == OpState::Parked && of(op) == volume) {
+            self.submit(key, reactor, actions);
         }
     }
 
-    /// The head is gone; what it held waits for the next one. EVERY `Ask` FOR IT MUST HAVE BEEN
-    /// CARRIED OUT BEFORE: a late one would be answered twice.
-    pub fn head_gone(&mut self, head: HeadKey) {
+    /// Detaches a removed head and parks its requests. Every [`FrontAction::Submit`] for the head
+    /// must have been executed first, or its request would be completed twice.
+    pub fn head_removed(&mut self, head: HeadKey) {
         let devices = self.devices.iter_mut().map(|(_, device)| device);
         for device in devices.filter(|device| device.head == Some(head)) {
             device.head = None;
         }
         for (_, op) in &mut self.ops {
-            if op.place == Place::InHead(head) {
-                op.place = Place::Parked;
+            if op.state == OpState::InHead(head) {
+                op.state = OpState::Parked;
             }
         }
-        // No answer comes for these any more.
-        self.ops.retain(|_, op| op.place != Place::Abandoned(head));
+        // The head will never complete its abandoned operations.
+        self.ops.retain(|_, op| op.state != OpState::Abandoned(head));
     }
 
-    /// No request is failed from here on: the process ends, and the devices wait for the next one.
+    /// Parks all further requests. The process is exiting, and the next one will serve them.
     pub fn stop(&mut self) {
         for (_, device) in &mut self.devices {
             device.head = None;
         }
     }
 
-    /// From now on the volume's device answers EIO; so it does to what it holds. One that has not
-    /// started yet starts so.
+    /// Fails the pending and all future requests of the volume's device with EIO. A device that has
+    /// not been started yet starts fenced.
     pub fn fence(&mut self, volume: VolumeId, reactor: &mut Reactor<Tag>) {
-        for new in self.coming.iter_mut().filter(|new| new.volume == volume) {
+        for new in self.starting.iter_mut().filter(|new| new.volume == volume) {
             new.fenced = true;
         }
         let devices = self.devices.iter().filter(|(_, device)| device.volume == volume);
@@ -223,25 +224,26 @@ impl UblkFront {
             self.queues[queue].queue.fence();
         }
         for key in self.ops_where(|op| self.queues[op.queue].device == key) {
-            let PendingOp { queue, request, place } = &mut self.ops[key];
+            let PendingOp { queue, request, state } = &mut self.ops[key];
             let (queue, tag) = (*queue, request.tag);
-            match place {
-                // The head's answer must find something.
-                Place::InHead(head) => *place = Place::Abandoned(*head),
+            match state {
+                // Keep the entry, because the head will still complete the operation.
+                OpState::InHead(head) => *state = OpState::Abandoned(*head),
                 _ => drop(self.ops.remove(key)),
             }
             self.commit(queue, tag, Err(libc::EIO), reactor);
         }
     }
 
-    /// Of those that the kernel waits for: an abandoned one may have outlived its queue.
+    /// Returns the keys of the matching operations that the kernel still waits for. Abandoned ones
+    /// are skipped, since their queue may be gone.
     fn ops_where(&self, wanted: impl Fn(&PendingOp) -> bool) -> Vec<usize> {
-        let is_open = |op: &PendingOp| !matches!(op.place, Place::Abandoned(_));
+        let is_open = |op: &PendingOp| !matches!(op.state, OpState::Abandoned(_));
         let ops = self.ops.iter().filter(|(_, op)| is_open(op) && wanted(op));
         ops.map(|(key, _)| key).collect()
     }
 
-    /// The last tag is back: the queue lets go of the device, which DEL_DEV waits for.
+    /// Drops a queue once its last tag has returned. `DEL_DEV` waits for the device to be released.
     fn close_if_done(&mut self, key: usize) {
         if !self.queues[key].queue.is_closed() {
             return;

@@ -1,4 +1,4 @@
-//! Between the kernel's requests and the head's.
+//! Translates ublk requests into head operations, and copies their data from and to the kernel.
 
 use std::io::{self, IoSlice};
 
@@ -9,9 +9,10 @@ use shoal_ublk::{Op, Queue, Request};
 
 use super::super::translate::{OpKind, whole_blocks};
 
-/// Zeros that holes are read from.
+/// The source of zeros for reads of holes.
 static ZEROS: [u8; 128 << 10] = [0; 128 << 10];
 
+/// Returns the metrics category of a request.
 pub fn kind(request: &Request) -> OpKind {
     match request.op {
         Op::Read => OpKind::Read,
@@ -21,8 +22,11 @@ pub fn kind(request: &Request) -> OpKind {
     }
 }
 
-/// What the head is asked; `None`: nothing is to be done. A write's data is taken from the kernel
-/// here, into memory that goes to sockets and O_DIRECT files as it is.
+/// Returns the head operation for a request, or `None` if there is nothing to do. A write's data is
+/// copied from the kernel into a buffer that sockets and `O_DIRECT` files can use directly.
+///
+/// # Errors
+/// If the data cannot be copied.
 pub fn client_op(
     queue: &Queue,
     request: &Request,
@@ -36,25 +40,28 @@ pub fn client_op(
         Op::Discard => {
             whole_blocks(offset, len).map(|(offset, len)| ClientOp::Zero { offset, len })
         }
-        // Whether the space may be freed is a wish, and mkfs clears whole journals so: a thin volume promises
-        // space to nobody, and would write them.
+        // `may_free` is ignored. mkfs clears whole journals without it, and a thin volume would
+        // have to write those zeros although it never reserves space.
         Op::WriteZeroes { .. } => Some(ClientOp::Zero { offset, len }),
     })
 }
 
-/// The data lies in memory as on the volume: block boundaries are aligned.
+/// Copies a write's data so that block boundaries in memory match those of the volume.
 fn write(queue: &Queue, request: &Request, pool: &BufferPool) -> io::Result<ClientOp> {
     let lead = (request.offset % BLOCK_BYTES as u64) as usize;
     let end = lead + data_bytes(request) as usize;
     let mut buffer = pool.take(end);
     buffer.extend_zeros(lead);
     queue.take_uninit(request.tag, &mut buffer.spare_mut()[..end - lead])?;
-    // SAFETY: `lead` zeros, and behind them what the kernel has just given.
+    // SAFETY: the buffer holds `lead` zeros, followed by the bytes that the kernel just copied.
     unsafe { buffer.set_len(end) };
     Ok(ClientOp::Write { offset: request.offset, data: buffer.freeze().slice(lead..) })
 }
 
-/// Hands a read's result to the kernel: all of it, or the request fails.
+/// Copies a read's result to the kernel, and returns its length in bytes.
+///
+/// # Errors
+/// The errno of a failed or partial copy.
 pub fn give(queue: &mut Queue, request: &Request, segments: &[Segment]) -> Result<u32, i32> {
     let total: usize = segments.iter().map(Segment::len).sum();
     assert_eq!(total as u64, request.len, "a read is answered whole");
@@ -83,16 +90,17 @@ fn pieces(segments: &[Segment]) -> Vec<IoSlice<'_>> {
     pieces
 }
 
-/// Bytes done, as the kernel wants to hear it of a request that succeeded without data.
+/// Returns the byte count to commit for a successful request that returns no data.
 pub fn done_bytes(request: &Request) -> u32 {
     if request.has_data() { data_bytes(request) } else { 0 }
 }
 
-/// Reads and writes are at most the device's largest I/O.
+/// Returns the length of a read or write, which never exceeds the device's maximum I/O size.
 fn data_bytes(request: &Request) -> u32 {
     u32::try_from(request.len).expect("checked against the largest I/O")
 }
 
+/// Maps a head's error to a positive errno.
 pub fn errno(error: ClientError) -> i32 {
     match error {
         ClientError::NoSpace => libc::ENOSPC,
@@ -122,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_full_pool_of_space_is_told_as_such() {
+    fn only_lack_of_space_maps_to_enospc() {
         assert_eq!(errno(ClientError::NoSpace), libc::ENOSPC);
         assert_eq!(errno(ClientError::Fenced), libc::EIO);
         assert_eq!(errno(ClientError::Deleted), libc::EIO);
