@@ -40,7 +40,7 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
     clock: systemClock,
     random: systemRandom,
     log,
-    process: new DataProcess(paths),
+    process: new DataProcess(paths, config['log.level']),
     gossip: makeGossip(config['gossip.enabled'], {
       identityPath: paths.identity,
       listen: gossipListen(config),

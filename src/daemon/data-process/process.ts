@@ -2,6 +2,7 @@
 // finds the one that is already running. `DataLink` decides when to start and stop it.
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 import { join } from 'node:path'
+import type { LogLevel } from '../../common/log.ts'
 import {
   isAlive,
   type ProcessIdentity,
@@ -21,15 +22,19 @@ const envExtra = ['MIMALLOC_PURGE_DELAY=10000']
 
 /** Bytes to read from the end of the log to find its last line. */
 const logTailBytes = 1024
-const timestampPrefix = /^\d{4}-\S+Z /
+/** The time and level that start a line of the data process's log. */
+const linePrefix = /^\d{4}-\S+Z +(?:(?:DEBUG|INFO|WARN|ERROR) )?/
 
 /** A handle on the data process of one peer directory. It implements `DataRunner`. */
 export class DataProcess {
   readonly #paths: PeerPaths
+  readonly #logLevel: LogLevel
   #identity: ProcessIdentity | undefined
 
-  constructor(paths: PeerPaths) {
+  /** `logLevel` applies to a process that `start` spawns, not to one that is already running. */
+  constructor(paths: PeerPaths, logLevel: LogLevel = 'info') {
     this.#paths = paths
+    this.#logLevel = logLevel
     this.#identity = readPidFile(paths.dataPid)
   }
 
@@ -52,6 +57,7 @@ export class DataProcess {
       const value = process.env[name]
       return value === undefined ? [] : [`${name}=${value}`]
     })
+    env.push(`SHOAL_LOG_LEVEL=${this.#logLevel}`)
     const pid = native().spawnData(argv, [...env, ...envExtra], this.#paths.dataLog)
     this.#identity = writePidFile(this.#paths.dataPid, pid)
   }
@@ -69,7 +75,7 @@ export class DataProcess {
         Math.max(0, fstatSync(file).size - logTailBytes),
       )
       const last = bytes.toString('utf8', 0, count).trimEnd().split('\n').at(-1)
-      return last?.replace(timestampPrefix, '') || undefined
+      return last?.replace(linePrefix, '') || undefined
     } catch {
       return undefined
     } finally {

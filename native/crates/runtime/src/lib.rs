@@ -15,6 +15,7 @@ mod devices;
 pub mod disk;
 #[cfg(test)]
 mod golden;
+mod logging;
 mod metrics;
 mod net;
 mod os;

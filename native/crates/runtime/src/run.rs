@@ -28,6 +28,7 @@ const POOL_SHARE: u64 = 4;
 
 /// The whole life of the data process; gives its exit code. An error: it could not start.
 pub fn run(config: &str) -> io::Result<i32> {
+    crate::logging::init();
     stop_on_panic();
     let config = DataConfig::parse(config).map_err(io::Error::other)?;
     shoal_types::checksum::self_test().map_err(io::Error::other)?;
