@@ -1,5 +1,5 @@
-// Writes the list of commands for the packed product, so that it loads only the one that runs.
-// Usage: scripts/manifest.ts [DIR]   a directory with package.json and dist; this one
+// Writes the oclif command manifest for the package, so that the CLI loads only the invoked command.
+// Usage: scripts/manifest.ts [DIR]   DIR contains package.json and dist; the default is the repository.
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { loadCommands } from '../src/cli/main.ts'

@@ -1,54 +1,62 @@
-// Runs every test there is and ends with one line: `N passed, N failed` (`, N skipped`).
+// Entry point of the test runner. It runs the stages of one tier, prints one line per test file or
+// crate, and ends with the line `N passed, N failed` (followed by `, N skipped` if any were).
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { detailTail, line, type Result, summary, withoutSkips } from './testing/result.ts'
 import { allStages, type Stage } from './testing/stages.ts'
+import { includesTier, type Tier } from './testing/tiers.ts'
 
 const root = join(import.meta.dirname, '..')
 
-interface Choice {
-  stage: string
+interface Selection {
+  stage: Stage
   filter: string | undefined
 }
 
 function usage(stages: Stage[]): string {
-  return `Runs the tests, one line for each part; exits with 1 if one fails.
+  return `Runs the tests. The exit status is 1 if any test fails.
 
-  scripts/test [--long] [--only STAGE[:FILTER],...]
+  scripts/test [--fast | --long] [--only STAGE[:FILTER],...]
 
-  --only  these stages; with a filter, what has it in its name: e2e:kill, rust:shoal-store
-  --long  with what takes hours, too
-  stages  ${stages.map(stage => stage.name).join(', ')}`
+  --fast  skip simulations, real clusters and guests (npm run test:fast)
+  --long  add the tests that depend on timing or take hours (npm run test:long)
+  --only  run these stages; a filter selects files or crates by name: e2e:scrub, rust:store
+
+Stages: ${stages.map(stage => stage.name).join(', ')}`
 }
 
-function options(): { only?: string; long: boolean; help: boolean } {
+function exitWithUsageError(message: string, next: string): never {
+  console.error(`error: ${message}\nnext:  ${next}`)
+  process.exit(2)
+}
+
+function parseOptions(): { only?: string; fast: boolean; long: boolean; help: boolean } {
   try {
     return parseArgs({
       options: {
         only: { type: 'string' },
+        fast: { type: 'boolean', default: false },
         long: { type: 'boolean', default: false },
         help: { type: 'boolean', short: 'h', default: false },
       },
     }).values
   } catch (error) {
-    console.error(`error: ${(error as Error).message}\nnext:  scripts/test --help`)
-    process.exit(2)
+    exitWithUsageError((error as Error).message, 'scripts/test --help')
   }
 }
 
-function choices(only: string | undefined, stages: Stage[]): Choice[] {
+function select(only: string | undefined, stages: Stage[], tier: Tier): Selection[] {
   if (only === undefined) {
-    const all = stages.filter(stage => !stage.isExtra)
-    return all.map(stage => ({ stage: stage.name, filter: undefined }))
+    return stages
+      .filter(stage => stage.tier !== null && includesTier(tier, stage.tier))
+      .map(stage => ({ stage, filter: undefined }))
   }
   return only.split(',').map(text => {
-    const [stage = '', filter] = text.split(':')
-    if (!stages.some(one => one.name === stage)) {
-      const names = stages.map(one => one.name).join(', ')
-      console.error(`error: there is no test stage named "${stage}"\nnext:  choose from ${names}`)
-      process.exit(2)
-    }
-    return { stage, filter }
+    const [name = '', filter] = text.split(':')
+    const stage = stages.find(candidate => candidate.name === name)
+    if (stage) return { stage, filter }
+    const names = stages.map(candidate => candidate.name).join(', ')
+    return exitWithUsageError(`there is no test stage named "${name}"`, `choose from ${names}`)
   })
 }
 
@@ -59,23 +67,27 @@ function print(result: Result): void {
 }
 
 async function main(): Promise<void> {
-  const values = options()
+  const options = parseOptions()
+  if (options.fast && options.long)
+    exitWithUsageError('--fast and --long exclude each other', 'scripts/test --help')
+  const tier = options.fast ? 'fast' : options.long ? 'long' : 'standard'
+  const stages = allStages(root, tier)
+  if (options.help) return console.log(usage(stages))
+
   process.env.PATH += `:${process.env.CARGO_HOME ?? `${process.env.HOME}/.cargo`}/bin`
-  const isCi = Boolean(process.env.CI)
-  const stages = allStages(root, values.long)
-  if (values.help) return console.log(usage(stages))
   const results: Result[] = []
-  for (const { stage, filter } of choices(values.only, stages)) {
-    for await (const found of stages.find(one => one.name === stage)!.run(filter)) {
-      const result = isCi ? withoutSkips(found) : found
+  for (const { stage, filter } of select(options.only, stages, tier)) {
+    for await (const outcome of stage.run(filter)) {
+      const result = process.env.CI ? withoutSkips(outcome) : outcome
       results.push(result)
       print(result)
     }
   }
-  const ran = results.reduce((sum, one) => sum + one.passed + one.failed + one.skipped.length, 0)
-  if (ran === 0) console.log('no test was run: the filter matches none')
+  const ranAny = results.some(result => result.passed + result.failed + result.skipped.length > 0)
+  if (!ranAny) console.log('no test matches the filter; *.long.test.ts files need --long')
+  console.log(`elapsed: ${Math.round(process.uptime())} s`)
   console.log(summary(results))
-  process.exitCode = ran > 0 && results.every(one => one.failed === 0) ? 0 : 1
+  process.exitCode = ranAny && results.every(result => result.failed === 0) ? 0 : 1
 }
 
 await main()

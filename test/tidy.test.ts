@@ -1,21 +1,18 @@
+// Checks the conventions of the repository that no compiler or linter checks.
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { manPages } from '../scripts/man-pages/pages.ts'
 import { staticFault } from '../scripts/testing/uvu-file.ts'
-import { forbidden, importsOf } from './tidy/arrows.ts'
-import {
-  compareBudgets,
-  fileLinesMax,
-  functionLinesMax,
-  functionLinesUsual,
-  measureExcess,
-  readBudgets,
-  unusualShareMax,
-} from './tidy/budgets.ts'
+import { forbidden, importsOf } from './tidy/imports.ts'
 import { measureFunctions, root, sourceFiles } from './tidy/sources.ts'
 
+const fileLinesMax = 800
+const functionLinesMax = 70
+/** At most `longFunctionShareMax` of all functions may be longer than this. */
+const functionLinesUsual = 40
+const longFunctionShareMax = 0.05
 const tidy = suite('tidy')
 
 const typescript = sourceFiles(/^(src|scripts|test)\/.*\.ts$/)
@@ -31,20 +28,26 @@ tidy('imports run one way', () => {
   none(product.flatMap(importsOf).flatMap(one => forbidden(one) ?? []))
 })
 
-tidy('an arrow that is not allowed would be found', () => {
+tidy('a forbidden import is detected', () => {
   const wrong = { from: 'src/placement/plan.ts', to: 'src/data/state.ts' }
   assert.match(forbidden(wrong) ?? '', 'placement may import common')
-  assert.match(forbidden({ from: 'src/new/x.ts', to: 'src/data/state.ts' }) ?? '', 'no place')
+  assert.match(forbidden({ from: 'src/new/x.ts', to: 'src/data/state.ts' }) ?? '', 'not listed')
   assert.is(forbidden({ from: 'src/cli/main.ts', to: 'src/common/errors.ts' }), undefined)
 })
 
-tidy('files and functions keep their budgets', () => {
-  const found = measureExcess([...typescript, ...rust])
-  const allowed = readBudgets()
-  none([
-    ...compareBudgets('file', found.files, allowed.files, fileLinesMax),
-    ...compareBudgets('function', found.functions, allowed.functions, functionLinesMax),
-  ])
+tidy('files and functions stay within their line limits', () => {
+  const files = [...typescript, ...rust].filter(file => !file.path.includes('/generated/'))
+  none(
+    files
+      .filter(file => file.lines.length - 1 > fileLinesMax)
+      .map(file => `${file.path} has more than ${fileLinesMax} lines`),
+  )
+  none(
+    files
+      .flatMap(measureFunctions)
+      .filter(({ lines }) => lines > functionLinesMax)
+      .map(({ key }) => `${key} has more than ${functionLinesMax} lines`),
+  )
 })
 
 tidy('most functions are short', () => {
@@ -52,7 +55,7 @@ tidy('most functions are short', () => {
   const functions = files.flatMap(measureFunctions).map(one => one.lines)
   const share = (lengths: number[], usual: number) =>
     lengths.filter(lines => lines > usual).length / lengths.length
-  assert.ok(share(functions, functionLinesUsual) <= unusualShareMax)
+  assert.ok(share(functions, functionLinesUsual) <= longFunctionShareMax)
 })
 
 tidy('functions are measured', () => {
@@ -86,7 +89,7 @@ tidy('no line is much longer than the 100 columns of the formatter', () => {
   none(tooLong)
 })
 
-tidy('the clock, timers and randomness are read in common alone', () => {
+tidy('only src/common reads the clock, sets timers or draws random numbers', () => {
   const banned = /\b(Date\.now|new Date\(\)|Math\.random|setTimeout|setInterval|performance\.now)\b/
   const allowed = ['src/common/clock.ts', 'src/common/random.ts']
   none(
@@ -100,7 +103,7 @@ tidy('the clock, timers and randomness are read in common alone', () => {
   )
 })
 
-tidy('the addon has one importer, and libp2p one room', () => {
+tidy('only src/native.ts loads the addon, and only src/gossip imports libp2p', () => {
   none(
     product
       .filter(file => file.path !== 'src/native.ts' && /shoal\.node/.test(file.text))
@@ -113,7 +116,7 @@ tidy('the addon has one importer, and libp2p one room', () => {
   )
 })
 
-tidy('types are named by the words of the glossary', () => {
+tidy('type names avoid the terms that the glossary excludes', () => {
   const declared = /^(?:export )?(?:abstract )?(?:class|interface|type|enum) (\w+)/
   const isNot =
     /(?:^|[a-z])(Osd|Lun|Primary|Mirror|Quorum|Arbiter|Pool|Manager|Helper|Util)(?![a-z])/
@@ -130,7 +133,7 @@ tidy('types are named by the words of the glossary', () => {
 
 tidy('every source file is used', () => {
   const used = new Set(typescript.flatMap(importsOf).map(one => one.to))
-  // What bin/ starts.
+  // The entry points that bin/ starts.
   const entries = ['src/cli/main.ts', 'src/daemon/data-main.ts']
   none(
     product
@@ -140,7 +143,7 @@ tidy('every source file is used', () => {
   )
 })
 
-tidy('every test file runs its tests, all of them', () => {
+tidy('every test file runs all of its tests', () => {
   none(
     typescript
       .filter(file => file.path.endsWith('.test.ts') && !file.path.includes('/testing/'))
@@ -151,7 +154,7 @@ tidy('every test file runs its tests, all of them', () => {
   )
 })
 
-tidy('every document has one title, and its links lead somewhere', () => {
+tidy('every document has one title and no broken link', () => {
   none(
     documents.flatMap(file => {
       const prose = file.text.replace(/^(```|~~~)[\s\S]*?^\1/gm, '')
@@ -168,7 +171,7 @@ tidy('every document has one title, and its links lead somewhere', () => {
   )
 })
 
-tidy('nothing is left for later', () => {
+tidy('no source file contains a marker of unfinished work', () => {
   const later = /\b(TODO|FIXME|XXX|unimplemented!|todo!)\b/
   none(
     [...typescript, ...rust]
@@ -181,7 +184,7 @@ tidy('nothing is left for later', () => {
   )
 })
 
-tidy('the manual pages are those of the commands', async () => {
+tidy('the committed man pages match the commands', async () => {
   const pages = await manPages(root)
   const names = [...pages.keys()].sort()
   assert.equal(readdirSync(join(root, 'man')).sort(), names)

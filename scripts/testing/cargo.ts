@@ -1,42 +1,53 @@
-// The Rust side: one result for each crate of the workspace.
+// The `rust` stage: builds and lints the workspace, then runs each crate's test programs.
 import { readdirSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
-import { lintedEnv } from './linted.ts'
+import { clippyEnv } from './clippy.ts'
 import { runLimited } from './process.ts'
 import { failedOne, type Result, type Skip } from './result.ts'
+import { rustTestArgs, type Tier } from './tiers.ts'
 
-const buildLimitMs = 15 * 60_000
-const crateLimitMs = 6 * 60_000
+const buildLimitMs = 30 * 60_000
+const programLimitMs = 15 * 60_000
 
-/** A test program of a crate, as cargo tells of it. */
+/** A compiled test executable and the crate that it belongs to. */
 interface TestProgram {
   crate: string
   path: string
 }
 
-/** Built once, for all crates together: crate by crate cargo would build dependencies again. Lints count. */
-export async function* runCargo(root: string, filter: string | undefined): AsyncGenerator<Result> {
+/**
+ * Yields one result per crate whose name contains `filter`, or one failure if the build or a lint
+ * fails. The workspace is built as a whole, because building crate by crate would recompile
+ * dependencies with different features.
+ */
+export async function* runCargo(
+  root: string,
+  tier: Tier,
+  filter: string | undefined,
+): AsyncGenerator<Result> {
   const cwd = join(root, 'native')
-  // Quiet: what cargo says of its progress could fall into the middle of a line of JSON.
+  // Without --quiet, a progress message could land in the middle of a JSON line.
   const format = ['--quiet', '--message-format=json-render-diagnostics']
-  // Also the addon, and the examples that guests run.
+  // This includes the addon and the examples that the guest tests run.
   const targets = ['--lib', '--bins', '--tests', '--examples']
   const args = ['build', '--workspace', ...targets, '--locked', ...format]
-  const env = lintedEnv()
+  const env = clippyEnv()
   const build = await runLimited('cargo', args, { limitMs: buildLimitMs, cwd, env })
-  const said = build.output.split('\n').filter(line => !line.startsWith('{"reason":'))
-  if (build.code !== 0) return yield failedOne('rust build', build.ms, said.join('\n'))
+  const diagnostics = build.output.split('\n').filter(line => !line.startsWith('{"reason":'))
+  if (build.code !== 0) return yield failedOne('rust build', build.ms, diagnostics.join('\n'))
   const programs = testPrograms(build.output)
   if (programs.length === 0) {
     return yield failedOne('rust build', build.ms, 'there is no test program')
   }
   for (const crate of readdirSync(join(cwd, 'crates')).sort()) {
-    if (filter && !crate.includes(filter)) continue
+    const testArgs = rustTestArgs(tier, crate)
+    if (!testArgs || (filter && !crate.includes(filter))) continue
     const paths = programs.filter(one => one.crate === crate).map(one => one.path)
-    yield await runCrate(join(cwd, 'crates', crate), crate, paths)
+    yield await runCrate(join(cwd, 'crates', crate), crate, paths, testArgs)
   }
 }
 
+/** Extracts the test executables from the JSON messages of `cargo build`. */
 export function testPrograms(output: string): TestProgram[] {
   return output.split('\n').flatMap(line => {
     if (!line.startsWith('{"reason":"compiler-artifact"')) return []
@@ -50,25 +61,31 @@ export function testPrograms(output: string): TestProgram[] {
   })
 }
 
-async function runCrate(cwd: string, crate: string, programs: string[]): Promise<Result> {
+async function runCrate(
+  cwd: string,
+  crate: string,
+  programs: string[],
+  args: string[],
+): Promise<Result> {
   const name = `rust ${crate}`
   const env = { ...process.env, CARGO_MANIFEST_DIR: cwd }
   const result: Result = { name, passed: 0, failed: 0, skipped: [], ms: 0, detail: '' }
   for (const program of programs) {
-    const run = await runLimited(program, [], { limitMs: crateLimitMs, cwd, env })
+    const run = await runLimited(program, args, { limitMs: programLimitMs, cwd, env })
     const { passed, failed, ignored } = countTests(run.output)
-    // A crash or the limit ends it without a count of its own.
-    const unseen = run.code !== 0 && failed === 0 ? 1 : 0
+    // A program that crashes or times out prints no summary. Count that as one failure.
+    const crashed = run.code !== 0 && failed === 0 ? 1 : 0
     result.passed += passed
-    result.failed += failed + unseen
+    result.failed += failed + crashed
     result.skipped.push(...ignored)
     result.ms += run.ms
     result.detail += run.output
-    if (run.timedOut) result.detail += `\nhit its limit of ${crateLimitMs / 1000} s`
+    if (run.timedOut) result.detail += `\nhit its limit of ${programLimitMs / 1000} s`
   }
   return result
 }
 
+/** Sums the summary lines of Rust's test harness in `output`. */
 export function countTests(output: string): { passed: number; failed: number; ignored: Skip[] } {
   let passed = 0
   let failed = 0

@@ -1,4 +1,4 @@
-// Porcupine, which judges histories: a program in Go, built when a test needs it.
+// Builds the linearizability checker, a Go program around Porcupine, on first use.
 import { execFile } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -10,7 +10,7 @@ const source = join(import.meta.dirname, '../../test/tools/linearizability')
 
 let built: Promise<string> | undefined
 
-/** Gives its path. */
+/** Returns the path of the executable. Rejects if `go build` fails. */
 export function buildChecker(): Promise<string> {
   built ??= (async () => {
     const dir = join(tmpdir(), `shoal-test-tools-${process.getuid?.() ?? 0}`)

@@ -1,6 +1,8 @@
-// Child processes with a hard limit: whatever a test leaves behind dies with its process group.
+// Runs a child process under a time limit. The child gets its own process group, which is killed at
+// the end, so that a test cannot leave processes behind.
 import { spawn } from 'node:child_process'
 
+/** How a process ended. `output` is the last 4 MiB of its stdout and stderr, interleaved. */
 export interface Finished {
   code: number | null
   signal: NodeJS.Signals | null
@@ -9,17 +11,21 @@ export interface Finished {
   ms: number
 }
 
+/** Options of `runLimited`. */
 export interface Limits {
   limitMs: number
   cwd?: string
   env?: NodeJS.ProcessEnv
-  /** Called with all output so far; true starts the grace period for the process to end. */
+  /** Receives all output so far. After it returns true, the process has five seconds to exit. */
   isDone?: (output: string) => boolean
 }
 
 const outputCharsMax = 4 * 1024 * 1024
 const graceMs = 5_000
 
+/**
+ * Runs `command` to its end or its limit. Never rejects: a failure to start gives exit code 127.
+ */
 export function runLimited(command: string, args: string[], limits: Limits): Promise<Finished> {
   const started = performance.now()
   const child = spawn(command, args, {
@@ -55,7 +61,7 @@ export function runLimited(command: string, args: string[], limits: Limits): Pro
       output += `${error.message}\n`
       finish(127, null)
     })
-    // EXIT, not close: a child that a test left behind may hold our pipes open.
+    // Wait for 'exit' rather than 'close': a leftover grandchild may hold the pipes open.
     child.on('exit', (code, signal) => setImmediate(finish, code, signal))
   })
 }
@@ -65,6 +71,6 @@ function killGroup(pid: number | undefined): void {
   try {
     process.kill(-pid, 'SIGKILL')
   } catch {
-    // The group is gone already.
+    // The process group has already exited.
   }
 }

@@ -1,10 +1,12 @@
-// What a stage of the test run hands back, and how the results of all stages are printed.
+// The results that test stages return, and their formatting.
 
+/** A test that could not run on this machine. */
 export interface Skip {
   name: string
   reason: string
 }
 
+/** The outcome of one test file, crate or tool. `ms` is its elapsed time. */
 export interface Result {
   name: string
   passed: number
@@ -17,20 +19,24 @@ export interface Result {
 
 const detailLinesMax = 120
 
+/** The result of a check that counts as a single test and passed. */
 export function passedOne(name: string, ms: number): Result {
   return { name, passed: 1, failed: 0, skipped: [], ms, detail: '' }
 }
 
+/** The result of a check that counts as a single test and failed. */
 export function failedOne(name: string, ms: number, detail: string): Result {
   return { name, passed: 0, failed: 1, skipped: [], ms, detail }
 }
 
+/** Formats the line that the runner prints for each result. */
 export function line(result: Result): string {
   const mark = result.failed > 0 ? 'FAIL' : result.skipped.length > 0 ? 'skip' : 'ok  '
   const counts = `${result.passed} passed${result.failed > 0 ? `, ${result.failed} failed` : ''}`
   return `${mark}  ${result.name}  ${counts}  ${(result.ms / 1000).toFixed(1)} s`
 }
 
+/** Formats the last lines of a failed result's output. */
 export function detailTail(result: Result): string {
   const lines = result.detail.trimEnd().split('\n')
   const tail = lines.slice(-detailLinesMax).map(text => `      ${text}`)
@@ -39,6 +45,7 @@ export function detailTail(result: Result): string {
   return tail.join('\n')
 }
 
+/** Formats the closing line of a run. */
 export function summary(results: Result[]): string {
   const passed = results.reduce((sum, one) => sum + one.passed, 0)
   const failed = results.reduce((sum, one) => sum + one.failed, 0)
@@ -46,7 +53,7 @@ export function summary(results: Result[]): string {
   return `${passed} passed, ${failed} failed${skipped > 0 ? `, ${skipped} skipped` : ''}`
 }
 
-/** In CI nothing may be skipped: what was not tested counts as failed. */
+/** Turns skipped tests into failures. CI must run every test. */
 export function withoutSkips(result: Result): Result {
   if (result.skipped.length === 0) return result
   const reasons = result.skipped.map(skip => `${skip.name} was skipped: ${skip.reason}`).join('\n')

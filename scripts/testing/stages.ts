@@ -1,131 +1,133 @@
-// The stages of a test run, in order: what fails fast comes first.
+// The stages of a test run, in the order in which they run. Cheap stages come first, so that the
+// most common mistakes are reported early.
 import { spawnSync } from 'node:child_process'
-import { existsSync, readdirSync } from 'node:fs'
+import { readdirSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { runCargo } from './cargo.ts'
 import { buildChecker } from './checker.ts'
-import { lintedEnv } from './linted.ts'
-import { runLimited } from './process.ts'
+import { clippyEnv } from './clippy.ts'
+import { type Finished, runLimited } from './process.ts'
 import { failedOne, type Result } from './result.ts'
-import { crashes, runStates, searches } from './states.ts'
+import { crashEnumerations, runStateSpaces, searches } from './state-space.ts'
 import { runLints, runStyle } from './style.ts'
+import { includesFile, type Tier } from './tiers.ts'
 import { runUvuFile } from './uvu-file.ts'
 
+/** A named part of a test run, which `--only` can select. */
 export interface Stage {
   name: string
-  /** Only when it is asked for. */
-  isExtra?: boolean
-  /** Each result as soon as it is there. */
+  /** The shortest tier that includes the stage; null if it runs only on request. */
+  tier: Tier | null
+  /** Yields each result as soon as it is available. `filter` is a substring of file or crate names. */
   run: (filter: string | undefined) => AsyncGenerator<Result>
 }
 
 interface UvuStage {
   name: string
+  tier: Tier
+  /** A test file or a folder, relative to the repository. */
   path: string
+  /** After this time a file counts as hung. The long tier allows ten times as much. */
   limitMs: number
-  /** Files that run at once, in the short run. */
-  width: number
+  /** Number of files that run at the same time. */
+  concurrency: number
   needsAddon: boolean
-  /** Real peers with ports: files run at once only where each can have a network of its own. */
-  hasPeers?: boolean
+  /** The tests listen on TCP ports, so concurrent files each need a network namespace. */
+  usesPorts?: boolean
 }
 
-const uvuStages: UvuStage[] = [
-  { name: 'tidy', path: 'test/tidy.test.ts', limitMs: 60_000, width: 1, needsAddon: false },
-  { name: 'unit', path: 'test/unit', limitMs: 180_000, width: 2, needsAddon: false },
-  { name: 'golden', path: 'test/golden', limitMs: 60_000, width: 2, needsAddon: false },
-  { name: 'binding', path: 'test/binding', limitMs: 60_000, width: 1, needsAddon: true },
-  { name: 'e2e', path: 'test/e2e', limitMs: 240_000, width: 2, needsAddon: true, hasPeers: true },
-  { name: 'vm', path: 'test/vm', limitMs: 600_000, width: 1, needsAddon: true },
-]
+const minuteMs = 60_000
+const buildLimitMs = 30 * minuteMs
+const inProcess = { tier: 'fast', limitMs: 3 * minuteMs, concurrency: 2, needsAddon: true } as const
+const realPeers = { tier: 'standard', limitMs: 10 * minuteMs, needsAddon: true } as const
 
-const buildLimitMs = 15 * 60_000
-
-export function allStages(root: string, isLong: boolean): Stage[] {
-  const uvu = uvuStages.map(stage => ({
+/** Returns all stages, configured for `tier`. `root` is the repository's top directory. */
+export function allStages(root: string, tier: Tier): Stage[] {
+  let addon: Promise<Finished> | undefined
+  const uvu = (stage: UvuStage): Stage => ({
     name: stage.name,
-    run: (filter: string | undefined) => runUvuStage(root, stage, isLong, filter),
-  }))
-  const [tidy, unit, ...rest] = uvu
-  const states = [
-    { name: 'crash', run: (filter: string | undefined) => runStates(root, crashes, filter) },
-    { name: 'search', run: (filter: string | undefined) => runStates(root, searches, filter) },
-  ]
+    tier: stage.tier,
+    async *run(filter) {
+      const paths = testFiles(root, stage.path, tier).filter(path => path.includes(filter ?? ''))
+      if (paths.length === 0) return
+      if (stage.needsAddon) {
+        addon ??= buildAddon(root, tier)
+        const build = await addon
+        if (build.code !== 0) return yield failedOne(`${stage.name} build`, build.ms, build.output)
+      }
+      yield* runUvuStage(root, stage, tier, paths)
+    },
+  })
   return [
-    tidy!,
-    unit!,
-    { name: 'style', run: filter => runStyle(root, filter) },
-    { name: 'lint', isExtra: true, run: () => runLints(root) },
-    { name: 'rust', run: filter => runCargo(root, filter) },
-    ...(isLong ? states : []),
-    ...rest,
+    uvu({ ...inProcess, name: 'tidy', path: 'test/tidy.test.ts', needsAddon: false }),
+    { name: 'style', tier: 'fast', run: filter => runStyle(root, filter) },
+    { name: 'lint', tier: null, run: () => runLints(root) },
+    { name: 'rust', tier: 'fast', run: filter => runCargo(root, tier, filter) },
+    uvu({ ...inProcess, name: 'unit', path: 'test/unit' }),
+    uvu({ ...inProcess, name: 'golden', path: 'test/golden' }),
+    { name: 'crash', tier: 'long', run: filter => runStateSpaces(root, crashEnumerations, filter) },
+    { name: 'search', tier: 'long', run: filter => runStateSpaces(root, searches, filter) },
+    uvu({ ...realPeers, name: 'binding', path: 'test/binding', concurrency: 1 }),
+    uvu({ ...realPeers, name: 'e2e', path: 'test/e2e', concurrency: 2, usesPorts: true }),
+    uvu({ ...realPeers, name: 'vm', path: 'test/vm', concurrency: 1 }),
   ]
 }
 
 async function* runUvuStage(
   root: string,
   stage: UvuStage,
-  isLong: boolean,
-  filter: string | undefined,
+  tier: Tier,
+  paths: string[],
 ): AsyncGenerator<Result> {
-  const paths = testFiles(join(root, stage.path), isLong).filter(
-    path => !filter || relative(root, path).includes(filter),
-  )
-  if (paths.length === 0) return
-  if (stage.needsAddon) {
-    const build = await buildAddon(root, isLong)
-    if (build.code !== 0) return yield failedOne(`${stage.name} build`, build.ms, build.output)
-  }
-  const prefix = stage.hasPeers && !isLong ? ownNetwork() : []
-  // From inside such a network its modules cannot be fetched. Who needs it says why it is not there.
+  // Long tests measure latencies, so they have the machine to themselves.
+  const prefix = stage.usesPorts && tier !== 'long' ? networkNamespacePrefix() : []
+  // Go cannot download modules inside a namespace. A test that needs the checker reports a failure.
   if (prefix.length > 0) await buildChecker().catch(() => undefined)
-  const width = stage.hasPeers && prefix.length === 0 ? 1 : stage.width
-  yield* runAll(paths, width, path =>
+  const concurrency = stage.usesPorts && prefix.length === 0 ? 1 : stage.concurrency
+  yield* runConcurrently(paths, concurrency, path =>
     runUvuFile({
       prefix,
-      name: relative(join(root, 'test'), path),
-      path,
-      limitMs: stage.limitMs * (isLong ? 10 : 1),
+      name: relative('test', path),
+      path: join(root, path),
+      limitMs: stage.limitMs * (tier === 'long' ? 10 : 1),
       root,
-      preload: stage.needsAddon ? undefined : join(import.meta.dirname, 'no-addon.ts'),
     }),
   )
 }
 
-/** What runs a command in a network of its own; nothing where that takes more rights. */
-function ownNetwork(): string[] {
+/** Returns a command prefix for a private network namespace, or none if that is not permitted. */
+function networkNamespacePrefix(): string[] {
   const prefix = ['unshare', '--net', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']
   return spawnSync(prefix[0]!, [...prefix.slice(1), 'true']).status === 0 ? prefix : []
 }
 
-/** The long run tests what a clone runs; the short one has no time to compile all of it again. */
-function buildAddon(root: string, isLong: boolean): ReturnType<typeof runLimited> {
-  const args = isLong ? [] : ['--checked']
-  const env = isLong ? process.env : lintedEnv()
+/** The long tier tests the release build. The others reuse what the `rust` stage has compiled. */
+function buildAddon(root: string, tier: Tier): Promise<Finished> {
+  const args = tier === 'long' ? [] : ['--checked']
+  const env = tier === 'long' ? process.env : clippyEnv()
   return runLimited(join(root, 'scripts/build'), args, { limitMs: buildLimitMs, env })
 }
 
-/** All test files below a path; `*.long.test.ts` only in the long run. */
-function testFiles(path: string, isLong: boolean): string[] {
-  if (path.endsWith('.test.ts')) return existsSync(path) ? [path] : []
-  if (!existsSync(path)) return []
-  return readdirSync(path, { recursive: true, encoding: 'utf8' })
-    .filter(name => name.endsWith('.test.ts') && (isLong || !name.endsWith('.long.test.ts')))
+/** Lists the tier's test files at or below `path`, relative to the repository. */
+function testFiles(root: string, path: string, tier: Tier): string[] {
+  if (path.endsWith('.test.ts')) return [path]
+  return readdirSync(join(root, path), { recursive: true, encoding: 'utf8' })
+    .filter(name => includesFile(tier, name))
     .sort()
     .map(name => join(path, name))
 }
 
-/** In order; `width` of them run at once. */
-async function* runAll(
+/** Runs up to `concurrency` files at a time and yields their results in the order of `paths`. */
+async function* runConcurrently(
   paths: string[],
-  width: number,
+  concurrency: number,
   run: (path: string) => Promise<Result>,
 ): AsyncGenerator<Result> {
-  const waiting = paths.map(path => ({ path, ...Promise.withResolvers<Result>() }))
-  const results = waiting.map(one => one.promise)
+  const queue = paths.map(path => ({ path, ...Promise.withResolvers<Result>() }))
+  const results = queue.map(job => job.promise)
   const work = async () => {
-    for (let one = waiting.shift(); one; one = waiting.shift()) one.resolve(await run(one.path))
+    for (let job = queue.shift(); job; job = queue.shift()) job.resolve(await run(job.path))
   }
-  for (let i = 0; i < width; i++) void work()
+  for (let i = 0; i < concurrency; i++) void work()
   yield* results
 }

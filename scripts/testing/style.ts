@@ -1,4 +1,5 @@
-// Formatting, types and lints: each tool counts as one test.
+// The `style` and `lint` stages: formatters, the type checker and linters. Each tool counts as one
+// test.
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { runLimited } from './process.ts'
@@ -13,7 +14,7 @@ interface Check {
 
 const checkLimitMs = 10 * 60_000
 
-/** Without the build that the rust stage makes (and lints). */
+/** Runs clippy alone, for `npm run check`. The `rust` stage lints as part of its build. */
 export function runLints(root: string): AsyncGenerator<Result> {
   const args = ['clippy', '--workspace', '--all-targets', '--locked', '--', '-D', 'warnings']
   const clippy = { name: 'clippy', command: 'cargo', args, cwd: join(root, 'native') }
@@ -33,6 +34,7 @@ function checks(root: string): Check[] {
   ]
 }
 
+/** Runs tsc, Biome, rustfmt and mandoc, or only the tool named by `filter`. */
 export function runStyle(root: string, filter: string | undefined): AsyncGenerator<Result> {
   return runChecks(checks(root).filter(check => !filter || check.name === filter))
 }

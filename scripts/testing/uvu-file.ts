@@ -1,27 +1,27 @@
-// Runs one uvu file in its own process and reads its summary. uvu itself would pass a file that
-// forgot `.run()`, hang for ever on an open handle, and let `.only` hide the rest; none of that
-// passes here.
+// Runs one uvu test file in its own process and parses its summary. It also fails three mistakes
+// that uvu accepts: a missing `.run()`, a leftover `.only`, and an open handle that prevents exit.
 import { readFileSync } from 'node:fs'
-import { pathToFileURL } from 'node:url'
 import { runLimited } from './process.ts'
 import { failedOne, type Result } from './result.ts'
 
-/** Exit code by which a test file says that this machine cannot run it; the last line says why. */
+/**
+ * Exit code of a test file that cannot run on this machine. Its last output line gives the reason.
+ */
 export const skipExitCode = 77
 
 const summaryPattern = /Total:\s+(\d+)\s+Passed:\s+(\d+)\s+Skipped:\s+(\d+)/
 
+/** A test file to run. `name` labels the result, and `root` is the working directory. */
 export interface UvuFile {
   name: string
   path: string
   limitMs: number
   root: string
-  /** A module that the test and each Node process it starts load first. */
-  preload?: string | undefined
-  /** Before the command, with its arguments. */
+  /** A wrapper command with its arguments, such as `unshare`. */
   prefix?: readonly string[]
 }
 
+/** Runs the file. Crashes and timeouts are reported as a failed result. */
 export async function runUvuFile(file: UvuFile): Promise<Result> {
   const fault = staticFault(readFileSync(file.path, 'utf8'))
   if (fault) return failedOne(file.name, 0, fault)
@@ -29,7 +29,7 @@ export async function runUvuFile(file: UvuFile): Promise<Result> {
   const run = await runLimited(command!, args, {
     limitMs: file.limitMs,
     cwd: file.root,
-    env: { ...process.env, NO_COLOR: '1', FORCE_COLOR: '0', ...preloading(file.preload) },
+    env: { ...process.env, NO_COLOR: '1', FORCE_COLOR: '0' },
     isDone: output => summaryPattern.test(output),
   })
   const output = run.output
@@ -49,10 +49,6 @@ export async function runUvuFile(file: UvuFile): Promise<Result> {
   return tally(file.name, counted, run.code, run.ms, output)
 }
 
-function preloading(path: string | undefined): Record<string, string> {
-  return path ? { NODE_OPTIONS: `--import=${pathToFileURL(path)}` } : {}
-}
-
 function tally(
   name: string,
   counted: RegExpExecArray,
@@ -67,10 +63,11 @@ function tally(
   return { name, passed, failed, skipped: [], ms, detail: output }
 }
 
+/** Describes a mistake that would keep tests in `source` from running, if there is one. */
 export function staticFault(source: string): string | undefined {
   if (!/\.run\(\)/.test(source))
     return 'the file never calls .run(), so none of its tests would run'
   if (/\.only\(/.test(source)) return 'the file uses .only, which hides its other tests'
-  if (/\.skip\(/.test(source)) return 'the file uses .skip; a test runs or is not there'
+  if (/\.skip\(/.test(source)) return 'the file uses .skip; fix the test or remove it'
   return undefined
 }

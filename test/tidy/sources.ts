@@ -1,4 +1,4 @@
-// The sources of the project, as the tidy test looks at them.
+// Lists the project's source files and measures their functions, for the tidy test.
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,7 +11,10 @@ export interface SourceFile {
   lines: string[]
 }
 
-/** Files that git knows or would add; what it ignores is no source. */
+/**
+ * Reads the files whose path matches `pattern`, whether tracked or not, except those that git
+ * ignores.
+ */
 export function sourceFiles(pattern: RegExp): SourceFile[] {
   const args = ['ls-files', '--cached', '--others', '--exclude-standard']
   const names = execFileSync('git', args, { cwd: root, encoding: 'utf8', maxBuffer: 2 ** 26 })
@@ -23,14 +26,14 @@ export function sourceFiles(pattern: RegExp): SourceFile[] {
         const text = readFileSync(join(root, path), 'utf8')
         return [{ path, text, lines: text.split('\n') }]
       } catch {
-        // Deleted in the tree, and not yet in the index.
+        // The file is deleted in the working tree but still in the index.
         return []
       }
     })
 }
 
 export interface MeasuredFunction {
-  /** `path#name`, with the number of the one of that name in the file, from the second on. */
+  /** `path#name`; repeated names in one file get the suffix `.2`, `.3` and so on. */
   key: string
   lines: number
 }
@@ -41,7 +44,10 @@ const typescriptStart = new RegExp(
   `^(\\s*)(?:(?:${typescriptWords}) )*(?:function )?\\*?(#?\\w+)(?:<.*>)?\\(.*$`,
 )
 
-/** By indentation: the formatters end a function with a brace below its first letter. */
+/**
+ * Measures each function in lines. It relies on the formatters, which align a function's closing
+ * brace with its first line.
+ */
 export function measureFunctions(file: SourceFile): MeasuredFunction[] {
   const start = file.path.endsWith('.rs') ? rustStart : typescriptStart
   const counts = new Map<string, number>()
@@ -58,7 +64,7 @@ export function measureFunctions(file: SourceFile): MeasuredFunction[] {
   return found
 }
 
-/** Undefined for a declaration without a body, and for a mere call. */
+/** Returns undefined if the line starts a call or a declaration without a body. */
 function bodyLines(lines: string[], first: number, indent: string): number | undefined {
   for (let index = first; index < lines.length; index++) {
     const line = lines[index]!

@@ -2,7 +2,7 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { lintedEnv } from '../../scripts/testing/linted.ts'
+import { clippyEnv } from '../../scripts/testing/clippy.ts'
 
 const guestLimitSeconds = 540
 /** By this code a test file says that the machine cannot run it; its last line says why. */
@@ -43,7 +43,7 @@ export function serverOf(
   const of = profile === 'release' ? ['--release', '-p', crate] : ['--workspace']
   const args = ['build', '--quiet', ...of, '--example', example]
   // As the tests of the crates are built: nothing is compiled again.
-  const env = profile === 'debug' ? lintedEnv() : process.env
+  const env = profile === 'debug' ? clippyEnv() : process.env
   execFileSync('cargo', args, { cwd: join(root, 'native'), stdio: 'inherit', env })
   const target = process.env.CARGO_TARGET_DIR ?? join(root, 'native', 'target')
   return join(target, profile, 'examples', example)

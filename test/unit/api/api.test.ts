@@ -336,7 +336,13 @@ api('the last voter and a peer with an attached volume cannot be removed', async
 
 api('a rejected or failed proposal becomes an API error', async ({ fixture }) => {
   fixture.data.overrides.set('propose', () => ({
-    outcome: { rejected: { code: 'limit', message: 'the volume limit of 100000 has been reached', what: 'volume' } },
+    outcome: {
+      rejected: {
+        code: 'limit',
+        message: 'the volume limit of 100000 has been reached',
+        what: 'volume',
+      },
+    },
     index: 1,
   }))
   const error = await failure(fixture.api.call('volume.create', { body: newVolume }), 'conflict')

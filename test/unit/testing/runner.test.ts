@@ -1,3 +1,4 @@
+// Tests of the test runner itself: a broken test file must never count as passed.
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -5,11 +6,12 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { countTests, testPrograms } from '../../../scripts/testing/cargo.ts'
 import { passedOne, summary, withoutSkips } from '../../../scripts/testing/result.ts'
+import { includesFile, includesTier, rustTestArgs } from '../../../scripts/testing/tiers.ts'
 import { runUvuFile, staticFault } from '../../../scripts/testing/uvu-file.ts'
 
 const runner = suite('test runner')
 const root = join(import.meta.dirname, '../../..')
-// Split, so that the guard does not find these words in this file.
+// These are split so that the runner's static check does not find them in this file.
 const run = '.run' + '()'
 const only = '.on' + 'ly('
 
@@ -45,7 +47,7 @@ runner('fails a file that runs no test', async () => {
   assert.match(result.detail, 'ran no test')
 })
 
-runner('fails a file that hangs, and says so', async () => {
+runner('fails a file that hangs and reports the timeout', async () => {
   const source = `s('a', () => new Promise(() => setInterval(() => {}, 1000)))\ns${run}\n`
   const result = await runSource(source, 1_000)
   assert.is(result.failed, 1)
@@ -58,7 +60,7 @@ runner('fails a file that crashes before its tests', async () => {
   assert.match(result.detail, 'boom')
 })
 
-runner('refuses .only by looking at the source', () => {
+runner('rejects .only by inspecting the source', () => {
   assert.match(staticFault(`s${only}'a')\ns${run}`) ?? '', 'hides its other tests')
   assert.is(staticFault(`s('a')\ns${run}`), undefined)
 })
@@ -70,7 +72,7 @@ runner('takes exit code 77 as a skip with its reason, which CI turns into a fail
   assert.is(summary([withoutSkips(result)]), '0 passed, 1 failed')
 })
 
-runner('reads what cargo prints, ignored tests too', () => {
+runner('parses the output of cargo test, including ignored tests', () => {
   const output = [
     'test a::b ... ok',
     'test a::slow ... ignored, takes an hour',
@@ -83,7 +85,7 @@ runner('reads what cargo prints, ignored tests too', () => {
   assert.equal(counted.ignored, [{ name: 'a::slow', reason: 'takes an hour' }])
 })
 
-runner('runs the test programs that cargo names, and nothing else that it built', () => {
+runner('selects only test executables from the build output', () => {
   const artifact = (crate: string, test: boolean, executable: string | null) =>
     JSON.stringify({
       reason: 'compiler-artifact',
@@ -108,4 +110,12 @@ runner('leaves the skips out of the last line when there are none', () => {
   assert.is(summary([passedOne('a', 1), passedOne('b', 1)]), '2 passed, 0 failed')
 })
 
+runner('each tier contains the shorter ones', () => {
+  assert.ok(includesTier('long', 'fast') && includesTier('standard', 'standard'))
+  assert.not(includesTier('fast', 'standard'))
+  assert.ok(includesFile('long', 'a.long.test.ts') && includesFile('fast', 'a.test.ts'))
+  assert.not(includesFile('standard', 'a.long.test.ts') || includesFile('long', 'helper.ts'))
+  assert.is(rustTestArgs('fast', 'sim'), null)
+  assert.equal(rustTestArgs('standard', 'sim'), [])
+})
 runner.run()

@@ -1,9 +1,10 @@
-// Who may import whom (docs/ARCHITECTURE.md). Everything may import common; the rest is listed.
+// The allowed import directions between the folders of src/ (docs/ARCHITECTURE.md). Every folder
+// may import `common`; all other edges are listed here.
 import { dirname, join, normalize } from 'node:path'
 import type { SourceFile } from './sources.ts'
 
 /** `native` is src/native.ts, the only importer of the addon. */
-const arrows: Record<string, readonly string[]> = {
+const allowedImports: Record<string, readonly string[]> = {
   common: [],
   placement: [],
   native: [],
@@ -32,7 +33,7 @@ const arrows: Record<string, readonly string[]> = {
   ],
 }
 
-/** Single files that may do more than their room. */
+/** Additional imports that are allowed for single files. */
 const exceptions: Record<string, readonly string[]> = {
   'src/commands/daemon/run.ts': ['daemon'],
   'src/commands/detach.ts': ['ublk'],
@@ -40,11 +41,13 @@ const exceptions: Record<string, readonly string[]> = {
   'src/demo/down.ts': ['ublk'],
 }
 
+/** An import edge. Both paths are relative to the repository. */
 export interface Import {
   from: string
   to: string
 }
 
+/** Lists the file's relative imports, static and dynamic. */
 export function importsOf(file: SourceFile): Import[] {
   const pattern = /(?:from|import)\s*\(?\s*'(\.{1,2}\/[^']+)'/g
   return [...file.text.matchAll(pattern)].map(match => ({
@@ -53,20 +56,21 @@ export function importsOf(file: SourceFile): Import[] {
   }))
 }
 
-export function room(path: string): string {
+function topFolder(path: string): string {
   const [, second = ''] = path.split('/')
   return second.replace(/\.ts$/, '')
 }
 
+/** Explains why the import is not allowed, or returns undefined if it is. */
 export function forbidden(one: Import): string | undefined {
-  const [from, to] = [room(one.from), room(one.to)]
+  const [from, to] = [topFolder(one.from), topFolder(one.to)]
   if (from === to || to === 'common') return undefined
-  const allowed = [...(arrows[from] ?? []), ...(exceptions[one.from] ?? [])]
+  const allowed = [...(allowedImports[from] ?? []), ...(exceptions[one.from] ?? [])]
   const isAllowed = allowed.some(
     target => target === to || one.to === `src/${target}.ts` || one.to.startsWith(`src/${target}/`),
   )
   if (isAllowed) return undefined
-  return arrows[from]
+  return allowedImports[from]
     ? `${one.from} imports ${one.to}: ${from} may import ${['common', ...allowed].join(', ')}`
-    : `${one.from}: src/${from} has no place in the list of rooms`
+    : `${one.from}: src/${from} is not listed in test/tidy/imports.ts`
 }

@@ -1,5 +1,6 @@
-// The long forms of what counts states, optimized: crash states of the store and of the consensus log,
-// hundreds of thousands each, and all orders of small configurations of the replication.
+// The `crash` and `search` stages of the long tier. They run the state-space tests at full size in
+// a release build: crash enumeration for the store and the Raft log, and exhaustive search for the
+// replication protocol. A run that covers too few states fails.
 import { join } from 'node:path'
 import { countTests } from './cargo.ts'
 import { runLimited } from './process.ts'
@@ -9,20 +10,22 @@ const storeEffort = 20
 
 interface Subject {
   name: string
-  /** Which tests, as cargo takes them. */
+  /** Arguments that select the tests for `cargo test`, starting with `-p CRATE`. */
   tests: string[]
-  /** The word behind a number of states that a test prints. */
+  /** The words that follow a state count in the tests' output. */
   unit: string
   statesMin: number
   limitMs: number
 }
 
 const crashed = { unit: 'crash states', statesMin: 100_000, limitMs: 40 * 60_000 }
-export const crashes: Subject[] = [
+/** The subjects of the `crash` stage. */
+export const crashEnumerations: Subject[] = [
   { name: 'store', tests: ['-p', 'shoal-store', 'tests::'], ...crashed },
   { name: 'consensus log', tests: ['-p', 'shoal-meta', 'crash_states'], ...crashed },
 ]
 
+/** The subjects of the `search` stage. */
 export const searches: Subject[] = [
   {
     name: 'replication',
@@ -33,7 +36,10 @@ export const searches: Subject[] = [
   },
 ]
 
-export async function* runStates(
+/**
+ * Yields one result per subject. `filter` selects tests by name and waives the minimum state count.
+ */
+export async function* runStateSpaces(
   root: string,
   subjects: Subject[],
   filter: string | undefined,
