@@ -1,6 +1,7 @@
-//! Speed of the store alone, on a disk in memory: `cargo run --release --example store_bench`.
-//! Prints one line per figure; ratios, not promises.
-// A benchmark has to look at the clock.
+//! Benchmarks the store on an in-memory disk: `cargo run --release --example store_bench`.
+//!
+//! The results show CPU cost only, and are meant for comparing versions.
+// A benchmark needs the real clock.
 #![allow(clippy::disallowed_methods)]
 
 use std::collections::VecDeque;
@@ -20,14 +21,14 @@ const LAYER: LayerId = LayerId(1);
 const VOLUME: VolumeId = VolumeId(1);
 
 struct MemoryDisk {
-    /// They share the bytes that were written to them: equal blocks take no room.
+    /// Cells share the buffers that were written to them, so repeated blocks use no extra memory.
     cells: Vec<Bytes>,
-    /// Not answered yet.
-    out: VecDeque<DiskIo>,
+    /// Commands in flight.
+    in_flight: VecDeque<DiskIo>,
 }
 
 impl MemoryDisk {
-    fn answer(&mut self, kind: IoKind) -> Option<Bytes> {
+    fn execute(&mut self, kind: IoKind) -> Option<Bytes> {
         match kind {
             IoKind::Read { offset, len } => {
                 let at = offset as usize / 4096;
@@ -53,13 +54,14 @@ fn identity() -> Identity {
 }
 
 fn format(disk: &mut MemoryDisk) {
-    let params = FormatParams { identity: identity(), device_bytes: DISK_BYTES, log_beyond: 0 };
+    let params =
+        FormatParams { identity: identity(), device_bytes: DISK_BYTES, previous_log_position: 0 };
     let mut format = Format::new(params).expect("large enough");
     while let Some(io) = format.poll() {
-        let answer = disk.answer(io.kind);
-        format.on_io(io.id, Ok(answer));
+        let result = disk.execute(io.kind);
+        format.on_io(io.id, Ok(result));
     }
-    format.take().expect("over").expect("memory does not fail");
+    format.take().expect("finished").expect("memory does not fail");
 }
 
 fn open(disk: &mut MemoryDisk) -> Box<Store> {
@@ -68,20 +70,21 @@ fn open(disk: &mut MemoryDisk) -> Box<Store> {
     let params = Params { cluster_id, disk: None, device_bytes: DISK_BYTES, start_id: 1, budget };
     let mut recovery = Recovery::new(params);
     while let Some(io) = recovery.poll() {
-        let answer = disk.answer(io.kind);
-        recovery.on_io(io.id, Ok(answer));
+        let result = disk.execute(io.kind);
+        recovery.on_io(io.id, Ok(result));
     }
-    let (found, figures) = recovery.take().expect("over").expect("an intact store");
-    println!("recovery: {figures:?}");
+    let (found, stats) = recovery.take().expect("finished").expect("an intact store");
+    println!("recovery: {stats:?}");
     let mut opening = found.begin();
     while let Some(io) = opening.poll() {
-        let answer = disk.answer(io.kind);
-        opening.on_io(io.id, Ok(answer));
+        let result = disk.execute(io.kind);
+        opening.on_io(io.id, Ok(result));
     }
-    opening.take().expect("over").expect("a sound disk")
+    opening.take().expect("finished").expect("an intact disk")
 }
 
-/// Until nothing is out; returns the longest time that one `poll` took, for nothing else happens meanwhile.
+/// Runs until no command is in flight. Returns the longest `poll`, during which the thread could
+/// serve nothing else.
 fn drive(store: &mut Store, disk: &mut MemoryDisk) -> Duration {
     let mut longest = Duration::ZERO;
     loop {
@@ -89,16 +92,16 @@ fn drive(store: &mut Store, disk: &mut MemoryDisk) -> Duration {
         while let Some(output) = store.poll() {
             longest = longest.max(started.elapsed());
             match output {
-                Output::Io(io) => disk.out.push_back(io),
+                Output::Io(io) => disk.in_flight.push_back(io),
                 Output::Done { result, .. } => drop(result.expect("the disk is large enough")),
                 Output::More => {}
             }
             started = Instant::now();
         }
         longest = longest.max(started.elapsed());
-        let Some(io) = disk.out.pop_front() else { return longest };
-        let answer = disk.answer(io.kind);
-        store.on_io(io.id, Ok(answer));
+        let Some(io) = disk.in_flight.pop_front() else { return longest };
+        let result = disk.execute(io.kind);
+        store.on_io(io.id, Ok(result));
     }
 }
 
@@ -132,7 +135,7 @@ fn report(what: &str, ops: u64, started: Instant) {
     println!("{what}: {} ns each, {} /s", ns / ops, ops * 1_000_000_000 / ns.max(1));
 }
 
-/// One read is out all the time: a disk that is busy always has something to answer.
+/// Writes `blocks` while one read stays in flight, as on a busy disk.
 fn write_all(
     store: &mut Store,
     disk: &mut MemoryDisk,
@@ -144,9 +147,9 @@ fn write_all(
     let pg = PgId::new(1, 0);
     store.submit(0, StoreOp::Read { pg, layer: LAYER, block: 0, blocks: 1 });
     while let Some(Output::Io(io)) = store.poll() {
-        disk.out.push_back(io);
+        disk.in_flight.push_back(io);
     }
-    let busy = std::mem::take(&mut disk.out);
+    let busy = std::mem::take(&mut disk.in_flight);
     let (started, mut longest, mut ops) = (Instant::now(), Duration::ZERO, 0);
     for block in blocks {
         *seq += 1;
@@ -157,16 +160,16 @@ fn write_all(
         }
     }
     report(what, ops, started);
-    println!("longest step of them: {longest:?}");
-    disk.out = busy;
+    println!("longest step: {longest:?}");
+    disk.in_flight = busy;
     drive(store, disk);
     store.fold();
     drive(store, disk);
 }
 
-/// First what is there, then, where nothing is any more, the same again behind it.
+/// Discards the written range, then an equally long range that was never written.
 fn discard_all(store: &mut Store, disk: &mut MemoryDisk, seq: &mut u64, written: u64) {
-    for (what, first) in [("discard of 1 MiB", 0), ("the same where nothing is", written)] {
+    for (what, first) in [("discard of 1 MiB", 0), ("discard of 1 MiB, unwritten", written)] {
         let (started, ops) = (Instant::now(), written / 256);
         for i in 0..ops {
             *seq += 1;
@@ -174,14 +177,14 @@ fn discard_all(store: &mut Store, disk: &mut MemoryDisk, seq: &mut u64, written:
         }
         let longest = drive(store, disk);
         report(what, ops, started);
-        println!("longest step of them: {longest:?}");
+        println!("longest step: {longest:?}");
     }
 }
 
 fn main() {
     let blank = Bytes::from_static(&[0; 4096]);
     let cells = vec![blank; DISK_BYTES as usize / 4096];
-    let mut disk = MemoryDisk { cells, out: VecDeque::new() };
+    let mut disk = MemoryDisk { cells, in_flight: VecDeque::new() };
     format(&mut disk);
     let mut store = open(&mut disk);
     store.submit(0, StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
@@ -204,11 +207,11 @@ fn main() {
     let block = Bytes::from(vec![9u8; 4096]);
     let writes = 1_000_000u64;
     let random = (0..writes).map(|i| i.wrapping_mul(0x9E37_79B9_7F4A_7C15) % (chunks * 32));
-    let what = "4 KiB random write, folded along";
+    let what = "4 KiB random write, including folds";
     write_all(&mut store, &mut disk, &mut seq, what, random, &block);
     let stats = store.stats();
     let written = stats.committed_bytes + stats.fold_bytes + stats.checkpoint_bytes;
-    println!("write amplification of all: {:.2}", written as f64 / (writes as f64 * 4096.0));
+    println!("total write amplification: {:.2}", written as f64 / (writes as f64 * 4096.0));
 
     let reads = 200_000u64;
     let started = Instant::now();

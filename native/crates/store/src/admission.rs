@@ -1,68 +1,75 @@
-//! Who gets in: cells, log room, memory. Deletes, zeroes and epochs need no cell and always do.
+//! Admission control: decides whether an op gets cells, log space and memory, has to wait, or fails
+//! with `NoSpace`.
+//!
+//! The commit queue calls it for each op in order. Deletes and epoch changes need no cells and are
+//! always admitted (docs/internals/store.md, "Admission").
 
 use bytes::Bytes;
-use shoal_types::BLOCK_BYTES;
+use shoal_types::{BLOCK_BYTES, mutant};
 
 use crate::batch::header_cells;
 use crate::commit::{Draft, PendingOp};
 use crate::io::IoKind;
 use crate::layout::CELL_BYTES;
-use crate::mutants::planted;
 use crate::op::{Assign, Change, DIRECT_BLOCKS_MIN, PendingBody, PendingRun};
 use crate::root::{CRC_REF_BYTES, INDEX_REF_BYTES};
 use crate::store::{IoUse, Store};
 
-/// Cells of the data log that only starts use, for their first record.
+/// Cells at the end of the data log that are reserved for the `Open` record of a start.
 pub(crate) const OPEN_CELLS: u64 = 16;
-/// Share of the cells (1/64) that new blocks of clients leave free: half of it to copies, so that a
-/// full disk can still be brought up to date, half to the index, which grows by overwrites, too.
+/// New client blocks must leave 1/64 of the cells free. Half of that is for resyncs, so that a full
+/// disk can still catch up. The other half is for the index, which also grows on overwrites.
 const SOFT_RESERVE_SHARE: u64 = 64;
-/// Entries that a page holds at the least, at their longest.
+/// Minimum number of entries per index page, reached when all have the maximum length.
 pub(crate) const CHUNKS_PER_PAGE: u64 = 4;
-/// Cells kept for the growth of index and checksum pages, beside what the dirty chunks may add.
+/// Cells reserved for new index and checksum pages, in addition to the estimate for dirty chunks.
 const GROWTH_CELLS: u64 = 64;
-/// Of a root, in 32nds: up to here blocks of clients are taken.
+/// Root fill level, in 32nds, up to which client data is admitted.
 const DATA_SHARE: u64 = 24;
-/// Up to here zeros where nothing was: further than data, for they may undo data that was refused.
+/// The same limit for new tombstones. It is higher because they may undo a rejected write.
 const ZEROS_SHARE: u64 = 26;
-/// And those that are copies: a member is brought up to date with what the others had taken.
+/// The same limit for tombstones copied by a resync, which the other members already accepted.
 const ZERO_COPIES_SHARE: u64 = 28;
-/// Of a root, in 32nds: up to here rows of joins and discards are taken.
-const MARKS_SHARE: u64 = 30;
+/// The same limit for the watermark rows that joins and discards add.
+const WATERMARKS_SHARE: u64 = 30;
 
-/// Blocks that one batch is about, at most: each is looked up and takes its place in memory, and NOBODY IS
-/// ANSWERED MEANWHILE, for some two milliseconds. Its room is no bound, for zeros need one record for a whole run.
+/// Maximum number of blocks that the ops of one batch may cover. Forming the batch looks up each
+/// block and blocks the thread for about 2 ms. The batch size in bytes is no bound, because one
+/// record can zero a whole run.
 pub(crate) const BATCH_BLOCKS_MAX: u64 = 2048;
 
-/// There is plenty for an op that takes at most this share of what is free. Tests go both ways.
-const PLENTY_SHARE: u64 = if cfg!(test) { 64 } else { 4096 };
+/// Space is ample for an op that needs at most 1/N of the free cells. The test value exercises both
+/// the ample and the exact path.
+const AMPLE_SHARE: u64 = if cfg!(test) { 64 } else { 4096 };
 
 pub(crate) enum Admission {
     Admitted,
-    /// Space may come back: a fold or purge is under way or was asked for.
+    /// A fold or purge is running or was requested, and may free space.
     Wait,
     Refused,
 }
 
 impl Store {
-    /// Blocks that clients may still write: what is free above the soft reserve, and what the next
-    /// fold and checkpoint give back. Who comes before that waits: a disk that is not full says no to
-    /// nobody because it was written over faster than it folds.
+    /// Returns the number of new blocks that clients may still write.
+    ///
+    /// This is the free space above the soft reserve, plus what the next fold and checkpoint will
+    /// release. A write that arrives before that space is released waits for it, so a disk that is
+    /// overwritten faster than it folds does not appear full.
     pub fn free_blocks_soft(&self) -> u64 {
         if self.metadata_full() {
             return 0;
         }
-        let coming_back = self.state.space.waiting() + self.state.dirty.coming_back();
-        let taken = self.spoken_for() + self.soft_reserve();
-        (self.state.space.free() + coming_back).saturating_sub(taken)
+        let reclaimable = self.state.space.quarantined() + self.state.dirty.reclaimable();
+        let taken = self.reserved_cells() + self.soft_reserve();
+        (self.state.space.free() + reclaimable).saturating_sub(taken)
     }
 
     pub(crate) fn soft_reserve(&self) -> u64 {
         self.layout.cells.cells / SOFT_RESERVE_SHARE
     }
 
-    /// Sets cells aside for an op, and starts its data on the way if it is large.
-    /// `first`: every op before it is in the log.
+    /// Reserves cells for an op and, if it is a large write, starts writing its data. `first` means
+    /// that every earlier op is already in the log.
     pub(crate) fn admit(&mut self, op: &mut PendingOp, first: bool) -> Admission {
         let assign = match &mut op.change {
             Change::Assign(assign) => assign,
@@ -72,30 +79,31 @@ impl Store {
         if data_blocks == 0 {
             return self.admit_zeros(op, first);
         }
-        let past_log = assign.is_past_log();
-        let kept = match (past_log, assign.forced) {
-            // What is lost had a cell, and a take-over cannot do without.
+        let bypasses_log = assign.bypasses_log();
+        let reserve = match (bypasses_log, assign.forced) {
+            // A lost block had a cell before, and a takeover cannot finish without it.
             (true, _) => 0,
             (_, true) => self.soft_reserve() / 2,
             _ => self.soft_reserve(),
         };
-        let free = match past_log && self.is_over_data(assign) {
-            // Only in place of what is there: neither index nor root grow by it.
+        let free = match bypasses_log && self.overwrites_only(assign) {
+            // It only replaces existing data, so neither the index nor the root grows.
             true => self.cells_left(GROWTH_CELLS / 2),
-            false => self.hard_free().saturating_sub(kept),
+            false => self.hard_free().saturating_sub(reserve),
         };
-        let direct = data_blocks >= DIRECT_BLOCKS_MIN || past_log;
+        let direct = data_blocks >= DIRECT_BLOCKS_MIN || bypasses_log;
         if direct && data_blocks <= free {
             op.direct_left = self.write_direct(op.number, assign);
             return Admission::Admitted;
         }
-        // On a full disk a large overwrite still goes through the log, if a batch can hold it.
-        let holds = !past_log && data_blocks <= self.data_log.batch_cells_max() / 2;
-        // WITH PLENTY FREE nobody looks which blocks have a cell: one is set aside for each until the
-        // op is in the log.
-        let plenty = data_blocks * PLENTY_SHARE <= free && !planted!(OverCommit);
-        let need = if plenty { data_blocks } else { self.cells_needed(assign) };
-        if holds && (need == 0 || need <= free) {
+        // On a full disk, a large overwrite goes through the log if it fits in a batch.
+        let fits_batch = !bypasses_log && data_blocks <= self.data_log.batch_cells_max() / 2;
+        // With ample space, skip the per-block lookup and reserve one cell for every block until
+        // the op is in the log.
+        let ample = data_blocks * AMPLE_SHARE <= free;
+        mutant!(OverCommit => let ample = false);
+        let need = if ample { data_blocks } else { self.cells_needed(assign) };
+        if fits_batch && (need == 0 || need <= free) {
             op.need = need;
             self.commits.queued_need += need;
             return Admission::Admitted;
@@ -103,23 +111,25 @@ impl Store {
         self.wait_or_refuse(op, first)
     }
 
-    /// Zeros take no cells, but the index grows by zeros where nothing was; not by a `Clear`, which leaves
-    /// none there: REFUSED ONLY WHERE THE STORE HOLDS NOTHING OF THE VOLUME IN THAT PG and the tables have
-    /// no room for its row; heads rely on it (docs/internals/protocol.md, "No space"). Other zeros may have to be
-    /// kept, for a head writes them by itself: they are let further in than anything else.
+    /// Admits an op that writes no data.
+    ///
+    /// Zeros need no cells, but a tombstone for an absent block grows the index. `Clear` creates no
+    /// such tombstones, so it is rejected only if the store holds nothing of the volume in this PG
+    /// and the tables have no room for its row. Heads rely on that (docs/internals/protocol.md, "No
+    /// space"). Other zeros get the highest limits, because a head may need them to undo a write.
     fn admit_zeros(&mut self, op: &mut PendingOp, first: bool) -> Admission {
         let rows = self.state.tables.growth(&op.change);
-        let Change::Assign(assign) = &op.change else { unreachable!("zeros are assigned") };
+        let Change::Assign(assign) = &op.change else { unreachable!("zeros are an `Assign`") };
         if self.state.tables.live_layer(assign.layer).is_none() {
             return Admission::Admitted;
         }
-        let most = assign.zero_chunks().div_ceil(CHUNKS_PER_PAGE);
-        let by_head = most > 0 && !assign.forced;
-        let (growth, share) = if by_head { (GROWTH_CELLS / 2, 31) } else { (0, MARKS_SHARE) };
+        let max_pages = assign.zero_chunks().div_ceil(CHUNKS_PER_PAGE);
+        let by_head = max_pages > 0 && !assign.forced;
+        let (growth, share) = if by_head { (GROWTH_CELLS / 2, 31) } else { (0, WATERMARKS_SHARE) };
         let pages_share = if by_head { ZEROS_SHARE } else { ZERO_COPIES_SHARE };
-        let full = most > 0 && self.zeros_fill_index(pages_share);
+        let full = max_pages > 0 && self.zeros_fill_index(pages_share);
         let free = if full { 0 } else { self.cells_left(growth) };
-        let need = if most <= free { most } else { self.growth_of_zeros(assign) };
+        let need = if max_pages <= free { max_pages } else { self.growth_of_zeros(assign) };
         if (need == 0 || need <= free) && self.rows_fit(rows, share) {
             op.need = need;
             self.commits.queued_need += need;
@@ -128,31 +138,34 @@ impl Store {
         self.wait_or_refuse(op, first)
     }
 
-    /// Index or root are filled as far as zeros may. What the log holds counts, too: it is in no page yet.
+    /// Returns whether the index or root has reached the limit for tombstones. Dirty chunks, which
+    /// are in no page yet, count too.
     fn zeros_fill_index(&self, share: u64) -> bool {
-        let coming = self.state.dirty.chunk_count() / CHUNKS_PER_PAGE + self.commits.queued_need;
-        let pages = self.state.index.page_count() + coming;
-        let root = self.root_bytes() + coming * INDEX_REF_BYTES;
+        let pending_pages =
+            self.state.dirty.chunk_count() / CHUNKS_PER_PAGE + self.commits.queued_need;
+        let pages = self.state.index.page_count() + pending_pages;
+        let root = self.root_bytes() + pending_pages * INDEX_REF_BYTES;
         pages * CELL_BYTES > self.budget.index_bytes / DATA_SHARE * share
             || root > self.root_room() / 32 * share
     }
 
     fn wait_or_refuse(&mut self, op: &mut PendingOp, first: bool) -> Admission {
-        if !first || self.space_may_come_back(op) {
-            self.ask_for_fold();
+        if !first || self.space_may_be_freed(op) {
+            self.request_fold();
             return Admission::Wait;
         }
         if let Change::Assign(assign) = &mut op.change
-            && self.is_held(assign)
+            && self.is_duplicate(assign)
         {
-            // What it brings is there: NOTHING THAT THE STORE HAS TAKEN IS EVER REFUSED.
+            // The store already has this write, and must never reject a duplicate of it.
             assign.runs.clear();
             return Admission::Admitted;
         }
         Admission::Refused
     }
 
-    /// Room in batch, log and memory for one more op. If not, a fold is asked for.
+    /// Returns whether the batch, the log and memory have room for one more op. Requests a fold if
+    /// the log or memory is full.
     pub(crate) fn fits(&mut self, draft: &Draft, op: &PendingOp) -> bool {
         if draft.blocks > 0 && draft.blocks + op.change.blocks() > BATCH_BLOCKS_MAX {
             return false;
@@ -163,9 +176,9 @@ impl Store {
         };
         let headers = header_cells(draft.records.len() + op.change.record_bytes()) as u64;
         let cells = headers + draft.data_cells + inline;
-        // Only the first record of a run takes as much as a batch may (`recovery::opening`).
+        // Only an `Open` batch may have the maximum length (see `recovery::opening`).
         if cells >= self.data_log.batch_cells_max() {
-            assert!(draft.count > 0, "one op alone fits into a batch");
+            assert!(draft.count > 0, "a single op always fits in a batch");
             return false;
         }
         let dirty = &self.state.dirty;
@@ -173,36 +186,36 @@ impl Store {
         let full = cells + OPEN_CELLS > self.data_log.room() || (over_budget && !dirty.is_empty());
         if full {
             self.background.starved = self.background.is_stuck() && draft.count == 0;
-            self.ask_for_fold();
+            self.request_fold();
         }
         !full
     }
 
-    /// Cells that data may take.
+    /// Returns the number of cells available for data, ignoring the soft reserve.
     fn hard_free(&self) -> u64 {
         if self.metadata_full() { 0 } else { self.cells_left(0) }
     }
 
-    /// Cells that nobody counts on, with so many of those for growth.
+    /// Returns the number of unreserved cells, plus `growth` cells of the growth reserve.
     fn cells_left(&self, growth: u64) -> u64 {
-        (self.state.space.free() + growth).saturating_sub(self.spoken_for())
+        (self.state.space.free() + growth).saturating_sub(self.reserved_cells())
     }
 
-    fn spoken_for(&self) -> u64 {
+    fn reserved_cells(&self) -> u64 {
         let state = &self.state;
-        // A checkpoint writes every page anew before it frees the old images.
+        // A checkpoint writes new images of all pages before it frees the old ones.
         let pages = state.index.page_count() + self.layout.crc_pages();
         let growth = state.dirty.chunk_count() / CHUNKS_PER_PAGE + GROWTH_CELLS;
         state.dirty.reserved() + self.commits.queued_need + pages + growth
     }
 
-    /// Index or root are at their bound: nothing that adds to them is admitted.
+    /// Returns whether the index or root is at its limit, so that no new blocks are admitted.
     pub(crate) fn metadata_full(&self) -> bool {
         let pages = self.state.index.page_count();
         pages * CELL_BYTES > self.budget.index_bytes || self.root_bytes() > self.root_bytes_max()
     }
 
-    /// Bytes of a root as it is now, with what the queue adds.
+    /// Returns the current size of the root in bytes, including rows that queued ops will add.
     pub(crate) fn root_bytes(&self) -> u64 {
         let state = &self.state;
         state.index.page_count() * INDEX_REF_BYTES
@@ -211,7 +224,8 @@ impl Store {
             + self.commits.queued_rows
     }
 
-    /// Of a root, for blocks of clients; the rest is for layers, joins and growing pages.
+    /// Returns the root size up to which client data is admitted. The rest is for layers, joins and
+    /// page splits.
     pub(crate) fn root_bytes_max(&self) -> u64 {
         self.root_room() / 32 * DATA_SHARE
     }
@@ -220,13 +234,13 @@ impl Store {
         self.layout.root_bytes() - CELL_BYTES
     }
 
-    /// Room for the rows of a change that brings no blocks. Epochs are always taken: a head that is
-    /// deposed must hear of it.
+    /// Admits a change that adds only table rows. Epochs are always admitted, because a deposed
+    /// head must be fenced.
     fn admit_rows(&self, change: &Change) -> Admission {
         let share = match change {
             Change::OpenLayer { .. } => 28,
             Change::Raise(raise) if !raise.watermarks.is_empty() || !raise.newest.is_empty() => {
-                MARKS_SHARE
+                WATERMARKS_SHARE
             }
             _ => return Admission::Admitted,
         };
@@ -234,27 +248,27 @@ impl Store {
         if fits { Admission::Admitted } else { Admission::Refused }
     }
 
-    /// Within so many 32nds of a root.
+    /// Returns whether `rows` more bytes keep the root within `share` 32nds of its capacity.
     fn rows_fit(&self, rows: u64, share: u64) -> bool {
         rows == 0 || self.root_bytes() + rows <= self.root_room() / 32 * share
     }
 
-    /// What lies in the log may free cells when it is folded, and so may a purge. Whoever finds no
-    /// space waits for what was in the log then, once.
-    fn space_may_come_back(&self, op: &mut PendingOp) -> bool {
+    /// Returns whether a fold or purge may still free cells for `op`. An op that finds no space
+    /// waits once, until the records that were in the log at that time have been folded.
+    fn space_may_be_freed(&self, op: &mut PendingOp) -> bool {
         if self.background.is_stuck() {
             return false;
         }
         let end = self.commits.formed_end(self.data_log.head);
-        let hope = self.state.space.waiting() > 0 || self.state.dirty.may_free();
+        let may_free = self.state.space.quarantined() > 0 || self.state.dirty.may_free();
         let tail = self.data_log.tail.lsn;
-        if op.waits_for.is_none() && (hope || self.background.is_running()) {
+        if op.waits_for.is_none() && (may_free || self.background.is_running()) {
             op.waits_for = Some(end);
         }
-        op.waits_for.is_some_and(|end| tail < end) || self.background.purge_is_near()
+        op.waits_for.is_some_and(|end| tail < end) || self.background.purge_is_pending()
     }
 
-    /// Allocates cells for all data of the op and writes it; returns how many writes.
+    /// Allocates cells for all data of the op and issues the writes. Returns the number of writes.
     fn write_direct(&mut self, number: u64, assign: &mut Assign) -> u32 {
         let mut left = assign.data_blocks();
         let mut extents = Vec::new();
@@ -263,20 +277,23 @@ impl Store {
             extents.push((cell, len));
             left -= len;
         }
-        self.figures.direct_bytes += assign.data_blocks() * CELL_BYTES;
+        self.counters.direct_bytes += assign.data_blocks() * CELL_BYTES;
         let (runs, writes) = place_runs(std::mem::take(&mut assign.runs), &extents);
         assign.runs = runs;
         let count = writes.len() as u32;
+        let durable = true;
+        mutant!(DirectNotDurable => let durable = false);
         for ((cell, _), bufs) in extents.into_iter().zip(writes) {
-            let durable = !planted!(DirectNotDurable);
             let kind = IoKind::Write { offset: cell * CELL_BYTES, bufs, durable };
             self.issue(IoUse::Direct(number), kind);
         }
-        if planted!(DirectNotDurable) { 0 } else { count }
+        mutant!(DirectNotDurable => return 0);
+        count
     }
 }
 
-/// Cuts data runs where extents end; per extent, what is written to it.
+/// Splits data runs at the boundaries of the allocated cell ranges. Returns the new runs and the
+/// buffers to write to each range.
 fn place_runs(runs: Vec<PendingRun>, extents: &[(u64, u64)]) -> (Vec<PendingRun>, Vec<Vec<Bytes>>) {
     let mut placed = Vec::new();
     let mut writes = vec![Vec::new(); extents.len()];

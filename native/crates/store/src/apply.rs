@@ -1,5 +1,7 @@
-//! Applies an op to memory and writes its records into the draft of a batch. Which version wins
-//! is decided here, so that records are unconditional and replay needs no decision.
+//! Applies an op to the in-memory state and appends its records to the batch being formed.
+//!
+//! Version conflicts are resolved here, so log records are unconditional and replay makes no
+//! decisions. The commit queue is the only caller.
 
 use bytes::Bytes;
 use shoal_types::{BLOCK_BYTES, LayerId, PgEpoch, PgId, Raise, StoreError, VolumeId};
@@ -13,7 +15,7 @@ use crate::state::BlockAt;
 use crate::store::Store;
 use crate::tables::LayerRow;
 
-/// Where the blocks of a run belong.
+/// The destination of a run's blocks, with IDs resolved to local numbers.
 #[derive(Clone, Copy)]
 struct Target {
     lsn: u64,
@@ -57,9 +59,9 @@ impl Store {
             return Err(StoreError::NoLayer);
         };
         let pg = self.pg_number(assign.pg, draft);
-        if let Some(cell) = assign.still_at {
+        if let Some(cell) = assign.expected_cell {
             let block = assign.runs[0].block;
-            if !self.lies_in(BlockAt { pg, layer: layer_number, block }, cell) {
+            if !self.is_in_cell(BlockAt { pg, layer: layer_number, block }, cell) {
                 return Ok(());
             }
         }
@@ -77,17 +79,17 @@ impl Store {
         Ok(())
     }
 
-    /// Zeros where something is; elsewhere a record that a fold makes nothing of, so that the newest
-    /// version of the volume is as durable as ever.
+    /// Writes tombstones over existing blocks. Absent blocks get an `Absent` record, which leaves
+    /// no index entry but still makes the volume's newest version durable.
     fn apply_clear(&mut self, target: Target, run: &PendingRun, draft: &mut Draft) {
         let (mut block, end) = (run.block, run.block + run.blocks());
         let place = |block| BlockAt { pg: target.pg, layer: target.layer_number, block };
         while block < end {
-            let nothing = self.state.holds_nothing(place(block));
-            let differs = |at: &u64| self.state.holds_nothing(place(*at)) != nothing;
+            let is_absent = self.state.is_absent(place(block));
+            let differs = |at: &u64| self.state.is_absent(place(*at)) != is_absent;
             let until = (block + 1..end).find(differs).unwrap_or(end);
             let blocks = (until - block) as u32;
-            let body = match nothing {
+            let body = match is_absent {
                 true => PendingBody::Absent { blocks },
                 false => PendingBody::Zero { blocks },
             };
@@ -97,16 +99,16 @@ impl Store {
         }
     }
 
-    /// Writes a record for each stretch of blocks that take the new state.
+    /// Writes one record for each range of consecutive blocks that accept the new content.
     fn apply_run(&mut self, target: Target, run: PendingRun, forced: bool, draft: &mut Draft) {
         let blocks = run.blocks();
         let mut from = 0;
         while from < blocks {
-            let takes = |at: u64| forced || self.takes(target, run.block + at, run.stamp);
-            let first = takes(from);
-            let until = (from + 1..blocks).find(|at| takes(*at) != first).unwrap_or(blocks);
+            let accepts = |at: u64| forced || self.accepts(target, run.block + at, run.stamp);
+            let first = accepts(from);
+            let until = (from + 1..blocks).find(|at| accepts(*at) != first).unwrap_or(blocks);
             if first {
-                self.apply_stretch(target, &run, from..until, draft);
+                self.apply_range(target, &run, from..until, draft);
             } else {
                 self.release_run(&run, from..until);
             }
@@ -114,20 +116,22 @@ impl Store {
         }
     }
 
-    /// Greater version: yes. Equal version under a newer epoch: yes, the stamp has to be stored.
-    /// Smaller: no. At or below the watermark: no, it was complete everywhere long ago. The very same: only where
-    /// its bytes are missing.
-    fn takes(&self, target: Target, block: u64, stamp: Stamp) -> bool {
-        let mark = self.state.tables.mark(target.volume, target.pg);
-        if stamp.version <= mark.watermark {
+    /// Returns whether a block accepts a write with `stamp` (docs/internals/protocol.md, rule 5).
+    ///
+    /// It accepts a greater version, or an equal version under a newer PG epoch. It ignores
+    /// anything at or below the watermark, which is already complete on all members. An identical
+    /// stamp is accepted only if the block is stored as lost.
+    fn accepts(&self, target: Target, block: u64, stamp: Stamp) -> bool {
+        let row = self.state.tables.watermark_row(target.volume, target.pg);
+        if stamp.version <= row.watermark {
             return false;
         }
         let at = BlockAt { pg: target.pg, layer: target.layer_number, block };
-        let lacks_it = !self.without_bytes.is_empty() && self.without_bytes.contains(&at);
-        self.state.is_older(at, stamp) || lacks_it && self.state.exact_stamp(at) == Some(stamp)
+        let is_lost = !self.lost_blocks.is_empty() && self.lost_blocks.contains(&at);
+        self.state.is_older(at, stamp) || is_lost && self.state.exact_stamp(at) == Some(stamp)
     }
 
-    fn apply_stretch(
+    fn apply_range(
         &mut self,
         target: Target,
         run: &PendingRun,
@@ -143,12 +147,12 @@ impl Store {
             }
             PendingBody::Direct { cell, crcs } => {
                 let cell = cell + part.start;
-                self.state.space.name(target.lsn, cell, part.end - part.start);
+                self.state.space.pin(target.lsn, cell, part.end - part.start);
                 RunBody::Direct { cell, crcs: crcs[range].to_vec() }
             }
             PendingBody::Zero { .. } => RunBody::Zero,
             PendingBody::Absent { .. } => RunBody::Absent,
-            PendingBody::Clear { .. } => unreachable!("zeros or nothing by now"),
+            PendingBody::Clear { .. } => unreachable!("`apply_clear` resolves a clear"),
         };
         draft.push(&DataRecord::Run(Run {
             layer: target.layer,
@@ -169,16 +173,17 @@ impl Store {
         let frees = !is_inline && self.state.has_cell(at);
         let block = DirtyBlock { lsn: target.lsn, stamp: run.stamp, content, reserves, frees };
         if run.is_lost {
-            self.without_bytes.insert(at);
-        } else if !self.without_bytes.is_empty() {
-            self.without_bytes.remove(&at);
+            self.lost_blocks.insert(at);
+        } else if !self.lost_blocks.is_empty() {
+            self.lost_blocks.remove(&at);
         }
         if let Some(old) = self.state.put_dirty(target.volume, at, block) {
             self.release_replaced(at.key(), &old);
         }
     }
 
-    /// What a fold has planned already becomes the index's.
+    /// Releases the cell of a superseded direct write, unless the running fold has already planned
+    /// to move it to the index.
     fn release_replaced(&mut self, key: DirtyKey, old: &DirtyBlock) {
         if let Content::Direct { cell, .. } = old.content
             && !self.fold_owns(key, old.lsn)
@@ -205,7 +210,7 @@ impl Store {
         }
         self.raise_pg(pg, raise.pg_epoch, draft);
         if let Some(watermark) = raise.watermark {
-            self.raise_mark(target.volume, target.pg, watermark, draft);
+            self.raise_watermark(target.volume, target.pg, watermark, draft);
         }
     }
 
@@ -218,7 +223,7 @@ impl Store {
         raise.pgs.iter().for_each(|(pg, epoch)| self.raise_pg(*pg, *epoch, draft));
         for (volume, pg, watermark) in &raise.watermarks {
             let pg = self.pg_number(*pg, draft);
-            self.raise_mark(*volume, pg, *watermark, draft);
+            self.raise_watermark(*volume, pg, *watermark, draft);
         }
         for (volume, pg, newest) in &raise.newest {
             let (volume, pg, newest) = (*volume, self.pg_number(*pg, draft), *newest);
@@ -228,14 +233,14 @@ impl Store {
         }
     }
 
-    fn raise_mark(
+    fn raise_watermark(
         &mut self,
         volume: VolumeId,
         pg: u32,
         watermark: shoal_types::Version,
         draft: &mut Draft,
     ) {
-        if self.state.tables.raise_mark(volume, pg, watermark) {
+        if self.state.tables.raise_watermark(volume, pg, watermark) {
             self.state.unsettled.settle(volume, pg, watermark);
             draft.push(&DataRecord::Watermark { volume, pg, watermark });
         }
@@ -249,7 +254,7 @@ impl Store {
         }
     }
 
-    /// The PG's number; a PG seen for the first time gets one.
+    /// Returns the PG's local number, assigning one on first use.
     fn pg_number(&mut self, pg: PgId, draft: &mut Draft) -> u32 {
         let tables = &mut self.state.tables;
         tables.pg_number(pg).unwrap_or_else(|| {
@@ -268,8 +273,8 @@ impl Store {
     ) -> Result<(), StoreError> {
         let tables = &mut self.state.tables;
         if let Some(row) = tables.layer_number(layer).and_then(|n| tables.layer(n)) {
-            let known = !row.deleted && row.volume == volume;
-            return if known { Ok(()) } else { Err(StoreError::NoLayer) };
+            let is_same = !row.deleted && row.volume == volume;
+            return if is_same { Ok(()) } else { Err(StoreError::NoLayer) };
         }
         let local = tables.next_layer();
         tables.set_layer(local, LayerRow { layer, volume, deleted: false, forget: false });
@@ -281,7 +286,7 @@ impl Store {
         let Some(local) = self.state.tables.live_layer(layer) else { return };
         self.state.tables.delete_layer(local, false);
         draft.push(&DataRecord::DeleteLayer { local });
-        self.background.ask_for_purge(lsn);
+        self.background.request_purge(lsn);
     }
 
     fn apply_forget_layer(&mut self, lsn: u64, layer: LayerId, draft: &mut Draft) {
@@ -291,13 +296,14 @@ impl Store {
         }
         self.state.tables.delete_layer(local, true);
         draft.push(&DataRecord::ForgetLayer { local });
-        self.background.ask_to_forget(lsn);
+        self.background.request_forget(lsn);
     }
 
-    /// A new number for the PG: what the old one holds is dead at once, and purged later.
+    /// Drops a PG by giving it a new local number. The data under the old number is unreachable
+    /// immediately and is purged later.
     fn apply_drop_pg(&mut self, lsn: u64, pg: PgId, draft: &mut Draft) {
         let Some(old) = self.state.tables.pg_number(pg) else { return };
-        if !self.state.holds_anything_of(old) {
+        if !self.state.has_pg_data(old) {
             return;
         }
         let tables = &mut self.state.tables;
@@ -306,7 +312,7 @@ impl Store {
         tables.set_pg(local, pg, epoch);
         draft.push(&DataRecord::Pg { local, pg, epoch });
         self.state.unsettled.drop_pg(old);
-        self.background.ask_for_purge(lsn);
+        self.background.request_purge(lsn);
     }
 }
 
@@ -321,7 +327,7 @@ impl PendingRun {
             }
             PendingBody::Zero { .. } => Content::Zero,
             PendingBody::Absent { .. } => Content::Absent,
-            PendingBody::Clear { .. } => unreachable!("zeros or nothing by now"),
+            PendingBody::Clear { .. } => unreachable!("`apply_clear` resolves a clear"),
         }
     }
 }

@@ -1,5 +1,8 @@
-//! Background jobs: one at a time. Fold and purge append to the metadata log; when it is full
-//! they wait for a checkpoint. Nothing else changes the index, so a checkpoint sees it at rest.
+//! Schedules the background jobs: fold, purge and checkpoint.
+//!
+//! One job runs at a time. Folds and purges append to the metadata log and are suspended for a
+//! checkpoint when it is full. Nothing else modifies the index, so it is stable during a
+//! checkpoint.
 
 use std::collections::VecDeque;
 
@@ -13,15 +16,16 @@ use crate::layout::CELL_BYTES;
 use crate::purge::Purge;
 use crate::store::{IoUse, Store};
 
-/// Idle time after which what lies in the log is folded, in milliseconds.
+/// Idle time after which the data log is folded, in milliseconds.
 const IDLE_FOLD_MS: u64 = 2_000;
-/// So long a store that closes folds, in milliseconds; whoever ends it waits for three seconds.
+/// Time limit for the fold of a closing store, in milliseconds. The runtime waits three seconds for
+/// a store to close.
 const CLOSING_FOLD_MS: u64 = 2_000;
 
-/// Checksums newer than their pages may take this many times the cache's budget; then a checkpoint
-/// writes their pages.
+/// A checkpoint starts when the checksum overlay exceeds this multiple of the checksum cache
+/// budget.
 const OVERLAY_SHARE: u64 = 4;
-const OVERLAY_LEAST_BYTES: u64 = 16 << 10;
+const OVERLAY_MIN_BYTES: u64 = 16 << 10;
 
 pub(crate) enum Job {
     Fold(Fold),
@@ -32,37 +36,40 @@ pub(crate) enum Job {
 #[derive(Default)]
 pub(crate) struct Background {
     pub job: Option<Job>,
-    /// Waits for the checkpoint that runs.
+    /// The job that resumes after the running checkpoint.
     suspended: Option<Job>,
-    /// Goes on after the fold that runs.
+    /// The purge that resumes after the running fold.
     purge: Option<Purge>,
     want_fold: bool,
-    /// The store closes: a fold goes on until then, in milliseconds.
+    /// Set while the store is closing: the deadline of the last fold, in milliseconds.
     pub closing: Option<u64>,
     want_purge: bool,
-    /// Last batch with a deletion: purge when it is durable, for one in flight may be lost.
+    /// LSN of the last batch with a deletion. The purge waits until it is durable, because a batch
+    /// in flight may be lost.
     purge_after: u64,
-    /// Last batch that says something of a forgotten layer or its volume: A START WOULD MAKE THEIR ROWS
-    /// ANEW from it, and nobody would drop them again. They go when the log's tail is behind it.
+    /// LSN of the last batch that mentions a forgotten layer or its volume. Their rows are removed
+    /// only after the log tail has passed it; otherwise replay would recreate them permanently.
     forget_after: u64,
-    /// The next fold ends with a purge.
-    forget_then: bool,
+    /// Whether to start a purge after the next fold.
+    purge_after_fold: bool,
     want_checkpoint: bool,
-    /// The root had no room for everything: no checkpoint before there is.
-    barred: bool,
-    /// An op waits for log room that never comes.
+    /// The root did not fit in its region. No checkpoint starts until it does.
+    checkpoints_blocked: bool,
+    /// An op is waiting for log space that can never be freed.
     pub starved: bool,
-    /// One more after the one that is wanted: both places of the root are written anew.
+    /// Whether to run a second checkpoint after the requested one, so that both root pairs are
+    /// rewritten.
     checkpoint_again: bool,
-    /// Time of the newest change; a fold after it is due at `+ IDLE_FOLD_MS`.
+    /// Time of the latest change, in milliseconds. An idle fold is due `IDLE_FOLD_MS` later.
     changed_at: Option<u64>,
-    /// Something changed since the last tick: the idle time starts at the next one.
+    /// Something changed since the last tick, so the idle timer restarts at the next one.
     busy: bool,
-    /// Parts of the batch in flight in the metadata log, and the point behind it.
+    /// Outstanding writes of the metadata batch in flight, and the log position after it.
     meta_left: u32,
     meta_next: LogPoint,
-    /// Disk writes of the job that are out.
-    pub out: u32,
+    /// Number of the job's writes and syncs in flight.
+    pub in_flight: u32,
+    /// The job's writes that are not issued yet, as (byte offset, buffers).
     pub writes: VecDeque<(u64, Vec<Bytes>)>,
 }
 
@@ -71,15 +78,15 @@ impl Background {
         self.job.is_some()
     }
 
-    /// `lsn`: of the batch that holds the deletion.
-    pub fn ask_for_purge(&mut self, lsn: u64) {
+    /// Requests a purge once the batch at `lsn`, which holds the deletion, is durable.
+    pub fn request_purge(&mut self, lsn: u64) {
         self.want_purge = true;
         self.purge_after = lsn;
     }
 
-    /// `lsn`: of the batch that says so.
-    pub fn ask_to_forget(&mut self, lsn: u64) {
-        self.ask_for_purge(lsn);
+    /// Like `request_purge`, for a batch that forgets a layer.
+    pub fn request_forget(&mut self, lsn: u64) {
+        self.request_purge(lsn);
         self.forget_after = lsn;
     }
 
@@ -88,22 +95,22 @@ impl Background {
     }
 
     pub fn forget_after_fold(&mut self) {
-        (self.want_fold, self.forget_then) = (true, true);
+        (self.want_fold, self.purge_after_fold) = (true, true);
     }
 
     pub fn fold_ended(&mut self) {
         self.want_fold = false;
-        self.want_purge |= std::mem::take(&mut self.forget_then);
+        self.want_purge |= std::mem::take(&mut self.purge_after_fold);
     }
 
-    /// A purge runs or is due.
-    pub fn purge_is_near(&self) -> bool {
+    /// Returns whether a purge is running or requested.
+    pub fn purge_is_pending(&self) -> bool {
         let purges = |job: &Option<Job>| matches!(job, Some(Job::Purge(_)));
         let runs = self.purge.is_some() || purges(&self.job) || purges(&self.suspended);
         self.want_purge || runs
     }
 
-    /// The fold that runs, waiting for a checkpoint or not.
+    /// Returns the current fold, even if it is suspended for a checkpoint.
     pub fn fold(&self) -> Option<&Fold> {
         [&self.job, &self.suspended].into_iter().find_map(|job| match job {
             Some(Job::Fold(fold)) => Some(fold),
@@ -111,68 +118,71 @@ impl Background {
         })
     }
 
-    /// What waits for a checkpoint goes on waiting.
-    pub fn bar_checkpoints(&mut self) {
+    /// Ends the running checkpoint and blocks further ones. A suspended job stays suspended.
+    pub fn block_checkpoints(&mut self) {
         self.job = None;
-        self.barred = true;
+        self.checkpoints_blocked = true;
     }
 
-    /// The metadata log cannot be emptied, and a job needs it.
+    /// Returns whether a job needs metadata log space that no checkpoint can free.
     pub fn is_stuck(&self) -> bool {
-        self.barred && self.suspended.is_some()
+        self.checkpoints_blocked && self.suspended.is_some()
     }
 
-    /// When the job goes on by itself; in milliseconds.
+    /// Returns the time at which the job's retry timer expires, in milliseconds.
     pub fn deadline(&self) -> Option<u64> {
         match &self.job {
-            Some(Job::Checkpoint(checkpoint)) => checkpoint.read_again_at(),
+            Some(Job::Checkpoint(checkpoint)) => checkpoint.retry_at(),
             _ => None,
         }
     }
 
-    /// All writes of the phase are answered.
+    /// Returns whether all writes of the current phase have completed.
     pub fn is_drained(&self) -> bool {
-        self.out == 0 && self.writes.is_empty()
+        self.in_flight == 0 && self.writes.is_empty()
     }
 }
 
 impl Store {
-    /// Starts a fold at once, even of little; for checks.
+    /// Requests a fold, however little the data log holds.
     pub fn fold(&mut self) {
         self.background.want_fold = true;
     }
 
-    /// Before a stop, for good: what the log holds is folded, if that is soon done. Nothing else goes on, but
-    /// for ops that wait: THE REST IS THE NEXT START'S, as after a crash.
+    /// Prepares the store for shutdown; poll it until [`Self::is_idle`].
+    ///
+    /// The store folds its log for at most two seconds. Other background work continues only while
+    /// ops wait for it, and is otherwise resumed by the next start, as after a crash.
     pub fn close(&mut self) {
-        self.give_up_check();
+        self.cancel_check();
         self.background.want_fold = true;
         self.background.closing = Some(self.now_ms() + CLOSING_FOLD_MS);
     }
 
-    pub(crate) fn leaves_rest(&self) -> bool {
+    /// Returns whether the store is closing and no op depends on background work.
+    pub(crate) fn is_abandoning_jobs(&self) -> bool {
         self.background.closing.is_some() && self.commits.is_empty()
     }
 
-    /// False, too, for one that is left where it is.
-    pub(crate) fn job_goes_on(&self) -> bool {
+    /// Returns whether a job is running and has not been abandoned by `close`.
+    pub(crate) fn job_is_active(&self) -> bool {
         let is_late = self.background.closing.is_some_and(|until| self.now_ms() >= until);
         match &self.background.job {
-            Some(Job::Checkpoint(_)) => !self.leaves_rest(),
-            Some(Job::Fold(_)) => !(self.leaves_rest() && is_late),
-            // It ends by itself, at its next step.
+            Some(Job::Checkpoint(_)) => !self.is_abandoning_jobs(),
+            Some(Job::Fold(_)) => !(self.is_abandoning_jobs() && is_late),
+            // A purge stops itself at its next step.
             Some(Job::Purge(_)) => true,
             None => false,
         }
     }
 
-    /// An op may still come that needs what it frees.
-    pub(crate) fn put_off_purge(&mut self) {
+    /// Stops the purge but keeps it requested, because a later op may need the space.
+    pub(crate) fn defer_purge(&mut self) {
         self.background.want_purge = true;
         self.end_job();
     }
 
-    /// Starts a checkpoint once the running job is over.
+    /// Requests a checkpoint, which starts after the running job.
     pub fn checkpoint(&mut self) {
         self.background.want_checkpoint = true;
     }
@@ -182,11 +192,11 @@ impl Store {
         self.background.checkpoint_again = true;
     }
 
-    pub(crate) fn ask_for_fold(&mut self) {
+    pub(crate) fn request_fold(&mut self) {
         self.background.want_fold = true;
     }
 
-    pub(crate) fn note_activity(&mut self) {
+    pub(crate) fn record_activity(&mut self) {
         self.background.busy = true;
         let now = self.now_ms();
         self.background.changed_at.get_or_insert(now);
@@ -205,22 +215,22 @@ impl Store {
         }
     }
 
-    /// After a start: what an earlier run had not finished.
-    pub(crate) fn schedule_leftovers(&mut self) {
+    /// Schedules the work that was unfinished before this start.
+    pub(crate) fn schedule_unfinished_jobs(&mut self) {
         let tables = &self.state.tables;
         self.background.want_purge =
             !tables.dead_pgs().is_empty() || tables.deleted_layers().next().is_some();
         self.background.forget_after = self.data_log.head.lsn.saturating_sub(1);
-        // Nobody may write for long, and no idle time runs before somebody does.
+        // The idle timer starts only with a write, which may not come for a long time.
         self.background.want_fold = !self.state.dirty.is_empty();
     }
 
-    /// True if something happened.
+    /// Starts or advances a job. Returns whether it made progress.
     pub(crate) fn pump_job(&mut self) -> bool {
         if self.background.job.is_none() {
             return self.start_job();
         }
-        if !self.job_goes_on() {
+        if !self.job_is_active() {
             return false;
         }
         let wrote = self.issue_writes();
@@ -233,7 +243,7 @@ impl Store {
         wrote || stepped
     }
 
-    /// It does a part of its work with each step, and has more.
+    /// Returns whether the job is in a CPU-bound phase that runs in time slices.
     pub(crate) fn job_has_slices(&self) -> bool {
         match &self.background.job {
             Some(Job::Fold(fold)) => fold.has_slices(),
@@ -244,7 +254,7 @@ impl Store {
     }
 
     pub(crate) fn on_job_io(&mut self) {
-        self.background.out -= 1;
+        self.background.in_flight -= 1;
     }
 
     pub(crate) fn on_meta_io(&mut self) {
@@ -258,13 +268,13 @@ impl Store {
         self.background.meta_left > 0
     }
 
-    /// The job is over; whoever waits behind it is next.
+    /// Ends the running job and resumes the suspended one, if any.
     pub(crate) fn end_job(&mut self) {
         let Background { job, suspended, purge, .. } = &mut self.background;
         *job = suspended.take().or_else(|| purge.take().map(Job::Purge));
     }
 
-    pub(crate) fn put_fold_first(&mut self, purge: Purge) {
+    pub(crate) fn suspend_purge_for_fold(&mut self, purge: Purge) {
         self.background.job = self.begin_fold().map(Job::Fold);
         self.background.purge = Some(purge);
         if self.background.job.is_none() {
@@ -272,32 +282,32 @@ impl Store {
         }
     }
 
-    /// Puts the running job aside for a checkpoint, which empties the metadata log.
+    /// Suspends `job` for a checkpoint, which empties the metadata log.
     pub(crate) fn suspend_for_checkpoint(&mut self, job: Job) {
         assert!(self.background.suspended.is_none(), "a checkpoint needs no room in the log");
         self.background.suspended = Some(job);
-        if !self.background.barred {
+        if !self.background.checkpoints_blocked {
             self.background.want_checkpoint = false;
             self.background.job = Some(Job::Checkpoint(self.begin_checkpoint()));
         }
     }
 
     pub(crate) fn issue_sync(&mut self) {
-        self.background.out += 1;
+        self.background.in_flight += 1;
         self.issue(IoUse::Job, IoKind::Sync);
     }
 
-    /// Record bytes that one metadata batch takes.
+    /// Returns the maximum size of the records in one metadata batch, in bytes.
     pub(crate) fn meta_batch_bytes(&self) -> usize {
         (self.meta_log.batch_cells_max() * CELL_BYTES) as usize - FIXED_BYTES
     }
 
-    /// False if the metadata log has no room for a longest batch.
+    /// Returns whether the metadata log has room for a batch of the maximum length.
     pub(crate) fn meta_has_room(&self) -> bool {
         self.meta_log.room() >= self.meta_log.batch_cells_max()
     }
 
-    /// Appends one batch; it is durable when `meta_is_in_flight` turns false.
+    /// Appends one batch to the metadata log. It is durable when `meta_is_in_flight` becomes false.
     pub(crate) fn append_meta(&mut self, records: &[u8], count: u32) {
         assert!(!self.meta_is_in_flight() && self.meta_has_room());
         let at = self.meta_log.head;
@@ -323,28 +333,28 @@ impl Store {
     pub(crate) fn fold_is_due(&self) -> bool {
         let log_is_half_full = self.data_log.used() * 2 > self.data_log.cells();
         let half_dirty = self.state.dirty.bytes() * 2 > self.budget.dirty_bytes;
-        // Large writes leave small records but pin their cells.
-        let pinned = self.state.space.named() * 8 > self.layout.cells.cells
-            && self.state.space.waiting() > 0;
+        // Direct writes use little log space, but pin their cells until the next fold.
+        let pinned = self.state.space.pinned() * 8 > self.layout.cells.cells
+            && self.state.space.quarantined() > 0;
         self.background.want_fold || log_is_half_full || half_dirty || pinned
     }
 
     fn start_job(&mut self) -> bool {
         let root_bytes = self.root_bytes() + CELL_BYTES;
-        let (fold_is_due, leaves_rest) = (self.fold_is_due(), self.leaves_rest());
+        let (fold_is_due, is_abandoning_jobs) = (self.fold_is_due(), self.is_abandoning_jobs());
         let background = &mut self.background;
         background.want_fold = fold_is_due;
         let overlay = self.state.crcs.overlay_bytes();
         background.want_checkpoint |= self.meta_log.used() * 2 > self.meta_log.cells()
-            || overlay > OVERLAY_SHARE * self.budget.crc_cache_bytes.max(OVERLAY_LEAST_BYTES);
-        if background.barred {
-            background.barred = root_bytes > self.layout.root_bytes();
+            || overlay > OVERLAY_SHARE * self.budget.crc_cache_bytes.max(OVERLAY_MIN_BYTES);
+        if background.checkpoints_blocked {
+            background.checkpoints_blocked = root_bytes > self.layout.root_bytes();
         }
         if background.is_stuck() {
             return false;
         }
-        let may_purge = background.want_purge && !leaves_rest;
-        let may_checkpoint = !background.barred && !leaves_rest;
+        let may_purge = background.want_purge && !is_abandoning_jobs;
+        let may_checkpoint = !background.checkpoints_blocked && !is_abandoning_jobs;
         if may_checkpoint && std::mem::take(&mut background.want_checkpoint) {
             background.want_checkpoint = std::mem::take(&mut background.checkpoint_again);
             let checkpoint = self.begin_checkpoint();
@@ -366,9 +376,9 @@ impl Store {
 
     fn issue_writes(&mut self) -> bool {
         let mut wrote = false;
-        while self.background.out < self.background_depth() {
+        while self.background.in_flight < self.background_depth() {
             let Some((offset, bufs)) = self.background.writes.pop_front() else { break };
-            self.background.out += 1;
+            self.background.in_flight += 1;
             self.issue(IoUse::Job, IoKind::Write { offset, bufs, durable: false });
             wrote = true;
         }
@@ -376,7 +386,7 @@ impl Store {
     }
 }
 
-/// Cuts encoded records into batches.
+/// Encoded metadata records, waiting to be divided into batches.
 #[derive(Default)]
 pub(crate) struct RecordQueue {
     records: VecDeque<Vec<u8>>,
@@ -393,7 +403,7 @@ impl RecordQueue {
         self.records.is_empty()
     }
 
-    /// As many records as fit into `max` bytes.
+    /// Removes as many records as fit in `max` bytes. Returns their bytes and their number.
     pub fn take(&mut self, max: usize) -> (Vec<u8>, u32) {
         let (mut bytes, mut count) = (Vec::new(), 0);
         while let Some(record) = self.records.front() {

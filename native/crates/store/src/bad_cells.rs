@@ -1,16 +1,18 @@
-//! Cells that failed their readers. A disk with too many of them is put out, so EACH COUNTS ONCE in a run,
-//! however often somebody tries to read it.
+//! Deduplicates read failures by cell.
+//!
+//! A disk with too many corrupt cells is drained, so each cell must count only once per process,
+//! however often clients retry the read.
 
 use std::collections::HashSet;
 
-/// Far more than any disk is kept with. What comes beyond does not count.
+/// Bound on the set, far above the count at which a disk is drained. Further cells are not counted.
 const CELLS_MAX: usize = 1 << 16;
 
 #[derive(Default)]
-pub(crate) struct BadCells(HashSet<u64>);
+pub(crate) struct FailedCells(HashSet<u64>);
 
-impl BadCells {
-    /// 1 for a cell that is not known yet, 0 for any other.
+impl FailedCells {
+    /// Records a failure. Returns 1 if it is the first for this cell, otherwise 0.
     pub fn count(&mut self, cell: u64) -> u64 {
         u64::from(self.0.len() < CELLS_MAX && self.0.insert(cell))
     }

@@ -1,7 +1,8 @@
-//! One append to a log: header cells with records, then the data cells of inline blocks.
+//! The format of a batch, which is one append to a log: header cells with the records, then the
+//! data cells of inline blocks (docs/internals/formats/store.md, "Batch").
 //!
-//! A batch is valid as a whole or not at all: header checksum, place, chain to the batch before
-//! it, and the checksum of every inline block (checked by who reads the records).
+//! A batch is valid only as a whole. Its header checksum, position and link to the previous batch
+//! must match, and so must the checksum of every inline block, which `recovery::scan` verifies.
 
 use bytes::{BufMut, Bytes};
 
@@ -13,19 +14,20 @@ pub const MAGIC: [u8; 8] = *b"SHOAL\x01BA";
 pub const FIXED_BYTES: usize = 72;
 const CRC_AT: usize = 8;
 
-/// Which of the two rings a batch belongs to.
+/// The log that a batch belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogKind {
     Data = 1,
     Meta = 2,
 }
 
-/// A point between two batches: where the next one goes, and what it must be chained to.
+/// A position between two batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct LogPoint {
-    /// Counts cells, never wraps; the place in the ring is lsn mod ring length.
+    /// Log sequence number, in cells. It never wraps; the offset in the ring is `lsn` modulo the
+    /// ring length.
     pub lsn: u64,
-    /// Checksum of the header of the batch before this point.
+    /// Header checksum of the preceding batch, which the next batch must repeat.
     pub chain: u32,
 }
 
@@ -34,29 +36,30 @@ pub struct BatchHeader {
     pub kind: LogKind,
     pub at: LogPoint,
     pub header_cells: u32,
-    /// Header and data cells.
+    /// Total of header and data cells.
     pub cells: u32,
-    /// Of the run that wrote it.
+    /// `Params::start_id` of the process that wrote the batch.
     pub start_id: u64,
-    /// The other log's durable end when this was written: shows if that log lost its end.
+    /// The durable end of the other log when this batch was written. It reveals a truncation of
+    /// that log.
     pub other_head: u64,
     pub records: u32,
     pub record_bytes: u32,
 }
 
 impl BatchHeader {
-    /// Where the next batch goes, given this one's checksum.
+    /// Returns the position after this batch, given its header checksum.
     pub fn next(&self, crc: u32) -> LogPoint {
         LogPoint { lsn: self.at.lsn + u64::from(self.cells), chain: crc }
     }
 }
 
-/// Cells that `record_bytes` of records need.
+/// Returns the number of header cells needed for `record_bytes` of records.
 pub fn header_cells(record_bytes: usize) -> usize {
     (FIXED_BYTES + record_bytes).div_ceil(CELL_BYTES as usize)
 }
 
-/// Everything of a batch but its data cells.
+/// The contents of a batch header, before encoding.
 pub struct BatchDraft<'a> {
     pub kind: LogKind,
     pub at: LogPoint,
@@ -69,7 +72,7 @@ pub struct BatchDraft<'a> {
 }
 
 impl BatchDraft<'_> {
-    /// The header cells, and the point behind the batch.
+    /// Returns the encoded header cells and the position after the batch.
     pub fn encode(&self, seal: Seal) -> (Bytes, LogPoint) {
         let header_cells = header_cells(self.records.len());
         let cells = header_cells as u32 + self.data_cells;
@@ -96,7 +99,8 @@ impl BatchDraft<'_> {
     }
 }
 
-/// Reads the fixed part alone; `crc_ok` still has to be asked with all header cells.
+/// Parses the fixed part of a header. The caller must still verify all header cells with
+/// `verify_crc`.
 pub fn parse_fixed(cell: &[u8], store_uuid: &[u8; 16]) -> Option<BatchHeader> {
     if cell.get(..8)? != MAGIC {
         return None;
@@ -123,10 +127,10 @@ pub fn parse_fixed(cell: &[u8], store_uuid: &[u8; 16]) -> Option<BatchHeader> {
     fits.then_some(header)
 }
 
-/// Checksum of whole header cells, if it is the one they carry.
-pub fn crc_ok(header_cells: &[u8], seal: Seal) -> Option<u32> {
-    let carried = u32::from_le_bytes(header_cells.get(CRC_AT..CRC_AT + 4)?.try_into().ok()?);
+/// Returns the checksum of the header cells if it matches the stored one.
+pub fn verify_crc(header_cells: &[u8], seal: Seal) -> Option<u32> {
+    let stored = u32::from_le_bytes(header_cells.get(CRC_AT..CRC_AT + 4)?.try_into().ok()?);
     let mut zeroed = header_cells.to_vec();
     zeroed[CRC_AT..CRC_AT + 4].fill(0);
-    (seal.sum(&zeroed) == carried).then_some(carried)
+    (seal.sum(&zeroed) == stored).then_some(stored)
 }

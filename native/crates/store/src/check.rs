@@ -1,6 +1,8 @@
-//! The check of what a store keeps for itself: superblocks, root, images of index and checksum
-//! pages. What is bad is written anew from memory, which has all of it: pages and roots with the
-//! next two checkpoints, a superblock at once, the cluster state when it is offered again.
+//! Verifies the store's on-disk metadata for a scrub: superblocks, root, index pages, checksum
+//! pages and the saved cluster state.
+//!
+//! Corrupt metadata is rewritten from memory: a superblock immediately, pages and roots by the next
+//! two checkpoints, and the cluster state when it is next saved.
 
 use std::collections::VecDeque;
 
@@ -14,17 +16,19 @@ use crate::map::MapOrder;
 use crate::root::{Root, RootHeader};
 use crate::store::{IoUse, Store};
 
-/// Parts read at once. Few: a large disk has millions, and clients wait behind them.
+/// Number of concurrent reads. It is low because a large disk has millions of pages and client I/O
+/// queues behind them.
 const DEPTH: u32 = 2;
 
-/// What one disk command of a check was for.
+/// The piece of metadata that one disk command of a check concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Checked {
-    /// A superblock copy is read, or written back.
+pub(crate) enum MetadataPart {
+    /// A read of one superblock copy.
     Superblock {
         copy: u8,
     },
-    SuperblockMended,
+    /// The write that replaces a corrupt superblock copy.
+    SuperblockRewrite,
     /// A copy of the newest root.
     Root {
         generation: u64,
@@ -47,115 +51,121 @@ pub(crate) enum Checked {
 
 pub(crate) struct MetadataCheck {
     pub token: u64,
-    parts: VecDeque<Checked>,
-    out: u32,
+    parts: VecDeque<MetadataPart>,
+    in_flight: u32,
     bad: u64,
 }
 
 impl Store {
-    /// Reads and verifies all metadata; `Done` when it is over. What it found is in
-    /// `Stats::bad_metadata`, and is mended by the checkpoints that it asks for. One that runs ends
-    /// with `Unsupported`, and this one has what it found.
+    /// Reads and verifies all metadata, then completes `token` with `Done`.
+    ///
+    /// Corruption is counted in [`Stats::bad_metadata`](crate::Stats::bad_metadata) and triggers
+    /// checkpoints that repair it. A check that is already running completes with `Unsupported`,
+    /// and this one inherits its findings.
     pub fn check_metadata(&mut self, token: u64) {
         if self.is_fenced() {
             return self.done(token, Err(StoreError::Fenced));
         }
-        let (out, bad) = self.check.take().map_or((0, 0), |running| {
+        let (in_flight, bad) = self.check.take().map_or((0, 0), |running| {
             self.done(running.token, Err(StoreError::Unsupported));
-            (running.out, running.bad)
+            (running.in_flight, running.bad)
         });
-        let mut parts: VecDeque<Checked> =
-            (0..2).map(|copy| Checked::Superblock { copy }).collect();
+        let mut parts: VecDeque<MetadataPart> =
+            (0..2).map(|copy| MetadataPart::Superblock { copy }).collect();
         let generation = self.root_generation;
-        parts.extend((0..2).map(|copy| Checked::Root { generation, copy }));
+        parts.extend((0..2).map(|copy| MetadataPart::Root { generation, copy }));
         let pages = self.state.index.all().filter_map(|(id, page)| Some((id, page.stored?)));
-        parts.extend(pages.map(|(id, stored)| Checked::IndexPage { id, stored }));
+        parts.extend(pages.map(|(id, stored)| MetadataPart::IndexPage { id, stored }));
         let pages = self.state.crcs.pages();
-        parts.extend(pages.map(|(number, stored)| Checked::CrcPage { number, stored }));
-        parts.extend(self.newest_map_slot().map(|(slot, order)| Checked::Map { slot, order }));
-        self.check = Some(MetadataCheck { token, parts, out, bad });
-        self.check_on();
+        parts.extend(pages.map(|(number, stored)| MetadataPart::CrcPage { number, stored }));
+        parts.extend(self.newest_map_slot().map(|(slot, order)| MetadataPart::Map { slot, order }));
+        self.check = Some(MetadataCheck { token, parts, in_flight, bad });
+        self.advance_check();
     }
 
-    /// It ends with what is on its way: that of a large disk takes hours.
-    pub(crate) fn give_up_check(&mut self) {
+    /// Ends the check after the reads in flight. A complete check of a large disk takes hours.
+    pub(crate) fn cancel_check(&mut self) {
         self.check.iter_mut().for_each(|check| check.parts.clear());
     }
 
-    /// Keeps a few parts on their way; ends when there are none.
-    fn check_on(&mut self) {
+    /// Keeps up to `DEPTH` reads in flight, and ends the check when none is left.
+    fn advance_check(&mut self) {
         while let Some(check) = &mut self.check
-            && check.out < DEPTH
+            && check.in_flight < DEPTH
             && let Some(part) = check.parts.pop_front()
         {
-            check.out += 1;
-            let (offset, len) = self.place_of(part);
+            check.in_flight += 1;
+            let (offset, len) = self.byte_range_of(part);
             self.issue(IoUse::Check(part), IoKind::Read { offset, len });
         }
-        if self.check.as_ref().is_some_and(|check| check.out == 0) {
+        if self.check.as_ref().is_some_and(|check| check.in_flight == 0) {
             self.end_check();
         }
     }
 
     fn end_check(&mut self) {
-        let check = self.check.take().expect("just seen");
+        let check = self.check.take().expect("a check is running");
         if check.bad > 0 {
-            self.figures.bad_metadata += check.bad;
+            self.counters.bad_metadata += check.bad;
             self.checkpoint_twice();
         }
         self.done(check.token, Ok(StoreReply::Done));
     }
 
-    fn place_of(&self, part: Checked) -> (u64, u64) {
+    fn byte_range_of(&self, part: MetadataPart) -> (u64, u64) {
         match part {
-            Checked::Superblock { copy: 0 } => (0, CELL_BYTES),
-            Checked::Superblock { .. } | Checked::SuperblockMended => {
+            MetadataPart::Superblock { copy: 0 } => (0, CELL_BYTES),
+            MetadataPart::Superblock { .. } | MetadataPart::SuperblockRewrite => {
                 ((self.layout.device_cells - 1) * CELL_BYTES, CELL_BYTES)
             }
-            Checked::Root { generation, copy } => {
+            MetadataPart::Root { generation, copy } => {
                 let len = self.root_len.next_multiple_of(CELL_BYTES);
                 (self.layout.root_copy(generation, copy).offset(), len)
             }
-            Checked::IndexPage { stored, .. } | Checked::CrcPage { stored, .. } => {
+            MetadataPart::IndexPage { stored, .. } | MetadataPart::CrcPage { stored, .. } => {
                 (stored.0 * CELL_BYTES, CELL_BYTES)
             }
-            Checked::Map { slot, .. } => {
+            MetadataPart::Map { slot, .. } => {
                 let slot = self.layout.map_slot(slot);
                 (slot.offset(), slot.cells * CELL_BYTES)
             }
         }
     }
 
-    pub(crate) fn on_check_io(&mut self, part: Checked, result: Result<Option<Bytes>, IoError>) {
+    pub(crate) fn on_check_io(
+        &mut self,
+        part: MetadataPart,
+        result: Result<Option<Bytes>, IoError>,
+    ) {
         let Some(check) = &mut self.check else { return };
-        check.out -= 1;
+        check.in_flight -= 1;
         let image = match (part, result) {
-            // Rule 7 of docs/internals/store.md holds for this write, too.
-            (Checked::SuperblockMended, Err(_)) => return self.fence(),
-            (Checked::SuperblockMended, Ok(_)) => return self.check_on(),
+            // A failed write fences the store (docs/internals/store.md, rule 7).
+            (MetadataPart::SuperblockRewrite, Err(_)) => return self.fence(),
+            (MetadataPart::SuperblockRewrite, Ok(_)) => return self.advance_check(),
             (_, result) => result.ok().flatten(),
         };
-        if !image.is_some_and(|image| self.is_whole(part, &image)) && self.is_current(part) {
-            self.check.as_mut().expect("just seen").bad += 1;
-            self.mend(part);
+        if !image.is_some_and(|image| self.is_intact(part, &image)) && self.is_current(part) {
+            self.check.as_mut().expect("a check is running").bad += 1;
+            self.rewrite_part(part);
         }
-        self.check_on();
+        self.advance_check();
     }
 
-    fn is_whole(&self, part: Checked, image: &[u8]) -> bool {
+    fn is_intact(&self, part: MetadataPart, image: &[u8]) -> bool {
         match part {
-            Checked::Superblock { .. } => image == self.superblock,
-            Checked::Root { generation, .. } => self.root_is_whole(generation, image),
-            Checked::IndexPage { stored, .. } => {
+            MetadataPart::Superblock { .. } => image == self.superblock,
+            MetadataPart::Root { generation, .. } => self.root_is_intact(generation, image),
+            MetadataPart::IndexPage { stored, .. } => {
                 Page::load(image, self.seal).is_some_and(|page| page.image(self.seal).1 == stored.1)
             }
-            Checked::CrcPage { stored, .. } => self.seal.sum(image) == stored.1,
-            Checked::Map { order, .. } => self.map_is_whole(order, image),
-            Checked::SuperblockMended => true,
+            MetadataPart::CrcPage { stored, .. } => self.seal.sum(image) == stored.1,
+            MetadataPart::Map { order, .. } => self.map_is_intact(order, image),
+            MetadataPart::SuperblockRewrite => true,
         }
     }
 
-    fn root_is_whole(&self, generation: u64, image: &[u8]) -> bool {
+    fn root_is_intact(&self, generation: u64, image: &[u8]) -> bool {
         let (header, body) = image.split_at(CELL_BYTES as usize);
         let room = self.layout.root_bytes() - CELL_BYTES;
         let Some(header) = RootHeader::parse(header, self.seal, room) else { return false };
@@ -165,30 +175,35 @@ impl Store {
         header.generation == generation && Root::decode(&header, &body, self.seal).is_some()
     }
 
-    /// A checkpoint may have put another image in its place while it was read.
-    fn is_current(&self, part: Checked) -> bool {
+    /// Returns whether the part is still in use. A checkpoint may have replaced it during the read.
+    fn is_current(&self, part: MetadataPart) -> bool {
         match part {
-            Checked::Superblock { .. } | Checked::SuperblockMended => true,
-            Checked::Root { generation, .. } => generation == self.root_generation,
-            Checked::IndexPage { id, stored } => self.state.index.image_of(id) == Some(stored),
-            Checked::CrcPage { number, stored } => self.state.crcs.page(number) == Some(stored),
-            Checked::Map { slot, order } => self.newest_map_slot() == Some((slot, order)),
+            MetadataPart::Superblock { .. } | MetadataPart::SuperblockRewrite => true,
+            MetadataPart::Root { generation, .. } => generation == self.root_generation,
+            MetadataPart::IndexPage { id, stored } => self.state.index.image_of(id) == Some(stored),
+            MetadataPart::CrcPage { number, stored } => {
+                self.state.crcs.page(number) == Some(stored)
+            }
+            MetadataPart::Map { slot, order } => self.newest_map_slot() == Some((slot, order)),
         }
     }
 
-    fn mend(&mut self, part: Checked) {
+    fn rewrite_part(&mut self, part: MetadataPart) {
         match part {
-            Checked::Superblock { .. } => {
-                let (offset, _) = self.place_of(part);
+            MetadataPart::Superblock { .. } => {
+                let (offset, _) = self.byte_range_of(part);
                 let bufs = vec![self.superblock.clone()];
-                self.check.as_mut().expect("a check runs").out += 1;
+                self.check.as_mut().expect("a check is running").in_flight += 1;
                 let kind = IoKind::Write { offset, bufs, durable: true };
-                self.issue(IoUse::Check(Checked::SuperblockMended), kind);
+                self.issue(IoUse::Check(MetadataPart::SuperblockRewrite), kind);
             }
-            Checked::IndexPage { id, .. } => self.state.index.write_anew(id),
-            // Its blocks read as bad from now on, and get their checksums back one by one.
-            Checked::CrcPage { .. } | Checked::Root { .. } | Checked::SuperblockMended => {}
-            Checked::Map { .. } => self.forget_map(),
+            MetadataPart::IndexPage { id, .. } => self.state.index.mark_dirty(id),
+            // Blocks under a corrupt checksum page read as corrupt until repairs restore their
+            // checksums one by one. The requested checkpoints rewrite the roots.
+            MetadataPart::CrcPage { .. }
+            | MetadataPart::Root { .. }
+            | MetadataPart::SuperblockRewrite => {}
+            MetadataPart::Map { .. } => self.invalidate_map(),
         }
     }
 }

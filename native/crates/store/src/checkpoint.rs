@@ -1,58 +1,61 @@
-//! Checkpoint: index and checksum pages that changed go to new cells; then a new root names them
-//! and lets the metadata log start anew.
+//! The checkpoint job: writes modified index and checksum pages to new cells, then a new root that
+//! references them, which frees the metadata log.
 //!
-//! ORDER: pages; sync; root, both copies, durable; only then are old images free and the
-//! metadata log's tail moves. The older root and all it names are untouched until then.
+//! The order is: pages, sync, both root copies durably. Only then are the old page images freed and
+//! the metadata log's tail advanced. Until then the previous root and everything it references stay
+//! untouched (docs/internals/store.md, rule 6).
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use shoal_types::mutant;
 
 use crate::background::Job;
 use crate::batch::LogPoint;
-use crate::io::{IoKind, READ_AGAIN_MS};
+use crate::io::{IoKind, READ_RETRY_MS};
 use crate::layout::CELL_BYTES;
-use crate::mutants::planted;
 use crate::root::{CrcRef, IndexRef, Root};
 use crate::store::{IoUse, Store};
 
-/// Checksum pages that a checkpoint reads back at once.
+/// Maximum number of checksum pages that a checkpoint reads concurrently.
 const CRC_READS_MAX: usize = 32;
 
 enum Phase {
     Pages,
     Syncing,
     Root,
-    /// The root is durable.
+    /// The root is durable, and the old page images are being freed.
     Freeing,
 }
 
-/// Pages whose older images are freed at a time: a fraction of a millisecond. UNTIL THEN memory goes by those,
-/// and has what is newer.
+/// Old page images freed per time slice, which takes a fraction of a millisecond. Until a page's
+/// turn, memory still refers to its old image and keeps the newer changes.
 const FREED_PAGES: usize = if cfg!(test) { 2 } else { 1024 };
 
 pub(crate) struct Checkpoint {
     phase: Phase,
-    /// The root replays the metadata log from here: its head, at rest while we run.
+    /// The new root's replay position in the metadata log: the head, which does not move during a
+    /// checkpoint.
     meta: LogPoint,
     pages: VecDeque<u32>,
     crc_pages: VecDeque<u64>,
     crc_reads: usize,
-    /// Checksum pages that could not be read, how often that was tried, and when it is due again.
+    /// Checksum pages that could not be read, the number of retries so far, and the time of the
+    /// next.
     unread: Vec<u64>,
     tries: usize,
-    read_again_at: Option<u64>,
-    /// (page, cell, crc) of new images.
+    retry_at: Option<u64>,
+    /// (page, cell, checksum) of each new image.
     new_pages: Vec<(u32, u64, u32)>,
     new_crc_pages: Vec<(u64, u64, u32)>,
     root_len: u64,
-    /// Freed with this root; what is retired later waits for the next.
+    /// Cells of dropped pages that this root frees. Pages dropped later wait for the next root.
     retired: Vec<u64>,
 }
 
 impl Store {
     pub(crate) fn begin_checkpoint(&mut self) -> Checkpoint {
-        assert!(!self.meta_is_in_flight(), "the metadata log is at rest");
+        assert!(!self.meta_is_in_flight(), "no metadata batch is in flight");
         Checkpoint {
             phase: Phase::Pages,
             meta: self.meta_log.head,
@@ -61,7 +64,7 @@ impl Store {
             crc_reads: 0,
             unread: Vec::new(),
             tries: 0,
-            read_again_at: None,
+            retry_at: None,
             new_pages: Vec::new(),
             new_crc_pages: Vec::new(),
             root_len: 0,
@@ -69,13 +72,13 @@ impl Store {
         }
     }
 
-    /// True if something happened.
+    /// Advances the checkpoint. Returns whether it made progress.
     pub(crate) fn step_checkpoint(&mut self, mut job: Checkpoint) -> bool {
         let stepped = match job.phase {
             Phase::Pages => self.step_pages(&mut job),
             Phase::Syncing if self.background.is_drained() => {
                 if !self.write_root(&mut job) {
-                    self.give_up_checkpoint(job);
+                    self.abort_checkpoint(job);
                     return true;
                 }
                 job.phase = Phase::Root;
@@ -90,7 +93,7 @@ impl Store {
             Phase::Freeing => {
                 if self.free_images(&mut job) {
                     self.meta_log.tail = job.meta;
-                    self.figures.checkpoints += 1;
+                    self.counters.checkpoints += 1;
                     self.end_job();
                     return true;
                 }
@@ -107,23 +110,24 @@ impl Store {
             unreachable!("only a checkpoint reads checksum pages here");
         };
         job.crc_reads -= 1;
-        let known = self.state.crcs.page(number).expect("it was asked for");
-        // A page lost is a thousand sound blocks that read as bad. Bytes that are wrong twice stay wrong; a
-        // disk that gives none may yet.
-        let most_tries = if image.is_some() { 1 } else { READ_AGAIN_MS.len() };
-        let image = image.filter(|i| self.seal.sum(i) == known.1);
-        if image.is_none() && job.tries < most_tries {
+        let stored = self.state.crcs.page(number).expect("only stored pages are read");
+        // Losing a page makes 1,024 intact blocks read as corrupt, so retry first. A checksum
+        // mismatch is retried once; an I/O error may be transient and gets the full backoff.
+        let max_tries = if image.is_some() { 1 } else { READ_RETRY_MS.len() };
+        let image = image.filter(|i| self.seal.sum(i) == stored.1);
+        if image.is_none() && job.tries < max_tries {
             job.unread.push(number);
         } else {
-            // A damaged page: the checksums that memory lacks are lost, and their blocks read as bad until
-            // another copy vouches for them. It must not be waited for: without a checkpoint no fold ends.
-            self.figures.bad_blocks += u64::from(image.is_none());
+            // The page is corrupt. Checksums that are not in memory are lost, and their blocks read
+            // as corrupt until another replica confirms them. Waiting longer is not an option,
+            // because folds cannot finish without checkpoints.
+            self.counters.bad_blocks += u64::from(image.is_none());
             self.write_crc_page(&mut job, number, image.as_deref());
         }
         self.background.job = Some(Job::Checkpoint(job));
     }
 
-    /// Keeps a bounded number of images on their way.
+    /// Queues page writes, up to a bounded number at a time.
     fn step_pages(&mut self, job: &mut Checkpoint) -> bool {
         let depth = self.budget.background_depth.max(1) as usize;
         let mut stepped = false;
@@ -131,8 +135,8 @@ impl Store {
             && let Some(id) = job.pages.pop_front()
         {
             let (image, crc) = self.state.index.page_ref(id).page.image(self.seal);
-            let old = self.state.index.page_ref(id).stored.filter(|_| planted!(PageInPlace));
-            let cell = self.write_page(image, old.map(|o| o.0));
+            let cell = self.cell_for_index_page(id);
+            self.write_page(cell, image);
             job.new_pages.push((id, cell, crc));
             stepped = true;
         }
@@ -151,13 +155,12 @@ impl Store {
         }
         let all = job.pages.is_empty() && job.crc_pages.is_empty() && job.crc_reads == 0;
         if all && !job.unread.is_empty() {
-            return job.read_again(self.now_ms()) || stepped;
+            return job.retry_reads(self.now_ms()) || stepped;
         }
         if all && self.background.is_drained() {
-            if !planted!(RootBeforePages) {
-                self.issue_sync();
-            }
             job.phase = Phase::Syncing;
+            mutant!(RootBeforePages => return true);
+            self.issue_sync();
             return true;
         }
         stepped
@@ -166,24 +169,30 @@ impl Store {
     fn write_crc_page(&mut self, job: &mut Checkpoint, number: u64, base: Option<&[u8]>) {
         let image = self.state.crcs.merge(number, base);
         let crc = self.seal.sum(&image);
-        let cell = self.write_page(image, None);
+        let cell = self.allocate_page_cell();
+        self.write_page(cell, image);
         job.new_crc_pages.push((number, cell, crc));
     }
 
-    /// To a fresh cell; to a given one only when a test breaks the rule.
-    fn write_page(&mut self, image: Vec<u8>, planted: Option<u64>) -> u64 {
-        let fresh = |store: &mut Self| store.state.space.allocate(1);
-        let cell = planted
-            .or_else(|| fresh(self).map(|run| run.0))
-            .expect("admission leaves room for pages");
-        self.figures.checkpoint_bytes += CELL_BYTES;
-        self.background.writes.push_back((cell * CELL_BYTES, vec![Bytes::from(image)]));
-        cell
+    /// Returns a new cell for index page `id`. The durable root still references the old one.
+    fn cell_for_index_page(&mut self, id: u32) -> u64 {
+        mutant!(PageInPlace => if let Some(old) = self.state.index.image_of(id) { return old.0 });
+        self.allocate_page_cell()
     }
 
-    /// False if it does not fit: admission bounds a root, but what versions before wrote has no bound.
+    fn allocate_page_cell(&mut self) -> u64 {
+        self.state.space.allocate(1).expect("admission leaves room for pages").0
+    }
+
+    fn write_page(&mut self, cell: u64, image: Vec<u8>) {
+        self.counters.checkpoint_bytes += CELL_BYTES;
+        self.background.writes.push_back((cell * CELL_BYTES, vec![Bytes::from(image)]));
+    }
+
+    /// Writes both copies of the new root. Returns false if it does not fit in its region, which
+    /// admission control is meant to prevent.
     fn write_root(&mut self, job: &mut Checkpoint) -> bool {
-        let root = self.root_of(job);
+        let root = self.build_root(job);
         let bytes = root.encode(self.seal);
         job.root_len = bytes.len() as u64;
         if job.root_len > self.layout.root_bytes() {
@@ -191,29 +200,29 @@ impl Store {
         }
         for copy in 0..2 {
             let region = self.layout.root_copy(root.generation, copy);
-            self.figures.checkpoint_bytes += bytes.len() as u64;
+            self.counters.checkpoint_bytes += bytes.len() as u64;
             let bufs = vec![bytes.clone()];
-            self.background.out += 1;
+            self.background.in_flight += 1;
             let kind = IoKind::Write { offset: region.offset(), bufs, durable: true };
             self.issue(IoUse::Job, kind);
         }
         true
     }
 
-    /// The older root and all it names stay, and so does the metadata log.
-    fn give_up_checkpoint(&mut self, job: Checkpoint) {
+    /// Discards the new page images. The previous root, its pages and the metadata log stay valid.
+    fn abort_checkpoint(&mut self, job: Checkpoint) {
         let state = &mut self.state;
         let images = job.new_pages.iter().map(|(_, cell, _)| *cell);
         images.for_each(|cell| state.space.release(cell));
         for (number, cell, _) in job.new_crc_pages {
-            state.crcs.forget_merge(number);
+            state.crcs.abort_merge(number);
             state.space.release(cell);
         }
         state.index.retired.extend(job.retired);
-        self.background.bar_checkpoints();
+        self.background.block_checkpoints();
     }
 
-    fn root_of(&self, job: &Checkpoint) -> Root {
+    fn build_root(&self, job: &Checkpoint) -> Root {
         let state = &self.state;
         let fresh: std::collections::BTreeMap<u32, (u64, u32)> =
             job.new_pages.iter().map(|(id, cell, crc)| (*id, (*cell, *crc))).collect();
@@ -236,12 +245,15 @@ impl Store {
         }
     }
 
-    /// The new images take the place of the older ones, some at a time. True when that was all.
+    /// Switches a bounded number of pages to their new images and frees the old ones. Returns true
+    /// when all are done.
     fn free_images(&mut self, job: &mut Checkpoint) -> bool {
         let state = &mut self.state;
         for _ in 0..FREED_PAGES {
             let old = if let Some((id, cell, crc)) = job.new_pages.pop() {
-                state.index.stored(id, cell, crc).filter(|old| *old != cell)
+                let old = state.index.stored(id, cell, crc);
+                mutant!(PageInPlace => let old = old.filter(|old| *old != cell));
+                old
             } else if let Some((number, cell, crc)) = job.new_crc_pages.pop() {
                 state.crcs.stored(number, cell, crc)
             } else if let Some(cell) = job.retired.pop() {
@@ -260,19 +272,19 @@ impl Checkpoint {
         matches!(self.phase, Phase::Freeing)
     }
 
-    /// When it goes on with pages that could not be read; in milliseconds.
-    pub fn read_again_at(&self) -> Option<u64> {
-        self.read_again_at
+    /// Returns when unreadable pages are retried, in milliseconds.
+    pub fn retry_at(&self) -> Option<u64> {
+        self.retry_at
     }
 
-    /// True if it is time.
-    fn read_again(&mut self, now_ms: u64) -> bool {
-        let due = *self.read_again_at.get_or_insert(now_ms + READ_AGAIN_MS[self.tries]);
+    /// Requeues the unreadable pages if their backoff has expired. Returns whether it has.
+    fn retry_reads(&mut self, now_ms: u64) -> bool {
+        let due = *self.retry_at.get_or_insert(now_ms + READ_RETRY_MS[self.tries]);
         if now_ms < due {
             return false;
         }
         self.tries += 1;
-        self.read_again_at = None;
+        self.retry_at = None;
         self.crc_pages.extend(self.unread.drain(..));
         true
     }

@@ -1,8 +1,9 @@
-//! Bounded reading of little-endian bytes that came from outside, and the odd widths for writing.
+//! Encoding helpers shared by all on-disk formats: a bounds-checked little-endian reader, writers
+//! for 40- and 48-bit integers, and the seeded metadata checksum.
 
 use shoal_types::{HeadEpoch, PgEpoch, Seq, Version};
 
-/// Reads from the front; `None` once the bytes do not suffice, never a panic.
+/// A cursor over untrusted bytes. Every method returns `None` if too few bytes are left.
 pub struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -52,7 +53,7 @@ impl<'a> Reader<'a> {
         self.uint(8)
     }
 
-    /// head_epoch u32, seq u48.
+    /// Reads a version: `head_epoch u32, seq u48`.
     pub fn version(&mut self) -> Option<Version> {
         let head_epoch = HeadEpoch(self.u32()?);
         let seq = Seq(self.uint(6)?);
@@ -64,7 +65,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Widths that `BufMut` lacks.
+/// Writers for the integer widths that `BufMut` lacks.
 pub trait PutLe {
     fn put_u40(&mut self, value: u64);
     fn put_version(&mut self, version: Version);
@@ -83,8 +84,8 @@ impl PutLe for Vec<u8> {
     }
 }
 
-/// Metadata checksums start from the store's uuid: what an earlier store left on the disk, or a
-/// client wrote as data, never passes as ours.
+/// The seed of metadata checksums, derived from the store's UUID. It ensures that leftovers of an
+/// earlier store, or client data, never verify as this store's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal(u32);
 

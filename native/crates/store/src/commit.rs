@@ -1,19 +1,19 @@
-//! Group commit: ops wait in order; what is ready goes into one batch; one batch is in flight.
+//! Group commit. Ops wait in one queue, all ready ops at its front form a batch, and one batch is
+//! in flight at a time.
 //!
-//! A BATCH CHANGES MEMORY WHEN IT IS FORMED, BUT NOTHING IS ANSWERED FROM IT BEFORE IT IS DURABLE:
-//! its ops are not done, a read of its blocks waits, a fold cuts before it. If its write fails the
-//! store is fenced for good, so memory never has to be turned back.
+//! A batch changes the in-memory state when it is formed, but its effects are not visible until it
+//! is durable: its ops stay incomplete, reads of its blocks wait, and a fold stops before it. A
+//! failed write fences the store, so the in-memory state never needs a rollback.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use shoal_types::{HeadEpoch, PgEpoch, PgId, StoreError, StoreReply, VolumeId};
+use shoal_types::{HeadEpoch, PgEpoch, PgId, StoreError, StoreReply, VolumeId, mutant};
 
 use crate::admission::Admission;
 use crate::batch::{BatchDraft, LogKind, LogPoint};
 use crate::io::IoKind;
-use crate::mutants::planted;
-use crate::need::takes_cells;
+use crate::need::releases_cells;
 use crate::op::Change;
 use crate::store::{IoUse, Store};
 
@@ -22,17 +22,17 @@ pub(crate) struct PendingOp {
     pub number: u64,
     pub token: u64,
     pub change: Change,
-    /// Cells were set aside for it; until then it is not started.
+    /// Whether its cells are reserved. It cannot enter a batch before that.
     pub admitted: bool,
-    /// It found no space: whatever may come back has come back once the tail is here.
+    /// Set if the op found no space: the LSN that the log tail must reach before it is rejected.
     pub waits_for: Option<u64>,
-    /// Cells that its fold may need.
+    /// Cells reserved for folding it.
     pub need: u64,
-    /// Bytes that it adds to the tables in a root.
+    /// Bytes that it adds to the tables in the root.
     pub rows: u64,
-    /// It may take cells away from blocks that ops behind it write (`need.rs`).
-    pub takes: bool,
-    /// Writes of its data to cells that are still out.
+    /// Whether it may release cells that later ops would overwrite (see `space_reservation`).
+    pub releases_cells: bool,
+    /// Number of its direct writes still in flight.
     pub direct_left: u32,
 }
 
@@ -41,7 +41,7 @@ struct InFlight {
     next: LogPoint,
     writes_left: u32,
     last_op: u64,
-    /// In memory until the batch is durable: overlaps with reads.
+    /// Results that are withheld until the batch is durable.
     ops: Vec<DoneOp>,
 }
 
@@ -53,23 +53,23 @@ struct DoneOp {
 #[derive(Default)]
 pub(crate) struct Commits {
     queue: VecDeque<PendingOp>,
-    /// How many of the queue's first ops are admitted.
+    /// Number of admitted ops at the front of the queue.
     admitted: usize,
     in_flight: Option<InFlight>,
-    /// What the batch in flight touches, for reads.
+    /// What each op of the batch in flight modifies, so that overlapping reads can wait.
     in_flight_changes: Vec<(u64, Touched)>,
     next_op: u64,
-    /// Cells set aside for ops in the queue.
+    /// Cells reserved for queued ops.
     pub(crate) queued_need: u64,
     /// Bytes of table rows that admitted ops in the queue add.
     pub(crate) queued_rows: u64,
-    /// Of the admitted ops in the queue, those that may take cells away.
-    queued_takers: u64,
+    /// Number of admitted ops in the queue that may release cells.
+    queued_releasers: u64,
     heads: BTreeMap<VolumeId, HeadEpoch>,
     pgs: BTreeMap<PgId, PgEpoch>,
 }
 
-/// What a formed op touched, once its data is in memory.
+/// What an op modifies, retained after its data has moved to the dirty map.
 pub(crate) enum Touched {
     Blocks { layer: shoal_types::LayerId, ranges: Vec<(u64, u64)> },
     Layer(shoal_types::LayerId),
@@ -92,7 +92,7 @@ impl Touched {
         }
     }
 
-    fn meets(&self, pg: PgId, layer: shoal_types::LayerId, block: u64, blocks: u64) -> bool {
+    fn overlaps(&self, pg: PgId, layer: shoal_types::LayerId, block: u64, blocks: u64) -> bool {
         match self {
             Self::Blocks { layer: l, ranges } => {
                 *l == layer && ranges.iter().any(|r| r.0 < block + blocks && block < r.1)
@@ -111,7 +111,7 @@ pub(crate) struct Draft {
     pub count: u32,
     pub data: Vec<Bytes>,
     pub data_cells: u64,
-    /// That its ops are about, whether they change them or not.
+    /// Number of blocks that its ops cover, whether or not they change them.
     pub blocks: u64,
 }
 
@@ -131,11 +131,11 @@ impl Commits {
         self.queue.len()
     }
 
-    pub fn queued_takers(&self) -> u64 {
-        self.queued_takers
+    pub fn queued_releasers(&self) -> u64 {
+        self.queued_releasers
     }
 
-    /// The first op stands without its cells: it waits for what a fold or purge gives back.
+    /// Returns whether the first op is waiting for a fold or purge to free cells.
     pub fn waits_for_space(&self) -> bool {
         self.queue.front().is_some_and(|op| !op.admitted)
     }
@@ -148,7 +148,7 @@ impl Commits {
         self.pgs.get(&pg).copied().unwrap_or_default()
     }
 
-    /// Number of the last op that is not durable yet and touches these blocks.
+    /// Returns the number of the last op that touches these blocks and is not durable yet.
     pub fn last_touching(
         &self,
         pg: PgId,
@@ -158,35 +158,35 @@ impl Commits {
     ) -> Option<u64> {
         let queued = self.queue.iter().rev();
         let queued = queued.filter(|op| op.change.touches(pg, layer, block, blocks));
-        let flying = self.in_flight_changes.iter().rev();
-        let flying = flying.filter(|(_, t)| t.meets(pg, layer, block, blocks));
-        queued.map(|op| op.number).chain(flying.map(|(n, _)| *n)).next()
+        let in_flight = self.in_flight_changes.iter().rev();
+        let in_flight = in_flight.filter(|(_, t)| t.overlaps(pg, layer, block, blocks));
+        queued.map(|op| op.number).chain(in_flight.map(|(n, _)| *n)).next()
     }
 
-    /// Number of the last op that is not durable yet.
+    /// Returns the number of the last op that is not durable yet.
     pub fn last(&self) -> Option<u64> {
-        let flying = self.in_flight.as_ref().map(|f| f.last_op);
-        self.queue.back().map(|op| op.number).or(flying)
+        let in_flight = self.in_flight.as_ref().map(|f| f.last_op);
+        self.queue.back().map(|op| op.number).or(in_flight)
     }
 
-    /// Number of the first op that is not durable yet.
+    /// Returns the number of the first op that is not durable yet.
     pub fn first(&self) -> u64 {
-        let flying = self.in_flight_changes.first().map(|(n, _)| *n);
-        flying.or(self.queue.front().map(|op| op.number)).unwrap_or(self.next_op)
+        let in_flight = self.in_flight_changes.first().map(|(n, _)| *n);
+        in_flight.or(self.queue.front().map(|op| op.number)).unwrap_or(self.next_op)
     }
 
     pub fn drain_tokens(&mut self) -> Vec<u64> {
-        let flying = self.in_flight.take().into_iter().flat_map(|f| f.ops);
-        let flying = flying.map(|op| op.token);
-        flying.chain(self.queue.drain(..).map(|op| op.token)).collect()
+        let in_flight = self.in_flight.take().into_iter().flat_map(|f| f.ops);
+        let in_flight = in_flight.map(|op| op.token);
+        in_flight.chain(self.queue.drain(..).map(|op| op.token)).collect()
     }
 
-    /// End of everything that was formed, durable or in flight.
+    /// Returns the LSN after the last batch that was formed, whether durable or in flight.
     pub fn formed_end(&self, head: LogPoint) -> u64 {
         self.in_flight.as_ref().map_or(head.lsn, |f| f.next.lsn)
     }
 
-    fn note_epochs(&mut self, change: &Change) {
+    fn record_epochs(&mut self, change: &Change) {
         let mut head = |volume, epoch: HeadEpoch| {
             let seen = self.heads.entry(volume).or_default();
             *seen = epoch.max(*seen);
@@ -213,12 +213,12 @@ impl Commits {
 
 impl Store {
     pub(crate) fn enqueue(&mut self, token: u64, change: Change) {
-        let longest = self.data_log.batch_cells_max() / 2 * 4096;
-        if change.record_bytes() as u64 > longest {
+        let max_bytes = self.data_log.batch_cells_max() / 2 * 4096;
+        if change.record_bytes() as u64 > max_bytes {
             return self.done(token, Err(StoreError::Unsupported));
         }
         let commits = &mut self.commits;
-        commits.note_epochs(&change);
+        commits.record_epochs(&change);
         let number = commits.next_op;
         commits.next_op += 1;
         commits.queue.push_back(PendingOp {
@@ -229,17 +229,17 @@ impl Store {
             waits_for: None,
             need: 0,
             rows: 0,
-            takes: false,
+            releases_cells: false,
             direct_left: 0,
         });
-        self.note_activity();
+        self.record_activity();
         if self.commits.queue.len() < 2 || self.commits.queue[self.commits.queue.len() - 2].admitted
         {
             self.admit_queued();
         }
     }
 
-    /// True if something happened.
+    /// Admits queued ops and forms the next batch. Returns whether it made progress.
     pub(crate) fn pump_queue(&mut self) -> bool {
         let refused = self.admit_queued();
         if self.commits.in_flight.is_some() {
@@ -254,28 +254,27 @@ impl Store {
     }
 
     pub(crate) fn on_direct_io(&mut self, number: u64) {
+        mutant!(DirectNotDurable => return);
         let op = self.commits.queue.iter_mut().find(|op| op.number == number);
-        if !planted!(DirectNotDurable) {
-            op.expect("an op waits for its data").direct_left -= 1;
-        }
+        op.expect("an op stays queued until its data is written").direct_left -= 1;
     }
 
     pub(crate) fn on_commit_io(&mut self) {
-        let flying = self.commits.in_flight.as_mut().expect("a batch is in flight");
-        flying.writes_left -= 1;
-        if flying.writes_left > 0 {
+        let in_flight = self.commits.in_flight.as_mut().expect("a batch is in flight");
+        in_flight.writes_left -= 1;
+        if in_flight.writes_left > 0 {
             return;
         }
-        let flying = self.commits.in_flight.take().expect("a batch is in flight");
-        self.data_log.head = flying.next;
+        let in_flight = self.commits.in_flight.take().expect("a batch is in flight");
+        self.data_log.head = in_flight.next;
         self.commits.in_flight_changes.clear();
-        for op in flying.ops {
+        for op in in_flight.ops {
             self.done(op.token, op.result);
         }
         self.start_waiting_reads();
     }
 
-    /// Admits ops in order until one has to wait. True if one was refused.
+    /// Admits ops in order until one has to wait. Returns whether any was rejected.
     fn admit_queued(&mut self) -> bool {
         let mut refused = false;
         let mut i = self.commits.admitted;
@@ -284,10 +283,10 @@ impl Store {
             match self.admit(&mut op, i == 0) {
                 Admission::Admitted => {
                     op.admitted = true;
-                    op.takes = takes_cells(&op.change);
+                    op.releases_cells = releases_cells(&op.change);
                     op.rows = self.state.tables.growth(&op.change);
                     self.commits.queued_rows += op.rows;
-                    self.commits.queued_takers += u64::from(op.takes);
+                    self.commits.queued_releasers += u64::from(op.releases_cells);
                     self.commits.queue.insert(i, op);
                     i += 1;
                     self.commits.admitted = i;
@@ -297,7 +296,7 @@ impl Store {
                     return refused;
                 }
                 Admission::Refused => {
-                    self.figures.refused_no_space += 1;
+                    self.counters.refused_no_space += 1;
                     self.done(op.token, Err(StoreError::NoSpace));
                     refused = true;
                 }
@@ -309,7 +308,7 @@ impl Store {
         refused
     }
 
-    /// Takes ready ops from the front into one batch and sends it.
+    /// Moves the ready ops at the front of the queue into one batch and writes it.
     fn form_batch(&mut self) -> bool {
         let lsn = self.data_log.head.lsn;
         let mut draft = Draft::default();
@@ -323,25 +322,21 @@ impl Store {
             self.commits.admitted -= 1;
             self.commits.queued_need -= op.need;
             self.commits.queued_rows -= op.rows;
-            self.commits.queued_takers -= u64::from(op.takes);
+            self.commits.queued_releasers -= u64::from(op.releases_cells);
             last_op = op.number;
             draft.blocks += op.change.blocks();
             self.commits.in_flight_changes.push((op.number, Touched::of(&op.change)));
-            let set_aside = self.state.dirty.reserved() + op.need;
+            let reserved = self.state.dirty.reserved() + op.need;
             let result = self.apply(lsn, op.change, &mut draft).map(|()| StoreReply::Done);
-            assert!(self.state.dirty.reserved() <= set_aside, "space is decided at admission");
+            assert!(self.state.dirty.reserved() <= reserved, "space is decided at admission");
             ops.push(DoneOp { token: op.token, result });
         }
         if ops.is_empty() {
             return false;
         }
-        if planted!(AckEarly) {
-            for op in std::mem::take(&mut ops) {
-                self.done(op.token, op.result);
-            }
-        }
+        mutant!(AckEarly => ops.drain(..).for_each(|op| self.done(op.token, op.result)));
         if draft.count == 0 {
-            // Nothing new in any of them, and whatever they repeat is durable.
+            // All ops are duplicates of changes that are already durable.
             self.commits.in_flight_changes.clear();
             ops.into_iter().for_each(|op| self.done(op.token, op.result));
             self.start_waiting_reads();
@@ -364,8 +359,8 @@ impl Store {
             records: &draft.records,
         };
         let (header, next) = batch.encode(self.seal);
-        self.figures.commits += 1;
-        self.figures.committed_bytes += (next.lsn - at.lsn) * 4096;
+        self.counters.commits += 1;
+        self.counters.committed_bytes += (next.lsn - at.lsn) * 4096;
         let mut bufs = vec![header];
         bufs.extend(draft.data);
         let writes = self.data_log.split(at.lsn, bufs);

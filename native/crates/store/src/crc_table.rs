@@ -1,7 +1,8 @@
-//! Checksums of data cells, found by physical address.
+//! The checksums of data cells, addressed by cell number.
 //!
-//! On disk: pages of 1,024 checksums. In memory: an overlay of what is newer than the pages, and
-//! a bounded cache of what was read back, in units of one slot (32 cells, 128 bytes).
+//! On disk they form pages of 1,024 checksums. In memory the table owns an overlay of checksums
+//! that are newer than their pages, and a bounded read cache in units of one slot (32 cells, 128
+//! bytes).
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,16 +10,16 @@ use crate::crc_overlay::CrcOverlay;
 use crate::layout::{CRC_PAGE_CELLS, SLOT_CELLS};
 
 const SLOT: usize = SLOT_CELLS as usize;
-/// What a checksum reads as that was never recorded or was lost with its page.
+/// The value of a checksum that was never recorded, or was lost with its page.
 pub const UNKNOWN: u32 = 0;
 
 pub struct CrcTable {
     overlay: CrcOverlay,
-    /// What was newer than a page whose new image is made and not yet durable.
+    /// Overlay entries that were merged into a page image that is not durable yet.
     merged: CrcOverlay,
-    /// Page number → cell and checksum of its durable image.
+    /// Maps a page number to the cell and checksum of its durable image.
     pages: BTreeMap<u64, (u64, u32)>,
-    /// Knows of everything newer, so that nothing has to be told to it when a page is stored.
+    /// Updated by every `set`, so that storing a page never has to invalidate it.
     cache: Cache,
 }
 
@@ -36,7 +37,7 @@ impl CrcTable {
         cell / CRC_PAGE_CELLS
     }
 
-    /// The checksum, if memory has it; otherwise the page has to be read.
+    /// Returns the checksum of `cell`, or `None` if its page has to be read first.
     pub fn get(&mut self, cell: u64) -> Option<u32> {
         if let Some(crc) = self.overlay.get(cell).or_else(|| self.merged.get(cell)) {
             return Some(crc);
@@ -44,7 +45,7 @@ impl CrcTable {
         if let Some(unit) = self.cache.get(cell / SLOT_CELLS) {
             return Some(unit[(cell % SLOT_CELLS) as usize]);
         }
-        // Never written: there is nothing to read.
+        // A page that was never written has nothing to read.
         (!self.pages.contains_key(&Self::page_number(cell))).then_some(UNKNOWN)
     }
 
@@ -53,7 +54,7 @@ impl CrcTable {
         self.cache.update(cell, crc);
     }
 
-    /// A page was read from disk and its checksum was right: keep the wanted slot.
+    /// Caches one slot of a page image that was read from disk and verified.
     pub fn fill(&mut self, number: u64, image: &[u8], slot: u64) {
         let at = ((slot - number * (CRC_PAGE_CELLS / SLOT_CELLS)) * SLOT_CELLS * 4) as usize;
         let mut unit = [UNKNOWN; SLOT];
@@ -74,13 +75,13 @@ impl CrcTable {
         self.pages.iter().map(|(n, p)| (*n, *p))
     }
 
-    /// Pages that the overlay changes.
+    /// Returns the pages that have entries in the overlay.
     pub fn dirty_pages(&self) -> Vec<u64> {
         self.overlay.page_numbers().collect()
     }
 
-    /// The page's new image: what is on disk, or what memory still has of it, and the overlay over it. What
-    /// changes from now on is for the next one.
+    /// Builds the new image of a page by applying the overlay to `base`, or to the cached slots if
+    /// there is no usable image. Later changes go into the next image.
     pub fn merge(&mut self, number: u64, base: Option<&[u8]>) -> Vec<u8> {
         let mut image = base.map_or_else(|| self.cached(number), <[u8]>::to_vec);
         for (cell, crc) in self.overlay.range(Self::cells_of(number)) {
@@ -91,22 +92,22 @@ impl CrcTable {
         image
     }
 
-    /// No root will name the image that was merged.
-    pub fn forget_merge(&mut self, number: u64) {
+    /// Undoes `merge`, because no root will reference that image.
+    pub fn abort_merge(&mut self, number: u64) {
         let newer = self.overlay.take(number);
         self.overlay.put(number, self.merged.take(number));
         let cell = |at| number * CRC_PAGE_CELLS + u64::from(at);
         newer.into_iter().for_each(|(at, crc)| self.overlay.set(cell(at), crc));
     }
 
-    /// A page's image as far as it is cached.
+    /// Reconstructs a page image from the cache; uncached checksums are `UNKNOWN`.
     fn cached(&self, number: u64) -> Vec<u8> {
         let slots = Self::cells_of(number).step_by(SLOT).map(|cell| cell / SLOT_CELLS);
         let unit = |slot| self.cache.peek(slot).copied().unwrap_or([UNKNOWN; SLOT]);
         slots.flat_map(unit).flat_map(u32::to_le_bytes).collect()
     }
 
-    /// The newest root names the image that was merged. Returns the old image's cell.
+    /// Records that the durable root references the merged image. Returns the old image's cell.
     pub fn stored(&mut self, number: u64, cell: u64, crc: u32) -> Option<u64> {
         self.merged.take(number);
         self.pages.insert(number, (cell, crc)).map(|p| p.0)
@@ -133,15 +134,15 @@ impl CrcTable {
     }
 }
 
-/// Two generations: what was used since the older one was dropped stays. No order is kept, so a
-/// hit costs one look-up.
+/// A two-generation approximation of LRU. When the young generation is full it replaces the old
+/// one, and a hit in the old one is promoted. A hit in the young one costs a single lookup.
 struct Cache {
     young: HashMap<u64, Box<[u32; SLOT]>>,
     old: HashMap<u64, Box<[u32; SLOT]>>,
     units_max: usize,
 }
 
-/// Memory of one cached unit: the checksums, the key, the table's slack.
+/// Estimated memory per cached slot (checksums, key and table overhead), in bytes.
 const UNIT_BYTES: u64 = SLOT_CELLS * 4 + 40;
 
 impl Cache {
@@ -149,7 +150,7 @@ impl Cache {
         Self { young: HashMap::new(), old: HashMap::new(), units_max: units_max(bytes) }
     }
 
-    /// A generation that has no room any more is dropped whole: a cache fills again.
+    /// Changes the budget. A generation that exceeds it is dropped entirely.
     fn resize(&mut self, bytes: u64) {
         self.units_max = units_max(bytes);
         for generation in [&mut self.young, &mut self.old] {
@@ -176,7 +177,7 @@ impl Cache {
         self.insert(slot, Box::new(crcs));
     }
 
-    /// A newer checksum for a unit that may be cached.
+    /// Updates one checksum if its slot is cached.
     fn update(&mut self, cell: u64, crc: u32) {
         let slot = cell / SLOT_CELLS;
         let unit = self.young.get_mut(&slot).or_else(|| self.old.get_mut(&slot));
@@ -197,7 +198,7 @@ impl Cache {
     }
 }
 
-/// Of one generation.
+/// Returns the capacity of one generation, in slots.
 fn units_max(bytes: u64) -> usize {
     (bytes / UNIT_BYTES / 2).max(16) as usize
 }
@@ -205,11 +206,11 @@ fn units_max(bytes: u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::rng::Rng;
+    use shoal_types::rng::SeededRng;
 
     const CELLS: u64 = 3 * CRC_PAGE_CELLS;
 
-    /// Pages on disk, and the newest checksum of every cell.
+    /// The model: the stored pages, and the newest checksum of every cell.
     struct Disk {
         pages: BTreeMap<u64, Vec<u8>>,
         newest: BTreeMap<u64, u32>,
@@ -224,16 +225,16 @@ mod tests {
             assert_eq!(table.get(cell), Some(self.newest.get(&cell).copied().unwrap_or(UNKNOWN)));
         }
 
-        /// Each page is merged, and then named by a root or not; checksums come all the time.
-        fn checkpoint(&mut self, table: &mut CrcTable, rng: &mut Rng) {
-            let given_up = rng.one_in(4);
+        /// Merges all dirty pages, then commits or aborts, with concurrent updates.
+        fn checkpoint(&mut self, table: &mut CrcTable, rng: &mut SeededRng) {
+            let aborted = rng.one_in(4);
             let numbers = table.dirty_pages();
             let merge = |n: &u64| (*n, table.merge(*n, self.pages.get(n).map(Vec::as_slice)));
             let images: Vec<(u64, Vec<u8>)> = numbers.iter().map(merge).collect();
             (0..rng.below(50)).for_each(|_| self.write(table, rng));
             for (number, image) in images {
-                if given_up {
-                    table.forget_merge(number);
+                if aborted {
+                    table.abort_merge(number);
                 } else {
                     table.stored(number, 1, 1);
                     self.pages.insert(number, image);
@@ -242,16 +243,16 @@ mod tests {
             }
         }
 
-        fn write(&mut self, table: &mut CrcTable, rng: &mut Rng) {
-            let (cell, crc) = (rng.below(CELLS), rng.next() as u32);
+        fn write(&mut self, table: &mut CrcTable, rng: &mut SeededRng) {
+            let (cell, crc) = (rng.below(CELLS), rng.next_u64() as u32);
             table.set(cell, crc);
             self.newest.insert(cell, crc);
         }
     }
 
     #[test]
-    fn always_knows_the_newest_checksum() {
-        let mut rng = Rng::new(1);
+    fn always_returns_the_newest_checksum() {
+        let mut rng = SeededRng::new(1);
         let mut table = CrcTable::new(0);
         let mut disk = Disk { pages: BTreeMap::new(), newest: BTreeMap::new() };
         for _ in 0..300 {
@@ -261,6 +262,6 @@ mod tests {
         }
         (0..CELLS).for_each(|cell| disk.check(&mut table, cell));
         disk.checkpoint(&mut table, &mut rng);
-        assert!(table.overlay_bytes() < 10_000, "what is stored is not kept twice");
+        assert!(table.overlay_bytes() < 10_000, "stored checksums leave the overlay");
     }
 }

@@ -1,5 +1,7 @@
-//! Records of the data log. Each is absolute: replaying the log in order, from any point at or
-//! before the tail, ends in the same state.
+//! The records of the data log (docs/internals/formats/store.md, "Records of the data log").
+//!
+//! Records are idempotent: replaying the log in order from any point at or before the tail produces
+//! the same state.
 
 use bytes::BufMut;
 use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Version, VolumeId};
@@ -7,15 +9,16 @@ use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Version, VolumeId
 use crate::codec::{PutLe, Reader};
 use crate::index::Stamp;
 
-/// Most blocks of one run.
+/// Maximum number of blocks in one run.
 pub const RUN_BLOCKS_MAX: u16 = 256;
 
-/// Consecutive blocks of one layer get this content, whatever was there.
+/// Unconditionally sets the content of consecutive blocks of one layer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// Its id, not its local number: the checksums of the blocks can be checked by it alone.
+    /// The layer's ID rather than its local number, so that block checksums can be verified without
+    /// the tables.
     pub layer: LayerId,
-    /// Local number.
+    /// The PG's local number.
     pub pg: u32,
     pub block: u64,
     pub count: u16,
@@ -27,11 +30,11 @@ pub struct Run {
 pub enum RunBody {
     /// The blocks follow in the batch's data cells.
     Inline { crcs: Vec<u32> },
-    /// The blocks lie in these cells, durable before this record was written.
+    /// The blocks are in consecutive cells, which were durable before this record was written.
     Direct { cell: u64, crcs: Vec<u32> },
-    /// Reads as zeros.
+    /// The blocks read as zeros.
     Zero,
-    /// Forgotten.
+    /// The blocks have no entry in this layer.
     Absent,
 }
 
@@ -42,7 +45,7 @@ pub enum DataRecord {
         volume: VolumeId,
         epoch: HeadEpoch,
     },
-    /// A PG under its local number; a new number for a known PG drops what the old one held.
+    /// Sets a PG's local number and epoch. A new number for an existing PG drops its data.
     Pg {
         local: u32,
         pg: PgId,
@@ -53,7 +56,7 @@ pub enum DataRecord {
         pg: u32,
         watermark: Version,
     },
-    /// Newest version there, which no run may have.
+    /// Raises the newest version of a (volume, PG) without writing a block.
     Newest {
         volume: VolumeId,
         pg: u32,
@@ -70,7 +73,7 @@ pub enum DataRecord {
     ForgetLayer {
         local: u32,
     },
-    /// A start: whatever was torn behind the log's end is overwritten.
+    /// The first record of every start. It overwrites any torn batch at the end of the log.
     Open {
         start_id: u64,
     },
@@ -220,5 +223,5 @@ fn decode_crcs(r: &mut Reader<'_>, count: u16) -> Option<Vec<u32>> {
     (0..count).map(|_| r.u32()).collect()
 }
 
-/// Highest block number + 1 that fits (layer, chunk u32).
+/// Exclusive upper bound of block numbers, since the index stores a chunk number in 32 bits.
 pub const BLOCKS_MAX: u64 = 1 << 37;

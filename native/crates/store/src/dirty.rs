@@ -1,4 +1,7 @@
-//! Blocks that the data log holds and the cells do not yet: newest state of each.
+//! The dirty map: the newest state of each block that is in the data log but not yet folded.
+//!
+//! Commits and replay insert blocks, and folds and purges remove them. The map also maintains the
+//! memory and space totals that admission control uses.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -8,14 +11,14 @@ use shoal_types::BLOCK_BYTES;
 
 use crate::index::{ChunkKey, Stamp};
 
-/// A chunk of one PG, by local numbers.
+/// Identifies a chunk within a PG, by local numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DirtyKey {
     pub pg: u32,
     pub chunk: ChunkKey,
 }
 
-/// Newest content of a block.
+/// The newest content of a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
     Inline { data: Bytes, crc: u32 },
@@ -32,20 +35,20 @@ impl Content {
 
 #[derive(Clone, Debug)]
 pub struct DirtyBlock {
-    /// Of the batch that holds the record.
+    /// LSN of the batch that holds the record.
     pub lsn: u64,
     pub stamp: Stamp,
     pub content: Content,
-    /// The fold may need a new cell for it.
+    /// Whether folding it may need a new cell.
     pub reserves: bool,
-    /// The fold gives back the cell that the index holds for it.
+    /// Whether folding it frees the cell that the index holds for this block.
     pub frees: bool,
 }
 
 #[derive(Default)]
 pub struct DirtyChunk {
     mask: u32,
-    /// In the order of the mask's bits.
+    /// One element per set bit of `mask`, in bit order.
     blocks: Vec<DirtyBlock>,
 }
 
@@ -82,7 +85,7 @@ impl DirtyChunk {
     }
 }
 
-/// Memory of one dirty block beside its data.
+/// Estimated memory per dirty block, excluding its data, in bytes.
 const OVERHEAD_BYTES: u64 = size_of::<DirtyBlock>() as u64 + 16;
 
 #[derive(Default)]
@@ -91,13 +94,14 @@ pub struct Dirty {
     blocks: u64,
     bytes: u64,
     reserved: u64,
-    /// Blocks whose fold may give a cell back.
+    /// Number of blocks whose fold might free a cell.
     freeing: u64,
-    coming_back: u64,
+    /// Number of blocks whose fold is known to free a cell.
+    reclaimable: u64,
 }
 
 impl Dirty {
-    /// Returns what it replaces; the caller releases its cell.
+    /// Returns the replaced block. The caller must release its cell.
     pub fn insert(&mut self, key: DirtyKey, bit: usize, block: DirtyBlock) -> Option<DirtyBlock> {
         self.count(&block, true);
         let old = self.chunks.entry(key).or_default().insert(bit, block);
@@ -141,13 +145,13 @@ impl Dirty {
         self.chunks.range(from..).take_while(move |(k, _)| k.pg == pg).map(|(k, c)| (*k, c))
     }
 
-    /// The next chunks behind `after`, in order.
-    pub fn keys_behind(&self, after: Option<DirtyKey>, most: usize) -> Vec<DirtyKey> {
+    /// Returns the keys of up to `limit` chunks that follow `after`, in order.
+    pub fn keys_after(&self, after: Option<DirtyKey>, limit: usize) -> Vec<DirtyKey> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.chunks.range((from, Bound::Unbounded)).take(most).map(|(key, _)| *key).collect()
+        self.chunks.range((from, Bound::Unbounded)).take(limit).map(|(key, _)| *key).collect()
     }
 
-    /// Takes out whole chunks, for blocks that were dropped.
+    /// Removes whole chunks of deleted layers or dropped PGs, and returns their blocks.
     pub fn drain(&mut self, keys: Vec<DirtyKey>) -> Vec<(DirtyKey, usize, DirtyBlock)> {
         let mut out = Vec::new();
         for key in keys {
@@ -175,19 +179,19 @@ impl Dirty {
         self.bytes
     }
 
-    /// Cells that a fold of everything may need.
+    /// Returns the number of cells that folding everything may need.
     pub fn reserved(&self) -> u64 {
         self.reserved
     }
 
-    /// A fold may give cells back.
+    /// Returns whether a fold might free cells.
     pub fn may_free(&self) -> bool {
         self.freeing > 0
     }
 
-    /// Cells that a fold of everything gives back, as far as it is known.
-    pub fn coming_back(&self) -> u64 {
-        self.coming_back
+    /// Returns the number of cells that folding everything is known to free.
+    pub fn reclaimable(&self) -> u64 {
+        self.reclaimable
     }
 
     fn count(&mut self, block: &DirtyBlock, add: bool) {
@@ -198,6 +202,6 @@ impl Dirty {
         self.bytes = sign(self.bytes, bytes);
         self.reserved = sign(self.reserved, u64::from(block.reserves));
         self.freeing = sign(self.freeing, u64::from(!data));
-        self.coming_back = sign(self.coming_back, u64::from(block.frees));
+        self.reclaimable = sign(self.reclaimable, u64::from(block.frees));
     }
 }

@@ -1,162 +1,157 @@
-//! Why a store cannot be made or opened.
-
-use std::fmt;
+//! Errors of formatting and opening a store.
+//!
+//! The runtime prefixes their messages with the path of the disk.
 
 use shoal_types::DiskId;
+use thiserror::Error;
 
 use crate::io::IoError;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why a disk could not be formatted.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FormatError {
     /// The disk is smaller than the smallest store.
+    #[error("too small for a store: the minimum is {} MiB", .min_bytes >> 20)]
     TooSmall {
-        least_bytes: u64,
+        /// The minimum disk size.
+        min_bytes: u64,
     },
-    /// The disk is larger than cell addresses reach.
+    /// The disk is larger than the largest supported store.
+    #[error("too large for a store: the maximum is {} TiB", .max_bytes >> 40)]
     TooLarge {
-        most_bytes: u64,
+        /// The maximum disk size.
+        max_bytes: u64,
     },
+    /// A write or sync failed.
+    #[error(transparent)]
     Io(IoError),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why a store could not be opened.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RecoveryError {
-    Io(IoError),
-    /// Neither superblock copy is one of ours.
+    /// The disk failed or does not respond. The store may be intact, so the caller should retry.
+    #[error(transparent)]
+    Io(#[from] IoError),
+    /// Neither superblock copy has Shoal's magic number.
+    #[error("the disk holds no store")]
     NoStore,
-    /// Both superblock copies are damaged.
+    /// Neither superblock copy is valid, and at least one is corrupt or unreadable.
+    #[error("both copies of the superblock are damaged")]
     DamagedSuperblock,
-    /// Written by a newer version: these feature bits (incompatible ones, or ones that forbid writing)
-    /// or this format are unknown.
+    /// The store has an unknown major version, or unknown features that prevent writing.
+    #[error(
+        "the store was written by a newer version of Shoal (format {major}, features {incompat:#x})"
+    )]
     Newer {
+        /// The unknown incompatible or read-only-compatible feature bits.
         incompat: u64,
+        /// The major version in the superblock.
         major: u16,
     },
-    /// A store of another cluster.
+    /// The store has a pre-release format that is no longer supported.
+    #[error("store format {major}.{minor} is no longer supported; wipe the disk and add it again")]
+    Obsolete {
+        /// The major version in the superblock.
+        major: u16,
+        /// The minor version in the superblock.
+        minor: u16,
+    },
+    /// The store belongs to another cluster.
+    #[error("the store belongs to another cluster: {:032x}", u128::from_be_bytes(*.found))]
     ForeignCluster {
+        /// The cluster ID in the superblock.
         found: [u8; 16],
     },
-    /// Another disk's store.
+    /// The store belongs to another disk of this cluster.
+    #[error("the disk holds the store of disk {found}")]
     OtherDisk {
+        /// The disk ID in the superblock.
         found: DiskId,
     },
-    /// The disk has shrunk below what the store was made for.
+    /// The disk has shrunk since it was formatted.
+    #[error("the disk is smaller than its store, which needs {need_bytes} bytes")]
     DeviceTooSmall {
+        /// The size for which the store was formatted.
         need_bytes: u64,
     },
-    /// Metadata is damaged or missing: the store takes part in nothing until it is rebuilt.
+    /// Metadata is corrupt or missing. The store must be reformatted and rebuilt.
+    #[error("the store is damaged: {what}")]
     Damaged {
+        /// The first inconsistency that recovery found.
         what: Damage,
     },
-    /// This machine computes wrong checksums.
+    /// The CRC-32C known-answer test failed.
+    #[error("CRC-32C self-test failed: this machine computes wrong checksums")]
     SelfTest,
 }
 
-/// Which part of the metadata is damaged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// An inconsistency in a store's metadata. Log positions are LSNs, in cells.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Damage {
-    /// No root is whole.
+    /// No copy of the root is valid.
+    #[error("no valid root was found")]
     Root,
-    /// A batch lies behind the end of the log's chain: the middle is damaged.
+    /// A valid batch follows the end of the data log's chain, so a batch in between is corrupt.
+    #[error("the data log has a gap from LSN {end} to {found}")]
     DataLogMiddle {
+        /// Where the chain ends.
         end: u64,
+        /// Where the later batch starts.
         found: u64,
     },
+    /// The same for the metadata log.
+    #[error("the metadata log has a gap from LSN {end} to {found}")]
     MetaLogMiddle {
+        /// Where the chain ends.
         end: u64,
+        /// Where the later batch starts.
         found: u64,
     },
-    /// The other log saw this log longer than it is.
+    /// The data log is shorter than the metadata log recorded.
+    #[error("the data log ends at LSN {end}, but had reached {seen}")]
     DataLogShort {
+        /// Where the log ends.
         end: u64,
+        /// The end that the other log recorded.
         seen: u64,
     },
+    /// The metadata log is shorter than the data log recorded.
+    #[error("the metadata log ends at LSN {end}, but had reached {seen}")]
     MetaLogShort {
+        /// Where the log ends.
         end: u64,
+        /// The end that the other log recorded.
         seen: u64,
     },
-    /// A record of a valid batch makes no sense.
+    /// A batch has a valid checksum but contains a malformed record.
+    #[error("the log batch at LSN {lsn} contains a malformed record")]
     Record {
+        /// Where the batch starts.
         lsn: u64,
     },
-    /// An index page fails its checks.
+    /// An index page is unreadable, corrupt, or not the one that the root references.
+    #[error("the index page in cell {cell} is corrupt")]
     IndexPage {
+        /// The page's cell.
         cell: u64,
     },
-    /// The index pages of a PG do not tile the hash range.
+    /// The index pages of a PG do not cover the hash range exactly once.
+    #[error("the index of local PG {pg} has gaps")]
     IndexTiling {
+        /// The PG's local number in this store.
         pg: u32,
     },
-    /// Two owners for one cell.
+    /// A cell is referenced twice.
+    #[error("cell {cell} is referenced twice")]
     CellShared {
+        /// The cell's number.
         cell: u64,
     },
-    /// A cell outside of the disk.
+    /// A referenced cell lies outside the cell region.
+    #[error("cell {cell} is out of range")]
     CellRange {
+        /// The cell's number.
         cell: u64,
     },
-}
-
-impl fmt::Display for FormatError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooSmall { least_bytes } => {
-                write!(f, "too small for a store: {} MiB are the least", least_bytes >> 20)
-            }
-            Self::TooLarge { most_bytes } => {
-                write!(f, "too large for a store: {} TiB are the most", most_bytes >> 40)
-            }
-            Self::Io(error) => error.fmt(f),
-        }
-    }
-}
-
-impl fmt::Display for RecoveryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => error.fmt(f),
-            Self::NoStore => f.write_str("no store is on it"),
-            Self::DamagedSuperblock => f.write_str("both copies of its superblock are damaged"),
-            Self::Newer { incompat, major } => write!(
-                f,
-                "its store was written by a newer version of Shoal (format {major}, features \
-                 {incompat:#x})"
-            ),
-            Self::ForeignCluster { found } => {
-                f.write_str("its store belongs to another cluster: ")?;
-                found.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-            }
-            Self::OtherDisk { found } => write!(f, "it holds the store of disk {found}"),
-            Self::DeviceTooSmall { need_bytes } => {
-                write!(f, "it has become smaller than its store, which needs {need_bytes} bytes")
-            }
-            Self::Damaged { what } => write!(f, "its store is damaged: {what}"),
-            Self::SelfTest => f.write_str("this machine computes wrong checksums"),
-        }
-    }
-}
-
-impl fmt::Display for Damage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Root => f.write_str("no root is whole"),
-            Self::DataLogMiddle { end, found } => {
-                write!(f, "the data log ends at {end} and goes on at {found}")
-            }
-            Self::MetaLogMiddle { end, found } => {
-                write!(f, "the metadata log ends at {end} and goes on at {found}")
-            }
-            Self::DataLogShort { end, seen } => {
-                write!(f, "the data log ends at {end}, and had come to {seen}")
-            }
-            Self::MetaLogShort { end, seen } => {
-                write!(f, "the metadata log ends at {end}, and had come to {seen}")
-            }
-            Self::Record { lsn } => write!(f, "a record at {lsn} of a log makes no sense"),
-            Self::IndexPage { cell } => write!(f, "the index page in cell {cell} fails its checks"),
-            Self::IndexTiling { pg } => write!(f, "the index of group {pg} has gaps"),
-            Self::CellShared { cell } => write!(f, "cell {cell} has two owners"),
-            Self::CellRange { cell } => write!(f, "cell {cell} is outside of the disk"),
-        }
-    }
 }

@@ -1,5 +1,7 @@
-//! Makes an empty store on a disk. Whatever was there is lost; asking first is the caller's part
-//! (`probe`).
+//! Formats a disk with an empty store.
+//!
+//! Formatting destroys the previous content. The caller is responsible for checking the disk with
+//! `probe` first.
 
 use bytes::Bytes;
 
@@ -13,46 +15,61 @@ use crate::root::Root;
 use crate::superblock::{FORMATTING, Superblock};
 use crate::task::{Disk, DiskTask};
 
-/// Zeros written at once, in cells.
+/// Length of one zeroing write, in cells.
 const ZERO_CELLS: u64 = 256;
 
-/// A format under way: drive `poll` and `on_io` until `take` gives the outcome.
+/// A format in progress. Call [`Self::poll`] and [`Self::on_io`] until [`Self::take`] returns the
+/// result.
 pub struct Format(DiskTask<Result<(), FormatError>>);
 
 impl Format {
+    /// Chooses the layout and starts formatting.
+    ///
+    /// # Errors
+    /// [`FormatError::TooSmall`] or [`FormatError::TooLarge`] if the disk is not between 8 MiB and
+    /// 16 TiB.
     pub fn new(params: FormatParams) -> Result<Self, FormatError> {
         let layout = Layout::choose(params.device_bytes)?;
         let superblock = Superblock::new(params.identity, layout);
         Ok(Self(DiskTask::new(|disk| async move {
-            write_all(&disk, &superblock, params.log_beyond).await.map_err(FormatError::Io)
+            write_all(&disk, &superblock, params.previous_log_position)
+                .await
+                .map_err(FormatError::Io)
         })))
     }
 
+    /// Returns the next disk command, or `None` until another command completes.
     pub fn poll(&mut self) -> Option<DiskIo> {
         self.0.poll()
     }
 
+    /// Completes a command that [`Self::poll`] returned.
     pub fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>) {
         self.0.on_io(id, result);
     }
 
+    /// Returns the result once, when the format has finished.
     pub fn take(&mut self) -> Option<Result<(), FormatError>> {
         self.0.take()
     }
 }
 
-/// ORDER: no superblock while anything else is missing, so that a format that was cut short is
-/// no store at all.
-async fn write_all(disk: &Disk, superblock: &Superblock, log_beyond: u64) -> Result<(), IoError> {
+/// Writes the superblocks last, so that an interrupted format never looks like a store.
+async fn write_all(
+    disk: &Disk,
+    superblock: &Superblock,
+    previous_log_position: u64,
+) -> Result<(), IoError> {
     let layout = &superblock.layout;
     let blank = Bytes::from(vec![0; CELL_BYTES as usize]);
     disk.write(layout.last_superblock_offset(), vec![blank], false).await?;
-    // Who is cut short is told from a disk with somebody's data by this.
-    let mut mark = vec![0; CELL_BYTES as usize];
-    mark[..FORMATTING.len()].copy_from_slice(&FORMATTING);
-    disk.write(0, vec![Bytes::from(mark)], false).await?;
+    // This marker distinguishes an interrupted format from foreign data.
+    let mut marker = vec![0; CELL_BYTES as usize];
+    marker[..FORMATTING.len()].copy_from_slice(&FORMATTING);
+    disk.write(0, vec![Bytes::from(marker)], false).await?;
     disk.sync().await?;
-    // Zeros, not holes: an append to a log never has to allocate below us.
+    // Write real zeros rather than holes, so that a log append never makes the underlying file
+    // system allocate.
     for region in [layout.roots, layout.data_log, layout.meta_log, layout.map] {
         zero(disk, region).await?;
     }
@@ -60,7 +77,7 @@ async fn write_all(disk: &Disk, superblock: &Superblock, log_beyond: u64) -> Res
     let root = Root {
         generation: 1,
         meta: Ring::first_point(layout.meta_log, 0),
-        data: Ring::first_point(layout.data_log, log_beyond),
+        data: Ring::first_point(layout.data_log, previous_log_position),
         ..Root::default()
     };
     let root = root.encode(seal);

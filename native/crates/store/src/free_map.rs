@@ -1,36 +1,37 @@
-//! Which cells are free: one bit per cell, and summary bits per slot.
-//! Derived from index, page tables and log at every start, never stored.
+//! The cell allocator: one bit per cell, plus summary bits per slot. Recovery derives it from the
+//! index, the root and the log; it is never stored.
 //!
-//! A SLOT HAS AS MANY CELLS AS A CHUNK HAS BLOCKS. A chunk that is written block by block, in any order, gets a whole free
-//! slot, each block the cell of its own place in it: the index needs one piece for them, not one for each. Everything
-//! else goes side by side into slots of its own, and into the holes only when no whole slot is left.
+//! A slot has as many cells as a chunk has blocks. A chunk that is written block by block, in any
+//! order, gets an empty slot with each block at its own offset, so that the index needs one piece
+//! instead of one per block. Other allocations are packed into separate slots, and use holes only
+//! when no empty slot is left.
 
 use crate::layout::{Region, SLOT_CELLS};
 
-/// Slots looked at for a run of the wished length before a shorter one is taken.
+/// Number of slots searched for a run of the requested length before a shorter one is accepted.
 const SEARCH_SLOTS: usize = 256;
 
 pub struct FreeMap {
     first_slot: u64,
-    /// Bit set = cell used.
+    /// One word per slot; a set bit is a used cell.
     used: Vec<u32>,
-    /// Bit set = the slot has a free cell.
+    /// One bit per slot, set if it has a free cell.
     any_free: Vec<u64>,
-    /// Bit set = all cells of the slot are free.
+    /// One bit per slot, set if all its cells are free.
     all_free: Vec<u64>,
-    /// How many these are: where there is none, every new block would search the whole disk for one.
-    whole_slots: usize,
+    /// Number of empty slots. Without it, every new block would scan a disk that has none.
+    empty_slots: usize,
     free: u64,
-    /// Where the next run begins, if that cell is free.
+    /// The cell after the previous run, where the next one starts if it is free.
     next_run: u64,
-    /// Slots before this one were given to chunks since the last turn.
+    /// Round-robin cursor for assigning empty slots to chunks.
     next_slot: usize,
-    /// Where holes are looked for.
+    /// The slot at which the search for a run starts.
     cursor: usize,
 }
 
 impl FreeMap {
-    /// All cells of the region free.
+    /// Creates a map in which all cells of the region are free.
     pub fn new(cells: Region) -> Self {
         assert!(cells.first.is_multiple_of(SLOT_CELLS), "slots are aligned");
         let slots = cells.cells.div_ceil(SLOT_CELLS) as usize;
@@ -39,7 +40,7 @@ impl FreeMap {
             used: vec![0; slots],
             any_free: vec![0; slots.div_ceil(64)],
             all_free: vec![0; slots.div_ceil(64)],
-            whole_slots: 0,
+            empty_slots: 0,
             free: cells.cells,
             next_run: cells.first,
             next_slot: 0,
@@ -66,7 +67,7 @@ impl FreeMap {
         slot.is_some_and(|s| s < self.used.len() as u64)
     }
 
-    /// False if it is used already.
+    /// Marks a cell as used. Returns false if it already was.
     pub fn take(&mut self, cell: u64) -> bool {
         let (slot, bit) = self.locate(cell);
         if self.used[slot] >> bit & 1 == 1 {
@@ -86,21 +87,24 @@ impl FreeMap {
         self.summarize(slot);
     }
 
-    /// True if the cell exists and was free.
+    /// Marks a cell as used if it exists and is free. Returns whether it did.
     pub fn take_if_free(&mut self, cell: u64) -> bool {
         self.contains(cell) && self.take(cell)
     }
 
-    /// First cell of a slot that nobody uses. It is the caller's only as far as cells are taken.
-    pub fn whole_slot(&mut self) -> Option<u64> {
-        let slot = next_set(self.whole(), self.next_slot).or_else(|| next_set(self.whole(), 0))?;
+    /// Returns the first cell of an empty slot, without allocating any of its cells.
+    pub fn empty_slot(&mut self) -> Option<u64> {
+        let slot = next_set(self.empty_slot_bits(), self.next_slot)
+            .or_else(|| next_set(self.empty_slot_bits(), 0))?;
         self.next_slot = slot + 1;
         Some((self.first_slot + slot as u64) * SLOT_CELLS)
     }
 
-    /// A run of at most `want` cells, as long as a short search finds; `None` if none is free.
+    /// Allocates up to `want` consecutive cells: the longest run that a bounded search finds.
+    /// Returns (first cell, length), or `None` if no cell is free.
     pub fn allocate(&mut self, want: u64) -> Option<(u64, u64)> {
-        let found = self.behind_last_run(want).or_else(|| self.search(self.whole(), want));
+        let found =
+            self.continue_last_run(want).or_else(|| self.search(self.empty_slot_bits(), want));
         let (slot, bit, len) = found.or_else(|| self.search(&self.any_free, want))?;
         let first = (self.first_slot + slot as u64) * SLOT_CELLS + u64::from(bit);
         for cell in first..first + len {
@@ -111,15 +115,15 @@ impl FreeMap {
         Some((first, len))
     }
 
-    fn whole(&self) -> &[u64] {
-        if self.whole_slots == 0 { &[] } else { &self.all_free }
+    fn empty_slot_bits(&self) -> &[u64] {
+        if self.empty_slots == 0 { &[] } else { &self.all_free }
     }
 
-    /// As long as that slot is its own, and there is room for all.
-    fn behind_last_run(&self, want: u64) -> Option<(usize, u32, u64)> {
-        let is_own = !self.next_run.is_multiple_of(SLOT_CELLS) && self.is_free(self.next_run);
+    /// Continues the previous run if it ended inside a slot and all `want` cells fit.
+    fn continue_last_run(&self, want: u64) -> Option<(usize, u32, u64)> {
+        let is_open = !self.next_run.is_multiple_of(SLOT_CELLS) && self.is_free(self.next_run);
         let (slot, bit) = self.locate(self.next_run);
-        let len = if is_own { self.run_at(slot, bit, want) } else { 0 };
+        let len = if is_open { self.run_at(slot, bit, want) } else { 0 };
         (len == want).then_some((slot, bit, len))
     }
 
@@ -128,7 +132,7 @@ impl FreeMap {
         self.used.get(slot).is_some_and(|used| used >> bit & 1 == 0)
     }
 
-    /// Best run found that begins in one of these slots: slot, bit, length.
+    /// Returns (slot, bit, length) of the longest run found that starts in one of `slots`.
     fn search(&self, slots: &[u64], want: u64) -> Option<(usize, u32, u64)> {
         let mut best: Option<(usize, u32, u64)> = None;
         let mut seen = 0;
@@ -150,7 +154,7 @@ impl FreeMap {
         best
     }
 
-    /// Longest run that starts in the slot, up to `want`.
+    /// Returns (bit, length) of the longest run that starts in the slot, capped at `want`.
     fn longest_run(&self, slot: usize, want: u64) -> (u32, u64) {
         let free = !self.used[slot];
         let (mut best, mut bit) = ((0, 0), 0);
@@ -169,8 +173,8 @@ impl FreeMap {
         best
     }
 
-    /// Up to `want` free cells from this one on. Only a run that reaches the slot's end goes on, into slots that are
-    /// wholly free.
+    /// Counts the free cells from this one on, up to `want`. A run continues past the end of its
+    /// slot only into empty slots.
     fn run_at(&self, slot: usize, bit: u32, want: u64) -> u64 {
         let mut len = u64::from((!self.used[slot] >> bit).trailing_ones());
         let mut next = slot + 1;
@@ -184,8 +188,8 @@ impl FreeMap {
     }
 
     fn summarize(&mut self, slot: usize) {
-        self.whole_slots += usize::from(self.used[slot] == 0);
-        self.whole_slots -= usize::from(is_set(&self.all_free, slot));
+        self.empty_slots += usize::from(self.used[slot] == 0);
+        self.empty_slots -= usize::from(is_set(&self.all_free, slot));
         let (word, bit) = (slot / 64, 1 << (slot % 64));
         let put = |bits: &mut u64, is_set: bool| if is_set { *bits |= bit } else { *bits &= !bit };
         put(&mut self.any_free[word], self.used[slot] != u32::MAX);
@@ -201,7 +205,7 @@ fn is_set(bits: &[u64], at: usize) -> bool {
     bits.get(at / 64).is_some_and(|word| word >> (at % 64) & 1 == 1)
 }
 
-/// The next set bit at `from` or behind it.
+/// Returns the position of the first set bit at or after `from`.
 fn next_set(bits: &[u64], from: usize) -> Option<usize> {
     let mut word = from / 64;
     let mut mask = u64::MAX << (from % 64);
@@ -220,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn never_hands_a_cell_out_twice_and_finds_the_last() {
+    fn allocates_every_cell_exactly_once() {
         let region = Region { first: 64, cells: 1000 };
         let mut map = FreeMap::new(region);
         let mut owned = vec![false; 1064];
@@ -248,15 +252,15 @@ mod tests {
         let mut map = FreeMap::new(Region { first: 0, cells: 1024 });
         assert!(map.take(40));
         assert_eq!(map.allocate(250), Some((64, 250)));
-        assert_eq!(map.allocate(250), Some((314, 250)), "side by side");
+        assert_eq!(map.allocate(250), Some((314, 250)), "contiguous");
         assert_eq!(map.allocate(20), Some((564, 20)));
-        assert_eq!(map.whole_slot(), Some(0));
+        assert_eq!(map.empty_slot(), Some(0));
     }
 
     #[test]
-    fn holes_are_used_when_no_slot_is_whole() {
+    fn holes_are_used_when_no_slot_is_empty() {
         let mut map = FreeMap::new(Region { first: 0, cells: 128 });
-        while let Some(slot) = map.whole_slot() {
+        while let Some(slot) = map.empty_slot() {
             assert!(map.take_if_free(slot + 3));
         }
         assert_eq!(map.allocate(32), Some((4, 28)));

@@ -1,63 +1,80 @@
-//! What the store asks of its disk, and how the disk answers. The driver (runtime or simulator)
-//! carries these out in any order, as many at once as it likes.
-
-use std::fmt;
+//! The disk commands that a store issues, and the outputs of `Store::poll`.
+//!
+//! The driver (the runtime or the simulator) may execute commands in any order and with any
+//! concurrency.
 
 use bytes::Bytes;
 use shoal_types::{StoreError, StoreReply};
 
-/// Names one disk command; never used twice by one store.
+/// Identifies one disk command. A store never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct IoId(pub u64);
 
-/// What cannot be read is read again after so long, in milliseconds: a disk that answers slowly or is just
-/// coming back is not a damaged one.
-pub(crate) const READ_AGAIN_MS: [u64; 4] = [0, 100, 500, 1500];
+/// Delays before each retry of a failed read, in milliseconds. They keep a slow or reconnecting
+/// disk from being treated as damaged.
+pub(crate) const READ_RETRY_MS: [u64; 4] = [0, 100, 500, 1500];
 
 /// One disk command. Offsets and lengths are multiples of 4096 bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskIo {
+    /// The ID to pass to `on_io` on completion.
     pub id: IoId,
+    /// What to do.
     pub kind: IoKind,
 }
 
+/// The operation of a [`DiskIo`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IoKind {
-    /// Answered by `Ok(Some(bytes))` of exactly `len` bytes.
-    Read { offset: u64, len: u64 },
-    /// The buffers lie one behind the other from `offset`; each is a multiple of 4096 bytes long.
-    /// `durable`: answered only when these bytes are on stable media (RWF_DSYNC, or a cache that
-    /// does not lose them). Otherwise the next `Sync` makes them so.
-    Write { offset: u64, bufs: Vec<Bytes>, durable: bool },
-    /// Answered when every write answered before it was issued is on stable media.
+    /// Completes with `Ok(Some(bytes))` of exactly `len` bytes.
+    Read {
+        /// Position on the disk, in bytes.
+        offset: u64,
+        /// Length in bytes.
+        len: u64,
+    },
+    /// A vectored write. Completes with `Ok(None)`.
+    Write {
+        /// Position on the disk, in bytes.
+        offset: u64,
+        /// Written consecutively. Each length is a multiple of 4096 bytes.
+        bufs: Vec<Bytes>,
+        /// If set, the write completes only when it is on stable media (`RWF_DSYNC`, or a non-volatile
+        /// cache). Otherwise the next `Sync` makes it stable.
+        durable: bool,
+    },
+    /// Completes when every write that completed before it was issued is on stable media.
     Sync,
-    /// A hint that these bytes are not needed; may do nothing.
-    Discard { offset: u64, len: u64 },
+    /// A hint that a range is unused. The driver may ignore it.
+    Discard {
+        /// Position on the disk, in bytes.
+        offset: u64,
+        /// Length in bytes.
+        len: u64,
+    },
 }
 
-/// A disk command failed. The store never tries a write or a sync again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A disk command failed. The store never retries a write or a sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", std::io::Error::from_raw_os_error(*.code))]
 pub struct IoError {
-    /// errno of the failure.
+    /// The `errno` value.
     pub code: i32,
 }
 
-impl fmt::Display for IoError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        std::io::Error::from_raw_os_error(self.code).fmt(f)
-    }
-}
-
-/// What `Store::poll` hands out.
+/// An output of [`Store::poll`](crate::Store::poll).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
+    /// A disk command for the driver to execute.
     Io(DiskIo),
-    /// The op of this token is over; what it promised durable is durable.
+    /// An op has completed. If it succeeded, its changes are durable.
     Done {
+        /// The token with which the op was submitted.
         token: u64,
+        /// The op's result.
         result: Result<StoreReply, StoreError>,
     },
-    /// A slice of long work is done, and no disk command is out whose answer would bring the next one: look
-    /// after whatever else waits, then poll again.
+    /// The store yields in the middle of long work, and no disk completion will wake it. The driver
+    /// should serve other work and then poll again.
     More,
 }

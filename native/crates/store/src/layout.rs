@@ -1,69 +1,84 @@
-//! Where things lie on a disk, chosen once at format and recorded in the superblock.
+//! The regions of a disk. Their sizes are chosen at format time and recorded in the superblock
+//! (docs/internals/formats/store.md, "Layout").
 //!
-//! [SB0][root A, A', B, B'][data log][meta log][map 0, 1][cells ...][SB1 = last cell]
+//! ```text
+//! superblock | roots A A' B B' | data log | metadata log | cluster state 0 1 | cells | superblock
+//! ```
 
 use crate::error::FormatError;
 
-/// Unit of disk space, in bytes; one block fits exactly.
+/// Size of a cell, the unit of disk space, in bytes. A cell holds exactly one block.
 pub const CELL_BYTES: u64 = 4096;
-/// Cells of a slot; slots are aligned.
+/// Cells per slot. Slots are aligned to their size.
 pub const SLOT_CELLS: u64 = 32;
-/// Cells whose checksums one checksum page holds.
+/// Number of cells that one checksum page covers.
 pub const CRC_PAGE_CELLS: u64 = 1024;
-/// Smallest disk that can hold a store.
+/// Size of the smallest disk that can hold a store.
 pub const DEVICE_BYTES_MIN: u64 = 8 << 20;
-/// Largest: 16 TiB keeps index, summary and roots within what was sized and tested.
+/// Size of the largest supported disk. The index, free map and roots are sized and tested up to it.
 pub const DEVICE_BYTES_MAX: u64 = 16 << 40;
-/// Longest batch of either log, in cells; also at most a quarter of its ring.
+/// Maximum length of a batch in either log, in cells. A batch is also limited to a quarter of its
+/// ring.
 pub const BATCH_CELLS_MAX: u64 = 512;
-/// Copies of the root: generation g goes to A, A' or to B, B'.
+/// Number of root copies. Generations alternate between the pairs A, A' and B, B'.
 pub const ROOT_COPIES: u64 = 4;
-/// Copies of the cluster state.
+/// Number of slots for the cluster state.
 pub const MAP_SLOTS: u64 = 2;
-/// Smaller disks than this, in bytes, keep no cluster state.
+/// Disks smaller than this have no slots for the cluster state.
 pub const MAP_DEVICE_BYTES_MIN: u64 = 64 << 20;
-/// A slot's cells, header included: 64 KiB to 64 MiB.
+/// Size limits of a cluster state slot, including its header, in cells (64 KiB to 64 MiB).
 const MAP_SLOT_CELLS_MIN: u64 = 16;
 const MAP_SLOT_CELLS_MAX: u64 = 16 << 10;
 
-/// A run of whole cells of the disk.
+/// A contiguous range of cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Region {
+    /// Number of the first cell, counted from the start of the disk.
     pub first: u64,
+    /// Length in cells.
     pub cells: u64,
 }
 
 impl Region {
+    /// Returns the number of the first cell after the region.
     pub fn end(&self) -> u64 {
         self.first + self.cells
     }
 
+    /// Returns the region's position on the disk, in bytes.
     pub fn offset(&self) -> u64 {
         self.first * CELL_BYTES
     }
 }
 
+/// The regions of one store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// Cells of the whole disk.
+    /// Size of the whole disk, in cells.
     pub device_cells: u64,
-    /// All four copies, of equal size.
+    /// The four root copies, of equal size.
     pub roots: Region,
+    /// The ring of the data log.
     pub data_log: Region,
+    /// The ring of the metadata log.
     pub meta_log: Region,
-    /// Both slots of the cluster state; no cells in a store that was made without.
+    /// Both slots of the cluster state; empty on disks below [`MAP_DEVICE_BYTES_MIN`].
     pub map: Region,
-    /// The one allocator's cells: data, index pages, checksum pages.
+    /// The allocator's cells, which hold data, index pages and checksum pages.
     pub cells: Region,
 }
 
 impl Layout {
+    /// Computes the layout for a disk of `device_bytes`.
+    ///
+    /// # Errors
+    /// [`FormatError::TooSmall`] or [`FormatError::TooLarge`] if the size is not supported.
     pub fn choose(device_bytes: u64) -> Result<Self, FormatError> {
         if device_bytes < DEVICE_BYTES_MIN {
-            return Err(FormatError::TooSmall { least_bytes: DEVICE_BYTES_MIN });
+            return Err(FormatError::TooSmall { min_bytes: DEVICE_BYTES_MIN });
         }
         if device_bytes > DEVICE_BYTES_MAX {
-            return Err(FormatError::TooLarge { most_bytes: DEVICE_BYTES_MAX });
+            return Err(FormatError::TooLarge { max_bytes: DEVICE_BYTES_MAX });
         }
         let device_cells = device_bytes / CELL_BYTES;
         let root_cells = root_cells(device_cells);
@@ -82,39 +97,43 @@ impl Layout {
         Ok(Self { device_cells, roots, data_log, meta_log, map, cells })
     }
 
-    /// Region of root copy `copy` of generation `gen`.
+    /// Returns the region of copy 0 or 1 of the root with this generation.
     pub fn root_copy(&self, generation: u64, copy: u64) -> Region {
         let cells = self.roots.cells / ROOT_COPIES;
         let which = (generation % 2) * 2 + copy;
         Region { first: self.roots.first + which * cells, cells }
     }
 
-    /// Bytes that one root copy can hold, header included.
+    /// Returns the capacity of one root copy in bytes, including its header.
     pub fn root_bytes(&self) -> u64 {
         self.roots.cells / ROOT_COPIES * CELL_BYTES
     }
 
+    /// Returns the region of cluster state slot 0 or 1.
     pub fn map_slot(&self, slot: u64) -> Region {
         let cells = self.map.cells / MAP_SLOTS;
         Region { first: self.map.first + slot * cells, cells }
     }
 
-    /// Longest cluster state that a slot holds, in bytes; 0 where there is none.
+    /// Returns the size of the largest cluster state that fits in a slot, in bytes; 0 if there are
+    /// no slots.
     pub fn map_bytes_max(&self) -> u64 {
         (self.map.cells / MAP_SLOTS).saturating_sub(1) * CELL_BYTES
     }
 
+    /// Returns the position of the second superblock copy, in bytes.
     pub fn last_superblock_offset(&self) -> u64 {
         (self.device_cells - 1) * CELL_BYTES
     }
 
-    /// Checksum pages that cover the disk; pages are numbered by absolute cell.
+    /// Returns the number of checksum pages that cover the whole disk.
     pub fn crc_pages(&self) -> u64 {
         self.device_cells.div_ceil(CRC_PAGE_CELLS)
     }
 
-    /// Regions in order, none empty, all inside the disk: what a superblock must satisfy.
-    pub fn is_sound(&self) -> bool {
+    /// Returns whether the regions are in order, large enough and within the disk, as a superblock
+    /// requires.
+    pub fn is_valid(&self) -> bool {
         let limit = DEVICE_BYTES_MAX / CELL_BYTES;
         let regions = [self.roots, self.data_log, self.meta_log, self.cells];
         let small = regions.iter().all(|r| r.first < limit && r.cells < limit && r.cells > 0);
@@ -127,13 +146,13 @@ impl Layout {
             && self.data_log.cells >= 128
             && self.meta_log.first >= self.data_log.end()
             && self.meta_log.cells >= 64
-            && self.has_sound_map()
+            && self.has_valid_map()
             && self.cells.first >= self.meta_log.end().max(self.map.end())
             && self.cells.first.is_multiple_of(SLOT_CELLS)
             && self.cells.end() < self.device_cells
     }
 
-    fn has_sound_map(&self) -> bool {
+    fn has_valid_map(&self) -> bool {
         let Region { first, cells } = self.map;
         let slots = MAP_SLOTS * 2..=MAP_SLOTS * MAP_SLOT_CELLS_MAX;
         let none = first == 0 && cells == 0;
@@ -142,14 +161,15 @@ impl Layout {
     }
 }
 
-/// Cells of one root copy: a page of the index per 8,192 cells, and what the tables take, which does
-/// not depend on the size: 8 MiB have room for 190,000 pairs of volume and PG.
+/// Returns the size of one root copy in cells: 1/8,192 of the disk for page references, or more on
+/// small disks, because the tables do not scale with disk size. 8 MiB holds 190,000 (volume, PG)
+/// pairs.
 fn root_cells(device_cells: u64) -> u64 {
     let for_tables = (device_cells / 512).min((8 << 20) / CELL_BYTES);
     (device_cells / 8192).max(for_tables).clamp(16, 32 << 10)
 }
 
-/// Longest batch that a ring of `cells` takes.
+/// Returns the maximum length of a batch in a ring of `cells`, in cells.
 pub fn batch_cells_max(cells: u64) -> u64 {
     BATCH_CELLS_MAX.min(cells / 4)
 }
@@ -159,12 +179,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_size_gives_a_sound_layout() {
+    fn every_size_gives_a_valid_layout() {
         for shift in 23..45 {
             for extra in [0, 1, 4096, (1u64 << shift) / 3] {
                 let bytes = ((1u64 << shift) + extra).min(DEVICE_BYTES_MAX);
                 let layout = Layout::choose(bytes).unwrap();
-                assert!(layout.is_sound(), "{bytes}: {layout:?}");
+                assert!(layout.is_valid(), "{bytes}: {layout:?}");
                 assert!(layout.cells.cells * 2 > layout.device_cells, "{bytes}: mostly overhead");
             }
         }

@@ -1,34 +1,17 @@
-//! The store of one disk: logs, packed pieces, paged index, checkpoints (docs/internals/store.md; formats
-//! field by field in docs/internals/formats/store.md). A synchronous state machine: it neither blocks nor
-//! reads a clock, and the driver carries out its disk commands.
+//! The storage engine of one disk: a data log, a metadata log, a paged block index and checkpoints.
+//! The design is in docs/internals/store.md, and the format in docs/internals/formats/store.md.
 //!
-//! ```text
-//! Format::new(FormatParams) -> Result<Format, FormatError>
-//!     poll() -> Option<DiskIo>   on_io(IoId, Result<Option<Bytes>, IoError>)
-//!     take() -> Option<Result<(), FormatError>>          Some once, when it is over
-//! Recovery::new(Params) -> Recovery
-//!     poll(), on_io()            as above
-//!     pause_ms() -> Option<u64>  after each poll: so long its command has to wait, if there is a clock
-//!     take() -> Option<Result<(Found, Figures), RecoveryError>>          nothing was written yet
-//! Found: what is asked of a Store without changing it; begin() -> Opening
-//!     poll(), on_io()            as above
-//!     take() -> Option<Result<Box<Store>, IoError>>
-//! Store
-//!     submit(token: u64, StoreOp)
-//!     poll() -> Option<Output>   call until None, after every submit, on_io or tick; `More`: not at once
-//!     on_io(IoId, Result<Option<Bytes>, IoError>)
-//!     tick(now_ms: u64)  next_deadline() -> Option<u64>  only for folding when idle
-//!     fold()                                             start a fold now (checks, shutdown)
-//!     check_metadata(token: u64)                         Done when it is over; see `Scrub`
-//!     keep_map(MapOrder, &Bytes)   kept_map() -> Option<MapOrder>   the cluster state, opaque
-//!     stats() -> Stats   is_fenced() -> bool   is_idle() -> bool
-//!     head_epoch(VolumeId) -> HeadEpoch   pg_epoch(PgId) -> PgEpoch
-//!     watermark(VolumeId, PgId) -> Version   newest_version(VolumeId, PgId) -> Version
-//!     volumes() -> Vec<(VolumeId, HeadEpoch)>   pgs() -> Vec<(PgId, PgEpoch)>
-//!     layers() -> Vec<(LayerId, VolumeId, LayerState)>
-//!     free_blocks_soft() -> u64   layer_usage(LayerId) -> u64 (blocks)
-//! probe(first: &[u8], last: &[u8]) -> Probe              at least PROBE_BYTES of either end
-//! ```
+//! Everything here is a synchronous state machine that neither blocks nor reads a clock. A driver
+//! (the runtime or the simulator) polls it for [`DiskIo`] commands, executes them, and reports each
+//! completion with `on_io`. The life cycle of a disk is:
+//!
+//! 1. [`probe()`] identifies what the disk holds.
+//! 2. [`Format`] writes an empty store.
+//! 3. [`Recovery`] reads the store into a [`RecoveredStore`], without writing.
+//! 4. [`Opening`] writes the first log record of this start.
+//! 5. [`Store`] serves [`StoreOp`](shoal_types::StoreOp)s, and [`Scrub`] verifies its content.
+
+#![warn(missing_docs)]
 
 mod admission;
 mod apply;
@@ -84,9 +67,9 @@ pub use io::{DiskIo, IoError, IoId, IoKind, Output};
 pub use map::{MapHeader, MapOrder, MapRefused, SlotHeader};
 pub use params::{Budget, FormatParams, Identity, Params};
 pub use probe::{PROBE_BYTES, Probe, probe};
-pub use recovery::{Found, Opening, Recovery};
-pub use scrub::{BadBlock, Scrub, ScrubFigures, ScrubStep};
-pub use stats::{Figures, Memory, Stats};
+pub use recovery::{Opening, RecoveredStore, Recovery};
+pub use scrub::{BadBlock, Scrub, ScrubStats, ScrubStep};
+pub use stats::{Memory, RecoveryStats, Stats};
 pub use store::Store;
 pub use superblock::Superblock;
 pub use tables::LayerState;

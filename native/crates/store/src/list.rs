@@ -1,4 +1,6 @@
-//! Lists for take-over and resync, from memory alone.
+//! Answers the listing ops of takeovers and resyncs (`Unsettled`, `Changed` and `Recent`).
+//!
+//! Lists are built from the dirty map and the index, without disk I/O.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,14 +14,14 @@ use crate::state::{BlockAt, CHUNK};
 use crate::store::Store;
 use crate::tables::LayerRow;
 
-/// The `limit` smallest keys behind the cursor.
-struct Smallest<V> {
+/// Collects one page of a list: the `limit` smallest keys after the cursor.
+struct ListPage<V> {
     after: Option<(LayerId, u64)>,
     limit: usize,
     kept: BTreeMap<(LayerId, u64), V>,
 }
 
-impl<V> Smallest<V> {
+impl<V> ListPage<V> {
     fn new(after: Option<(LayerId, u64)>, limit: u32) -> Self {
         Self { after, limit: limit.max(1) as usize, kept: BTreeMap::new() }
     }
@@ -30,7 +32,7 @@ impl<V> Smallest<V> {
             && (!full || self.kept.last_key_value().is_some_and(|(last, _)| key <= *last))
     }
 
-    fn slot(&mut self, key: (LayerId, u64), value: V, join: impl Fn(&mut V, &V)) {
+    fn insert(&mut self, key: (LayerId, u64), value: V, join: impl Fn(&mut V, &V)) {
         if !self.wants(key) {
             return;
         }
@@ -53,12 +55,12 @@ impl Store {
     pub(crate) fn answer_list(&mut self, token: u64, op: StoreOp) {
         let reply = match op {
             StoreOp::Unsettled { volume, pg, after, limit } => {
-                self.unsettled(volume, pg, Smallest::new(after, limit))
+                self.unsettled(volume, pg, ListPage::new(after, limit))
             }
             StoreOp::Changed { pg, since, after, limit } => {
                 let may_have = |page: &Page| page.epoch_max() >= since;
                 let is_wanted = |_, stamp: Stamp| stamp.epoch >= since;
-                self.chunks(pg, may_have, is_wanted, Smallest::new(after, limit))
+                self.chunks(pg, may_have, is_wanted, ListPage::new(after, limit))
             }
             StoreOp::Recent { pg, until, above, after, limit } => {
                 let above: HashMap<VolumeId, Version> = above.into_iter().collect();
@@ -66,14 +68,14 @@ impl Store {
                     let is_above = |version: &Version| stamp.version > *version;
                     stamp.epoch <= until && above.get(&volume).is_some_and(is_above)
                 };
-                self.chunks(pg, |_| true, is_wanted, Smallest::new(after, limit))
+                self.chunks(pg, |_| true, is_wanted, ListPage::new(after, limit))
             }
-            _ => unreachable!("only lists come here"),
+            _ => unreachable!("not a listing op"),
         };
         self.done(token, Ok(reply));
     }
 
-    fn unsettled(&self, volume: VolumeId, pg: PgId, mut list: Smallest<EntryInfo>) -> StoreReply {
+    fn unsettled(&self, volume: VolumeId, pg: PgId, mut list: ListPage<EntryInfo>) -> StoreReply {
         if let Some(pg) = self.state.tables.pg_number(pg) {
             self.unsettled_dirty(volume, pg, &mut list);
             self.unsettled_indexed(volume, pg, &mut list);
@@ -82,7 +84,7 @@ impl Store {
         StoreReply::Unsettled { entries, more }
     }
 
-    fn unsettled_dirty(&self, volume: VolumeId, pg: u32, list: &mut Smallest<EntryInfo>) {
+    fn unsettled_dirty(&self, volume: VolumeId, pg: u32, list: &mut ListPage<EntryInfo>) {
         for (number, block) in self.state.unsettled.of(volume, pg) {
             let Some(row) = self.state.tables.layer(number).filter(|l| !l.deleted) else {
                 continue;
@@ -95,13 +97,13 @@ impl Store {
                 Content::Absent => continue,
             };
             let info = info(row.layer, block, dirty.stamp, kind);
-            list.slot((row.layer, block), info, |_, _| {});
+            list.insert((row.layer, block), info, |_, _| {});
         }
     }
 
-    /// What a fold moved here above the watermark.
-    fn unsettled_indexed(&self, volume: VolumeId, pg: u32, list: &mut Smallest<EntryInfo>) {
-        let watermark = self.state.tables.mark(volume, pg).watermark;
+    /// Lists the blocks that were folded while they were above the watermark.
+    fn unsettled_indexed(&self, volume: VolumeId, pg: u32, list: &mut ListPage<EntryInfo>) {
+        let watermark = self.state.tables.watermark_row(volume, pg).watermark;
         let pages = self.state.index.pages_of(pg).filter(|p| p.maybe_unsettled());
         for entry in pages.flat_map(|p| p.entries()) {
             let row = self.state.tables.layer(entry.key.layer);
@@ -116,18 +118,19 @@ impl Store {
                 let kind =
                     if found.place == Place::Zero { EntryKind::Zero } else { EntryKind::Data };
                 let info = info(row.layer, block, found.stamp, kind);
-                list.slot((row.layer, block), info, |_, _| {});
+                list.insert((row.layer, block), info, |_, _| {});
             }
         }
     }
 
-    /// Chunks with a wanted stamp, from pages that may have one.
+    /// Lists the chunks with a stamp that satisfies `is_wanted`, skipping pages that fail
+    /// `may_have`.
     fn chunks(
         &self,
         pg: PgId,
         may_have: impl Fn(&Page) -> bool,
         is_wanted: impl Fn(VolumeId, Stamp) -> bool,
-        mut list: Smallest<CopyEntry>,
+        mut list: ListPage<CopyEntry>,
     ) -> StoreReply {
         if let Some(pg) = self.state.tables.pg_number(pg) {
             for page in self.state.index.pages_of(pg).filter(|page| may_have(page)) {
@@ -146,12 +149,13 @@ impl Store {
         StoreReply::Changed { entries, more }
     }
 
-    /// ENTRIES ARE DECODED LAST: a list may pass over millions of them.
+    /// Lists the matching chunks of one page. It filters before decoding, because a list may scan
+    /// millions of entries.
     fn list_page(
         &self,
         page: &Page,
         is_wanted: &impl Fn(VolumeId, Stamp) -> bool,
-        list: &mut Smallest<CopyEntry>,
+        list: &mut ListPage<CopyEntry>,
     ) {
         for i in 0..page.len() {
             let key = page.key_at(i);
@@ -170,14 +174,14 @@ fn list_chunk(
     key: ChunkKey,
     mask: u32,
     stamp: PgEpoch,
-    list: &mut Smallest<CopyEntry>,
+    list: &mut ListPage<CopyEntry>,
 ) {
     if row.deleted || mask == 0 {
         return;
     }
     let block = first_block(key);
     let entry = CopyEntry { volume: row.volume, layer: row.layer, block, mask, stamp };
-    list.slot((row.layer, block), entry, |old, new| {
+    list.insert((row.layer, block), entry, |old, new| {
         old.mask |= new.mask;
         old.stamp = old.stamp.max(new.stamp);
     });
@@ -187,7 +191,7 @@ fn first_block(key: ChunkKey) -> u64 {
     u64::from(key.chunk) * CHUNK
 }
 
-/// Blocks of an entry that are exactly known to be above the watermark.
+/// Returns the mask of the blocks whose exact version is above the watermark.
 fn unsettled_mask(entry: &Entry, watermark: Version) -> u32 {
     let grouped = entry.groups.iter().fold(0, |mask, g| mask | g.mask);
     let above = entry.groups.iter().filter(|g| g.stamp.version > watermark);
@@ -196,7 +200,7 @@ fn unsettled_mask(entry: &Entry, watermark: Version) -> u32 {
     above.fold(rest, |mask, g| mask | g.mask)
 }
 
-/// Its blocks with such a stamp, and the newest epoch of these.
+/// Returns the mask of the blocks with a wanted stamp, and their newest PG epoch.
 fn wanted_mask(entry: &Entry, is_wanted: impl Fn(Stamp) -> bool) -> (u32, PgEpoch) {
     let grouped = entry.groups.iter().fold(0, |mask, g| mask | g.mask);
     let base = is_wanted(entry.base);

@@ -1,8 +1,9 @@
-//! The newest cluster state that this disk's peer knew, kept for the day on which the directories
-//! of all peers are lost and the disks are there. The store does not look into it.
+//! Keeps a backup of the cluster state (the "map") on the disk, so that a cluster can be recovered
+//! from its disks after all peer directories are lost. The store treats the state as opaque bytes.
 //!
-//! Two slots. THE SLOT THAT HOLDS THE NEWEST WHOLE ONE IS NEVER WRITTEN: a write that was torn, or
-//! lost, leaves the one before. docs/internals/formats/store.md draws the fields.
+//! There are two slots, and the one with the newest valid state is never overwritten, so a torn or
+//! lost write leaves the previous state (docs/internals/formats/store.md, "Slot of the cluster
+//! state").
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -14,62 +15,73 @@ use crate::task::Disk;
 
 pub const MAGIC: [u8; 8] = *b"SHOAL\x01MP";
 pub const MAP_VERSION: u16 = 1;
-/// Written at once, in bytes: what is larger must not look like a slow disk, nor hold others up.
+/// Maximum size of one write, in bytes. A longer one would delay client I/O and could make the disk
+/// appear slow.
 const PIECE_BYTES: usize = 1 << 20;
 const CRC_AT: usize = 8;
 
-/// Which of two maps is newer.
+/// Orders cluster states by age; the greater one is newer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MapOrder {
-    /// Of the cluster.
+    /// The cluster's incarnation.
     pub incarnation: u64,
-    /// Of the newest command that the state contains.
+    /// Log index of the newest command that the state includes.
     pub index: u64,
 }
 
-/// Why the cluster state is not kept on this disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Why the cluster state cannot be saved on a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MapRefused {
-    /// The disk is too small, or its store was made by a version that kept none.
+    /// The disk is too small to have slots for it.
+    #[error("the disk has no room for the cluster state")]
     NoRegion,
+    /// The state is larger than a slot.
+    #[error("the cluster state has {bytes} bytes, but a slot holds only {max_bytes}")]
     TooLarge {
+        /// Size of the state.
         bytes: u64,
-        most_bytes: u64,
+        /// Capacity of a slot.
+        max_bytes: u64,
     },
 }
 
-/// The header cell of a slot, as far as it can be believed without the body.
+/// A valid slot header. The body has to be verified separately, with [`Self::matches_body`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MapHeader {
+    /// The age of the state in the slot.
     pub order: MapOrder,
+    /// Length of the state, which starts at the next cell.
     pub body_bytes: u64,
-    body_sum: u32,
+    body_crc: u32,
 }
 
-/// What the header cell of a slot says.
+/// The result of parsing a slot's header cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotHeader {
-    /// Nothing of this store.
+    /// The cell is not a valid header of this store.
     Empty,
-    /// Whole, of a version that this program does not know.
+    /// The header is valid, but its version is unknown.
     Newer {
+        /// The slot's format version.
         version: u16,
     },
-    Ours(MapHeader),
+    /// The header is valid and has the current version.
+    Valid(MapHeader),
 }
 
 impl MapHeader {
-    /// `room`: bytes behind the header.
+    /// Parses the first cell of a slot. `room` is the slot's capacity after the header, in bytes.
     pub fn parse(cell: &[u8], store_uuid: &[u8; 16], room: u64) -> SlotHeader {
         parse(cell, Seal::new(store_uuid), room).unwrap_or(SlotHeader::Empty)
     }
 
-    pub fn is_of(&self, body: &[u8], store_uuid: &[u8; 16]) -> bool {
+    /// Returns whether `body` has the length and checksum that this header records.
+    pub fn matches_body(&self, body: &[u8], store_uuid: &[u8; 16]) -> bool {
         self.matches(body, Seal::new(store_uuid))
     }
 
     fn matches(&self, body: &[u8], seal: Seal) -> bool {
-        body.len() as u64 == self.body_bytes && seal.sum(body) == self.body_sum
+        body.len() as u64 == self.body_bytes && seal.sum(body) == self.body_crc
     }
 }
 
@@ -86,11 +98,11 @@ fn parse(cell: &[u8], seal: Seal, room: u64) -> Option<SlotHeader> {
         return Some(SlotHeader::Newer { version });
     }
     let order = MapOrder { incarnation: r.u64()?, index: r.u64()? };
-    let (body_bytes, body_sum) = (r.u64()?, r.u32()?);
-    (body_bytes <= room).then_some(SlotHeader::Ours(MapHeader { order, body_bytes, body_sum }))
+    let (body_bytes, body_crc) = (r.u64()?, r.u32()?);
+    (body_bytes <= room).then_some(SlotHeader::Valid(MapHeader { order, body_bytes, body_crc }))
 }
 
-/// Whole cells: header, then body.
+/// Encodes the header cell and the body, padded to whole cells.
 pub(crate) fn encode(order: MapOrder, body: &[u8], seal: Seal) -> Bytes {
     let cells = (body.len() as u64).next_multiple_of(CELL_BYTES) + CELL_BYTES;
     let mut out = BytesMut::with_capacity(cells as usize);
@@ -110,14 +122,16 @@ pub(crate) fn encode(order: MapOrder, body: &[u8], seal: Seal) -> Bytes {
     out.freeze()
 }
 
-/// Where the newest map lies, and the one on its way.
+/// Tracks the newest saved state and the save in progress.
 #[derive(Default)]
-pub(crate) struct KeptMap {
+pub(crate) struct StateBackup {
+    /// Slot and age of the newest valid state.
     newest: Option<(u64, MapOrder)>,
-    /// To be written if there is no newest one: the other slot may hold an older one.
+    /// The slot to write when `newest` is `None`. The other slot may still hold a valid older
+    /// state.
     damaged: u64,
     writing: Option<Writing>,
-    /// Taken up when the one before is durable.
+    /// The state to write after the current one is durable.
     next: Option<(MapOrder, Bytes)>,
 }
 
@@ -128,29 +142,29 @@ struct Writing {
     rest: Bytes,
 }
 
-impl KeptMap {
-    /// What a start finds; a slot that cannot be read is as good as empty.
+impl StateBackup {
+    /// Finds the newest valid slot during recovery. An unreadable slot counts as empty.
     pub async fn load(disk: &Disk, layout: &Layout, seal: Seal) -> Self {
-        let mut kept = Self::default();
+        let mut saved = Self::default();
         if layout.map.cells == 0 {
-            return kept;
+            return saved;
         }
         for slot in 0..2 {
             if let Some(order) = load_slot(disk, layout.map_slot(slot), seal).await
-                && kept.newest.is_none_or(|(_, newest)| newest < order)
+                && saved.newest.is_none_or(|(_, newest)| newest < order)
             {
-                kept.newest = Some((slot, order));
+                saved.newest = Some((slot, order));
             }
         }
-        kept
+        saved
     }
 
     pub fn is_idle(&self) -> bool {
         self.writing.is_none() && self.next.is_none()
     }
 
-    /// Kept, or as good as.
-    fn newest_asked(&self) -> Option<MapOrder> {
+    /// Returns the age of the newest state that is saved, being written or queued.
+    fn newest_requested(&self) -> Option<MapOrder> {
         let next = self.next.as_ref().map(|(order, _)| *order);
         let writing = self.writing.as_ref().map(|writing| writing.order);
         next.or(writing).or(self.newest.map(|(_, order)| order))
@@ -160,7 +174,7 @@ impl KeptMap {
 async fn load_slot(disk: &Disk, slot: Region, seal: Seal) -> Option<MapOrder> {
     let cell = disk.read(slot.offset(), CELL_BYTES).await.ok()?;
     let room = (slot.cells - 1) * CELL_BYTES;
-    let Some(SlotHeader::Ours(header)) = parse(&cell, seal, room) else { return None };
+    let Some(SlotHeader::Valid(header)) = parse(&cell, seal, room) else { return None };
     let length = header.body_bytes.next_multiple_of(CELL_BYTES);
     let body = match length {
         0 => Bytes::new(),
@@ -171,26 +185,29 @@ async fn load_slot(disk: &Disk, slot: Region, seal: Seal) -> Option<MapOrder> {
 }
 
 impl Store {
-    /// Keeps the cluster state on this disk, unless it holds one as new. Off the I/O path: in
-    /// pieces, one at a time. An error of such a write fences the store like every other one.
-    pub fn keep_map(&mut self, order: MapOrder, body: &Bytes) -> Result<(), MapRefused> {
+    /// Saves the cluster state in the background, unless the disk already has one at least as new.
+    /// A failed write fences the store, like any other.
+    ///
+    /// # Errors
+    /// [`MapRefused`] if the disk has no slots or the state does not fit.
+    pub fn save_map(&mut self, order: MapOrder, body: &Bytes) -> Result<(), MapRefused> {
         let region = self.layout.map;
         if region.cells == 0 {
             return Err(MapRefused::NoRegion);
         }
-        let (bytes, most_bytes) = (body.len() as u64, self.layout.map_bytes_max());
-        if bytes > most_bytes {
-            return Err(MapRefused::TooLarge { bytes, most_bytes });
+        let (bytes, max_bytes) = (body.len() as u64, self.layout.map_bytes_max());
+        if bytes > max_bytes {
+            return Err(MapRefused::TooLarge { bytes, max_bytes });
         }
-        if !self.is_fenced() && self.map.newest_asked().is_none_or(|newest| newest < order) {
+        if !self.is_fenced() && self.map.newest_requested().is_none_or(|newest| newest < order) {
             self.map.next = Some((order, body.clone()));
             self.write_next_map();
         }
         Ok(())
     }
 
-    /// What this disk holds for certain.
-    pub fn kept_map(&self) -> Option<MapOrder> {
+    /// Returns the age of the newest cluster state that is durable on this disk.
+    pub fn saved_map(&self) -> Option<MapOrder> {
         self.map.newest.map(|(_, order)| order)
     }
 
@@ -224,27 +241,28 @@ impl Store {
         self.write_next_map();
     }
 
-    /// Where the newest one lies, for a check.
+    /// Returns the slot and age of the newest state, for a metadata check.
     pub(crate) fn newest_map_slot(&self) -> Option<(u64, MapOrder)> {
         self.map.newest
     }
 
-    pub(crate) fn map_is_whole(&self, order: MapOrder, image: &[u8]) -> bool {
+    pub(crate) fn map_is_intact(&self, order: MapOrder, image: &[u8]) -> bool {
         let (cell, body) = image.split_at(CELL_BYTES as usize);
-        let Some(SlotHeader::Ours(header)) = parse(cell, self.seal, body.len() as u64) else {
+        let Some(SlotHeader::Valid(header)) = parse(cell, self.seal, body.len() as u64) else {
             return false;
         };
         header.order == order && header.matches(&body[..header.body_bytes as usize], self.seal)
     }
 
-    /// It is damaged: the next state that is offered goes there, be it as old.
-    pub(crate) fn forget_map(&mut self) {
+    /// Marks the newest slot as corrupt, so that the next save rewrites it even if the state is no
+    /// newer.
+    pub(crate) fn invalidate_map(&mut self) {
         if let Some((slot, _)) = self.map.newest.take() {
             self.map.damaged = slot;
         }
     }
 
-    pub(crate) fn forget_map_writes(&mut self) {
+    pub(crate) fn cancel_map_writes(&mut self) {
         self.map.writing = None;
         self.map.next = None;
     }

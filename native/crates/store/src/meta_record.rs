@@ -1,5 +1,8 @@
-//! Records of the metadata log: absolute images of what changed in index and tables, and where
-//! the data log's tail is.
+//! The records of the metadata log (docs/internals/formats/store.md, "Records of the metadata
+//! log").
+//!
+//! Each is the complete new value of an index entry, a table row or the data log's tail, so replay
+//! is idempotent. The root stores table rows in the same encoding.
 
 use bytes::BufMut;
 use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, PolicyId, Version, VolumeId};
@@ -8,11 +11,11 @@ use crate::batch::LogPoint;
 use crate::codec::{PutLe, Reader};
 use crate::index::{ChunkKey, Entry};
 
-// Decoded one at a time, never kept: a box would only cost.
+// Records are decoded one at a time and never collected, so boxing would only add an allocation.
 #[allow(clippy::large_enum_variant)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetaRecord {
-    /// The chunk's whole entry, and the checksums of cells that were written for it.
+    /// A chunk's complete entry, and the checksums of the cells that were written for it.
     Set {
         pg: u32,
         entry: Entry,
@@ -22,16 +25,12 @@ pub enum MetaRecord {
         pg: u32,
         key: ChunkKey,
     },
-    /// The PG's whole index is gone.
-    DropIndex {
-        pg: u32,
-    },
-    /// Everything of the data log before this point is in index and tables.
+    /// The data log before this position has been folded into the index and tables.
     Tail(LogPoint),
     Table(TableItem),
 }
 
-/// One row of the tables.
+/// One table row, or its removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableItem {
     Volume {
@@ -43,7 +42,7 @@ pub enum TableItem {
         pg: PgId,
         epoch: PgEpoch,
     },
-    /// The local number of a PG is not in use any more.
+    /// A PG's local number is no longer in use.
     PgGone {
         local: u32,
     },
@@ -57,12 +56,12 @@ pub enum TableItem {
     LayerGone {
         local: u32,
     },
-    /// Its last layer is forgotten: no head epoch and no watermark of it is needed any more.
+    /// The volume's last layer was forgotten, so its head epoch and watermarks are removed.
     VolumeGone {
         volume: VolumeId,
     },
-    /// Its last layer is deleted, and so is what that held: no watermark of it is needed any more.
-    MarksGone {
+    /// The volume's last layer was deleted and purged, so its watermarks are removed.
+    WatermarksGone {
         volume: VolumeId,
     },
     Watermark {
@@ -71,7 +70,7 @@ pub enum TableItem {
         watermark: Version,
         newest: Version,
     },
-    /// First local numbers never given out.
+    /// The next unused local numbers.
     Next {
         layer: u32,
         pg: u32,
@@ -81,7 +80,6 @@ pub enum TableItem {
 mod tag {
     pub const SET: u8 = 1;
     pub const DELETE: u8 = 2;
-    pub const DROP_INDEX: u8 = 3;
     pub const TAIL: u8 = 4;
     pub const VOLUME: u8 = 5;
     pub const PG: u8 = 6;
@@ -91,7 +89,7 @@ mod tag {
     pub const WATERMARK: u8 = 10;
     pub const NEXT: u8 = 11;
     pub const VOLUME_GONE: u8 = 12;
-    pub const MARKS_GONE: u8 = 13;
+    pub const WATERMARKS_GONE: u8 = 13;
 }
 
 impl MetaRecord {
@@ -113,10 +111,6 @@ impl MetaRecord {
                 out.put_u32_le(key.layer);
                 out.put_u32_le(key.chunk);
             }
-            Self::DropIndex { pg } => {
-                out.put_u8(tag::DROP_INDEX);
-                out.put_u32_le(*pg);
-            }
             Self::Tail(point) => {
                 out.put_u8(tag::TAIL);
                 out.put_u64_le(point.lsn);
@@ -137,7 +131,6 @@ impl MetaRecord {
             tag::DELETE => {
                 Self::Delete { pg: r.u32()?, key: ChunkKey { layer: r.u32()?, chunk: r.u32()? } }
             }
-            tag::DROP_INDEX => Self::DropIndex { pg: r.u32()? },
             tag::TAIL => Self::Tail(LogPoint { lsn: r.u64()?, chain: r.u32()? }),
             other => Self::Table(TableItem::decode(other, r)?),
         })
@@ -178,8 +171,8 @@ impl TableItem {
                 out.put_u8(tag::VOLUME_GONE);
                 out.put_u64_le(volume.0);
             }
-            Self::MarksGone { volume } => {
-                out.put_u8(tag::MARKS_GONE);
+            Self::WatermarksGone { volume } => {
+                out.put_u8(tag::WATERMARKS_GONE);
                 out.put_u64_le(volume.0);
             }
             Self::Watermark { volume, pg, watermark, newest } => {
@@ -214,7 +207,7 @@ impl TableItem {
             }
             tag::LAYER_GONE => Self::LayerGone { local: r.u32()? },
             tag::VOLUME_GONE => Self::VolumeGone { volume: VolumeId(r.u64()?) },
-            tag::MARKS_GONE => Self::MarksGone { volume: VolumeId(r.u64()?) },
+            tag::WATERMARKS_GONE => Self::WatermarksGone { volume: VolumeId(r.u64()?) },
             tag::WATERMARK => Self::Watermark {
                 volume: VolumeId(r.u64()?),
                 pg: r.u32()?,

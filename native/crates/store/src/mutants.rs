@@ -1,42 +1,44 @@
-//! Bugs that tests switch on to prove that the crash enumeration finds them. In a product build
-//! the question is the constant `false` and costs nothing.
+//! The deliberate bugs of the store, for mutation testing (see `shoal_types::mutant!`).
+//!
+//! Tests enable one at a time to prove that the crash and model checks catch it. Outside of test
+//! builds `is_enabled` is constantly `false`, and the compiler removes them.
 
-#[cfg(test)]
+/// A deliberate bug that a test can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// Cells that a live log record names are reused at once.
+    /// A released cell is reused while a live log record still references it.
     FreeNamed,
-    /// Folded data is not synced before the metadata log names it.
+    /// Folded data is not synced before the metadata log references it.
     NoSyncBeforeSet,
-    /// The tail moves before the entries are in the metadata log.
+    /// A fold logs the new tail before its index entries.
     TailEarly,
-    /// A page's new image overwrites the one that the newest root names.
+    /// A page's new image overwrites the one that the newest root references.
     PageInPlace,
-    /// The root is written before the pages it names are synced.
+    /// The root is written before its pages are synced.
     RootBeforePages,
-    /// Large writes go to cells without waiting for durability.
+    /// The record of a direct write does not wait until the data is durable.
     DirectNotDurable,
-    /// A batch is taken without looking at the chain.
+    /// Recovery accepts a batch without checking its link to the previous one.
     NoChain,
-    /// A torn batch is taken without looking at its blocks' checksums.
+    /// Recovery accepts a batch without verifying its inline blocks.
     NoDataCrc,
-    /// Tables are not written with the tail.
+    /// A fold advances the tail without logging the changed table rows.
     NoTables,
-    /// Acknowledge when the batch is issued, not when it is durable.
+    /// Ops are acknowledged when their batch is issued, before it is durable.
     AckEarly,
-    /// A replayed direct record takes cells again that the index owns.
+    /// Replay of a direct write claims cells that the index already owns.
     ReplayOwned,
-    /// No sync of the device before recovery reads it.
+    /// Recovery reads the disk without syncing it first.
     NoSyncAtStart,
-    /// The tail is moved to the log's end instead of the cut.
+    /// A fold advances the tail to the end of the log instead of to its cut.
     TailTooFar,
-    /// The tail does not wait for writes that superseded blocks which the fold left out.
+    /// The tail does not wait for writes that superseded blocks which the fold omitted.
     TailUnwaiting,
-    /// Of blocks above the watermark a fold keeps one version for all.
+    /// A fold merges the versions of blocks above the watermark.
     FoldAboveWatermark,
-    /// A page that took over its other half is not written anew.
+    /// A page that absorbed its sibling is not marked dirty.
     JoinUnwritten,
-    /// Whoever overwrites a cell of the index is admitted, whatever is about to take that cell.
+    /// An overwrite reserves no cell even if an earlier op is about to release the block's cell.
     OverCommit,
 }
 
@@ -45,29 +47,19 @@ thread_local! {
     static ENABLED: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
 }
 
+/// Enables one mutant on the current thread, or disables all with `None`.
 #[cfg(test)]
-pub fn enable(bug: Option<Mutant>) {
-    ENABLED.set(bug);
+pub fn enable(mutant: Option<Mutant>) {
+    ENABLED.set(mutant);
 }
 
 #[cfg(test)]
-pub fn is_enabled(bug: Mutant) -> bool {
-    ENABLED.get() == Some(bug)
-}
-
-/// True while a test has planted this bug.
-#[cfg(test)]
-macro_rules! planted {
-    ($bug:ident) => {
-        $crate::mutants::is_enabled($crate::mutants::Mutant::$bug)
-    };
+pub fn is_enabled(mutant: Mutant) -> bool {
+    ENABLED.get() == Some(mutant)
 }
 
 #[cfg(not(test))]
-macro_rules! planted {
-    ($bug:ident) => {
-        false
-    };
+#[inline(always)]
+pub const fn is_enabled(_mutant: Mutant) -> bool {
+    false
 }
-
-pub(crate) use planted;

@@ -1,26 +1,29 @@
-//! Which blocks need a cell of their own before they may be written.
+//! Computes how many cells an op has to reserve at admission.
 //!
-//! A FOLD NEVER FINDS THE DISK FULL. What an op sets aside when it is admitted covers what its
-//! blocks reserve when it is applied, whatever happens in between: folds that run, begin or end, and
-//! ops before it in the queue. `Store::form_batch` asserts it.
+//! A fold must never find the disk full. An op's reservation therefore has to cover what its blocks
+//! need when it is applied, regardless of the folds and earlier ops that run in between.
+//! `Store::form_batch` asserts this.
+
+use shoal_types::mutant;
 
 use crate::admission::CHUNKS_PER_PAGE;
 use crate::dirty::Content;
 use crate::index::Place;
-use crate::mutants::planted;
 use crate::op::{Assign, Change, PendingBody, PendingRun};
 use crate::state::{BlockAt, CHUNK, Newest};
 use crate::store::Store;
 
 impl Store {
-    /// Cells to set aside for the data of an op that goes through the log.
+    /// Returns the number of cells to reserve for an op whose data goes through the log.
     pub(crate) fn cells_needed(&self, assign: &Assign) -> u64 {
         let tables = &self.state.tables;
         let numbers = tables.pg_number(assign.pg).zip(tables.live_layer(assign.layer));
         let Some((pg, layer)) = numbers else { return assign.data_blocks() };
-        // Ops in the queue may take away what the blocks have; whoever is first in it sees exactly.
-        let unclear = self.commits.queued_takers() > 0 || repeats_a_block(assign);
-        if unclear && !planted!(OverCommit) {
+        // Earlier ops in the queue may release the cells that these blocks have now. The count is
+        // exact only if there are none.
+        let uncertain = self.commits.queued_releasers() > 0 || repeats_a_block(assign);
+        mutant!(OverCommit => let uncertain = false);
+        if uncertain {
             return assign.data_blocks();
         }
         let data = assign.runs.iter().filter(|r| matches!(r.body, PendingBody::Data { .. }));
@@ -28,8 +31,8 @@ impl Store {
         blocks.filter(|block| self.needs_cell(BlockAt { pg, layer, block: *block })).count() as u64
     }
 
-    /// Each block that gets data holds some already.
-    pub(crate) fn is_over_data(&self, assign: &Assign) -> bool {
+    /// Returns whether every block that the op writes data to already holds data.
+    pub(crate) fn overwrites_only(&self, assign: &Assign) -> bool {
         let tables = &self.state.tables;
         let numbers = tables.pg_number(assign.pg).zip(tables.live_layer(assign.layer));
         let Some((pg, layer)) = numbers else { return false };
@@ -42,21 +45,21 @@ impl Store {
         data.flat_map(|r| r.block..r.block + r.blocks()).all(holds_data)
     }
 
-    /// A second copy of a write that the store has taken, or of one that newer ones replaced.
-    pub(crate) fn is_held(&self, assign: &Assign) -> bool {
+    /// Returns whether the op duplicates a write that the store has already applied or superseded.
+    pub(crate) fn is_duplicate(&self, assign: &Assign) -> bool {
         let tables = &self.state.tables;
         let numbers = tables.pg_number(assign.pg).zip(tables.live_layer(assign.layer));
         let Some((pg, layer)) = numbers else { return false };
-        let passed = tables.mark(assign.volume, pg).watermark;
-        let held = |run: &PendingRun| {
-            run.stamp.version <= passed
+        let watermark = tables.watermark_row(assign.volume, pg).watermark;
+        let is_stale = |run: &PendingRun| {
+            run.stamp.version <= watermark
                 || (run.block..run.block + run.blocks())
                     .all(|block| !self.state.is_older(BlockAt { pg, layer, block }, run.stamp))
         };
-        assign.raise.is_some() && !assign.forced && assign.runs.iter().all(held)
+        assign.raise.is_some() && !assign.forced && assign.runs.iter().all(is_stale)
     }
 
-    /// Pages by which the index may grow for zeros.
+    /// Returns the number of pages by which the op's tombstones may grow the index.
     pub(crate) fn growth_of_zeros(&self, assign: &Assign) -> u64 {
         let Some(layer) = self.state.tables.live_layer(assign.layer) else { return 0 };
         let pg = self.state.tables.pg_number(assign.pg);
@@ -66,7 +69,7 @@ impl Store {
             for block in run.block..run.block + run.blocks() {
                 let chunk = block / CHUNK;
                 let grows =
-                    || pg.is_none_or(|pg| self.state.holds_nothing(BlockAt { pg, layer, block }));
+                    || pg.is_none_or(|pg| self.state.is_absent(BlockAt { pg, layer, block }));
                 if last != Some(chunk) && grows() {
                     (last, chunks) = (Some(chunk), chunks + 1);
                 }
@@ -75,11 +78,10 @@ impl Store {
         u64::div_ceil(chunks, CHUNKS_PER_PAGE)
     }
 
-    /// False: an overwrite finds a cell, or takes over what the write before it had set aside.
+    /// Returns false if the block has a cell to overwrite, or inherits the reservation of an
+    /// earlier dirty write.
     fn needs_cell(&self, at: BlockAt) -> bool {
-        if planted!(OverCommit) {
-            return !self.state.has_cell(at);
-        }
+        mutant!(OverCommit => return !self.state.has_cell(at));
         match self.state.newest(at) {
             Newest::Dirty(block) => !matches!(block.content, Content::Inline { .. }),
             Newest::Indexed(found) => !matches!(found.place, Place::Cell(_)),
@@ -87,28 +89,28 @@ impl Store {
         }
     }
 
-    /// The fold of a block that is written now may need a new cell.
+    /// Returns whether folding a block that is written now may need a new cell.
     pub(crate) fn reserves(&self, at: BlockAt) -> bool {
         let key = at.key();
         let planned = self.fold_has_planned(key);
         let Some(old) = self.state.dirty.get(key, at.bit()) else {
-            // A fold changes nothing about blocks that are not dirty.
+            // A fold does not affect blocks that are not dirty.
             return !self.state.has_cell(at);
         };
         if self.fold_owns(key, old.lsn) {
-            // The running fold gives it the cell of this content, or takes the one it has.
+            // After the running fold, the block has a cell exactly if the old content is data.
             return !old.content.is_data();
         }
         match old.content {
             Content::Inline { .. } => old.reserves && (planned || !self.state.has_cell(at)),
-            // Written after the plan: what the fold leaves to the block is not known here.
+            // If the chunk is already planned, it is unknown here whether the block keeps its cell.
             _ => planned || !self.state.has_cell(at),
         }
     }
 }
 
-/// The op may take cells, or what was set aside for them, away from blocks that ops behind it write.
-pub(crate) fn takes_cells(change: &Change) -> bool {
+/// Returns whether the change may release cells, or reservations, of blocks that later ops write.
+pub(crate) fn releases_cells(change: &Change) -> bool {
     match change {
         Change::Assign(assign) => {
             assign.runs.iter().any(|run| !matches!(run.body, PendingBody::Data { .. }))
@@ -121,7 +123,8 @@ pub(crate) fn takes_cells(change: &Change) -> bool {
     }
 }
 
-/// A copy that names a block twice: the second item meets what the first one did.
+/// Returns whether a resync copy may list a block twice, so that one item could see the effect of
+/// another.
 fn repeats_a_block(assign: &Assign) -> bool {
     let ends = |run: &PendingRun| run.block + run.blocks();
     !assign.runs.is_sorted_by(|a, b| ends(a) <= b.block)

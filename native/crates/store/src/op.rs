@@ -1,4 +1,6 @@
-//! From an op to a pending change: everything that can be checked without knowing what is stored.
+//! Validates a mutating `StoreOp` and converts it to a `Change` for the commit queue.
+//!
+//! Only checks that do not depend on the stored state happen here: ranges, encodings and checksums.
 
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
@@ -13,16 +15,16 @@ use crate::data_record::{BLOCKS_MAX, RUN_BLOCKS_MAX};
 use crate::index::Stamp;
 use crate::state::CHUNK;
 
-/// Writes of at least this many blocks go straight to cells (64 KiB).
+/// Writes of at least this many blocks (64 KiB) go directly to cells instead of through the log.
 pub const DIRECT_BLOCKS_MIN: u64 = 16;
-/// Most blocks of one copy.
+/// Maximum number of blocks in one `StoreOp::Copy`.
 const COPY_ITEMS_MAX: usize = RUN_BLOCKS_MAX as usize;
-/// Upper bound of what one block adds to the records, in bytes.
+/// Upper bound of the record bytes per block.
 const BLOCK_RECORD_BYTES: usize = 56;
-/// Upper bound of an op's other records.
+/// Upper bound of the bytes of an op's other records.
 const OP_RECORD_BYTES: usize = 128;
 
-/// A change of the store's state, checked, not yet in the log.
+/// A validated change that is not in the log yet.
 pub enum Change {
     Assign(Assign),
     Raise(Raise),
@@ -32,17 +34,17 @@ pub enum Change {
     DropPg { pg: PgId },
 }
 
-/// Blocks of one layer get new content.
+/// Assigns new content to blocks of one layer.
 pub struct Assign {
     pub volume: VolumeId,
     pub pg: PgId,
     pub layer: LayerId,
-    /// Epochs and watermark that come with a write; a copy raises none.
+    /// The epochs and watermark that a write carries; `None` for resync copies and repairs.
     pub raise: Option<WriteRaise>,
-    /// A copy replaces whatever is stored.
+    /// Whether it replaces the stored content regardless of version, as copies and repairs do.
     pub forced: bool,
-    /// A repair: only if the block still lies in this cell.
-    pub still_at: Option<u64>,
+    /// For a repair: applies only if the block is still in this cell.
+    pub expected_cell: Option<u64>,
     pub runs: Vec<PendingRun>,
 }
 
@@ -56,7 +58,8 @@ pub struct WriteRaise {
 pub struct PendingRun {
     pub block: u64,
     pub stamp: Stamp,
-    /// Its checksum does not fit its bytes, for these are lost: THEY MUST NOT REACH THE LOG.
+    /// The data is a placeholder that fails its checksum. It must bypass the log, where it would
+    /// make the batch look torn.
     pub is_lost: bool,
     pub body: PendingBody,
 }
@@ -66,7 +69,7 @@ pub enum PendingBody {
         data: Bytes,
         crcs: Vec<u32>,
     },
-    /// Written to these cells already, or on the way.
+    /// The data is written, or being written, to consecutive cells starting at `cell`.
     Direct {
         cell: u64,
         crcs: Vec<u32>,
@@ -77,7 +80,7 @@ pub enum PendingBody {
     Absent {
         blocks: u32,
     },
-    /// Zeros, where something is.
+    /// Zeros for the blocks that have an entry; the others stay absent.
     Clear {
         blocks: u32,
     },
@@ -95,13 +98,13 @@ impl PendingRun {
 }
 
 impl Assign {
-    /// As a copy does it: replaces whatever is stored, and raises nothing.
+    /// Creates an assignment that replaces the stored content and raises no epochs.
     pub fn copied(volume: VolumeId, pg: PgId, layer: LayerId, runs: Vec<PendingRun>) -> Self {
-        Self { volume, pg, layer, raise: None, forced: true, still_at: None, runs }
+        Self { volume, pg, layer, raise: None, forced: true, expected_cell: None, runs }
     }
 
-    /// All its data goes to cells directly.
-    pub fn is_past_log(&self) -> bool {
+    /// Returns whether the data must go directly to cells, because it includes lost blocks.
+    pub fn bypasses_log(&self) -> bool {
         self.runs.iter().any(|run| run.is_lost)
     }
 
@@ -110,26 +113,26 @@ impl Assign {
         data.map(PendingRun::blocks).sum()
     }
 
-    /// Most chunks that get zeros.
+    /// Returns an upper bound of the number of chunks that receive zeros.
     pub fn zero_chunks(&self) -> u64 {
         let zeros = self.runs.iter().filter(|r| matches!(r.body, PendingBody::Zero { .. }));
         zeros.map(|r| (r.block + r.blocks() - 1) / CHUNK - r.block / CHUNK + 1).sum()
     }
 
     fn touches(&self, layer: LayerId, block: u64, blocks: u64) -> bool {
-        let meets = |r: &PendingRun| r.block < block + blocks && block < r.block + r.blocks();
-        self.layer == layer && self.runs.iter().any(meets)
+        let overlaps = |r: &PendingRun| r.block < block + blocks && block < r.block + r.blocks();
+        self.layer == layer && self.runs.iter().any(overlaps)
     }
 }
 
 impl Change {
-    /// That it is about.
+    /// Returns the number of blocks that the change covers.
     pub fn blocks(&self) -> u64 {
         let Self::Assign(assign) = self else { return 0 };
         assign.runs.iter().map(PendingRun::blocks).sum()
     }
 
-    /// Upper bound of the bytes that its records take.
+    /// Returns an upper bound of the size of its records, in bytes.
     pub fn record_bytes(&self) -> usize {
         let items = match self {
             Self::Assign(_) => self.blocks() as usize,
@@ -141,7 +144,7 @@ impl Change {
         OP_RECORD_BYTES + items * BLOCK_RECORD_BYTES
     }
 
-    /// A read of these blocks must see this change.
+    /// Returns whether a read of these blocks has to wait for this change.
     pub fn touches(&self, pg: PgId, layer: LayerId, block: u64, blocks: u64) -> bool {
         match self {
             Self::Assign(a) => a.touches(layer, block, blocks),
@@ -154,7 +157,7 @@ impl Change {
     }
 }
 
-/// Checks a mutating op. `None` if it is no mutation.
+/// Validates a mutating op. Returns `None` for reads, lists and repairs.
 pub fn prepare(op: StoreOp) -> Option<Result<Change, StoreError>> {
     Some(match op {
         StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body } => {
@@ -203,7 +206,7 @@ fn write_run(
             if encoding != Encoding::PLAIN || data.len() != crcs.len() * BLOCK_BYTES {
                 return Err(StoreError::Unsupported);
             }
-            check_sums(layer, block, &data, &crcs)?;
+            verify_crcs(layer, block, &data, &crcs)?;
             PendingBody::Data { data, crcs }
         }
     };
@@ -228,7 +231,7 @@ fn copy_run(layer: LayerId, item: CopyItem) -> Result<PendingRun, StoreError> {
             if data.len() != BLOCK_BYTES {
                 return Err(StoreError::Unsupported);
             }
-            check_sums(layer, item.block, &data, &[crc])?;
+            verify_crcs(layer, item.block, &data, &[crc])?;
             PendingBody::Data { data, crcs: vec![crc] }
         }
         BlockState::Lost { crc } => lost_body(layer, item.block, crc),
@@ -237,25 +240,25 @@ fn copy_run(layer: LayerId, item: CopyItem) -> Result<PendingRun, StoreError> {
     Ok(PendingRun { block: item.block, stamp, is_lost, body })
 }
 
-/// What a cell holds whose block came without its bytes. Not zeros: those are what a disk gives that has lost
-/// a write.
-pub static NOTHING: [u8; BLOCK_BYTES] = nothing();
+/// The content of a lost block's cell. It is not zeros, because a disk that lost a write returns
+/// those.
+pub static LOST_MARKER: [u8; BLOCK_BYTES] = lost_marker();
 
-const fn nothing() -> [u8; BLOCK_BYTES] {
-    let (mark, mut bytes, mut at) = (b"SHOAL LOST BLOCK", [0; BLOCK_BYTES], 0);
+const fn lost_marker() -> [u8; BLOCK_BYTES] {
+    let (text, mut bytes, mut at) = (b"SHOAL LOST BLOCK", [0; BLOCK_BYTES], 0);
     while at < BLOCK_BYTES {
-        bytes[at] = mark[at % mark.len()];
+        bytes[at] = text[at % text.len()];
         at += 1;
     }
     bytes
 }
 
-/// A block whose content nobody can read: a cell of `NOTHING` under the checksum of what it should hold. So it
-/// reads as any other bad block does, and bytes that fit, from wherever they come, repair it.
+/// Represents a lost block as `LOST_MARKER` with the checksum of the real content. It then reads
+/// like any corrupt block, and matching bytes from any source repair it.
 fn lost_body(layer: LayerId, block: u64, crc: u32) -> PendingBody {
-    let unfit = || !block_crc(layer, block, &NOTHING) | 1;
-    let crc = if crc == UNKNOWN { unfit() } else { crc };
-    PendingBody::Data { data: Bytes::from_static(&NOTHING), crcs: vec![crc] }
+    let mismatching = || !block_crc(layer, block, &LOST_MARKER) | 1;
+    let crc = if crc == UNKNOWN { mismatching() } else { crc };
+    PendingBody::Data { data: Bytes::from_static(&LOST_MARKER), crcs: vec![crc] }
 }
 
 fn check_version(version: Version) -> Result<(), StoreError> {
@@ -268,8 +271,8 @@ pub fn check_range(block: u64, blocks: u64) -> Result<(), StoreError> {
     if fits { Ok(()) } else { Err(StoreError::Unsupported) }
 }
 
-/// A WRONG SUM MUST NOT REACH THE LOG: it would make the whole batch look torn.
-fn check_sums(layer: LayerId, block: u64, data: &Bytes, crcs: &[u32]) -> Result<(), StoreError> {
+/// Verifies the data. A wrong checksum in the log would make the whole batch look torn.
+fn verify_crcs(layer: LayerId, block: u64, data: &Bytes, crcs: &[u32]) -> Result<(), StoreError> {
     let blocks = data.chunks_exact(BLOCK_BYTES).zip(crcs).zip(block..);
     for ((bytes, crc), block) in blocks {
         if block_crc(layer, block, bytes) != *crc {

@@ -1,55 +1,63 @@
-//! What a store is told at format and at every start.
+//! The parameters that the driver passes when it formats or opens a store.
 
 use shoal_types::DiskId;
 
-/// Which store on which disk of which cluster; recorded in the superblock at format.
+/// Identifies a store, its disk and its cluster. Recorded in the superblock at format time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
+    /// The cluster that owns the store.
     pub cluster_id: [u8; 16],
+    /// The disk's ID in that cluster.
     pub disk: DiskId,
-    /// Random, new at every format: tells this store from an earlier one on the same disk.
+    /// Random for every format, to distinguish this store from an earlier one on the same disk.
     pub store_uuid: [u8; 16],
-    /// Incarnation of the cluster at format.
+    /// The cluster's incarnation at format time.
     pub incarnation: u64,
 }
 
-/// Everything that `Format` needs.
+/// The parameters of [`Format`](crate::Format).
 #[derive(Clone, Copy, Debug)]
 pub struct FormatParams {
+    /// The identity of the new store.
     pub identity: Identity,
-    /// Size of the disk; the part beyond a multiple of 4096 bytes is not used.
+    /// Size of the disk. A remainder of less than 4096 bytes is not used.
     pub device_bytes: u64,
-    /// Newest position (`Store::log_position`) that was heard of the store which had this name before; 0
-    /// for a new one. The data log begins beyond all that it may have reached since: neither may the new
-    /// store look like an older image of it, nor the old one, should its disk come back, like a newer one.
-    pub log_beyond: u64,
+    /// The last known [`log_position`](crate::Store::log_position) of the previous store with this
+    /// disk ID; 0 if there was none.
+    ///
+    /// The new data log starts beyond any position that the old one could have reached. The new
+    /// store therefore never looks like a rollback of the old one, and the old disk never looks
+    /// newer if it returns.
+    pub previous_log_position: u64,
 }
 
-/// Everything that `Recovery` needs; the budget holds until `Store::set_budget`.
+/// The parameters of [`Recovery`](crate::Recovery).
 #[derive(Clone, Copy, Debug)]
 pub struct Params {
-    /// Refuse a store of another cluster.
+    /// The expected cluster. A store of another cluster is rejected.
     pub cluster_id: [u8; 16],
-    /// Refuse another disk's store; `None` takes whichever disk this is.
+    /// The expected disk; `None` accepts any.
     pub disk: Option<DiskId>,
+    /// Current size of the disk.
     pub device_bytes: u64,
-    /// Random, new at every start; written into every batch header.
+    /// Random for every start, and written into every batch header.
     pub start_id: u64,
+    /// Applies until [`Store::set_budget`](crate::Store::set_budget) replaces it.
     pub budget: Budget,
 }
 
-/// Bounds on memory, in bytes.
+/// Limits on a store's memory and background I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// Data that is logged but not yet in cells. At the bound writes wait for the fold.
+    /// Memory for data that is logged but not folded. At the limit, writes wait for a fold.
     pub dirty_bytes: u64,
-    /// Checksums read back from disk.
+    /// Memory for cached checksum pages.
     pub crc_cache_bytes: u64,
-    /// Index pages. At the bound writes that need new entries are refused with NoSpace.
+    /// Memory for index pages. At the limit, writes that need new entries fail with `NoSpace`.
     pub index_bytes: u64,
-    /// Disk writes of a fold or checkpoint in flight at once.
+    /// Maximum number of fold or checkpoint writes in flight.
     pub background_depth: u32,
-    /// Of them while there is room (docs/internals/store.md).
+    /// The same limit while the log and memory are less than 5/8 full.
     pub gentle_depth: u32,
 }
 

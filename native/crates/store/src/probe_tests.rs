@@ -1,3 +1,5 @@
+//! Tests of disk probing and superblock validation.
+
 use super::*;
 use crate::layout::Layout;
 use crate::params::Identity;
@@ -21,17 +23,17 @@ fn with(at: usize, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn every_mark_is_known() {
-    for mark in MARKS {
-        let first = with(mark.at, mark.bytes);
-        assert_eq!(probe(&first, &ZEROS), Probe::Foreign { what: mark.what });
+fn every_signature_is_recognized() {
+    for signature in SIGNATURES {
+        let first = with(signature.at, signature.bytes);
+        assert_eq!(probe(&first, &ZEROS), Probe::Foreign { what: signature.what });
     }
     assert_eq!(probe(&ZEROS, &ZEROS), Probe::Empty);
     assert_eq!(probe(&[], &[]), Probe::Empty);
 }
 
 #[test]
-fn ext_and_boot_sectors_and_both_ends() {
+fn recognizes_ext_mbr_and_signatures_at_the_end() {
     let mut ext = with(1024 + 0x38, b"\x53\xef");
     assert_eq!(probe(&ext, &ZEROS), Probe::Foreign { what: UNKNOWN }, "no file system");
     ext[1024] = 1;
@@ -52,11 +54,11 @@ fn ext_and_boot_sectors_and_both_ends() {
 }
 
 #[test]
-fn one_whole_superblock_is_enough() {
-    let ours = superblock();
-    let whole = ours.encode();
-    let (first, last) = (with(0, &whole), with(PROBE_BYTES - 4096, &whole));
-    let found = Probe::Shoal(Box::new(ours));
+fn one_valid_superblock_is_enough() {
+    let expected = superblock();
+    let encoded = expected.encode();
+    let (first, last) = (with(0, &encoded), with(PROBE_BYTES - 4096, &encoded));
+    let found = Probe::Shoal(Box::new(expected));
     assert_eq!(probe(&first, &last), found);
     let mut torn = first.clone();
     torn[100] ^= 1;
@@ -64,13 +66,13 @@ fn one_whole_superblock_is_enough() {
     assert_eq!(probe(&ZEROS, &last), found);
     assert_eq!(probe(&torn, &ZEROS), Probe::Damaged);
     assert_eq!(probe(&with(0, &FORMATTING), &ZEROS), Probe::Unfinished);
-    assert_eq!(probe(&with(0, &FORMATTING), &last), found, "it was whole before it began");
+    assert_eq!(probe(&with(0, &FORMATTING), &last), found, "the old store's last copy is valid");
     let overwritten = with(0, b"XFSB");
     assert_eq!(probe(&overwritten, &last), Probe::Foreign { what: "XFS" });
 }
 
 #[test]
-fn what_nobody_knows_is_still_somebodys() {
+fn unrecognized_data_is_foreign() {
     for byte in [0, 4096, PROBE_BYTES - 1] {
         let some = with(byte, &[1]);
         assert_eq!(probe(&some, &ZEROS), Probe::Foreign { what: UNKNOWN });
@@ -79,7 +81,7 @@ fn what_nobody_knows_is_still_somebodys() {
 }
 
 #[test]
-fn a_newer_format_is_told_apart_from_damage() {
+fn a_newer_format_is_not_reported_as_damage() {
     let newer = |major, incompat| Probe::Newer { major, incompat };
     for (at, newer) in [(12, newer(3, 0)), (16, newer(1, 2)), (24, newer(1, 2))] {
         let mut bytes = superblock().encode().to_vec();
@@ -91,13 +93,21 @@ fn a_newer_format_is_told_apart_from_damage() {
     }
 }
 
-/// A single flipped bit never passes for a whole superblock.
 #[test]
-fn every_flipped_bit_is_seen() {
-    let whole = superblock().encode();
-    for bit in 0..whole.len() * 8 {
-        let mut bytes = whole.to_vec();
+fn pre_release_formats_are_reported_as_obsolete() {
+    for minor in [0, 1] {
+        let first = with(0, &superblock().encode_with_minor(minor));
+        assert_eq!(probe(&first, &ZEROS), Probe::Obsolete { major: 1, minor });
+    }
+}
+
+/// A superblock with a single flipped bit is never valid.
+#[test]
+fn every_flipped_bit_is_detected() {
+    let encoded = superblock().encode();
+    for bit in 0..encoded.len() * 8 {
+        let mut bytes = encoded.to_vec();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        assert!(!matches!(Superblock::parse(&bytes), Parsed::Ours(_)), "bit {bit}");
+        assert!(!matches!(Superblock::parse(&bytes), Parsed::Valid(_)), "bit {bit}");
     }
 }

@@ -1,9 +1,9 @@
-//! Purge: gives back what deleted layers and dropped PGs held. No fold runs meanwhile, so that none writes
-//! an entry back.
+//! The purge job: frees the cells and index entries of deleted layers and dropped PGs.
 //!
-//! In steps, as a layer may be the whole disk: a few pages of the index are looked through, what is dead in
-//! them is deleted in the metadata log, and memory follows when that is durable. After a crash the next start
-//! begins anew and finds what is left.
+//! A layer may fill the disk, so the purge works in steps. Each step scans a few index pages, logs
+//! the deletion of their dead entries, and applies it to memory once it is durable. A fold never
+//! runs during a step, and dead dirty blocks are dropped first, so no fold can restore an entry.
+//! After a crash the purge restarts from the beginning.
 
 use std::collections::BTreeSet;
 
@@ -14,44 +14,46 @@ use crate::meta_record::MetaRecord;
 use crate::store::Store;
 use crate::tables::Tables;
 
-/// Dead entries after which a step lists no further page: about a millisecond's worth. Tests cut finer, so
-/// that ops and folds come between almost any two.
+/// A step stops scanning once it has found this many dead entries, about 1 ms of work. Tests use
+/// smaller steps, so that ops and folds interleave more often.
 pub(crate) const STEP_ENTRIES: usize = if cfg!(test) { 2 } else { 256 };
-/// Pages that a step looks through at most.
+/// Maximum number of index pages scanned per step.
 const STEP_PAGES: usize = if cfg!(test) { 2 } else { 64 };
-/// Chunks of the log that a step looks at.
+/// Maximum number of dirty chunks scanned per step.
 const STEP_DIRTY: usize = if cfg!(test) { 2 } else { 64 };
-/// Steps after which a fold that is due goes first: the log must not fill up meanwhile.
+/// Number of steps after which the purge yields to a due fold, so that the log does not fill up.
 const STEPS_BEFORE_FOLD: u32 = if cfg!(test) { 3 } else { 128 };
 
 #[derive(Default)]
 pub(crate) struct Purge {
-    /// Dead when it began, durably; what dies meanwhile is the next purge's.
+    /// The PGs and layers that were durably deleted when the purge began. Later deletions are left
+    /// to the next purge.
     pgs: BTreeSet<u32>,
     layers: BTreeSet<u32>,
     forgotten: BTreeSet<u32>,
-    /// What the log holds of them goes first, lest a fold writes it to the index: up to here.
+    /// Progress through the dirty map, which is purged first so that no fold moves dead blocks to
+    /// the index.
     dirty_cursor: Option<DirtyKey>,
-    log_seen: bool,
-    /// PG number and last hash of the page that was looked through last.
+    dirty_scanned: bool,
+    /// PG number and last hash of the page that was scanned last.
     cursor: Option<(u32, u64)>,
-    all_seen: bool,
-    /// Entries that are to go next.
+    index_scanned: bool,
+    /// Dead entries to delete next.
     pub listed: Vec<(u32, ChunkKey)>,
-    /// The deletion of so many is in the metadata log, or on its way there.
+    /// Number of `listed` entries whose deletion has been appended to the metadata log.
     logged: usize,
-    /// Since the last fold.
+    /// Steps since the last fold.
     steps: u32,
 }
 
 impl Store {
-    /// True if something happened.
+    /// Advances the purge. Returns whether it made progress.
     pub(crate) fn step_purge(&mut self, mut purge: Purge) -> bool {
         if self.meta_is_in_flight() {
             self.background.job = Some(Job::Purge(purge));
             return false;
         }
-        if !purge.log_seen {
+        if !purge.dirty_scanned {
             self.drop_dead_dirty(&mut purge);
             self.background.job = Some(Job::Purge(purge));
             return true;
@@ -59,19 +61,19 @@ impl Store {
         let durable = std::mem::take(&mut purge.logged);
         purge.steps += 1;
         purge.listed.drain(..durable).for_each(|(pg, key)| self.purge_entry(pg, key));
-        if self.leaves_rest() {
-            self.put_off_purge();
+        if self.is_abandoning_jobs() {
+            self.defer_purge();
             return true;
         }
         if purge.steps >= STEPS_BEFORE_FOLD && self.fold_is_due() {
             purge.steps = 0;
-            self.put_fold_first(purge);
+            self.suspend_purge_for_fold(purge);
             return true;
         }
         if purge.listed.is_empty() {
             self.list_dead(&mut purge);
         }
-        if purge.listed.is_empty() && purge.all_seen {
+        if purge.listed.is_empty() && purge.index_scanned {
             self.end_purge(&purge);
         } else if purge.listed.is_empty() {
             self.background.job = Some(Job::Purge(purge));
@@ -84,7 +86,8 @@ impl Store {
         true
     }
 
-    /// ALL DELETIONS ARE DURABLE THAT MEMORY KNOWS OF: one that a crash takes back must not have lost anything.
+    /// Starts a purge. All deletions in memory must be durable, because a crash could otherwise
+    /// revive a layer whose cells were freed.
     pub(crate) fn begin_purge(&mut self) -> Purge {
         let mut purge = Purge::default();
         let tables = &self.state.tables;
@@ -101,8 +104,8 @@ impl Store {
     }
 
     fn drop_dead_dirty(&mut self, purge: &mut Purge) {
-        let mut keys = self.state.dirty.keys_behind(purge.dirty_cursor, STEP_DIRTY);
-        purge.log_seen = keys.len() < STEP_DIRTY;
+        let mut keys = self.state.dirty.keys_after(purge.dirty_cursor, STEP_DIRTY);
+        purge.dirty_scanned = keys.len() < STEP_DIRTY;
         purge.dirty_cursor = keys.last().copied().or(purge.dirty_cursor);
         keys.retain(|key| purge.is_dead(key.pg, key.chunk.layer, &self.state.tables));
         self.state.drop_dirty(keys);
@@ -110,8 +113,8 @@ impl Store {
 
     fn list_dead(&self, purge: &mut Purge) {
         for _ in 0..STEP_PAGES {
-            let Some(page) = self.state.index.page_behind(purge.cursor) else {
-                purge.all_seen = true;
+            let Some(page) = self.state.index.page_after(purge.cursor) else {
+                purge.index_scanned = true;
                 return;
             };
             purge.cursor = Some((page.pg(), page.last()));
@@ -138,12 +141,12 @@ impl Store {
         self.state.remove_entry(pg, key);
     }
 
-    /// Rows of what is gone for good follow, with the next fold's tables.
+    /// Removes the table rows of what was purged. The next fold logs the removals.
     fn end_purge(&mut self, purge: &Purge) {
         for pg in &purge.pgs {
             self.state.tables.remove_pg(*pg);
         }
-        self.state.tables.remove_marks(&purge.layers);
+        self.state.tables.remove_watermarks(&purge.layers);
         self.state.tables.remove_layers(&purge.forgotten);
         for layer in &purge.layers {
             self.state.layer_blocks.remove(layer);

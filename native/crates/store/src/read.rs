@@ -1,9 +1,11 @@
-//! Reads: look up, fetch cells and checksums in parallel, verify, answer.
+//! The read path: looks up the blocks, fetches cells and checksum pages in parallel, verifies and
+//! replies.
 //!
-//! A read waits for every change of its blocks that was submitted before it to be durable: it
-//! never returns what a crash then loses. While it is out, a fold may overwrite its cells; its
-//! checksums then fail, the look-up has changed, and it starts over. Once it does so in any case: a checksum
-//! that came later than the bytes may be that of newer ones, and show no change.
+//! A read waits until every earlier change to its blocks is durable, so it never returns data that
+//! a crash could lose. A fold may overwrite a cell during the read; the checksum then fails, the
+//! lookup has changed, and the read restarts. The first mismatch always restarts it, because a
+//! checksum that arrived after the data may belong to newer data without the lookup appearing
+//! changed.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +14,18 @@ use shoal_types::checksum::block_crc;
 use shoal_types::message::BlockState;
 use shoal_types::{BLOCK_BYTES, LayerId, PgId, StoreError, StoreOp, StoreReply};
 
-use crate::bad_cells::BadCells;
+use crate::bad_cells::FailedCells;
 use crate::crc_table::{CrcTable, UNKNOWN};
 use crate::dirty::Content;
 use crate::index::{Place, Stamp};
 use crate::io::IoKind;
 use crate::layout::{CELL_BYTES, SLOT_CELLS};
-use crate::op::{NOTHING, check_range};
-use crate::repair::{FoundBad, Replacement};
+use crate::op::{LOST_MARKER, check_range};
+use crate::repair::{CorruptBlock, Replacement};
 use crate::state::{BlockAt, Newest};
 use crate::store::{IoUse, Store};
 
-/// Times that a read starts over because what it looked up has changed.
+/// Maximum number of restarts of one read.
 const RESTARTS_MAX: u32 = 8;
 
 #[derive(Clone, Copy)]
@@ -33,31 +35,34 @@ struct Request {
     layer: LayerId,
     block: u64,
     blocks: u64,
-    wanted: Wanted,
+    mode: ReadMode,
     restarts: u32,
 }
 
+/// What the caller wants from a read.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum ReadMode {
     Content,
-    /// With version and stamp.
+    /// The content with version and stamp.
     Versioned,
-    /// The same of one block; what is known of it, if it is bad.
+    /// Like `Versioned` for one block, but a corrupt block is returned as lost.
     Description,
-    /// To put `Reads::repairs` of this token in its place, if it is bad.
+    /// Verifies one block and, if it is corrupt, replaces it with this token's entry in
+    /// `Reads::repairs`.
     Repair,
 }
 
-/// What a read knows of one block.
-enum Got {
+/// The progress of one block of a read.
+enum Fetch {
     State(BlockState),
-    /// On its way from this cell; its checksum too, if `None`.
+    /// Being read from this cell. If `crc` is `None`, its checksum page is being read too.
     Cell {
         cell: u64,
         crc: Option<u32>,
     },
 }
 
+/// One disk read, which covers consecutive cells.
 struct Part {
     /// Index of its first block within the read.
     first: usize,
@@ -68,11 +73,11 @@ struct Part {
 struct Read {
     request: Request,
     stamps: Vec<Stamp>,
-    got: Vec<Got>,
+    blocks: Vec<Fetch>,
     parts: Vec<Part>,
-    /// Parts and checksum pages that are out.
+    /// Number of parts and checksum pages still in flight.
     left: u32,
-    /// A block whose cell or checksum cannot be read.
+    /// The first block whose cell or checksum page could not be read.
     bad: Option<u64>,
 }
 
@@ -85,16 +90,17 @@ enum Waiting {
 pub(crate) struct Reads {
     running: BTreeMap<u64, Read>,
     next: u64,
-    /// After which op each may start.
+    /// Requests that wait for the op with this number to become durable.
     waiting: Vec<(u64, Waiting)>,
-    /// Checksum pages on their way: the image that was asked for, and the reads that wait.
+    /// Checksum pages in flight: the (cell, checksum) of the requested image, and the reads that
+    /// need it.
     pages: BTreeMap<u64, ((u64, u32), Vec<u64>)>,
-    /// Of repairs whose read is out, by token.
+    /// The replacement data of each repair whose read is in flight, by token.
     pub(crate) repairs: BTreeMap<u64, Replacement>,
-    /// Those that the disk did not give.
-    unreadable: BadCells,
-    /// Those whose block nobody got.
-    bad: BadCells,
+    /// Cells for which the disk returned an error.
+    unreadable: FailedCells,
+    /// Cells whose block was reported as corrupt.
+    bad: FailedCells,
 }
 
 impl Reads {
@@ -118,17 +124,17 @@ impl Store {
         &mut self,
         token: u64,
         (pg, layer, block, blocks): (PgId, LayerId, u64, u32),
-        wanted: Wanted,
+        mode: ReadMode,
     ) {
         let blocks = u64::from(blocks);
         if let Err(error) = check_range(block, blocks) {
             return self.done(token, Err(error));
         }
-        let request = Request { token, pg, layer, block, blocks, wanted, restarts: 0 };
+        let request = Request { token, pg, layer, block, blocks, mode, restarts: 0 };
         self.start_or_wait(request);
     }
 
-    /// Lists wait for everything before them.
+    /// Submits a listing op, which waits for all earlier ops.
     pub(crate) fn submit_list(&mut self, token: u64, op: StoreOp) {
         match self.commits.last() {
             Some(after) => self.reads.waiting.push((after, Waiting::List(token, op))),
@@ -136,7 +142,7 @@ impl Store {
         }
     }
 
-    /// Ops became durable or were refused: starts what waited for them.
+    /// Starts the requests whose preceding ops have become durable or were rejected.
     pub(crate) fn start_waiting_reads(&mut self) {
         let durable = self.commits.first();
         let ready = self.reads.waiting.extract_if(.., |(after, _)| *after < durable);
@@ -157,8 +163,10 @@ impl Store {
         let read = self.reads.running.get_mut(&number).expect("still running");
         if data.is_none() && blocks == 1 {
             read.bad.get_or_insert(read.request.block + first as u64);
-            let Got::Cell { cell, .. } = read.got[first] else { unreachable!("a part is cells") };
-            self.figures.read_errors += self.reads.unreadable.count(cell);
+            let Fetch::Cell { cell, .. } = read.blocks[first] else {
+                unreachable!("a part covers only cells")
+            };
+            self.counters.read_errors += self.reads.unreadable.count(cell);
         }
         read.parts[part].data = data;
         read.left -= 1;
@@ -166,23 +174,25 @@ impl Store {
     }
 
     pub(crate) fn on_crc_page(&mut self, page: u64, image: Option<Bytes>) {
-        let Some((asked, readers)) = self.reads.pages.remove(&page) else { return };
-        if self.state.crcs.page(page) != Some(asked) {
-            // A checkpoint has moved it meanwhile.
+        let Some((requested, readers)) = self.reads.pages.remove(&page) else { return };
+        if self.state.crcs.page(page) != Some(requested) {
+            // A checkpoint moved the page during the read.
             return self.fetch_crc_page(page, readers);
         }
-        let image = image.filter(|i| self.seal.sum(i) == asked.1);
+        let image = image.filter(|i| self.seal.sum(i) == requested.1);
         for number in readers {
             self.take_crcs(number, page, image.as_deref());
             self.finish_read_if_done(number);
         }
     }
 
-    /// One cell of a run is unreadable: finds out which.
+    /// Rereads a failed multi-cell read cell by cell, to find the unreadable one.
     fn read_one_by_one(&mut self, number: u64, first: usize, blocks: usize) {
         for at in first..first + blocks {
             let read = self.reads.running.get_mut(&number).expect("still running");
-            let Got::Cell { cell, .. } = read.got[at] else { unreachable!("a part is cells") };
+            let Fetch::Cell { cell, .. } = read.blocks[at] else {
+                unreachable!("a part covers only cells")
+            };
             let part = read.parts.len();
             read.parts.push(Part { first: at, blocks: 1, data: None });
             read.left += 1;
@@ -214,17 +224,17 @@ impl Store {
         let mut read = Read {
             request,
             stamps: Vec::with_capacity(if request.is_versioned() { count } else { 0 }),
-            got: Vec::with_capacity(count),
+            blocks: Vec::with_capacity(count),
             parts: Vec::new(),
             left: 0,
             bad: None,
         };
         for block in request.block..request.block + request.blocks {
-            let (stamp, got) = match pg {
+            let (stamp, fetch) = match pg {
                 Some(pg) => self.look_up(BlockAt { pg, layer, block }),
-                None => (Stamp::default(), Got::State(BlockState::Absent)),
+                None => (Stamp::default(), Fetch::State(BlockState::Absent)),
             };
-            read.got.push(got);
+            read.blocks.push(fetch);
             if request.is_versioned() {
                 read.stamps.push(stamp);
             }
@@ -232,36 +242,36 @@ impl Store {
         self.fetch(read);
     }
 
-    fn look_up(&mut self, at: BlockAt) -> (Stamp, Got) {
+    fn look_up(&mut self, at: BlockAt) -> (Stamp, Fetch) {
         let (stamp, cell, crc) = match self.state.newest(at) {
             Newest::Dirty(block) => match &block.content {
                 Content::Inline { data, crc } => {
                     let state = BlockState::Data { data: data.clone(), crc: *crc };
-                    return (block.stamp, Got::State(state));
+                    return (block.stamp, Fetch::State(state));
                 }
                 Content::Direct { cell, crc } => (block.stamp, *cell, Some(*crc)),
-                Content::Zero => return (block.stamp, Got::State(BlockState::Zero)),
-                Content::Absent => return (Stamp::default(), Got::State(BlockState::Absent)),
+                Content::Zero => return (block.stamp, Fetch::State(BlockState::Zero)),
+                Content::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
             },
             Newest::Indexed(found) => match found.place {
                 Place::Cell(cell) => (found.stamp, cell, None),
-                Place::Zero => return (found.stamp, Got::State(BlockState::Zero)),
-                Place::Absent => return (Stamp::default(), Got::State(BlockState::Absent)),
+                Place::Zero => return (found.stamp, Fetch::State(BlockState::Zero)),
+                Place::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
             },
-            Newest::Nothing => return (Stamp::default(), Got::State(BlockState::Absent)),
+            Newest::Nothing => return (Stamp::default(), Fetch::State(BlockState::Absent)),
         };
         let crc = crc.or_else(|| self.state.crcs.get(cell));
-        (stamp, Got::Cell { cell, crc })
+        (stamp, Fetch::Cell { cell, crc })
     }
 
-    /// Asks for all cells, a run of neighbours at once, and for checksums that memory lacks.
+    /// Issues one read per range of consecutive cells, and one per checksum page that is needed.
     fn fetch(&mut self, mut read: Read) {
         let number = self.reads.next;
         self.reads.next += 1;
         let mut pages = Vec::new();
         let mut next_cell = None;
-        for (i, got) in read.got.iter().enumerate() {
-            let Got::Cell { cell, crc } = *got else {
+        for (i, fetch) in read.blocks.iter().enumerate() {
+            let Fetch::Cell { cell, crc } = *fetch else {
                 next_cell = None;
                 continue;
             };
@@ -277,7 +287,9 @@ impl Store {
         }
         read.left = (read.parts.len() + pages.len()) as u32;
         for (part, Part { first, blocks, .. }) in read.parts.iter().enumerate() {
-            let Got::Cell { cell, .. } = read.got[*first] else { unreachable!("a part is cells") };
+            let Fetch::Cell { cell, .. } = read.blocks[*first] else {
+                unreachable!("a part covers only cells")
+            };
             let len = *blocks as u64 * CELL_BYTES;
             self.issue_for_read(number, part, IoKind::Read { offset: cell * CELL_BYTES, len });
         }
@@ -290,18 +302,18 @@ impl Store {
         if let Some((_, waiting)) = self.reads.pages.get_mut(&page) {
             return waiting.extend(readers);
         }
-        let image = self.state.crcs.page(page).expect("only known pages are asked for");
+        let image = self.state.crcs.page(page).expect("only stored pages are read");
         self.reads.pages.insert(page, (image, readers));
         let kind = IoKind::Read { offset: image.0 * CELL_BYTES, len: CELL_BYTES };
         self.issue(IoUse::CrcPage(page), kind);
     }
 
-    /// Hands the page's checksums to a read that lacks them.
+    /// Fills in a read's missing checksums from a page; `image` is `None` if the page is corrupt.
     fn take_crcs(&mut self, number: u64, page: u64, image: Option<&[u8]>) {
         let Some(read) = self.reads.running.get_mut(&number) else { return };
         read.left -= 1;
-        for (i, got) in read.got.iter_mut().enumerate() {
-            let Got::Cell { cell, crc: crc @ None } = got else { continue };
+        for (i, fetch) in read.blocks.iter_mut().enumerate() {
+            let Fetch::Cell { cell, crc: crc @ None } = fetch else { continue };
             if CrcTable::page_number(*cell) != page {
                 continue;
             }
@@ -320,76 +332,79 @@ impl Store {
         if self.reads.running.get(&number).is_none_or(|r| r.left > 0) {
             return;
         }
-        let mut read = self.reads.running.remove(&number).expect("just seen");
-        let unfit = verify(&mut read);
-        let Some(block) = unfit.or(read.bad) else {
-            if read.request.wanted == Wanted::Repair {
-                return self.repair_is_needless(read.request.token);
+        let mut read = self.reads.running.remove(&number).expect("checked above");
+        let mismatch = verify(&mut read);
+        let Some(block) = mismatch.or(read.bad) else {
+            if read.request.mode == ReadMode::Repair {
+                return self.skip_repair(read.request.token);
             }
-            let reply = answer(read);
+            let reply = build_reply(read);
             return self.done(reply.0, Ok(reply.1));
         };
         let restarts = read.request.restarts;
-        let is_first = restarts == 0 && unfit.is_some();
+        let is_first = restarts == 0 && mismatch.is_some();
         if is_first || (restarts < RESTARTS_MAX && self.has_moved(&read, block)) {
             read.request.restarts += 1;
             return self.start_or_wait(read.request);
         }
-        // BEFORE IT STANDS IN THE QUEUE: a write ahead of it may be folded into this very cell first.
-        if read.request.wanted == Wanted::Repair && self.is_written(&read, block) {
+        // A repair must not enter the queue after a write to the same block, which could be folded
+        // into the same cell first.
+        if read.request.mode == ReadMode::Repair && self.is_written(&read, block) {
             return self.start_or_wait(read.request);
         }
-        match read.request.wanted {
-            Wanted::Repair => self.repair_found(read.request.token, found_bad(&read)),
-            Wanted::Description => {
-                let reply = answer(read);
+        match read.request.mode {
+            ReadMode::Repair => self.repair_corrupt_block(read.request.token, corrupt_block(&read)),
+            ReadMode::Description => {
+                let reply = build_reply(read);
                 self.done(reply.0, Ok(reply.1));
             }
-            Wanted::Content | Wanted::Versioned => {
+            ReadMode::Content | ReadMode::Versioned => {
                 self.count_bad(&read, block);
                 self.done(read.request.token, Err(StoreError::BadBlock { block }));
             }
         }
     }
 
-    /// An op that is not durable yet touches it, or one has changed it since it was looked up.
+    /// Returns whether a pending op touches the block, or the block has changed since the lookup.
     fn is_written(&mut self, read: &Read, block: u64) -> bool {
         let Request { pg, layer, .. } = read.request;
         self.commits.last_touching(pg, layer, block, 1).is_some() || self.has_moved(read, block)
     }
 
-    /// A block that came without its bytes is no fault of this disk.
+    /// Counts a corrupt block, unless it was stored as lost, which is not this disk's fault.
     fn count_bad(&mut self, read: &Read, block: u64) {
         let at = (block - read.request.block) as usize;
-        let Got::Cell { cell, .. } = read.got[at] else { unreachable!("a bad block has a cell") };
-        if read.stored(at).is_none_or(|bytes| bytes[..] != NOTHING) {
-            self.figures.bad_blocks += self.reads.bad.count(cell);
+        let Fetch::Cell { cell, .. } = read.blocks[at] else {
+            unreachable!("a bad block has a cell")
+        };
+        if read.stored(at).is_none_or(|bytes| bytes[..] != LOST_MARKER) {
+            self.counters.bad_blocks += self.reads.bad.count(cell);
         }
     }
 
-    /// What was looked up for this block is not what a look-up gives now.
+    /// Returns whether a new lookup of the block gives a different result.
     fn has_moved(&mut self, read: &Read, block: u64) -> bool {
         let tables = &self.state.tables;
         let numbers = tables.pg_number(read.request.pg).zip(tables.live_layer(read.request.layer));
         let Some((pg, layer)) = numbers else { return true };
-        let used = &read.got[(block - read.request.block) as usize];
-        let Got::Cell { cell, crc } = *used else { return true };
+        let used = &read.blocks[(block - read.request.block) as usize];
+        let Fetch::Cell { cell, crc } = *used else { return true };
         match self.look_up(BlockAt { pg, layer, block }).1 {
-            // A checksum that was not to be had may be known by now: that of newer bytes.
-            Got::Cell { cell: now, crc: crc_now } => now != cell || crc_now != crc,
-            Got::State(_) => true,
+            // A checksum that was unavailable may have been set since by a newer write.
+            Fetch::Cell { cell: now, crc: crc_now } => now != cell || crc_now != crc,
+            Fetch::State(_) => true,
         }
     }
 }
 
 impl Request {
     fn is_versioned(&self) -> bool {
-        self.wanted != Wanted::Content
+        self.mode != ReadMode::Content
     }
 }
 
 impl Read {
-    /// What the cell of this block holds, if the disk says.
+    /// Returns the raw content of the block's cell, if the disk read succeeded.
     fn stored(&self, at: usize) -> Option<&[u8]> {
         self.parts.iter().find_map(|part| {
             let from = at.checked_sub(part.first).filter(|i| *i < part.blocks)? * BLOCK_BYTES;
@@ -398,26 +413,27 @@ impl Read {
     }
 }
 
-/// Of the one block of a repair's read.
-fn found_bad(read: &Read) -> FoundBad {
-    let Got::Cell { cell, crc } = read.got[0] else { unreachable!("a bad block has a cell") };
+/// Describes the corrupt block that a repair's read found.
+fn corrupt_block(read: &Read) -> CorruptBlock {
+    let Fetch::Cell { cell, crc } = read.blocks[0] else { unreachable!("a bad block has a cell") };
     let stored = read.parts.iter().find_map(|part| part.data.clone());
     let Request { pg, layer, block, .. } = read.request;
-    FoundBad { pg, layer, block, stamp: read.stamps[0], cell, crc, stored }
+    CorruptBlock { pg, layer, block, stamp: read.stamps[0], cell, crc, stored }
 }
 
-/// Puts bytes in place of cells; the first block that fails its checksum, if any does.
+/// Verifies the fetched cells and stores the valid ones in `read.blocks`. Returns the first block
+/// that fails its checksum.
 fn verify(read: &mut Read) -> Option<u64> {
     let mut bad = None;
     for part in &read.parts {
         let Some(data) = &part.data else { continue };
         for i in 0..part.blocks {
             let at = part.first + i;
-            let Got::Cell { crc, .. } = read.got[at] else { continue };
+            let Fetch::Cell { crc, .. } = read.blocks[at] else { continue };
             let block = read.request.block + at as u64;
             let bytes = data.slice(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES);
             match crc.filter(|crc| block_crc(read.request.layer, block, &bytes) == *crc) {
-                Some(crc) => read.got[at] = Got::State(BlockState::Data { data: bytes, crc }),
+                Some(crc) => read.blocks[at] = Fetch::State(BlockState::Data { data: bytes, crc }),
                 None => bad = bad.or(Some(block)),
             }
         }
@@ -425,10 +441,10 @@ fn verify(read: &mut Read) -> Option<u64> {
     bad
 }
 
-fn answer(read: Read) -> (u64, StoreReply) {
-    let states = read.got.into_iter().map(|got| match got {
-        Got::State(state) => state,
-        Got::Cell { crc, .. } => BlockState::Lost { crc: crc.unwrap_or(UNKNOWN) },
+fn build_reply(read: Read) -> (u64, StoreReply) {
+    let states = read.blocks.into_iter().map(|fetch| match fetch {
+        Fetch::State(state) => state,
+        Fetch::Cell { crc, .. } => BlockState::Lost { crc: crc.unwrap_or(UNKNOWN) },
     });
     let reply = if read.request.is_versioned() {
         let versioned = read.stamps.into_iter().zip(states);

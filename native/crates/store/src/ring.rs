@@ -1,20 +1,21 @@
-//! One log ring: where it is, what of it is live, and where a batch goes.
+//! The ring buffer of one log: its region, its live range, and the mapping from LSNs to disk
+//! offsets.
 
 use bytes::Bytes;
 
 use crate::batch::LogPoint;
 use crate::layout::{CELL_BYTES, Region, batch_cells_max};
 
-/// More than a store logs between two of its starts: 256 PiB, years of writing at full speed. Yet a
-/// disk can be made anew 100,000 times before its lsns end.
-const RUN_CELLS_MAX: u64 = 1 << 46;
+/// An upper bound of what a store logs between two starts: 256 PiB, or years at full speed. A disk
+/// can still be reformatted 100,000 times before its LSNs run out.
+const CELLS_PER_START_MAX: u64 = 1 << 46;
 
 #[derive(Clone, Debug)]
 pub struct Ring {
     region: Region,
-    /// Everything from here on is needed.
+    /// Start of the live records.
     pub tail: LogPoint,
-    /// Durable end; the next batch goes here.
+    /// The durable end, where the next batch goes.
     pub head: LogPoint,
 }
 
@@ -23,10 +24,11 @@ impl Ring {
         Self { region, tail, head }
     }
 
-    /// Where a fresh log begins: no valid batch has lsn 0. `heard`: a position of the store that had
-    /// this name before, 0 for none. It may have gone on since, for as long as its run lasted.
-    pub fn first_point(region: Region, heard: u64) -> LogPoint {
-        let reached = if heard == 0 { 0 } else { heard + RUN_CELLS_MAX };
+    /// Returns the start of a new log, which is never LSN 0. `previous` is the last known position
+    /// of the disk's previous store, or 0. That store may have logged up to `CELLS_PER_START_MAX`
+    /// more.
+    pub fn first_point(region: Region, previous: u64) -> LogPoint {
+        let reached = if previous == 0 { 0 } else { previous + CELLS_PER_START_MAX };
         let lsn = (reached + 1).next_multiple_of(region.cells);
         LogPoint { lsn, chain: 0 }
     }
@@ -47,13 +49,13 @@ impl Ring {
         batch_cells_max(self.region.cells)
     }
 
-    /// Byte offset of an lsn, and how many cells follow before the ring wraps.
+    /// Returns the byte offset of `lsn`, and the number of cells from there to the end of the ring.
     pub fn place(region: Region, lsn: u64) -> (u64, u64) {
         let at = lsn % region.cells;
         ((region.first + at) * CELL_BYTES, region.cells - at)
     }
 
-    /// The disk writes of a batch: one, or two if it wraps.
+    /// Returns the (offset, buffers) writes of a batch: one, or two if it wraps.
     pub fn split(&self, lsn: u64, bufs: Vec<Bytes>) -> Vec<(u64, Vec<Bytes>)> {
         let (offset, cells) = Self::place(self.region, lsn);
         let before_wrap = (cells * CELL_BYTES) as usize;

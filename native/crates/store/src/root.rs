@@ -1,6 +1,9 @@
-//! The root: which pages make up index and checksum table, the tables, and where both logs are
-//! to be replayed from. Two copies per generation; the older generation stays until the newer
-//! one is durable.
+//! The format of the root, which a checkpoint writes and recovery starts from
+//! (docs/internals/formats/store.md, "Root").
+//!
+//! It lists the index and checksum pages, the table rows and the replay positions of both logs.
+//! Each generation has two copies, and the previous generation is kept until the new one is
+//! durable.
 
 use bytes::{BufMut, Bytes};
 
@@ -10,17 +13,17 @@ use crate::layout::CELL_BYTES;
 use crate::meta_record::{MetaRecord, TableItem};
 
 pub const MAGIC: [u8; 8] = *b"SHOAL\x01RT";
-/// Unit of checksum of the root's body, in bytes.
+/// The body has one checksum per this many bytes.
 const PIECE_BYTES: usize = 512 << 10;
 const CRC_AT: usize = 8;
-/// Bytes of the header before the piece checksums.
+/// Size of the header before the body checksums, in bytes.
 const FIXED_BYTES: usize = 64;
-/// Bytes per page in the root: pg u32, start u64, depth u8, cell u40, crc u32.
+/// Size of an index page reference: pg u32, start u64, depth u8, cell u40, crc u32.
 pub const INDEX_REF_BYTES: u64 = 22;
-/// Bytes per checksum page: number u32, cell u40, crc u32.
+/// Size of a checksum page reference: number u32, cell u40, crc u32.
 pub const CRC_REF_BYTES: u64 = 13;
 
-/// Where the image of an index page lies, and which hashes it holds.
+/// The hash range of an index page and the location of its image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexRef {
     pub pg: u32,
@@ -30,6 +33,7 @@ pub struct IndexRef {
     pub crc: u32,
 }
 
+/// The location of a checksum page's image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CrcRef {
     pub number: u64,
@@ -47,7 +51,7 @@ pub struct Root {
     pub tables: Vec<TableItem>,
 }
 
-/// The header, checked; the body has still to be read.
+/// A verified header, whose body has not been read yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RootHeader {
     pub generation: u64,
@@ -60,7 +64,7 @@ pub struct RootHeader {
 }
 
 impl Root {
-    /// Whole cells: header, then body.
+    /// Encodes the header cell and the body, padded to whole cells.
     pub fn encode(&self, seal: Seal) -> Bytes {
         let body = self.encode_body();
         let pieces: Vec<u32> = body.chunks(PIECE_BYTES).map(|p| seal.sum(p)).collect();
@@ -87,11 +91,11 @@ impl Root {
         Bytes::from(out)
     }
 
-    /// `None` if the body is not the header's.
+    /// Returns `None` if the body does not match the header or is malformed.
     pub fn decode(header: &RootHeader, body: &[u8], seal: Seal) -> Option<Self> {
         let body = body.get(..header.body_bytes)?;
-        let sums = body.chunks(PIECE_BYTES).map(|p| seal.sum(p));
-        if !sums.eq(header.piece_crcs.iter().copied()) {
+        let crcs = body.chunks(PIECE_BYTES).map(|p| seal.sum(p));
+        if !crcs.eq(header.piece_crcs.iter().copied()) {
             return None;
         }
         let mut r = Reader::new(body);
@@ -136,7 +140,7 @@ impl Root {
 }
 
 impl RootHeader {
-    /// `room`: bytes that the copy's region has behind the header.
+    /// Parses and verifies a header cell. `room` is the copy's capacity after the header, in bytes.
     pub fn parse(cell: &[u8], seal: Seal, room: u64) -> Option<Self> {
         let cell = cell.get(..CELL_BYTES as usize)?;
         if cell[..8] != MAGIC {

@@ -1,9 +1,9 @@
-//! A scrub: reads everything that a store holds and has the reads verify it. It decides what is
-//! read when; the driver carries its reads to the store like any other, and repairs what it finds.
+//! Schedules the reads of a scrub. The driver submits them like client reads, which verify
+//! checksums, and repairs the corrupt blocks that they find.
 //!
-//! ORDER: metadata; then the logs are emptied by a fold and a checkpoint, so that damage in them does
-//! no harm any more (memory has all that they hold); then data: first WHAT NO FOLD HAS BROUGHT INTO THE INDEX YET, for
-//! large writes lie in their cells before that; then page of the index by page.
+//! A scrub first checks the metadata. It then empties both logs with a fold and a checkpoint, so
+//! that corruption in them can do no harm. Finally it reads the data: first the unfolded blocks,
+//! because direct writes are in cells before they are in the index, then the index page by page.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,47 +16,59 @@ use crate::layout::CELL_BYTES;
 use crate::state::CHUNK;
 use crate::store::Store;
 
-/// Reads out at once; each of at most a chunk.
+/// Maximum number of reads in flight. Each covers at most one chunk.
 const READS_MAX: usize = 4;
-/// Pages of the index looked through at once: a large one may hold nothing of the layers for millions.
-pub(crate) const PAGES_AT_ONCE: u64 = 16;
+/// Maximum number of index pages scanned per step. Millions of pages may hold nothing of the
+/// selected layers.
+pub(crate) const PAGES_PER_STEP: u64 = 16;
 
-/// A block whose stored copy is bad.
+/// The address of a corrupt block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BadBlock {
+    /// The PG that holds the block.
     pub pg: PgId,
+    /// The layer that holds the block.
     pub layer: LayerId,
+    /// Block number within the volume.
     pub block: u64,
 }
 
-/// How far a scrub is, and what it found.
+/// The progress and findings of a scrub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ScrubFigures {
-    /// Stored when it began.
+pub struct ScrubStats {
+    /// Blocks in scope when the scrub began.
     pub blocks_total: u64,
-    /// About so many were checked by the scrub that this one resumes.
+    /// Estimated number of blocks that were checked before this scrub was resumed.
     pub blocks_passed: u64,
+    /// Blocks that this scrub has read.
     pub blocks_checked: u64,
+    /// Corrupt blocks found.
     pub bad_blocks: u64,
+    /// Corrupt superblocks, roots, pages and cluster state slots found.
     pub bad_metadata: u64,
 }
 
-/// What the driver is to do next.
+/// The driver's next action for a scrub.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ScrubStep {
-    /// `Store::check_metadata` with this token.
+    /// Call [`Store::check_metadata`].
     CheckMetadata {
+        /// The token to pass.
         token: u64,
     },
-    /// Submit this read under this token.
+    /// Submit a read to the store.
     Read {
+        /// The token to pass.
         token: u64,
+        /// The read.
         op: StoreOp,
     },
-    /// Nothing before an answer comes, or before this time.
+    /// Step again after the next completion, or at `until_us`.
     Wait {
+        /// The time at which the rate limit allows more work, in the clock of [`Scrub::step`].
         until_us: Option<u64>,
     },
+    /// The scrub has finished.
     Done,
 }
 
@@ -66,7 +78,7 @@ struct Run {
     layer: LayerId,
     block: u64,
     blocks: u32,
-    /// The cursor before it was listed.
+    /// The scrub's cursor before this run was listed.
     after: Option<(u32, u64)>,
 }
 
@@ -77,28 +89,32 @@ enum Phase {
     Data,
 }
 
+/// The state of one scrub of one store.
 pub struct Scrub {
-    /// Only these; `None`: everything, and metadata too.
+    /// The layers to check; `None` checks all of them and the metadata.
     layers: Option<BTreeSet<LayerId>>,
-    /// Bytes read per second; 0: as fast as it goes.
+    /// Rate limit in bytes per second; 0 for none.
     rate: u64,
     phase: Phase,
     first_token: u64,
     next_token: u64,
-    /// PG number and last hash of the page of the index that was listed last.
+    /// PG number and last hash of the index page that was listed last.
     cursor: Option<(u32, u64)>,
     listed: bool,
-    /// Blocks of each chunk that were listed before the index was; `None`: not yet.
+    /// Masks of the dirty blocks that were listed before the index; `None` until that has happened.
     unfolded: Option<BTreeMap<DirtyKey, u32>>,
     queue: VecDeque<Run>,
     reads: BTreeMap<u64, Run>,
     next_at_us: u64,
     metadata_before: u64,
-    figures: ScrubFigures,
+    stats: ScrubStats,
 }
 
 impl Scrub {
-    /// Tokens from `first_token` on are the scrub's.
+    /// Creates a scrub of `layers`, or of everything including metadata if `None`.
+    ///
+    /// `rate` is in bytes per second, with 0 for no limit. The caller must not use tokens from
+    /// `first_token` on for other ops.
     pub fn new(layers: Option<BTreeSet<LayerId>>, rate: u64, first_token: u64) -> Self {
         Self {
             layers,
@@ -113,26 +129,30 @@ impl Scrub {
             reads: BTreeMap::new(),
             next_at_us: 0,
             metadata_before: 0,
-            figures: ScrubFigures::default(),
+            stats: ScrubStats::default(),
         }
     }
 
-    /// Goes on where an earlier one of the same kind was (see `cursor`): that one was through with metadata.
+    /// Continues from the [`Self::cursor`] of an earlier scrub of the same layers. The metadata
+    /// check is skipped.
     pub fn resume(&mut self, cursor: (u32, u64)) {
         self.cursor = Some(cursor);
     }
 
-    /// How far ALL IS READ in the index, for `resume`: what is only listed does not count.
+    /// Returns the index position (local PG number, hash) up to which all reads have completed, for
+    /// [`Self::resume`].
     pub fn cursor(&self) -> Option<(u32, u64)> {
         let unread = self.queue.iter().chain(self.reads.values());
         unread.map(|run| run.after).min().unwrap_or(self.cursor)
     }
 
-    pub fn figures(&self) -> ScrubFigures {
-        self.figures
+    /// Returns the progress so far.
+    pub fn stats(&self) -> ScrubStats {
+        self.stats
     }
 
-    /// Asked again after each answer, and when the time has come.
+    /// Returns the next action. Call it again after each completion and when a wait expires.
+    /// `now_us` is a monotonic time in microseconds.
     pub fn step(&mut self, now_us: u64, store: &mut Store) -> ScrubStep {
         if self.phase == Phase::Start {
             return self.start(store);
@@ -143,22 +163,22 @@ impl Scrub {
         if now_us < self.next_at_us {
             return ScrubStep::Wait { until_us: Some(self.next_at_us) };
         }
-        self.list_on(store);
+        self.fill_queue(store);
         if !self.queue.is_empty() {
             return self.read(now_us);
         }
         if !self.listed {
-            self.pause_for(now_us, PAGES_AT_ONCE * CELL_BYTES);
+            self.pause_for(now_us, PAGES_PER_STEP * CELL_BYTES);
             return ScrubStep::Wait { until_us: Some(self.next_at_us) };
         }
         if self.reads.is_empty() { ScrubStep::Done } else { ScrubStep::Wait { until_us: None } }
     }
 
-    fn list_on(&mut self, store: &Store) {
+    fn fill_queue(&mut self, store: &Store) {
         if self.unfolded.is_none() {
             self.list_unfolded(store);
         }
-        for _ in 0..PAGES_AT_ONCE {
+        for _ in 0..PAGES_PER_STEP {
             if self.queue.is_empty() && !self.listed {
                 self.list_page(store);
             }
@@ -171,14 +191,14 @@ impl Scrub {
     }
 
     fn start(&mut self, store: &mut Store) -> ScrubStep {
-        self.figures.blocks_total = match &self.layers {
+        self.stats.blocks_total = match &self.layers {
             None => store.stats().blocks_stored,
             Some(layers) => layers.iter().map(|layer| store.layer_usage(*layer)).sum(),
         };
         if let Some(cursor) = self.cursor {
             let index = &store.state.index;
             let (passed, all) = (index.pages_until(cursor), index.page_count().max(1));
-            self.figures.blocks_passed = self.figures.blocks_total * passed / all;
+            self.stats.blocks_passed = self.stats.blocks_total * passed / all;
         }
         if self.layers.is_some() || self.cursor.is_some() {
             self.phase = Phase::Data;
@@ -195,7 +215,7 @@ impl Scrub {
     }
 
     fn read(&mut self, now_us: u64) -> ScrubStep {
-        let run = self.queue.pop_front().expect("just seen");
+        let run = self.queue.pop_front().expect("the queue is not empty");
         self.pause_for(now_us, u64::from(run.blocks) * shoal_types::BLOCK_BYTES as u64);
         let token = self.token();
         self.reads.insert(token, run);
@@ -203,11 +223,13 @@ impl Scrub {
         ScrubStep::Read { token, op: StoreOp::Read { pg, layer, block, blocks } }
     }
 
-    pub fn is_own(&self, token: u64) -> bool {
+    /// Returns whether this scrub issued `token`.
+    pub fn owns_token(&self, token: u64) -> bool {
         (self.first_token..self.next_token).contains(&token)
     }
 
-    /// The answer to a read or check of this scrub; a bad block, if it found one.
+    /// Handles the completion of one of this scrub's tokens. Returns the corrupt block that it
+    /// identified, if any.
     pub fn on_done(
         &mut self,
         token: u64,
@@ -215,7 +237,7 @@ impl Scrub {
         store: &mut Store,
     ) -> Option<BadBlock> {
         let Some(run) = self.reads.remove(&token) else {
-            self.figures.bad_metadata = store.stats().bad_metadata - self.metadata_before;
+            self.stats.bad_metadata = store.stats().bad_metadata - self.metadata_before;
             store.fold();
             store.checkpoint();
             self.phase = Phase::Data;
@@ -224,13 +246,13 @@ impl Scrub {
         let Run { pg, layer, block, blocks, .. } = run;
         let bad = matches!(result, Err(StoreError::BadBlock { .. }));
         if bad && blocks > 1 {
-            // One of them: find out which.
+            // Reread the run block by block to find the corrupt ones.
             let singles = (block..block + u64::from(blocks)).rev();
             singles.for_each(|block| self.queue.push_front(Run { block, blocks: 1, ..run }));
             return None;
         }
-        self.figures.blocks_checked += u64::from(blocks);
-        self.figures.bad_blocks += u64::from(bad);
+        self.stats.blocks_checked += u64::from(blocks);
+        self.stats.bad_blocks += u64::from(bad);
         bad.then_some(BadBlock { pg, layer, block })
     }
 
@@ -246,9 +268,9 @@ impl Scrub {
         self.unfolded = Some(listed);
     }
 
-    /// Queues the runs of the next page of the index.
+    /// Queues the runs of the next index page.
     fn list_page(&mut self, store: &Store) {
-        let Some(page) = store.state.index.page_behind(self.cursor) else {
+        let Some(page) = store.state.index.page_after(self.cursor) else {
             self.listed = true;
             return;
         };
@@ -256,13 +278,13 @@ impl Scrub {
         for at in 0..page.len() {
             let key = DirtyKey { pg: page.pg(), chunk: page.key_at(at) };
             let Some((pg, layer)) = self.wanted(key, store) else { continue };
-            let known = self.unfolded.as_ref().and_then(|listed| listed.get(&key));
-            let mask = cells_of(&page.entry_at(at)) & !known.copied().unwrap_or(0);
+            let dirty_mask = self.unfolded.as_ref().and_then(|listed| listed.get(&key));
+            let mask = cells_of(&page.entry_at(at)) & !dirty_mask.copied().unwrap_or(0);
             self.queue.extend(runs_of(mask, key, (pg, layer), after));
         }
     }
 
-    /// Whose chunk it is, if it is still there and shall be read.
+    /// Returns the PG and layer of a chunk, if both still exist and the layer is in scope.
     fn wanted(&self, key: DirtyKey, store: &Store) -> Option<(PgId, LayerId)> {
         let tables = &store.state.tables;
         let pg = tables.live_pg(key.pg)?.pg;
@@ -277,7 +299,7 @@ fn cells_of(entry: &Entry) -> u32 {
     (0..BLOCKS).filter(has_cell).fold(0, |mask, bit| mask | 1 << bit)
 }
 
-/// Neighbouring blocks in one run.
+/// Groups the blocks in `mask` into runs of consecutive blocks.
 fn runs_of(
     mask: u32,
     key: DirtyKey,

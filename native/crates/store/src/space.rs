@@ -1,41 +1,42 @@
-//! Cells and when they may be used again.
+//! Space management: allocates cells and decides when a released cell may be reused.
 //!
-//! A CELL THAT A LIVE LOG RECORD NAMES IS NEVER REUSED, even if the record was superseded: after
-//! a crash replay would hand its new content to the old owner. Such cells wait here until the
-//! log's tail has passed the record.
+//! A cell that a live log record references is pinned and is never reused, even if the record was
+//! superseded; after a crash, replay would give its new content to the old owner. A released cell
+//! stays quarantined until the log's tail has passed the record (docs/internals/store.md, rule 5).
+
+use shoal_types::mutant;
 
 use crate::free_map::FreeMap;
 use crate::index::entry::bits;
 use crate::layout::Region;
-use crate::mutants::planted;
-use crate::named_cells::NamedCells;
+use crate::named_cells::PinnedCells;
 
 pub struct Space {
     map: FreeMap,
-    named: NamedCells,
+    pinned: PinnedCells,
 }
 
 impl Space {
     pub fn new(cells: Region) -> Self {
-        Self { map: FreeMap::new(cells), named: NamedCells::default() }
+        Self { map: FreeMap::new(cells), pinned: PinnedCells::default() }
     }
 
     pub fn free(&self) -> u64 {
         self.map.free()
     }
 
-    /// Released, but still named.
-    pub fn waiting(&self) -> u64 {
-        self.named.released()
+    /// Returns the number of cells that are released but still pinned.
+    pub fn quarantined(&self) -> u64 {
+        self.pinned.released()
     }
 
-    /// Cells that the log's tail pins, released or not.
-    pub fn named(&self) -> u64 {
-        self.named.cells()
+    /// Returns the number of pinned cells, released or not.
+    pub fn pinned(&self) -> u64 {
+        self.pinned.cells()
     }
 
     pub fn bytes(&self) -> u64 {
-        self.map.bytes() + self.named.bytes()
+        self.map.bytes() + self.pinned.bytes()
     }
 
     pub fn contains(&self, cell: u64) -> bool {
@@ -50,37 +51,38 @@ impl Space {
         self.map.take_if_free(cell)
     }
 
-    pub fn whole_slot(&mut self) -> Option<u64> {
-        self.map.whole_slot()
+    pub fn empty_slot(&mut self) -> Option<u64> {
+        self.map.empty_slot()
     }
 
-    /// At start: this cell has an owner. False if it had one before.
-    pub fn own(&mut self, cell: u64) -> bool {
+    /// Marks a cell as used during recovery. Returns false if it already has an owner.
+    pub fn claim(&mut self, cell: u64) -> bool {
         self.map.take(cell)
     }
 
-    /// A record at `lsn` names these cells.
-    pub fn name(&mut self, lsn: u64, cell: u64, count: u64) {
-        self.named.add(lsn, cell, count);
+    /// Pins `count` cells from `cell` for the record at `lsn`.
+    pub fn pin(&mut self, lsn: u64, cell: u64, count: u64) {
+        self.pinned.add(lsn, cell, count);
     }
 
-    /// At start, when all owners took theirs: named cells without an owner wait for the tail.
+    /// Quarantines the pinned cells that no owner has claimed, at the end of recovery.
     pub fn quarantine_orphans(&mut self) {
-        self.named.release_all(|cell| self.map.take(cell));
+        self.pinned.release_all(|cell| self.map.take(cell));
     }
 
-    /// The owner does not need the cell any more.
+    /// Frees a cell, or quarantines it if it is pinned.
     pub fn release(&mut self, cell: u64) {
-        if planted!(FreeNamed) || !self.named.release(cell) {
+        mutant!(FreeNamed => return self.map.release(cell));
+        if !self.pinned.release(cell) {
             self.map.release(cell);
         }
     }
 
-    /// Records below `tail` are gone from the log: frees what they named, so many pieces at a time. True when
-    /// that was all.
-    pub fn free_below(&mut self, tail: u64, most: usize) -> bool {
-        for _ in 0..most {
-            let Some((first, released)) = self.named.pop_below(tail) else { return true };
+    /// Unpins up to `limit` ranges whose records precede `tail`, and frees their released cells.
+    /// Returns true when none is left.
+    pub fn free_below(&mut self, tail: u64, limit: usize) -> bool {
+        for _ in 0..limit {
+            let Some((first, released)) = self.pinned.pop_below(tail) else { return true };
             bits(released).for_each(|bit| self.map.release(first + bit as u64));
         }
         false

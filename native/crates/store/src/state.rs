@@ -1,5 +1,6 @@
-//! What the store knows in memory: newest state of every block, tables, space. No I/O here;
-//! recovery builds it, commit and fold change it.
+//! The in-memory state of a store: the index, dirty blocks, checksums, tables and free space.
+//!
+//! Recovery builds it, and commits and background jobs modify it. It performs no I/O.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +8,12 @@ use shoal_types::VolumeId;
 
 use crate::crc_table::CrcTable;
 use crate::dirty::{Content, Dirty, DirtyBlock, DirtyKey};
-use crate::index::{ChunkKey, Entry, Found, Index, Place, Stamp};
+use crate::index::{ChunkKey, Entry, Index, IndexedBlock, Place, Stamp};
 use crate::space::Space;
 use crate::tables::Tables;
 use crate::unsettled::Unsettled;
 
-/// Blocks of a chunk.
+/// Blocks per chunk.
 pub const CHUNK: u64 = crate::index::entry::BLOCKS as u64;
 
 pub struct State {
@@ -22,20 +23,18 @@ pub struct State {
     pub space: Space,
     pub dirty: Dirty,
     pub unsettled: Unsettled,
-    /// Data cells that the index holds, per layer number.
+    /// Number of data cells in the index, per local layer number.
     pub layer_blocks: BTreeMap<u32, u64>,
-    /// Not in a store of an older format: the program that made it must be able to read it again.
-    pub has_spaced_pieces: bool,
 }
 
-/// Newest known state of a block.
+/// The newest state of a block, and where it was found.
 pub enum Newest<'a> {
     Dirty(&'a DirtyBlock),
-    Indexed(Found),
+    Indexed(IndexedBlock),
     Nothing,
 }
 
-/// A block, by local numbers.
+/// The address of a block, by local PG and layer numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct BlockAt {
     pub pg: u32,
@@ -55,10 +54,10 @@ impl BlockAt {
 }
 
 impl State {
-    pub fn holds_anything_of(&self, pg: u32) -> bool {
+    pub fn has_pg_data(&self, pg: u32) -> bool {
         self.index.pages_of(pg).next().is_some()
             || self.dirty.chunks_of_pg(pg).next().is_some()
-            || self.tables.marks().any(|(_, of, _)| of == pg)
+            || self.tables.watermarks().any(|(_, of, _)| of == pg)
     }
 
     pub fn newest(&self, at: BlockAt) -> Newest<'_> {
@@ -68,8 +67,9 @@ impl State {
         self.index.find(at.pg, at.layer, at.block).map_or(Newest::Nothing, Newest::Indexed)
     }
 
-    /// Newest exactly known stamp of a block; `None` = settled or never written. An absent block has
-    /// none, folded or not: what a write meets must not depend on how far a fold has come.
+    /// Returns the block's exact stamp, or `None` if it is settled or absent. An absent block has
+    /// no stamp even while it is dirty, so that the outcome of a write does not depend on the
+    /// progress of a fold.
     pub fn exact_stamp(&self, at: BlockAt) -> Option<Stamp> {
         match self.newest(at) {
             Newest::Dirty(block) => (block.content != Content::Absent).then_some(block.stamp),
@@ -80,16 +80,16 @@ impl State {
         }
     }
 
-    /// What the block holds gives way to a write of this stamp.
+    /// Returns whether a write with `stamp` supersedes the block's content.
     pub fn is_older(&self, at: BlockAt, stamp: Stamp) -> bool {
-        self.exact_stamp(at).is_none_or(|known| {
-            stamp.version > known.version
-                || (stamp.version == known.version && stamp.epoch > known.epoch)
+        self.exact_stamp(at).is_none_or(|current| {
+            stamp.version > current.version
+                || (stamp.version == current.version && stamp.epoch > current.epoch)
         })
     }
 
-    /// Neither data nor zeros.
-    pub fn holds_nothing(&self, at: BlockAt) -> bool {
+    /// Returns whether the block has neither data nor a tombstone.
+    pub fn is_absent(&self, at: BlockAt) -> bool {
         match self.newest(at) {
             Newest::Dirty(block) => block.content == Content::Absent,
             Newest::Indexed(found) => found.place == Place::Absent,
@@ -97,13 +97,13 @@ impl State {
         }
     }
 
-    /// The index gives the block a cell of its own, which a fold can overwrite in place.
+    /// Returns whether the index has a cell for the block, which a fold can overwrite in place.
     pub fn has_cell(&self, at: BlockAt) -> bool {
         let found = self.index.find(at.pg, at.layer, at.block);
         found.is_some_and(|f| matches!(f.place, Place::Cell(_)))
     }
 
-    /// Makes this the block's newest state; returns what it replaces.
+    /// Sets the block's newest state. Returns the dirty block that it replaces.
     pub fn put_dirty(
         &mut self,
         volume: VolumeId,
@@ -111,8 +111,8 @@ impl State {
         block: DirtyBlock,
     ) -> Option<DirtyBlock> {
         let version = block.stamp.version;
-        let listed =
-            version > self.tables.mark(volume, at.pg).watermark && block.content != Content::Absent;
+        let listed = version > self.tables.watermark_row(volume, at.pg).watermark
+            && block.content != Content::Absent;
         let old = self.dirty.insert(at.key(), at.bit(), block);
         if let Some(old) = &old {
             self.unsettled.remove(volume, at.pg, old.stamp.version, at.layer, at.block);
@@ -124,7 +124,7 @@ impl State {
         old
     }
 
-    /// The index has it: no longer dirty.
+    /// Removes a block from the dirty map once the index has it.
     pub fn clean(&mut self, key: DirtyKey, bit: usize) {
         let Some(block) = self.dirty.remove(key, bit) else { return };
         let number = u64::from(key.chunk.chunk) * CHUNK + bit as u64;
@@ -134,7 +134,7 @@ impl State {
         }
     }
 
-    /// Replaces a chunk's entry and keeps count of its layer's blocks.
+    /// Replaces a chunk's entry and updates its layer's block count.
     pub fn set_entry(&mut self, pg: u32, entry: &Entry) {
         let before = self.index.entry(pg, entry.key).map_or(0, |e| e.cells().count() as u64);
         self.index.set(pg, entry);
@@ -146,7 +146,7 @@ impl State {
         self.set_entry(pg, &Entry::new(key));
     }
 
-    /// Drops dirty blocks of deleted layers and dropped PGs.
+    /// Drops the dirty blocks of deleted layers and dropped PGs.
     pub fn drop_dirty(&mut self, dead: Vec<DirtyKey>) {
         for (key, bit, block) in self.dirty.drain(dead) {
             if let Content::Direct { cell, .. } = block.content {

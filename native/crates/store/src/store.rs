@@ -1,4 +1,8 @@
-//! One disk's store: ops in, disk commands and results out.
+//! The `Store` state machine: accepts ops and disk completions, and emits disk commands and
+//! results.
+//!
+//! This file has its fields, its entry points and its queries. The `write`, `read`, `background`
+//! and `integrity` modules implement its phases.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
@@ -8,67 +12,72 @@ use shoal_types::{
 };
 
 use crate::background::Background;
-use crate::check::{Checked, MetadataCheck};
+use crate::check::{MetadataCheck, MetadataPart};
 use crate::codec::Seal;
 use crate::commit::Commits;
 use crate::io::{DiskIo, IoError, IoId, IoKind, Output};
 use crate::layout::{CELL_BYTES, Layout};
-use crate::map::KeptMap;
+use crate::map::StateBackup;
 use crate::op::prepare;
 use crate::params::{Budget, Identity};
-use crate::read::{Reads, Wanted};
+use crate::read::{ReadMode, Reads};
 use crate::repair::Replacement;
 use crate::ring::Ring;
 use crate::state::{BlockAt, State};
 use crate::stats::{Memory, Stats};
-use crate::tables::{LayerState, MarkRow};
+use crate::tables::{LayerState, WatermarkRow};
 
-/// Whom a disk command's answer goes to.
+/// The purpose of a disk command, which determines the handler of its completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IoUse {
-    /// A part of the batch in flight in the data log.
+    /// Part of the data log batch in flight.
     Commit,
-    /// Data of the op with this number, on its way to cells.
+    /// A direct write of the op with this number.
     Direct(u64),
-    /// A part of the batch in flight in the metadata log.
+    /// Part of the metadata log batch in flight.
     Meta,
-    /// A write, sync or root of the background job.
+    /// A write or sync of the background job.
     Job,
     /// A checksum page that the checkpoint merges.
     JobCrcPage(u64),
-    /// A part of the check of what the store keeps for itself.
-    Check(Checked),
-    /// A piece of the cluster state.
+    /// A command of the metadata check.
+    Check(MetadataPart),
+    /// Part of the cluster state.
     Map,
-    /// Cells for a read: its number, the part's number.
+    /// One part of a read.
     Data { read: u64, part: usize },
-    /// A checksum page for reads.
+    /// A checksum page that reads are waiting for.
     CrcPage(u64),
 }
 
+/// The store of one disk, obtained from [`Opening`](crate::Opening).
+///
+/// After every [`submit`](Self::submit), [`on_io`](Self::on_io) and [`tick`](Self::tick), the
+/// driver must call [`poll`](Self::poll) until it returns `None`.
 pub struct Store {
     pub(crate) identity: Identity,
-    /// As it was read: also what only a newer version understands.
+    /// The raw superblock, so that a repair preserves fields that only a newer version understands.
     pub(crate) superblock: Bytes,
     pub(crate) layout: Layout,
     pub(crate) seal: Seal,
     pub(crate) start_id: u64,
     pub(crate) budget: Budget,
     pub(crate) state: State,
-    /// Blocks that came without their bytes in this run: the write that has them may be on its way still, UNDER
-    /// THE SAME VERSION AND STAMP. (A new run joins anew, so what comes then has a newer stamp.)
-    pub(crate) without_bytes: HashSet<BlockAt>,
+    /// Blocks stored as lost since this start. The write with their data may still arrive, with the
+    /// same version and stamp. After a restart the member rejoins, so any such write has a newer
+    /// stamp.
+    pub(crate) lost_blocks: HashSet<BlockAt>,
     pub(crate) data_log: Ring,
     pub(crate) meta_log: Ring,
     pub(crate) root_generation: u64,
-    /// Bytes of the newest root, header included.
+    /// Size of the newest root in bytes, including its header.
     pub(crate) root_len: u64,
     pub(crate) commits: Commits,
     pub(crate) reads: Reads,
     pub(crate) background: Background,
     pub(crate) check: Option<MetadataCheck>,
-    pub(crate) map: KeptMap,
-    pub(crate) figures: Stats,
+    pub(crate) map: StateBackup,
+    pub(crate) counters: Stats,
     fenced: bool,
     out: VecDeque<Output>,
     ios: BTreeMap<u64, IoUse>,
@@ -76,8 +85,8 @@ pub struct Store {
     now_ms: u64,
 }
 
-/// What recovery found, for `Store::new`.
-pub(crate) struct Recovered {
+/// The result of recovery, from which `Store::new` builds the store.
+pub(crate) struct StoreParts {
     pub identity: Identity,
     pub superblock: Bytes,
     pub layout: Layout,
@@ -88,55 +97,56 @@ pub(crate) struct Recovered {
     pub meta_log: Ring,
     pub root_generation: u64,
     pub root_len: u64,
-    pub map: KeptMap,
+    pub map: StateBackup,
     pub next_io: u64,
 }
 
 impl Store {
-    pub(crate) fn new(found: Recovered) -> Self {
+    pub(crate) fn new(parts: StoreParts) -> Self {
         let mut store = Self {
-            identity: found.identity,
-            superblock: found.superblock,
-            layout: found.layout,
-            seal: Seal::new(&found.identity.store_uuid),
-            start_id: found.start_id,
-            budget: found.budget,
-            state: found.state,
-            without_bytes: HashSet::new(),
-            data_log: found.data_log,
-            meta_log: found.meta_log,
-            root_generation: found.root_generation,
-            root_len: found.root_len,
+            identity: parts.identity,
+            superblock: parts.superblock,
+            layout: parts.layout,
+            seal: Seal::new(&parts.identity.store_uuid),
+            start_id: parts.start_id,
+            budget: parts.budget,
+            state: parts.state,
+            lost_blocks: HashSet::new(),
+            data_log: parts.data_log,
+            meta_log: parts.meta_log,
+            root_generation: parts.root_generation,
+            root_len: parts.root_len,
             commits: Commits::default(),
             reads: Reads::default(),
             background: Background::default(),
             check: None,
-            map: found.map,
-            figures: Stats::default(),
+            map: parts.map,
+            counters: Stats::default(),
             fenced: false,
             out: VecDeque::new(),
             ios: BTreeMap::new(),
-            next_io: found.next_io,
+            next_io: parts.next_io,
             now_ms: 0,
         };
-        store.schedule_leftovers();
+        store.schedule_unfinished_jobs();
         store
     }
 
-    /// Takes an op. Its `Done` comes out of `poll`, at once or later.
+    /// Submits an op. [`Self::poll`] later returns its result as [`Output::Done`] with the same
+    /// `token`, which must be unique among pending ops.
     pub fn submit(&mut self, token: u64, op: StoreOp) {
         if self.fenced {
             return self.done(token, Err(StoreError::Fenced));
         }
         let op = match op {
             StoreOp::Read { pg, layer, block, blocks } => {
-                return self.submit_read(token, (pg, layer, block, blocks), Wanted::Content);
+                return self.submit_read(token, (pg, layer, block, blocks), ReadMode::Content);
             }
             StoreOp::ReadVersioned { pg, layer, block, blocks } => {
-                return self.submit_read(token, (pg, layer, block, blocks), Wanted::Versioned);
+                return self.submit_read(token, (pg, layer, block, blocks), ReadMode::Versioned);
             }
             StoreOp::Describe { pg, layer, block } => {
-                return self.submit_read(token, (pg, layer, block, 1), Wanted::Description);
+                return self.submit_read(token, (pg, layer, block, 1), ReadMode::Description);
             }
             StoreOp::Repair { pg, layer, block, data, crc, in_sync } => {
                 let bytes = Replacement { data, crc, in_sync };
@@ -149,13 +159,13 @@ impl Store {
             }
             change => change,
         };
-        match prepare(op).expect("reads and lists were taken above") {
+        match prepare(op).expect("reads and lists were handled above") {
             Ok(change) => self.enqueue(token, change),
             Err(error) => self.done(token, Err(error)),
         }
     }
 
-    /// Next disk command or result; `None` when there is nothing to do but wait.
+    /// Returns the next disk command or result, or `None` if the store is waiting for input.
     pub fn poll(&mut self) -> Option<Output> {
         if self.out.is_empty() && !self.fenced {
             self.pump();
@@ -163,9 +173,13 @@ impl Store {
         self.out.pop_front()
     }
 
-    /// The answer to a disk command that `poll` handed out.
+    /// Completes a disk command that [`Self::poll`] returned. A failed write or sync fences the
+    /// store.
+    ///
+    /// # Panics
+    /// If `id` is not in flight.
     pub fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>) {
-        let usage = self.ios.remove(&id.0).expect("an answer to a command that is out");
+        let usage = self.ios.remove(&id.0).expect("the command is in flight");
         if self.fenced {
             return;
         }
@@ -176,7 +190,8 @@ impl Store {
             (IoUse::JobCrcPage(number), result) => {
                 self.on_job_crc_page(number, result.ok().flatten());
             }
-            // An error of a write or sync is never tried again: what is stable is unknown.
+            // A failed write or sync is never retried, because it is unknown what reached the
+            // media.
             (_, Err(_)) => self.fence(),
             (IoUse::Commit, Ok(_)) => self.on_commit_io(),
             (IoUse::Direct(op), Ok(_)) => self.on_direct_io(op),
@@ -186,13 +201,14 @@ impl Store {
         }
     }
 
-    /// Tells the time; folds what has been lying in the log while nobody writes.
+    /// Advances the store's clock to a monotonic time in milliseconds. The clock drives idle folds,
+    /// read retries and the time limit of [`Self::close`].
     pub fn tick(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
         self.fold_if_idle(self.now_ms);
     }
 
-    /// When `tick` has something to do; in the clock of `tick`.
+    /// Returns when [`Self::tick`] should be called next, in milliseconds.
     pub fn next_deadline(&self) -> Option<u64> {
         let background = &self.background;
         let closing = background.closing.filter(|until| self.now_ms < *until);
@@ -200,21 +216,23 @@ impl Store {
         if self.fenced { None } else { deadlines.into_iter().flatten().min() }
     }
 
-    /// A disk error happened: every op is refused, and nothing is written any more.
+    /// Returns whether the store is fenced: it rejects every op and writes nothing more.
     pub fn is_fenced(&self) -> bool {
         self.fenced
     }
 
-    /// Bounds from now on. What is over them is not taken away, but nothing is added.
+    /// Replaces the budget. Dirty data and index pages above the new limits are kept, but cannot
+    /// grow.
     pub fn set_budget(&mut self, budget: Budget) {
         self.budget = budget;
         self.state.crcs.set_cache_bytes(budget.crc_cache_bytes);
     }
 
-    /// Takes the store out for good, as after a disk error.
+    /// Fences the store until it is reopened, as after a write error. All pending ops fail with
+    /// [`StoreError::Fenced`].
     pub fn fence(&mut self) {
         self.fenced = true;
-        self.forget_map_writes();
+        self.cancel_map_writes();
         self.out.retain(|o| matches!(o, Output::Done { .. }));
         let check = self.check.take().map(|check| check.token);
         self.out.extend(check.map(|token| Output::Done { token, result: Err(StoreError::Fenced) }));
@@ -223,7 +241,8 @@ impl Store {
         }
     }
 
-    /// No command is out, nothing is queued, no job runs that a store which closes would wait for.
+    /// Returns whether nothing is in flight or queued, and no job is running that a closing store
+    /// would wait for.
     pub fn is_idle(&self) -> bool {
         self.out.is_empty()
             && self.ios.is_empty()
@@ -231,47 +250,54 @@ impl Store {
             && self.reads.is_empty()
             && self.check.is_none()
             && self.map.is_idle()
-            && !self.job_goes_on()
+            && !self.job_is_active()
     }
 
-    /// Highest epoch submitted for this volume, durable once its op is done.
+    /// Returns the highest head epoch submitted for the volume. It is durable once its op has
+    /// completed.
     pub fn head_epoch(&self, volume: VolumeId) -> HeadEpoch {
         self.state.tables.head_epoch(volume).max(self.commits.head_epoch(volume))
     }
 
+    /// Returns the highest epoch submitted for the PG. It is durable once its op has completed.
     pub fn pg_epoch(&self, pg: PgId) -> PgEpoch {
         self.state.tables.pg_epoch(pg).max(self.commits.pg_epoch(pg))
     }
 
+    /// Returns the watermark of the volume in the PG; `Version::ZERO` if it has none.
     pub fn watermark(&self, volume: VolumeId, pg: PgId) -> Version {
         let pg = self.state.tables.pg_number(pg);
-        pg.map_or(Version::ZERO, |pg| self.state.tables.mark(volume, pg).watermark)
+        pg.map_or(Version::ZERO, |pg| self.state.tables.watermark_row(volume, pg).watermark)
     }
 
-    /// Newest version ever stored of this volume in this PG, since the PG was last dropped.
+    /// Returns the newest version of the volume that was stored in the PG since the PG was last
+    /// dropped.
     pub fn newest_version(&self, volume: VolumeId, pg: PgId) -> Version {
         let pg = self.state.tables.pg_number(pg);
-        pg.map_or(Version::ZERO, |pg| self.state.tables.mark(volume, pg).newest)
+        pg.map_or(Version::ZERO, |pg| self.state.tables.watermark_row(volume, pg).newest)
     }
 
-    /// (volume, PG, watermark, newest version), of each pair that has any.
-    pub fn marks(&self) -> Vec<(VolumeId, PgId, Version, Version)> {
+    /// Returns (volume, PG, watermark, newest version) for every pair that has a row.
+    pub fn watermarks(&self) -> Vec<(VolumeId, PgId, Version, Version)> {
         let tables = &self.state.tables;
-        let of_live = |(volume, local, row): (VolumeId, u32, MarkRow)| {
+        let of_live = |(volume, local, row): (VolumeId, u32, WatermarkRow)| {
             tables.live_pg(local).map(|pg| (volume, pg.pg, row.watermark, row.newest))
         };
-        tables.marks().filter_map(of_live).collect()
+        tables.watermarks().filter_map(of_live).collect()
     }
 
+    /// Returns every volume with its head epoch.
     pub fn volumes(&self) -> Vec<(VolumeId, HeadEpoch)> {
         self.state.tables.volumes().collect()
     }
 
+    /// Returns every PG with its epoch.
     pub fn pgs(&self) -> Vec<(PgId, PgEpoch)> {
         self.state.tables.pgs().collect()
     }
 
-    /// Newest stamp of a block that is stored of the PG, or one of a block that was; `PgEpoch::ZERO` without any.
+    /// Returns an upper bound of the stamps of the PG's blocks, which may come from a removed
+    /// block; `PgEpoch::ZERO` if there are none.
     pub fn newest_stamp(&self, pg: PgId) -> PgEpoch {
         let Some(pg) = self.state.tables.pg_number(pg) else { return PgEpoch::ZERO };
         let folded = self.state.index.pages_of(pg).map(|page| page.epoch_max());
@@ -280,13 +306,14 @@ impl Store {
         stamps.max().unwrap_or_default()
     }
 
+    /// Returns every layer that has not been forgotten, with its volume and state.
     pub fn layers(&self) -> Vec<(LayerId, VolumeId, LayerState)> {
         let rows = self.state.tables.layers();
         let state = |deleted| if deleted { LayerState::Deleted } else { LayerState::Live };
         rows.map(|(_, row)| (row.layer, row.volume, state(row.deleted))).collect()
     }
 
-    /// Blocks that a layer takes: cells, and dirty blocks that will need one.
+    /// Returns the number of data blocks in a layer, including dirty ones.
     pub fn layer_usage(&self, layer: LayerId) -> u64 {
         let Some(number) = self.state.tables.live_layer(layer) else { return 0 };
         let stored = self.state.layer_blocks.get(&number).copied().unwrap_or_default();
@@ -301,27 +328,29 @@ impl Store {
         })
     }
 
-    /// How far the data log has come, in cells. Grows with every run and every commit, so an older
-    /// image of the disk shows by a smaller one.
+    /// Returns the durable end of the data log, in cells. It increases with every start and every
+    /// commit, so a lower value reveals a rolled-back disk.
     pub fn log_position(&self) -> u64 {
         self.data_log.head.lsn
     }
 
-    /// Of the disk that it was made for.
+    /// Returns the disk size for which the store was formatted.
     pub fn device_bytes(&self) -> u64 {
         self.layout.device_cells * CELL_BYTES
     }
 
+    /// Returns the identity recorded in the superblock.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
+    /// Returns the current gauges and counters.
     pub fn stats(&self) -> Stats {
         let state = &self.state;
         Stats {
             cells_total: self.layout.cells.cells,
             cells_free: state.space.free(),
-            cells_quarantined: state.space.waiting(),
+            cells_quarantined: state.space.quarantined(),
             blocks_writable: self.free_blocks_soft(),
             cells_kept_free: self.soft_reserve(),
             blocks_stored: state.blocks_stored(),
@@ -342,7 +371,7 @@ impl Store {
                 free_map: state.space.bytes(),
                 tables: state.tables.bytes(),
             },
-            ..self.figures
+            ..self.counters
         }
     }
 
@@ -365,14 +394,16 @@ impl Store {
         loop {
             let queue = self.pump_queue();
             if self.background.starved {
-                // Nobody may wait for room that never comes: the others go on without this store.
+                // The log can never be emptied. Fencing lets the other members continue without
+                // this store.
                 return self.fence();
             }
             let job = !self.fenced && self.pump_job();
             if !queue && !job {
                 return;
             }
-            // Long work is done in slices: the next one with the next answer, if one is to come.
+            // Yield after each time slice. The next disk completion resumes the job, or
+            // `Output::More` if there is none.
             if self.job_has_slices() {
                 if self.ios.is_empty() && self.out.is_empty() {
                     self.out.push_back(Output::More);

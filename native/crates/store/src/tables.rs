@@ -1,7 +1,8 @@
-//! What the store knows beside blocks: volumes and their head epochs, PGs, layers, watermarks.
+//! The store's tables: volumes with their head epochs, PGs, layers and watermarks. PGs and layers
+//! have 32-bit local numbers, which the index and the logs use instead of IDs.
 //!
-//! Numbers only grow, so a table that is newer than the log's tail does no harm: replay repeats
-//! what it already holds.
+//! All values only increase, so tables that are newer than the log's tail are harmless: replay
+//! repeats what they already hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,17 +11,20 @@ use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 use crate::meta_record::TableItem;
 use crate::op::Change;
 
-/// Longest rows in a root, in bytes.
+/// Encoded size of each kind of row, in bytes.
 const VOLUME_BYTES: u64 = 13;
 const PG_BYTES: u64 = 17;
 const LAYER_BYTES: u64 = 22;
-const MARK_BYTES: u64 = 33;
+const WATERMARK_BYTES: u64 = 33;
 const NEXT_BYTES: u64 = 9;
 
-/// Deleted layers stay known until they are forgotten, so that a late write finds out.
+/// The state of a layer in a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LayerState {
+    /// The layer can be read and written.
     Live,
+    /// The layer was deleted. It stays recorded until it is forgotten, so that late writes are
+    /// rejected.
     Deleted,
 }
 
@@ -29,7 +33,7 @@ pub struct LayerRow {
     pub layer: LayerId,
     pub volume: VolumeId,
     pub deleted: bool,
-    /// Drop the row once its blocks are gone.
+    /// Whether to remove the row once the layer is purged.
     pub forget: bool,
 }
 
@@ -40,19 +44,19 @@ pub struct PgRow {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct MarkRow {
+pub struct WatermarkRow {
     pub watermark: Version,
-    /// Newest version ever stored.
+    /// The newest version ever stored.
     pub newest: Version,
 }
 
-/// Names a row whose newest state is not in the metadata log yet.
+/// Identifies a row whose latest value is not in the metadata log yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum RowKey {
     Volume(VolumeId),
     Pg(u32),
     Layer(u32),
-    Mark(VolumeId, u32),
+    Watermark(VolumeId, u32),
     Next,
 }
 
@@ -63,7 +67,7 @@ pub struct Tables {
     layer_numbers: BTreeMap<LayerId, u32>,
     pgs: BTreeMap<u32, PgRow>,
     pg_numbers: BTreeMap<PgId, u32>,
-    marks: BTreeMap<(VolumeId, u32), MarkRow>,
+    watermarks: BTreeMap<(VolumeId, u32), WatermarkRow>,
     next_layer: u32,
     next_pg: u32,
     changed: BTreeSet<RowKey>,
@@ -83,7 +87,7 @@ impl Tables {
         self.pg_numbers.get(&pg).copied()
     }
 
-    /// The PG now known under this number; none if a drop gave it a new one.
+    /// Returns the PG with this local number, unless a drop has given it a new one.
     pub fn live_pg(&self, local: u32) -> Option<PgRow> {
         let row = self.pgs.get(&local)?;
         (self.pg_numbers.get(&row.pg) == Some(&local)).then_some(*row)
@@ -101,15 +105,15 @@ impl Tables {
         self.layer_number(layer).filter(|n| !self.layers[n].deleted)
     }
 
-    pub fn mark(&self, volume: VolumeId, pg: u32) -> MarkRow {
-        self.marks.get(&(volume, pg)).copied().unwrap_or_default()
+    pub fn watermark_row(&self, volume: VolumeId, pg: u32) -> WatermarkRow {
+        self.watermarks.get(&(volume, pg)).copied().unwrap_or_default()
     }
 
-    pub fn marks(&self) -> impl Iterator<Item = (VolumeId, u32, MarkRow)> + '_ {
-        self.marks.iter().map(|((volume, pg), row)| (*volume, *pg, *row))
+    pub fn watermarks(&self) -> impl Iterator<Item = (VolumeId, u32, WatermarkRow)> + '_ {
+        self.watermarks.iter().map(|((volume, pg), row)| (*volume, *pg, *row))
     }
 
-    /// The number is in use, by a live PG or by one that was dropped and not yet purged.
+    /// Returns whether the number belongs to a live PG, or to a dropped one that is not purged yet.
     pub fn has_pg(&self, local: u32) -> bool {
         self.pgs.contains_key(&local)
     }
@@ -134,7 +138,7 @@ impl Tables {
         self.next_pg
     }
 
-    /// True if that raised it.
+    /// Raises a volume's head epoch. Returns whether the row changed.
     pub fn raise_head(&mut self, volume: VolumeId, epoch: HeadEpoch) -> bool {
         let old = self.volumes.insert(volume, epoch.max(self.head_epoch(volume)));
         let raised = old.is_none_or(|old| epoch > old);
@@ -144,12 +148,12 @@ impl Tables {
         raised
     }
 
-    /// Makes the PG known under `local`, or raises its epoch. Another number than before: what
-    /// the old one held is dead, the epoch stays.
+    /// Registers the PG under `local`, or raises its epoch. A new number abandons the data under
+    /// the old one but keeps the epoch.
     pub fn set_pg(&mut self, local: u32, pg: PgId, epoch: PgEpoch) {
         let before = self.pg_numbers.get(&pg).copied();
         if before.is_some_and(|b| b > local) {
-            // Replay of a number that was dropped since.
+            // This replays a number that was dropped later.
             self.pgs.entry(local).or_insert(PgRow { pg, epoch });
             return;
         }
@@ -163,7 +167,7 @@ impl Tables {
     pub fn set_layer(&mut self, local: u32, row: LayerRow) {
         let old = self.layers.insert(local, row);
         let row = self.layers.get_mut(&local).expect("just inserted");
-        // Deleted stays deleted when an older record is replayed.
+        // Replaying an older record must not undo a deletion.
         row.deleted |= old.is_some_and(|o| o.deleted);
         row.forget |= old.is_some_and(|o| o.forget);
         self.layer_numbers.insert(row.layer, local);
@@ -179,29 +183,29 @@ impl Tables {
         }
     }
 
-    /// True if that raised it.
-    pub fn raise_mark(&mut self, volume: VolumeId, pg: u32, watermark: Version) -> bool {
-        let row = self.marks.entry((volume, pg)).or_default();
+    /// Raises a watermark. Returns whether it increased.
+    pub fn raise_watermark(&mut self, volume: VolumeId, pg: u32, watermark: Version) -> bool {
+        let row = self.watermarks.entry((volume, pg)).or_default();
         let raised = watermark > row.watermark;
         if raised {
             row.watermark = watermark;
-            self.changed.insert(RowKey::Mark(volume, pg));
+            self.changed.insert(RowKey::Watermark(volume, pg));
         }
         raised
     }
 
-    /// True if that raised it.
+    /// Raises the newest version. Returns whether it increased.
     pub fn raise_newest(&mut self, volume: VolumeId, pg: u32, version: Version) -> bool {
-        let row = self.marks.entry((volume, pg)).or_default();
+        let row = self.watermarks.entry((volume, pg)).or_default();
         let raised = version > row.newest;
         if raised {
             row.newest = version;
-            self.changed.insert(RowKey::Mark(volume, pg));
+            self.changed.insert(RowKey::Watermark(volume, pg));
         }
         raised
     }
 
-    /// Drops the rows of a PG number whose blocks are gone.
+    /// Removes the rows of a purged PG number.
     pub fn remove_pg(&mut self, local: u32) {
         if let Some(row) = self.pgs.remove(&local)
             && self.pg_numbers.get(&row.pg) == Some(&local)
@@ -209,9 +213,9 @@ impl Tables {
             self.pg_numbers.remove(&row.pg);
         }
         self.gone.push(TableItem::PgGone { local });
-        self.marks.retain(|(_, pg), _| *pg != local);
+        self.watermarks.retain(|(_, pg), _| *pg != local);
         self.changed.remove(&RowKey::Pg(local));
-        self.changed.retain(|k| !matches!(k, RowKey::Mark(_, pg) if *pg == local));
+        self.changed.retain(|k| !matches!(k, RowKey::Watermark(_, pg) if *pg == local));
     }
 
     fn remove_layer(&mut self, local: u32) {
@@ -224,24 +228,24 @@ impl Tables {
         self.changed.remove(&RowKey::Layer(local));
     }
 
-    /// Drops layers, and what is known of volumes of which none is left. THE VOLUMES FIRST: whoever finds
-    /// a layer here after a crash in between drops its volume again.
+    /// Removes layers, and the volumes that have no others. The volumes are logged first, so that
+    /// after a crash in between, the remaining layer triggers the removal again.
     pub fn remove_layers(&mut self, layers: &BTreeSet<u32>) {
         self.volumes_of(layers).into_iter().for_each(|volume| self.remove_volume(volume));
         layers.iter().for_each(|layer| self.remove_layer(*layer));
     }
 
-    /// Drops the watermarks of volumes of which nothing but these layers is left: nobody asks for them any
-    /// more. The layers and the head epochs stay until they are forgotten, so that late messages are refused.
-    pub fn remove_marks(&mut self, layers: &BTreeSet<u32>) {
+    /// Removes the watermarks of volumes that have only these purged layers. The layer rows and
+    /// head epochs stay until they are forgotten, so that late messages are rejected.
+    pub fn remove_watermarks(&mut self, layers: &BTreeSet<u32>) {
         for volume in self.volumes_of(layers) {
-            if self.remove_marks_of(volume) {
-                self.gone.push(TableItem::MarksGone { volume });
+            if self.remove_watermarks_of(volume) {
+                self.gone.push(TableItem::WatermarksGone { volume });
             }
         }
     }
 
-    /// Volumes all of whose layers are among these.
+    /// Returns the volumes whose layers are all in `layers`.
     fn volumes_of(&self, layers: &BTreeSet<u32>) -> BTreeSet<VolumeId> {
         let (among, others): (Vec<_>, Vec<_>) =
             self.layers.iter().partition(|(local, _)| layers.contains(local));
@@ -255,22 +259,22 @@ impl Tables {
     fn remove_volume(&mut self, volume: VolumeId) {
         self.volumes.remove(&volume);
         self.changed.remove(&RowKey::Volume(volume));
-        self.remove_marks_of(volume);
+        self.remove_watermarks_of(volume);
         self.gone.push(TableItem::VolumeGone { volume });
     }
 
-    /// True if there were any.
-    fn remove_marks_of(&mut self, volume: VolumeId) -> bool {
+    /// Returns whether the volume had any watermarks.
+    fn remove_watermarks_of(&mut self, volume: VolumeId) -> bool {
         let of_volume = (volume, 0)..=(volume, u32::MAX);
-        let pgs: Vec<u32> = self.marks.range(of_volume).map(|((_, pg), _)| *pg).collect();
+        let pgs: Vec<u32> = self.watermarks.range(of_volume).map(|((_, pg), _)| *pg).collect();
         for pg in &pgs {
-            self.marks.remove(&(volume, *pg));
-            self.changed.remove(&RowKey::Mark(volume, *pg));
+            self.watermarks.remove(&(volume, *pg));
+            self.changed.remove(&RowKey::Watermark(volume, *pg));
         }
         !pgs.is_empty()
     }
 
-    /// PG numbers that a drop left behind.
+    /// Returns the numbers of dropped PGs that are not purged yet.
     pub fn dead_pgs(&self) -> Vec<u32> {
         self.pgs.keys().copied().filter(|n| self.live_pg(*n).is_none()).collect()
     }
@@ -279,7 +283,7 @@ impl Tables {
         self.layers.iter().filter(|(_, l)| l.deleted).map(|(n, l)| (*n, l))
     }
 
-    /// Rows that changed since they were last taken, for the metadata log.
+    /// Returns the rows that changed since the last call, for the metadata log.
     pub fn take_changed(&mut self) -> Vec<TableItem> {
         let keys = std::mem::take(&mut self.changed);
         let mut items = std::mem::take(&mut self.gone);
@@ -287,23 +291,23 @@ impl Tables {
         items
     }
 
-    /// Nothing changed since rows were last taken: what a root or the logs hold is enough.
-    pub fn forget_changes(&mut self) {
+    /// Marks all rows as unchanged, because the root or the logs already hold them.
+    pub fn clear_changes(&mut self) {
         self.changed.clear();
         self.gone.clear();
     }
 
-    /// Every row, for the root.
+    /// Returns every row, for the root.
     pub fn all(&self) -> Vec<TableItem> {
         let volumes = self.volumes.keys().map(|v| RowKey::Volume(*v));
         let pgs = self.pgs.keys().map(|n| RowKey::Pg(*n));
         let layers = self.layers.keys().map(|n| RowKey::Layer(*n));
-        let marks = self.marks.keys().map(|(v, n)| RowKey::Mark(*v, *n));
-        let rows = volumes.chain(pgs).chain(layers).chain(marks).chain([RowKey::Next]);
+        let watermarks = self.watermarks.keys().map(|(v, n)| RowKey::Watermark(*v, *n));
+        let rows = volumes.chain(pgs).chain(layers).chain(watermarks).chain([RowKey::Next]);
         rows.filter_map(|key| self.item(key)).collect()
     }
 
-    /// Takes a row from root or metadata log.
+    /// Applies a row from the root or the metadata log.
     pub fn apply(&mut self, item: TableItem) {
         match item {
             TableItem::Volume { volume, epoch } => {
@@ -316,11 +320,11 @@ impl Tables {
             }
             TableItem::LayerGone { local } => self.remove_layer(local),
             TableItem::VolumeGone { volume } => self.remove_volume(volume),
-            TableItem::MarksGone { volume } => {
-                self.remove_marks_of(volume);
+            TableItem::WatermarksGone { volume } => {
+                self.remove_watermarks_of(volume);
             }
             TableItem::Watermark { volume, pg, watermark, newest } => {
-                self.raise_mark(volume, pg, watermark);
+                self.raise_watermark(volume, pg, watermark);
                 self.raise_newest(volume, pg, newest);
             }
             TableItem::Next { layer, pg } => {
@@ -330,24 +334,24 @@ impl Tables {
         }
     }
 
-    /// Upper bound of the bytes that all rows take in a root.
+    /// Returns an upper bound of the size of all rows in the root, in bytes.
     pub fn bytes(&self) -> u64 {
         let volumes = self.volumes.len() as u64 * VOLUME_BYTES;
         let pgs = self.pgs.len() as u64 * PG_BYTES;
         let layers = self.layers.len() as u64 * LAYER_BYTES;
-        volumes + pgs + layers + self.marks.len() as u64 * MARK_BYTES + NEXT_BYTES
+        volumes + pgs + layers + self.watermarks.len() as u64 * WATERMARK_BYTES + NEXT_BYTES
     }
 
-    /// Upper bound of what the rows that this change adds take in a root.
+    /// Returns an upper bound of the bytes that the change adds to the root.
     pub fn growth(&self, change: &Change) -> u64 {
         match change {
             Change::Assign(assign) => self.pair_growth(assign.volume, assign.pg),
             Change::Raise(raise) => {
                 let volumes = raise.volumes.iter().map(|(volume, _)| self.volume_growth(*volume));
                 let pgs = raise.pgs.iter().map(|(pg, _)| self.pg_growth(*pg));
-                let marks = raise.watermarks.iter().chain(&raise.newest);
-                let marks = marks.map(|(v, pg, _)| self.pair_growth(*v, *pg));
-                volumes.chain(pgs).chain(marks).sum()
+                let watermarks = raise.watermarks.iter().chain(&raise.newest);
+                let watermarks = watermarks.map(|(v, pg, _)| self.pair_growth(*v, *pg));
+                volumes.chain(pgs).chain(watermarks).sum()
             }
             Change::OpenLayer { volume, layer } => match self.layer_number(*layer) {
                 Some(_) => 0,
@@ -359,10 +363,10 @@ impl Tables {
     }
 
     fn pair_growth(&self, volume: VolumeId, pg: PgId) -> u64 {
-        let marked = |local| self.marks.contains_key(&(volume, local));
+        let marked = |local| self.watermarks.contains_key(&(volume, local));
         match self.pg_number(pg) {
             Some(local) if marked(local) => 0,
-            _ => MARK_BYTES + self.pg_growth(pg) + self.volume_growth(volume),
+            _ => WATERMARK_BYTES + self.pg_growth(pg) + self.volume_growth(volume),
         }
     }
 
@@ -387,8 +391,8 @@ impl Tables {
                 let LayerRow { layer, volume, deleted, forget } = *self.layers.get(&local)?;
                 TableItem::Layer { local, layer, volume, deleted, forget }
             }
-            RowKey::Mark(volume, pg) => {
-                let row = self.marks.get(&(volume, pg))?;
+            RowKey::Watermark(volume, pg) => {
+                let row = self.watermarks.get(&(volume, pg))?;
                 TableItem::Watermark { volume, pg, watermark: row.watermark, newest: row.newest }
             }
             RowKey::Next => TableItem::Next { layer: self.next_layer, pg: self.next_pg },

@@ -1,6 +1,8 @@
-//! Format and recovery are long chains of disk commands with nothing else to do meanwhile. They
-//! are written as async functions and driven here, one command list in, answers out: still a
-//! synchronous state machine for its user.
+//! A minimal executor for formatting and recovery.
+//!
+//! Both are long sequences of disk commands, so they are written as async functions. `DiskTask`
+//! exposes such a function as a synchronous state machine that emits commands and accepts
+//! completions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -10,26 +12,26 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 
-use crate::io::{DiskIo, IoError, IoId, IoKind, READ_AGAIN_MS};
+use crate::io::{DiskIo, IoError, IoId, IoKind, READ_RETRY_MS};
 
-type Answer = Result<Option<Bytes>, IoError>;
+type Completion = Result<Option<Bytes>, IoError>;
 
 #[derive(Default)]
 struct Shared {
     next: u64,
     out: VecDeque<DiskIo>,
-    answers: BTreeMap<u64, Answer>,
-    /// Before the commands that come next.
+    completions: BTreeMap<u64, Completion>,
+    /// The backoff before the next commands.
     pause_ms: Option<u64>,
 }
 
-/// The task's side: commands to its disk.
+/// The handle through which the async function issues disk commands.
 #[derive(Clone, Default)]
 pub(crate) struct Disk(Arc<Mutex<Shared>>);
 
 impl Disk {
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.0.lock().expect("nothing panics while it holds this")
+        self.0.lock().expect("the lock is never poisoned")
     }
 
     fn start(&self, kind: IoKind) -> u64 {
@@ -40,32 +42,33 @@ impl Disk {
         id
     }
 
-    async fn run(&self, kind: IoKind) -> Answer {
+    async fn run(&self, kind: IoKind) -> Completion {
         let id = self.start(kind);
-        std::future::poll_fn(|_| match self.lock().answers.remove(&id) {
-            Some(answer) => Poll::Ready(answer),
+        std::future::poll_fn(|_| match self.lock().completions.remove(&id) {
+            Some(completion) => Poll::Ready(completion),
             None => Poll::Pending,
         })
         .await
     }
 
     pub async fn read(&self, offset: u64, len: u64) -> Result<Bytes, IoError> {
-        let mut answers = self.read_all(&[(offset, len)]).await;
-        answers.pop().expect("one answer each")
+        let mut completions = self.read_all(&[(offset, len)]).await;
+        completions.pop().expect("one result per read")
     }
 
-    /// All at once; answers in the order of the questions. What fails is read again.
+    /// Reads (offset, length) ranges concurrently and retries failures with backoff. Returns the
+    /// results in request order.
     pub async fn read_all(&self, wanted: &[(u64, u64)]) -> Vec<Result<Bytes, IoError>> {
         let mut results = self.read_all_once(wanted).await;
-        for pause_ms in READ_AGAIN_MS {
+        for pause_ms in READ_RETRY_MS {
             let failed: Vec<usize> = (0..wanted.len()).filter(|i| results[*i].is_err()).collect();
             if failed.is_empty() {
                 break;
             }
             self.lock().pause_ms = Some(pause_ms);
             let again: Vec<(u64, u64)> = failed.iter().map(|i| wanted[*i]).collect();
-            let answers = self.read_all_once(&again).await;
-            failed.into_iter().zip(answers).for_each(|(i, answer)| results[i] = answer);
+            let completions = self.read_all_once(&again).await;
+            failed.into_iter().zip(completions).for_each(|(i, completion)| results[i] = completion);
         }
         results
     }
@@ -76,11 +79,11 @@ impl Disk {
         let ids: Vec<u64> = wanted.iter().map(start).collect();
         let mut results = Vec::with_capacity(ids.len());
         for id in ids {
-            let answer = std::future::poll_fn(|_| match self.lock().answers.remove(&id) {
-                Some(answer) => Poll::Ready(answer),
+            let completion = std::future::poll_fn(|_| match self.lock().completions.remove(&id) {
+                Some(completion) => Poll::Ready(completion),
                 None => Poll::Pending,
             });
-            results.push(answer.await.map(|b| b.expect("a read is answered with bytes")));
+            results.push(completion.await.map(|b| b.expect("a read completes with bytes")));
         }
         results
     }
@@ -93,16 +96,16 @@ impl Disk {
         self.run(IoKind::Sync).await.map(|_| ())
     }
 
-    /// First id that was not used yet.
+    /// Returns the first unused command ID.
     pub fn next_id(&self) -> u64 {
         self.lock().next
     }
 }
 
-/// The driver's side.
+/// The driver's side of an async function that uses a [`Disk`].
 pub(crate) struct DiskTask<T> {
     disk: Disk,
-    /// `None` once it is over.
+    /// `None` once it has finished.
     future: Option<Pin<Box<dyn Future<Output = T> + Send>>>,
     result: Option<T>,
 }
@@ -123,13 +126,13 @@ impl<T> DiskTask<T> {
         self.disk.lock().out.pop_front()
     }
 
-    /// Told once: so long the command that was polled last has to wait.
+    /// Takes the backoff to apply before the command that was polled last.
     pub fn pause_ms(&mut self) -> Option<u64> {
         self.disk.lock().pause_ms.take()
     }
 
-    pub fn on_io(&mut self, id: IoId, answer: Answer) {
-        self.disk.lock().answers.insert(id.0, answer);
+    pub fn on_io(&mut self, id: IoId, completion: Completion) {
+        self.disk.lock().completions.insert(id.0, completion);
         self.advance();
     }
 

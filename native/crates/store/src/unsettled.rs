@@ -1,5 +1,6 @@
-//! Dirty blocks above the watermark, per (volume, PG): what a take-over asks for. What a fold
-//! moved to the index above the watermark is found there.
+//! An index of the dirty blocks above the watermark, per (volume, PG), which a takeover lists.
+//!
+//! Unsettled blocks that were already folded are found in the block index instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,8 @@ type List = BTreeSet<(Version, u32, u64)>;
 
 #[derive(Default)]
 pub struct Unsettled {
-    /// Per (volume, PG number). AN EMPTY ONE GOES: there are as many pairs as volumes ever were, times groups.
+    /// Keyed by (volume, PG number). Empty lists are removed, or the map would grow with every pair
+    /// ever written.
     lists: BTreeMap<Key, List>,
 }
 
@@ -26,7 +28,7 @@ impl Unsettled {
         });
     }
 
-    /// Everything up to `watermark` is settled.
+    /// Removes the blocks at or below `watermark`.
     pub fn settle(&mut self, volume: VolumeId, pg: u32, watermark: Version) {
         self.shorten(volume, pg, |list| {
             while list.first().is_some_and(|(version, ..)| *version <= watermark) {
@@ -47,13 +49,13 @@ impl Unsettled {
         self.lists.retain(|(_, p), _| *p != pg);
     }
 
-    /// Pairs that have any.
+    /// Returns the number of pairs with unsettled blocks.
     #[cfg(test)]
     pub fn pairs(&self) -> usize {
         self.lists.len()
     }
 
-    /// (layer number, block), in no useful order.
+    /// Returns the (layer number, block) of each unsettled block, in version order.
     pub fn of(&self, volume: VolumeId, pg: u32) -> impl Iterator<Item = (u32, u64)> + '_ {
         let list = self.lists.get(&(volume, pg));
         list.into_iter().flatten().map(|(_, layer, block)| (*layer, *block))

@@ -1,78 +1,85 @@
-//! Fold: blocks move from the data log to cells and index, then the log's tail follows.
+//! The fold job: moves dirty blocks from the data log to cells and the index, then advances the
+//! log's tail.
 //!
-//! ORDER: data to cells; sync; entries and tables to the metadata log, durable; only then memory;
-//! last the record of the new tail, durable; only then are log room and named cells free.
+//! The order is: write the data, sync, durably log the table rows and index entries, update memory,
+//! durably log the new tail. Only then are the log space and the pinned cells freed
+//! (docs/internals/store.md, rules 3 and 4).
 
 mod plan;
+
+use shoal_types::mutant;
 
 use crate::background::{Job, RecordQueue};
 use crate::batch::LogPoint;
 use crate::dirty::DirtyKey;
 use crate::meta_record::MetaRecord;
-use crate::mutants::planted;
 use crate::store::Store;
 
 pub(crate) use plan::Plan;
 
-/// Blocks planned between two looks at what else there is to do: about a quarter of a millisecond.
-/// Tests cut finer, so that ops come between almost any two chunks.
+/// Blocks planned per time slice, which takes about 0.25 ms. Tests use a smaller value, so that ops
+/// interleave between almost any two chunks.
 const PLAN_SLICE_BLOCKS: usize = if cfg!(test) { 2 } else { 256 };
-/// Longest write of folded data, in cells.
+/// Maximum length of one write of folded data, in cells.
 const WRITE_CELLS_MAX: usize = 256;
 
-/// Entries of one metadata batch, in bytes: what is durable is applied in one go, about a
-/// millisecond's worth.
+/// Maximum size of the index entries in one metadata batch, in bytes. A durable batch is applied
+/// without yielding, which takes about 1 ms.
 const ENTRY_BYTES_MAX: usize = 32 << 10;
 
-/// Pieces of named cells that are freed at a time: as long as a slice of the plan.
-const FREED_PIECES: usize = if cfg!(test) { 2 } else { 1024 };
+/// Ranges of pinned cells freed per time slice, which takes as long as a slice of planning.
+const FREED_RANGES: usize = if cfg!(test) { 2 } else { 1024 };
 
 enum Phase {
     Planning,
     Writing,
     Syncing,
-    /// Rows that the fold relied on, watermarks above all.
+    /// Logging the table rows that the plan depends on, especially watermarks.
     Tables,
     Entries,
-    /// Rows again, and the tail.
+    /// Logging the rows that changed meanwhile, then the new tail.
     Tail,
-    /// The tail is durable.
+    /// The tail is durable, and pinned cells are being freed.
     Freeing,
 }
 
 pub(crate) struct Fold {
+    /// The fold covers all records before this position.
     cut: LogPoint,
     phase: Phase,
     keys: Vec<DirtyKey>,
     planned: usize,
-    /// End of what was formed while it planned: may have superseded blocks that it left out.
+    /// End of the batches formed during planning. They may have superseded blocks, which the plan
+    /// then omitted.
     superseded_by: u64,
     plans: Vec<Plan>,
-    /// (cell, bytes), sorted before they are written.
+    /// (cell, data) to write; sorted by cell before it is issued.
     writes: Vec<(u64, bytes::Bytes)>,
     records: RecordQueue,
-    /// Plans whose records are durable.
+    /// Number of plans whose records are durable.
     applied: usize,
-    /// Plans in the batch in flight.
+    /// Number of plans in the batch in flight.
     in_flight: usize,
 }
 
 impl Store {
-    /// A fold has decided about this chunk: its cells may change hands.
+    /// Returns whether the current fold has planned this chunk, so that its cells may change owner.
     pub(crate) fn fold_has_planned(&self, key: DirtyKey) -> bool {
         let fold = self.background.fold();
         fold.is_some_and(|f| f.planned > 0 && key <= f.keys[f.planned - 1])
     }
 
-    /// The running fold moves this dirty block, so its cell becomes the index's.
+    /// Returns whether the current fold is moving this dirty block, in which case the index will
+    /// own its cell.
     pub(crate) fn fold_owns(&self, key: DirtyKey, lsn: u64) -> bool {
         let cut = self.background.fold().map(|f| f.cut.lsn);
         self.fold_has_planned(key) && cut.is_some_and(|cut| lsn < cut)
     }
 
-    /// `None` if the log is empty.
+    /// Starts a fold, or returns `None` if the data log is empty.
     pub(crate) fn begin_fold(&mut self) -> Option<Fold> {
-        // Everything below the durable end is in memory; what is in flight is above it.
+        // Cut at the durable end. Everything before it is in the dirty map, and the batch in flight
+        // lies after it.
         let cut = self.data_log.head;
         if cut == self.data_log.tail {
             return None;
@@ -92,14 +99,14 @@ impl Store {
         })
     }
 
-    /// True if something happened.
+    /// Advances the fold. Returns whether it made progress.
     pub(crate) fn step_fold(&mut self, mut fold: Fold) -> bool {
         let stepped = match fold.phase {
             Phase::Planning => self.plan_slice(&mut fold),
             Phase::Writing => self.finish_writes(&mut fold),
             Phase::Syncing => self.begin_appending(&mut fold),
             Phase::Tables | Phase::Entries | Phase::Tail => return self.step_append(fold),
-            Phase::Freeing if self.state.space.free_below(fold.cut.lsn, FREED_PIECES) => {
+            Phase::Freeing if self.state.space.free_below(fold.cut.lsn, FREED_RANGES) => {
                 self.end_fold(&fold);
                 return true;
             }
@@ -125,12 +132,12 @@ impl Store {
         true
     }
 
-    /// Neighbouring cells in one write.
+    /// Queues the planned writes, merging adjacent cells.
     fn queue_writes(&mut self, fold: &mut Fold) {
         fold.writes.sort_unstable_by_key(|(cell, _)| *cell);
         let mut next = None;
         for (cell, data) in fold.writes.drain(..) {
-            self.figures.fold_bytes += data.len() as u64;
+            self.counters.fold_bytes += data.len() as u64;
             let last = self.background.writes.back_mut();
             match last.filter(|(_, bufs)| next == Some(cell) && bufs.len() < WRITE_CELLS_MAX) {
                 Some((_, bufs)) => bufs.push(data),
@@ -144,11 +151,12 @@ impl Store {
         if !self.background.is_drained() {
             return false;
         }
-        // A SYNC BEFORE ANY ENTRY NAMES THE DATA.
-        if !fold.plans.is_empty() && !planted!(NoSyncBeforeSet) {
+        fold.phase = Phase::Syncing;
+        mutant!(NoSyncBeforeSet => return true);
+        // The data must be stable before any index entry references it.
+        if !fold.plans.is_empty() {
             self.issue_sync();
         }
-        fold.phase = Phase::Syncing;
         true
     }
 
@@ -157,29 +165,26 @@ impl Store {
             return false;
         }
         self.queue_tables(fold);
-        if planted!(TailEarly) {
-            fold.records.push(&MetaRecord::Tail(fold.cut));
-        }
+        mutant!(TailEarly => fold.records.push(&MetaRecord::Tail(fold.cut)));
         fold.phase = Phase::Tables;
         true
     }
 
     fn queue_tables(&mut self, fold: &mut Fold) {
         let items = self.state.tables.take_changed();
-        if !planted!(NoTables) {
-            items.into_iter().for_each(|item| fold.records.push(&MetaRecord::Table(item)));
-        }
+        mutant!(NoTables => return);
+        items.into_iter().for_each(|item| fold.records.push(&MetaRecord::Table(item)));
     }
 
-    /// One batch after the other; what is durable is applied.
+    /// Applies the previous metadata batch once it is durable, and appends the next.
     fn step_append(&mut self, mut fold: Fold) -> bool {
         if self.meta_is_in_flight() {
             self.background.job = Some(Job::Fold(fold));
             return false;
         }
         self.apply_durable(&mut fold);
-        // BEFORE A CHECKPOINT MAY COME: its root names the tail that memory has, and leaves the record
-        // of the new one behind.
+        // This check must precede any checkpoint. A root stores the in-memory tail and truncates
+        // the metadata log, which would discard the record of the new tail.
         if matches!(fold.phase, Phase::Tail) && fold.records.is_empty() {
             fold.phase = Phase::Freeing;
             self.background.job = Some(Job::Fold(fold));
@@ -189,10 +194,11 @@ impl Store {
             self.suspend_for_checkpoint(Job::Fold(fold));
             return true;
         }
-        // A block that a write in flight superseded was left out: the tail must not pass its older,
-        // acknowledged record before the newer one is durable.
+        // The plan omits a block that a write in flight has superseded. The tail must not pass the
+        // block's older, acknowledged record until the newer one is durable.
         let all_applied = fold.applied == fold.plans.len();
-        let waits = self.data_log.head.lsn < fold.superseded_by && !planted!(TailUnwaiting);
+        let waits = self.data_log.head.lsn < fold.superseded_by;
+        mutant!(TailUnwaiting => let waits = false);
         if matches!(fold.phase, Phase::Entries) && all_applied && waits {
             self.background.job = Some(Job::Fold(fold));
             return false;
@@ -212,14 +218,15 @@ impl Store {
         true
     }
 
-    /// Entries follow tables, the tail follows entries.
+    /// Moves from the tables to the entries, and from the entries to the tail.
     fn next_append_phase(&mut self, fold: &mut Fold) {
         if matches!(fold.phase, Phase::Tables) {
             fold.phase = Phase::Entries;
         } else if fold.applied == fold.plans.len() {
             self.queue_tables(fold);
-            // LAST: the tail moves only when everything below it is elsewhere.
-            let cut = if planted!(TailTooFar) { self.data_log.head } else { fold.cut };
+            // The tail comes last, when everything before it is stored elsewhere.
+            let cut = fold.cut;
+            mutant!(TailTooFar => let cut = self.data_log.head);
             fold.records.push(&MetaRecord::Tail(cut));
             fold.phase = Phase::Tail;
         }
@@ -228,7 +235,7 @@ impl Store {
     fn apply_durable(&mut self, fold: &mut Fold) {
         let durable = fold.applied..fold.applied + std::mem::take(&mut fold.in_flight);
         for plan in &mut fold.plans[durable.clone()] {
-            self.figures.folded_blocks += plan.consumed.len() as u64;
+            self.counters.folded_blocks += plan.consumed.len() as u64;
             self.apply_plan(std::mem::take(plan));
         }
         fold.applied = durable.end;
@@ -236,16 +243,17 @@ impl Store {
 
     fn end_fold(&mut self, fold: &Fold) {
         self.data_log.tail = fold.cut;
-        self.figures.folds += 1;
-        // Whoever still lacks room asks again.
+        self.counters.folds += 1;
+        // An op that still lacks space requests another fold.
         self.background.fold_ended();
         self.end_job();
     }
 }
 
 impl Fold {
-    /// What was not yet planned may still be superseded, and then is left out; the rest is owned by
-    /// the plan (`fold_owns`), so ops may come between two slices.
+    /// Returns whether the current phase runs in time slices. Ops may run between two slices: a
+    /// block superseded before it is planned is omitted, and a planned block belongs to the fold
+    /// (see `fold_owns`).
     pub fn has_slices(&self) -> bool {
         matches!(self.phase, Phase::Planning | Phase::Freeing)
     }

@@ -1,31 +1,33 @@
-//! What a fold does to one chunk.
+//! Plans the fold of one chunk: chooses a cell for each dirty block and builds the new index entry.
+//!
+//! The fold job applies a plan to memory only after its record is durable.
 
 use bytes::Bytes;
-use shoal_types::Version;
+use shoal_types::{Version, mutant};
 
 use crate::codec::Reader;
 use crate::dirty::{Content, DirtyBlock, DirtyKey};
 use crate::index::entry::BLOCKS;
 use crate::index::{Entry, Group, Place, Stamp};
 use crate::meta_record::MetaRecord;
-use crate::mutants::planted;
 use crate::space::Space;
 use crate::state::State;
 use crate::store::Store;
 
 #[derive(Default)]
 pub(crate) struct Plan {
-    /// The encoded Set or Delete.
+    /// The encoded `Set` or `Delete` record.
     pub record: Vec<u8>,
     key: Option<DirtyKey>,
-    /// Cells that the entry gives up.
+    /// Cells that the new entry no longer references.
     freed: Vec<u64>,
-    /// (bit, lsn) of the dirty blocks that it takes in.
+    /// (bit, LSN) of the dirty blocks that this plan folds.
     pub consumed: Vec<(u8, u64)>,
 }
 
 impl Store {
-    /// `None` if all the chunk's blocks are newer than the cut.
+    /// Plans one chunk and appends its data to `writes`. Returns `None` if all its blocks are newer
+    /// than `cut`.
     pub(super) fn plan_chunk(
         &mut self,
         key: DirtyKey,
@@ -37,14 +39,13 @@ impl Store {
         let due = |b: &DirtyBlock| b.lsn < cut;
         let blocks: Vec<(usize, DirtyBlock)> =
             chunk.iter().filter(|(_, b)| due(b)).map(|(bit, b)| (bit, b.clone())).collect();
-        // A dead layer's or PG's blocks are the purge's.
+        // Blocks of a layer that no longer exists are left to the purge.
         let row = *state.tables.layer(key.chunk.layer)?;
-        let watermark = state.tables.mark(row.volume, key.pg).watermark;
+        let watermark = state.tables.watermark_row(row.volume, key.pg).watermark;
         if blocks.is_empty() {
             return None;
         }
-        let above = planted!(FoldAboveWatermark);
-        let watermark = if above { Version::new(u32::MAX, 1 << 40) } else { watermark };
+        mutant!(FoldAboveWatermark => let watermark = Version::new(u32::MAX, 1 << 40));
         let before = state.index.entry(key.pg, key.chunk);
         let before = before.unwrap_or_else(|| Entry::new(key.chunk));
         let mut entry = before.clone();
@@ -63,7 +64,7 @@ impl Store {
         Some(Plan { record: bytes, key: Some(key), freed, consumed })
     }
 
-    /// The record is durable: memory follows.
+    /// Applies a plan to memory after its record has become durable.
     pub(super) fn apply_plan(&mut self, plan: Plan) {
         let key = plan.key.expect("a plan is applied once");
         match MetaRecord::decode(&mut Reader::new(&plan.record)) {
@@ -72,12 +73,12 @@ impl Store {
                 crcs.iter().for_each(|(cell, crc)| self.state.crcs.set(*cell, *crc));
             }
             Some(MetaRecord::Delete { pg, key }) => self.state.remove_entry(pg, key),
-            _ => unreachable!("a plan's record is one of these"),
+            _ => unreachable!("a plan's record is a `Set` or a `Delete`"),
         }
         plan.freed.iter().for_each(|cell| self.state.space.release(*cell));
         for (bit, lsn) in plan.consumed {
             let bit = usize::from(bit);
-            // What was written over it meanwhile stays dirty.
+            // A block that was overwritten in the meantime stays dirty.
             if self.state.dirty.get(key, bit).is_some_and(|b| b.lsn == lsn) {
                 self.state.clean(key, bit);
             }
@@ -85,8 +86,9 @@ impl Store {
     }
 }
 
-/// Overwrites in place where there is a cell; new blocks go where they would lie if the chunk were whole.
-/// Returns the checksums of all cells that changed.
+/// Assigns a cell to each block. A block that has a cell is overwritten in place; a new one goes
+/// where it would lie if the chunk were contiguous. Returns (cell, checksum) for every changed
+/// cell.
 fn place_blocks(
     state: &mut State,
     entry: &mut Entry,
@@ -105,8 +107,7 @@ fn place_blocks(
             Content::Inline { data, crc } => {
                 let cell = match entry.places[*bit] {
                     Place::Cell(cell) => cell,
-                    _ if state.has_spaced_pieces => cell_for(&mut state.space, entry, *bit),
-                    _ => next_cell(&mut state.space),
+                    _ => cell_for(&mut state.space, entry, *bit),
                 };
                 crcs.push((cell, *crc));
                 writes.push((cell, data.clone()));
@@ -114,13 +115,12 @@ fn place_blocks(
             }
         };
     }
-    if state.has_spaced_pieces {
-        entry.choose_pieces();
-    }
+    entry.choose_pieces();
     crcs
 }
 
-/// Beside the chunk's other blocks, as far from them as in the chunk; else in a slot of its own; else anywhere.
+/// Allocates a cell for a new block: preferably at its natural offset from the chunk's other
+/// blocks, otherwise at that offset in an empty slot, otherwise anywhere.
 fn cell_for(space: &mut Space, entry: &Entry, bit: usize) -> u64 {
     let beside = entry.places.iter().enumerate().find_map(|(other, place)| {
         let Place::Cell(cell) = place else { return None };
@@ -128,7 +128,7 @@ fn cell_for(space: &mut Space, entry: &Entry, bit: usize) -> u64 {
         space.take_if_free(cell).then_some(cell)
     });
     let in_slot = || {
-        let cell = space.whole_slot()? + bit as u64;
+        let cell = space.empty_slot()? + bit as u64;
         space.take_if_free(cell).then_some(cell)
     };
     let found = beside.or_else(in_slot);
@@ -136,12 +136,14 @@ fn cell_for(space: &mut Space, entry: &Entry, bit: usize) -> u64 {
 }
 
 fn next_cell(space: &mut Space) -> u64 {
-    space.allocate(1).expect("admission set cells aside").0
+    space.allocate(1).expect("admission reserved the cells").0
 }
 
-/// Blocks above the watermark keep their own version and stamp. The settled ones share one, and those
-/// of the newest epoch another: whoever was away since the epoch before asks for these alone, not for
-/// all of the chunk. Two are enough for that, and bound what an entry needs.
+/// Computes the versions and stamps of the new entry.
+///
+/// Blocks above the watermark keep their exact stamps. Settled blocks share at most two: one for
+/// the newest PG epoch and one for the rest. A member that missed only the newest epoch then
+/// resyncs only those blocks, and the entry's size stays bounded.
 fn restamp(entry: &mut Entry, before: &Entry, blocks: &[(usize, DirtyBlock)], watermark: Version) {
     let mut exact: [Option<Stamp>; BLOCKS] = [None; BLOCKS];
     let mut settled: [Option<Stamp>; BLOCKS] = [None; BLOCKS];
@@ -160,21 +162,21 @@ fn restamp(entry: &mut Entry, before: &Entry, blocks: &[(usize, DirtyBlock)], wa
             exact[bit] = None;
         }
     }
-    let (base, newest) = share(&settled, |bit| entry.places[bit] != Place::Absent);
-    entry.groups = group(&exact);
+    let (base, newest) = merge_settled_stamps(&settled, |bit| entry.places[bit] != Place::Absent);
+    entry.groups = group_by_stamp(&exact);
     entry.base = base;
     entry.exact = false;
     if settled.iter().all(Option::is_none) && !entry.groups.is_empty() {
-        // No settled block: the first group needs no mask of its own.
+        // With no settled blocks, the first group can use the base stamp and needs no mask.
         entry.base = entry.groups.remove(0).stamp;
         entry.exact = true;
     }
     entry.groups.extend(newest);
 }
 
-/// One stamp for the settled blocks, and one for those of them that have the newest epoch, where others
-/// have an older one. What is absent has no bit in a group: its stamp goes to the base.
-fn share(
+/// Returns the base stamp of the settled blocks and, if they span several epochs, a group for those
+/// of the newest. An absent block cannot be in a group, so its stamp is merged into the base.
+fn merge_settled_stamps(
     settled: &[Option<Stamp>; BLOCKS],
     is_present: impl Fn(usize) -> bool,
 ) -> (Stamp, Option<Group>) {
@@ -195,7 +197,7 @@ fn share(
     (base.join(newest.stamp), None)
 }
 
-fn group(exact: &[Option<Stamp>; BLOCKS]) -> Vec<Group> {
+fn group_by_stamp(exact: &[Option<Stamp>; BLOCKS]) -> Vec<Group> {
     let mut groups: Vec<Group> = Vec::new();
     for (bit, stamp) in exact.iter().enumerate() {
         let Some(stamp) = *stamp else { continue };

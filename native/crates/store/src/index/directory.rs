@@ -1,34 +1,40 @@
-//! Per PG, the pages that tile the hash range; and all pages, by number.
+//! The index directory, an extendible hash table per PG whose pages partition the 64-bit hash
+//! range.
+//!
+//! It owns all index pages, which are always in memory, and tracks which of them the next
+//! checkpoint has to write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::entry::{ChunkKey, Entry, Found};
-use super::page::{Marks, Page};
+use super::entry::{ChunkKey, Entry, IndexedBlock};
+use super::page::{EntrySummary, Page};
 
-/// One page in memory, and where its last durable image lies.
+/// An in-memory page and the location of its last durable image.
 pub struct PageRef {
     pub page: Page,
-    /// Cell and checksum of the image that the newest root names.
+    /// Cell and checksum of the image that the newest root references.
     pub stored: Option<(u64, u32)>,
     pub dirty: bool,
 }
 
-/// Keyed by a hash that no client can steer (the key comes from the store's uuid).
+/// Maps (PG, layer, chunk) to an entry. The hash is keyed by the store's UUID, so clients cannot
+/// provoke collisions.
 pub struct Index {
     key: u64,
-    /// Per PG, where the range of each page starts.
+    /// For each PG, maps the first hash of each page's range to the page ID.
     pub(super) pgs: BTreeMap<u32, BTreeMap<u64, u32>>,
     pub(super) pages: Vec<Option<PageRef>>,
     vacant: Vec<u32>,
     dirty: BTreeSet<u32>,
-    /// Cells of page images that the newest root names but nothing needs: free with the next root.
+    /// Cells of dropped pages that the newest root still references. The next checkpoint frees
+    /// them.
     pub retired: Vec<u64>,
     scratch: Vec<u8>,
 }
 
-/// Neighbouring chunks that share a hash, so that they share a page: 2^2. More would not fit into
-/// one page at their longest.
+/// 2^2 adjacent chunks share a hash, and therefore a page. More entries of the maximum length would
+/// not fit in one page.
 const NEIGHBOUR_BITS: u32 = 2;
 
 impl Index {
@@ -45,7 +51,7 @@ impl Index {
         }
     }
 
-    pub fn find(&self, pg: u32, layer: u32, block: u64) -> Option<Found> {
+    pub fn find(&self, pg: u32, layer: u32, block: u64) -> Option<IndexedBlock> {
         let key = ChunkKey { layer, chunk: (block / 32) as u32 };
         let hash = self.hash(key);
         let page = self.page_of(pg, hash)?;
@@ -57,7 +63,7 @@ impl Index {
         self.page_of(pg, hash)?.entry(key, fingerprint(hash, key))
     }
 
-    /// Sets the chunk's entry; an empty one is removed.
+    /// Inserts or replaces a chunk's entry, or removes it if it is empty.
     pub fn set(&mut self, pg: u32, entry: &Entry) {
         if entry.is_empty() {
             self.remove(pg, entry.key);
@@ -73,9 +79,9 @@ impl Index {
             self.mark_dirty(id);
             let page = self.page_mut(id);
             let before = page.used();
-            if page.set(entry.key, print, &record, Marks::of(entry)).is_ok() {
+            if page.set(entry.key, print, &record, EntrySummary::of(entry)).is_ok() {
                 if page.used() < before {
-                    self.join(id);
+                    self.merge(id);
                 }
                 break;
             }
@@ -89,11 +95,11 @@ impl Index {
         let Some(id) = self.page_id(pg, hash) else { return };
         if self.page_mut(id).remove(key, fingerprint(hash, key)) {
             self.mark_dirty(id);
-            self.join(id);
+            self.merge(id);
         }
     }
 
-    /// Forgets a whole PG.
+    /// Drops all pages of a PG.
     pub fn drop_pg(&mut self, pg: u32) {
         let ids = self.pgs.remove(&pg).unwrap_or_default();
         ids.into_values().for_each(|id| {
@@ -101,9 +107,10 @@ impl Index {
         });
     }
 
-    /// The newest root still names the page's image.
+    /// Removes a page and retires its cell, which the newest root still references.
     pub(super) fn drop_page(&mut self, id: u32) -> Page {
-        let gone = self.pages[id as usize].take().expect("the directory names live pages");
+        let gone =
+            self.pages[id as usize].take().expect("the directory references only live pages");
         self.retired.extend(gone.stored.map(|(cell, _)| cell));
         self.dirty.remove(&id);
         self.vacant.push(id);
@@ -114,14 +121,15 @@ impl Index {
         self.pgs.keys().copied()
     }
 
-    /// Pages of one PG, in hash order.
+    /// Returns the pages of one PG, in hash order.
     pub fn pages_of(&self, pg: u32) -> impl Iterator<Item = &Page> + '_ {
         let ids = self.pgs.get(&pg);
         ids.into_iter().flatten().map(|(_, id)| &self.page_ref(*id).page)
     }
 
-    /// The page that holds the hash behind `after` = (PG, hash), or the first one of the next live PG.
-    pub fn page_behind(&self, after: Option<(u32, u64)>) -> Option<&Page> {
+    /// Returns the page that holds the hash following the cursor `after` = (PG, hash), or the first
+    /// page of the next PG.
+    pub fn page_after(&self, after: Option<(u32, u64)>) -> Option<&Page> {
         let same = after.and_then(|(pg, hash)| {
             let next = hash.checked_add(1)?;
             self.pgs.get(&pg)?.range(..=next).next_back().map(|(_, id)| id)
@@ -134,29 +142,25 @@ impl Index {
         id.map(|id| &self.page_ref(*id).page)
     }
 
-    /// Those that `page_behind` has passed at this place.
+    /// Returns the number of pages that a `page_after` walk has visited at this cursor.
     pub fn pages_until(&self, (pg, hash): (u32, u64)) -> u64 {
         let before: usize = self.pgs.range(..pg).map(|(_, pages)| pages.len()).sum();
         (before + self.pgs.get(&pg).map_or(0, |pages| pages.range(..=hash).count())) as u64
     }
 
-    /// The stored image of this page is worth nothing: the next checkpoint writes another one.
-    pub fn write_anew(&mut self, id: u32) {
-        self.mark_dirty(id);
-    }
-
-    /// Every page with its number, in number order.
+    /// Returns every page with its ID, in ID order.
     pub fn all(&self) -> impl Iterator<Item = (u32, &PageRef)> + '_ {
         self.pages.iter().enumerate().filter_map(|(i, p)| Some((i as u32, p.as_ref()?)))
     }
 
-    /// Where the image of this page lies, if there still is such a page.
+    /// Returns the cell and checksum of the page's durable image, if the page still exists and has
+    /// one.
     pub fn image_of(&self, id: u32) -> Option<(u64, u32)> {
         self.pages.get(id as usize)?.as_ref()?.stored
     }
 
     pub fn page_ref(&self, id: u32) -> &PageRef {
-        self.pages[id as usize].as_ref().expect("the directory names live pages")
+        self.pages[id as usize].as_ref().expect("the directory references only live pages")
     }
 
     pub fn page_count(&self) -> u64 {
@@ -167,7 +171,7 @@ impl Index {
         self.dirty.iter().copied().collect()
     }
 
-    /// The newest root names this image now; returns the cell of the one before.
+    /// Records that the newest root references this image. Returns the previous image's cell.
     pub fn stored(&mut self, id: u32, cell: u64, crc: u32) -> Option<u64> {
         self.dirty.remove(&id);
         let page = self.pages[id as usize].as_mut().expect("pages live through a checkpoint");
@@ -182,7 +186,7 @@ impl Index {
         self.pgs.entry(pg).or_default().insert(start, id);
     }
 
-    /// A PG whose pages leave a gap or overlap, if there is one.
+    /// Returns a PG whose pages overlap or leave a gap in the hash range, if any.
     pub fn untiled_pg(&self) -> Option<u32> {
         self.pgs.iter().find(|(_, pages)| !self.tiles(pages)).map(|(pg, _)| *pg)
     }
@@ -231,7 +235,10 @@ impl Index {
     }
 
     pub(super) fn page_mut(&mut self, id: u32) -> &mut Page {
-        &mut self.pages[id as usize].as_mut().expect("the directory names live pages").page
+        &mut self.pages[id as usize]
+            .as_mut()
+            .expect("the directory references only live pages")
+            .page
     }
 
     pub(super) fn add(&mut self, page: PageRef) -> u32 {
@@ -243,8 +250,10 @@ impl Index {
         (self.pages.len() - 1) as u32
     }
 
-    pub(super) fn mark_dirty(&mut self, id: u32) {
-        let page = self.pages[id as usize].as_mut().expect("the directory names live pages");
+    /// Makes the next checkpoint write the page.
+    pub fn mark_dirty(&mut self, id: u32) {
+        let page =
+            self.pages[id as usize].as_mut().expect("the directory references only live pages");
         if !std::mem::replace(&mut page.dirty, true) || page.stored.is_none() {
             self.dirty.insert(id);
         }

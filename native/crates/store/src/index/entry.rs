@@ -1,36 +1,39 @@
-//! What the index knows of one chunk, decoded.
+//! An index entry: the location, version and stamp of each block of one chunk
+//! (docs/internals/formats/store.md, "Entry").
 //!
-//! On disk the places are pieces: blocks whose cells follow one another, or lie as far from each other as the
-//! blocks themselves. Every cell that no piece covers is free: nothing is ever shadowed inside an entry.
+//! On disk, locations are encoded as pieces: sets of blocks whose cells are either consecutive or
+//! spaced like the blocks themselves. An entry references only live cells; it never keeps an
+//! overwritten one.
 
 use bytes::BufMut;
 use shoal_types::{PgEpoch, Version};
 
 use crate::codec::{PutLe, Reader};
 
-/// Blocks of a chunk.
+/// Blocks per chunk.
 pub const BLOCKS: usize = crate::superblock::CHUNK_BLOCKS as usize;
-/// Bytes of an encoded entry without pieces and groups.
+/// Size of an encoded entry without pieces and groups, in bytes.
 pub const HEAD_BYTES: usize = 25;
-/// Bytes of a piece: mask u32, cell u40, encoding u8.
+/// Size of a piece: mask u32, cell u40, encoding u8.
 pub const PIECE_BYTES: usize = 10;
-/// Bytes of a group: mask u32, version 10, stamp u32.
+/// Size of a group: mask u32, version (10 bytes), PG epoch u32.
 pub const GROUP_BYTES: usize = 18;
-/// Piece encodings: plain cells, or no cells and read as zeros. Others are refused.
+/// Piece encoding: the blocks are in consecutive cells.
 const ENC_PLAIN: u8 = 0;
-/// As plain, but each block lies as far behind the first one as in the chunk.
+/// Piece encoding: each block is as far from the first one on disk as it is in the chunk.
 const ENC_SPACED: u8 = 254;
+/// Piece encoding: the blocks have no cells and read as zeros.
 const ENC_ZERO: u8 = 255;
 const FLAG_EXACT: u8 = 1;
 
-/// A chunk of a layer, by the layer's local number.
+/// Identifies a chunk, by the layer's local number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChunkKey {
     pub layer: u32,
     pub chunk: u32,
 }
 
-/// Version of a block's last write, and the PG epoch it was written under.
+/// The version of a block's last write, and the PG epoch under which it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, PartialOrd, Ord)]
 pub struct Stamp {
     pub version: Version,
@@ -38,13 +41,13 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// Greater of both, each by itself: for blocks that share one stamp.
+    /// Returns the field-wise maximum, for blocks that share one stamp.
     pub fn join(self, other: Self) -> Self {
         Self { version: self.version.max(other.version), epoch: self.epoch.max(other.epoch) }
     }
 }
 
-/// Where the index says a block is.
+/// The location of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Place {
     #[default]
@@ -53,31 +56,33 @@ pub enum Place {
     Cell(u64),
 }
 
-/// Blocks folded above the watermark keep exactly their own version and stamp; settled ones of the
-/// chunk's newest epoch share a stamp of that epoch.
+/// Blocks of a chunk that share a stamp other than the base: either unsettled blocks with their
+/// exact stamp, or the settled blocks of the chunk's newest epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
     pub mask: u32,
     pub stamp: Stamp,
 }
 
-/// What the index knows of one block.
+/// The result of looking up one block in the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct IndexedBlock {
     pub place: Place,
     pub stamp: Stamp,
-    /// `stamp` is exactly this block's; otherwise it is the newest of the chunk's settled blocks.
+    /// Whether `stamp` is the block's own. Otherwise it is the newest stamp among the chunk's
+    /// settled blocks.
     pub exact: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub key: ChunkKey,
-    /// Of every present block outside of `groups`.
+    /// The stamp of every present block that is not in a group.
     pub base: Stamp,
+    /// Whether `base` is exact for each of those blocks.
     pub exact: bool,
     pub places: [Place; BLOCKS],
-    /// How its pieces are encoded: only stores that say so in their superblock have spaced ones.
+    /// Whether the pieces use the spaced encoding.
     is_spaced: bool,
     pub groups: Vec<Group>,
 }
@@ -89,16 +94,16 @@ impl Entry {
         Self { key, base, exact: false, places, is_spaced: false, groups }
     }
 
-    /// Spaced pieces from now on, if fewer of them say where its blocks lie.
+    /// Selects the spaced encoding if it needs fewer pieces than the plain one.
     pub fn choose_pieces(&mut self) {
-        let plain = side_by_side(&self.places).len();
+        let plain = contiguous(&self.places).len();
         self.is_spaced = plain > 1 && spaced(&self.places).len() < plain;
     }
 
-    pub fn found(&self, bit: usize) -> Found {
+    pub fn found(&self, bit: usize) -> IndexedBlock {
         let group = self.groups.iter().find(|g| g.mask >> bit & 1 == 1);
         let (stamp, exact) = group.map_or((self.base, self.exact), |g| (g.stamp, true));
-        Found { place: self.places[bit], stamp, exact }
+        IndexedBlock { place: self.places[bit], stamp, exact }
     }
 
     pub fn has_cell(&self, bit: usize) -> bool {
@@ -120,7 +125,7 @@ impl Entry {
         })
     }
 
-    /// Newest stamp epoch in it.
+    /// Returns the newest PG epoch of any stamp in the entry.
     pub fn epoch_max(&self) -> PgEpoch {
         self.groups.iter().map(|g| g.stamp.epoch).fold(self.base.epoch, PgEpoch::max)
     }
@@ -145,7 +150,7 @@ impl Entry {
         }
     }
 
-    /// `None` if the bytes are no entry of this version.
+    /// Returns `None` if the bytes are not a valid entry.
     pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
         let mut entry = Self::new(ChunkKey { layer: r.u32()?, chunk: r.u32()? });
         entry.base = Stamp { version: r.version()?, epoch: r.pg_epoch()? };
@@ -189,25 +194,25 @@ impl Entry {
     }
 }
 
-/// Of blocks that have cells: mask, cell of the first one.
+/// (block mask, cell of the first block) for each piece that has cells.
 type Pieces = Vec<(u32, u64)>;
 
-/// One for the zeros, then those that say where the others lie; returns how many.
+/// Appends one piece for the zero blocks, then the pieces with cells. Returns their number.
 fn encode_pieces(places: &[Place; BLOCKS], is_spaced: bool, out: &mut Vec<u8>) -> u8 {
     let zeros = mask_of(places, |p| p == Place::Zero);
     if zeros != 0 {
         put_piece(out, zeros, 0, ENC_ZERO);
     }
     let (pieces, encoding) =
-        if is_spaced { (spaced(places), ENC_SPACED) } else { (side_by_side(places), ENC_PLAIN) };
+        if is_spaced { (spaced(places), ENC_SPACED) } else { (contiguous(places), ENC_PLAIN) };
     for (mask, cell) in &pieces {
         put_piece(out, *mask, *cell, encoding);
     }
     pieces.len() as u8 + u8::from(zeros != 0)
 }
 
-/// Maximal runs of blocks in consecutive cells, whatever lies between the blocks: mask, first cell.
-fn side_by_side(places: &[Place; BLOCKS]) -> Pieces {
+/// Returns the maximal runs of consecutive cells, regardless of gaps between the blocks.
+fn contiguous(places: &[Place; BLOCKS]) -> Pieces {
     let mut pieces = Pieces::new();
     for (bit, cell) in cells_of(places) {
         match pieces.last_mut() {
@@ -220,7 +225,7 @@ fn side_by_side(places: &[Place; BLOCKS]) -> Pieces {
     pieces
 }
 
-/// Blocks that are as far from each other in cells as in the chunk: mask, first cell.
+/// Groups blocks whose cells are the same distance apart as the blocks themselves.
 fn spaced(places: &[Place; BLOCKS]) -> Pieces {
     let mut pieces = Pieces::new();
     for (bit, cell) in cells_of(places) {
@@ -254,7 +259,7 @@ fn mask_of(places: &[Place; BLOCKS], test: impl Fn(Place) -> bool) -> u32 {
     places.iter().enumerate().fold(0, |m, (i, p)| if test(*p) { m | 1 << i } else { m })
 }
 
-/// Positions of the bits set in `mask`, ascending.
+/// Returns the positions of the bits set in `mask`, ascending.
 pub fn bits(mask: u32) -> impl Iterator<Item = usize> {
     let mut rest = mask;
     std::iter::from_fn(move || {
@@ -264,9 +269,9 @@ pub fn bits(mask: u32) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Looks one block up in an encoded entry without decoding the others. The bytes were checked
-/// when they were loaded.
-pub fn find_encoded(entry: &[u8], bit: usize) -> Found {
+/// Looks up one block in an encoded entry without decoding the rest. The bytes must have been
+/// validated.
+pub fn find_encoded(entry: &[u8], bit: usize) -> IndexedBlock {
     let (pieces, groups) = (usize::from(entry[23]), usize::from(entry[24]));
     let mut stamp_at = 8;
     let mut exact = entry[22] & FLAG_EXACT != 0;
@@ -278,10 +283,10 @@ pub fn find_encoded(entry: &[u8], bit: usize) -> Found {
         }
     }
     let place = find_place(&entry[HEAD_BYTES..pieces_end], bit);
-    Found { place, stamp: stamp_encoded(entry, stamp_at), exact }
+    IndexedBlock { place, stamp: stamp_encoded(entry, stamp_at), exact }
 }
 
-/// Of an encoded entry: that of its base, then those of its groups.
+/// Returns the stamps of an encoded entry: the base, then each group's.
 pub fn stamps_encoded(entry: &[u8]) -> impl Iterator<Item = Stamp> + '_ {
     let (pieces, groups) = (usize::from(entry[23]), usize::from(entry[24]));
     let first = HEAD_BYTES + pieces * PIECE_BYTES + 4;

@@ -1,15 +1,16 @@
-//! A full page is halved; halves that fit into one page well become one again, so that what is deleted
-//! gives its room in memory and root back.
+//! Splits full index pages and merges sparse siblings, so that deletions return memory and root
+//! space.
 //!
-//! A ROOT NAMES ALL PAGES OF A PG AT ONCE, and the metadata log knows entries alone: replay halves and
-//! joins the very pages that were halved and joined before, for both depend on nothing but the entries.
+//! Splits and merges are not logged. A root references all pages of a PG at once, and both
+//! operations depend only on the entries, so replaying the metadata log repeats them exactly.
+
+use shoal_types::mutant;
 
 use super::directory::{Index, PageRef, fingerprint};
-use super::page::{Marks, Page};
-use crate::mutants::planted;
+use super::page::{EntrySummary, Page};
 
 impl Index {
-    /// Halves a page's range. The lower half keeps the number.
+    /// Splits a page's hash range in half. The lower half keeps the page ID.
     pub(super) fn split(&mut self, id: u32) {
         let old = &self.page_ref(id).page;
         let (pg, start, depth) = (old.pg(), old.start(), old.depth() + 1);
@@ -23,7 +24,8 @@ impl Index {
             entry.encode(&mut record);
             let half = &mut halves[usize::from(hash >= middle)];
             let print = fingerprint(hash, entry.key);
-            half.set(entry.key, print, &record, Marks::of(&entry)).expect("half of a page fits");
+            half.set(entry.key, print, &record, EntrySummary::of(&entry))
+                .expect("half of a page fits");
         }
         let [low, high] = halves;
         *self.page_mut(id) = low;
@@ -32,17 +34,16 @@ impl Index {
         self.pgs.get_mut(&pg).expect("the page's PG").insert(middle, new);
     }
 
-    /// The page has shrunk: joins it with its other half, and what comes of it with the next one. A PG
-    /// that holds nothing needs no page.
-    pub(super) fn join(&mut self, mut id: u32) {
-        while let Some((low, high)) = self.joinable(id) {
+    /// Merges a page that has shrunk with its sibling, repeatedly while they fit. Drops the last
+    /// page of a PG that is empty.
+    pub(super) fn merge(&mut self, mut id: u32) {
+        while let Some((low, high)) = self.mergeable(id) {
             let high = self.drop_page(high);
             self.pgs.get_mut(&high.pg()).expect("the page's PG").remove(&high.start());
-            self.page_mut(low).join(&high);
-            if !planted!(JoinUnwritten) {
-                self.mark_dirty(low);
-            }
+            self.page_mut(low).merge(&high);
             id = low;
+            mutant!(JoinUnwritten => continue);
+            self.mark_dirty(low);
         }
         let page = &self.page_ref(id).page;
         if page.depth() == 0 && page.len() == 0 {
@@ -50,17 +51,19 @@ impl Index {
         }
     }
 
-    /// What older versions left behind, which did not join pages.
-    pub fn join_all(&mut self) {
+    /// Merges every pair of siblings that fits. Tests use it to check that none was missed.
+    #[cfg(test)]
+    pub fn merge_all(&mut self) {
         for id in 0..self.pages.len() {
             if self.pages[id].is_some() {
-                self.join(id as u32);
+                self.merge(id as u32);
             }
         }
     }
 
-    /// Both halves, the lower one first, if one page holds them well.
-    fn joinable(&self, id: u32) -> Option<(u32, u32)> {
+    /// Returns the IDs of a page and its sibling, lower first, if they fit in one page with room to
+    /// spare.
+    fn mergeable(&self, id: u32) -> Option<(u32, u32)> {
         let page = &self.page_ref(id).page;
         if page.depth() == 0 || !page.has_room_for(0) {
             return None;

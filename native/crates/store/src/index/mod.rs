@@ -1,4 +1,7 @@
-//! The index: (PG, layer, chunk) → which cells hold the chunk's blocks, and their versions.
+//! The block index, which maps (PG, layer, chunk) to the cells and versions of the chunk's blocks.
+//!
+//! The whole index is in memory. Folds and purges modify it, and checkpoints write its pages to
+//! disk.
 
 pub mod directory;
 pub mod entry;
@@ -6,5 +9,5 @@ mod halves;
 pub mod page;
 
 pub use directory::Index;
-pub use entry::{ChunkKey, Entry, Found, Group, Place, Stamp};
+pub use entry::{ChunkKey, Entry, Group, IndexedBlock, Place, Stamp};
 pub use page::Page;

@@ -1,27 +1,30 @@
-//! One index page: 4 KiB, the same bytes in memory and on disk.
+//! One index page: a 4 KiB slotted page with the same bytes in memory and on disk
+//! (docs/internals/formats/store.md, "Index page").
 //!
-//! header 64 | fingerprints, 1 byte per entry | ... free ... | records, from the end downwards
+//! ```text
+//! header (64) | fingerprints (1 per entry) | slots | free | records, growing downwards
+//! ```
 //!
-//! The slot table lies behind the fingerprints: u16 offset and u16 length per entry. A look-up
-//! touches the fingerprints, one slot and one record.
+//! Each slot holds a record's offset and length as `u16`. A lookup touches the fingerprints, one
+//! slot and one record.
 
 use shoal_types::PgEpoch;
 
 use super::entry::{
-    ChunkKey, Entry, Found, GROUP_BYTES, HEAD_BYTES, Stamp, find_encoded, le, stamps_encoded,
+    ChunkKey, Entry, GROUP_BYTES, HEAD_BYTES, IndexedBlock, Stamp, find_encoded, le, stamps_encoded,
 };
 use crate::codec::{Reader, Seal};
 
 pub const PAGE_BYTES: usize = 4096;
 pub const MAGIC: [u8; 4] = *b"SHIX";
-/// Most entries of a page.
+/// Maximum number of entries per page.
 pub const ENTRIES_MAX: usize = 112;
 const HEADER: usize = 64;
 const SLOTS: usize = HEADER + ENTRIES_MAX;
 const SLOT: usize = 4;
 const CRC_AT: usize = 4;
 
-/// Fields of the header, by offset.
+/// Byte offsets of the header fields.
 mod at {
     pub const PG: usize = 8;
     pub const DEPTH: usize = 12;
@@ -33,7 +36,7 @@ mod at {
     pub const UNSETTLED: usize = 32;
 }
 
-/// The page cannot take the entry: split it.
+/// The entry does not fit, and the page must be split.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PageFull;
 
@@ -42,7 +45,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// Empty page for hashes whose first `depth` bits are those of `start`.
+    /// Creates an empty page for the hashes whose first `depth` bits equal those of `start`.
     pub fn new(pg: u32, start: u64, depth: u8) -> Self {
         let mut page = Self { bytes: Box::new([0; PAGE_BYTES]) };
         page.bytes[..4].copy_from_slice(&MAGIC);
@@ -69,33 +72,33 @@ impl Page {
         self.get(at::COUNT, 2) as usize
     }
 
-    /// Last hash of its range.
+    /// Returns the last hash of the page's range.
     pub fn last(&self) -> u64 {
         self.start() | u64::MAX.checked_shr(u32::from(self.depth())).unwrap_or(0)
     }
 
-    /// Bytes of its entries.
+    /// Returns the bytes used by slots and live records.
     pub fn used(&self) -> usize {
         self.len() * SLOT + self.get(at::LIVE, 2) as usize
     }
 
-    /// With so many bytes more it could still take the longest entry: joined pages are not split by the
-    /// next change, and halves of a page that was too full are not joined again at once.
+    /// Returns whether `more` bytes would still leave room for an entry of the maximum length. This
+    /// hysteresis prevents a page from being split and merged alternately.
     pub fn has_room_for(&self, more: usize) -> bool {
         SLOTS + self.used() + more + SLOT + RECORD_BYTES_MAX <= PAGE_BYTES
     }
 
-    /// Newest stamp that any entry of this page ever had.
+    /// Returns the newest PG epoch that any entry of this page has ever had.
     pub fn epoch_max(&self) -> PgEpoch {
         PgEpoch(self.get(at::EPOCH_MAX, 4) as u32)
     }
 
-    /// Some entry of this page was folded above its watermark.
+    /// Returns whether an entry of this page may hold blocks above the watermark.
     pub fn maybe_unsettled(&self) -> bool {
         self.get(at::UNSETTLED, 1) != 0
     }
 
-    pub fn find(&self, key: ChunkKey, fingerprint: u8, bit: usize) -> Option<Found> {
+    pub fn find(&self, key: ChunkKey, fingerprint: u8, bit: usize) -> Option<IndexedBlock> {
         self.position(key, fingerprint).map(|i| find_encoded(self.record(i), bit))
     }
 
@@ -104,7 +107,7 @@ impl Page {
     }
 
     pub fn entry_at(&self, i: usize) -> Entry {
-        Entry::decode(&mut Reader::new(self.record(i))).expect("a page holds checked entries")
+        Entry::decode(&mut Reader::new(self.record(i))).expect("a page holds validated entries")
     }
 
     pub fn entries(&self) -> impl Iterator<Item = Entry> + '_ {
@@ -124,13 +127,13 @@ impl Page {
         stamps_encoded(self.record(i))
     }
 
-    /// Puts an encoded entry in the place of the one with its key, or beside the others.
+    /// Inserts an encoded entry, or replaces the one with the same key.
     pub fn set(
         &mut self,
         key: ChunkKey,
         fingerprint: u8,
         record: &[u8],
-        marks: Marks,
+        summary: EntrySummary,
     ) -> Result<(), PageFull> {
         let old = self.position(key, fingerprint);
         let old_len = old.map_or(0, |i| self.slot(i).1);
@@ -145,13 +148,13 @@ impl Page {
         } else {
             self.place_record(old, fingerprint, record);
         }
-        self.mark(marks);
+        self.update_summary(summary);
         Ok(())
     }
 
-    fn mark(&mut self, marks: Marks) {
-        self.put(at::EPOCH_MAX, 4, u64::from(self.epoch_max().max(marks.epoch_max).0));
-        if marks.unsettled {
+    fn update_summary(&mut self, summary: EntrySummary) {
+        self.put(at::EPOCH_MAX, 4, u64::from(self.epoch_max().max(summary.epoch_max).0));
+        if summary.unsettled {
             self.put(at::UNSETTLED, 1, 1);
         }
     }
@@ -170,16 +173,20 @@ impl Page {
         true
     }
 
-    /// Takes over what the upper half holds, and its range; there is room.
-    pub fn join(&mut self, high: &Self) {
+    /// Absorbs the entries and hash range of the upper sibling. The caller has checked that they
+    /// fit.
+    pub fn merge(&mut self, high: &Self) {
         for i in 0..high.len() {
             self.place_record(None, high.bytes[HEADER + i], high.record(i));
         }
         self.put(at::DEPTH, 2, u64::from(self.depth()) - 1);
-        self.mark(Marks { epoch_max: high.epoch_max(), unsettled: high.maybe_unsettled() });
+        self.update_summary(EntrySummary {
+            epoch_max: high.epoch_max(),
+            unsettled: high.maybe_unsettled(),
+        });
     }
 
-    /// The page as it goes to disk.
+    /// Returns the on-disk image and its checksum.
     pub fn image(&self, seal: Seal) -> (Vec<u8>, u32) {
         let mut image = self.bytes.to_vec();
         let crc = seal.sum(&image);
@@ -187,17 +194,18 @@ impl Page {
         (image, crc)
     }
 
-    /// Takes a page from disk if checksum, bounds and every entry are right.
+    /// Parses an on-disk image. Returns `None` unless its checksum, bounds and entries are all
+    /// valid.
     pub fn load(image: &[u8], seal: Seal) -> Option<Self> {
         let mut bytes: Box<[u8; PAGE_BYTES]> = Box::new(image.try_into().ok()?);
-        let carried = le(&bytes[..], CRC_AT, 4) as u32;
+        let stored = le(&bytes[..], CRC_AT, 4) as u32;
         bytes[CRC_AT..CRC_AT + 4].fill(0);
         let page = Self { bytes };
-        (page.bytes[..4] == MAGIC && seal.sum(&page.bytes[..]) == carried && page.is_sound())
+        (page.bytes[..4] == MAGIC && seal.sum(&page.bytes[..]) == stored && page.is_valid())
             .then_some(page)
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let (count, heap) = (self.len(), self.get(at::HEAP, 2) as usize);
         if count > ENTRIES_MAX || heap > PAGE_BYTES || heap < SLOTS + count * SLOT {
             return false;
@@ -225,7 +233,7 @@ impl Page {
         }
         let i = old.unwrap_or(self.len());
         let count = self.len().max(i + 1);
-        // BEFORE the slot table grows: it grows towards the records.
+        // Compact before the slot table grows, because it grows towards the records.
         let floor = SLOTS + count * SLOT;
         if (self.get(at::HEAP, 2) as usize) < floor + record.len() {
             self.compact();
@@ -239,7 +247,7 @@ impl Page {
         self.put(at::LIVE, 2, self.get(at::LIVE, 2) + record.len() as u64);
     }
 
-    /// Closes the holes between records.
+    /// Removes the gaps between records.
     fn compact(&mut self) {
         let old = self.bytes.clone();
         let mut heap = PAGE_BYTES;
@@ -286,7 +294,7 @@ impl Page {
         self.put(at + 2, 2, slot.1 as u64);
     }
 
-    /// Inlined, so that it is a load and not a copy of an unknown length.
+    /// Inlining makes `len` a constant, which turns the copy into a single load.
     #[inline(always)]
     fn get(&self, at: usize, len: usize) -> u64 {
         le(&self.bytes[..], at, len)
@@ -297,20 +305,20 @@ impl Page {
     }
 }
 
-/// What an entry adds to its page's header.
+/// An entry's contribution to the summary fields in the page header.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Marks {
+pub struct EntrySummary {
     pub epoch_max: PgEpoch,
     pub unsettled: bool,
 }
 
-impl Marks {
+impl EntrySummary {
     pub fn of(entry: &Entry) -> Self {
         let unsettled = entry.exact || !entry.groups.is_empty();
         Self { epoch_max: entry.epoch_max(), unsettled }
     }
 }
 
-/// Longest encoded entry; four neighbours of one hash must fit into an empty page.
+/// Maximum size of an encoded entry. Four chunks that share a hash must fit in an empty page.
 pub const RECORD_BYTES_MAX: usize = HEAD_BYTES + 33 * super::entry::PIECE_BYTES + 32 * GROUP_BYTES;
 const _: () = assert!(4 * (RECORD_BYTES_MAX + SLOT) + SLOTS <= PAGE_BYTES);

@@ -1,4 +1,7 @@
-//! Cells of a log, many read at once. One that the disk does not give keeps none of the others back.
+//! Reads the cells of a log for `Scan`, with read-ahead.
+//!
+//! If a large read fails, the reader falls back to single cells, so that one unreadable cell does
+//! not hide its neighbors.
 
 use std::collections::BTreeSet;
 
@@ -9,29 +12,30 @@ use crate::layout::{CELL_BYTES, Region};
 use crate::ring::Ring;
 use crate::task::Disk;
 
-/// Cells read at once.
+/// Size of the read-ahead window, in cells.
 const WINDOW_CELLS: u64 = 256;
-/// The same where each is a read of its own.
+/// Number of concurrent single-cell reads.
 const SINGLE_READS: usize = 64;
-/// A power cut leaves a sector unreadable, or a few that lie together. MORE ARE A DISK THAT DOES NOT ANSWER,
-/// and its silence must not pass for the end of a log. Fewer than any window has.
-const LOST_CELLS_MAX: usize = 32;
+/// Maximum number of unreadable cells per log; fewer than any window holds. A power cut leaves at
+/// most a few adjacent ones. More indicate an unresponsive disk, which must not be mistaken for the
+/// end of the log.
+const UNREADABLE_CELLS_MAX: usize = 32;
 
-pub(super) struct LogCells<'a> {
+pub(super) struct LogReader<'a> {
     disk: &'a Disk,
     region: Region,
     window: Bytes,
     window_lsn: u64,
-    /// What the disk does not give, however often it is asked; zeros in the window.
-    lost: BTreeSet<u64>,
+    /// LSNs of the cells that stayed unreadable after all retries. The window holds zeros for them.
+    unreadable: BTreeSet<u64>,
 }
 
-impl<'a> LogCells<'a> {
+impl<'a> LogReader<'a> {
     pub fn new(disk: &'a Disk, region: Region) -> Self {
-        Self { disk, region, window: Bytes::new(), window_lsn: 0, lost: BTreeSet::new() }
+        Self { disk, region, window: Bytes::new(), window_lsn: 0, unreadable: BTreeSet::new() }
     }
 
-    /// Wherever the ring wraps. `None`: one of them cannot be read.
+    /// Returns `count` cells from `lsn`, across the ring's wrap, or `None` if any is unreadable.
     pub async fn get(&mut self, lsn: u64, count: u64) -> Result<Option<Bytes>, IoError> {
         let have = self.window.len() as u64 / CELL_BYTES;
         if lsn < self.window_lsn || lsn + count > self.window_lsn + have {
@@ -39,19 +43,19 @@ impl<'a> LogCells<'a> {
             self.window = self.read(lsn, want).await?;
             self.window_lsn = lsn;
         }
-        if self.has_lost(lsn, count) {
+        if self.any_unreadable(lsn, count) {
             return Ok(None);
         }
         let from = ((lsn - self.window_lsn) * CELL_BYTES) as usize;
         Ok(Some(self.window.slice(from..from + (count * CELL_BYTES) as usize)))
     }
 
-    fn has_lost(&self, lsn: u64, count: u64) -> bool {
-        self.lost.range(lsn..lsn + count).next().is_some()
+    fn any_unreadable(&self, lsn: u64, count: u64) -> bool {
+        self.unreadable.range(lsn..lsn + count).next().is_some()
     }
 
     async fn read(&mut self, lsn: u64, count: u64) -> Result<Bytes, IoError> {
-        if !self.has_lost(lsn, count)
+        if !self.any_unreadable(lsn, count)
             && let Ok(bytes) = self.read_at_once(lsn, count).await
         {
             return Ok(bytes);
@@ -67,7 +71,7 @@ impl<'a> LogCells<'a> {
             wanted.push((self.region.offset(), (count - first) * CELL_BYTES));
         }
         let mut parts = self.disk.read_all_once(&wanted).await.into_iter();
-        let front = parts.next().expect("one answer each")?;
+        let front = parts.next().expect("one result per read")?;
         let Some(back) = parts.next() else { return Ok(front) };
         let mut joined = BytesMut::from(&front[..]);
         joined.extend_from_slice(&back?);
@@ -76,16 +80,19 @@ impl<'a> LogCells<'a> {
 
     async fn read_one_by_one(&mut self, lsn: u64, count: u64) -> Result<Bytes, IoError> {
         let mut bytes = BytesMut::zeroed((count * CELL_BYTES) as usize);
-        let cells: Vec<u64> = (lsn..lsn + count).filter(|at| !self.lost.contains(at)).collect();
-        for some in cells.chunks(SINGLE_READS) {
+        let cells: Vec<u64> =
+            (lsn..lsn + count).filter(|at| !self.unreadable.contains(at)).collect();
+        for group in cells.chunks(SINGLE_READS) {
             let place = |at: &u64| (Ring::place(self.region, *at).0, CELL_BYTES);
-            let wanted: Vec<(u64, u64)> = some.iter().map(place).collect();
-            for (at, cell) in some.iter().zip(self.disk.read_all(&wanted).await) {
+            let wanted: Vec<(u64, u64)> = group.iter().map(place).collect();
+            for (at, cell) in group.iter().zip(self.disk.read_all(&wanted).await) {
                 let from = ((at - lsn) * CELL_BYTES) as usize;
                 match cell {
                     Ok(cell) => bytes[from..from + cell.len()].copy_from_slice(&cell),
-                    Err(error) if self.lost.len() == LOST_CELLS_MAX => return Err(error),
-                    Err(_) => drop(self.lost.insert(*at)),
+                    Err(error) if self.unreadable.len() == UNREADABLE_CELLS_MAX => {
+                        return Err(error);
+                    }
+                    Err(_) => drop(self.unreadable.insert(*at)),
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Loads what the newest root names.
+//! The first phase of recovery: finds the newest valid root and loads its index pages and tables.
 
 use crate::codec::Seal;
 use crate::crc_table::CrcTable;
@@ -11,22 +11,22 @@ use crate::recovery::replay::Replay;
 use crate::root::{IndexRef, Root, RootHeader};
 use crate::space::Space;
 use crate::state::State;
-use crate::stats::Figures;
+use crate::stats::RecoveryStats;
 use crate::superblock::Superblock;
 use crate::tables::Tables;
 use crate::task::Disk;
 use crate::unsettled::Unsettled;
 
-/// Index pages read at once.
+/// Number of index pages read concurrently.
 const PAGE_READS: usize = 64;
 
-/// Newest root that is whole. An older one serves while a newer was being written; nothing that
-/// it names is reused before the newer one is durable.
+/// Returns the newest valid root. Falling back to the previous generation is safe after an
+/// interrupted checkpoint, because its cells are not reused until the next root is durable.
 pub(super) async fn find_root(
     disk: &Disk,
     layout: &Layout,
     seal: Seal,
-    figures: &mut Figures,
+    stats: &mut RecoveryStats,
 ) -> Result<Root, RecoveryError> {
     let room = layout.root_bytes() - CELL_BYTES;
     let places: Vec<u64> = (0..4).map(|i| layout.root_copy(i / 2, i % 2).offset()).collect();
@@ -47,7 +47,7 @@ pub(super) async fn find_root(
                 Err(_) => continue,
             },
         };
-        figures.root_bytes += CELL_BYTES + len;
+        stats.root_bytes += CELL_BYTES + len;
         if let Some(root) = Root::decode(&header, &body, seal) {
             return Ok(root);
         }
@@ -55,13 +55,13 @@ pub(super) async fn find_root(
     Err(RecoveryError::Damaged { what: Damage::Root })
 }
 
-/// Index pages into memory; checksum pages stay where they are.
+/// Loads the index pages and tables. Checksum pages are read later, on demand.
 pub(super) async fn load_pages(
     disk: &Disk,
     superblock: &Superblock,
     params: &Params,
     root: &Root,
-    figures: &mut Figures,
+    stats: &mut RecoveryStats,
 ) -> Result<Replay, RecoveryError> {
     let seal = Seal::new(&superblock.identity.store_uuid);
     let space = Space::new(superblock.layout.cells);
@@ -76,22 +76,21 @@ pub(super) async fn load_pages(
         for (page, image) in refs.iter().zip(images) {
             let loaded = image.ok().and_then(|i| load_page(page, &i, seal));
             let loaded = loaded.ok_or(damaged(Damage::IndexPage { cell: page.cell }))?;
-            figures.index_entries += loaded.len() as u64;
-            figures.index_bytes += CELL_BYTES;
+            stats.index_entries += loaded.len() as u64;
+            stats.index_bytes += CELL_BYTES;
             index.load(loaded, page.cell, page.crc);
         }
     }
     if let Some(pg) = index.untiled_pg() {
         return Err(damaged(Damage::IndexTiling { pg }));
     }
-    index.join_all();
     let mut crcs = CrcTable::new(params.budget.crc_cache_bytes);
     for page in &root.crcs {
         crcs.load(page.number, page.cell, page.crc);
     }
     let mut tables = Tables::default();
     root.tables.iter().for_each(|item| tables.apply(*item));
-    tables.forget_changes();
+    tables.clear_changes();
     let state = State {
         tables,
         index,
@@ -100,17 +99,16 @@ pub(super) async fn load_pages(
         dirty: Dirty::default(),
         unsettled: Unsettled::default(),
         layer_blocks: Default::default(),
-        has_spaced_pieces: superblock.has_spaced_pieces,
     };
     Ok(Replay::new(state, root.data))
 }
 
-fn load_page(known: &IndexRef, image: &[u8], seal: Seal) -> Option<Page> {
+fn load_page(expected: &IndexRef, image: &[u8], seal: Seal) -> Option<Page> {
     let page = Page::load(image, seal)?;
-    let same = page.pg() == known.pg
-        && page.start() == known.start
-        && page.depth() == known.depth
-        && page.image(seal).1 == known.crc;
+    let same = page.pg() == expected.pg
+        && page.start() == expected.start
+        && page.depth() == expected.depth
+        && page.image(seal).1 == expected.crc;
     same.then_some(page)
 }
 

@@ -1,4 +1,7 @@
-//! Recovery: what is on the disk is read; nothing is written (`opening`).
+//! Recovery: rebuilds a store's in-memory state from the superblock, the newest root and both logs.
+//!
+//! Recovery never writes to the disk. The first write happens in `opening`, after the caller has
+//! checked that the disk was not rolled back (docs/internals/store.md, rule 8).
 
 mod cells;
 mod load;
@@ -7,58 +10,63 @@ mod replay;
 mod scan;
 
 use bytes::Bytes;
+use shoal_types::mutant;
 
 use crate::batch::{LogKind, LogPoint};
 use crate::codec::Seal;
 use crate::error::{Damage, RecoveryError};
 use crate::io::{DiskIo, IoError, IoId};
 use crate::layout::CELL_BYTES;
-use crate::map::KeptMap;
-use crate::mutants::planted;
+use crate::map::StateBackup;
 use crate::params::Params;
 use crate::ring::Ring;
-use crate::stats::Figures;
-use crate::store::{Recovered, Store};
+use crate::stats::RecoveryStats;
+use crate::store::{Store, StoreParts};
 use crate::superblock::{Parsed, Superblock};
 use crate::task::{Disk, DiskTask};
 
 use scan::Scan;
 
-pub use opening::{Found, Opening};
+pub use opening::{Opening, RecoveredStore};
 
-type Outcome = Result<(Found, Figures), RecoveryError>;
+type Outcome = Result<(RecoveredStore, RecoveryStats), RecoveryError>;
 
-/// A recovery under way: drive `poll` and `on_io` until `take` gives the outcome.
+/// A recovery in progress. Call [`Self::poll`] and [`Self::on_io`] until [`Self::take`] returns the
+/// result.
 pub struct Recovery(DiskTask<Outcome>);
 
 impl Recovery {
+    /// Starts recovering the store on a disk.
     pub fn new(params: Params) -> Self {
         Self(DiskTask::new(|disk| async move { recover(&disk, &params).await }))
     }
 
+    /// Returns the next disk command, or `None` until another command completes.
     pub fn poll(&mut self) -> Option<DiskIo> {
         self.0.poll()
     }
 
-    /// So long the command that `poll` gave last has to wait, in milliseconds: the disk may be coming back.
-    /// Who has no clock does not wait.
+    /// Returns the backoff to apply before executing the command that [`Self::poll`] just returned,
+    /// in milliseconds. A driver without a clock may ignore it.
     pub fn pause_ms(&mut self) -> Option<u64> {
         self.0.pause_ms()
     }
 
+    /// Completes a command that [`Self::poll`] returned.
     pub fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>) {
         self.0.on_io(id, result);
     }
 
+    /// Returns the recovered store or a [`RecoveryError`] once, when the recovery has finished.
     pub fn take(&mut self) -> Option<Outcome> {
         self.0.take()
     }
 }
 
-/// A DISK THAT GIVES NOTHING ANY MORE IS NOT A DAMAGED ONE: it may come back as it was, while a damaged store
-/// is made anew.
+/// Reports an I/O error rather than damage if both superblocks have become unreadable. An
+/// unresponsive disk may return intact, whereas a damaged store is reformatted.
 async fn recover(disk: &Disk, params: &Params) -> Outcome {
-    let outcome = find(disk, params).await;
+    let outcome = load_store(disk, params).await;
     if let Err(RecoveryError::Damaged { .. } | RecoveryError::DamagedSuperblock) = outcome
         && let [Err(error), Err(_)] = disk.read_all(&superblocks(params)).await[..]
     {
@@ -67,30 +75,33 @@ async fn recover(disk: &Disk, params: &Params) -> Outcome {
     outcome
 }
 
-async fn find(disk: &Disk, params: &Params) -> Outcome {
+/// Makes the writes that a killed process left in the disk's cache stable, so that this start and
+/// the next one read the same bytes.
+async fn sync_before_reading(disk: &Disk) -> Result<(), IoError> {
+    mutant!(NoSyncAtStart => return Ok(()));
+    disk.sync().await
+}
+
+async fn load_store(disk: &Disk, params: &Params) -> Outcome {
     shoal_types::checksum::self_test().map_err(|_| RecoveryError::SelfTest)?;
-    // FIRST: what a killed predecessor left in a cache becomes stable, so that this start and the
-    // next see the same bytes.
-    if !planted!(NoSyncAtStart) {
-        disk.sync().await?;
-    }
+    sync_before_reading(disk).await?;
     let (superblock, superblock_image) = find_superblock(disk, params).await?;
     let seal = Seal::new(&superblock.identity.store_uuid);
-    let mut figures = Figures::default();
-    let root = load::find_root(disk, &superblock.layout, seal, &mut figures).await?;
-    let mut replay = load::load_pages(disk, &superblock, params, &root, &mut figures).await?;
+    let mut stats = RecoveryStats::default();
+    let root = load::find_root(disk, &superblock.layout, seal, &mut stats).await?;
+    let mut replay = load::load_pages(disk, &superblock, params, &root, &mut stats).await?;
     let meta = scan_meta(disk, &superblock, &root, &mut replay).await?;
     let data_tail = replay.data_tail;
     let data = scan_data(disk, &superblock, data_tail, &mut replay).await?;
     check_other_ends(&meta, &data)?;
-    figures.meta_log_bytes = (meta.end.lsn - root.meta.lsn) * CELL_BYTES;
-    figures.data_log_bytes = (data.end.lsn - data_tail.lsn) * CELL_BYTES;
-    figures.replayed_batches = meta.batches + data.batches;
-    let state = replay.finish(&mut figures)?;
+    stats.meta_log_bytes = (meta.end.lsn - root.meta.lsn) * CELL_BYTES;
+    stats.data_log_bytes = (data.end.lsn - data_tail.lsn) * CELL_BYTES;
+    stats.replayed_batches = meta.batches + data.batches;
+    let state = replay.finish(&mut stats)?;
     let data_log = Ring::new(superblock.layout.data_log, data_tail, data.end);
     let meta_log = Ring::new(superblock.layout.meta_log, root.meta, meta.end);
-    let map = KeptMap::load(disk, &superblock.layout, seal).await;
-    let store = Store::new(Recovered {
+    let map = StateBackup::load(disk, &superblock.layout, seal).await;
+    let store = Store::new(StoreParts {
         identity: superblock.identity,
         superblock: superblock_image,
         layout: superblock.layout,
@@ -104,16 +115,16 @@ async fn find(disk: &Disk, params: &Params) -> Outcome {
         map,
         next_io: disk.next_id(),
     });
-    Ok((Found { store: Box::new(store), ends_in_open: data.ends_in_open }, figures))
+    Ok((RecoveredStore { store: Box::new(store), ends_in_open: data.ends_in_open }, stats))
 }
 
-/// Where the two copies lie.
+/// Returns the (offset, length) of both superblock copies.
 fn superblocks(params: &Params) -> [(u64, u64); 2] {
     let last = (params.device_bytes / CELL_BYTES).saturating_sub(1) * CELL_BYTES;
     [(0, CELL_BYTES), (last, CELL_BYTES)]
 }
 
-/// The newest copy, and its bytes.
+/// Returns the newest valid superblock and its raw bytes, after checking it against `params`.
 async fn find_superblock(
     disk: &Disk,
     params: &Params,
@@ -127,18 +138,21 @@ async fn find_superblock(
             continue;
         };
         match Superblock::parse(&image) {
-            Parsed::Ours(sb) if best.as_ref().is_none_or(|b| b.0.generation < sb.generation) => {
+            Parsed::Valid(sb) if best.as_ref().is_none_or(|b| b.0.generation < sb.generation) => {
                 best = Some((sb, image));
             }
             Parsed::Newer { major, incompat } => {
                 return Err(RecoveryError::Newer { incompat, major });
             }
+            Parsed::Obsolete { major, minor } => {
+                return Err(RecoveryError::Obsolete { major, minor });
+            }
             Parsed::Damaged => damaged = true,
-            Parsed::Ours(_) | Parsed::None => {}
+            Parsed::Valid(_) | Parsed::None => {}
         }
     }
-    let nothing = if damaged { RecoveryError::DamagedSuperblock } else { RecoveryError::NoStore };
-    let (superblock, image) = best.ok_or(nothing)?;
+    let error = if damaged { RecoveryError::DamagedSuperblock } else { RecoveryError::NoStore };
+    let (superblock, image) = best.ok_or(error)?;
     let identity = &superblock.identity;
     if identity.cluster_id != params.cluster_id {
         return Err(RecoveryError::ForeignCluster { found: identity.cluster_id });
@@ -158,7 +172,7 @@ async fn scan_meta(
     superblock: &Superblock,
     root: &crate::root::Root,
     replay: &mut replay::Replay,
-) -> Result<scan::Ended, RecoveryError> {
+) -> Result<scan::ScanResult, RecoveryError> {
     let region = superblock.layout.meta_log;
     let mut scan = Scan::new(disk, LogKind::Meta, region, superblock, root.meta);
     while let Some(batch) = scan.next().await? {
@@ -172,7 +186,7 @@ async fn scan_data(
     superblock: &Superblock,
     tail: LogPoint,
     replay: &mut replay::Replay,
-) -> Result<scan::Ended, RecoveryError> {
+) -> Result<scan::ScanResult, RecoveryError> {
     let region = superblock.layout.data_log;
     let mut scan = Scan::new(disk, LogKind::Data, region, superblock, tail);
     while let Some(batch) = scan.next().await? {
@@ -181,8 +195,8 @@ async fn scan_data(
     scan.finish().await
 }
 
-/// Each log says how long the other one was.
-fn check_other_ends(meta: &scan::Ended, data: &scan::Ended) -> Result<(), RecoveryError> {
+/// Checks that neither log is shorter than the other one recorded.
+fn check_other_ends(meta: &scan::ScanResult, data: &scan::ScanResult) -> Result<(), RecoveryError> {
     let what = if data.end.lsn < meta.other_head {
         Damage::DataLogShort { end: data.end.lsn, seen: meta.other_head }
     } else if meta.end.lsn < data.other_head {
@@ -191,10 +205,4 @@ fn check_other_ends(meta: &scan::Ended, data: &scan::Ended) -> Result<(), Recove
         return Ok(());
     };
     Err(RecoveryError::Damaged { what })
-}
-
-impl From<IoError> for RecoveryError {
-    fn from(error: IoError) -> Self {
-        Self::Io(error)
-    }
 }

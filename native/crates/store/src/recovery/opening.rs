@@ -1,4 +1,6 @@
-//! From a store that was found to one that serves: its run begins with a record of its own.
+//! The last step of opening a store: writes the `Open` record with which every start begins.
+//!
+//! The runtime runs it only after the cluster has confirmed that the disk was not rolled back.
 
 use std::ops::Deref;
 
@@ -11,22 +13,23 @@ use crate::io::{DiskIo, IoError, IoId};
 use crate::store::Store;
 use crate::task::{Disk, DiskTask};
 
-/// A store as it lies on its disk. NOTHING WAS WRITTEN: whoever opens a disk in vain, however often,
-/// leaves its log as long as it was, and an older image stays an older one (docs/internals/protocol.md, "Disks
-/// that fail").
-pub struct Found {
+/// A recovered store that does not serve yet. It dereferences to [`Store`] for queries.
+///
+/// Nothing has been written so far. Failed attempts to open a disk therefore never lengthen its
+/// log, and a rolled-back disk stays recognizable (docs/internals/protocol.md, "Disks that fail").
+pub struct RecoveredStore {
     pub(super) store: Box<Store>,
     pub(super) ends_in_open: bool,
 }
 
-impl Found {
-    /// Once nobody knows of a newer state of this disk.
+impl RecoveredStore {
+    /// Starts writing the `Open` record. Call this only if no newer state of this disk is known.
     pub fn begin(self) -> Opening {
         Opening(DiskTask::new(|disk| async move { begin(disk, self).await }))
     }
 }
 
-impl Deref for Found {
+impl Deref for RecoveredStore {
     type Target = Store;
 
     fn deref(&self) -> &Store {
@@ -34,38 +37,43 @@ impl Deref for Found {
     }
 }
 
-/// The first record of a run under way: drive it like a `Recovery`.
+/// The write of the `Open` record in progress. Drive it like a [`Recovery`](crate::Recovery).
 pub struct Opening(DiskTask<Result<Box<Store>, IoError>>);
 
 impl Opening {
+    /// Returns the next disk command, or `None` until another command completes.
     pub fn poll(&mut self) -> Option<DiskIo> {
         self.0.poll()
     }
 
+    /// Completes a command that [`Self::poll`] returned.
     pub fn on_io(&mut self, id: IoId, result: Result<Option<Bytes>, IoError>) {
         self.0.on_io(id, result);
     }
 
+    /// Returns the store, ready to serve, or the write error, once the write has finished.
     pub fn take(&mut self) -> Option<Result<Box<Store>, IoError>> {
         self.0.take()
     }
 }
 
-/// BEFORE IT SERVES: a record of this start overwrites whatever was torn behind the log's end, so that
-/// no later start can take it for whole. One that a start left there already will do if the log is
-/// full to the brim.
-async fn begin(disk: Disk, found: Found) -> Result<Box<Store>, IoError> {
-    let Found { mut store, ends_in_open } = found;
+/// Overwrites any torn batch at the end of the log, so that no later start can accept it. If the
+/// log is completely full, the `Open` record of an earlier start serves that purpose.
+async fn begin(disk: Disk, found: RecoveredStore) -> Result<Box<Store>, IoError> {
+    let RecoveredStore { mut store, ends_in_open } = found;
     if store.data_log.room() > 1 || !ends_in_open {
         append_open(&disk, &mut store).await?;
     }
     Ok(store)
 }
 
-/// IT TAKES MORE OF THE LOG THAN ANY BATCH THAT WAS IN FLIGHT, though it writes one cell. An image of the run before may
-/// hold such a batch, and a crash may have taken it from the disk later. Such an image has to end before this run begins,
-/// or it would pass for the newest state of the disk. No batch is as long as a batch may be, and none takes the last
-/// cells, which are for starts alone: when only those are left, nothing was in flight, and each start takes one.
+/// Appends an `Open` batch that spans more of the log than any batch that could have been in
+/// flight, although only its header is written.
+///
+/// A disk image from before this start may contain a batch that the disk itself later lost in a
+/// crash. That image must end before this start's position, or it would appear to be the newest
+/// state. Ordinary batches are shorter than the maximum and never use the last `OPEN_CELLS`. When
+/// only those are left, nothing was in flight, and each start uses one.
 async fn append_open(disk: &Disk, store: &mut Store) -> Result<(), IoError> {
     let before_last = (store.data_log.room() + 1).saturating_sub(OPEN_CELLS);
     let cells = store.data_log.batch_cells_max().min(before_last).max(1);

@@ -1,7 +1,8 @@
-//! Applies both logs to what the root gave, then works out who owns which cell.
+//! Replays both logs on top of the state loaded from the root, then rebuilds the free map from the
+//! cells that are referenced.
 
 use bytes::Bytes;
-use shoal_types::BLOCK_BYTES;
+use shoal_types::{BLOCK_BYTES, mutant};
 
 use crate::batch::LogPoint;
 use crate::codec::Reader;
@@ -10,16 +11,15 @@ use crate::dirty::{Content, DirtyBlock, DirtyKey};
 use crate::error::{Damage, RecoveryError};
 use crate::index::Place;
 use crate::meta_record::MetaRecord;
-use crate::mutants::planted;
 use crate::recovery::load::damaged;
 use crate::recovery::scan::Batch;
 use crate::state::{BlockAt, State};
-use crate::stats::Figures;
+use crate::stats::RecoveryStats;
 use crate::tables::LayerRow;
 
 pub(super) struct Replay {
     state: State,
-    /// Where the data log is to be replayed from.
+    /// The position from which the data log has to be replayed.
     pub data_tail: LogPoint,
 }
 
@@ -29,24 +29,24 @@ impl Replay {
     }
 
     pub fn meta_batch(&mut self, batch: &Batch) -> Result<(), RecoveryError> {
-        let nonsense = || damaged(Damage::Record { lsn: batch.header.at.lsn });
+        let malformed = || damaged(Damage::Record { lsn: batch.header.at.lsn });
         let mut r = Reader::new(batch.records());
         for _ in 0..batch.header.records {
-            let record = MetaRecord::decode(&mut r).ok_or_else(nonsense)?;
+            let record = MetaRecord::decode(&mut r).ok_or_else(malformed)?;
             self.check_cells(&record)?;
             self.meta_record(record);
         }
-        if r.is_empty() { Ok(()) } else { Err(nonsense()) }
+        if r.is_empty() { Ok(()) } else { Err(malformed()) }
     }
 
-    /// The batch's inline blocks were verified by who found it.
+    /// Replays one batch of the data log. `Scan` has already verified its inline blocks.
     pub fn data_batch(&mut self, batch: &Batch) -> Result<(), RecoveryError> {
         let lsn = batch.header.at.lsn;
-        let nonsense = || damaged(Damage::Record { lsn });
+        let malformed = || damaged(Damage::Record { lsn });
         let mut r = Reader::new(batch.records());
         let mut data = batch.data.clone();
         for _ in 0..batch.header.records {
-            match DataRecord::decode(&mut r).ok_or_else(nonsense)? {
+            match DataRecord::decode(&mut r).ok_or_else(malformed)? {
                 DataRecord::Run(run) => self.run(lsn, &run, &mut data)?,
                 other => self.table_record(other),
             }
@@ -54,17 +54,18 @@ impl Replay {
         Ok(())
     }
 
-    /// Ownership of every cell: pages, index, log; each exactly once.
-    pub fn finish(mut self, figures: &mut Figures) -> Result<State, RecoveryError> {
-        self.own_pages()?;
-        self.own_index()?;
-        self.own_dirty()?;
+    /// Claims every cell that a page, an index entry or a log record references, and checks that
+    /// none has two owners.
+    pub fn finish(mut self, stats: &mut RecoveryStats) -> Result<State, RecoveryError> {
+        self.claim_pages()?;
+        self.claim_index()?;
+        self.claim_dirty()?;
         let state = &mut self.state;
         state.space.quarantine_orphans();
-        figures.dirty_blocks = state.dirty.blocks();
-        // Settled since it was listed.
-        let marks: Vec<_> = state.tables.marks().collect();
-        for (volume, pg, row) in marks {
+        stats.dirty_blocks = state.dirty.blocks();
+        // Remove the blocks that a later watermark has settled.
+        let watermarks: Vec<_> = state.tables.watermarks().collect();
+        for (volume, pg, row) in watermarks {
             state.unsettled.settle(volume, pg, row.watermark);
         }
         Ok(self.state)
@@ -77,7 +78,6 @@ impl Replay {
                 crcs.iter().for_each(|(cell, crc)| self.state.crcs.set(*cell, *crc));
             }
             MetaRecord::Delete { pg, key } => self.state.index.remove(pg, key),
-            MetaRecord::DropIndex { pg } => self.state.index.drop_pg(pg),
             MetaRecord::Tail(point) => self.data_tail = point,
             MetaRecord::Table(item) => self.state.tables.apply(item),
         }
@@ -101,7 +101,7 @@ impl Replay {
             DataRecord::Pg { local, pg, epoch } => tables.set_pg(local, pg, epoch),
             DataRecord::Watermark { volume, pg, watermark } => {
                 if tables.has_pg(pg) {
-                    tables.raise_mark(volume, pg, watermark);
+                    tables.raise_watermark(volume, pg, watermark);
                 }
             }
             DataRecord::Newest { volume, pg, newest } => {
@@ -125,13 +125,13 @@ impl Replay {
             if !self.state.space.contains(cell) || !self.state.space.contains(last) {
                 return Err(damaged(Damage::CellRange { cell }));
             }
-            self.state.space.name(lsn, cell, count);
+            self.state.space.pin(lsn, cell, count);
         }
         let inline = match &run.body {
             RunBody::Inline { .. } => data.split_to(run.count as usize * BLOCK_BYTES),
             _ => Bytes::new(),
         };
-        // Of a layer or PG that a newer table has dropped: its cells are named, no more.
+        // If newer tables have dropped the layer or PG, the record only pins its cells.
         let layer = self.state.tables.layer_number(run.layer);
         let Some(layer) = layer.filter(|_| self.state.tables.has_pg(run.pg)) else {
             return Ok(());
@@ -147,25 +147,25 @@ impl Replay {
         Ok(())
     }
 
-    fn own(&mut self, cell: u64) -> Result<(), RecoveryError> {
+    fn claim(&mut self, cell: u64) -> Result<(), RecoveryError> {
         if !self.state.space.contains(cell) {
             return Err(damaged(Damage::CellRange { cell }));
         }
-        if !self.state.space.own(cell) {
+        if !self.state.space.claim(cell) {
             return Err(damaged(Damage::CellShared { cell }));
         }
         Ok(())
     }
 
-    fn own_pages(&mut self) -> Result<(), RecoveryError> {
+    fn claim_pages(&mut self) -> Result<(), RecoveryError> {
         let index = self.state.index.all().filter_map(|(_, page)| page.stored);
         let crcs = self.state.crcs.pages().map(|(_, stored)| stored);
         let mut cells: Vec<u64> = index.chain(crcs).map(|(cell, _)| cell).collect();
         cells.extend(&self.state.index.retired);
-        cells.into_iter().try_for_each(|cell| self.own(cell))
+        cells.into_iter().try_for_each(|cell| self.claim(cell))
     }
 
-    fn own_index(&mut self) -> Result<(), RecoveryError> {
+    fn claim_index(&mut self) -> Result<(), RecoveryError> {
         for pg in self.state.index.pgs().collect::<Vec<_>>() {
             let pages = self.state.index.pages_of(pg);
             let cells: Vec<(u32, u64)> = pages
@@ -173,15 +173,16 @@ impl Replay {
                 .flat_map(|e| e.cells().map(|c| (e.key.layer, c)).collect::<Vec<_>>())
                 .collect();
             for (layer, cell) in cells {
-                self.own(cell)?;
+                self.claim(cell)?;
                 *self.state.layer_blocks.entry(layer).or_default() += 1;
             }
         }
         Ok(())
     }
 
-    /// A direct block whose cell the index owns already was folded before the crash: it is clean.
-    fn own_dirty(&mut self) -> Result<(), RecoveryError> {
+    /// Claims the cells of direct writes. A block whose cell the index already owns was folded
+    /// before the crash and is clean.
+    fn claim_dirty(&mut self) -> Result<(), RecoveryError> {
         let chunks = self.state.dirty.chunks();
         let blocks: Vec<(DirtyKey, usize, Content)> = chunks
             .flat_map(|(key, chunk)| {
@@ -192,13 +193,12 @@ impl Replay {
             let block = u64::from(key.chunk.chunk) * crate::state::CHUNK + bit as u64;
             let found = self.state.index.find(key.pg, key.chunk.layer, block);
             let place = found.map_or(Place::Absent, |f| f.place);
+            let is_folded =
+                matches!(content, Content::Direct { cell, .. } if place == Place::Cell(cell));
+            mutant!(ReplayOwned => let is_folded = false);
             match content {
-                Content::Direct { cell, .. }
-                    if place == Place::Cell(cell) && !planted!(ReplayOwned) =>
-                {
-                    self.state.clean(key, bit);
-                }
-                Content::Direct { cell, .. } => self.own(cell)?,
+                Content::Direct { .. } if is_folded => self.state.clean(key, bit),
+                Content::Direct { cell, .. } => self.claim(cell)?,
                 Content::Inline { .. } => {
                     let reserves = !matches!(place, Place::Cell(_));
                     self.state.dirty.set_reserves(key, bit, reserves);
@@ -213,7 +213,8 @@ impl Replay {
 fn content(run: &Run, inline: &Bytes, i: usize) -> Content {
     match &run.body {
         RunBody::Inline { crcs } => {
-            // A COPY: a slice would keep all of what was read at once, and only blocks are counted.
+            // A slice would keep the whole read-ahead window alive, but the memory budget counts
+            // only the block.
             let bytes = &inline[i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES];
             Content::Inline { data: Bytes::copy_from_slice(bytes), crc: crcs[i] }
         }

@@ -1,27 +1,30 @@
-//! Walks a log by its chain, and looks past its end.
+//! Scans a log along its chain of batches, for replay.
+//!
+//! It also searches beyond the end of the chain, to distinguish a torn last batch from corruption
+//! in the middle.
 
 use bytes::Bytes;
-use shoal_types::BLOCK_BYTES;
 use shoal_types::checksum::block_crc;
+use shoal_types::{BLOCK_BYTES, mutant};
 
-use crate::batch::{BatchHeader, FIXED_BYTES, LogKind, LogPoint, crc_ok, parse_fixed};
+use crate::batch::{BatchHeader, FIXED_BYTES, LogKind, LogPoint, parse_fixed, verify_crc};
 use crate::codec::{Reader, Seal};
 use crate::data_record::{DataRecord, RunBody};
 use crate::error::{Damage, RecoveryError};
 use crate::layout::{Region, batch_cells_max};
-use crate::mutants::planted;
-use crate::recovery::cells::LogCells;
+use crate::recovery::cells::LogReader;
 use crate::superblock::Superblock;
 use crate::task::Disk;
 
-/// How far to look past the end, in longest batches: damage to one batch, and to its neighbours.
-const LOOK_PAST_BATCHES: u64 = 4;
+/// How far to search beyond the end, in maximum-length batches. This covers corruption of a batch
+/// and its neighbors.
+const SEARCH_BATCHES: u64 = 4;
 
 /// A valid batch.
 pub(super) struct Batch {
     pub header: BatchHeader,
     pub header_bytes: Bytes,
-    /// The cells behind the header.
+    /// The data cells that follow the header.
     pub data: Bytes,
 }
 
@@ -37,17 +40,17 @@ impl Batch {
     }
 }
 
-/// How a log ended.
-pub(super) struct Ended {
+/// The result of a complete scan.
+pub(super) struct ScanResult {
     pub end: LogPoint,
-    /// Farthest end of the other log that any batch here has seen.
+    /// The furthest end of the other log that any batch recorded.
     pub other_head: u64,
     pub batches: u64,
     pub ends_in_open: bool,
 }
 
 pub(super) struct Scan<'a> {
-    cells: LogCells<'a>,
+    cells: LogReader<'a>,
     kind: LogKind,
     region: Region,
     seal: Seal,
@@ -69,7 +72,7 @@ impl<'a> Scan<'a> {
     ) -> Self {
         let uuid = superblock.identity.store_uuid;
         Self {
-            cells: LogCells::new(disk, region),
+            cells: LogReader::new(disk, region),
             kind,
             region,
             seal: Seal::new(&uuid),
@@ -82,8 +85,8 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// The next batch of the chain; `None` where it ends. A cell that cannot be read is one whose checksum is
-    /// wrong: if the log went on behind it, `finish` sees that.
+    /// Returns the next batch, or `None` at the end of the chain. An unreadable cell is treated
+    /// like a checksum mismatch; `finish` detects whether the log continued after it.
     pub async fn next(&mut self) -> Result<Option<Batch>, RecoveryError> {
         let limit = self.start + self.region.cells;
         if self.at.lsn >= limit {
@@ -91,29 +94,30 @@ impl<'a> Scan<'a> {
         }
         let Some(first) = self.cells.get(self.at.lsn, 1).await? else { return Ok(None) };
         let Some(header) = parse_fixed(&first, &self.uuid) else { return Ok(None) };
-        let chained = header.at.chain == self.at.chain || planted!(NoChain);
+        let chained = header.at.chain == self.at.chain;
+        mutant!(NoChain => let chained = true);
         let room = limit - self.at.lsn;
-        let most = batch_cells_max(self.region.cells).min(room);
+        let max_cells = batch_cells_max(self.region.cells).min(room);
         let fits = header.kind == self.kind
             && header.at.lsn == self.at.lsn
             && chained
-            && u64::from(header.cells) <= most;
+            && u64::from(header.cells) <= max_cells;
         if !fits {
             return Ok(None);
         }
         let header_cells = u64::from(header.header_cells);
         let header_bytes = self.cells.get(self.at.lsn, header_cells).await?;
         let Some(header_bytes) = header_bytes else { return Ok(None) };
-        let Some(crc) = crc_ok(&header_bytes, self.seal) else { return Ok(None) };
+        let Some(crc) = verify_crc(&header_bytes, self.seal) else { return Ok(None) };
         let mut batch = Batch { header, header_bytes, data: Bytes::new() };
-        // The first record of a run passes over cells that it does not write.
+        // An `Open` batch spans cells that it does not write.
         let is_open = self.kind == LogKind::Data && batch.is_open();
         if !is_open {
             let whole = self.cells.get(self.at.lsn, u64::from(batch.header.cells)).await?;
             let Some(whole) = whole else { return Ok(None) };
             batch.data = whole.slice(batch.header_bytes.len()..);
         }
-        if self.kind == LogKind::Data && !planted!(NoDataCrc) && !self.data_is_whole(&batch)? {
+        if self.kind == LogKind::Data && !self.verify_data(&batch)? {
             return Ok(None);
         }
         self.other_head = self.other_head.max(batch.header.other_head);
@@ -123,12 +127,12 @@ impl<'a> Scan<'a> {
         Ok(Some(batch))
     }
 
-    /// LOOKS PAST THE END: one batch at most is in flight, so a valid one behind the end proves
-    /// that what lies between was durable once.
-    pub async fn finish(mut self) -> Result<Ended, RecoveryError> {
+    /// Searches beyond the end of the chain. Only one batch is ever in flight, so a valid batch
+    /// there proves that the gap was durable and has been corrupted.
+    pub async fn finish(mut self) -> Result<ScanResult, RecoveryError> {
         let end = self.at.lsn;
-        let look = LOOK_PAST_BATCHES * batch_cells_max(self.region.cells);
-        let limit = (end + look).min(self.start + self.region.cells);
+        let distance = SEARCH_BATCHES * batch_cells_max(self.region.cells);
+        let limit = (end + distance).min(self.start + self.region.cells);
         for lsn in end + 1..limit {
             let Some(cell) = self.cells.get(lsn, 1).await? else { continue };
             let Some(header) = parse_fixed(&cell, &self.uuid) else { continue };
@@ -137,11 +141,11 @@ impl<'a> Scan<'a> {
                 continue;
             }
             let Some(header) = self.cells.get(lsn, cells).await? else { continue };
-            if crc_ok(&header, self.seal).is_some() {
-                return Err(RecoveryError::Damaged { what: self.middle(end, lsn) });
+            if verify_crc(&header, self.seal).is_some() {
+                return Err(RecoveryError::Damaged { what: self.gap(end, lsn) });
             }
         }
-        Ok(Ended {
+        Ok(ScanResult {
             end: self.at,
             other_head: self.other_head,
             batches: self.batches,
@@ -149,32 +153,34 @@ impl<'a> Scan<'a> {
         })
     }
 
-    fn middle(&self, end: u64, found: u64) -> Damage {
+    fn gap(&self, end: u64, found: u64) -> Damage {
         match self.kind {
             LogKind::Data => Damage::DataLogMiddle { end, found },
             LogKind::Meta => Damage::MetaLogMiddle { end, found },
         }
     }
 
-    /// Every inline block's checksum fits. A header that is whole but says nonsense is an error.
-    fn data_is_whole(&self, batch: &Batch) -> Result<bool, RecoveryError> {
-        let nonsense =
+    /// Returns whether every inline block matches its checksum. Malformed records in a valid header
+    /// are an error.
+    fn verify_data(&self, batch: &Batch) -> Result<bool, RecoveryError> {
+        mutant!(NoDataCrc => return Ok(true));
+        let malformed =
             || RecoveryError::Damaged { what: Damage::Record { lsn: batch.header.at.lsn } };
         let mut r = Reader::new(batch.records());
         let mut blocks = batch.data.chunks_exact(BLOCK_BYTES);
-        let mut whole = true;
+        let mut intact = true;
         for _ in 0..batch.header.records {
-            let record = DataRecord::decode(&mut r).ok_or_else(nonsense)?;
+            let record = DataRecord::decode(&mut r).ok_or_else(malformed)?;
             let DataRecord::Run(run) = record else { continue };
             let RunBody::Inline { crcs } = run.body else { continue };
             for (crc, block) in crcs.iter().zip(run.block..) {
-                let bytes = blocks.next().ok_or_else(nonsense)?;
-                whole &= block_crc(run.layer, block, bytes) == *crc;
+                let bytes = blocks.next().ok_or_else(malformed)?;
+                intact &= block_crc(run.layer, block, bytes) == *crc;
             }
         }
         if !r.is_empty() || blocks.next().is_some() {
-            return Err(nonsense());
+            return Err(malformed());
         }
-        Ok(whole)
+        Ok(intact)
     }
 }

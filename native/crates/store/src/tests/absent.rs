@@ -1,20 +1,21 @@
-//! A block that a resync forgot: what a later write meets must not depend on the fold.
+//! Tests that a write to a block which a resync removed has the same outcome before and after a
+//! fold.
 
+use shoal_types::rng::SeededRng;
 use shoal_types::{
     BlockState, CopyItem, LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId,
 };
 
 use super::rig::Rig;
-use super::rng::Rng;
 use super::workload::data;
 
 const PG: PgId = PgId::new(1, 0);
 const LAYER: LayerId = LayerId(10);
 const VOLUME: VolumeId = VolumeId(1);
 
-/// Forgets block 3 under version 9, then writes it under version 5; what does the store hold?
+/// Removes block 3 at version 9, writes it at version 5, and returns what the store holds.
 fn write_after_absent(fold_between: bool) -> (Version, PgEpoch, bool) {
-    let mut rng = Rng::new(1);
+    let mut rng = SeededRng::new(1);
     let mut rig = Rig::fresh(&mut rng);
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
     let (block, state) = (3, BlockState::Absent);
@@ -46,7 +47,7 @@ fn write_after_absent(fold_between: bool) -> (Version, PgEpoch, bool) {
 }
 
 #[test]
-fn a_write_over_a_forgotten_block_does_not_depend_on_the_fold() {
+fn write_over_an_absent_block_does_not_depend_on_the_fold() {
     let taken = (Version::new(1, 5), PgEpoch(2), true);
     assert_eq!(write_after_absent(true), taken);
     assert_eq!(write_after_absent(false), taken);

@@ -1,14 +1,17 @@
-//! At the brink of a full disk: overwrites, discards and large writes that race with folds. Space is
-//! decided at admission alone, so a fold always finds its cells, and an overwrite always goes in.
+//! Races overwrites, discards and large writes against folds on a nearly full disk.
+//!
+//! Only admission may reject an op for space, so a fold must always find its cells and an overwrite
+//! must always succeed.
 
 use shoal_types::message::{BlockState, Body};
+use shoal_types::rng::SeededRng;
 use shoal_types::{
     CopyItem, LayerId, PgEpoch, PgId, StoreError, StoreOp, StoreReply, Version, VolumeId,
 };
 
 use super::model::{Value, seed_of};
 use super::rig::Rig;
-use super::rng::{Rng, effort};
+use super::rng::effort;
 use super::workload::data;
 use crate::mutants::{Mutant, enable};
 
@@ -16,29 +19,29 @@ const VOLUME: VolumeId = VolumeId(1);
 const LAYER: LayerId = LayerId(10);
 const PG: PgId = PgId::new(1, 0);
 
-struct Brink {
+struct FullStore {
     rig: Rig,
-    rng: Rng,
+    rng: SeededRng,
     seq: u64,
-    /// Blocks that the fill wrote.
+    /// Number of blocks that the initial fill wrote.
     filled: u64,
 }
 
-impl Brink {
-    /// Filled until a single block is refused, and folded.
+impl FullStore {
+    /// Fills a store until a single block is rejected, then folds it.
     fn full(seed: u64) -> Self {
-        let mut rng = Rng::new(seed);
+        let mut rng = SeededRng::new(seed);
         let mut rig = Rig::fresh(&mut rng);
         rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
         rig.settle(&mut rng);
-        let mut brink = Self { rig, rng, seq: 0, filled: 0 };
+        let mut full = Self { rig, rng, seq: 0, filled: 0 };
         for step in [32, 1] {
-            while brink.write_now(brink.filled, step) == Ok(()) {
-                brink.filled += step;
+            while full.write_now(full.filled, step) == Ok(()) {
+                full.filled += step;
             }
         }
-        brink.fold_all();
-        brink
+        full.fold_all();
+        full
     }
 
     fn op(&mut self, block: u64, body: Body) -> StoreOp {
@@ -63,7 +66,7 @@ impl Brink {
     fn write_now(&mut self, block: u64, blocks: u64) -> Result<(), StoreError> {
         self.write(block, blocks);
         self.settle();
-        self.rig.ops.last().expect("just submitted").1.expect("at rest")
+        self.rig.ops.last().expect("just submitted").1.expect("the store is idle")
     }
 
     fn settle(&mut self) {
@@ -80,15 +83,15 @@ impl Brink {
     }
 }
 
-/// Overwrites that were admitted while their blocks had cells, discards before them in the log, and
-/// a large write that takes what the fold of the discards gives back.
+/// Overwrites are admitted while their blocks still have cells, earlier discards in the log release
+/// those cells, and a large write competes for them.
 #[test]
-fn cells_of_an_admitted_overwrite_are_not_given_away() {
+fn admitted_overwrite_keeps_its_cells() {
     for seed in 0..20 {
-        let mut b = Brink::full(seed);
+        let mut b = FullStore::full(seed);
         b.zero(0, 240);
         b.settle();
-        // The oldest command of the disk comes last: this write stays in flight.
+        // The disk completes its oldest command last, so this write stays in flight.
         b.rig.disk.lags = true;
         b.write(1000, 1);
         for first in (0..240).step_by(15) {
@@ -96,7 +99,7 @@ fn cells_of_an_admitted_overwrite_are_not_given_away() {
         }
         b.rig.store.fold();
         for _ in 0..400 {
-            if b.rig.disk.out_count() < 2 || !b.step() {
+            if b.rig.disk.in_flight_count() < 2 || !b.step() {
                 break;
             }
         }
@@ -110,14 +113,14 @@ fn cells_of_an_admitted_overwrite_are_not_given_away() {
     }
 }
 
-/// Most ops in the queue at once.
+/// Maximum number of queued ops.
 const QUEUE_MAX: usize = 40;
 
-/// One op on a few chunks: mostly overwrites of what is there, discards, large writes, copies.
-fn random_op(b: &mut Brink) -> StoreOp {
+/// Returns a random op on a few chunks: an overwrite, a discard, a large write or a resync copy.
+fn random_op(b: &mut FullStore) -> StoreOp {
     let block = b.rng.below(320);
-    let most = if b.rng.one_in(4) { 32 } else { 15 };
-    let blocks = 1 + b.rng.below(most);
+    let max_blocks = if b.rng.one_in(4) { 32 } else { 15 };
+    let blocks = 1 + b.rng.below(max_blocks);
     match b.rng.below(20) {
         0..9 => {
             let seeds: Vec<u64> = (0..blocks).map(|i| (b.seq << 16) | i).collect();
@@ -126,7 +129,7 @@ fn random_op(b: &mut Brink) -> StoreOp {
         9..15 => b.op(block, Body::Zero { blocks: blocks as u32 }),
         15..17 => copy(b, block, blocks),
         17..19 => {
-            // Beyond what is filled: takes what discards gave back.
+            // A write beyond the filled range uses the cells that discards released.
             let far = 4096 + b.rng.below(512);
             let seeds: Vec<u64> = (0..32).map(|i| (b.seq << 16) | i).collect();
             b.op(far, data(LAYER, far, &seeds))
@@ -138,8 +141,8 @@ fn random_op(b: &mut Brink) -> StoreOp {
     }
 }
 
-/// Some blocks absent, some zeros, some data; now and then one block twice.
-fn copy(b: &mut Brink, block: u64, blocks: u64) -> StoreOp {
+/// Returns a resync copy of absent, zero and data blocks, which sometimes lists each block twice.
+fn copy(b: &mut FullStore, block: u64, blocks: u64) -> StoreOp {
     b.seq += 1;
     let version = Version::new(1, b.seq);
     let twice = b.rng.one_in(4);
@@ -164,10 +167,10 @@ fn copy(b: &mut Brink, block: u64, blocks: u64) -> StoreOp {
     StoreOp::Copy { volume: VOLUME, pg: PG, layer: LAYER, items }
 }
 
-/// The store asserts that no fold lacks a cell; here, that it says no only to who needs one, holds
-/// what it took, and that nothing leaks.
+/// Runs random ops on a full store and compares it with the model. The store itself asserts that no
+/// fold runs out of cells.
 fn random_walk(seed: u64) {
-    let mut b = Brink::full(seed);
+    let mut b = FullStore::full(seed);
     let room = 8 * (seed % 4);
     if room > 0 {
         b.zero(320, room);
@@ -193,7 +196,7 @@ fn random_walk(seed: u64) {
         }
         b.settle();
         check(&mut b);
-        overwrites_always_go_in(&mut b);
+        check_overwrites_succeed(&mut b);
         if round % 4 == 3 {
             b.fold_all();
             b.rig.store.checkpoint();
@@ -202,7 +205,7 @@ fn random_walk(seed: u64) {
     }
 }
 
-fn check(b: &mut Brink) {
+fn check(b: &mut FullStore) {
     let model = b.rig.model_at(b.rig.ops.len());
     for block in (0..320 + 64).chain(4096..4096 + 600).step_by(8) {
         let op = StoreOp::Read { pg: PG, layer: LAYER, block, blocks: 8 };
@@ -213,7 +216,7 @@ fn check(b: &mut Brink) {
                 BlockState::Absent => None,
                 BlockState::Zero => Some(Value::Zero),
                 BlockState::Data { data, .. } => Some(Value::Data(seed_of(&data))),
-                BlockState::Lost { .. } => panic!("told to a reader"),
+                BlockState::Lost { .. } => panic!("a read never returns `Lost`"),
             };
             let then = model.blocks.get(&(LAYER, block)).map(|(_, held)| held.value);
             assert_eq!(now, then, "block {block}");
@@ -221,8 +224,9 @@ fn check(b: &mut Brink) {
     }
 }
 
-/// At rest: whatever holds data takes other data, folded or not, on the fullest disk.
-fn overwrites_always_go_in(b: &mut Brink) {
+/// Checks that an idle store accepts an overwrite of any data block, folded or not, however full it
+/// is.
+fn check_overwrites_succeed(b: &mut FullStore) {
     let model = b.rig.model_at(b.rig.ops.len());
     let held = |block: u64| matches!(model.blocks.get(&(LAYER, block)), Some((_, h)) if h.value != Value::Zero);
     for _ in 0..6 {
@@ -235,17 +239,17 @@ fn overwrites_always_go_in(b: &mut Brink) {
 }
 
 #[test]
-fn at_the_brink_no_fold_lacks_a_cell_and_no_overwrite_is_refused() {
+fn folds_find_cells_and_overwrites_succeed_on_a_full_disk() {
     for seed in 0..8 * effort() {
         random_walk(seed);
     }
 }
 
-/// The walk is worth something if it finds the bug that it is there for.
+/// Checks that the random walk catches the bug it is designed for.
 #[test]
-fn the_walk_finds_space_that_is_promised_twice() {
+fn random_walk_catches_the_over_commit_mutant() {
     enable(Some(Mutant::OverCommit));
     let found = (0..8).find(|seed| std::panic::catch_unwind(|| random_walk(*seed)).is_err());
     enable(None);
-    assert!(found.is_some(), "over-commit goes unnoticed");
+    assert!(found.is_some(), "the OverCommit mutant was not caught");
 }

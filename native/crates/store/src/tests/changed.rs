@@ -1,10 +1,10 @@
-//! How finely a store knows what changed: a resync copies what it lists.
+//! Tests the granularity of the `Changed` and `Recent` lists, which determine what a resync copies.
 
 use shoal_types::message::Body;
+use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, PgEpoch, PgId, Raise, StoreOp, StoreReply, Version, VolumeId};
 
 use super::rig::Rig;
-use super::rng::Rng;
 use super::workload::data;
 
 const PG: PgId = PgId::new(1, 0);
@@ -13,19 +13,19 @@ const VOLUME: VolumeId = VolumeId(1);
 
 struct Chunk {
     rig: Rig,
-    rng: Rng,
+    rng: SeededRng,
     seq: u64,
 }
 
 impl Chunk {
     fn new() -> Self {
-        let mut rng = Rng::new(1);
+        let mut rng = SeededRng::new(1);
         let mut rig = Rig::fresh(&mut rng);
         rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
         Self { rig, rng, seq: 0 }
     }
 
-    /// Written under an epoch, settled, and folded into the index.
+    /// Writes under `epoch`, raises the watermark and folds.
     fn put(&mut self, epoch: u32, block: u64, body: Body) {
         self.seq += 1;
         let (version, stamp) = (Version::new(1, self.seq), PgEpoch(epoch));
@@ -53,9 +53,9 @@ impl Chunk {
     }
 }
 
-/// What a store may have lost that was in sync until an epoch, and vouches for a version.
+/// `Recent` lists what a member may have lost: writes up to its last epoch and above its watermark.
 #[test]
-fn what_came_last_in_an_epoch_is_listed_by_version() {
+fn recent_lists_by_epoch_and_version() {
     let mut chunk = Chunk::new();
     chunk.write(1, 0, 1);
     chunk.write(1, 40, 1);
@@ -69,12 +69,12 @@ fn what_came_last_in_an_epoch_is_listed_by_version() {
     };
     assert_eq!(recent(1, 0), [0, 32]);
     assert_eq!(recent(1, 1), [32]);
-    assert_eq!(recent(1, 2), [], "the last one is of a later epoch");
+    assert_eq!(recent(1, 2), [], "the last write has a later epoch");
     assert_eq!(recent(2, 2), [64]);
 }
 
 #[test]
-fn of_a_chunk_only_what_was_written_since_is_listed() {
+fn changed_lists_only_the_blocks_written_since() {
     let mut chunk = Chunk::new();
     chunk.write(1, 0, 32);
     chunk.write(2, 5, 1);
@@ -82,12 +82,13 @@ fn of_a_chunk_only_what_was_written_since_is_listed() {
     assert_eq!(chunk.changed(2), 1 << 5 | 3 << 9);
     assert_eq!(chunk.changed(1), u32::MAX);
     chunk.put(2, 11, Body::Zero { blocks: 1 });
-    assert_eq!(chunk.changed(2), 1 << 5 | 7 << 9, "zeros are a change like another");
+    assert_eq!(chunk.changed(2), 1 << 5 | 7 << 9, "zeros count as a change");
 }
 
-/// Of more than two epochs the older ones are taken together: more is listed than changed, never less.
+/// A chunk distinguishes only its newest epoch from the rest, so the list may include unchanged
+/// blocks but omits no changed one.
 #[test]
-fn older_epochs_of_a_chunk_are_one() {
+fn older_epochs_of_a_chunk_are_merged() {
     let mut chunk = Chunk::new();
     chunk.write(1, 0, 32);
     chunk.write(2, 5, 1);
@@ -97,5 +98,5 @@ fn older_epochs_of_a_chunk_are_one() {
     assert_eq!(chunk.changed(2), u32::MAX);
     chunk.write(4, 0, 32);
     chunk.write(5, 1, 1);
-    assert_eq!(chunk.changed(5), 1 << 1, "what all blocks have again needs no part of its own");
+    assert_eq!(chunk.changed(5), 1 << 1, "a full overwrite resets the groups");
 }

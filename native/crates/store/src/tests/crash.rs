@@ -1,14 +1,19 @@
-//! Crash states: at many moments of random runs, what is not stable survives in part; recovery,
-//! itself cut short now and then, must give a prefix of the ops that has all acknowledged ones.
+//! Crashes the store at random points of random workloads, keeping an arbitrary part of the
+//! unstable writes.
+//!
+//! Recovery, which is sometimes interrupted too, must yield a prefix of the ops that includes every
+//! acknowledged one. `SHOAL_STORE_SEED` selects a single seed.
+
+use shoal_types::rng::SeededRng;
 
 use super::disk::{Disk, Image};
 use super::rig::{DISK_BYTES, Rig, recover};
-use super::rng::{Rng, effort};
+use super::rng::effort;
 use super::snapshot::identify;
 use super::workload::Workload;
 use crate::mutants::{Mutant, enable};
 
-/// Crashes during recoveries, one inside the other.
+/// Maximum nesting of crashes during recovery.
 const DEPTH: u32 = 3;
 
 #[derive(Default)]
@@ -18,8 +23,15 @@ pub struct Crashes {
 }
 
 impl Crashes {
-    /// Recovers from this disk and compares; goes on with what it finds.
-    pub fn check(&mut self, disk: Disk, before: &Rig, rng: &mut Rng, depth: u32) -> Option<Rig> {
+    /// Recovers from `disk` and compares the result with the ops of `before`. Returns a rig on the
+    /// recovered store.
+    pub fn check(
+        &mut self,
+        disk: Disk,
+        before: &Rig,
+        rng: &mut SeededRng,
+        depth: u32,
+    ) -> Option<Rig> {
         self.states += 1;
         let mut cuts: Vec<Disk> = Vec::new();
         let (disk, outcome) = recover(disk, rng, |disk, rng| {
@@ -40,8 +52,8 @@ impl Crashes {
         let mut rig = Rig::new(disk, store, before.base.clone());
         match identify(&mut rig, before, rng) {
             Ok(mut model) => {
-                // A new run joins anew: what it lacks comes under a newer stamp.
-                model.without_bytes.clear();
+                // After a restart the member rejoins, so missing data arrives with a newer stamp.
+                model.lost_blocks.clear();
                 rig.base = model;
                 Some(rig)
             }
@@ -53,15 +65,15 @@ impl Crashes {
     }
 }
 
-/// One run; stops at the first failure.
+/// Runs one seed, stopping at the first failure.
 fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
-    let mut rng = Rng::new(seed);
+    let mut rng = SeededRng::new(seed);
     let mut rig = match seed % 3 {
         0 => Rig::fresh(&mut rng),
         kind => Rig::crowded(150 * kind, &mut rng),
     };
     let mut workload = if seed % 5 == 2 { Workload::far() } else { Workload::new() };
-    workload.loses = seed % 4 == 3;
+    workload.with_lost_blocks = seed % 4 == 3;
     let busy = 1 + rng.below(10) as usize;
     let folds = 4 + rng.below(60);
     for _ in 0..steps {
@@ -101,7 +113,7 @@ fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
 }
 
 #[test]
-fn every_crash_state_keeps_what_was_acknowledged() {
+fn every_crash_state_keeps_acknowledged_writes() {
     let mut crashes = Crashes::default();
     let only = std::env::var("SHOAL_STORE_SEED").ok().and_then(|s| s.parse::<u64>().ok());
     for seed in only.map_or(0..60 * effort(), |s| s..s + 1) {
@@ -115,9 +127,9 @@ fn every_crash_state_keeps_what_was_acknowledged() {
     assert!(enough, "{} crash states are too few", crashes.states);
 }
 
-/// The enumeration is worth something if it finds bugs that are there.
-fn finds(bug: Mutant, seeds: impl Iterator<Item = u64>) {
-    enable(Some(bug));
+/// Asserts that one of `seeds` catches the mutant.
+fn assert_caught(mutant: Mutant, seeds: impl Iterator<Item = u64>) {
+    enable(Some(mutant));
     let mut found = None;
     for seed in seeds {
         let result = std::panic::catch_unwind(|| {
@@ -131,31 +143,31 @@ fn finds(bug: Mutant, seeds: impl Iterator<Item = u64>) {
         }
     }
     enable(None);
-    eprintln!("{bug:?}: seed {found:?}");
-    assert!(found.is_some(), "{bug:?} goes unnoticed");
+    eprintln!("{mutant:?}: seed {found:?}");
+    assert!(found.is_some(), "{mutant:?} was not caught");
 }
 
-macro_rules! found {
-    ($($name:ident: $bug:ident $seeds:expr,)*) => {$(
+macro_rules! catch_mutants {
+    ($($name:ident: $mutant:ident $seeds:expr,)*) => {$(
         #[test]
         fn $name() {
-            finds(Mutant::$bug, $seeds);
+            assert_caught(Mutant::$mutant, $seeds);
         }
     )*};
 }
 
-found! {
-    finds_named_cells_freed_early: FreeNamed 1000..1200,
-    finds_entries_before_their_data: NoSyncBeforeSet 1000..1200,
-    finds_the_tail_before_the_entries: TailEarly 1000..1200,
-    finds_page_images_overwritten: PageInPlace 1000..1200,
-    finds_a_root_before_its_pages: RootBeforePages 1000..1200,
-    finds_direct_data_that_is_not_durable: DirectNotDurable 1000..1200,
-    finds_torn_batches_taken_for_whole: NoDataCrc 1000..1200,
-    finds_tables_left_behind_by_the_tail: NoTables 1000..1200,
-    finds_early_acknowledgements: AckEarly 1000..1200,
-    finds_replayed_cells_owned_twice: ReplayOwned 1000..1200,
-    finds_a_tail_beyond_the_cut: TailTooFar 1000..1200,
-    finds_a_start_without_sync: NoSyncAtStart 1000..1200,
-    finds_unsettled_versions_that_are_lost_in_a_fold: FoldAboveWatermark 1000..1200,
+catch_mutants! {
+    catches_pinned_cells_freed_early: FreeNamed 1000..1200,
+    catches_entries_logged_before_their_data: NoSyncBeforeSet 1000..1200,
+    catches_tail_logged_before_the_entries: TailEarly 1000..1200,
+    catches_page_images_overwritten_in_place: PageInPlace 1000..1200,
+    catches_root_written_before_its_pages: RootBeforePages 1000..1200,
+    catches_direct_data_that_is_not_durable: DirectNotDurable 1000..1200,
+    catches_torn_batches_accepted: NoDataCrc 1000..1200,
+    catches_tail_advanced_without_tables: NoTables 1000..1200,
+    catches_early_acknowledgements: AckEarly 1000..1200,
+    catches_replayed_cells_owned_twice: ReplayOwned 1000..1200,
+    catches_tail_beyond_the_cut: TailTooFar 1000..1200,
+    catches_recovery_without_sync: NoSyncAtStart 1000..1200,
+    catches_unsettled_versions_lost_in_a_fold: FoldAboveWatermark 1000..1200,
 }

@@ -1,19 +1,23 @@
-//! A disk with a volatile cache: a write is stable when it was durable or a sync followed it.
+//! A simulated disk with a volatile cache, which completes commands in random order and injects
+//! faults.
+//!
+//! A write becomes stable if it is durable or a sync follows it.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::rng::Rng;
+use shoal_types::rng::SeededRng;
+
 use crate::io::{DiskIo, IoId, IoKind};
 
 const CELL: usize = 4096;
 const SECTOR: usize = 512;
-/// Bytes that are left of a cell that is kept, lost, torn.
+/// Bytes of a cell that survive when its write is kept, lost or torn.
 const SURVIVING: [usize; 3] = [CELL, 0, SECTOR];
 type Cell = Arc<[u8; CELL]>;
 
-/// Cheap to copy: cells are shared until written.
+/// The content of a disk. Clones are cheap, because cells are copy-on-write.
 #[derive(Clone)]
 pub struct Image {
     cells: Vec<Cell>,
@@ -65,14 +69,15 @@ struct Write {
     data: Vec<u8>,
 }
 
-/// A write that was answered and may still be lost.
+/// A write that has completed but is not stable.
 struct Cached {
     write: Write,
-    /// Counts answers: a sync covers what was answered before it was issued.
+    /// Its position in completion order. A sync covers the writes that completed before it was
+    /// issued.
     at: u64,
 }
 
-enum Out {
+enum Command {
     Write { write: Write, durable: bool },
     Sync { covers: u64 },
     Read { offset: u64, len: u64 },
@@ -82,75 +87,84 @@ enum Out {
 pub struct Disk {
     stable: Image,
     cached: Vec<Cached>,
-    out: Vec<(IoId, Out)>,
-    answered: u64,
+    in_flight: Vec<(IoId, Command)>,
+    completions: u64,
     pub writes: u64,
-    /// Reads of this cell fail so often.
+    /// (cell, count): that many reads starting at the cell fail.
     pub unreadable: (u64, u32),
-    /// Reads of this cell, and writes from it on, are not answered.
-    pub held: Option<u64>,
-    /// The oldest command is mostly answered last: everything else overtakes it.
+    /// Reads and writes that start at this cell do not complete.
+    pub stalled_cell: Option<u64>,
+    /// If set, other commands usually overtake the oldest one.
     pub lags: bool,
 }
 
 impl Disk {
     pub fn new(image: Image) -> Self {
-        let (cached, out) = (Vec::new(), Vec::new());
-        let (unreadable, held) = ((0, 0), None);
-        Self { stable: image, cached, out, answered: 0, writes: 0, unreadable, held, lags: false }
+        let (cached, in_flight) = (Vec::new(), Vec::new());
+        let (unreadable, stalled_cell) = ((0, 0), None);
+        Self {
+            stable: image,
+            cached,
+            in_flight,
+            completions: 0,
+            writes: 0,
+            unreadable,
+            stalled_cell,
+            lags: false,
+        }
     }
 
     pub fn issue(&mut self, io: DiskIo) {
         let out = match io.kind {
-            IoKind::Read { offset, len } => Out::Read { offset, len },
+            IoKind::Read { offset, len } => Command::Read { offset, len },
             IoKind::Write { offset, bufs, durable } => {
                 self.writes += 1;
                 assert!(offset.is_multiple_of(CELL as u64), "aligned");
                 assert!(bufs.iter().all(|b| b.len().is_multiple_of(CELL) && !b.is_empty()));
                 let data = bufs.concat();
                 assert!(offset + data.len() as u64 <= self.stable.bytes(), "inside the disk");
-                Out::Write { write: Write { offset, data }, durable }
+                Command::Write { write: Write { offset, data }, durable }
             }
-            IoKind::Sync => Out::Sync { covers: self.answered },
-            IoKind::Discard { .. } => Out::Nothing,
+            IoKind::Sync => Command::Sync { covers: self.completions },
+            IoKind::Discard { .. } => Command::Nothing,
         };
-        self.out.push((io.id, out));
+        self.in_flight.push((io.id, out));
     }
 
-    /// Carries out one of the commands, whichever the dice say.
-    pub fn answer_one(&mut self, rng: &mut Rng) -> Option<(IoId, Option<Bytes>)> {
-        let is_held = |(_, out): &mut (IoId, Out)| match out {
-            Out::Read { offset, .. } | Out::Write { write: Write { offset, .. }, .. } => {
-                self.held == Some(*offset / CELL as u64)
+    /// Completes one randomly chosen command.
+    pub fn complete_one(&mut self, rng: &mut SeededRng) -> Option<(IoId, Option<Bytes>)> {
+        let is_stalled = |(_, out): &mut (IoId, Command)| match out {
+            Command::Read { offset, .. } | Command::Write { write: Write { offset, .. }, .. } => {
+                self.stalled_cell == Some(*offset / CELL as u64)
             }
             _ => false,
         };
-        let held: Vec<_> = self.out.extract_if(.., is_held).collect();
-        let answer = self.answer_any(rng);
-        self.out.extend(held);
-        answer
+        let stalled: Vec<_> = self.in_flight.extract_if(.., is_stalled).collect();
+        let completion = self.complete_any(rng);
+        self.in_flight.extend(stalled);
+        completion
     }
 
-    fn answer_any(&mut self, rng: &mut Rng) -> Option<(IoId, Option<Bytes>)> {
-        if self.out.is_empty() {
+    fn complete_any(&mut self, rng: &mut SeededRng) -> Option<(IoId, Option<Bytes>)> {
+        if self.in_flight.is_empty() {
             return None;
         }
-        let overtaken = u64::from(self.lags && self.out.len() > 1 && !rng.one_in(40));
-        let chosen = overtaken + rng.below(self.out.len() as u64 - overtaken);
-        let (id, out) = self.out.remove(chosen as usize);
-        self.answered += 1;
+        let overtaken = u64::from(self.lags && self.in_flight.len() > 1 && !rng.one_in(40));
+        let chosen = overtaken + rng.below(self.in_flight.len() as u64 - overtaken);
+        let (id, out) = self.in_flight.remove(chosen as usize);
+        self.completions += 1;
         let bytes = match out {
-            Out::Read { offset, .. } if self.is_unreadable(offset) => None,
-            Out::Read { offset, len } => Some(self.read(offset, len)),
-            Out::Write { write, durable } => {
+            Command::Read { offset, .. } if self.is_unreadable(offset) => None,
+            Command::Read { offset, len } => Some(self.read(offset, len)),
+            Command::Write { write, durable } => {
                 self.complete(write, durable);
                 None
             }
-            Out::Sync { covers } => {
+            Command::Sync { covers } => {
                 self.flush(covers);
                 None
             }
-            Out::Nothing => None,
+            Command::Nothing => None,
         };
         Some((id, bytes))
     }
@@ -166,18 +180,18 @@ impl Disk {
         self.stable.bytes()
     }
 
-    /// Commands that are out.
-    pub fn out_count(&self) -> usize {
-        self.out.len()
+    /// Returns the number of commands in flight.
+    pub fn in_flight_count(&self) -> usize {
+        self.in_flight.len()
     }
 
-    /// Bits flip where nobody looks, and in the cache alike.
+    /// Flushes the cache, then flips bits on the media.
     pub fn rot(&mut self, offset: u64, bits: u8) {
         self.flush(u64::MAX);
         self.stable.flip(offset, bits);
     }
 
-    /// A cell gets another one's bytes: a write that went astray, or zeros: one that was lost.
+    /// Simulates a misdirected write by copying cell `from`, or a lost write by zeroing the cell.
     pub fn misplace(&mut self, cell: u64, from: Option<u64>) {
         self.flush(u64::MAX);
         let bytes = match from {
@@ -191,17 +205,17 @@ impl Disk {
         if !durable {
             return self.cache(write);
         }
-        // Older cached writes of the same cells are overwritten by it for good.
+        // A durable write supersedes older cached writes of the same cells.
         let end = write.offset + write.data.len() as u64;
         self.cached.retain(|c| c.write.offset < write.offset || c.write.offset >= end);
         self.stable.write(write.offset, &write.data);
     }
 
-    /// Cell by cell: each may reach the media without the others.
+    /// Caches a write cell by cell, since each may reach the media independently.
     fn cache(&mut self, write: Write) {
         for (i, data) in write.data.chunks(CELL).enumerate() {
             let write = Write { offset: write.offset + (i * CELL) as u64, data: data.to_vec() };
-            self.cached.push(Cached { write, at: self.answered });
+            self.cached.push(Cached { write, at: self.completions });
         }
     }
 
@@ -225,53 +239,53 @@ impl Disk {
         image.read(offset, len)
     }
 
-    /// Power is lost: of what is not stable, each sector survives or not.
-    pub fn power_cut(&self, rng: &mut Rng) -> Image {
+    /// Returns the image after a power cut, in which each unstable sector survives or not.
+    pub fn power_cut(&self, rng: &mut SeededRng) -> Image {
         let mut image = self.stable.clone();
-        let mood = rng.below(5);
-        self.unstable().for_each(|write| survive(&mut image, write, mood, rng));
+        let mode = rng.below(5);
+        self.unstable().for_each(|write| apply_partially(&mut image, write, mode, rng));
         image
     }
 
-    /// All that a power cut may leave where each cell that is not stable is kept, lost or torn. Where
-    /// there are more than `parts_max`, neighbours share their fate.
+    /// Enumerates the images after a power cut in which each unstable cell is kept, lost or torn.
+    /// If there are more than `parts_max` cells, adjacent ones share an outcome.
     pub fn every_power_cut(&self, parts_max: usize) -> impl Iterator<Item = Image> {
         let cells = self
             .unstable()
             .flat_map(|write| (write.offset..).step_by(CELL).zip(write.data.chunks(CELL)));
         let cells: Vec<(u64, &[u8])> = cells.collect();
         let parts = cells.len().min(parts_max);
-        (0..SURVIVING.len().pow(parts as u32)).map(move |fates| {
+        (0..SURVIVING.len().pow(parts as u32)).map(move |outcomes| {
             let mut image = self.stable.clone();
             for (at, (offset, bytes)) in cells.iter().enumerate() {
                 let part = (at * parts / cells.len()) as u32;
-                let fate = fates / SURVIVING.len().pow(part) % SURVIVING.len();
-                image.write_sector(*offset, &bytes[..SURVIVING[fate]]);
+                let outcome = outcomes / SURVIVING.len().pow(part) % SURVIVING.len();
+                image.write_sector(*offset, &bytes[..SURVIVING[outcome]]);
             }
             image
         })
     }
 
     fn unstable(&self) -> impl Iterator<Item = &Write> {
-        let flying = self.out.iter().filter_map(|(_, out)| match out {
-            Out::Write { write, .. } => Some(write),
+        let in_flight = self.in_flight.iter().filter_map(|(_, out)| match out {
+            Command::Write { write, .. } => Some(write),
             _ => None,
         });
-        self.cached.iter().map(|cached| &cached.write).chain(flying)
+        self.cached.iter().map(|cached| &cached.write).chain(in_flight)
     }
 
-    /// The process is killed: what it had issued still reaches the cache, in order.
+    /// Simulates a killed process: the writes that it had issued still reach the cache, in order.
     pub fn process_kill(mut self) -> Self {
-        for (_, out) in std::mem::take(&mut self.out) {
-            if let Out::Write { write, .. } = out {
-                self.answered += 1;
+        for (_, out) in std::mem::take(&mut self.in_flight) {
+            if let Command::Write { write, .. } = out {
+                self.completions += 1;
                 self.cache(write);
             }
         }
         self
     }
 
-    /// Everything that was issued reaches the disk.
+    /// Makes every issued write stable and returns the image.
     pub fn settle(mut self) -> Image {
         self = self.process_kill();
         self.flush(u64::MAX);
@@ -279,10 +293,11 @@ impl Disk {
     }
 }
 
-/// `mood`: how the disk treats writes in this crash.
-fn survive(image: &mut Image, write: &Write, mood: u64, rng: &mut Rng) {
+/// Applies all, part or none of an unstable write. `mode` selects the disk's behavior in this
+/// crash.
+fn apply_partially(image: &mut Image, write: &Write, mode: u64, rng: &mut SeededRng) {
     let sectors = (write.data.len() / SECTOR) as u64;
-    let whole = match mood {
+    let whole = match mode {
         0 => Some(true),
         1 => Some(false),
         2 => Some(rng.one_in(2)),
@@ -295,12 +310,12 @@ fn survive(image: &mut Image, write: &Write, mood: u64, rng: &mut Rng) {
     let cut = rng.below(sectors + 1);
     let shape = rng.below(3);
     for i in 0..sectors {
-        let lives = whole.unwrap_or_else(|| match shape {
+        let survives = whole.unwrap_or_else(|| match shape {
             0 => i < cut,
             1 => i >= cut,
             _ => rng.one_in(2),
         });
-        if lives {
+        if survives {
             let at = i as usize * SECTOR;
             let bytes = &write.data[at..at + SECTOR];
             image.write_sector(write.offset + at as u64, bytes);

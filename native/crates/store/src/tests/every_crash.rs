@@ -1,13 +1,14 @@
-//! Crash states without dice: every short sequence of acts, a power cut before each answer of the disk,
-//! and every way in which what is not stable then is kept, lost or torn.
+//! Enumerates crash states exhaustively: every short sequence of actions, a power cut before every
+//! disk completion, and every combination of kept, lost and torn unstable writes.
 
 use shoal_types::message::Body;
+use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, PgEpoch, StoreOp, Version, VolumeId};
 
 use super::crash::Crashes;
 use super::disk::Disk;
 use super::rig::Rig;
-use super::rng::{Rng, effort};
+use super::rng::effort;
 use super::workload::{data, pg_of};
 use crate::mutants::{Mutant, enable};
 
@@ -15,10 +16,10 @@ const VOLUME: VolumeId = VolumeId(1);
 const LAYER: LayerId = LayerId(101);
 
 #[derive(Clone, Copy, Debug)]
-enum Act {
-    /// Through the log, over a block that is there and one that is not.
+enum Action {
+    /// A write through the log, to one existing and one new block.
     Write,
-    /// So much that it goes to its cells directly.
+    /// A write large enough to go directly to cells.
     LongWrite,
     Discard,
     Fold,
@@ -26,10 +27,16 @@ enum Act {
     Delete,
 }
 
-const ACTS: [Act; 6] =
-    [Act::Write, Act::LongWrite, Act::Discard, Act::Fold, Act::Checkpoint, Act::Delete];
+const ACTIONS: [Action; 6] = [
+    Action::Write,
+    Action::LongWrite,
+    Action::Discard,
+    Action::Fold,
+    Action::Checkpoint,
+    Action::Delete,
+];
 
-impl Act {
+impl Action {
     fn begin(self, rig: &mut Rig) {
         let seq = rig.ops.len() as u64;
         let blocks = |count: u64| (0..count).map(|i| 100 * seq + i).collect::<Vec<_>>();
@@ -55,30 +62,31 @@ impl Act {
     }
 }
 
-/// Has blocks in their cells, and newer ones in its log.
-fn prepared(rng: &mut Rng) -> Rig {
+/// Returns a store with folded blocks and newer ones in its log.
+fn prepared(rng: &mut SeededRng) -> Rig {
     let mut rig = Rig::fresh(rng);
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
-    for act in [Act::LongWrite, Act::Fold, Act::Write] {
-        act.begin(&mut rig);
+    for action in [Action::LongWrite, Action::Fold, Action::Write] {
+        action.begin(&mut rig);
         rig.settle(rng);
     }
     rig
 }
 
-/// Cuts during the last `together` acts, which begin at once: shorter sequences have those before.
-fn cut_everywhere(acts: &[Act], together: usize, parts_max: usize, crashes: &mut Crashes) {
-    let (mut rng, mut of_checks) = (Rng::new(1), Rng::new(2));
+/// Cuts power at every point of the last `together` actions, which start concurrently. Shorter
+/// sequences cover the earlier actions.
+fn cut_everywhere(actions: &[Action], together: usize, parts_max: usize, crashes: &mut Crashes) {
+    let (mut rng, mut check_rng) = (SeededRng::new(1), SeededRng::new(2));
     let mut rig = prepared(&mut rng);
-    let (earlier, last) = acts.split_at(acts.len() - together);
-    for act in earlier {
-        act.begin(&mut rig);
+    let (earlier, last) = actions.split_at(actions.len() - together);
+    for action in earlier {
+        action.begin(&mut rig);
         rig.settle(&mut rng);
     }
-    last.iter().for_each(|act| act.begin(&mut rig));
+    last.iter().for_each(|action| action.begin(&mut rig));
     loop {
         for image in rig.disk.every_power_cut(parts_max) {
-            crashes.check(Disk::new(image), &rig, &mut of_checks, 0);
+            crashes.check(Disk::new(image), &rig, &mut check_rng, 0);
         }
         if !rig.step(&mut rng) {
             return;
@@ -86,17 +94,17 @@ fn cut_everywhere(acts: &[Act], together: usize, parts_max: usize, crashes: &mut
     }
 }
 
-/// How many states there were, or the first that is wrong.
-fn enumerate(acts_max: u32, parts_max: usize) -> Result<u64, String> {
+/// Returns the number of crash states checked, or a description of the first failure.
+fn enumerate(actions_max: u32, parts_max: usize) -> Result<u64, String> {
     let mut crashes = Crashes::default();
-    for length in 1..=acts_max {
-        for number in 0..ACTS.len().pow(length) {
-            let act = |place| ACTS[number / ACTS.len().pow(place) % ACTS.len()];
-            let acts: Vec<Act> = (0..length).map(act).collect();
-            for together in 1..=acts.len() {
-                cut_everywhere(&acts, together, parts_max, &mut crashes);
+    for length in 1..=actions_max {
+        for number in 0..ACTIONS.len().pow(length) {
+            let action = |place| ACTIONS[number / ACTIONS.len().pow(place) % ACTIONS.len()];
+            let actions: Vec<Action> = (0..length).map(action).collect();
+            for together in 1..=actions.len() {
+                cut_everywhere(&actions, together, parts_max, &mut crashes);
                 if let Some(why) = &crashes.failure {
-                    return Err(format!("{acts:?}, the last {together} at once: {why}"));
+                    return Err(format!("{actions:?}, the last {together} at once: {why}"));
                 }
             }
         }
@@ -105,24 +113,24 @@ fn enumerate(acts_max: u32, parts_max: usize) -> Result<u64, String> {
 }
 
 #[test]
-fn all_crash_states_of_short_sequences_keep_what_was_acknowledged() {
-    let (acts_max, parts_max) = if effort() > 1 { (3, 4) } else { (2, 2) };
-    let states = enumerate(acts_max, parts_max).unwrap_or_else(|why| panic!("{why}"));
+fn all_crash_states_of_short_sequences_keep_acknowledged_writes() {
+    let (actions_max, parts_max) = if effort() > 1 { (3, 4) } else { (2, 2) };
+    let states = enumerate(actions_max, parts_max).unwrap_or_else(|why| panic!("{why}"));
     eprintln!("{states} crash states");
 }
 
 #[test]
-fn they_show_bugs_that_are_there() {
-    for bug in [
+fn enumeration_catches_mutants() {
+    for mutant in [
         Mutant::AckEarly,
         Mutant::NoDataCrc,
         Mutant::DirectNotDurable,
         Mutant::NoSyncBeforeSet,
         Mutant::RootBeforePages,
     ] {
-        enable(Some(bug));
+        enable(Some(mutant));
         let outcome = std::panic::catch_unwind(|| enumerate(2, 3));
         enable(None);
-        assert!(!matches!(outcome, Ok(Ok(_))), "{bug:?} goes unnoticed");
+        assert!(!matches!(outcome, Ok(Ok(_))), "{mutant:?} was not caught");
     }
 }

@@ -1,11 +1,13 @@
-//! A format that a power cut ended: the disk is blank, unfinished, or a whole store, and never taken
-//! for somebody's data.
+//! Tests that an interrupted format is never mistaken for foreign data, and that unsupported format
+//! versions are rejected.
+
+use shoal_types::rng::SeededRng;
 
 use super::disk::{Disk, Image};
-use super::rig::{DISK_BYTES, identity};
-use super::rng::Rng;
+use super::rig::{DISK_BYTES, find, formatted, identity};
+use crate::layout::Layout;
 use crate::params::FormatParams;
-use crate::{Format, PROBE_BYTES, Probe, probe};
+use crate::{Format, PROBE_BYTES, Probe, RecoveryError, Superblock, probe};
 
 fn probed(image: &Image) -> Probe {
     let length = (PROBE_BYTES as u64).min(image.bytes());
@@ -13,12 +15,16 @@ fn probed(image: &Image) -> Probe {
 }
 
 #[test]
-fn cut_short_it_is_ours_to_begin_again() {
+fn interrupted_format_is_never_foreign_data() {
     let mut seen = [0; 3];
     for seed in 0..20 {
-        let params = FormatParams { identity: identity(), device_bytes: DISK_BYTES, log_beyond: 0 };
+        let params = FormatParams {
+            identity: identity(),
+            device_bytes: DISK_BYTES,
+            previous_log_position: 0,
+        };
         let mut format = Format::new(params).expect("large enough");
-        let (mut disk, mut rng) = (Disk::new(Image::blank(DISK_BYTES)), Rng::new(seed));
+        let (mut disk, mut rng) = (Disk::new(Image::blank(DISK_BYTES)), SeededRng::new(seed));
         while format.take().is_none() {
             while let Some(io) = format.poll() {
                 disk.issue(io);
@@ -29,9 +35,22 @@ fn cut_short_it_is_ours_to_begin_again() {
                 Probe::Shoal(_) | Probe::Damaged => seen[2] += 1,
                 other => panic!("seed {seed}: {other:?}"),
             }
-            let Some((id, bytes)) = disk.answer_one(&mut rng) else { break };
+            let Some((id, bytes)) = disk.complete_one(&mut rng) else { break };
             format.on_io(id, Ok(bytes));
         }
     }
     assert!(seen.iter().all(|count| *count > 0), "{seen:?}");
+}
+
+#[test]
+fn recovery_rejects_pre_release_formats() {
+    let layout = Layout::choose(DISK_BYTES).expect("large enough");
+    for minor in [0, 1] {
+        let superblock = Superblock::new(identity(), layout).encode_with_minor(minor);
+        let mut image = formatted(DISK_BYTES);
+        image.write(0, &superblock);
+        image.write(layout.last_superblock_offset(), &superblock);
+        let error = find(&mut Disk::new(image), &mut SeededRng::new(1), |_, _| {}).err();
+        assert_eq!(error, Some(RecoveryError::Obsolete { major: 1, minor }));
+    }
 }

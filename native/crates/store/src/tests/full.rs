@@ -1,6 +1,7 @@
-//! A full disk, a full log, and a disk that fails.
+//! Tests a full disk, a full log, a full index, full tables and write errors.
 
 use shoal_types::message::Body;
+use shoal_types::rng::SeededRng;
 use shoal_types::{
     LayerId, PgEpoch, PgId, Raise, StoreError, StoreOp, StoreReply, Version, VolumeId,
 };
@@ -8,7 +9,6 @@ use shoal_types::{
 use super::disk::{Disk, Image};
 use super::model::Model;
 use super::rig::{Rig, recover};
-use super::rng::Rng;
 use super::workload::data;
 use crate::{IoError, Output};
 
@@ -18,13 +18,13 @@ const PG: PgId = PgId::new(1, 0);
 
 struct Writer {
     rig: Rig,
-    rng: Rng,
+    rng: SeededRng,
     seq: u64,
 }
 
 impl Writer {
     fn new(seed: u64) -> Self {
-        let mut rng = Rng::new(seed);
+        let mut rng = SeededRng::new(seed);
         let mut rig = Rig::fresh(&mut rng);
         rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
         rig.settle(&mut rng);
@@ -53,7 +53,7 @@ impl Writer {
     fn run(&mut self, op: StoreOp) -> Result<(), StoreError> {
         self.rig.submit(op);
         self.rig.settle(&mut self.rng);
-        self.rig.ops.last().expect("just submitted").1.expect("at rest")
+        self.rig.ops.last().expect("just submitted").1.expect("the store is idle")
     }
 
     fn first_word(&mut self, block: u64) -> Option<u64> {
@@ -71,7 +71,7 @@ impl Writer {
         self.rig.ops.iter().map(|(_, result)| result).filter(refused).count() as u64
     }
 
-    /// Writes until the store refuses; returns how many blocks it took.
+    /// Writes until the store rejects a write, and returns the number of blocks written.
     fn fill(&mut self, step: u64) -> u64 {
         let mut block = 0;
         loop {
@@ -80,23 +80,23 @@ impl Writer {
                 Err(StoreError::NoSpace) => return block,
                 Err(other) => panic!("{other:?}"),
             }
-            assert!(block < 4096, "the disk has not that many cells");
+            assert!(block < 4096, "the disk does not have that many cells");
         }
     }
 }
 
 #[test]
-fn a_full_disk_refuses_writes_and_takes_everything_else() {
+fn full_disk_rejects_new_blocks_but_accepts_other_ops() {
     for step in [1, 7, 32] {
         let mut w = Writer::new(step);
         let cells = w.rig.store.stats().cells_total;
         let filled = w.fill(step);
         assert!(filled * 10 > cells * 8, "{filled} of {cells} cells are usable");
-        assert!(w.rig.store.free_blocks_soft() < step, "the head was told before");
-        // An overwrite has its cells already.
+        assert!(w.rig.store.free_blocks_soft() < step, "the shortage was reported in advance");
+        // An overwrite already has its cells.
         assert_eq!(w.write(3, 4.min(step), 7777), Ok(()));
         assert_eq!(w.first_word(3), Some(7777));
-        // A discard needs none, and gives its own back.
+        // A discard needs no cells and frees those of its blocks.
         let used = w.rig.store.layer_usage(LAYER);
         assert_eq!(w.zero(64, 100), Ok(()));
         w.rig.store.fold();
@@ -112,15 +112,14 @@ fn a_full_disk_refuses_writes_and_takes_everything_else() {
         w.rig.store.fold();
         w.rig.settle(&mut w.rng);
         let stats = w.rig.store.stats();
-        assert!(stats.cells_free * 10 > cells * 9, "{} of {cells} came back", stats.cells_free);
+        assert!(stats.cells_free * 10 > cells * 9, "{} of {cells} were freed", stats.cells_free);
         assert_eq!(w.write(0, 1, 1), Err(StoreError::NoLayer));
     }
 }
 
-/// Discards of what was never written: nothing is kept of them, however many there are, but the newest
-/// version is as durable as that of a write.
+/// Discards of unwritten blocks leave no entries, but still make the newest version durable.
 #[test]
-fn a_flood_of_clears_on_a_full_disk_takes_no_room() {
+fn flood_of_clears_on_a_full_disk_uses_no_space() {
     let mut w = Writer::new(8);
     let filled = w.fill(32);
     w.rig.store.fold();
@@ -134,8 +133,8 @@ fn a_flood_of_clears_on_a_full_disk_takes_no_room() {
         while w.rig.outstanding() > 50 && w.rig.step(&mut w.rng) {}
         if w.rig.ops.len() > 1000 {
             w.rig.settle(&mut w.rng);
-            let odd = w.rig.ops.iter().find(|op| op.1 != Some(Ok(())));
-            assert_eq!(odd.map(|op| op.1), None);
+            let failed = w.rig.ops.iter().find(|op| op.1 != Some(Ok(())));
+            assert_eq!(failed.map(|op| op.1), None);
             w.rig.ops.clear();
         }
     }
@@ -145,7 +144,7 @@ fn a_flood_of_clears_on_a_full_disk_takes_no_room() {
     let after = w.rig.store.stats();
     assert_eq!((after.memory.index, after.cells_free), (before.memory.index, before.cells_free));
     assert_eq!(w.rig.store.newest_version(VOLUME, PG), Version::new(1, w.seq));
-    // Where something is they are zeros like others.
+    // On existing blocks, a clear acts like zeros.
     let used = w.rig.store.layer_usage(LAYER);
     let clear = w.op(LAYER, filled - 20, Body::Clear { blocks: 40 });
     assert_eq!(w.run(clear), Ok(()));
@@ -155,9 +154,9 @@ fn a_flood_of_clears_on_a_full_disk_takes_no_room() {
     assert_eq!(w.rig.store.layer_usage(LAYER), used - 20);
 }
 
-/// Space that a discard is about to give back is waited for, not refused.
+/// A write waits for space that a discard is about to free, instead of being rejected.
 #[test]
-fn a_write_behind_a_discard_waits_for_its_space() {
+fn write_after_a_discard_waits_for_its_space() {
     let mut w = Writer::new(5);
     w.fill(32);
     let zero = w.op(LAYER, 0, Body::Zero { blocks: 200 });
@@ -170,8 +169,8 @@ fn a_write_behind_a_discard_waits_for_its_space() {
     assert_eq!(results, [Some(Ok(())), Some(Ok(()))]);
 }
 
-/// Large overwrites take fresh cells before the old ones are free. Heads are told of the space that
-/// is there in the end: a disk that is half empty says no to nobody.
+/// Large overwrites allocate new cells before the old ones are freed. The free space reported to
+/// heads must include those, so that a half-empty disk rejects nothing.
 #[test]
 fn overwrites_do_not_make_a_disk_look_full() {
     let mut w = Writer::new(7);
@@ -184,22 +183,25 @@ fn overwrites_do_not_make_a_disk_look_full() {
     w.rig.store.checkpoint();
     w.rig.settle(&mut w.rng);
     let free = w.rig.store.free_blocks_soft();
-    let mut least_free = cells;
+    let mut min_free = cells;
     for round in 0..3 {
         for block in (0..filled).step_by(32) {
             assert_eq!(w.write(block, 32, round), Ok(()));
-            least_free = least_free.min(w.rig.store.stats().cells_free);
-            let told = w.rig.store.free_blocks_soft();
-            // Pages and dirty chunks take a little of it meanwhile.
-            assert!(told > free - cells / 16, "{told} of {free} blocks, {least_free} cells free");
+            min_free = min_free.min(w.rig.store.stats().cells_free);
+            let reported = w.rig.store.free_blocks_soft();
+            // Pages and dirty chunks temporarily use a little of the space.
+            assert!(
+                reported > free - cells / 16,
+                "{reported} of {free} blocks, {min_free} cells free"
+            );
         }
     }
-    assert!(least_free < free / 2, "{least_free} of {free}: nothing was short");
+    assert!(min_free < free / 2, "{min_free} of {free}: space was never scarce");
 }
 
-/// Far more ops at once than log and dirty budget hold: they wait, none is refused.
+/// Ops that exceed the log and the dirty budget wait and are not rejected.
 #[test]
-fn a_full_log_is_back_pressure() {
+fn full_log_applies_backpressure() {
     let mut w = Writer::new(6);
     for round in 0..1500 {
         let block = round * 13 % 600;
@@ -208,12 +210,12 @@ fn a_full_log_is_back_pressure() {
     }
     let stats = w.rig.store.stats();
     assert!(stats.queued_ops > 1000 && stats.data_log_used <= stats.data_log_bytes);
-    let mut most = 0;
+    let mut peak = 0;
     while w.rig.step(&mut w.rng) {
-        most = most.max(w.rig.store.stats().memory.dirty);
+        peak = peak.max(w.rig.store.stats().memory.dirty);
     }
     assert!(w.rig.ops.iter().all(|(_, result)| *result == Some(Ok(()))));
-    assert!(most <= (1 << 20) + (64 << 10), "{most} bytes of dirty blocks");
+    assert!(peak <= (1 << 20) + (64 << 10), "{peak} bytes of dirty blocks");
     assert!(w.rig.store.stats().folds > 3);
     for block in 0..600 {
         let last = (0..1500u64).rev().find(|r| r * 13 % 600 == block);
@@ -222,7 +224,7 @@ fn a_full_log_is_back_pressure() {
 }
 
 #[test]
-fn one_write_error_fences_for_good() {
+fn one_write_error_fences_the_store_permanently() {
     for nth in 1..60 {
         let mut w = Writer::new(nth);
         let mut acked = Vec::new();
@@ -244,7 +246,7 @@ fn one_write_error_fences_for_good() {
                     Output::More => {}
                 }
             }
-            let Some((id, bytes)) = w.rig.disk.answer_one(&mut w.rng) else { break };
+            let Some((id, bytes)) = w.rig.disk.complete_one(&mut w.rng) else { break };
             left -= 1;
             let answer = if left == 0 { Err(IoError { code: 5 }) } else { Ok(bytes) };
             let fails = answer.is_err();
@@ -258,12 +260,12 @@ fn one_write_error_fences_for_good() {
             break;
         }
         while let Some(output) = w.rig.store.poll() {
-            let Output::Done { result, .. } = output else { panic!("nothing is written any more") };
+            let Output::Done { result, .. } = output else { panic!("a fenced store issued I/O") };
             results += 1;
             acked.push(result.is_ok());
         }
         assert_eq!(results, 40, "every op is answered");
-        assert!(acked.is_sorted_by(|a, b| a >= b), "what failed is the end");
+        assert!(acked.is_sorted_by(|a, b| a >= b), "the failed ops are a suffix");
         w.rig.store.submit(99, StoreOp::DeleteLayer { layer: LAYER });
         let fenced = Output::Done { token: 99, result: Err(StoreError::Fenced) };
         assert_eq!(w.rig.store.poll(), Some(fenced));
@@ -271,9 +273,9 @@ fn one_write_error_fences_for_good() {
     }
 }
 
-/// The network doubled it: the second copy brings nothing, however large it is and however full the disk.
+/// A write duplicated by the network changes nothing, so it succeeds however full the disk is.
 #[test]
-fn a_second_copy_of_what_was_taken_is_not_refused() {
+fn duplicate_of_an_accepted_write_is_not_rejected() {
     let mut w = Writer::new(10);
     let large = |w: &mut Writer, block: u64| {
         let seeds: Vec<u64> = (block..block + 32).collect();
@@ -290,21 +292,21 @@ fn a_second_copy_of_what_was_taken_is_not_refused() {
             }
         }
     }
-    assert_eq!(w.run(taken.clone()), Ok(()), "it is there");
+    assert_eq!(w.run(taken.clone()), Ok(()), "a duplicate is accepted");
     let StoreOp::Write { block, .. } = taken else { unreachable!("a write") };
     let newer = large(&mut w, block);
-    assert_eq!(w.run(newer), Err(StoreError::NoSpace), "another one is not");
+    assert_eq!(w.run(newer), Err(StoreError::NoSpace), "a new write is rejected");
 }
 
-/// Zeros of what was never written, on a full disk. Discards are always taken, and leave nothing there;
-/// what has to be kept is taken while the index has room.
+/// Zeroes unwritten blocks on a full disk. Clears always succeed and leave no entries; tombstones
+/// are accepted only while the index has room.
 #[test]
-fn a_flood_of_zeros_on_a_full_disk_breaks_nothing() {
+fn flood_of_zeros_on_a_full_disk_is_bounded() {
     let mut w = Writer::new(8);
     let filled = w.fill(32);
     assert!(flood(&mut w, |blocks| Body::Zero { blocks }) > 10_000, "the index has a bound");
-    assert_eq!(flood(&mut w, |blocks| Body::Clear { blocks }), 0, "discards of nothing go in");
-    // Data goes away, and is written over, as ever.
+    assert_eq!(flood(&mut w, |blocks| Body::Clear { blocks }), 0, "clears are always accepted");
+    // Overwrites and discards of existing data still work.
     assert_eq!(w.write(0, 15, 9), Ok(()));
     for block in (64..filled - 64).step_by(64) {
         let discard = w.op(LAYER, block, Body::Clear { blocks: 40 });
@@ -315,32 +317,32 @@ fn a_flood_of_zeros_on_a_full_disk_breaks_nothing() {
     assert_eq!(w.zero(0, 15), Ok(()), "an undo");
 }
 
-/// A disk with room for far more zeros than the index may take.
+/// The disk has room for far more tombstones than the index budget allows.
 #[test]
-fn zeros_stay_within_the_bound_of_the_index() {
+fn zeros_stay_within_the_index_budget() {
     let mut w = Writer::new(11);
     let budget = crate::Budget { index_bytes: 96 * 4096, ..super::rig::params(0, 0).budget };
     w.rig.store.set_budget(budget);
     assert_eq!(w.write(0, 15, 9), Ok(()));
-    assert!(flood(&mut w, |blocks| Body::Zero { blocks }) > 1000, "refused in the end");
+    assert!(flood(&mut w, |blocks| Body::Zero { blocks }) > 1000, "zeros are eventually rejected");
     let pages = w.rig.store.stats().memory.index / 4096;
     assert!((96..128).contains(&pages), "{pages} pages");
-    assert_eq!(w.write(20_000_000, 1, 1), Err(StoreError::NoSpace), "before data is");
+    assert_eq!(w.write(20_000_000, 1, 1), Err(StoreError::NoSpace), "data is rejected too");
     w.rig.ops.clear();
-    assert_eq!(flood(&mut w, |blocks| Body::Clear { blocks }), 0, "discards of nothing go in");
-    assert_eq!(w.zero(0, 15), Ok(()), "something was there");
+    assert_eq!(flood(&mut w, |blocks| Body::Clear { blocks }), 0, "clears are always accepted");
+    assert_eq!(w.zero(0, 15), Ok(()), "these blocks exist");
     let image = std::mem::replace(&mut w.rig.disk, Disk::new(Image::blank(0))).settle();
     let (disk, store) = recover(Disk::new(image), &mut w.rng, |_, _| {});
-    w.rig = Rig::new(disk, store.expect("sound").0, Model::default());
+    w.rig = Rig::new(disk, store.expect("intact").0, Model::default());
     assert_eq!(w.run(StoreOp::DeleteLayer { layer: LAYER }), Ok(()));
     w.rig.store.checkpoint();
     w.rig.settle(&mut w.rng);
     assert_eq!(w.run(StoreOp::OpenLayer { volume: VOLUME, layer: LayerId(11) }), Ok(()));
 }
 
-/// What is deleted gives back its room in the index, too.
+/// Deleting a layer also frees its space in the index.
 #[test]
-fn an_index_at_its_bound_takes_new_blocks_after_a_delete() {
+fn full_index_accepts_new_blocks_after_a_delete() {
     let mut w = Writer::new(13);
     let budget = crate::Budget { index_bytes: 14 * 4096, ..super::rig::params(0, 0).budget };
     w.rig.store.set_budget(budget);
@@ -350,7 +352,7 @@ fn an_index_at_its_bound_takes_new_blocks_after_a_delete() {
     let mut chunks = 0;
     while w.write(chunks * 32, 1, chunks) == Ok(()) {
         let op = w.op(others, chunks * 32, data(others, chunks * 32, &[chunks]));
-        let _the_last_may_be_refused = w.run(op);
+        let _may_be_rejected = w.run(op);
         chunks += 1;
         if chunks % 20 == 0 {
             w.rig.store.fold();
@@ -361,16 +363,17 @@ fn an_index_at_its_bound_takes_new_blocks_after_a_delete() {
     assert_eq!(w.run(StoreOp::DeleteLayer { layer: others }), Ok(()));
     let more = chunks + chunks / 4;
     for chunk in chunks..more {
-        assert_eq!(w.write(chunk * 32, 1, chunk), Ok(()), "chunk {chunk} behind {chunks}");
+        assert_eq!(w.write(chunk * 32, 1, chunk), Ok(()), "chunk {chunk} after {chunks}");
     }
     for chunk in 0..more {
         assert_eq!(w.first_word(chunk * 32), Some(chunk));
     }
 }
 
-/// Versions before had no bound: what lies on a disk may be more than a root can name.
+/// Admission control should keep the root within its region, but an overflow must not crash the
+/// process or lose data.
 #[test]
-fn a_root_that_does_not_fit_ends_no_process() {
+fn root_overflow_fences_the_store_without_losing_data() {
     let mut w = Writer::new(12);
     let filled = w.fill(32);
     let roots = w.rig.store.layout.roots;
@@ -379,7 +382,7 @@ fn a_root_that_does_not_fit_ends_no_process() {
     w.rig.settle(&mut w.rng);
     assert_eq!(w.write(filled + 100, 1, 1), Err(StoreError::NoSpace));
     assert_eq!(w.first_word(filled - 1), Some(filled - 1));
-    // Overwrites go on while there is log room for them; then the others have to.
+    // Overwrites succeed while the log has room; then the store is fenced.
     let mut fenced = false;
     for i in 0..4000 {
         match w.write(i % filled, 1, 7) {
@@ -391,16 +394,16 @@ fn a_root_that_does_not_fit_ends_no_process() {
             break;
         }
     }
-    assert!(fenced, "nobody waits for ever");
+    assert!(fenced, "writes must not hang");
     let image = std::mem::replace(&mut w.rig.disk, Disk::new(Image::blank(0))).settle();
     let (disk, store) = recover(Disk::new(image), &mut w.rng, |_, _| {});
-    w.rig = Rig::new(disk, store.expect("all of it is there").0, Model::default());
+    w.rig = Rig::new(disk, store.expect("the store is intact").0, Model::default());
     assert_eq!(w.rig.store.layout.roots, roots);
     assert_eq!(w.first_word(filled - 1), Some(filled - 1));
     assert_eq!(w.first_word(0), Some(7));
 }
 
-/// Zeros, chunk by chunk, where nothing is; how many were refused.
+/// Zeroes 20,000 unwritten chunks and returns the number of rejected ops.
 fn flood(w: &mut Writer, body: impl Fn(u32) -> Body) -> u64 {
     let mut refused = 0;
     for chunk in 0..20_000 {
@@ -425,10 +428,10 @@ fn flood(w: &mut Writer, body: impl Fn(u32) -> Body) -> u64 {
     refused
 }
 
-/// The tables have a bound, too: there the first write of a volume is refused, like any on a full
-/// disk; everything that is there goes on.
+/// When the tables are full, the first write of a volume to a PG is rejected, while existing pairs
+/// continue to work.
 #[test]
-fn full_tables_refuse_new_pairs_alone() {
+fn full_tables_reject_only_new_pairs() {
     let mut w = Writer::new(9);
     assert_eq!(w.write(0, 1, 1), Ok(()));
     let (mut pairs, mut refused) = (0, 0);
@@ -462,8 +465,8 @@ fn full_tables_refuse_new_pairs_alone() {
     assert!(pairs > 1000 && refused > 10_000, "{pairs} pairs, {refused} refused");
     let stats = w.rig.store.stats();
     assert!(stats.tables_full, "{stats:?}");
-    // A join would raise more marks than there is room for; epochs alone always go in.
-    let marks = (0..3000).map(|i| (VolumeId(50_000 + i), PG, Version::new(1, 1)));
+    // A join that adds more watermarks than fit is rejected, but epochs are always accepted.
+    let watermarks = (0..3000).map(|i| (VolumeId(50_000 + i), PG, Version::new(1, 1)));
     let raise = |watermarks| {
         StoreOp::Raise(Raise {
             volumes: vec![(VOLUME, shoal_types::HeadEpoch(7))],
@@ -472,13 +475,14 @@ fn full_tables_refuse_new_pairs_alone() {
             ..Raise::default()
         })
     };
-    assert!(w.run(raise(marks.take(400).collect())).is_err());
+    assert!(w.run(raise(watermarks.take(400).collect())).is_err());
     assert_eq!(w.run(raise(Vec::new())), Ok(()));
     assert_eq!(w.first_word(0), Some(1));
     assert_eq!(w.write(0, 1, 2), Ok(()));
-    // Volumes that were deleted need no row.
-    let ours: Vec<_> = w.rig.store.layers().into_iter().filter(|(_, v, _)| *v != VOLUME).collect();
-    for (layer, ..) in ours {
+    // Forgetting volumes frees their rows.
+    let others: Vec<_> =
+        w.rig.store.layers().into_iter().filter(|(_, v, _)| *v != VOLUME).collect();
+    for (layer, ..) in others {
         assert_eq!(w.run(StoreOp::ForgetLayer { layer }), Ok(()));
     }
     w.rig.store.fold();

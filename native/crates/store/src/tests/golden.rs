@@ -1,14 +1,16 @@
-//! The bytes of every format, as they were released: the code must still read and write exactly
-//! these. A change needs a new format version. `SHOAL_WRITE_GOLDEN=1` writes new files.
+//! Checks that every on-disk structure encodes to, and decodes from, the bytes in
+//! `test/golden/store-*.bin`.
+//!
+//! Changing these bytes requires a new format version. `SHOAL_WRITE_GOLDEN=1` rewrites the files.
 
 use std::path::PathBuf;
 
 use shoal_types::{DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
-use crate::batch::{BatchDraft, FIXED_BYTES, LogKind, LogPoint, crc_ok, parse_fixed};
+use crate::batch::{BatchDraft, FIXED_BYTES, LogKind, LogPoint, parse_fixed, verify_crc};
 use crate::codec::{Reader, Seal};
 use crate::data_record::{DataRecord, Run, RunBody};
-use crate::index::page::Marks;
+use crate::index::page::EntrySummary;
 use crate::index::{ChunkKey, Entry, Group, Page, Place, Stamp};
 use crate::layout::{Layout, Region};
 use crate::map::{MapHeader, MapOrder, SlotHeader};
@@ -24,14 +26,14 @@ fn path(name: &str) -> PathBuf {
     root.join("../../../test/golden").join(format!("store-{name}.bin"))
 }
 
-/// Compares with the file; returns the file's bytes.
+/// Asserts that `bytes` equal the golden file, and returns its content.
 fn golden(name: &str, bytes: &[u8]) -> Vec<u8> {
     if std::env::var_os("SHOAL_WRITE_GOLDEN").is_some() {
         std::fs::write(path(name), bytes).expect("test/golden can be written");
     }
-    let kept = std::fs::read(path(name)).expect("a golden file for every format");
-    assert!(kept == bytes, "{name}: the format has changed");
-    kept
+    let stored = std::fs::read(path(name)).expect("a golden file for every format");
+    assert!(stored == bytes, "{name}: the format has changed");
+    stored
 }
 
 fn stamp(head: u32, seq: u64, epoch: u32) -> Stamp {
@@ -79,7 +81,7 @@ fn table_items() -> Vec<TableItem> {
         TableItem::Layer { local: 1, layer: LayerId(2), volume, deleted: true, forget: false },
         TableItem::LayerGone { local: 0 },
         TableItem::VolumeGone { volume },
-        TableItem::MarksGone { volume },
+        TableItem::WatermarksGone { volume },
         TableItem::Watermark {
             volume,
             pg,
@@ -94,7 +96,6 @@ fn meta_records() -> Vec<MetaRecord> {
     let mut records = vec![
         MetaRecord::Set { pg: 4, entry: entry(), crcs: vec![(0xab_cdef_0123, 7), (9000, 8)] },
         MetaRecord::Delete { pg: 4, key: ChunkKey { layer: 3, chunk: 78 } },
-        MetaRecord::DropIndex { pg: 3 },
         MetaRecord::Tail(LogPoint { lsn: 1 << 50, chain: 0x5555_aaaa }),
     ];
     records.extend(table_items().into_iter().map(MetaRecord::Table));
@@ -123,7 +124,7 @@ fn superblock() {
         store_uuid: UUID,
         incarnation: 3,
     };
-    // As stores of 2 GiB were laid out once: what a superblock says holds, whatever is chosen today.
+    // The layout differs from what `Layout::choose` returns: the recorded one always applies.
     let region = |first, cells| Region { first, cells };
     let layout = Layout {
         device_cells: 524_288,
@@ -133,25 +134,9 @@ fn superblock() {
         map: region(41_217, 256),
         cells: region(41_504, 482_783),
     };
-    let ours = Superblock::new(identity, layout);
-    let kept = golden("superblock", &ours.encode());
-    assert_eq!(Superblock::parse(&kept), Parsed::Ours(ours));
-}
-
-/// Version 1.0: no region for the cluster state.
-#[test]
-fn superblock_of_the_first_version() {
-    let kept = std::fs::read(path("superblock-1")).expect("a golden file");
-    let Parsed::Ours(old) = Superblock::parse(&kept) else { panic!("it is ours") };
-    assert_eq!(old.layout.map, Region { first: 0, cells: 0 });
-    assert_eq!(old.identity.disk, DiskId(0x0123_4567_89ab_cdef));
-}
-
-#[test]
-fn superblock_from_before_spaced_pieces() {
-    let kept = std::fs::read(path("superblock-1.1")).expect("a golden file");
-    let Parsed::Ours(old) = Superblock::parse(&kept) else { panic!("it is ours") };
-    assert!(!old.has_spaced_pieces && old.layout.map.cells > 0);
+    let expected = Superblock::new(identity, layout);
+    let stored = golden("superblock", &expected.encode());
+    assert_eq!(Superblock::parse(&stored), Parsed::Valid(expected));
 }
 
 #[test]
@@ -167,21 +152,23 @@ fn spaced_entry() {
 #[test]
 fn map_slot() {
     let (order, body) = (MapOrder { incarnation: 3, index: 0x0102_0304 }, b"a cluster state");
-    let kept = golden("map", &crate::map::encode(order, body, Seal::new(&UUID)));
-    let SlotHeader::Ours(header) = MapHeader::parse(&kept, &UUID, 4096) else { panic!("ours") };
+    let stored = golden("map", &crate::map::encode(order, body, Seal::new(&UUID)));
+    let SlotHeader::Valid(header) = MapHeader::parse(&stored, &UUID, 4096) else {
+        panic!("invalid")
+    };
     assert_eq!((header.order, header.body_bytes), (order, 15));
-    assert!(header.is_of(&kept[4096..4096 + 15], &UUID));
+    assert!(header.matches_body(&stored[4096..4096 + 15], &UUID));
 }
 
 #[test]
 fn data_batch() {
     let mut records = Vec::new();
     data_records().iter().for_each(|r| r.encode(&mut records));
-    let kept = golden("data-batch", &batch(LogKind::Data, &records, 11));
-    let header = parse_fixed(&kept, &UUID).expect("a batch");
-    assert!(crc_ok(&kept, Seal::new(&UUID)).is_some());
+    let stored = golden("data-batch", &batch(LogKind::Data, &records, 11));
+    let header = parse_fixed(&stored, &UUID).expect("a batch");
+    assert!(verify_crc(&stored, Seal::new(&UUID)).is_some());
     assert_eq!((header.cells, header.records, header.other_head), (3, 11, 0x777));
-    let mut r = Reader::new(&kept[FIXED_BYTES..FIXED_BYTES + header.record_bytes as usize]);
+    let mut r = Reader::new(&stored[FIXED_BYTES..FIXED_BYTES + header.record_bytes as usize]);
     for record in data_records() {
         assert_eq!(DataRecord::decode(&mut r), Some(record));
     }
@@ -192,10 +179,10 @@ fn data_batch() {
 fn meta_batch() {
     let mut records = Vec::new();
     meta_records().iter().for_each(|r| r.encode(&mut records));
-    let kept = golden("meta-batch", &batch(LogKind::Meta, &records, 11));
-    let header = parse_fixed(&kept, &UUID).expect("a batch");
-    assert!(crc_ok(&kept, Seal::new(&UUID)).is_some());
-    let mut r = Reader::new(&kept[FIXED_BYTES..FIXED_BYTES + header.record_bytes as usize]);
+    let stored = golden("meta-batch", &batch(LogKind::Meta, &records, 11));
+    let header = parse_fixed(&stored, &UUID).expect("a batch");
+    assert!(verify_crc(&stored, Seal::new(&UUID)).is_some());
+    let mut r = Reader::new(&stored[FIXED_BYTES..FIXED_BYTES + header.record_bytes as usize]);
     for record in meta_records() {
         assert_eq!(MetaRecord::decode(&mut r), Some(record));
     }
@@ -207,10 +194,11 @@ fn index_page() {
     let mut page = Page::new(4, 1 << 63, 1);
     let mut record = Vec::new();
     entry().encode(&mut record);
-    page.set(entry().key, 0xa5, &record, Marks::of(&entry())).expect("an empty page has room");
+    page.set(entry().key, 0xa5, &record, EntrySummary::of(&entry()))
+        .expect("an empty page has room");
     let seal = Seal::new(&UUID);
-    let kept = golden("index-page", &page.image(seal).0);
-    let page = Page::load(&kept, seal).expect("a page");
+    let stored = golden("index-page", &page.image(seal).0);
+    let page = Page::load(&stored, seal).expect("a page");
     assert_eq!(page.entry(entry().key, 0xa5), Some(entry()));
     assert_eq!((page.pg(), page.start(), page.depth()), (4, 1 << 63, 1));
     assert_eq!((page.epoch_max(), page.maybe_unsettled()), (PgEpoch(6), true));
@@ -227,24 +215,24 @@ fn root() {
         tables: table_items(),
     };
     let seal = Seal::new(&UUID);
-    let kept = golden("root", &root.encode(seal));
-    let header = RootHeader::parse(&kept, seal, 1 << 20).expect("a root");
-    assert_eq!(Root::decode(&header, &kept[4096..], seal), Some(root));
+    let stored = golden("root", &root.encode(seal));
+    let header = RootHeader::parse(&stored, seal, 1 << 20).expect("a root");
+    assert_eq!(Root::decode(&header, &stored[4096..], seal), Some(root));
 }
 
-/// Whatever a mutated record says, decoding ends in a value or in nothing.
+/// Decoding corrupted input returns a value or `None`, and never panics.
 #[test]
-fn mutated_formats_never_panic() {
-    let mut rng = super::rng::Rng::new(11);
+fn corrupted_input_never_panics() {
+    let mut rng = shoal_types::rng::SeededRng::new(11);
     let seal = Seal::new(&UUID);
     let files = ["superblock", "data-batch", "meta-batch", "index-page", "root", "map"];
-    let kept: Vec<Vec<u8>> =
+    let stored: Vec<Vec<u8>> =
         files.iter().map(|f| std::fs::read(path(f)).expect("a golden file")).collect();
     for _ in 0..40_000 {
-        let mut bytes = kept[rng.below(6) as usize].clone();
+        let mut bytes = stored[rng.below(6) as usize].clone();
         for _ in 0..1 + rng.below(4) {
             let at = rng.below(400.min(bytes.len() as u64)) as usize;
-            bytes[at] = rng.next() as u8;
+            bytes[at] = rng.next_u64() as u8;
         }
         bytes.truncate(if rng.one_in(8) { rng.below(4096) as usize } else { bytes.len() });
         Superblock::parse(&bytes);
@@ -254,7 +242,7 @@ fn mutated_formats_never_panic() {
         if let Some(header) = RootHeader::parse(&bytes, seal, 1 << 20) {
             Root::decode(&header, &bytes, seal);
         }
-        // Past the checksums: what a right sum over wrong records would give.
+        // Decode records directly, as if their checksum had been valid.
         let records = bytes.get(FIXED_BYTES..).unwrap_or_default();
         let mut r = Reader::new(records);
         while DataRecord::decode(&mut r).is_some() {}

@@ -1,11 +1,12 @@
-//! The rules of the logs that a crash alone cannot put to the test.
+//! Tests the log invariants that crashes alone do not exercise: chaining, gaps, and the log
+//! position across starts and reformats.
 
+use shoal_types::rng::SeededRng;
 use shoal_types::{HeadEpoch, LayerId, StoreOp, VolumeId};
 
 use super::disk::{Disk, Image};
 use super::model::Model;
-use super::rig::{DISK_BYTES, Rig, find, formatted, identity, made_anew, recover};
-use super::rng::Rng;
+use super::rig::{DISK_BYTES, Rig, find, formatted, identity, recover, reformatted};
 use super::workload::{data, pg_of};
 use crate::admission::OPEN_CELLS;
 use crate::batch::{BatchDraft, LogKind, LogPoint};
@@ -16,8 +17,8 @@ use crate::mutants::{Mutant, enable};
 use crate::ring::Ring;
 use crate::{Damage, RecoveryError};
 
-/// Some batches in the data log, none folded.
-pub fn written(rng: &mut Rng) -> (Image, Ring) {
+/// Returns an image whose data log holds several unfolded batches, and that log.
+pub fn written(rng: &mut SeededRng) -> (Image, Ring) {
     let mut rig = Rig::fresh(rng);
     let (volume, layer) = (VolumeId(1), LayerId(2));
     rig.submit(StoreOp::OpenLayer { volume, layer });
@@ -42,12 +43,12 @@ pub fn place(log: &Ring, lsn: u64) -> u64 {
     Ring::place(layout.data_log, lsn).0
 }
 
-/// Puts a whole batch with one record behind the log's end.
+/// Writes a valid batch with one record at `at`.
 fn append(image: &mut Image, log: &Ring, at: LogPoint) {
     append_many(image, log, at, 1);
 }
 
-/// One batch with so many records; where the next one belongs.
+/// Writes a valid batch with `record_count` records at `at`, and returns the position after it.
 fn append_many(image: &mut Image, log: &Ring, at: LogPoint, record_count: u32) -> LogPoint {
     let mut records = Vec::new();
     for number in 0..u64::from(record_count) {
@@ -70,29 +71,29 @@ fn append_many(image: &mut Image, log: &Ring, at: LogPoint, record_count: u32) -
     next
 }
 
-fn knows_77(image: &Image, rng: &mut Rng) -> bool {
+fn has_volume_77(image: &Image, rng: &mut SeededRng) -> bool {
     let (_, outcome) = recover(Disk::new(image.clone()), rng, |_, _| {});
     outcome.expect("an intact log").0.head_epoch(VolumeId(77)) == HeadEpoch(5)
 }
 
 #[test]
-fn a_batch_of_another_chain_is_not_taken() {
-    let mut rng = Rng::new(1);
+fn batch_of_another_chain_is_ignored() {
+    let mut rng = SeededRng::new(1);
     let (mut image, log) = written(&mut rng);
     append(&mut image, &log, LogPoint { chain: log.head.chain ^ 1, ..log.head });
-    assert!(!knows_77(&image, &mut rng));
+    assert!(!has_volume_77(&image, &mut rng));
     enable(Some(Mutant::NoChain));
-    assert!(knows_77(&image, &mut rng), "the planted bug shows, so the test can fail");
+    assert!(has_volume_77(&image, &mut rng), "the NoChain mutant was not caught");
     enable(None);
     append(&mut image, &log, log.head);
-    assert!(knows_77(&image, &mut rng));
+    assert!(has_volume_77(&image, &mut rng));
 }
 
 #[test]
-fn a_hole_in_the_middle_is_damage_and_a_torn_end_is_not() {
-    let mut rng = Rng::new(2);
+fn gap_in_the_log_is_damage_but_a_torn_end_is_not() {
+    let mut rng = SeededRng::new(2);
     let (image, log) = written(&mut rng);
-    // Cells that the first record of the run passes over.
+    // The `Open` batch spans these cells without writing them.
     let skipped = log.batch_cells_max();
     let mut refused = 0;
     for lsn in log.tail.lsn..log.head.lsn {
@@ -105,7 +106,7 @@ fn a_hole_in_the_middle_is_damage_and_a_torn_end_is_not() {
                 assert!(end <= lsn && lsn < found);
                 refused += 1;
             }
-            // Only the last batch, header and block.
+            // Only corruption of the last batch (its header or its block) goes undetected.
             Ok(_) => assert!(lsn + 2 >= log.head.lsn, "cell {lsn} of {log:?}"),
             Err(other) => panic!("{other:?}"),
         }
@@ -113,10 +114,10 @@ fn a_hole_in_the_middle_is_damage_and_a_torn_end_is_not() {
     assert_eq!(refused, log.used() - 2 - (skipped - 1));
 }
 
-/// What a start found in the log is in memory block by block, and goes to cells by itself.
+/// Replayed blocks are copied out of the read buffer, and are folded without a request.
 #[test]
-fn replayed_blocks_take_what_is_counted_and_are_folded() {
-    let mut rng = Rng::new(4);
+fn replayed_blocks_own_their_memory_and_are_folded() {
+    let mut rng = SeededRng::new(4);
     let (image, _) = written(&mut rng);
     let (disk, outcome) = recover(Disk::new(image), &mut rng, |_, _| {});
     let mut rig = Rig::new(disk, outcome.expect("an intact log").0, Model::default());
@@ -124,16 +125,16 @@ fn replayed_blocks_take_what_is_counted_and_are_folded() {
     assert_eq!(dirty.blocks(), 10);
     for (_, block) in dirty.chunks().flat_map(|(_, chunk)| chunk.iter()) {
         let Content::Inline { data, .. } = &block.content else { panic!("small writes") };
-        assert!(data.is_unique(), "it keeps what it was read with");
+        assert!(data.is_unique(), "the block shares the read buffer");
     }
     rig.settle(&mut rng);
     assert_eq!((rig.store.stats().folds, rig.store.stats().memory.dirty), (1, 0));
 }
 
-/// However often a store starts without ever folding, it starts again.
+/// A store can be started any number of times without a fold.
 #[test]
 fn three_hundred_starts_do_not_fill_the_log() {
-    let mut rng = Rng::new(3);
+    let mut rng = SeededRng::new(3);
     let (mut image, _) = written(&mut rng);
     for _ in 0..300 {
         let (disk, outcome) = recover(Disk::new(image), &mut rng, |_, _| {});
@@ -142,73 +143,73 @@ fn three_hundred_starts_do_not_fill_the_log() {
     }
 }
 
-/// Whoever cannot ask the cluster about a store leaves its disk as it was: an older image does not grow
-/// by being opened.
+/// Recovery without `begin` leaves the disk unchanged, so opening a rolled-back image does not
+/// advance its log.
 #[test]
-fn a_start_in_vain_writes_nothing() {
-    let mut rng = Rng::new(3);
+fn recovery_alone_writes_nothing() {
+    let mut rng = SeededRng::new(3);
     let mut disk = Disk::new(formatted(DISK_BYTES));
     let mut ends = std::collections::BTreeSet::new();
     for _ in 0..5 {
-        ends.insert(find(&mut disk, &mut rng, |_, _| {}).expect("sound").0.log_position());
+        ends.insert(find(&mut disk, &mut rng, |_, _| {}).expect("intact").0.log_position());
     }
     assert_eq!((ends.len(), disk.writes), (1, 0));
     let (mut disk, store) = recover(disk, &mut rng, |_, _| {});
-    let begun = store.expect("sound").0.log_position();
-    assert!(ends.iter().all(|end| *end < begun), "one that serves leaves a record");
-    assert_eq!(find(&mut disk, &mut rng, |_, _| {}).expect("sound").0.log_position(), begun);
+    let opened = store.expect("intact").0.log_position();
+    assert!(ends.iter().all(|end| *end < opened), "opening writes a record");
+    assert_eq!(find(&mut disk, &mut rng, |_, _| {}).expect("intact").0.log_position(), opened);
 }
 
-/// An image was taken while the last batch of a run was in flight; the disk itself lost that batch in a crash. It must not
-/// matter how full the log was.
+/// An image contains the batch that was in flight, which the disk itself lost in a crash. The next
+/// start must end beyond that image, however full the log is.
 #[test]
-fn a_run_begins_beyond_what_the_one_before_had_in_flight() {
-    let mut rng = Rng::new(3);
+fn start_advances_the_log_beyond_any_batch_in_flight() {
+    let mut rng = SeededRng::new(3);
     let (written, log) = written(&mut rng);
-    let most = log.batch_cells_max();
-    for room in OPEN_CELLS + 1..3 * most {
+    let max_cells = log.batch_cells_max();
+    for room in OPEN_CELLS + 1..3 * max_cells {
         let (mut image, mut head) = (written.clone(), log.head);
         while log.tail.lsn + log.cells() - head.lsn > room {
             head = append_many(&mut image, &log, head, 1);
         }
         let mut older = image.clone();
-        let cells = (room - OPEN_CELLS).min(most - 1);
+        let cells = (room - OPEN_CELLS).min(max_cells - 1);
         let end = append_many(&mut older, &log, head, cells as u32 * 4096 / 20);
         assert!(end.lsn > head.lsn && end.lsn <= head.lsn + cells);
-        let found = find(&mut Disk::new(older), &mut rng, |_, _| {}).expect("sound").0;
+        let found = find(&mut Disk::new(older), &mut rng, |_, _| {}).expect("intact").0;
         assert_eq!(found.log_position(), end.lsn);
-        let begun = recover(Disk::new(image), &mut rng, |_, _| {}).1.expect("sound").0;
-        assert!(begun.log_position() > end.lsn, "with {room} cells left");
+        let opened = recover(Disk::new(image), &mut rng, |_, _| {}).1.expect("intact").0;
+        assert!(opened.log_position() > end.lsn, "with {room} cells left");
     }
 }
 
-/// A log that starts have filled makes room for what is written then.
+/// A log filled by `Open` records is folded to make room for writes.
 #[test]
-fn a_log_full_of_starts_takes_writes() {
-    let mut rng = Rng::new(3);
+fn log_full_of_open_records_accepts_writes() {
+    let mut rng = SeededRng::new(3);
     let mut image = formatted(DISK_BYTES);
     for _ in 0..30 {
         image = recover(Disk::new(image), &mut rng, |_, _| {}).0.settle();
     }
     let (disk, store) = recover(Disk::new(image), &mut rng, |_, _| {});
-    let mut rig = Rig::new(disk, store.expect("sound").0, Model::default());
+    let mut rig = Rig::new(disk, store.expect("intact").0, Model::default());
     assert!(rig.store.data_log.room() <= 1);
     rig.submit(StoreOp::OpenLayer { volume: VolumeId(1), layer: LayerId(2) });
     rig.settle(&mut rng);
     assert_eq!(rig.outstanding(), 0);
 }
 
-/// A disk that was replaced may come back: it logged on after it was heard of last, more than the new one
-/// will for long, and must not pass for the newer of the two.
+/// A replaced disk may return with a log that advanced far beyond its last known position. It must
+/// not appear newer than its replacement.
 #[test]
-fn a_store_made_anew_begins_beyond_all_that_the_one_before_logged() {
-    let mut rng = Rng::new(3);
+fn reformatted_store_starts_beyond_its_predecessor() {
+    let mut rng = SeededRng::new(3);
     let mut old = Rig::fresh(&mut rng);
-    let heard = old.store.log_position();
+    let last_known = old.store.log_position();
     let (volume, layer) = (VolumeId(1), LayerId(2));
     old.submit(StoreOp::OpenLayer { volume, layer });
     for i in 0.. {
-        if old.store.log_position() > heard + 3 * old.store.data_log.cells() {
+        if old.store.log_position() > last_known + 3 * old.store.data_log.cells() {
             break;
         }
         let (pg, version) = (pg_of(0), shoal_types::Version::new(1, i + 1));
@@ -217,11 +218,11 @@ fn a_store_made_anew_begins_beyond_all_that_the_one_before_logged() {
         old.submit(StoreOp::Write { volume, pg, layer, block: 0, version, stamp, watermark, body });
         old.settle(&mut rng);
     }
-    let image = made_anew(DISK_BYTES, heard);
-    let found = find(&mut Disk::new(image.clone()), &mut rng, |_, _| {}).expect("sound").0;
+    let image = reformatted(DISK_BYTES, last_known);
+    let found = find(&mut Disk::new(image.clone()), &mut rng, |_, _| {}).expect("intact").0;
     let (new, reached) = (found.log_position(), old.store.log_position());
-    assert!(new > reached, "{new} of the new one, {reached} of the old one");
+    assert!(new > reached, "new store at {new}, old store at {reached}");
     let (mut disk, store) = recover(Disk::new(image), &mut rng, |_, _| {});
-    let begun = store.expect("sound").0.log_position();
-    assert_eq!(find(&mut disk, &mut rng, |_, _| {}).expect("sound").0.log_position(), begun);
+    let opened = store.expect("intact").0.log_position();
+    assert_eq!(find(&mut disk, &mut rng, |_, _| {}).expect("intact").0.log_position(), opened);
 }

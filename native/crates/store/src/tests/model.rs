@@ -1,4 +1,4 @@
-//! What a store should hold: plain maps, changed by one op at a time.
+//! The reference model of a store: plain maps that are updated one op at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,17 +7,17 @@ use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId}
 
 use super::workload::BLOCKS;
 
-/// Content by the first bytes of its data: blocks are filled from a seed.
+/// The content of a block. Test data is generated from a seed, which its first bytes hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value {
     Zero,
     Data(u64),
-    /// Bytes of this checksum that nobody has.
+    /// A lost block with this checksum.
     Lost(u32),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct ModelBlock {
     pub value: Value,
     pub version: Version,
     pub epoch: PgEpoch,
@@ -25,20 +25,20 @@ pub struct Held {
 
 #[derive(Clone, Default, Debug)]
 pub struct Model {
-    pub blocks: BTreeMap<(LayerId, u64), (PgId, Held)>,
+    pub blocks: BTreeMap<(LayerId, u64), (PgId, ModelBlock)>,
     pub heads: BTreeMap<VolumeId, HeadEpoch>,
     pub pgs: BTreeMap<PgId, PgEpoch>,
-    pub marks: BTreeMap<(VolumeId, PgId), Version>,
+    pub watermarks: BTreeMap<(VolumeId, PgId), Version>,
     /// Newest versions that were raised without a block.
     pub newest: BTreeMap<(VolumeId, PgId), Version>,
     pub layers: BTreeMap<LayerId, VolumeId>,
     pub deleted: BTreeSet<LayerId>,
     pub forgotten: BTreeSet<LayerId>,
-    /// Blocks that came without their bytes in this run of the store: the very write that was lost brings them.
-    pub without_bytes: BTreeSet<(LayerId, u64)>,
-    /// Far chunks were written.
+    /// Blocks stored as lost since the last start, which the original write may still restore.
+    pub lost_blocks: BTreeSet<(LayerId, u64)>,
+    /// Whether any far chunk was written (see `workload::FAR_CHUNKS`).
     pub far: bool,
-    /// Also of volumes of which no layer is left: their rows go later.
+    /// Head epochs including those of forgotten volumes, whose rows the store removes lazily.
     pub heads_ever: BTreeMap<VolumeId, HeadEpoch>,
 }
 
@@ -53,7 +53,7 @@ impl Model {
                 self.raise_head(*volume, version.head_epoch);
                 self.raise_pg(*pg, *stamp);
                 if let Some(watermark) = watermark {
-                    self.raise_mark(*volume, *pg, *watermark);
+                    self.raise_watermark(*volume, *pg, *watermark);
                 }
             }
             StoreOp::Copy { volume, pg, layer, items } => {
@@ -64,7 +64,7 @@ impl Model {
                 self.far |= items.iter().any(|item| item.block >= BLOCKS);
                 for item in items {
                     let key = (*layer, item.block);
-                    self.note_bytes(key, !matches!(item.state, BlockState::Lost { .. }));
+                    self.track_lost(key, !matches!(item.state, BlockState::Lost { .. }));
                     let value = match &item.state {
                         BlockState::Absent => {
                             self.blocks.remove(&key);
@@ -74,14 +74,14 @@ impl Model {
                         BlockState::Data { data, .. } => Value::Data(seed_of(data)),
                         BlockState::Lost { crc } => Value::Lost(*crc),
                     };
-                    let held = Held { value, version: item.version, epoch: item.stamp };
-                    self.blocks.insert(key, (*pg, held));
+                    let stored = ModelBlock { value, version: item.version, epoch: item.stamp };
+                    self.blocks.insert(key, (*pg, stored));
                 }
             }
             StoreOp::Raise(raise) => {
                 raise.volumes.iter().for_each(|(v, e)| self.raise_head(*v, *e));
                 raise.pgs.iter().for_each(|(p, e)| self.raise_pg(*p, *e));
-                raise.watermarks.iter().for_each(|(v, p, w)| self.raise_mark(*v, *p, *w));
+                raise.watermarks.iter().for_each(|(v, p, w)| self.raise_watermark(*v, *p, *w));
                 raise.newest.iter().for_each(|(v, p, n)| self.raise_newest(*v, *p, *n));
             }
             StoreOp::OpenLayer { volume, layer } => {
@@ -94,7 +94,7 @@ impl Model {
             }
             StoreOp::DropPg { pg } => {
                 self.blocks.retain(|_, (p, _)| p != pg);
-                self.marks.retain(|(_, p), _| p != pg);
+                self.watermarks.retain(|(_, p), _| p != pg);
                 self.newest.retain(|(_, p), _| p != pg);
             }
             _ => {}
@@ -111,7 +111,7 @@ impl Model {
         epoch: PgEpoch,
         body: &Body,
     ) {
-        let mark = self.marks.get(&(volume, pg)).copied().unwrap_or_default();
+        let mark = self.watermarks.get(&(volume, pg)).copied().unwrap_or_default();
         for i in 0..u64::from(body.blocks()) {
             let value = match body {
                 Body::Zero { .. } | Body::Clear { .. } => Value::Zero,
@@ -120,25 +120,25 @@ impl Model {
             };
             let key = (layer, block + i);
             let stored = self.blocks.get(&key).map(|(_, h)| (h.version, h.epoch));
-            let lacks_it = self.without_bytes.contains(&key);
-            let takes = match stored {
-                Some((v, e)) if v == version => epoch > e || (epoch == e && lacks_it),
+            let is_lost = self.lost_blocks.contains(&key);
+            let accepts = match stored {
+                Some((v, e)) if v == version => epoch > e || (epoch == e && is_lost),
                 Some((v, _)) => version > v,
                 None => true,
             };
-            // Nothing is kept where nothing was.
-            let leaves = !matches!(body, Body::Clear { .. }) || stored.is_some();
-            if takes && leaves && version > mark {
-                self.note_bytes(key, !matches!(body, Body::Lost { .. }));
-                self.blocks.insert(key, (pg, Held { value, version, epoch }));
+            // A clear leaves an absent block absent.
+            let has_effect = !matches!(body, Body::Clear { .. }) || stored.is_some();
+            if accepts && has_effect && version > mark {
+                self.track_lost(key, !matches!(body, Body::Lost { .. }));
+                self.blocks.insert(key, (pg, ModelBlock { value, version, epoch }));
             }
         }
     }
 
-    fn note_bytes(&mut self, key: (LayerId, u64), has_them: bool) {
-        match has_them {
-            true => self.without_bytes.remove(&key),
-            false => self.without_bytes.insert(key),
+    fn track_lost(&mut self, key: (LayerId, u64), has_data: bool) {
+        match has_data {
+            true => self.lost_blocks.remove(&key),
+            false => self.lost_blocks.insert(key),
         };
     }
 
@@ -147,7 +147,7 @@ impl Model {
         self.deleted.insert(layer);
         self.blocks.retain(|(l, _), _| *l != layer);
         if self.has_only(volume, &self.deleted) {
-            self.marks.retain(|(of, _), _| *of != volume);
+            self.watermarks.retain(|(of, _), _| *of != volume);
             self.newest.retain(|(of, _), _| *of != volume);
         }
     }
@@ -160,7 +160,8 @@ impl Model {
         }
     }
 
-    /// All its layers are among these, deleted or forgotten: what is raised of it may be dropped at any time, too.
+    /// Returns whether all layers of the volume are in `gone`. The store may then drop its rows at
+    /// any time.
     fn has_only(&self, volume: VolumeId, gone: &BTreeSet<LayerId>) -> bool {
         let mut layers = self.layers.iter().filter(|(_, of)| **of == volume).peekable();
         layers.peek().is_some() && layers.all(|(layer, _)| gone.contains(layer))
@@ -179,10 +180,10 @@ impl Model {
         *seen = epoch.max(*seen);
     }
 
-    fn raise_mark(&mut self, volume: VolumeId, pg: PgId, watermark: Version) {
+    fn raise_watermark(&mut self, volume: VolumeId, pg: PgId, watermark: Version) {
         self.raise_pg(pg, PgEpoch::ZERO);
         if !self.has_only(volume, &self.deleted) {
-            let seen = self.marks.entry((volume, pg)).or_default();
+            let seen = self.watermarks.entry((volume, pg)).or_default();
             *seen = watermark.max(*seen);
         }
     }
@@ -195,7 +196,7 @@ impl Model {
     }
 }
 
-/// 4 KiB that belong to one seed.
+/// Returns the 4 KiB block that `seed` generates.
 pub fn fill(seed: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(4096);
     let mut x = seed;

@@ -1,31 +1,31 @@
-//! The index alone against a map: inserts, updates of every size, removals, pages that are halved and
-//! joined, reloads.
+//! Tests the index against a `BTreeMap`, with inserts, updates of every size, removals, page splits
+//! and merges, and reloads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use shoal_types::rng::SeededRng;
 use shoal_types::{BlockState, CopyItem, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId};
 
 use super::disk::Disk;
 use super::rig::{Rig, recover};
-use super::rng::Rng;
 use crate::codec::Seal;
 use crate::index::{ChunkKey, Entry, Group, Index, Page, Place, Stamp};
 use crate::mutants::{Mutant, enable};
 
 const UUID: [u8; 16] = [3; 16];
 
-fn random_entry(key: ChunkKey, rng: &mut Rng) -> Entry {
+fn random_entry(key: ChunkKey, rng: &mut SeededRng) -> Entry {
     let mut entry = Entry::new(key);
-    let stamp = |rng: &mut Rng| Stamp {
+    let stamp = |rng: &mut SeededRng| Stamp {
         version: Version::new(rng.below(5) as u32, rng.below(1 << 48)),
         epoch: PgEpoch(rng.below(100) as u32),
     };
     entry.base = stamp(rng);
     entry.exact = rng.one_in(4);
-    let wild = rng.one_in(4);
+    let fragmented = rng.one_in(4);
     let mut next = rng.below(1 << 30);
     for bit in 0..32 {
-        if wild {
+        if fragmented {
             next += rng.below(3);
         }
         entry.places[bit] = match rng.below(8) {
@@ -36,7 +36,7 @@ fn random_entry(key: ChunkKey, rng: &mut Rng) -> Entry {
                 Place::Cell(next)
             }
         };
-        if wild && entry.places[bit] != Place::Absent && rng.one_in(2) {
+        if fragmented && entry.places[bit] != Place::Absent && rng.one_in(2) {
             entry.groups.push(Group { mask: 1 << bit, stamp: stamp(rng) });
         }
     }
@@ -46,10 +46,10 @@ fn random_entry(key: ChunkKey, rng: &mut Rng) -> Entry {
 #[test]
 fn the_index_agrees_with_a_map() {
     for seed in 0..6 {
-        let mut rng = Rng::new(seed);
+        let mut rng = SeededRng::new(seed);
         let mut index = Index::new(&UUID);
         let mut map: BTreeMap<(u32, ChunkKey), Entry> = BTreeMap::new();
-        // It grows, shrinks and grows again: (changes, removals among ten).
+        // The index grows and shrinks twice. Each pair is (changes, removals per ten changes).
         for (changes, removals) in [(6000, 2), (4000, 8), (3000, 3), (6000, 9)] {
             for _ in 0..changes {
                 let key = ChunkKey { layer: rng.below(3) as u32, chunk: rng.below(400) as u32 };
@@ -64,7 +64,7 @@ fn the_index_agrees_with_a_map() {
         for (pg, key) in map.into_keys() {
             index.remove(pg, key);
         }
-        assert_eq!(index.page_count(), 0, "nothing needs no page");
+        assert_eq!(index.page_count(), 0, "an empty index has no pages");
     }
 }
 
@@ -73,7 +73,7 @@ fn change(
     map: &mut BTreeMap<(u32, ChunkKey), Entry>,
     (pg, key): (u32, ChunkKey),
     removals: u64,
-    rng: &mut Rng,
+    rng: &mut SeededRng,
 ) {
     let entry = match rng.below(10) < removals {
         true => Entry::new(key),
@@ -87,10 +87,10 @@ fn change(
     }
 }
 
-/// Most entries go: so do most pages. A page is not halved for the entry that just left it.
+/// Removing most entries frees most pages, and reinserting a removed entry does not split a page.
 #[test]
-fn pages_go_with_their_entries() {
-    let mut rng = Rng::new(1);
+fn removing_entries_merges_pages() {
+    let mut rng = SeededRng::new(1);
     let mut index = Index::new(&UUID);
     let entries: Vec<Entry> =
         (0..4000).map(|chunk| random_entry(ChunkKey { layer: 1, chunk }, &mut rng)).collect();
@@ -102,28 +102,29 @@ fn pages_go_with_their_entries() {
     assert!(left * 5 < full * 2, "{left} of {full} pages for a quarter of the entries");
     for entry in stay {
         index.remove(0, entry.key);
-        let joined = index.page_count();
+        let merged = index.page_count();
         index.set(0, entry);
-        assert_eq!(index.page_count(), joined, "what comes back finds room");
+        assert_eq!(index.page_count(), merged, "a reinserted entry fits");
     }
 }
 
-/// A scrub goes from page to page while they are joined and halved: it comes past everything.
+/// A scrub walks the pages while they split and merge, and must visit every entry that is not
+/// removed.
 #[test]
-fn whoever_walks_the_pages_misses_nothing_that_stays() {
+fn page_walk_visits_every_stable_entry() {
     for seed in 0..20 {
-        let mut rng = Rng::new(seed);
+        let mut rng = SeededRng::new(seed);
         let mut index = Index::new(&UUID);
         let key = |chunk| ChunkKey { layer: 1, chunk };
         for chunk in 0..1200 {
             index.set(chunk % 3, &random_entry(key(chunk), &mut rng));
         }
         let (mut at, mut seen) = (None, BTreeSet::new());
-        while let Some(page) = index.page_behind(at) {
+        while let Some(page) = index.page_after(at) {
             at = Some((page.pg(), page.last()));
             seen.extend(page.keys().map(|key| key.chunk));
             for _ in 0..60 {
-                // Every tenth chunk stays.
+                // Every tenth chunk is never changed.
                 let chunk = rng.below(1200) as u32;
                 match chunk % 10 {
                     0 => {}
@@ -148,8 +149,8 @@ fn reloaded(index: &Index) -> Index {
         assert!(Page::load(&torn, seal).is_none());
     }
     assert_eq!(again.untiled_pg(), None);
-    again.join_all();
-    assert_eq!(again.page_count(), index.page_count(), "whatever could be joined was");
+    again.merge_all();
+    assert_eq!(again.page_count(), index.page_count(), "no merge was missed");
     again
 }
 
@@ -165,10 +166,10 @@ fn compare(index: &Index, map: &BTreeMap<(u32, ChunkKey), Entry>) {
     }
 }
 
-/// A page that is missing, or there twice, is noticed.
+/// Recovery must notice a missing page.
 #[test]
-fn gaps_between_pages_are_seen() {
-    let mut rng = Rng::new(1);
+fn gaps_between_pages_are_detected() {
+    let mut rng = SeededRng::new(1);
     let mut index = Index::new(&UUID);
     for chunk in 0..2000 {
         index.set(0, &random_entry(ChunkKey { layer: 1, chunk }, &mut rng));
@@ -186,20 +187,21 @@ fn gaps_between_pages_are_seen() {
     }
 }
 
-/// A page that took in its other half is written with the next root, though nothing else in it changed.
+/// A page that absorbed its sibling is written by the next checkpoint, even if it is otherwise
+/// unchanged.
 #[test]
-fn joined_pages_outlive_a_power_cut() {
-    assert_eq!(entries_after_a_join(None), Some(true));
-    let broken = entries_after_a_join(Some(Mutant::JoinUnwritten));
-    assert_ne!(broken, Some(true), "the planted bug shows, so the test can fail");
+fn merged_pages_survive_a_power_cut() {
+    assert_eq!(entries_survive_a_merge(None), Some(true));
+    let broken = entries_survive_a_merge(Some(Mutant::JoinUnwritten));
+    assert_ne!(broken, Some(true), "the JoinUnwritten mutant was not caught");
 }
 
-/// Are all there? None: the store does not open.
-fn entries_after_a_join(bug: Option<Mutant>) -> Option<bool> {
-    let mut rng = Rng::new(1);
+/// Returns whether all entries survive a merge and a power cut, or `None` if recovery fails.
+fn entries_survive_a_merge(mutant: Option<Mutant>) -> Option<bool> {
+    let mut rng = SeededRng::new(1);
     let mut rig = Rig::fresh(&mut rng);
     let (volume, layer, pg) = (VolumeId(1), LayerId(10), PgId::new(1, 0));
-    let keep = |rig: &mut Rig, chunks: &[u32], state: BlockState, rng: &mut Rng| {
+    let copy_and_fold = |rig: &mut Rig, chunks: &[u32], state: BlockState, rng: &mut SeededRng| {
         let (version, stamp) = (Version::new(1, 1), PgEpoch(1));
         let item = |chunk: &u32| CopyItem {
             block: u64::from(*chunk) * 32,
@@ -216,7 +218,7 @@ fn entries_after_a_join(bug: Option<Mutant>) -> Option<bool> {
     rig.submit(StoreOp::OpenLayer { volume, layer });
     let mut chunks = 0;
     while rig.store.state.index.page_count() < 2 {
-        keep(&mut rig, &[chunks], BlockState::Zero, &mut rng);
+        copy_and_fold(&mut rig, &[chunks], BlockState::Zero, &mut rng);
         chunks += 1;
     }
     rig.store.checkpoint();
@@ -225,10 +227,10 @@ fn entries_after_a_join(bug: Option<Mutant>) -> Option<bool> {
     let high = rig.store.state.index.all().last().expect("two pages").1;
     let keys: Vec<u32> = high.page.keys().map(|key| key.chunk).collect();
     let mut gone = keys.iter();
-    enable(bug);
+    enable(mutant);
     while rig.store.state.index.page_count() == 2 {
-        let chunk = gone.next().expect("they are joined before one is empty");
-        keep(&mut rig, &[*chunk], BlockState::Absent, &mut rng);
+        let chunk = gone.next().expect("the pages merge before one is empty");
+        copy_and_fold(&mut rig, &[*chunk], BlockState::Absent, &mut rng);
     }
     enable(None);
     let kept = chunks as usize - (keys.len() - gone.len());

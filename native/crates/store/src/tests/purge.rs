@@ -1,13 +1,13 @@
-//! What deleted layers and dropped PGs held, and what a checkpoint replaced, goes in small steps; folds do not
-//! wait for all of a purge.
+//! Tests that purges and checkpoints free space in small steps, that folds interleave with a purge,
+//! and that a closing store abandons long jobs.
 
 use shoal_types::message::Body;
+use shoal_types::rng::SeededRng;
 use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, StoreOp, Version, VolumeId};
 
 use super::disk::Disk;
 use super::model::Model;
 use super::rig::{Rig, formatted, recover};
-use super::rng::Rng;
 use super::workload::data;
 use crate::background::Job;
 use crate::index::Page;
@@ -17,10 +17,10 @@ const VOLUME: VolumeId = VolumeId(1);
 const LAYER: LayerId = LayerId(10);
 const PG: PgId = PgId::new(1, 0);
 const CHUNKS: u64 = 10_000;
-/// A page is listed whole.
+/// A step may exceed `STEP_ENTRIES`, because it scans whole pages.
 const STEP_MAX: usize = STEP_ENTRIES + crate::index::page::ENTRIES_MAX;
 
-fn filled(rng: &mut Rng) -> Rig {
+fn filled(rng: &mut SeededRng) -> Rig {
     let (disk, store) = recover(Disk::new(formatted(64 << 20)), rng, |_, _| {});
     let mut rig = Rig::new(disk, store.expect("a fresh store").0, Model::default());
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
@@ -49,8 +49,8 @@ fn entries(rig: &Rig) -> usize {
     index.pgs().flat_map(|pg| index.pages_of(pg)).map(Page::len).sum()
 }
 
-/// To its end, one answer of the disk at a time.
-fn purge(rig: &mut Rig, rng: &mut Rng, mut at_step: impl FnMut(&mut Rig)) {
+/// Runs a purge to its end, one disk completion at a time, and checks the size of each step.
+fn purge(rig: &mut Rig, rng: &mut SeededRng, mut at_step: impl FnMut(&mut Rig)) {
     let mut left = entries(rig);
     while rig.step(rng) {
         let now = entries(rig);
@@ -65,8 +65,8 @@ fn purge(rig: &mut Rig, rng: &mut Rng, mut at_step: impl FnMut(&mut Rig)) {
 }
 
 #[test]
-fn a_layer_goes_in_small_steps() {
-    let mut rng = Rng::new(1);
+fn layer_is_purged_in_small_steps() {
+    let mut rng = SeededRng::new(1);
     let mut rig = filled(&mut rng);
     rig.submit(StoreOp::DeleteLayer { layer: LAYER });
     purge(&mut rig, &mut rng, |_| {});
@@ -74,26 +74,27 @@ fn a_layer_goes_in_small_steps() {
 }
 
 #[test]
-fn a_group_goes_in_small_steps() {
-    let mut rng = Rng::new(2);
+fn pg_is_purged_in_small_steps() {
+    let mut rng = SeededRng::new(2);
     let mut rig = filled(&mut rng);
     rig.submit(StoreOp::DropPg { pg: PG });
     purge(&mut rig, &mut rng, |_| {});
     assert_eq!(entries(&rig), 0);
 }
 
-/// A disk that is away keeps the cluster from forgetting what was deleted: the others have to remember all of
-/// it, and must not fill up with that.
+/// While a disk is offline the cluster cannot forget deleted volumes, so the other stores must
+/// remember them without filling their tables.
 #[test]
-fn little_is_left_of_a_volume_that_is_deleted_and_not_forgotten() {
-    let (volumes, groups) = (40, 64);
-    let mut rng = Rng::new(10);
+fn deleted_volume_leaves_only_small_rows() {
+    let (volumes, pgs) = (40, 64);
+    let mut rng = SeededRng::new(10);
     let mut rig = Rig::fresh(&mut rng);
     for i in 0..volumes {
         let (volume, layer) = (VolumeId(100 + i), LayerId(100 + i));
         rig.submit(StoreOp::OpenLayer { volume, layer });
-        for group in 0..groups {
-            let (pg, stamp, block) = (PgId::new(1, group), PgEpoch(1), u64::from(group) * 1024);
+        for pg_index in 0..pgs {
+            let (pg, stamp, block) =
+                (PgId::new(1, pg_index), PgEpoch(1), u64::from(pg_index) * 1024);
             let (version, body) = (Version::new(3, block + 1), data(layer, block, &[i]));
             let watermark = Some(version);
             rig.submit(StoreOp::Write {
@@ -113,14 +114,14 @@ fn little_is_left_of_a_volume_that_is_deleted_and_not_forgotten() {
             rig = restarted(rig, &mut rng);
             rig.settle(&mut rng);
         }
-        assert!(rig.store.marks().is_empty(), "of {volume}");
+        assert!(rig.store.watermarks().is_empty(), "of {volume}");
     }
     rig.store.fold();
     rig.settle(&mut rng);
     let mut rig = restarted(rig, &mut rng);
-    let most = 40 * volumes + 20 * u64::from(groups);
+    let limit = 40 * volumes + 20 * u64::from(pgs);
     let bytes = rig.store.state.tables.bytes();
-    assert!(bytes < most, "{bytes} of {most} bytes, as the logs have it");
+    assert!(bytes < limit, "{bytes} of {limit} bytes after replay");
     assert_eq!(rig.store.layers().len() as u64, volumes, "late writes are refused");
     assert_eq!(rig.store.head_epoch(VolumeId(100)), HeadEpoch(3), "and so are old heads");
     rig.submit(StoreOp::ForgetLayer { layer: LayerId(100) });
@@ -128,28 +129,28 @@ fn little_is_left_of_a_volume_that_is_deleted_and_not_forgotten() {
     assert_eq!(rig.store.layers().len() as u64, volumes - 1);
 }
 
-fn restarted(rig: Rig, rng: &mut Rng) -> Rig {
+fn restarted(rig: Rig, rng: &mut SeededRng) -> Rig {
     let (disk, store) = recover(Disk::new(rig.disk.power_cut(rng)), rng, |_, _| {});
-    Rig::new(disk, store.expect("a sound disk").0, Model::default())
+    Rig::new(disk, store.expect("an intact disk").0, Model::default())
 }
 
-/// Requests come in all the time, also where the disk has nothing to do.
+/// The store must yield between steps even if no disk command is in flight.
 #[test]
-fn others_are_served_between_the_steps_on_an_idle_disk() {
-    let mut rng = Rng::new(9);
+fn purge_yields_on_an_idle_disk() {
+    let mut rng = SeededRng::new(9);
     let mut rig = filled(&mut rng);
     let small = LayerId(11);
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: small });
     rig.submit(StoreOp::DeleteLayer { layer: small });
     rig.settle(&mut rng);
     let steps = CHUNKS / STEP_MAX as u64;
-    assert!(rig.rests >= steps, "{} of {steps}", rig.rests);
+    assert!(rig.yields >= steps, "{} of {steps}", rig.yields);
 }
 
-/// The log would fill up, and writes would wait for the end of the purge.
+/// Otherwise the log would fill up, and writes would wait for the end of the purge.
 #[test]
-fn a_fold_comes_between() {
-    let mut rng = Rng::new(3);
+fn fold_interleaves_with_a_purge() {
+    let mut rng = SeededRng::new(3);
     let mut rig = filled(&mut rng);
     let other = LayerId(11);
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: other });
@@ -169,10 +170,10 @@ fn a_fold_comes_between() {
     assert_eq!(entries(&rig) as u64, seq - CHUNKS);
 }
 
-/// The same, where a purge finds next to nothing: it looks through the whole index all the same.
+/// A purge scans the whole index even if it finds almost nothing.
 #[test]
-fn a_fold_comes_between_where_little_is_dead() {
-    let mut rng = Rng::new(5);
+fn fold_interleaves_with_a_purge_that_finds_little() {
+    let mut rng = SeededRng::new(5);
     let mut rig = filled(&mut rng);
     let small = LayerId(11);
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: small });
@@ -187,16 +188,16 @@ fn a_fold_comes_between_where_little_is_dead() {
     let mut between = false;
     purge(&mut rig, &mut rng, |rig| {
         let background = &rig.store.background;
-        between |= background.fold().is_some() && background.purge_is_near();
+        between |= background.fold().is_some() && background.purge_is_pending();
     });
     assert!(between, "the fold waited for the end of the purge");
     assert_eq!(entries(&rig), CHUNKS as usize);
 }
 
-/// A disk that is taken out, or a process that ends, waits for no purge: the next start goes on with it.
+/// Closing does not wait for a purge; the next start resumes it.
 #[test]
-fn a_store_that_closes_leaves_the_rest_of_a_purge() {
-    let mut rng = Rng::new(6);
+fn close_abandons_a_purge() {
+    let mut rng = SeededRng::new(6);
     let mut rig = filled(&mut rng);
     let other = LayerId(11);
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: other });
@@ -207,27 +208,27 @@ fn a_store_that_closes_leaves_the_rest_of_a_purge() {
     }
     let (left, folds) = (entries(&rig), rig.store.stats().folds);
     rig.store.close();
-    let mut answers = 0;
+    let mut completions = 0;
     while rig.step(&mut rng) {
-        answers += 1;
+        completions += 1;
     }
     assert!(rig.store.is_idle());
-    assert!(answers < 30, "{answers} answers until it is at rest");
-    assert_eq!(rig.store.stats().folds, folds + 1, "what the log holds is folded");
+    assert!(completions < 30, "{completions} completions until idle");
+    assert_eq!(rig.store.stats().folds, folds + 1, "the log was folded");
     assert!(entries(&rig) + STEP_MAX > left, "{left} entries became {}", entries(&rig));
     let cut = Disk::new(rig.disk.power_cut(&mut rng));
     let (disk, store) = recover(cut, &mut rng, |_, _| {});
-    let mut rig = Rig::new(disk, store.expect("a sound disk").0, Model::default());
+    let mut rig = Rig::new(disk, store.expect("an intact disk").0, Model::default());
     assert!(entries(&rig) > CHUNKS as usize / 2, "the start itself frees nothing");
     rig.settle(&mut rng);
-    assert_eq!(entries(&rig), 1, "the other layer's");
+    assert_eq!(entries(&rig), 1, "only the other layer's entry is left");
 }
 
-/// Both may take minutes on a slow disk: all that changed in the index, and all that memory holds.
+/// Either job may take minutes on a slow disk.
 #[test]
-fn a_store_that_closes_leaves_a_checkpoint_and_a_fold_that_takes_long() {
+fn close_abandons_a_checkpoint_and_a_slow_fold() {
     for folds in [false, true] {
-        let mut rng = Rng::new(7);
+        let mut rng = SeededRng::new(7);
         let mut rig = filled(&mut rng);
         (0..CHUNKS).for_each(|chunk| write(&mut rig, LAYER, chunk * 32 + 1, CHUNKS + 1 + chunk));
         if folds {
@@ -235,36 +236,36 @@ fn a_store_that_closes_leaves_a_checkpoint_and_a_fold_that_takes_long() {
         } else {
             rig.store.checkpoint()
         }
-        let is_it = |rig: &Rig| match &rig.store.background.job {
+        let is_running = |rig: &Rig| match &rig.store.background.job {
             Some(Job::Fold(_)) => folds && rig.outstanding() == 0,
             Some(Job::Checkpoint(_)) => !folds && rig.outstanding() == 0,
             _ => false,
         };
-        while !is_it(&rig) {
+        while !is_running(&rig) {
             assert!(rig.step(&mut rng));
         }
         if folds {
-            assert!(!rig.store.is_idle(), "it folds");
-            let due = rig.store.next_deadline().expect("not for ever");
+            assert!(!rig.store.is_idle(), "a fold is running");
+            let due = rig.store.next_deadline().expect("the fold has a deadline");
             rig.store.tick(due);
         } else {
             rig.store.close();
         }
         while rig.step(&mut rng) {}
         assert!(rig.store.is_idle());
-        assert!(rig.store.background.is_running(), "it was not at its end");
+        assert!(rig.store.background.is_running(), "the job was abandoned");
         let cut = Disk::new(rig.disk.power_cut(&mut rng));
         let (disk, store) = recover(cut, &mut rng, |_, _| {});
-        let mut rig = Rig::new(disk, store.expect("a sound disk").0, Model::default());
+        let mut rig = Rig::new(disk, store.expect("an intact disk").0, Model::default());
         rig.settle(&mut rng);
         assert_eq!(entries(&rig), CHUNKS as usize);
     }
 }
 
-/// As long as the disk has anything to answer: here one read, all the time.
+/// One read is kept in flight throughout, so that the store yields after each slice.
 #[test]
-fn what_a_checkpoint_replaced_goes_in_small_steps() {
-    let mut rng = Rng::new(4);
+fn checkpoint_frees_old_pages_in_small_steps() {
+    let mut rng = SeededRng::new(4);
     let mut rig = filled(&mut rng);
     rig.store.checkpoint();
     let (volume, pg, layer, block) = (VOLUME, PG, LAYER, CHUNKS * 32);
@@ -277,11 +278,12 @@ fn what_a_checkpoint_replaced_goes_in_small_steps() {
     rig.store.fold();
     rig.settle(&mut rng);
     let state = &rig.store.state;
-    let numbers = state.tables.pg_number(PG).zip(state.tables.live_layer(LAYER)).expect("known");
+    let numbers =
+        state.tables.pg_number(PG).zip(state.tables.live_layer(LAYER)).expect("registered");
     let found = state.index.find(numbers.0, numbers.1, block).expect("folded");
     let crate::index::Place::Cell(cell) = found.place else { panic!("{found:?}") };
-    rig.disk.held = Some(cell);
-    rig.ask(StoreOp::Read { pg, layer, block, blocks: 1 });
+    rig.disk.stalled_cell = Some(cell);
+    rig.submit_read(StoreOp::Read { pg, layer, block, blocks: 1 });
     let (before, pages) = (rig.store.stats().checkpoints, rig.store.state.index.page_count());
     rig.store.checkpoint();
     let (mut free, mut steps) = (rig.store.state.space.free(), 0);
@@ -290,7 +292,7 @@ fn what_a_checkpoint_replaced_goes_in_small_steps() {
             rig.drain();
         }
         let now = rig.store.state.space.free();
-        assert!(now <= free + 4, "{} images went at once", now - free);
+        assert!(now <= free + 4, "{} images were freed at once", now - free);
         steps += u64::from(now > free);
         free = now;
     }

@@ -1,17 +1,18 @@
-//! Long random runs against the model, with folds, checkpoints and clean restarts.
+//! Compares long random workloads with the model, including folds, checkpoints and clean restarts.
 
 use shoal_types::message::BlockState;
+use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, StoreError, StoreOp, StoreReply};
 
 use super::disk::Disk;
 use super::model::{Model, Value, seed_of};
 use super::rig::{Rig, recover};
-use super::rng::{Rng, effort};
+use super::rng::effort;
 use super::snapshot::identify;
 use super::workload::{BLOCKS, Workload, pg_of};
 
 fn run(seed: u64, ops: u64) {
-    let mut rng = Rng::new(seed);
+    let mut rng = SeededRng::new(seed);
     let mut rig = match seed % 3 {
         0 => Rig::crowded(120 + seed * 20, &mut rng),
         _ => Rig::fresh(&mut rng),
@@ -27,38 +28,39 @@ fn run(seed: u64, ops: u64) {
             _ => {}
         }
         if rng.one_in(3) {
-            reads.push(Asked::new(&mut rig, &mut rng, &workload));
+            reads.push(PendingRead::new(&mut rig, &mut rng, &workload));
         }
         while rig.outstanding() > rng.below(12) as usize && rig.step(&mut rng) {}
         if i % 50 == 49 {
             rig.settle(&mut rng);
-            reads.drain(..).for_each(|read: Asked| read.check(&mut rig));
+            reads.drain(..).for_each(|read: PendingRead| read.check(&mut rig));
             rig = compare(rig, &mut rng, i % 100 == 99);
         }
     }
 }
 
-/// A read that runs while writes, folds and checkpoints do.
-struct Asked {
+/// A read that runs concurrently with writes, folds and checkpoints.
+struct PendingRead {
     token: u64,
     ops: usize,
     layer: LayerId,
     block: u64,
 }
 
-impl Asked {
-    fn new(rig: &mut Rig, rng: &mut Rng, workload: &Workload) -> Self {
+impl PendingRead {
+    fn new(rig: &mut Rig, rng: &mut SeededRng, workload: &Workload) -> Self {
         let (layer, _) = workload.layers[rng.below(workload.layers.len() as u64) as usize];
         let block = rng.below(BLOCKS);
         let blocks = (1 + rng.below(20)).min(64 - block % 64) as u32;
         let ops = rig.ops.len();
-        let token = rig.ask(StoreOp::Read { pg: pg_of(block), layer, block, blocks });
+        let token = rig.submit_read(StoreOp::Read { pg: pg_of(block), layer, block, blocks });
         Self { token, ops, layer, block }
     }
 
-    /// Each block is as some moment since the read was asked for would have it.
+    /// Checks that each block has a value that it held at some point after the read was submitted.
     fn check(self, rig: &mut Rig) {
-        let reply = rig.replies.remove(&self.token).expect("at rest every read is answered");
+        let reply =
+            rig.replies.remove(&self.token).expect("an idle store has completed every read");
         let moments: Vec<Model> = (self.ops..=rig.ops.len()).map(|n| rig.model_at(n)).collect();
         let StoreReply::Blocks(blocks) = (match reply {
             Err(StoreError::NoLayer) => {
@@ -76,7 +78,7 @@ impl Asked {
                 BlockState::Absent => None,
                 BlockState::Zero => Some(Value::Zero),
                 BlockState::Data { data, .. } => Some(Value::Data(seed_of(&data))),
-                BlockState::Lost { .. } => panic!("told to a reader"),
+                BlockState::Lost { .. } => panic!("a read never returns `Lost`"),
             };
             let key = (self.layer, block);
             let mut then = moments.iter().map(|m| m.blocks.get(&key).map(|(_, h)| h.value));
@@ -85,8 +87,8 @@ impl Asked {
     }
 }
 
-/// At rest the store holds exactly what the model does, before and after a restart.
-fn compare(mut rig: Rig, rng: &mut Rng, restart: bool) -> Rig {
+/// Checks that the idle store equals the model, optionally after a restart.
+fn compare(mut rig: Rig, rng: &mut SeededRng, restart: bool) -> Rig {
     rig.settle(rng);
     let model = rig.model_at(rig.ops.len());
     let mut next = if restart {

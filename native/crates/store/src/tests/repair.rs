@@ -1,30 +1,31 @@
-//! Repairs that meet a newer write of their block, which a fold may put into the very cell that was bad.
+//! Races a repair against a newer write of the same block, which a fold may put into the corrupt
+//! cell.
 
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
 use shoal_types::message::Body;
+use shoal_types::rng::SeededRng;
 use shoal_types::{BlockState, LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId};
 
 use super::model::{fill, seed_of};
 use super::rig::Rig;
-use super::rng::Rng;
 use super::workload::data;
 use crate::index::Place;
 
 const VOLUME: VolumeId = VolumeId(1);
 const LAYER: LayerId = LayerId(10);
 const PG: PgId = PgId::new(1, 0);
-/// The block that rots, and what is written over it.
+/// The block to corrupt, and the seed of the data that overwrites it.
 const BAD: u64 = 3;
 const NEWER: u64 = 3333;
 
-fn fresh(rng: &mut Rng) -> Rig {
+fn fresh(rng: &mut SeededRng) -> Rig {
     let mut rig = Rig::fresh(rng);
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
     rig
 }
 
-/// Each write has a newer version than all before; says which op it is.
+/// Submits a write with a new version, and returns its index in `rig.ops`.
 fn write(rig: &mut Rig, block: u64, body: Body) -> usize {
     let (volume, pg, layer, stamp) = (VOLUME, PG, LAYER, PgEpoch(1));
     let seq = rig.ops.len() as u64 + 1;
@@ -37,13 +38,13 @@ fn write_data(rig: &mut Rig, block: u64, seed: u64) -> usize {
     write(rig, block, data(LAYER, block, &[seed]))
 }
 
-fn fold(rig: &mut Rig, rng: &mut Rng) {
+fn fold(rig: &mut Rig, rng: &mut SeededRng) {
     rig.store.fold();
     rig.settle(rng);
 }
 
-/// Blocks up to here are written, until a fold gives nothing back any more.
-fn fill_disk(rig: &mut Rig, rng: &mut Rng) {
+/// Writes blocks until neither a fold nor a checkpoint frees any more space.
+fn fill_disk(rig: &mut Rig, rng: &mut SeededRng) {
     let (mut block, mut before) = (0, u64::MAX);
     while block != before {
         before = block;
@@ -60,37 +61,38 @@ fn fill_disk(rig: &mut Rig, rng: &mut Rng) {
     }
 }
 
-/// The block's cell goes bad, and the repair with what it held is asked for.
-fn ask_for_repair(rig: &mut Rig) -> u64 {
+/// Corrupts the block's cell and submits a repair with its original data.
+fn corrupt_and_repair(rig: &mut Rig) -> u64 {
     let state = &rig.store.state;
     let (pg, layer) = (state.tables.pg_number(PG), state.tables.live_layer(LAYER));
-    let found = state.index.find(pg.expect("known"), layer.expect("known"), BAD);
+    let found = state.index.find(pg.expect("registered"), layer.expect("registered"), BAD);
     let Place::Cell(cell) = found.expect("written").place else { panic!("it was folded") };
     rig.disk.rot(cell * 4096 + 9, 1);
     let data = Bytes::from(fill(1000 + BAD));
     let crc = block_crc(LAYER, BAD, &data);
-    rig.ask(StoreOp::Repair { pg: PG, layer: LAYER, block: BAD, data, crc, in_sync: true })
+    rig.submit_read(StoreOp::Repair { pg: PG, layer: LAYER, block: BAD, data, crc, in_sync: true })
 }
 
-/// The repair was answered, the write was acknowledged, and its bytes are what is read.
-fn keeps_the_write(mut rig: Rig, repair: u64, overwrite: usize, rng: &mut Rng) {
+/// Asserts that the repair completed, the write was acknowledged, and a read returns the written
+/// data.
+fn assert_write_survives(mut rig: Rig, repair: u64, overwrite: usize, rng: &mut SeededRng) {
     assert!(rig.replies.remove(&repair).is_some(), "a repair is always answered");
     assert_eq!(rig.ops[overwrite].1, Some(Ok(())));
     fold(&mut rig, rng);
     let read = StoreOp::Read { pg: PG, layer: LAYER, block: BAD, blocks: 1 };
     let Ok(StoreReply::Blocks(blocks)) = rig.read(read, rng) else { panic!("unreadable") };
     let BlockState::Data { data, .. } = &blocks[0] else { panic!("{blocks:?}") };
-    assert_eq!(seed_of(data), NEWER, "an acknowledged write is gone");
+    assert_eq!(seed_of(data), NEWER, "an acknowledged write was lost");
 }
 
-/// On a full disk, where a write of a new block waits for a fold between the overwrite and the repair.
+/// On a full disk, a write of a new block waits for a fold between the overwrite and the repair.
 #[test]
-fn behind_a_write_that_waits_for_space_it_keeps_the_newer_bytes() {
+fn repair_after_a_write_waiting_for_space_keeps_the_newer_data() {
     for seed in 0..40 {
-        let mut rng = Rng::new(seed + 1);
+        let mut rng = SeededRng::new(seed + 1);
         let mut rig = fresh(&mut rng);
         fill_disk(&mut rig, &mut rng);
-        let repair = ask_for_repair(&mut rig);
+        let repair = corrupt_and_repair(&mut rig);
         for _ in 0..seed % 5 {
             rig.step(&mut rng);
         }
@@ -99,23 +101,23 @@ fn behind_a_write_that_waits_for_space_it_keeps_the_newer_bytes() {
         write(&mut rig, 100, Body::Zero { blocks: 8 });
         write(&mut rig, 60_000, data(LAYER, 60_000, &[1, 2, 3, 4]));
         rig.settle(&mut rng);
-        keeps_the_write(rig, repair, overwrite, &mut rng);
+        assert_write_survives(rig, repair, overwrite, &mut rng);
     }
 }
 
-/// Log and memory are full, and ops wait for folds.
+/// The log and memory are full, so ops wait for folds.
 #[test]
-fn in_a_long_queue_it_keeps_the_newer_bytes() {
+fn repair_in_a_long_queue_keeps_the_newer_data() {
     for seed in 0..40 {
-        let mut rng = Rng::new(seed + 1);
+        let mut rng = SeededRng::new(seed + 1);
         let mut rig = fresh(&mut rng);
         for block in 0..600 {
             write_data(&mut rig, block, 1000 + block);
         }
         rig.settle(&mut rng);
         fold(&mut rig, &mut rng);
-        let repair = ask_for_repair(&mut rig);
-        // The first look is over, the second one is under way.
+        let repair = corrupt_and_repair(&mut rig);
+        // The repair's first read completes, and its retry is in flight.
         rig.step(&mut rng);
         let mut overwrite = 0;
         for i in 0..800 {
@@ -126,6 +128,6 @@ fn in_a_long_queue_it_keeps_the_newer_bytes() {
         }
         rig.settle(&mut rng);
         assert!(rig.ops.iter().all(|op| op.1 == Some(Ok(()))));
-        keeps_the_write(rig, repair, overwrite, &mut rng);
+        assert_write_survives(rig, repair, overwrite, &mut rng);
     }
 }

@@ -1,20 +1,21 @@
-//! A store on a simulated disk, and the check of what it holds against the model.
+//! The test rig: drives a store on a simulated disk and records its ops for comparison with the
+//! model.
 
 use std::collections::BTreeMap;
 
+use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, PgEpoch, StoreError, StoreOp, StoreReply, Version, VolumeId};
 
 use super::disk::{Disk, Image};
 use super::model::Model;
-use super::rng::Rng;
 use crate::{
-    Budget, Figures, Format, FormatParams, Found, Identity, Output, Params, Recovery,
-    RecoveryError, Store,
+    Budget, Format, FormatParams, Identity, Output, Params, RecoveredStore, Recovery,
+    RecoveryError, RecoveryStats, Store,
 };
 
 pub const DISK_BYTES: u64 = 8 << 20;
-/// Answers that a run may take before it counts as stuck.
-const PATIENCE: u64 = 2_000_000;
+/// Number of disk completions after which a store counts as stuck.
+const COMPLETIONS_MAX: u64 = 2_000_000;
 
 pub fn identity() -> Identity {
     Identity {
@@ -38,14 +39,14 @@ pub fn params(image_bytes: u64, start_id: u64) -> Params {
 }
 
 pub fn formatted(bytes: u64) -> Image {
-    made_anew(bytes, 0)
+    reformatted(bytes, 0)
 }
 
-pub fn made_anew(bytes: u64, log_beyond: u64) -> Image {
-    let params = FormatParams { identity: identity(), device_bytes: bytes, log_beyond };
+pub fn reformatted(bytes: u64, previous_log_position: u64) -> Image {
+    let params = FormatParams { identity: identity(), device_bytes: bytes, previous_log_position };
     let mut format = Format::new(params).expect("large enough");
     let mut disk = Disk::new(Image::blank(bytes));
-    let mut rng = Rng::new(1);
+    let mut rng = SeededRng::new(1);
     loop {
         while let Some(io) = format.poll() {
             disk.issue(io);
@@ -54,18 +55,18 @@ pub fn made_anew(bytes: u64, log_beyond: u64) -> Image {
             outcome.expect("a healthy disk");
             return disk.settle();
         }
-        let (id, bytes) = disk.answer_one(&mut rng).expect("a format that is not stuck");
+        let (id, bytes) = disk.complete_one(&mut rng).expect("a format that is not stuck");
         format.on_io(id, Ok(bytes));
     }
 }
 
-/// Recovers to the end, and begins a run; `at_step` sees the disk before each answer.
+/// Recovers and opens a store. `at_step` sees the disk before each completion.
 pub fn recover(
     mut disk: Disk,
-    rng: &mut Rng,
-    mut at_step: impl FnMut(&Disk, &mut Rng),
-) -> (Disk, Result<(Box<Store>, Figures), RecoveryError>) {
-    let (found, figures) = match find(&mut disk, rng, &mut at_step) {
+    rng: &mut SeededRng,
+    mut at_step: impl FnMut(&Disk, &mut SeededRng),
+) -> (Disk, Result<(Box<Store>, RecoveryStats), RecoveryError>) {
+    let (found, stats) = match find(&mut disk, rng, &mut at_step) {
         Ok(found) => found,
         Err(error) => return (disk, Err(error)),
     };
@@ -76,20 +77,20 @@ pub fn recover(
         }
         at_step(&disk, rng);
         if let Some(store) = opening.take() {
-            return (disk, store.map(|store| (store, figures)).map_err(RecoveryError::Io));
+            return (disk, store.map(|store| (store, stats)).map_err(RecoveryError::Io));
         }
-        let (id, bytes) = disk.answer_one(rng).expect("an opening that is not stuck");
+        let (id, bytes) = disk.complete_one(rng).expect("an opening that is not stuck");
         opening.on_io(id, Ok(bytes));
     }
 }
 
-/// What a start finds on the disk.
+/// Recovers a store without opening it.
 pub fn find(
     disk: &mut Disk,
-    rng: &mut Rng,
-    mut at_step: impl FnMut(&Disk, &mut Rng),
-) -> Result<(Found, Figures), RecoveryError> {
-    let mut recovery = Recovery::new(params(disk.bytes(), rng.next()));
+    rng: &mut SeededRng,
+    mut at_step: impl FnMut(&Disk, &mut SeededRng),
+) -> Result<(RecoveredStore, RecoveryStats), RecoveryError> {
+    let mut recovery = Recovery::new(params(disk.bytes(), rng.next_u64()));
     loop {
         while let Some(io) = recovery.poll() {
             disk.issue(io);
@@ -98,46 +99,46 @@ pub fn find(
             return outcome;
         }
         at_step(disk, rng);
-        let (id, bytes) = disk.answer_one(rng).expect("a recovery that is not stuck");
+        let (id, bytes) = disk.complete_one(rng).expect("a recovery that is not stuck");
         recovery.on_io(id, Ok(bytes));
     }
 }
 
-/// A store at work, and what was asked of it since it was last known exactly.
+/// A running store, its last verified state, and the ops submitted since.
 pub struct Rig {
     pub disk: Disk,
     pub store: Box<Store>,
     pub base: Model,
-    /// Mutations since `base`, with their results as far as they are known.
+    /// The mutations since `base`, each with its result once it has completed.
     pub ops: Vec<(StoreOp, Option<Result<(), StoreError>>)>,
     next_read: u64,
-    /// How often the store let others go first.
-    pub rests: u64,
+    /// Number of times that the store returned `Output::More`.
+    pub yields: u64,
     pub replies: BTreeMap<u64, Result<StoreReply, StoreError>>,
 }
 
-/// Tokens of reads start here.
+/// The first token of reads; lower tokens are indexes into `ops`.
 const READS: u64 = 1 << 40;
 
 impl Rig {
     pub fn new(disk: Disk, store: Box<Store>, base: Model) -> Self {
         let replies = BTreeMap::new();
-        Self { disk, store, base, ops: Vec::new(), next_read: READS, rests: 0, replies }
+        Self { disk, store, base, ops: Vec::new(), next_read: READS, yields: 0, replies }
     }
 
-    pub fn fresh(rng: &mut Rng) -> Self {
+    pub fn fresh(rng: &mut SeededRng) -> Self {
         let (disk, store) = recover(Disk::new(formatted(DISK_BYTES)), rng, |_, _| {});
         Self::new(disk, store.expect("a fresh store").0, Model::default())
     }
 
-    /// A store with only about `free` cells left, so that what is freed is soon used again.
-    pub fn crowded(free: u64, rng: &mut Rng) -> Self {
+    /// Returns a store with only about `free` cells left, so that freed cells are soon reused.
+    pub fn crowded(free: u64, rng: &mut SeededRng) -> Self {
         let mut rig = Self::fresh(rng);
         let (volume, layer, pg) = (VolumeId(3), LayerId(99), shoal_types::PgId::new(9, 9));
         rig.submit(StoreOp::OpenLayer { volume, layer });
         let mut block = 0;
         while rig.store.state.space.free() > free + 40 {
-            // No two blocks of the whole test hold the same bytes.
+            // Every block in the test has unique content.
             let seeds: Vec<u64> = (0..32).map(|i| (1 << 50) + block + i).collect();
             let body = super::workload::data(layer, block, &seeds);
             let version = Version::new(1, block + 1);
@@ -172,7 +173,7 @@ impl Rig {
         self.ops.iter().rev().take_while(|(_, r)| r.is_none()).count()
     }
 
-    /// Takes everything that the store puts out.
+    /// Polls the store until it has no more output.
     pub fn drain(&mut self) {
         while let Some(output) = self.store.poll() {
             match output {
@@ -180,42 +181,42 @@ impl Rig {
                 Output::Done { token, result } if token >= READS => {
                     self.replies.insert(token, result);
                 }
-                Output::Done { token, result } => self.note(token as usize, result),
-                Output::More => self.rests += 1,
+                Output::Done { token, result } => self.record_result(token as usize, result),
+                Output::More => self.yields += 1,
             }
         }
     }
 
-    fn note(&mut self, op: usize, result: Result<StoreReply, StoreError>) {
+    fn record_result(&mut self, op: usize, result: Result<StoreReply, StoreError>) {
         let slot = &mut self.ops[op].1;
-        assert!(slot.is_none(), "an op is done once");
+        assert!(slot.is_none(), "an op completes once");
         *slot = Some(result.map(|_| ()));
         if slot == &Some(Ok(())) {
             let earlier = self.ops[..op].iter();
-            assert!(earlier.clone().all(|(_, r)| r.is_some()), "done in order");
+            assert!(earlier.clone().all(|(_, r)| r.is_some()), "ops complete in order");
         }
     }
 
-    /// Answers one disk command; false if none is out.
-    pub fn step(&mut self, rng: &mut Rng) -> bool {
-        let Some((id, bytes)) = self.disk.answer_one(rng) else { return false };
+    /// Completes one disk command. Returns false if none is in flight.
+    pub fn step(&mut self, rng: &mut SeededRng) -> bool {
+        let Some((id, bytes)) = self.disk.complete_one(rng) else { return false };
         self.store.on_io(id, Ok(bytes));
         self.drain();
         true
     }
 
-    pub fn settle(&mut self, rng: &mut Rng) {
+    pub fn settle(&mut self, rng: &mut SeededRng) {
         self.drain();
-        let mut patience = PATIENCE;
+        let mut remaining = COMPLETIONS_MAX;
         while self.step(rng) {
-            patience -= 1;
-            assert!(patience > 0, "the store never comes to rest");
+            remaining -= 1;
+            assert!(remaining > 0, "the store never becomes idle");
         }
-        assert!(self.store.is_idle(), "nothing is out, so nothing waits: {:?}", self.store.stats());
-        assert!(self.ops.iter().all(|(_, r)| r.is_some()), "every op is answered");
+        assert!(self.store.is_idle(), "busy without I/O in flight: {:?}", self.store.stats());
+        assert!(self.ops.iter().all(|(_, r)| r.is_some()), "every op completes");
     }
 
-    pub fn ask(&mut self, op: StoreOp) -> u64 {
+    pub fn submit_read(&mut self, op: StoreOp) -> u64 {
         let token = self.next_read;
         self.next_read += 1;
         self.store.submit(token, op);
@@ -223,22 +224,22 @@ impl Rig {
         token
     }
 
-    /// Runs a read or list to its end.
-    pub fn read(&mut self, op: StoreOp, rng: &mut Rng) -> Result<StoreReply, StoreError> {
-        let token = self.ask(op);
+    /// Runs a read or list to completion.
+    pub fn read(&mut self, op: StoreOp, rng: &mut SeededRng) -> Result<StoreReply, StoreError> {
+        let token = self.submit_read(op);
         while !self.replies.contains_key(&token) {
             assert!(self.step(rng), "the read is stuck");
         }
-        self.replies.remove(&token).expect("just seen")
+        self.replies.remove(&token).expect("checked above")
     }
 
-    /// Ops that were acknowledged, as a prefix; all that were submitted.
+    /// Returns the length of the acknowledged prefix of `ops`, and the number submitted.
     pub fn prefix(&self) -> (usize, usize) {
         let acked = self.ops.iter().rposition(|(_, r)| r == &Some(Ok(())));
         (acked.map_or(0, |i| i + 1), self.ops.len())
     }
 
-    /// The model after the first `count` ops, without those that were refused.
+    /// Returns the model after the first `count` ops, excluding rejected ones.
     pub fn model_at(&self, count: usize) -> Model {
         let mut model = self.base.clone();
         for (op, result) in &self.ops[..count] {

@@ -1,26 +1,28 @@
-//! A scrub finds every damaged cell that anything relies on; repairs bring back what was there.
+//! Tests that a scrub finds every corrupt cell that is in use, and that repairs restore the
+//! original content.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
+use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, PgEpoch, PgId, StoreError, StoreOp, Version, VolumeId};
 
 use super::disk::{Disk, Image};
 use super::model::{Model, Value, fill};
 use super::rig::{DISK_BYTES, Rig, formatted, recover};
-use super::rng::{Rng, effort};
+use super::rng::effort;
 use super::snapshot::identify;
 use super::workload::{Workload, data, pg_of};
 use crate::index::Place;
-use crate::scrub::PAGES_AT_ONCE;
-use crate::{BadBlock, Scrub, ScrubFigures, ScrubStep};
+use crate::scrub::PAGES_PER_STEP;
+use crate::{BadBlock, Scrub, ScrubStats, ScrubStep};
 
-/// Tokens of scrubs, far above those of a rig's reads.
+/// The first token of scrubs, far above those of the rig's reads.
 const SCRUB_TOKENS: u64 = 1 << 50;
 
-/// A store that worked for a while and is at rest, all of it folded.
-fn worked(seed: u64, rng: &mut Rng) -> Rig {
+/// Returns an idle, fully folded store after a random workload.
+fn used_store(seed: u64, rng: &mut SeededRng) -> Rig {
     let mut rig = if seed.is_multiple_of(2) { Rig::fresh(rng) } else { Rig::crowded(300, rng) };
     let mut workload = Workload::new();
     for i in 0..250 {
@@ -38,19 +40,28 @@ fn worked(seed: u64, rng: &mut Rng) -> Rig {
     rig
 }
 
-fn scrub(rig: &mut Rig, rng: &mut Rng) -> (BTreeSet<BadBlock>, ScrubFigures) {
-    play(Scrub::new(None, 0, SCRUB_TOKENS), rig, rng)
+fn scrub(rig: &mut Rig, rng: &mut SeededRng) -> (BTreeSet<BadBlock>, ScrubStats) {
+    run_scrub(Scrub::new(None, 0, SCRUB_TOKENS), rig, rng)
 }
 
-fn play(mut scrub: Scrub, rig: &mut Rig, rng: &mut Rng) -> (BTreeSet<BadBlock>, ScrubFigures) {
-    let bad = play_until(&mut scrub, u64::MAX, rig, rng);
-    (bad, scrub.figures())
+fn run_scrub(
+    mut scrub: Scrub,
+    rig: &mut Rig,
+    rng: &mut SeededRng,
+) -> (BTreeSet<BadBlock>, ScrubStats) {
+    let bad = run_until(&mut scrub, u64::MAX, rig, rng);
+    (bad, scrub.stats())
 }
 
-/// Until its end, or until it has checked so many blocks.
-fn play_until(scrub: &mut Scrub, blocks: u64, rig: &mut Rig, rng: &mut Rng) -> BTreeSet<BadBlock> {
+/// Runs a scrub until it finishes or has checked `blocks` blocks.
+fn run_until(
+    scrub: &mut Scrub,
+    blocks: u64,
+    rig: &mut Rig,
+    rng: &mut SeededRng,
+) -> BTreeSet<BadBlock> {
     let mut bad = BTreeSet::new();
-    while scrub.figures().blocks_checked < blocks {
+    while scrub.stats().blocks_checked < blocks {
         match scrub.step(0, &mut rig.store) {
             ScrubStep::CheckMetadata { token } => rig.store.check_metadata(token),
             ScrubStep::Read { token, op } => rig.store.submit(token, op),
@@ -58,9 +69,9 @@ fn play_until(scrub: &mut Scrub, blocks: u64, rig: &mut Rig, rng: &mut Rng) -> B
             ScrubStep::Wait { .. } => drop(rig.step(rng)),
         }
         rig.drain();
-        let done: Vec<u64> = rig.replies.keys().copied().filter(|t| scrub.is_own(*t)).collect();
+        let done: Vec<u64> = rig.replies.keys().copied().filter(|t| scrub.owns_token(*t)).collect();
         for token in done {
-            let result = rig.replies.remove(&token).expect("just seen");
+            let result = rig.replies.remove(&token).expect("checked above");
             bad.extend(scrub.on_done(token, &result, &mut rig.store));
         }
     }
@@ -69,19 +80,19 @@ fn play_until(scrub: &mut Scrub, blocks: u64, rig: &mut Rig, rng: &mut Rng) -> B
 }
 
 #[test]
-fn a_scrub_that_is_resumed_leaves_nothing_out_and_says_how_far_it_was() {
+fn resumed_scrub_skips_nothing_and_reports_its_progress() {
     let mut resumed = 0;
     for seed in 0..20 {
-        let mut rng = Rng::new(seed);
-        let mut rig = worked(seed, &mut rng);
+        let mut rng = SeededRng::new(seed);
+        let mut rig = used_store(seed, &mut rng);
         let total = rig.store.stats().blocks_stored;
         let mut first = Scrub::new(None, 0, SCRUB_TOKENS);
-        play_until(&mut first, total * (seed + 1) / 21, &mut rig, &mut rng);
+        run_until(&mut first, total * (seed + 1) / 21, &mut rig, &mut rng);
         let Some(cursor) = first.cursor() else { continue };
         let mut second = Scrub::new(None, 0, 2 * SCRUB_TOKENS);
         second.resume(cursor);
-        let (_, rest) = play(second, &mut rig, &mut rng);
-        assert!(first.figures().blocks_checked + rest.blocks_checked >= total, "seed {seed}");
+        let (_, rest) = run_scrub(second, &mut rig, &mut rng);
+        assert!(first.stats().blocks_checked + rest.blocks_checked >= total, "seed {seed}");
         assert!(rest.blocks_checked < total && rest.blocks_passed > 0, "seed {seed}: {rest:?}");
         resumed += 1;
     }
@@ -89,12 +100,12 @@ fn a_scrub_that_is_resumed_leaves_nothing_out_and_says_how_far_it_was() {
 }
 
 #[test]
-fn a_scrub_of_what_is_not_here_looks_through_the_index_in_steps() {
-    let mut rng = Rng::new(1);
+fn scrub_of_absent_layers_scans_the_index_in_steps() {
+    let mut rng = SeededRng::new(1);
     let mut rig = Rig::fresh(&mut rng);
     let (volume, layer, stamp) = (VolumeId(3), LayerId(99), PgEpoch(1));
     rig.submit(StoreOp::OpenLayer { volume, layer });
-    // Each group has pages of its own.
+    // Each PG has its own pages.
     for index in 0..40 {
         let (pg, block) = (PgId::new(9, index), u64::from(index) * 32);
         let (version, body) = (Version::new(1, block + 1), data(layer, block, &[block + 1]));
@@ -105,36 +116,36 @@ fn a_scrub_of_what_is_not_here_looks_through_the_index_in_steps() {
     rig.store.fold();
     rig.settle(&mut rng);
     let pages = rig.store.state.index.page_count();
-    assert!(pages > PAGES_AT_ONCE, "{pages}");
+    assert!(pages > PAGES_PER_STEP, "{pages}");
     let mut scrub = Scrub::new(Some(BTreeSet::new()), 1 << 20, SCRUB_TOKENS);
-    let (mut now_us, mut rests) = (0, 0);
+    let (mut now_us, mut pauses) = (0, 0);
     while let ScrubStep::Wait { until_us: Some(until_us) } = scrub.step(now_us, &mut rig.store) {
-        rests += u64::from(until_us > now_us);
+        pauses += u64::from(until_us > now_us);
         now_us = until_us;
     }
     assert_eq!(scrub.step(now_us, &mut rig.store), ScrubStep::Done);
-    assert_eq!(rests, pages / PAGES_AT_ONCE);
+    assert_eq!(pauses, pages / PAGES_PER_STEP);
 }
 
 #[test]
-fn a_scrub_that_begins_in_the_check_of_another_sees_bad_metadata() {
-    let mut rng = Rng::new(3);
-    let mut rig = worked(3, &mut rng);
+fn scrub_that_interrupts_a_check_reports_its_bad_metadata() {
+    let mut rng = SeededRng::new(3);
+    let mut rig = used_store(3, &mut rng);
     let (_, bad_metadata) = damage(&mut rig, 600, &mut rng);
     assert!(bad_metadata > 0);
     rig.store.check_metadata(SCRUB_TOKENS - 1);
-    let (_, figures) = scrub(&mut rig, &mut rng);
-    assert!(figures.bad_metadata >= bad_metadata, "{figures:?}");
+    let (_, stats) = scrub(&mut rig, &mut rng);
+    assert!(stats.bad_metadata >= bad_metadata, "{stats:?}");
 }
 
-/// What a cell holds for the store.
-enum Holds {
+/// What the store uses a cell for.
+enum CellUse {
     Block(BadBlock),
     Metadata,
     Nothing,
 }
 
-fn holds(rig: &Rig, cell: u64) -> Holds {
+fn cell_use(rig: &Rig, cell: u64) -> CellUse {
     let state = &rig.store.state;
     for pg in state.index.pgs().collect::<Vec<_>>() {
         for entry in state.index.pages_of(pg).flat_map(|page| page.entries()) {
@@ -145,9 +156,9 @@ fn holds(rig: &Rig, cell: u64) -> Holds {
             return match live.filter(|(_, layer)| !layer.deleted) {
                 Some((row, layer)) => {
                     let block = u64::from(entry.key.chunk) * 32 + bit as u64;
-                    Holds::Block(BadBlock { pg: row.pg, layer: layer.layer, block })
+                    CellUse::Block(BadBlock { pg: row.pg, layer: layer.layer, block })
                 }
-                None => Holds::Nothing,
+                None => CellUse::Nothing,
             };
         }
     }
@@ -155,11 +166,12 @@ fn holds(rig: &Rig, cell: u64) -> Holds {
     let roots = (0..2).map(|copy| rig.store.layout.root_copy(rig.store.root_generation, copy));
     let mut metadata: Vec<u64> = pages.chain(roots.map(|region| region.first)).collect();
     metadata.extend([0, rig.store.layout.device_cells - 1]);
-    if metadata.contains(&cell) { Holds::Metadata } else { Holds::Nothing }
+    if metadata.contains(&cell) { CellUse::Metadata } else { CellUse::Nothing }
 }
 
-/// Damages some cells, or all that hold anything, each in one of the ways a disk lies; says what they held.
-fn damage(rig: &mut Rig, count: usize, rng: &mut Rng) -> (BTreeSet<BadBlock>, u64) {
+/// Corrupts up to `count` used cells by lost writes, misdirected writes or bit flips. Returns the
+/// affected blocks and the number of metadata cells.
+fn damage(rig: &mut Rig, count: usize, rng: &mut SeededRng) -> (BTreeSet<BadBlock>, u64) {
     let layout = rig.store.layout;
     let mut candidates: Vec<u64> = (layout.cells.first..layout.cells.end()).collect();
     candidates.extend([0, layout.device_cells - 1]);
@@ -175,8 +187,8 @@ fn damage(rig: &mut Rig, count: usize, rng: &mut Rng) -> (BTreeSet<BadBlock>, u6
         if !seen.insert(cell) {
             continue;
         }
-        let held = holds(rig, cell);
-        if matches!(held, Holds::Nothing) {
+        let held = cell_use(rig, cell);
+        if matches!(held, CellUse::Nothing) {
             continue;
         }
         hit += 1;
@@ -189,17 +201,17 @@ fn damage(rig: &mut Rig, count: usize, rng: &mut Rng) -> (BTreeSet<BadBlock>, u6
             _ => rig.disk.rot(cell * 4096 + rng.below(60), 1 << rng.below(8)),
         }
         match held {
-            Holds::Block(block) => drop(blocks.insert(block)),
+            CellUse::Block(block) => drop(blocks.insert(block)),
             _ => metadata += 1,
         }
     }
     (blocks, metadata)
 }
 
-fn truth(model: &Model, bad: BadBlock) -> Bytes {
+fn expected_data(model: &Model, bad: BadBlock) -> Bytes {
     match model.blocks[&(bad.layer, bad.block)].1.value {
         Value::Data(seed) => Bytes::from(fill(seed)),
-        other => panic!("{other:?} is no data"),
+        other => panic!("{other:?} is not data"),
     }
 }
 
@@ -209,55 +221,58 @@ fn repair_op(bad: BadBlock, data: Bytes) -> StoreOp {
     StoreOp::Repair { pg, layer, block, data, crc, in_sync: true }
 }
 
-/// The store still holds what the model says, here and after a start.
-fn holds_all(mut rig: Rig, model: &Model, rng: &mut Rng) {
+/// Asserts that the store matches the model, before and after a restart.
+fn assert_matches_model(mut rig: Rig, model: &Model, rng: &mut SeededRng) {
     let blank = || Disk::new(Image::blank(0));
     let before = Rig::new(blank(), Rig::fresh(rng).store, model.clone());
     identify(&mut rig, &before, rng).unwrap_or_else(|why| panic!("{why}"));
     let image = std::mem::replace(&mut rig.disk, blank()).settle();
     let (disk, store) = recover(Disk::new(image), rng, |_, _| {});
-    let mut again = Rig::new(disk, store.expect("metadata was mended").0, model.clone());
+    let mut again = Rig::new(disk, store.expect("metadata was repaired").0, model.clone());
     identify(&mut again, &before, rng).unwrap_or_else(|why| panic!("after a start: {why}"));
 }
 
 #[test]
-fn every_damaged_cell_is_found_and_mended() {
+fn every_corrupt_cell_is_found_and_repaired() {
     for seed in 0..12 * effort() {
-        let mut rng = Rng::new(seed + 400);
-        let mut rig = worked(seed, &mut rng);
+        let mut rng = SeededRng::new(seed + 400);
+        let mut rig = used_store(seed, &mut rng);
         let model = rig.model_at(rig.ops.len());
-        let (bad, figures) = scrub(&mut rig, &mut rng);
-        assert!(bad.is_empty() && figures.bad_metadata == 0, "seed {seed}: sound, yet {figures:?}");
-        assert_eq!(figures.blocks_checked, figures.blocks_total);
+        let (bad, stats) = scrub(&mut rig, &mut rng);
+        assert!(
+            bad.is_empty() && stats.bad_metadata == 0,
+            "seed {seed}: intact store, but {stats:?}"
+        );
+        assert_eq!(stats.blocks_checked, stats.blocks_total);
         let (blocks, metadata) = damage(&mut rig, 12, &mut rng);
-        let (mut found, figures) = scrub(&mut rig, &mut rng);
-        // What fills the disk of a crowded store is not the model's.
+        let (mut found, stats) = scrub(&mut rig, &mut rng);
+        // The filler data of a crowded store is not in the model.
         let (known, filler) =
             found.iter().partition(|b| model.blocks.contains_key(&(b.layer, b.block)));
         let (_, filler): (BTreeSet<BadBlock>, BTreeSet<BadBlock>) = (known, filler);
         assert_eq!(found, blocks, "seed {seed}");
-        assert_eq!(figures.bad_metadata, metadata, "seed {seed}");
+        assert_eq!(stats.bad_metadata, metadata, "seed {seed}");
         found.retain(|b| !filler.contains(b));
         for bad in &found {
             let wrong = rig.read(repair_op(*bad, Bytes::from(fill(1 << 60))), &mut rng);
             assert_eq!(wrong, Err(StoreError::BadBlock { block: bad.block }), "other bytes");
-            let op = repair_op(*bad, truth(&model, *bad));
+            let op = repair_op(*bad, expected_data(&model, *bad));
             assert!(rig.read(op, &mut rng).is_ok(), "seed {seed}: {bad:?}");
         }
         rig.store.fold();
         rig.settle(&mut rng);
-        let (left, figures) = scrub(&mut rig, &mut rng);
-        assert_eq!(left, filler, "seed {seed}: all that could be repaired was");
-        assert_eq!(figures.bad_metadata, 0, "seed {seed}: metadata was written anew");
-        holds_all(rig, &model, &mut rng);
+        let (left, stats) = scrub(&mut rig, &mut rng);
+        assert_eq!(left, filler, "seed {seed}: only filler blocks stay corrupt");
+        assert_eq!(stats.bad_metadata, 0, "seed {seed}: metadata was rewritten");
+        assert_matches_model(rig, &model, &mut rng);
     }
 }
 
-/// Large writes go to their cells at once, and into the index with the next fold.
+/// A direct write is in its cells before a fold adds it to the index.
 #[test]
-fn what_was_written_just_now_is_read_too() {
-    let mut rng = Rng::new(5);
-    let mut rig = worked(0, &mut rng);
+fn unfolded_direct_writes_are_scrubbed() {
+    let mut rng = SeededRng::new(5);
+    let mut rig = used_store(0, &mut rng);
     let (volume, layer) = (shoal_types::VolumeId(1), shoal_types::LayerId(77));
     rig.submit(StoreOp::OpenLayer { volume, layer });
     let (block, stamp, watermark) = (64, shoal_types::PgEpoch(90), None);
@@ -275,19 +290,19 @@ fn what_was_written_just_now_is_read_too() {
     assert_eq!(cells.len(), 32, "none is folded");
     rig.disk.rot(cells[7].1 * 4096 + 9, 1);
     let only = Some([layer].into());
-    let (bad, figures) = play(Scrub::new(only, 0, SCRUB_TOKENS), &mut rig, &mut rng);
+    let (bad, stats) = run_scrub(Scrub::new(only, 0, SCRUB_TOKENS), &mut rig, &mut rng);
     assert_eq!(bad, [BadBlock { pg, layer, block: block + cells[7].0 }].into());
-    assert_eq!(figures.blocks_checked, figures.blocks_total, "each once");
+    assert_eq!(stats.blocks_checked, stats.blocks_total, "each block is read once");
 }
 
-/// A store that a newer version has written to: what this one does not know stays.
+/// The superblock was written by a newer, compatible version.
 #[test]
-fn a_mended_superblock_keeps_what_is_not_understood() {
-    let mut rng = Rng::new(31);
+fn repaired_superblock_keeps_unknown_fields() {
+    let mut rng = SeededRng::new(31);
     let mut image = formatted(DISK_BYTES);
     let last = DISK_BYTES - 4096;
     let mut newer = image.read(0, 4096).to_vec();
-    // Minor version, an unknown compatible feature, the generation, and a field behind those we know.
+    // Change the minor version, an unknown compatible feature, the generation and an unknown field.
     for at in [14, 33, 88, 300] {
         newer[at] += 4;
     }
@@ -304,20 +319,20 @@ fn a_mended_superblock_keeps_what_is_not_understood() {
     }
     let image = rig.disk.settle();
     for copy in [0, last] {
-        assert!(image.read(copy, 4096) == newer, "byte by byte");
+        assert!(image.read(copy, 4096) == newer, "the copy is identical");
     }
 }
 
-/// Power is lost at any moment of a repair: the block stays bad or is whole, and is never another.
+/// After a power cut at any point of a repair, the block is either still corrupt or correct.
 #[test]
-fn a_crash_in_a_repair_leaves_the_old_block_or_the_damage() {
+fn crash_during_repair_leaves_the_block_corrupt_or_correct() {
     for seed in 0..20 * effort() {
-        let mut rng = Rng::new(seed + 900);
-        let mut rig = worked(0, &mut rng);
+        let mut rng = SeededRng::new(seed + 900);
+        let mut rig = used_store(0, &mut rng);
         let model = rig.model_at(rig.ops.len());
         let (bad, _) = damage(&mut rig, 6, &mut rng);
         for block in &bad {
-            rig.ask(repair_op(*block, truth(&model, *block)));
+            rig.submit_read(repair_op(*block, expected_data(&model, *block)));
         }
         rig.store.fold();
         for _ in 0..rng.below(40) {
@@ -325,32 +340,32 @@ fn a_crash_in_a_repair_leaves_the_old_block_or_the_damage() {
         }
         let cut = Disk::new(rig.disk.power_cut(&mut rng));
         let (disk, outcome) = recover(cut, &mut rng, |_, _| {});
-        // Metadata was damaged, too: then a start refuses, which is right.
+        // Recovery correctly fails if metadata was corrupted too.
         let Ok((store, _)) = outcome else { continue };
         let mut rig = Rig::new(disk, store, model.clone());
         for block in &bad {
-            let op = repair_op(*block, truth(&model, *block));
+            let op = repair_op(*block, expected_data(&model, *block));
             assert!(rig.read(op, &mut rng).is_ok(), "seed {seed}: {block:?}");
         }
         rig.settle(&mut rng);
         assert!(scrub(&mut rig, &mut rng).0.is_empty());
-        holds_all(rig, &model, &mut rng);
+        assert_matches_model(rig, &model, &mut rng);
     }
 }
 
-/// A write that comes while the repair is under way wins, whatever the order of the disk's answers.
+/// A write submitted during a repair wins, in any order of disk completions.
 #[test]
-fn a_repair_never_goes_over_a_newer_write() {
+fn repair_never_overwrites_a_newer_write() {
     for seed in 0..60 {
-        let mut rng = Rng::new(seed + 1300);
-        let mut rig = worked(0, &mut rng);
+        let mut rng = SeededRng::new(seed + 1300);
+        let mut rig = used_store(0, &mut rng);
         let model = rig.model_at(rig.ops.len());
         let bad = loop {
             if let Some(bad) = damage(&mut rig, 1, &mut rng).0.pop_first() {
                 break bad;
             }
         };
-        let repair = rig.ask(repair_op(bad, truth(&model, bad)));
+        let repair = rig.submit_read(repair_op(bad, expected_data(&model, bad)));
         for _ in 0..rng.below(4) {
             rig.step(&mut rng);
         }
@@ -368,7 +383,7 @@ fn a_repair_never_goes_over_a_newer_write() {
         rig.settle(&mut rng);
         assert!(scrub(&mut rig, &mut rng).0.is_empty());
         let read = StoreOp::Read { pg, layer, block, blocks: 1 };
-        let shoal_types::StoreReply::Blocks(blocks) = rig.read(read, &mut rng).expect("sound")
+        let shoal_types::StoreReply::Blocks(blocks) = rig.read(read, &mut rng).expect("intact")
         else {
             panic!("a read is answered with blocks")
         };
@@ -377,36 +392,37 @@ fn a_repair_never_goes_over_a_newer_write() {
     }
 }
 
-/// A lost checksum page makes every block under it bad; equal copies elsewhere vouch for all of them.
+/// Losing a checksum page makes all its blocks read as corrupt, until identical replicas confirm
+/// them.
 #[test]
-fn a_lost_checksum_page_is_rebuilt_from_other_copies() {
-    let mut rng = Rng::new(77);
-    let mut rig = worked(0, &mut rng);
+fn lost_checksum_page_is_rebuilt_from_other_replicas() {
+    let mut rng = SeededRng::new(77);
+    let mut rig = used_store(0, &mut rng);
     let model = rig.model_at(rig.ops.len());
     let (number, (cell, _)) = rig.store.state.crcs.pages().next().expect("a page is stored");
     rig.disk.rot(cell * 4096 + 100, 8);
-    // A start: nothing is left of it in memory.
+    // Restart, so that no checksum is cached.
     let image = std::mem::replace(&mut rig.disk, Disk::new(Image::blank(0))).settle();
     let (disk, outcome) = recover(Disk::new(image), &mut rng, |_, _| {});
     let mut rig = Rig::new(disk, outcome.expect("data can still be served").0, model.clone());
-    let (bad, figures) = scrub(&mut rig, &mut rng);
-    assert_eq!(figures.bad_metadata, 1);
-    let under = |b: &BadBlock| matches!(held_by(&rig, *b), Some(c) if c / 1024 == number);
+    let (bad, stats) = scrub(&mut rig, &mut rng);
+    assert_eq!(stats.bad_metadata, 1);
+    let under = |b: &BadBlock| matches!(cell_of(&rig, *b), Some(c) if c / 1024 == number);
     assert!(bad.len() > 10 && bad.iter().all(under), "{} blocks lost their checksums", bad.len());
     for block in &bad {
         let wrong = rig.read(repair_op(*block, Bytes::from(fill(1 << 60))), &mut rng);
         assert_eq!(wrong, Err(StoreError::BadBlock { block: block.block }), "other bytes");
-        let op = repair_op(*block, truth(&model, *block));
+        let op = repair_op(*block, expected_data(&model, *block));
         assert!(rig.read(op, &mut rng).is_ok(), "{block:?}");
     }
     rig.store.checkpoint();
     rig.settle(&mut rng);
     assert!(scrub(&mut rig, &mut rng).0.is_empty());
-    holds_all(rig, &model, &mut rng);
+    assert_matches_model(rig, &model, &mut rng);
 }
 
-/// The cell that the index gives a block.
-fn held_by(rig: &Rig, at: BadBlock) -> Option<u64> {
+/// Returns the cell that the index records for a block.
+fn cell_of(rig: &Rig, at: BadBlock) -> Option<u64> {
     let state = &rig.store.state;
     let (pg, layer) = state.tables.pg_number(at.pg).zip(state.tables.live_layer(at.layer))?;
     match state.index.find(pg, layer, at.block)?.place {

@@ -1,21 +1,21 @@
-//! What a store says it holds, compared with the model.
+//! Reads a store's complete content through its public interface, and compares it with the model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::message::{BlockState, EntryKind};
+use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, PgEpoch, PgId, StoreError, StoreOp, StoreReply, Version, VolumeId};
 
-use super::model::{Held, Model, Value, fill, seed_of};
+use super::model::{Model, ModelBlock, Value, fill, seed_of};
 use super::rig::Rig;
-use super::rng::Rng;
 use super::workload::{BLOCKS, FAR_CHUNKS, far_block, pg_of, pgs};
 use crate::LayerState;
 
-/// Everything that a store says it holds.
+/// The blocks, tables and lists that a store reports.
 pub struct Snapshot {
-    pub blocks: BTreeMap<(LayerId, u64), Held>,
+    pub blocks: BTreeMap<(LayerId, u64), ModelBlock>,
     live: BTreeSet<LayerId>,
-    marks: BTreeMap<(VolumeId, PgId), Version>,
+    watermarks: BTreeMap<(VolumeId, PgId), Version>,
     newest: BTreeMap<(VolumeId, PgId), Version>,
     unsettled: BTreeMap<(VolumeId, PgId), BTreeMap<(LayerId, u64), Version>>,
     changed: BTreeSet<(LayerId, u64)>,
@@ -25,14 +25,14 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// `all`: what may be there.
-    pub fn take(rig: &mut Rig, all: &Model, rng: &mut Rng) -> Result<Self, StoreError> {
+    /// Reads the store. `all` is the model after every submitted op, which bounds what may exist.
+    pub fn take(rig: &mut Rig, all: &Model, rng: &mut SeededRng) -> Result<Self, StoreError> {
         let since = PgEpoch(rng.below(12) as u32);
         let live = rig.store.layers().into_iter().filter(|l| l.2 == LayerState::Live);
         let mut snapshot = Self {
             blocks: BTreeMap::new(),
             live: live.map(|l| l.0).collect(),
-            marks: BTreeMap::new(),
+            watermarks: BTreeMap::new(),
             newest: BTreeMap::new(),
             unsettled: BTreeMap::new(),
             changed: BTreeSet::new(),
@@ -49,7 +49,7 @@ impl Snapshot {
         let page = if all.far { 100 } else { 10 };
         for pg in pgs() {
             for volume in [VolumeId(1), VolumeId(2)] {
-                snapshot.marks.insert((volume, pg), rig.store.watermark(volume, pg));
+                snapshot.watermarks.insert((volume, pg), rig.store.watermark(volume, pg));
                 snapshot.newest.insert((volume, pg), rig.store.newest_version(volume, pg));
                 let list = list_unsettled(rig, volume, pg, 2 * page, rng)?;
                 snapshot.unsettled.insert((volume, pg), list);
@@ -59,7 +59,7 @@ impl Snapshot {
         Ok(snapshot)
     }
 
-    /// Some block cannot be read.
+    /// Returns whether any block is unreadable.
     pub fn has_lost(&self) -> bool {
         self.blocks.values().any(|held| matches!(held.value, Value::Lost(_)))
     }
@@ -69,7 +69,7 @@ impl Snapshot {
         rig: &mut Rig,
         layer: LayerId,
         runs: &[(u64, u32)],
-        rng: &mut Rng,
+        rng: &mut SeededRng,
     ) -> Result<(), StoreError> {
         for (block, blocks) in runs.iter().copied() {
             let op = StoreOp::ReadVersioned { pg: pg_of(block), layer, block, blocks };
@@ -92,19 +92,19 @@ impl Snapshot {
                     }
                     BlockState::Lost { crc } => Value::Lost(crc),
                 };
-                self.blocks.insert((layer, block), Held { value, version, epoch });
+                self.blocks.insert((layer, block), ModelBlock { value, version, epoch });
             }
         }
         Ok(())
     }
 
-    /// `page`: entries at once, at most.
+    /// Collects the `Changed` list in pages of at most `page` entries.
     fn list_changed(
         &mut self,
         rig: &mut Rig,
         pg: PgId,
         page: u64,
-        rng: &mut Rng,
+        rng: &mut SeededRng,
     ) -> Result<(), StoreError> {
         let mut after = None;
         loop {
@@ -125,8 +125,7 @@ impl Snapshot {
         }
     }
 
-    /// Is this what the model says, given that anything up to `all` may have left its mark on the
-    /// tables?
+    /// Checks the snapshot against `model`. The tables may be ahead of it, up to `all`.
     pub fn matches(
         &self,
         model: &Model,
@@ -135,9 +134,9 @@ impl Snapshot {
     ) -> Result<(), String> {
         for (volume, head) in &model.heads {
             let now = self.heads.get(volume).copied().unwrap_or_default();
-            let most = all.heads_ever.get(volume).copied().unwrap_or_default();
-            if now < *head || now > most {
-                return Err(format!("{volume:?} has {now:?}, not {head:?}..{most:?}"));
+            let max_epoch = all.heads_ever.get(volume).copied().unwrap_or_default();
+            if now < *head || now > max_epoch {
+                return Err(format!("{volume:?} has {now:?}, not {head:?}..{max_epoch:?}"));
             }
         }
         for (pg, epoch) in &model.pgs {
@@ -147,8 +146,8 @@ impl Snapshot {
             }
         }
         let may_lack = |volume, pg| dropped.contains(pg) || self.is_gone(volume, all);
-        for ((volume, pg), mark) in &model.marks {
-            let now = self.marks[&(*volume, *pg)];
+        for ((volume, pg), mark) in &model.watermarks {
+            let now = self.watermarks[&(*volume, *pg)];
             if now < *mark && !may_lack(volume, pg) {
                 return Err(format!("{volume:?} {pg:?} watermark {now:?}, not {mark:?}"));
             }
@@ -164,7 +163,8 @@ impl Snapshot {
         self.match_lists(model)
     }
 
-    /// Its layers were deleted, perhaps with a batch that was lost (`docs/internals/store.md`), and its watermarks with them.
+    /// Returns whether all layers of the volume were deleted, possibly by a batch that was lost
+    /// (docs/internals/store.md, "Crash safety"). Its watermarks may then be gone too.
     fn is_gone(&self, volume: &VolumeId, all: &Model) -> bool {
         let mut layers = all.layers.iter().filter(|(_, of)| *of == volume).map(|(layer, _)| layer);
         let has_lost = layers.clone().any(|layer| all.deleted.contains(layer));
@@ -203,7 +203,7 @@ impl Snapshot {
                 return Err(format!("{key:?} is lost: {held:?}"));
             };
             let volume = model.layers[&key.0];
-            let mark = self.marks[&(volume, *pg)];
+            let mark = self.watermarks[&(volume, *pg)];
             let exact = held.version > mark;
             let fits = now.value == held.value
                 && if exact {
@@ -221,13 +221,13 @@ impl Snapshot {
         }
     }
 
-    /// Lists hold what the blocks say: exactly the unsettled ones, at least the changed ones.
+    /// Checks that the lists contain exactly the unsettled blocks, and at least the changed ones.
     fn match_lists(&self, model: &Model) -> Result<(), String> {
         let mut left: usize = self.unsettled.values().map(BTreeMap::len).sum();
         for (key, held) in &self.blocks {
             let volume = model.layers.get(&key.0).ok_or("a layer without volume")?;
             let pg = pg_of(key.1);
-            let mark = self.marks[&(*volume, pg)];
+            let mark = self.watermarks[&(*volume, pg)];
             let listed = self.unsettled[&(*volume, pg)].get(key);
             left -= usize::from(listed.is_some());
             if listed.copied() != (held.version > mark).then_some(held.version) {
@@ -235,8 +235,8 @@ impl Snapshot {
                     "{key:?} {held:?} is listed as {listed:?}, watermark {mark:?}"
                 ));
             }
-            let truth = model.blocks.get(key).map(|b| b.1.epoch);
-            if truth.is_some_and(|e| e >= self.since) && !self.changed.contains(key) {
+            let expected = model.blocks.get(key).map(|b| b.1.epoch);
+            if expected.is_some_and(|e| e >= self.since) && !self.changed.contains(key) {
                 return Err(format!("{key:?} {held:?} is not listed since {:?}", self.since));
             }
         }
@@ -244,12 +244,12 @@ impl Snapshot {
     }
 }
 
-/// One by one, where some are lost.
+/// Reads blocks one by one, so that lost ones do not fail the rest.
 fn describe(
     rig: &mut Rig,
     layer: LayerId,
     blocks: std::ops::Range<u64>,
-    rng: &mut Rng,
+    rng: &mut SeededRng,
 ) -> Result<Vec<(Version, PgEpoch, BlockState)>, StoreError> {
     let mut states = Vec::new();
     for block in blocks {
@@ -266,7 +266,7 @@ fn list_unsettled(
     volume: VolumeId,
     pg: PgId,
     page: u64,
-    rng: &mut Rng,
+    rng: &mut SeededRng,
 ) -> Result<BTreeMap<(LayerId, u64), Version>, StoreError> {
     let mut found = BTreeMap::new();
     let mut after = None;
@@ -287,8 +287,9 @@ fn list_unsettled(
     }
 }
 
-/// Finds out which prefix of the ops a store holds. `Err` says why none fits.
-pub fn identify(rig: &mut Rig, before: &Rig, rng: &mut Rng) -> Result<Model, String> {
+/// Returns the model of the prefix of `before`'s ops that the store holds, or the reasons why no
+/// prefix matches.
+pub fn identify(rig: &mut Rig, before: &Rig, rng: &mut SeededRng) -> Result<Model, String> {
     let (acked, submitted) = before.prefix();
     let all = before.model_at(submitted);
     let snapshot = Snapshot::take(rig, &all, rng).map_err(|e| format!("{e:?}"))?;
@@ -309,7 +310,7 @@ pub fn identify(rig: &mut Rig, before: &Rig, rng: &mut Rng) -> Result<Model, Str
     Err(format!("{why}{}", ops.collect::<String>()))
 }
 
-/// An op without its data.
+/// Describes an op without its data.
 fn brief(op: &StoreOp) -> String {
     match op {
         StoreOp::Write { pg, layer, block, version, stamp, watermark, body, .. } => {
@@ -325,13 +326,17 @@ fn brief(op: &StoreOp) -> String {
 }
 
 impl Snapshot {
-    /// The tables may be ahead of the prefix that the blocks hold: go on from there.
+    /// Updates the model to the store's tables, which may be ahead of the prefix.
     fn adopt(&self, mut model: Model, all: &Model) -> Model {
         model.heads.extend(&self.heads);
         model.heads_ever.extend(&self.heads);
         model.pgs.extend(&self.pgs);
-        model.marks =
-            self.marks.iter().filter(|(_, m)| **m > Version::ZERO).map(|(k, m)| (*k, *m)).collect();
+        model.watermarks = self
+            .watermarks
+            .iter()
+            .filter(|(_, m)| **m > Version::ZERO)
+            .map(|(k, m)| (*k, *m))
+            .collect();
         let raised = self.newest.iter().filter(|(_, newest)| **newest > Version::ZERO);
         model.newest = raised.map(|(key, newest)| (*key, *newest)).collect();
         let opened = all.layers.iter().filter(|(layer, _)| self.live.contains(layer));

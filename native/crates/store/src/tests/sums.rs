@@ -1,23 +1,23 @@
-//! Checksum pages that cannot be read when a checkpoint merges them.
+//! Tests checksum pages that are unreadable, or that change, during a checkpoint or a read.
 
 use shoal_types::checksum::block_crc;
 use shoal_types::message::BlockState;
+use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, PgEpoch, PgId, StoreError, StoreOp, StoreReply, Version, VolumeId};
 
 use super::disk::{Disk, Image};
 use super::model::{Model, fill, seed_of};
 use super::rig::{Rig, recover};
-use super::rng::Rng;
 use super::workload::data;
 use crate::crc_table::CrcTable;
 
 const VOLUME: VolumeId = VolumeId(1);
 const LAYER: LayerId = LayerId(10);
 const PG: PgId = PgId::new(1, 0);
-/// Written before the start that forgets their checksums.
+/// Number of blocks written before the restart that empties the checksum cache.
 const BLOCKS: u64 = 256;
 
-fn write(rig: &mut Rig, block: u64, blocks: u64, rng: &mut Rng) {
+fn write(rig: &mut Rig, block: u64, blocks: u64, rng: &mut SeededRng) {
     let seeds: Vec<u64> = (block..block + blocks).collect();
     let body = data(LAYER, block, &seeds);
     let version = Version::new(1, rig.store.newest_version(VOLUME, PG).seq.0 + 1);
@@ -26,24 +26,24 @@ fn write(rig: &mut Rig, block: u64, blocks: u64, rng: &mut Rng) {
     rig.settle(rng);
 }
 
-fn started_again(mut rig: Rig, rng: &mut Rng) -> Rig {
+fn restart(mut rig: Rig, rng: &mut SeededRng) -> Rig {
     rig.store.fold();
     rig.settle(rng);
     rig.store.checkpoint();
     rig.settle(rng);
     let image = std::mem::replace(&mut rig.disk, Disk::new(Image::blank(0))).settle();
     let (disk, store) = recover(Disk::new(image), rng, |_, _| {});
-    Rig::new(disk, store.expect("sound").0, Model::default())
+    Rig::new(disk, store.expect("intact").0, Model::default())
 }
 
-/// A store that knows no checksum but one that is newer than its page; and the cell of that page.
-fn with_a_newer_sum(rng: &mut Rng) -> (Rig, u64) {
+/// Returns a store whose only checksum in memory is newer than its page, and that page's cell.
+fn with_a_newer_checksum(rng: &mut SeededRng) -> (Rig, u64) {
     let mut rig = Rig::fresh(rng);
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
     for block in (0..BLOCKS).step_by(16) {
         write(&mut rig, block, 16, rng);
     }
-    let mut rig = started_again(rig, rng);
+    let mut rig = restart(rig, rng);
     write(&mut rig, 3, 1, rng);
     rig.store.fold();
     rig.settle(rng);
@@ -53,8 +53,9 @@ fn with_a_newer_sum(rng: &mut Rng) -> (Rig, u64) {
     (rig, page)
 }
 
-/// A checkpoint to its end, whatever it waits for; `at_step` comes between.
-fn checkpoint(rig: &mut Rig, rng: &mut Rng, mut at_step: impl FnMut(&mut Rig)) {
+/// Runs a checkpoint to completion, advancing the clock as needed and calling `at_step` between
+/// steps.
+fn checkpoint(rig: &mut Rig, rng: &mut SeededRng, mut at_step: impl FnMut(&mut Rig)) {
     rig.store.checkpoint();
     rig.drain();
     loop {
@@ -65,46 +66,46 @@ fn checkpoint(rig: &mut Rig, rng: &mut Rng, mut at_step: impl FnMut(&mut Rig)) {
         if rig.store.is_idle() {
             return;
         }
-        let due = rig.store.next_deadline().expect("it waits for something");
+        let due = rig.store.next_deadline().expect("a retry is scheduled");
         rig.store.tick(due);
         rig.drain();
     }
 }
 
-fn read(rig: &mut Rig, block: u64, rng: &mut Rng) -> Result<u64, StoreError> {
+fn read(rig: &mut Rig, block: u64, rng: &mut SeededRng) -> Result<u64, StoreError> {
     let reply = rig.read(StoreOp::Read { pg: PG, layer: LAYER, block, blocks: 1 }, rng)?;
     let StoreReply::Blocks(blocks) = reply else { panic!("{reply:?}") };
     let BlockState::Data { data, .. } = &blocks[0] else { panic!("{blocks:?}") };
     Ok(seed_of(data))
 }
 
-fn bad_blocks(rig: &mut Rig, rng: &mut Rng) -> Vec<u64> {
+fn bad_blocks(rig: &mut Rig, rng: &mut SeededRng) -> Vec<u64> {
     (0..BLOCKS).filter(|block| read(rig, *block, rng) != Ok(*block)).collect()
 }
 
 #[test]
-fn a_page_that_is_readable_again_is_whole() {
+fn transient_read_error_loses_no_checksums() {
     for failures in 1..5 {
-        let mut rng = Rng::new(failures);
-        let (mut rig, page) = with_a_newer_sum(&mut rng);
+        let mut rng = SeededRng::new(failures);
+        let (mut rig, page) = with_a_newer_checksum(&mut rng);
         rig.disk.unreadable = (page, failures as u32);
         checkpoint(&mut rig, &mut rng, |_| {});
-        assert_eq!(rig.disk.unreadable.1, 0, "it was asked for");
+        assert_eq!(rig.disk.unreadable.1, 0, "every failure was hit");
         assert_eq!(bad_blocks(&mut rig, &mut rng), [0; 0], "after {failures} failures");
         assert_eq!(rig.store.stats().bad_blocks, 0);
     }
 }
 
-/// It finds the old bytes, and then the checksum of the new ones.
+/// The read fetches the old data and then the checksum of the new data.
 #[test]
-fn a_page_that_comes_after_a_fold_makes_no_sound_block_bad() {
-    let mut rng = Rng::new(3);
-    let (mut rig, page) = with_a_newer_sum(&mut rng);
-    rig.disk.held = Some(page);
-    let reply = rig.ask(StoreOp::Read { pg: PG, layer: LAYER, block: 5, blocks: 1 });
+fn page_read_after_a_fold_causes_no_false_corruption() {
+    let mut rng = SeededRng::new(3);
+    let (mut rig, page) = with_a_newer_checksum(&mut rng);
+    rig.disk.stalled_cell = Some(page);
+    let reply = rig.submit_read(StoreOp::Read { pg: PG, layer: LAYER, block: 5, blocks: 1 });
     while rig.step(&mut rng) {}
     overwrite_and_fold(&mut rig, &mut rng);
-    rig.disk.held = None;
+    rig.disk.stalled_cell = None;
     rig.settle(&mut rng);
     let Some(Ok(StoreReply::Blocks(blocks))) = rig.replies.remove(&reply) else { panic!("bad") };
     let BlockState::Data { data, .. } = &blocks[0] else { panic!("{blocks:?}") };
@@ -112,30 +113,30 @@ fn a_page_that_comes_after_a_fold_makes_no_sound_block_bad() {
     assert_eq!(rig.store.read_failures(), (0, 0));
 }
 
-/// The same with a repair that vouches for the old bytes, and a page that never comes.
+/// The same race with a repair that confirms the old data, and a page that stays unreadable.
 #[test]
-fn a_repair_without_a_checksum_keeps_that_of_a_newer_write() {
-    let mut rng = Rng::new(3);
-    let (mut rig, page) = with_a_newer_sum(&mut rng);
+fn repair_without_a_checksum_keeps_that_of_a_newer_write() {
+    let mut rng = SeededRng::new(3);
+    let (mut rig, page) = with_a_newer_checksum(&mut rng);
     rig.disk.unreadable = (page, u32::MAX);
     let old = bytes::Bytes::from(fill(5));
     let crc = block_crc(LAYER, 5, &old);
     let op = StoreOp::Repair { pg: PG, layer: LAYER, block: 5, data: old, crc, in_sync: true };
-    let repair = rig.ask(op);
-    // Bytes and page of the first look; the second one has the bytes and waits for the page.
+    let repair = rig.submit_read(op);
+    // Complete the first attempt's data and page. The retry gets its data and waits for the page.
     (0..2).for_each(|_| assert!(rig.step(&mut rng)));
-    rig.disk.held = Some(page);
+    rig.disk.stalled_cell = Some(page);
     while rig.step(&mut rng) {}
     overwrite_and_fold(&mut rig, &mut rng);
     assert!(!rig.replies.contains_key(&repair));
-    rig.disk.held = None;
+    rig.disk.stalled_cell = None;
     rig.settle(&mut rng);
     assert_eq!(rig.replies.remove(&repair), Some(Ok(StoreReply::Done)));
     assert_eq!(read(&mut rig, 5, &mut rng), Ok(1000));
 }
 
-/// Block 5 is written, and lies in its cell.
-fn overwrite_and_fold(rig: &mut Rig, rng: &mut Rng) {
+/// Overwrites block 5 and folds it into its cell.
+fn overwrite_and_fold(rig: &mut Rig, rng: &mut SeededRng) {
     let folds = rig.store.stats().folds;
     let body = data(LAYER, 5, &[1000]);
     let (volume, pg, layer, stamp) = (VOLUME, PG, LAYER, PgEpoch(1));
@@ -149,32 +150,32 @@ fn overwrite_and_fold(rig: &mut Rig, rng: &mut Rng) {
     }
 }
 
-/// What memory has of it goes into the new page; the store goes on.
+/// The cached checksums go into the new page, and the store keeps running.
 #[test]
-fn of_a_page_that_stays_unreadable_the_cache_is_kept() {
-    let mut rng = Rng::new(7);
-    let (mut rig, page) = with_a_newer_sum(&mut rng);
+fn unreadable_page_keeps_its_cached_checksums() {
+    let mut rng = SeededRng::new(7);
+    let (mut rig, page) = with_a_newer_checksum(&mut rng);
     let cached: Vec<u64> =
         (0..64).filter(|block| read(&mut rig, *block, &mut rng).is_ok()).collect();
     assert_eq!(cached.len(), 64);
     rig.disk.unreadable = (page, u32::MAX);
     checkpoint(&mut rig, &mut rng, |_| {});
-    let mut rig = started_again(rig, &mut rng);
+    let mut rig = restart(rig, &mut rng);
     let bad = bad_blocks(&mut rig, &mut rng);
     assert!(!bad.is_empty() && bad.iter().all(|block| *block >= 64), "{bad:?}");
 }
 
-/// A checksum that a repair gives back while its page's image is on its way is in the next image.
+/// A checksum that a repair restores while its page is being written goes into the next image.
 #[test]
-fn a_repaired_checksum_outlives_the_checkpoint_that_it_met() {
+fn checksum_repaired_during_a_checkpoint_survives() {
     for at in 0..30 {
-        let mut rng = Rng::new(at);
-        let (mut rig, page) = with_a_newer_sum(&mut rng);
+        let mut rng = SeededRng::new(at);
+        let (mut rig, page) = with_a_newer_checksum(&mut rng);
         rig.disk.unreadable = (page, u32::MAX);
         checkpoint(&mut rig, &mut rng, |_| {});
         rig.disk.unreadable = (0, 0);
         let bad = bad_blocks(&mut rig, &mut rng)[0];
-        let number = held_page(&rig, bad);
+        let number = page_of(&rig, bad);
         write(&mut rig, 3, 1, &mut rng);
         rig.store.fold();
         rig.settle(&mut rng);
@@ -187,22 +188,22 @@ fn a_repaired_checksum_outlives_the_checkpoint_that_it_met() {
                 let data = bytes.clone();
                 let op =
                     StoreOp::Repair { pg: PG, layer: LAYER, block: bad, data, crc, in_sync: true };
-                repair = Some(rig.ask(op));
+                repair = Some(rig.submit_read(op));
             }
             step += 1;
         });
         let Some(repair) = repair else { continue };
         assert_eq!(rig.replies.remove(&repair), Some(Ok(StoreReply::Done)));
-        let mut rig = started_again(rig, &mut rng);
+        let mut rig = restart(rig, &mut rng);
         assert_eq!(read(&mut rig, bad, &mut rng), Ok(bad), "repaired at step {at}");
     }
 }
 
-/// The checksum page that covers the block.
-fn held_page(rig: &Rig, block: u64) -> u64 {
+/// Returns the number of the checksum page that covers the block.
+fn page_of(rig: &Rig, block: u64) -> u64 {
     let state = &rig.store.state;
     let (pg, layer) =
-        state.tables.pg_number(PG).zip(state.tables.live_layer(LAYER)).expect("known");
+        state.tables.pg_number(PG).zip(state.tables.live_layer(LAYER)).expect("registered");
     match state.index.find(pg, layer, block).expect("written").place {
         crate::index::Place::Cell(cell) => CrcTable::page_number(cell),
         other => panic!("{other:?}"),

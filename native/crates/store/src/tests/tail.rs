@@ -1,13 +1,13 @@
-//! A checkpoint that comes as soon as a fold's tail is durable: its root must not go back to the old one. A
-//! tail that must wait for a write.
+//! Tests how a fold advances the data log's tail: a checkpoint right after it must record the new
+//! tail, and the tail must wait for superseding writes.
 
 use shoal_types::message::BlockState;
+use shoal_types::rng::SeededRng;
 use shoal_types::{CopyItem, LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId};
 
 use super::disk::Disk;
 use super::model::seed_of;
 use super::rig::{Rig, recover};
-use super::rng::Rng;
 use super::workload::data;
 use crate::mutants::{Mutant, enable};
 use crate::ring::Ring;
@@ -16,8 +16,8 @@ const VOLUME: VolumeId = VolumeId(1);
 const LAYER: LayerId = LayerId(10);
 const PG: PgId = PgId::new(1, 0);
 
-/// As much as fills a batch of the data log.
-fn write_data(rig: &mut Rig, block: u64, rng: &mut Rng) {
+/// Writes 15 blocks, the largest write that goes through the data log.
+fn write_data(rig: &mut Rig, block: u64, rng: &mut SeededRng) {
     let seeds: Vec<u64> = (block..block + 15).collect();
     let body = data(LAYER, block, &seeds);
     let version = Version::new(1, rig.ops.len() as u64 + 1);
@@ -28,8 +28,8 @@ fn write_data(rig: &mut Rig, block: u64, rng: &mut Rng) {
     }
 }
 
-/// Zeros, one block in each of so many chunks: entries for the metadata log.
-fn scatter(rig: &mut Rig, chunks: u64, rng: &mut Rng) {
+/// Zeroes one block in each of `chunks` chunks, to produce entries for the metadata log.
+fn scatter(rig: &mut Rig, chunks: u64, rng: &mut SeededRng) {
     for first in (0..chunks).step_by(200) {
         let zero = |chunk: u64| CopyItem {
             block: 100_000 + chunk * 32,
@@ -45,30 +45,30 @@ fn scatter(rig: &mut Rig, chunks: u64, rng: &mut Rng) {
     }
 }
 
-/// True if the fold's tail left the metadata log without room for another batch.
-fn fold_to_the_brim(rig: &mut Rig, rng: &mut Rng) -> bool {
+/// Folds, and returns whether the tail record left the metadata log without room for another batch.
+fn fold_fills_meta_log(rig: &mut Rig, rng: &mut SeededRng) -> bool {
     let (folds, checkpoints) = (rig.store.stats().folds, rig.store.stats().checkpoints);
     rig.store.fold();
     rig.drain();
-    let mut brim = false;
+    let mut is_full = false;
     while rig.step(rng) {
         let stats = rig.store.stats();
         let over = stats.folds > folds && stats.checkpoints == checkpoints;
-        brim |= over && !rig.store.meta_has_room();
+        is_full |= over && !rig.store.meta_has_room();
     }
     assert!(rig.store.is_idle());
-    brim
+    is_full
 }
 
-/// Small folds before the one that matters.
+/// Number of small folds before the one under test.
 const FOLDS: u64 = 10;
 
-/// Writes go over what lay before the tail; then power is lost.
+/// New writes overwrite the log space before the tail, and then power is cut.
 #[test]
-fn a_root_names_the_tail_that_is_durable() {
-    let mut brims = 0;
+fn root_records_the_durable_tail() {
+    let mut full_logs = 0;
     for chunks in (1460..1540).step_by(10) {
-        let mut rng = Rng::new(chunks);
+        let mut rng = SeededRng::new(chunks);
         let mut rig = Rig::fresh(&mut rng);
         rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
         for chunk in 0..FOLDS {
@@ -78,7 +78,7 @@ fn a_root_names_the_tail_that_is_durable() {
         }
         (20..23).for_each(|chunk| write_data(&mut rig, 32 * chunk, &mut rng));
         scatter(&mut rig, chunks, &mut rng);
-        brims += u64::from(fold_to_the_brim(&mut rig, &mut rng));
+        full_logs += u64::from(fold_fills_meta_log(&mut rig, &mut rng));
         (30..35).for_each(|chunk| write_data(&mut rig, 32 * chunk, &mut rng));
         let cut = Disk::new(rig.disk.power_cut(&mut rng));
         let (disk, store) = recover(cut, &mut rng, |_, _| {});
@@ -92,23 +92,23 @@ fn a_root_names_the_tail_that_is_durable() {
             assert_eq!(seed_of(data), block);
         }
     }
-    assert!(brims > 0, "no fold ended where it matters");
+    assert!(full_logs > 0, "no fold filled the metadata log");
 }
 
-/// A fold runs while a write over an acknowledged block is on its way to the log, and is lost with the power:
-/// true if some crash takes the acknowledged one along.
-fn loses_what_was_superseded(bug: Option<Mutant>) -> bool {
-    let mut rng = Rng::new(1);
+/// Folds while an overwrite of an acknowledged block is in flight, then cuts power. Returns whether
+/// any crash state loses the acknowledged data.
+fn loses_superseded_block(mutant: Option<Mutant>) -> bool {
+    let mut rng = SeededRng::new(1);
     let mut rig = Rig::fresh(&mut rng);
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
     write_data(&mut rig, 0, &mut rng);
     let next = Ring::place(rig.store.layout.data_log, rig.store.data_log.head.lsn).0 / 4096;
-    rig.disk.held = Some(next);
+    rig.disk.stalled_cell = Some(next);
     let body = data(LAYER, 3, &[1000]);
     let (volume, pg, layer, block, watermark) = (VOLUME, PG, LAYER, 3, None);
     let (version, stamp) = (Version::new(2, 9), PgEpoch(1));
     rig.submit(StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body });
-    enable(bug);
+    enable(mutant);
     rig.store.fold();
     for _ in 0..200 {
         rig.drain();
@@ -118,7 +118,7 @@ fn loses_what_was_superseded(bug: Option<Mutant>) -> bool {
     (0..20).any(|_| {
         let cut = Disk::new(rig.disk.power_cut(&mut rng));
         let (disk, store) = recover(cut, &mut rng, |_, _| {});
-        let mut rig = Rig::new(disk, store.expect("sound").0, rig.base.clone());
+        let mut rig = Rig::new(disk, store.expect("intact").0, rig.base.clone());
         let reply = rig.read(StoreOp::Read { pg, layer, block, blocks: 1 }, &mut rng);
         let Ok(StoreReply::Blocks(blocks)) = reply else { panic!("{reply:?}") };
         !matches!(&blocks[0], BlockState::Data { data, .. } if [3, 1000].contains(&seed_of(data)))
@@ -126,7 +126,7 @@ fn loses_what_was_superseded(bug: Option<Mutant>) -> bool {
 }
 
 #[test]
-fn a_tail_waits_for_writes_that_superseded_what_the_fold_left_out() {
-    assert!(!loses_what_was_superseded(None));
-    assert!(loses_what_was_superseded(Some(Mutant::TailUnwaiting)), "or this test proves nothing");
+fn tail_waits_for_writes_that_superseded_omitted_blocks() {
+    assert!(!loses_superseded_block(None));
+    assert!(loses_superseded_block(Some(Mutant::TailUnwaiting)), "the mutant was not caught");
 }

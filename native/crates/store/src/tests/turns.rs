@@ -1,18 +1,18 @@
-//! How much is done before others are answered again.
+//! Tests the limit on the work per batch, which bounds the latency of other ops.
 
 use shoal_types::message::Body;
+use shoal_types::rng::SeededRng;
 use shoal_types::{LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId};
 
 use super::rig::Rig;
-use super::rng::Rng;
 use crate::admission::BATCH_BLOCKS_MAX;
 
-/// Records of thousands of discards fit into one batch; each of their blocks has to be looked at.
+/// The records of thousands of discards fit in one batch, but each of their blocks needs a lookup.
 #[test]
-fn a_flood_of_discards_goes_in_small_batches() {
+fn flood_of_discards_is_split_into_small_batches() {
     let (volume, layer, pg, stamp) = (VolumeId(1), LayerId(10), PgId::new(1, 0), PgEpoch(1));
     let (floods, blocks) = (4_000, 256);
-    let mut rng = Rng::new(1);
+    let mut rng = SeededRng::new(1);
     let mut rig = Rig::fresh(&mut rng);
     rig.submit(StoreOp::OpenLayer { volume, layer });
     rig.settle(&mut rng);
@@ -26,7 +26,7 @@ fn a_flood_of_discards_goes_in_small_batches() {
     let output = rig.store.poll();
     let taken = floods - rig.store.stats().queued_ops;
     assert!((1..=BATCH_BLOCKS_MAX / u64::from(blocks)).contains(&taken), "{taken} at once");
-    let Some(crate::Output::Io(io)) = output else { panic!("{output:?} is no batch") };
+    let Some(crate::Output::Io(io)) = output else { panic!("{output:?} is not a batch") };
     rig.disk.issue(io);
     let commits = rig.store.stats().commits;
     rig.settle(&mut rng);

@@ -1,19 +1,22 @@
-//! Starts on a disk that does not give everything: for a moment, for good, or from some moment on.
+//! Tests recovery from a disk with transient or permanent read errors, or one that stops
+//! responding.
 
 use bytes::Bytes;
+
+use shoal_types::rng::SeededRng;
 
 use super::disk::Image;
 use super::log::{place, written};
 use super::rig::{DISK_BYTES, Rig, params};
-use super::rng::Rng;
 use super::workload::Workload;
-use crate::io::{IoKind, READ_AGAIN_MS};
+use crate::io::{IoKind, READ_RETRY_MS};
 use crate::{IoError, Recovery, RecoveryError};
 
-/// A read that fails, and its repetitions, before the last one.
-const PASSING: u32 = READ_AGAIN_MS.len() as u32;
+/// The largest number of consecutive failures that the retries still absorb.
+const TRANSIENT_FAILURES: u32 = READ_RETRY_MS.len() as u32;
 
-/// What a start finds: the end of the data log. `fails` is asked about the cells of every read.
+/// Recovers, and returns the end of the data log and the backoffs. `fails` decides from its cells
+/// whether a read fails.
 fn start(
     image: &Image,
     mut fails: impl FnMut(std::ops::Range<u64>) -> bool,
@@ -46,9 +49,9 @@ fn with_bad_cells(image: &Image, bad: std::ops::Range<u64>) -> Result<u64, Recov
     start(image, |cells| cells.start < bad.end && bad.start < cells.end).0
 }
 
-/// A store with something of everything on its disk; its logs are not empty.
-fn worked() -> (Image, Box<crate::Store>) {
-    let mut rng = Rng::new(3);
+/// Returns a store with every kind of structure on its disk, and records in both logs.
+fn used_store() -> (Image, Box<crate::Store>) {
+    let mut rng = SeededRng::new(3);
     let mut rig = Rig::fresh(&mut rng);
     let mut workload = Workload::new();
     for i in 0..200 {
@@ -63,43 +66,45 @@ fn worked() -> (Image, Box<crate::Store>) {
     (rig.disk.settle(), rig.store)
 }
 
-/// As a power cut leaves it that tears a sector: the batch in flight was never acknowledged.
+/// A power cut may leave an unreadable sector in the batch that was in flight and never
+/// acknowledged.
 #[test]
-fn what_lies_behind_the_end_of_a_log_keeps_no_store_closed() {
-    let (image, store) = worked();
+fn unreadable_cell_after_the_end_of_a_log_is_ignored() {
+    let (image, store) = used_store();
     for (log, region) in
         [(&store.data_log, store.layout.data_log), (&store.meta_log, store.layout.meta_log)]
     {
-        for behind in 0..5 {
-            let cell = region.first + (log.head.lsn + behind) % region.cells;
+        for distance in 0..5 {
+            let cell = region.first + (log.head.lsn + distance) % region.cells;
             assert_eq!(with_bad_cells(&image, cell..cell + 1), Ok(store.data_log.head.lsn));
         }
     }
 }
 
-/// Whatever it is that a start reads: nothing is lost, and nothing counts as damaged.
+/// A transient error on any cell causes neither data loss nor a report of damage.
 #[test]
-fn a_failure_that_passes_changes_nothing() {
-    let (image, store) = worked();
+fn transient_read_error_changes_nothing() {
+    let (image, store) = used_store();
     let cells = DISK_BYTES / 4096;
     let mut waited = 0;
     for cell in 0..cells {
-        let mut left = PASSING;
+        let mut left = TRANSIENT_FAILURES;
         let (found, pauses) = start(&image, |cells| {
             let fails = cells.contains(&cell) && left > 0;
             left -= u32::from(fails);
             fails
         });
         assert_eq!(found, Ok(store.data_log.head.lsn), "cell {cell}");
-        waited += u32::from(pauses.len() as u32 >= PASSING - 1 && left == 0);
+        waited += u32::from(pauses.len() as u32 >= TRANSIENT_FAILURES - 1 && left == 0);
     }
-    assert!(waited > 100, "{waited} cells were read again and again");
+    assert!(waited > 100, "{waited} cells were retried");
 }
 
-/// In a log that went on it is damage; of the newest batch nobody can tell.
+/// It is damage in the middle of the log, and indistinguishable from a torn write in the last
+/// batch.
 #[test]
-fn an_unreadable_cell_of_a_log_is_one_with_a_wrong_checksum() {
-    let mut rng = Rng::new(2);
+fn unreadable_log_cell_is_treated_as_a_checksum_mismatch() {
+    let mut rng = SeededRng::new(2);
     let (image, log) = written(&mut rng);
     let mut refused = 0;
     for lsn in log.tail.lsn..log.head.lsn {
@@ -113,16 +118,16 @@ fn an_unreadable_cell_of_a_log_is_one_with_a_wrong_checksum() {
     assert!(refused > 10);
 }
 
-/// It may come back as it was: its silence is neither damage nor the end of a log.
+/// The disk may return intact, so its errors mean neither damage nor the end of a log.
 #[test]
-fn a_disk_that_answers_no_more_is_not_damaged() {
-    let (image, store) = worked();
+fn unresponsive_disk_is_not_reported_as_damaged() {
+    let (image, store) = used_store();
     let mut reads = 0;
-    let sound = start(&image, |_| {
+    let intact = start(&image, |_| {
         reads += 1;
         false
     });
-    assert_eq!(sound, (Ok(store.data_log.head.lsn), Vec::new()));
+    assert_eq!(intact, (Ok(store.data_log.head.lsn), Vec::new()));
     let mut failed = 0;
     for answered in 0..reads {
         let mut left = answered;
@@ -133,8 +138,8 @@ fn a_disk_that_answers_no_more_is_not_damaged() {
         });
         match found {
             Err(RecoveryError::Io(_)) => failed += 1,
-            // All but the cluster state was read.
-            found => assert!(found == sound.0 && answered + 4 >= reads, "after {answered} reads"),
+            // Everything except the cluster state was read.
+            found => assert!(found == intact.0 && answered + 4 >= reads, "after {answered} reads"),
         }
     }
     assert!(failed > 4);

@@ -1,19 +1,19 @@
-//! Random ops over a small universe.
+//! Generates random store ops over a few volumes, layers and PGs.
 
 use bytes::Bytes;
 use shoal_types::checksum::block_crc;
 use shoal_types::message::{BlockState, Body, Encoding};
+use shoal_types::rng::SeededRng;
 use shoal_types::{CopyItem, LayerId, PgEpoch, PgId, Raise, StoreOp, Version, VolumeId};
 
 use super::model::fill;
-use super::rng::Rng;
 
-/// Blocks of a layer that the tests use.
+/// Number of blocks per layer that the workload uses.
 pub const BLOCKS: u64 = 192;
-/// Chunks far behind them, of which a block each may hold something: so many that the index has pages to
-/// halve, and to join when their layer goes.
+/// Number of far chunks, which follow those blocks and hold one block each. There are enough to
+/// split index pages, and to merge them when their layer is deleted.
 pub const FAR_CHUNKS: u64 = 128;
-/// Blocks of an extent: all in one PG.
+/// Blocks per extent. An extent lies in one PG.
 const EXTENT: u64 = 64;
 const VOLUMES: u64 = 2;
 
@@ -25,7 +25,7 @@ pub fn pgs() -> [PgId; 2] {
     [PgId::new(1, 0), PgId::new(1, 1)]
 }
 
-/// The one block that is used of a far chunk.
+/// Returns the block that a far chunk uses.
 pub fn far_block(chunk: u64) -> u64 {
     BLOCKS + chunk * 32
 }
@@ -37,7 +37,7 @@ pub fn data(layer: LayerId, block: u64, seeds: &[u64]) -> Body {
     Body::Data { data: Bytes::from(bytes), crcs, encoding: Encoding::PLAIN }
 }
 
-/// Makes ops that a head could send, and now and then late, repeated and copied ones.
+/// Generates the ops that a head could send, including late writes, duplicates and resync copies.
 #[derive(Clone)]
 pub struct Workload {
     next_seq: u64,
@@ -45,26 +45,26 @@ pub struct Workload {
     epoch: u32,
     head: u32,
     next_layer: u64,
-    /// Some copies bring blocks that nobody can read.
-    pub loses: bool,
-    /// Far chunks are written, too.
+    /// Whether some resync copies contain lost blocks.
+    pub with_lost_blocks: bool,
+    /// Whether far chunks are written too.
     far: bool,
-    /// (layer, volume), open as far as the workload knows.
+    /// The open layers and their volumes.
     pub layers: Vec<(LayerId, VolumeId)>,
 }
 
 impl Workload {
     pub fn new() -> Self {
         let (next_seq, next_seed, epoch, head, next_layer) = (1, 1, 1, 1, 1);
-        let (loses, far, layers) = (false, false, Vec::new());
-        Self { next_seq, next_seed, epoch, head, next_layer, loses, far, layers }
+        let (with_lost_blocks, far, layers) = (false, false, Vec::new());
+        Self { next_seq, next_seed, epoch, head, next_layer, with_lost_blocks, far, layers }
     }
 
     pub fn far() -> Self {
         Self { far: true, ..Self::new() }
     }
 
-    pub fn next(&mut self, rng: &mut Rng) -> StoreOp {
+    pub fn next(&mut self, rng: &mut SeededRng) -> StoreOp {
         if self.layers.len() < 2 {
             return self.open_layer(rng);
         }
@@ -81,39 +81,40 @@ impl Workload {
         }
     }
 
-    fn open_layer(&mut self, rng: &mut Rng) -> StoreOp {
+    fn open_layer(&mut self, rng: &mut SeededRng) -> StoreOp {
         let layer = LayerId(100 + self.next_layer);
         self.next_layer += 1;
-        // Watermarks go with a volume's last layer, sooner or later: nothing late may lie between.
+        // The store removes a volume's watermarks some time after its last layer is deleted. Skip
+        // ahead, so that no late write depends on when.
         self.next_seq += 6;
         let volume = VolumeId(1 + rng.below(VOLUMES));
         self.layers.push((layer, volume));
         StoreOp::OpenLayer { volume, layer }
     }
 
-    fn delete_layer(&mut self, rng: &mut Rng) -> StoreOp {
+    fn delete_layer(&mut self, rng: &mut SeededRng) -> StoreOp {
         let at = rng.below(self.layers.len() as u64) as usize;
         let (layer, _) = self.layers.remove(at);
         if rng.one_in(3) { StoreOp::ForgetLayer { layer } } else { StoreOp::DeleteLayer { layer } }
     }
 
-    fn pick(&self, rng: &mut Rng) -> (LayerId, VolumeId) {
+    fn pick(&self, rng: &mut SeededRng) -> (LayerId, VolumeId) {
         self.layers[rng.below(self.layers.len() as u64) as usize]
     }
 
-    /// A run within one extent; mostly short, sometimes long enough to go to cells directly.
-    fn run(rng: &mut Rng) -> (u64, u64) {
+    /// Returns a run within one extent: usually short, sometimes long enough for a direct write.
+    fn run(rng: &mut SeededRng) -> (u64, u64) {
         let block = rng.below(BLOCKS);
         let room = EXTENT - block % EXTENT;
-        let most = match rng.below(10) {
+        let max_blocks = match rng.below(10) {
             0..6 => 3,
             6..8 => 12,
             _ => 48,
         };
-        (block, (1 + rng.below(most)).min(room))
+        (block, (1 + rng.below(max_blocks)).min(room))
     }
 
-    fn version(&mut self, rng: &mut Rng) -> Version {
+    fn version(&mut self, rng: &mut SeededRng) -> Version {
         if rng.one_in(60) {
             self.head += 1;
         }
@@ -121,7 +122,7 @@ impl Workload {
             self.epoch += 1;
         }
         let seq = if rng.one_in(12) {
-            // Late: an older write that took its time.
+            // An older write that arrives late.
             self.next_seq - rng.below(self.next_seq.min(6))
         } else {
             self.next_seq += 1;
@@ -130,10 +131,10 @@ impl Workload {
         Version::new(self.head, seq)
     }
 
-    fn watermark(&self, rng: &mut Rng) -> Option<Version> {
+    fn watermark(&self, rng: &mut SeededRng) -> Option<Version> {
         let lag = 2 + rng.below(12);
-        let known = (!rng.one_in(4)).then(|| self.next_seq.saturating_sub(lag))?;
-        Some(Version::new(self.head, known))
+        let seq = (!rng.one_in(4)).then(|| self.next_seq.saturating_sub(lag))?;
+        Some(Version::new(self.head, seq))
     }
 
     fn seeds(&mut self, count: u64) -> Vec<u64> {
@@ -142,7 +143,7 @@ impl Workload {
         (first..first + count).collect()
     }
 
-    fn write(&mut self, rng: &mut Rng) -> StoreOp {
+    fn write(&mut self, rng: &mut SeededRng) -> StoreOp {
         let (layer, volume) = self.pick(rng);
         let (block, blocks) = Self::run(rng);
         let version = self.version(rng);
@@ -150,7 +151,7 @@ impl Workload {
         self.stamped(rng, volume, layer, block, version, body)
     }
 
-    fn zero(&mut self, rng: &mut Rng) -> StoreOp {
+    fn zero(&mut self, rng: &mut SeededRng) -> StoreOp {
         let (layer, volume) = self.pick(rng);
         let (block, blocks) = Self::run(rng);
         let version = self.version(rng);
@@ -164,7 +165,7 @@ impl Workload {
 
     fn stamped(
         &self,
-        rng: &mut Rng,
+        rng: &mut SeededRng,
         volume: VolumeId,
         layer: LayerId,
         block: u64,
@@ -176,7 +177,7 @@ impl Workload {
         StoreOp::Write { volume, pg: pg_of(block), layer, block, version, stamp, watermark, body }
     }
 
-    fn copy(&mut self, rng: &mut Rng) -> StoreOp {
+    fn copy(&mut self, rng: &mut SeededRng) -> StoreOp {
         let (layer, volume) = self.pick(rng);
         let (block, blocks) = Self::run(rng);
         let items = (block..block + blocks).filter(|_| !rng.one_in(4)).collect::<Vec<_>>();
@@ -188,7 +189,7 @@ impl Workload {
                 _ => {
                     let bytes = fill(self.seeds(1)[0]);
                     let crc = block_crc(layer, block, &bytes);
-                    match self.loses && crc.is_multiple_of(4) {
+                    match self.with_lost_blocks && crc.is_multiple_of(4) {
                         true => BlockState::Lost { crc },
                         false => BlockState::Data { data: Bytes::from(bytes), crc },
                     }
@@ -200,8 +201,8 @@ impl Workload {
         StoreOp::Copy { volume, pg: pg_of(block), layer, items: items.collect() }
     }
 
-    /// Zeros, which need no cells, in many chunks of one PG.
-    fn copy_far(&mut self, rng: &mut Rng) -> StoreOp {
+    /// Copies zeros, which need no cells, into many chunks of one PG.
+    fn copy_far(&mut self, rng: &mut SeededRng) -> StoreOp {
         let (layer, volume) = self.pick(rng);
         let pg = pgs()[rng.below(2) as usize];
         let (first, count) = (rng.below(FAR_CHUNKS), 20 + rng.below(60));
@@ -213,7 +214,7 @@ impl Workload {
         StoreOp::Copy { volume, pg, layer, items }
     }
 
-    fn raise(&mut self, rng: &mut Rng) -> StoreOp {
+    fn raise(&mut self, rng: &mut SeededRng) -> StoreOp {
         let volume = VolumeId(1 + rng.below(VOLUMES));
         let pg = pgs()[rng.below(2) as usize];
         if rng.one_in(3) {
