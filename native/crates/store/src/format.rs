@@ -5,14 +5,14 @@
 
 use bytes::Bytes;
 
-use crate::codec::Seal;
 use crate::error::FormatError;
 use crate::io::{DiskIo, IoError, IoId};
-use crate::layout::{CELL_BYTES, Layout, Region};
+use crate::ondisk::codec::Seal;
+use crate::ondisk::layout::{CELL_BYTES, Layout, Region};
+use crate::ondisk::ring::Ring;
+use crate::ondisk::root::Root;
+use crate::ondisk::superblock::{FORMATTING, Superblock};
 use crate::params::FormatParams;
-use crate::ring::Ring;
-use crate::root::Root;
-use crate::superblock::{FORMATTING, Superblock};
 use crate::task::{Disk, DiskTask};
 
 /// Length of one zeroing write, in cells.

@@ -12,20 +12,20 @@ use shoal_types::{
 };
 
 use crate::background::Background;
-use crate::check::{MetadataCheck, MetadataPart};
-use crate::codec::Seal;
-use crate::commit::Commits;
+use crate::integrity::metadata_check::{MetadataCheck, MetadataPart};
+use crate::integrity::repair::Replacement;
 use crate::io::{DiskIo, IoError, IoId, IoKind, Output};
-use crate::layout::{CELL_BYTES, Layout};
-use crate::map::StateBackup;
-use crate::op::prepare;
+use crate::ondisk::codec::Seal;
+use crate::ondisk::layout::{CELL_BYTES, Layout};
+use crate::ondisk::ring::Ring;
 use crate::params::{Budget, Identity};
 use crate::read::{ReadMode, Reads};
-use crate::repair::Replacement;
-use crate::ring::Ring;
+use crate::state::tables::{LayerState, WatermarkRow};
 use crate::state::{BlockAt, State};
+use crate::state_backup::StateBackup;
 use crate::stats::{Memory, Stats};
-use crate::tables::{LayerState, WatermarkRow};
+use crate::write::change::prepare;
+use crate::write::commit::Commits;
 
 /// The purpose of a disk command, which determines the handler of its completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,10 +8,10 @@
 use bytes::BufMut;
 use shoal_types::{PgEpoch, Version};
 
-use crate::codec::{PutLe, Reader};
+use crate::ondisk::codec::{PutLe, Reader};
 
 /// Blocks per chunk.
-pub const BLOCKS: usize = crate::superblock::CHUNK_BLOCKS as usize;
+pub const BLOCKS: usize = crate::ondisk::superblock::CHUNK_BLOCKS as usize;
 /// Size of an encoded entry without pieces and groups, in bytes.
 pub const HEAD_BYTES: usize = 25;
 /// Size of a piece: mask u32, cell u40, encoding u8.

@@ -5,8 +5,8 @@
 
 pub mod directory;
 pub mod entry;
-mod halves;
 pub mod page;
+mod page_split;
 
 pub use directory::Index;
 pub use entry::{ChunkKey, Entry, Group, IndexedBlock, Place, Stamp};

@@ -13,7 +13,7 @@ use shoal_types::PgEpoch;
 use super::entry::{
     ChunkKey, Entry, GROUP_BYTES, HEAD_BYTES, IndexedBlock, Stamp, find_encoded, le, stamps_encoded,
 };
-use crate::codec::{Reader, Seal};
+use crate::ondisk::codec::{Reader, Seal};
 
 pub const PAGE_BYTES: usize = 4096;
 pub const MAGIC: [u8; 4] = *b"SHIX";

@@ -1,21 +1,21 @@
 //! The first phase of recovery: finds the newest valid root and loads its index pages and tables.
 
-use crate::codec::Seal;
-use crate::crc_table::CrcTable;
-use crate::dirty::Dirty;
 use crate::error::{Damage, RecoveryError};
 use crate::index::{Index, Page};
-use crate::layout::{CELL_BYTES, Layout};
+use crate::ondisk::codec::Seal;
+use crate::ondisk::layout::{CELL_BYTES, Layout};
+use crate::ondisk::root::{IndexRef, Root, RootHeader};
+use crate::ondisk::superblock::Superblock;
 use crate::params::Params;
 use crate::recovery::replay::Replay;
-use crate::root::{IndexRef, Root, RootHeader};
 use crate::space::Space;
 use crate::state::State;
+use crate::state::crc_table::CrcTable;
+use crate::state::dirty::Dirty;
+use crate::state::tables::Tables;
+use crate::state::unsettled::Unsettled;
 use crate::stats::RecoveryStats;
-use crate::superblock::Superblock;
-use crate::tables::Tables;
 use crate::task::Disk;
-use crate::unsettled::Unsettled;
 
 /// Number of index pages read concurrently.
 const PAGE_READS: usize = 64;

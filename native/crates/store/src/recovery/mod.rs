@@ -3,8 +3,8 @@
 //! Recovery never writes to the disk. The first write happens in `opening`, after the caller has
 //! checked that the disk was not rolled back (docs/internals/store.md, rule 8).
 
-mod cells;
 mod load;
+mod log_reader;
 mod opening;
 mod replay;
 mod scan;
@@ -12,17 +12,17 @@ mod scan;
 use bytes::Bytes;
 use shoal_types::mutant;
 
-use crate::batch::{LogKind, LogPoint};
-use crate::codec::Seal;
 use crate::error::{Damage, RecoveryError};
 use crate::io::{DiskIo, IoError, IoId};
-use crate::layout::CELL_BYTES;
-use crate::map::StateBackup;
+use crate::ondisk::batch::{LogKind, LogPoint};
+use crate::ondisk::codec::Seal;
+use crate::ondisk::layout::CELL_BYTES;
+use crate::ondisk::ring::Ring;
+use crate::ondisk::superblock::{Parsed, Superblock};
 use crate::params::Params;
-use crate::ring::Ring;
+use crate::state_backup::StateBackup;
 use crate::stats::RecoveryStats;
 use crate::store::{Store, StoreParts};
-use crate::superblock::{Parsed, Superblock};
 use crate::task::{Disk, DiskTask};
 
 use scan::Scan;
@@ -170,7 +170,7 @@ async fn find_superblock(
 async fn scan_meta(
     disk: &Disk,
     superblock: &Superblock,
-    root: &crate::root::Root,
+    root: &crate::ondisk::root::Root,
     replay: &mut replay::Replay,
 ) -> Result<scan::ScanResult, RecoveryError> {
     let region = superblock.layout.meta_log;

@@ -6,12 +6,12 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 
-use crate::admission::OPEN_CELLS;
-use crate::batch::{BatchDraft, LogKind};
-use crate::data_record::DataRecord;
 use crate::io::{DiskIo, IoError, IoId};
+use crate::ondisk::batch::{BatchDraft, LogKind};
+use crate::ondisk::data_record::DataRecord;
 use crate::store::Store;
 use crate::task::{Disk, DiskTask};
+use crate::write::admission::OPEN_CELLS;
 
 /// A recovered store that does not serve yet. It dereferences to [`Store`] for queries.
 ///

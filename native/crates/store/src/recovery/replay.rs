@@ -4,18 +4,18 @@
 use bytes::Bytes;
 use shoal_types::{BLOCK_BYTES, mutant};
 
-use crate::batch::LogPoint;
-use crate::codec::Reader;
-use crate::data_record::{DataRecord, Run, RunBody};
-use crate::dirty::{Content, DirtyBlock, DirtyKey};
 use crate::error::{Damage, RecoveryError};
 use crate::index::Place;
-use crate::meta_record::MetaRecord;
+use crate::ondisk::batch::LogPoint;
+use crate::ondisk::codec::Reader;
+use crate::ondisk::data_record::{DataRecord, Run, RunBody};
+use crate::ondisk::meta_record::MetaRecord;
 use crate::recovery::load::damaged;
 use crate::recovery::scan::Batch;
+use crate::state::dirty::{Content, DirtyBlock, DirtyKey};
+use crate::state::tables::LayerRow;
 use crate::state::{BlockAt, State};
 use crate::stats::RecoveryStats;
-use crate::tables::LayerRow;
 
 pub(super) struct Replay {
     state: State,

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use shoal_types::checksum::block_crc;
 use shoal_types::{BLOCK_BYTES, mutant};
 
-use crate::batch::{BatchHeader, FIXED_BYTES, LogKind, LogPoint, parse_fixed, verify_crc};
-use crate::codec::{Reader, Seal};
-use crate::data_record::{DataRecord, RunBody};
 use crate::error::{Damage, RecoveryError};
-use crate::layout::{Region, batch_cells_max};
-use crate::recovery::cells::LogReader;
-use crate::superblock::Superblock;
+use crate::ondisk::batch::{BatchHeader, FIXED_BYTES, LogKind, LogPoint, parse_fixed, verify_crc};
+use crate::ondisk::codec::{Reader, Seal};
+use crate::ondisk::data_record::{DataRecord, RunBody};
+use crate::ondisk::layout::{Region, batch_cells_max};
+use crate::ondisk::superblock::Superblock;
+use crate::recovery::log_reader::LogReader;
 use crate::task::Disk;
 
 /// How far to search beyond the end, in maximum-length batches. This covers corruption of a batch

@@ -7,17 +7,17 @@ use std::path::PathBuf;
 
 use shoal_types::{DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
 
-use crate::batch::{BatchDraft, FIXED_BYTES, LogKind, LogPoint, parse_fixed, verify_crc};
-use crate::codec::{Reader, Seal};
-use crate::data_record::{DataRecord, Run, RunBody};
 use crate::index::page::EntrySummary;
 use crate::index::{ChunkKey, Entry, Group, Page, Place, Stamp};
-use crate::layout::{Layout, Region};
-use crate::map::{MapHeader, MapOrder, SlotHeader};
-use crate::meta_record::{MetaRecord, TableItem};
+use crate::ondisk::batch::{BatchDraft, FIXED_BYTES, LogKind, LogPoint, parse_fixed, verify_crc};
+use crate::ondisk::codec::{Reader, Seal};
+use crate::ondisk::data_record::{DataRecord, Run, RunBody};
+use crate::ondisk::layout::{Layout, Region};
+use crate::ondisk::meta_record::{MetaRecord, TableItem};
+use crate::ondisk::root::{CrcRef, IndexRef, Root, RootHeader};
+use crate::ondisk::superblock::{Parsed, Superblock};
 use crate::params::Identity;
-use crate::root::{CrcRef, IndexRef, Root, RootHeader};
-use crate::superblock::{Parsed, Superblock};
+use crate::state_backup::{MapHeader, MapOrder, SlotHeader};
 
 const UUID: [u8; 16] = *b"golden-store-id!";
 
@@ -152,7 +152,7 @@ fn spaced_entry() {
 #[test]
 fn map_slot() {
     let (order, body) = (MapOrder { incarnation: 3, index: 0x0102_0304 }, b"a cluster state");
-    let stored = golden("map", &crate::map::encode(order, body, Seal::new(&UUID)));
+    let stored = golden("map", &crate::state_backup::encode(order, body, Seal::new(&UUID)));
     let SlotHeader::Valid(header) = MapHeader::parse(&stored, &UUID, 4096) else {
         panic!("invalid")
     };

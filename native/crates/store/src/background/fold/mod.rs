@@ -1,0 +1,273 @@
+//! The fold job: moves dirty blocks from the data log to cells and the index, then advances the
+//! log's tail.
+//!
+//! The order is: write the data, sync, durably log the table rows and index entries, update memory,
+//! durably log the new tail. Only then are the log space and the pinned cells freed
+//! (docs/internals/store.md, rules 3 and 4).
+
+mod plan;
+
+use shoal_types::mutant;
+
+use crate::background::{Job, RecordQueue};
+use crate::ondisk::batch::LogPoint;
+use crate::ondisk::meta_record::MetaRecord;
+use crate::state::dirty::DirtyKey;
+use crate::store::Store;
+
+pub(crate) use plan::Plan;
+
+/// Blocks planned per time slice, which takes about 0.25 ms. Tests use a smaller value, so that ops
+/// interleave between almost any two chunks.
+const PLAN_SLICE_BLOCKS: usize = if cfg!(test) { 2 } else { 256 };
+/// Maximum length of one write of folded data, in cells.
+const WRITE_CELLS_MAX: usize = 256;
+
+/// Maximum size of the index entries in one metadata batch, in bytes. A durable batch is applied
+/// without yielding, which takes about 1 ms.
+const ENTRY_BYTES_MAX: usize = 32 << 10;
+
+/// Ranges of pinned cells freed per time slice, which takes as long as a slice of planning.
+const FREED_RANGES: usize = if cfg!(test) { 2 } else { 1024 };
+
+enum Phase {
+    Planning,
+    Writing,
+    Syncing,
+    /// Logging the table rows that the plan depends on, especially watermarks.
+    Tables,
+    Entries,
+    /// Logging the rows that changed meanwhile, then the new tail.
+    Tail,
+    /// The tail is durable, and pinned cells are being freed.
+    Freeing,
+}
+
+pub(crate) struct Fold {
+    /// The fold covers all records before this position.
+    cut: LogPoint,
+    phase: Phase,
+    keys: Vec<DirtyKey>,
+    planned: usize,
+    /// End of the batches formed during planning. They may have superseded blocks, which the plan
+    /// then omitted.
+    superseded_by: u64,
+    plans: Vec<Plan>,
+    /// (cell, data) to write; sorted by cell before it is issued.
+    writes: Vec<(u64, bytes::Bytes)>,
+    records: RecordQueue,
+    /// Number of plans whose records are durable.
+    applied: usize,
+    /// Number of plans in the batch in flight.
+    in_flight: usize,
+}
+
+impl Store {
+    /// Returns whether the current fold has planned this chunk, so that its cells may change owner.
+    pub(crate) fn fold_has_planned(&self, key: DirtyKey) -> bool {
+        let fold = self.background.fold();
+        fold.is_some_and(|f| f.planned > 0 && key <= f.keys[f.planned - 1])
+    }
+
+    /// Returns whether the current fold is moving this dirty block, in which case the index will
+    /// own its cell.
+    pub(crate) fn fold_owns(&self, key: DirtyKey, lsn: u64) -> bool {
+        let cut = self.background.fold().map(|f| f.cut.lsn);
+        self.fold_has_planned(key) && cut.is_some_and(|cut| lsn < cut)
+    }
+
+    /// Starts a fold, or returns `None` if the data log is empty.
+    pub(crate) fn begin_fold(&mut self) -> Option<Fold> {
+        // Cut at the durable end. Everything before it is in the dirty map, and the batch in flight
+        // lies after it.
+        let cut = self.data_log.head;
+        if cut == self.data_log.tail {
+            return None;
+        }
+        let keys = self.state.dirty.chunks().map(|(key, _)| key).collect();
+        Some(Fold {
+            cut,
+            phase: Phase::Planning,
+            keys,
+            planned: 0,
+            superseded_by: cut.lsn,
+            plans: Vec::new(),
+            writes: Vec::new(),
+            records: RecordQueue::default(),
+            applied: 0,
+            in_flight: 0,
+        })
+    }
+
+    /// Advances the fold. Returns whether it made progress.
+    pub(crate) fn step_fold(&mut self, mut fold: Fold) -> bool {
+        let stepped = match fold.phase {
+            Phase::Planning => self.plan_slice(&mut fold),
+            Phase::Writing => self.finish_writes(&mut fold),
+            Phase::Syncing => self.begin_appending(&mut fold),
+            Phase::Tables | Phase::Entries | Phase::Tail => return self.step_append(fold),
+            Phase::Freeing if self.state.space.free_below(fold.cut.lsn, FREED_RANGES) => {
+                self.end_fold(&fold);
+                return true;
+            }
+            Phase::Freeing => true,
+        };
+        self.background.job = Some(Job::Fold(fold));
+        stepped
+    }
+
+    fn plan_slice(&mut self, fold: &mut Fold) -> bool {
+        let mut blocks = 0;
+        while let Some(key) = fold.keys.get(fold.planned).filter(|_| blocks < PLAN_SLICE_BLOCKS) {
+            let plan = self.plan_chunk(*key, fold.cut.lsn, &mut fold.writes);
+            blocks += plan.as_ref().map_or(1, |p| p.consumed.len());
+            fold.plans.extend(plan);
+            fold.planned += 1;
+        }
+        if fold.planned == fold.keys.len() {
+            fold.superseded_by = self.commits.formed_end(self.data_log.head);
+            self.queue_writes(fold);
+            fold.phase = Phase::Writing;
+        }
+        true
+    }
+
+    /// Queues the planned writes, merging adjacent cells.
+    fn queue_writes(&mut self, fold: &mut Fold) {
+        fold.writes.sort_unstable_by_key(|(cell, _)| *cell);
+        let mut next = None;
+        for (cell, data) in fold.writes.drain(..) {
+            self.counters.fold_bytes += data.len() as u64;
+            let last = self.background.writes.back_mut();
+            match last.filter(|(_, bufs)| next == Some(cell) && bufs.len() < WRITE_CELLS_MAX) {
+                Some((_, bufs)) => bufs.push(data),
+                None => self.background.writes.push_back((cell * 4096, vec![data])),
+            }
+            next = Some(cell + 1);
+        }
+    }
+
+    fn finish_writes(&mut self, fold: &mut Fold) -> bool {
+        if !self.background.is_drained() {
+            return false;
+        }
+        fold.phase = Phase::Syncing;
+        mutant!(NoSyncBeforeSet => return true);
+        // The data must be stable before any index entry references it.
+        if !fold.plans.is_empty() {
+            self.issue_sync();
+        }
+        true
+    }
+
+    fn begin_appending(&mut self, fold: &mut Fold) -> bool {
+        if !self.background.is_drained() {
+            return false;
+        }
+        self.queue_tables(fold);
+        mutant!(TailEarly => fold.records.push(&MetaRecord::Tail(fold.cut)));
+        fold.phase = Phase::Tables;
+        true
+    }
+
+    fn queue_tables(&mut self, fold: &mut Fold) {
+        let items = self.state.tables.take_changed();
+        mutant!(NoTables => return);
+        items.into_iter().for_each(|item| fold.records.push(&MetaRecord::Table(item)));
+    }
+
+    /// Applies the previous metadata batch once it is durable, and appends the next.
+    fn step_append(&mut self, mut fold: Fold) -> bool {
+        if self.meta_is_in_flight() {
+            self.background.job = Some(Job::Fold(fold));
+            return false;
+        }
+        self.apply_durable(&mut fold);
+        // This check must precede any checkpoint. A root stores the in-memory tail and truncates
+        // the metadata log, which would discard the record of the new tail.
+        if matches!(fold.phase, Phase::Tail) && fold.records.is_empty() {
+            fold.phase = Phase::Freeing;
+            self.background.job = Some(Job::Fold(fold));
+            return true;
+        }
+        if !self.meta_has_room() {
+            self.suspend_for_checkpoint(Job::Fold(fold));
+            return true;
+        }
+        // The plan omits a block that a write in flight has superseded. The tail must not pass the
+        // block's older, acknowledged record until the newer one is durable.
+        let all_applied = fold.applied == fold.plans.len();
+        let waits = self.data_log.head.lsn < fold.superseded_by;
+        mutant!(TailUnwaiting => let waits = false);
+        if matches!(fold.phase, Phase::Entries) && all_applied && waits {
+            self.background.job = Some(Job::Fold(fold));
+            return false;
+        }
+        if fold.records.is_empty() {
+            self.next_append_phase(&mut fold);
+        }
+        let room = self.meta_batch_bytes();
+        let (bytes, count) = match fold.phase {
+            Phase::Entries => fold.take_entries(room.min(ENTRY_BYTES_MAX)),
+            _ => fold.records.take(room),
+        };
+        if count > 0 {
+            self.append_meta(&bytes, count);
+        }
+        self.background.job = Some(Job::Fold(fold));
+        true
+    }
+
+    /// Moves from the tables to the entries, and from the entries to the tail.
+    fn next_append_phase(&mut self, fold: &mut Fold) {
+        if matches!(fold.phase, Phase::Tables) {
+            fold.phase = Phase::Entries;
+        } else if fold.applied == fold.plans.len() {
+            self.queue_tables(fold);
+            // The tail comes last, when everything before it is stored elsewhere.
+            let cut = fold.cut;
+            mutant!(TailTooFar => let cut = self.data_log.head);
+            fold.records.push(&MetaRecord::Tail(cut));
+            fold.phase = Phase::Tail;
+        }
+    }
+
+    fn apply_durable(&mut self, fold: &mut Fold) {
+        let durable = fold.applied..fold.applied + std::mem::take(&mut fold.in_flight);
+        for plan in &mut fold.plans[durable.clone()] {
+            self.counters.folded_blocks += plan.consumed.len() as u64;
+            self.apply_plan(std::mem::take(plan));
+        }
+        fold.applied = durable.end;
+    }
+
+    fn end_fold(&mut self, fold: &Fold) {
+        self.data_log.tail = fold.cut;
+        self.counters.folds += 1;
+        // An op that still lacks space requests another fold.
+        self.background.fold_ended();
+        self.end_job();
+    }
+}
+
+impl Fold {
+    /// Returns whether the current phase runs in time slices. Ops may run between two slices: a
+    /// block superseded before it is planned is omitted, and a planned block belongs to the fold
+    /// (see `fold_owns`).
+    pub fn has_slices(&self) -> bool {
+        matches!(self.phase, Phase::Planning | Phase::Freeing)
+    }
+
+    fn take_entries(&mut self, max: usize) -> (Vec<u8>, u32) {
+        let (mut bytes, mut count) = (Vec::new(), 0);
+        for plan in &self.plans[self.applied..] {
+            if bytes.len() + plan.record.len() > max {
+                break;
+            }
+            bytes.extend_from_slice(&plan.record);
+            count += 1;
+        }
+        self.in_flight = count as usize;
+        (bytes, count)
+    }
+}

@@ -1,0 +1,424 @@
+//! Schedules the background jobs: fold, purge and checkpoint.
+//!
+//! One job runs at a time. Folds and purges append to the metadata log and are suspended for a
+//! checkpoint when it is full. Nothing else modifies the index, so it is stable during a
+//! checkpoint.
+
+mod checkpoint;
+mod fold;
+pub mod purge;
+mod throttle;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::background::checkpoint::Checkpoint;
+use crate::background::fold::Fold;
+use crate::background::purge::Purge;
+use crate::io::IoKind;
+use crate::ondisk::batch::{BatchDraft, FIXED_BYTES, LogKind, LogPoint};
+use crate::ondisk::layout::CELL_BYTES;
+use crate::store::{IoUse, Store};
+
+/// Idle time after which the data log is folded, in milliseconds.
+const IDLE_FOLD_MS: u64 = 2_000;
+/// Time limit for the fold of a closing store, in milliseconds. The runtime waits three seconds for
+/// a store to close.
+const CLOSING_FOLD_MS: u64 = 2_000;
+
+/// A checkpoint starts when the checksum overlay exceeds this multiple of the checksum cache
+/// budget.
+const OVERLAY_SHARE: u64 = 4;
+const OVERLAY_MIN_BYTES: u64 = 16 << 10;
+
+pub(crate) enum Job {
+    Fold(Fold),
+    Purge(Purge),
+    Checkpoint(Checkpoint),
+}
+
+#[derive(Default)]
+pub(crate) struct Background {
+    pub job: Option<Job>,
+    /// The job that resumes after the running checkpoint.
+    suspended: Option<Job>,
+    /// The purge that resumes after the running fold.
+    purge: Option<Purge>,
+    want_fold: bool,
+    /// Set while the store is closing: the deadline of the last fold, in milliseconds.
+    pub closing: Option<u64>,
+    want_purge: bool,
+    /// LSN of the last batch with a deletion. The purge waits until it is durable, because a batch
+    /// in flight may be lost.
+    purge_after: u64,
+    /// LSN of the last batch that mentions a forgotten layer or its volume. Their rows are removed
+    /// only after the log tail has passed it; otherwise replay would recreate them permanently.
+    forget_after: u64,
+    /// Whether to start a purge after the next fold.
+    purge_after_fold: bool,
+    want_checkpoint: bool,
+    /// The root did not fit in its region. No checkpoint starts until it does.
+    checkpoints_blocked: bool,
+    /// An op is waiting for log space that can never be freed.
+    pub starved: bool,
+    /// Whether to run a second checkpoint after the requested one, so that both root pairs are
+    /// rewritten.
+    checkpoint_again: bool,
+    /// Time of the latest change, in milliseconds. An idle fold is due `IDLE_FOLD_MS` later.
+    changed_at: Option<u64>,
+    /// Something changed since the last tick, so the idle timer restarts at the next one.
+    busy: bool,
+    /// Outstanding writes of the metadata batch in flight, and the log position after it.
+    meta_left: u32,
+    meta_next: LogPoint,
+    /// Number of the job's writes and syncs in flight.
+    pub in_flight: u32,
+    /// The job's writes that are not issued yet, as (byte offset, buffers).
+    pub writes: VecDeque<(u64, Vec<Bytes>)>,
+}
+
+impl Background {
+    pub fn is_running(&self) -> bool {
+        self.job.is_some()
+    }
+
+    /// Requests a purge once the batch at `lsn`, which holds the deletion, is durable.
+    pub fn request_purge(&mut self, lsn: u64) {
+        self.want_purge = true;
+        self.purge_after = lsn;
+    }
+
+    /// Like `request_purge`, for a batch that forgets a layer.
+    pub fn request_forget(&mut self, lsn: u64) {
+        self.request_purge(lsn);
+        self.forget_after = lsn;
+    }
+
+    pub fn may_forget(&self, tail: u64) -> bool {
+        tail > self.forget_after
+    }
+
+    pub fn forget_after_fold(&mut self) {
+        (self.want_fold, self.purge_after_fold) = (true, true);
+    }
+
+    pub fn fold_ended(&mut self) {
+        self.want_fold = false;
+        self.want_purge |= std::mem::take(&mut self.purge_after_fold);
+    }
+
+    /// Returns whether a purge is running or requested.
+    pub fn purge_is_pending(&self) -> bool {
+        let purges = |job: &Option<Job>| matches!(job, Some(Job::Purge(_)));
+        let runs = self.purge.is_some() || purges(&self.job) || purges(&self.suspended);
+        self.want_purge || runs
+    }
+
+    /// Returns the current fold, even if it is suspended for a checkpoint.
+    pub fn fold(&self) -> Option<&Fold> {
+        [&self.job, &self.suspended].into_iter().find_map(|job| match job {
+            Some(Job::Fold(fold)) => Some(fold),
+            _ => None,
+        })
+    }
+
+    /// Ends the running checkpoint and blocks further ones. A suspended job stays suspended.
+    pub fn block_checkpoints(&mut self) {
+        self.job = None;
+        self.checkpoints_blocked = true;
+    }
+
+    /// Returns whether a job needs metadata log space that no checkpoint can free.
+    pub fn is_stuck(&self) -> bool {
+        self.checkpoints_blocked && self.suspended.is_some()
+    }
+
+    /// Returns the time at which the job's retry timer expires, in milliseconds.
+    pub fn deadline(&self) -> Option<u64> {
+        match &self.job {
+            Some(Job::Checkpoint(checkpoint)) => checkpoint.retry_at(),
+            _ => None,
+        }
+    }
+
+    /// Returns whether all writes of the current phase have completed.
+    pub fn is_drained(&self) -> bool {
+        self.in_flight == 0 && self.writes.is_empty()
+    }
+}
+
+impl Store {
+    /// Requests a fold, however little the data log holds.
+    pub fn fold(&mut self) {
+        self.background.want_fold = true;
+    }
+
+    /// Prepares the store for shutdown; poll it until [`Self::is_idle`].
+    ///
+    /// The store folds its log for at most two seconds. Other background work continues only while
+    /// ops wait for it, and is otherwise resumed by the next start, as after a crash.
+    pub fn close(&mut self) {
+        self.cancel_check();
+        self.background.want_fold = true;
+        self.background.closing = Some(self.now_ms() + CLOSING_FOLD_MS);
+    }
+
+    /// Returns whether the store is closing and no op depends on background work.
+    pub(crate) fn is_abandoning_jobs(&self) -> bool {
+        self.background.closing.is_some() && self.commits.is_empty()
+    }
+
+    /// Returns whether a job is running and has not been abandoned by `close`.
+    pub(crate) fn job_is_active(&self) -> bool {
+        let is_late = self.background.closing.is_some_and(|until| self.now_ms() >= until);
+        match &self.background.job {
+            Some(Job::Checkpoint(_)) => !self.is_abandoning_jobs(),
+            Some(Job::Fold(_)) => !(self.is_abandoning_jobs() && is_late),
+            // A purge stops itself at its next step.
+            Some(Job::Purge(_)) => true,
+            None => false,
+        }
+    }
+
+    /// Stops the purge but keeps it requested, because a later op may need the space.
+    pub(crate) fn defer_purge(&mut self) {
+        self.background.want_purge = true;
+        self.end_job();
+    }
+
+    /// Requests a checkpoint, which starts after the running job.
+    pub fn checkpoint(&mut self) {
+        self.background.want_checkpoint = true;
+    }
+
+    pub(crate) fn checkpoint_twice(&mut self) {
+        self.background.want_checkpoint = true;
+        self.background.checkpoint_again = true;
+    }
+
+    pub(crate) fn request_fold(&mut self) {
+        self.background.want_fold = true;
+    }
+
+    pub(crate) fn record_activity(&mut self) {
+        self.background.busy = true;
+        let now = self.now_ms();
+        self.background.changed_at.get_or_insert(now);
+    }
+
+    pub(crate) fn idle_deadline(&self, _now_ms: u64) -> Option<u64> {
+        self.background.changed_at.map(|at| at + IDLE_FOLD_MS)
+    }
+
+    pub(crate) fn fold_if_idle(&mut self, now_ms: u64) {
+        if std::mem::take(&mut self.background.busy) {
+            self.background.changed_at = Some(now_ms);
+        } else if self.background.changed_at.is_some_and(|at| now_ms >= at + IDLE_FOLD_MS) {
+            self.background.changed_at = None;
+            self.background.want_fold = true;
+        }
+    }
+
+    /// Schedules the work that was unfinished before this start.
+    pub(crate) fn schedule_unfinished_jobs(&mut self) {
+        let tables = &self.state.tables;
+        self.background.want_purge =
+            !tables.dead_pgs().is_empty() || tables.deleted_layers().next().is_some();
+        self.background.forget_after = self.data_log.head.lsn.saturating_sub(1);
+        // The idle timer starts only with a write, which may not come for a long time.
+        self.background.want_fold = !self.state.dirty.is_empty();
+    }
+
+    /// Starts or advances a job. Returns whether it made progress.
+    pub(crate) fn pump_job(&mut self) -> bool {
+        if self.background.job.is_none() {
+            return self.start_job();
+        }
+        if !self.job_is_active() {
+            return false;
+        }
+        let wrote = self.issue_writes();
+        let stepped = match self.background.job.take() {
+            Some(Job::Fold(fold)) => self.step_fold(fold),
+            Some(Job::Purge(purge)) => self.step_purge(purge),
+            Some(Job::Checkpoint(checkpoint)) => self.step_checkpoint(checkpoint),
+            None => false,
+        };
+        wrote || stepped
+    }
+
+    /// Returns whether the job is in a CPU-bound phase that runs in time slices.
+    pub(crate) fn job_has_slices(&self) -> bool {
+        match &self.background.job {
+            Some(Job::Fold(fold)) => fold.has_slices(),
+            Some(Job::Purge(_)) => true,
+            Some(Job::Checkpoint(checkpoint)) => checkpoint.has_slices(),
+            None => false,
+        }
+    }
+
+    pub(crate) fn on_job_io(&mut self) {
+        self.background.in_flight -= 1;
+    }
+
+    pub(crate) fn on_meta_io(&mut self) {
+        self.background.meta_left -= 1;
+        if self.background.meta_left == 0 {
+            self.meta_log.head = self.background.meta_next;
+        }
+    }
+
+    pub(crate) fn meta_is_in_flight(&self) -> bool {
+        self.background.meta_left > 0
+    }
+
+    /// Ends the running job and resumes the suspended one, if any.
+    pub(crate) fn end_job(&mut self) {
+        let Background { job, suspended, purge, .. } = &mut self.background;
+        *job = suspended.take().or_else(|| purge.take().map(Job::Purge));
+    }
+
+    pub(crate) fn suspend_purge_for_fold(&mut self, purge: Purge) {
+        self.background.job = self.begin_fold().map(Job::Fold);
+        self.background.purge = Some(purge);
+        if self.background.job.is_none() {
+            self.end_job();
+        }
+    }
+
+    /// Suspends `job` for a checkpoint, which empties the metadata log.
+    pub(crate) fn suspend_for_checkpoint(&mut self, job: Job) {
+        assert!(self.background.suspended.is_none(), "a checkpoint needs no room in the log");
+        self.background.suspended = Some(job);
+        if !self.background.checkpoints_blocked {
+            self.background.want_checkpoint = false;
+            self.background.job = Some(Job::Checkpoint(self.begin_checkpoint()));
+        }
+    }
+
+    pub(crate) fn issue_sync(&mut self) {
+        self.background.in_flight += 1;
+        self.issue(IoUse::Job, IoKind::Sync);
+    }
+
+    /// Returns the maximum size of the records in one metadata batch, in bytes.
+    pub(crate) fn meta_batch_bytes(&self) -> usize {
+        (self.meta_log.batch_cells_max() * CELL_BYTES) as usize - FIXED_BYTES
+    }
+
+    /// Returns whether the metadata log has room for a batch of the maximum length.
+    pub(crate) fn meta_has_room(&self) -> bool {
+        self.meta_log.room() >= self.meta_log.batch_cells_max()
+    }
+
+    /// Appends one batch to the metadata log. It is durable when `meta_is_in_flight` becomes false.
+    pub(crate) fn append_meta(&mut self, records: &[u8], count: u32) {
+        assert!(!self.meta_is_in_flight() && self.meta_has_room());
+        let at = self.meta_log.head;
+        let batch = BatchDraft {
+            kind: LogKind::Meta,
+            at,
+            start_id: self.start_id,
+            other_head: self.data_log.head.lsn,
+            store_uuid: &self.identity.store_uuid,
+            data_cells: 0,
+            record_count: count,
+            records,
+        };
+        let (header, next) = batch.encode(self.seal);
+        let writes = self.meta_log.split(at.lsn, vec![header]);
+        self.background.meta_next = next;
+        self.background.meta_left = writes.len() as u32;
+        for (offset, bufs) in writes {
+            self.issue(IoUse::Meta, IoKind::Write { offset, bufs, durable: true });
+        }
+    }
+
+    pub(crate) fn fold_is_due(&self) -> bool {
+        let log_is_half_full = self.data_log.used() * 2 > self.data_log.cells();
+        let half_dirty = self.state.dirty.bytes() * 2 > self.budget.dirty_bytes;
+        // Direct writes use little log space, but pin their cells until the next fold.
+        let pinned = self.state.space.pinned() * 8 > self.layout.cells.cells
+            && self.state.space.quarantined() > 0;
+        self.background.want_fold || log_is_half_full || half_dirty || pinned
+    }
+
+    fn start_job(&mut self) -> bool {
+        let root_bytes = self.root_bytes() + CELL_BYTES;
+        let (fold_is_due, is_abandoning_jobs) = (self.fold_is_due(), self.is_abandoning_jobs());
+        let background = &mut self.background;
+        background.want_fold = fold_is_due;
+        let overlay = self.state.crcs.overlay_bytes();
+        background.want_checkpoint |= self.meta_log.used() * 2 > self.meta_log.cells()
+            || overlay > OVERLAY_SHARE * self.budget.crc_cache_bytes.max(OVERLAY_MIN_BYTES);
+        if background.checkpoints_blocked {
+            background.checkpoints_blocked = root_bytes > self.layout.root_bytes();
+        }
+        if background.is_stuck() {
+            return false;
+        }
+        let may_purge = background.want_purge && !is_abandoning_jobs;
+        let may_checkpoint = !background.checkpoints_blocked && !is_abandoning_jobs;
+        if may_checkpoint && std::mem::take(&mut background.want_checkpoint) {
+            background.want_checkpoint = std::mem::take(&mut background.checkpoint_again);
+            let checkpoint = self.begin_checkpoint();
+            self.background.job = Some(Job::Checkpoint(checkpoint));
+        } else if may_purge && self.data_log.head.lsn > background.purge_after {
+            background.want_purge = false;
+            self.background.job = Some(Job::Purge(self.begin_purge()));
+        } else if std::mem::take(&mut background.want_fold) {
+            let fold = self.begin_fold();
+            self.background.job = fold.map(Job::Fold);
+            if self.background.job.is_none() {
+                return false;
+            }
+        } else {
+            return false;
+        }
+        true
+    }
+
+    fn issue_writes(&mut self) -> bool {
+        let mut wrote = false;
+        while self.background.in_flight < self.background_depth() {
+            let Some((offset, bufs)) = self.background.writes.pop_front() else { break };
+            self.background.in_flight += 1;
+            self.issue(IoUse::Job, IoKind::Write { offset, bufs, durable: false });
+            wrote = true;
+        }
+        wrote
+    }
+}
+
+/// Encoded metadata records, waiting to be divided into batches.
+#[derive(Default)]
+pub(crate) struct RecordQueue {
+    records: VecDeque<Vec<u8>>,
+}
+
+impl RecordQueue {
+    pub fn push(&mut self, record: &crate::ondisk::meta_record::MetaRecord) {
+        let mut bytes = Vec::new();
+        record.encode(&mut bytes);
+        self.records.push_back(bytes);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    /// Removes as many records as fit in `max` bytes. Returns their bytes and their number.
+    pub fn take(&mut self, max: usize) -> (Vec<u8>, u32) {
+        let (mut bytes, mut count) = (Vec::new(), 0);
+        while let Some(record) = self.records.front() {
+            if bytes.len() + record.len() > max {
+                break;
+            }
+            bytes.extend_from_slice(record);
+            count += 1;
+            self.records.pop_front();
+        }
+        (bytes, count)
+    }
+}

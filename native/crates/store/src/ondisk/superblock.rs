@@ -1,0 +1,172 @@
+//! The format of the superblock, which occupies the first and the last cell of the disk
+//! (docs/internals/formats/store.md, "Superblock").
+//!
+//! Only formatting writes it, apart from the repair of a corrupt copy.
+
+use bytes::{BufMut, Bytes};
+use shoal_types::{DiskId, checksum::crc32c};
+
+use crate::ondisk::codec::Reader;
+use crate::ondisk::layout::{CELL_BYTES, Layout, Region};
+use crate::params::Identity;
+
+pub const MAGIC: [u8; 8] = *b"SHOAL\x01SB";
+/// The marker in cell 0 while a format is in progress. It declares the rest of the disk invalid.
+pub const FORMATTING: [u8; 8] = *b"SHOAL\x01FM";
+pub const FORMAT_MAJOR: u16 = 1;
+pub const FORMAT_MINOR: u16 = 2;
+/// The oldest supported minor version. Versions 1.0 and 1.1 were never released.
+const FORMAT_MINOR_MIN: u16 = 2;
+/// Blocks per chunk. This version supports only 32, the width of its block masks.
+pub const CHUNK_BLOCKS: u32 = shoal_types::geometry::CHUNK_BLOCKS_DEFAULT;
+/// CRC-32C over the stored bytes, then layer and block.
+const CHECKSUM_CRC32C: u16 = 1;
+/// The incompatible features that this version supports.
+const INCOMPAT_KNOWN: u64 = INCOMPAT_SPACED;
+/// Incompatible feature, always set: index entries may have spaced pieces.
+const INCOMPAT_SPACED: u64 = 1;
+/// The read-only-compatible features that this version supports.
+const READ_ONLY_KNOWN: u64 = 0;
+/// Compatible feature: the disk has slots for the cluster state.
+const COMPAT_MAP: u64 = 1;
+const CRC_AT: usize = 8;
+
+/// The decoded superblock of a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Superblock {
+    /// The store's identity.
+    pub identity: Identity,
+    /// Of two valid copies, the one with the higher generation applies.
+    pub generation: u64,
+    /// Feature bits that a version may ignore if it does not know them.
+    pub compat_features: u64,
+    /// The regions of the disk.
+    pub layout: Layout,
+}
+
+/// The result of parsing a superblock cell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Parsed {
+    Valid(Superblock),
+    /// The magic number is missing.
+    None,
+    /// The magic number is present, but the checksum or a field is invalid.
+    Damaged,
+    /// The checksum is valid, but the major version or a feature that prevents writing is unknown.
+    Newer {
+        major: u16,
+        incompat: u64,
+    },
+    /// The checksum is valid, but the format is older than `FORMAT_MINOR_MIN`.
+    Obsolete {
+        major: u16,
+        minor: u16,
+    },
+}
+
+impl Superblock {
+    pub(crate) fn new(identity: Identity, layout: Layout) -> Self {
+        let compat_features = if layout.map.cells > 0 { COMPAT_MAP } else { 0 };
+        Self { identity, generation: 1, compat_features, layout }
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(CELL_BYTES as usize);
+        out.put_slice(&MAGIC);
+        out.put_u32_le(0);
+        out.put_u16_le(FORMAT_MAJOR);
+        out.put_u16_le(FORMAT_MINOR);
+        out.put_u64_le(INCOMPAT_SPACED);
+        out.put_u64_le(READ_ONLY_KNOWN);
+        out.put_u64_le(self.compat_features);
+        out.put_slice(&self.identity.cluster_id);
+        out.put_slice(&self.identity.store_uuid);
+        out.put_u64_le(self.identity.disk.0);
+        out.put_u64_le(self.identity.incarnation);
+        out.put_u64_le(self.generation);
+        out.put_u64_le(self.layout.device_cells);
+        out.put_u32_le(CELL_BYTES as u32);
+        out.put_u32_le(CHUNK_BLOCKS);
+        out.put_u16_le(CHECKSUM_CRC32C);
+        out.put_u16_le(4);
+        let Layout { roots, data_log, meta_log, cells, .. } = self.layout;
+        for region in [roots, data_log, meta_log, cells] {
+            out.put_u64_le(region.first);
+            out.put_u64_le(region.cells);
+        }
+        // The log device; zeros mean this disk.
+        out.put_bytes(0, 16);
+        out.put_u64_le(self.layout.map.first);
+        out.put_u64_le(self.layout.map.cells);
+        out.resize(CELL_BYTES as usize, 0);
+        let crc = crc32c(&out);
+        out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
+        Bytes::from(out)
+    }
+
+    /// Encodes the superblock as a store of format 1.`minor` without incompatible features.
+    #[cfg(test)]
+    pub(crate) fn encode_with_minor(&self, minor: u16) -> Vec<u8> {
+        let mut out = self.encode().to_vec();
+        out[14..16].copy_from_slice(&minor.to_le_bytes());
+        out[16..24].fill(0);
+        out[CRC_AT..CRC_AT + 4].fill(0);
+        let crc = crc32c(&out);
+        out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
+        out
+    }
+
+    pub(crate) fn parse(cell: &[u8]) -> Parsed {
+        if cell.len() < CELL_BYTES as usize || cell[..8] != MAGIC {
+            return Parsed::None;
+        }
+        let cell = &cell[..CELL_BYTES as usize];
+        let mut zeroed = cell.to_vec();
+        zeroed[CRC_AT..CRC_AT + 4].fill(0);
+        if cell[CRC_AT..CRC_AT + 4] != crc32c(&zeroed).to_le_bytes() {
+            return Parsed::Damaged;
+        }
+        parse_fields(&cell[CRC_AT + 4..]).unwrap_or(Parsed::Damaged)
+    }
+}
+
+fn parse_fields(bytes: &[u8]) -> Option<Parsed> {
+    let mut r = Reader::new(bytes);
+    let (major, minor) = (r.u16()?, r.u16()?);
+    let incompat = r.u64()?;
+    if major != FORMAT_MAJOR || incompat & !INCOMPAT_KNOWN != 0 {
+        return Some(Parsed::Newer { major, incompat: incompat & !INCOMPAT_KNOWN });
+    }
+    if minor < FORMAT_MINOR_MIN {
+        return Some(Parsed::Obsolete { major, minor });
+    }
+    let (read_only, compat_features) = (r.u64()?, r.u64()?);
+    if read_only & !READ_ONLY_KNOWN != 0 {
+        // A store cannot be opened read-only.
+        return Some(Parsed::Newer { major, incompat: read_only });
+    }
+    let (cluster_id, store_uuid) = (r.array16()?, r.array16()?);
+    let (disk, incarnation, generation) = (DiskId(r.u64()?), r.u64()?, r.u64()?);
+    let device_cells = r.u64()?;
+    let supported = r.u32()? == CELL_BYTES as u32
+        && r.u32()? == CHUNK_BLOCKS
+        && r.u16()? == CHECKSUM_CRC32C
+        && r.u16()? == 4;
+    let (roots, data_log) = (region(&mut r)?, region(&mut r)?);
+    let (meta_log, cells) = (region(&mut r)?, region(&mut r)?);
+    let log_device_is_this = r.array16()? == [0; 16];
+    let map = match compat_features & COMPAT_MAP {
+        0 => Region { first: 0, cells: 0 },
+        _ => region(&mut r)?,
+    };
+    let layout = Layout { device_cells, roots, data_log, meta_log, map, cells };
+    if !supported || !log_device_is_this || !layout.is_valid() {
+        return Some(Parsed::Damaged);
+    }
+    let identity = Identity { cluster_id, disk, store_uuid, incarnation };
+    Some(Parsed::Valid(Superblock { identity, generation, compat_features, layout }))
+}
+
+fn region(r: &mut Reader<'_>) -> Option<Region> {
+    Some(Region { first: r.u64()?, cells: r.u64()? })
+}

@@ -1,0 +1,215 @@
+//! Answers the listing ops of takeovers and resyncs (`Unsettled`, `Changed` and `Recent`).
+//!
+//! Lists are built from the dirty map and the index, without disk I/O.
+
+use std::collections::{BTreeMap, HashMap};
+
+use shoal_types::message::{CopyEntry, EntryInfo, EntryKind};
+use shoal_types::{LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId};
+
+use crate::index::entry::bits;
+use crate::index::{ChunkKey, Entry, Page, Place, Stamp};
+use crate::state::dirty::Content;
+use crate::state::tables::LayerRow;
+use crate::state::{BlockAt, CHUNK};
+use crate::store::Store;
+
+/// Collects one page of a list: the `limit` smallest keys after the cursor.
+struct ListPage<V> {
+    after: Option<(LayerId, u64)>,
+    limit: usize,
+    kept: BTreeMap<(LayerId, u64), V>,
+}
+
+impl<V> ListPage<V> {
+    fn new(after: Option<(LayerId, u64)>, limit: u32) -> Self {
+        Self { after, limit: limit.max(1) as usize, kept: BTreeMap::new() }
+    }
+
+    fn wants(&self, key: (LayerId, u64)) -> bool {
+        let full = self.kept.len() > self.limit;
+        self.after.is_none_or(|after| key > after)
+            && (!full || self.kept.last_key_value().is_some_and(|(last, _)| key <= *last))
+    }
+
+    fn insert(&mut self, key: (LayerId, u64), value: V, join: impl Fn(&mut V, &V)) {
+        if !self.wants(key) {
+            return;
+        }
+        self.kept.entry(key).and_modify(|old| join(old, &value)).or_insert(value);
+        if self.kept.len() > self.limit + 1 {
+            self.kept.pop_last();
+        }
+    }
+
+    fn finish(mut self) -> (Vec<V>, bool) {
+        let more = self.kept.len() > self.limit;
+        if more {
+            self.kept.pop_last();
+        }
+        (self.kept.into_values().collect(), more)
+    }
+}
+
+impl Store {
+    pub(crate) fn answer_list(&mut self, token: u64, op: StoreOp) {
+        let reply = match op {
+            StoreOp::Unsettled { volume, pg, after, limit } => {
+                self.unsettled(volume, pg, ListPage::new(after, limit))
+            }
+            StoreOp::Changed { pg, since, after, limit } => {
+                let may_have = |page: &Page| page.epoch_max() >= since;
+                let is_wanted = |_, stamp: Stamp| stamp.epoch >= since;
+                self.chunks(pg, may_have, is_wanted, ListPage::new(after, limit))
+            }
+            StoreOp::Recent { pg, until, above, after, limit } => {
+                let above: HashMap<VolumeId, Version> = above.into_iter().collect();
+                let is_wanted = |volume, stamp: Stamp| {
+                    let is_above = |version: &Version| stamp.version > *version;
+                    stamp.epoch <= until && above.get(&volume).is_some_and(is_above)
+                };
+                self.chunks(pg, |_| true, is_wanted, ListPage::new(after, limit))
+            }
+            _ => unreachable!("not a listing op"),
+        };
+        self.done(token, Ok(reply));
+    }
+
+    fn unsettled(&self, volume: VolumeId, pg: PgId, mut list: ListPage<EntryInfo>) -> StoreReply {
+        if let Some(pg) = self.state.tables.pg_number(pg) {
+            self.unsettled_dirty(volume, pg, &mut list);
+            self.unsettled_indexed(volume, pg, &mut list);
+        }
+        let (entries, more) = list.finish();
+        StoreReply::Unsettled { entries, more }
+    }
+
+    fn unsettled_dirty(&self, volume: VolumeId, pg: u32, list: &mut ListPage<EntryInfo>) {
+        for (number, block) in self.state.unsettled.of(volume, pg) {
+            let Some(row) = self.state.tables.layer(number).filter(|l| !l.deleted) else {
+                continue;
+            };
+            let at = BlockAt { pg, layer: number, block };
+            let Some(dirty) = self.state.dirty.get(at.key(), at.bit()) else { continue };
+            let kind = match dirty.content {
+                Content::Inline { .. } | Content::Direct { .. } => EntryKind::Data,
+                Content::Zero => EntryKind::Zero,
+                Content::Absent => continue,
+            };
+            let info = info(row.layer, block, dirty.stamp, kind);
+            list.insert((row.layer, block), info, |_, _| {});
+        }
+    }
+
+    /// Lists the blocks that were folded while they were above the watermark.
+    fn unsettled_indexed(&self, volume: VolumeId, pg: u32, list: &mut ListPage<EntryInfo>) {
+        let watermark = self.state.tables.watermark_row(volume, pg).watermark;
+        let pages = self.state.index.pages_of(pg).filter(|p| p.maybe_unsettled());
+        for entry in pages.flat_map(|p| p.entries()) {
+            let row = self.state.tables.layer(entry.key.layer);
+            let Some(row) = row.filter(|l| !l.deleted && l.volume == volume) else { continue };
+            for bit in bits(unsettled_mask(&entry, watermark)) {
+                let block = u64::from(entry.key.chunk) * CHUNK + bit as u64;
+                let at = BlockAt { pg, layer: entry.key.layer, block };
+                if self.state.dirty.get(at.key(), bit).is_some() {
+                    continue;
+                }
+                let found = entry.found(bit);
+                let kind =
+                    if found.place == Place::Zero { EntryKind::Zero } else { EntryKind::Data };
+                let info = info(row.layer, block, found.stamp, kind);
+                list.insert((row.layer, block), info, |_, _| {});
+            }
+        }
+    }
+
+    /// Lists the chunks with a stamp that satisfies `is_wanted`, skipping pages that fail
+    /// `may_have`.
+    fn chunks(
+        &self,
+        pg: PgId,
+        may_have: impl Fn(&Page) -> bool,
+        is_wanted: impl Fn(VolumeId, Stamp) -> bool,
+        mut list: ListPage<CopyEntry>,
+    ) -> StoreReply {
+        if let Some(pg) = self.state.tables.pg_number(pg) {
+            for page in self.state.index.pages_of(pg).filter(|page| may_have(page)) {
+                self.list_page(page, &is_wanted, &mut list);
+            }
+            for (key, chunk) in self.state.dirty.chunks_of_pg(pg) {
+                let Some(row) = self.state.tables.layer(key.chunk.layer) else { continue };
+                let wanted = chunk.iter().filter(|(_, b)| is_wanted(row.volume, b.stamp));
+                let (mask, stamp) = wanted.fold((0, PgEpoch::ZERO), |(mask, stamp), (bit, b)| {
+                    (mask | 1 << bit, stamp.max(b.stamp.epoch))
+                });
+                list_chunk(row, key.chunk, mask, stamp, &mut list);
+            }
+        }
+        let (entries, more) = list.finish();
+        StoreReply::Changed { entries, more }
+    }
+
+    /// Lists the matching chunks of one page. It filters before decoding, because a list may scan
+    /// millions of entries.
+    fn list_page(
+        &self,
+        page: &Page,
+        is_wanted: &impl Fn(VolumeId, Stamp) -> bool,
+        list: &mut ListPage<CopyEntry>,
+    ) {
+        for i in 0..page.len() {
+            let key = page.key_at(i);
+            let Some(row) = self.state.tables.layer(key.layer) else { continue };
+            let wanted = |stamp: Stamp| is_wanted(row.volume, stamp);
+            if page.stamps_at(i).any(wanted) && list.wants((row.layer, first_block(key))) {
+                let (mask, stamp) = wanted_mask(&page.entry_at(i), wanted);
+                list_chunk(row, key, mask, stamp, list);
+            }
+        }
+    }
+}
+
+fn list_chunk(
+    row: &LayerRow,
+    key: ChunkKey,
+    mask: u32,
+    stamp: PgEpoch,
+    list: &mut ListPage<CopyEntry>,
+) {
+    if row.deleted || mask == 0 {
+        return;
+    }
+    let block = first_block(key);
+    let entry = CopyEntry { volume: row.volume, layer: row.layer, block, mask, stamp };
+    list.insert((row.layer, block), entry, |old, new| {
+        old.mask |= new.mask;
+        old.stamp = old.stamp.max(new.stamp);
+    });
+}
+
+fn first_block(key: ChunkKey) -> u64 {
+    u64::from(key.chunk) * CHUNK
+}
+
+/// Returns the mask of the blocks whose exact version is above the watermark.
+fn unsettled_mask(entry: &Entry, watermark: Version) -> u32 {
+    let grouped = entry.groups.iter().fold(0, |mask, g| mask | g.mask);
+    let above = entry.groups.iter().filter(|g| g.stamp.version > watermark);
+    let base = entry.exact && entry.base.version > watermark;
+    let rest = if base { entry.present_mask() & !grouped } else { 0 };
+    above.fold(rest, |mask, g| mask | g.mask)
+}
+
+/// Returns the mask of the blocks with a wanted stamp, and their newest PG epoch.
+fn wanted_mask(entry: &Entry, is_wanted: impl Fn(Stamp) -> bool) -> (u32, PgEpoch) {
+    let grouped = entry.groups.iter().fold(0, |mask, g| mask | g.mask);
+    let base = is_wanted(entry.base);
+    let rest = if base { entry.present_mask() & !grouped } else { 0 };
+    let stamp = if base { entry.base.epoch } else { PgEpoch::ZERO };
+    let others = entry.groups.iter().filter(|g| is_wanted(g.stamp));
+    others.fold((rest, stamp), |(m, s), g| (m | g.mask, s.max(g.stamp.epoch)))
+}
+
+fn info(layer: LayerId, block: u64, stamp: Stamp, kind: EntryKind) -> EntryInfo {
+    EntryInfo { layer, block, version: stamp.version, stamp: stamp.epoch, kind }
+}

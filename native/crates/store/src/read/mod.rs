@@ -1,0 +1,459 @@
+//! The read path: looks up the blocks, fetches cells and checksum pages in parallel, verifies and
+//! replies.
+//!
+//! A read waits until every earlier change to its blocks is durable, so it never returns data that
+//! a crash could lose. A fold may overwrite a cell during the read; the checksum then fails, the
+//! lookup has changed, and the read restarts. The first mismatch always restarts it, because a
+//! checksum that arrived after the data may belong to newer data without the lookup appearing
+//! changed.
+
+mod failed_cells;
+mod list;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use shoal_types::checksum::block_crc;
+use shoal_types::message::BlockState;
+use shoal_types::{BLOCK_BYTES, LayerId, PgId, StoreError, StoreOp, StoreReply};
+
+use crate::index::{Place, Stamp};
+use crate::integrity::repair::{CorruptBlock, Replacement};
+use crate::io::IoKind;
+use crate::ondisk::layout::{CELL_BYTES, SLOT_CELLS};
+use crate::read::failed_cells::FailedCells;
+use crate::state::crc_table::{CrcTable, UNKNOWN};
+use crate::state::dirty::Content;
+use crate::state::{BlockAt, Newest};
+use crate::store::{IoUse, Store};
+use crate::write::change::{LOST_MARKER, check_range};
+
+/// Maximum number of restarts of one read.
+const RESTARTS_MAX: u32 = 8;
+
+#[derive(Clone, Copy)]
+struct Request {
+    token: u64,
+    pg: PgId,
+    layer: LayerId,
+    block: u64,
+    blocks: u64,
+    mode: ReadMode,
+    restarts: u32,
+}
+
+/// What the caller wants from a read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadMode {
+    Content,
+    /// The content with version and stamp.
+    Versioned,
+    /// Like `Versioned` for one block, but a corrupt block is returned as lost.
+    Description,
+    /// Verifies one block and, if it is corrupt, replaces it with this token's entry in
+    /// `Reads::repairs`.
+    Repair,
+}
+
+/// The progress of one block of a read.
+enum Fetch {
+    State(BlockState),
+    /// Being read from this cell. If `crc` is `None`, its checksum page is being read too.
+    Cell {
+        cell: u64,
+        crc: Option<u32>,
+    },
+}
+
+/// One disk read, which covers consecutive cells.
+struct Part {
+    /// Index of its first block within the read.
+    first: usize,
+    blocks: usize,
+    data: Option<Bytes>,
+}
+
+struct Read {
+    request: Request,
+    stamps: Vec<Stamp>,
+    blocks: Vec<Fetch>,
+    parts: Vec<Part>,
+    /// Number of parts and checksum pages still in flight.
+    left: u32,
+    /// The first block whose cell or checksum page could not be read.
+    bad: Option<u64>,
+}
+
+enum Waiting {
+    Read(Request),
+    List(u64, StoreOp),
+}
+
+#[derive(Default)]
+pub(crate) struct Reads {
+    running: BTreeMap<u64, Read>,
+    next: u64,
+    /// Requests that wait for the op with this number to become durable.
+    waiting: Vec<(u64, Waiting)>,
+    /// Checksum pages in flight: the (cell, checksum) of the requested image, and the reads that
+    /// need it.
+    pages: BTreeMap<u64, ((u64, u32), Vec<u64>)>,
+    /// The replacement data of each repair whose read is in flight, by token.
+    pub(crate) repairs: BTreeMap<u64, Replacement>,
+    /// Cells for which the disk returned an error.
+    unreadable: FailedCells,
+    /// Cells whose block was reported as corrupt.
+    bad: FailedCells,
+}
+
+impl Reads {
+    pub fn is_empty(&self) -> bool {
+        self.running.is_empty() && self.waiting.is_empty()
+    }
+
+    pub fn drain_tokens(&mut self) -> Vec<u64> {
+        self.repairs.clear();
+        let waiting = std::mem::take(&mut self.waiting).into_iter().map(|(_, w)| match w {
+            Waiting::Read(request) => request.token,
+            Waiting::List(token, _) => token,
+        });
+        let running = std::mem::take(&mut self.running);
+        waiting.chain(running.into_values().map(|r| r.request.token)).collect()
+    }
+}
+
+impl Store {
+    pub(crate) fn submit_read(
+        &mut self,
+        token: u64,
+        (pg, layer, block, blocks): (PgId, LayerId, u64, u32),
+        mode: ReadMode,
+    ) {
+        let blocks = u64::from(blocks);
+        if let Err(error) = check_range(block, blocks) {
+            return self.done(token, Err(error));
+        }
+        let request = Request { token, pg, layer, block, blocks, mode, restarts: 0 };
+        self.start_or_wait(request);
+    }
+
+    /// Submits a listing op, which waits for all earlier ops.
+    pub(crate) fn submit_list(&mut self, token: u64, op: StoreOp) {
+        match self.commits.last() {
+            Some(after) => self.reads.waiting.push((after, Waiting::List(token, op))),
+            None => self.answer_list(token, op),
+        }
+    }
+
+    /// Starts the requests whose preceding ops have become durable or were rejected.
+    pub(crate) fn start_waiting_reads(&mut self) {
+        let durable = self.commits.first();
+        let ready = self.reads.waiting.extract_if(.., |(after, _)| *after < durable);
+        for (_, waiting) in ready.collect::<Vec<_>>() {
+            match waiting {
+                Waiting::Read(request) => self.start_read(request),
+                Waiting::List(token, op) => self.answer_list(token, op),
+            }
+        }
+    }
+
+    pub(crate) fn on_data(&mut self, number: u64, part: usize, data: Option<Bytes>) {
+        let Some(read) = self.reads.running.get_mut(&number) else { return };
+        let Part { first, blocks, .. } = read.parts[part];
+        if data.is_none() && blocks > 1 {
+            self.read_one_by_one(number, first, blocks);
+        }
+        let read = self.reads.running.get_mut(&number).expect("still running");
+        if data.is_none() && blocks == 1 {
+            read.bad.get_or_insert(read.request.block + first as u64);
+            let Fetch::Cell { cell, .. } = read.blocks[first] else {
+                unreachable!("a part covers only cells")
+            };
+            self.counters.read_errors += self.reads.unreadable.count(cell);
+        }
+        read.parts[part].data = data;
+        read.left -= 1;
+        self.finish_read_if_done(number);
+    }
+
+    pub(crate) fn on_crc_page(&mut self, page: u64, image: Option<Bytes>) {
+        let Some((requested, readers)) = self.reads.pages.remove(&page) else { return };
+        if self.state.crcs.page(page) != Some(requested) {
+            // A checkpoint moved the page during the read.
+            return self.fetch_crc_page(page, readers);
+        }
+        let image = image.filter(|i| self.seal.sum(i) == requested.1);
+        for number in readers {
+            self.take_crcs(number, page, image.as_deref());
+            self.finish_read_if_done(number);
+        }
+    }
+
+    /// Rereads a failed multi-cell read cell by cell, to find the unreadable one.
+    fn read_one_by_one(&mut self, number: u64, first: usize, blocks: usize) {
+        for at in first..first + blocks {
+            let read = self.reads.running.get_mut(&number).expect("still running");
+            let Fetch::Cell { cell, .. } = read.blocks[at] else {
+                unreachable!("a part covers only cells")
+            };
+            let part = read.parts.len();
+            read.parts.push(Part { first: at, blocks: 1, data: None });
+            read.left += 1;
+            let kind = IoKind::Read { offset: cell * CELL_BYTES, len: CELL_BYTES };
+            self.issue_for_read(number, part, kind);
+        }
+    }
+
+    fn issue_for_read(&mut self, read: u64, part: usize, kind: IoKind) {
+        self.issue(IoUse::Data { read, part }, kind);
+    }
+
+    fn start_or_wait(&mut self, request: Request) {
+        let Request { pg, layer, block, blocks, .. } = request;
+        match self.commits.last_touching(pg, layer, block, blocks) {
+            Some(after) => self.reads.waiting.push((after, Waiting::Read(request))),
+            None => self.start_read(request),
+        }
+    }
+
+    fn start_read(&mut self, request: Request) {
+        let tables = &self.state.tables;
+        let Some(layer) = tables.live_layer(request.layer) else {
+            self.reads.repairs.remove(&request.token);
+            return self.done(request.token, Err(StoreError::NoLayer));
+        };
+        let pg = tables.pg_number(request.pg);
+        let count = request.blocks as usize;
+        let mut read = Read {
+            request,
+            stamps: Vec::with_capacity(if request.is_versioned() { count } else { 0 }),
+            blocks: Vec::with_capacity(count),
+            parts: Vec::new(),
+            left: 0,
+            bad: None,
+        };
+        for block in request.block..request.block + request.blocks {
+            let (stamp, fetch) = match pg {
+                Some(pg) => self.look_up(BlockAt { pg, layer, block }),
+                None => (Stamp::default(), Fetch::State(BlockState::Absent)),
+            };
+            read.blocks.push(fetch);
+            if request.is_versioned() {
+                read.stamps.push(stamp);
+            }
+        }
+        self.fetch(read);
+    }
+
+    fn look_up(&mut self, at: BlockAt) -> (Stamp, Fetch) {
+        let (stamp, cell, crc) = match self.state.newest(at) {
+            Newest::Dirty(block) => match &block.content {
+                Content::Inline { data, crc } => {
+                    let state = BlockState::Data { data: data.clone(), crc: *crc };
+                    return (block.stamp, Fetch::State(state));
+                }
+                Content::Direct { cell, crc } => (block.stamp, *cell, Some(*crc)),
+                Content::Zero => return (block.stamp, Fetch::State(BlockState::Zero)),
+                Content::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
+            },
+            Newest::Indexed(found) => match found.place {
+                Place::Cell(cell) => (found.stamp, cell, None),
+                Place::Zero => return (found.stamp, Fetch::State(BlockState::Zero)),
+                Place::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
+            },
+            Newest::Nothing => return (Stamp::default(), Fetch::State(BlockState::Absent)),
+        };
+        let crc = crc.or_else(|| self.state.crcs.get(cell));
+        (stamp, Fetch::Cell { cell, crc })
+    }
+
+    /// Issues one read per range of consecutive cells, and one per checksum page that is needed.
+    fn fetch(&mut self, mut read: Read) {
+        let number = self.reads.next;
+        self.reads.next += 1;
+        let mut pages = Vec::new();
+        let mut next_cell = None;
+        for (i, fetch) in read.blocks.iter().enumerate() {
+            let Fetch::Cell { cell, crc } = *fetch else {
+                next_cell = None;
+                continue;
+            };
+            match read.parts.last_mut().filter(|_| next_cell == Some(cell)) {
+                Some(part) => part.blocks += 1,
+                None => read.parts.push(Part { first: i, blocks: 1, data: None }),
+            }
+            next_cell = Some(cell + 1);
+            let page = CrcTable::page_number(cell);
+            if crc.is_none() && !pages.contains(&page) {
+                pages.push(page);
+            }
+        }
+        read.left = (read.parts.len() + pages.len()) as u32;
+        for (part, Part { first, blocks, .. }) in read.parts.iter().enumerate() {
+            let Fetch::Cell { cell, .. } = read.blocks[*first] else {
+                unreachable!("a part covers only cells")
+            };
+            let len = *blocks as u64 * CELL_BYTES;
+            self.issue_for_read(number, part, IoKind::Read { offset: cell * CELL_BYTES, len });
+        }
+        self.reads.running.insert(number, read);
+        pages.into_iter().for_each(|page| self.fetch_crc_page(page, vec![number]));
+        self.finish_read_if_done(number);
+    }
+
+    fn fetch_crc_page(&mut self, page: u64, readers: Vec<u64>) {
+        if let Some((_, waiting)) = self.reads.pages.get_mut(&page) {
+            return waiting.extend(readers);
+        }
+        let image = self.state.crcs.page(page).expect("only stored pages are read");
+        self.reads.pages.insert(page, (image, readers));
+        let kind = IoKind::Read { offset: image.0 * CELL_BYTES, len: CELL_BYTES };
+        self.issue(IoUse::CrcPage(page), kind);
+    }
+
+    /// Fills in a read's missing checksums from a page; `image` is `None` if the page is corrupt.
+    fn take_crcs(&mut self, number: u64, page: u64, image: Option<&[u8]>) {
+        let Some(read) = self.reads.running.get_mut(&number) else { return };
+        read.left -= 1;
+        for (i, fetch) in read.blocks.iter_mut().enumerate() {
+            let Fetch::Cell { cell, crc: crc @ None } = fetch else { continue };
+            if CrcTable::page_number(*cell) != page {
+                continue;
+            }
+            let Some(image) = image else {
+                read.bad.get_or_insert(read.request.block + i as u64);
+                continue;
+            };
+            if self.state.crcs.get(*cell).is_none() {
+                self.state.crcs.fill(page, image, *cell / SLOT_CELLS);
+            }
+            *crc = self.state.crcs.get(*cell);
+        }
+    }
+
+    fn finish_read_if_done(&mut self, number: u64) {
+        if self.reads.running.get(&number).is_none_or(|r| r.left > 0) {
+            return;
+        }
+        let mut read = self.reads.running.remove(&number).expect("checked above");
+        let mismatch = verify(&mut read);
+        let Some(block) = mismatch.or(read.bad) else {
+            if read.request.mode == ReadMode::Repair {
+                return self.skip_repair(read.request.token);
+            }
+            let reply = build_reply(read);
+            return self.done(reply.0, Ok(reply.1));
+        };
+        let restarts = read.request.restarts;
+        let is_first = restarts == 0 && mismatch.is_some();
+        if is_first || (restarts < RESTARTS_MAX && self.has_moved(&read, block)) {
+            read.request.restarts += 1;
+            return self.start_or_wait(read.request);
+        }
+        // A repair must not enter the queue after a write to the same block, which could be folded
+        // into the same cell first.
+        if read.request.mode == ReadMode::Repair && self.is_written(&read, block) {
+            return self.start_or_wait(read.request);
+        }
+        match read.request.mode {
+            ReadMode::Repair => self.repair_corrupt_block(read.request.token, corrupt_block(&read)),
+            ReadMode::Description => {
+                let reply = build_reply(read);
+                self.done(reply.0, Ok(reply.1));
+            }
+            ReadMode::Content | ReadMode::Versioned => {
+                self.count_bad(&read, block);
+                self.done(read.request.token, Err(StoreError::BadBlock { block }));
+            }
+        }
+    }
+
+    /// Returns whether a pending op touches the block, or the block has changed since the lookup.
+    fn is_written(&mut self, read: &Read, block: u64) -> bool {
+        let Request { pg, layer, .. } = read.request;
+        self.commits.last_touching(pg, layer, block, 1).is_some() || self.has_moved(read, block)
+    }
+
+    /// Counts a corrupt block, unless it was stored as lost, which is not this disk's fault.
+    fn count_bad(&mut self, read: &Read, block: u64) {
+        let at = (block - read.request.block) as usize;
+        let Fetch::Cell { cell, .. } = read.blocks[at] else {
+            unreachable!("a bad block has a cell")
+        };
+        if read.stored(at).is_none_or(|bytes| bytes[..] != LOST_MARKER) {
+            self.counters.bad_blocks += self.reads.bad.count(cell);
+        }
+    }
+
+    /// Returns whether a new lookup of the block gives a different result.
+    fn has_moved(&mut self, read: &Read, block: u64) -> bool {
+        let tables = &self.state.tables;
+        let numbers = tables.pg_number(read.request.pg).zip(tables.live_layer(read.request.layer));
+        let Some((pg, layer)) = numbers else { return true };
+        let used = &read.blocks[(block - read.request.block) as usize];
+        let Fetch::Cell { cell, crc } = *used else { return true };
+        match self.look_up(BlockAt { pg, layer, block }).1 {
+            // A checksum that was unavailable may have been set since by a newer write.
+            Fetch::Cell { cell: now, crc: crc_now } => now != cell || crc_now != crc,
+            Fetch::State(_) => true,
+        }
+    }
+}
+
+impl Request {
+    fn is_versioned(&self) -> bool {
+        self.mode != ReadMode::Content
+    }
+}
+
+impl Read {
+    /// Returns the raw content of the block's cell, if the disk read succeeded.
+    fn stored(&self, at: usize) -> Option<&[u8]> {
+        self.parts.iter().find_map(|part| {
+            let from = at.checked_sub(part.first).filter(|i| *i < part.blocks)? * BLOCK_BYTES;
+            part.data.as_ref().map(|data| &data[from..from + BLOCK_BYTES])
+        })
+    }
+}
+
+/// Describes the corrupt block that a repair's read found.
+fn corrupt_block(read: &Read) -> CorruptBlock {
+    let Fetch::Cell { cell, crc } = read.blocks[0] else { unreachable!("a bad block has a cell") };
+    let stored = read.parts.iter().find_map(|part| part.data.clone());
+    let Request { pg, layer, block, .. } = read.request;
+    CorruptBlock { pg, layer, block, stamp: read.stamps[0], cell, crc, stored }
+}
+
+/// Verifies the fetched cells and stores the valid ones in `read.blocks`. Returns the first block
+/// that fails its checksum.
+fn verify(read: &mut Read) -> Option<u64> {
+    let mut bad = None;
+    for part in &read.parts {
+        let Some(data) = &part.data else { continue };
+        for i in 0..part.blocks {
+            let at = part.first + i;
+            let Fetch::Cell { crc, .. } = read.blocks[at] else { continue };
+            let block = read.request.block + at as u64;
+            let bytes = data.slice(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES);
+            match crc.filter(|crc| block_crc(read.request.layer, block, &bytes) == *crc) {
+                Some(crc) => read.blocks[at] = Fetch::State(BlockState::Data { data: bytes, crc }),
+                None => bad = bad.or(Some(block)),
+            }
+        }
+    }
+    bad
+}
+
+fn build_reply(read: Read) -> (u64, StoreReply) {
+    let states = read.blocks.into_iter().map(|fetch| match fetch {
+        Fetch::State(state) => state,
+        Fetch::Cell { crc, .. } => BlockState::Lost { crc: crc.unwrap_or(UNKNOWN) },
+    });
+    let reply = if read.request.is_versioned() {
+        let versioned = read.stamps.into_iter().zip(states);
+        StoreReply::Versioned(versioned.map(|(s, state)| (s.version, s.epoch, state)).collect())
+    } else {
+        StoreReply::Blocks(states.collect())
+    };
+    (read.request.token, reply)
+}

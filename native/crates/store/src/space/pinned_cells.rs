@@ -1,0 +1,109 @@
+//! Tracks pinned cells: those that a live data log record references.
+//!
+//! They are kept in ranges of up to one slot, because gigabytes may be unpinned at once when the
+//! log's tail passes large writes. `Space` owns the set.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::ondisk::layout::SLOT_CELLS;
+
+struct PinnedRange {
+    /// LSN of the record that references the range.
+    lsn: u64,
+    cells: u32,
+    /// A set bit is a cell that its owner has released.
+    released: u32,
+}
+
+#[derive(Default)]
+pub struct PinnedCells {
+    /// Keyed by first cell. Ranges never overlap, because a pinned cell is not reused.
+    ranges: BTreeMap<u64, PinnedRange>,
+    /// (LSN, first cell) of each range, in log order.
+    order: VecDeque<(u64, u64)>,
+    cells: u64,
+    released: u64,
+}
+
+impl PinnedCells {
+    pub fn cells(&self) -> u64 {
+        self.cells
+    }
+
+    pub fn released(&self) -> u64 {
+        self.released
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.order.len() as u64 * 52
+    }
+
+    pub fn add(&mut self, lsn: u64, cell: u64, count: u64) {
+        let end = cell + count;
+        for first in (cell..end).step_by(SLOT_CELLS as usize) {
+            let cells = (end - first).min(SLOT_CELLS) as u32;
+            self.order.push_back((lsn, first));
+            self.cells += u64::from(cells);
+            let old = self.ranges.insert(first, PinnedRange { lsn, cells, released: 0 });
+            self.cells -= old.map_or(0, |old| u64::from(old.cells));
+        }
+    }
+
+    /// Marks a pinned cell as released. Returns false if the cell is not pinned and can be freed
+    /// immediately.
+    pub fn release(&mut self, cell: u64) -> bool {
+        let Some((first, range)) = self.ranges.range_mut(..=cell).next_back() else { return false };
+        let bit = cell - first;
+        if bit >= u64::from(range.cells) {
+            return false;
+        }
+        assert!(range.released >> bit & 1 == 0, "cell {cell} is freed twice");
+        range.released |= 1 << bit;
+        self.released += 1;
+        true
+    }
+
+    /// Marks as released every pinned cell for which `is_free` returns true.
+    pub fn release_all(&mut self, mut is_free: impl FnMut(u64) -> bool) {
+        for (first, range) in &mut self.ranges {
+            let free = (0..range.cells).filter(|bit| is_free(first + u64::from(*bit)));
+            range.released = free.fold(0, |mask, bit| mask | 1 << bit);
+            self.released += u64::from(range.released.count_ones());
+        }
+    }
+
+    /// Unpins the oldest range if its record precedes `tail`. Returns its first cell and the mask
+    /// of the cells that are now free.
+    pub fn pop_below(&mut self, tail: u64) -> Option<(u64, u32)> {
+        let (lsn, first) = self.order.front().copied().filter(|(lsn, _)| *lsn < tail)?;
+        self.order.pop_front();
+        let Some(range) = self.ranges.get(&first).filter(|range| range.lsn == lsn) else {
+            return Some((first, 0));
+        };
+        let (cells, released) = (range.cells, range.released);
+        self.ranges.remove(&first);
+        self.cells -= u64::from(cells);
+        self.released -= u64::from(released.count_ones());
+        Some((first, released))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_cells_become_free_when_the_tail_passes() {
+        let mut pinned = PinnedCells::default();
+        pinned.add(5, 100, 40);
+        pinned.add(7, 140, 1);
+        assert!(![99, 141].into_iter().any(|cell| pinned.release(cell)), "not pinned");
+        assert!([100, 131, 132, 140].into_iter().all(|cell| pinned.release(cell)));
+        assert_eq!((pinned.cells(), pinned.released()), (41, 4));
+        assert_eq!(pinned.pop_below(5), None);
+        let ranges = [pinned.pop_below(7), pinned.pop_below(7), pinned.pop_below(7)];
+        assert_eq!(ranges, [Some((100, 1 | 1 << 31)), Some((132, 1)), None]);
+        assert_eq!((pinned.cells(), pinned.released()), (1, 1));
+        assert!(!pinned.release(101), "its record is gone");
+    }
+}

@@ -1,0 +1,401 @@
+//! The store's tables: volumes with their head epochs, PGs, layers and watermarks. PGs and layers
+//! have 32-bit local numbers, which the index and the logs use instead of IDs.
+//!
+//! All values only increase, so tables that are newer than the log's tail are harmless: replay
+//! repeats what they already hold.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_types::{HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
+
+use crate::ondisk::meta_record::TableItem;
+use crate::write::change::Change;
+
+/// Encoded size of each kind of row, in bytes.
+const VOLUME_BYTES: u64 = 13;
+const PG_BYTES: u64 = 17;
+const LAYER_BYTES: u64 = 22;
+const WATERMARK_BYTES: u64 = 33;
+const NEXT_BYTES: u64 = 9;
+
+/// The state of a layer in a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LayerState {
+    /// The layer can be read and written.
+    Live,
+    /// The layer was deleted. It stays recorded until it is forgotten, so that late writes are
+    /// rejected.
+    Deleted,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LayerRow {
+    pub layer: LayerId,
+    pub volume: VolumeId,
+    pub deleted: bool,
+    /// Whether to remove the row once the layer is purged.
+    pub forget: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PgRow {
+    pub pg: PgId,
+    pub epoch: PgEpoch,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct WatermarkRow {
+    pub watermark: Version,
+    /// The newest version ever stored.
+    pub newest: Version,
+}
+
+/// Identifies a row whose latest value is not in the metadata log yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum RowKey {
+    Volume(VolumeId),
+    Pg(u32),
+    Layer(u32),
+    Watermark(VolumeId, u32),
+    Next,
+}
+
+#[derive(Default)]
+pub struct Tables {
+    volumes: BTreeMap<VolumeId, HeadEpoch>,
+    layers: BTreeMap<u32, LayerRow>,
+    layer_numbers: BTreeMap<LayerId, u32>,
+    pgs: BTreeMap<u32, PgRow>,
+    pg_numbers: BTreeMap<PgId, u32>,
+    watermarks: BTreeMap<(VolumeId, u32), WatermarkRow>,
+    next_layer: u32,
+    next_pg: u32,
+    changed: BTreeSet<RowKey>,
+    gone: Vec<TableItem>,
+}
+
+impl Tables {
+    pub fn head_epoch(&self, volume: VolumeId) -> HeadEpoch {
+        self.volumes.get(&volume).copied().unwrap_or_default()
+    }
+
+    pub fn pg_epoch(&self, pg: PgId) -> PgEpoch {
+        self.pg_number(pg).map_or(PgEpoch::ZERO, |n| self.pgs[&n].epoch)
+    }
+
+    pub fn pg_number(&self, pg: PgId) -> Option<u32> {
+        self.pg_numbers.get(&pg).copied()
+    }
+
+    /// Returns the PG with this local number, unless a drop has given it a new one.
+    pub fn live_pg(&self, local: u32) -> Option<PgRow> {
+        let row = self.pgs.get(&local)?;
+        (self.pg_numbers.get(&row.pg) == Some(&local)).then_some(*row)
+    }
+
+    pub fn layer_number(&self, layer: LayerId) -> Option<u32> {
+        self.layer_numbers.get(&layer).copied()
+    }
+
+    pub fn layer(&self, local: u32) -> Option<&LayerRow> {
+        self.layers.get(&local)
+    }
+
+    pub fn live_layer(&self, layer: LayerId) -> Option<u32> {
+        self.layer_number(layer).filter(|n| !self.layers[n].deleted)
+    }
+
+    pub fn watermark_row(&self, volume: VolumeId, pg: u32) -> WatermarkRow {
+        self.watermarks.get(&(volume, pg)).copied().unwrap_or_default()
+    }
+
+    pub fn watermarks(&self) -> impl Iterator<Item = (VolumeId, u32, WatermarkRow)> + '_ {
+        self.watermarks.iter().map(|((volume, pg), row)| (*volume, *pg, *row))
+    }
+
+    /// Returns whether the number belongs to a live PG, or to a dropped one that is not purged yet.
+    pub fn has_pg(&self, local: u32) -> bool {
+        self.pgs.contains_key(&local)
+    }
+
+    pub fn volumes(&self) -> impl Iterator<Item = (VolumeId, HeadEpoch)> + '_ {
+        self.volumes.iter().map(|(v, e)| (*v, *e))
+    }
+
+    pub fn pgs(&self) -> impl Iterator<Item = (PgId, PgEpoch)> + '_ {
+        self.pg_numbers.iter().map(|(pg, n)| (*pg, self.pgs[n].epoch))
+    }
+
+    pub fn layers(&self) -> impl Iterator<Item = (u32, &LayerRow)> + '_ {
+        self.layer_numbers.values().map(|n| (*n, &self.layers[n]))
+    }
+
+    pub fn next_layer(&self) -> u32 {
+        self.next_layer
+    }
+
+    pub fn next_pg(&self) -> u32 {
+        self.next_pg
+    }
+
+    /// Raises a volume's head epoch. Returns whether the row changed.
+    pub fn raise_head(&mut self, volume: VolumeId, epoch: HeadEpoch) -> bool {
+        let old = self.volumes.insert(volume, epoch.max(self.head_epoch(volume)));
+        let raised = old.is_none_or(|old| epoch > old);
+        if raised {
+            self.changed.insert(RowKey::Volume(volume));
+        }
+        raised
+    }
+
+    /// Registers the PG under `local`, or raises its epoch. A new number abandons the data under
+    /// the old one but keeps the epoch.
+    pub fn set_pg(&mut self, local: u32, pg: PgId, epoch: PgEpoch) {
+        let before = self.pg_numbers.get(&pg).copied();
+        if before.is_some_and(|b| b > local) {
+            // This replays a number that was dropped later.
+            self.pgs.entry(local).or_insert(PgRow { pg, epoch });
+            return;
+        }
+        let epoch = epoch.max(self.pg_epoch(pg));
+        self.pg_numbers.insert(pg, local);
+        self.pgs.insert(local, PgRow { pg, epoch });
+        self.next_pg = self.next_pg.max(local + 1);
+        self.changed.extend([RowKey::Pg(local), RowKey::Next]);
+    }
+
+    pub fn set_layer(&mut self, local: u32, row: LayerRow) {
+        let old = self.layers.insert(local, row);
+        let row = self.layers.get_mut(&local).expect("just inserted");
+        // Replaying an older record must not undo a deletion.
+        row.deleted |= old.is_some_and(|o| o.deleted);
+        row.forget |= old.is_some_and(|o| o.forget);
+        self.layer_numbers.insert(row.layer, local);
+        self.next_layer = self.next_layer.max(local + 1);
+        self.changed.extend([RowKey::Layer(local), RowKey::Next]);
+    }
+
+    pub fn delete_layer(&mut self, local: u32, forget: bool) {
+        if let Some(row) = self.layers.get_mut(&local) {
+            row.deleted = true;
+            row.forget |= forget;
+            self.changed.insert(RowKey::Layer(local));
+        }
+    }
+
+    /// Raises a watermark. Returns whether it increased.
+    pub fn raise_watermark(&mut self, volume: VolumeId, pg: u32, watermark: Version) -> bool {
+        let row = self.watermarks.entry((volume, pg)).or_default();
+        let raised = watermark > row.watermark;
+        if raised {
+            row.watermark = watermark;
+            self.changed.insert(RowKey::Watermark(volume, pg));
+        }
+        raised
+    }
+
+    /// Raises the newest version. Returns whether it increased.
+    pub fn raise_newest(&mut self, volume: VolumeId, pg: u32, version: Version) -> bool {
+        let row = self.watermarks.entry((volume, pg)).or_default();
+        let raised = version > row.newest;
+        if raised {
+            row.newest = version;
+            self.changed.insert(RowKey::Watermark(volume, pg));
+        }
+        raised
+    }
+
+    /// Removes the rows of a purged PG number.
+    pub fn remove_pg(&mut self, local: u32) {
+        if let Some(row) = self.pgs.remove(&local)
+            && self.pg_numbers.get(&row.pg) == Some(&local)
+        {
+            self.pg_numbers.remove(&row.pg);
+        }
+        self.gone.push(TableItem::PgGone { local });
+        self.watermarks.retain(|(_, pg), _| *pg != local);
+        self.changed.remove(&RowKey::Pg(local));
+        self.changed.retain(|k| !matches!(k, RowKey::Watermark(_, pg) if *pg == local));
+    }
+
+    fn remove_layer(&mut self, local: u32) {
+        if let Some(row) = self.layers.remove(&local)
+            && self.layer_numbers.get(&row.layer) == Some(&local)
+        {
+            self.layer_numbers.remove(&row.layer);
+        }
+        self.gone.push(TableItem::LayerGone { local });
+        self.changed.remove(&RowKey::Layer(local));
+    }
+
+    /// Removes layers, and the volumes that have no others. The volumes are logged first, so that
+    /// after a crash in between, the remaining layer triggers the removal again.
+    pub fn remove_layers(&mut self, layers: &BTreeSet<u32>) {
+        self.volumes_of(layers).into_iter().for_each(|volume| self.remove_volume(volume));
+        layers.iter().for_each(|layer| self.remove_layer(*layer));
+    }
+
+    /// Removes the watermarks of volumes that have only these purged layers. The layer rows and
+    /// head epochs stay until they are forgotten, so that late messages are rejected.
+    pub fn remove_watermarks(&mut self, layers: &BTreeSet<u32>) {
+        for volume in self.volumes_of(layers) {
+            if self.remove_watermarks_of(volume) {
+                self.gone.push(TableItem::WatermarksGone { volume });
+            }
+        }
+    }
+
+    /// Returns the volumes whose layers are all in `layers`.
+    fn volumes_of(&self, layers: &BTreeSet<u32>) -> BTreeSet<VolumeId> {
+        let (among, others): (Vec<_>, Vec<_>) =
+            self.layers.iter().partition(|(local, _)| layers.contains(local));
+        let mut volumes: BTreeSet<VolumeId> = among.iter().map(|(_, row)| row.volume).collect();
+        for (_, row) in others {
+            volumes.remove(&row.volume);
+        }
+        volumes
+    }
+
+    fn remove_volume(&mut self, volume: VolumeId) {
+        self.volumes.remove(&volume);
+        self.changed.remove(&RowKey::Volume(volume));
+        self.remove_watermarks_of(volume);
+        self.gone.push(TableItem::VolumeGone { volume });
+    }
+
+    /// Returns whether the volume had any watermarks.
+    fn remove_watermarks_of(&mut self, volume: VolumeId) -> bool {
+        let of_volume = (volume, 0)..=(volume, u32::MAX);
+        let pgs: Vec<u32> = self.watermarks.range(of_volume).map(|((_, pg), _)| *pg).collect();
+        for pg in &pgs {
+            self.watermarks.remove(&(volume, *pg));
+            self.changed.remove(&RowKey::Watermark(volume, *pg));
+        }
+        !pgs.is_empty()
+    }
+
+    /// Returns the numbers of dropped PGs that are not purged yet.
+    pub fn dead_pgs(&self) -> Vec<u32> {
+        self.pgs.keys().copied().filter(|n| self.live_pg(*n).is_none()).collect()
+    }
+
+    pub fn deleted_layers(&self) -> impl Iterator<Item = (u32, &LayerRow)> + '_ {
+        self.layers.iter().filter(|(_, l)| l.deleted).map(|(n, l)| (*n, l))
+    }
+
+    /// Returns the rows that changed since the last call, for the metadata log.
+    pub fn take_changed(&mut self) -> Vec<TableItem> {
+        let keys = std::mem::take(&mut self.changed);
+        let mut items = std::mem::take(&mut self.gone);
+        items.extend(keys.into_iter().filter_map(|key| self.item(key)));
+        items
+    }
+
+    /// Marks all rows as unchanged, because the root or the logs already hold them.
+    pub fn clear_changes(&mut self) {
+        self.changed.clear();
+        self.gone.clear();
+    }
+
+    /// Returns every row, for the root.
+    pub fn all(&self) -> Vec<TableItem> {
+        let volumes = self.volumes.keys().map(|v| RowKey::Volume(*v));
+        let pgs = self.pgs.keys().map(|n| RowKey::Pg(*n));
+        let layers = self.layers.keys().map(|n| RowKey::Layer(*n));
+        let watermarks = self.watermarks.keys().map(|(v, n)| RowKey::Watermark(*v, *n));
+        let rows = volumes.chain(pgs).chain(layers).chain(watermarks).chain([RowKey::Next]);
+        rows.filter_map(|key| self.item(key)).collect()
+    }
+
+    /// Applies a row from the root or the metadata log.
+    pub fn apply(&mut self, item: TableItem) {
+        match item {
+            TableItem::Volume { volume, epoch } => {
+                self.raise_head(volume, epoch);
+            }
+            TableItem::Pg { local, pg, epoch } => self.set_pg(local, pg, epoch),
+            TableItem::PgGone { local } => self.remove_pg(local),
+            TableItem::Layer { local, layer, volume, deleted, forget } => {
+                self.set_layer(local, LayerRow { layer, volume, deleted, forget });
+            }
+            TableItem::LayerGone { local } => self.remove_layer(local),
+            TableItem::VolumeGone { volume } => self.remove_volume(volume),
+            TableItem::WatermarksGone { volume } => {
+                self.remove_watermarks_of(volume);
+            }
+            TableItem::Watermark { volume, pg, watermark, newest } => {
+                self.raise_watermark(volume, pg, watermark);
+                self.raise_newest(volume, pg, newest);
+            }
+            TableItem::Next { layer, pg } => {
+                self.next_layer = self.next_layer.max(layer);
+                self.next_pg = self.next_pg.max(pg);
+            }
+        }
+    }
+
+    /// Returns an upper bound of the size of all rows in the root, in bytes.
+    pub fn bytes(&self) -> u64 {
+        let volumes = self.volumes.len() as u64 * VOLUME_BYTES;
+        let pgs = self.pgs.len() as u64 * PG_BYTES;
+        let layers = self.layers.len() as u64 * LAYER_BYTES;
+        volumes + pgs + layers + self.watermarks.len() as u64 * WATERMARK_BYTES + NEXT_BYTES
+    }
+
+    /// Returns an upper bound of the bytes that the change adds to the root.
+    pub fn growth(&self, change: &Change) -> u64 {
+        match change {
+            Change::Assign(assign) => self.pair_growth(assign.volume, assign.pg),
+            Change::Raise(raise) => {
+                let volumes = raise.volumes.iter().map(|(volume, _)| self.volume_growth(*volume));
+                let pgs = raise.pgs.iter().map(|(pg, _)| self.pg_growth(*pg));
+                let watermarks = raise.watermarks.iter().chain(&raise.newest);
+                let watermarks = watermarks.map(|(v, pg, _)| self.pair_growth(*v, *pg));
+                volumes.chain(pgs).chain(watermarks).sum()
+            }
+            Change::OpenLayer { volume, layer } => match self.layer_number(*layer) {
+                Some(_) => 0,
+                None => LAYER_BYTES + self.volume_growth(*volume),
+            },
+            Change::DropPg { .. } => PG_BYTES,
+            Change::DeleteLayer { .. } | Change::ForgetLayer { .. } => 0,
+        }
+    }
+
+    fn pair_growth(&self, volume: VolumeId, pg: PgId) -> u64 {
+        let marked = |local| self.watermarks.contains_key(&(volume, local));
+        match self.pg_number(pg) {
+            Some(local) if marked(local) => 0,
+            _ => WATERMARK_BYTES + self.pg_growth(pg) + self.volume_growth(volume),
+        }
+    }
+
+    fn pg_growth(&self, pg: PgId) -> u64 {
+        if self.pg_numbers.contains_key(&pg) { 0 } else { PG_BYTES }
+    }
+
+    fn volume_growth(&self, volume: VolumeId) -> u64 {
+        if self.volumes.contains_key(&volume) { 0 } else { VOLUME_BYTES }
+    }
+
+    fn item(&self, key: RowKey) -> Option<TableItem> {
+        Some(match key {
+            RowKey::Volume(volume) => {
+                TableItem::Volume { volume, epoch: *self.volumes.get(&volume)? }
+            }
+            RowKey::Pg(local) => {
+                let row = self.pgs.get(&local)?;
+                TableItem::Pg { local, pg: row.pg, epoch: row.epoch }
+            }
+            RowKey::Layer(local) => {
+                let LayerRow { layer, volume, deleted, forget } = *self.layers.get(&local)?;
+                TableItem::Layer { local, layer, volume, deleted, forget }
+            }
+            RowKey::Watermark(volume, pg) => {
+                let row = self.watermarks.get(&(volume, pg))?;
+                TableItem::Watermark { volume, pg, watermark: row.watermark, newest: row.newest }
+            }
+            RowKey::Next => TableItem::Next { layer: self.next_layer, pg: self.next_pg },
+        })
+    }
+}

@@ -1,0 +1,36 @@
+//! Tests the limit on the work per batch, which bounds the latency of other ops.
+
+use shoal_types::message::Body;
+use shoal_types::rng::SeededRng;
+use shoal_types::{LayerId, PgEpoch, PgId, StoreOp, StoreReply, Version, VolumeId};
+
+use crate::tests::harness::rig::Rig;
+use crate::write::admission::BATCH_BLOCKS_MAX;
+
+/// The records of thousands of discards fit in one batch, but each of their blocks needs a lookup.
+#[test]
+fn flood_of_discards_is_split_into_small_batches() {
+    let (volume, layer, pg, stamp) = (VolumeId(1), LayerId(10), PgId::new(1, 0), PgEpoch(1));
+    let (floods, blocks) = (4_000, 256);
+    let mut rng = SeededRng::new(1);
+    let mut rig = Rig::fresh(&mut rng);
+    rig.submit(StoreOp::OpenLayer { volume, layer });
+    rig.settle(&mut rng);
+    for i in 0..floods {
+        let (version, watermark) = (Version::new(1, 1 + i), None);
+        let (block, body) = (i * u64::from(blocks), Body::Clear { blocks });
+        let op = StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body };
+        rig.store.submit(rig.ops.len() as u64, op.clone());
+        rig.ops.push((op, None));
+    }
+    let output = rig.store.poll();
+    let taken = floods - rig.store.stats().queued_ops;
+    assert!((1..=BATCH_BLOCKS_MAX / u64::from(blocks)).contains(&taken), "{taken} at once");
+    let Some(crate::Output::Io(io)) = output else { panic!("{output:?} is not a batch") };
+    rig.disk.issue(io);
+    let commits = rig.store.stats().commits;
+    rig.settle(&mut rng);
+    assert!(rig.store.stats().commits - commits >= floods / taken - 1, "in as many batches");
+    let read = StoreOp::Read { pg, layer, block: 0, blocks: 1 };
+    assert!(matches!(rig.read(read, &mut rng), Ok(StoreReply::Blocks(_))));
+}

@@ -1,0 +1,7 @@
+//! Tests of corruption detection, scrub and repair.
+
+mod checksum_pages;
+mod corruption;
+mod lost_blocks;
+mod repair;
+mod scrub;

@@ -1,0 +1,136 @@
+//! Enumerates crash states exhaustively: every short sequence of actions, a power cut before every
+//! disk completion, and every combination of kept, lost and torn unstable writes.
+
+use shoal_types::message::Body;
+use shoal_types::rng::SeededRng;
+use shoal_types::{LayerId, PgEpoch, StoreOp, Version, VolumeId};
+
+use super::random_crashes::Crashes;
+use crate::mutants::{Mutant, enable};
+use crate::tests::harness::disk::Disk;
+use crate::tests::harness::effort;
+use crate::tests::harness::rig::Rig;
+use crate::tests::harness::workload::{data, pg_of};
+
+const VOLUME: VolumeId = VolumeId(1);
+const LAYER: LayerId = LayerId(101);
+
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    /// A write through the log, to one existing and one new block.
+    Write,
+    /// A write large enough to go directly to cells.
+    LongWrite,
+    Discard,
+    Fold,
+    Checkpoint,
+    Delete,
+}
+
+const ACTIONS: [Action; 6] = [
+    Action::Write,
+    Action::LongWrite,
+    Action::Discard,
+    Action::Fold,
+    Action::Checkpoint,
+    Action::Delete,
+];
+
+impl Action {
+    fn begin(self, rig: &mut Rig) {
+        let seq = rig.ops.len() as u64;
+        let blocks = |count: u64| (0..count).map(|i| 100 * seq + i).collect::<Vec<_>>();
+        let write = |block, body| StoreOp::Write {
+            volume: VOLUME,
+            pg: pg_of(block),
+            layer: LAYER,
+            block,
+            version: Version::new(1, seq),
+            stamp: PgEpoch(1),
+            watermark: Some(Version::new(1, seq)),
+            body,
+        };
+        match self {
+            Self::Write => rig.submit(write(15, data(LAYER, 15, &blocks(2)))),
+            Self::LongWrite => rig.submit(write(0, data(LAYER, 0, &blocks(16)))),
+            Self::Discard => rig.submit(write(8, Body::Zero { blocks: 8 })),
+            Self::Fold => rig.store.fold(),
+            Self::Checkpoint => rig.store.checkpoint(),
+            Self::Delete => rig.submit(StoreOp::DeleteLayer { layer: LAYER }),
+        }
+        rig.drain();
+    }
+}
+
+/// Returns a store with folded blocks and newer ones in its log.
+fn prepared(rng: &mut SeededRng) -> Rig {
+    let mut rig = Rig::fresh(rng);
+    rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
+    for action in [Action::LongWrite, Action::Fold, Action::Write] {
+        action.begin(&mut rig);
+        rig.settle(rng);
+    }
+    rig
+}
+
+/// Cuts power at every point of the last `together` actions, which start concurrently. Shorter
+/// sequences cover the earlier actions.
+fn cut_everywhere(actions: &[Action], together: usize, parts_max: usize, crashes: &mut Crashes) {
+    let (mut rng, mut check_rng) = (SeededRng::new(1), SeededRng::new(2));
+    let mut rig = prepared(&mut rng);
+    let (earlier, last) = actions.split_at(actions.len() - together);
+    for action in earlier {
+        action.begin(&mut rig);
+        rig.settle(&mut rng);
+    }
+    last.iter().for_each(|action| action.begin(&mut rig));
+    loop {
+        for image in rig.disk.every_power_cut(parts_max) {
+            crashes.check(Disk::new(image), &rig, &mut check_rng, 0);
+        }
+        if !rig.step(&mut rng) {
+            return;
+        }
+    }
+}
+
+/// Returns the number of crash states checked, or a description of the first failure.
+fn enumerate(actions_max: u32, parts_max: usize) -> Result<u64, String> {
+    let mut crashes = Crashes::default();
+    for length in 1..=actions_max {
+        for number in 0..ACTIONS.len().pow(length) {
+            let action = |place| ACTIONS[number / ACTIONS.len().pow(place) % ACTIONS.len()];
+            let actions: Vec<Action> = (0..length).map(action).collect();
+            for together in 1..=actions.len() {
+                cut_everywhere(&actions, together, parts_max, &mut crashes);
+                if let Some(why) = &crashes.failure {
+                    return Err(format!("{actions:?}, the last {together} at once: {why}"));
+                }
+            }
+        }
+    }
+    Ok(crashes.states)
+}
+
+#[test]
+fn all_crash_states_of_short_sequences_keep_acknowledged_writes() {
+    let (actions_max, parts_max) = if effort() > 1 { (3, 4) } else { (2, 2) };
+    let states = enumerate(actions_max, parts_max).unwrap_or_else(|why| panic!("{why}"));
+    eprintln!("{states} crash states");
+}
+
+#[test]
+fn enumeration_catches_mutants() {
+    for mutant in [
+        Mutant::AckEarly,
+        Mutant::NoDataCrc,
+        Mutant::DirectNotDurable,
+        Mutant::NoSyncBeforeSet,
+        Mutant::RootBeforePages,
+    ] {
+        enable(Some(mutant));
+        let outcome = std::panic::catch_unwind(|| enumerate(2, 3));
+        enable(None);
+        assert!(!matches!(outcome, Ok(Ok(_))), "{mutant:?} was not caught");
+    }
+}

@@ -1,0 +1,173 @@
+//! Crashes the store at random points of random workloads, keeping an arbitrary part of the
+//! unstable writes.
+//!
+//! Recovery, which is sometimes interrupted too, must yield a prefix of the ops that includes every
+//! acknowledged one. `SHOAL_STORE_SEED` selects a single seed.
+
+use shoal_types::rng::SeededRng;
+
+use crate::mutants::{Mutant, enable};
+use crate::tests::harness::disk::{Disk, Image};
+use crate::tests::harness::effort;
+use crate::tests::harness::rig::{DISK_BYTES, Rig, recover};
+use crate::tests::harness::snapshot::identify;
+use crate::tests::harness::workload::Workload;
+
+/// Maximum nesting of crashes during recovery.
+const DEPTH: u32 = 3;
+
+#[derive(Default)]
+pub struct Crashes {
+    pub states: u64,
+    pub failure: Option<String>,
+}
+
+impl Crashes {
+    /// Recovers from `disk` and compares the result with the ops of `before`. Returns a rig on the
+    /// recovered store.
+    pub fn check(
+        &mut self,
+        disk: Disk,
+        before: &Rig,
+        rng: &mut SeededRng,
+        depth: u32,
+    ) -> Option<Rig> {
+        self.states += 1;
+        let mut cuts: Vec<Disk> = Vec::new();
+        let (disk, outcome) = recover(disk, rng, |disk, rng| {
+            if depth > 0 && rng.one_in(10) {
+                cuts.push(Disk::new(disk.power_cut(rng)));
+            }
+        });
+        for cut in cuts {
+            self.check(cut, before, rng, depth - 1);
+        }
+        let store = match outcome {
+            Ok((store, _)) => store,
+            Err(error) => {
+                self.failure.get_or_insert(format!("recovery failed: {error:?}"));
+                return None;
+            }
+        };
+        let mut rig = Rig::new(disk, store, before.base.clone());
+        match identify(&mut rig, before, rng) {
+            Ok(mut model) => {
+                // After a restart the member rejoins, so missing data arrives with a newer stamp.
+                model.lost_blocks.clear();
+                rig.base = model;
+                Some(rig)
+            }
+            Err(why) => {
+                self.failure.get_or_insert(why);
+                None
+            }
+        }
+    }
+}
+
+/// Runs one seed, stopping at the first failure.
+fn run(seed: u64, steps: u64, crashes: &mut Crashes) {
+    let mut rng = SeededRng::new(seed);
+    let mut rig = match seed % 3 {
+        0 => Rig::fresh(&mut rng),
+        kind => Rig::crowded(150 * kind, &mut rng),
+    };
+    let mut workload = if seed % 5 == 2 { Workload::far() } else { Workload::new() };
+    workload.with_lost_blocks = seed % 4 == 3;
+    let busy = 1 + rng.below(10) as usize;
+    let folds = 4 + rng.below(60);
+    for _ in 0..steps {
+        rig.disk.lags = seed % 4 == 1;
+        if rig.outstanding() < busy {
+            let op = workload.next(&mut rng);
+            rig.submit(op);
+        }
+        if rng.one_in(folds) {
+            rig.store.fold();
+        }
+        if rng.one_in(folds * 2) {
+            rig.store.checkpoint();
+        }
+        for _ in 0..rng.below(4) {
+            rig.step(&mut rng);
+        }
+        if rng.one_in(12) {
+            let cut = Disk::new(rig.disk.power_cut(&mut rng));
+            crashes.check(cut, &rig, &mut rng, DEPTH);
+        }
+        if rng.one_in(80) {
+            let blank = Disk::new(Image::blank(DISK_BYTES));
+            let disk = std::mem::replace(&mut rig.disk, blank);
+            let killed = rng.one_in(2);
+            let disk =
+                if killed { disk.process_kill() } else { Disk::new(disk.power_cut(&mut rng)) };
+            match crashes.check(disk, &rig, &mut rng, DEPTH) {
+                Some(next) => rig = next,
+                None => return,
+            }
+        }
+        if crashes.failure.is_some() {
+            return;
+        }
+    }
+}
+
+#[test]
+fn every_crash_state_keeps_acknowledged_writes() {
+    let mut crashes = Crashes::default();
+    let only = std::env::var("SHOAL_STORE_SEED").ok().and_then(|s| s.parse::<u64>().ok());
+    for seed in only.map_or(0..60 * effort(), |s| s..s + 1) {
+        run(seed, 400, &mut crashes);
+        if let Some(why) = &crashes.failure {
+            panic!("seed {seed}: {why}");
+        }
+    }
+    eprintln!("{} crash states", crashes.states);
+    let enough = only.is_some() || crashes.states > 1000 * effort();
+    assert!(enough, "{} crash states are too few", crashes.states);
+}
+
+/// Asserts that one of `seeds` catches the mutant.
+fn assert_caught(mutant: Mutant, seeds: impl Iterator<Item = u64>) {
+    enable(Some(mutant));
+    let mut found = None;
+    for seed in seeds {
+        let result = std::panic::catch_unwind(|| {
+            let mut crashes = Crashes::default();
+            run(seed, 400, &mut crashes);
+            crashes.failure
+        });
+        if !matches!(result, Ok(None)) {
+            found = Some(seed);
+            break;
+        }
+    }
+    enable(None);
+    eprintln!("{mutant:?}: seed {found:?}");
+    assert!(found.is_some(), "{mutant:?} was not caught");
+}
+
+macro_rules! catch_mutants {
+    ($($name:ident: $mutant:ident $seeds:expr,)*) => {$(
+        #[test]
+        fn $name() {
+            assert_caught(Mutant::$mutant, $seeds);
+        }
+    )*};
+}
+
+catch_mutants! {
+    catches_pinned_cells_freed_early: FreeNamed 1000..1200,
+    catches_entries_logged_before_their_data: NoSyncBeforeSet 1000..1200,
+    catches_tail_logged_before_the_entries: TailEarly 1000..1200,
+    catches_page_images_overwritten_in_place: PageInPlace 1000..1200,
+    catches_root_written_before_its_pages: RootBeforePages 1000..1200,
+    catches_direct_data_that_is_not_durable: DirectNotDurable 1000..1200,
+    catches_torn_batches_accepted: NoDataCrc 1000..1200,
+    catches_tail_advanced_without_tables: NoTables 1000..1200,
+    catches_early_acknowledgements: AckEarly 1000..1200,
+    catches_replayed_cells_owned_twice: ReplayOwned 1000..1200,
+    catches_tail_beyond_the_cut: TailTooFar 1000..1200,
+    catches_recovery_without_sync: NoSyncAtStart 1000..1200,
+    catches_unsettled_versions_lost_in_a_fold: FoldAboveWatermark 1000..1200,
+}

@@ -1,0 +1,6 @@
+//! Tests of space accounting, full disks and space reclamation.
+
+mod full;
+mod leak;
+mod near_full;
+mod purge;

@@ -1,0 +1,321 @@
+//! Admission control: decides whether an op gets cells, log space and memory, has to wait, or fails
+//! with `NoSpace`.
+//!
+//! The commit queue calls it for each op in order. Deletes and epoch changes need no cells and are
+//! always admitted (docs/internals/store.md, "Admission").
+
+use bytes::Bytes;
+use shoal_types::{BLOCK_BYTES, mutant};
+
+use crate::io::IoKind;
+use crate::ondisk::batch::header_cells;
+use crate::ondisk::layout::CELL_BYTES;
+use crate::ondisk::root::{CRC_REF_BYTES, INDEX_REF_BYTES};
+use crate::store::{IoUse, Store};
+use crate::write::change::{Assign, Change, DIRECT_BLOCKS_MIN, PendingBody, PendingRun};
+use crate::write::commit::{Draft, PendingOp};
+
+/// Cells at the end of the data log that are reserved for the `Open` record of a start.
+pub(crate) const OPEN_CELLS: u64 = 16;
+/// New client blocks must leave 1/64 of the cells free. Half of that is for resyncs, so that a full
+/// disk can still catch up. The other half is for the index, which also grows on overwrites.
+const SOFT_RESERVE_SHARE: u64 = 64;
+/// Minimum number of entries per index page, reached when all have the maximum length.
+pub(crate) const CHUNKS_PER_PAGE: u64 = 4;
+/// Cells reserved for new index and checksum pages, in addition to the estimate for dirty chunks.
+const GROWTH_CELLS: u64 = 64;
+/// Root fill level, in 32nds, up to which client data is admitted.
+const DATA_SHARE: u64 = 24;
+/// The same limit for new tombstones. It is higher because they may undo a rejected write.
+const ZEROS_SHARE: u64 = 26;
+/// The same limit for tombstones copied by a resync, which the other members already accepted.
+const ZERO_COPIES_SHARE: u64 = 28;
+/// The same limit for the watermark rows that joins and discards add.
+const WATERMARKS_SHARE: u64 = 30;
+
+/// Maximum number of blocks that the ops of one batch may cover. Forming the batch looks up each
+/// block and blocks the thread for about 2 ms. The batch size in bytes is no bound, because one
+/// record can zero a whole run.
+pub(crate) const BATCH_BLOCKS_MAX: u64 = 2048;
+
+/// Space is ample for an op that needs at most 1/N of the free cells. The test value exercises both
+/// the ample and the exact path.
+const AMPLE_SHARE: u64 = if cfg!(test) { 64 } else { 4096 };
+
+pub(crate) enum Admission {
+    Admitted,
+    /// A fold or purge is running or was requested, and may free space.
+    Wait,
+    Refused,
+}
+
+impl Store {
+    /// Returns the number of new blocks that clients may still write.
+    ///
+    /// This is the free space above the soft reserve, plus what the next fold and checkpoint will
+    /// release. A write that arrives before that space is released waits for it, so a disk that is
+    /// overwritten faster than it folds does not appear full.
+    pub fn free_blocks_soft(&self) -> u64 {
+        if self.metadata_full() {
+            return 0;
+        }
+        let reclaimable = self.state.space.quarantined() + self.state.dirty.reclaimable();
+        let taken = self.reserved_cells() + self.soft_reserve();
+        (self.state.space.free() + reclaimable).saturating_sub(taken)
+    }
+
+    pub(crate) fn soft_reserve(&self) -> u64 {
+        self.layout.cells.cells / SOFT_RESERVE_SHARE
+    }
+
+    /// Reserves cells for an op and, if it is a large write, starts writing its data. `first` means
+    /// that every earlier op is already in the log.
+    pub(crate) fn admit(&mut self, op: &mut PendingOp, first: bool) -> Admission {
+        let assign = match &mut op.change {
+            Change::Assign(assign) => assign,
+            change => return self.admit_rows(change),
+        };
+        let data_blocks = assign.data_blocks();
+        if data_blocks == 0 {
+            return self.admit_zeros(op, first);
+        }
+        let bypasses_log = assign.bypasses_log();
+        let reserve = match (bypasses_log, assign.forced) {
+            // A lost block had a cell before, and a takeover cannot finish without it.
+            (true, _) => 0,
+            (_, true) => self.soft_reserve() / 2,
+            _ => self.soft_reserve(),
+        };
+        let free = match bypasses_log && self.overwrites_only(assign) {
+            // It only replaces existing data, so neither the index nor the root grows.
+            true => self.cells_left(GROWTH_CELLS / 2),
+            false => self.hard_free().saturating_sub(reserve),
+        };
+        let direct = data_blocks >= DIRECT_BLOCKS_MIN || bypasses_log;
+        if direct && data_blocks <= free {
+            op.direct_left = self.write_direct(op.number, assign);
+            return Admission::Admitted;
+        }
+        // On a full disk, a large overwrite goes through the log if it fits in a batch.
+        let fits_batch = !bypasses_log && data_blocks <= self.data_log.batch_cells_max() / 2;
+        // With ample space, skip the per-block lookup and reserve one cell for every block until
+        // the op is in the log.
+        let ample = data_blocks * AMPLE_SHARE <= free;
+        mutant!(OverCommit => let ample = false);
+        let need = if ample { data_blocks } else { self.cells_needed(assign) };
+        if fits_batch && (need == 0 || need <= free) {
+            op.need = need;
+            self.commits.queued_need += need;
+            return Admission::Admitted;
+        }
+        self.wait_or_refuse(op, first)
+    }
+
+    /// Admits an op that writes no data.
+    ///
+    /// Zeros need no cells, but a tombstone for an absent block grows the index. `Clear` creates no
+    /// such tombstones, so it is rejected only if the store holds nothing of the volume in this PG
+    /// and the tables have no room for its row. Heads rely on that (docs/internals/protocol.md, "No
+    /// space"). Other zeros get the highest limits, because a head may need them to undo a write.
+    fn admit_zeros(&mut self, op: &mut PendingOp, first: bool) -> Admission {
+        let rows = self.state.tables.growth(&op.change);
+        let Change::Assign(assign) = &op.change else { unreachable!("zeros are an `Assign`") };
+        if self.state.tables.live_layer(assign.layer).is_none() {
+            return Admission::Admitted;
+        }
+        let max_pages = assign.zero_chunks().div_ceil(CHUNKS_PER_PAGE);
+        let by_head = max_pages > 0 && !assign.forced;
+        let (growth, share) = if by_head { (GROWTH_CELLS / 2, 31) } else { (0, WATERMARKS_SHARE) };
+        let pages_share = if by_head { ZEROS_SHARE } else { ZERO_COPIES_SHARE };
+        let full = max_pages > 0 && self.zeros_fill_index(pages_share);
+        let free = if full { 0 } else { self.cells_left(growth) };
+        let need = if max_pages <= free { max_pages } else { self.growth_of_zeros(assign) };
+        if (need == 0 || need <= free) && self.rows_fit(rows, share) {
+            op.need = need;
+            self.commits.queued_need += need;
+            return Admission::Admitted;
+        }
+        self.wait_or_refuse(op, first)
+    }
+
+    /// Returns whether the index or root has reached the limit for tombstones. Dirty chunks, which
+    /// are in no page yet, count too.
+    fn zeros_fill_index(&self, share: u64) -> bool {
+        let pending_pages =
+            self.state.dirty.chunk_count() / CHUNKS_PER_PAGE + self.commits.queued_need;
+        let pages = self.state.index.page_count() + pending_pages;
+        let root = self.root_bytes() + pending_pages * INDEX_REF_BYTES;
+        pages * CELL_BYTES > self.budget.index_bytes / DATA_SHARE * share
+            || root > self.root_room() / 32 * share
+    }
+
+    fn wait_or_refuse(&mut self, op: &mut PendingOp, first: bool) -> Admission {
+        if !first || self.space_may_be_freed(op) {
+            self.request_fold();
+            return Admission::Wait;
+        }
+        if let Change::Assign(assign) = &mut op.change
+            && self.is_duplicate(assign)
+        {
+            // The store already has this write, and must never reject a duplicate of it.
+            assign.runs.clear();
+            return Admission::Admitted;
+        }
+        Admission::Refused
+    }
+
+    /// Returns whether the batch, the log and memory have room for one more op. Requests a fold if
+    /// the log or memory is full.
+    pub(crate) fn fits(&mut self, draft: &Draft, op: &PendingOp) -> bool {
+        if draft.blocks > 0 && draft.blocks + op.change.blocks() > BATCH_BLOCKS_MAX {
+            return false;
+        }
+        let inline = match &op.change {
+            Change::Assign(assign) => assign.data_blocks(),
+            _ => 0,
+        };
+        let headers = header_cells(draft.records.len() + op.change.record_bytes()) as u64;
+        let cells = headers + draft.data_cells + inline;
+        // Only an `Open` batch may have the maximum length (see `recovery::opening`).
+        if cells >= self.data_log.batch_cells_max() {
+            assert!(draft.count > 0, "a single op always fits in a batch");
+            return false;
+        }
+        let dirty = &self.state.dirty;
+        let over_budget = dirty.bytes() + inline * BLOCK_BYTES as u64 > self.budget.dirty_bytes;
+        let full = cells + OPEN_CELLS > self.data_log.room() || (over_budget && !dirty.is_empty());
+        if full {
+            self.background.starved = self.background.is_stuck() && draft.count == 0;
+            self.request_fold();
+        }
+        !full
+    }
+
+    /// Returns the number of cells available for data, ignoring the soft reserve.
+    fn hard_free(&self) -> u64 {
+        if self.metadata_full() { 0 } else { self.cells_left(0) }
+    }
+
+    /// Returns the number of unreserved cells, plus `growth` cells of the growth reserve.
+    fn cells_left(&self, growth: u64) -> u64 {
+        (self.state.space.free() + growth).saturating_sub(self.reserved_cells())
+    }
+
+    fn reserved_cells(&self) -> u64 {
+        let state = &self.state;
+        // A checkpoint writes new images of all pages before it frees the old ones.
+        let pages = state.index.page_count() + self.layout.crc_pages();
+        let growth = state.dirty.chunk_count() / CHUNKS_PER_PAGE + GROWTH_CELLS;
+        state.dirty.reserved() + self.commits.queued_need + pages + growth
+    }
+
+    /// Returns whether the index or root is at its limit, so that no new blocks are admitted.
+    pub(crate) fn metadata_full(&self) -> bool {
+        let pages = self.state.index.page_count();
+        pages * CELL_BYTES > self.budget.index_bytes || self.root_bytes() > self.root_bytes_max()
+    }
+
+    /// Returns the current size of the root in bytes, including rows that queued ops will add.
+    pub(crate) fn root_bytes(&self) -> u64 {
+        let state = &self.state;
+        state.index.page_count() * INDEX_REF_BYTES
+            + self.layout.crc_pages() * CRC_REF_BYTES
+            + state.tables.bytes()
+            + self.commits.queued_rows
+    }
+
+    /// Returns the root size up to which client data is admitted. The rest is for layers, joins and
+    /// page splits.
+    pub(crate) fn root_bytes_max(&self) -> u64 {
+        self.root_room() / 32 * DATA_SHARE
+    }
+
+    fn root_room(&self) -> u64 {
+        self.layout.root_bytes() - CELL_BYTES
+    }
+
+    /// Admits a change that adds only table rows. Epochs are always admitted, because a deposed
+    /// head must be fenced.
+    fn admit_rows(&self, change: &Change) -> Admission {
+        let share = match change {
+            Change::OpenLayer { .. } => 28,
+            Change::Raise(raise) if !raise.watermarks.is_empty() || !raise.newest.is_empty() => {
+                WATERMARKS_SHARE
+            }
+            _ => return Admission::Admitted,
+        };
+        let fits = self.rows_fit(self.state.tables.growth(change), share);
+        if fits { Admission::Admitted } else { Admission::Refused }
+    }
+
+    /// Returns whether `rows` more bytes keep the root within `share` 32nds of its capacity.
+    fn rows_fit(&self, rows: u64, share: u64) -> bool {
+        rows == 0 || self.root_bytes() + rows <= self.root_room() / 32 * share
+    }
+
+    /// Returns whether a fold or purge may still free cells for `op`. An op that finds no space
+    /// waits once, until the records that were in the log at that time have been folded.
+    fn space_may_be_freed(&self, op: &mut PendingOp) -> bool {
+        if self.background.is_stuck() {
+            return false;
+        }
+        let end = self.commits.formed_end(self.data_log.head);
+        let may_free = self.state.space.quarantined() > 0 || self.state.dirty.may_free();
+        let tail = self.data_log.tail.lsn;
+        if op.waits_for.is_none() && (may_free || self.background.is_running()) {
+            op.waits_for = Some(end);
+        }
+        op.waits_for.is_some_and(|end| tail < end) || self.background.purge_is_pending()
+    }
+
+    /// Allocates cells for all data of the op and issues the writes. Returns the number of writes.
+    fn write_direct(&mut self, number: u64, assign: &mut Assign) -> u32 {
+        let mut left = assign.data_blocks();
+        let mut extents = Vec::new();
+        while left > 0 {
+            let (cell, len) = self.state.space.allocate(left).expect("admission found cells");
+            extents.push((cell, len));
+            left -= len;
+        }
+        self.counters.direct_bytes += assign.data_blocks() * CELL_BYTES;
+        let (runs, writes) = place_runs(std::mem::take(&mut assign.runs), &extents);
+        assign.runs = runs;
+        let count = writes.len() as u32;
+        let durable = true;
+        mutant!(DirectNotDurable => let durable = false);
+        for ((cell, _), bufs) in extents.into_iter().zip(writes) {
+            let kind = IoKind::Write { offset: cell * CELL_BYTES, bufs, durable };
+            self.issue(IoUse::Direct(number), kind);
+        }
+        mutant!(DirectNotDurable => return 0);
+        count
+    }
+}
+
+/// Splits data runs at the boundaries of the allocated cell ranges. Returns the new runs and the
+/// buffers to write to each range.
+fn place_runs(runs: Vec<PendingRun>, extents: &[(u64, u64)]) -> (Vec<PendingRun>, Vec<Vec<Bytes>>) {
+    let mut placed = Vec::new();
+    let mut writes = vec![Vec::new(); extents.len()];
+    let (mut extent, mut used) = (0, 0);
+    for run in runs {
+        let PendingBody::Data { mut data, mut crcs } = run.body else {
+            placed.push(run);
+            continue;
+        };
+        let mut block = run.block;
+        while !crcs.is_empty() {
+            if used == extents[extent].1 {
+                (extent, used) = (extent + 1, 0);
+            }
+            let take = (crcs.len() as u64).min(extents[extent].1 - used);
+            let rest = crcs.split_off(take as usize);
+            let cell = extents[extent].0 + used;
+            writes[extent].push(data.split_to(take as usize * BLOCK_BYTES));
+            let body = PendingBody::Direct { cell, crcs };
+            placed.push(PendingRun { block, stamp: run.stamp, is_lost: run.is_lost, body });
+            (crcs, used, block) = (rest, used + take, block + take);
+        }
+    }
+    (placed, writes)
+}

@@ -1,0 +1,283 @@
+//! Validates a mutating `StoreOp` and converts it to a `Change` for the commit queue.
+//!
+//! Only checks that do not depend on the stored state happen here: ranges, encodings and checksums.
+
+use bytes::Bytes;
+use shoal_types::checksum::block_crc;
+use shoal_types::message::{BlockState, Body, Encoding};
+use shoal_types::{
+    BLOCK_BYTES, CopyItem, HeadEpoch, LayerId, PgEpoch, PgId, Raise, StoreError, StoreOp, Version,
+    VolumeId,
+};
+
+use crate::index::Stamp;
+use crate::ondisk::data_record::{BLOCKS_MAX, RUN_BLOCKS_MAX};
+use crate::state::CHUNK;
+use crate::state::crc_table::UNKNOWN;
+
+/// Writes of at least this many blocks (64 KiB) go directly to cells instead of through the log.
+pub const DIRECT_BLOCKS_MIN: u64 = 16;
+/// Maximum number of blocks in one `StoreOp::Copy`.
+const COPY_ITEMS_MAX: usize = RUN_BLOCKS_MAX as usize;
+/// Upper bound of the record bytes per block.
+const BLOCK_RECORD_BYTES: usize = 56;
+/// Upper bound of the bytes of an op's other records.
+const OP_RECORD_BYTES: usize = 128;
+
+/// A validated change that is not in the log yet.
+pub enum Change {
+    Assign(Assign),
+    Raise(Raise),
+    OpenLayer { volume: VolumeId, layer: LayerId },
+    DeleteLayer { layer: LayerId },
+    ForgetLayer { layer: LayerId },
+    DropPg { pg: PgId },
+}
+
+/// Assigns new content to blocks of one layer.
+pub struct Assign {
+    pub volume: VolumeId,
+    pub pg: PgId,
+    pub layer: LayerId,
+    /// The epochs and watermark that a write carries; `None` for resync copies and repairs.
+    pub raise: Option<WriteRaise>,
+    /// Whether it replaces the stored content regardless of version, as copies and repairs do.
+    pub forced: bool,
+    /// For a repair: applies only if the block is still in this cell.
+    pub expected_cell: Option<u64>,
+    pub runs: Vec<PendingRun>,
+}
+
+#[derive(Clone, Copy)]
+pub struct WriteRaise {
+    pub head_epoch: HeadEpoch,
+    pub pg_epoch: PgEpoch,
+    pub watermark: Option<Version>,
+}
+
+pub struct PendingRun {
+    pub block: u64,
+    pub stamp: Stamp,
+    /// The data is a placeholder that fails its checksum. It must bypass the log, where it would
+    /// make the batch look torn.
+    pub is_lost: bool,
+    pub body: PendingBody,
+}
+
+pub enum PendingBody {
+    Data {
+        data: Bytes,
+        crcs: Vec<u32>,
+    },
+    /// The data is written, or being written, to consecutive cells starting at `cell`.
+    Direct {
+        cell: u64,
+        crcs: Vec<u32>,
+    },
+    Zero {
+        blocks: u32,
+    },
+    Absent {
+        blocks: u32,
+    },
+    /// Zeros for the blocks that have an entry; the others stay absent.
+    Clear {
+        blocks: u32,
+    },
+}
+
+impl PendingRun {
+    pub fn blocks(&self) -> u64 {
+        match &self.body {
+            PendingBody::Data { crcs, .. } | PendingBody::Direct { crcs, .. } => crcs.len() as u64,
+            PendingBody::Zero { blocks }
+            | PendingBody::Absent { blocks }
+            | PendingBody::Clear { blocks } => u64::from(*blocks),
+        }
+    }
+}
+
+impl Assign {
+    /// Creates an assignment that replaces the stored content and raises no epochs.
+    pub fn copied(volume: VolumeId, pg: PgId, layer: LayerId, runs: Vec<PendingRun>) -> Self {
+        Self { volume, pg, layer, raise: None, forced: true, expected_cell: None, runs }
+    }
+
+    /// Returns whether the data must go directly to cells, because it includes lost blocks.
+    pub fn bypasses_log(&self) -> bool {
+        self.runs.iter().any(|run| run.is_lost)
+    }
+
+    pub fn data_blocks(&self) -> u64 {
+        let data = self.runs.iter().filter(|r| matches!(r.body, PendingBody::Data { .. }));
+        data.map(PendingRun::blocks).sum()
+    }
+
+    /// Returns an upper bound of the number of chunks that receive zeros.
+    pub fn zero_chunks(&self) -> u64 {
+        let zeros = self.runs.iter().filter(|r| matches!(r.body, PendingBody::Zero { .. }));
+        zeros.map(|r| (r.block + r.blocks() - 1) / CHUNK - r.block / CHUNK + 1).sum()
+    }
+
+    fn touches(&self, layer: LayerId, block: u64, blocks: u64) -> bool {
+        let overlaps = |r: &PendingRun| r.block < block + blocks && block < r.block + r.blocks();
+        self.layer == layer && self.runs.iter().any(overlaps)
+    }
+}
+
+impl Change {
+    /// Returns the number of blocks that the change covers.
+    pub fn blocks(&self) -> u64 {
+        let Self::Assign(assign) = self else { return 0 };
+        assign.runs.iter().map(PendingRun::blocks).sum()
+    }
+
+    /// Returns an upper bound of the size of its records, in bytes.
+    pub fn record_bytes(&self) -> usize {
+        let items = match self {
+            Self::Assign(_) => self.blocks() as usize,
+            Self::Raise(r) => {
+                r.volumes.len() + r.pgs.len() + 2 * (r.watermarks.len() + r.newest.len())
+            }
+            _ => 1,
+        };
+        OP_RECORD_BYTES + items * BLOCK_RECORD_BYTES
+    }
+
+    /// Returns whether a read of these blocks has to wait for this change.
+    pub fn touches(&self, pg: PgId, layer: LayerId, block: u64, blocks: u64) -> bool {
+        match self {
+            Self::Assign(a) => a.touches(layer, block, blocks),
+            Self::Raise(_) => false,
+            Self::OpenLayer { layer: l, .. }
+            | Self::DeleteLayer { layer: l }
+            | Self::ForgetLayer { layer: l } => *l == layer,
+            Self::DropPg { pg: p } => *p == pg,
+        }
+    }
+}
+
+/// Validates a mutating op. Returns `None` for reads, lists and repairs.
+pub fn prepare(op: StoreOp) -> Option<Result<Change, StoreError>> {
+    Some(match op {
+        StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body } => {
+            let raise =
+                Some(WriteRaise { head_epoch: version.head_epoch, pg_epoch: stamp, watermark });
+            let stamp = Stamp { version, epoch: stamp };
+            write_run(layer, block, stamp, body).map(|run| {
+                let copied = Assign::copied(volume, pg, layer, vec![run]);
+                Change::Assign(Assign { raise, forced: false, ..copied })
+            })
+        }
+        StoreOp::Copy { volume, pg, layer, items } => {
+            let runs = copy_runs(layer, items);
+            runs.map(|runs| Change::Assign(Assign::copied(volume, pg, layer, runs)))
+        }
+        StoreOp::Raise(raise) => Ok(Change::Raise(raise)),
+        StoreOp::OpenLayer { volume, layer } => Ok(Change::OpenLayer { volume, layer }),
+        StoreOp::DeleteLayer { layer } => Ok(Change::DeleteLayer { layer }),
+        StoreOp::ForgetLayer { layer } => Ok(Change::ForgetLayer { layer }),
+        StoreOp::DropPg { pg } => Ok(Change::DropPg { pg }),
+        StoreOp::Read { .. }
+        | StoreOp::ReadVersioned { .. }
+        | StoreOp::Describe { .. }
+        | StoreOp::Repair { .. }
+        | StoreOp::Unsettled { .. }
+        | StoreOp::Changed { .. }
+        | StoreOp::Recent { .. } => return None,
+    })
+}
+
+fn write_run(
+    layer: LayerId,
+    block: u64,
+    stamp: Stamp,
+    body: Body,
+) -> Result<PendingRun, StoreError> {
+    let blocks = u64::from(body.blocks());
+    check_range(block, blocks)?;
+    check_version(stamp.version)?;
+    let is_lost = matches!(body, Body::Lost { .. });
+    let body = match body {
+        Body::Zero { blocks } => PendingBody::Zero { blocks },
+        Body::Clear { blocks } => PendingBody::Clear { blocks },
+        Body::Lost { crc } => lost_body(layer, block, crc),
+        Body::Data { data, crcs, encoding } => {
+            if encoding != Encoding::PLAIN || data.len() != crcs.len() * BLOCK_BYTES {
+                return Err(StoreError::Unsupported);
+            }
+            verify_crcs(layer, block, &data, &crcs)?;
+            PendingBody::Data { data, crcs }
+        }
+    };
+    Ok(PendingRun { block, stamp, is_lost, body })
+}
+
+fn copy_runs(layer: LayerId, items: Vec<CopyItem>) -> Result<Vec<PendingRun>, StoreError> {
+    if items.len() > COPY_ITEMS_MAX {
+        return Err(StoreError::Unsupported);
+    }
+    items.into_iter().map(|item| copy_run(layer, item)).collect()
+}
+
+fn copy_run(layer: LayerId, item: CopyItem) -> Result<PendingRun, StoreError> {
+    check_range(item.block, 1)?;
+    check_version(item.version)?;
+    let is_lost = matches!(item.state, BlockState::Lost { .. });
+    let body = match item.state {
+        BlockState::Absent => PendingBody::Absent { blocks: 1 },
+        BlockState::Zero => PendingBody::Zero { blocks: 1 },
+        BlockState::Data { data, crc } => {
+            if data.len() != BLOCK_BYTES {
+                return Err(StoreError::Unsupported);
+            }
+            verify_crcs(layer, item.block, &data, &[crc])?;
+            PendingBody::Data { data, crcs: vec![crc] }
+        }
+        BlockState::Lost { crc } => lost_body(layer, item.block, crc),
+    };
+    let stamp = Stamp { version: item.version, epoch: item.stamp };
+    Ok(PendingRun { block: item.block, stamp, is_lost, body })
+}
+
+/// The content of a lost block's cell. It is not zeros, because a disk that lost a write returns
+/// those.
+pub static LOST_MARKER: [u8; BLOCK_BYTES] = lost_marker();
+
+const fn lost_marker() -> [u8; BLOCK_BYTES] {
+    let (text, mut bytes, mut at) = (b"SHOAL LOST BLOCK", [0; BLOCK_BYTES], 0);
+    while at < BLOCK_BYTES {
+        bytes[at] = text[at % text.len()];
+        at += 1;
+    }
+    bytes
+}
+
+/// Represents a lost block as `LOST_MARKER` with the checksum of the real content. It then reads
+/// like any corrupt block, and matching bytes from any source repair it.
+fn lost_body(layer: LayerId, block: u64, crc: u32) -> PendingBody {
+    let mismatching = || !block_crc(layer, block, &LOST_MARKER) | 1;
+    let crc = if crc == UNKNOWN { mismatching() } else { crc };
+    PendingBody::Data { data: Bytes::from_static(&LOST_MARKER), crcs: vec![crc] }
+}
+
+fn check_version(version: Version) -> Result<(), StoreError> {
+    if version.seq > shoal_types::Seq::MAX { Err(StoreError::Unsupported) } else { Ok(()) }
+}
+
+pub fn check_range(block: u64, blocks: u64) -> Result<(), StoreError> {
+    let end = block.checked_add(blocks).filter(|end| *end <= BLOCKS_MAX);
+    let fits = blocks > 0 && blocks <= u64::from(RUN_BLOCKS_MAX) && end.is_some();
+    if fits { Ok(()) } else { Err(StoreError::Unsupported) }
+}
+
+/// Verifies the data. A wrong checksum in the log would make the whole batch look torn.
+fn verify_crcs(layer: LayerId, block: u64, data: &Bytes, crcs: &[u32]) -> Result<(), StoreError> {
+    let blocks = data.chunks_exact(BLOCK_BYTES).zip(crcs).zip(block..);
+    for ((bytes, crc), block) in blocks {
+        if block_crc(layer, block, bytes) != *crc {
+            return Err(StoreError::BadBlock { block });
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,373 @@
+//! Group commit. Ops wait in one queue, all ready ops at its front form a batch, and one batch is
+//! in flight at a time.
+//!
+//! A batch changes the in-memory state when it is formed, but its effects are not visible until it
+//! is durable: its ops stay incomplete, reads of its blocks wait, and a fold stops before it. A
+//! failed write fences the store, so the in-memory state never needs a rollback.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use shoal_types::{HeadEpoch, PgEpoch, PgId, StoreError, StoreReply, VolumeId, mutant};
+
+use crate::io::IoKind;
+use crate::ondisk::batch::{BatchDraft, LogKind, LogPoint};
+use crate::store::{IoUse, Store};
+use crate::write::admission::Admission;
+use crate::write::change::Change;
+use crate::write::space_reservation::releases_cells;
+
+/// An op that is not durable yet.
+pub(crate) struct PendingOp {
+    pub number: u64,
+    pub token: u64,
+    pub change: Change,
+    /// Whether its cells are reserved. It cannot enter a batch before that.
+    pub admitted: bool,
+    /// Set if the op found no space: the LSN that the log tail must reach before it is rejected.
+    pub waits_for: Option<u64>,
+    /// Cells reserved for folding it.
+    pub need: u64,
+    /// Bytes that it adds to the tables in the root.
+    pub rows: u64,
+    /// Whether it may release cells that later ops would overwrite (see `space_reservation`).
+    pub releases_cells: bool,
+    /// Number of its direct writes still in flight.
+    pub direct_left: u32,
+}
+
+/// The batch in flight.
+struct InFlight {
+    next: LogPoint,
+    writes_left: u32,
+    last_op: u64,
+    /// Results that are withheld until the batch is durable.
+    ops: Vec<DoneOp>,
+}
+
+struct DoneOp {
+    token: u64,
+    result: Result<StoreReply, StoreError>,
+}
+
+#[derive(Default)]
+pub(crate) struct Commits {
+    queue: VecDeque<PendingOp>,
+    /// Number of admitted ops at the front of the queue.
+    admitted: usize,
+    in_flight: Option<InFlight>,
+    /// What each op of the batch in flight modifies, so that overlapping reads can wait.
+    in_flight_changes: Vec<(u64, Touched)>,
+    next_op: u64,
+    /// Cells reserved for queued ops.
+    pub(crate) queued_need: u64,
+    /// Bytes of table rows that admitted ops in the queue add.
+    pub(crate) queued_rows: u64,
+    /// Number of admitted ops in the queue that may release cells.
+    queued_releasers: u64,
+    heads: BTreeMap<VolumeId, HeadEpoch>,
+    pgs: BTreeMap<PgId, PgEpoch>,
+}
+
+/// What an op modifies, retained after its data has moved to the dirty map.
+pub(crate) enum Touched {
+    Blocks { layer: shoal_types::LayerId, ranges: Vec<(u64, u64)> },
+    Layer(shoal_types::LayerId),
+    Pg(PgId),
+    Nothing,
+}
+
+impl Touched {
+    fn of(change: &Change) -> Self {
+        match change {
+            Change::Assign(a) => {
+                let ranges = a.runs.iter().map(|r| (r.block, r.block + r.blocks())).collect();
+                Self::Blocks { layer: a.layer, ranges }
+            }
+            Change::OpenLayer { layer, .. }
+            | Change::DeleteLayer { layer }
+            | Change::ForgetLayer { layer } => Self::Layer(*layer),
+            Change::DropPg { pg } => Self::Pg(*pg),
+            Change::Raise(_) => Self::Nothing,
+        }
+    }
+
+    fn overlaps(&self, pg: PgId, layer: shoal_types::LayerId, block: u64, blocks: u64) -> bool {
+        match self {
+            Self::Blocks { layer: l, ranges } => {
+                *l == layer && ranges.iter().any(|r| r.0 < block + blocks && block < r.1)
+            }
+            Self::Layer(l) => *l == layer,
+            Self::Pg(p) => *p == pg,
+            Self::Nothing => false,
+        }
+    }
+}
+
+/// Records and data of the batch that is being formed.
+#[derive(Default)]
+pub(crate) struct Draft {
+    pub records: Vec<u8>,
+    pub count: u32,
+    pub data: Vec<Bytes>,
+    pub data_cells: u64,
+    /// Number of blocks that its ops cover, whether or not they change them.
+    pub blocks: u64,
+}
+
+impl Draft {
+    pub fn push(&mut self, record: &crate::ondisk::data_record::DataRecord) {
+        record.encode(&mut self.records);
+        self.count += 1;
+    }
+}
+
+impl Commits {
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty() && self.in_flight.is_none()
+    }
+
+    pub fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
+    pub fn queued_releasers(&self) -> u64 {
+        self.queued_releasers
+    }
+
+    /// Returns whether the first op is waiting for a fold or purge to free cells.
+    pub fn waits_for_space(&self) -> bool {
+        self.queue.front().is_some_and(|op| !op.admitted)
+    }
+
+    pub fn head_epoch(&self, volume: VolumeId) -> HeadEpoch {
+        self.heads.get(&volume).copied().unwrap_or_default()
+    }
+
+    pub fn pg_epoch(&self, pg: PgId) -> PgEpoch {
+        self.pgs.get(&pg).copied().unwrap_or_default()
+    }
+
+    /// Returns the number of the last op that touches these blocks and is not durable yet.
+    pub fn last_touching(
+        &self,
+        pg: PgId,
+        layer: shoal_types::LayerId,
+        block: u64,
+        blocks: u64,
+    ) -> Option<u64> {
+        let queued = self.queue.iter().rev();
+        let queued = queued.filter(|op| op.change.touches(pg, layer, block, blocks));
+        let in_flight = self.in_flight_changes.iter().rev();
+        let in_flight = in_flight.filter(|(_, t)| t.overlaps(pg, layer, block, blocks));
+        queued.map(|op| op.number).chain(in_flight.map(|(n, _)| *n)).next()
+    }
+
+    /// Returns the number of the last op that is not durable yet.
+    pub fn last(&self) -> Option<u64> {
+        let in_flight = self.in_flight.as_ref().map(|f| f.last_op);
+        self.queue.back().map(|op| op.number).or(in_flight)
+    }
+
+    /// Returns the number of the first op that is not durable yet.
+    pub fn first(&self) -> u64 {
+        let in_flight = self.in_flight_changes.first().map(|(n, _)| *n);
+        in_flight.or(self.queue.front().map(|op| op.number)).unwrap_or(self.next_op)
+    }
+
+    pub fn drain_tokens(&mut self) -> Vec<u64> {
+        let in_flight = self.in_flight.take().into_iter().flat_map(|f| f.ops);
+        let in_flight = in_flight.map(|op| op.token);
+        in_flight.chain(self.queue.drain(..).map(|op| op.token)).collect()
+    }
+
+    /// Returns the LSN after the last batch that was formed, whether durable or in flight.
+    pub fn formed_end(&self, head: LogPoint) -> u64 {
+        self.in_flight.as_ref().map_or(head.lsn, |f| f.next.lsn)
+    }
+
+    fn record_epochs(&mut self, change: &Change) {
+        let mut head = |volume, epoch: HeadEpoch| {
+            let seen = self.heads.entry(volume).or_default();
+            *seen = epoch.max(*seen);
+        };
+        let mut pg = |pg, epoch: PgEpoch| {
+            let seen = self.pgs.entry(pg).or_default();
+            *seen = epoch.max(*seen);
+        };
+        match change {
+            Change::Assign(a) => {
+                if let Some(raise) = a.raise {
+                    head(a.volume, raise.head_epoch);
+                    pg(a.pg, raise.pg_epoch);
+                }
+            }
+            Change::Raise(r) => {
+                r.volumes.iter().for_each(|(v, e)| head(*v, *e));
+                r.pgs.iter().for_each(|(p, e)| pg(*p, *e));
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Store {
+    pub(crate) fn enqueue(&mut self, token: u64, change: Change) {
+        let max_bytes = self.data_log.batch_cells_max() / 2 * 4096;
+        if change.record_bytes() as u64 > max_bytes {
+            return self.done(token, Err(StoreError::Unsupported));
+        }
+        let commits = &mut self.commits;
+        commits.record_epochs(&change);
+        let number = commits.next_op;
+        commits.next_op += 1;
+        commits.queue.push_back(PendingOp {
+            number,
+            token,
+            change,
+            admitted: false,
+            waits_for: None,
+            need: 0,
+            rows: 0,
+            releases_cells: false,
+            direct_left: 0,
+        });
+        self.record_activity();
+        if self.commits.queue.len() < 2 || self.commits.queue[self.commits.queue.len() - 2].admitted
+        {
+            self.admit_queued();
+        }
+    }
+
+    /// Admits queued ops and forms the next batch. Returns whether it made progress.
+    pub(crate) fn pump_queue(&mut self) -> bool {
+        let refused = self.admit_queued();
+        if self.commits.in_flight.is_some() {
+            return refused;
+        }
+        let formed = self.form_batch();
+        if self.commits.queue.is_empty() {
+            self.commits.heads.clear();
+            self.commits.pgs.clear();
+        }
+        refused || formed
+    }
+
+    pub(crate) fn on_direct_io(&mut self, number: u64) {
+        mutant!(DirectNotDurable => return);
+        let op = self.commits.queue.iter_mut().find(|op| op.number == number);
+        op.expect("an op stays queued until its data is written").direct_left -= 1;
+    }
+
+    pub(crate) fn on_commit_io(&mut self) {
+        let in_flight = self.commits.in_flight.as_mut().expect("a batch is in flight");
+        in_flight.writes_left -= 1;
+        if in_flight.writes_left > 0 {
+            return;
+        }
+        let in_flight = self.commits.in_flight.take().expect("a batch is in flight");
+        self.data_log.head = in_flight.next;
+        self.commits.in_flight_changes.clear();
+        for op in in_flight.ops {
+            self.done(op.token, op.result);
+        }
+        self.start_waiting_reads();
+    }
+
+    /// Admits ops in order until one has to wait. Returns whether any was rejected.
+    fn admit_queued(&mut self) -> bool {
+        let mut refused = false;
+        let mut i = self.commits.admitted;
+        while i < self.commits.queue.len() {
+            let mut op = self.commits.queue.remove(i).expect("within the queue");
+            match self.admit(&mut op, i == 0) {
+                Admission::Admitted => {
+                    op.admitted = true;
+                    op.releases_cells = releases_cells(&op.change);
+                    op.rows = self.state.tables.growth(&op.change);
+                    self.commits.queued_rows += op.rows;
+                    self.commits.queued_releasers += u64::from(op.releases_cells);
+                    self.commits.queue.insert(i, op);
+                    i += 1;
+                    self.commits.admitted = i;
+                }
+                Admission::Wait => {
+                    self.commits.queue.insert(i, op);
+                    return refused;
+                }
+                Admission::Refused => {
+                    self.counters.refused_no_space += 1;
+                    self.done(op.token, Err(StoreError::NoSpace));
+                    refused = true;
+                }
+            }
+        }
+        if refused {
+            self.start_waiting_reads();
+        }
+        refused
+    }
+
+    /// Moves the ready ops at the front of the queue into one batch and writes it.
+    fn form_batch(&mut self) -> bool {
+        let lsn = self.data_log.head.lsn;
+        let mut draft = Draft::default();
+        let mut ops = Vec::new();
+        let mut last_op = 0;
+        while let Some(op) = self.commits.queue.pop_front() {
+            if !op.admitted || op.direct_left > 0 || !self.fits(&draft, &op) {
+                self.commits.queue.push_front(op);
+                break;
+            }
+            self.commits.admitted -= 1;
+            self.commits.queued_need -= op.need;
+            self.commits.queued_rows -= op.rows;
+            self.commits.queued_releasers -= u64::from(op.releases_cells);
+            last_op = op.number;
+            draft.blocks += op.change.blocks();
+            self.commits.in_flight_changes.push((op.number, Touched::of(&op.change)));
+            let reserved = self.state.dirty.reserved() + op.need;
+            let result = self.apply(lsn, op.change, &mut draft).map(|()| StoreReply::Done);
+            assert!(self.state.dirty.reserved() <= reserved, "space is decided at admission");
+            ops.push(DoneOp { token: op.token, result });
+        }
+        if ops.is_empty() {
+            return false;
+        }
+        mutant!(AckEarly => ops.drain(..).for_each(|op| self.done(op.token, op.result)));
+        if draft.count == 0 {
+            // All ops are duplicates of changes that are already durable.
+            self.commits.in_flight_changes.clear();
+            ops.into_iter().for_each(|op| self.done(op.token, op.result));
+            self.start_waiting_reads();
+            return true;
+        }
+        self.send_batch(draft, ops, last_op);
+        true
+    }
+
+    fn send_batch(&mut self, draft: Draft, ops: Vec<DoneOp>, last_op: u64) {
+        let at = self.data_log.head;
+        let batch = BatchDraft {
+            kind: LogKind::Data,
+            at,
+            start_id: self.start_id,
+            other_head: self.meta_log.head.lsn,
+            store_uuid: &self.identity.store_uuid,
+            data_cells: draft.data_cells as u32,
+            record_count: draft.count,
+            records: &draft.records,
+        };
+        let (header, next) = batch.encode(self.seal);
+        self.counters.commits += 1;
+        self.counters.committed_bytes += (next.lsn - at.lsn) * 4096;
+        let mut bufs = vec![header];
+        bufs.extend(draft.data);
+        let writes = self.data_log.split(at.lsn, bufs);
+        let writes_left = writes.len() as u32;
+        self.commits.in_flight = Some(InFlight { next, writes_left, last_op, ops });
+        for (offset, bufs) in writes {
+            self.issue(IoUse::Commit, IoKind::Write { offset, bufs, durable: true });
+        }
+    }
+}
