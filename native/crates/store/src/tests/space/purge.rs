@@ -228,7 +228,8 @@ fn close_abandons_a_purge() {
 #[test]
 fn close_abandons_a_checkpoint_and_a_slow_fold() {
     for folds in [false, true] {
-        let mut rng = SeededRng::new(7);
+        // With this seed the job is still running when the last write completes.
+        let mut rng = SeededRng::new(2);
         let mut rig = filled(&mut rng);
         (0..CHUNKS).for_each(|chunk| write(&mut rig, LAYER, chunk * 32 + 1, CHUNKS + 1 + chunk));
         if folds {
