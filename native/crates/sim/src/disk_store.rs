@@ -6,8 +6,8 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use shoal_engine::member::Recovered;
 use shoal_store::{
-    Budget, DiskIo, Format, FormatParams, Found, Identity, IoError, IoKind, LayerState, Output,
-    Params, Recovery, RecoveryError, Stats, Store,
+    Budget, DiskIo, Format, FormatParams, Identity, IoError, IoKind, LayerState, Output, Params,
+    RecoveredStore, Recovery, RecoveryError, Stats, Store,
 };
 use shoal_types::{
     BlockState, Body, CopyItem, DiskId, LayerId, PgEpoch, PgId, StoreError, StoreOp, StoreReply,
@@ -44,7 +44,7 @@ pub struct DiskStore {
     issued: Vec<(DiskIo, u64)>,
     answered: u64,
     /// Opened, and not written to yet.
-    found: Option<Found>,
+    found: Option<RecoveredStore>,
     store: Option<Box<Store>>,
     done: VecDeque<Done>,
     now_ms: u64,
@@ -83,14 +83,15 @@ impl DiskStore {
     }
 
     /// A new store under the disk's name, beyond everything that was heard of the old one.
-    pub fn format(&mut self, disk: DiskId, log_beyond: u64) {
+    pub fn format(&mut self, disk: DiskId, previous_log_position: u64) {
         self.put_back(Medium::default());
         self.armed.clear();
         self.lost.clear();
         self.formats += 1;
         let identity =
             Identity { cluster_id: CLUSTER, disk, store_uuid: [self.formats; 16], incarnation: 1 };
-        let params = FormatParams { identity, device_bytes: self.device_bytes, log_beyond };
+        let params =
+            FormatParams { identity, device_bytes: self.device_bytes, previous_log_position };
         let mut format = Format::new(params).expect("the disk is large enough");
         loop {
             while let Some(io) = format.poll() {
@@ -440,7 +441,7 @@ impl DiskStore {
     pub fn volumes(&self) -> BTreeSet<VolumeId> {
         let Some(store) = &self.store else { return BTreeSet::new() };
         let heads = store.volumes().into_iter().map(|(volume, _)| volume);
-        let marks = store.marks().into_iter().filter(|(volume, ..)| volume.0 > 0);
+        let marks = store.watermarks().into_iter().filter(|(volume, ..)| volume.0 > 0);
         heads.chain(marks.map(|(volume, ..)| volume)).collect()
     }
 
@@ -490,7 +491,7 @@ impl DiskStore {
 }
 
 fn recovered(store: &Store) -> Recovered {
-    let (heads, pgs, watermarks) = (store.volumes(), store.pgs(), store.marks());
+    let (heads, pgs, watermarks) = (store.volumes(), store.pgs(), store.watermarks());
     let named = |wanted: LayerState| {
         let found = store.layers().into_iter().filter(|(.., state)| *state == wanted);
         found.map(|(layer, volume, _)| (volume, layer)).collect()

@@ -7,7 +7,7 @@ use shoal_runtime::disk::{DiskFile, port, prepare_file};
 use shoal_runtime::ring::Tag;
 use shoal_runtime::ring::{Completion, Mailbox, Reactor, mailbox};
 use shoal_runtime::threads::store::{RING_ENTRIES, begin, format, recover};
-use shoal_store::{Budget, Figures, FormatParams, Identity, Output, Params, Store};
+use shoal_store::{Budget, FormatParams, Identity, Output, Params, RecoveryStats, Store};
 use shoal_types::buffer::{AlignedBuf, BufferPool};
 use shoal_types::checksum::block_crc;
 use shoal_types::message::{Body, Encoding};
@@ -41,13 +41,13 @@ impl Bench {
         let disk = DiskFile::open_when_free(path)?;
         let identity =
             Identity { cluster_id: [1; 16], disk: DiskId(1), store_uuid: [2; 16], incarnation: 1 };
-        let params = FormatParams { identity, device_bytes: disk.size, log_beyond: 0 };
+        let params = FormatParams { identity, device_bytes: disk.size, previous_log_position: 0 };
         format(&disk, params)?.map_err(|error| format!("{error:?}"))?;
         Ok(())
     }
 
     /// Opens the store, and also returns its recovery statistics.
-    pub fn open(path: &Path, budget: Budget) -> Result<(Self, Figures), Box<dyn Error>> {
+    pub fn open(path: &Path, budget: Budget) -> Result<(Self, RecoveryStats), Box<dyn Error>> {
         let disk = DiskFile::open_when_free(path)?;
         let (_sender, inbox) = mailbox::<()>()?;
         let mut reactor = Reactor::new(RING_ENTRIES, inbox.wake_fd())?;

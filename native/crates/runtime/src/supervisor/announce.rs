@@ -44,7 +44,7 @@ pub(super) fn ask(
     let (uuid, position) = (Hex(found.identity().store_uuid), found.log_position());
     let coming = Coming { disk, store: uuid, position, lost_writes };
     let (epochs, path) = (held_epochs(found), path.display().to_string());
-    let kept = found.kept_map();
+    let kept = found.saved_map();
     inlet.go_on(move |supervisor| match supervisor.is_missed(disk) {
         _ if kept.is_some_and(|order| supervisor.is_outlived_by(disk, order)) => {
             let _the_thread_may_be_gone = answer.send(Ok(Standing::Ahead));

@@ -257,6 +257,9 @@ pub(super) fn describe(found: &Probe) -> String {
         Probe::Foreign { what } => what.to_string(),
         Probe::Damaged => "a damaged Shoal store".to_owned(),
         Probe::Newer { .. } => "a Shoal store of a newer version".to_owned(),
+        Probe::Obsolete { major, minor } => {
+            format!("a Shoal store in the unsupported format {major}.{minor}")
+        }
     }
 }
 
@@ -357,7 +360,11 @@ fn erase(disk: &DiskFile) -> io::Result<()> {
 }
 
 /// Only what is blank or this very store: since somebody looked, the path may lead to another disk.
-pub(super) fn format(path: &Path, identity: Identity, log_beyond: u64) -> Result<(), ControlError> {
+pub(super) fn format(
+    path: &Path,
+    identity: Identity,
+    previous_log_position: u64,
+) -> Result<(), ControlError> {
     let io = |error: io::Error| ControlError::io(&path.display().to_string(), &error);
     let disk = DiskFile::open_when_free(path).map_err(io)?;
     match probe_disk(&disk).map_err(io)? {
@@ -368,7 +375,7 @@ pub(super) fn format(path: &Path, identity: Identity, log_beyond: u64) -> Result
             return Err(ControlError::new("refused", message));
         }
     }
-    let params = FormatParams { identity, device_bytes: disk.size, log_beyond };
+    let params = FormatParams { identity, device_bytes: disk.size, previous_log_position };
     store_thread::format(&disk, params)
         .map_err(io)?
         .map_err(|error| ControlError::new("io", format!("{}: {error}", path.display())))

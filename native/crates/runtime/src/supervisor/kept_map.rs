@@ -81,10 +81,10 @@ impl Supervisor {
             (None, MapRefused::NoRegion) => {
                 say!("{disk} has no room for the cluster state, and keeps none");
             }
-            (None | Some(MapRefused::NoRegion), MapRefused::TooLarge { bytes, most_bytes }) => {
+            (None | Some(MapRefused::NoRegion), MapRefused::TooLarge { bytes, max_bytes }) => {
                 let message = format!(
                     "{disk} does not keep the cluster state any more: it takes {bytes} bytes, \
-                     the disk has room for {most_bytes}"
+                     the disk has room for {max_bytes}"
                 );
                 self.note(Severity::Warn, "map_not_kept", message, format!("disk:{}", disk.0));
             }

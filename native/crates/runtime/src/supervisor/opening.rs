@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use shoal_store::{Budget, Figures, Found, Params, Probe, RecoveryError, Store};
+use shoal_store::{Budget, Params, Probe, RecoveredStore, RecoveryError, RecoveryStats, Store};
 use shoal_types::{DiskId, PgId};
 
 use super::announce::{Standing, announce, ask, tell_copies};
@@ -22,8 +22,8 @@ const DISKS_COME_MS: u64 = 60_000;
 /// A store that was found, on the thread that will serve it.
 pub(super) struct Opened {
     pub file: DiskFile,
-    pub found: Found,
-    pub figures: Figures,
+    pub found: RecoveredStore,
+    pub figures: RecoveryStats,
     pub reactor: Reactor<crate::ring::Tag>,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Opened {
 pub(super) struct Begun {
     pub file: DiskFile,
     pub store: Box<Store>,
-    pub figures: Figures,
+    pub figures: RecoveryStats,
     pub reactor: Reactor<crate::ring::Tag>,
     pub is_fit: bool,
     /// Groups of which nothing that it holds counts.

@@ -221,7 +221,7 @@ fn stats_json(report: &StoreReport) -> Value {
 }
 
 /// What start-up read: proportional to the index and the log.
-fn figures_json(figures: shoal_store::Figures) -> Value {
+fn figures_json(figures: shoal_store::RecoveryStats) -> Value {
     json!({
         "root_bytes": figures.root_bytes,
         "index_bytes": figures.index_bytes,

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use shoal_engine::member::{Member, MemberConfig, Recovered};
 use shoal_meta::local::{self, DeletedVolumes, StoreUpdate, StoreViewTracker};
 use shoal_meta::state::ClusterState;
-use shoal_store::{Budget, Figures, LayerState, Store};
+use shoal_store::{Budget, LayerState, RecoveryStats, Store};
 use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, LayerId, PgId, PgView};
 
@@ -62,7 +62,7 @@ pub struct StoreEntry {
     pub sender: Option<Sender<StoreMessage>>,
     /// Its member says that the store lost writes: it takes part in nothing until it is full.
     pub is_fit: bool,
-    pub figures: Option<Figures>,
+    pub figures: Option<RecoveryStats>,
     pub told: StoreViewTracker,
     pub deletions: Deletions,
     /// What was found on it, and not looked for in the cluster yet.
@@ -228,7 +228,7 @@ impl Supervisor {
         &mut self,
         disk: DiskId,
         sender: Sender<StoreMessage>,
-        figures: Figures,
+        figures: RecoveryStats,
         is_fit: bool,
         (dropped, found): (HashSet<LayerId>, DeletedVolumes),
         known: Vec<PgId>,
@@ -403,7 +403,7 @@ pub(super) fn recovered(store: &Store, worthless: Vec<PgId>) -> Recovered {
     Recovered {
         heads: store.volumes(),
         pgs: store.pgs(),
-        watermarks: store.marks(),
+        watermarks: store.watermarks(),
         layers: live.into_iter().map(named).collect(),
         deleted_layers: deleted.into_iter().map(named).collect(),
         unfit_pgs: worthless,

@@ -82,12 +82,12 @@ fn read_slot(
         SlotHeader::Newer { version } => {
             return Err(format!("its cluster state is of the newer format {version}"));
         }
-        SlotHeader::Ours(header) => header,
+        SlotHeader::Valid(header) => header,
     };
     let length = header.body_bytes.next_multiple_of(CELL_BYTES);
     let body = read_at(disk, region.offset() + CELL_BYTES, length).map_err(failed)?;
     let body = &body[..header.body_bytes as usize];
-    if !header.is_of(body, &identity.store_uuid) {
+    if !header.matches_body(body, &identity.store_uuid) {
         return Ok(None);
     }
     decode(body, header.order, identity).map(Some)

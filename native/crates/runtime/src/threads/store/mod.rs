@@ -254,7 +254,7 @@ impl StoreThread {
             StoreMessage::Scrub(request) => self.scrubs.add(request),
             StoreMessage::WatchLost(blocks) => self.lost.watch(blocks),
             StoreMessage::SaveMap { order, body } => {
-                if let Err(refused) = self.store.keep_map(order, &body) {
+                if let Err(refused) = self.store.save_map(order, &body) {
                     self.notify(StoreNotice::MapRefused(refused));
                 }
             }

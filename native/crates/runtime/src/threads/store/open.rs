@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use shoal_store::{
-    DiskIo, Figures, Format, FormatError, FormatParams, Found, IoError, IoId, Opening, Params,
-    Recovery, RecoveryError, Store,
+    DiskIo, Format, FormatError, FormatParams, IoError, IoId, Opening, Params, RecoveredStore,
+    Recovery, RecoveryError, RecoveryStats, Store,
 };
 use shoal_types::buffer::BufferPool;
 
@@ -52,7 +52,7 @@ impl DiskJob for Format {
 }
 
 impl DiskJob for Recovery {
-    type Result = Result<(Found, Figures), RecoveryError>;
+    type Result = Result<(RecoveredStore, RecoveryStats), RecoveryError>;
 
     fn poll(&mut self) -> Option<DiskIo> {
         Recovery::poll(self)
@@ -108,7 +108,7 @@ pub fn recover(
     disk: &DiskFile,
     params: Params,
     reactor: &mut Reactor<Tag>,
-) -> io::Result<Result<(Found, Figures), RecoveryError>> {
+) -> io::Result<Result<(RecoveredStore, RecoveryStats), RecoveryError>> {
     run(&mut Recovery::new(params), disk, reactor)
 }
 
@@ -118,7 +118,7 @@ pub fn recover(
 /// The outer error is a failure of the ring; the inner one is a failed write.
 pub fn begin(
     disk: &DiskFile,
-    found: Found,
+    found: RecoveredStore,
     reactor: &mut Reactor<Tag>,
 ) -> io::Result<Result<Box<Store>, IoError>> {
     run(&mut found.begin(), disk, reactor)

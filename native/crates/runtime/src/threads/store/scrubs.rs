@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use shoal_engine::member::{MemberEvent, RepairOutcome};
-use shoal_store::{BadBlock, Scrub, ScrubFigures, ScrubStep};
+use shoal_store::{BadBlock, Scrub, ScrubStats, ScrubStep};
 use shoal_types::{BLOCK_BYTES, LayerId, StoreError, StoreReply};
 
 use super::{StoreNotice, StoreThread};
@@ -45,7 +45,7 @@ pub struct ScrubRequest {
 #[derive(Clone, Debug)]
 pub struct ScrubResult {
     pub request: ScrubRequest,
-    pub figures: ScrubFigures,
+    pub figures: ScrubStats,
     pub repaired: u64,
     /// Corrupt blocks that could not be repaired yet.
     pub postponed: u64,
@@ -60,7 +60,7 @@ pub struct ScrubResult {
 pub struct ScrubProgress {
     /// The scrub request ID; 0 for a background scrub.
     pub request_id: u64,
-    pub figures: ScrubFigures,
+    pub figures: ScrubStats,
     /// The estimated seconds remaining at the rate so far; `None` until a block has been checked.
     pub eta_s: Option<u64>,
 }
@@ -202,7 +202,7 @@ impl Scrubs {
     /// Returns the progress of the running scrub, if any.
     pub fn progress(&self, now_us: u64) -> Option<ScrubProgress> {
         let running = self.running.as_ref()?;
-        let figures = running.scrub.figures();
+        let figures = running.scrub.stats();
         let left =
             figures.blocks_total.saturating_sub(figures.blocks_passed + figures.blocks_checked);
         let eta_s = eta_s(left, figures.blocks_checked, now_us - running.started_us);
@@ -291,7 +291,7 @@ impl StoreThread {
 
     pub(super) fn on_scrub_done(&mut self, token: u64, result: &Result<StoreReply, StoreError>) {
         let Some(running) = &mut self.scrubs.running else { return };
-        if !running.scrub.is_own(token) {
+        if !running.scrub.owns_token(token) {
             return;
         }
         if let Some(bad) = running.scrub.on_done(token, result, &mut self.store) {
@@ -326,7 +326,7 @@ impl StoreThread {
         // Fold now, so that the repaired blocks overwrite the corrupt cells without delay.
         self.store.fold();
         let Tally { repaired, postponed, lost, unlisted } = findings.tally;
-        let figures = scrub.figures();
+        let figures = scrub.stats();
         if request.layers.is_none() {
             // The whole store was read, which also satisfies any queued background scrub.
             self.scrubs.queue.retain(|waiting| waiting.id != 0);
@@ -364,7 +364,7 @@ impl StoreThread {
 impl ScrubProgress {
     /// Returns the bytes checked or skipped so far.
     pub fn bytes_done(&self) -> u64 {
-        let ScrubFigures { blocks_total, blocks_passed, blocks_checked, .. } = self.figures;
+        let ScrubStats { blocks_total, blocks_passed, blocks_checked, .. } = self.figures;
         (blocks_passed + blocks_checked).min(blocks_total) * BLOCK_BYTES as u64
     }
 
