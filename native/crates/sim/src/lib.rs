@@ -3,25 +3,20 @@
 //!
 //! `run(seed, verbose)` plays one seed; equal seeds give equal traces.
 
-mod any_store;
-pub mod check;
-mod disk_fault;
-mod disk_store;
-mod growth;
-mod medium;
-mod model_image;
-pub mod model_store;
-pub mod plan;
+mod check;
+mod cluster;
+mod plan;
 pub mod report;
-pub mod rng;
 pub mod search;
+mod store;
 mod trace;
-pub mod world;
 
 use std::collections::BTreeMap;
 
+use cluster::SimCluster;
 use shoal_engine::cover;
-use world::{Counts, World};
+
+pub use cluster::Counts;
 
 /// What a seed came to.
 #[derive(Clone, Debug)]
@@ -55,7 +50,7 @@ pub const OPS_COUNTED: u64 = 1_000;
 /// Plays one seed. A broken assertion of the production code is a failure like any other.
 pub fn run(seed: u64, verbose: bool) -> Outcome {
     let play = || {
-        let mut world = World::new(seed, verbose);
+        let mut world = SimCluster::new(seed, verbose);
         world.run();
         Outcome {
             seed,

@@ -1,6 +1,6 @@
 //! Checkers: what must be true of a history and of the stores.
 
-mod linear;
+mod linearizability;
 pub mod value;
 
-pub use linear::{Action, Register, is_linearizable};
+pub use linearizability::{Action, Register, is_linearizable};

@@ -2,7 +2,7 @@
 
 use shoal_engine::head::{ClientReply, Segment};
 
-use super::small::{Doing, LAYER, MemberSlot, PG, Small};
+use super::state::{Doing, LAYER, MemberSlot, PG, Small};
 use crate::check::value::value_of;
 use crate::check::{Action as Effect, is_linearizable};
 

@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use shoal_types::rng::SeededRng;
 use shoal_types::{Reply, Request};
 
-use super::look::mark;
+use super::fingerprint::mark;
 use super::prepared::prepared;
-use super::small::{Budget, Packet, Small, Step};
 use super::starts::{STARTS, start};
-use crate::rng::Rng;
+use super::state::{Budget, Packet, Small, Step};
 
 /// Longest walk.
 const STEPS_MAX: usize = 160;
@@ -26,7 +26,7 @@ pub struct Found {
 
 /// One order, by chance: everything of the seed.
 pub fn walk(seed: u64) -> Found {
-    let mut rng = Rng::new(seed);
+    let mut rng = SeededRng::new(seed);
     let small = start((seed % STARTS.len() as u64) as usize, rng.percent(40), budget(&mut rng));
     let serves = rng.percent(80);
     go_on(small, serves, rng)
@@ -34,7 +34,7 @@ pub fn walk(seed: u64) -> Found {
 
 /// One order from this start: those of `STARTS` come first, then those of `PREPARED`.
 pub fn walk_from(number: usize, seed: u64) -> Found {
-    let mut rng = Rng::new(seed);
+    let mut rng = SeededRng::new(seed);
     match number.checked_sub(STARTS.len()) {
         None => {
             let small = start(number, rng.percent(40), budget(&mut rng));
@@ -54,7 +54,7 @@ pub fn walk_from(number: usize, seed: u64) -> Found {
     }
 }
 
-fn go_on(mut small: Small, serves: bool, mut rng: Rng) -> Found {
+fn go_on(mut small: Small, serves: bool, mut rng: SeededRng) -> Found {
     let mut trace = Vec::new();
     let walked = catch_unwind(AssertUnwindSafe(|| {
         if serves {
@@ -77,7 +77,7 @@ fn go_on(mut small: Small, serves: bool, mut rng: Rng) -> Found {
     Found { states: trace.len(), complete: false, broken: broken.map(|why| (why, trace)) }
 }
 
-fn budget(rng: &mut Rng) -> Budget {
+fn budget(rng: &mut SeededRng) -> Budget {
     let mut some = |most: u64| rng.below(most + 1) as u32;
     Budget {
         writes: 1 + some(4),
@@ -143,7 +143,7 @@ pub fn large_configurations() -> Vec<Configuration> {
 }
 
 /// Packets mostly, lest everything happens before anything arrives.
-fn next(small: &Small, rng: &mut Rng) -> Option<Step> {
+fn next(small: &Small, rng: &mut SeededRng) -> Option<Step> {
     let steps = small.steps();
     let quiet = |s: &Step| matches!(s, Step::Deliver(_) | Step::TellHead(_) | Step::TellMember(_));
     let packets = steps.iter().filter(|s| quiet(s)).count();

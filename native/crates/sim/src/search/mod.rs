@@ -3,15 +3,15 @@
 
 mod checks;
 mod explore;
-mod look;
-mod part;
+mod fingerprint;
 mod prepared;
-mod small;
+mod shared;
 mod starts;
+mod state;
 
 pub use explore::{
     Configuration, Found, explore, large_configurations, small_configurations, walk, walk_from,
 };
 pub use prepared::PREPARED;
-pub use small::Budget;
 pub use starts::STARTS;
+pub use state::Budget;

@@ -4,8 +4,8 @@
 use shoal_types::DiskId;
 
 use super::explore::settle;
-use super::small::{Asker, Budget, Packet, Small, Step};
 use super::starts::{A, B, C, start};
+use super::state::{Asker, Budget, Packet, Small, Step};
 
 /// Names, in order of their numbers, which go on after those of `STARTS`.
 pub const PREPARED: [&str; 8] = [

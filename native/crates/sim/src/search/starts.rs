@@ -2,12 +2,12 @@
 
 use shoal_engine::insync::PgRecord;
 use shoal_types::message::Encoding;
+use shoal_types::rng::SeededRng;
 use shoal_types::{Body, DiskId, HeadEpoch, PgEpoch, Raise, Seq, StoreOp, Version, checksum};
 
-use super::small::{Budget, LAYER, PG, Small, VOLUME};
+use super::state::{Budget, LAYER, PG, Small, VOLUME};
 use crate::check::value::{SECTORS, fill};
-use crate::model_store::ModelStore;
-use crate::rng::Rng;
+use crate::store::model::ModelStore;
 
 pub(super) const A: DiskId = DiskId(1);
 pub(super) const B: DiskId = DiskId(2);
@@ -70,7 +70,7 @@ fn version(seq: u64) -> Version {
 
 fn submit(store: &mut ModelStore, op: StoreOp) {
     store.submit(0, op);
-    let done = store.commit(1, &mut Rng::new(0));
+    let done = store.commit(1, &mut SeededRng::new(0));
     assert!(done.iter().all(|(_, result)| result.is_ok()), "a start can be built");
 }
 

@@ -1,0 +1,157 @@
+//! A peer that stops in order, and comes back: as `supervisor/shutdown.rs` and `leave.rs` of the data process have it.
+
+use shoal_meta::local;
+use shoal_meta::state::{Command, MemberState};
+
+use crate::cluster::SimCluster;
+use crate::cluster::event::Event;
+use crate::cluster::services::sim_peer::After;
+use crate::cluster::services::{RecordEvent, id_of};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// The heads are being released.
+    Heads,
+    /// The cluster was told.
+    Asked,
+    /// Others are being told.
+    Lingers,
+    /// Somebody else is to lead.
+    HandsOver,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Closing {
+    pub stage: Stage,
+    pub until_us: u64,
+}
+
+const STEP_US: u64 = 20_000;
+const HEADS_US: u64 = 2_000_000;
+const ASKED_US: u64 = 1_500_000;
+const LINGER_US: u64 = 250_000;
+const HAND_OVER_US: u64 = 500_000;
+/// The disks of a peer that comes back wait for each other so long.
+const OPEN_US: u64 = 5_000_000;
+/// A store drops what it has of a group that it left so long ago.
+const KEPT_MS: u64 = 1_000;
+
+impl SimCluster {
+    pub fn fault_orderly_stop(&mut self) -> bool {
+        let peer = self.some_peer();
+        let is_there = self.peers[peer as usize].alive && self.pause_left(peer).is_none();
+        if !is_there || self.process(peer).closing.is_some() {
+            return false;
+        }
+        self.close_stage(peer, Stage::Heads, HEADS_US);
+        let volumes: Vec<_> = self.process(peer).heads.keys().copied().collect();
+        volumes.into_iter().for_each(|volume| self.close_head(peer, volume, HEADS_US / 2));
+        self.record_soon(peer, 0, RecordEvent::Leaving);
+        true
+    }
+
+    fn close_stage(&mut self, peer: u64, stage: Stage, for_us: u64) {
+        let until_us = self.now_us + for_us;
+        self.process(peer).closing = Some(Closing { stage, until_us });
+    }
+
+    pub fn go_on_leaving(&mut self, peer: u64) {
+        let Some(Closing { stage, until_us }) = self.process(peer).closing else { return };
+        let is_over = until_us <= self.now_us;
+        match stage {
+            Stage::Heads if is_over || self.process(peer).heads.is_empty() => {
+                self.close_stage(peer, Stage::Asked, ASKED_US);
+                let process = self.process(peer).nonce;
+                let command = Command::LeavePeer { peer: id_of(peer), process };
+                self.propose(peer, command, After::Left);
+            }
+            Stage::Asked | Stage::Lingers if is_over => {
+                self.close_stage(peer, Stage::HandsOver, HAND_OVER_US);
+                self.drive(peer, |service, now| service.hand_over_leadership(now).map(drop));
+            }
+            Stage::HandsOver if is_over || !self.is_leading(peer) => return self.end_process(peer),
+            _ => {}
+        }
+        self.record_soon(peer, STEP_US, RecordEvent::Leaving);
+    }
+
+    pub fn on_left(&mut self, peer: u64) {
+        if self.process(peer).closing.is_some_and(|closing| closing.stage == Stage::Asked) {
+            self.close_stage(peer, Stage::Lingers, LINGER_US);
+        }
+    }
+
+    fn is_leading(&mut self, peer: u64) -> bool {
+        self.process(peer)
+            .service
+            .as_ref()
+            .is_some_and(crate::cluster::services::sim_peer::Service::is_leading)
+    }
+
+    /// THE LEASE IS GIVEN BACK AFTER the heads have stopped answering reads.
+    fn end_process(&mut self, peer: u64) {
+        for head in self.heads_on(peer) {
+            self.drop_head(head);
+        }
+        self.drive(peer, |service, now| service.end_session(now));
+        self.crash_peer(peer);
+        let long = !self.healing && self.rng.percent(40);
+        let down = self.rng.range(1_000, if long { 10_000_000 } else { 1_000_000 });
+        self.at(down, Event::Restart { peer });
+    }
+
+    /// An earlier process of this peer left in order: it is back once its disks serve again.
+    pub fn sync_return(&mut self, peer: u64) {
+        let now_us = self.now_us;
+        let process = self.process(peer);
+        let (nonce, waits) = (process.nonce, process.begun_us + OPEN_US > now_us);
+        if process.is_returning || process.closing.is_some() {
+            return;
+        }
+        let opens = |disk| self.disks[&disk].member.is_none() && !self.disks[&disk].failed;
+        let is_opening = self.plan.disks_of(peer).into_iter().any(opens);
+        let left = self.read(peer, |state| local::has_left(state, id_of(peer), nonce));
+        if left == Some(true) && !(waits && is_opening) {
+            self.process(peer).is_returning = true;
+            self.propose(peer, Command::ReturnPeer { peer: id_of(peer) }, After::Returned);
+        }
+    }
+
+    pub fn drop_left_groups(&mut self, peer: u64) {
+        let now_ms = self.now_of(peer).boot_ms;
+        for disk in self.plan.disks_of(peer) {
+            for (pg, epoch) in self.disk(disk).told.take_left(now_ms, KEPT_MS) {
+                self.note(|| format!("{disk} drops what it has of {pg}"));
+                let event = shoal_engine::member::MemberEvent::RemovedFromPg { pg, epoch };
+                self.member_event(disk, event);
+            }
+        }
+    }
+
+    /// People empty a disk, and use it again after a while.
+    pub fn fault_drain(&mut self) -> bool {
+        let disk = self.some_disk();
+        let of =
+            |state: &shoal_meta::state::ClusterState| state.disks().get(&disk).map(|d| d.state);
+        let to = match self.newest(of).flatten() {
+            Some(MemberState::In) if !self.is_known_away(disk) => MemberState::Draining,
+            Some(MemberState::Draining) => MemberState::In,
+            _ => return false,
+        };
+        let peer = self.some_peer();
+        self.propose(peer, local::set_disk_state(disk, to), After::Nothing);
+        true
+    }
+
+    /// What was drained is used again.
+    pub fn end_drains(&mut self) {
+        let drained = |state: &shoal_meta::state::ClusterState| {
+            let disks = state.disks().values().filter(|disk| disk.state == MemberState::Draining);
+            disks.map(|disk| disk.id).collect::<Vec<_>>()
+        };
+        for disk in self.newest(drained).unwrap_or_default() {
+            let peer = self.some_peer();
+            self.propose(peer, local::set_disk_state(disk, MemberState::In), After::Nothing);
+        }
+    }
+}
