@@ -39,8 +39,8 @@ pub enum IoKind {
         offset: u64,
         /// Written consecutively. Each length is a multiple of 4096 bytes.
         bufs: Vec<Bytes>,
-        /// If set, the write completes only when it is on stable media (`RWF_DSYNC`, or a non-volatile
-        /// cache). Otherwise the next `Sync` makes it stable.
+        /// If set, the write completes only when it is on stable media (`RWF_DSYNC`, or a
+        /// non-volatile cache). Otherwise the next `Sync` makes it stable.
         durable: bool,
     },
     /// Completes when every write that completed before it was issued is on stable media.
