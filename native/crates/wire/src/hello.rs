@@ -37,7 +37,7 @@ use crate::cursor::{Put, Reader};
 use crate::frame::Gate;
 
 /// Lowest and highest protocol that this build speaks. N talks to N-1.
-pub const PROTOCOL_LOWEST: u16 = 1;
+pub const PROTOCOL_LOWEST: u16 = 2;
 pub const PROTOCOL_HIGHEST: u16 = 2;
 /// Feature bits that this build knows.
 pub const FEATURES_KNOWN: u64 = 0;

@@ -7,7 +7,6 @@ pub mod frame;
 pub mod hello;
 pub mod identity;
 pub mod link;
-pub mod older;
 pub mod service;
 pub mod session;
 #[cfg(test)]

@@ -259,8 +259,18 @@ fn a_reply_outside_of_what_was_offered_is_refused() {
         nonce: 0,
         credential: Vec::new(),
     };
-    assert!(check_reply(&one, &hello, &accepted(1, 0, 2), &class).is_ok());
-    for reply in [accepted(99, 0, 2), accepted(1, 1 << 63, 2), accepted(1, 0, 3)] {
+    assert!(check_reply(&one, &hello, &accepted(2, 0, 2), &class).is_ok());
+    for reply in [accepted(1, 0, 2), accepted(99, 0, 2), accepted(2, 1 << 63, 2), accepted(2, 0, 3)] {
         assert!(check_reply(&one, &hello, &reply, &class).is_err());
+    }
+}
+
+#[test]
+fn a_peer_that_offers_only_unknown_protocols_is_refused() {
+    let (lowest, highest) = (PROTOCOL_LOWEST, PROTOCOL_HIGHEST);
+    let refusal = Err(HelloRefusal::NoCommonProtocol { lowest, highest });
+    for unknown in [lowest - 1, highest + 1] {
+        let other = Greeter { protocol_lowest: unknown, protocol_highest: unknown, ..greeter(1) };
+        assert_eq!(meet(other, greeter(2), |_| ()), (refusal, refusal));
     }
 }
