@@ -8,7 +8,7 @@ use crate::request::Header;
 
 /// What negotiation agreed on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Session {
+pub struct Negotiated {
     pub export: Export,
     pub structured: bool,
     /// base:allocation was selected for this very export.
@@ -22,14 +22,14 @@ pub enum Admission {
     Empty,
     /// A refused WRITE still sends its payload.
     Refuse(Errno),
-    Goodbye,
+    Disconnect,
     Close(Violation),
 }
 
-impl Session {
+impl Negotiated {
     pub fn admit(&self, header: &Header) -> Admission {
         if header.command == cmd::DISC {
-            return Admission::Goodbye;
+            return Admission::Disconnect;
         }
         if header.command == cmd::WRITE && header.length > PAYLOAD_BYTES_MAX {
             return Admission::Close(Violation::PayloadTooLong(header.length));

@@ -16,15 +16,15 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use shoal_types::buffer::BufferPool;
 
-use crate::admission::{Admission, Session};
-use crate::allowance::{Allowance, Loan};
+use crate::admission::{Admission, Negotiated};
+use crate::budget::{MemoryBudget, Reservation};
 use crate::constants::{
     FLAG_C_FIXED_NEWSTYLE, FLAG_C_NO_ZEROES, FLAG_FIXED_NEWSTYLE, FLAG_NO_ZEROES, IHAVEOPT,
     NBDMAGIC, cmd,
 };
 use crate::error::{CloseReason, Errno, Violation};
 use crate::export::{Export, Exports, NoExports};
-use crate::flights::{Flight, Flights};
+use crate::in_flight::{InFlight, InFlightTable};
 use crate::input::Input;
 use crate::limits::{Limits, OPTION_BYTES_MAX, OPTION_SKIP_BYTES_MAX, OPTIONS_MAX};
 use crate::negotiation::{Negotiation, Next};
@@ -34,32 +34,32 @@ use crate::request::{Event, Header, Request};
 
 pub struct Connection {
     limits: Limits,
-    loan: Option<Loan>,
+    reservation: Option<Reservation>,
     exports: Arc<dyn Exports + Send + Sync>,
     input: Input,
     phase: Phase,
     /// The write whose payload is coming in.
     incoming: Option<Header>,
     out: Outbox,
-    flights: Flights,
+    requests: InFlightTable,
     events: VecDeque<Event>,
     closing: Option<CloseReason>,
     shutting_down: bool,
     /// Parsing waits for answers to go out. While it does, nothing is received.
-    stalled: bool,
+    paused: bool,
 }
 
 enum Phase {
     ClientFlags,
     Options(Negotiation),
-    Transmission(Session),
+    Transmission(Negotiated),
 }
 
 /// What one step of parsing came to.
 enum Step {
     Again,
     NeedBytes,
-    Stalled,
+    Paused,
 }
 
 impl Connection {
@@ -78,13 +78,13 @@ impl Connection {
     /// The kernel's client, which is told everything over netlink and never negotiates: requests
     /// come at once, without `Event::Opened`.
     pub fn for_kernel(export: Export, limits: Limits, pool: BufferPool) -> Self {
-        let session = Session { export, structured: false, block_status: false };
-        Self::in_phase(Phase::Transmission(session), Arc::new(NoExports), limits, pool)
+        let negotiated = Negotiated { export, structured: false, block_status: false };
+        Self::in_phase(Phase::Transmission(negotiated), Arc::new(NoExports), limits, pool)
     }
 
     /// Beside its own limits, it keeps to what it shares with others.
-    pub fn within(self, allowance: Arc<Allowance>) -> Self {
-        Self { loan: Some(Loan::new(allowance)), ..self }
+    pub fn with_budget(self, budget: Arc<MemoryBudget>) -> Self {
+        Self { reservation: Some(Reservation::new(budget)), ..self }
     }
 
     fn in_phase(
@@ -95,17 +95,17 @@ impl Connection {
     ) -> Self {
         Self {
             limits,
-            loan: None,
+            reservation: None,
             exports,
             input: Input::new(pool),
             phase,
             incoming: None,
             out: Outbox::default(),
-            flights: Flights::default(),
+            requests: InFlightTable::default(),
             events: VecDeque::new(),
             closing: None,
             shutting_down: false,
-            stalled: false,
+            paused: false,
         }
     }
 
@@ -113,7 +113,7 @@ impl Connection {
     /// MEMORY STAYS WHERE IT IS, whatever else is called, until `received`, so that a ring may
     /// hold its address; the connection must outlive the operation.
     pub fn recv_targets(&mut self) -> Option<[&mut [MaybeUninit<u8>]; 2]> {
-        let open = !self.stalled && self.closing.is_none();
+        let open = !self.paused && self.closing.is_none();
         open.then(|| self.input.targets())
     }
 
@@ -198,7 +198,7 @@ impl Connection {
     /// Set once the socket is to be closed; what had to be sent before is sent. A loop that
     /// cannot wait for a client which does not read closes on its own.
     pub fn finished(&self) -> Option<CloseReason> {
-        let drained = self.flights.is_empty() && self.out.is_empty();
+        let drained = self.requests.is_empty() && self.out.is_empty();
         match self.closing {
             Some(CloseReason::Violation(_)) => self.closing,
             Some(CloseReason::Left) => self.closing.filter(|_| self.out.is_empty()),
@@ -215,12 +215,12 @@ impl Connection {
 
     /// Requests handed out and not answered.
     pub fn in_flight(&self) -> usize {
-        self.flights.len()
+        self.requests.len()
     }
 
     fn resume(&mut self) {
-        self.note_held(0);
-        if std::mem::take(&mut self.stalled) {
+        self.update_reservation(0);
+        if std::mem::take(&mut self.paused) {
             self.pump();
         }
     }
@@ -230,8 +230,8 @@ impl Connection {
             match self.step() {
                 Ok(Step::Again) => {}
                 Ok(Step::NeedBytes) => break,
-                Ok(Step::Stalled) => {
-                    self.stalled = true;
+                Ok(Step::Paused) => {
+                    self.paused = true;
                     break;
                 }
                 Err(violation) => self.closing = Some(CloseReason::Violation(violation)),
@@ -273,7 +273,7 @@ impl Connection {
         }
         if !self.out.is_empty() {
             // The protocol lets a client send an option only after it has read the last answer.
-            return Ok(Step::Stalled);
+            return Ok(Step::Paused);
         }
         let Phase::Options(negotiation) = &mut self.phase else { unreachable!("phase of option") };
         negotiation.options += 1;
@@ -295,11 +295,11 @@ impl Connection {
     fn follow(&mut self, next: Next) -> Result<Step, Violation> {
         match next {
             Next::Option => {}
-            Next::Transmission(session) => {
-                self.events.push_back(Event::Opened(session.export.clone()));
-                self.phase = Phase::Transmission(session);
+            Next::Transmission(negotiated) => {
+                self.events.push_back(Event::Opened(negotiated.export.clone()));
+                self.phase = Phase::Transmission(negotiated);
             }
-            Next::Goodbye => self.closing = Some(CloseReason::Disconnected),
+            Next::Disconnect => self.closing = Some(CloseReason::Disconnected),
             Next::Close(violation) => return Err(violation),
         }
         Ok(Step::Again)
@@ -308,13 +308,13 @@ impl Connection {
     fn request(&mut self) -> Result<Step, Violation> {
         let Some(raw) = self.input.staged().first_chunk() else { return Ok(Step::NeedBytes) };
         let header = Header::parse(raw)?;
-        let Phase::Transmission(session) = &self.phase else { unreachable!("phase of request") };
-        let admission = session.admit(&header);
+        let Phase::Transmission(negotiated) = &self.phase else { unreachable!("phase of request") };
+        let admission = negotiated.admit(&header);
         let cost = if admission == Admission::Accept { header.cost() } else { 0 };
         if !self.has_room(cost) {
-            return Ok(Step::Stalled);
+            return Ok(Step::Paused);
         }
-        self.note_held(cost);
+        self.update_reservation(cost);
         self.input.consume(Header::BYTES);
         match admission {
             Admission::Accept if header.command == cmd::WRITE => {
@@ -329,7 +329,7 @@ impl Connection {
                     self.input.skip(u64::from(header.length));
                 }
             }
-            Admission::Goodbye => self.closing = Some(CloseReason::Disconnected),
+            Admission::Disconnect => self.closing = Some(CloseReason::Disconnected),
             Admission::Close(violation) => return Err(violation),
         }
         Ok(Step::Again)
@@ -346,7 +346,7 @@ impl Connection {
         if self.shutting_down {
             return self.answer(header, Err(Errno::Shutdown));
         }
-        let tag = self.flights.insert(Flight {
+        let tag = self.requests.insert(InFlight {
             cookie: header.cookie,
             command: header.command,
             flags: header.flags,
@@ -356,7 +356,7 @@ impl Connection {
             failed: false,
             cost: header.cost(),
         });
-        let command = header.hand_out(data);
+        let command = header.decode_command(data);
         let (offset, length) = (header.offset, header.length);
         self.events.push_back(Event::Request(Request { tag, offset, length, command }));
     }

@@ -2,12 +2,12 @@
 //! kernel's nbd client over netlink (`kernel`). Formats and refusals: docs/internals/formats/nbd.md.
 
 mod admission;
-mod allowance;
+mod budget;
 mod connection;
 mod constants;
 mod error;
 mod export;
-mod flights;
+mod in_flight;
 mod input;
 pub mod kernel;
 mod limits;
@@ -17,7 +17,7 @@ mod outbox;
 mod reply;
 mod request;
 
-pub use allowance::Allowance;
+pub use budget::MemoryBudget;
 pub use connection::Connection;
 pub use error::{CloseReason, Errno, Violation};
 pub use export::{BlockSizes, Export, ExportEntry, Exports, LookupError};

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use crate::admission::Session;
+use crate::admission::Negotiated;
 use crate::constants::{
     BASE_ALLOCATION, BASE_ALLOCATION_ID, FLAG_C_NO_ZEROES, OPTION_REPLY_MAGIC, info, opt, rep,
 };
@@ -26,8 +26,8 @@ pub struct Negotiation {
 #[derive(Debug)]
 pub enum Next {
     Option,
-    Transmission(Session),
-    Goodbye,
+    Transmission(Negotiated),
+    Disconnect,
     Close(Violation),
 }
 
@@ -47,7 +47,7 @@ impl Negotiation {
             opt::EXPORT_NAME => return self.export_name(data, exports, out),
             opt::ABORT => {
                 ack(out, option);
-                return Next::Goodbye;
+                return Next::Disconnect;
             }
             opt::GO | opt::INFO => return self.info_or_go(option, data, exports, out),
             opt::LIST => list(data, exports, out),
@@ -67,7 +67,7 @@ impl Negotiation {
             opt::EXPORT_NAME => return Next::Close(Violation::ExportRefused),
             opt::ABORT => {
                 ack(out, option);
-                return Next::Goodbye;
+                return Next::Disconnect;
             }
             _ => refuse(out, option, rep::ERR_SHUTDOWN, "the server is shutting down"),
         }
@@ -99,7 +99,7 @@ impl Negotiation {
             buf.put_u16(export.flags(self.structured));
             buf.put_bytes(0, padding);
         });
-        Next::Transmission(self.session(export))
+        Next::Transmission(self.negotiated(export))
     }
 
     fn info_or_go(
@@ -125,7 +125,7 @@ impl Negotiation {
         };
         self.describe(option, &request, &export, out);
         ack(out, option);
-        if option == opt::GO { Next::Transmission(self.session(export)) } else { Next::Option }
+        if option == opt::GO { Next::Transmission(self.negotiated(export)) } else { Next::Option }
     }
 
     fn describe(&self, option: u32, asked: &InfoRequest, export: &Export, out: &mut Outbox) {
@@ -194,9 +194,9 @@ impl Negotiation {
         ack(out, option);
     }
 
-    fn session(&mut self, export: Export) -> Session {
+    fn negotiated(&mut self, export: Export) -> Negotiated {
         let block_status = self.selected.take().is_some_and(|name| name == export.name);
-        Session { export, structured: self.structured, block_status }
+        Negotiated { export, structured: self.structured, block_status }
     }
 }
 

@@ -6,7 +6,7 @@ use crate::constants::{
     BASE_ALLOCATION_ID, SIMPLE_REPLY_MAGIC, STATE_HOLE, STATE_ZERO, STRUCTURED_REPLY_MAGIC, chunk,
 };
 use crate::error::Errno;
-use crate::flights::Flight;
+use crate::in_flight::InFlight;
 use crate::limits::{EXTENTS_MAX, HOLE_BYTES_MIN};
 use crate::outbox::Outbox;
 
@@ -178,12 +178,12 @@ fn push_part(out: &mut Outbox, part: ReadPart) {
 
 /// `u32 context`, then `u32 length, u32 state` for each extent. Equal neighbours are merged,
 /// and the list ends with the request.
-pub fn block_status(out: &mut Outbox, flight: &Flight, one: bool, extents: &[Extent]) {
+pub fn block_status(out: &mut Outbox, pending: &InFlight, one: bool, extents: &[Extent]) {
     let most = if one { 1 } else { EXTENTS_MAX };
-    let list = clip(extents, u64::from(flight.length), most);
+    let list = clip(extents, u64::from(pending.length), most);
     assert!(!list.is_empty(), "an answer names at least one extent");
     let length = 4 + 8 * list.len() as u64;
-    chunk(out, flight.cookie, (chunk::BLOCK_STATUS, true), length, |buf| {
+    chunk(out, pending.cookie, (chunk::BLOCK_STATUS, true), length, |buf| {
         buf.put_u32(BASE_ALLOCATION_ID);
         for (length, state) in list {
             buf.put_u32(length);

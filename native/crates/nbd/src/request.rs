@@ -100,7 +100,7 @@ impl Header {
     }
 
     /// What an admitted request asks for; a write comes with its payload.
-    pub fn hand_out(&self, data: Option<Bytes>) -> Command {
+    pub fn decode_command(&self, data: Option<Bytes>) -> Command {
         let fua = self.has(cmd_flag::FUA);
         match (self.command, data) {
             (cmd::READ, None) => Command::Read,

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 
 use shoal_types::buffer::BufferPool;
-use shoal_wire::session::{Endpoint, SessionLimits};
+use shoal_wire::stream::{Endpoint, StreamLimits};
 use shoal_wire::trust::MemberKeys;
 
 use crate::config::DataConfig;
@@ -63,7 +63,7 @@ fn compose(config: DataConfig, inlet: &Inlet) -> io::Result<Context> {
     let files = PeerFiles::new(&config.dir);
     let identity = files.identity().map_err(io::Error::other)?;
     let keys = MemberKeys::new([]);
-    let endpoint = Endpoint::new(&identity, keys.clone(), SessionLimits::default());
+    let endpoint = Endpoint::new(&identity, keys.clone(), StreamLimits::default());
     let pool =
         BufferPool::new((config.memory_budget_bytes.unwrap_or(MEMORY_LEAST) / POOL_SHARE) as usize);
     let trust = Arc::new(TrustRoot::new(endpoint, keys, pool.clone()));

@@ -11,25 +11,27 @@ use io_uring::squeue::Entry128;
 use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{IoUring, cqueue, opcode};
 
-use crate::control_error::ControlError;
 use crate::device_info::{DeviceInfo, Features};
 use crate::device_spec::DeviceSpec;
 use crate::limit;
 use crate::uapi::{ControlCommand, DeviceInfoRaw, Params, command};
 
+mod error;
+pub use error::ControlError;
+
 pub const CONTROL_PATH: &str = "/dev/ublk-control";
 /// How long a command may take before it is given up, the hang of a broken driver.
-pub const PATIENCE_DEFAULT: Duration = Duration::from_secs(30);
+pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
 pub struct Control {
     file: File,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Control {
-    pub fn open(path: &Path, patience: Duration) -> Result<Self, ControlError> {
+    pub fn open(path: &Path, timeout: Duration) -> Result<Self, ControlError> {
         let file = File::options().read(true).write(true).open(path);
-        Ok(Self { file: file.map_err(ControlError::NoDriver)?, patience })
+        Ok(Self { file: file.map_err(ControlError::NoDriver)?, timeout })
     }
 
     pub fn features(&self) -> Result<Features, ControlError> {
@@ -51,7 +53,7 @@ impl Control {
         let result = if lacking.is_empty() {
             self.set_params(info.device, spec.params())
         } else {
-            Err(ControlError::Lacks(lacking))
+            Err(ControlError::MissingFeatures(lacking))
         };
         if let Err(error) = result {
             self.delete(info.device)?;
@@ -122,7 +124,7 @@ impl Control {
     ) -> Result<(), ControlError> {
         let command = ControlCommand { device, queue: u16::MAX, data, ..Default::default() };
         match self.run(op, command).map_err(ControlError::Ring)? {
-            Some(result) => judge(name, device, result),
+            Some(result) => check_result(name, device, result),
             None => Err(ControlError::TimedOut { command: name, device }),
         }
     }
@@ -150,7 +152,7 @@ impl Control {
         };
         // SAFETY: the command is complete, so the kernel is done with the box made above.
         let value = unsafe { *Box::from_raw(buffer) };
-        judge(name, device, result).map(|()| value)
+        check_result(name, device, result).map(|()| value)
     }
 
     /// Runs one command on a ring of its own; none: it took longer than we wait.
@@ -162,8 +164,8 @@ impl Control {
         // SAFETY: the entry names no memory but `command.buffer`, which `ask` keeps for as long
         // as the command may run.
         unsafe { ring.submission().push(&entry) }.expect("an empty ring takes one entry");
-        let patience = Timespec::from(self.patience);
-        let arguments = SubmitArgs::new().timespec(&patience);
+        let timeout = Timespec::from(self.timeout);
+        let arguments = SubmitArgs::new().timespec(&timeout);
         loop {
             let entered = ring.submitter().submit_with_args(1, &arguments);
             if let Some(completion) = ring.completion().next() {
@@ -188,7 +190,7 @@ fn command_bytes(command: &ControlCommand) -> &[u8] {
     }
 }
 
-fn judge(command: &'static str, device: u32, result: i32) -> Result<(), ControlError> {
+fn check_result(command: &'static str, device: u32, result: i32) -> Result<(), ControlError> {
     if result >= 0 {
         return Ok(());
     }
@@ -203,14 +205,14 @@ mod tests {
 
     #[test]
     fn no_driver_is_said_as_such() {
-        let error = Control::open(Path::new("/dev/no-ublk-here"), PATIENCE_DEFAULT).err().unwrap();
+        let error = Control::open(Path::new("/dev/no-ublk-here"), TIMEOUT_DEFAULT).err().unwrap();
         assert!(error.to_string().contains("modprobe ublk_drv"), "{error}");
     }
 
     #[test]
     fn errnos_are_judged() {
-        assert!(judge("STOP_DEV", 3, 0).is_ok());
-        assert!(judge("STOP_DEV", 3, -libc::EBUSY).unwrap_err().is_busy());
-        assert!(judge("STOP_DEV", 3, -libc::ENODEV).unwrap_err().is_gone());
+        assert!(check_result("STOP_DEV", 3, 0).is_ok());
+        assert!(check_result("STOP_DEV", 3, -libc::EBUSY).unwrap_err().is_busy());
+        assert!(check_result("STOP_DEV", 3, -libc::ENODEV).unwrap_err().is_gone());
     }
 }

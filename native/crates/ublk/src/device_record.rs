@@ -188,5 +188,4 @@ fn u64_at(bytes: &[u8; RECORD_BYTES], at: usize) -> u64 {
 }
 
 #[cfg(test)]
-#[path = "device_record_tests.rs"]
 pub(crate) mod tests;

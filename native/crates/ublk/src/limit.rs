@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::control_error::ControlError;
+use crate::control::ControlError;
 
 pub const PATH: &str = "/sys/module/ublk_drv/parameters/ublks_max";
 

@@ -13,12 +13,15 @@ use io_uring::{opcode, squeue};
 
 use crate::device::Device;
 use crate::request::Request;
-use crate::tag_buffers::TagBuffers;
 use crate::uapi::{self, IoCommand, io_command};
 
+mod aligned_buffer;
 mod data;
 mod descriptors;
+mod tag_buffers;
+pub use aligned_buffer::AlignedBuffer;
 use descriptors::Descriptors;
+use tag_buffers::TagBuffers;
 
 pub struct Queue {
     device: Arc<Device>,

@@ -2,26 +2,26 @@
 //! docs/internals/formats/ublk.md: begin → open → fetch all (one call) → map → END_USER_RECOVERY.
 
 use crate::control::Control;
-use crate::control_error::ControlError;
+use crate::control::ControlError;
 use crate::device_info::DeviceState;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Begun {
+pub enum RecoveryStart {
     /// The device waits for a server: open and fetch it.
-    Yes,
+    Started,
     /// The kernel is still burying the last server: ask again in a few milliseconds.
-    NotYet,
+    Busy,
 }
 
 /// Asks the kernel to forget the dead server.
-pub fn begin(control: &Control, device: u32) -> Result<Begun, ControlError> {
+pub fn begin(control: &Control, device: u32) -> Result<RecoveryStart, ControlError> {
     match control.start_recovery(device) {
-        Ok(()) => Ok(Begun::Yes),
-        Err(error) if error.is_busy() => Ok(Begun::NotYet),
+        Ok(()) => Ok(RecoveryStart::Started),
+        Err(error) if error.is_busy() => Ok(RecoveryStart::Busy),
         // EINVAL with I/O waiting: a server that died between this step and its first fetch has
         // asked already, and there is nothing more to forget.
         Err(error) if error.errno() == Some(libc::EINVAL) => match control.info(device)?.state {
-            DeviceState::Quiesced => Ok(Begun::Yes),
+            DeviceState::Quiesced => Ok(RecoveryStart::Started),
             _ => Err(error),
         },
         Err(error) => Err(error),

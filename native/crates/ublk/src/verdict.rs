@@ -20,7 +20,7 @@ pub enum Verdict {
 /// `record`: the device file of that number; `server_lives`: is `info.server` a running process?
 /// Only a daemon that holds the lock of its directory may act on the verdict: a device that
 /// another one is just adding looks dead.
-pub fn judge(
+pub fn classify(
     info: &DeviceInfo,
     owner: OwnerTag,
     record: Option<&DeviceRecord>,
@@ -68,7 +68,7 @@ mod tests {
         for state in [DeviceState::Dead, DeviceState::Live, DeviceState::Quiesced] {
             for owner in [None, Some(OwnerTag(8))] {
                 let info = DeviceInfo { owner, ..info(state) };
-                assert_eq!(judge(&info, OURS, Some(&record()), false), Verdict::Foreign);
+                assert_eq!(classify(&info, OURS, Some(&record()), false), Verdict::Foreign);
             }
         }
     }
@@ -76,30 +76,30 @@ mod tests {
     #[test]
     fn ours_are_recovered_when_we_know_them() {
         let quiesced = info(DeviceState::Quiesced);
-        assert_eq!(judge(&quiesced, OURS, Some(&record()), false), Verdict::Recover);
-        assert_eq!(judge(&quiesced, OURS, None, false), Verdict::Orphan);
+        assert_eq!(classify(&quiesced, OURS, Some(&record()), false), Verdict::Recover);
+        assert_eq!(classify(&quiesced, OURS, None, false), Verdict::Orphan);
         let other = DeviceRecord { device: 99, ..record() };
-        assert_eq!(judge(&quiesced, OURS, Some(&other), false), Verdict::Orphan);
+        assert_eq!(classify(&quiesced, OURS, Some(&other), false), Verdict::Orphan);
     }
 
     #[test]
     fn a_killed_server_is_noticed_before_the_kernel_did() {
         let live = info(DeviceState::Live);
-        assert_eq!(judge(&live, OURS, Some(&record()), true), Verdict::Served);
-        assert_eq!(judge(&live, OURS, Some(&record()), false), Verdict::Recover);
+        assert_eq!(classify(&live, OURS, Some(&record()), true), Verdict::Served);
+        assert_eq!(classify(&live, OURS, Some(&record()), false), Verdict::Recover);
     }
 
     /// The number of a dead server may have been taken by another process.
     #[test]
     fn a_quiesced_device_has_no_server_whoever_has_its_number() {
         let quiesced = info(DeviceState::Quiesced);
-        assert_eq!(judge(&quiesced, OURS, Some(&record()), true), Verdict::Recover);
+        assert_eq!(classify(&quiesced, OURS, Some(&record()), true), Verdict::Recover);
     }
 
     #[test]
     fn stopped_devices_are_dead_with_or_without_file() {
         let dead = info(DeviceState::Dead);
-        assert_eq!(judge(&dead, OURS, Some(&record()), true), Verdict::Dead);
-        assert_eq!(judge(&dead, OURS, None, false), Verdict::Dead);
+        assert_eq!(classify(&dead, OURS, Some(&record()), true), Verdict::Dead);
+        assert_eq!(classify(&dead, OURS, None, false), Verdict::Dead);
     }
 }

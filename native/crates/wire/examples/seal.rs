@@ -11,7 +11,7 @@ use shoal_types::*;
 use shoal_wire::codec::{decode_request, encode_request};
 use shoal_wire::frame::{FrameDecoder, Gate, Outgoing};
 use shoal_wire::identity::SecretKey;
-use shoal_wire::session::{Endpoint, SendBuf, SessionLimits, Status, TlsSession};
+use shoal_wire::stream::{Endpoint, SendBuf, Status, StreamLimits, TlsStream};
 use shoal_wire::trust::{Dial, MemberKeys};
 
 fn main() {
@@ -23,7 +23,7 @@ fn main() {
     }
 }
 
-fn measure(from: &mut TlsSession, to: &mut TlsSession, blocks: usize, batch: u64, rounds: u32) {
+fn measure(from: &mut TlsStream, to: &mut TlsStream, blocks: usize, batch: u64, rounds: u32) {
     let request = write_of(blocks);
     let mut frames = Outgoing::new();
     let mut out = SendBuf::new();
@@ -51,7 +51,7 @@ fn measure(from: &mut TlsSession, to: &mut TlsSession, blocks: usize, batch: u64
 }
 
 /// Moves all ciphertext over; returns how many frames came out. The copy stands for the socket.
-fn open_all(to: &mut TlsSession, decoder: &mut FrameDecoder, out: &mut SendBuf) -> u64 {
+fn open_all(to: &mut TlsStream, decoder: &mut FrameDecoder, out: &mut SendBuf) -> u64 {
     let (mut seen, mut back) = (0, SendBuf::new());
     while !out.is_empty() {
         let taken = to.feed(out.filled());
@@ -83,10 +83,10 @@ fn write_of(blocks: usize) -> Request {
     })
 }
 
-fn open() -> (TlsSession, TlsSession) {
+fn open() -> (TlsStream, TlsStream) {
     let (one, two) = (SecretKey::from_seed(&[1; 32]), SecretKey::from_seed(&[2; 32]));
     let keys = MemberKeys::new([(one.public(), PeerId(1)), (two.public(), PeerId(2))]);
-    let endpoint = |key| Endpoint::new(key, keys.clone(), SessionLimits::default());
+    let endpoint = |key| Endpoint::new(key, keys.clone(), StreamLimits::default());
     let mut dialler = endpoint(&one).dial(Dial::Member(two.public()), 0);
     let mut acceptor = endpoint(&two).accept(0);
     let (mut forth, mut back) = (SendBuf::new(), SendBuf::new());

@@ -79,7 +79,7 @@ impl Purpose {
     }
 
     /// The same for the side that dialled.
-    pub fn dialler_gate(self) -> Gate {
+    pub fn dialer_gate(self) -> Gate {
         match self {
             Self::Replication(_) => Gate::REPLIES,
             Self::Join => Gate::JOIN_REPLY,

@@ -8,7 +8,7 @@ pub mod hello;
 pub mod identity;
 pub mod link;
 pub mod service;
-pub mod session;
+pub mod stream;
 #[cfg(test)]
 mod testing;
 pub mod trust;

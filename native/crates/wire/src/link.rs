@@ -15,7 +15,7 @@ use crate::hello::{
     Greeter, Greeting, Hello, HelloRefusal, HelloReply, Purpose, check_reply, negotiate,
 };
 use crate::service::GoawayReason;
-use crate::session::{Endpoint, Peer, Refused, SendBuf, SessionError, Status, TlsSession};
+use crate::stream::{Endpoint, Peer, Refused, SendBuf, Status, StreamError, TlsStream};
 use crate::trust::Dial;
 use crate::{Malformed, service};
 
@@ -32,7 +32,7 @@ pub trait LinkHandler {
 /// Why a connection ended otherwise than by a goodbye.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LinkError {
-    Session(SessionError),
+    Stream(StreamError),
     Frame(FrameError),
     Hello(Malformed),
     /// The other side refuses us, or we refuse it (it was told).
@@ -51,7 +51,7 @@ pub enum LinkStatus {
 }
 
 pub struct Link {
-    session: TlsSession,
+    stream: TlsStream,
     greeted: Greeted,
     deadline_ns: u64,
     /// Hello and reply wait here for the session to be free to seal them.
@@ -86,9 +86,9 @@ impl Link {
         now_ns: u64,
     ) -> Self {
         let hello = greeter.hello(purpose);
-        let session = endpoint.dial(dial, now_ns);
+        let stream = endpoint.dial(dial, now_ns);
         let decoder = FrameDecoder::new(Gate::HELLO_REPLY, pool);
-        Self::new(session, decoder, greeter, Role::Dialler(hello), Vec::new())
+        Self::new(stream, decoder, greeter, Role::Dialler(hello), Vec::new())
     }
 
     /// Accepts; `credential` is our membership record, shown to those who come to join.
@@ -99,22 +99,22 @@ impl Link {
         pool: BufferPool,
         now_ns: u64,
     ) -> Self {
-        let session = endpoint.accept(now_ns);
+        let stream = endpoint.accept(now_ns);
         let decoder = FrameDecoder::new(Gate::HELLO, pool);
-        Self::new(session, decoder, greeter, Role::Acceptor, credential)
+        Self::new(stream, decoder, greeter, Role::Acceptor, credential)
     }
 
     fn new(
-        session: TlsSession,
+        stream: TlsStream,
         decoder: FrameDecoder,
         greeter: Greeter,
         role: Role,
         credential: Vec<u8>,
     ) -> Self {
-        let deadline_ns = session.deadline_ns();
+        let deadline_ns = stream.deadline_ns();
         let (greeting, goaway, error) = (None, None, None);
         let greeted = Greeted { decoder, greeter, role, greeting, credential, goaway, error };
-        Self { session, greeted, deadline_ns, pending: Outgoing::new() }
+        Self { stream, greeted, deadline_ns, pending: Outgoing::new() }
     }
 
     /// What both sides agreed on, once they did.
@@ -124,10 +124,10 @@ impl Link {
 
     /// The other side's key and class, once the handshake ended.
     pub fn peer(&self) -> Option<Peer> {
-        self.session.peer()
+        self.stream.peer()
     }
 
-    /// What the answering side of a join showed; `JoinToken::vouches_for` judges it.
+    /// What the answering side of a join showed; `JoinToken::verify_membership` judges it.
     pub fn credential(&self) -> &[u8] {
         &self.greeted.credential
     }
@@ -138,7 +138,7 @@ impl Link {
     }
 
     pub fn status(&self) -> LinkStatus {
-        match (self.session.status(), &self.greeted.greeting) {
+        match (self.stream.status(), &self.greeted.greeting) {
             (Status::PeerClosed | Status::Closed, _) => LinkStatus::Closed,
             (Status::Open, Some(_)) => LinkStatus::Open,
             _ => LinkStatus::Greeting,
@@ -146,31 +146,31 @@ impl Link {
     }
 
     /// Whether TLS and hello did not end in time.
-    pub fn is_late(&self, now_ns: u64) -> bool {
+    pub fn is_timed_out(&self, now_ns: u64) -> bool {
         self.status() == LinkStatus::Greeting && now_ns >= self.deadline_ns
     }
 
     /// Whether the other side was removed from the members since.
     pub fn is_revoked(&self) -> bool {
-        self.session.is_revoked()
+        self.stream.is_revoked()
     }
 
     /// Whether the connection ended inside a frame: the other side did not close it on purpose.
-    pub fn is_cut(&self) -> bool {
-        self.greeted.decoder.is_inside_frame() || self.session.status() != Status::PeerClosed
+    pub fn ended_abruptly(&self) -> bool {
+        self.greeted.decoder.is_inside_frame() || self.stream.status() != Status::PeerClosed
     }
 
     pub fn space(&mut self) -> &mut [u8] {
-        self.session.space()
+        self.stream.space()
     }
 
     pub fn received(&mut self, count: usize) {
-        self.session.received(count);
+        self.stream.received(count);
     }
 
-    /// See `TlsSession::feed`.
+    /// See `TlsStream::feed`.
     pub fn feed(&mut self, bytes: &[u8]) -> usize {
-        self.session.feed(bytes)
+        self.stream.feed(bytes)
     }
 
     /// Works off what was received. After an error, what is in `out` is still to be sent.
@@ -179,24 +179,24 @@ impl Link {
         out: &mut SendBuf,
         handler: &mut impl LinkHandler,
     ) -> Result<LinkStatus, LinkError> {
-        let before = self.session.status();
+        let before = self.stream.status();
         let (greeted, pending) = (&mut self.greeted, &mut self.pending);
         let sink = |peer: &Peer, plain: &[u8]| greeted.plaintext(peer, plain, pending, handler);
-        let advanced = self.session.advance(out, sink);
+        let advanced = self.stream.advance(out, sink);
         if before == Status::Handshaking
-            && matches!(self.session.status(), Status::Open | Status::PeerClosed)
+            && matches!(self.stream.status(), Status::Open | Status::PeerClosed)
             && let Role::Dialler(hello) = &self.greeted.role
         {
             push(&mut self.pending, Kind::Hello, &hello.encode());
         }
         match advanced {
             Ok(_) => {}
-            Err(SessionError::Refused) => return Err(self.stopped()),
-            Err(error) => return Err(LinkError::Session(error)),
+            Err(StreamError::Refused) => return Err(self.stopped()),
+            Err(error) => return Err(LinkError::Stream(error)),
         }
         self.send_pending(out)?;
         if let Some(error) = self.greeted.error.take() {
-            self.session.close(out);
+            self.stream.close(out);
             return Err(error);
         }
         Ok(self.status())
@@ -205,9 +205,9 @@ impl Link {
     /// Encrypts frames of the connection's purpose.
     pub fn seal(&mut self, frames: &Outgoing, out: &mut SendBuf) -> Result<(), LinkError> {
         if self.greeted.greeting.is_none() {
-            return Err(LinkError::Session(SessionError::NotOpen));
+            return Err(LinkError::Stream(StreamError::NotOpen));
         }
-        self.session.seal(frames, out).map_err(LinkError::Session)
+        self.stream.seal(frames, out).map_err(LinkError::Stream)
     }
 
     /// Says why, and closes.
@@ -218,16 +218,16 @@ impl Link {
             // A session that cannot say goodbye is closed all the same.
             let _courtesy = self.send_pending(out);
         }
-        self.session.close(out);
+        self.stream.close(out);
     }
 
     fn send_pending(&mut self, out: &mut SendBuf) -> Result<(), LinkError> {
         if self.pending.is_empty() {
             return Ok(());
         }
-        let sealed = self.session.seal(&self.pending, out);
+        let sealed = self.stream.seal(&self.pending, out);
         self.pending.clear();
-        sealed.map_err(LinkError::Session)
+        sealed.map_err(LinkError::Stream)
     }
 
     fn stopped(&mut self) -> LinkError {
@@ -327,7 +327,7 @@ impl Greeted {
         if let HelloReply::Accepted { credential, .. } = reply {
             self.credential = credential;
         }
-        self.decoder.set_gate(greeting.purpose.dialler_gate());
+        self.decoder.set_gate(greeting.purpose.dialer_gate());
         self.greeting = Some(greeting);
         Ok(())
     }
@@ -347,7 +347,7 @@ impl fmt::Debug for Link {
 impl fmt::Display for LinkError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Session(error) => error.fmt(f),
+            Self::Stream(error) => error.fmt(f),
             Self::Frame(error) => error.fmt(f),
             Self::Hello(error) => error.fmt(f),
             Self::Refused(refusal) => refusal.fmt(f),

@@ -83,7 +83,7 @@ pub fn opaque(
 
 /// Puts the MORE frames of one sender together again, within a bound.
 #[derive(Debug)]
-pub struct Joiner {
+pub struct Reassembler {
     bytes_max: usize,
     open: Option<(Kind, u64, Vec<u8>)>,
 }
@@ -92,7 +92,7 @@ pub struct Joiner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadParts;
 
-impl Joiner {
+impl Reassembler {
     pub fn new(bytes_max: usize) -> Self {
         Self { bytes_max, open: None }
     }
@@ -129,7 +129,7 @@ mod tests {
     use crate::testing::Rng;
     use shoal_types::buffer::BufferPool;
 
-    fn through(out: &Outgoing, joiner: &mut Joiner) -> Vec<Result<Option<Bytes>, BadParts>> {
+    fn through(out: &Outgoing, joiner: &mut Reassembler) -> Vec<Result<Option<Bytes>, BadParts>> {
         let bytes = out.to_vec();
         let mut decoder = FrameDecoder::new(Gate::RAFT, BufferPool::new(0));
         let (mut input, mut results) = (&bytes[..], Vec::new());
@@ -158,7 +158,7 @@ mod tests {
             let message = Rng::new(length as u64).bytes(length);
             let mut out = Outgoing::new();
             opaque(&mut out, Kind::Raft, 7, true, &message).expect("fits");
-            let results = through(&out, &mut Joiner::new(4 << 20));
+            let results = through(&out, &mut Reassembler::new(4 << 20));
             assert_eq!(results.len(), length.div_ceil(max).max(1));
             assert_eq!(results.last(), Some(&Ok(Some(Bytes::from(message)))));
         }
@@ -168,15 +168,15 @@ mod tests {
     fn parts_that_are_too_long_or_mixed_are_refused() {
         let mut out = Outgoing::new();
         opaque(&mut out, Kind::Raft, 1, false, &vec![1; 3 << 20]).expect("fits");
-        let results = through(&out, &mut Joiner::new(2 << 20));
+        let results = through(&out, &mut Reassembler::new(2 << 20));
         assert!(results.contains(&Err(BadParts)));
-        assert_eq!(through(&out, &mut Joiner::new(100))[0], Err(BadParts));
+        assert_eq!(through(&out, &mut Reassembler::new(100))[0], Err(BadParts));
 
         let more = |id| Header { flags: flags::MORE, ..Header::new(Kind::Raft, id) };
-        let mut joiner = Joiner::new(100);
+        let mut joiner = Reassembler::new(100);
         assert_eq!(joiner.push(&more(1), b"a"), Ok(None));
         assert_eq!(joiner.push(&more(2), b"b"), Err(BadParts));
-        assert_eq!(Joiner::new(100).push(&more(1), b""), Err(BadParts));
+        assert_eq!(Reassembler::new(100).push(&more(1), b""), Err(BadParts));
     }
 
     #[test]

@@ -6,21 +6,22 @@ use crate::request::Header;
 impl Connection {
     pub(super) fn has_room(&self, cost: u64) -> bool {
         let held = self.held().saturating_add(cost);
-        let idle = self.flights.is_empty() && self.out.is_empty();
-        let is_allowed = self.loan.as_ref().is_none_or(|loan| loan.allows(held));
+        let idle = self.requests.is_empty() && self.out.is_empty();
+        let is_allowed =
+            self.reservation.as_ref().is_none_or(|reservation| reservation.allows(held));
         let fits = held <= self.limits.bytes_max && is_allowed;
-        self.flights.len() < self.limits.requests_max && (fits || idle)
+        self.requests.len() < self.limits.requests_max && (fits || idle)
     }
 
     /// `cost`: of a request that is being let in.
-    pub(super) fn note_held(&mut self, cost: u64) {
+    pub(super) fn update_reservation(&mut self, cost: u64) {
         let held = self.held() + cost;
-        if let Some(loan) = &mut self.loan {
-            loan.set(held);
+        if let Some(reservation) = &mut self.reservation {
+            reservation.set(held);
         }
     }
 
     fn held(&self) -> u64 {
-        self.flights.cost() + self.out.cost() + self.incoming.as_ref().map_or(0, Header::cost)
+        self.requests.cost() + self.out.cost() + self.incoming.as_ref().map_or(0, Header::cost)
     }
 }

@@ -4,9 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use shoal_ublk::{
-    Control, ControlError, DeviceDir, DeviceInfo, DeviceRecord, Verdict, judge, list,
-};
+use shoal_ublk::{Control, ControlError, DeviceDir, DeviceInfo, DeviceRecord, Verdict, list};
 
 use super::DeviceError;
 use super::owner::Owner;
@@ -92,7 +90,7 @@ fn classify(
     };
     let record = file.as_ref().ok().and_then(Option::as_ref);
     // If the PID in `info.server` is alive, it has been reused by another process.
-    match (judge(&info, owner.tag, record, false), file) {
+    match (shoal_ublk::classify(&info, owner.tag, record, false), file) {
         (Verdict::Foreign | Verdict::Served, _) => Found::Foreign,
         (Verdict::Recover, Ok(Some(record))) => Found::Ours(record),
         (Verdict::Dead, _) | (_, Ok(None)) => Found::Leftover,

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_ublk::{
-    Begun, Control, ControlError, Device, DeviceDir, DeviceInfo, DeviceRecord, DeviceSpec,
-    Features, OwnerTag, limit, list, recovery,
+    Control, ControlError, Device, DeviceDir, DeviceInfo, DeviceRecord, DeviceSpec, Features,
+    OwnerTag, RecoveryStart, limit, list, recovery,
 };
 
 use super::owner::Owner;
@@ -34,7 +34,7 @@ const QUEUES_DEFAULT: u16 = 4;
 /// [`DeviceError::Ublk`] otherwise.
 pub fn check_available() -> Result<(), DeviceError> {
     let lacking = control()?.features()?.missing(Features::REQUIRED);
-    if lacking.is_empty() { Ok(()) } else { Err(ControlError::Lacks(lacking).into()) }
+    if lacking.is_empty() { Ok(()) } else { Err(ControlError::MissingFeatures(lacking).into()) }
 }
 
 /// Checks that the driver is below its device limit, as far as sysfs shows.
@@ -49,7 +49,7 @@ pub fn check_capacity() -> Result<(), DeviceError> {
 pub(super) fn control() -> Result<Control, ControlError> {
     Control::open(
         Path::new(shoal_ublk::control::CONTROL_PATH),
-        shoal_ublk::control::PATIENCE_DEFAULT,
+        shoal_ublk::control::TIMEOUT_DEFAULT,
     )
 }
 
@@ -119,7 +119,7 @@ pub fn recover(dir: &Path, record: &DeviceRecord) -> Result<Arc<Device>, DeviceE
     let owner = Owner::of(dir)?.tag;
     let control = control()?;
     let mut polls = 0;
-    while recovery::begin(&control, record.device)? == Begun::NotYet {
+    while recovery::begin(&control, record.device)? == RecoveryStart::Busy {
         polls += 1;
         if polls == POLLS_MAX {
             return Err(DeviceError::UblkStillHeld(record.device));

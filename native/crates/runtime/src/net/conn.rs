@@ -12,7 +12,7 @@ use shoal_wire::frame::{Frame, Header, Kind, Outgoing};
 use shoal_wire::hello::Greeting;
 use shoal_wire::link::{Link, LinkHandler, LinkStatus};
 use shoal_wire::service;
-use shoal_wire::session::SendBuf;
+use shoal_wire::stream::SendBuf;
 use slab::Slab;
 
 use super::conns::ConnEvent;

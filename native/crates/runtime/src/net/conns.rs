@@ -161,7 +161,7 @@ mod tests {
     use shoal_types::buffer::BufferPool;
     use shoal_wire::hello::{Greeter, Purpose};
     use shoal_wire::identity::SecretKey;
-    use shoal_wire::session::{Endpoint, SessionLimits};
+    use shoal_wire::stream::{Endpoint, StreamLimits};
     use shoal_wire::trust::{Dial, MemberKeys};
 
     use super::*;
@@ -175,7 +175,7 @@ mod tests {
 
     fn member(peer: u8) -> (TrustRoot, Membership) {
         let keys = MemberKeys::new([1, 2].map(|peer| (key(peer).public(), PeerId(peer.into()))));
-        let endpoint = Endpoint::new(&key(peer), keys.clone(), SessionLimits::default());
+        let endpoint = Endpoint::new(&key(peer), keys.clone(), StreamLimits::default());
         let greeter = Greeter::new([7; 16], 1, PeerId(peer.into()), peer.into());
         let trust = TrustRoot::new(endpoint, keys, BufferPool::new(1 << 20));
         (trust, Membership { greeter, credential: Vec::new() })

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use shoal_wire::frame::{Frame, Kind};
 use shoal_wire::hello::Greeting;
 use shoal_wire::link::Link;
-use shoal_wire::session::SendBuf;
+use shoal_wire::stream::SendBuf;
 
 /// A connection that has completed TLS and the hello, ready for `PeerConns::adopt`.
 pub struct Established {

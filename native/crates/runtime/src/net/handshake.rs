@@ -11,7 +11,7 @@ use shoal_wire::codec::CodecError;
 use shoal_wire::frame::{Frame, Header, Kind, Outgoing};
 use shoal_wire::hello::{Greeting, HelloRefusal, Purpose};
 use shoal_wire::link::{Link, LinkError, LinkHandler, LinkStatus};
-use shoal_wire::session::SendBuf;
+use shoal_wire::stream::SendBuf;
 use shoal_wire::trust::Dial;
 
 use super::established::{EarlyFrame, Established};
@@ -45,7 +45,7 @@ pub enum HandshakeError {
 impl HandshakeError {
     /// Returns whether the remote side rejected this peer's key.
     pub fn is_denial(&self) -> bool {
-        matches!(self, Self::Link(LinkError::Session(error)) if error.is_denial())
+        matches!(self, Self::Link(LinkError::Stream(error)) if error.is_denial())
     }
 
     /// Returns whether the remote side reported that this peer was removed from the cluster.
@@ -192,7 +192,7 @@ impl Handshake {
     }
 
     fn read(&mut self) -> Result<(), HandshakeError> {
-        if self.link.is_late(now_ns()) {
+        if self.link.is_timed_out(now_ns()) {
             return Err(HandshakeError::TooSlow);
         }
         match self.socket.read(self.link.space())? {

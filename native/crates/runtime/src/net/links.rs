@@ -339,7 +339,7 @@ mod tests {
     use shoal_types::buffer::BufferPool;
     use shoal_types::{HeadEpoch, LayerId, PeerId, PgEpoch, PgId, VolumeId};
     use shoal_wire::identity::SecretKey;
-    use shoal_wire::session::{Endpoint, SessionLimits};
+    use shoal_wire::stream::{Endpoint, StreamLimits};
     use shoal_wire::trust::MemberKeys;
 
     use super::*;
@@ -357,7 +357,7 @@ mod tests {
     fn links(book: Arc<AddressBook>) -> Links {
         let (pool, keys) = (BufferPool::new(1 << 20), MemberKeys::new([]));
         let identity = SecretKey::generate().unwrap();
-        let endpoint = Endpoint::new(&identity, keys.clone(), SessionLimits::default());
+        let endpoint = Endpoint::new(&identity, keys.clone(), StreamLimits::default());
         let dialer = Arc::new(Dialer::new(Arc::new(TrustRoot::new(endpoint, keys, pool))));
         Links::new(Arc::new(|_| {}), book, dialer)
     }

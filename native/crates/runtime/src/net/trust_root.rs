@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use shoal_types::buffer::BufferPool;
 use shoal_wire::hello::Greeter;
-use shoal_wire::session::Endpoint;
+use shoal_wire::stream::Endpoint;
 use shoal_wire::trust::MemberKeys;
 
 /// The identity that a member presents in a handshake.

@@ -135,7 +135,7 @@ fn join_at(
     // WHO ANSWERS IS CHECKED before it is told anything.
     let answered = handshake.link.peer().map(|peer| peer.key);
     let credential = handshake.link.credential();
-    if answered.is_none_or(|key| token.vouches_for(credential, &key).is_none()) {
+    if answered.is_none_or(|key| token.verify_membership(credential, &key).is_none()) {
         return Err(failed(&"it cannot show that it belongs to the token's cluster"));
     }
     let peer = NewPeer {
@@ -158,7 +158,7 @@ fn join_at(
         JoinReply::Refused(JoinRefusal::Taken) => Err(Unjoined::Taken(join.peer_name.clone())),
         JoinReply::Refused(refusal) => Err(Unjoined::Refused(why_refused(refusal))),
         JoinReply::Welcome { membership, details } => {
-            let mine = token.welcomes(&membership, &identity.public());
+            let mine = token.verify_membership(&membership, &identity.public());
             let record = mine.ok_or_else(|| failed(&"the membership it gave is not ours"))?;
             let welcome: Welcome =
                 serde_json::from_slice(&details).map_err(|error| failed(&error))?;

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use shoal_types::VolumeId;
 use shoal_ublk::{
-    Begun, Control, Device, DeviceDir, DeviceInfo, DeviceRecord, DeviceSpec, OwnerTag, Verdict,
-    judge, list, recovery,
+    Control, Device, DeviceDir, DeviceInfo, DeviceRecord, DeviceSpec, OwnerTag, RecoveryStart,
+    Verdict, classify, list, recovery,
 };
 
 use crate::backing::Backing;
@@ -30,7 +30,7 @@ pub fn all(control: &Control, options: &Options) -> AnyResult<Vec<Ready>> {
     for device in list::devices(Path::new(list::CLASS_DIR))? {
         let info = control.info(device)?;
         let record = dir.read(device).unwrap_or_default();
-        match judge(&info, owner, record.as_ref(), is_process(info.server)) {
+        match classify(&info, owner, record.as_ref(), is_process(info.server)) {
             Verdict::Foreign | Verdict::Served => {}
             Verdict::Recover => {
                 let record = record.expect("judged by it");
@@ -98,7 +98,7 @@ fn take_back(
     options: &Options,
 ) -> AnyResult<Ready> {
     let mut tries = 0;
-    while recovery::begin(control, info.device)? == Begun::NotYet {
+    while recovery::begin(control, info.device)? == RecoveryStart::Busy {
         tries += 1;
         if tries == RECOVERY_TRIES {
             return Err(format!("device {} is still held by its dead server", info.device).into());

@@ -46,7 +46,7 @@ fn run() -> AnyResult<()> {
 
 pub fn control() -> AnyResult<Control> {
     let path = Path::new(shoal_ublk::control::CONTROL_PATH);
-    Ok(Control::open(path, shoal_ublk::control::PATIENCE_DEFAULT)?)
+    Ok(Control::open(path, shoal_ublk::control::TIMEOUT_DEFAULT)?)
 }
 
 pub fn is_process(pid: Option<u32>) -> bool {
@@ -59,7 +59,7 @@ fn print_devices(control: &Control, options: &Options) -> AnyResult<()> {
     for device in list::devices(Path::new(list::CLASS_DIR))? {
         let info = control.info(device)?;
         let record = dir.read(device).unwrap_or_default();
-        let verdict = verdict::judge(&info, owner, record.as_ref(), is_process(info.server));
+        let verdict = verdict::classify(&info, owner, record.as_ref(), is_process(info.server));
         let name = record.map_or("-".into(), |record| record.name);
         println!("{device} {name} {:?} {verdict:?} queues={}", info.state, info.queues);
     }

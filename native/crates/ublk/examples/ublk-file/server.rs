@@ -144,12 +144,14 @@ fn perform(queue: &mut Queue, served: &mut Served, request: Request) -> Result<u
     let done = match op {
         Op::Read if len > 4096 => {
             let (head, tail) = backing.slice(offset, len).split_at(4096);
-            queue.give_pieces(tag, 0, &[IoSlice::new(head), IoSlice::new(tail)])
+            queue.copy_to_request_vectored(tag, 0, &[IoSlice::new(head), IoSlice::new(tail)])
         }
-        Op::Read => queue.give(tag, 0, backing.slice(offset, len)),
+        Op::Read => queue.copy_to_request(tag, 0, backing.slice(offset, len)),
         // Both ways of taking data, by turns.
-        Op::Write if offset & 4096 == 0 => queue.take_into(tag, 0, backing.slice_mut(offset, len)),
-        Op::Write => queue.take(tag, len as usize).map(|data| {
+        Op::Write if offset & 4096 == 0 => {
+            queue.copy_from_request_into(tag, 0, backing.slice_mut(offset, len))
+        }
+        Op::Write => queue.copy_from_request(tag, len as usize).map(|data| {
             backing.slice_mut(offset, len).copy_from_slice(data.as_ref());
         }),
         Op::Flush => return Ok(0),

@@ -6,14 +6,14 @@ use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 
+use super::AlignedBuffer;
 use super::{Queue, Tag};
-use crate::aligned_buffer::AlignedBuffer;
 use crate::uapi;
 
 impl Queue {
     /// The first `len` bytes of a held write, in memory that can go to sockets and O_DIRECT
     /// files as it is.
-    pub fn take(&self, tag: u16, len: usize) -> io::Result<AlignedBuffer> {
+    pub fn copy_from_request(&self, tag: u16, len: usize) -> io::Result<AlignedBuffer> {
         self.check(tag, 0, len);
         match &self.buffers {
             Some(buffers) => Ok(AlignedBuffer::copy_of(&buffers.slice(tag)[..len])),
@@ -25,7 +25,7 @@ impl Queue {
     }
 
     /// Fills `into` with the data of a held write from `offset` on.
-    pub fn take_into(&self, tag: u16, offset: u32, into: &mut [u8]) -> io::Result<()> {
+    pub fn copy_from_request_into(&self, tag: u16, offset: u32, into: &mut [u8]) -> io::Result<()> {
         self.check(tag, offset, into.len());
         match &self.buffers {
             Some(buffers) => {
@@ -40,9 +40,13 @@ impl Queue {
         }
     }
 
-    /// Like `take_into` from the first byte on, for memory that holds nothing yet: all of `into` is
+    /// Like `copy_from_request_into` from the first byte on, for memory that holds nothing yet: all of `into` is
     /// written when this succeeds.
-    pub fn take_uninit(&self, tag: u16, into: &mut [MaybeUninit<u8>]) -> io::Result<()> {
+    pub fn copy_from_request_uninit(
+        &self,
+        tag: u16,
+        into: &mut [MaybeUninit<u8>],
+    ) -> io::Result<()> {
         self.check(tag, 0, into.len());
         let Some(buffers) = &self.buffers else { return self.read_uninit(tag, into) };
         let from = &buffers.slice(tag)[..into.len()];
@@ -78,7 +82,7 @@ impl Queue {
 
     /// Hands `data` to a held read, from `offset` on. EVERY BYTE OF THE REQUEST MUST BE GIVEN
     /// before it is committed as done: what is not given shows old kernel memory to the reader.
-    pub fn give(&mut self, tag: u16, offset: u32, data: &[u8]) -> io::Result<()> {
+    pub fn copy_to_request(&mut self, tag: u16, offset: u32, data: &[u8]) -> io::Result<()> {
         self.check(tag, offset, data.len());
         match &mut self.buffers {
             Some(buffers) => {
@@ -93,7 +97,12 @@ impl Queue {
     }
 
     /// Like `give`, for data in several pieces and one system call.
-    pub fn give_pieces(&mut self, tag: u16, offset: u32, pieces: &[IoSlice<'_>]) -> io::Result<()> {
+    pub fn copy_to_request_vectored(
+        &mut self,
+        tag: u16,
+        offset: u32,
+        pieces: &[IoSlice<'_>],
+    ) -> io::Result<()> {
         let len = pieces.iter().map(|piece| piece.len()).sum();
         self.check(tag, offset, len);
         if self.buffers.is_none() && self.write_vectored(tag, offset, pieces)? == len {
@@ -102,7 +111,7 @@ impl Queue {
         // A buffer per tag, or a short count: piece by piece.
         let mut position = offset;
         for piece in pieces {
-            self.give(tag, position, piece)?;
+            self.copy_to_request(tag, position, piece)?;
             position += piece.len() as u32;
         }
         Ok(())

@@ -136,17 +136,17 @@ fn user_copies_go_to_the_place_of_their_tag() {
     bench.request(3, uapi::op::READ, 0, 24);
     let pieces: Vec<Vec<u8>> = (1..=3u8).map(|i| vec![i; 1000 * usize::from(i)]).collect();
     let slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
-    bench.queue.give_pieces(3, 512, &slices).unwrap();
+    bench.queue.copy_to_request_vectored(3, 512, &slices).unwrap();
     let mut back = vec![0; 6000];
     bench.file.read_exact_at(&mut back, 0x8000_0000 + (3 << 25) + 512).unwrap();
     assert_eq!(back, pieces.concat());
 
     let _entry = bench.queue.commit(3, Ok(24 * 512));
     bench.request(3, uapi::op::WRITE, 0, 24);
-    let taken = bench.queue.take(3, 24 * 512).unwrap();
+    let taken = bench.queue.copy_from_request(3, 24 * 512).unwrap();
     assert_eq!(&taken.as_ref()[512..6512], &back);
     let mut part = vec![0; 100];
-    bench.queue.take_into(3, 1512, &mut part).unwrap();
+    bench.queue.copy_from_request_into(3, 1512, &mut part).unwrap();
     assert_eq!(part, [2; 100]);
 }
 
@@ -155,8 +155,8 @@ fn tag_buffers_hold_the_data_instead() {
     let mut bench = Bench::started("buffers", false);
     bench.request(1, uapi::op::READ, 0, 16);
     let pieces = [IoSlice::new(&[7; 4096]), IoSlice::new(&[8; 4096])];
-    bench.queue.give_pieces(1, 0, &pieces).unwrap();
-    let taken = bench.queue.take(1, 8192).unwrap();
+    bench.queue.copy_to_request_vectored(1, 0, &pieces).unwrap();
+    let taken = bench.queue.copy_from_request(1, 8192).unwrap();
     assert_eq!(taken.as_ref(), [[7; 4096], [8; 4096]].concat());
 }
 
@@ -175,7 +175,7 @@ fn data_of_a_tag_in_the_kernel_is_a_bug() {
     let mut bench = Bench::started("late", true);
     bench.request(0, uapi::op::READ, 0, 8);
     let _entry = bench.queue.commit(0, Ok(4096));
-    let _ = bench.queue.give(0, 0, &[0; 512]);
+    let _ = bench.queue.copy_to_request(0, 0, &[0; 512]);
 }
 
 #[test]

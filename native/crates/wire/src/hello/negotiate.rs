@@ -89,10 +89,10 @@ pub fn negotiate(
     class: &PeerClass,
 ) -> Result<Greeting, HelloRefusal> {
     match (class, hello.purpose) {
-        (PeerClass::Removed(_), Purpose::Join) => return Err(HelloRefusal::Stranger),
+        (PeerClass::Removed(_), Purpose::Join) => return Err(HelloRefusal::NonMember),
         // A member may not know that it is one: it was admitted, and the answer was lost.
         (_, Purpose::Join) if hello.peer == PeerId(0) => {}
-        (PeerClass::Stranger(_), _) | (_, Purpose::Join) => return Err(HelloRefusal::Stranger),
+        (PeerClass::NonMember(_), _) | (_, Purpose::Join) => return Err(HelloRefusal::NonMember),
         (PeerClass::Member(peer) | PeerClass::Removed(peer), _) if *peer != hello.peer => {
             return Err(HelloRefusal::WrongPeer);
         }

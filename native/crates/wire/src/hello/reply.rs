@@ -30,7 +30,7 @@ pub enum HelloRefusal {
     /// The peer id does not belong to the key that the connection was made with.
     WrongPeer,
     /// Not a member, and not here to join; or no token is open.
-    Stranger,
+    NonMember,
     /// The purpose (or this store) is not served here now.
     NotServed,
     /// The cluster was recovered twice, apart from each other; this is the other side's recovery.
@@ -127,7 +127,7 @@ impl HelloRefusal {
             Self::WrongCluster => (4, (0, 0), 0),
             Self::WrongIncarnation => (5, (0, 0), 0),
             Self::WrongPeer => (6, (0, 0), 0),
-            Self::Stranger => (7, (0, 0), 0),
+            Self::NonMember => (7, (0, 0), 0),
             Self::NotServed => (8, (0, 0), 0),
             Self::OtherBranch { branch } => (9, (0, 0), branch),
             Self::Removed => (10, (0, 0), 0),
@@ -142,7 +142,7 @@ impl HelloRefusal {
             4 => Self::WrongCluster,
             5 => Self::WrongIncarnation,
             6 => Self::WrongPeer,
-            7 => Self::Stranger,
+            7 => Self::NonMember,
             8 => Self::NotServed,
             9 => Self::OtherBranch { branch: bits },
             10 => Self::Removed,
@@ -166,7 +166,7 @@ impl fmt::Display for HelloRefusal {
             Self::WrongCluster => write!(f, "the other side belongs to another cluster"),
             Self::WrongIncarnation => write!(f, "the cluster was recovered since"),
             Self::WrongPeer => write!(f, "the peer id does not belong to this key"),
-            Self::Stranger => write!(f, "not a member of this cluster"),
+            Self::NonMember => write!(f, "not a member of this cluster"),
             Self::NotServed => write!(f, "the other side does not serve this now"),
             Self::OtherBranch { .. } => {
                 write!(f, "the cluster was recovered twice, apart from each other")

@@ -29,7 +29,7 @@ fn refusals() -> [HelloRefusal; 10] {
         HelloRefusal::WrongCluster,
         HelloRefusal::WrongIncarnation,
         HelloRefusal::WrongPeer,
-        HelloRefusal::Stranger,
+        HelloRefusal::NonMember,
         HelloRefusal::NotServed,
         HelloRefusal::OtherBranch { branch: 7 },
         HelloRefusal::Removed,
@@ -114,7 +114,7 @@ fn greeter(peer: u64) -> Greeter {
 }
 
 fn stranger() -> PeerClass {
-    PeerClass::Stranger(SecretKey::from_seed(&[9; 32]).public())
+    PeerClass::NonMember(SecretKey::from_seed(&[9; 32]).public())
 }
 
 /// Peer 1 dials peer 2; both ends' outcome.
@@ -199,7 +199,7 @@ fn each_wrong_claim_has_its_refusal() {
         assert_eq!(older(purpose), Err(HelloRefusal::WrongIncarnation));
     }
     assert_eq!(refused(|hello| hello.peer = PeerId(3)), HelloRefusal::WrongPeer);
-    assert_eq!(refused(|hello| hello.purpose = Purpose::Join), HelloRefusal::Stranger);
+    assert_eq!(refused(|hello| hello.purpose = Purpose::Join), HelloRefusal::NonMember);
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn who_was_removed_is_told_so_unless_it_knows_better() {
     let again = Greeter { peer: PeerId(5), ..of(8, 6) };
     assert_eq!(told(again, Purpose::Meta), Err(HelloRefusal::WrongPeer), "it came back since");
     let joins = Greeter { peer: PeerId(0), ..of(0, 0) };
-    assert_eq!(told(joins, Purpose::Join), Err(HelloRefusal::Stranger), "not on this way");
+    assert_eq!(told(joins, Purpose::Join), Err(HelloRefusal::NonMember), "not on this way");
 }
 
 #[test]
@@ -241,10 +241,10 @@ fn a_stranger_may_join_and_learns_nothing_else() {
     assert!(negotiate(&two, &joins, &stranger()).is_ok());
     for purpose in [Purpose::Raft, Purpose::Meta, Purpose::Api, Purpose::Replication(DiskId(1))] {
         let hello = Hello { protocol_lowest: 90, protocol_highest: 99, ..joiner.hello(purpose) };
-        assert_eq!(negotiate(&two, &hello, &stranger()), Err(HelloRefusal::Stranger));
+        assert_eq!(negotiate(&two, &hello, &stranger()), Err(HelloRefusal::NonMember));
     }
     let pretends = Hello { peer: PeerId(1), ..joins };
-    assert_eq!(negotiate(&two, &pretends, &stranger()), Err(HelloRefusal::Stranger));
+    assert_eq!(negotiate(&two, &pretends, &stranger()), Err(HelloRefusal::NonMember));
 }
 
 #[test]
@@ -260,7 +260,8 @@ fn a_reply_outside_of_what_was_offered_is_refused() {
         credential: Vec::new(),
     };
     assert!(check_reply(&one, &hello, &accepted(2, 0, 2), &class).is_ok());
-    for reply in [accepted(1, 0, 2), accepted(99, 0, 2), accepted(2, 1 << 63, 2), accepted(2, 0, 3)] {
+    for reply in [accepted(1, 0, 2), accepted(99, 0, 2), accepted(2, 1 << 63, 2), accepted(2, 0, 3)]
+    {
         assert!(check_reply(&one, &hello, &reply, &class).is_err());
     }
 }

@@ -136,15 +136,10 @@ impl JoinToken {
     /// The joiner's check of the peer that answered, BEFORE IT IS TOLD ANYTHING: its credential
     /// must be signed by the token's authority, for the token's cluster and for the very key that
     /// the connection was made with.
-    pub fn vouches_for(&self, credential: &[u8], answered: &PublicKey) -> Option<Membership> {
+    pub fn verify_membership(&self, credential: &[u8], answered: &PublicKey) -> Option<Membership> {
         let membership = Membership::verify(credential, &self.authority).ok()?;
         let right = membership.cluster == self.cluster && membership.key == *answered;
         right.then_some(membership)
-    }
-
-    /// The joiner's check of what it got: its own key, the same cluster, the same authority.
-    pub fn welcomes(&self, membership: &[u8], joiner: &PublicKey) -> Option<Membership> {
-        self.vouches_for(membership, joiner)
     }
 }
 

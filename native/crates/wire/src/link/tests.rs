@@ -8,7 +8,7 @@ use super::*;
 use crate::codec::{decode_reply, decode_request, encode_reply, encode_request};
 use crate::identity::join::{JoinReply, JoinRequest};
 use crate::identity::{JoinToken, Membership, SecretKey, TokenSecret};
-use crate::session::SessionLimits;
+use crate::stream::StreamLimits;
 use crate::testing::Rng;
 use crate::trust::{MemberKeys, PeerClass};
 
@@ -97,7 +97,7 @@ impl End {
 impl Link {
     /// Sends bytes that no honest link sends.
     fn seal_raw(&mut self, bytes: &[u8], out: &mut SendBuf) {
-        self.session.seal(&Outgoing::raw(bytes), out).expect("open");
+        self.stream.seal(&Outgoing::raw(bytes), out).expect("open");
     }
 }
 
@@ -122,7 +122,7 @@ fn members() -> Arc<MemberKeys> {
 }
 
 fn endpoint(seed: u8, keys: &Arc<MemberKeys>) -> Endpoint {
-    Endpoint::new(&key(seed), keys.clone(), SessionLimits::default())
+    Endpoint::new(&key(seed), keys.clone(), StreamLimits::default())
 }
 
 fn greeter(peer: u64) -> Greeter {
@@ -177,11 +177,11 @@ fn nothing_is_sent_before_the_hello_was_answered() {
     dialler.receive(&acceptor.take(), &mut || usize::MAX);
     assert_eq!(dialler.link.status(), LinkStatus::Greeting);
     let error = dialler.link.seal(&Outgoing::new(), &mut dialler.out);
-    assert_eq!(error, Err(LinkError::Session(SessionError::NotOpen)));
-    let limit = SessionLimits::default().handshake_ns_max;
-    assert!(dialler.link.is_late(limit) && !dialler.link.is_late(limit - 1));
+    assert_eq!(error, Err(LinkError::Stream(StreamError::NotOpen)));
+    let limit = StreamLimits::default().handshake_ns_max;
+    assert!(dialler.link.is_timed_out(limit) && !dialler.link.is_timed_out(limit - 1));
     pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert!(!dialler.link.is_late(u64::MAX));
+    assert!(!dialler.link.is_timed_out(u64::MAX));
 }
 
 #[test]
@@ -237,10 +237,10 @@ fn a_goodbye_has_a_reason() {
     pump(&mut dialler, &mut acceptor, || usize::MAX);
     assert_eq!(dialler.link.goaway(), Some(GoawayReason::Removed));
     assert_eq!(dialler.link.status(), LinkStatus::Closed);
-    assert!(!dialler.link.is_cut());
+    assert!(!dialler.link.ended_abruptly());
     let (mut dialler, mut acceptor) = pair(Purpose::Api, greeter(1));
     pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert!(dialler.link.is_cut(), "a connection that just ends was cut");
+    assert!(dialler.link.ended_abruptly(), "a connection that just ends was cut");
 }
 
 /// A member that went mad: proper TLS, and anything inside.
@@ -360,7 +360,7 @@ fn a_stranger_with_a_token_becomes_a_member() {
     let (mut joiner, mut acceptor) = joining(server.sign(&authority).to_vec(), Purpose::Join);
     pump(&mut joiner, &mut acceptor, || usize::MAX);
     let answered = joiner.link.peer().expect("open");
-    assert_eq!(token.vouches_for(joiner.link.credential(), &answered.key), Some(server));
+    assert_eq!(token.verify_membership(joiner.link.credential(), &answered.key), Some(server));
 
     let stranger = key(66).public();
     let request = JoinRequest::new(&CLUSTER, &token.secret, &stranger, b"p4".to_vec());
@@ -369,7 +369,7 @@ fn a_stranger_with_a_token_becomes_a_member() {
     });
     pump(&mut joiner, &mut acceptor, || usize::MAX);
     let (Kind::Join, meta) = &acceptor.host.opaque[0] else { panic!("a join") };
-    let PeerClass::Stranger(shown) = acceptor.link.peer().expect("open").class else {
+    let PeerClass::NonMember(shown) = acceptor.link.peer().expect("open").class else {
         panic!("a stranger")
     };
     let request = JoinRequest::decode(meta).expect("right");
@@ -384,7 +384,7 @@ fn a_stranger_with_a_token_becomes_a_member() {
     pump(&mut joiner, &mut acceptor, || usize::MAX);
     let (Kind::JoinReply, meta) = &joiner.host.opaque[0] else { panic!("a join reply") };
     let Ok(JoinReply::Welcome { membership, .. }) = JoinReply::decode(meta) else { panic!() };
-    assert_eq!(token.welcomes(&membership, &stranger), Some(member));
+    assert_eq!(token.verify_membership(&membership, &stranger), Some(member));
 
     joiner.send(|out| {
         out.push(Header::new(Kind::Join, 2), &request.encode().unwrap()).expect("fits")
@@ -399,7 +399,7 @@ fn a_stranger_that_wants_anything_else_is_refused() {
     for purpose in [Purpose::Raft, Purpose::Meta, Purpose::Api, Purpose::Replication(DiskId(1))] {
         let (mut joiner, mut acceptor) = joining(b"credential".to_vec(), purpose);
         pump(&mut joiner, &mut acceptor, || usize::MAX);
-        assert_eq!(joiner.error, Some(LinkError::Refused(HelloRefusal::Stranger)));
+        assert_eq!(joiner.error, Some(LinkError::Refused(HelloRefusal::NonMember)));
         assert!(joiner.link.credential().is_empty(), "and is shown nothing");
     }
     let (mut joiner, mut acceptor) = joining(Vec::new(), Purpose::Join);

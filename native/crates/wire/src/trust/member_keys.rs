@@ -15,7 +15,7 @@ pub enum PeerClass {
     /// Was one, and is told so: nothing else is said to it, and nothing but its hello is read.
     Removed(PeerId),
     /// Owns this key and is not a member: may show a token, nothing else.
-    Stranger(PublicKey),
+    NonMember(PublicKey),
 }
 
 /// Shared by all connections of a process and replaced as a whole with each new map. A removed
@@ -60,7 +60,7 @@ impl MemberKeys {
             return PeerClass::Member(*peer);
         }
         let removed = self.removed.read().unwrap_or_else(PoisonError::into_inner).clone();
-        removed.get(&key).map_or(PeerClass::Stranger(key), |peer| PeerClass::Removed(*peer))
+        removed.get(&key).map_or(PeerClass::NonMember(key), |peer| PeerClass::Removed(*peer))
     }
 
     pub fn key_of(&self, peer: PeerId) -> Option<PublicKey> {

@@ -109,8 +109,10 @@ impl ClientCertVerifier for ClientVerifier {
     ) -> Result<ClientCertVerified, Error> {
         match self.keys.class_of(key_of(end, others)?) {
             PeerClass::Member(_) | PeerClass::Removed(_) => Ok(ClientCertVerified::assertion()),
-            PeerClass::Stranger(_) if self.keys.joins_open() => Ok(ClientCertVerified::assertion()),
-            PeerClass::Stranger(_) => Err(CertificateError::ApplicationVerificationFailure.into()),
+            PeerClass::NonMember(_) if self.keys.joins_open() => {
+                Ok(ClientCertVerified::assertion())
+            }
+            PeerClass::NonMember(_) => Err(CertificateError::ApplicationVerificationFailure.into()),
         }
     }
 

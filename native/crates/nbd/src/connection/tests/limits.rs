@@ -35,9 +35,9 @@ fn payloads_wait_for_room_but_one_always_fits() {
 #[test]
 fn clients_share_their_memory_and_none_waits_for_another() {
     const READ_BYTES: u32 = 512 << 10;
-    let allowance = Allowance::new(8 * u64::from(READ_BYTES));
+    let budget = MemoryBudget::new(8 * u64::from(READ_BYTES));
     let greedy = || {
-        let mut connection = open("db0", false, Limits::default()).within(allowance.clone());
+        let mut connection = open("db0", false, Limits::default()).with_budget(budget.clone());
         connection.feed(&request(cmd::READ, 0, 1, 0, READ_BYTES).repeat(20));
         connection
     };

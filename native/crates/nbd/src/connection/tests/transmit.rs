@@ -235,7 +235,7 @@ fn huge_reads_overflow_and_huge_writes_close() {
         }
     }
     let mut connection = open("db0", true, Limits::default());
-    connection.phase = Phase::Transmission(Session {
+    connection.phase = Phase::Transmission(Negotiated {
         export: Big.find("").unwrap(),
         structured: true,
         block_status: true,

@@ -9,7 +9,7 @@ use shoal_types::PeerId;
 use shoal_types::buffer::BufferPool;
 use shoal_wire::hello::Greeter;
 use shoal_wire::identity::{SecretKey, TokenSecret};
-use shoal_wire::session::{Endpoint, SessionLimits};
+use shoal_wire::stream::{Endpoint, StreamLimits};
 use shoal_wire::trust::{Dial, MemberKeys};
 
 use super::*;
@@ -48,7 +48,7 @@ fn key(peer: u64) -> SecretKey {
 /// Returns the trust root and membership of `peer`, in a cluster of peers 1 and 2.
 fn trust(peer: u64) -> (Arc<TrustRoot>, Membership) {
     let keys = MemberKeys::new([1, 2].map(|id| (key(id).public(), PeerId(id))));
-    let endpoint = Endpoint::new(&key(peer), keys.clone(), SessionLimits::default());
+    let endpoint = Endpoint::new(&key(peer), keys.clone(), StreamLimits::default());
     let trust = Arc::new(TrustRoot::new(endpoint, keys, BufferPool::new(1 << 20)));
     let greeter = Greeter::new(CLUSTER, 1, PeerId(peer), peer);
     let membership = Membership { greeter, credential: Vec::new() };

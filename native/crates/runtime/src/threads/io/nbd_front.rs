@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use io_uring::{opcode, types};
 use shoal_engine::head::{ClientError, ClientOp, ClientReply};
-use shoal_nbd::{Allowance, Connection, Event, Limits, Request, Tag as NbdTag};
+use shoal_nbd::{Connection, Event, Limits, MemoryBudget, Request, Tag as NbdTag};
 use shoal_types::buffer::BufferPool;
 use slab::Slab;
 
@@ -75,7 +75,7 @@ pub struct NbdFront {
     directory: Arc<ExportDirectory>,
     pool: BufferPool,
     /// The memory budget of all clients accepted by this thread, including moved ones.
-    allowance: Arc<Allowance>,
+    budget: Arc<MemoryBudget>,
     listener: Option<UnixListener>,
     /// The ring key of the accept in flight.
     accepting: Option<usize>,
@@ -98,7 +98,7 @@ impl NbdFront {
             thread,
             directory,
             // The budget equals the pool's idle limit, which is a share of the peer's memory.
-            allowance: Allowance::new(pool.idle_bytes_max() as u64),
+            budget: MemoryBudget::new(pool.idle_bytes_max() as u64),
             pool,
             listener: None,
             accepting: None,
@@ -139,7 +139,7 @@ impl NbdFront {
         if Arc::strong_count(&self.tokens) <= CLIENTS_MAX {
             let exports = self.directory.clone();
             let connection = Connection::new(exports, Limits::default(), self.pool.clone());
-            let key = self.insert(socket, connection.within(self.allowance.clone()));
+            let key = self.insert(socket, connection.with_budget(self.budget.clone()));
             self.clients[key].token = Some(self.tokens.clone());
             self.clients[key].accepted_at_us = Some(now_us);
             self.accepted.push_back((now_us, key));

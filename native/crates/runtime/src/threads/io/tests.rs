@@ -9,7 +9,7 @@ use shoal_engine::head::{HeadConfig, HeadTiming, OpTrace};
 use shoal_nbd::{BlockSizes, Connection, Export, Limits};
 use shoal_types::{LayerId, LineageId, PolicyId, VolumeId};
 use shoal_wire::identity::SecretKey;
-use shoal_wire::session::{Endpoint, SessionLimits};
+use shoal_wire::stream::{Endpoint, StreamLimits};
 use shoal_wire::trust::MemberKeys;
 
 use super::*;
@@ -30,7 +30,7 @@ fn thread() -> IoThread {
     let (sender, inbox) = mailbox().unwrap();
     let (pool, keys) = (BufferPool::new(1 << 20), MemberKeys::new([]));
     let identity = SecretKey::generate().unwrap();
-    let endpoint = Endpoint::new(&identity, keys.clone(), SessionLimits::default());
+    let endpoint = Endpoint::new(&identity, keys.clone(), StreamLimits::default());
     let dialer = Arc::new(Dialer::new(Arc::new(TrustRoot::new(endpoint, keys, pool.clone()))));
     let directory = Arc::new(ExportDirectory::default());
     directory.insert(ExportTarget { export: export(), thread: 0, head: HEAD });

@@ -83,12 +83,16 @@ fn addresses_that_no_token_can_hold_are_refused() {
 fn the_joiner_trusts_only_a_member_of_the_tokens_cluster() {
     let (token, server) = (token(), key(3).public());
     let record = membership().sign(&key(9));
-    assert_eq!(token.vouches_for(&record, &server), Some(membership()));
-    assert_eq!(token.vouches_for(&record, &key(4).public()), None, "a stolen credential");
-    assert_eq!(token.vouches_for(&membership().sign(&key(8)), &server), None, "own authority");
+    assert_eq!(token.verify_membership(&record, &server), Some(membership()));
+    assert_eq!(token.verify_membership(&record, &key(4).public()), None, "a stolen credential");
+    assert_eq!(
+        token.verify_membership(&membership().sign(&key(8)), &server),
+        None,
+        "own authority"
+    );
     let elsewhere = Membership { cluster: [6; 16], ..membership() }.sign(&key(9));
-    assert_eq!(token.vouches_for(&elsewhere, &server), None);
-    assert_eq!(token.vouches_for(&[], &server), None);
+    assert_eq!(token.verify_membership(&elsewhere, &server), None);
+    assert_eq!(token.verify_membership(&[], &server), None);
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn write(queue: &Queue, request: &Request, pool: &BufferPool) -> io::Result<Clie
     let end = lead + data_bytes(request) as usize;
     let mut buffer = pool.take(end);
     buffer.extend_zeros(lead);
-    queue.take_uninit(request.tag, &mut buffer.spare_mut()[..end - lead])?;
+    queue.copy_from_request_uninit(request.tag, &mut buffer.spare_mut()[..end - lead])?;
     // SAFETY: the buffer holds `lead` zeros, followed by the bytes that the kernel just copied.
     unsafe { buffer.set_len(end) };
     Ok(ClientOp::Write { offset: request.offset, data: buffer.freeze().slice(lead..) })
@@ -66,8 +66,8 @@ pub fn give(queue: &mut Queue, request: &Request, segments: &[Segment]) -> Resul
     let total: usize = segments.iter().map(Segment::len).sum();
     assert_eq!(total as u64, request.len, "a read is answered whole");
     let given = match segments {
-        [Segment::Data(data)] => queue.give(request.tag, 0, data),
-        segments => queue.give_pieces(request.tag, 0, &pieces(segments)),
+        [Segment::Data(data)] => queue.copy_to_request(request.tag, 0, data),
+        segments => queue.copy_to_request_vectored(request.tag, 0, &pieces(segments)),
     };
     given.map(|()| total as u32).map_err(|error| error.raw_os_error().unwrap_or(libc::EIO))
 }

@@ -10,7 +10,7 @@ use shoal_engine::head::Segment;
 use shoal_types::rng::SeededRng;
 use shoal_ublk::device_info::DeviceState;
 use shoal_ublk::device_spec::DeviceSpec;
-use shoal_ublk::{Device, DeviceInfo, OwnerTag, uapi};
+use shoal_ublk::{Device, DeviceInfo, OwnerTag};
 
 use super::*;
 use crate::ring::{Mailbox, mailbox};
@@ -246,7 +246,7 @@ fn a_late_answer_outlives_the_device() {
     let (_, op) = fixture.submitted()[0];
     fixture.front.fence(VOLUMES[0], &mut fixture.reactor);
     for tag in 0..DEPTH {
-        let result = uapi::RESULT_ABORT;
+        let result = -libc::ENODEV;
         fixture.front.on_cqe(0, tag, result, &mut fixture.reactor, &mut fixture.actions);
     }
     assert_eq!(fixture.front.devices.len(), 1, "the device is released");

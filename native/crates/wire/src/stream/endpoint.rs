@@ -9,12 +9,12 @@ use rustls::server::UnbufferedServerConnection;
 
 use super::incoming::Incoming;
 use super::tls::Tls;
-use super::{RECORD_BYTES_MAX, Status, TlsSession};
+use super::{RECORD_BYTES_MAX, Status, TlsStream};
 use crate::identity::SecretKey;
 use crate::trust::{Dial, MemberKeys, TlsIdentity, client_config, server_config};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SessionLimits {
+pub struct StreamLimits {
     /// Most received bytes until a handshake must have ended; a right one has under 4 KiB.
     pub handshake_bytes_max: usize,
     /// Longest time until a handshake must have ended.
@@ -24,7 +24,7 @@ pub struct SessionLimits {
     pub receive_bytes: usize,
 }
 
-impl Default for SessionLimits {
+impl Default for StreamLimits {
     fn default() -> Self {
         Self {
             handshake_bytes_max: 16 << 10,
@@ -40,34 +40,34 @@ pub struct Endpoint {
     identity: TlsIdentity,
     keys: Arc<MemberKeys>,
     server: Arc<ServerConfig>,
-    limits: SessionLimits,
+    limits: StreamLimits,
 }
 
 impl Endpoint {
-    pub fn new(key: &SecretKey, keys: Arc<MemberKeys>, limits: SessionLimits) -> Self {
+    pub fn new(key: &SecretKey, keys: Arc<MemberKeys>, limits: StreamLimits) -> Self {
         let identity = TlsIdentity::new(key);
         let server = server_config(&identity, keys.clone());
         Self { identity, keys, server, limits }
     }
 
     /// A session that we dial. `advance` then gives the first bytes to send.
-    pub fn dial(&self, dial: Dial, now_ns: u64) -> TlsSession {
+    pub fn dial(&self, dial: Dial, now_ns: u64) -> TlsStream {
         // The name is part of the library's interface; it is neither sent nor checked.
         let name = ServerName::try_from("shoal").expect("a legal name");
         let config = client_config(&self.identity, dial);
         let tls = UnbufferedClientConnection::new(config, name).expect("the configuration is ours");
-        self.session(Tls::Client(tls), Some(dial), now_ns)
+        self.stream(Tls::Client(tls), Some(dial), now_ns)
     }
 
     /// A session that somebody dialled.
-    pub fn accept(&self, now_ns: u64) -> TlsSession {
+    pub fn accept(&self, now_ns: u64) -> TlsStream {
         let config = self.server.clone();
         let tls = UnbufferedServerConnection::new(config).expect("the configuration is ours");
-        self.session(Tls::Server(tls), None, now_ns)
+        self.stream(Tls::Server(tls), None, now_ns)
     }
 
-    fn session(&self, tls: Tls, dial: Option<Dial>, now_ns: u64) -> TlsSession {
-        TlsSession {
+    fn stream(&self, tls: Tls, dial: Option<Dial>, now_ns: u64) -> TlsStream {
+        TlsStream {
             tls,
             keys: self.keys.clone(),
             dial,

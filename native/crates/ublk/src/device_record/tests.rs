@@ -38,7 +38,7 @@ fn a_record_comes_back_as_it_was() {
 /// The format is fixed: a change of these bytes needs a new version.
 #[test]
 fn the_bytes_are_the_golden_ones() {
-    let golden = include_str!("../../../../test/golden/ublk-device.txt");
+    let golden = include_str!("../../../../../test/golden/ublk-device.txt");
     let fenced = record();
     let read_only = DeviceRecord {
         device: u32::MAX,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use rustls::unbuffered::{ConnectionState, UnbufferedStatus};
 
-pub use endpoint::{Endpoint, SessionLimits};
+pub use endpoint::{Endpoint, StreamLimits};
 use incoming::Incoming;
 pub use send_buf::SendBuf;
 use tls::{Tls, Writer};
@@ -40,14 +40,14 @@ pub enum Status {
 
 /// Why a session ended. What the other side may know is already in the `SendBuf` as an alert.
 #[derive(Clone, Debug, PartialEq)]
-pub enum SessionError {
+pub enum StreamError {
     Tls(rustls::Error),
     /// More handshake bytes than any right one has.
     HandshakeTooLong {
         max: usize,
     },
     /// The key is not a member's, and it did not come to join.
-    Stranger(PublicKey),
+    NonMember(PublicKey),
     /// The other side does not say that it speaks our protocol.
     Protocol,
     /// The plaintext was refused by whoever got it, who knows why.
@@ -56,7 +56,7 @@ pub enum SessionError {
     NotOpen,
 }
 
-impl SessionError {
+impl StreamError {
     /// The other side looked at our key, and wants nothing of us.
     pub fn is_denial(&self) -> bool {
         let denied = rustls::Error::AlertReceived(rustls::AlertDescription::AccessDenied);
@@ -75,12 +75,12 @@ pub struct Peer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused;
 
-pub struct TlsSession {
+pub struct TlsStream {
     tls: Tls,
     keys: Arc<MemberKeys>,
     /// Set on the dialling side.
     dial: Option<Dial>,
-    limits: SessionLimits,
+    limits: StreamLimits,
     deadline_ns: u64,
     incoming: Incoming,
     handshake_bytes: usize,
@@ -100,7 +100,7 @@ enum Step {
     Closed,
 }
 
-impl TlsSession {
+impl TlsStream {
     pub fn status(&self) -> Status {
         self.status
     }
@@ -121,7 +121,7 @@ impl TlsSession {
     }
 
     /// Whether the handshake did not end in time.
-    pub fn is_late(&self, now_ns: u64) -> bool {
+    pub fn is_timed_out(&self, now_ns: u64) -> bool {
         self.status == Status::Handshaking && now_ns >= self.deadline_ns
     }
 
@@ -156,7 +156,7 @@ impl TlsSession {
         &mut self,
         out: &mut SendBuf,
         mut sink: impl FnMut(&Peer, &[u8]) -> Result<(), Refused>,
-    ) -> Result<Status, SessionError> {
+    ) -> Result<Status, StreamError> {
         if self.status == Status::Closed {
             return Ok(Status::Closed);
         }
@@ -164,7 +164,7 @@ impl TlsSession {
             Ok(()) => Ok(self.status),
             Err(error) => {
                 match error {
-                    SessionError::Tls(_) => self.tls.flush(out),
+                    StreamError::Tls(_) => self.tls.flush(out),
                     _ => self.tls.close(&mut self.incoming, out),
                 }
                 self.status = Status::Closed;
@@ -174,9 +174,9 @@ impl TlsSession {
     }
 
     /// Encrypts frames. Small parts share records; block data of whole records is read in place.
-    pub fn seal(&mut self, frames: &Outgoing, out: &mut SendBuf) -> Result<(), SessionError> {
+    pub fn seal(&mut self, frames: &Outgoing, out: &mut SendBuf) -> Result<(), StreamError> {
         if !matches!(self.status, Status::Open | Status::PeerClosed) {
-            return Err(SessionError::NotOpen);
+            return Err(StreamError::NotOpen);
         }
         let mut staging = std::mem::take(&mut self.staging);
         let result = self.tls.write(&mut self.incoming, out, &mut |writer, out| {
@@ -186,16 +186,16 @@ impl TlsSession {
             flush(&mut staging, writer, out)
         });
         self.staging = staging;
-        result.map_err(SessionError::Tls)
+        result.map_err(StreamError::Tls)
     }
 
     /// Takes new keys for both directions, under traffic. Needed by no limit (the TLS library keeps
     /// those of AES-GCM by itself), but a long-lived connection may want it.
-    pub fn refresh_keys(&mut self, out: &mut SendBuf) -> Result<(), SessionError> {
+    pub fn refresh_keys(&mut self, out: &mut SendBuf) -> Result<(), StreamError> {
         if self.status != Status::Open {
-            return Err(SessionError::NotOpen);
+            return Err(StreamError::NotOpen);
         }
-        self.tls.refresh_keys(&mut self.incoming, out).map_err(SessionError::Tls)
+        self.tls.refresh_keys(&mut self.incoming, out).map_err(StreamError::Tls)
     }
 
     /// Says that nothing more comes, and ends the session: send what is in `out`, then drop it.
@@ -210,12 +210,12 @@ impl TlsSession {
         &mut self,
         out: &mut SendBuf,
         sink: &mut impl FnMut(&Peer, &[u8]) -> Result<(), Refused>,
-    ) -> Result<(), SessionError> {
+    ) -> Result<(), StreamError> {
         loop {
             if self.status == Status::Handshaking {
                 if self.handshake_bytes > self.limits.handshake_bytes_max {
                     let max = self.limits.handshake_bytes_max;
-                    return Err(SessionError::HandshakeTooLong { max });
+                    return Err(StreamError::HandshakeTooLong { max });
                 }
                 if !self.tls.is_handshaking() {
                     self.finish_handshake()?;
@@ -246,22 +246,22 @@ impl TlsSession {
 
     /// WHO IS ON THE OTHER SIDE IS SETTLED HERE, before the first byte of plaintext is handed on.
     /// The set of members is asked once more: it may have changed during the handshake.
-    fn finish_handshake(&mut self) -> Result<(), SessionError> {
+    fn finish_handshake(&mut self) -> Result<(), StreamError> {
         let key = self.tls.peer_certificate().and_then(certificate::public_key);
-        let key = key.ok_or(SessionError::Protocol)?;
+        let key = key.ok_or(StreamError::Protocol)?;
         let joins = match self.tls.alpn() {
             Some(alpn) if alpn == ALPN_PEER => false,
             Some(alpn) if alpn == ALPN_JOIN => true,
-            _ => return Err(SessionError::Protocol),
+            _ => return Err(StreamError::Protocol),
         };
         let class = match (self.dial, joins) {
             // The dialling joiner knows no members: whoever answers must show its credential.
-            (Some(Dial::Join), true) => PeerClass::Stranger(key),
+            (Some(Dial::Join), true) => PeerClass::NonMember(key),
             (Some(Dial::Member(expected)), false) if expected == key => self.keys.class_of(key),
-            (Some(_), _) => return Err(SessionError::Protocol),
+            (Some(_), _) => return Err(StreamError::Protocol),
             (None, _) => match self.keys.class_of(key) {
                 // It comes with a token, as anybody may.
-                PeerClass::Removed(_) if joins => PeerClass::Stranger(key),
+                PeerClass::Removed(_) if joins => PeerClass::NonMember(key),
                 class => class,
             },
         };
@@ -269,10 +269,10 @@ impl TlsSession {
             // Also to join: it may never have learned that it was admitted.
             PeerClass::Member(_) => true,
             PeerClass::Removed(_) => self.dial.is_none(),
-            PeerClass::Stranger(_) => joins && (self.dial.is_some() || self.keys.joins_open()),
+            PeerClass::NonMember(_) => joins && (self.dial.is_some() || self.keys.joins_open()),
         };
         if !is_welcome {
-            return Err(SessionError::Stranger(key));
+            return Err(StreamError::NonMember(key));
         }
         self.peer = Some(Peer { key, class });
         self.status = Status::Open;
@@ -320,27 +320,27 @@ fn handle<D>(
     peer: Option<&Peer>,
     out: &mut SendBuf,
     sink: &mut impl FnMut(&Peer, &[u8]) -> Result<(), Refused>,
-) -> (usize, Result<Step, SessionError>) {
+) -> (usize, Result<Step, StreamError>) {
     let UnbufferedStatus { mut discard, state } = status;
     let step = match state {
-        Err(error) => Err(SessionError::Tls(error)),
+        Err(error) => Err(StreamError::Tls(error)),
         Ok(ConnectionState::ReadTraffic(mut traffic)) => match peer {
             None => Ok(Step::CheckPeer),
             Some(peer) => loop {
                 match traffic.next_record() {
                     None => break Ok(Step::Again),
-                    Some(Err(error)) => break Err(SessionError::Tls(error)),
+                    Some(Err(error)) => break Err(StreamError::Tls(error)),
                     Some(Ok(record)) => {
                         discard += record.discard;
                         if sink(peer, record.payload).is_err() {
-                            break Err(SessionError::Refused);
+                            break Err(StreamError::Refused);
                         }
                     }
                 }
             },
         },
         Ok(ConnectionState::EncodeTlsData(mut data)) => {
-            out.encode(&mut data).map(|()| Step::Again).map_err(SessionError::Tls)
+            out.encode(&mut data).map(|()| Step::Again).map_err(StreamError::Tls)
         }
         Ok(ConnectionState::TransmitTlsData(data)) => {
             data.done();
@@ -352,18 +352,18 @@ fn handle<D>(
         Ok(ConnectionState::PeerClosed) => Ok(Step::PeerClosed),
         Ok(ConnectionState::Closed) => Ok(Step::Closed),
         // Early data, and states of later versions of the library: never asked for.
-        Ok(_) => Err(SessionError::Protocol),
+        Ok(_) => Err(StreamError::Protocol),
     };
     (discard, step)
 }
 
-impl fmt::Debug for TlsSession {
+impl fmt::Debug for TlsStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "TlsSession({:?}, {:?})", self.status, self.peer)
+        write!(f, "TlsStream({:?}, {:?})", self.status, self.peer)
     }
 }
 
-impl fmt::Display for SessionError {
+impl fmt::Display for StreamError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             // What our own verifiers say of a key.
@@ -372,12 +372,12 @@ impl fmt::Display for SessionError {
             )) => write!(f, "its key is not that of a member"),
             Self::Tls(error) => error.fmt(f),
             Self::HandshakeTooLong { max } => write!(f, "a handshake of more than {max} bytes"),
-            Self::Stranger(key) => write!(f, "{key} is not a member"),
+            Self::NonMember(key) => write!(f, "{key} is not a member"),
             Self::Protocol => write!(f, "the other side does not speak Shoal's protocol"),
-            Self::Refused => write!(f, "what the session carried was refused"),
-            Self::NotOpen => write!(f, "the session is not open"),
+            Self::Refused => write!(f, "what the stream carried was refused"),
+            Self::NotOpen => write!(f, "the stream is not open"),
         }
     }
 }
 
-impl std::error::Error for SessionError {}
+impl std::error::Error for StreamError {}

@@ -14,7 +14,7 @@ pub enum ControlError {
     Ring(io::Error),
     Spec(SpecError),
     /// The kernel's driver lacks these features; the device was not made.
-    Lacks(Features),
+    MissingFeatures(Features),
     Refused {
         command: &'static str,
         device: u32,
@@ -56,7 +56,9 @@ impl fmt::Display for ControlError {
             Self::NoDriver(error) => write!(f, "no ublk driver: {error}; try modprobe ublk_drv"),
             Self::Ring(error) => write!(f, "no io_uring for a ublk command: {error}"),
             Self::Spec(error) => error.fmt(f),
-            Self::Lacks(features) => write!(f, "the kernel's ublk lacks {:#x}", features.0),
+            Self::MissingFeatures(features) => {
+                write!(f, "the kernel's ublk lacks {:#x}", features.0)
+            }
             Self::Refused { command, device, errno } => {
                 let reason = io::Error::from_raw_os_error(*errno);
                 write!(f, "{command} of ublk device {device}: {reason}")

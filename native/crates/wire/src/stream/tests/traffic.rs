@@ -28,7 +28,7 @@ fn frames_of_all_sizes_arrive_as_they_were_sent_in_both_directions() {
         } else {
             (&mut acceptor, &mut dialler)
         };
-        from.session.seal(&sent, &mut from.out).expect("open");
+        from.stream.seal(&sent, &mut from.out).expect("open");
         let limit = 1 + rng.below(100_000);
         to.receive(&from.take(), || 1 + rng.below(limit) as usize);
         assert_eq!(to.error, None);
@@ -60,10 +60,10 @@ fn frames_sent_with_the_last_handshake_bytes_are_not_lost() {
     dialler.advance();
     acceptor.receive(&dialler.take(), || usize::MAX);
     dialler.receive(&acceptor.take(), || usize::MAX);
-    assert_eq!(dialler.session.status(), Status::Open);
+    assert_eq!(dialler.stream.status(), Status::Open);
     dialler.send(b"at once").expect("open");
     acceptor.receive(&dialler.take(), || usize::MAX);
-    assert_eq!(acceptor.session.status(), Status::Open);
+    assert_eq!(acceptor.stream.status(), Status::Open);
     assert!(acceptor.plain.ends_with(b"at once"));
 }
 
@@ -74,13 +74,13 @@ fn small_parts_share_records_and_large_data_fills_them() {
     for id in 0..100 {
         out.push(Header::new(Kind::Request, id), b"meta").expect("fits");
     }
-    dialler.session.seal(&out, &mut dialler.out).expect("open");
+    dialler.stream.seal(&out, &mut dialler.out).expect("open");
     assert!(dialler.take().len() < out.len() + 2 * 22);
 
     let data = Bytes::from(vec![1; 1 << 20]);
     out.clear();
     out.push_with(Header::new(Kind::Request, 1), |_| (), |to| to.push(&data)).expect("fits");
-    dialler.session.seal(&out, &mut dialler.out).expect("open");
+    dialler.stream.seal(&out, &mut dialler.out).expect("open");
     assert_eq!(dialler.take().len(), out.len() + (1 + (1 << 20) / RECORD_BYTES_MAX) * 22);
 }
 
@@ -90,20 +90,20 @@ fn payloads_decoded_from_a_session_are_aligned() {
     let data = Bytes::from(Rng::new(2).bytes(256 << 10));
     let mut out = Outgoing::new();
     out.push_with(Header::new(Kind::Request, 1), |_| (), |to| to.push(&data)).expect("fits");
-    dialler.session.seal(&out, &mut dialler.out).expect("open");
+    dialler.stream.seal(&out, &mut dialler.out).expect("open");
     let mut decoder = FrameDecoder::new(Gate::REQUESTS, BufferPool::new(1 << 20));
     let mut payload = None;
     let bytes = dialler.take();
     let mut rest = &bytes[..];
     while !rest.is_empty() {
-        rest = &rest[acceptor.session.feed(rest)..];
+        rest = &rest[acceptor.stream.feed(rest)..];
         let sink = |_: &Peer, mut plain: &[u8]| {
             while let Some(frame) = decoder.next(&mut plain).expect("right") {
                 payload = Some(frame.payload);
             }
             Ok(())
         };
-        acceptor.session.advance(&mut acceptor.out, sink).expect("right");
+        acceptor.stream.advance(&mut acceptor.out, sink).expect("right");
     }
     let payload = payload.expect("one frame");
     assert!(shoal_types::buffer::is_aligned(&payload));
@@ -114,14 +114,14 @@ fn payloads_decoded_from_a_session_are_aligned() {
 fn a_close_is_told_and_what_was_sent_before_still_arrives() {
     let (mut dialler, mut acceptor) = open_pair();
     dialler.send(b"last words").expect("open");
-    dialler.session.close(&mut dialler.out);
-    assert_eq!(dialler.send(b"more"), Err(SessionError::NotOpen));
+    dialler.stream.close(&mut dialler.out);
+    assert_eq!(dialler.send(b"more"), Err(StreamError::NotOpen));
     acceptor.receive(&dialler.take(), || usize::MAX);
     assert!(acceptor.plain.ends_with(b"last words"));
-    assert_eq!(acceptor.session.status(), Status::PeerClosed);
+    assert_eq!(acceptor.stream.status(), Status::PeerClosed);
     acceptor.send(b"still heard by nobody").expect("our direction is open");
-    acceptor.session.close(&mut acceptor.out);
-    assert_eq!(acceptor.session.status(), Status::Closed);
+    acceptor.stream.close(&mut acceptor.out);
+    assert_eq!(acceptor.stream.status(), Status::Closed);
     assert!(!acceptor.out.is_empty());
 }
 
@@ -130,12 +130,12 @@ fn refused_plaintext_ends_the_session() {
     let (mut dialler, mut acceptor) = open_pair();
     dialler.send(b"fine for TLS").expect("open");
     let bytes = dialler.take();
-    acceptor.session.feed(&bytes);
-    let error = acceptor.session.advance(&mut acceptor.out, |_, _| Err(Refused));
-    assert_eq!(error, Err(SessionError::Refused));
-    assert_eq!(acceptor.session.status(), Status::Closed);
+    acceptor.stream.feed(&bytes);
+    let error = acceptor.stream.advance(&mut acceptor.out, |_, _| Err(Refused));
+    assert_eq!(error, Err(StreamError::Refused));
+    assert_eq!(acceptor.stream.status(), Status::Closed);
     dialler.receive(&acceptor.take(), || usize::MAX);
-    assert_eq!(dialler.session.status(), Status::PeerClosed);
+    assert_eq!(dialler.stream.status(), Status::PeerClosed);
 }
 
 #[test]
@@ -150,10 +150,10 @@ fn keys_change_under_traffic_and_nothing_is_lost() {
             (&mut acceptor, &mut expected_back)
         };
         let sent = Outgoing::raw(&rng.bytes(1 + (round as usize * 97) % 5000));
-        from.session.seal(&sent, &mut from.out).expect("open");
+        from.stream.seal(&sent, &mut from.out).expect("open");
         expected.extend_from_slice(&sent.to_vec());
         if rng.below(4) == 0 {
-            from.session.refresh_keys(&mut from.out).expect("open");
+            from.stream.refresh_keys(&mut from.out).expect("open");
         }
         if rng.flip() {
             let (forth, back) = (dialler.take(), acceptor.take());
@@ -172,7 +172,7 @@ fn frames_are_sealed_while_a_record_is_half_received() {
     let (mut dialler, mut acceptor) = open_pair();
     for _ in 0..200 {
         dialler.send(&[1; 500]).expect("open");
-        dialler.session.refresh_keys(&mut dialler.out).expect("open");
+        dialler.stream.refresh_keys(&mut dialler.out).expect("open");
         let bytes = dialler.take();
         let cut = 1 + rng.below(bytes.len() as u64 - 1) as usize;
         acceptor.receive(&bytes[..cut], || usize::MAX);

@@ -9,32 +9,32 @@ const OWN_BYTES: u64 = 256 << 10;
 /// Payload of requests in flight and of answers not yet sent. A connection that finds it used up goes
 /// on with one request at a time: NOBODY WAITS FOR ANOTHER CLIENT, which may never read its answers.
 #[derive(Debug)]
-pub struct Allowance {
+pub struct MemoryBudget {
     bytes_max: u64,
-    lent: AtomicU64,
+    reserved: AtomicU64,
 }
 
-impl Allowance {
+impl MemoryBudget {
     pub fn new(bytes_max: u64) -> Arc<Self> {
-        Arc::new(Self { bytes_max, lent: AtomicU64::new(0) })
+        Arc::new(Self { bytes_max, reserved: AtomicU64::new(0) })
     }
 }
 
 /// What one connection has of it; given back when it is dropped.
-pub(crate) struct Loan {
-    allowance: Arc<Allowance>,
+pub(crate) struct Reservation {
+    budget: Arc<MemoryBudget>,
     bytes: u64,
 }
 
-impl Loan {
-    pub fn new(allowance: Arc<Allowance>) -> Self {
-        Self { allowance, bytes: 0 }
+impl Reservation {
+    pub fn new(budget: Arc<MemoryBudget>) -> Self {
+        Self { budget, bytes: 0 }
     }
 
     /// Whether the connection may hold so many bytes in all.
     pub fn allows(&self, held: u64) -> bool {
         let more = held.saturating_sub(OWN_BYTES + self.bytes);
-        more == 0 || self.allowance.lent.load(Ordering::Relaxed) + more <= self.allowance.bytes_max
+        more == 0 || self.budget.reserved.load(Ordering::Relaxed) + more <= self.budget.bytes_max
     }
 
     /// The connection holds so many bytes now.
@@ -42,12 +42,12 @@ impl Loan {
         let bytes = held.saturating_sub(OWN_BYTES);
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes != before {
-            self.allowance.lent.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+            self.budget.reserved.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
         }
     }
 }
 
-impl Drop for Loan {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.set(0);
     }

@@ -3,7 +3,7 @@
 use crate::request::Tag;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Flight {
+pub struct InFlight {
     pub cookie: u64,
     pub command: u16,
     pub flags: u16,
@@ -19,13 +19,13 @@ pub struct Flight {
 
 /// Slots are reused, tags are not: the upper half of a tag counts the uses of its slot.
 #[derive(Default)]
-pub struct Flights {
-    slots: Vec<(u32, Option<Flight>)>,
+pub struct InFlightTable {
+    slots: Vec<(u32, Option<InFlight>)>,
     free: Vec<u32>,
     cost: u64,
 }
 
-impl Flights {
+impl InFlightTable {
     pub fn len(&self) -> usize {
         self.slots.len() - self.free.len()
     }
@@ -38,20 +38,20 @@ impl Flights {
         self.cost
     }
 
-    pub fn insert(&mut self, flight: Flight) -> Tag {
-        self.cost += flight.cost;
+    pub fn insert(&mut self, pending: InFlight) -> Tag {
+        self.cost += pending.cost;
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push((0, None));
             self.slots.len() as u32 - 1
         });
         let (uses, place) = &mut self.slots[slot as usize];
         *uses = uses.wrapping_add(1);
-        *place = Some(flight);
+        *place = Some(pending);
         Tag(u64::from(*uses) << 32 | u64::from(slot))
     }
 
     /// Panics on a tag that was answered already: an answer given twice is a broken invariant.
-    pub fn get_mut(&mut self, tag: Tag) -> &mut Flight {
+    pub fn get_mut(&mut self, tag: Tag) -> &mut InFlight {
         let (uses, place) = &mut self.slots[tag.0 as u32 as usize];
         assert!(u64::from(*uses) == tag.0 >> 32, "{tag:?} is answered");
         place.as_mut().unwrap_or_else(|| panic!("{tag:?} is answered"))
@@ -62,12 +62,12 @@ impl Flights {
         self.cost -= cost;
     }
 
-    pub fn remove(&mut self, tag: Tag) -> Flight {
-        let flight = *self.get_mut(tag);
+    pub fn remove(&mut self, tag: Tag) -> InFlight {
+        let pending = *self.get_mut(tag);
         let slot = tag.0 as u32;
         self.slots[slot as usize].1 = None;
         self.free.push(slot);
-        self.cost -= flight.cost;
-        flight
+        self.cost -= pending.cost;
+        pending
     }
 }

@@ -22,8 +22,8 @@ fn ten_thousand_fuzzed_dials_give_no_application_byte() {
         bytes.extend(rng.bytes(noise));
         acceptor.receive(&bytes, || usize::MAX);
         assert!(acceptor.plain.is_empty());
-        assert_eq!(acceptor.session.peer(), None);
-        assert_ne!(acceptor.session.status(), Status::Open);
+        assert_eq!(acceptor.stream.peer(), None);
+        assert_ne!(acceptor.stream.status(), Status::Open);
     }
 }
 
@@ -49,7 +49,7 @@ fn a_mutated_handshake_never_opens_with_a_wrong_peer() {
             dialler.receive(&back, || usize::MAX);
         }
         let one = Peer { key: peer(1).key.public(), class: PeerClass::Member(peer(1).id) };
-        assert!(acceptor.session.peer().is_none_or(|peer| peer == one));
+        assert!(acceptor.stream.peer().is_none_or(|peer| peer == one));
         assert!(acceptor.plain.is_empty() && dialler.plain.is_empty());
     }
 }
@@ -84,7 +84,7 @@ fn a_repeated_or_left_out_record_ends_the_session() {
             acceptor.receive(&second, || usize::MAX);
             assert!(acceptor.plain.is_empty());
         }
-        assert!(matches!(acceptor.error, Some(SessionError::Tls(_))));
+        assert!(matches!(acceptor.error, Some(StreamError::Tls(_))));
     }
 }
 
@@ -99,7 +99,7 @@ fn an_endless_handshake_is_cut_off() {
     record[5..9].fill(0);
     acceptor.receive(&record, || usize::MAX);
     assert!(acceptor.error.is_some());
-    assert_eq!(acceptor.session.status(), Status::Closed);
+    assert_eq!(acceptor.stream.status(), Status::Closed);
 }
 
 #[test]

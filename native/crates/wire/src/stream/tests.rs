@@ -15,15 +15,15 @@ mod traffic;
 
 /// One end of a connection, with all plaintext that it handed on.
 struct End {
-    session: TlsSession,
+    stream: TlsStream,
     out: SendBuf,
     plain: Vec<u8>,
-    error: Option<SessionError>,
+    error: Option<StreamError>,
 }
 
 impl End {
-    fn new(session: TlsSession) -> Self {
-        Self { session, out: SendBuf::new(), plain: Vec::new(), error: None }
+    fn new(stream: TlsStream) -> Self {
+        Self { stream, out: SendBuf::new(), plain: Vec::new(), error: None }
     }
 
     fn advance(&mut self) {
@@ -32,16 +32,16 @@ impl End {
             plain.extend_from_slice(bytes);
             Ok(())
         };
-        if let Err(error) = self.session.advance(&mut self.out, sink) {
+        if let Err(error) = self.stream.advance(&mut self.out, sink) {
             self.error.get_or_insert(error);
         }
     }
 
     /// Takes in `bytes` in pieces of the size that `cut` gives.
     fn receive(&mut self, mut bytes: &[u8], mut cut: impl FnMut() -> usize) {
-        while !bytes.is_empty() && self.session.status() != Status::Closed {
+        while !bytes.is_empty() && self.stream.status() != Status::Closed {
             let count = cut().clamp(1, bytes.len());
-            let taken = self.session.feed(&bytes[..count]);
+            let taken = self.stream.feed(&bytes[..count]);
             bytes = &bytes[taken..];
             self.advance();
         }
@@ -53,10 +53,10 @@ impl End {
         bytes
     }
 
-    fn send(&mut self, bytes: &[u8]) -> Result<(), SessionError> {
+    fn send(&mut self, bytes: &[u8]) -> Result<(), StreamError> {
         let mut frames = Outgoing::new();
         frames.push(Header::new(Kind::Api, 1), bytes).expect("fits");
-        self.session.seal(&frames, &mut self.out)
+        self.stream.seal(&frames, &mut self.out)
     }
 }
 
@@ -87,7 +87,7 @@ fn members(peers: &[&Member]) -> Arc<MemberKeys> {
 }
 
 fn endpoint(peer: &Member, keys: &Arc<MemberKeys>) -> Endpoint {
-    Endpoint::new(&peer.key, keys.clone(), SessionLimits::default())
+    Endpoint::new(&peer.key, keys.clone(), StreamLimits::default())
 }
 
 /// Peers 1 and 2, members of one cluster, 1 dials 2.
@@ -101,7 +101,7 @@ fn pair() -> (End, End) {
 fn open_pair() -> (End, End) {
     let (mut dialler, mut acceptor) = pair();
     pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert_eq!((dialler.session.status(), acceptor.session.status()), (Status::Open, Status::Open));
+    assert_eq!((dialler.stream.status(), acceptor.stream.status()), (Status::Open, Status::Open));
     (dialler, acceptor)
 }
 
@@ -109,24 +109,24 @@ fn open_pair() -> (End, End) {
 fn members_know_each_other_after_the_handshake() {
     let (dialler, acceptor) = open_pair();
     let (one, two) = (peer(1), peer(2));
-    let other = |end: &End| end.session.peer().map(|peer| (peer.key, peer.class));
+    let other = |end: &End| end.stream.peer().map(|peer| (peer.key, peer.class));
     assert_eq!(other(&dialler), Some((two.key.public(), PeerClass::Member(two.id))));
     assert_eq!(other(&acceptor), Some((one.key.public(), PeerClass::Member(one.id))));
-    assert!(acceptor.session.handshake_bytes < 4096, "{}", acceptor.session.handshake_bytes);
-    assert!(!acceptor.session.is_revoked() && !acceptor.session.is_late(u64::MAX));
+    assert!(acceptor.stream.handshake_bytes < 4096, "{}", acceptor.stream.handshake_bytes);
+    assert!(!acceptor.stream.is_revoked() && !acceptor.stream.is_timed_out(u64::MAX));
 }
 
 #[test]
 fn a_handshake_survives_any_fragmentation() {
     let (mut dialler, mut acceptor) = pair();
     pump(&mut dialler, &mut acceptor, || 1);
-    assert_eq!((dialler.session.status(), acceptor.session.status()), (Status::Open, Status::Open));
+    assert_eq!((dialler.stream.status(), acceptor.stream.status()), (Status::Open, Status::Open));
     let mut rng = Rng::new(1);
     for _ in 0..50 {
         let (mut dialler, mut acceptor) = pair();
         pump(&mut dialler, &mut acceptor, || 1 + rng.below(200) as usize);
-        assert_eq!(acceptor.session.status(), Status::Open);
-        assert_eq!(dialler.session.status(), Status::Open);
+        assert_eq!(acceptor.stream.status(), Status::Open);
+        assert_eq!(dialler.stream.status(), Status::Open);
     }
 }
 
@@ -137,10 +137,10 @@ fn the_dialler_refuses_any_key_but_the_one_it_dialled() {
     let mut dialler = End::new(endpoint(&one, &keys).dial(Dial::Member(two.key.public()), 0));
     let mut acceptor = End::new(endpoint(&three, &keys).accept(0));
     pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert!(matches!(dialler.error, Some(SessionError::Tls(_))), "{:?}", dialler.error);
-    assert!(matches!(acceptor.error, Some(SessionError::Tls(_))), "{:?}", acceptor.error);
-    assert_eq!((dialler.session.peer(), acceptor.session.peer()), (None, None));
-    assert_eq!(dialler.send(b"secret"), Err(SessionError::NotOpen));
+    assert!(matches!(dialler.error, Some(StreamError::Tls(_))), "{:?}", dialler.error);
+    assert!(matches!(acceptor.error, Some(StreamError::Tls(_))), "{:?}", acceptor.error);
+    assert_eq!((dialler.stream.peer(), acceptor.stream.peer()), (None, None));
+    assert_eq!(dialler.send(b"secret"), Err(StreamError::NotOpen));
     assert!(dialler.plain.is_empty() && acceptor.plain.is_empty());
 }
 
@@ -162,10 +162,10 @@ fn a_stranger_is_refused_before_any_application_byte() {
     let keys = members(&[&peer(1), &peer(2)]);
     let dial = Dial::Member(peer(2).key.public());
     let (stranger, acceptor) = dial_and_send(&peer(66), dial, &keys);
-    assert!(matches!(acceptor.error, Some(SessionError::Tls(_))), "{:?}", acceptor.error);
-    assert!(matches!(stranger.error, Some(SessionError::Tls(_))), "{:?}", stranger.error);
+    assert!(matches!(acceptor.error, Some(StreamError::Tls(_))), "{:?}", acceptor.error);
+    assert!(matches!(stranger.error, Some(StreamError::Tls(_))), "{:?}", stranger.error);
     assert!(acceptor.plain.is_empty() && stranger.plain.is_empty());
-    assert_eq!(acceptor.session.status(), Status::Closed);
+    assert_eq!(acceptor.stream.status(), Status::Closed);
 }
 
 #[test]
@@ -178,17 +178,17 @@ fn with_a_token_open_a_stranger_gets_in_to_join_and_for_nothing_else() {
     let dial = Dial::Member(peer(2).key.public());
     let (_, acceptor) = dial_and_send(&peer(66), dial, &keys);
     let stranger = peer(66).key.public();
-    assert_eq!(acceptor.error, Some(SessionError::Stranger(stranger)));
+    assert_eq!(acceptor.error, Some(StreamError::NonMember(stranger)));
     assert!(acceptor.plain.is_empty());
 
     let (dialler, acceptor) = dial_and_send(&peer(66), Dial::Join, &keys);
     assert_eq!(acceptor.error, None);
     assert_eq!(
-        acceptor.session.peer(),
-        Some(Peer { key: stranger, class: PeerClass::Stranger(stranger) })
+        acceptor.stream.peer(),
+        Some(Peer { key: stranger, class: PeerClass::NonMember(stranger) })
     );
     let two = peer(2).key.public();
-    assert_eq!(dialler.session.peer(), Some(Peer { key: two, class: PeerClass::Stranger(two) }));
+    assert_eq!(dialler.stream.peer(), Some(Peer { key: two, class: PeerClass::NonMember(two) }));
     assert!(!acceptor.plain.is_empty());
 }
 
@@ -198,9 +198,9 @@ fn a_removed_peer_is_refused_and_its_open_session_is_found() {
     let keys = members(&[&one, &two]);
     let dial = Dial::Member(two.key.public());
     let (_, open) = dial_and_send(&one, dial, &keys);
-    assert_eq!(open.session.status(), Status::Open);
+    assert_eq!(open.stream.status(), Status::Open);
     keys.replace([(two.key.public(), two.id)]);
-    assert!(open.session.is_revoked());
+    assert!(open.stream.is_revoked());
     let (dialler, acceptor) = dial_and_send(&one, dial, &keys);
     assert!(acceptor.error.is_some() && acceptor.plain.is_empty() && dialler.plain.is_empty());
 }
@@ -219,15 +219,15 @@ fn a_peer_removed_during_its_handshake_is_refused() {
     dialler.receive(&acceptor.take(), || usize::MAX);
     dialler.send(b"too late").expect("sent in good faith");
     pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert_eq!(acceptor.error, Some(SessionError::Stranger(one.key.public())));
+    assert_eq!(acceptor.error, Some(StreamError::NonMember(one.key.public())));
     assert!(acceptor.plain.is_empty());
-    assert_eq!(dialler.session.status(), Status::PeerClosed, "and the dialler is told");
+    assert_eq!(dialler.stream.status(), Status::PeerClosed, "and the dialler is told");
 }
 
 #[test]
 fn a_handshake_has_a_time_limit() {
     let (dialler, _) = pair();
-    let limit = SessionLimits::default().handshake_ns_max;
-    assert!(!dialler.session.is_late(limit - 1));
-    assert!(dialler.session.is_late(limit));
+    let limit = StreamLimits::default().handshake_ns_max;
+    assert!(!dialler.stream.is_timed_out(limit - 1));
+    assert!(dialler.stream.is_timed_out(limit));
 }
