@@ -362,10 +362,8 @@ fn store_main(
         Arc::new(move |disk, notice| inlet.send(Event::Store(disk, notice)))
     };
     for (other, store) in links.locals {
-        sender.send(StoreMessage::Link(LinkMessage::Local {
-            disk: other,
-            store: Some(Arc::new(store)),
-        }));
+        let local = LinkMessage::Local { disk: other, store: Some(Arc::new(store)) };
+        sender.send(StoreMessage::Link(local));
     }
     let thread = StoreThread::new(StoreParts {
         disk,
