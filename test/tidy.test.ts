@@ -39,6 +39,7 @@ tidy('files and functions stay within their line limits', () => {
   const files = [...typescript, ...rust].filter(file => !file.path.includes('/generated/'))
   none(
     files
+      .filter(file => !file.path.includes('/generated/'))
       .filter(file => file.lines.length - 1 > fileLinesMax)
       .map(file => `${file.path} has more than ${fileLinesMax} lines`),
   )

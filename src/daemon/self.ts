@@ -7,7 +7,7 @@ import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
 import { ShoalError } from '../common/errors.ts'
 import { isName } from '../common/names.ts'
-import type { Address } from '../data/protocol.ts'
+import type { Address } from '../data/state.ts'
 
 const addressesMax = 8
 

@@ -6,6 +6,7 @@ import type { Clock } from '../common/clock.ts'
 import { isErrorCode, ShoalError } from '../common/errors.ts'
 import { encodeFrame, FrameDecoder } from './frame.ts'
 import {
+  type ControlError,
   type DataEvent,
   type DataMethods,
   type Hello,
@@ -170,7 +171,7 @@ function connectionError(why: string): ShoalError {
 }
 
 function remoteError(raw: unknown): ShoalError {
-  const error = (raw ?? {}) as { code?: unknown; message?: unknown; data?: unknown }
+  const error = (raw ?? {}) as Partial<ControlError>
   const code = isErrorCode(error.code) ? error.code : 'internal'
   const isObject = typeof error.data === 'object' && error.data !== null
   const data = isObject ? (error.data as Record<string, unknown>) : null

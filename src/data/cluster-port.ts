@@ -6,7 +6,7 @@ import type { Clock } from '../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
-import type { Applied, Command, Rejection, RejectionCode } from './command.ts'
+import type { Applied, Command, Rejection } from './command.ts'
 import type { ClusterState } from './state.ts'
 
 /** Default lifetime of the cached state. An older one is fetched again even without an event. */
@@ -106,7 +106,7 @@ export class ClusterPort {
 
   async #fetch(): Promise<ClusterState> {
     const last = this.#last
-    const found = await this.data.request('state.get', last?.tag ? { known: last.tag } : {})
+    const found = await this.data.request('state.get', last ? { known: last.tag } : {})
     const state = 'unchanged' in found ? last! : found
     this.#last = state
     return state
@@ -119,7 +119,7 @@ function removedPeerError(): ShoalError {
   })
 }
 
-const errorCodes: Record<RejectionCode, ErrorCode> = {
+const errorCodes: Record<Rejection['code'], ErrorCode> = {
   not_found: 'not_found',
   exists: 'exists',
   stale: 'conflict',
@@ -138,7 +138,7 @@ const errorCodes: Record<RejectionCode, ErrorCode> = {
   behind: 'conflict',
 }
 
-const rejectionHints: Partial<Record<RejectionCode, string>> = {
+const rejectionHints: Partial<Record<Rejection['code'], string>> = {
   stale: 'another operation changed it concurrently; check its current state and retry',
   hearing: 'retry in a few seconds: the cluster stops waiting for disks that do not report',
   head_held: 'wait until the lease of the current holder expires',
@@ -155,13 +155,13 @@ export function rejectionError(rejection: Rejection): ShoalError {
     why: 'the cluster rejected the command; nothing was changed',
     next:
       rejection.code === 'served'
-        ? servedHint(rejection)
+        ? servedHint(rejection.disk)
         : (rejectionHints[rejection.code] ?? null),
     data: { ...rejection },
   })
 }
 
-function servedHint({ disk }: Rejection): string {
+function servedHint(disk: number): string {
   return (
     'if that peer has only just failed, retry in a few seconds; if only the disk has failed permanently: ' +
     `shoal disk undrain ${disk} makes its peer check it again, or stop Shoal on that peer`

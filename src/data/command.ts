@@ -1,165 +1,20 @@
-// Commands to the cluster state that the control plane proposes, and what comes of them
-// (docs/internals/formats/meta.md). The data process knows more; these are the ones we send.
-import type {
-  DiskClass,
-  Domains,
-  FailureDomain,
-  MemberState,
-  PolicyRecord,
-  SettingsRecord,
-  Severity,
-} from './state.ts'
+// The commands that change the cluster state, and their outcomes
+// (docs/internals/formats/meta-commands.md). The types are generated from Rust; this module re-exports
+// them and adds constructors for the commands that have many optional fields.
+import type { Applied, Command, PgResult } from './generated/command.ts'
 
-export interface PgRef {
-  policy: number
-  index: number
-}
+export type * from './generated/command.ts'
 
-export interface NewPolicyRecord {
-  name: string
-  redundancy: { replicas: { copies: number } }
-  failure_domain: FailureDomain
-  class: DiskClass | null
-  min_in_sync: number
-  reads: 'lease' | 'confirmed'
-  blocks_per_extent: number
-  pg_count: number
-  algorithm_version: number
-}
+/** The command whose `type` is `T`. */
+export type CommandOf<T extends Command['type']> = Extract<Command, { type: T }>
 
-export interface PgMembers {
-  index: number
-  members: number[]
-  /** They keep serving until their successors are in sync. */
-  leaving: number[]
-}
+/** The fields of `update_peer`. Null leaves a field unchanged. */
+export type PeerChange = Omit<CommandOf<'update_peer'>, 'type' | 'peer'>
 
-/** Null: as it is. */
-export interface PeerChange {
-  name: string | null
-  addresses: { role: string; address: string }[] | null
-  domains: Domains | null
-  state: MemberState | null
-  maintenance_until_ms: number | null
-}
+/** The fields of `set_disk`. Null leaves a field unchanged. */
+export type DiskChange = Omit<CommandOf<'set_disk'>, 'type' | 'disk'>
 
-/** Null: as it is. */
-export interface DiskChange {
-  state: MemberState | null
-  weight: number | null
-  size_bytes: number | null
-  reserve_bytes: number | null
-  path: string | null
-  peer: number | null
-}
-
-export type Command =
-  | ({ type: 'update_peer'; peer: number } & PeerChange)
-  | { type: 'remove_peer'; peer: number }
-  | { type: 'set_cluster_level'; level: number }
-  | { type: 'set_settings'; settings: SettingsRecord }
-  | { type: 'give_up_disks'; disks: number[] }
-  | { type: 'take_back_disks'; disks: number[] }
-  | { type: 'pg_promote'; pg: PgRef; disk: number; expected: number }
-  | { type: 'pg_cancel_join'; pg: PgRef; disk: number; expected: number }
-  | ({ type: 'set_disk'; disk: number } & DiskChange)
-  | { type: 'remove_disk'; disk: number }
-  | { type: 'create_policy'; policy: NewPolicyRecord }
-  | { type: 'delete_policy'; policy: number }
-  | {
-      type: 'set_policy'
-      policy: number
-      name: string | null
-      min_in_sync: number | null
-      reads: 'lease' | 'confirmed' | null
-    }
-  | {
-      type: 'set_policy_placement'
-      policy: number
-      redundancy: { replicas: { copies: number } } | null
-      min_in_sync: number | null
-      failure_domain: FailureDomain | null
-      class: 'any' | { only: DiskClass } | null
-      rules: Pick<PolicyRecord, 'max_per' | 'labels' | 'localize'> | null
-    }
-  | { type: 'set_disk_labels'; disk: number; labels: string[] }
-  | { type: 'set_fill_factors'; factors: [disk: number, factor: number][] }
-  | {
-      type: 'set_movement'
-      paused: boolean | null
-      per_disk: number | null
-      per_peer: number | null
-      total: number | null
-    }
-  | { type: 'set_move_rates'; disk_rate: number | null; peer_rate: number | null }
-  | { type: 'grow_policy'; policy: number; expected: number; pg_count: number }
-  | { type: 'set_policy_growth'; policy: number; follows_disks: boolean }
-  | {
-      type: 'set_pg_table'
-      policy: number
-      expected_map_epoch: number
-      algorithm_version: number
-      changes: PgMembers[]
-    }
-  | {
-      type: 'pg_remove'
-      target: { disk: number } | { peer: number }
-      reason: 'ordered'
-      /** With the epochs that they are known by. */
-      only: [PgRef, number][]
-    }
-  | { type: 'pg_join'; items: { pg: PgRef; disk: number; expected: number }[] }
-  | { type: 'create_volume'; name: string; size_bytes: number; block_size: number; policy: number }
-  | { type: 'resize_volume'; volume: number; size_bytes: number; expected: number }
-  | { type: 'rename_volume'; volume: number; name: string }
-  | { type: 'delete_volume'; volume: number }
-  | {
-      type: 'record_event'
-      severity: Severity
-      code: string
-      message: string
-      subject: string
-    }
-
-export type CommandType = Command['type']
-
-export type RejectionCode =
-  | 'not_found'
-  | 'exists'
-  | 'stale'
-  | 'in_use'
-  | 'invalid'
-  | 'limit'
-  | 'attached'
-  | 'not_attached'
-  | 'head_held'
-  | 'token_used'
-  | 'token_expired'
-  | 'level'
-  | 'placement'
-  | 'served'
-  | 'hearing'
-  | 'behind'
-
-export interface Rejection {
-  code: RejectionCode
-  message: string
-  what?: string
-  id?: number
-  peer?: number
-  [detail: string]: unknown
-}
-
-export interface Applied {
-  type: 'done' | 'peer' | 'disk' | 'policy' | 'volume' | 'head' | 'attached' | 'export' | 'pgs'
-  volume?: number
-  policy?: number
-  results?: { pg: PgRef; result: 'changed' | 'refused'; [detail: string]: unknown }[]
-}
-
-export type Outcome = { applied: Applied } | { rejected: Rejection }
-
-const samePeer: PeerChange = {
+const unchangedPeer: PeerChange = {
   name: null,
   addresses: null,
   domains: null,
@@ -167,7 +22,7 @@ const samePeer: PeerChange = {
   maintenance_until_ms: null,
 }
 
-const sameDisk: DiskChange = {
+const unchangedDisk: DiskChange = {
   state: null,
   weight: null,
   size_bytes: null,
@@ -176,10 +31,17 @@ const sameDisk: DiskChange = {
   peer: null,
 }
 
+/** Returns a command that changes only the given fields of a peer. */
 export function updatePeer(peer: number, change: Partial<PeerChange>): Command {
-  return { type: 'update_peer', peer, ...samePeer, ...change }
+  return { type: 'update_peer', peer, ...unchangedPeer, ...change }
 }
 
+/** Returns a command that changes only the given fields of a disk. */
 export function setDisk(disk: number, change: Partial<DiskChange>): Command {
-  return { type: 'set_disk', disk, ...sameDisk, ...change }
+  return { type: 'set_disk', disk, ...unchangedDisk, ...change }
+}
+
+/** Returns the result for each PG that a command affected; none if it does not concern PGs. */
+export function pgResults(applied: Applied): PgResult[] {
+  return applied.type === 'pgs' ? applied.results : []
 }

@@ -335,7 +335,7 @@ function clusterDiskError(
   isOwn: boolean,
 ): ShoalError {
   const peer = peerName(state, disk.peer)
-  const isAwaited = isOwn || state.missing?.includes(disk.id)
+  const isAwaited = isOwn || state.missing.includes(disk.id)
   return new ShoalError('refused', `${path} is disk ${disk.id} of this cluster`, {
     why: `it holds the data of disk ${disk.id}, last seen on ${peer} at ${disk.path}`,
     next: isAwaited

@@ -75,7 +75,7 @@ export class Devices {
    */
   async attach(request: AttachRequest): Promise<DeviceView> {
     const state = await this.#cluster.state()
-    findAttachable(state, request.volume)
+    const volume = findAttachable(state, request.volume)
     refuseIfPeerRemoved(state, this.#selfId())
     await this.#refuseForeignLink(request.volume)
     await this.#loadDriver(request.via)
@@ -87,6 +87,8 @@ export class Devices {
     await this.#setLink(request.volume, attached.device)
     return this.#view(
       served ?? {
+        volume_id: volume.id,
+        exported: false,
         volume: request.volume,
         path: attached.device,
         kind: attached.kind,

@@ -6,6 +6,7 @@ import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import { pgResults } from '../data/command.ts'
 import { refuseIfAttached } from '../data/held-elsewhere.ts'
 import { absentDisks, type Observations } from '../data/presence.ts'
 import { type ClusterState, isActive, peerName, type VolumeRecord } from '../data/state.ts'
@@ -75,7 +76,7 @@ export class Volumes {
     let refused = 0
     for (const { pg, disk, expected } of accepted !== null ? promotions : []) {
       const done = await this.#cluster.propose({ type: 'pg_promote', pg, disk, expected })
-      refused += (done.results ?? []).filter(one => one.result === 'refused').length
+      refused += pgResults(done).filter(one => one.result === 'refused').length
     }
     return { ...plan, groups: promotions.length, refused }
   }

@@ -101,7 +101,7 @@ data('state.get omits an unchanged state, and a new leader triggers an event', a
         return 'unchanged' in state || !state.is_leader || !state.reachable ? undefined : state
       }
       const first = (await poll(30_000, 20, leads))!
-      const known = first.tag!
+      const known = first.tag
       assert.equal(await client.request('state.get', { known }), { tag: known, unchanged: true })
       const settings = { type: 'set_settings' as const, settings: first.settings }
       await client.request('propose', { command: settings, proposal_id: 'ab'.repeat(16) })

@@ -6,6 +6,7 @@ import * as assert from 'uvu/assert'
 import { poll, systemClock } from '../../src/common/clock.ts'
 import { peerPaths } from '../../src/common/paths.ts'
 import { DataClient } from '../../src/data/client.ts'
+import type { ServedDevice } from '../../src/data/protocol.ts'
 import { before } from '../helpers/before.ts'
 import { DemoCluster, fio, tool } from '../helpers/demo-cluster.ts'
 import { blockBytes, NbdSocket } from '../helpers/nbd-socket.ts'
@@ -14,11 +15,6 @@ import { sleep } from '../helpers/sleep.ts'
 
 interface Exported {
   uri: string
-}
-
-interface Head {
-  state: string
-  ops_in_flight?: number
 }
 
 const limitMs = 10_000
@@ -74,7 +70,11 @@ move('a peer that stops answers what is in flight, and the rest without an error
   await demo.act('stop', 'p2')
 })
 
-async function untilHead(peer: string, what: string, isSo: (head: Head) => boolean): Promise<void> {
+async function untilHead(
+  peer: string,
+  what: string,
+  isSo: (head: ServedDevice) => boolean,
+): Promise<void> {
   const socketPath = peerPaths(demo.peer(peer).dir).dataSocket
   const init = { socketPath, clock: systemClock, onEvent: () => {}, onClose: () => {} }
   const { client } = await DataClient.connect(init)

@@ -1,10 +1,12 @@
 // A small cluster state for tests: three peers with a disk each, one policy, all in sync.
+import type { DataStatus, JoinProgress } from '../../src/data/protocol.ts'
 import type { ClusterState, PgRecord, PolicyRecord, VolumeRecord } from '../../src/data/state.ts'
 
 export function emptyState(): ClusterState {
   return {
     cluster_id: '00'.repeat(16),
     name: 'test',
+    authority_key: 'aa'.repeat(32),
     incarnation: 1,
     level: 1,
     index: 1,
@@ -18,6 +20,7 @@ export function emptyState(): ClusterState {
     policies: [],
     volumes: [],
     exports: [],
+    tokens: [],
     movement: { paused: false, per_disk: 4, per_peer: 8, total: 64, disk_rate: 0, peer_rate: 0 },
     events: [],
     settings: { rebuild_after_ms: 600_000, replace_voter_after_ms: 120_000 },
@@ -27,9 +30,16 @@ export function emptyState(): ClusterState {
     given_up: [],
     missing: [],
     never_vote: [],
+    unheard: null,
+    tag: 'fixture',
     leader: 1,
     is_leader: true,
     reachable: true,
+    log_fault: null,
+    lost_log: false,
+    rival: null,
+    removed: false,
+    level_newest: 1,
   }
 }
 
@@ -61,6 +71,8 @@ export function addDisk(state: ClusterState, peer: number): number {
     weight: 2,
     state: 'in',
     reserve_bytes: 0,
+    incarnation: 1,
+    store_session: 0,
     labels: [],
     fill_factor: 1024,
   })
@@ -123,4 +135,15 @@ export function threePeers(): ClusterState {
   policy.pgs = [0, 1, 2, 3].map(index => makePg(index, [1, 2, 3]))
   state.policies.push(policy)
   return state
+}
+
+/** Returns the status of a data process that has no stores or heads. */
+export function makeDataStatus(joins: JoinProgress[] = []): DataStatus {
+  return { stores: [], heads: [], sessions: null, joins, budget: { bytes: 0, wanted_bytes: 0 } }
+}
+
+/** Returns the progress of a join of disk 3 into the first PG, with `fields` overridden. */
+export function makeJoin(fields: Partial<JoinProgress>): JoinProgress {
+  const join = { policy: 1, index: 0, disk: 3, source: 1, join_at: 2, phase: 'copying' } as const
+  return { ...join, done: 0, total: 0, lists_more: false, running_ms: 0, ...fields }
 }

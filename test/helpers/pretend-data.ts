@@ -3,7 +3,7 @@
 // the real one.
 import { rmSync } from 'node:fs'
 import { createServer, type Server, type Socket } from 'node:net'
-import type { Command, Outcome, Rejection } from '../../src/data/command.ts'
+import type { Command, Outcome } from '../../src/data/command.ts'
 import { encodeFrame, FrameDecoder } from '../../src/data/frame.ts'
 import type { DataEvent, LocalDisk, MethodName } from '../../src/data/protocol.ts'
 import type { ClusterState } from '../../src/data/state.ts'
@@ -267,8 +267,7 @@ function applyCommand(state: ClusterState, command: Command): Outcome {
       state.level = command.level
       return { applied: { type: 'done' } }
     case 'set_pg_table': {
-      if (command.expected_map_epoch !== state.map_epoch)
-        return rejected('stale', 'the map changed')
+      if (command.expected_map_epoch !== state.map_epoch) return stale('the map changed')
       const policy = state.policies.find(one => one.id === command.policy)!
       for (const row of command.changes) {
         policy.pgs = policy.pgs.filter(pg => pg.index !== row.index)
@@ -283,11 +282,13 @@ function applyCommand(state: ClusterState, command: Command): Outcome {
     case 'create_volume': {
       const volume = makeVolume(state.volumes.length + 1, command.name, command.policy)
       state.volumes.push({ ...volume, size_bytes: command.size_bytes })
-      return { applied: { type: 'volume', volume: volume.id } }
+      return {
+        applied: { type: 'volume', volume: volume.id, lineage: volume.id, layer: volume.id },
+      }
     }
     case 'resize_volume': {
       const volume = state.volumes.find(one => one.id === command.volume)!
-      if (volume.size_bytes !== command.expected) return rejected('stale', 'the volume changed')
+      if (volume.size_bytes !== command.expected) return stale('the volume changed')
       volume.size_bytes = command.size_bytes
       return { applied: { type: 'done' } }
     }
@@ -302,6 +303,6 @@ function applyCommand(state: ClusterState, command: Command): Outcome {
   }
 }
 
-function rejected(code: Rejection['code'], message: string): Outcome {
-  return { rejected: { code, message } }
+function stale(message: string): Outcome {
+  return { rejected: { code: 'stale', what: 'map', expected: 0, current: 1, message } }
 }

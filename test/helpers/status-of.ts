@@ -5,7 +5,7 @@ import {
   type StatusView,
 } from '../../src/cluster/health/status.ts'
 import type { ClusterState } from '../../src/data/state.ts'
-import { makeVolume, threePeers } from './cluster-fixture.ts'
+import { makeDataStatus, makeVolume, threePeers } from './cluster-fixture.ts'
 
 export function statusOf(
   change: (state: ClusterState) => void,
@@ -14,7 +14,7 @@ export function statusOf(
   const state = threePeers()
   state.volumes.push(makeVolume(1, 'db'))
   change(state)
-  const data = { stores: [], heads: [], sessions: null, joins: [], budget: {} }
+  const data = makeDataStatus()
   const usedBytes = new Map([
     [1, 100],
     [99, 1],

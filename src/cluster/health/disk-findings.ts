@@ -24,7 +24,7 @@ export type Fullness = 'no' | 'data' | 'tables'
 /** Classifies a local disk by the statistics of its store. */
 export function fullnessOf({ stats }: LocalDisk): Fullness {
   if (stats.tables_full) return 'tables'
-  return stats.writable_bytes < writableBytesMin ? 'data' : 'no'
+  return (stats.writable_bytes ?? Number.POSITIVE_INFINITY) < writableBytesMin ? 'data' : 'no'
 }
 
 /**

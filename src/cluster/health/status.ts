@@ -2,7 +2,8 @@
 // collects the findings of the other modules in this folder and adds those about peers, disks and
 // policies. The daemon gathers the input.
 import { downDisks } from '../../data/presence.ts'
-import type { Address, DataStatus, TaskProgress } from '../../data/protocol.ts'
+import type { DataStatus, TaskProgress } from '../../data/protocol.ts'
+import type { Address } from '../../data/state.ts'
 import {
   type ClusterState,
   hasMissingDisks,
@@ -211,7 +212,7 @@ function silentPeerFindings({ state, presenceOf }: StatusInput): Finding[] {
 
 function missingDiskFindings(state: ClusterState): Finding[] {
   return state.disks
-    .filter(disk => state.missing?.includes(disk.id))
+    .filter(disk => state.missing.includes(disk.id))
     .map(disk => ({
       health: 'error' as const,
       code: 'disk_missing',

@@ -1,7 +1,7 @@
 // Health findings about consensus: a lost quorum, voters that are down or lost their log,
 // conflicting recoveries, and this peer's own removal. The advice matters here, because an
 // unnecessary `cluster recover` splits the cluster. `clusterStatus` collects the findings.
-import type { Address } from '../../data/protocol.ts'
+import type { Address } from '../../data/state.ts'
 import { type ClusterState, hasMissingDisks, peerName } from '../../data/state.ts'
 import { canVote, describeFaultTolerance, votersView, votersWanted } from '../membership/voters.ts'
 import type { PresenceOf } from '../views.ts'

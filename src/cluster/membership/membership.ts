@@ -4,7 +4,8 @@
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { Address, RestoredCluster } from '../../data/protocol.ts'
+import type { RestoredCluster } from '../../data/protocol.ts'
+import type { Address } from '../../data/state.ts'
 import { peerName, type SettingsRecord } from '../../data/state.ts'
 import type { PresenceOf } from '../views.ts'
 import { type LeavingView, leavingView } from './leave.ts'
@@ -187,7 +188,7 @@ export class Membership {
    */
   async upgrade(): Promise<{ was: number; level: number }> {
     const { level: was, level_newest } = await this.#cluster.state()
-    const level = Math.max(was, level_newest ?? was)
+    const level = Math.max(was, level_newest)
     if (level > was) await this.#cluster.propose({ type: 'set_cluster_level', level })
     return { was, level }
   }

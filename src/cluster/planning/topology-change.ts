@@ -117,6 +117,8 @@ function newDisk(
     state: 'in',
     reserve_bytes: 0,
     labels: [],
+    incarnation: state.incarnation,
+    store_session: 0,
     fill_factor: fillFactorOne,
   }
 }

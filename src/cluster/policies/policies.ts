@@ -87,8 +87,9 @@ export class Policies {
     const plan = await planState(draft).catch(rethrowPlacementError)
     if (!wanted.allow_short) refuseShortPolicy(plan.warnings, draftId, name)
     if (wanted.dry_run) return policyView(draft, findPolicy(draft, name))
-    const { policy } = await this.#cluster.propose({ type: 'create_policy', policy: record })
-    await this.#complete(policy!, rules, follows_disks)
+    const created = await this.#cluster.propose({ type: 'create_policy', policy: record })
+    if (created.type !== 'policy') throw new ShoalError('internal', 'the new policy has no ID')
+    await this.#complete(created.policy, rules, follows_disks)
     await this.#place(name)
     return this.show(name)
   }

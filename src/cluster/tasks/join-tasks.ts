@@ -31,7 +31,7 @@ export function joinTasks(data: Pick<DataStatus, 'joins'>, memberBytes = 0): Tas
 function rateAndEta({
   done,
   total,
-  running_ms = 0,
+  running_ms,
 }: JoinProgress): Pick<TaskView, 'rate' | 'eta_seconds'> {
   if (done === 0 || running_ms === 0) return { rate: null, eta_seconds: null }
   const perSecond = (done * 1000) / running_ms

@@ -4,20 +4,7 @@
 import { readFile, rename, writeFile } from 'node:fs/promises'
 import type { Config } from '../../common/config.ts'
 import type { PeerPaths } from '../../common/paths.ts'
-
-/** The contents of the configuration file; the format document describes each field. */
-export interface DataConfig {
-  dir: string
-  control_socket: string
-  nbd_socket: string
-  nbd_socket_mode: number
-  device_dir: string
-  listen: string
-  seek: readonly string[]
-  io_threads: number
-  memory_budget_bytes: number | null
-  lease_ms: number
-}
+import type { DataConfig } from '../../data/protocol.ts'
 
 const ioThreadsMax = 4
 /** Owner only. The control process later extends access to the API group. */
@@ -32,7 +19,7 @@ export function dataConfig(config: Config, paths: PeerPaths, cores: number): Dat
     nbd_socket_mode: nbdSocketMode,
     device_dir: paths.deviceDir,
     listen: config['net.listen'],
-    seek: config['net.seek'],
+    seek: [...config['net.seek']],
     io_threads: config['data.io_threads'] || Math.min(cores, ioThreadsMax),
     memory_budget_bytes: config['data.memory'],
     lease_ms: config['data.lease'],

@@ -82,7 +82,7 @@ function overdueDisks(state: ClusterState, times: AbsenceTimes): number[] {
       .filter(disk => disk.state === 'in' || disk.state === 'down')
       // A disk that is missing after a restore may hold the only current replica, so the operator
       // must decide.
-      .filter(disk => !state.missing?.includes(disk.id))
+      .filter(disk => !state.missing.includes(disk.id))
       // A host under maintenance may come up before its disks do.
       .filter(disk => !isInMaintenance(state, disk.peer, times.nowMs))
       .filter(disk => peers.has(disk.peer) || (disks.has(disk.id) && isIn(state, disk.peer)))

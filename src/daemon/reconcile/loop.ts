@@ -7,7 +7,7 @@ import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
 import type { Log } from '../../common/log.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
-import type { Command } from '../../data/command.ts'
+import { type Command, pgResults } from '../../data/command.ts'
 import { closedDisks, downDisks, isDrainingOrOut } from '../../data/presence.ts'
 import type { DataStatus } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
@@ -177,7 +177,7 @@ export class ReconcileLoop {
   /** Returns whether the command changed anything. */
   async #propose(command: Command): Promise<boolean> {
     try {
-      const { results = [] } = await this.#cluster.propose(command)
+      const results = pgResults(await this.#cluster.propose(command))
       const refused = results.filter(one => one.result === 'refused').length
       this.#init.log.info({ command: command.type, groups: results.length, refused }, 'proposed')
       return refused === 0 || refused < results.length

@@ -1,7 +1,7 @@
 // Completes the removal of disks and peers that are `out`. It first evicts their replicas from the
 // in-sync sets, and deletes their records once nothing depends on them. `decide` calls it in each
 // pass.
-import type { Command, PgRef } from '../../data/command.ts'
+import type { Command, PgId } from '../../data/command.ts'
 import {
   type ClusterState,
   type DiskRecord,
@@ -47,13 +47,13 @@ export function planEvictions(
   { present, presentOrOpening, peerUp }: DiskAvailability,
   { rowsMax }: TableLimits,
 ): Command[] {
-  const isAwaited = (disk: number) => state.missing?.includes(disk) === true
+  const isAwaited = (disk: number) => state.missing.includes(disk)
   const gone = state.disks.filter(
     ({ id, state }) => state === 'out' && !presentOrOpening.has(id) && !isAwaited(id),
   )
   const isGone = new Set(gone.map(disk => disk.id))
   const leaves = (pg: PgRecord, disk: number) => isGone.has(disk) || needsFullRebuild(pg, disk)
-  const only = new Map<number, [PgRef, number][]>()
+  const only = new Map<number, [PgId, number][]>()
   for (const { id: policy, pgs } of state.policies) {
     for (const pg of pgs) {
       const intact = pg.in_sync.filter(id => !needsFullRebuild(pg, id))

@@ -6,7 +6,13 @@ import { describeFaultTolerance, votersView } from '../../../src/cluster/members
 import { joinTasks } from '../../../src/cluster/tasks/join-tasks.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 
-import { addDisk, makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
+import {
+  addDisk,
+  makeDataStatus,
+  makeJoin,
+  makeVolume,
+  threePeers,
+} from '../../helpers/cluster-fixture.ts'
 import { statusOf as of } from '../../helpers/status-of.ts'
 
 const status = suite('status')
@@ -179,7 +185,16 @@ status('warns about nearly full disks before writes fail', () => {
 
 status('derives fullness from the statistics of a store', () => {
   const store = (stats: Record<string, number>) =>
-    fullnessOf({ disk_id: 1, path: '/srv/disk1', state: 'open', scrub: null, checks: [], stats })
+    fullnessOf({
+      disk_id: 1,
+      path: '/srv/disk1',
+      state: 'open',
+      scrub: null,
+      checks: [],
+      reason: null,
+      recovery: null,
+      stats,
+    })
   assert.is(store({}), 'no', 'a store without statistics')
   assert.is(store({ writable_bytes: 4 << 20, tables_full: 0 }), 'no')
   // The amount that a fold frees on a disk that has been refusing writes.
@@ -360,8 +375,7 @@ status('fewer than min_in_sync replicas block writes, which is an error', () => 
 })
 
 status('a running join is a task, and the advice is to wait', () => {
-  const joins = [{ policy: 1, index: 0, disk: 3, done: 5, total: 10, running_ms: 0 }]
-  const data = { stores: [], heads: [], sessions: null, joins, budget: {} }
+  const data = makeDataStatus([makeJoin({ done: 5, total: 10 })])
   const found = of(
     state => {
       const pg = state.policies[0]!.pgs[0]!
@@ -460,13 +474,12 @@ status('warns about replicas that violate the failure domain', () => {
 })
 
 status('a join has a rate and a time estimate once it has made progress', () => {
-  const join = { policy: 1, index: 2, disk: 3, done: 0, total: 4_000, running_ms: 2_000 }
+  const join = makeJoin({ index: 2, total: 4_000, running_ms: 2_000 })
   const [begun, running] = joinTasks({ joins: [join, { ...join, done: 1_000 }] })
   assert.equal([begun!.rate, begun!.eta_seconds], [null, null])
   assert.equal([running!.rate, running!.eta_seconds], [500, 6])
-  const { running_ms, ...before } = { ...join, done: 1_000 }
-  const [untimed] = joinTasks({ joins: [before] })
-  assert.equal([untimed!.rate, untimed!.eta_seconds], [null, null], `not ${running_ms}`)
+  const [untimed] = joinTasks({ joins: [{ ...join, done: 1_000, running_ms: 0 }] })
+  assert.equal([untimed!.rate, untimed!.eta_seconds], [null, null])
   const large = { ...join, done: 1_000, lists_more: true }
   const [guessed, listed] = joinTasks({ joins: [large, { ...large, lists_more: false }] }, 501_000)
   assert.equal([guessed!.total, guessed!.eta_seconds, listed!.total], [501_000, 1_000, 4_000])

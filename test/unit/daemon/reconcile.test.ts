@@ -177,7 +177,7 @@ reconcile('an out peer is removed, but not while it is a voter', () => {
 reconcile('a peer counts as down only after consecutive passes without a session', () => {
   const sessions = new LivenessTracker()
   const seen = (state: 'live' | 'gone' | 'lapsed') =>
-    sessions.update([{ peer: 2, state }])[0]!.isLive
+    sessions.update([{ peer: 2, state, left_ms: 0 }])[0]!.isLive
   const passes = ['lapsed', 'live', 'lapsed', 'lapsed', 'lapsed', 'live'] as const
   assert.equal(passes.map(seen), [true, true, true, false, false, true])
   assert.not(seen('gone'), 'a peer that is confirmed gone is down at once')
@@ -190,8 +190,8 @@ reconcile('a down peer stays down while a new leader has had no contact with it'
   })
   const views = (state: SessionState) =>
     new LivenessTracker().update([
-      { peer: 1, state: 'live' },
-      { peer: 2, state },
+      { peer: 1, state: 'live', left_ms: 0 },
+      { peer: 2, state, left_ms: 0 },
     ])
   assert.equal(decide({ state, sessions: views('unheard') }, limits), [])
   const [command] = decide({ state, sessions: views('live') }, limits)

@@ -77,6 +77,19 @@ impl<'de, const N: usize> Deserialize<'de> for Hex<N> {
     }
 }
 
+impl<const N: usize> ts_rs::TS for Hex<N> {
+    type WithoutGenerics = Self;
+    type OptionInnerType = Self;
+
+    fn name(_: &ts_rs::Config) -> String {
+        "string".to_owned()
+    }
+
+    fn inline(config: &ts_rs::Config) -> String {
+        Self::name(config)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -36,7 +36,7 @@ pub struct Joining {
 /// A store's report on its replica of one PG. After a cluster recovery, each store sends these
 /// before it serves I/O (docs/internals/protocol.md, rule 32).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize, ts_rs::TS))]
 pub struct HeldReplica {
     /// The PG that the replica belongs to.
     pub pg: PgId,

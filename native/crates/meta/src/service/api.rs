@@ -121,7 +121,8 @@ pub enum Unavailable {
 }
 
 /// Of a peer, as the leader sees it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, ts_rs::TS)]
+#[serde(rename_all = "snake_case")]
 pub enum SessionState {
     Live,
     /// A lease that an earlier leader granted may run. THAT IS NO NEWS: this one has not heard of the peer.

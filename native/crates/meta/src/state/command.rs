@@ -1,6 +1,10 @@
 //! The commands that change the cluster state (`docs/internals/formats/meta.md`, section 2). Rule
 //! numbers refer to `docs/internals/protocol.md`.
 //!
+//! Each row of the table declares a command's tag, its fields in encoding order, and its handler in
+//! `apply/`. The JSON form, the binary codec and the dispatcher follow from the row, and `npm run fix`
+//! generates the TypeScript type and `docs/internals/formats/meta-commands.md` from it.
+//!
 //! A command's tag is stored in the log and is permanent. A change of meaning or layout requires a
 //! new variant, gated by a cluster level.
 
@@ -9,35 +13,40 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use shoal_types::pg::HeldReplica;
 use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
+use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::{ProcessNonce, StoreUuid, TokenHash};
+use crate::state::command_table::commands;
 use crate::state::{
     Address, ClassRule, Domains, ExportKind, FailureDomain, MemberState, NewDisk, NewPeer,
     NewPolicy, ReadMode, Redundancy, Rules, Settings, Severity, TableDelta, Via,
 };
 
-/// A change of the cluster state. In JSON, `type` holds the command's name in snake_case.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
-pub enum Command {
-    /// Raises the cluster level after all peers have been upgraded.
-    SetClusterLevel {
+commands! {
+    |cluster, command|
+
+    /// Raises the cluster level after all peers have been upgraded. The leader rejects it with
+    /// `behind` while any peer does not support that level.
+    1 => SetClusterLevel {
         /// The new level, which must be higher than the current one.
         level: u32,
-    },
+    } => cluster.set_cluster_level(*level);
+
     /// Increments the incarnation, after a recovery or an import.
-    RaiseIncarnation {
+    2 => RaiseIncarnation {
         /// The current incarnation, for compare-and-set.
         expected: u32,
-    },
+    } => cluster.raise_incarnation(*expected);
+
     /// Adds a peer and assigns its ID. The name and the key must be unused.
-    AddPeer {
+    3 => AddPeer {
         /// The peer to add.
         peer: NewPeer,
-    },
+    } => cluster.add_peer(peer);
+
     /// Changes a peer. An absent field is left unchanged.
-    UpdatePeer {
+    4 => UpdatePeer {
         /// The peer to change.
         peer: PeerId,
         /// The new name, which must be unused.
@@ -50,19 +59,22 @@ pub enum Command {
         state: Option<MemberState>,
         /// The end of a planned absence, in ms of cluster time; 0 clears it.
         maintenance_until_ms: Option<u64>,
-    },
+    } => cluster.update_peer(*peer, command);
+
     /// Removes a peer. Rejected while the peer is a voter, owns disks or has volumes attached.
-    RemovePeer {
+    5 => RemovePeer {
         /// The peer to remove.
         peer: PeerId,
-    },
+    } => cluster.remove_peer(*peer);
+
     /// Adds a disk and assigns its ID. The store must not be registered yet.
-    AddDisk {
+    6 => AddDisk {
         /// The disk to add.
         disk: NewDisk,
-    },
+    } => cluster.add_disk(disk);
+
     /// Changes a disk. An absent field is left unchanged.
-    SetDisk {
+    7 => SetDisk {
         /// The disk to change.
         disk: DiskId,
         /// The new state.
@@ -77,10 +89,11 @@ pub enum Command {
         path: Option<String>,
         /// The new owner, if the disk was moved to another peer.
         peer: Option<PeerId>,
-    },
+    } => cluster.set_disk(command);
+
     /// Records how far a store's data log has advanced. Rejected as stale unless the position grew;
     /// a lower position shows that the store was rolled back.
-    AnnounceStore {
+    8 => AnnounceStore {
         /// The disk that holds the store.
         disk: DiskId,
         /// Must match the registered UUID.
@@ -88,26 +101,31 @@ pub enum Command {
         /// The end of the data log, in cells.
         #[serde(rename = "session")]
         log_position: u64,
-    },
+    } => cluster.announce_store(*disk, *store, *log_position);
+
     /// Marks a store that lost writes for a full rebuild, and evicts it from every PG that has
     /// another available in-sync replica (rule 30).
-    MarkStoreUnfit {
+    9 => MarkStoreUnfit {
         /// The disk that holds the store.
         disk: DiskId,
-    },
+    } => cluster.mark_store_unfit(*disk);
+
     /// Removes a disk. Rejected while it is a member of any PG.
-    RemoveDisk {
+    10 => RemoveDisk {
         /// The disk to remove.
         disk: DiskId,
-    },
-    /// Creates a policy whose PGs have no members yet.
-    CreatePolicy {
+    } => cluster.remove_disk(*disk);
+
+    /// Creates a policy whose PGs have no members yet. Erasure coding is reserved, and rejected as
+    /// unsupported.
+    11 => CreatePolicy {
         /// The policy to create.
         policy: NewPolicy,
-    },
+    } => cluster.create_policy(policy);
+
     /// Changes the settings of a policy that do not affect placement. An absent field is left
     /// unchanged.
-    SetPolicy {
+    12 => SetPolicy {
         /// The policy to change.
         policy: PolicyId,
         /// The new name, which must be unused.
@@ -116,15 +134,17 @@ pub enum Command {
         min_in_sync: Option<u8>,
         /// The read mode of heads that are taken from now on.
         reads: Option<ReadMode>,
-    },
+    } => cluster.set_policy(*policy, name.as_deref(), *min_in_sync, *reads);
+
     /// Deletes a policy. Rejected while a volume or a tombstone uses it.
-    DeletePolicy {
+    13 => DeletePolicy {
         /// The policy to delete.
         policy: PolicyId,
-    },
+    } => cluster.delete_policy(*policy);
+
     /// Atomically applies changes to a PG table. Rejected if peers, disks, policies or this table
     /// changed after the changes were planned.
-    SetPgTable {
+    14 => SetPgTable {
         /// The policy that owns the table.
         policy: PolicyId,
         /// The map epoch from which the changes were planned.
@@ -133,10 +153,11 @@ pub enum Command {
         algorithm_version: u32,
         /// The rows that differ from the current table.
         changes: TableDelta,
-    },
+    } => cluster.set_pg_table(*policy, *expected_map_epoch, *algorithm_version, changes);
+
     /// Evicts a disk or peer from in-sync sets (rule 18). Only the leader may propose it, unless
     /// the reason is `ordered`.
-    PgRemove {
+    15 => PgRemove {
         /// The disk or peer to evict.
         target: Target,
         /// The evidence for the eviction.
@@ -144,28 +165,32 @@ pub enum Command {
         /// Restricts the eviction to these PGs, each only if it is still at the given epoch. If
         /// absent, the target is evicted from all its PGs.
         only: Option<Vec<(PgId, PgEpoch)>>,
-    },
+    } => cluster.pg_remove(*target, *reason, only.as_deref());
+
     /// Starts resyncs, each under a new joining epoch (rules 19 and 25).
-    PgJoin {
+    16 => PgJoin {
         /// The resyncs, which succeed or fail independently.
         items: Vec<JoinItem>,
-    },
+    } => cluster.pg_join(items);
+
     /// Adds members that finished their resync to the in-sync set (rule 26).
-    PgInSync {
+    17 => PgInSync {
         /// The finished resyncs, which succeed or fail independently.
         items: Vec<InSyncItem>,
-    },
+    } => cluster.pg_in_sync(items);
+
     /// Cancels a resync.
-    PgCancelJoin {
+    18 => PgCancelJoin {
         /// The PG that is being joined.
         pg: PgId,
         /// The joining member.
         disk: DiskId,
         /// The current PG epoch, for compare-and-set.
         expected: PgEpoch,
-    },
+    } => cluster.pg_cancel_join(*pg, *disk, *expected);
+
     /// Creates a thin-provisioned volume with a new lineage and one layer.
-    CreateVolume {
+    19 => CreateVolume {
         /// A name that no active volume has.
         name: String,
         /// A multiple of 4 KiB, at most 64 TiB.
@@ -174,38 +199,45 @@ pub enum Command {
         block_size: u32,
         /// The policy that protects and places the volume.
         policy: PolicyId,
-    },
+    } => cluster.create_volume(name, *size_bytes, *block_size, *policy);
+
     /// Grows a volume.
-    ResizeVolume {
+    20 => ResizeVolume {
         /// The volume to grow.
         volume: VolumeId,
         /// The new size, which must not be smaller than the current one.
         size_bytes: u64,
         /// The current size in bytes, for compare-and-set.
         expected: u64,
-    },
+    } => cluster.resize_volume(*volume, *size_bytes, *expected);
+
     /// Renames an active volume.
-    RenameVolume {
+    21 => RenameVolume {
         /// The volume to rename.
         volume: VolumeId,
         /// A name that no other active volume has.
         name: String,
-    },
-    /// Deletes a detached volume. A tombstone remains until every member has purged its data.
-    DeleteVolume {
+    } => cluster.rename_volume(*volume, name);
+
+    /// Deletes a detached volume. A tombstone remains until every member has purged its data. The
+    /// name is free immediately.
+    22 => DeleteVolume {
         /// The volume to delete.
         volume: VolumeId,
-    },
-    /// Reports that disks have purged a deleted volume. Idempotent.
-    PurgeDone {
+    } => cluster.delete_volume(*volume);
+
+    /// Reports that disks have purged a deleted volume. Idempotent. The last disk removes the
+    /// tombstone.
+    23 => PurgeDone {
         /// The deleted volume.
         volume: VolumeId,
         /// The disks that no longer hold any of its data.
         disks: Vec<DiskId>,
-    },
+    } => cluster.purge_done(*volume, disks);
+
     /// Grants a volume's head, always under a new head epoch (rule 11). Only the leader may propose
     /// it.
-    TakeHead {
+    24 => TakeHead {
         /// The volume whose head is requested.
         volume: VolumeId,
         /// The new owner, which must have the volume attached.
@@ -218,9 +250,10 @@ pub enum Command {
         expected: HeadEpoch,
         /// The reason why the previous head can no longer serve reads.
         basis: TakeBasis,
-    },
+    } => cluster.take_head(command);
+
     /// Releases a head. The owner must have stopped serving before it proposes this (rule 28).
-    ReleaseHead {
+    25 => ReleaseHead {
         /// The volume whose head is released.
         volume: VolumeId,
         /// The current owner.
@@ -229,10 +262,11 @@ pub enum Command {
         process: ProcessNonce,
         /// The current head epoch, for compare-and-set.
         head_epoch: HeadEpoch,
-    },
+    } => cluster.release_head(*volume, *peer, *process, *head_epoch);
+
     /// Attaches a volume to a peer. Rejected if another peer has it attached, unless `takeover`
     /// matches.
-    Attach {
+    26 => Attach {
         /// The volume to attach.
         volume: VolumeId,
         /// The peer that will expose it.
@@ -245,18 +279,20 @@ pub enum Command {
         queues: u16,
         /// Fences another peer's attachment if it has this generation.
         takeover: Option<u64>,
-    },
+    } => cluster.attach(command);
+
     /// Ends an attachment, or deletes the record of a fenced one.
-    Detach {
+    27 => Detach {
         /// The volume to detach.
         volume: VolumeId,
         /// The peer that holds the attachment.
         peer: PeerId,
         /// The generation of the attachment.
         generation: u64,
-    },
+    } => cluster.detach(*volume, *peer, *generation);
+
     /// Creates an export, and attaches the volume if it is not attached yet.
-    CreateExport {
+    28 => CreateExport {
         /// The volume to export.
         volume: VolumeId,
         /// The peer that serves the export.
@@ -265,35 +301,41 @@ pub enum Command {
         kind: ExportKind,
         /// The socket on which the export listens.
         path: String,
-    },
+    } => cluster.create_export(*volume, *peer, *kind, path);
+
     /// Deletes an export. Deleting the last one detaches the volume unless it also has a device.
-    DeleteExport {
+    29 => DeleteExport {
         /// The ID of the export.
         export: u64,
-    },
+    } => cluster.delete_export(*export);
+
     /// Registers a join token.
-    CreateToken {
+    30 => CreateToken {
         /// The SHA-256 of the token's secret.
         hash: TokenHash,
         /// The expiry, in ms of cluster time.
         expires_ms: u64,
         /// Whether the token admits only a witness.
         witness: bool,
-    },
-    /// Admits a peer and marks the token as used.
-    UseToken {
+    } => cluster.create_token(*hash, *expires_ms, *witness);
+
+    /// Admits a peer and marks the token as used. Rejected if the token is unknown, used or
+    /// expired.
+    31 => UseToken {
         /// The SHA-256 of the token's secret.
         hash: TokenHash,
         /// The peer to admit.
         peer: NewPeer,
-    },
+    } => cluster.use_token(*hash, peer);
+
     /// Deletes a join token.
-    RevokeToken {
+    32 => RevokeToken {
         /// The SHA-256 of the token's secret.
         hash: TokenHash,
-    },
+    } => cluster.revoke_token(*hash);
+
     /// Appends an event to the cluster's event log.
-    RecordEvent {
+    33 => RecordEvent {
         /// How urgent the event is.
         severity: Severity,
         /// A stable, non-empty identifier of the kind of event.
@@ -302,9 +344,10 @@ pub enum Command {
         message: String,
         /// The object concerned, such as `peer 3`.
         subject: String,
-    },
+    } => cluster.record_event(*severity, code, message, subject);
+
     /// Sets the concurrency limits for rebalancing. An absent field is left unchanged.
-    SetMovement {
+    34 => SetMovement {
         /// Whether new moves are suspended.
         paused: Option<bool>,
         /// The maximum number of concurrent moves to one disk.
@@ -313,9 +356,10 @@ pub enum Command {
         per_peer: Option<u32>,
         /// The maximum number of concurrent moves in the cluster.
         total: Option<u32>,
-    },
+    } => cluster.set_movement(command);
+
     /// Changes the settings of a policy that affect placement. An absent field is left unchanged.
-    SetPolicyPlacement {
+    35 => SetPolicyPlacement {
         /// The policy to change.
         policy: PolicyId,
         /// The new number of replicas.
@@ -328,84 +372,99 @@ pub enum Command {
         class: Option<ClassRule>,
         /// Replaces all additional placement rules.
         rules: Option<Rules>,
-    },
+    } => cluster.set_policy_placement(command);
+
     /// Replaces the labels of a disk.
-    SetDiskLabels {
+    36 => SetDiskLabels {
         /// The disk to label.
         disk: DiskId,
         /// At most 32 labels, each a valid name.
         labels: BTreeSet<String>,
-    },
+    } => cluster.set_disk_labels(*disk, labels);
+
     /// Replaces the cluster-wide maintenance settings.
-    SetSettings {
+    37 => SetSettings {
         /// The new settings.
         settings: Settings,
-    },
+    } => cluster.set_settings(*settings);
+
     /// Permanently bars a voter that lost its Raft log from voting under this ID. Only the leader
     /// may propose it.
-    NeverVote {
+    38 => NeverVote {
         /// The voter that lost its log.
         peer: PeerId,
-    },
+    } => cluster.never_vote(*peer);
+
     /// Records a clean shutdown. The peer's disks are first evicted from the PGs that have enough
     /// other replicas, and the peer counts as down until it returns.
-    LeavePeer {
+    39 => LeavePeer {
         /// The peer that is shutting down.
         peer: PeerId,
         /// The data process that is shutting down.
         process: ProcessNonce,
-    },
+    } => cluster.leave_peer(*peer, *process);
+
     /// Records that a new process of a cleanly stopped peer is serving.
-    ReturnPeer {
+    40 => ReturnPeer {
         /// The peer that has returned.
         peer: PeerId,
-    },
+    } => cluster.return_peer(*peer);
+
     /// Marks disks out because they have been down too long, so that their data is rebuilt
     /// elsewhere.
-    GiveUpDisks {
+    41 => GiveUpDisks {
         /// The disks to mark out.
         disks: Vec<DiskId>,
-    },
+    } => cluster.give_up_disks(disks);
+
     /// Marks disks in again that were given up and have returned, whether or not their data was
     /// rebuilt.
-    TakeBackDisks {
+    42 => TakeBackDisks {
         /// The disks that returned. Those that were not given up are ignored.
         disks: Vec<DiskId>,
-    },
+    } => cluster.take_back_disks(disks);
+
     /// Makes an outdated member the only in-sync member of a PG, because all newer replicas are
-    /// permanently lost. This can lose acknowledged writes, so only the operator requests it.
-    PgPromote {
+    /// permanently lost. This can lose acknowledged writes, so only the operator requests it. The
+    /// other members are then rebuilt. The leader rejects it with `served` while an in-sync member
+    /// may still be reachable.
+    43 => PgPromote {
         /// The PG to unblock.
         pg: PgId,
         /// The outdated member.
         disk: DiskId,
         /// The current PG epoch, for compare-and-set.
         expected: PgEpoch,
-    },
+    } => cluster.pg_promote(*pg, *disk, *expected);
+
     /// Corrects disk weights according to measured usage. Disks that are not listed keep their
     /// factor.
-    SetFillFactors {
+    44 => SetFillFactors {
         /// The factor of each disk in units of 1/1024, from 512 to 2048.
         factors: Vec<(DiskId, u16)>,
-    },
+    } => cluster.set_fill_factors(factors);
+
     /// Sets the bandwidth limits for rebalancing. An absent field is left unchanged.
-    SetMoveRates {
+    45 => SetMoveRates {
         /// Bytes per second into one disk; 0 means unlimited.
         disk_rate: Option<u64>,
         /// Bytes per second into one peer; 0 means unlimited.
         peer_rate: Option<u64>,
-    },
+    } => cluster.set_move_rates(*disk_rate, *peer_rate);
+
     /// Increases the PG count of a policy. Existing volumes keep using only the old PGs.
-    GrowPolicy {
+    46 => GrowPolicy {
         /// The policy to grow.
         policy: PolicyId,
         /// The current PG count, for compare-and-set.
         expected: u32,
         /// The new PG count, a power of two.
         pg_count: u32,
-    },
-    /// Reports that a missing disk was found, after `cluster recover --from-disks`.
-    ReturnDisk {
+    } => cluster.grow_policy(*policy, *expected, *pg_count);
+
+    /// Reports that a missing disk was found, after `cluster recover --from-disks`. Rejected if the
+    /// disk is not missing, or the peer is lost or a witness.
+    47 => ReturnDisk {
         /// The disk that was found.
         disk: DiskId,
         /// Must match the registered UUID.
@@ -416,25 +475,28 @@ pub enum Command {
         path: String,
         /// The newest epoch that the store has installed for each PG.
         epochs: Vec<(PgId, PgEpoch)>,
-    },
+    } => cluster.return_disk(*disk, *store, *peer, path, epochs);
+
     /// Turns automatic growth of a policy's PG count on or off.
-    SetPolicyGrowth {
+    48 => SetPolicyGrowth {
         /// The policy to change.
         policy: PolicyId,
         /// Whether the leader grows the PG count with the number of disks.
         follows_disks: bool,
-    },
+    } => cluster.set_policy_growth(*policy, *follows_disks);
+
     /// Sets the upper bound on lease lengths. Only the leader may propose it.
-    SetLongestLease {
+    49 => SetLongestLease {
         /// The new bound, from 1 to 60,000.
         lease_ms: u64,
         /// The current bound in ms, for compare-and-set.
         expected: u64,
-    },
+    } => cluster.set_longest_lease(*lease_ms, *expected);
+
     /// Reports the replicas on a disk. After a cluster recovery, each disk must do so before it
-    /// serves (rule 32).
+    /// serves (rule 32). Until then, `announce_store` is rejected with `hearing`.
     #[serde(rename = "hear_disk")]
-    ReportReplicas {
+    50 => ReportReplicas {
         /// The reporting disk.
         disk: DiskId,
         /// Must match the registered UUID.
@@ -447,16 +509,19 @@ pub enum Command {
         /// The replicas that the store holds.
         #[serde(rename = "copies")]
         replicas: Vec<HeldReplica>,
-    },
+    } => cluster.report_replicas(*disk, *store, *log_position, *lost_writes, replicas);
+
     /// Closes the recovery inventory once every available disk has reported. Only the leader may
-    /// propose it.
+    /// propose it. Each PG then continues from its best replicas. Until then, `take_head`,
+    /// `pg_join` and `set_pg_table` are rejected with `hearing`.
     #[serde(rename = "end_hearing")]
-    CloseInventory {},
+    51 => CloseInventory {} => cluster.close_inventory();
 }
 
 /// The subject of an eviction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
+#[ts(rename = "EvictionTarget")]
 pub enum Target {
     /// One disk.
     Disk(DiskId),
@@ -465,7 +530,7 @@ pub enum Target {
 }
 
 /// The reason for an eviction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum RemovalReason {
     /// The session of the disk's peer expired.
@@ -483,7 +548,7 @@ pub enum RemovalReason {
 }
 
 /// The leader's reason to conclude that the previous head can no longer serve reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum TakeBasis {
     /// The head has no owner.
@@ -497,7 +562,7 @@ pub enum TakeBasis {
 }
 
 /// A request to start one resync.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(deny_unknown_fields)]
 pub struct JoinItem {
     /// The PG to join.
@@ -509,7 +574,7 @@ pub struct JoinItem {
 }
 
 /// A report that one resync has finished.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(deny_unknown_fields)]
 pub struct InSyncItem {
     /// The PG that was joined.
@@ -558,59 +623,6 @@ impl From<shoal_engine::insync::RemovalReason> for RemovalReason {
     }
 }
 
-codec_enum!(Command: u16 {
-    1 => SetClusterLevel { level },
-    2 => RaiseIncarnation { expected },
-    3 => AddPeer { peer },
-    4 => UpdatePeer { peer, name, addresses, domains, state, maintenance_until_ms },
-    5 => RemovePeer { peer },
-    6 => AddDisk { disk },
-    7 => SetDisk { disk, state, weight, size_bytes, reserve_bytes, path, peer },
-    8 => AnnounceStore { disk, store, log_position },
-    9 => MarkStoreUnfit { disk },
-    10 => RemoveDisk { disk },
-    11 => CreatePolicy { policy },
-    12 => SetPolicy { policy, name, min_in_sync, reads },
-    13 => DeletePolicy { policy },
-    14 => SetPgTable { policy, expected_map_epoch, algorithm_version, changes },
-    15 => PgRemove { target, reason, only },
-    16 => PgJoin { items },
-    17 => PgInSync { items },
-    18 => PgCancelJoin { pg, disk, expected },
-    19 => CreateVolume { name, size_bytes, block_size, policy },
-    20 => ResizeVolume { volume, size_bytes, expected },
-    21 => RenameVolume { volume, name },
-    22 => DeleteVolume { volume },
-    23 => PurgeDone { volume, disks },
-    24 => TakeHead { volume, peer, process, generation, expected, basis },
-    25 => ReleaseHead { volume, peer, process, head_epoch },
-    26 => Attach { volume, peer, via, read_only, queues, takeover },
-    27 => Detach { volume, peer, generation },
-    28 => CreateExport { volume, peer, kind, path },
-    29 => DeleteExport { export },
-    30 => CreateToken { hash, expires_ms, witness },
-    31 => UseToken { hash, peer },
-    32 => RevokeToken { hash },
-    33 => RecordEvent { severity, code, message, subject },
-    34 => SetMovement { paused, per_disk, per_peer, total },
-    35 => SetPolicyPlacement { policy, redundancy, min_in_sync, failure_domain, class, rules },
-    36 => SetDiskLabels { disk, labels },
-    37 => SetSettings { settings },
-    38 => NeverVote { peer },
-    39 => LeavePeer { peer, process },
-    40 => ReturnPeer { peer },
-    41 => GiveUpDisks { disks },
-    42 => TakeBackDisks { disks },
-    43 => PgPromote { pg, disk, expected },
-    44 => SetFillFactors { factors },
-    45 => SetMoveRates { disk_rate, peer_rate },
-    46 => GrowPolicy { policy, expected, pg_count },
-    47 => ReturnDisk { disk, store, peer, path, epochs },
-    48 => SetPolicyGrowth { policy, follows_disks },
-    49 => SetLongestLease { lease_ms, expected },
-    50 => ReportReplicas { disk, store, log_position, lost_writes, replicas },
-    51 => CloseInventory {},
-});
 codec_enum!(Target: u8 { 1 => Disk(disk), 2 => Peer(peer) });
 codec_enum!(RemovalReason: u8 {
     1 => SessionLapsed, 2 => StoreOut, 3 => IndependentReports, 4 => LeaderProbe, 5 => Ordered,

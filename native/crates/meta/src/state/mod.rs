@@ -7,7 +7,7 @@ mod apply;
 mod change_log;
 mod cluster;
 mod command;
-mod json;
+mod command_table;
 pub mod limits;
 mod outcome;
 mod outcome_cache;
@@ -16,13 +16,15 @@ mod records;
 mod recovery;
 mod table_delta;
 mod validate;
+mod view;
 
 pub use change_log::Touched;
 pub use cluster::{ClusterState, Genesis};
-pub use command::{Command, InSyncItem, JoinItem, RemovalReason, TakeBasis, Target};
-pub use json::state_json;
+pub use command::{COMMANDS, Command, InSyncItem, JoinItem, RemovalReason, TakeBasis, Target};
+pub use command_table::CommandInfo;
 pub use outcome::{
-    Applied, Fault, Kind, Outcome, PgOutcome, PgRefused, PgResult, Rejection, outcome_json,
+    Applied, Fault, Kind, Outcome, OutcomeView, PgOutcome, PgRefused, PgResult, Rejection,
+    RejectionView, outcome_json,
 };
 pub use proposal::Proposal;
 pub use records::counters::Counters;
@@ -42,6 +44,7 @@ pub use recovery::history::Branch;
 pub use recovery::inventory::RecoveryInventory;
 pub use recovery::restore::RestoreProgress;
 pub use table_delta::{PgMembers, TableDelta};
+pub use view::{StateView, state_json};
 
 // Shared by the submodules, but not exported.
 use change_log::ChangeLog;

@@ -7,6 +7,7 @@ use shoal_engine::insync::InsyncError;
 use shoal_types::{
     DiskId, HeadEpoch, LayerId, LineageId, PeerId, PgEpoch, PgId, PolicyId, VolumeId,
 };
+use ts_rs::TS;
 
 use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct};
 
@@ -14,7 +15,7 @@ use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct};
 pub type Outcome = Result<Applied, Rejection>;
 
 /// The result of a successful command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Applied {
     /// The command has no result value.
@@ -68,7 +69,7 @@ pub enum Applied {
 }
 
 /// The result of a command for one PG.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
 pub struct PgResult {
     /// The PG concerned.
     pub pg: PgId,
@@ -78,7 +79,7 @@ pub struct PgResult {
 }
 
 /// Whether a command changed a PG.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
 #[serde(tag = "result", rename_all = "snake_case")]
 pub enum PgOutcome {
     /// The PG changed.
@@ -94,7 +95,7 @@ pub enum PgOutcome {
 }
 
 /// The reason why a change of one PG was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, TS)]
 #[serde(tag = "reason", rename_all = "snake_case")]
 pub enum PgRefused {
     /// The PG does not exist or has no members yet.
@@ -144,8 +145,9 @@ impl From<InsyncError> for PgRefused {
 }
 
 /// The reason why a command was rejected. A rejected command changes nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error, TS)]
 #[serde(tag = "code", rename_all = "snake_case")]
+#[ts(rename = "RejectionReason")]
 pub enum Rejection {
     /// The object does not exist.
     #[error("{what} {id} does not exist")]
@@ -290,8 +292,9 @@ fn join_ids(peers: &[PeerId]) -> String {
 }
 
 /// The kind of object that a rejection refers to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, TS)]
 #[serde(rename_all = "snake_case")]
+#[ts(rename = "RejectionSubject")]
 pub enum Kind {
     /// The cluster as a whole, or a cluster-wide setting.
     Cluster,
@@ -322,7 +325,7 @@ pub enum Kind {
 }
 
 /// The validation rule that a command violates.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
     /// A name or label has the wrong syntax.
@@ -436,17 +439,40 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Converts an outcome to the JSON that the control plane receives: `{"applied": {...}}` or
-/// `{"rejected": {"code", "message", ...}}`.
-pub fn outcome_json(outcome: &Outcome) -> serde_json::Value {
-    match outcome {
-        Ok(applied) => serde_json::json!({ "applied": applied }),
-        Err(rejection) => {
-            let mut value = serde_json::json!(rejection);
-            value["message"] = rejection.to_string().into();
-            serde_json::json!({ "rejected": value })
+/// The outcome of a command, in the form that the control process receives.
+#[derive(Clone, Debug, Serialize, TS)]
+#[serde(rename_all = "snake_case")]
+#[ts(rename = "Outcome")]
+pub enum OutcomeView {
+    /// The command took effect.
+    Applied(Applied),
+    /// The command changed nothing.
+    Rejected(RejectionView),
+}
+
+/// The reason why a command was rejected, with a message for the operator.
+#[derive(Clone, Debug, Serialize, TS)]
+#[ts(rename = "Rejection")]
+pub struct RejectionView {
+    /// The reason in words.
+    pub message: String,
+    /// The reason as a code and its details.
+    #[serde(flatten)]
+    pub reason: Rejection,
+}
+
+impl From<Outcome> for OutcomeView {
+    fn from(outcome: Outcome) -> Self {
+        match outcome {
+            Ok(applied) => Self::Applied(applied),
+            Err(reason) => Self::Rejected(RejectionView { message: reason.to_string(), reason }),
         }
     }
+}
+
+/// Returns the [`OutcomeView`] of an outcome as a JSON value.
+pub fn outcome_json(outcome: &Outcome) -> serde_json::Value {
+    serde_json::json!(OutcomeView::from(outcome.clone()))
 }
 
 codec_enum!(Applied: u8 {

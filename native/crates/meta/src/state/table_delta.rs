@@ -2,16 +2,17 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_types::DiskId;
+use ts_rs::TS;
 
 use crate::codec::{Codec, DecodeError, Reader};
 
 /// The changed rows of a PG table, in ascending order of PG index.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(transparent)]
 pub struct TableDelta(pub Vec<PgMembers>);
 
 /// The new member list of one PG.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(deny_unknown_fields)]
 pub struct PgMembers {
     /// The index of the PG within its policy.

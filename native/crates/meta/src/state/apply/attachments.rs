@@ -12,7 +12,7 @@ use crate::state::{
 impl ClusterState {
     /// A peer that already holds the volume through exports keeps its generation and adds the
     /// device.
-    pub(super) fn attach(&mut self, command: &Command) -> Outcome {
+    pub(in crate::state) fn attach(&mut self, command: &Command) -> Outcome {
         let Command::Attach { volume: id, peer, via, read_only, queues, takeover } = command else {
             unreachable!("dispatched by variant");
         };
@@ -46,7 +46,12 @@ impl ClusterState {
         volume.generation + 1
     }
 
-    pub(super) fn detach(&mut self, id: VolumeId, peer: PeerId, generation: u64) -> Outcome {
+    pub(in crate::state) fn detach(
+        &mut self,
+        id: VolumeId,
+        peer: PeerId,
+        generation: u64,
+    ) -> Outcome {
         let volume = self.volume(id)?;
         let fenced = Fenced { peer, generation };
         if volume.fenced.contains(&fenced) {
@@ -75,7 +80,7 @@ impl ClusterState {
 
     /// Attaches the volume if necessary. Creating an identical export again returns the existing
     /// one.
-    pub(super) fn create_export(
+    pub(in crate::state) fn create_export(
         &mut self,
         id: VolumeId,
         peer: PeerId,
@@ -119,7 +124,7 @@ impl ClusterState {
         volume.generation
     }
 
-    pub(super) fn delete_export(&mut self, export: u64) -> Outcome {
+    pub(in crate::state) fn delete_export(&mut self, export: u64) -> Outcome {
         let missing = Rejection::NotFound { what: Kind::Export, id: export };
         let id = self.exports.remove(&export).ok_or(missing)?.volume;
         let others = self.exports.values().any(|e| e.volume == id);

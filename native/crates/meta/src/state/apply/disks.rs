@@ -22,7 +22,7 @@ impl ClusterState {
         self.disks.get(&id).ok_or(Rejection::NotFound { what: Kind::Disk, id: id.0 })
     }
 
-    pub(super) fn add_disk(&mut self, disk: &NewDisk) -> Outcome {
+    pub(in crate::state) fn add_disk(&mut self, disk: &NewDisk) -> Outcome {
         disk.check()?;
         if self.peer(disk.peer)?.witness {
             return Err(Rejection::Invalid { what: Kind::Disk, fault: Fault::Witness });
@@ -40,7 +40,7 @@ impl ClusterState {
         Ok(Applied::Disk { disk: id })
     }
 
-    pub(super) fn set_disk(&mut self, command: &Command) -> Outcome {
+    pub(in crate::state) fn set_disk(&mut self, command: &Command) -> Outcome {
         let Command::SetDisk { disk: id, state, weight, size_bytes, reserve_bytes, path, peer } =
             command
         else {
@@ -78,7 +78,7 @@ impl ClusterState {
     }
 
     /// Records the store's log position. This does not change the map, because it moves no data.
-    pub(super) fn announce_store(
+    pub(in crate::state) fn announce_store(
         &mut self,
         id: DiskId,
         store: StoreUuid,
@@ -113,7 +113,7 @@ impl ClusterState {
         position > 0 && (1..SAME_LOG_CELLS).contains(&went_back) && records.any(is_last_replica)
     }
 
-    pub(super) fn mark_store_unfit(&mut self, id: DiskId) -> Outcome {
+    pub(in crate::state) fn mark_store_unfit(&mut self, id: DiskId) -> Outcome {
         self.disk(id)?;
         let others = self.disks.keys().filter(|other| **other != id);
         let available: BTreeSet<DiskId> =
@@ -146,7 +146,7 @@ impl ClusterState {
         Ok(Applied::Pgs { results })
     }
 
-    pub(super) fn remove_disk(&mut self, id: DiskId) -> Outcome {
+    pub(in crate::state) fn remove_disk(&mut self, id: DiskId) -> Outcome {
         self.disk(id)?;
         let named = |record: &&PgRecord| record.member(id).is_some();
         let user = self.tables.values().find_map(|table| table.records().find(named));

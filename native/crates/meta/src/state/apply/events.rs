@@ -6,7 +6,7 @@ use crate::state::{
 };
 
 impl ClusterState {
-    pub(super) fn record_event(
+    pub(in crate::state) fn record_event(
         &mut self,
         severity: Severity,
         code: &str,

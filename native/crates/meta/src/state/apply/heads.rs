@@ -13,7 +13,7 @@ use crate::state::{
 impl ClusterState {
     /// Grants the head under a new head epoch (rule 11). Both the attachment generation and the
     /// previous head epoch must match.
-    pub(super) fn take_head(&mut self, command: &Command) -> Outcome {
+    pub(in crate::state) fn take_head(&mut self, command: &Command) -> Outcome {
         let Command::TakeHead { volume: id, peer, process, generation, expected, basis } = command
         else {
             unreachable!("dispatched by variant");
@@ -71,7 +71,7 @@ impl ClusterState {
     }
 
     /// Releases the head. Repeating a release succeeds.
-    pub(super) fn release_head(
+    pub(in crate::state) fn release_head(
         &mut self,
         id: VolumeId,
         peer: PeerId,
@@ -97,7 +97,7 @@ impl ClusterState {
 
     /// The leader raises the bound before it grants a longer lease, and lowers it only after all
     /// longer leases have expired.
-    pub(super) fn set_longest_lease(&mut self, lease_ms: u64, expected: u64) -> Outcome {
+    pub(in crate::state) fn set_longest_lease(&mut self, lease_ms: u64, expected: u64) -> Outcome {
         let current = self.leases.longest_ms;
         if current != expected {
             return Err(Rejection::Stale { what: Kind::Cluster, expected, current });

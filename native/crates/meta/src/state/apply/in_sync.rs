@@ -12,7 +12,7 @@ use crate::state::{
 };
 
 impl ClusterState {
-    pub(super) fn pg_remove(
+    pub(in crate::state) fn pg_remove(
         &mut self,
         target: Target,
         reason: RemovalReason,
@@ -98,7 +98,12 @@ impl ClusterState {
     }
 
     /// See `PgRecord::promote`. Writes made after the disk left the in-sync set are lost.
-    pub(super) fn pg_promote(&mut self, pg: PgId, disk: DiskId, expected: PgEpoch) -> Outcome {
+    pub(in crate::state) fn pg_promote(
+        &mut self,
+        pg: PgId,
+        disk: DiskId,
+        expected: PgEpoch,
+    ) -> Outcome {
         let name = self.disk(disk)?.path.clone();
         let table = self.tables.get_mut(&pg.policy);
         let result = match table.and_then(|table| table.get_mut(pg.index)) {
@@ -138,20 +143,25 @@ impl ClusterState {
         self.push_event(Severity::Warn, "member_removed", message, subject);
     }
 
-    pub(super) fn pg_join(&mut self, items: &[JoinItem]) -> Outcome {
+    pub(in crate::state) fn pg_join(&mut self, items: &[JoinItem]) -> Outcome {
         self.check_inventory_closed()?;
         self.each_pg(items.iter().map(|item| (item.pg, item)), |record, item| {
             record.join(item.disk, item.expected).map(|_| ())
         })
     }
 
-    pub(super) fn pg_in_sync(&mut self, items: &[InSyncItem]) -> Outcome {
+    pub(in crate::state) fn pg_in_sync(&mut self, items: &[InSyncItem]) -> Outcome {
         self.each_pg(items.iter().map(|item| (item.pg, item)), |record, item| {
             record.mark_in_sync(item.disk, item.join_at, item.source)
         })
     }
 
-    pub(super) fn pg_cancel_join(&mut self, pg: PgId, disk: DiskId, expected: PgEpoch) -> Outcome {
+    pub(in crate::state) fn pg_cancel_join(
+        &mut self,
+        pg: PgId,
+        disk: DiskId,
+        expected: PgEpoch,
+    ) -> Outcome {
         self.each_pg(std::iter::once((pg, ())), |record, ()| {
             record.cancel_join(disk, Some(expected))
         })

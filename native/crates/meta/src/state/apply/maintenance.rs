@@ -12,7 +12,7 @@ use crate::state::{
 };
 
 impl ClusterState {
-    pub(super) fn set_settings(&mut self, settings: Settings) -> Outcome {
+    pub(in crate::state) fn set_settings(&mut self, settings: Settings) -> Outcome {
         self.maintenance.settings = settings;
         Ok(Applied::Done)
     }
@@ -36,7 +36,7 @@ impl ClusterState {
         self.push_event(Severity::Info, code, message, format!("peer {}", peer.0));
     }
 
-    pub(super) fn never_vote(&mut self, id: PeerId) -> Outcome {
+    pub(in crate::state) fn never_vote(&mut self, id: PeerId) -> Outcome {
         let name = self.peer(id)?.name.clone();
         if self.maintenance.never_vote.insert(id) {
             let message =
@@ -67,7 +67,7 @@ impl ClusterState {
 
     /// Cancels the peer's joins and marks it down. The leader has already evicted its disks from
     /// the PGs that can spare them (`service/eviction/guard.rs`).
-    pub(super) fn leave_peer(&mut self, id: PeerId, process: ProcessNonce) -> Outcome {
+    pub(in crate::state) fn leave_peer(&mut self, id: PeerId, process: ProcessNonce) -> Outcome {
         let name = self.peer(id)?.name.clone();
         let disks: BTreeSet<DiskId> = self.disks_of(id).map(|disk| disk.id).collect();
         let mut results = Vec::new();
@@ -87,7 +87,7 @@ impl ClusterState {
         Ok(Applied::Pgs { results })
     }
 
-    pub(super) fn return_peer(&mut self, id: PeerId) -> Outcome {
+    pub(in crate::state) fn return_peer(&mut self, id: PeerId) -> Outcome {
         let name = self.peer(id)?.name.clone();
         if self.maintenance.left.remove(&id).is_some() {
             self.transition_peer(id, MemberState::Down, MemberState::In);
@@ -106,7 +106,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn give_up_disks(&mut self, disks: &[DiskId]) -> Outcome {
+    pub(in crate::state) fn give_up_disks(&mut self, disks: &[DiskId]) -> Outcome {
         self.check_disks(disks)?;
         for id in disks {
             let disk = self.disks.get_mut(id).expect("checked above");
@@ -127,7 +127,7 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    pub(super) fn take_back_disks(&mut self, disks: &[DiskId]) -> Outcome {
+    pub(in crate::state) fn take_back_disks(&mut self, disks: &[DiskId]) -> Outcome {
         self.check_disks(disks)?;
         for id in disks {
             if !self.maintenance.given_up.remove(id) {

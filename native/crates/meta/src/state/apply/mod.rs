@@ -83,7 +83,7 @@ impl ClusterState {
         if needed > self.level {
             return Err(Rejection::Level { needed, level: self.level });
         }
-        let outcome = self.dispatch(command);
+        let outcome = command.dispatch(self);
         assert!(
             outcome.is_ok() || self.derived.touched.is_empty(),
             "a rejected command changed the map: {command:?}"
@@ -91,76 +91,7 @@ impl ClusterState {
         outcome
     }
 
-    #[rustfmt::skip] // One line per command, so that the match reads as a table.
-    fn dispatch(&mut self, command: &Command) -> Outcome {
-        use Command as C;
-        match command {
-            C::SetClusterLevel { level } => self.set_cluster_level(*level),
-            C::RaiseIncarnation { expected } => self.raise_incarnation(*expected),
-            C::AddPeer { .. } | C::UpdatePeer { .. } | C::RemovePeer { .. } => self.apply_peer(command),
-            C::AddDisk { disk } => self.add_disk(disk),
-            C::SetDisk { .. } => self.set_disk(command),
-            C::AnnounceStore { disk, store, log_position } => self.announce_store(*disk, *store, *log_position),
-            C::MarkStoreUnfit { disk } => self.mark_store_unfit(*disk),
-            C::RemoveDisk { disk } => self.remove_disk(*disk),
-            C::CreatePolicy { policy } => self.create_policy(policy),
-            C::SetPolicy { policy, name, min_in_sync, reads } =>
-                self.set_policy(*policy, name.as_deref(), *min_in_sync, *reads),
-            C::DeletePolicy { policy } => self.delete_policy(*policy),
-            C::SetPgTable { policy, expected_map_epoch, algorithm_version, changes } =>
-                self.set_pg_table(*policy, *expected_map_epoch, *algorithm_version, changes),
-            C::PgRemove { target, reason, only } => self.pg_remove(*target, *reason, only.as_deref()),
-            C::PgJoin { items } => self.pg_join(items),
-            C::PgInSync { items } => self.pg_in_sync(items),
-            C::PgCancelJoin { pg, disk, expected } => self.pg_cancel_join(*pg, *disk, *expected),
-            C::CreateVolume { name, size_bytes, block_size, policy } =>
-                self.create_volume(name, *size_bytes, *block_size, *policy),
-            C::ResizeVolume { volume, size_bytes, expected } =>
-                self.resize_volume(*volume, *size_bytes, *expected),
-            C::RenameVolume { volume, name } => self.rename_volume(*volume, name),
-            C::DeleteVolume { volume } => self.delete_volume(*volume),
-            C::PurgeDone { volume, disks } => self.purge_done(*volume, disks),
-            C::TakeHead { .. } => self.take_head(command),
-            C::ReleaseHead { volume, peer, process, head_epoch } =>
-                self.release_head(*volume, *peer, *process, *head_epoch),
-            C::Attach { .. } => self.attach(command),
-            C::Detach { volume, peer, generation } => self.detach(*volume, *peer, *generation),
-            C::CreateExport { volume, peer, kind, path } =>
-                self.create_export(*volume, *peer, *kind, path),
-            C::DeleteExport { export } => self.delete_export(*export),
-            C::CreateToken { hash, expires_ms, witness } =>
-                self.create_token(*hash, *expires_ms, *witness),
-            C::UseToken { hash, peer } => self.use_token(*hash, peer),
-            C::RevokeToken { hash } => self.revoke_token(*hash),
-            C::RecordEvent { severity, code, message, subject } =>
-                self.record_event(*severity, code, message, subject),
-            C::SetMovement { .. } => self.set_movement(command),
-            C::SetPolicyPlacement { .. } => self.set_policy_placement(command),
-            C::SetDiskLabels { disk, labels } => self.set_disk_labels(*disk, labels),
-            C::SetSettings { settings } => self.set_settings(*settings),
-            C::NeverVote { peer } => self.never_vote(*peer),
-            C::LeavePeer { peer, process } => self.leave_peer(*peer, *process),
-            C::ReturnPeer { peer } => self.return_peer(*peer),
-            C::GiveUpDisks { disks } => self.give_up_disks(disks),
-            C::TakeBackDisks { disks } => self.take_back_disks(disks),
-            C::PgPromote { pg, disk, expected } => self.pg_promote(*pg, *disk, *expected),
-            C::SetFillFactors { factors } => self.set_fill_factors(factors),
-            C::SetMoveRates { disk_rate, peer_rate } => self.set_move_rates(*disk_rate, *peer_rate),
-            C::ReturnDisk { disk, store, peer, path, epochs } =>
-                self.return_disk(*disk, *store, *peer, path, epochs),
-            C::GrowPolicy { policy, expected, pg_count } =>
-                self.grow_policy(*policy, *expected, *pg_count),
-            C::SetPolicyGrowth { policy, follows_disks } =>
-                self.set_policy_growth(*policy, *follows_disks),
-            C::SetLongestLease { lease_ms, expected } =>
-                self.set_longest_lease(*lease_ms, *expected),
-            C::ReportReplicas { disk, store, log_position, lost_writes, replicas } =>
-                self.report_replicas(*disk, *store, *log_position, *lost_writes, replicas),
-            C::CloseInventory {} => self.close_inventory(),
-        }
-    }
-
-    fn set_cluster_level(&mut self, level: u32) -> Outcome {
+    pub(in crate::state) fn set_cluster_level(&mut self, level: u32) -> Outcome {
         if level <= self.level {
             let (expected, current) = (u64::from(level), u64::from(self.level));
             return Err(Rejection::Stale { what: Kind::Cluster, expected, current });
@@ -175,7 +106,7 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    fn raise_incarnation(&mut self, expected: u32) -> Outcome {
+    pub(in crate::state) fn raise_incarnation(&mut self, expected: u32) -> Outcome {
         if expected != self.incarnation {
             let (expected, current) = (u64::from(expected), u64::from(self.incarnation));
             return Err(Rejection::Stale { what: Kind::Cluster, expected, current });

@@ -9,15 +9,6 @@ use crate::state::{
 };
 
 impl ClusterState {
-    pub(super) fn apply_peer(&mut self, command: &Command) -> Outcome {
-        match command {
-            Command::AddPeer { peer } => self.add_peer(peer),
-            Command::UpdatePeer { peer, .. } => self.update_peer(*peer, command),
-            Command::RemovePeer { peer } => self.remove_peer(*peer),
-            other => unreachable!("not a peer command: {other:?}"),
-        }
-    }
-
     pub(super) fn peer(&self, id: PeerId) -> Result<&Peer, Rejection> {
         self.peers.get(&id).ok_or(Rejection::NotFound { what: Kind::Peer, id: id.0 })
     }
@@ -34,7 +25,7 @@ impl ClusterState {
         Ok(())
     }
 
-    pub(super) fn add_peer(&mut self, peer: &NewPeer) -> Outcome {
+    pub(in crate::state) fn add_peer(&mut self, peer: &NewPeer) -> Outcome {
         self.check_new_peer(peer)?;
         self.counters.peer += 1;
         let id = PeerId(self.counters.peer);
@@ -46,7 +37,7 @@ impl ClusterState {
         Ok(Applied::Peer { peer: id })
     }
 
-    fn update_peer(&mut self, id: PeerId, command: &Command) -> Outcome {
+    pub(in crate::state) fn update_peer(&mut self, id: PeerId, command: &Command) -> Outcome {
         let Command::UpdatePeer { name, addresses, domains, state, maintenance_until_ms, .. } =
             command
         else {
@@ -78,7 +69,7 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    fn remove_peer(&mut self, id: PeerId) -> Outcome {
+    pub(in crate::state) fn remove_peer(&mut self, id: PeerId) -> Outcome {
         let (name, key) = self.peer(id).map(|peer| (peer.name.clone(), peer.public_key))?;
         if let Some((by, by_id)) = self.needs_peer(id) {
             return Err(Rejection::InUse { what: Kind::Peer, id: id.0, by, by_id });

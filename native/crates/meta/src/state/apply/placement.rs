@@ -14,7 +14,7 @@ use crate::state::{
 
 impl ClusterState {
     /// Does not change the map, because the limits do not affect placement.
-    pub(super) fn set_movement(&mut self, command: &Command) -> Outcome {
+    pub(in crate::state) fn set_movement(&mut self, command: &Command) -> Outcome {
         let Command::SetMovement { paused, per_disk, per_peer, total } = command else {
             unreachable!("dispatched by variant");
         };
@@ -31,7 +31,7 @@ impl ClusterState {
     }
 
     /// PGs that violate the new rules stay as they are until placement moves them.
-    pub(super) fn set_policy_placement(&mut self, command: &Command) -> Outcome {
+    pub(in crate::state) fn set_policy_placement(&mut self, command: &Command) -> Outcome {
         let Command::SetPolicyPlacement {
             policy: id,
             redundancy,
@@ -79,7 +79,11 @@ impl ClusterState {
         self.touch(Touched::Policy(id));
     }
 
-    pub(super) fn set_disk_labels(&mut self, id: DiskId, labels: &BTreeSet<String>) -> Outcome {
+    pub(in crate::state) fn set_disk_labels(
+        &mut self,
+        id: DiskId,
+        labels: &BTreeSet<String>,
+    ) -> Outcome {
         self.disk(id)?;
         check_labels(Kind::Disk, labels)?;
         if self.labels(id) == *labels {
@@ -95,7 +99,7 @@ impl ClusterState {
     }
 
     /// Sets all of the factors, or none if one is invalid.
-    pub(super) fn set_fill_factors(&mut self, factors: &[(DiskId, u16)]) -> Outcome {
+    pub(in crate::state) fn set_fill_factors(&mut self, factors: &[(DiskId, u16)]) -> Outcome {
         for (disk, factor) in factors {
             self.disk(*disk)?;
             if !(FACTOR_MIN..=FACTOR_MAX).contains(factor) {
@@ -162,7 +166,11 @@ fn check_policy(policy: &Policy) -> Result<(), Fault> {
 
 impl ClusterState {
     /// Does not change the map, because the rates do not affect placement.
-    pub(super) fn set_move_rates(&mut self, disk: Option<u64>, peer: Option<u64>) -> Outcome {
+    pub(in crate::state) fn set_move_rates(
+        &mut self,
+        disk: Option<u64>,
+        peer: Option<u64>,
+    ) -> Outcome {
         let now = self.growth.rates;
         let rates = MoveRates {
             disk_rate: disk.unwrap_or(now.disk_rate),
@@ -177,7 +185,12 @@ impl ClusterState {
 
     /// Adds empty PGs, to which placement later assigns members; no data moves. Existing volumes
     /// keep the PG count that they were written with, and only new volumes use the new count.
-    pub(super) fn grow_policy(&mut self, id: PolicyId, expected: u32, pg_count: u32) -> Outcome {
+    pub(in crate::state) fn grow_policy(
+        &mut self,
+        id: PolicyId,
+        expected: u32,
+        pg_count: u32,
+    ) -> Outcome {
         let current = self.policy(id)?.pg_count;
         if expected != current {
             let (expected, current) = (u64::from(expected), u64::from(current));
@@ -203,7 +216,11 @@ impl ClusterState {
     }
 
     /// Turns automatic growth on or off. The current PG count is unchanged.
-    pub(super) fn set_policy_growth(&mut self, id: PolicyId, follows_disks: bool) -> Outcome {
+    pub(in crate::state) fn set_policy_growth(
+        &mut self,
+        id: PolicyId,
+        follows_disks: bool,
+    ) -> Outcome {
         self.policy(id)?;
         if follows_disks {
             self.auto_grow.0.insert(id);

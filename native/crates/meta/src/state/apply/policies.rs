@@ -22,7 +22,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn create_policy(&mut self, policy: &NewPolicy) -> Outcome {
+    pub(in crate::state) fn create_policy(&mut self, policy: &NewPolicy) -> Outcome {
         policy.check()?;
         self.check_policy_name(&policy.name, None)?;
         let pgs: usize = self.tables.values().map(PgTable::len).sum();
@@ -40,7 +40,7 @@ impl ClusterState {
         Ok(Applied::Policy { policy: id })
     }
 
-    pub(super) fn set_policy(
+    pub(in crate::state) fn set_policy(
         &mut self,
         id: PolicyId,
         name: Option<&str>,
@@ -63,7 +63,7 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    pub(super) fn delete_policy(&mut self, id: PolicyId) -> Outcome {
+    pub(in crate::state) fn delete_policy(&mut self, id: PolicyId) -> Outcome {
         self.policy(id)?;
         if let Some(volume) = self.volumes.values().find(|v| v.policy == id) {
             let (by, by_id) = (Kind::Volume, volume.id.0);

@@ -20,7 +20,7 @@ impl ClusterState {
     /// `position` is the end of the disk's data log, in cells. A position below the recorded one
     /// means that the disk lost writes, and its replicas are ignored. A position far above it means
     /// that the disk was reformatted.
-    pub(super) fn report_replicas(
+    pub(in crate::state) fn report_replicas(
         &mut self,
         id: DiskId,
         store: StoreUuid,
@@ -48,7 +48,7 @@ impl ClusterState {
     }
 
     /// Stops waiting for disks that have not reported, and selects the best replicas of every PG.
-    pub(super) fn close_inventory(&mut self) -> Outcome {
+    pub(in crate::state) fn close_inventory(&mut self) -> Outcome {
         if !std::mem::take(&mut self.history.inventory.is_open) {
             return Err(Rejection::Invalid { what: Kind::Cluster, fault: Fault::State });
         }
@@ -99,7 +99,7 @@ impl ClusterState {
         record(Severity::Error, waiting, "copies_missing", missing);
     }
 
-    pub(super) fn return_disk(
+    pub(in crate::state) fn return_disk(
         &mut self,
         id: DiskId,
         store: StoreUuid,

@@ -12,7 +12,7 @@ use crate::state::{
 };
 
 impl ClusterState {
-    pub(super) fn set_pg_table(
+    pub(in crate::state) fn set_pg_table(
         &mut self,
         id: PolicyId,
         expected: MapEpoch,

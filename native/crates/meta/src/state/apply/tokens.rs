@@ -9,7 +9,7 @@ use crate::state::{
 };
 
 impl ClusterState {
-    pub(super) fn create_token(
+    pub(in crate::state) fn create_token(
         &mut self,
         hash: TokenHash,
         expires_ms: u64,
@@ -64,7 +64,7 @@ impl ClusterState {
     }
 
     /// If two peers race for one token, the first in log order is admitted.
-    pub(super) fn use_token(&mut self, hash: TokenHash, peer: &NewPeer) -> Outcome {
+    pub(in crate::state) fn use_token(&mut self, hash: TokenHash, peer: &NewPeer) -> Outcome {
         if let Some(peer) = self.check_token(hash, peer)? {
             return Ok(Applied::Peer { peer });
         }
@@ -96,7 +96,7 @@ impl ClusterState {
         (!has_begun).then_some(id)
     }
 
-    pub(super) fn revoke_token(&mut self, hash: TokenHash) -> Outcome {
+    pub(in crate::state) fn revoke_token(&mut self, hash: TokenHash) -> Outcome {
         match self.tokens.remove(&hash) {
             Some(_) => Ok(Applied::Done),
             None => Err(Rejection::NotFound { what: Kind::Token, id: 0 }),

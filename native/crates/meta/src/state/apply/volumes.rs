@@ -35,7 +35,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn create_volume(
+    pub(in crate::state) fn create_volume(
         &mut self,
         name: &str,
         size_bytes: u64,
@@ -75,7 +75,7 @@ impl ClusterState {
         Ok(Applied::Volume { volume: id, lineage, layer })
     }
 
-    pub(super) fn resize_volume(
+    pub(in crate::state) fn resize_volume(
         &mut self,
         id: VolumeId,
         size_bytes: u64,
@@ -93,7 +93,7 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    pub(super) fn rename_volume(&mut self, id: VolumeId, name: &str) -> Outcome {
+    pub(in crate::state) fn rename_volume(&mut self, id: VolumeId, name: &str) -> Outcome {
         if self.active(id)?.name != name {
             self.check_volume_name(name)?;
             name.clone_into(&mut self.volume_mut(id).name);
@@ -101,7 +101,7 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
-    pub(super) fn delete_volume(&mut self, id: VolumeId) -> Outcome {
+    pub(in crate::state) fn delete_volume(&mut self, id: VolumeId) -> Outcome {
         let volume = self.active(id)?;
         if let Some(attachment) = volume.attachment {
             let (peer, generation) = (attachment.peer, attachment.generation);
@@ -121,7 +121,7 @@ impl ClusterState {
     }
 
     /// Idempotent: it succeeds even if the disks or the whole tombstone were removed before.
-    pub(super) fn purge_done(&mut self, id: VolumeId, disks: &[DiskId]) -> Outcome {
+    pub(in crate::state) fn purge_done(&mut self, id: VolumeId, disks: &[DiskId]) -> Outcome {
         let Some(volume) = self.volumes.get_mut(&id) else { return Ok(Applied::Done) };
         let VolumeState::Deleting { purge } = &mut volume.state else {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::State });

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_types::{DiskId, PeerId};
+use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::StoreUuid;
@@ -9,7 +10,7 @@ use crate::state::limits::WEIGHT_MAX;
 use crate::state::{Fault, Kind, MemberState, Rejection, check_text};
 
 /// A disk that is registered in the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
 pub struct Disk {
     /// Assigned when the disk is added, and never reused.
     pub id: DiskId,
@@ -38,7 +39,7 @@ pub struct Disk {
 }
 
 /// A disk that is about to be added.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(deny_unknown_fields)]
 pub struct NewDisk {
     /// The owning peer, which must not be a witness.
@@ -58,7 +59,7 @@ pub struct NewDisk {
 }
 
 /// The type of storage behind a disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskClass {
     /// An NVMe drive.

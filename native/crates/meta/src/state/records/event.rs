@@ -1,11 +1,13 @@
 //! The entries of the cluster's event log, which the operator reads.
 
 use serde::{Deserialize, Serialize};
+use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 
 /// An entry of the event log. The cluster retains the latest 1,000.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[ts(rename = "EventRecord")]
 pub struct Event {
     /// A sequence number, starting at 1.
     pub id: u64,
@@ -22,7 +24,7 @@ pub struct Event {
 }
 
 /// The urgency of an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     /// Normal operation.

@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use shoal_types::{DiskId, PeerId};
+use ts_rs::TS;
 
 use crate::codec::codec_struct;
 use crate::hex::ProcessNonce;
 
 /// The cluster-wide timeouts of automatic maintenance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(deny_unknown_fields)]
+#[ts(rename = "SettingsRecord")]
 pub struct Settings {
     /// After a peer or disk has been down for this long, its data is rebuilt elsewhere.
     pub rebuild_after_ms: u64,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_types::PeerId;
+use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::PublicKey;
@@ -9,7 +10,8 @@ use crate::state::limits::{ADDRESSES_PER_PEER_MAX, TEXT_BYTES_MAX};
 use crate::state::{Fault, Kind, Rejection, check_name, check_text};
 
 /// A peer that has been admitted to the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[ts(rename = "PeerRecord")]
 pub struct Peer {
     /// Assigned at admission, and never reused.
     pub id: PeerId,
@@ -33,7 +35,7 @@ pub struct Peer {
 }
 
 /// A peer that is about to be admitted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(deny_unknown_fields)]
 pub struct NewPeer {
     /// Must be unique within the cluster.
@@ -51,7 +53,7 @@ pub struct NewPeer {
 }
 
 /// A network address of a peer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(deny_unknown_fields)]
 pub struct Address {
     /// The service that listens there.
@@ -61,7 +63,7 @@ pub struct Address {
 }
 
 /// The service behind an address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum AddressRole {
     /// The data process: replication and consensus.
@@ -74,7 +76,7 @@ pub enum AddressRole {
 
 /// The failure domains that contain a peer. If a name is empty, the peer forms a domain of its own
 /// at that level.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(default, deny_unknown_fields)]
 pub struct Domains {
     /// The name of the rack, which is scoped to the zone.
@@ -84,7 +86,7 @@ pub struct Domains {
 }
 
 /// The state of a peer or disk in the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberState {
     /// In normal operation.

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use shoal_engine::insync::{JoiningRecord, MemberRecord, PgRecord};
 use shoal_types::{DiskId, PgEpoch, PgId, PolicyId};
+use ts_rs::TS;
 
 use crate::codec::{Codec, DecodeError, Reader};
 use crate::state::limits::{PG_COUNT_MAX, SHARDS_MAX};
@@ -148,7 +149,8 @@ fn get_record(pg: PgId, count: usize, reader: &mut Reader<'_>) -> Result<PgRecor
 }
 
 /// A placement group (PG), as the control plane sees it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, TS)]
+#[ts(rename = "PgRecord")]
 pub struct PgJson {
     /// The index within the policy.
     pub index: u32,
@@ -165,7 +167,8 @@ pub struct PgJson {
 }
 
 /// A resync in progress.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, TS)]
+#[ts(rename = "JoiningMember")]
 pub struct JoiningJson {
     /// The joining member.
     pub disk: DiskId,
@@ -174,7 +177,8 @@ pub struct JoiningJson {
 }
 
 /// A member whose replica is outdated or invalid.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, TS)]
+#[ts(rename = "OutMember")]
 pub struct OutJson {
     /// The member concerned.
     pub disk: DiskId,

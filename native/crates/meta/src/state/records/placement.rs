@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use shoal_types::{DiskId, PeerId, PolicyId, VolumeId};
+use ts_rs::TS;
 
 use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct};
 use crate::state::limits::{LABELS_MAX, MOVES_MAX, SHARDS_MAX};
 use crate::state::{DiskClass, FailureDomain, Fault, Kind, Rejection, check_text, is_name};
 
 /// The concurrency limits for rebalancing. They never delay the rebuild of a lost replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(deny_unknown_fields)]
 pub struct Movement {
     /// Whether new moves are suspended. Moves in progress still finish.
@@ -32,8 +33,9 @@ impl Default for Movement {
 }
 
 /// Placement rules that apply in addition to a policy's failure domain and disk class.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(default, deny_unknown_fields)]
+#[ts(rename = "PlacementRules")]
 pub struct Rules {
     /// The maximum number of members of one PG per domain of each kind. An entry for the policy's
     /// failure domain overrides its default of 1.
@@ -45,7 +47,7 @@ pub struct Rules {
 }
 
 /// A location that holds one member of every PG, as far as the topology allows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum Localize {
     /// A peer, by ID.
@@ -56,7 +58,7 @@ pub enum Localize {
 
 /// A new value for a policy's disk class. A plain optional could not distinguish "any class" from
 /// "unchanged".
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum ClassRule {
     /// Disks of any class may be members.
@@ -158,7 +160,7 @@ impl Codec for FillFactors {
 }
 
 /// The bandwidth limits for rebalancing. They do not apply to PGs that lack replicas.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, TS)]
 pub struct MoveRates {
     /// Bytes per second into one disk; 0 means unlimited.
     pub disk_rate: u64,

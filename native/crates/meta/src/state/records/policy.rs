@@ -2,13 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_types::{MapEpoch, PolicyId};
+use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::state::limits::{EXTENT_BLOCKS_MAX, PG_COUNT_MAX, REPLICAS_MAX};
 use crate::state::{DiskClass, Fault, Kind, Rejection, check_name};
 
 /// Determines how volumes are protected and where they are placed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
 pub struct Policy {
     /// Assigned at creation, and never reused.
     pub id: PolicyId,
@@ -36,8 +37,9 @@ pub struct Policy {
 }
 
 /// A policy that is about to be created.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(deny_unknown_fields)]
+#[ts(rename = "NewPolicyRecord")]
 pub struct NewPolicy {
     /// Must be unique within the cluster.
     pub name: String,
@@ -61,7 +63,7 @@ pub struct NewPolicy {
 }
 
 /// The scheme that protects data against the loss of disks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum Redundancy {
     /// Full replication.
@@ -79,7 +81,7 @@ pub enum Redundancy {
 }
 
 /// A unit that can fail as a whole, and therefore holds at most one member of a PG by default.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum FailureDomain {
     /// One disk. Several members may be on the same peer.
@@ -94,7 +96,7 @@ pub enum FailureDomain {
 
 /// How a head keeps reads linearizable across a takeover (`docs/internals/protocol.md`, rules 28
 /// and 29).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum ReadMode {
     /// The head serves reads under its peer's lease. A takeover waits for that lease to expire.

@@ -2,12 +2,14 @@
 
 use serde::Serialize;
 use shoal_types::PeerId;
+use ts_rs::TS;
 
 use crate::codec::codec_struct;
 use crate::hex::TokenHash;
 
 /// A join token. Only its hash is stored, so a stolen copy of the state cannot be used to join.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[ts(rename = "TokenRecord")]
 pub struct Token {
     /// The SHA-256 of the token's secret.
     pub hash: TokenHash,

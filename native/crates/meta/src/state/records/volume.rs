@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use shoal_types::{DiskId, HeadEpoch, LayerId, LineageId, PeerId, PolicyId, VolumeId};
+use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::ProcessNonce;
 
 /// A volume, or the tombstone of a deleted one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
 pub struct Volume {
     /// Assigned at creation, and never reused.
     pub id: VolumeId,
@@ -41,7 +42,7 @@ pub struct Volume {
 }
 
 /// The life cycle state of a volume.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum VolumeState {
     /// The volume can be used.
@@ -54,7 +55,8 @@ pub enum VolumeState {
 }
 
 /// The record of a volume's head, which orders its I/O (`docs/internals/protocol.md`, rule 1).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, TS)]
+#[ts(rename = "HeadRecord")]
 pub struct Head {
     /// Incremented each time the head is taken. It is kept after a release, so no epoch is used
     /// twice.
@@ -64,7 +66,7 @@ pub struct Head {
 }
 
 /// The process that was granted a head.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, TS)]
 pub struct HeadOwner {
     /// The peer that runs the head.
     pub peer: PeerId,
@@ -75,7 +77,8 @@ pub struct HeadOwner {
 }
 
 /// A peer's exclusive use of a volume.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, TS)]
+#[ts(rename = "AttachmentRecord")]
 pub struct Attachment {
     /// The peer that exposes the volume.
     pub peer: PeerId,
@@ -98,7 +101,7 @@ impl Attachment {
 }
 
 /// The kind of device through which a peer exposes a volume, in addition to any exports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum Via {
     /// A ublk device.
@@ -110,7 +113,8 @@ pub enum Via {
 }
 
 /// An attachment that was taken over and whose device has not been detached yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, TS)]
+#[ts(rename = "FencedAttachment")]
 pub struct Fenced {
     /// The peer that has the device.
     pub peer: PeerId,
@@ -119,7 +123,8 @@ pub struct Fenced {
 }
 
 /// A socket on which a peer serves a volume to clients.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[ts(rename = "ExportRecord")]
 pub struct Export {
     /// Assigned at creation, and never reused.
     pub id: u64,
@@ -134,7 +139,7 @@ pub struct Export {
 }
 
 /// The protocol of an export.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum ExportKind {
     /// The Network Block Device protocol.

@@ -1,0 +1,83 @@
+//! The configuration of the data process. The control process writes it to `run/data.json`, and the
+//! data process reads it once at startup (docs/internals/formats/data-config.md).
+
+use std::path::PathBuf;
+
+use serde::Deserialize;
+use shoal_meta::state::limits::{LEASE_MS_MAX, LEASE_MS_MIN};
+use ts_rs::TS;
+
+/// The content of `run/data.json`. It has no defaults: the control process fills in every field.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct DataConfig {
+    /// The peer directory, which holds the identity, the cluster state and the list of disks.
+    pub dir: PathBuf,
+    /// The path of the control socket.
+    pub control_socket: PathBuf,
+    /// The path of the socket that NBD clients connect to.
+    pub nbd_socket: PathBuf,
+    /// The file mode of the NBD socket, such as 0o660.
+    pub nbd_socket_mode: u32,
+    /// The directory of the device files (docs/internals/formats/ublk.md).
+    pub device_dir: PathBuf,
+    /// The `host:port` on which to listen for other peers. Port 0 selects a free port.
+    pub listen: String,
+    /// Fallback `host:port` addresses, tried for a peer that does not respond at its recorded one.
+    pub seek: Vec<String>,
+    /// The number of threads that run heads and serve their clients, 1 to 64.
+    pub io_threads: usize,
+    /// The memory budget of all stores of this peer, in bytes. If unset, it depends on the disks.
+    pub memory_budget_bytes: Option<u64>,
+    /// The length of the session lease, in milliseconds.
+    pub lease_ms: u64,
+}
+
+/// The reason why a configuration is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The text is not JSON, or a field is missing, unknown or of the wrong type.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// `io_threads` is out of range.
+    #[error("io_threads is {0}, not 1 to 64")]
+    IoThreads(usize),
+    /// `lease_ms` is out of range.
+    #[error("lease_ms is {0}, not {LEASE_MS_MIN} to {LEASE_MS_MAX}")]
+    Lease(u64),
+}
+
+impl DataConfig {
+    /// Parses and validates the content of `run/data.json`.
+    ///
+    /// # Errors
+    /// A [`ConfigError`] that names the offending field.
+    pub fn parse(json: &str) -> Result<Self, ConfigError> {
+        let config: Self = serde_json::from_str(json)?;
+        if !(1..=64).contains(&config.io_threads) {
+            return Err(ConfigError::IoThreads(config.io_threads));
+        }
+        if !(LEASE_MS_MIN..=LEASE_MS_MAX).contains(&config.lease_ms) {
+            return Err(ConfigError::Lease(config.lease_ms));
+        }
+        Ok(config)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `test/golden/peer-directory.test.ts` checks that the control process writes this file.
+    #[test]
+    fn parses_the_golden_file_and_rejects_unknown_fields() {
+        let text = include_str!("../../../../test/golden/data-config.json");
+        let config = DataConfig::parse(text).unwrap();
+        assert_eq!(config.dir, PathBuf::from("/srv/shoal"));
+        assert_eq!((config.nbd_socket_mode, config.io_threads), (0o600, 2));
+        assert_eq!((config.memory_budget_bytes, config.lease_ms), (Some(256 << 20), 2_000));
+        let error = |text: String| DataConfig::parse(&text).unwrap_err().to_string();
+        assert!(error(text.replace("{", "{ \"more\": 1,")).contains("unknown field `more`"));
+        assert!(error(text.replace("\"lease_ms\"", "\"lease\"")).contains("unknown field `lease`"));
+    }
+}

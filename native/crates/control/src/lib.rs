@@ -1,0 +1,31 @@
+//! The control protocol: the requests, replies and events that the control process and the data
+//! process exchange (docs/internals/formats/control.md), and the data process's configuration.
+//!
+//! This crate is the only definition of these types. `shoal-runtime` serves them on the control
+//! socket, and `tests/generated` derives the TypeScript declarations in `src/data/generated/` from
+//! them. [`Request`] is the table of methods, and [`Event`] is the table of events.
+
+#![warn(missing_docs)]
+
+mod config;
+mod error;
+pub mod event;
+mod method;
+pub mod params;
+pub mod reply;
+mod responder;
+
+pub use config::{ConfigError, DataConfig};
+pub use error::{ControlError, ErrorCode, ErrorData};
+pub use event::Event;
+pub use method::{MethodVisitor, Request, visit_methods};
+pub use responder::{ReplySink, Responder};
+
+/// The version of the control protocol that this build speaks.
+pub const PROTOCOL_VERSION: u32 = 1;
+
+/// The parameters, result or event payload that has no fields: `{}`.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, ts_rs::TS,
+)]
+pub struct Empty {}

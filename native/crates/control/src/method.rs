@@ -1,0 +1,114 @@
+//! The table of control methods: the name, parameter type and result type of each.
+//!
+//! The table defines [`Request`], its parser and the TypeScript type `DataMethods`. To add a
+//! method, add a row here and a match arm to the supervisor's dispatcher, then run `npm run fix`.
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use ts_rs::TS;
+
+use crate::params::*;
+use crate::reply::*;
+use crate::{ControlError, Empty, ReplySink, Responder};
+
+/// Receives the rows of the method table from [`visit_methods`].
+pub trait MethodVisitor {
+    /// Visits the method `name`, which takes `P` and returns `R`. `docs` has one item per line.
+    fn visit<P: TS + 'static, R: TS + 'static>(&mut self, name: &str, docs: &[&str]);
+}
+
+macro_rules! methods {
+    ($( $(#[doc = $doc:literal])+ $name:literal => $variant:ident($params:ty) -> $result:ty; )*) => {
+        /// A parsed request: its parameters, and a responder that accepts only its result type.
+        pub enum Request {
+            $( $(#[doc = $doc])+ $variant($params, Responder<$result>), )*
+        }
+
+        impl Request {
+            /// Parses the parameters of `method`; `null` stands for `{}`.
+            ///
+            /// If the method is unknown or the parameters do not match it, this function replies
+            /// `bad_request` through `sink` and returns `None`.
+            pub fn parse(method: &str, params: Value, sink: Box<dyn ReplySink>) -> Option<Self> {
+                let error = match method {
+                    $( $name => match parse_params(params) {
+                        Ok(params) => return Some(Self::$variant(params, Responder::new(sink))),
+                        Err(error) => error,
+                    }, )*
+                    _ => ControlError::bad_request(format!("there is no method '{method}'")),
+                };
+                sink.send(Err(error));
+                None
+            }
+        }
+
+        /// Calls `visitor` for each method, in the order of the table.
+        pub fn visit_methods(visitor: &mut impl MethodVisitor) {
+            $( visitor.visit::<$params, $result>($name, &[$($doc),+]); )*
+        }
+    };
+}
+
+methods! {
+    /// Negotiates the protocol version. It is the first request on a connection, and the heartbeat
+    /// of an idle control process.
+    "hello" => Hello(HelloParams) -> Hello;
+    /// Creates a cluster and its authority key, with this peer as the first voter.
+    "cluster.init" => InitCluster(InitClusterParams) -> Membership;
+    /// Creates a single-use join token.
+    "cluster.token" => CreateToken(CreateTokenParams) -> CreatedToken;
+    /// Verifies a cluster against the fingerprint in a token, and joins it.
+    "cluster.join" => JoinCluster(JoinClusterParams) -> Membership;
+    /// Makes this peer forget the cluster that has removed it.
+    "cluster.leave" => LeaveCluster(Empty) -> Empty;
+    /// Makes this peer the only voter of the cluster's next incarnation; the data process then exits
+    /// to be restarted. Refused while a majority of the voters is reachable.
+    "cluster.recover" => RecoverCluster(RecoverClusterParams) -> RecoveredCluster;
+    /// Restores a cluster from the state backups on its disks.
+    "cluster.recover_from_disks" => RestoreCluster(RestoreClusterParams) -> RestoredCluster;
+    /// Returns the cluster state as this peer has applied it.
+    "state.get" => GetState(GetStateParams) -> StateReply;
+    /// Proposes a command, and replies after this peer has applied it.
+    "propose" => Propose(ProposeParams) -> Proposed;
+    /// Reports what a block device or file contains, without changing it.
+    "disk.probe" => ProbeDisk(ProbeDiskParams) -> DiskProbe;
+    /// Formats, registers and opens a disk. Sends `task` events while it writes a file.
+    "disk.add" => AddDisk(AddDiskParams) -> AddedDisk;
+    /// Lists the disks of this peer.
+    "disk.list" => ListDisks(Empty) -> Vec<LocalDisk>;
+    /// Starts a scrub of everything on one disk of this peer.
+    "disk.check" => CheckDisk(DiskParams) -> StartedScrub;
+    /// Closes a store and erases its superblock.
+    "disk.remove" => RemoveDisk(DiskParams) -> Empty;
+    /// Attaches a volume as a block device, and replies when the device serves I/O.
+    "volume.attach" => Attach(AttachParams) -> AttachedDevice;
+    /// Removes a volume's block device and ends its attachment.
+    "volume.detach" => Detach(DetachParams) -> Empty;
+    /// Benchmarks a volume with requests that are generated in its head on this peer. The benchmark
+    /// stops when the connection closes.
+    "volume.bench" => Bench(BenchParams) -> BenchResult;
+    /// Requests a scrub of every replica of a volume.
+    "volume.scrub" => ScrubVolume(VolumeParams) -> StartedScrub;
+    /// Returns the space that a volume uses on the disks of all peers that reply within a second.
+    "volume.usage" => GetUsage(VolumeParams) -> VolumeUsage;
+    /// Exports a volume on this peer's NBD socket.
+    "export.create" => CreateExport(CreateExportParams) -> CreatedExport;
+    /// Deletes an export. The last export of a volume without a device also ends its attachment.
+    "export.delete" => DeleteExport(DeleteExportParams) -> Empty;
+    /// Lists the devices and exports of this peer. A volume that is both appears twice.
+    "device.list" => ListDevices(Empty) -> Vec<ServedDevice>;
+    /// Returns the status of this peer's stores, heads and joining members.
+    "status.get" => GetStatus(GetStatusParams) -> DataStatus;
+    /// Returns the metrics of the data process.
+    "metrics.get" => GetMetrics(Empty) -> Metrics;
+    /// Lists the slowest recent operations, slowest first.
+    "slow.list" => ListSlow(ListSlowParams) -> Vec<SlowOperation>;
+    /// Drains I/O, releases heads, leaves the PGs and hands over leadership. The data process exits
+    /// with code 0 after the reply.
+    "shutdown" => Shutdown(ShutdownParams) -> Empty;
+}
+
+fn parse_params<T: DeserializeOwned>(params: Value) -> Result<T, ControlError> {
+    let params = if params.is_null() { Value::Object(Default::default()) } else { params };
+    serde_json::from_value(params).map_err(|error| ControlError::bad_request(error.to_string()))
+}

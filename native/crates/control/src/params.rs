@@ -1,0 +1,258 @@
+//! The parameters of the control methods. Unknown fields are rejected. The table in `method.rs`
+//! assigns these types to the methods.
+
+use std::path::PathBuf;
+
+use serde::Deserialize;
+use shoal_meta::hex::ProposalId;
+use shoal_meta::state::{Address, Command, DiskClass, Domains, ExportKind};
+use shoal_types::DiskId;
+use ts_rs::TS;
+
+/// The parameters of `hello`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct HelloParams {
+    /// The lowest protocol version that the client speaks.
+    pub protocol_min: u32,
+    /// The highest protocol version that the client speaks.
+    pub protocol_max: u32,
+    /// The name of the client, for debugging.
+    pub client: String,
+}
+
+/// The parameters of `cluster.init`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct InitClusterParams {
+    /// The name of the new cluster.
+    pub name: String,
+    /// The name of this peer.
+    pub peer_name: String,
+    /// The addresses at which other peers reach this one.
+    pub addresses: Vec<Address>,
+    /// The rack and zone of this peer.
+    pub domains: Domains,
+}
+
+/// The parameters of `cluster.token`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct CreateTokenParams {
+    /// How long the token is valid, in milliseconds.
+    pub ttl_ms: u64,
+    /// The addresses of this peer, which the joining peer may contact.
+    pub addresses: Vec<Address>,
+}
+
+/// The parameters of `cluster.join`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct JoinClusterParams {
+    /// A token from `cluster.token`.
+    pub token: String,
+    /// Whether this peer joins as a diskless voter.
+    pub witness: bool,
+    /// The name of this peer.
+    pub peer_name: String,
+    /// The addresses at which other peers reach this one.
+    pub addresses: Vec<Address>,
+    /// The rack and zone of this peer.
+    pub domains: Domains,
+}
+
+/// The parameters of `cluster.recover`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct RecoverClusterParams {
+    /// The name of the cluster, which guards against recovering the wrong one.
+    pub name: String,
+}
+
+/// The parameters of `cluster.recover_from_disks`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreClusterParams {
+    /// The paths of the disks to read.
+    pub disks: Vec<PathBuf>,
+    /// The name of the cluster, as a confirmation. A dry run does not need it.
+    pub name: Option<String>,
+    /// Whether to report what the disks hold without restoring the cluster.
+    pub dry_run: bool,
+    /// The name of this peer.
+    pub peer_name: String,
+    /// The addresses at which other peers reach this one.
+    pub addresses: Vec<Address>,
+    /// The rack and zone of this peer.
+    pub domains: Domains,
+}
+
+/// The parameters of `state.get`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct GetStateParams {
+    /// The `tag` of the state that the client already has.
+    #[ts(optional)]
+    pub known: Option<String>,
+}
+
+/// The parameters of `propose`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct ProposeParams {
+    /// The command to commit.
+    pub command: Command,
+    /// A random ID. A retry with the same ID is applied only once.
+    pub proposal_id: ProposalId,
+}
+
+/// The parameters of `disk.probe`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct ProbeDiskParams {
+    /// The path of a block device or file.
+    pub path: PathBuf,
+}
+
+/// The parameters of `disk.add`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct AddDiskParams {
+    /// The path of a block device or file.
+    pub path: PathBuf,
+    /// The size to give a file, in bytes.
+    pub size: Option<u64>,
+    /// The class by which policies select the disk.
+    pub class: DiskClass,
+    /// Whether to overwrite a disk that is not empty.
+    pub wipe: bool,
+    /// Whether the disk holds a store of this cluster, which is adopted with its data.
+    #[serde(default)]
+    pub existing: bool,
+    /// Whether most of a new file is only allocated instead of written.
+    #[serde(default)]
+    #[ts(as = "Option<bool>", optional)]
+    pub reserve: bool,
+}
+
+/// The parameters of the methods that take only a disk.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct DiskParams {
+    /// A disk of this peer.
+    pub disk_id: DiskId,
+}
+
+/// The parameters of the methods that take only a volume.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct VolumeParams {
+    /// The name of the volume.
+    pub volume: String,
+}
+
+/// The parameters of `volume.attach`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct AttachParams {
+    /// The name of the volume.
+    pub volume: String,
+    /// The kernel driver to use.
+    pub via: AttachVia,
+    /// Whether the device rejects writes.
+    pub read_only: bool,
+    /// The number of queues of the device. If unset, the data process chooses it.
+    pub queues: Option<u16>,
+    /// Whether to fence the attachment of another peer whose lease is still valid.
+    pub takeover: bool,
+}
+
+/// The kernel driver that an attach request asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, TS)]
+#[serde(rename_all = "snake_case")]
+pub enum AttachVia {
+    /// ublk if the kernel has it, otherwise nbd.
+    Auto,
+    /// Only ublk.
+    Ublk,
+    /// Only the kernel's nbd driver.
+    Nbd,
+}
+
+/// The parameters of `volume.detach`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct DetachParams {
+    /// The name of the volume, or the path of its device.
+    pub volume: String,
+    /// Whether to remove the device even while it is open.
+    pub force: bool,
+}
+
+/// The parameters of `volume.bench`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct BenchParams {
+    /// The name of the volume.
+    pub volume: String,
+    /// Whether to write instead of read. Writing destroys the content of the volume.
+    pub writes: bool,
+    /// Whether the offsets are random instead of sequential.
+    pub random: bool,
+    /// The size of each request, in bytes.
+    pub block_bytes: u32,
+    /// The number of requests in flight.
+    pub depth: u32,
+    /// The duration of the benchmark.
+    pub seconds: u32,
+}
+
+/// The parameters of `export.create`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct CreateExportParams {
+    /// The name of the volume.
+    pub volume: String,
+    /// The protocol of the export.
+    pub kind: ExportKind,
+    /// If set, it must be the path of this peer's NBD socket.
+    pub socket: Option<String>,
+    /// Whether to fence the attachment of another peer whose lease is still valid.
+    pub takeover: bool,
+}
+
+/// The parameters of `export.delete`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct DeleteExportParams {
+    /// The export to delete.
+    pub export_id: u64,
+    /// Whether to delete it even while NBD clients are connected.
+    pub force: bool,
+}
+
+/// The parameters of `status.get`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct GetStatusParams {
+    /// Whether to include the resyncs on other peers. Querying them takes up to a second.
+    #[serde(default)]
+    #[ts(as = "Option<bool>", optional)]
+    pub elsewhere: bool,
+}
+
+/// The parameters of `slow.list`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct ListSlowParams {
+    /// The maximum number of operations to return.
+    pub limit: usize,
+}
+
+/// The parameters of `shutdown`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct ShutdownParams {
+    /// The time allowed for the shutdown, in milliseconds from now.
+    pub deadline_ms: u64,
+}

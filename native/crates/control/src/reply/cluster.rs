@@ -1,0 +1,159 @@
+//! The results of the methods that concern membership, recovery and the cluster state.
+
+use serde::Serialize;
+use shoal_meta::hex::ClusterId;
+use shoal_meta::state::{OutcomeView, StateView};
+use shoal_types::{DiskId, MapEpoch, PeerId};
+use ts_rs::TS;
+
+/// The identity of the data process.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct Hello {
+    /// The protocol version of this connection.
+    pub protocol: u32,
+    /// The version of the program.
+    pub version: String,
+    /// The process ID.
+    pub pid: u32,
+    /// The start time of the process, in milliseconds since the Unix epoch.
+    pub started_at_ms: u64,
+    /// The ID of this peer, if it is in a cluster.
+    pub peer_id: Option<PeerId>,
+    /// The ID of the cluster, if this peer is in one.
+    pub cluster_id: Option<ClusterId>,
+}
+
+/// The place of this peer in the cluster that it created or joined.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct Membership {
+    /// The ID of the cluster.
+    pub cluster_id: ClusterId,
+    /// The ID that the cluster assigned to this peer.
+    pub peer_id: PeerId,
+}
+
+/// A new join token.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct CreatedToken {
+    /// The token, which contains a secret.
+    pub token: String,
+    /// The expiry time, in milliseconds since the Unix epoch.
+    pub expires_at_ms: u64,
+}
+
+/// The result of `cluster.recover`.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct RecoveredCluster {
+    /// The new incarnation of the cluster.
+    pub incarnation: u32,
+}
+
+/// The newest state backup that `cluster.recover_from_disks` found, and the disks that it read.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct RestoredCluster {
+    /// The name of the cluster.
+    pub name: String,
+    /// The ID of the cluster.
+    pub cluster_id: ClusterId,
+    /// The incarnation of the backup in a dry run, otherwise the new incarnation.
+    pub incarnation: u32,
+    /// The map epoch of the backup.
+    pub map_epoch: MapEpoch,
+    /// The log index of the backup.
+    pub index: u64,
+    /// The cluster time of the backup, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// The number of active volumes.
+    pub volumes: usize,
+    /// Every disk that the backup lists.
+    pub disks: Vec<RestoredDisk>,
+    /// The paths of the disks that do not hold the newest backup.
+    pub older: Vec<String>,
+    /// The paths of the disks whose stores the backup does not list.
+    pub unknown: Vec<String>,
+    /// The disks that could not be read, each with the reason.
+    pub unreadable: Vec<String>,
+    /// The new ID of this peer. Absent in a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub peer_id: Option<PeerId>,
+}
+
+/// A disk that a state backup lists.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct RestoredDisk {
+    /// The ID of the disk.
+    pub disk: DiskId,
+    /// The name of the peer that owned it.
+    pub peer: String,
+    /// Its path on that peer.
+    pub was_at: String,
+    /// Its path on this peer, if it is among the disks that were read.
+    pub found_at: Option<String>,
+}
+
+/// The result of `state.get`.
+#[derive(Clone, Debug, Serialize, TS)]
+#[serde(untagged)]
+pub enum StateReply {
+    /// The client does not have this state yet.
+    Changed(Box<LocalState>),
+    /// The client's state is current.
+    Unchanged(UnchangedState),
+}
+
+/// The cluster state as this peer has applied it, and this peer's view of the consensus group.
+#[derive(Clone, Debug, Serialize, TS)]
+#[ts(rename = "ClusterState")]
+pub struct LocalState {
+    /// An opaque value that changes whenever any other field does.
+    pub tag: String,
+    /// The leader, if this peer knows of one.
+    pub leader: Option<PeerId>,
+    /// Whether this peer is the leader.
+    pub is_leader: bool,
+    /// Whether this peer is in contact with a leader.
+    pub reachable: bool,
+    /// The error that prevents this peer from writing its consensus log, and thus from voting.
+    pub log_fault: Option<String>,
+    /// Whether this peer has voted and its consensus log was since lost or rolled back.
+    pub lost_log: bool,
+    /// A peer that continues from a different recovery of the cluster.
+    pub rival: Option<RivalPeer>,
+    /// Whether the cluster has removed this peer. The state is then the last one that it received.
+    pub removed: bool,
+    /// The highest cluster level that this peer supports.
+    pub level_newest: u32,
+    /// The replicated state.
+    #[serde(flatten)]
+    pub state: StateView,
+}
+
+/// A peer that continues from a different recovery of the cluster than this one.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct RivalPeer {
+    /// The ID of that peer.
+    pub peer: PeerId,
+    /// Whether this peer has stopped serving in favor of the other recovery.
+    #[serde(rename = "gives_way")]
+    pub yields: bool,
+}
+
+/// The reply to a client that already has the current state.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct UnchangedState {
+    /// The tag that the client sent.
+    pub tag: String,
+    /// Distinguishes this reply from a state.
+    #[ts(type = "true")]
+    pub unchanged: bool,
+}
+
+/// The result of `propose`.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct Proposed {
+    /// Whether the state machine applied or rejected the command.
+    pub outcome: OutcomeView,
+    /// The log index at which this peer has applied the command.
+    pub index: u64,
+}

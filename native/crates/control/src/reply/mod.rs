@@ -1,0 +1,12 @@
+//! The results of the control methods, grouped by subject. The table in `method.rs` assigns these
+//! types to the methods.
+
+mod cluster;
+mod disk;
+mod status;
+mod volume;
+
+pub use cluster::*;
+pub use disk::*;
+pub use status::*;
+pub use volume::*;

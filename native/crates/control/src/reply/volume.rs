@@ -1,0 +1,133 @@
+//! The results of the methods that concern volumes, devices and exports.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde::Serialize;
+use shoal_meta::state::Via;
+use shoal_types::{DiskId, HeadEpoch, VolumeId};
+use ts_rs::TS;
+
+/// A block device that serves I/O.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct AttachedDevice {
+    /// The path of the device, such as `/dev/ublkb0`. A successful reply always has one.
+    #[ts(type = "string")]
+    pub device: Option<PathBuf>,
+    /// The kernel driver; never `export`.
+    pub kind: Via,
+    /// The attachment generation.
+    pub generation: u64,
+}
+
+/// A new NBD export.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct CreatedExport {
+    /// The ID of the export.
+    pub export_id: u64,
+    /// The path of the NBD socket.
+    pub socket: String,
+}
+
+/// A device or an export of this peer.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct ServedDevice {
+    /// The ID of the volume.
+    pub volume_id: VolumeId,
+    /// The name of the volume.
+    pub volume: String,
+    /// The path of the device, once it exists, or of the NBD socket.
+    pub path: Option<PathBuf>,
+    /// The kernel driver, or `export`.
+    pub kind: Via,
+    /// Whether NBD clients can connect to the volume.
+    pub exported: bool,
+    /// Whether the volume is served.
+    pub state: ServeState,
+    /// Why it is not served.
+    pub reason: Option<String>,
+    /// The epoch of the head, if one runs and reported in time.
+    pub head_epoch: Option<HeadEpoch>,
+    /// The attachment generation.
+    pub generation: u64,
+    /// The number of NBD connections.
+    pub clients: u32,
+    /// Whether the device rejects writes. Absent for an export.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub read_only: Option<bool>,
+    /// The gauges of the head.
+    #[serde(flatten)]
+    pub head: HeadStats,
+}
+
+/// The gauges of a head. They are absent (the default) for a device without a head, and null if the
+/// head's I/O thread did not report in time.
+#[derive(Clone, Copy, Debug, Default, Serialize, TS)]
+#[ts(optional_fields)]
+pub struct HeadStats {
+    /// The number of PGs that the head has used.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pgs: Option<Option<u32>>,
+    /// The number of these PGs that accept writes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pgs_active: Option<Option<u32>>,
+    /// The number of these PGs that have fewer than `min_in_sync` replicas in sync.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pgs_below_min: Option<Option<u32>>,
+    /// The number of client operations that wait for a reply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ops_in_flight: Option<Option<u32>>,
+}
+
+/// The state of a head or a device. `device` and `gone` occur only in `head.changed` events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, TS)]
+#[serde(rename_all = "snake_case")]
+pub enum ServeState {
+    /// The volume serves I/O.
+    Active,
+    /// The head is taking over.
+    Collecting,
+    /// The head is not granted yet.
+    Waiting,
+    /// The head is draining its I/O before it is released.
+    Closing,
+    /// Another attachment has taken over.
+    Fenced,
+    /// The device is being created.
+    Starting,
+    /// A device that an earlier data process left is being taken back.
+    Recovering,
+    /// The device could not be started.
+    Failed,
+    /// The device is being removed.
+    Detaching,
+    /// The device has just started to serve.
+    Device,
+    /// The head or the device has just been removed.
+    Gone,
+}
+
+/// The result of a benchmark. All times are in microseconds.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct BenchResult {
+    /// The number of completed requests.
+    pub requests: u64,
+    /// The duration of the benchmark.
+    pub elapsed_us: u64,
+    /// The median latency.
+    pub p50_us: u64,
+    /// The 99th percentile of the latency.
+    pub p99_us: u64,
+    /// The 99.9th percentile of the latency.
+    pub p999_us: u64,
+    /// The highest latency.
+    pub max_us: u64,
+}
+
+/// The space that a volume uses.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct VolumeUsage {
+    /// The stored bytes, by disk.
+    pub written_bytes: BTreeMap<DiskId, u64>,
+}

@@ -1,0 +1,209 @@
+//! The cluster state in the form that the control process receives as JSON
+//! (`docs/internals/formats/meta.md`, section 6). The TypeScript types in `src/data/generated/state.ts`
+//! are generated from these types.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use shoal_types::{DiskId, MapEpoch, PeerId};
+use ts_rs::TS;
+
+use crate::hex::{ClusterId, PublicKey};
+use crate::state::{
+    ClusterState, Disk, Event, Export, MoveRates, Movement, Peer, PgJson, Policy, Rules, Settings,
+    Token, Volume,
+};
+
+/// A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct StateView {
+    /// The permanent ID of the cluster.
+    pub cluster_id: ClusterId,
+    /// The name of the cluster.
+    pub name: String,
+    /// The key whose fingerprint join tokens carry.
+    pub authority_key: PublicKey,
+    /// Incremented by each cluster recovery.
+    pub incarnation: u32,
+    /// The cluster level, which determines the commands that may be committed.
+    pub level: u32,
+    /// The log index of the last applied entry.
+    pub index: u64,
+    /// The cluster time: the latest wall-clock time of any proposal, in ms since the Unix epoch.
+    pub time_ms: u64,
+    /// The epoch of the topology map.
+    pub map_epoch: MapEpoch,
+    /// The last map epoch that changed a peer, a disk or a policy.
+    pub topology_epoch: MapEpoch,
+    /// The peers that vote.
+    pub voters: BTreeSet<PeerId>,
+    /// The peers that replicate the log in order to become voters.
+    pub learners: BTreeSet<PeerId>,
+    /// All peers.
+    pub peers: Vec<Peer>,
+    /// All disks.
+    pub disks: Vec<DiskView>,
+    /// All policies, with their PG tables.
+    pub policies: Vec<PolicyView>,
+    /// The active volumes and the tombstones of deleted ones.
+    pub volumes: Vec<VolumeView>,
+    /// All exports.
+    pub exports: Vec<Export>,
+    /// The join tokens, by hash.
+    pub tokens: Vec<Token>,
+    /// The limits for rebalancing.
+    pub movement: MovementView,
+    /// The timeouts of automatic maintenance.
+    pub settings: Settings,
+    /// The peers that are down.
+    pub peers_down: Vec<DownPeer>,
+    /// The disks that are down although their peer is up.
+    pub disks_down: Vec<DownDisk>,
+    /// The peers that shut down cleanly and have not returned.
+    pub left: Vec<PeerId>,
+    /// The disks that were marked out automatically because they were down too long.
+    pub given_up: BTreeSet<DiskId>,
+    /// The peers that lost their consensus log and must never vote again.
+    pub never_vote: BTreeSet<PeerId>,
+    /// The disks that have not returned since the cluster was restored from its disks.
+    pub missing: BTreeSet<DiskId>,
+    /// While the inventory after a cluster recovery is open, the disks that have not reported their
+    /// replicas.
+    #[serde(rename = "unheard")]
+    pub unreported: Option<BTreeSet<DiskId>>,
+    /// The most recent events, oldest first.
+    pub events: Vec<Event>,
+}
+
+/// A disk with its labels and fill factor.
+#[derive(Clone, Debug, Serialize, TS)]
+#[ts(rename = "DiskRecord")]
+pub struct DiskView {
+    /// The disk.
+    #[serde(flatten)]
+    pub disk: Disk,
+    /// The labels by which policies select the disk.
+    pub labels: BTreeSet<String>,
+    /// The correction of the disk's weight by measured usage, in units of 1/1024.
+    pub fill_factor: u16,
+}
+
+/// A policy with its rules and its PG table.
+#[derive(Clone, Debug, Serialize, TS)]
+#[ts(rename = "PolicyRecord")]
+pub struct PolicyView {
+    /// The policy.
+    #[serde(flatten)]
+    pub policy: Policy,
+    /// The additional placement rules.
+    #[serde(flatten)]
+    pub rules: Rules,
+    /// Whether the leader grows `pg_count` with the number of disks.
+    pub follows_disks: bool,
+    /// The PGs that have members, in order of their index.
+    pub pgs: Vec<PgJson>,
+}
+
+/// A volume, or the tombstone of a deleted one.
+#[derive(Clone, Debug, Serialize, TS)]
+#[ts(rename = "VolumeRecord")]
+pub struct VolumeView {
+    /// The volume.
+    #[serde(flatten)]
+    pub volume: Volume,
+    /// The number of PGs over which the volume is spread. Its policy may have grown since.
+    pub pg_count: u32,
+}
+
+/// The limits for rebalancing. They do not apply to rebuilds.
+#[derive(Clone, Debug, Serialize, TS)]
+#[ts(rename = "MovementRecord")]
+pub struct MovementView {
+    /// The concurrency limits.
+    #[serde(flatten)]
+    pub movement: Movement,
+    /// The bandwidth limits.
+    #[serde(flatten)]
+    pub rates: MoveRates,
+}
+
+/// A peer that is down.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct DownPeer {
+    /// The ID of the peer.
+    pub peer: PeerId,
+    /// The cluster time at which it went down.
+    pub since_ms: u64,
+}
+
+/// A disk that is down.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct DownDisk {
+    /// The ID of the disk.
+    pub disk: DiskId,
+    /// The cluster time at which it went down.
+    pub since_ms: u64,
+}
+
+impl ClusterState {
+    /// Copies the state into the form that the control process receives.
+    pub fn view(&self) -> StateView {
+        let (maintenance, inventory) = (&self.maintenance, self.inventory());
+        let down_peer = |(&peer, &since_ms)| DownPeer { peer, since_ms };
+        let down_disk = |(&disk, &since_ms)| DownDisk { disk, since_ms };
+        StateView {
+            cluster_id: self.cluster_id,
+            name: self.name.clone(),
+            authority_key: self.authority_key,
+            incarnation: self.incarnation,
+            level: self.level,
+            index: self.index,
+            time_ms: self.time_ms,
+            map_epoch: self.map_epoch,
+            topology_epoch: self.topology_epoch,
+            voters: self.voters.voters.clone(),
+            learners: self.voters.learners.clone(),
+            peers: self.peers.values().cloned().collect(),
+            disks: self.disks.values().map(|disk| self.disk_view(disk)).collect(),
+            policies: self.policies.values().map(|policy| self.policy_view(policy)).collect(),
+            volumes: self.volumes.values().map(|volume| self.volume_view(volume)).collect(),
+            exports: self.exports.values().cloned().collect(),
+            tokens: self.tokens.values().cloned().collect(),
+            movement: MovementView { movement: self.movement(), rates: self.move_rates() },
+            settings: maintenance.settings,
+            peers_down: maintenance.peers_down.iter().map(down_peer).collect(),
+            disks_down: maintenance.disks_down.iter().map(down_disk).collect(),
+            left: maintenance.left.keys().copied().collect(),
+            given_up: maintenance.given_up.clone(),
+            never_vote: maintenance.never_vote.clone(),
+            missing: self.restored.missing.clone(),
+            unreported: inventory.is_open.then(|| inventory.unreported.clone()),
+            events: self.events.iter().cloned().collect(),
+        }
+    }
+
+    fn disk_view(&self, disk: &Disk) -> DiskView {
+        let (labels, fill_factor) = (self.labels(disk.id), self.fill_factor(disk.id));
+        DiskView { disk: disk.clone(), labels, fill_factor }
+    }
+
+    fn policy_view(&self, policy: &Policy) -> PolicyView {
+        let records = self.table(policy.id).into_iter().flat_map(|table| table.records());
+        PolicyView {
+            policy: policy.clone(),
+            rules: self.rules(policy.id),
+            follows_disks: self.follows_disks(policy.id),
+            pgs: records.map(PgJson::from).collect(),
+        }
+    }
+
+    fn volume_view(&self, volume: &Volume) -> VolumeView {
+        let pg_count = self.volume_pg_count(volume.id).expect("a volume has a policy");
+        VolumeView { volume: volume.clone(), pg_count }
+    }
+}
+
+/// Returns [`ClusterState::view`] as a JSON value.
+pub fn state_json(state: &ClusterState) -> serde_json::Value {
+    serde_json::json!(state.view())
+}
