@@ -3,8 +3,8 @@
 // the services read it and subscribe to changes.
 import type { Clock } from '../common/clock.ts'
 import type { Hello, TaskProgress } from '../data/protocol.ts'
-import type { Presence } from '../gossip/presence.ts'
-import type { DigestScrub, Fullness } from '../gossip/record.ts'
+import type { Presence } from '../gossip/membership/failure-detector.ts'
+import type { DigestScrub, Fullness } from '../gossip/records/types.ts'
 import type { Digest } from './gossip/port.ts'
 
 /** Holds the volatile state of the local peer and notifies listeners of changes. */

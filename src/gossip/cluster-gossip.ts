@@ -3,15 +3,15 @@
 import type { Clock } from '../common/clock.ts'
 import type { Log } from '../common/log.ts'
 import type { Random } from '../common/random.ts'
-import { DialPlan } from './dial-plan.ts'
-import type { Identity } from './identity.ts'
-import { signerOf } from './keys.ts'
 import { fullMeshMax } from './limits.ts'
-import { type Member, MemberTable } from './members.ts'
-import { GossipNode } from './node.ts'
-import { type Presence, PresenceBoard, silenceMsMax } from './presence.ts'
-import type { Body, DigestBody, EventBody, GossipRecord } from './record.ts'
-import { Records } from './records.ts'
+import { DialPlan } from './membership/dial-scheduler.ts'
+import { type Presence, PresenceBoard, silenceMsMax } from './membership/failure-detector.ts'
+import type { Identity } from './membership/identity.ts'
+import { signerOf } from './membership/keys.ts'
+import { type Member, MemberTable } from './membership/member-table.ts'
+import { GossipNode } from './network/node.ts'
+import { Records } from './records/record-exchange.ts'
+import type { Body, DigestBody, EventBody, GossipRecord } from './records/types.ts'
 
 export interface GossipTimes {
   digestMs: number

@@ -5,10 +5,10 @@ import { ShoalError, toShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
 import type { Random } from '../common/random.ts'
 import type { ClusterGossip, GossipTimes, PeerPresence } from './cluster-gossip.ts'
-import { loadIdentity } from './identity.ts'
-import { toMultiaddr } from './listen-address.ts'
-import type { Member } from './members.ts'
-import type { DigestBody, EventBody } from './record.ts'
+import { loadIdentity } from './membership/identity.ts'
+import type { Member } from './membership/member-table.ts'
+import { toMultiaddr } from './network/multiaddr.ts'
+import type { DigestBody, EventBody } from './records/types.ts'
 
 export interface GossipView {
   clusterId: string

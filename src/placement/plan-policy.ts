@@ -1,24 +1,31 @@
-import { Board } from './board.ts'
-import { resolveChains } from './chains.ts'
-import { type CheckedPolicy, choosePgCount } from './checked-policy.ts'
-import type { CheckedTopology } from './checked-topology.ts'
-import { Chooser } from './choose.ts'
-import { type DomainTree, domainsOf } from './domain-tree.ts'
-import type { Rounding } from './even-sums.ts'
-import { fillHoles } from './fill.ts'
+import { moveDirectly } from './assignment/direct-moves.ts'
+import { Chooser } from './assignment/disk-sampler.ts'
+import { fillHoles } from './assignment/fill-holes.ts'
+import { keepPositions } from './assignment/positions.ts'
+import { balanceReaders } from './assignment/read-balancing.ts'
+import { stripOffenders } from './assignment/violations.ts'
+import { Board } from './assignment/working-table.ts'
+import { resolveChains } from './augmenting/augmenting-paths.ts'
+import { shortenDetours } from './augmenting/cycle-cancelling.ts'
+import { hashOrder, hashText } from './hash.ts'
+import { type CheckedPolicy, choosePgCount } from './input/policy.ts'
+import {
+  checkGrowth,
+  inTopology,
+  inTree,
+  narrow,
+  outOfTree,
+  reshape,
+} from './input/previous-table.ts'
+import type { CheckedTopology } from './input/topology.ts'
 import { GRID, HOLE } from './limits.ts'
-import { hashOrder, hashText } from './mix.ts'
-import { moveDirectly } from './moves.ts'
-import { buildPolicyTree, DISK, type PolicyTree, ROOT } from './policy-tree.ts'
-import { keepPositions } from './positions.ts'
-import { checkGrowth, inTopology, inTree, narrow, outOfTree, reshape } from './previous.ts'
-import { balanceReaders } from './readers.ts'
-import { feasibleShares } from './share.ts'
-import { shortenDetours } from './shorten.ts'
-import { ofNodes } from './shortfall.ts'
-import { spreadOf } from './spread.ts'
-import { stripOffenders } from './strip.ts'
-import { type Windows, windowsOf } from './targets.ts'
+import { spreadOf } from './reports/spread.ts'
+import { feasibleShares } from './shares/fair-share.ts'
+import type { Rounding } from './shares/flow-rounding.ts'
+import { ofNodes } from './shares/rounding-error.ts'
+import { type Windows, windowsOf } from './shares/tree-rounding.ts'
+import { type DomainTree, domainsOf } from './tree/domain-tree.ts'
+import { buildPolicyTree, DISK, type PolicyTree, ROOT } from './tree/policy-tree.ts'
 import type { PgTable, PlanWarning, PolicyPlan } from './types.ts'
 
 export interface PolicyInput {

@@ -2,9 +2,9 @@
 // both sides: the thread runs it with `workerData` set.
 
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
-import { type CapacityOptions, type CapacityOutput, capacityOf } from './capacity.ts'
 import { PlacementError, type PlacementErrorCode } from './errors.ts'
 import { type PlanInput, plan } from './plan.ts'
+import { type CapacityOptions, type CapacityOutput, capacityOf } from './reports/capacity.ts'
 import type { Plan } from './types.ts'
 
 /** Up to here (disks + slots of all tables) a plan takes well under 20 ms: not worth a thread. */

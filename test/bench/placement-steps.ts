@@ -1,6 +1,5 @@
 // What carrying a plan out costs the event loop of the peer that leads.
 
-import { inTurns } from '../../src/placement/in-turns.ts'
 import {
   nextBatch,
   type PgNow,
@@ -8,7 +7,8 @@ import {
   type Policy,
   planTables,
 } from '../../src/placement/index.ts'
-import { lookAtAll } from '../../src/placement/steps.ts'
+import { lookAtAll } from '../../src/placement/migration/batch.ts'
+import { inTurns } from '../../src/placement/migration/time-slicing.ts'
 import { cluster } from './placement-cases.ts'
 
 export interface StepCosts {

@@ -2,8 +2,8 @@
 // child draws ln(hash) / weight, the longest straw wins; a domain that is taken draws again. This
 // is the one place with a logarithm: it is what is measured, not what Shoal does.
 
+import { mix32 } from '../../src/placement/hash.ts'
 import type { TopologyDisk } from '../../src/placement/index.ts'
-import { mix32 } from '../../src/placement/mix.ts'
 
 interface Node {
   readonly id: number

@@ -2,13 +2,13 @@
 // section 4).
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import type { SummaryEntry } from '../../src/gossip/record-store.ts'
 import {
   decodeRecords,
   decodeSummary,
   encodeRecords,
   encodeSummary,
-} from '../../src/gossip/sync-codec.ts'
+} from '../../src/gossip/anti-entropy/sync-codec.ts'
+import type { SummaryEntry } from '../../src/gossip/records/record-store.ts'
 import { checkGolden, readGolden } from './golden.ts'
 
 const sync = suite('golden: gossip sync')

@@ -10,7 +10,7 @@ import { programVersion } from '../../common/version.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { LocalDisk } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
-import { digestIntervalMs } from '../../gossip/presence.ts'
+import { digestIntervalMs } from '../../gossip/membership/failure-detector.ts'
 import type { PeerState } from '../peer-state.ts'
 import type { Digest, Gossip } from './port.ts'
 

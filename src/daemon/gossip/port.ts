@@ -3,7 +3,7 @@
 // of changes only from its data process.
 import type { PeerPresence } from '../../gossip/cluster-gossip.ts'
 import { GossipHost, type GossipHostInit, type GossipView } from '../../gossip/gossip-host.ts'
-import type { DigestBody, EventBody } from '../../gossip/record.ts'
+import type { DigestBody, EventBody } from '../../gossip/records/types.ts'
 
 /** A peer's periodic report of its state, load, disks and scrubs. */
 export type Digest = DigestBody

@@ -9,7 +9,7 @@ import { createLog } from '../../../src/common/log.ts'
 import { seededRandom, systemRandom } from '../../../src/common/random.ts'
 import { findFreePorts } from '../../../src/demo/free-port.ts'
 import { GossipHost, type GossipView } from '../../../src/gossip/gossip-host.ts'
-import { clusterId, digestOf, eventually, identityOf, keyFileOf } from './world.ts'
+import { clusterId, digestOf, eventually, identityOf, keyFileOf } from './fixtures.ts'
 
 const host = suite('gossip host')
 

@@ -5,11 +5,11 @@ import { createLibp2p } from 'libp2p'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { seededRandom } from '../../../src/common/random.ts'
-import { signerOf } from '../../../src/gossip/keys.ts'
+import { syncProtocol } from '../../../src/gossip/anti-entropy/sync-stream.ts'
 import { recordBytesMax } from '../../../src/gossip/limits.ts'
-import { nodeOptions } from '../../../src/gossip/node-options.ts'
-import { encodeRecord } from '../../../src/gossip/record-codec.ts'
-import { syncProtocol } from '../../../src/gossip/sync-stream.ts'
+import { signerOf } from '../../../src/gossip/membership/keys.ts'
+import { nodeOptions } from '../../../src/gossip/network/node-options.ts'
+import { encodeRecord } from '../../../src/gossip/records/record-codec.ts'
 import {
   clusterId,
   digestOf,
@@ -20,7 +20,7 @@ import {
   startPeers,
   stopAll,
   type TestPeer,
-} from './world.ts'
+} from './fixtures.ts'
 
 const hostile = suite('gossip with a hostile member')
 

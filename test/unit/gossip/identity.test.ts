@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ShoalError } from '../../../src/common/errors.ts'
-import { loadIdentity, parseIdentity } from '../../../src/gossip/identity.ts'
-import { parsePublicKey, signerOf, verifierOf } from '../../../src/gossip/keys.ts'
+import { loadIdentity, parseIdentity } from '../../../src/gossip/membership/identity.ts'
+import { parsePublicKey, signerOf, verifierOf } from '../../../src/gossip/membership/keys.ts'
 
 const identity = suite('identity')
 const goldenPath = join(import.meta.dirname, '../../golden/wire-identity.txt')

@@ -10,7 +10,7 @@ import {
   startPeers,
   stopAll,
   TestPeer,
-} from './world.ts'
+} from './fixtures.ts'
 
 const nodes = suite('gossip between real peers')
 

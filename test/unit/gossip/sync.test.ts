@@ -1,17 +1,17 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type Random, seededRandom } from '../../../src/common/random.ts'
-import { RecordFault } from '../../../src/gossip/faults.ts'
-import { eventsPerPeerMax, summaryEntriesMax } from '../../../src/gossip/limits.ts'
-import type { Body } from '../../../src/gossip/record.ts'
-import { RecordStore, type StoredRecord } from '../../../src/gossip/record-store.ts'
 import {
   decodeRecords,
   decodeSummary,
   encodeRecords,
   encodeSummary,
-} from '../../../src/gossip/sync-codec.ts'
-import { digestOf, eventOf } from './world.ts'
+} from '../../../src/gossip/anti-entropy/sync-codec.ts'
+import { eventsPerPeerMax, summaryEntriesMax } from '../../../src/gossip/limits.ts'
+import { RecordFault } from '../../../src/gossip/records/errors.ts'
+import { RecordStore, type StoredRecord } from '../../../src/gossip/records/record-store.ts'
+import type { Body } from '../../../src/gossip/records/types.ts'
+import { digestOf, eventOf } from './fixtures.ts'
 
 const sync = suite('gossip sync')
 const bodies: Body[] = [{ kind: 'map', map_epoch: 1 }, digestOf(1), eventOf('x')]

@@ -1,12 +1,12 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { CAPACITY_DEFAULTS, planCapacity } from '../../../src/placement/capacity.ts'
 import {
   PlacementError,
   type PlacementErrorCode,
   planTables,
 } from '../../../src/placement/index.ts'
-import { treeOf } from '../../../src/placement/tree-view.ts'
+import { CAPACITY_DEFAULTS, planCapacity } from '../../../src/placement/reports/capacity.ts'
+import { treeOf } from '../../../src/placement/reports/tree-view.ts'
 
 const test = suite('placement: capacity planning and the tree')
 

@@ -1,13 +1,13 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { nextFillFactors } from '../../../src/placement/fill-factors.ts'
 import {
   type PgTable,
   type Policy,
   planTables,
   type TopologyDisk,
 } from '../../../src/placement/index.ts'
-import { Dice, rows } from './world.ts'
+import { nextFillFactors } from '../../../src/placement/shares/fill-factors.ts'
+import { Dice, rows } from './support/fixtures.ts'
 
 const test = suite('placement: weights by measured fill')
 

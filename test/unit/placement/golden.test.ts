@@ -4,7 +4,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type PgTable, planTables } from '../../../src/placement/index.ts'
 import { GOLDEN_CASES, goldenSteps } from './golden-cases.ts'
-import { Dice } from './world.ts'
+import { Dice } from './support/fixtures.ts'
 
 const test = suite('placement: golden tables')
 

@@ -7,7 +7,7 @@ import {
   plan,
   planTables,
 } from '../../../src/placement/index.ts'
-import { Dice } from './world.ts'
+import { Dice } from './support/fixtures.ts'
 
 const test = suite('placement: bad input gets a named error')
 

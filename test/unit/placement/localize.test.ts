@@ -1,7 +1,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type PgTable, type Policy, planTables } from '../../../src/placement/index.ts'
-import { Dice, deviation, faults, randomChange, randomDisks, rows } from './world.ts'
+import { Dice, deviation, faults, randomChange, randomDisks, rows } from './support/fixtures.ts'
 
 const test = suite('placement: localize')
 

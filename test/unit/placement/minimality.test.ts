@@ -1,8 +1,8 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type PgTable, type Policy, planTables } from '../../../src/placement/index.ts'
-import { leastMovement } from './oracle.ts'
-import { Dice, randomChange, randomDisks, rows } from './world.ts'
+import { Dice, randomChange, randomDisks, rows } from './support/fixtures.ts'
+import { leastMovement } from './support/oracle.ts'
 
 const test = suite('placement: least movement')
 

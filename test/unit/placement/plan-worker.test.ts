@@ -12,7 +12,7 @@ import {
   INLINE_SIZE_MAX,
   planOffLoop,
 } from '../../../src/placement/plan-worker.ts'
-import { sameTable } from './world.ts'
+import { sameTable } from './support/fixtures.ts'
 
 const test = suite('placement: planning in a thread')
 

@@ -10,7 +10,7 @@ import {
   randomDisks,
   rows,
   sameTable,
-} from './world.ts'
+} from './support/fixtures.ts'
 
 const test = suite('placement: plan')
 

@@ -3,8 +3,8 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type PgTable, type Policy, planTables } from '../../../src/placement/index.ts'
-import { leastMovement } from './oracle.ts'
-import { Dice, deviation, faults, randomChange, randomDisks, rows } from './world.ts'
+import { Dice, deviation, faults, randomChange, randomDisks, rows } from './support/fixtures.ts'
+import { leastMovement } from './support/oracle.ts'
 
 const test = suite('placement: thousands of random histories')
 

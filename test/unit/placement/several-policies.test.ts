@@ -7,7 +7,14 @@ import {
   type Spread,
   type TopologyDisk,
 } from '../../../src/placement/index.ts'
-import { Dice, deviation, faults, randomChange, randomDisks, sameTable } from './world.ts'
+import {
+  Dice,
+  deviation,
+  faults,
+  randomChange,
+  randomDisks,
+  sameTable,
+} from './support/fixtures.ts'
 
 const test = suite('placement: several policies')
 

@@ -1,7 +1,7 @@
 //! Rotates the shards of erasure-coded stripes over the members of a PG.
 //!
 //! Parity is written on every update but read only when a shard is missing, so rotation spreads its
-//! load evenly. `src/placement/shards.ts` implements the same mapping, and both are tested against
+//! load evenly. `src/placement/lookup/shard-rotation.ts` implements the same mapping, and both are tested against
 //! `test/golden/placement-shards.json`.
 
 /// Returns the shard that the member at `position` holds. `stripe` is the stripe's index in the

@@ -95,7 +95,7 @@ fn free_place(state: &ClusterState, row: &[DiskId], rng: &mut SeededRng) -> Opti
     rng.pick(&free).copied()
 }
 
-/// `look` in `src/placement/steps.ts`: successors first; a copy goes once they are in sync.
+/// `look` in `src/placement/migration/batch.ts`: successors first; a copy goes once they are in sync.
 fn next_row(seen: &Seen<'_>, record: &PgRecord, wanted: &[DiskId]) -> Option<PgMembers> {
     let is_source = |disk: &DiskId| is_there(seen, *disk) && record.has_valid_data(*disk);
     if wanted.is_empty() || !record.in_sync.iter().any(is_source) {
