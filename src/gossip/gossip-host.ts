@@ -15,7 +15,7 @@ export interface GossipView {
   self: number
   mapEpoch: number
   /** This peer leads: it announces the epoch. */
-  leads: boolean
+  isLeader: boolean
   members: readonly Member[]
 }
 
@@ -69,7 +69,7 @@ export class GossipHost {
   update(view: GossipView | null): void {
     this.#view = view
     if (this.#isFitting()) {
-      if (view) this.#running?.gossip.update(view.members, view.mapEpoch, view.leads)
+      if (view) this.#running?.gossip.update(view.members, view.mapEpoch, view.isLeader)
       return
     }
     if (this.#isWorking || this.#init.clock.monotonicMs() < this.#notBeforeMs) return
@@ -131,12 +131,12 @@ export class GossipHost {
       onEvent: (peer, event) => this.#onEvent(peer, event),
       onPresence: () => this.#onPresence(),
     })
-    gossip.update(view.members, view.mapEpoch, view.leads)
+    gossip.update(view.members, view.mapEpoch, view.isLeader)
     await gossip.start()
     this.#running = { clusterId, self, gossip }
     // What changed while it started.
     const latest = this.#view
-    if (latest && this.#isFitting()) gossip.update(latest.members, latest.mapEpoch, latest.leads)
+    if (latest && this.#isFitting()) gossip.update(latest.members, latest.mapEpoch, latest.isLeader)
     this.#onPresence()
   }
 

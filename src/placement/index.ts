@@ -8,13 +8,13 @@ export { extentHash, lineageSeed, pgOf, pgOfExtent } from './lookup/pg-hash.ts'
 export { positionOf, shardAt } from './lookup/shard-rotation.ts'
 export {
   type Batch,
+  type BatchLimits,
+  type CurrentPg,
   nextBatch,
-  nextBatchInTurns,
-  type PgNow,
-  type PolicyNow,
+  nextBatchAsync,
+  type PolicyMigration,
   planningBase,
   type RowChange,
-  type StepLimits,
 } from './migration/batch.ts'
 export { type PlanInput, plan, planTables } from './plan.ts'
 export { capacityOffLoop, planOffLoop } from './plan-worker.ts'
@@ -30,5 +30,5 @@ export {
 export { slowDisks } from './reports/slow-disks.ts'
 export { type TreeNode, treeOf } from './reports/tree-view.ts'
 export { type FillFactor, nextFillFactors } from './shares/fill-factors.ts'
-export { placesIn } from './tree/max-members.ts'
+export { maxMembersIn } from './tree/max-members.ts'
 export type * from './types.ts'

@@ -1,8 +1,8 @@
 // What carrying a plan out costs the event loop of the peer that leads.
 
 import {
+  type CurrentPg,
   nextBatch,
-  type PgNow,
   type PgTable,
   type Policy,
   planTables,
@@ -62,7 +62,7 @@ function sinceMs(begun: NodeJS.CpuUsage): number {
   return (user + system) / 1000
 }
 
-function rowsOf({ slots, width, pgs, disks }: PgTable): PgNow[] {
+function rowsOf({ slots, width, pgs, disks }: PgTable): CurrentPg[] {
   return Array.from({ length: pgs }, (_, index) => {
     const members = Array.from(slots.subarray(index * width, (index + 1) * width), at => disks[at])
     return { index, members, in_sync: members }

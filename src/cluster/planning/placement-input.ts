@@ -4,12 +4,12 @@
 
 import { type ClusterState, type DiskRecord, type PolicyRecord, width } from '../../data/state.ts'
 import {
+  maxMembersIn,
   PlacementError,
   type Plan,
   type PlanInput,
   type Policy,
-  type PolicyNow,
-  placesIn,
+  type PolicyMigration,
   planningBase,
   planOffLoop,
   type Topology,
@@ -118,7 +118,7 @@ export function retainedDisks({ given_up, missing }: ClusterState) {
 }
 
 /** Pairs each policy's current PG table with its target table in `plan`. */
-export function tablesWithTargets(state: ClusterState, plan: Plan): PolicyNow[] {
+export function tablesWithTargets(state: ClusterState, plan: Plan): PolicyMigration[] {
   const targets = new Map(plan.policies.map(({ table }) => [table.name, table]))
   return state.policies.flatMap(policy => {
     const target = targets.get(policy.id)
@@ -151,7 +151,7 @@ export function maxReplicasWithout(
 ): (policy: PolicyRecord) => number {
   const disks = topologyOf(state).disks.filter(disk => !gone.has(Number(disk.id)))
   try {
-    const places = placesIn({ disks })
+    const places = maxMembersIn({ disks })
     return policy => places(placementPolicy(policy))
   } catch (thrown) {
     // The racks and zones are inconsistent. Nothing can be placed until the operator fixes them.

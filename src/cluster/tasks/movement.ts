@@ -6,7 +6,7 @@ import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { availableDisks, noObservations } from '../../data/presence.ts'
 import type { ClusterState, MovementRecord } from '../../data/state.ts'
-import { type Batch, nextBatchInTurns } from '../../placement/index.ts'
+import { type Batch, nextBatchAsync } from '../../placement/index.ts'
 import { retainedDisks, tablesWithTargets, topologyOf } from '../planning/placement-input.ts'
 import type { UsedBytes } from '../planning/placement-service.ts'
 import { byTables, Planner } from '../planning/planner.ts'
@@ -52,10 +52,10 @@ export class Movement {
     const planned = await this.#planner.plan(state)
     if ('fault' in planned) return [blockedTask(planned.fault.message)]
     const now = tablesWithTargets(state, planned.plan)
-    const there = availableDisks(state, noObservations)
-    const steps = { ...admitNothing, ...retainedDisks(state), there }
-    const batch = await nextBatchInTurns(now, topologyOf(state), steps)
-    const resyncs = countResyncs(state, there)
+    const available = availableDisks(state, noObservations)
+    const steps = { ...admitNothing, ...retainedDisks(state), available }
+    const batch = await nextBatchAsync(now, topologyOf(state), steps)
+    const resyncs = countResyncs(state, available)
     const moving = this.#rebalance(state, batch, resyncs, await this.#usedBytes())
     // Members that only need to be dropped move no data, but a drain is not blocked while such
     // changes are pending.

@@ -145,8 +145,8 @@ export function gossipViewOf(state: ClusterState, self: number) {
     }))
   const isMember = members.some(member => member.peer === self)
   if (!isMember) return null
-  const { cluster_id: clusterId, map_epoch: mapEpoch, is_leader: leads } = state
-  return { clusterId, self, mapEpoch, leads, members }
+  const { cluster_id: clusterId, map_epoch: mapEpoch, is_leader: isLeader } = state
+  return { clusterId, self, mapEpoch, isLeader, members }
 }
 
 /**

@@ -11,10 +11,10 @@ import type { Command, PgMembers } from '../../data/command.ts'
 import type { ClusterState, PgRecord, PolicyRecord } from '../../data/state.ts'
 import {
   type Batch,
-  nextBatchInTurns,
+  type BatchLimits,
+  nextBatchAsync,
   type Plan,
   type RowChange,
-  type StepLimits,
 } from '../../placement/index.ts'
 
 /** Limits on the size of a proposal. */
@@ -29,24 +29,24 @@ export const tableLimits: TableLimits = { rowsMax: 4096 }
 type SetPgTable = Extract<Command, { type: 'set_pg_table' }>
 
 /**
- * Computes the next steps toward `plan`, within the operator's concurrency limits. `there` holds
+ * Computes the next steps toward `plan`, within the operator's concurrency limits. `available` holds
  * the IDs of the available disks, and `withoutRoom` those in join backoff.
  */
 export function batchOf(
   state: ClusterState,
   plan: Plan,
-  there: ReadonlySet<number>,
+  available: ReadonlySet<number>,
   withoutRoom: ReadonlySet<number>,
 ): Promise<Batch> {
-  return nextBatchInTurns(tablesWithTargets(state, plan), topologyOf(state), {
+  return nextBatchAsync(tablesWithTargets(state, plan), topologyOf(state), {
     ...stepsOf(state),
-    there,
+    available,
     withoutRoom,
   })
 }
 
 /** Converts the cluster's movement settings into placement's step limits. */
-export function stepsOf(state: ClusterState): StepLimits {
+export function stepsOf(state: ClusterState): BatchLimits {
   const { paused, per_disk, per_peer, total } = state.movement
   const limits = { perDisk: per_disk, perPeer: per_peer, total, isPaused: paused }
   return { ...limits, ...retainedDisks(state) }

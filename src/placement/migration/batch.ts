@@ -6,7 +6,7 @@ import { chooseLeaving } from './leaving-members.ts'
 import { atOnce, inTurns } from './time-slicing.ts'
 
 /** A PG as the cluster state has it. */
-export interface PgNow {
+export interface CurrentPg {
   readonly index: number
   /** Those that shall hold it, then those that leave as the others get in sync. */
   readonly members: readonly Id[]
@@ -15,21 +15,21 @@ export interface PgNow {
   readonly out?: readonly { readonly disk: Id; readonly full: boolean }[]
 }
 
-export interface PolicyNow {
+export interface PolicyMigration {
   readonly name: Id
-  readonly pgs: readonly PgNow[]
+  readonly pgs: readonly CurrentPg[]
   readonly target: PgTable
 }
 
 /** Members that may be filled at the same time; what runs is always finished. */
-export interface StepLimits {
+export interface BatchLimits {
   readonly perDisk: number
   readonly perPeer: number
   readonly total: number
   /** Only PGs that lack members in sync are helped; nothing else begins to move. */
   readonly isPaused?: boolean
   /** Disks whose copies can be had now; without it, all that are not down. */
-  readonly there?: ReadonlySet<Id>
+  readonly available?: ReadonlySet<Id>
   /** Disks on which nothing can be filled for now: who waits there holds up nobody who gives them room. */
   readonly withoutRoom?: ReadonlySet<Id>
   /** Given up for their absence alone: what they hold is older, and they may come back. */
@@ -69,37 +69,38 @@ export interface Batch {
  * `planningBase`, and go on.
  */
 export function nextBatch(
-  policies: readonly PolicyNow[],
+  policies: readonly PolicyMigration[],
   topology: Topology,
-  limits: StepLimits,
+  limits: BatchLimits,
 ): Batch {
   return atOnce(lookAtAll(policies, topology, limits))
 }
 
 /** The same, never holding the event loop for more than a few milliseconds. */
-export function nextBatchInTurns(
-  policies: readonly PolicyNow[],
+export function nextBatchAsync(
+  policies: readonly PolicyMigration[],
   topology: Topology,
-  limits: StepLimits,
+  limits: BatchLimits,
 ): Promise<Batch> {
   return inTurns(lookAtAll(policies, topology, limits))
 }
 
 /** Yields between parts of the rows. */
 export function* lookAtAll(
-  policies: readonly PolicyNow[],
+  policies: readonly PolicyMigration[],
   topology: Topology,
-  limits: StepLimits,
+  limits: BatchLimits,
 ): Generator<void, Batch> {
   const load = new FillLoad(topology, limits)
   const places = new Map(topology.disks.map(disk => [disk.id, disk]))
-  const isThere = (id: Id) => places.get(id)?.state !== 'down' && limits.there?.has(id) !== false
+  const isThere = (id: Id) =>
+    places.get(id)?.state !== 'down' && limits.available?.has(id) !== false
   const mayReturn = (id: Id) => limits.givenUp?.has(id) === true
   const isAwaited = (id: Id) => limits.awaited?.has(id) === true
   const lists = { changes: [], wanted: [], stuck: 0, stranded: 0 }
   const found: Found = { load, places, isThere, mayReturn, isAwaited, ...lists }
   for (const policy of policies) {
-    const now: (PgNow | undefined)[] = new Array(policy.target.pgs).fill(undefined)
+    const now: (CurrentPg | undefined)[] = new Array(policy.target.pgs).fill(undefined)
     for (const pg of policy.pgs) if (pg.index < now.length) now[pg.index] = pg
     for (let index = 0; index < now.length; index++) {
       if (!isAtRest(policy.target, now[index])) look(policy, index, now[index], found)
@@ -134,7 +135,7 @@ interface Found {
  * begun costs nothing to call off; what is begun goes on where the new plan allows it.
  */
 export function planningBase(
-  policy: { readonly name: Id; readonly pgs: readonly PgNow[] },
+  policy: { readonly name: Id; readonly pgs: readonly CurrentPg[] },
   pgs: number,
   width: number,
 ): PgTable {
@@ -167,7 +168,12 @@ interface Wanted {
   readonly order: number
 }
 
-function look(policy: PolicyNow, index: number, now: PgNow | undefined, found: Found): void {
+function look(
+  policy: PolicyMigration,
+  index: number,
+  now: CurrentPg | undefined,
+  found: Found,
+): void {
   const { load, changes, wanted } = found
   const members = targetRow(policy.target, index)
   if (members.length === 0) return
@@ -206,11 +212,11 @@ function look(policy: PolicyNow, index: number, now: PgNow | undefined, found: F
  * Without one nothing can be copied, and WHAT IS OUT OF SYNC MAY BE ALL THAT IS LEFT: an older copy
  * that gets no member any more is deleted by its own store.
  */
-function hasSource(now: PgNow, { isThere }: Found): boolean {
+function hasSource(now: CurrentPg, { isThere }: Found): boolean {
   return now.in_sync.some(id => isThere(id) && !isWorthless(now, id))
 }
 
-function isWorthless({ out = [] }: PgNow, id: Id): boolean {
+function isWorthless({ out = [] }: CurrentPg, id: Id): boolean {
   return out.some(one => one.disk === id && one.full)
 }
 
@@ -223,7 +229,7 @@ function isWorthless({ out = [] }: PgNow, id: Id): boolean {
  * what it has of a row that does not name it. So do those that were only away for too long, UNTIL TWO ARE IN
  * SYNC: if the one that is should be lost, theirs is the best copy left.
  */
-function leavingOf(width: number, now: PgNow, members: readonly Id[], found: Found): Id[] {
+function leavingOf(width: number, now: CurrentPg, members: readonly Id[], found: Found): Id[] {
   const { places, isThere } = found
   const mayStay = (id: Id) => (places.get(id)?.state ?? 'out') !== 'out'
   const settled = members.filter(id => now.in_sync.includes(id) && isThere(id))
@@ -244,7 +250,7 @@ function leavingOf(width: number, now: PgNow, members: readonly Id[], found: Fou
 }
 
 /** Nearly every row, nearly always: all in sync, and just as the target has it. */
-function isAtRest(table: PgTable, now: PgNow | undefined): boolean {
+function isAtRest(table: PgTable, now: CurrentPg | undefined): boolean {
   if (now === undefined || now.in_sync.length !== now.members.length) return false
   const first = now.index * table.width
   for (let position = 0; position < table.width; position++) {
@@ -272,14 +278,14 @@ function isSameRow(now: readonly Id[], members: readonly Id[], leaving: readonly
 
 /** How many members every disk and peer is filling. */
 class FillLoad {
-  readonly #limits: StepLimits
+  readonly #limits: BatchLimits
   readonly #peerOf: Map<Id, Id>
   readonly #idle: ReadonlySet<Id>
   readonly #ofDisk = new Map<Id, number>()
   readonly #ofPeer = new Map<Id, number>()
   running = 0
 
-  constructor(topology: Topology, limits: StepLimits) {
+  constructor(topology: Topology, limits: BatchLimits) {
     const { perDisk, perPeer, total } = limits
     for (const [name, limit] of Object.entries({ perDisk, perPeer, total })) {
       if (Number.isSafeInteger(limit) && limit >= 0) continue
@@ -294,7 +300,7 @@ class FillLoad {
     const isIdle = ({ id, state }: TopologyDisk) =>
       state === 'down' ||
       state === 'out' ||
-      limits.there?.has(id) === false ||
+      limits.available?.has(id) === false ||
       limits.withoutRoom?.has(id) === true
     this.#idle = new Set(topology.disks.filter(isIdle).map(one => one.id))
   }

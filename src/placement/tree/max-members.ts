@@ -8,7 +8,7 @@ import { buildPolicyTree } from './policy-tree.ts'
  * For how many members of one PG a plan finds places under all rules of a policy: its width, or fewer.
  * MORE DISKS NEVER HAVE ROOM FOR LESS, so a few from everywhere nearly always answer for 10,000.
  */
-export function placesIn(topology: Topology): (policy: Policy) => number {
+export function maxMembersIn(topology: Topology): (policy: Policy) => number {
   const all = checkTopology(topology)
   const every = Math.ceil(all.disks.length / PLACES_DISKS_FEW)
   const few = { ...all, disks: all.disks.filter((_, at) => at % every === 0) }

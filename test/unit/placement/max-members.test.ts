@@ -1,6 +1,6 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { placesIn, planTables } from '../../../src/placement/index.ts'
+import { maxMembersIn, planTables } from '../../../src/placement/index.ts'
 import { PLACES_DISKS_FEW } from '../../../src/placement/limits.ts'
 import type { Policy } from '../../../src/placement/types.ts'
 import { Dice, randomDisks } from './support/fixtures.ts'
@@ -27,7 +27,7 @@ test('it finds as many as a plan does, though it mostly looks at few disks', () 
       labels: dice.below(100) === 0 ? ['fast'] : [],
     }))
     if (disks.length <= PLACES_DISKS_FEW) continue
-    const places = placesIn({ disks })
+    const places = maxMembersIn({ disks })
     for (const shape of POLICIES) {
       const policy = { name: 'a', ...shape, pgs: 1 }
       const { membersPerPg, table } = planTables({ disks }, [policy]).policies[0]!

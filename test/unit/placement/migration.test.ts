@@ -8,10 +8,10 @@ import {
   type TopologyDisk,
 } from '../../../src/placement/index.ts'
 import {
+  type CurrentPg,
   nextBatch,
-  nextBatchInTurns,
-  type PgNow,
-  type PolicyNow,
+  nextBatchAsync,
+  type PolicyMigration,
   planningBase,
 } from '../../../src/placement/migration/batch.ts'
 import { chooseLeaving } from '../../../src/placement/migration/leaving-members.ts'
@@ -40,19 +40,19 @@ class Cluster {
     this.rows = rows(table).map(members => ({ members, inSync: members.slice() }))
   }
 
-  now(): PgNow[] {
+  now(): CurrentPg[] {
     return this.rows.map((row, index) => ({ index, members: row.members, in_sync: row.inSync }))
   }
 
   /** Plans from where it is. */
-  target(): PolicyNow {
+  target(): PolicyMigration {
     const base = planningBase({ name: 'a', pgs: this.now() }, PGS, WIDTH)
     const { table } = planTables({ disks: this.disks }, [POLICY], [base]).policies[0]
     return { name: 'a', pgs: this.now(), target: table }
   }
 
   /** Commits a batch as the cluster state does, and checks what must never happen. */
-  commit(policy: PolicyNow, limits = LIMITS): number {
+  commit(policy: PolicyMigration, limits = LIMITS): number {
     const batch = nextBatch([policy], { disks: this.disks }, limits)
     for (const { index, members, leaving } of batch.changes) {
       const row = this.rows[index]
@@ -200,7 +200,7 @@ test('in turns it is the same batch, and others have their turn', async () => {
     immediate = setImmediate(count)
   }
   let immediate = setImmediate(count)
-  const found = await nextBatchInTurns(all, { disks: changed }, LIMITS)
+  const found = await nextBatchAsync(all, { disks: changed }, LIMITS)
   clearImmediate(immediate)
   assert.equal(found, nextBatch(all, { disks: changed }, LIMITS))
   assert.ok(turns >= pgs / 8192 - 1, `${turns} turns`)
@@ -272,14 +272,14 @@ test('who shares a place with another copy leaves first, who is out before all',
 
 /** One group, of which no policy has a row at rest: what becomes of its members. */
 function membersAfter(
-  now: Omit<PgNow, 'index'>,
+  now: Omit<CurrentPg, 'index'>,
   target: Id[],
   away: Id[],
   places: TopologyDisk[] = [],
 ): readonly Id[] {
   const disks = ['a', 'b', 'c', 'd'].map(id => ({ id, peer: `p${id}` }))
   const known = disks.map(one => places.find(({ id }) => id === one.id) ?? one)
-  const there = new Set(known.map(one => one.id).filter(id => !away.includes(id)))
+  const available = new Set(known.map(one => one.id).filter(id => !away.includes(id)))
   const slots = Uint16Array.from(target, id => {
     const at = known.findIndex(one => one.id === id)
     return at < 0 ? HOLE : at
@@ -287,7 +287,7 @@ function membersAfter(
   const names = known.map(one => one.id)
   const table = { name: 'a', pgs: 1, width: target.length, disks: names, slots }
   const policy = { name: 'a', pgs: [{ index: 0, ...now }], target: table }
-  const { changes } = nextBatch([policy], { disks: known }, { ...LIMITS, there })
+  const { changes } = nextBatch([policy], { disks: known }, { ...LIMITS, available })
   const [change] = changes
   return change === undefined ? now.members : [...change.members, ...change.leaving]
 }
@@ -310,8 +310,8 @@ test('an older copy that was given up for its absence stays until two are in syn
     state: id === 'b' ? ('out' as const) : ('in' as const),
   }))
   const target = { name: 'x', pgs: 1, width: 2, disks: names, slots: Uint16Array.of(0, 2) }
-  const next = (now: PgNow[], givenUp: string[]) => {
-    const limits = { ...LIMITS, there: new Set(['a', 'd']), givenUp: new Set(givenUp) }
+  const next = (now: CurrentPg[], givenUp: string[]) => {
+    const limits = { ...LIMITS, available: new Set(['a', 'd']), givenUp: new Set(givenUp) }
     const [change] = nextBatch([{ name: 'x', pgs: now, target }], { disks }, limits).changes
     return change && [...change.members, ...change.leaving]
   }
@@ -328,7 +328,7 @@ test('an older copy that was given up stays where nothing can take its place', (
   ]
   const target = { name: 'x', pgs: 1, width: 2, disks: ['a', 'b'], slots: Uint16Array.of(0, HOLE) }
   const pgs = [{ index: 0, members: ['a', 'b'], in_sync: ['a'] }]
-  const limits = { ...LIMITS, there: new Set(['a']), givenUp: new Set(['b']) }
+  const limits = { ...LIMITS, available: new Set(['a']), givenUp: new Set(['b']) }
   const { changes } = nextBatch([{ name: 'x', pgs, target }], { disks }, limits)
   assert.equal(changes, [], 'b loses its place, and its store deletes the copy')
 })
@@ -397,8 +397,8 @@ test('a drained peer that died holds up nobody who takes its place', () => {
   cluster.disks = cluster.disks.map(one => (isLeft(one.id) ? { ...one, state: 'draining' } : one))
   for (const row of cluster.rows) row.inSync = row.inSync.filter(id => !isLeft(id))
   assert.ok(cluster.filling().length > LIMITS.total, 'more of them than may be filled at once')
-  const there = new Set(cluster.disks.map(one => one.id).filter(id => !isLeft(id)))
-  const batch = nextBatch([cluster.target()], { disks: cluster.disks }, { ...LIMITS, there })
+  const available = new Set(cluster.disks.map(one => one.id).filter(id => !isLeft(id)))
+  const batch = nextBatch([cluster.target()], { disks: cluster.disks }, { ...LIMITS, available })
   assert.is(batch.running, LIMITS.total, 'those who are filled now')
 })
 
