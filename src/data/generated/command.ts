@@ -24,6 +24,62 @@ import type {
   VolumeId,
 } from './state.ts'
 
+/** The result of a successful command. */
+export type Applied =
+  | { type: 'done' }
+  | {
+      type: 'peer'
+      /** The ID of the peer. */
+      peer: PeerId
+    }
+  | {
+      type: 'disk'
+      /** The ID of the new disk. */
+      disk: DiskId
+    }
+  | {
+      type: 'policy'
+      /** The ID of the new policy. */
+      policy: PolicyId
+    }
+  | {
+      type: 'volume'
+      /** The ID of the new volume. */
+      volume: VolumeId
+      /** Its lineage, which determines placement. */
+      lineage: LineageId
+      /** Its first layer. */
+      layer: LayerId
+    }
+  | {
+      type: 'head'
+      /** The epoch of the new head. */
+      head_epoch: HeadEpoch
+    }
+  | {
+      type: 'attached'
+      /** The generation of the attachment. */
+      generation: number
+    }
+  | {
+      type: 'export'
+      /** The ID of the export. */
+      export: number
+      /** The generation of the attachment that serves it. */
+      generation: number
+    }
+  | {
+      type: 'pgs'
+      /** One result per PG that was named or affected. */
+      results: Array<PgResult>
+    }
+
+/**
+ * A new value for a policy's disk class. A plain optional could not distinguish "any class" from
+ * "unchanged".
+ */
+export type ClassRule = 'any' | { only: DiskClass }
+
 /** A change of the cluster state. In JSON, `type` holds the command's name in snake_case. */
 export type Command =
   | {
@@ -561,32 +617,35 @@ export type Command =
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
 
-/**
- * A new value for a policy's disk class. A plain optional could not distinguish "any class" from
- * "unchanged".
- */
-export type ClassRule = 'any' | { only: DiskClass }
-
-/** Placement rules that apply in addition to a policy's failure domain and disk class. */
-export type PlacementRules = {
-  /**
-   * The maximum number of members of one PG per domain of each kind. An entry for the policy's
-   * failure domain overrides its default of 1.
-   */
-  max_per: { [key in FailureDomain]?: number }
-  /** A member must have all of these labels. */
-  labels: Array<string>
-  /** A location that should hold one member of every PG. */
-  localize: Localize | null
-}
-
-/** Identifies a placement group (PG): the extents of one policy that share an ordered member list. */
-export type PgId = {
-  /** The policy that the PG belongs to. */
-  policy: PolicyId
-  /** Position in the policy's PG table. */
-  index: number
-}
+/** The validation rule that a command violates. */
+export type Fault =
+  | 'name'
+  | 'text'
+  | 'address'
+  | 'size'
+  | 'block_size'
+  | 'shrink'
+  | 'weight'
+  | 'redundancy'
+  | 'min_in_sync'
+  | 'pg_count'
+  | 'extent_blocks'
+  | 'count'
+  | 'duplicate'
+  | 'unknown_disk'
+  | 'disk_out'
+  | 'wrong_class'
+  | 'wrong_label'
+  | 'same_domain'
+  | 'loses_in_sync'
+  | 'algorithm'
+  | 'order'
+  | 'basis'
+  | 'deleting'
+  | 'state'
+  | 'unsupported'
+  | 'witness'
+  | 'lease'
 
 /**
  * A store's report on its replica of one PG. After a cluster recovery, each store sends these
@@ -606,18 +665,16 @@ export type HeldReplica = {
   is_part: boolean
 }
 
-/** A peer that is about to be admitted. */
-export type NewPeer = {
-  /** Must be unique within the cluster. */
-  name: string
-  /** The peer's Ed25519 identity, which must be unique within the cluster. */
-  public_key: string
-  /** Between 1 and 16 addresses. */
-  addresses: Array<Address>
-  /** Its rack and zone. */
-  domains: Domains
-  /** Whether the peer is a witness, which may vote but has no disks. */
-  witness: boolean
+/** A report that one resync has finished. */
+export type InSyncItem = {
+  /** The PG that was joined. */
+  pg: PgId
+  /** The joining member. */
+  disk: DiskId
+  /** The joining epoch of the resync. */
+  join_at: PgEpoch
+  /** The member that the data was copied from, which must still be in sync. */
+  source: DiskId
 }
 
 /** A request to start one resync. */
@@ -628,22 +685,6 @@ export type JoinItem = {
   disk: DiskId
   /** The current PG epoch, for compare-and-set. */
   expected: PgEpoch
-}
-
-/** The changed rows of a PG table, in ascending order of PG index. */
-export type TableDelta = Array<PgMembers>
-
-/** The new member list of one PG. */
-export type PgMembers = {
-  /** The index of the PG within its policy. */
-  index: number
-  /** The members that the PG should have. */
-  members: Array<DiskId>
-  /**
-   * Current members that keep serving until their replacements are in sync. A later change drops
-   * them.
-   */
-  leaving: Array<DiskId>
 }
 
 /** A disk that is about to be added. */
@@ -664,29 +705,19 @@ export type NewDisk = {
   reserve_bytes: number
 }
 
-/** A report that one resync has finished. */
-export type InSyncItem = {
-  /** The PG that was joined. */
-  pg: PgId
-  /** The joining member. */
-  disk: DiskId
-  /** The joining epoch of the resync. */
-  join_at: PgEpoch
-  /** The member that the data was copied from, which must still be in sync. */
-  source: DiskId
+/** A peer that is about to be admitted. */
+export type NewPeer = {
+  /** Must be unique within the cluster. */
+  name: string
+  /** The peer's Ed25519 identity, which must be unique within the cluster. */
+  public_key: string
+  /** Between 1 and 16 addresses. */
+  addresses: Array<Address>
+  /** Its rack and zone. */
+  domains: Domains
+  /** Whether the peer is a witness, which may vote but has no disks. */
+  witness: boolean
 }
-
-/** The reason for an eviction. */
-export type RemovalReason =
-  | 'session_lapsed'
-  | 'store_out'
-  | 'independent_reports'
-  | 'leader_probe'
-  | 'ordered'
-  | 'leaves'
-
-/** The leader's reason to conclude that the previous head can no longer serve reads. */
-export type TakeBasis = 'free' | 'own' | 'lease_over' | 'confirmed'
 
 /** A policy that is about to be created. */
 export type NewPolicyRecord = {
@@ -712,6 +743,78 @@ export type NewPolicyRecord = {
 
 /** The outcome of a command, in the form that the control process receives. */
 export type Outcome = { applied: Applied } | { rejected: Rejection }
+
+/** Identifies a placement group (PG): the extents of one policy that share an ordered member list. */
+export type PgId = {
+  /** The policy that the PG belongs to. */
+  policy: PolicyId
+  /** Position in the policy's PG table. */
+  index: number
+}
+
+/** The new member list of one PG. */
+export type PgMembers = {
+  /** The index of the PG within its policy. */
+  index: number
+  /** The members that the PG should have. */
+  members: Array<DiskId>
+  /**
+   * Current members that keep serving until their replacements are in sync. A later change drops
+   * them.
+   */
+  leaving: Array<DiskId>
+}
+
+/** The reason why a change of one PG was refused. */
+export type PgRefused =
+  | { reason: 'unknown' }
+  | {
+      reason: 'stale'
+      /** The current PG epoch. */
+      current: PgEpoch
+    }
+  | { reason: 'not_member' }
+  | { reason: 'not_in_sync' }
+  | { reason: 'last_in_sync' }
+  | { reason: 'already_in_sync' }
+  | {
+      reason: 'busy'
+      /** The current joiner. */
+      disk: DiskId
+    }
+  | { reason: 'no_session' }
+  | { reason: 'bad_source' }
+  | { reason: 'bad_members' }
+
+/** The result of a command for one PG. */
+export type PgResult = {
+  /** The PG concerned. */
+  pg: PgId
+} & (
+  | {
+      result: 'changed'
+      /** The new PG epoch. */
+      epoch: PgEpoch
+    }
+  | {
+      result: 'refused'
+      /** The precondition that failed. */
+      reason: PgRefused
+    }
+)
+
+/** Placement rules that apply in addition to a policy's failure domain and disk class. */
+export type PlacementRules = {
+  /**
+   * The maximum number of members of one PG per domain of each kind. An entry for the policy's
+   * failure domain overrides its default of 1.
+   */
+  max_per: { [key in FailureDomain]?: number }
+  /** A member must have all of these labels. */
+  labels: Array<string>
+  /** A location that should hold one member of every PG. */
+  localize: Localize | null
+}
 
 /** The reason why a command was rejected, with a message for the operator. */
 export type Rejection = {
@@ -838,36 +941,6 @@ export type Rejection = {
     }
 )
 
-/** The validation rule that a command violates. */
-export type Fault =
-  | 'name'
-  | 'text'
-  | 'address'
-  | 'size'
-  | 'block_size'
-  | 'shrink'
-  | 'weight'
-  | 'redundancy'
-  | 'min_in_sync'
-  | 'pg_count'
-  | 'extent_blocks'
-  | 'count'
-  | 'duplicate'
-  | 'unknown_disk'
-  | 'disk_out'
-  | 'wrong_class'
-  | 'wrong_label'
-  | 'same_domain'
-  | 'loses_in_sync'
-  | 'algorithm'
-  | 'order'
-  | 'basis'
-  | 'deleting'
-  | 'state'
-  | 'unsupported'
-  | 'witness'
-  | 'lease'
-
 /** The kind of object that a rejection refers to. */
 export type RejectionSubject =
   | 'cluster'
@@ -884,90 +957,17 @@ export type RejectionSubject =
   | 'map'
   | 'event'
 
-/** The result of a successful command. */
-export type Applied =
-  | { type: 'done' }
-  | {
-      type: 'peer'
-      /** The ID of the peer. */
-      peer: PeerId
-    }
-  | {
-      type: 'disk'
-      /** The ID of the new disk. */
-      disk: DiskId
-    }
-  | {
-      type: 'policy'
-      /** The ID of the new policy. */
-      policy: PolicyId
-    }
-  | {
-      type: 'volume'
-      /** The ID of the new volume. */
-      volume: VolumeId
-      /** Its lineage, which determines placement. */
-      lineage: LineageId
-      /** Its first layer. */
-      layer: LayerId
-    }
-  | {
-      type: 'head'
-      /** The epoch of the new head. */
-      head_epoch: HeadEpoch
-    }
-  | {
-      type: 'attached'
-      /** The generation of the attachment. */
-      generation: number
-    }
-  | {
-      type: 'export'
-      /** The ID of the export. */
-      export: number
-      /** The generation of the attachment that serves it. */
-      generation: number
-    }
-  | {
-      type: 'pgs'
-      /** One result per PG that was named or affected. */
-      results: Array<PgResult>
-    }
+/** The reason for an eviction. */
+export type RemovalReason =
+  | 'session_lapsed'
+  | 'store_out'
+  | 'independent_reports'
+  | 'leader_probe'
+  | 'ordered'
+  | 'leaves'
 
-/** The result of a command for one PG. */
-export type PgResult = {
-  /** The PG concerned. */
-  pg: PgId
-} & (
-  | {
-      result: 'changed'
-      /** The new PG epoch. */
-      epoch: PgEpoch
-    }
-  | {
-      result: 'refused'
-      /** The precondition that failed. */
-      reason: PgRefused
-    }
-)
+/** The changed rows of a PG table, in ascending order of PG index. */
+export type TableDelta = Array<PgMembers>
 
-/** The reason why a change of one PG was refused. */
-export type PgRefused =
-  | { reason: 'unknown' }
-  | {
-      reason: 'stale'
-      /** The current PG epoch. */
-      current: PgEpoch
-    }
-  | { reason: 'not_member' }
-  | { reason: 'not_in_sync' }
-  | { reason: 'last_in_sync' }
-  | { reason: 'already_in_sync' }
-  | {
-      reason: 'busy'
-      /** The current joiner. */
-      disk: DiskId
-    }
-  | { reason: 'no_session' }
-  | { reason: 'bad_source' }
-  | { reason: 'bad_members' }
+/** The leader's reason to conclude that the previous head can no longer serve reads. */
+export type TakeBasis = 'free' | 'own' | 'lease_over' | 'confirmed'

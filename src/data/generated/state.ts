@@ -1,6 +1,31 @@
 // The cluster state.
 // Generated from Rust by native/crates/control/tests/generated.rs. Do not edit: run `npm run fix`.
 
+/** A network address of a peer. */
+export type Address = {
+  /** The service that listens there. */
+  role: AddressRole
+  /** `host:port`, or a multiaddr for gossip. */
+  address: string
+}
+
+/** The service behind an address. */
+export type AddressRole = 'data' | 'control' | 'gossip'
+
+/** A peer's exclusive use of a volume. */
+export type AttachmentRecord = {
+  /** The peer that exposes the volume. */
+  peer: PeerId
+  /** Identifies this attachment among those of the volume. */
+  generation: number
+  /** The front end that exposes the volume. */
+  via: Via
+  /** Whether the device rejects writes. It is ignored if there is no device. */
+  read_only: boolean
+  /** The number of device queues; 0 lets the peer choose. */
+  queues: number
+}
+
 /** The cluster state as this peer has applied it, and this peer's view of the consensus group. */
 export type ClusterState = {
   /** An opaque value that changes whenever any other field does. */
@@ -80,13 +105,8 @@ export type ClusterState = {
   events: Array<EventRecord>
 }
 
-/** A disk that is down. */
-export type DownDisk = {
-  /** The ID of the disk. */
-  disk: DiskId
-  /** The cluster time at which it went down. */
-  since_ms: number
-}
+/** The type of storage behind a disk. */
+export type DiskClass = 'nvme' | 'ssd' | 'hdd'
 
 /** Identifies a disk and the store on it. The members of a PG are disks. */
 export type DiskId = number
@@ -124,34 +144,32 @@ export type DiskRecord = {
   store_session: number
 }
 
-/** The type of storage behind a disk. */
-export type DiskClass = 'nvme' | 'ssd' | 'hdd'
-
-/** The state of a peer or disk in the cluster. */
-export type MemberState = 'in' | 'draining' | 'out' | 'down'
-
-/** Identifies a peer: one running daemon. */
-export type PeerId = number
-
-/** A socket on which a peer serves a volume to clients. */
-export type ExportRecord = {
-  /** Assigned at creation, and never reused. */
-  id: number
-  /** The exported volume. */
-  volume: VolumeId
-  /** The peer that serves the export and has the volume attached. */
-  peer: PeerId
-  /** The protocol. */
-  kind: ExportKind
-  /** The socket on which the export listens. */
-  path: string
+/**
+ * The failure domains that contain a peer. If a name is empty, the peer forms a domain of its own
+ * at that level.
+ */
+export type Domains = {
+  /** The name of the rack, which is scoped to the zone. */
+  rack: string
+  /** The name of the zone. */
+  zone: string
 }
 
-/** Identifies a volume. */
-export type VolumeId = number
+/** A disk that is down. */
+export type DownDisk = {
+  /** The ID of the disk. */
+  disk: DiskId
+  /** The cluster time at which it went down. */
+  since_ms: number
+}
 
-/** The protocol of an export. */
-export type ExportKind = 'nbd'
+/** A peer that is down. */
+export type DownPeer = {
+  /** The ID of the peer. */
+  peer: PeerId
+  /** The cluster time at which it went down. */
+  since_ms: number
+}
 
 /** An entry of the event log. The cluster retains the latest 1,000. */
 export type EventRecord = {
@@ -169,60 +187,25 @@ export type EventRecord = {
   subject: string
 }
 
-/** The urgency of an event. */
-export type Severity = 'info' | 'warn' | 'error'
+/** The protocol of an export. */
+export type ExportKind = 'nbd'
 
-/** A volume, or the tombstone of a deleted one. */
-export type VolumeRecord = {
-  /** The number of PGs over which the volume is spread. Its policy may have grown since. */
-  pg_count: number
+/** A socket on which a peer serves a volume to clients. */
+export type ExportRecord = {
   /** Assigned at creation, and never reused. */
-  id: VolumeId
-  /** Unique among active volumes. */
-  name: string
-  /** The virtual size, a multiple of 4 KiB. */
-  size_bytes: number
-  /** The logical block size in bytes that every front end advertises: 512 or 4096. */
-  block_size: number
-  /** The policy that protects and places the volume. */
-  policy: PolicyId
-  /** Hashed with an extent's index to select the extent's PG. */
-  lineage: LineageId
-  /** The layers, oldest first. Writes go to the last one. */
-  layers: Array<LayerId>
-  /** Whether the volume is active or being deleted. */
-  state: VolumeState
-  /** When the volume was created, in ms of cluster time. */
-  created_ms: number
-  /** The epoch and owner of the volume's head. */
-  head: HeadRecord
-  /**
-   * The attachment generation, which grows with each attach and detach. A head can be taken only
-   * under the current value.
-   */
-  generation: number
-  /** The current attachment, if any. */
-  attachment: AttachmentRecord | null
-  /** Attachments that were taken over. Their devices return EIO until their peers detach them. */
-  fenced: Array<FencedAttachment>
-}
-
-/** A peer's exclusive use of a volume. */
-export type AttachmentRecord = {
-  /** The peer that exposes the volume. */
+  id: number
+  /** The exported volume. */
+  volume: VolumeId
+  /** The peer that serves the export and has the volume attached. */
   peer: PeerId
-  /** Identifies this attachment among those of the volume. */
-  generation: number
-  /** The front end that exposes the volume. */
-  via: Via
-  /** Whether the device rejects writes. It is ignored if there is no device. */
-  read_only: boolean
-  /** The number of device queues; 0 lets the peer choose. */
-  queues: number
+  /** The protocol. */
+  kind: ExportKind
+  /** The socket on which the export listens. */
+  path: string
 }
 
-/** The kind of device through which a peer exposes a volume, in addition to any exports. */
-export type Via = 'ublk' | 'nbd' | 'export'
+/** A unit that can fail as a whole, and therefore holds at most one member of a PG by default. */
+export type FailureDomain = 'disk' | 'peer' | 'rack' | 'zone'
 
 /** An attachment that was taken over and whose device has not been detached yet. */
 export type FencedAttachment = {
@@ -230,26 +213,6 @@ export type FencedAttachment = {
   peer: PeerId
   /** The generation of the old attachment. */
   generation: number
-}
-
-/** Identifies a policy, which defines the redundancy and placement of volumes. */
-export type PolicyId = number
-
-/**
- * Identifies a layer: the blocks written between two snapshots. The index, block checksums and
- * the wire protocol address blocks by layer rather than by volume.
- */
-export type LayerId = number
-
-/** The record of a volume's head, which orders its I/O (`docs/internals/protocol.md`, rule 1). */
-export type HeadRecord = {
-  /**
-   * Incremented each time the head is taken. It is kept after a release, so no epoch is used
-   * twice.
-   */
-  epoch: HeadEpoch
-  /** The current owner, unless the head was released or never taken. */
-  owner: HeadOwner | null
 }
 
 /**
@@ -268,15 +231,30 @@ export type HeadOwner = {
   generation: number
 }
 
-/** The life cycle state of a volume. */
-export type VolumeState =
-  | 'active'
-  | {
-      deleting: {
-        /** The disks that have yet to purge it. */
-        purge: Array<DiskId>
-      }
-    }
+/** The record of a volume's head, which orders its I/O (`docs/internals/protocol.md`, rule 1). */
+export type HeadRecord = {
+  /**
+   * Incremented each time the head is taken. It is kept after a release, so no epoch is used
+   * twice.
+   */
+  epoch: HeadEpoch
+  /** The current owner, unless the head was released or never taken. */
+  owner: HeadOwner | null
+}
+
+/** A resync in progress. */
+export type JoiningMember = {
+  /** The joining member. */
+  disk: DiskId
+  /** The PG epoch at which the resync started. */
+  join_at: PgEpoch
+}
+
+/**
+ * Identifies a layer: the blocks written between two snapshots. The index, block checksums and
+ * the wire protocol address blocks by layer rather than by volume.
+ */
+export type LayerId = number
 
 /**
  * Identifies a lineage: the layers of one volume. Placement hashes this ID, so a clone, which
@@ -284,20 +262,93 @@ export type VolumeState =
  */
 export type LineageId = number
 
-/** A join token. Only its hash is stored, so a stolen copy of the state cannot be used to join. */
-export type TokenRecord = {
-  /** The SHA-256 of the token's secret. */
-  hash: string
-  /** The expiry, in ms of cluster time. */
-  expires_ms: number
-  /**
-   * The peer that used the token. A used token is kept until it expires, to distinguish it from
-   * an unknown one.
-   */
-  used_by: PeerId | null
-  /** Whether the token admits only a witness. */
-  witness: boolean
+/** A location that holds one member of every PG, as far as the topology allows. */
+export type Localize = { peer: PeerId } | { zone: string }
+
+/** Epoch of the topology map. */
+export type MapEpoch = number
+
+/** The state of a peer or disk in the cluster. */
+export type MemberState = 'in' | 'draining' | 'out' | 'down'
+
+/** The limits for rebalancing. They do not apply to rebuilds. */
+export type MovementRecord = {
+  /** Whether new moves are suspended. Moves in progress still finish. */
+  paused: boolean
+  /** The maximum number of concurrent moves to one disk. */
+  per_disk: number
+  /** The maximum number of concurrent moves to one peer. */
+  per_peer: number
+  /** The maximum number of concurrent moves in the cluster. */
+  total: number
+  /** Bytes per second into one disk; 0 means unlimited. */
+  disk_rate: number
+  /** Bytes per second into all disks of one peer; 0 means unlimited. */
+  peer_rate: number
 }
+
+/** A member whose replica is outdated or invalid. */
+export type OutMember = {
+  /** The member concerned. */
+  disk: DiskId
+  /** The last PG epoch in which it was in sync. */
+  out_at: PgEpoch
+  /** Whether its data is invalid, so that it needs a full rebuild. */
+  full: boolean
+}
+
+/** Identifies a peer: one running daemon. */
+export type PeerId = number
+
+/** A peer that has been admitted to the cluster. */
+export type PeerRecord = {
+  /** Assigned at admission, and never reused. */
+  id: PeerId
+  /** Unique within the cluster. */
+  name: string
+  /** The peer's Ed25519 identity. A connection that cannot prove it is rejected. */
+  public_key: string
+  /** The addresses at which other peers reach it. */
+  addresses: Array<Address>
+  /** Its rack and zone. */
+  domains: Domains
+  /** Whether the peer takes part in placement, and whether it is down. */
+  state: MemberState
+  /** Whether the peer is a witness, which may vote but has no disks. */
+  witness: boolean
+  /** When the peer was admitted, in ms of cluster time. */
+  joined_ms: number
+  /**
+   * The end of a planned absence, in ms of cluster time, or 0 if there is none. No rebuild
+   * starts because of the absence until then.
+   */
+  maintenance_until_ms: number
+}
+
+/**
+ * Epoch of a PG (`pe`). It increases whenever the in-sync set or the joiner changes
+ * (docs/internals/protocol.md, rule 1).
+ */
+export type PgEpoch = number
+
+/** A placement group (PG), as the control plane sees it. */
+export type PgRecord = {
+  /** The index within the policy. */
+  index: number
+  /** Incremented by every change of the PG. */
+  epoch: PgEpoch
+  /** All members, including those that are leaving. */
+  members: Array<DiskId>
+  /** The members that hold every acknowledged write. */
+  in_sync: Array<DiskId>
+  /** The resync in progress, if any. */
+  joining: JoiningMember | null
+  /** The members that are not in sync or are marked for a full rebuild. */
+  out: Array<OutMember>
+}
+
+/** Identifies a policy, which defines the redundancy and placement of volumes. */
+export type PolicyId = number
 
 /** A policy with its rules and its PG table. */
 export type PolicyRecord = {
@@ -341,6 +392,12 @@ export type PolicyRecord = {
   localize: Localize | null
 }
 
+/**
+ * How a head keeps reads linearizable across a takeover (`docs/internals/protocol.md`, rules 28
+ * and 29).
+ */
+export type ReadMode = 'lease' | 'confirmed'
+
 /** The scheme that protects data against the loss of disks. */
 export type Redundancy =
   | {
@@ -358,130 +415,12 @@ export type Redundancy =
       }
     }
 
-/** A unit that can fail as a whole, and therefore holds at most one member of a PG by default. */
-export type FailureDomain = 'disk' | 'peer' | 'rack' | 'zone'
-
-/**
- * How a head keeps reads linearizable across a takeover (`docs/internals/protocol.md`, rules 28
- * and 29).
- */
-export type ReadMode = 'lease' | 'confirmed'
-
-/** Epoch of the topology map. */
-export type MapEpoch = number
-
-/** A placement group (PG), as the control plane sees it. */
-export type PgRecord = {
-  /** The index within the policy. */
-  index: number
-  /** Incremented by every change of the PG. */
-  epoch: PgEpoch
-  /** All members, including those that are leaving. */
-  members: Array<DiskId>
-  /** The members that hold every acknowledged write. */
-  in_sync: Array<DiskId>
-  /** The resync in progress, if any. */
-  joining: JoiningMember | null
-  /** The members that are not in sync or are marked for a full rebuild. */
-  out: Array<OutMember>
-}
-
-/** A member whose replica is outdated or invalid. */
-export type OutMember = {
-  /** The member concerned. */
-  disk: DiskId
-  /** The last PG epoch in which it was in sync. */
-  out_at: PgEpoch
-  /** Whether its data is invalid, so that it needs a full rebuild. */
-  full: boolean
-}
-
-/**
- * Epoch of a PG (`pe`). It increases whenever the in-sync set or the joiner changes
- * (docs/internals/protocol.md, rule 1).
- */
-export type PgEpoch = number
-
-/** A resync in progress. */
-export type JoiningMember = {
-  /** The joining member. */
-  disk: DiskId
-  /** The PG epoch at which the resync started. */
-  join_at: PgEpoch
-}
-
-/** A location that holds one member of every PG, as far as the topology allows. */
-export type Localize = { peer: PeerId } | { zone: string }
-
-/** The limits for rebalancing. They do not apply to rebuilds. */
-export type MovementRecord = {
-  /** Whether new moves are suspended. Moves in progress still finish. */
-  paused: boolean
-  /** The maximum number of concurrent moves to one disk. */
-  per_disk: number
-  /** The maximum number of concurrent moves to one peer. */
-  per_peer: number
-  /** The maximum number of concurrent moves in the cluster. */
-  total: number
-  /** Bytes per second into one disk; 0 means unlimited. */
-  disk_rate: number
-  /** Bytes per second into all disks of one peer; 0 means unlimited. */
-  peer_rate: number
-}
-
-/** A peer that is down. */
-export type DownPeer = {
-  /** The ID of the peer. */
+/** A peer that continues from a different recovery of the cluster than this one. */
+export type RivalPeer = {
+  /** The ID of that peer. */
   peer: PeerId
-  /** The cluster time at which it went down. */
-  since_ms: number
-}
-
-/** A peer that has been admitted to the cluster. */
-export type PeerRecord = {
-  /** Assigned at admission, and never reused. */
-  id: PeerId
-  /** Unique within the cluster. */
-  name: string
-  /** The peer's Ed25519 identity. A connection that cannot prove it is rejected. */
-  public_key: string
-  /** The addresses at which other peers reach it. */
-  addresses: Array<Address>
-  /** Its rack and zone. */
-  domains: Domains
-  /** Whether the peer takes part in placement, and whether it is down. */
-  state: MemberState
-  /** Whether the peer is a witness, which may vote but has no disks. */
-  witness: boolean
-  /** When the peer was admitted, in ms of cluster time. */
-  joined_ms: number
-  /**
-   * The end of a planned absence, in ms of cluster time, or 0 if there is none. No rebuild
-   * starts because of the absence until then.
-   */
-  maintenance_until_ms: number
-}
-
-/** A network address of a peer. */
-export type Address = {
-  /** The service that listens there. */
-  role: AddressRole
-  /** `host:port`, or a multiaddr for gossip. */
-  address: string
-}
-
-/** The service behind an address. */
-export type AddressRole = 'data' | 'control' | 'gossip'
-
-/**
- * The failure domains that contain a peer. If a name is empty, the peer forms a domain of its own
- * at that level.
- */
-export type Domains = {
-  /** The name of the rack, which is scoped to the zone. */
-  rack: string
-  /** The name of the zone. */
-  zone: string
+  /** Whether this peer has stopped serving in favor of the other recovery. */
+  gives_way: boolean
 }
 
 /** The cluster-wide timeouts of automatic maintenance. */
@@ -492,10 +431,71 @@ export type SettingsRecord = {
   replace_voter_after_ms: number
 }
 
-/** A peer that continues from a different recovery of the cluster than this one. */
-export type RivalPeer = {
-  /** The ID of that peer. */
-  peer: PeerId
-  /** Whether this peer has stopped serving in favor of the other recovery. */
-  gives_way: boolean
+/** The urgency of an event. */
+export type Severity = 'info' | 'warn' | 'error'
+
+/** A join token. Only its hash is stored, so a stolen copy of the state cannot be used to join. */
+export type TokenRecord = {
+  /** The SHA-256 of the token's secret. */
+  hash: string
+  /** The expiry, in ms of cluster time. */
+  expires_ms: number
+  /**
+   * The peer that used the token. A used token is kept until it expires, to distinguish it from
+   * an unknown one.
+   */
+  used_by: PeerId | null
+  /** Whether the token admits only a witness. */
+  witness: boolean
 }
+
+/** The kind of device through which a peer exposes a volume, in addition to any exports. */
+export type Via = 'ublk' | 'nbd' | 'export'
+
+/** Identifies a volume. */
+export type VolumeId = number
+
+/** A volume, or the tombstone of a deleted one. */
+export type VolumeRecord = {
+  /** The number of PGs over which the volume is spread. Its policy may have grown since. */
+  pg_count: number
+  /** Assigned at creation, and never reused. */
+  id: VolumeId
+  /** Unique among active volumes. */
+  name: string
+  /** The virtual size, a multiple of 4 KiB. */
+  size_bytes: number
+  /** The logical block size in bytes that every front end advertises: 512 or 4096. */
+  block_size: number
+  /** The policy that protects and places the volume. */
+  policy: PolicyId
+  /** Hashed with an extent's index to select the extent's PG. */
+  lineage: LineageId
+  /** The layers, oldest first. Writes go to the last one. */
+  layers: Array<LayerId>
+  /** Whether the volume is active or being deleted. */
+  state: VolumeState
+  /** When the volume was created, in ms of cluster time. */
+  created_ms: number
+  /** The epoch and owner of the volume's head. */
+  head: HeadRecord
+  /**
+   * The attachment generation, which grows with each attach and detach. A head can be taken only
+   * under the current value.
+   */
+  generation: number
+  /** The current attachment, if any. */
+  attachment: AttachmentRecord | null
+  /** Attachments that were taken over. Their devices return EIO until their peers detach them. */
+  fenced: Array<FencedAttachment>
+}
+
+/** The life cycle state of a volume. */
+export type VolumeState =
+  | 'active'
+  | {
+      deleting: {
+        /** The disks that have yet to purge it. */
+        purge: Array<DiskId>
+      }
+    }

@@ -42,7 +42,7 @@ function lagging(accepts: boolean) {
     const result = accepts ? 'done' : 'refused'
     if (accepts) for (const { pg } of command.items) policy.pgs[pg.index]!.in_sync = [1, 2, 3]
     state.index++
-    return { outcome: { applied: { results: command.items.map(() => ({ result })) } } }
+    return { outcome: { applied: { type: 'pgs', results: command.items.map(() => ({ result })) } } }
   }
   const data = {
     request: async (method: string, params: { command: Command }) => {

@@ -22,7 +22,9 @@ struct Generator {
     declared: BTreeMap<String, (&'static str, TypeId)>,
     file: &'static str,
     imports: BTreeMap<&'static str, BTreeSet<String>>,
-    body: String,
+    /// The declarations of the current file, by name. They are sorted because ts-rs visits
+    /// dependencies in an order that changes with every compilation.
+    body: BTreeMap<String, String>,
     /// The members of `DataMethods`.
     methods: String,
 }
@@ -35,7 +37,7 @@ impl Generator {
             declared: BTreeMap::new(),
             file: "",
             imports: BTreeMap::new(),
-            body: String::new(),
+            body: BTreeMap::new(),
             methods: String::new(),
         }
     }
@@ -52,7 +54,9 @@ impl Generator {
             let names = Vec::from_iter(names).join(", ");
             writeln!(text, "import type {{ {names} }} from './{from}'").unwrap();
         }
-        text += &collapse_short_comments(&std::mem::take(&mut self.body));
+        text += &collapse_short_comments(&String::from_iter(
+            std::mem::take(&mut self.body).into_values(),
+        ));
         check(&format!("src/data/generated/{file}"), &text);
     }
 
@@ -62,11 +66,12 @@ impl Generator {
 
     /// Adds the description of each command, because ts-rs drops the comments of enum variants.
     fn document_commands(&mut self) {
+        let body = self.body.get_mut("Command").unwrap();
         for command in COMMANDS {
             let member = format!("{{ \"type\": \"{}\",", json_name(command));
-            assert!(self.body.contains(&member), "no {member} in the declaration of Command");
+            assert!(body.contains(&member), "no {member} in the declaration of Command");
             let documented = format!("{{\n{}{}", ts_rs::format_docs(command.docs), &member[2..]);
-            self.body = self.body.replacen(&member, &documented, 1);
+            *body = body.replacen(&member, &documented, 1);
         }
     }
 }
@@ -85,9 +90,9 @@ impl TypeVisitor for Generator {
             }
             return;
         }
-        self.declared.insert(name, (self.file, TypeId::of::<T>()));
+        self.declared.insert(name.clone(), (self.file, TypeId::of::<T>()));
         let docs = T::docs().unwrap_or_default();
-        writeln!(self.body, "\n{docs}export {}", T::decl(&self.config)).unwrap();
+        self.body.insert(name, format!("\n{docs}export {}\n", T::decl(&self.config)));
         T::visit_dependencies(self);
     }
 }
@@ -157,7 +162,8 @@ fn typescript_declarations_are_current() {
     generator.check_file("protocol.ts", "Methods and events of the control socket.", |file| {
         visit_methods(file);
         let docs = "/** The parameters and the result of each control method. */";
-        write!(file.body, "\n{docs}\nexport type DataMethods = {{\n{}}}\n", file.methods).unwrap();
+        let methods = format!("\n{docs}\nexport type DataMethods = {{\n{}}}\n", file.methods);
+        file.body.insert("DataMethods".into(), methods);
         // `LocalDisk` names this type in a `#[ts(type)]` override, which hides the dependency.
         file.add::<StoreStats>();
         file.add::<Event>();
