@@ -6,7 +6,7 @@
 // as if each peer had a machine of its own.
 import { accessSync, constants, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { cpus } from 'node:os'
-import { DemoCluster } from '../helpers/demo-cluster.ts'
+import { DemoCluster } from '../helpers/cluster/demo-cluster.ts'
 import { sleep } from '../helpers/sleep.ts'
 
 const peers = process.argv[2] ?? '3'

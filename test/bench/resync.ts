@@ -5,9 +5,9 @@ import { mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { poll } from '../../src/common/clock.ts'
 import { envName } from '../../src/common/config.ts'
-import { apiOf } from '../helpers/api.ts'
-import { DemoCluster, type StatusResult, tool } from '../helpers/demo-cluster.ts'
-import { type Latency, Load } from '../helpers/load.ts'
+import { type Latency, Load } from '../helpers/clients/fio-load.ts'
+import { apiOf } from '../helpers/cluster/api.ts'
+import { DemoCluster, type StatusResult, tool } from '../helpers/cluster/demo-cluster.ts'
 import { StealWatch } from './steal-watch.ts'
 
 const volumeMiB = 1024

@@ -9,7 +9,7 @@ import * as assert from 'uvu/assert'
 import { poll } from '../../src/common/clock.ts'
 import { programVersion } from '../../src/common/version.ts'
 import { native } from '../../src/native.ts'
-import { dataConfig } from '../helpers/data-config.ts'
+import { dataConfig } from '../helpers/fixtures/data-config.ts'
 
 const addon = suite('addon')
 let dir: string

@@ -25,7 +25,7 @@ import { Control } from '../../src/daemon/control.ts'
 import type { DataRunner } from '../../src/daemon/data-process/link.ts'
 import { DataProcess } from '../../src/daemon/data-process/process.ts'
 import { noGossip } from '../../src/daemon/gossip/port.ts'
-import { failure } from '../helpers/api-fixture.ts'
+import { failure } from '../helpers/fixtures/api-fixture.ts'
 
 const control = suite('control')
 const root = mkdtempSync(join(tmpdir(), 'shoal-control-'))

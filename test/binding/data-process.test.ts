@@ -12,7 +12,7 @@ import { DataClient } from '../../src/data/client.ts'
 import type { Command, NewPolicyRecord } from '../../src/data/command.ts'
 import type { DataEvent } from '../../src/data/protocol.ts'
 import { detachWithoutDaemon } from '../../src/ublk/force-detach.ts'
-import { dataConfig } from '../helpers/data-config.ts'
+import { dataConfig } from '../helpers/fixtures/data-config.ts'
 
 const data = suite('data process')
 const root = join(import.meta.dirname, '../..')

@@ -1,9 +1,9 @@
 // Tests that `shoal detach --force` falls back to the addon when the data process is unavailable.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { type ApiFixture, startApi } from '../helpers/api-fixture.ts'
 import { before } from '../helpers/before.ts'
-import { threePeers } from '../helpers/cluster-fixture.ts'
+import { type ApiFixture, startApi } from '../helpers/fixtures/api-fixture.ts'
+import { threePeers } from '../helpers/fixtures/cluster-fixture.ts'
 import { PretendError } from '../helpers/pretend-data.ts'
 import { runShoal } from '../helpers/run-shoal.ts'
 

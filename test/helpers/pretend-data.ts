@@ -7,7 +7,14 @@ import type { Command, Outcome } from '../../src/data/command.ts'
 import { encodeFrame, FrameDecoder } from '../../src/data/frame.ts'
 import type { DataEvent, LocalDisk, MethodName } from '../../src/data/protocol.ts'
 import type { ClusterState } from '../../src/data/state.ts'
-import { addDisk, addPeer, emptyState, makePg, makePolicy, makeVolume } from './cluster-fixture.ts'
+import {
+  addDisk,
+  addPeer,
+  emptyState,
+  makePg,
+  makePolicy,
+  makeVolume,
+} from './fixtures/cluster-fixture.ts'
 import { applyTopology } from './pretend-topology.ts'
 
 type Params = Record<string, unknown>

@@ -1,7 +1,7 @@
 // What a measurement cost the cluster: processor time, bytes written to disks, memory.
 import { readFileSync } from 'node:fs'
 import { ApiClient } from '../../../src/api/client.ts'
-import type { PeerInfo } from '../../helpers/demo-cluster.ts'
+import type { PeerInfo } from '../../helpers/cluster/demo-cluster.ts'
 
 const ticksPerSecond = 100
 const written = /^shoal_store_(?:committed|fold|checkpoint|direct)_bytes_total\{[^}]*\} (\d+)/gm

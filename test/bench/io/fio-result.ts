@@ -1,5 +1,5 @@
 // One measurement by fio, as its JSON tells it.
-import { tool } from '../../helpers/demo-cluster.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
 
 export interface Shape {
   name: string

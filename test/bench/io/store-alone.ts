@@ -2,7 +2,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { tool } from '../../helpers/demo-cluster.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
 
 export interface StoreRow {
   name: string

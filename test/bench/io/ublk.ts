@@ -2,7 +2,7 @@
 // instruction. There times mean nothing, and this figure is the same in every run.
 
 import { join } from 'node:path'
-import { tool } from '../../helpers/demo-cluster.ts'
+import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { serverOf, whyNoGuest } from '../../vm/guest.ts'
 
 export interface UblkRow {

@@ -1,7 +1,7 @@
 // The cluster under test and what can be done to it, while a client waits.
-import { exportAt, retried } from '../../helpers/api.ts'
-import { NetCluster } from '../../helpers/net-cluster.ts'
-import { pause, wake } from '../../helpers/pause.ts'
+import { exportAt, retried } from '../../helpers/cluster/api.ts'
+import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
+import { pause, wake } from '../../helpers/faults/pause.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import type { Sample } from './cases.ts'
 import { fio, readBlock, writeBlock } from './client.ts'

@@ -2,7 +2,7 @@
 // asks for one block until it is answered well.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { blockBytes, NbdSocket, type Outcome } from '../../helpers/nbd-socket.ts'
+import { blockBytes, NbdSocket, type Outcome } from '../../helpers/clients/nbd-socket.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import type { Sample } from './cases.ts'
 

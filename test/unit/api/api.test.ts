@@ -14,8 +14,8 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
-import { type ApiFixture, failure, startApi } from '../../helpers/api-fixture.ts'
-import { makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { PretendError } from '../../helpers/pretend-data.ts'
 
 const api = suite<{ fixture: ApiFixture }>('api')

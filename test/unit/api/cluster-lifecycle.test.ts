@@ -4,8 +4,8 @@ import { request } from 'node:http'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
-import { type ApiFixture, failure, startApi } from '../../helpers/api-fixture.ts'
-import { makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { PretendError } from '../../helpers/pretend-data.ts'
 
 const lifecycle = suite('cluster lifecycle')

@@ -4,8 +4,14 @@ import * as assert from 'uvu/assert'
 import type { Change } from '../../../src/cli/change-command.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import type { TreeNode } from '../../../src/placement/index.ts'
-import { type ApiFixture, failure, startApi } from '../../helpers/api-fixture.ts'
-import { addDisk, addPeer, makePg, makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import {
+  addDisk,
+  addPeer,
+  makePg,
+  makeVolume,
+  threePeers,
+} from '../../helpers/fixtures/cluster-fixture.ts'
 
 const api = suite<{ fixture: ApiFixture }>('api: placement and tasks')
 

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
-import { failure } from '../../helpers/api-fixture.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
 
 const unresponsive = suite('unresponsive daemon')
 const dir = mkdtempSync(join(tmpdir(), 'shoal-unresponsive-'))

@@ -7,7 +7,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ApiClient } from '../../../src/api/client.ts'
 import { ShoalError, toProblem } from '../../../src/common/errors.ts'
-import { failure } from '../../helpers/api-fixture.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
 
 const mismatch = suite('version mismatch')
 const dir = mkdtempSync(join(tmpdir(), 'shoal-older-'))

@@ -11,9 +11,9 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { loadCommands } from '../../../src/cli/main.ts'
 import { packageRoot } from '../../../src/common/version.ts'
-import { type ApiFixture, startApi } from '../../helpers/api-fixture.ts'
 import { before } from '../../helpers/before.ts'
-import { addPeer, threePeers } from '../../helpers/cluster-fixture.ts'
+import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { addPeer, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
 
 /** The number of commands to run in parallel. Most of their time is Node's start-up. */

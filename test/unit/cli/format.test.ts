@@ -10,8 +10,8 @@ import {
 } from '../../../src/cli/format/resources.ts'
 import { peerView, policyView } from '../../../src/cluster/views.ts'
 import { volumeView } from '../../../src/volume/volume-view.ts'
-import { startApi } from '../../helpers/api-fixture.ts'
-import { makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
+import { startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const format = suite('format')
 

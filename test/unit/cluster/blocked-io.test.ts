@@ -2,7 +2,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { StatusInput } from '../../../src/cluster/health/status.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
-import { statusOf as of } from '../../helpers/status-of.ts'
+import { statusOf as of } from '../../helpers/fixtures/status-fixture.ts'
 
 const waits = suite('blocked I/O')
 

@@ -2,7 +2,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { diskFullFindings, type Fullness } from '../../../src/cluster/health/disk-findings.ts'
 import type { MemberState } from '../../../src/data/state.ts'
-import { addDisk, threePeers } from '../../helpers/cluster-fixture.ts'
+import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const space = suite('disk findings')
 

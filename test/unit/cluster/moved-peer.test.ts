@@ -2,7 +2,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { voterFindings } from '../../../src/cluster/health/voter-findings.ts'
 import type { Address } from '../../../src/data/state.ts'
-import { threePeers } from '../../helpers/cluster-fixture.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const moved = suite('a peer whose address changed')
 

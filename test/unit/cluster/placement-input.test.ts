@@ -11,7 +11,7 @@ import {
   makePg,
   makePolicy,
   threePeers,
-} from '../../helpers/cluster-fixture.ts'
+} from '../../helpers/fixtures/cluster-fixture.ts'
 
 const plan = suite('placement input')
 

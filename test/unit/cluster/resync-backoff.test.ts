@@ -2,7 +2,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { flapBackoffs, flappingDisks } from '../../../src/cluster/health/resync-backoff.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
-import { addDisk, threePeers } from '../../helpers/cluster-fixture.ts'
+import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const flapping = suite('resync backoff')
 

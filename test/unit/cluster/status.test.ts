@@ -12,8 +12,8 @@ import {
   makeJoin,
   makeVolume,
   threePeers,
-} from '../../helpers/cluster-fixture.ts'
-import { statusOf as of } from '../../helpers/status-of.ts'
+} from '../../helpers/fixtures/cluster-fixture.ts'
+import { statusOf as of } from '../../helpers/fixtures/status-fixture.ts'
 
 const status = suite('status')
 

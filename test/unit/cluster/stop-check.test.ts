@@ -5,7 +5,7 @@ import { maxReplicasWithout } from '../../../src/cluster/planning/placement-inpu
 import { availableDisks, noObservations, type Observations } from '../../../src/data/presence.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { safeToRemove } from '../../../src/disk/removal.ts'
-import { addDisk, addPeer, makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
+import { addDisk, addPeer, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const stop = suite('stop check')
 

@@ -4,7 +4,7 @@ import { voterFindings } from '../../../src/cluster/health/voter-findings.ts'
 import { describeFaultTolerance } from '../../../src/cluster/membership/voters.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 
-import { addPeer, threePeers } from '../../helpers/cluster-fixture.ts'
+import { addPeer, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const voters = suite('voter findings')
 

@@ -4,8 +4,14 @@ import { AbsenceTracker, planAbsences } from '../../../src/daemon/reconcile/abse
 import { planCancels } from '../../../src/daemon/reconcile/joins.ts'
 import { planPeerStates } from '../../../src/daemon/reconcile/liveness.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
-import { absenceTimes } from '../../helpers/absence-times.ts'
-import { addDisk, addPeer, makePg, makePolicy, threePeers } from '../../helpers/cluster-fixture.ts'
+import { absenceTimes } from '../../helpers/fixtures/absence-times.ts'
+import {
+  addDisk,
+  addPeer,
+  makePg,
+  makePolicy,
+  threePeers,
+} from '../../helpers/fixtures/cluster-fixture.ts'
 
 const absences = suite('absences')
 const minute = 60_000

@@ -17,7 +17,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { listen } from '../../../src/daemon/api/listener.ts'
 import { findGroup } from '../../../src/daemon/api/socket-access.ts'
-import { failure } from '../../helpers/api-fixture.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
 
 const listener = suite('api listener')
 const dir = mkdtempSync(join(tmpdir(), 'shoal-listen-'))

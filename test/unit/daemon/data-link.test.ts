@@ -7,7 +7,7 @@ import { type Clock, poll, systemClock } from '../../../src/common/clock.ts'
 import { createLog } from '../../../src/common/log.ts'
 import { Backoff } from '../../../src/daemon/data-process/backoff.ts'
 import { DataLink, type DataRunner } from '../../../src/daemon/data-process/link.ts'
-import { failure } from '../../helpers/api-fixture.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { PretendData } from '../../helpers/pretend-data.ts'
 
 const link = suite('data link')

@@ -11,8 +11,8 @@ import { preserveNewerScrubFile } from '../../../src/daemon/directory/newer-scru
 import type { DataPort } from '../../../src/data/client.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { Command } from '../../../src/data/command.ts'
-import { addDisk, threePeers } from '../../helpers/cluster-fixture.ts'
-import { SteppedClock } from '../../helpers/stepped-clock.ts'
+import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 
 const list = suite('disk list')
 let dir: string

@@ -2,7 +2,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { SessionView } from '../../../src/daemon/reconcile/liveness.ts'
-import { addDisk, addPeer } from '../../helpers/cluster-fixture.ts'
+import { addDisk, addPeer } from '../../helpers/fixtures/cluster-fixture.ts'
 import {
   allLive,
   applyTables,
@@ -10,7 +10,7 @@ import {
   finishJoins,
   limits,
   settled,
-} from '../../helpers/reconciled.ts'
+} from '../../helpers/fixtures/reconcile-fixture.ts'
 
 const evictions = suite('evictions')
 

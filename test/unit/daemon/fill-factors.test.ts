@@ -10,8 +10,14 @@ import { planFillFactors } from '../../../src/daemon/reconcile/fill-factors.ts'
 import { stepsOf } from '../../../src/daemon/reconcile/tables.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { nextBatch, plan } from '../../../src/placement/index.ts'
-import { absenceTimes } from '../../helpers/absence-times.ts'
-import { addDisk, addPeer, emptyState, makePg, makePolicy } from '../../helpers/cluster-fixture.ts'
+import { absenceTimes } from '../../helpers/fixtures/absence-times.ts'
+import {
+  addDisk,
+  addPeer,
+  emptyState,
+  makePg,
+  makePolicy,
+} from '../../helpers/fixtures/cluster-fixture.ts'
 
 const fills = suite('fill factors')
 const size = 2 ** 31

@@ -8,8 +8,8 @@ import { PeerState } from '../../../src/daemon/peer-state.ts'
 import type { DataPort } from '../../../src/data/client.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { LocalDisk } from '../../../src/data/protocol.ts'
-import { threePeers } from '../../helpers/cluster-fixture.ts'
-import { SteppedClock } from '../../helpers/stepped-clock.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 
 const feed = suite('gossip feed')
 

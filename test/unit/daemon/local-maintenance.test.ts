@@ -11,8 +11,8 @@ import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { Command } from '../../../src/data/command.ts'
 import type { Address } from '../../../src/data/state.ts'
 import type { Devices } from '../../../src/ublk/devices.ts'
-import { threePeers } from '../../helpers/cluster-fixture.ts'
-import { SteppedClock } from '../../helpers/stepped-clock.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 
 const maintenance = suite('local maintenance')
 

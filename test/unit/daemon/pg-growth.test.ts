@@ -12,8 +12,14 @@ import { planGrowth } from '../../../src/daemon/reconcile/pg-growth.ts'
 import { stepsOf } from '../../../src/daemon/reconcile/tables.ts'
 import type { ClusterState, PolicyRecord } from '../../../src/data/state.ts'
 import { nextBatch, plan } from '../../../src/placement/index.ts'
-import { absenceTimes } from '../../helpers/absence-times.ts'
-import { addDisk, addPeer, emptyState, makePg, makePolicy } from '../../helpers/cluster-fixture.ts'
+import { absenceTimes } from '../../helpers/fixtures/absence-times.ts'
+import {
+  addDisk,
+  addPeer,
+  emptyState,
+  makePg,
+  makePolicy,
+} from '../../helpers/fixtures/cluster-fixture.ts'
 import { applyTopology } from '../../helpers/pretend-topology.ts'
 
 const growth = suite('PG growth')

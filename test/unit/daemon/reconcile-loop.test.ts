@@ -8,8 +8,8 @@ import type { DataPort } from '../../../src/data/client.ts'
 import { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { Command } from '../../../src/data/command.ts'
 import { plan } from '../../../src/placement/index.ts'
-import { makePg, threePeers } from '../../helpers/cluster-fixture.ts'
-import { SteppedClock } from '../../helpers/stepped-clock.ts'
+import { makePg, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 
 const loop = suite('reconcile loop')
 const groups = 64

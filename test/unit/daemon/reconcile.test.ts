@@ -6,8 +6,8 @@ import { LivenessTracker } from '../../../src/daemon/reconcile/liveness.ts'
 import { unusedDisks } from '../../../src/daemon/reconcile/removals.ts'
 import type { Command } from '../../../src/data/command.ts'
 import type { SessionState } from '../../../src/data/protocol.ts'
-import { absenceTimes } from '../../helpers/absence-times.ts'
-import { addDisk, addPeer, makePg, threePeers } from '../../helpers/cluster-fixture.ts'
+import { absenceTimes } from '../../helpers/fixtures/absence-times.ts'
+import { addDisk, addPeer, makePg, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import {
   allLive,
   applyTables,
@@ -15,7 +15,7 @@ import {
   finishJoins,
   limits,
   settled,
-} from '../../helpers/reconciled.ts'
+} from '../../helpers/fixtures/reconcile-fixture.ts'
 
 const reconcile = suite('reconcile')
 reconcile('a policy without a table gets one, and then there is nothing to do', () => {

@@ -14,7 +14,7 @@ import {
   messageBytesMax,
 } from '../../../src/data/frame.ts'
 import { type DataEvent, timeoutMs } from '../../../src/data/protocol.ts'
-import { failure } from '../../helpers/api-fixture.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { PretendData, PretendError } from '../../helpers/pretend-data.ts'
 
 const client = suite('data client')

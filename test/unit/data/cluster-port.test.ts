@@ -3,8 +3,8 @@ import * as assert from 'uvu/assert'
 import { seededRandom } from '../../../src/common/random.ts'
 import type { DataPort } from '../../../src/data/client.ts'
 import { ClusterPort, rejectionError } from '../../../src/data/cluster-port.ts'
-import { threePeers } from '../../helpers/cluster-fixture.ts'
-import { SteppedClock } from '../../helpers/stepped-clock.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
 
 const port = suite('cluster port')
 

@@ -6,7 +6,7 @@ import type { ClusterState } from '../../../src/data/state.ts'
 import { markRemoved } from '../../../src/demo/members.ts'
 import { planDemo } from '../../../src/demo/plan.ts'
 import { demoView, formatDemo } from '../../../src/demo/view.ts'
-import { threePeers } from '../../helpers/cluster-fixture.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const members = suite('demo membership')
 

@@ -28,7 +28,7 @@ import {
   planDemo,
 } from '../../../src/demo/plan.ts'
 import { demoUp } from '../../../src/demo/up.ts'
-import { failure } from '../../helpers/api-fixture.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
 
 const demo = suite('demo plan')
 const request = { dir: '/d', peers: 3, disks: 1, disk_size: 2 ** 31, has_volume: true }

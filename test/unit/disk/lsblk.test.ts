@@ -5,7 +5,13 @@ import { availableDisks, noObservations } from '../../../src/data/presence.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { parseLsblk } from '../../../src/disk/lsblk.ts'
 import { assessRemoval, safeToRemove } from '../../../src/disk/removal.ts'
-import { addDisk, addPeer, makePg, makePolicy, threePeers } from '../../helpers/cluster-fixture.ts'
+import {
+  addDisk,
+  addPeer,
+  makePg,
+  makePolicy,
+  threePeers,
+} from '../../helpers/fixtures/cluster-fixture.ts'
 
 const disks = suite('disks')
 

@@ -4,8 +4,8 @@ import { maxReplicasWithout } from '../../../src/cluster/planning/placement-inpu
 import type { ClusterPort } from '../../../src/data/cluster-port.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { Disks } from '../../../src/disk/disks.ts'
-import { addDisk, threePeers } from '../../helpers/cluster-fixture.ts'
-import { settled } from '../../helpers/reconciled.ts'
+import { addDisk, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { settled } from '../../helpers/fixtures/reconcile-fixture.ts'
 
 const removal = suite('removal of disks')
 

@@ -6,7 +6,7 @@ import { sortBySeverity } from '../../../src/doctor/check.ts'
 import { type ClusterFacts, clusterChecks } from '../../../src/doctor/cluster-checks.ts'
 import { type Machine, readMachine } from '../../../src/doctor/machine.ts'
 import { machineChecks } from '../../../src/doctor/machine-checks.ts'
-import { threePeers } from '../../helpers/cluster-fixture.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const doctor = suite('doctor')
 

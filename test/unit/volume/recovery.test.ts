@@ -2,7 +2,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { absentDisks, type Observations } from '../../../src/data/presence.ts'
 import { planRecovery } from '../../../src/volume/recovery.ts'
-import { makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const recovery = suite('volume recovery')
 const extent = 1024 * 4096

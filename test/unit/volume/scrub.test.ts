@@ -7,8 +7,8 @@ import {
   scrubProgress,
 } from '../../../src/cli/format/scrub.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
-import { type ApiFixture, failure, startApi } from '../../helpers/api-fixture.ts'
-import { makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const scrub = suite<{ fixture: ApiFixture; state: ClusterState }>('scrub')
 

@@ -1,7 +1,13 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { usedBytes } from '../../../src/volume/volume-view.ts'
-import { addDisk, addPeer, makePg, makeVolume, threePeers } from '../../helpers/cluster-fixture.ts'
+import {
+  addDisk,
+  addPeer,
+  makePg,
+  makeVolume,
+  threePeers,
+} from '../../helpers/fixtures/cluster-fixture.ts'
 
 const used = suite('used bytes of a volume')
 

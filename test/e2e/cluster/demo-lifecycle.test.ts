@@ -1,0 +1,175 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import type { Readable } from 'node:stream'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { poll } from '../../../src/common/clock.ts'
+import { identifyProcess, isAlive, readPidFile } from '../../../src/common/os/process-identity.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
+import { systemRandom } from '../../../src/common/random.ts'
+import { readDemo, writeDemo } from '../../../src/demo/demo-file.ts'
+import { findFreePorts } from '../../../src/demo/free-port.ts'
+import { DemoCluster, type PeerInfo, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
+
+const life = suite('demo life')
+const demo = new DemoCluster()
+life.after(() => demo.down())
+
+life('starts three peers with a volume that clients can use', async () => {
+  const up = await demo.up()
+  assert.equal(
+    up.peers.map(peer => [peer.name, peer.id]),
+    [
+      ['p1', 1],
+      ['p2', 2],
+      ['p3', 3],
+    ],
+  )
+  assert.is(up.volume?.size, 2 ** 30)
+  assert.match(up.volume?.uri ?? '', /^nbd\+unix:\/\/\/demo\?socket=/)
+  assert.is((await demo.waitHealthy()).volumes.total, 1)
+})
+
+life('a second up changes nothing and shows the same', async () => {
+  const before = demo.peers
+  const again = await demo.up()
+  assert.equal(again.peers, before)
+})
+
+life('up says whom it starts, and returns when that peer is seen again', async () => {
+  const up = () => runShoal(['demo', 'up', '--dir', demo.dir])
+  await demo.act('kill', 'p3')
+  const again = await up()
+  assert.match(again.stderr, 'starting p3 in')
+  assert.match(again.stdout, /^peers +3 of 3 up$/m)
+  assert.not.match((await up()).stderr, 'starting')
+  await demo.up()
+})
+
+life('any peer answers', async () => {
+  for (const name of ['p1', 'p2', 'p3']) {
+    const peers = await demo.json<{ name: string; state: string }[]>(name, 'peer', 'list')
+    assert.equal(
+      peers.map(peer => [peer.name, peer.state]),
+      [
+        ['p1', 'up'],
+        ['p2', 'up'],
+        ['p3', 'up'],
+      ],
+    )
+  }
+})
+
+life('the cluster level is raised no further than what the peers run', async () => {
+  const raised = await demo.json<{ was: number; level: number }>('p2', 'cluster', 'upgrade')
+  assert.is(raised.level, raised.was)
+})
+
+life('stop and start one peer; status names it meanwhile', async () => {
+  await demo.act('stop', 'p3')
+  assert.is(demo.peer('p3').pid, null)
+  assert.is(demo.peer('p3').data_pid, null)
+  const warned = await demo.waitFor('a warning', status => status.health === 'warn', 30_000)
+  assert.ok(warned.reasons.length > 0)
+  await demo.act('start', 'p3')
+  await demo.waitHealthy()
+})
+
+for (const signal of ['SIGTERM', 'SIGINT'] as const) {
+  life(`${signal} ends a daemon orderly; nothing keeps it once it has stopped`, async () => {
+    await demo.act('stop', 'p3')
+    const daemon = spawn(shoalPath, ['daemon', 'run', '--dir', demo.peer('p3').dir], {
+      stdio: ['ignore', 'pipe', 'ignore'],
+      // A service manager that does not listen is no reason to stay.
+      env: { ...process.env, NOTIFY_SOCKET: join(demo.dir, 'nobody') },
+    })
+    const ended = once(daemon, 'exit')
+    const stopped = lineWith(daemon.stdout, '"msg":"stopped"')
+    await demo.waitHealthy()
+    const data = readPidFile(peerPaths(demo.peer('p3').dir).dataPid)!
+    daemon.kill(signal)
+    await stopped
+    const since = performance.now()
+    assert.equal(await ended, [0, null])
+    // Nothing is left to do, however busy the machine: a library's timer kept it for up to 5 s once.
+    assert.ok(performance.now() - since < 1_000, `${performance.now() - since} ms`)
+    assert.not(isAlive(data))
+    await demo.act('start', 'p3')
+  })
+}
+
+life('a peer that comes back at other addresses is found there', async () => {
+  await demo.act('stop', 'p3')
+  const plan = readDemo(demo.dir)!
+  const [data_port, gossip_port] = await findFreePorts(2, systemRandom)
+  Object.assign(plan.peers[2]!, { data_port, gossip_port })
+  writeDemo(plan)
+  await demo.act('start', 'p3')
+  const told = await poll(60_000, 200, async () => {
+    const { addresses } = await demo.json<{ addresses: string[] }>('p1', 'peer', 'show', 'p3')
+    return addresses.join() === `127.0.0.1:${data_port},127.0.0.1:${gossip_port}` || undefined
+  })
+  assert.ok(told)
+  await demo.waitHealthy()
+})
+
+life('a data process that is told to end leaves in order, also without its daemon', async () => {
+  const { pid, data_pid } = demo.peer('p3')
+  const left = async () =>
+    (await demo.json<{ code: string }[]>('p1', 'event', 'list')).filter(
+      one => one.code === 'peer_left',
+    ).length
+  const before = await left()
+  process.kill(pid!, 'SIGKILL')
+  process.kill(data_pid!, 'SIGTERM')
+  assert.ok(await poll(20_000, 200, async () => (await left()) > before || undefined))
+  await demo.act('start', 'p3')
+  await demo.waitHealthy()
+})
+
+life('a peer that was started serves its exports when the command returns', async () => {
+  await demo.act('stop', 'p1')
+  await demo.act('start', 'p1')
+  assert.is((await tool('nbdinfo', '--size', demo.uri)).trim(), String(2 ** 30))
+})
+
+life('a peer that was removed stays away; another one may take its place', async () => {
+  await demo.act('kill', 'p3')
+  await demo.json('p1', 'peer', 'remove', 'p3', '--allow-degraded', '--confirm', 'p3')
+  const shown = async (...args: string[]) =>
+    (await demo.up(...args)).peers.map(({ name, pid, removed }) => [name, pid !== null, removed])
+  const left = [
+    ['p1', true, false],
+    ['p2', true, false],
+    ['p3', false, true],
+  ]
+  assert.equal(await shown(), left)
+  assert.equal(await shown('--peers', '3'), [...left, ['p4', true, false]])
+  // Who is a member is not known before somebody leads.
+  await runShoal(['demo', 'down', '--keep', '--dir', demo.dir])
+  assert.equal(await shown(), [...left, ['p4', true, false]])
+})
+
+life('down ends every process and removes the directory', async () => {
+  const status = await runShoal(['demo', 'status', '--dir', demo.dir, '--json'])
+  const peers = (JSON.parse(status.stdout) as { peers: PeerInfo[] }).peers
+  const pids = peers.flatMap(peer => [peer.pid, peer.data_pid]).filter(pid => pid !== null)
+  assert.is(pids.filter(pid => identifyProcess(pid)).length, 6)
+  await runShoal(['demo', 'down', '--dir', demo.dir])
+  assert.equal(
+    pids.filter(pid => identifyProcess(pid)),
+    [],
+  )
+  assert.not(existsSync(demo.dir))
+})
+
+async function lineWith(stream: Readable, text: string): Promise<void> {
+  for await (const line of createInterface(stream)) if (line.includes(text)) return
+  assert.unreachable(`the daemon ended without ${text}`)
+}
+
+life.run()

@@ -1,0 +1,144 @@
+import { createHash } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { connect } from 'node:net'
+import { connect as connectTls } from 'node:tls'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { poll } from '../../../src/common/clock.ts'
+import type { ShoalError } from '../../../src/common/errors.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
+import { readDemo } from '../../../src/demo/demo-file.ts'
+import { apiOf } from '../../../src/demo/peer-process.ts'
+import type { DemoPeer } from '../../../src/demo/plan.ts'
+import { before } from '../../helpers/before.ts'
+import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
+import { sleep } from '../../helpers/sleep.ts'
+
+const stranger = suite('strangers')
+const demo = new DemoCluster()
+const other = new DemoCluster()
+before(stranger, async () => {
+  await demo.up('--no-volume')
+  await other.up('--peers', '1', '--no-volume')
+})
+stranger.after(async () => {
+  await demo.down()
+  await other.down()
+})
+
+const port = () => readDemo(demo.dir)!.peers[0]!.data_port
+
+stranger('who speaks no TLS gets nothing back, and is logged once', async () => {
+  for (let times = 0; times < 3; times++) {
+    assert.is(await bytesForPlainText(), 0, 'only a TLS alert may come back')
+  }
+  const log = () => readFileSync(peerPaths(demo.peer('p1').dir).dataLog, 'utf8')
+  const said = await poll(10_000, 50, () => log().match(/refused a connection/g) ?? undefined)
+  assert.is(said?.length, 1)
+})
+
+function bytesForPlainText(): Promise<number> {
+  return new Promise<number>(resolve => {
+    const socket = connect(port(), '127.0.0.1')
+    let received = 0
+    socket.on('data', chunk => {
+      received += chunk[0] === 0x15 ? 0 : chunk.length
+    })
+    socket.on('error', () => undefined)
+    socket.on('close', () => resolve(received))
+    socket.write('GET / HTTP/1.0\r\n\r\n')
+  })
+}
+
+stranger('who has no identity is refused in the handshake', async () => {
+  const outcome = await new Promise<string>(resolve => {
+    const socket = connectTls({ port: port(), host: '127.0.0.1', rejectUnauthorized: false })
+    socket.on('data', () => resolve('data'))
+    socket.on('error', error => resolve(error.message))
+    socket.on('close', () => resolve('closed'))
+  })
+  assert.is.not(outcome, 'data')
+})
+
+stranger('a token works once, in its time, as it was given; who is removed stays out', async () => {
+  const [first, second] = await Promise.all([demo.stranger('p8'), demo.stranger('p9')])
+  const token = async (...args: string[]) =>
+    (await demo.json<{ token: string }>('p1', 'cluster', 'token', ...args)).token
+  const made = await token()
+  const twisted = made.slice(0, -4) + (made.endsWith('aaaa') ? 'bbbb' : 'aaaa')
+  assert.match(await refusal(first, twisted), /mistyped; create a new token on a member/)
+  assert.is((await apiOf(first).call('cluster.join', { body: { token: made } })).peer, 'p8')
+  // Without an open token a stranger is turned away before it can show one.
+  assert.match(await shutOut(second, made), /no open token: this one was used.*create a new token/)
+  const brief = await token('--ttl', '1s')
+  // A token ends at a whole second: up to two after it was made.
+  await sleep(2_100)
+  assert.match(await refusal(second, brief), /expired/)
+  assert.match(await shutOut(second, made), /no open token/, 'an expired one keeps no door open')
+  await token()
+  assert.match(await refusal(second, made), /was used before/)
+  assert.match(await refusal(second, invented(made)), /does not know this token/)
+  await demo.json('p1', 'peer', 'remove', 'p8', '--confirm', 'p8')
+  await demo.waitFor('p8 is out', status => status.peers.every(peer => peer.name !== 'p8'), 30_000)
+  await untilCutOff(first)
+  assert.match(await refusal(second, made), /used/, 'also when who used it is gone')
+})
+
+stranger('a member of one cluster cannot join another without leaving', async () => {
+  const made = await demo.json<{ token: string }>('p1', 'cluster', 'token')
+  const ran = await runShoal(['cluster', 'join', made.token], {
+    env: { SHOAL_SERVER: other.peer('p1').server },
+  })
+  assert.is.not(ran.code, 0)
+  const peers = await demo.json<unknown[]>('p1', 'peer', 'list')
+  assert.is(peers.length, 3)
+})
+
+stranger('a machine that was set up anew is told that its name is taken', async () => {
+  const again = await demo.stranger('p2', 'again')
+  const { token } = await demo.json<{ token: string }>('p1', 'cluster', 'token')
+  for (let tries = 0; tries < 2; tries++) {
+    const said = await refusal(again, token)
+    assert.match(said, /has a peer named p2 already; .*shoal peer remove p2.* peer\.name/)
+    assert.not.match(said, 'shoal cluster token')
+  }
+})
+
+/** A right token in all but its secret. */
+function invented(token: string): string {
+  const bytes = Buffer.from(token.slice('shoal1-'.length), 'base64url')
+  const body = bytes.subarray(0, -4)
+  body.fill(7, 51, 67)
+  const checksum = createHash('sha256').update('shoal1-').update(body).digest().subarray(0, 4)
+  return `shoal1-${Buffer.concat([body, checksum]).toString('base64url')}`
+}
+
+function refusal(peer: DemoPeer, token: string): Promise<string> {
+  return apiOf(peer)
+    .call('cluster.join', { body: { token } })
+    .then(
+      () => 'it was admitted',
+      (thrown: ShoalError) => `${thrown.message}; ${thrown.next}`,
+    )
+}
+
+/** Each peer closes its door by itself: one that is late lets it show the token, and refuses that. */
+async function shutOut(peer: DemoPeer, token: string): Promise<string> {
+  const said = await poll(30_000, 200, async () => {
+    const one = await refusal(peer, token)
+    return /was used before/.test(one) ? undefined : one
+  })
+  return said ?? 'the door stays open'
+}
+
+async function untilCutOff(peer: DemoPeer): Promise<void> {
+  for (let tries = 0; tries < 100; tries++) {
+    const { reasons } = await apiOf(peer).call('status.show')
+    if (reasons.some(reason => reason.code === 'not_a_member')) return
+    await sleep(200)
+  }
+  throw new Error('a peer that was removed does not say so')
+}
+
+stranger.run()

@@ -1,0 +1,42 @@
+// A disk that drains, with nowhere to go, stays a member: disks that fail too often end up so.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import type { DiskView } from '../../../src/disk/disks.ts'
+import { before } from '../../helpers/before.ts'
+import { Load } from '../../helpers/clients/fio-load.ts'
+import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+import { assertSameAt } from '../../helpers/cluster/replica-contents.ts'
+import { FaultyDisk } from '../../helpers/faults/faulty-disk.ts'
+import { sleep } from '../../helpers/sleep.ts'
+
+const draining = suite('draining disk')
+const demo = new DemoCluster()
+let disk: FaultyDisk | undefined
+
+before(draining, async () => {
+  await demo.up()
+  const disks = await demo.json<DiskView[]>('p1', 'disk', 'list')
+  const { id, path } = disks.find(one => one.peer === 'p3')!
+  await demo.act('stop', 'p3')
+  disk = await FaultyDisk.over(path)
+  await demo.act('start', 'p3')
+  await demo.waitHealthy(90_000)
+  await demo.json('p1', 'disk', 'drain', String(id))
+})
+draining.after(async () => {
+  await demo.down()
+  await disk?.end()
+})
+
+draining('is not filled again while it hangs, and is once it answers', async () => {
+  const load = Load.writes(demo.uri, 10)
+  await sleep(1_000)
+  disk!.stall()
+  const { maxMs } = await load.latency().finally(() => disk!.resume())
+  // Filled again, it held writes for 15 s and more.
+  assert.ok(maxMs < 10_000, `the longest write took ${maxMs} ms`)
+  await demo.waitFor('its copies are back', status => status.volumes.degraded === 0, 90_000)
+  await assertSameAt(demo, 'p3')
+})
+
+draining.run()

@@ -1,0 +1,173 @@
+import { spawn } from 'node:child_process'
+import { createHash, randomFillSync } from 'node:crypto'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { poll } from '../../../src/common/clock.ts'
+import { dataMemoryPeak } from '../../bench/io/costs.ts'
+import { before } from '../../helpers/before.ts'
+import { openClient } from '../../helpers/clients/qemu-io.ts'
+import { apiOf } from '../../helpers/cluster/api.ts'
+import { DemoCluster, fio, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { readExposition } from '../../helpers/prometheus.ts'
+import { shoalPath } from '../../helpers/run-shoal.ts'
+
+const nbd = suite('nbd io')
+const demo = new DemoCluster()
+before(nbd, async () => {
+  await demo.up()
+})
+nbd.after(() => demo.down())
+
+nbd('clients see what the volume is and can do', async () => {
+  const info = JSON.parse(await tool('nbdinfo', '--json', demo.uri))
+  const [shown] = info.exports
+  assert.is(shown['export-size'], 2 ** 30)
+  for (const can of ['can_flush', 'can_fua', 'can_trim', 'can_zero', 'can_multi_conn'])
+    assert.is(shown[can], true, can)
+  assert.is(shown.is_read_only, false)
+})
+
+nbd('what one client copies in, another copies out', async () => {
+  const data = Buffer.alloc(32 * 2 ** 20)
+  randomFillSync(data)
+  const [source, target] = [join(demo.dir, 'in'), join(demo.dir, 'out')]
+  writeFileSync(source, data)
+  await demo.json('p1', 'volume', 'create', 'copy', '--size', '32MiB')
+  const { uri } = await demo.json<{ uri: string }>('p1', 'export', 'create', 'copy', '--nbd')
+  await tool('nbdcopy', '-C', '4', source, uri)
+  await tool('nbdcopy', '-C', '4', uri, target)
+  const sum = (bytes: Buffer) => createHash('sha256').update(bytes).digest('hex')
+  assert.is(sum(readFileSync(target)), sum(data))
+  assert.match(
+    await tool('qemu-img', 'compare', '-f', 'raw', '-F', 'raw', source, uri),
+    'identical',
+  )
+})
+
+nbd('odd offsets and lengths are merged, zeroes and discards read as zeroes', async () => {
+  const io = (...commands: string[]) =>
+    tool('qemu-io', '-f', 'raw', ...commands.flatMap(one => ['-c', one]), demo.uri)
+  await io('write -P 0x11 0 64k', 'write -P 0x22 4097 513', 'flush')
+  const read = await io(
+    'read -P 0x11 0 4097',
+    'read -P 0x22 4097 513',
+    'read -P 0x11 4610 1000',
+    'write -z 8192 4096',
+    'read -P 0 8192 4096',
+    'discard 16384 16384',
+    'read -P 0 16384 16384',
+  )
+  assert.not.match(read, /failed|error/i)
+})
+
+nbd('the map calls a hole only what reads as zeros, and finds those that there are', async () => {
+  const mib = 2 ** 20
+  const commands = ['write 512M 8M', 'write 600M 4k', 'discard 514M 4M']
+  await tool('qemu-io', '-f', 'raw', ...commands.flatMap(one => ['-c', one]), demo.uri)
+  const map: { offset: number; length: number; type: number }[] = JSON.parse(
+    await tool('nbdinfo', '--map', '--json', demo.uri),
+  )
+  const data = map.filter(({ offset, type }) => type === 0 && offset >= 512 * mib)
+  assert.equal(
+    data.map(({ offset, length }) => [offset / mib, length]),
+    [
+      [512, 2 * mib],
+      [518, 2 * mib],
+      [600, 4096],
+    ],
+  )
+})
+
+nbd('random writes verify, in flight up to 32', async () => {
+  const more = ['--size=64M', '--bs=4k', '--iodepth=32', '--io_size=32M']
+  await fio({ uri: demo.uri, rw: 'randwrite', more })
+})
+
+nbd('mixed block sizes verify', async () => {
+  const more = ['--size=64M', '--bsrange=512-256k', '--bs_unaligned=1', '--iodepth=8']
+  await fio({ uri: demo.uri, rw: 'randwrite', more: [...more, '--io_size=24M'] })
+})
+
+nbd('many deep clients stay within the memory of the peer', async () => {
+  // They ask for 1 GiB at once, of a peer that has 128 MiB.
+  const deep = ['--size=64M', '--bs=1M', '--iodepth=64', '--numjobs=16', '--thread']
+  await tool('fio', '--name=deep', '--ioengine=nbd', `--uri=${demo.uri}`, '--rw=read', ...deep)
+  const peak = dataMemoryPeak([demo.peer('p1')])
+  console.log(`      peak ${peak >> 20} MiB`)
+  assert.ok(peak < 400 * 2 ** 20, `${peak >> 20} MiB, code and stacks included`)
+})
+
+nbd('bench measures without a client, and writes over nobody', async () => {
+  const bench = (...more: string[]) =>
+    demo.json<{ requests: number; p50_us: number; max_us: number }>(
+      'p1',
+      ...['bench', 'copy', '--runtime', '1s', ...more],
+    )
+  for (const rw of ['randread', 'read']) {
+    const read = await bench('--rw', rw, '--depth', '8')
+    assert.ok(read.requests > 8 && read.p50_us > 0 && read.p50_us <= read.max_us, rw)
+  }
+  const write = ['--rw', 'write', '--block-size', '1MiB', '--depth', '4', '--confirm', 'copy']
+  const { uri } = await demo.json<{ uri: string }>('p1', 'export', 'create', 'copy', '--nbd')
+  const client = await openClient(uri)
+  const refused = await bench(...write).then(() => 'written', String)
+  client.close()
+  assert.match(refused, /has NBD clients/)
+  const written = await poll(10_000, 100, () => bench(...write).catch(() => undefined))
+  assert.ok(written!.requests > 4)
+})
+
+nbd('a bench that writes ends when a client comes, or when it is interrupted', async () => {
+  const { uri } = await demo.json<{ uri: string }>('p1', 'export', 'create', 'copy', '--nbd')
+  const params = { name: 'copy' }
+  const load = { rw: 'randwrite' as const, block_size: 4096, depth: 4 }
+  const { server } = demo.peer('p1')
+  const api = apiOf(server)
+  const bench = (seconds: number) =>
+    api.call('volume.bench', { params, body: { ...load, seconds } }).then(() => 'measured', String)
+  const isRunning = async () => {
+    const series = readExposition(await api.text('/metrics'))
+    return series.get('shoal_volume_ops_in_flight{volume="copy"}')! > 0 || undefined
+  }
+  const running = bench(3600)
+  assert.ok(await poll(30_000, 20, isRunning))
+  await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x33 0 1M', '-c', 'read -P 0x33 0 1M', uri)
+  assert.match(await running, /has NBD clients/)
+  await tool('qemu-io', '-f', 'raw', '-c', 'read -P 0x33 0 1M', uri)
+  const args = ['bench', 'copy', '--rw', 'write', '--runtime', '1h', '--confirm', 'copy']
+  const env = { ...process.env, SHOAL_SERVER: server }
+  const interrupted = spawn(shoalPath, args, { env, stdio: 'ignore' })
+  assert.ok(await poll(30_000, 20, isRunning))
+  interrupted.kill('SIGINT')
+  assert.ok(await poll(10_000, 100, async () => (await bench(1)) === 'measured' || undefined))
+})
+
+nbd('what was done is counted, for each volume and disk', async () => {
+  // A store that answers late is left out.
+  const text = await poll(30_000, 100, async () => {
+    const one = await apiOf(demo.peer('p1').server).text('/metrics')
+    return one.includes('shoal_store_commits_total{') ? one : undefined
+  })
+  const series = readExposition(text ?? '')
+  for (const volume of ['demo', 'copy']) {
+    const labels = `volume="${volume}",op="write"`
+    const writes = series.get(`shoal_volume_op_seconds_count{${labels}}`)
+    assert.ok(writes! > 0, volume)
+    assert.is(series.get(`shoal_volume_op_seconds_bucket{${labels},le="+Inf"}`), writes)
+  }
+  const commits = [...series].find(([name]) => name.startsWith('shoal_store_commits_total{disk='))
+  assert.ok(commits![1] > 0)
+})
+
+nbd('space that is discarded comes back', async () => {
+  const used = async () => (await demo.json<{ used: number }>('p1', 'volume', 'show', 'copy')).used
+  const before = await used()
+  assert.ok(before >= 30 * 2 ** 20, `${before}`)
+  const { uri } = await demo.json<{ uri: string }>('p1', 'export', 'create', 'copy', '--nbd')
+  await tool('qemu-io', '-f', 'raw', '-c', 'discard 0 32M', uri)
+  assert.ok((await used()) < before / 4)
+})
+
+nbd.run()
