@@ -50,6 +50,9 @@ faulty('an error of a log write fences the store, and the rest goes on', async (
   await demo.act('start', 'p3')
   await demo.waitHealthy(90_000)
   await assertSameAt(demo, 'p3')
+  // The resync alone must have restored the replica. Repairs on read would hide its mistakes.
+  const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
+  assert.is(events.filter(event => event.code === 'blocks_repaired').length, 0)
 })
 
 faulty('a disk that answers nothing is out in time, and comes back by itself', async () => {

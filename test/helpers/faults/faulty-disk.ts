@@ -1,7 +1,7 @@
 // A real disk that fails: QEMU's storage daemon shows a file through FUSE, over the file itself, with
 // errors injected at chosen sectors; stopped, it is a disk that answers nothing.
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
-import { readFileSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 
 export interface Fault {
   iotype: 'read' | 'write'
@@ -53,6 +53,7 @@ export class FaultyDisk {
       }
       await new Promise(resolve => setTimeout(resolve, 50))
     }
+    serializeRequests(path)
     return new FaultyDisk(path, daemon)
   }
 
@@ -109,6 +110,20 @@ export function unmountBelow(dir: string): void {
   for (const path of points.map(point => point.split(' ')[1]!)) {
     if (path.startsWith(`${dir}/`)) execFileSync('umount', ['-l', path])
   }
+}
+
+/**
+ * Makes the kernel send one asynchronous request at a time to the export mounted at `path`. QEMU 7.2
+ * stores wrong data for concurrent writes (findings/qemu-fuse-export-concurrent-writes.sh).
+ */
+function serializeRequests(path: string): void {
+  const connections = '/sys/fs/fuse/connections'
+  const { dev } = statSync(path)
+  // The connection is named after the minor device number; the major number is 0.
+  const minor = (dev & 0xff) | ((dev >>> 20) << 8)
+  const mount = `mountpoint -q ${connections} || mount -t fusectl none ${connections}`
+  const limit = `echo 1 > ${connections}/${minor}/max_background`
+  execFileSync('unshare', ['--mount', 'sh', '-ec', `${mount}; ${limit}`])
 }
 
 function isMounted(path: string): boolean {
