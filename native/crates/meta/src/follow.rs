@@ -1,5 +1,6 @@
-//! How a peer that does not vote holds the same state: it asks a voter for what was applied after
-//! the index it has, and applies it with the same `apply`. Sans-IO.
+//! Replicates the cluster state to peers that are not Raft members. Such a follower asks a voter
+//! for the entries after its applied index and applies them itself, or receives a snapshot if it is
+//! too far behind. The service transports the requests and replies.
 
 use bytes::Bytes;
 
@@ -8,64 +9,84 @@ use crate::log_store::{LogEntry, LogStore, Payload};
 use crate::raft::{AppliedEntry, Fatal, RaftNode};
 use crate::state::{ClusterState, Proposal};
 
-/// Data of the entries in one answer; a follower further behind asks again.
+/// The limit on the entry data in one reply. A follower that is further behind asks again.
 pub const FOLLOW_BYTES_MAX: usize = 1 << 20;
 
-/// "I have applied everything up to here"; 0: nothing.
+/// A follower's request for newer state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowRequest {
+    /// The follower's applied index, or 0 if it has no state.
     pub applied: u64,
 }
 
+/// A voter's reply to a [`FollowRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FollowReply {
-    /// The entries after the asker's index, in order; none: there is nothing new.
-    Entries { entries: Vec<LogEntry> },
-    /// The entries are gone, or the asker has nothing: the whole state.
-    Snapshot { state: Bytes },
+    /// The entries after the follower's index.
+    Entries {
+        /// Consecutive applied entries; empty if there is nothing new.
+        entries: Vec<LogEntry>,
+    },
+    /// The whole state, because the follower has none or the entries were compacted.
+    Snapshot {
+        /// The output of [`ClusterState::encode`].
+        state: Bytes,
+    },
 }
 
 codec_struct!(FollowRequest { applied });
 codec_enum!(FollowReply: u8 { 1 => Entries { entries }, 2 => Snapshot { state } });
 
-/// Why an answer was not used; nothing was changed. Ask again.
+/// The reason why a reply was discarded. The state is unchanged, and the follower should ask again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotFollowed {
-    /// Entries that do not continue what is here: a late answer.
+    /// The entries do not continue the local state, for example because the reply was delayed.
     Gap {
+        /// The local applied index.
         applied: u64,
+        /// The index of the first entry in the reply.
         first: u64,
     },
-    /// The voter has seen less than the asker.
+    /// The snapshot is older than the local state.
     Behind {
+        /// The local applied index.
         applied: u64,
+        /// The index of the snapshot.
         theirs: u64,
     },
+    /// The snapshot belongs to another cluster.
     OtherCluster,
+    /// The snapshot cannot be decoded.
     Malformed(DecodeError),
 }
 
+/// The changes that a reply made to the state.
 #[derive(Debug, Default)]
 pub struct Followed {
+    /// The proposals that were applied, in log order.
     pub applied: Vec<AppliedEntry>,
+    /// Whether a snapshot replaced the state.
     pub installed: bool,
 }
 
-/// The state of a peer that follows.
+/// A copy of the cluster state that is updated by following a voter.
 #[derive(Debug, Default)]
 pub struct Follower {
     state: Option<ClusterState>,
 }
 
-/// A voter's side. WHO HAS SEEN MORE THAN THIS VOTER IS TOLD NOTHING: an older state would be of no use,
-/// and asked for again at once.
-pub fn answer<S: LogStore>(node: &RaftNode<S>, request: FollowRequest) -> Option<FollowReply> {
+/// Builds a voter's reply to `request`, or returns `None` if `node` has no state yet.
+///
+/// A follower that is ahead of this voter receives an empty reply. It would discard an older
+/// snapshot and immediately ask again.
+pub fn build_reply<S: LogStore>(node: &RaftNode<S>, request: FollowRequest) -> Option<FollowReply> {
     let state = node.state()?;
     if request.applied > state.index() {
         return Some(FollowReply::Entries { entries: vec![] });
     }
-    let known = request.applied > 0;
-    let entries = known.then(|| node.applied_after(request.applied, FOLLOW_BYTES_MAX)).flatten();
+    let has_state = request.applied > 0;
+    let entries =
+        has_state.then(|| node.applied_after(request.applied, FOLLOW_BYTES_MAX)).flatten();
     Some(match entries {
         Some(entries) => FollowReply::Entries { entries },
         None => FollowReply::Snapshot { state: state.encode().into() },
@@ -73,22 +94,30 @@ pub fn answer<S: LogStore>(node: &RaftNode<S>, request: FollowRequest) -> Option
 }
 
 impl Follower {
+    /// Starts from `state`. Without one, the first reply is a snapshot.
     pub fn new(state: Option<ClusterState>) -> Self {
         Self { state }
     }
 
+    /// Returns the state, once there is one.
     pub fn state(&self) -> Option<&ClusterState> {
         self.state.as_ref()
     }
 
+    /// Consumes the follower and returns its state.
     pub fn into_state(self) -> Option<ClusterState> {
         self.state
     }
 
+    /// Returns the request for everything after the applied index.
     pub fn request(&self) -> FollowRequest {
         FollowRequest { applied: self.state.as_ref().map_or(0, ClusterState::index) }
     }
 
+    /// Applies a reply. The inner error means that the reply was discarded.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the reply contains a command or snapshot of an unsupported version.
     pub fn receive(&mut self, reply: FollowReply) -> Result<Result<Followed, NotFollowed>, Fatal> {
         match reply {
             FollowReply::Snapshot { state } => match self.install(&state) {
@@ -159,72 +188,72 @@ fn apply_entry(state: &mut ClusterState, entry: LogEntry) -> Result<Option<Appli
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::test_world::World;
+    use crate::raft::tests::cluster::TestCluster;
     use crate::state::limits::LEVEL_NEWEST;
     use crate::state::{Command, Severity};
 
-    fn event(world: &mut World) {
+    fn event(cluster: &mut TestCluster) {
         let (code, message, subject) = ("x".into(), "y".into(), "z".into());
         let severity = Severity::Info;
-        world.propose_on(1, Command::RecordEvent { severity, code, message, subject }).unwrap();
-        world.run(1);
+        cluster.propose_on(1, Command::RecordEvent { severity, code, message, subject }).unwrap();
+        cluster.run(1);
     }
 
-    fn catch_up(world: &World, follower: &mut Follower) -> Followed {
-        let reply = answer(world.node(1), follower.request()).unwrap();
+    fn catch_up(cluster: &TestCluster, follower: &mut Follower) -> Followed {
+        let reply = build_reply(cluster.node(1), follower.request()).unwrap();
         follower.receive(reply).unwrap().unwrap()
     }
 
     #[test]
-    fn a_follower_holds_the_same_bytes() {
-        let mut world = World::new(1, 3);
+    fn a_follower_holds_an_identical_state() {
+        let mut cluster = TestCluster::new(1, 3);
         let mut follower = Follower::default();
-        assert!(catch_up(&world, &mut follower).installed);
+        assert!(catch_up(&cluster, &mut follower).installed);
         for _ in 0..30 {
-            event(&mut world);
+            event(&mut cluster);
         }
-        world.add_voter(2);
-        let followed = catch_up(&world, &mut follower);
+        cluster.add_voter(2);
+        let followed = catch_up(&cluster, &mut follower);
         assert!(!followed.installed && followed.applied.len() == 30);
-        assert_eq!(follower.state().unwrap().encode(), world.state(1).encode());
-        assert!(catch_up(&world, &mut follower).applied.is_empty());
+        assert_eq!(follower.state().unwrap().encode(), cluster.state(1).encode());
+        assert!(catch_up(&cluster, &mut follower).applied.is_empty());
     }
 
     #[test]
-    fn one_that_is_too_far_behind_gets_the_whole_state() {
-        let mut world = World::new(1, 1);
+    fn a_follower_that_is_too_far_behind_gets_a_snapshot() {
+        let mut cluster = TestCluster::new(1, 1);
         let mut follower = Follower::default();
-        catch_up(&world, &mut follower);
+        catch_up(&cluster, &mut follower);
         for _ in 0..200 {
-            event(&mut world);
+            event(&mut cluster);
         }
-        assert!(catch_up(&world, &mut follower).installed);
-        assert_eq!(follower.state().unwrap().encode(), world.state(1).encode());
+        assert!(catch_up(&cluster, &mut follower).installed);
+        assert_eq!(follower.state().unwrap().encode(), cluster.state(1).encode());
     }
 
     #[test]
-    fn one_that_has_seen_more_than_its_voter_is_not_sent_the_state_again_and_again() {
-        let world = World::new(1, 1);
-        let ahead = FollowRequest { applied: world.state(1).index() + 1 };
-        let reply = answer(world.node(1), ahead).unwrap();
+    fn a_follower_ahead_of_its_voter_gets_an_empty_reply() {
+        let cluster = TestCluster::new(1, 1);
+        let ahead = FollowRequest { applied: cluster.state(1).index() + 1 };
+        let reply = build_reply(cluster.node(1), ahead).unwrap();
         assert_eq!(reply, FollowReply::Entries { entries: vec![] });
     }
 
     #[test]
-    fn late_and_foreign_answers_change_nothing() {
-        let mut world = World::new(1, 1);
+    fn late_and_foreign_replies_change_nothing() {
+        let mut cluster = TestCluster::new(1, 1);
         let (mut follower, mut behind) = (Follower::default(), Follower::default());
-        catch_up(&world, &mut follower);
-        catch_up(&world, &mut behind);
-        let old = answer(world.node(1), FollowRequest { applied: 0 }).unwrap();
-        event(&mut world);
-        let first = answer(world.node(1), follower.request()).unwrap();
-        catch_up(&world, &mut follower);
-        event(&mut world);
-        let second = answer(world.node(1), follower.request()).unwrap();
+        catch_up(&cluster, &mut follower);
+        catch_up(&cluster, &mut behind);
+        let old = build_reply(cluster.node(1), FollowRequest { applied: 0 }).unwrap();
+        event(&mut cluster);
+        let first = build_reply(cluster.node(1), follower.request()).unwrap();
+        catch_up(&cluster, &mut follower);
+        event(&mut cluster);
+        let second = build_reply(cluster.node(1), follower.request()).unwrap();
         let gap = behind.receive(second).unwrap();
         assert!(matches!(gap, Err(NotFollowed::Gap { .. })));
-        catch_up(&world, &mut follower);
+        catch_up(&cluster, &mut follower);
         let before = follower.state().unwrap().encode();
         let late = follower.receive(old).unwrap();
         assert!(matches!(late, Err(NotFollowed::Behind { .. })));
@@ -236,7 +265,10 @@ mod tests {
         assert_eq!(foreign.unwrap_err(), NotFollowed::OtherCluster);
         let newer = follower.state().unwrap().clone().at_level(LEVEL_NEWEST + 1);
         let reply = FollowReply::Snapshot { state: newer.encode().into() };
-        assert!(matches!(follower.receive(reply), Err(Fatal::Newer(_))), "it has to be upgraded");
+        assert!(
+            matches!(follower.receive(reply), Err(Fatal::Newer(_))),
+            "the peer must be upgraded"
+        );
         assert_eq!(follower.state().unwrap().encode(), before);
     }
 }

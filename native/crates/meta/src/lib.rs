@@ -14,6 +14,8 @@
 //! - [`voting`]: the choice of voters.
 //! - [`service`]: leases, eviction, proposal forwarding and linearizable reads.
 
+#![warn(missing_docs)]
+
 pub mod codec;
 pub mod follow;
 pub mod hex;
@@ -30,4 +32,4 @@ use shoal_engine::mutants;
 #[cfg(test)]
 mod golden_tests;
 #[cfg(test)]
-pub(crate) mod seeded;
+mod test_seeds;

@@ -10,6 +10,7 @@ use crate::state::{ClusterState, Volume};
 
 /// Events of these codes name blocks: `volume:ID blocks:FIRST+COUNT,...`.
 pub const BLOCK_LOST: &str = "block_lost";
+/// The code of the event that reports lost blocks as readable again.
 pub const BLOCK_READABLE: &str = "block_readable";
 /// An event with so many behind it is told again.
 pub const FADES_AFTER: u64 = EVENTS_MAX as u64 * 3 / 4;
@@ -19,6 +20,7 @@ const RANGE_MAX: u64 = 1 << 16;
 /// Blocks of active volumes that nobody can read, and the newest event that says so of each.
 pub type LostBlocks = BTreeMap<VolumeId, BTreeMap<u64, u64>>;
 
+/// Collects the blocks that the event log shows as lost.
 pub fn lost_blocks(state: &ClusterState) -> LostBlocks {
     let mut lost = LostBlocks::new();
     for event in state.events() {

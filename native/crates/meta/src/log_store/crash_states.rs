@@ -1,60 +1,60 @@
-//! Crash states of the consensus log, one by one: short workloads in every combination, cut off at
-//! every operation on the directory, and after each cut every bounded way in which what was not
-//! synced may have reached the disk. Each is opened and compared with the model.
+//! Enumerates the crash states of the Raft log. Every combination of short workloads is interrupted
+//! at every directory operation, and unsynced data then survives in each of a bounded set of
+//! patterns. Each resulting directory is opened and compared with the model.
 
 use shoal_types::PeerId;
+use shoal_types::rng::SeededRng;
 
-use super::tests::{Run, Step};
+use super::tests::{FIXED_SEED, Run, Step};
 use super::{DirLog, LogStore, MemDir};
-use crate::raft::{found, refound};
-use crate::seeded::Seeded;
+use crate::raft::{bootstrap, bootstrap_recovered};
 use crate::state::{ClusterState, fixture};
 
-/// Of a torn file: where it is cut, and what its sectors hold.
+/// The unit in which the unsynced part of a file survives or is lost.
 const SECTOR_BYTES: usize = 512;
-/// Ways in which appended sectors survive, tried for each cut.
+/// The number of patterns of surviving sectors that are tried for each length.
 const SHAPES: u64 = 6;
-/// Operations on the directory of the longest step.
+/// An upper bound on the directory operations of one step.
 const OPERATIONS_MAX: u64 = 16;
 
-/// How much: `SHOAL_STORE_EFFORT` times the default, as for the store's own crash states.
+/// Returns the multiplier `SHOAL_STORE_EFFORT`, which also scales the store's crash tests.
 fn effort() -> u64 {
     std::env::var("SHOAL_STORE_EFFORT").ok().and_then(|v| v.parse().ok()).unwrap_or(1)
 }
 
-/// What is not synced of a file after a crash: `length` bytes were kept, and of their sectors those
-/// that `lives` names; the others are zeros, as in a file that was only made longer.
-fn tear(bytes: &mut Vec<u8>, synced: usize, length: usize, lives: impl Fn(usize) -> bool) {
+/// Simulates a torn append. The file keeps `length` bytes, and unsynced sectors for which
+/// `survives` is false read as zeros, as in a file that was only extended.
+fn tear(bytes: &mut Vec<u8>, synced: usize, length: usize, survives: impl Fn(usize) -> bool) {
     bytes.truncate(length.max(synced));
     for (sector, added) in bytes[synced..].chunks_mut(SECTOR_BYTES).enumerate() {
-        if !lives(sector) {
+        if !survives(sector) {
             added.fill(0);
         }
     }
 }
 
-/// Runs the steps until the disk dies after so many operations of the last one.
-fn cut_off(seed: u64, steps: &[Step], operations: u64) -> Run {
+/// Runs `steps`, with the disk failing after `operations` operations of the last one.
+fn interrupt(seed: u64, steps: &[Step], operations: u64) -> Run {
     let mut run = Run::new(seed);
-    let (last, before) = steps.split_last().expect("a step to cut off");
+    let (last, before) = steps.split_last().expect("at least one step");
     before.iter().for_each(|step| run.take(*step).expect("the disk works"));
     run.dir.fail_after(operations);
-    let _it_may_be_done = run.take(*last);
+    let _may_succeed = run.take(*last);
     run
 }
 
-/// Every way in which this moment may survive. Returns how many there were.
+/// Checks every crash state at this point, and returns their number.
 fn check_all(seed: u64, steps: &[Step], operations: u64) -> u64 {
     let mut states = 0;
-    let pending = cut_off(seed, steps, operations).dir.pending_names();
+    let pending = interrupt(seed, steps, operations).dir.pending_names();
     for names in 0..=pending {
         for shape in 0..SHAPES {
             for cut in 0..4 {
-                let mut run = cut_off(seed, steps, operations);
+                let mut run = interrupt(seed, steps, operations);
                 run.dir.crash_as(names, |bytes, synced| {
                     let added = bytes.len() - synced;
                     let length = synced + added * (cut + 1) / 4;
-                    tear(bytes, synced, length, |sector| lives(shape, sector));
+                    tear(bytes, synced, length, |sector| survives(shape, sector));
                 });
                 run.check_after_crash();
                 states += 1;
@@ -64,7 +64,7 @@ fn check_all(seed: u64, steps: &[Step], operations: u64) -> u64 {
     states
 }
 
-fn lives(shape: u64, sector: usize) -> bool {
+fn survives(shape: u64, sector: usize) -> bool {
     match shape {
         0 => true,
         1 => false,
@@ -75,6 +75,14 @@ fn lives(shape: u64, sector: usize) -> bool {
     }
 }
 
+/// `Step::Compact` turns into `Step::Jump` when it draws index 0, which the fixed seed must avoid.
+#[test]
+fn the_fixed_seed_exercises_compaction() {
+    let run = interrupt(FIXED_SEED, &[Step::Append, Step::Compact], u64::MAX);
+    let start = DirLog::open(run.dir, fixture::genesis().cluster_id, 1).load().unwrap().start;
+    assert!((1..=4).contains(&start.index), "{start:?}");
+}
+
 #[test]
 fn every_state_after_short_workloads_is_the_old_log_or_the_new_one() {
     let mut states = 0;
@@ -83,10 +91,10 @@ fn every_state_after_short_workloads_is_the_old_log_or_the_new_one() {
             for third in Step::ALL {
                 for operations in 0..OPERATIONS_MAX {
                     let steps = [first, second, third];
-                    if cut_off(1, &steps, operations).possible_is_done() {
+                    if interrupt(FIXED_SEED, &steps, operations).last_step_completed() {
                         break;
                     }
-                    states += check_all(1, &steps, operations);
+                    states += check_all(FIXED_SEED, &steps, operations);
                 }
             }
         }
@@ -95,21 +103,25 @@ fn every_state_after_short_workloads_is_the_old_log_or_the_new_one() {
     assert!(states > 4_000, "{states} crash states are too few");
 }
 
-/// A cluster begins, or its next incarnation, on a peer that may have no log: nothing is there, or all of it.
+/// Creating or recovering a cluster on a peer without a log is atomic.
 #[test]
-fn every_state_after_a_beginning_can_be_opened() {
+fn every_state_after_a_bootstrap_can_be_opened() {
     let genesis = ClusterState::genesis(fixture::genesis()).unwrap();
     let next = genesis.clone().recover_from(PeerId(1), fixture::key(77), 0);
     let begin = |dir: &MemDir, is_first: bool| {
         let mut log = DirLog::open(dir.clone(), genesis.cluster_id(), 1);
-        if is_first { found(&mut log, &genesis) } else { refound(&mut log, &next, 7) }
+        if is_first {
+            bootstrap(&mut log, &genesis)
+        } else {
+            bootstrap_recovered(&mut log, &next, 7)
+        }
     };
     for (is_first, operations, cut) in
         (0..OPERATIONS_MAX).flat_map(|n| (0..8).map(move |i| (i < 4, n, i % 4)))
     {
         let pending = |dir: &MemDir| {
             dir.fail_after(operations);
-            let _it_may_be_done = begin(dir, is_first);
+            let _may_succeed = begin(dir, is_first);
             dir.pending_names()
         };
         for names in 0..=pending(&MemDir::new()) {
@@ -117,13 +129,13 @@ fn every_state_after_a_beginning_can_be_opened() {
             pending(&dir);
             dir.crash_as(names, |bytes, synced| {
                 let length = synced + (bytes.len() - synced) * (cut + 1) / 4;
-                tear(bytes, synced, length, |sector| lives(cut as u64, sector));
+                tear(bytes, synced, length, |sector| survives(cut as u64, sector));
             });
             let mut log = DirLog::open(dir, genesis.cluster_id(), 1);
             if !log.exists() {
                 continue;
             }
-            let found = log.load().expect("a crash never damages");
+            let found = log.load().expect("a crash must not corrupt the log");
             let state = if is_first { &genesis } else { &next };
             match found.snapshot {
                 None => assert_eq!((found.hard_state, found.entries), Default::default()),
@@ -136,20 +148,20 @@ fn every_state_after_a_beginning_can_be_opened() {
     }
 }
 
-/// Whoever asked for it is told what the next start will be.
+/// The result that the caller receives must match what the next start finds.
 #[test]
-fn a_recovery_that_fails_has_not_begun() {
+fn a_recovery_that_reports_failure_has_no_effect() {
     let genesis = ClusterState::genesis(fixture::genesis()).unwrap();
     let next = genesis.clone().recover_from(PeerId(1), fixture::key(77), 0);
     for operations in 0..OPERATIONS_MAX {
         let dir = MemDir::new();
         let log = || DirLog::open(dir.clone(), genesis.cluster_id(), 1);
-        found(&mut log(), &genesis).unwrap();
+        bootstrap(&mut log(), &genesis).unwrap();
         dir.fail_after(operations);
-        let is_told = refound(&mut log(), &next, 7).is_ok();
+        let is_ok = bootstrap_recovered(&mut log(), &next, 7).is_ok();
         dir.fail_after(u64::MAX);
         let snapshot = log().load().unwrap().snapshot.unwrap();
-        assert_eq!(is_told, snapshot.at.index == next.index(), "{operations}");
+        assert_eq!(is_ok, snapshot.at.index == next.index(), "{operations}");
     }
 }
 
@@ -157,13 +169,13 @@ fn a_recovery_that_fails_has_not_begun() {
 fn random_states_after_long_workloads_are_the_old_log_or_the_new_one() {
     let mut states = 0;
     for seed in 0..240 * effort() {
-        let mut random = Seeded::new(seed ^ 0xc0ff_ee00);
+        let mut random = SeededRng::new(seed ^ 0xc0ff_ee00);
         let mut run = Run::new(seed);
         for _ in 0..24 {
             run.dir.fail_after(random.below(40));
             while run.step().is_ok() {}
             let names = random.below(run.dir.pending_names() as u64 + 1) as usize;
-            let (mask, share) = (random.next(), random.below(5));
+            let (mask, share) = (random.next_u64(), random.below(5));
             run.dir.crash_as(names, |bytes, synced| {
                 let added = bytes.len() - synced;
                 let length = synced + added * share as usize / 4;
@@ -177,10 +189,10 @@ fn random_states_after_long_workloads_are_the_old_log_or_the_new_one() {
     assert!(states >= 5_000 * effort(), "{states} crash states are too few");
 }
 
-/// The enumeration is worth something if it notices a disk that does not keep what it synced.
+/// Validates the enumeration itself: it must detect a disk that loses synced data.
 #[test]
-fn a_disk_that_lies_is_noticed() {
-    let noticed = std::panic::catch_unwind(|| {
+fn a_disk_that_ignores_syncs_is_detected() {
+    let detected = std::panic::catch_unwind(|| {
         for seed in 0..20 {
             let mut run = Run::new(seed);
             run.dir.ignore_syncs();
@@ -190,5 +202,5 @@ fn a_disk_that_lies_is_noticed() {
             run.check_after_crash();
         }
     });
-    assert!(noticed.is_err(), "a lost append goes unnoticed");
+    assert!(detected.is_err(), "a lost append was not detected");
 }

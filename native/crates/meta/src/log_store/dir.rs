@@ -1,25 +1,35 @@
-//! The few operations on a directory that the log needs.
+//! The directory operations that the log needs, as a trait that tests and the simulator can
+//! replace.
 
 use std::io;
 
-/// Nothing is durable before its sync; a name is durable after `sync_dir`.
+/// A flat directory of files. File contents are durable after [`Dir::sync`], and names after
+/// [`Dir::sync_dir`].
+///
+/// # Errors
+/// Every method returns the error of the underlying file system operation.
 pub trait Dir {
-    /// `None`: no such file.
+    /// Reads a whole file, or returns `None` if it does not exist.
     fn read(&mut self, name: &str) -> io::Result<Option<Vec<u8>>>;
 
-    /// Makes the file, or cuts it to nothing, and writes it.
+    /// Creates or truncates a file and writes `bytes` to it.
     fn create(&mut self, name: &str, bytes: &[u8]) -> io::Result<()>;
 
+    /// Appends to a file, creating it if necessary.
     fn append(&mut self, name: &str, bytes: &[u8]) -> io::Result<()>;
 
+    /// Makes the contents of a file durable.
     fn sync(&mut self, name: &str) -> io::Result<()>;
 
+    /// Renames a file, atomically replacing `to`.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
 
+    /// Makes all creations and renames durable.
     fn sync_dir(&mut self) -> io::Result<()>;
 
-    /// Atomic and durable: a crash leaves the old file or the new one, whole. THE NEW BYTES ARE
-    /// SYNCED BEFORE THE NAME POINTS TO THEM, AND THE NAME BEFORE ANYONE RELIES ON IT.
+    /// Replaces a file atomically and durably, so that a crash leaves either the complete old file
+    /// or the complete new one. The contents are synced before the rename, and the rename before
+    /// this returns.
     fn replace(&mut self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let fresh = format!("{name}.new");
         self.create(&fresh, bytes)?;

@@ -1,10 +1,8 @@
-//! The log in a directory.
+//! The Raft log as two files in a directory (`docs/internals/formats/meta.md`, section 4).
 //!
-//! `log`: records; the first is `Start`, the others are appends. `state`: the newest snapshot. Both
-//! are replaced whole by renaming; the snapshot first, so that a crash in between leaves a log
-//! that is merely longer than needed.
-
-use std::fmt;
+//! `log` holds a `Start` record followed by `Append` records, and `state` holds the latest
+//! snapshot. Compaction replaces both by renaming. It replaces the snapshot first, so that a crash
+//! in between only leaves a log that is longer than necessary.
 
 use super::dir::Dir;
 use super::entry::{HardState, LogEntry, Position, Recovered, Snapshot};
@@ -15,7 +13,7 @@ use crate::hex::ClusterId;
 const LOG: &str = "log";
 const STATE: &str = "state";
 const STATE_KIND: Envelope = Envelope { magic: *b"SHSN", version: 1, body_max: 1 << 31 };
-/// Of the log's first record: what of it this program writes, and the newest it reads.
+/// The format version in the log's first record.
 const LOG_VERSION: u16 = 1;
 
 /// The body of one record.
@@ -30,75 +28,65 @@ codec_enum!(Body: u8 {
     2 => Append { hard_state, entries },
 });
 
-#[derive(Debug)]
+/// A failure to read or write the Raft log.
+#[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// A write or a sync failed, or one failed before. Stop; never retry.
-    Io(std::io::Error),
-    /// A good record follows a bad one, or a file that was replaced whole is bad.
+    /// An I/O operation failed, now or earlier. Nothing may be written until the log is loaded
+    /// again.
+    #[error("the consensus log cannot be written: {0}")]
+    Io(#[from] std::io::Error),
+    /// The files are corrupt in a way that a crash cannot explain.
+    #[error("the consensus {file} is damaged at byte {offset} ({why})")]
     Damaged {
+        /// The name of the file.
         file: &'static str,
+        /// The position of the damage in bytes.
         offset: u64,
+        /// The inconsistency that was found.
         why: &'static str,
     },
+    /// A record or the snapshot cannot be decoded.
+    #[error("the consensus {file} is unreadable: {error}")]
     Decode {
+        /// The name of the file.
         file: &'static str,
+        /// The decoder's error.
         error: DecodeError,
     },
-    /// It is whole, and lacks what it had acknowledged.
-    OlderCopy,
+    /// The log is intact but lacks entries that it had acknowledged, for example after a restore
+    /// from backup.
+    #[error("the consensus log was rolled back to an earlier version")]
+    RolledBack,
     /// The directory belongs to another cluster or peer.
+    #[error("the consensus log belongs to peer {peer} of cluster {cluster_id}")]
     Foreign {
+        /// The cluster that the log names.
         cluster_id: ClusterId,
+        /// The peer that the log names.
         peer: u64,
     },
-    /// Written by a newer version.
+    /// The log was written by a newer version.
+    #[error("the consensus log was written by a newer version ({version})")]
     Newer {
+        /// The format version of the log.
         version: u16,
+        /// Its mask of incompatible features.
         incompat: u32,
     },
 }
 
-impl fmt::Display for LogError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => write!(f, "the consensus log cannot be written: {error}"),
-            Self::Damaged { file, offset, why } => {
-                write!(f, "the consensus {file} is damaged at byte {offset} ({why})")
-            }
-            Self::Decode { file, error } => {
-                write!(f, "the consensus {file} is unreadable: {error}")
-            }
-            Self::OlderCopy => write!(f, "the consensus log is an older copy of itself"),
-            Self::Foreign { cluster_id, peer } => {
-                write!(f, "the consensus log belongs to peer {peer} of cluster {cluster_id}")
-            }
-            Self::Newer { version, .. } => {
-                write!(f, "the consensus log was written by a newer version ({version})")
-            }
-        }
-    }
-}
-
-impl std::error::Error for LogError {}
-
 impl LogError {
-    /// Of what was written once, something is lost.
+    /// Returns whether data that was once durable has been lost.
     pub fn is_damage(&self) -> bool {
         match self {
-            Self::Damaged { .. } | Self::OlderCopy => true,
+            Self::Damaged { .. } | Self::RolledBack => true,
             Self::Decode { error, .. } => !error.is_unsupported_version(),
             _ => false,
         }
     }
 }
 
-impl From<std::io::Error> for LogError {
-    fn from(error: std::io::Error) -> Self {
-        Self::Io(error)
-    }
-}
-
-/// Of one peer of one cluster.
+/// The Raft log of one peer of one cluster, stored in a [`Dir`].
 #[derive(Debug)]
 pub struct DirLog<D> {
     dir: D,
@@ -109,12 +97,14 @@ pub struct DirLog<D> {
 }
 
 impl<D: Dir> DirLog<D> {
-    /// Opens the log, or begins an empty one. `load` must come before anything is appended.
+    /// Creates a handle without accessing `dir`. Call [`LogStore::load`] before appending; it
+    /// creates an empty log if there is none.
     pub fn open(dir: D, cluster_id: ClusterId, peer: u64) -> Self {
         Self { dir, cluster_id, peer, next_sequence: 0, failed: false }
     }
 
-    /// Is there a log at all? Without one the peer never voted here. ONE THAT CANNOT BE READ IS THERE.
+    /// Returns whether the directory has a log or a snapshot. An unreadable file counts as
+    /// existing, because the absence of a log means that the peer never voted.
     pub fn exists(&mut self) -> bool {
         [LOG, STATE].into_iter().any(|name| !matches!(self.dir.read(name), Ok(None)))
     }
@@ -136,7 +126,8 @@ impl<D: Dir> DirLog<D> {
         Ok(())
     }
 
-    /// After one failure nothing is appended: what the disk kept is unknown until it is loaded anew.
+    /// Runs a write unless an earlier one failed. After a failure, the contents of the disk are
+    /// unknown until the log is loaded again.
     fn guarded(
         &mut self,
         act: impl FnOnce(&mut Self) -> Result<(), LogError>,
@@ -156,7 +147,7 @@ impl<D: Dir> DirLog<D> {
         decode(body).map(Some).map_err(unreadable)
     }
 
-    /// The log's records, up to where an append was torn.
+    /// Replays the records up to any torn append. Returns `false` if there is no log file.
     fn read_log(&mut self, recovered: &mut Recovered) -> Result<bool, LogError> {
         let Some(bytes) = self.dir.read(LOG)? else { return Ok(false) };
         let (mut offset, mut sequence) = (0, 0u64);
@@ -164,7 +155,7 @@ impl<D: Dir> DirLog<D> {
             let rest = &bytes[offset..];
             let Some((_, body)) = record::get(rest).filter(|(found, _)| *found == sequence) else {
                 if sequence < 2 || record::any_after(rest, sequence) {
-                    return Err(damaged(offset, "a good record follows a bad one"));
+                    return Err(damaged(offset, "a valid record follows a corrupt one"));
                 }
                 recovered.torn_bytes = rest.len() as u64;
                 break;
@@ -175,7 +166,7 @@ impl<D: Dir> DirLog<D> {
             sequence += 1;
         }
         if sequence < 2 {
-            return Err(damaged(0, "its beginning is missing"));
+            return Err(damaged(0, "the first records are missing"));
         }
         Ok(true)
     }
@@ -212,7 +203,7 @@ impl<D: Dir> DirLog<D> {
 impl<D: Dir> LogStore for DirLog<D> {
     fn append(&mut self, hard_state: HardState, entries: &[LogEntry]) -> Result<(), LogError> {
         self.guarded(|log| {
-            assert!(log.next_sequence >= 2, "load comes before append");
+            assert!(log.next_sequence >= 2, "the log must be loaded before appending");
             let append = Body::Append { hard_state, entries: entries.to_vec() };
             let mut bytes = Vec::new();
             record::put(log.next_sequence, &encode(&append), &mut bytes);
@@ -236,13 +227,14 @@ impl<D: Dir> LogStore for DirLog<D> {
         })
     }
 
-    /// WHAT IS READ MAY BE IN MEMORY ALONE: the process before was killed between a write and its sync, or
-    /// the sync failed, and then the kernel takes the pages for clean and never writes them. So all of it
-    /// is written anew, in another file, before anybody counts on it.
+    /// Rewrites the log into a new file before returning it, because what was read may exist only
+    /// in the page cache. The previous process may have been killed between a write and its sync,
+    /// or a sync may have failed, after which the kernel treats the pages as clean and never writes
+    /// them.
     fn load(&mut self) -> Result<Recovered, LogError> {
         let mut recovered = Recovered { snapshot: self.read_snapshot()?, ..Recovered::default() };
         if !self.read_log(&mut recovered)? {
-            // Nothing was ever promised here: the log is written before the first vote.
+            // This peer has made no promises, because the log is written before the first vote.
             let genesis = crate::state::ClusterState::GENESIS_INDEX;
             if recovered.snapshot.as_ref().is_some_and(|s| s.at.index != genesis) {
                 return Err(damaged(0, "the log is missing"));
@@ -252,24 +244,26 @@ impl<D: Dir> LogStore for DirLog<D> {
         align(&mut recovered)?;
         self.failed = false;
         self.guarded(|log| {
-            // The snapshot's name first: the log may begin where it ends.
+            // Make the snapshot's name durable first, because the log may start where the snapshot
+            // ends.
             log.dir.sync_dir()?;
             log.write_log(recovered.hard_state, recovered.start, &recovered.entries)
         })?;
         Ok(recovered)
     }
 
-    fn glance(&mut self) -> Recovered {
+    fn peek(&mut self) -> Recovered {
         let snapshot = self.read_snapshot().ok().flatten();
-        let mut whole = Recovered { snapshot: snapshot.clone(), ..Recovered::default() };
-        match self.read_log(&mut whole).and_then(|_| align(&mut whole)) {
-            Ok(()) => whole,
+        let mut recovered = Recovered { snapshot: snapshot.clone(), ..Recovered::default() };
+        match self.read_log(&mut recovered).and_then(|_| align(&mut recovered)) {
+            Ok(()) => recovered,
             Err(_) => Recovered { snapshot, ..Recovered::default() },
         }
     }
 
-    /// THE SNAPSHOT GOES FIRST: without its log it could be taken for the beginning of a cluster.
-    fn set_aside(&mut self) -> Result<(), LogError> {
+    /// Moves the snapshot first, because a snapshot without a log could be mistaken for a new
+    /// cluster.
+    fn quarantine(&mut self) -> Result<(), LogError> {
         for name in [STATE, LOG] {
             if self.dir.read(name)?.is_none() {
                 continue;
@@ -285,8 +279,8 @@ impl<D: Dir> LogStore for DirLog<D> {
     }
 }
 
-/// A crash between the two files of `replace`: the log may end before the snapshot, or hold other
-/// entries than those the snapshot is made of; then it is given up for the snapshot.
+/// Reconciles the log with the snapshot after a crash in the middle of `replace`. If the log ends
+/// before the snapshot or conflicts with it, its entries are discarded.
 fn align(recovered: &mut Recovered) -> Result<(), LogError> {
     let Some(at) = recovered.snapshot.as_ref().map(|s| s.at) else {
         return match recovered.start.index {
@@ -296,7 +290,7 @@ fn align(recovered: &mut Recovered) -> Result<(), LogError> {
     };
     let start = recovered.start;
     if start.index > at.index {
-        return Err(damaged(0, "it begins after the snapshot"));
+        return Err(damaged(0, "the log starts after the snapshot"));
     }
     let term = match at.index - start.index {
         0 => Some(start.term),

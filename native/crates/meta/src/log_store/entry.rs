@@ -1,4 +1,4 @@
-//! What the log holds.
+//! The contents of the Raft log: entries, hard state and snapshots.
 
 use bytes::Bytes;
 use shoal_types::PeerId;
@@ -7,68 +7,89 @@ use crate::codec::{Codec, DecodeError, Reader, codec_enum, codec_struct};
 use crate::state::limits::PROPOSAL_BYTES_MAX;
 use crate::state::{ConfChange, Voters};
 
+/// One entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
+    /// The position in the log, starting at 1.
     pub index: u64,
+    /// The term of the leader that created the entry.
     pub term: u64,
+    /// What applying the entry does.
     pub payload: Payload,
 }
 
-/// Membership is an own type here: what is parsed from disk and network is never protobuf.
+/// The contents of a log entry. Membership changes have a type of their own, so that no protobuf is
+/// ever parsed from the disk or the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// A new leader's first entry.
+    /// The no-op that a new leader appends first.
     Empty,
-    /// An encoded proposal, bounded by its size alone: it may come from a newer version.
+    /// A command for the cluster state.
     Proposal {
+        /// The encoded proposal.
         bytes: ProposalBytes,
     },
+    /// A change of the Raft membership.
     Conf {
+        /// The peer to add or remove.
         change: ConfChange,
     },
 }
 
+/// An encoded proposal. Only its size is validated in the log, because it may come from a newer
+/// version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProposalBytes(pub Bytes);
 
+/// The Raft state that must survive a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
+    /// The latest term that this peer has seen.
     pub term: u64,
-    /// None: 0.
+    /// The peer that it voted for in that term, or 0.
     pub vote: u64,
+    /// A lower bound on the commit index.
     pub commit: u64,
 }
 
-/// An entry without its payload.
+/// Identifies a log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
+    /// The index of the entry.
     pub index: u64,
+    /// The term of the entry.
     pub term: u64,
 }
 
-/// The state after all entries up to `at`.
+/// The cluster state after applying a prefix of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
+    /// The last entry that the snapshot includes.
     pub at: Position,
-    /// Equal to those in the state; here too, so that a snapshot is judged before it is decoded.
+    /// A copy of the membership in `state`, so that a snapshot can be checked without decoding it.
     pub voters: Voters,
-    /// `ClusterState::encode`.
+    /// The output of [`crate::state::ClusterState::encode`].
     pub state: Bytes,
 }
 
-/// What a restart finds.
+/// The contents of the log as found at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
+    /// The last persisted hard state.
     pub hard_state: HardState,
+    /// The latest snapshot. A joining peer has none.
     pub snapshot: Option<Snapshot>,
-    /// The entry before the first one.
+    /// The position that precedes the first of `entries`.
     pub start: Position,
+    /// The consecutive entries after `start`.
     pub entries: Vec<LogEntry>,
-    /// Bytes of an append that a crash cut off; it was never acknowledged.
+    /// The size of a final append that a crash tore. It was never acknowledged and has been
+    /// discarded.
     pub torn_bytes: u64,
 }
 
 impl Snapshot {
+    /// Returns whether `peer` is a voter or learner as of the snapshot.
     pub fn includes(&self, peer: PeerId) -> bool {
         self.voters.contains(peer)
     }

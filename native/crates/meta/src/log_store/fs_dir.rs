@@ -1,4 +1,4 @@
-//! The real directory: the one place of this crate that touches a file system.
+//! The file system implementation of [`Dir`], which is the only I/O in this crate.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -10,7 +10,7 @@ use super::dir::Dir;
 
 const FILE_MODE: u32 = 0o600;
 
-/// Keeps files that are appended to open.
+/// A directory on the file system. Files stay open between appends.
 #[derive(Debug)]
 pub struct FsDir {
     path: PathBuf,
@@ -18,12 +18,15 @@ pub struct FsDir {
 }
 
 impl FsDir {
-    /// Makes the directory if it is missing. For its owner alone, with all that it holds from before.
+    /// Opens the directory, creating it if necessary, and restricts it to its owner (mode 0700).
+    ///
+    /// # Errors
+    /// If creating, restricting or syncing the directory fails.
     pub fn open(path: impl Into<PathBuf>) -> io::Result<Self> {
         let path = path.into();
         fs::create_dir_all(&path)?;
         fs::set_permissions(&path, Permissions::from_mode(0o700))?;
-        // The new directory's own name must not be lost with the first files in it.
+        // Sync the parent, or a crash could lose the new directory together with its files.
         if let Some(parent) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
             File::open(parent)?.sync_all()?;
         }
@@ -83,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_else_may_look_into_it() {
+    fn only_the_owner_has_access() {
         let path = std::env::temp_dir().join(format!("shoal-fs-dir-{}", std::process::id()));
         let mut dir = FsDir::open(&path).unwrap();
         dir.create("made", b"a").unwrap();
@@ -95,7 +98,7 @@ mod tests {
         assert_eq!((mode("made"), mode("appended"), mode("")), (0o600, 0o600, 0o700));
         fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
         FsDir::open(&path).unwrap();
-        assert_eq!(mode(""), 0o700, "one of an older version");
+        assert_eq!(mode(""), 0o700, "an existing directory is restricted too");
         fs::remove_dir_all(&path).unwrap();
     }
 }

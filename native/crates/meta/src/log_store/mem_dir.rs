@@ -1,4 +1,4 @@
-//! A directory in memory that remembers what a crash may lose. For tests and the simulator.
+//! An in-memory [`Dir`] that tracks what a crash may lose, for tests and the simulator.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,22 +7,23 @@ use std::rc::Rc;
 
 use super::dir::Dir;
 
-/// Clones share one directory, as two opens of one path do.
+/// An in-memory directory with fault injection. Clones share the contents, like two handles to one
+/// path.
 #[derive(Clone, Debug, Default)]
 pub struct MemDir(Rc<RefCell<Disk>>);
 
 #[derive(Clone, Debug, Default)]
 struct Disk {
     files: Vec<Content>,
-    /// As the running process sees it.
+    /// The directory as the running process sees it, mapping names to indexes in `files`.
     names: BTreeMap<String, usize>,
     durable_names: BTreeMap<String, usize>,
-    /// Renames and creations since the last `sync_dir`, in order.
+    /// The directory after each rename or creation since the last `sync_dir`.
     pending: Vec<BTreeMap<String, usize>>,
-    /// Mutating operations until every further one fails.
+    /// The number of mutating operations that still succeed.
     fail_after: Option<u64>,
     syncs: u64,
-    /// A disk that lies: a sync is answered, and nothing is durable by it.
+    /// Whether syncs succeed without making anything durable.
     ignores_syncs: bool,
 }
 
@@ -33,16 +34,18 @@ struct Content {
 }
 
 impl MemDir {
+    /// Creates an empty directory.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Another directory with what is in this one now, as a backup has it.
+    /// Returns an independent copy of the current contents, like a backup.
     pub fn copy(&self) -> Self {
         Self(Rc::new(RefCell::new(self.0.borrow().clone())))
     }
 
-    /// Power is lost. `draw(n)` gives a number below n: how much of what was not synced survives.
+    /// Simulates a power loss. `draw(n)` must return a number below `n`; the numbers decide how
+    /// much unsynced data survives.
     pub fn crash(&self, mut draw: impl FnMut(u64) -> u64) {
         let mut disk = self.0.borrow_mut();
         let kept = draw(disk.pending.len() as u64 + 1) as usize;
@@ -57,13 +60,17 @@ impl MemDir {
         }
     }
 
-    /// Renames and creations that a crash may lose.
+    /// Returns the number of renames and creations that a crash may lose.
     pub fn pending_names(&self) -> usize {
         self.0.borrow().pending.len()
     }
 
-    /// Power is lost: the first `names` of the pending renames and creations survive, and of each
-    /// file whose end was not synced what `tear(bytes, synced)` leaves; the rest as it was synced.
+    /// Simulates a power loss with a chosen outcome. The first `names` pending renames and
+    /// creations survive. A file with an unsynced tail becomes whatever `tear(bytes, synced_len)`
+    /// leaves, and every other file reverts to its synced contents.
+    ///
+    /// # Panics
+    /// If `names` exceeds [`Self::pending_names`].
     pub fn crash_as(&self, names: usize, mut tear: impl FnMut(&mut Vec<u8>, usize)) {
         let mut disk = self.0.borrow_mut();
         if names > 0 {
@@ -82,22 +89,25 @@ impl MemDir {
         }
     }
 
-    /// From the `operations`-th one on, every change fails: a disk that died.
+    /// Lets `operations` more mutations succeed and fails all later ones, until the next crash.
     pub fn fail_after(&self, operations: u64) {
         self.0.borrow_mut().fail_after = Some(operations);
     }
 
-    /// From now on its disk lies.
+    /// Makes all later file syncs succeed without any effect.
     pub fn ignore_syncs(&self) {
         self.0.borrow_mut().ignores_syncs = true;
     }
 
-    /// Files synced so far.
+    /// Returns the number of file syncs so far.
     pub fn syncs(&self) -> u64 {
         self.0.borrow().syncs
     }
 
-    /// Flips one bit of what is stored; the caller's idea of bit rot.
+    /// Flips one bit of a file, to simulate bit rot.
+    ///
+    /// # Panics
+    /// If the file does not exist.
     pub fn flip(&self, name: &str, bit: usize) {
         let mut disk = self.0.borrow_mut();
         let file = disk.names[name];
@@ -110,11 +120,13 @@ impl MemDir {
         }
     }
 
+    /// Returns the size of a file in bytes, or 0 if it does not exist.
     pub fn len(&self, name: &str) -> usize {
         let disk = self.0.borrow();
         disk.names.get(name).map_or(0, |file| disk.files[*file].bytes.len())
     }
 
+    /// Returns whether the directory has no files.
     pub fn is_empty(&self) -> bool {
         self.0.borrow().names.is_empty()
     }
@@ -122,7 +134,7 @@ impl MemDir {
     fn change<T>(&mut self, change: impl FnOnce(&mut Disk) -> io::Result<T>) -> io::Result<T> {
         let mut disk = self.0.borrow_mut();
         match &mut disk.fail_after {
-            Some(0) => return Err(io::Error::other("the disk died")),
+            Some(0) => return Err(io::Error::other("injected disk failure")),
             Some(left) => *left -= 1,
             None => {}
         }
@@ -131,7 +143,8 @@ impl MemDir {
 }
 
 impl Content {
-    /// Appended bytes survive up to some point, and the last ones of them as anything.
+    /// Keeps a random prefix of the unsynced bytes, and fills a random tail of that prefix with
+    /// garbage.
     fn tear(&mut self, draw: &mut impl FnMut(u64) -> u64) {
         let synced = self.durable.len();
         if self.bytes.len() > synced && self.bytes.starts_with(&self.durable) {

@@ -1,8 +1,9 @@
-//! The consensus log and the newest snapshot, durable.
+//! Durable storage for the Raft log and its latest snapshot.
 //!
-//! `DirLog` holds the formats and the order of operations on top of a directory; the directory is
-//! the real one (`FsDir`) or one in memory that can lose what was not synced (`MemDir`).
-//! AN ERROR OF A WRITE OR A SYNC IS NEVER RETRIED: only `load`, which writes everything anew, goes on after it.
+//! [`DirLog`] implements the file formats and the order of writes on top of a [`Dir`], which is
+//! either a real directory ([`FsDir`]) or an in-memory one that can lose unsynced data
+//! ([`MemDir`]). A failed write or sync is never retried. Only [`LogStore::load`], which rewrites
+//! the log, makes it usable again.
 
 mod dir;
 mod dir_log;
@@ -17,12 +18,18 @@ pub use entry::{HardState, LogEntry, Payload, Position, ProposalBytes, Recovered
 pub use fs_dir::FsDir;
 pub use mem_dir::MemDir;
 
-/// What consensus needs of a disk. Each call is durable when it returns.
+/// The storage that Raft needs. Every write is durable when the call returns.
 pub trait LogStore {
-    /// Replaces everything from the first entry's index on, and the hard state.
+    /// Stores `hard_state` and `entries`, which replace any entries from the first one's index on.
+    ///
+    /// # Errors
+    /// [`LogError::Io`] if this or an earlier write failed.
     fn append(&mut self, hard_state: HardState, entries: &[LogEntry]) -> Result<(), LogError>;
 
-    /// The log begins anew after `start`, with `entries`; the snapshot replaces the older one.
+    /// Replaces the snapshot and the whole log, which then consists of the `entries` after `start`.
+    ///
+    /// # Errors
+    /// [`LogError::Io`] if this or an earlier write failed.
     fn replace(
         &mut self,
         snapshot: &Snapshot,
@@ -31,14 +38,21 @@ pub trait LogStore {
         entries: &[LogEntry],
     ) -> Result<(), LogError>;
 
-    /// Reads back what is durable.
+    /// Reads the log and makes sure that what it returns is durable.
+    ///
+    /// # Errors
+    /// Any [`LogError`]. [`LogError::is_damage`] distinguishes lost data from other failures.
     fn load(&mut self) -> Result<Recovered, LogError>;
 
-    /// What can be read of a log that cannot be loaded. NOBODY MAY VOTE BY IT: it may be old, and not durable.
-    fn glance(&mut self) -> Recovered;
+    /// Returns whatever is readable of a log that may fail to load. The result may be stale and not
+    /// durable, so the peer must not vote based on it.
+    fn peek(&mut self) -> Recovered;
 
-    /// The files are kept under other names, and there is no log any more.
-    fn set_aside(&mut self) -> Result<(), LogError>;
+    /// Renames the files so that they remain for inspection, and leaves the peer without a log.
+    ///
+    /// # Errors
+    /// [`LogError::Io`] if reading, renaming or syncing fails.
+    fn quarantine(&mut self) -> Result<(), LogError>;
 }
 
 #[cfg(test)]

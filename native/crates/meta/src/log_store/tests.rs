@@ -1,22 +1,25 @@
-//! Crash states: whatever was acknowledged is there, whatever was not may be, nothing else is.
+//! Tests the log against a model. After a crash, every acknowledged write must be present, an
+//! unacknowledged one may be, and nothing else is.
 
 use bytes::Bytes;
+use shoal_types::rng::SeededRng;
 
 use super::entry::ProposalBytes;
 use super::*;
 use crate::codec::{decode, encode};
 use crate::hex::Hex;
-use crate::seeded::Seeded;
 use crate::state::{ClusterState, ConfChange, fixture};
 
 const CLUSTER: crate::hex::ClusterId = Hex([7; 16]);
+/// With this seed, `Step::Append` spans several sectors and a following `Step::Compact` compacts.
+pub const FIXED_SEED: u64 = 24;
 
-fn entry(random: &mut Seeded, index: u64, term: u64) -> LogEntry {
+fn entry(random: &mut SeededRng, index: u64, term: u64) -> LogEntry {
     let payload = match random.below(8) {
         0 => Payload::Empty,
         1 => Payload::Conf { change: ConfChange::AddLearner { peer: shoal_types::PeerId(2) } },
         _ => {
-            let bytes = vec![random.next() as u8; 1 + random.below(300) as usize];
+            let bytes = vec![random.next_u64() as u8; 1 + random.below(300) as usize];
             Payload::Proposal { bytes: ProposalBytes(Bytes::from(bytes)) }
         }
     };
@@ -32,7 +35,7 @@ fn snapshot(index: u64, term: u64) -> Snapshot {
     }
 }
 
-/// The same operations on a plain model.
+/// The expected contents of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Model {
     hard_state: HardState,
@@ -62,7 +65,7 @@ impl Model {
     }
 }
 
-/// What the recovered log must equal, apart from the commit index, which is only a hint.
+/// Compares a recovered log with the model. The commit index is only a hint and is ignored.
 fn matches(recovered: &Recovered, model: &Model) -> bool {
     let (a, b) = (recovered.hard_state, model.hard_state);
     (a.term, a.vote) == (b.term.max(model.snapshot.as_ref().map_or(0, |s| s.at.term)), b.vote)
@@ -79,10 +82,10 @@ fn open(dir: &MemDir) -> DirLog<MemDir> {
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     Append,
-    /// Other entries in place of some that are there.
+    /// Replaces existing entries with different ones.
     Overwrite,
     Compact,
-    /// A snapshot from the leader, beyond the log.
+    /// Installs a snapshot from the leader that is beyond the end of the log.
     Jump,
 }
 
@@ -91,24 +94,24 @@ impl Step {
 }
 
 pub struct Run {
-    random: Seeded,
+    random: SeededRng,
     pub dir: MemDir,
     log: DirLog<MemDir>,
     acknowledged: Model,
-    /// What the operation that was cut off would have made; any of them may be found.
+    /// The states that the interrupted operation may have left.
     possible: Vec<Model>,
 }
 
 impl Run {
     pub fn new(seed: u64) -> Self {
-        let (random, dir) = (Seeded::new(seed), MemDir::new());
+        let (random, dir) = (SeededRng::new(seed), MemDir::new());
         let mut log = open(&dir);
         log.load().unwrap();
         Self { random, dir, log, acknowledged: Model::default(), possible: vec![] }
     }
 
     pub fn step(&mut self) -> Result<(), LogError> {
-        if self.random.chance(12) { self.replace() } else { self.append() }
+        if self.random.percent(12) { self.replace() } else { self.append() }
     }
 
     pub fn take(&mut self, step: Step) -> Result<(), LogError> {
@@ -120,8 +123,8 @@ impl Run {
         }
     }
 
-    /// The step that was cut off was done before the cut.
-    pub fn possible_is_done(&self) -> bool {
+    /// Returns whether the last step finished before the disk failed.
+    pub fn last_step_completed(&self) -> bool {
         self.possible.last() == Some(&self.acknowledged)
     }
 
@@ -130,7 +133,7 @@ impl Run {
         self.append_from(back, count)
     }
 
-    /// `back`: so many of the entries that may still change are written anew.
+    /// Writes `count` entries, overwriting up to `back` existing ones after the snapshot.
     fn append_from(&mut self, back: u64, count: u64) -> Result<(), LogError> {
         let model = &self.acknowledged;
         let settled = model.snapshot.as_ref().map_or(0, |s| s.at.index).max(model.start.index);
@@ -147,9 +150,9 @@ impl Run {
         Ok(())
     }
 
-    /// Compaction, or a snapshot from the leader that ends beyond the log.
+    /// Compacts the log, or installs a snapshot from beyond its end.
     fn replace(&mut self) -> Result<(), LogError> {
-        let far = self.random.chance(30);
+        let far = self.random.percent(30);
         self.replace_at(far)
     }
 
@@ -190,15 +193,15 @@ impl Run {
 
     pub fn check_after_crash(&mut self) {
         self.log = open(&self.dir);
-        let found = self.log.load().expect("a crash never damages");
-        let whole = std::iter::once(&self.acknowledged).chain(&self.possible);
-        let known = whole.into_iter().find(|model| matches(&found, model));
-        let known = known.unwrap_or_else(|| panic!("neither old nor new: {found:?}"));
-        self.acknowledged = known.clone();
+        let found = self.log.load().expect("a crash must not corrupt the log");
+        let allowed = std::iter::once(&self.acknowledged).chain(&self.possible);
+        let matched = allowed.into_iter().find(|model| matches(&found, model));
+        let matched = matched.unwrap_or_else(|| panic!("neither old nor new: {found:?}"));
+        self.acknowledged = matched.clone();
         self.acknowledged.hard_state.term = found.hard_state.term;
         self.possible.clear();
         let again = open(&self.dir).load().unwrap();
-        assert_eq!((again.torn_bytes, again.entries), (0, found.entries), "recovery is settled");
+        assert_eq!((again.torn_bytes, again.entries), (0, found.entries), "recovery is idempotent");
     }
 }
 
@@ -228,31 +231,32 @@ fn a_failed_sync_is_never_retried() {
     assert!(matches!(run.append(), Err(LogError::Io(_))), "though the disk works again");
 }
 
-/// The next process finds in memory what never reached the disk, and votes and acknowledges by it.
+/// A new process may read data from the page cache that never reached the disk, and then vote and
+/// acknowledge based on it.
 #[test]
-fn what_a_start_believes_is_on_the_disk() {
+fn everything_that_load_returns_is_durable() {
     for operations in 0..12 {
         for step in Step::ALL {
-            let mut run = Run::new(1);
+            let mut run = Run::new(FIXED_SEED);
             run.take(Step::Append).unwrap();
             run.dir.fail_after(operations);
-            let _it_may_be_done = run.take(step);
+            let _may_succeed = run.take(step);
             run.dir.fail_after(u64::MAX);
-            let believed = open(&run.dir).load().unwrap();
+            let loaded = open(&run.dir).load().unwrap();
             run.dir.crash_as(0, |bytes, synced| bytes.truncate(synced));
             let kept = open(&run.dir).load().unwrap();
-            assert_eq!(kept, Recovered { torn_bytes: 0, ..believed }, "{step:?}, {operations}");
+            assert_eq!(kept, Recovered { torn_bytes: 0, ..loaded }, "{step:?}, {operations}");
         }
     }
 }
 
 #[test]
-fn damage_in_the_middle_is_refused() {
+fn corruption_in_the_middle_is_rejected() {
     for bit in [8 * 60, 8 * 100 + 3, 8 * 160 + 7] {
         let dir = MemDir::new();
         let mut log = open(&dir);
         log.load().unwrap();
-        let mut random = Seeded::new(3);
+        let mut random = SeededRng::new(3);
         for index in 1..20 {
             log.append(HardState::default(), &[entry(&mut random, index, 1)]).unwrap();
         }
@@ -262,11 +266,11 @@ fn damage_in_the_middle_is_refused() {
 }
 
 #[test]
-fn a_flipped_bit_anywhere_loses_at_most_the_last_append_and_never_lies() {
+fn a_flipped_bit_is_detected_or_loses_only_the_last_append() {
     let dir = MemDir::new();
     let mut log = open(&dir);
     log.load().unwrap();
-    let mut random = Seeded::new(5);
+    let mut random = SeededRng::new(5);
     let entries: Vec<LogEntry> = (1..6).map(|index| entry(&mut random, index, 1)).collect();
     for entry in &entries {
         log.append(HardState::default(), std::slice::from_ref(entry)).unwrap();
@@ -334,13 +338,13 @@ fn the_real_directory_behaves_like_the_one_in_memory() {
 }
 
 #[test]
-fn damaged_entries_never_panic() {
-    let mut random = Seeded::new(6);
+fn corrupt_entries_never_panic() {
+    let mut random = SeededRng::new(6);
     for _ in 0..20_000 {
         let entry = entry(&mut random, 3, 2);
         assert_eq!(decode::<LogEntry>(&encode(&entry)).unwrap(), entry);
         let mut bytes = encode(&entry);
-        random.mutate(&mut bytes);
+        random.corrupt(&mut bytes);
         let _ = decode::<LogEntry>(&bytes);
     }
 }

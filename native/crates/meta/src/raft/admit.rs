@@ -1,7 +1,8 @@
-//! The gate: what an honest peer would not send now never reaches the library.
+//! Validates incoming Raft messages, so that raft-rs never sees one that a correct peer could not
+//! have sent in the current state.
 //!
-//! It stops panics, not lies: a peer that may vote can always vote wrongly. Each rule names the
-//! state in which the library would break an assertion of its own.
+//! The checks prevent panics, not Byzantine behaviour: a voter can always vote wrongly. Each check
+//! corresponds to an assertion inside the library.
 
 use raft::RawNode;
 use shoal_types::PeerId;
@@ -11,35 +12,42 @@ use super::message::{MessageKind, RaftMessage};
 use crate::codec::DecodeError;
 use crate::state::ClusterState;
 
-/// Terms and indexes above this are not reached in the life of a cluster.
+/// No cluster reaches a term or index above this.
 const NUMBER_MAX: u64 = 1 << 62;
 const TRANSFER: &[u8] = b"CampaignTransfer";
 
-/// Why a message was dropped. Counted and shown; never an answer to the sender.
+/// The reason why a message was dropped. Dropped messages are counted, and never answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refused {
+    /// The message or its snapshot cannot be decoded.
     Malformed(DecodeError),
-    /// A snapshot of a cluster that has gone on to a level unknown here: this peer has to stop.
+    /// The snapshot has an unsupported version or cluster level, so this peer must halt.
     Newer(DecodeError),
-    /// The connection belongs to another peer than the message.
+    /// The message names a different sender than the authenticated connection.
     NotTheSender {
+        /// The peer at the other end of the connection.
         peer: PeerId,
+        /// The sender that the message names.
         claims: u64,
     },
+    /// The message is addressed to another peer.
     NotForUs {
+        /// The recipient that the message names.
         to: u64,
     },
-    /// Not a peer of this cluster.
-    Stranger {
+    /// The sender is not a peer of this cluster.
+    NonMember {
+        /// The peer at the other end of the connection.
         peer: PeerId,
     },
-    /// Fields that this kind of message never has so.
+    /// The named fields are invalid for this kind of message.
     Shape(&'static str),
-    /// Contradicts what is settled here: a liar.
+    /// The message contradicts what this peer knows to be true, so the sender is faulty.
     Contradiction(&'static str),
-    /// A leader commits no more than its follower acknowledged, and this log does not hold it: it is an
-    /// older copy of itself, and has forgotten votes as well.
-    Forgotten,
+    /// The leader's commit index is beyond the local log. A leader never sends a commit index above
+    /// what the follower acknowledged, so the local log was rolled back and may have lost votes
+    /// too.
+    LogRolledBack,
 }
 
 pub fn admit(
@@ -57,10 +65,10 @@ pub fn admit(
     }
     let unknown = state.is_some_and(|s| !s.peers().contains_key(&peer));
     if peer.0 == raw.raft.id || unknown && !joined_since {
-        return Err(Refused::Stranger { peer });
+        return Err(Refused::NonMember { peer });
     }
     check_shape(message)?;
-    // The library answers or ignores older terms without looking further.
+    // The library answers or ignores a message of an older term without inspecting it.
     if message.term < raw.raft.term {
         return Ok(());
     }
@@ -70,7 +78,7 @@ pub fn admit(
         MessageKind::AppendReply | MessageKind::HeartbeatReply => check_reply(raw, message),
         MessageKind::Snapshot => check_snapshot(raw, state, message),
         MessageKind::TimeoutNow if raw.raft.leader_id != message.from => {
-            Err(Refused::Contradiction("only the leader hands over"))
+            Err(Refused::Contradiction("leadership transfer from a non-leader"))
         }
         _ => Ok(()),
     }
@@ -89,7 +97,7 @@ fn check_shape(message: &RaftMessage) -> Result<(), Refused> {
         return Err(Refused::Shape("snapshot"));
     }
     if (log_term > term || commit_term > term) && message.kind != MessageKind::VoteReply {
-        return Err(Refused::Shape("a term of the future"));
+        return Err(Refused::Shape("a log term above the message's term"));
     }
     let context: &[u8] = &message.context;
     let context_fits = match message.kind {
@@ -113,18 +121,18 @@ fn check_append(raw: &RawNode<LogCache>, message: &RaftMessage) -> Result<(), Re
     }
     let log = &raw.raft.raft_log;
     let committed = log.committed;
-    // A leader holds what was committed, so at that index or later its term is not older; the
-    // library looks for a conflict downwards until it finds one, or leaves the log.
-    let settled = log.term(committed).unwrap_or(0);
-    if message.index >= committed && message.log_term < settled {
-        return Err(Refused::Contradiction("the leader lacks what is committed"));
+    // A leader has every committed entry, so its terms from the commit index on cannot be older.
+    // Otherwise the library would search backwards for the conflict and run off the log.
+    let committed_term = log.term(committed).unwrap_or(0);
+    if message.index >= committed && message.log_term < committed_term {
+        return Err(Refused::Contradiction("the leader lacks committed entries"));
     }
     Ok(())
 }
 
 fn check_heartbeat(raw: &RawNode<LogCache>, message: &RaftMessage) -> Result<(), Refused> {
     if message.commit > raw.raft.raft_log.last_index() {
-        return Err(Refused::Forgotten);
+        return Err(Refused::LogRolledBack);
     }
     Ok(())
 }
@@ -137,7 +145,7 @@ fn check_reply(raw: &RawNode<LogCache>, message: &RaftMessage) -> Result<(), Ref
     let numbers = [message.index, message.commit, message.reject_hint];
     let beyond = if message.reject { &numbers[1..] } else { &numbers[..] };
     if beyond.iter().any(|n| *n > last) {
-        return Err(Refused::Contradiction("acknowledges what was never sent"));
+        return Err(Refused::Contradiction("acknowledgement beyond the end of the log"));
     }
     Ok(())
 }
@@ -152,14 +160,14 @@ fn check_snapshot(
         return Err(Refused::Shape("snapshot position"));
     }
     if !snapshot.includes(PeerId(raw.raft.id)) {
-        return Err(Refused::Shape("a snapshot for others"));
+        return Err(Refused::Shape("the snapshot excludes the recipient"));
     }
     let log = &raw.raft.raft_log;
     if snapshot.at.index < log.committed {
         return Ok(());
     }
     if snapshot.at.term < log.term(log.committed).unwrap_or(0) {
-        return Err(Refused::Contradiction("the leader lacks what is committed"));
+        return Err(Refused::Contradiction("the leader lacks committed entries"));
     }
     let taken = ClusterState::decode(&snapshot.state).map_err(|error| {
         match error.is_unsupported_version() {
@@ -171,7 +179,7 @@ fn check_snapshot(
         return Err(Refused::Shape("snapshot and its state differ"));
     }
     if !taken.voters().voters.is_disjoint(&taken.voters().learners) {
-        return Err(Refused::Shape("a voter that learns"));
+        return Err(Refused::Shape("a peer is both voter and learner"));
     }
     if state.is_some_and(|own| own.cluster_id() != taken.cluster_id()) {
         return Err(Refused::Contradiction("another cluster"));

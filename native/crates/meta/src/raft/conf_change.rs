@@ -1,11 +1,13 @@
-//! Membership entries as the library stores them: a protobuf `ConfChangeV2` with one change.
+//! Converts membership changes to and from the form in which raft-rs stores them: a protobuf
+//! `ConfChangeV2` with one change.
 //!
 //! ```text
 //! 12 len                changes[0], length below 128
-//!    08 type            1 remove, 2 add learner; left out for 0, add voter
+//!    08 type            1 remove, 2 add learner; omitted for 0, add voter
 //!    10 varint          peer, never 0
 //! ```
-//! Nothing else is read: these bytes come from our own library, never from the network.
+//! No other form is parsed, because these bytes come only from the local library and never from the
+//! network.
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 use shoal_types::PeerId;
@@ -47,7 +49,7 @@ pub fn to_bytes(change: ConfChange) -> Vec<u8> {
     bytes
 }
 
-/// `None`: not one change in exactly the form above.
+/// Returns `None` unless `bytes` is exactly one change in the canonical form.
 pub fn from_bytes(bytes: &[u8]) -> Option<ConfChange> {
     let [0x12, length, inner @ ..] = bytes else { return None };
     let (kind, varint) = match inner {
@@ -56,8 +58,8 @@ pub fn from_bytes(bytes: &[u8]) -> Option<ConfChange> {
         _ => return None,
     };
     let (last, high) = varint.split_last()?;
-    let whole = *length as usize == inner.len() && high.iter().all(|b| b & 0x80 != 0);
-    if !whole || last & 0x80 != 0 || varint.len() > 9 || *last == 0 {
+    let is_complete = *length as usize == inner.len() && high.iter().all(|b| b & 0x80 != 0);
+    if !is_complete || last & 0x80 != 0 || varint.len() > 9 || *last == 0 {
         return None;
     }
     let peer = varint.iter().rev().fold(0u64, |value, b| value << 7 | u64::from(b & 0x7f));
@@ -74,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_form_only() {
+    fn only_the_canonical_form_is_accepted() {
         for peer in [1, 127, 128, 300, 1 << 40].map(PeerId) {
             for change in [
                 ConfChange::AddVoter { peer },

@@ -1,23 +1,28 @@
-//! What a member of the consensus is set up with.
+//! The configuration of a Raft node.
 
 use shoal_types::PeerId;
 
+/// The timing and compaction settings of a Raft node.
 #[derive(Clone, Copy, Debug)]
 pub struct RaftConfig {
+    /// The ID of this peer.
     pub peer: PeerId,
-    /// Ticks without a leader before an election begins; up to twice as many, by a hash.
+    /// The minimum election timeout. The actual timeout is below twice this.
     pub election_ticks: usize,
+    /// The interval between a leader's heartbeats.
     pub heartbeat_ticks: usize,
-    /// For the election time-outs alone; equal seeds give equal runs.
+    /// Seeds the election timeouts, so that equal seeds give equal runs.
     pub seed: u64,
-    /// Applied entries in the log that make it worth a snapshot, and those kept behind one.
+    /// The number of entries applied since the last snapshot that triggers compaction.
     pub compact_entries: u64,
+    /// The number of applied entries that remain after a compaction by count.
     pub keep_entries: u64,
-    /// Bytes of entries that make it worth a snapshot.
+    /// The total size of entry data that triggers compaction.
     pub compact_bytes: usize,
 }
 
 impl RaftConfig {
+    /// Returns the production defaults.
     pub fn new(peer: PeerId, seed: u64) -> Self {
         Self {
             peer,

@@ -1,4 +1,4 @@
-//! The election time-out, drawn from turns and a hash instead of the library's random number, so that equal seeds
+//! Deterministic election timeouts. They replace the library's random ones, so that equal seeds
 //! give equal runs.
 
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use raft::StateRole;
 use shoal_types::PeerId;
 
-/// Whose time-out it is.
+/// The inputs that determine one peer's election timeout.
 #[derive(Clone, Copy, Debug)]
 pub struct Elector<'a> {
     pub seed: u64,
@@ -15,26 +15,30 @@ pub struct Elector<'a> {
 }
 
 impl Elector<'_> {
-    /// Ticks without a leader, in `min..2 * min`. TWO WHO BEGIN TOGETHER SPLIT THE VOTES, and all wait for a second
-    /// election: so the first one comes by turns. Whoever has to try again does so at random, or it might meet
-    /// the same rival each time.
+    /// Returns the election timeout in ticks, in `min..2 * min`.
+    ///
+    /// Two peers that campaign together split the vote and force a second election, so followers
+    /// are staggered by rank. Retries use a hash instead, or the same two candidates could collide
+    /// every time.
     pub fn timeout_ticks(&self, term: u64, role: StateRole, min: usize) -> usize {
         match role {
-            StateRole::Follower => self.in_turn(term, min),
-            StateRole::PreCandidate => min + self.random(term, 2, min),
-            StateRole::Candidate => min + self.random(term, 3, min),
-            StateRole::Leader => min + self.random(term, 4, min),
+            StateRole::Follower => self.staggered(term, min),
+            StateRole::PreCandidate => min + self.hashed(term, 2, min),
+            StateRole::Candidate => min + self.hashed(term, 3, min),
+            StateRole::Leader => min + self.hashed(term, 4, min),
         }
     }
 
-    /// Never at the first possible tick: it may not have come for the others yet, who then count on the leader.
-    fn in_turn(&self, term: u64, min: usize) -> usize {
+    /// Spreads the voters over the range, in an order that rotates with the term. The result is
+    /// never `min`, because the other voters might then still consider the leader alive and reject
+    /// the vote.
+    fn staggered(&self, term: u64, min: usize) -> usize {
         let count = self.voters.len().max(1);
-        let turn = (self.voters.range(..self.peer).count() + term as usize % count) % count;
-        min + 1 + turn * (min - 1) / count
+        let rank = (self.voters.range(..self.peer).count() + term as usize % count) % count;
+        min + 1 + rank * (min - 1) / count
     }
 
-    fn random(&self, term: u64, role: u64, below: usize) -> usize {
+    fn hashed(&self, term: u64, role: u64, below: usize) -> usize {
         let mixed = [self.seed, self.peer.0, term, role].into_iter().fold(0u64, mix);
         (mixed % below as u64) as usize
     }
@@ -52,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_voters_begin_together_and_each_is_first_in_its_term() {
+    fn voters_have_distinct_timeouts_and_each_is_first_in_some_term() {
         for count in 1..=7 {
             let voters: BTreeSet<PeerId> = (1..=count).map(|id| PeerId(id * 3)).collect();
             let mut first = BTreeSet::new();

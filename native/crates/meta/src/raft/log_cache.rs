@@ -1,5 +1,5 @@
-//! The log as the library reads it: in memory, from the newest retained entry on. What is durable
-//! is the log store's business, before the library hears of it.
+//! The in-memory copy of the log that raft-rs reads through its `Storage` trait. Entries reach the
+//! log store, and become durable, before they are added here.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -15,17 +15,17 @@ use crate::state::Voters;
 #[derive(Debug)]
 pub struct LogCache {
     pub hard_state: HardState,
-    /// Membership as of the applied index with which the library starts. NEVER THE NEWEST ONE: the
-    /// library applies the later changes again.
+    /// The membership as of the applied index at which the library starts. It must not be a later
+    /// one, because the library applies the later changes again.
     voters: Voters,
-    /// The entry before the first one.
+    /// The position that precedes the first of `entries`.
     start: Position,
     entries: VecDeque<Entry>,
-    /// Bytes of the entries' data.
+    /// The total size of the entries' data.
     bytes: usize,
-    /// To be sent to a peer that is too far behind for entries.
+    /// A snapshot for peers that are too far behind to catch up from entries.
     snapshot: Option<Snapshot>,
-    /// The library asked for a snapshot that is not there: make one.
+    /// Set when the library asks for a snapshot and there is no suitable one.
     wanted: Cell<bool>,
 }
 
@@ -63,7 +63,10 @@ impl LogCache {
 
     pub fn append(&mut self, entries: impl IntoIterator<Item = Entry>) {
         for entry in entries {
-            assert!(entry.index > self.start.index && entry.index <= self.last() + 1, "a gap");
+            assert!(
+                entry.index > self.start.index && entry.index <= self.last() + 1,
+                "a gap in the log"
+            );
             while self.last() >= entry.index {
                 let dropped = self.entries.pop_back().expect("not empty");
                 self.bytes -= dropped.data.len();
@@ -73,14 +76,14 @@ impl LogCache {
         }
     }
 
-    /// The log begins anew after `at`.
+    /// Discards all entries, so that the log continues after `at`.
     pub fn reset(&mut self, at: Position, voters: Voters) {
         (self.start, self.bytes, self.voters) = (at, 0, voters);
         self.entries.clear();
         self.snapshot = None;
     }
 
-    /// Forgets entries up to `index`.
+    /// Discards the entries up to and including `index`.
     pub fn drop_until(&mut self, index: u64) {
         while self.start.index < index {
             let entry = self.entries.pop_front().expect("dropped entries exist");
@@ -94,8 +97,8 @@ impl LogCache {
         Some(Position { index, term })
     }
 
-    /// Entries after `index`, at least one, further ones up to `bytes_max` of data; `None` if they
-    /// are gone.
+    /// Returns the entries in `index + 1..=until`, limited to `bytes_max` of data but always
+    /// including the first. Returns `None` if they were compacted.
     pub fn after(&self, index: u64, until: u64, bytes_max: usize) -> Option<Vec<LogEntry>> {
         let skip = index.checked_sub(self.start.index)? as usize;
         let mut bytes = 0;
@@ -169,8 +172,8 @@ impl Storage for LogCache {
         Ok(self.last())
     }
 
-    /// A SNAPSHOT WITHOUT ITS RECEIVER AMONG THE MEMBERS WOULD BE IGNORED FOR EVER: one that is too
-    /// old for that, or for the entries which must follow it, is made anew.
+    /// Requests a new snapshot if the cached one is older than the retained entries or does not
+    /// list the recipient as a member. The recipient would ignore the latter forever.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<eraftpb::Snapshot> {
         let fits = |s: &&Snapshot| {
             s.at.index >= request_index.max(self.start.index) && s.includes(PeerId(to))

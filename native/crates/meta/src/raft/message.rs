@@ -1,4 +1,5 @@
-//! Consensus messages on the wire: own types, own little-endian codec.
+//! The wire format of Raft messages, and their conversion to and from the types of raft-rs
+//! (`docs/internals/formats/meta.md`, section 5).
 
 use raft::eraftpb::{self, ConfState, Entry, EntryType, MessageType};
 use shoal_types::PeerId;
@@ -9,52 +10,83 @@ use crate::log_store::{LogEntry, Payload, Position, Snapshot};
 use crate::state::Voters;
 use bytes::Bytes;
 
-/// A snapshot may be large; everything else is far below.
+/// The maximum size of an encoded message. Only snapshots come close to it.
 pub const MESSAGE_BYTES_MAX: usize = 1 << 30;
-/// A read's context is a u64.
+/// The context is either a `u64` that identifies a read or the library's marker for a leadership
+/// transfer.
 const CONTEXT_BYTES_MAX: usize = 16;
 
+/// The kinds of Raft message that peers exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageKind {
+    /// AppendEntries: replicates log entries.
     Append,
+    /// Accepts or rejects an `Append`.
     AppendReply,
+    /// RequestVote: asks for a vote in an election.
     Vote,
+    /// Grants or rejects a vote.
     VoteReply,
+    /// Asks whether an election could succeed, without raising the term.
     PreVote,
+    /// Grants or rejects a pre-vote.
     PreVoteReply,
+    /// Asserts leadership, and may carry the context of a read.
     Heartbeat,
+    /// Acknowledges a heartbeat.
     HeartbeatReply,
+    /// InstallSnapshot: sends the whole state.
     Snapshot,
+    /// Makes the recipient campaign immediately, to transfer leadership.
     TimeoutNow,
 }
 
-/// One version byte, then the fields in this order.
+/// A Raft message, with the fields of `eraftpb::Message`. It is encoded as one version byte
+/// followed by the fields in this order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftMessage {
+    /// Determines which of the other fields are used.
     pub kind: MessageKind,
+    /// The ID of the sending peer.
     pub from: u64,
+    /// The ID of the receiving peer.
     pub to: u64,
+    /// The sender's term, or the proposed term in a pre-vote.
     pub term: u64,
+    /// The term of the entry at `index`; in a rejected append, of the entry at `reject_hint`.
     pub log_term: u64,
+    /// The index before `entries`, the acknowledged index, or a candidate's last index.
     pub index: u64,
+    /// The commit index that the sender reports.
     pub commit: u64,
+    /// The term of the entry at `commit`, in vote messages.
     pub commit_term: u64,
+    /// Whether a reply rejects the request.
     pub reject: bool,
+    /// In a rejected append, the last index at which the logs may match.
     pub reject_hint: u64,
+    /// Identifies a read, or marks the election of a leadership transfer.
     pub context: Bytes,
+    /// The entries of an `Append`.
     pub entries: Vec<LogEntry>,
+    /// The payload of a `Snapshot`.
     pub snapshot: Option<Snapshot>,
 }
 
 const VERSION: u8 = 1;
 
 impl RaftMessage {
+    /// Encodes the message with its version byte.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
         self.put(&mut out);
         out
     }
 
+    /// Decodes the output of [`Self::encode`].
+    ///
+    /// # Errors
+    /// If the bytes are malformed, exceed [`MESSAGE_BYTES_MAX`] or have another version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() > MESSAGE_BYTES_MAX {
             let (value, max) = (bytes.len() as u64, MESSAGE_BYTES_MAX as u64);
@@ -74,7 +106,7 @@ impl RaftMessage {
         Ok(message)
     }
 
-    /// `None`: a message that stays inside a node.
+    /// Returns `None` for message types that are internal to a node.
     pub(super) fn from_library(message: &eraftpb::Message) -> Option<Self> {
         Some(Self {
             kind: kind_from(message.get_msg_type())?,
@@ -129,7 +161,7 @@ pub(super) fn entry_to_library(entry: &LogEntry) -> Entry {
     out
 }
 
-/// Entries in the library were put there by us: another form is a bug.
+/// Panics on a malformed entry, because only this module puts entries into the library.
 pub(super) fn entry_from_library(entry: &Entry) -> LogEntry {
     let payload = match entry.get_entry_type() {
         EntryType::EntryNormal if entry.data.is_empty() => Payload::Empty,
@@ -138,7 +170,7 @@ pub(super) fn entry_from_library(entry: &Entry) -> LogEntry {
         }
         EntryType::EntryConfChangeV2 => {
             let change = conf_change::from_bytes(&entry.data);
-            Payload::Conf { change: change.expect("one canonical change, proposed by us") }
+            Payload::Conf { change: change.expect("only canonical changes are proposed") }
         }
         EntryType::EntryConfChange => unreachable!("never proposed"),
     };

@@ -1,9 +1,10 @@
-//! Consensus: the Raft library behind our own trait, codec and gate.
+//! Raft consensus: a sans-IO wrapper around raft-rs that owns the log and the cluster state. The
+//! service feeds it ticks, messages and proposals, and receives messages, applied commands and
+//! confirmed reads.
 //!
-//! Sans-IO: ticks, messages and proposals in; messages, applied commands and confirmed reads out.
-//! The library is never shown a byte from the network: messages have an own codec, and `admit`
-//! refuses whatever an honest peer would not send now. If it panics all the same, it is dropped
-//! and built anew from what is durable; the cluster state is not inside it.
+//! The library never parses bytes from the network. Messages use this crate's codec, and `admit`
+//! drops those that a correct peer could not have sent. If the library panics regardless, it is
+//! rebuilt from the durable log; the cluster state is kept outside it.
 
 mod admit;
 mod conf_change;
@@ -20,17 +21,7 @@ pub use admit::Refused;
 pub use config::RaftConfig;
 pub use message::{MESSAGE_BYTES_MAX, MessageKind, RaftMessage};
 pub use node::{AppliedEntry, Effects, Fatal, NotProposed, RaftNode};
-pub use node::{found, known_state, refound};
+pub use node::{bootstrap, bootstrap_recovered, committed_state};
 
 #[cfg(test)]
-mod chaos;
-#[cfg(test)]
-mod churn;
-#[cfg(test)]
-pub(crate) mod cluster_fixture;
-#[cfg(test)]
-pub(crate) use cluster_fixture as test_world;
-#[cfg(test)]
-mod hostile_tests;
-#[cfg(test)]
-mod tests;
+pub(crate) mod tests;

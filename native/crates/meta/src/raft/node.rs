@@ -1,7 +1,6 @@
-//! One voter (or learner): consensus and the cluster state that it drives.
+//! A Raft member (voter or learner), together with the cluster state that it replicates.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use raft::{RawNode, StateRole};
 use shoal_types::PeerId;
@@ -20,141 +19,158 @@ use crate::log_store::{
 };
 use crate::state::{ClusterState, ConfChange, Outcome, Proposal};
 
-/// Entries by which a learner may be behind when it becomes a voter.
+/// The number of entries by which a learner may lag when it is promoted.
 const PROMOTE_LAG_MAX: u64 = 256;
 
-/// Terms that lost voters may have been ahead.
+/// An upper bound on how far lost voters may have advanced the term.
 const TERM_JUMP: u64 = 1 << 20;
 
-/// The process cannot go on. Never skipped, never retried.
-#[derive(Debug)]
+/// An error after which the process must stop. It must be neither ignored nor retried.
+#[derive(Debug, thiserror::Error)]
 pub enum Fatal {
-    Log(LogError),
-    /// A committed entry that this version does not know: it must be upgraded first.
+    /// The Raft log failed.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// A committed entry cannot be decoded, so this peer must be upgraded.
+    #[error("entry {index} holds a command of a newer version ({error}); upgrade this peer")]
     UnknownCommand {
+        /// The log index of the entry.
         index: u64,
+        /// The decoder's error.
         error: DecodeError,
     },
+    /// A snapshot of the cluster state cannot be decoded.
+    #[error("the snapshot of the cluster state is unreadable: {0}")]
     Snapshot(DecodeError),
-    /// The cluster is at a level that this version does not run.
+    /// The cluster uses a level or snapshot version that this program does not support.
+    #[error("the cluster state is of a newer version ({0}); upgrade this peer")]
     Newer(DecodeError),
+    /// raft-rs cannot be initialized from the log, for the given reason.
+    #[error("failed to initialize Raft: {0}")]
     Library(String),
-    /// The log of the only voter is damaged: as far as is known, nobody else could decide in its place.
-    Alone(LogError),
+    /// The log is damaged, and this peer knows of no other voter.
+    #[error(
+        "{0}, and this peer knows of no other voter; recover the cluster on another peer \
+         (shoal cluster recover) or from the disks (shoal cluster recover --from-disks)"
+    )]
+    SoleVoterLogDamaged(LogError),
 }
 
-impl fmt::Display for Fatal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Log(error) => error.fmt(f),
-            Self::UnknownCommand { index, error } => write!(
-                f,
-                "entry {index} holds a command of a newer version ({error}); upgrade this peer"
-            ),
-            Self::Newer(error) => {
-                write!(f, "the cluster's state is of a newer version ({error}); upgrade this peer")
-            }
-            Self::Snapshot(error) => write!(f, "the state's snapshot is unreadable: {error}"),
-            Self::Alone(error) => write!(
-                f,
-                "{error}, and this peer knows of nobody else who votes: go on from another peer (there: shoal cluster recover), \
-                 or from the disks (shoal cluster recover --from-disks)"
-            ),
-            Self::Library(what) => write!(f, "consensus cannot be built: {what}"),
-        }
-    }
-}
-
-impl std::error::Error for Fatal {}
-
-impl From<LogError> for Fatal {
-    fn from(error: LogError) -> Self {
-        Self::Log(error)
-    }
-}
-
-/// Nothing was proposed.
+/// The reason why a request was not added to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotProposed {
+    /// This node is not the leader.
     NotLeader {
+        /// The current leader, if it is known.
         leader: Option<PeerId>,
     },
-    /// Leadership is moving, or too much is in flight. Try again.
+    /// Leadership is changing, or too much is uncommitted. The caller should retry.
     Busy,
+    /// The proposal exceeds the size limit.
     TooLarge {
+        /// Its encoded size.
         bytes: usize,
     },
-    /// Membership: not possible now (unknown peer, the last voter, the leader itself).
+    /// The membership change is not possible now, for example because the peer is unknown, has not
+    /// caught up, or is the last voter or the leader.
     NotAllowed,
 }
 
-/// What is to be done; everything it rests on is durable.
+/// The output of [`RaftNode::ready`]. Everything that it depends on is already durable.
 #[derive(Debug, Default)]
 pub struct Effects {
+    /// Encoded messages and their recipients.
     pub send: Vec<(PeerId, Vec<u8>)>,
+    /// The proposals that were applied, in log order.
     pub applied: Vec<AppliedEntry>,
-    /// Contexts of reads that the state may answer now.
+    /// The contexts of the reads that may now be served from the state.
     pub reads: Vec<u64>,
-    /// The state was replaced by a leader's snapshot.
+    /// Whether a snapshot from the leader replaced the state.
     pub installed: bool,
 }
 
+/// The result of applying one proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppliedEntry {
+    /// The log index of the entry.
     pub index: u64,
+    /// The ID of the proposal.
     pub proposal: ProposalId,
+    /// What the state machine returned.
     pub outcome: Outcome,
 }
 
+/// A Raft member that persists its log in `S`. After every input, call [`Self::ready`] and act on
+/// the result.
+///
+/// # Errors
+/// Methods return [`Fatal`] if the log fails, or if the log or the cluster uses an unsupported
+/// version.
 pub struct RaftNode<S> {
     pub(super) config: RaftConfig,
     pub(super) raw: RawNode<LogCache>,
     pub(super) log: S,
-    /// None: a joiner that waits for its first snapshot.
+    /// `None` while a joining peer waits for its first snapshot.
     pub(super) state: Option<ClusterState>,
     pub(super) snapshot_index: u64,
     pub(super) reads: PendingReads,
     pub(super) effects: Effects,
     pub(super) ticks: u64,
-    /// When a snapshot was sent to whom, in ticks.
+    /// The recipient of each outstanding snapshot, and the tick at which it was sent.
     pub(super) snapshots_sent: Vec<(u64, u64)>,
     pub(super) panics: u64,
     pub(super) refused: u64,
-    /// What the log holds is of an incarnation that is over, until a snapshot replaces it.
-    pub(super) begins_anew: bool,
+    /// Whether the stored log belongs to an earlier incarnation and must be ignored until a
+    /// snapshot replaces it.
+    pub(super) ignores_old_log: bool,
 }
 
-/// Begins a cluster: voter 1 has a snapshot and an empty log.
-pub fn found(log: &mut impl LogStore, state: &ClusterState) -> Result<(), LogError> {
+/// Writes the initial log of a new cluster: a snapshot of `state` and no entries.
+///
+/// # Errors
+/// If writing the log fails.
+///
+/// # Panics
+/// If `state` is not a genesis state.
+pub fn bootstrap(log: &mut impl LogStore, state: &ClusterState) -> Result<(), LogError> {
     let at = Position { index: ClusterState::GENESIS_INDEX, term: 1 };
     assert_eq!(state.index(), at.index, "a cluster begins with its genesis");
     let snapshot = Snapshot { at, voters: state.voters().clone(), state: state.encode().into() };
     log.replace(&snapshot, HardState { term: 1, vote: 0, commit: at.index }, at, &[])
 }
 
-/// Begins the next incarnation of a cluster: what this log promised to the one before is given up.
-pub fn refound(log: &mut impl LogStore, state: &ClusterState, term: u64) -> Result<(), LogError> {
+/// Replaces the log with a snapshot of the recovered `state`, which discards all promises made in
+/// the previous incarnation. `term` is the last term that this peer has seen.
+///
+/// # Errors
+/// If the log cannot be loaded, or if the new snapshot was not written.
+pub fn bootstrap_recovered(
+    log: &mut impl LogStore,
+    state: &ClusterState,
+    term: u64,
+) -> Result<(), LogError> {
     let at = Position { index: state.index(), term: term + TERM_JUMP };
     let snapshot = Snapshot { at, voters: state.voters().clone(), state: state.encode().into() };
     let hard_state = HardState { term: at.term, vote: 0, commit: at.index };
-    // Where there was no log, one begins: a snapshot without any would look like one that was lost.
+    // Create a log if there is none, because a snapshot without a log would look like a lost log.
     log.load()?;
     match log.replace(&snapshot, hard_state, at, &[]) {
-        // THE SNAPSHOT COUNTS BY ITSELF: the next start gives the older log up for it.
-        Err(_) if log.glance().snapshot.is_some_and(|found| found.at == at) => Ok(()),
+        // The snapshot alone completes the recovery, because the next start discards the older log.
+        Err(_) if log.peek().snapshot.is_some_and(|found| found.at == at) => Ok(()),
         done => done,
     }
 }
 
-/// What a log shows to somebody who only follows.
-pub fn known_state(found: &Recovered) -> Option<ClusterState> {
-    let mut state = ClusterState::decode(&found.snapshot.as_ref()?.state).ok()?;
-    let decided = state.index() + 1..=found.hard_state.commit;
-    go_on(&mut state, found.entries.iter().filter(|e| decided.contains(&e.index)).cloned());
+/// Rebuilds the committed state from the contents of a log, for a peer that can only follow.
+/// Returns `None` if there is no readable snapshot.
+pub fn committed_state(log: &Recovered) -> Option<ClusterState> {
+    let mut state = ClusterState::decode(&log.snapshot.as_ref()?.state).ok()?;
+    let committed = state.index() + 1..=log.hard_state.commit;
+    replay(&mut state, log.entries.iter().filter(|e| committed.contains(&e.index)).cloned());
     Some(state)
 }
 
-fn go_on(state: &mut ClusterState, entries: impl IntoIterator<Item = LogEntry>) {
+fn replay(state: &mut ClusterState, entries: impl IntoIterator<Item = LogEntry>) {
     for LogEntry { index, payload, .. } in entries {
         match payload {
             Payload::Empty => state.apply_empty(index),
@@ -167,28 +183,30 @@ fn go_on(state: &mut ClusterState, entries: impl IntoIterator<Item = LogEntry>) 
     }
 }
 
-/// No entries and no members: only what was voted, and when.
+/// Keeps only the term and the vote, and drops the entries and the membership.
 fn vote_of(recovered: Recovered) -> Recovered {
     let hard_state = HardState { commit: 0, ..recovered.hard_state };
     Recovered { hard_state, ..Recovered::default() }
 }
 
 impl<S: LogStore> RaftNode<S> {
-    /// From what is durable; an empty log makes a joiner.
+    /// Loads `log` and starts from it. With an empty log, the node waits for a snapshot.
     pub fn open(config: RaftConfig, mut log: S) -> Result<Self, Fatal> {
         let recovered = log.load()?;
         Self::resume(config, log, recovered)
     }
 
-    /// From what `log` has just loaded.
+    /// Starts from `recovered`, which `log` has just loaded.
     pub fn resume(config: RaftConfig, log: S, recovered: Recovered) -> Result<Self, Fatal> {
         Self::begin(config, log, recovered, false)
     }
 
-    /// A joiner, though the log is full: all it holds is of an incarnation that is over. IT STAYS THERE
-    /// until the new one's snapshot takes its place at once; a crash before that makes this peer a
-    /// voter that comes back late, as before.
-    pub fn open_anew(config: RaftConfig, mut log: S) -> Result<Self, Fatal> {
+    /// Starts as a joining peer although the log is not empty, because its contents belong to an
+    /// earlier incarnation.
+    ///
+    /// The old log stays on disk until the new incarnation's snapshot replaces it atomically. After
+    /// a crash before that, this peer is again simply an old voter that returns late.
+    pub fn open_as_joiner(config: RaftConfig, mut log: S) -> Result<Self, Fatal> {
         let recovered = vote_of(log.load()?);
         Self::begin(config, log, recovered, true)
     }
@@ -197,7 +215,7 @@ impl<S: LogStore> RaftNode<S> {
         config: RaftConfig,
         log: S,
         recovered: Recovered,
-        begins_anew: bool,
+        ignores_old_log: bool,
     ) -> Result<Self, Fatal> {
         let state = recovered.snapshot.as_ref().map(|s| ClusterState::decode(&s.state));
         let state = state.transpose().map_err(Fatal::Snapshot)?;
@@ -218,95 +236,104 @@ impl<S: LogStore> RaftNode<S> {
             snapshots_sent: Vec::new(),
             panics: 0,
             refused: 0,
-            begins_anew,
+            ignores_old_log,
         };
         node.set_election_timeout();
         Ok(node)
     }
 
-    /// What is durable, as far as it counts.
+    /// Loads the log, ignoring the contents of an earlier incarnation.
     pub(super) fn durable(&mut self) -> Result<Recovered, LogError> {
         let recovered = self.log.load()?;
-        Ok(if self.begins_anew { vote_of(recovered) } else { recovered })
+        Ok(if self.ignores_old_log { vote_of(recovered) } else { recovered })
     }
 
-    /// What its log promised, and who votes by it, is over.
-    pub fn is_of_before(&self, incarnation: u32) -> bool {
+    /// Returns whether the node's state predates `incarnation`, which makes its promises and its
+    /// membership obsolete.
+    pub fn predates_incarnation(&self, incarnation: u32) -> bool {
         self.state.as_ref().is_some_and(|state| state.incarnation() < incarnation)
     }
 
+    /// Returns the ID of this peer.
     pub fn peer(&self) -> PeerId {
         self.config.peer
     }
 
+    /// Returns the applied state, or `None` while the node waits for its first snapshot.
     pub fn state(&self) -> Option<&ClusterState> {
         self.state.as_ref()
     }
 
+    /// Returns whether this node is the Raft leader. See also [`Self::is_established_leader`].
     pub fn is_leader(&self) -> bool {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// Asks for votes, or whether it would get them.
+    /// Returns whether this node is requesting votes or pre-votes.
     #[cfg(test)]
     pub fn is_candidate(&self) -> bool {
         matches!(self.raw.raft.state, StateRole::Candidate | StateRole::PreCandidate)
     }
 
-    /// Leader, and an entry of its own term is applied: everything earlier leaders may have
-    /// promised is decided and known here.
-    pub fn is_settled_leader(&self) -> bool {
+    /// Returns whether this node is the leader and has applied an entry of its own term. Its state
+    /// then includes everything that earlier leaders committed.
+    pub fn is_established_leader(&self) -> bool {
         let applied = self.state.as_ref().map_or(0, ClusterState::index);
         self.is_leader()
             && self.raw.store().position(applied).is_some_and(|p| p.term == self.raw.raft.term)
     }
 
+    /// Returns the leader of the current term, if it is known.
     pub fn leader(&self) -> Option<PeerId> {
         Some(self.raw.raft.leader_id).filter(|id| *id != 0).map(PeerId)
     }
 
-    /// Nothing was ever promised here: a joiner's log, or one that was just made.
+    /// Returns whether the node has never made a promise: it has no state and has seen no term.
     pub fn is_blank(&self) -> bool {
         self.state.is_none() && self.term() == 0
     }
 
+    /// Returns the current Raft term.
     pub fn term(&self) -> u64 {
         self.raw.raft.term
     }
 
+    /// Returns the commit index.
     pub fn committed(&self) -> u64 {
         self.raw.raft.raft_log.committed
     }
 
+    /// Returns whether the node is a voter according to its own membership.
     pub fn is_voter(&self) -> bool {
         self.raw.raft.promotable()
     }
 
-    /// Times the library was built anew after a panic; messages that the gate refused.
+    /// Returns the number of library panics and the number of dropped messages.
     pub fn incidents(&self) -> (u64, u64) {
         (self.panics, self.refused)
     }
 
-    /// How far behind the leader's log a member's is; `None` unless leading.
+    /// Returns the number of entries that `peer` is behind, or `None` unless this node is the
+    /// leader and `peer` is a member.
     pub fn lag_of(&self, peer: PeerId) -> Option<u64> {
         let progress = self.raw.raft.prs().get(peer.0).filter(|_| self.is_leader())?;
         Some(self.raw.raft.raft_log.last_index().saturating_sub(progress.matched))
     }
 
-    /// A learner that holds (nearly) the whole log.
+    /// Returns whether `peer` is a learner that may be promoted.
     pub fn has_caught_up(&self, peer: PeerId) -> bool {
         let learns = self.state.as_ref().is_some_and(|s| s.voters().learners.contains(&peer));
-        learns && self.is_close(peer)
+        learns && self.is_up_to_date(peer)
     }
 
-    /// It holds (nearly) the whole log, as this leader knows.
-    pub fn is_close(&self, peer: PeerId) -> bool {
+    /// Returns whether this node is the leader and knows that `peer` has nearly the whole log.
+    pub fn is_up_to_date(&self, peer: PeerId) -> bool {
         let matched = self.raw.raft.prs().get(peer.0).map_or(0, |progress| progress.matched);
         matched > 0 && self.lag_of(peer).is_some_and(|lag| lag <= PROMOTE_LAG_MAX)
     }
 
-    /// With which tick it does something by itself: a leader's next heartbeat, or an election; 1: the next.
-    pub fn quiet_ticks(&self) -> u64 {
+    /// Returns the number of ticks, at least 1, until the next heartbeat or election timeout.
+    pub fn ticks_until_due(&self) -> u64 {
         let raft = &self.raw.raft;
         let (elapsed, after) = match self.is_leader() {
             true => (raft.heartbeat_elapsed(), raft.heartbeat_timeout()),
@@ -315,28 +342,31 @@ impl<S: LogStore> RaftNode<S> {
         if self.ticks == 0 { 1 } else { after.saturating_sub(elapsed).max(1) as u64 }
     }
 
+    /// Advances the Raft clock by one tick.
     pub fn tick(&mut self) -> Result<(), Fatal> {
         self.ticks += 1;
-        if self.ticks == 1 && self.votes_alone() {
-            // Nobody else could lead: no need to wait for a silence.
+        if self.ticks == 1 && self.is_sole_voter() {
+            // A sole voter need not wait for an election timeout.
             self.call(|raw| drop(raw.campaign()))?;
         }
         self.call(|raw| raw.tick())?;
         self.retry_snapshots()
     }
 
-    fn votes_alone(&self) -> bool {
+    fn is_sole_voter(&self) -> bool {
         let voters = self.state.as_ref().map(|state| &state.voters().voters);
         self.is_voter() && voters.is_some_and(|voters| voters.len() == 1)
     }
 
-    /// A message of `peer`, as its connection proves.
+    /// Processes an encoded message from the authenticated `peer`. The inner error means that the
+    /// message was dropped.
     pub fn step(&mut self, peer: PeerId, bytes: &[u8]) -> Result<Result<(), Refused>, Fatal> {
-        self.step_known(peer, bytes, None)
+        self.step_with_newer_state(peer, bytes, None)
     }
 
-    /// `newer`: a state from elsewhere that may know peers which joined since this log ends.
-    pub fn step_known(
+    /// Like [`Self::step`], but also accepts messages from the peers in `newer`, a more recent
+    /// state that may list peers which joined after the local log ends.
+    pub fn step_with_newer_state(
         &mut self,
         peer: PeerId,
         bytes: &[u8],
@@ -349,7 +379,8 @@ impl<S: LogStore> RaftNode<S> {
         match admitted {
             Ok(message) => {
                 let message = message.into_library();
-                // What the library itself finds out of place it drops; that is no error of ours.
+                // The library drops messages that it finds out of place, which is not an error
+                // here.
                 self.call(|raw| drop(raw.step(message)))?;
                 Ok(Ok(()))
             }
@@ -361,7 +392,8 @@ impl<S: LogStore> RaftNode<S> {
         }
     }
 
-    /// Only a leader proposes: the library would forward silently, and lose the answer.
+    /// Appends a proposal to the log. Only the leader may propose, because the library would
+    /// forward the proposal silently and lose any failure.
     pub fn propose(&mut self, proposal: &Proposal) -> Result<Result<(), NotProposed>, Fatal> {
         let bytes = match proposal.encode() {
             Ok(bytes) => bytes,
@@ -374,6 +406,8 @@ impl<S: LogStore> RaftNode<S> {
         Ok(if proposed == Some(true) { Ok(()) } else { Err(NotProposed::Busy) })
     }
 
+    /// Appends a membership change to the log. Only the leader may propose, and it cannot remove
+    /// itself.
     pub fn propose_conf_change(
         &mut self,
         change: ConfChange,
@@ -382,15 +416,15 @@ impl<S: LogStore> RaftNode<S> {
             return Ok(Err(error));
         }
         let state = self.state.as_ref().expect("a leader has a state");
-        let known = match change {
-            // One that has no log yet would be a voter that does not vote.
+        let is_eligible = match change {
+            // A peer without the log would count towards the quorum without being able to help.
             ConfChange::AddVoter { peer } => self.has_caught_up(peer),
             ConfChange::AddLearner { peer } => state.peers().contains_key(&peer),
             ConfChange::Remove { .. } => true,
         };
-        // A leader that removes itself must hand over first.
+        // The leader must transfer leadership before it is removed.
         let own = change == ConfChange::Remove { peer: self.config.peer };
-        if !known || own || !state.voters().allows(change) {
+        if !is_eligible || own || !state.voters().allows(change) {
             return Ok(Err(NotProposed::NotAllowed));
         }
         let library = to_library(change);
@@ -398,13 +432,14 @@ impl<S: LogStore> RaftNode<S> {
         Ok(if proposed == Some(true) { Ok(()) } else { Err(NotProposed::Busy) })
     }
 
-    /// A change of the voters is in the log and not applied yet; a second one would be dropped.
+    /// Returns whether a membership change is appended but not yet applied. The library would drop
+    /// a second one.
     pub fn is_changing_voters(&self) -> bool {
         self.raw.raft.has_pending_conf()
     }
 
-    /// Asks for a linearizable read; its context comes back in `Effects::reads`. It may be lost
-    /// with leadership: ask again.
+    /// Starts a linearizable read (ReadIndex), whose `context` later appears in [`Effects::reads`].
+    /// A change of leader can lose the read, so the caller must retry.
     pub fn read_index(&mut self, context: u64) -> Result<Result<(), NotProposed>, Fatal> {
         if let Err(error) = self.check_leader() {
             return Ok(Err(error));
@@ -417,6 +452,7 @@ impl<S: LogStore> RaftNode<S> {
         Ok(Ok(()))
     }
 
+    /// Starts a transfer of leadership to `to`. Does nothing unless this node is the leader.
     pub fn transfer_leadership(&mut self, to: PeerId) -> Result<(), Fatal> {
         if self.is_leader() && to != self.config.peer {
             self.call(|raw| raw.transfer_leader(to.0))?;
@@ -424,38 +460,40 @@ impl<S: LogStore> RaftNode<S> {
         Ok(())
     }
 
-    /// A connection to `peer` broke: what was sent may be lost.
+    /// Reports that the connection to `peer` broke, so that messages may have been lost.
     pub fn unreachable(&mut self, peer: PeerId) -> Result<(), Fatal> {
         self.call(|raw| raw.report_unreachable(peer.0)).map(drop)
     }
 
-    /// Applied entries after `index`, for a follower; `None` if they are gone from the log.
+    /// Returns the applied entries after `index`, limited to about `bytes_max` of data, or `None`
+    /// if they were compacted.
     pub fn applied_after(&self, index: u64, bytes_max: usize) -> Option<Vec<LogEntry>> {
         let applied = self.state.as_ref()?.index();
         self.raw.store().after(index, applied, bytes_max)
     }
 
-    /// Stops taking part; what was promised stays in the log.
+    /// Stops the node and returns its log, which retains all promises.
     pub fn into_log(self) -> S {
         self.log
     }
 
-    /// The state with everything that the log holds, committed or not: a majority that is lost may
-    /// have committed it. `None`, too, if it goes another way than what is known to be `decided`.
-    pub fn state_with_log(&self, decided: Option<&ClusterState>) -> Option<ClusterState> {
+    /// Returns the state with all log entries applied, including uncommitted ones, because a lost
+    /// quorum may have committed them. Returns `None` if there is no state, or if the log diverges
+    /// from `committed`.
+    pub fn state_with_log(&self, committed: Option<&ClusterState>) -> Option<ClusterState> {
         let mut state = self.state.clone()?;
-        if let Some(decided) = decided.filter(|decided| decided.index() > state.index()) {
-            self.go_on_until(&mut state, decided.index())?;
-            if state.encode() != decided.encode() {
+        if let Some(committed) = committed.filter(|committed| committed.index() > state.index()) {
+            self.replay_until(&mut state, committed.index())?;
+            if state.encode() != committed.encode() {
                 return None;
             }
         }
-        self.go_on_until(&mut state, u64::MAX)?;
+        self.replay_until(&mut state, u64::MAX)?;
         Some(state)
     }
 
-    fn go_on_until(&self, state: &mut ClusterState, index: u64) -> Option<()> {
-        go_on(state, self.raw.store().after(state.index(), index, usize::MAX)?);
+    fn replay_until(&self, state: &mut ClusterState, index: u64) -> Option<()> {
+        replay(state, self.raw.store().after(state.index(), index, usize::MAX)?);
         Some(())
     }
 
@@ -466,7 +504,7 @@ impl<S: LogStore> RaftNode<S> {
         }
     }
 
-    /// The library draws a time-out at random wherever its role changes: replace it every time.
+    /// Overrides the random timeout that the library draws on every change of role.
     pub(super) fn set_election_timeout(&mut self) {
         let RaftConfig { seed, peer, election_ticks, .. } = self.config;
         let (none, raft) = (BTreeSet::new(), &mut self.raw.raft);

@@ -1,6 +1,6 @@
-//! The ready loop. THE ORDER IS THE SAFETY ARGUMENT: a snapshot is durable and installed before
-//! later entries are applied; entries and votes are durable before the messages that promise them
-//! are handed out; nothing is applied that is not durable here.
+//! Processes the `Ready` batches of raft-rs. Safety depends on the order of the steps: a snapshot
+//! is durable and installed before later entries are applied, entries and votes are durable before
+//! the messages that acknowledge them are released, and only locally durable entries are applied.
 
 use raft::eraftpb::{Entry, Message};
 use raft::{Ready, StateRole};
@@ -9,12 +9,13 @@ use shoal_types::PeerId;
 use super::conf_change::to_library;
 use super::message::{RaftMessage, conf_state, entry_from_library, snapshot_from_library};
 use super::node::{AppliedEntry, Effects, Fatal, RaftNode};
-use super::rebuild::is_some;
+use super::rebuild::is_present;
 use crate::log_store::{LogEntry, LogStore, Payload, Position, Snapshot};
 use crate::state::{ClusterState, ConfChange, Proposal};
 
 impl<S: LogStore> RaftNode<S> {
-    /// Call after every tick, step, proposal and read; then act on what it gives.
+    /// Persists and applies all pending work, and returns the resulting effects. Call it after
+    /// every tick, message, proposal and read.
     pub fn ready(&mut self) -> Result<Effects, Fatal> {
         while self.call(|raw| raw.has_ready())? == Some(true) {
             let Some(ready) = self.call(|raw| raw.ready())? else { continue };
@@ -31,7 +32,7 @@ impl<S: LogStore> RaftNode<S> {
     fn process(&mut self, mut ready: Ready) -> Result<(), Fatal> {
         let panics = self.panics;
         self.send(ready.take_messages());
-        if is_some(ready.snapshot().get_metadata()) {
+        if is_present(ready.snapshot().get_metadata()) {
             self.install(snapshot_from_library(ready.snapshot()))?;
         }
         self.apply(ready.take_committed_entries())?;
@@ -72,8 +73,9 @@ impl<S: LogStore> RaftNode<S> {
             hard_state.vote = changed.vote;
             hard_state.commit = changed.commit;
         }
-        // A commit index alone is not worth a sync: it is found again. WITH ENTRIES IT IS KEPT: whoever holds a
-        // change of the voters has to know, after any crash, that the change before it was decided.
+        // A commit index alone needs no sync, because the leader sends it again. It must be
+        // persisted together with entries, though: a peer that holds a membership change must know
+        // after a crash that the previous change was committed.
         if ready.must_sync() || !entries.is_empty() {
             let own: Vec<LogEntry> = entries.iter().map(entry_from_library).collect();
             self.log.append(hard_state, &own)?;
@@ -93,7 +95,7 @@ impl<S: LogStore> RaftNode<S> {
         let hard_state = store.hard_state;
         store.reset(at, snapshot.voters.clone());
         self.log.replace(&snapshot, hard_state, at, &[])?;
-        self.begins_anew = false;
+        self.ignores_old_log = false;
         self.snapshot_index = at.index;
         self.state = Some(state);
         self.effects.installed = true;
@@ -104,7 +106,7 @@ impl<S: LogStore> RaftNode<S> {
         for entry in entries {
             let LogEntry { index, payload, .. } = entry_from_library(&entry);
             let state = self.state.as_mut().expect("entries follow a snapshot");
-            // A library built anew may show again what is applied.
+            // A rebuilt library may deliver entries that are already applied.
             if index <= state.index() {
                 continue;
             }
@@ -124,7 +126,7 @@ impl<S: LogStore> RaftNode<S> {
     }
 
     fn apply_conf_change(&mut self, index: u64, change: ConfChange) -> Result<(), Fatal> {
-        self.keep_commit(index)?;
+        self.persist_commit(index)?;
         let state = self.state.as_mut().expect("entries follow a snapshot");
         if !state.apply_conf_change(index, change) {
             return Ok(());
@@ -142,9 +144,10 @@ impl<S: LogStore> RaftNode<S> {
         Ok(())
     }
 
-    /// WHO VOTES IS DURABLE BEFORE ANYBODY HEARS OF IT. The last of two voters would else ask the other
-    /// one's vote after a restart, and that one has put its log aside by then.
-    fn keep_commit(&mut self, index: u64) -> Result<(), Fatal> {
+    /// Persists the commit index before a membership change takes effect. Otherwise, after a
+    /// restart, the last of two voters would request the vote of the removed one, which has closed
+    /// its log by then.
+    fn persist_commit(&mut self, index: u64) -> Result<(), Fatal> {
         let mut hard_state = self.raw.store().hard_state;
         hard_state.commit = hard_state.commit.max(index);
         self.log.append(hard_state, &[])?;
@@ -152,7 +155,8 @@ impl<S: LogStore> RaftNode<S> {
         Ok(())
     }
 
-    /// A leader that an earlier leader's entry removed: it would go on without counting itself.
+    /// Steps down if an earlier leader's entry removed this leader. The library would keep leading
+    /// without counting itself.
     fn step_down_if_removed(&mut self) -> Result<(), Fatal> {
         if self.raw.raft.state == StateRole::Leader && !self.raw.raft.promotable() {
             self.call(|raw| {
@@ -164,7 +168,8 @@ impl<S: LogStore> RaftNode<S> {
         Ok(())
     }
 
-    /// Of the state as it is now, so that it names every member that needs one.
+    /// Creates the snapshot that the library requested. It uses the current state, so that it lists
+    /// every member that needs it.
     fn make_wanted_snapshot(&mut self) {
         if self.raw.store().wants_snapshot()
             && let Some(snapshot) = self.snapshot_now()
@@ -173,7 +178,7 @@ impl<S: LogStore> RaftNode<S> {
         }
     }
 
-    /// The state as of now, for a follower or a learner.
+    /// Returns a snapshot of the current state, if there is one.
     pub fn snapshot_now(&self) -> Option<Snapshot> {
         let state = self.state.as_ref()?;
         let at = self.raw.store().position(state.index())?;

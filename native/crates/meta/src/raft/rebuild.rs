@@ -1,4 +1,4 @@
-//! Building the library's part from what is durable: at the start, and after it panicked.
+//! Builds the raft-rs node from the durable log, at startup and after the library has panicked.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -12,15 +12,16 @@ use super::node::{Fatal, RaftNode};
 use crate::log_store::{LogStore, Recovered};
 use crate::state::{ClusterState, Voters};
 
-/// Bytes of entries in one message, and of entries that wait for a majority.
+/// The limit on the entry data in one message.
 const MESSAGE_ENTRIES_BYTES_MAX: u64 = 1 << 20;
+/// The limit on the entry data that awaits a quorum.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 const INFLIGHT_MESSAGES_MAX: usize = 64;
-/// Elections' worth of ticks after which an unanswered snapshot is sent again.
+/// The number of election timeouts after which an unacknowledged snapshot is sent again.
 const SNAPSHOT_RETRY_ELECTIONS: u64 = 4;
 
-/// `state` is what was applied already: the library must not apply it again, and must begin with
-/// the membership as of then.
+/// Builds the library's node. `state` is already applied, so the library starts at its index and
+/// with its membership.
 pub fn library(
     config: &RaftConfig,
     recovered: &Recovered,
@@ -32,7 +33,7 @@ pub fn library(
     hard_state.commit = hard_state.commit.max(applied);
     let cache = LogCache::new(hard_state, voters, recovered.start, &recovered.entries);
     if cache.last() < applied {
-        return Err(Fatal::Library("the log ends before what was applied".into()));
+        return Err(Fatal::Library("the log ends before the applied index".into()));
     }
     let settings = Config {
         election_tick: config.election_ticks,
@@ -52,13 +53,13 @@ pub fn library(
     match built {
         Ok(Ok(raw)) => Ok(raw),
         Ok(Err(error)) => Err(Fatal::Library(error.to_string())),
-        Err(_) => Err(Fatal::Library("it panics on the durable log".into())),
+        Err(_) => Err(Fatal::Library("the library panicked on the stored log".into())),
     }
 }
 
 impl<S: LogStore> RaftNode<S> {
-    /// Runs the library. If it panics, what it held in memory is worth nothing: it is built anew
-    /// from the durable log, and `None` is given. The state was never inside it.
+    /// Calls the library. If it panics, its in-memory state is discarded and rebuilt from the
+    /// durable log, and the result is `None`. The cluster state is not affected.
     pub(super) fn call<T>(
         &mut self,
         act: impl FnOnce(&mut RawNode<LogCache>) -> T,
@@ -74,12 +75,13 @@ impl<S: LogStore> RaftNode<S> {
         Ok(done.ok())
     }
 
-    /// The library waits for ever for the receiver of a lost snapshot.
+    /// Reports overdue snapshots as failed. The library would otherwise wait forever for a lost
+    /// one.
     pub(super) fn retry_snapshots(&mut self) -> Result<(), Fatal> {
-        let patience = SNAPSHOT_RETRY_ELECTIONS * self.config.election_ticks as u64;
+        let timeout = SNAPSHOT_RETRY_ELECTIONS * self.config.election_ticks as u64;
         let now = self.ticks;
         let (late, waiting): (Vec<_>, Vec<_>) =
-            self.snapshots_sent.iter().partition(|(_, sent)| now - sent >= patience);
+            self.snapshots_sent.iter().partition(|(_, sent)| now - sent >= timeout);
         self.snapshots_sent = waiting;
         for (peer, _) in late {
             self.call(|raw| raw.report_snapshot(peer, SnapshotStatus::Failure))?;
@@ -95,7 +97,7 @@ impl<S: LogStore> RaftNode<S> {
     }
 }
 
-/// Where a library snapshot stands; an empty one stands nowhere.
-pub fn is_some(metadata: &SnapshotMetadata) -> bool {
+/// Returns whether the metadata describes a snapshot. The library uses index 0 for none.
+pub fn is_present(metadata: &SnapshotMetadata) -> bool {
     metadata.index != 0
 }

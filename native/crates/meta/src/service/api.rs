@@ -1,4 +1,4 @@
-//! What a service is given, and what it gives back.
+//! The configuration, inputs and outputs of the service.
 
 use shoal_types::{DiskId, MapEpoch, PeerId};
 
@@ -7,29 +7,35 @@ use crate::raft::RaftConfig;
 use crate::state::limits::LEVEL_NEWEST;
 use crate::state::{ClusterState, Outcome};
 
+/// The settings of one peer's service.
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceConfig {
+    /// The ID of this peer.
     pub peer: PeerId,
+    /// The identity of this run of the data process.
     pub process: ProcessNonce,
+    /// The settings of the Raft node.
     pub raft: RaftConfig,
-    /// Between two ticks of consensus; the runtime may tick the service more often.
+    /// The interval between Raft ticks. The runtime may tick the service more often.
     pub raft_tick_ms: u64,
+    /// The length of the leases that this peer grants as the leader.
     pub lease_ms: u64,
-    /// After this a proposal or read is unavailable; its fate is unknown.
+    /// The timeout of a proposal or read. After it, the fate of a proposal is unknown.
     pub deadline_ms: u64,
-    /// Without an answer for this long, the leader is asked again.
+    /// The interval at which an unanswered request to the leader is repeated.
     pub retry_ms: u64,
-    /// How long a voter may hold a follower's question when nothing is new.
+    /// How long a voter holds a follower's request while there is nothing new.
     pub follow_hold_ms: u64,
-    /// Reports older than this prove nothing.
+    /// The age at which a failure report expires.
     pub report_age_ms: u64,
-    /// As the leader: chooses and replaces voters by itself.
+    /// Whether this peer, as the leader, chooses and replaces voters automatically.
     pub manages_voters: bool,
-    /// The newest cluster level that this peer runs.
+    /// The highest cluster level that this peer supports.
     pub level: u32,
 }
 
 impl ServiceConfig {
+    /// Returns the production defaults. `seed` determines the election timeouts.
     pub fn new(peer: PeerId, process: ProcessNonce, seed: u64) -> Self {
         Self {
             peer,
@@ -47,96 +53,128 @@ impl ServiceConfig {
     }
 }
 
-/// With what a peer starts.
+/// What a peer has on disk when it starts.
 pub struct ServiceInit<S> {
+    /// The storage for the Raft log, which has not been loaded yet.
     pub log: S,
-    /// There is a consensus log here: this peer votes or learns.
+    /// Whether the storage already contains a log, as it does on a voter or learner.
     pub has_log: bool,
-    /// The state as this peer last knew it, if it keeps one beside the log.
+    /// The last state that this peer cached outside the log, if any.
     pub state: Option<ClusterState>,
-    /// Peers to ask before any state is known.
+    /// The peers to contact while no state is known.
     pub contacts: Vec<PeerId>,
 }
 
-/// Two clocks, read once per call.
+/// The current time, which the caller reads once per call.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Now {
-    /// CLOCK_BOOTTIME, for leases and time-outs.
+    /// `CLOCK_BOOTTIME`, for leases and timeouts.
     pub boot_ms: u64,
-    /// For people, tokens and events; may jump.
+    /// The time since the Unix epoch, for tokens and events. It may jump.
     pub wall_ms: u64,
 }
 
+/// An action or result that the service hands to the runtime.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
+    /// Send a message. Delivery may fail silently.
     Send {
+        /// The recipient.
         to: PeerId,
+        /// An encoded [`super::ServiceMessage`].
         bytes: Vec<u8>,
     },
-    /// Once per proposal asked for here; after the state here shows it.
+    /// A local proposal has finished. It is emitted once per proposal, after the local state
+    /// reflects it.
     Proposed {
+        /// The ID that the caller chose.
         id: ProposalId,
+        /// A log index at which the outcome holds, and the outcome.
         result: Result<(u64, Outcome), Unavailable>,
     },
-    /// Once per barrier: the state here shows everything committed before it was asked.
+    /// A read barrier has finished. It is emitted once per barrier.
     Barrier {
+        /// The token that the caller chose.
         token: u64,
+        /// On success, the local state includes everything committed before the barrier was
+        /// requested.
         result: Result<(), Unavailable>,
     },
+    /// The local state has advanced.
     StateChanged {
+        /// The new applied index.
         index: u64,
+        /// The current map epoch.
         map_epoch: MapEpoch,
     },
-    /// Leader: try to reach this disk's store, and say so by `probed`.
+    /// Connect to a disk's store, and pass the result to [`super::MetaService::record_probe`]. Only
+    /// the leader probes.
     Probe {
+        /// The disk to probe.
         disk: DiskId,
+        /// The peer that owns it.
         peer: PeerId,
     },
-    /// A voter asks for the authority's key: `give_key`, if it is here.
+    /// A voter requests the authority key. If this peer has it, call
+    /// [`super::MetaService::send_key`].
     KeyWanted {
+        /// The requesting voter.
         from: PeerId,
     },
-    /// The authority's key, as another voter has it. To be compared with the state's.
+    /// Another voter sent the authority key. The runtime must verify it against the public key in
+    /// the state.
     Key {
+        /// The Ed25519 seed.
         seed: Hex<32>,
     },
-    /// Others reach this disk: the fault is here.
+    /// Other peers can reach a disk that this peer reported, so the fault is on this peer's side.
     Blamed {
+        /// The reported disk.
         disk: DiskId,
     },
-    /// The cluster was recovered elsewhere, too, and later: every head here ends at once.
-    GaveWay,
-    /// This peer's consensus log failed: it goes on without a vote.
+    /// This peer's state is superseded, by a later recovery or because its log was rolled back. All
+    /// local heads must stop immediately.
+    SteppedDown,
+    /// This peer's Raft log failed. The peer continues without voting.
     LogFailed {
+        /// A description for the operator.
         why: String,
     },
 }
 
-/// No leader answered in time, or it cannot be proposed. What was sent may still be applied.
+/// The reason why a proposal or barrier has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unavailable {
+    /// No leader answered in time, or too many proposals are waiting. The proposal may still be
+    /// applied.
     NoLeader,
+    /// The proposal exceeds the size limit.
     TooLarge,
-    Judged,
+    /// Only the leader's own service may propose this command.
+    LeaderOnly,
 }
 
-/// Of a peer, as the leader sees it.
+/// The state of a peer's session, as the leader sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, ts_rs::TS)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionState {
+    /// The peer holds a lease from this leader.
     Live,
-    /// A lease that an earlier leader granted may run. THAT IS NO NEWS: this one has not heard of the peer.
-    Unheard,
+    /// A lease from an earlier leader may still be valid. This does not show that the peer is
+    /// alive, because it has not renewed with this leader.
+    Unconfirmed,
+    /// Every lease of the peer has expired.
     Lapsed,
-    /// Nobody was found there; the lease may still run.
+    /// The leader's probes found the peer unreachable, although its lease may still be valid.
     Gone,
 }
 
 impl SessionState {
+    /// Returns the name that the control protocol uses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Live => "live",
-            Self::Unheard => "unheard",
+            Self::Unconfirmed => "unheard",
             Self::Lapsed => "lapsed",
             Self::Gone => "gone",
         }

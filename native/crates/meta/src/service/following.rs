@@ -1,52 +1,61 @@
-//! Following a voter: one question at a time, which the voter holds until there is news.
+//! Keeps the state current on peers that are not Raft members, by long polling. A follower has one
+//! request outstanding, which a voter holds until the state changes. This module also selects the
+//! peer to contact when the leader is unknown.
 
 use std::collections::BTreeMap;
 
 use shoal_types::PeerId;
 
-use super::message::ServiceMessage;
-use super::meta_service::MetaService;
-use crate::follow::{FollowReply, FollowRequest, Follower, answer};
+use crate::follow::{FollowReply, FollowRequest, Follower, build_reply};
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
+use crate::service::{MetaService, ServiceMessage};
 
-/// Followers whose questions one voter holds.
+/// The number of requests that one voter holds.
 const HELD_MAX: usize = 10_000;
 
+/// The long-polling state of this peer, as a follower and as a voter.
 #[derive(Debug)]
 pub struct Following {
-    /// Before any state is known.
+    /// The peers to contact while no state is known.
     contacts: Vec<PeerId>,
-    /// Whom the open question went to, and until when an answer is waited for.
+    /// The recipient of the outstanding request, and the time at which the request times out.
     asked: Option<(PeerId, u64)>,
-    /// Turns through the voters when one does not answer.
-    turn: usize,
-    /// Since when a voter here has heard of no leader.
+    /// Advances through the candidates when one does not reply.
+    attempt: usize,
+    /// Since when the local Raft node has had no contact with a leader.
     leaderless_since: Option<u64>,
-    /// When the leader that consensus names here was heard last.
-    heard_leader_ms: u64,
-    /// As a voter: questions without news, and until when they are held.
+    /// When the local Raft node last received a message from its leader.
+    leader_contact_ms: u64,
+    /// The requests that this voter holds, each with the time at which it sends an empty reply.
     held: BTreeMap<PeerId, (FollowRequest, u64)>,
 }
 
 impl Following {
     pub fn new(contacts: Vec<PeerId>) -> Self {
         let held = BTreeMap::new();
-        Self { contacts, asked: None, turn: 0, leaderless_since: None, heard_leader_ms: 0, held }
+        Self {
+            contacts,
+            asked: None,
+            attempt: 0,
+            leaderless_since: None,
+            leader_contact_ms: 0,
+            held,
+        }
     }
 
-    /// Whoever is asked now is no help.
-    pub fn ask_anew(&mut self) {
+    /// Abandons the outstanding request and starts again with the first candidate.
+    pub fn restart(&mut self) {
         self.asked = None;
-        self.turn = 0;
+        self.attempt = 0;
     }
 
-    /// Its connection is gone: so is its question, and ours to it.
+    /// Drops the requests to and from a peer whose connection closed.
     pub fn forget(&mut self, peer: PeerId) {
         self.held.remove(&peer);
         if self.asked.is_some_and(|(asked, _)| asked == peer) {
             self.asked = None;
-            self.turn += 1;
+            self.attempt += 1;
         }
     }
 }
@@ -54,24 +63,25 @@ impl Following {
 impl<S: LogStore> MetaService<S> {
     pub(super) fn drive_following(&mut self) {
         self.release_held();
-        if !self.follows() {
+        if !self.should_follow() {
             return;
         }
         match self.following.asked {
             Some((_, until)) if until > self.now.boot_ms => return,
-            Some(_) => self.following.turn += 1,
+            Some(_) => self.following.attempt += 1,
             None => {}
         }
-        self.ask_to_follow();
+        self.send_follow_request();
     }
 
-    /// A voter or learner gets the log by consensus. One that has heard of no leader for long may
-    /// have been removed while it was away: it follows too, from what it has.
-    fn follows(&mut self) -> bool {
+    /// Returns whether this peer should poll. A Raft member receives the log through Raft. If it
+    /// has had no leader for long, it may have been removed while it was down, so it also polls,
+    /// starting from its own state.
+    fn should_follow(&mut self) -> bool {
         let Some(state) = self.node.as_ref().and_then(|node| node.state()) else { return true };
-        if self.heard_leader().is_some() {
+        if self.contacted_leader().is_some() {
             self.following.leaderless_since = None;
-            // Consensus carries the state now; a second copy would only cost memory.
+            // Raft delivers the state again, so a second copy would only waste memory.
             if self.follower.request().applied <= state.index() {
                 self.follower = Follower::default();
             }
@@ -88,63 +98,70 @@ impl<S: LogStore> MetaService<S> {
         true
     }
 
-    /// Whether a restart finds the state in the log. A LOG MAY LAG FOR GOOD: that of a learner which was given up.
+    /// Returns whether a restart would find the current state in the Raft log. The log can lag
+    /// permanently, for example on a learner that was removed.
     pub fn is_state_logged(&self) -> bool {
         let logged = self.node.as_ref().and_then(|node| node.state());
         logged.map(|state| state.index()) == self.state().map(|state| state.index())
     }
 
-    /// By consensus, or somebody holds this peer's question.
-    pub(super) fn hears_news(&self) -> bool {
+    /// Returns whether state changes reach this peer, through Raft or an outstanding request.
+    pub(super) fn receives_updates(&self) -> bool {
         let is_held = |(_, until)| until > self.now.boot_ms;
         self.node.is_some() || self.following.asked.is_some_and(is_held)
     }
 
-    pub(super) fn note_message_of(&mut self, from: PeerId) {
+    pub(super) fn record_raft_message(&mut self, from: PeerId) {
         if self.node.as_ref().is_some_and(|node| node.leader() == Some(from)) {
-            self.following.heard_leader_ms = self.now.boot_ms;
+            self.following.leader_contact_ms = self.now.boot_ms;
         }
     }
 
-    /// The leader that consensus names here, IF IT SPEAKS TO THIS PEER: a learner that was removed and has
-    /// not heard of that would believe in it for ever, and see nothing new.
-    pub(super) fn heard_leader(&self) -> Option<PeerId> {
+    /// Returns the Raft node's leader, but only if it recently sent a message to this peer. A
+    /// learner that missed its own removal would otherwise wait for that leader forever.
+    pub(super) fn contacted_leader(&self) -> Option<PeerId> {
         let node = self.node.as_ref()?;
-        let silent_ms = self.now.boot_ms - self.following.heard_leader_ms;
-        let hears = node.is_leader() || silent_ms < self.config.follow_hold_ms;
-        node.leader().filter(|_| hears)
+        let silent_ms = self.now.boot_ms - self.following.leader_contact_ms;
+        let has_contact = node.is_leader() || silent_ms < self.config.follow_hold_ms;
+        node.leader().filter(|_| has_contact)
     }
 
-    /// The leader, or somebody who may know it.
-    pub(super) fn ask_whom(&self) -> Option<PeerId> {
+    /// Returns the peer to send a request to: the leader, or a peer that may know the leader.
+    pub(super) fn request_target(&self) -> Option<PeerId> {
         match &self.node {
             Some(node) if node.state().is_some() && node.leader().is_none() => None,
-            Some(node) if node.state().is_some() && self.heard_leader().is_some() => node.leader(),
-            _ => self.leader_hint.or_else(|| self.candidate(self.sessions.turn())),
+            Some(node) if node.state().is_some() && self.contacted_leader().is_some() => {
+                node.leader()
+            }
+            _ => self.leader_hint.or_else(|| self.candidate(self.lease.attempt())),
         }
     }
 
-    fn ask_to_follow(&mut self) {
-        let Some(peer) = self.candidate(self.following.turn) else { return };
-        let patience = self.config.follow_hold_ms + 2 * self.config.retry_ms;
-        self.following.asked = Some((peer, self.now.boot_ms + patience));
+    fn send_follow_request(&mut self) {
+        let Some(peer) = self.candidate(self.following.attempt) else { return };
+        let timeout_ms = self.config.follow_hold_ms + 2 * self.config.retry_ms;
+        self.following.asked = Some((peer, self.now.boot_ms + timeout_ms));
         let request = self.follower.request();
         self.send(peer, ServiceMessage::Follow { request });
     }
 
-    /// WHO GRANTS LEASES LEADS, and is there: nobody else's answer is waited for, who may be away.
+    /// Switches to polling the peer that just granted a lease. It is the leader and is reachable,
+    /// whereas the peer being polled may be down.
     pub(super) fn follow_granter(&mut self, leader: PeerId) {
         let waits_for_another = self.following.asked.is_some_and(|(asked, _)| asked != leader);
-        if waits_for_another && self.follows() {
-            self.following.ask_anew();
-            self.ask_to_follow();
+        if waits_for_another && self.should_follow() {
+            self.following.restart();
+            self.send_follow_request();
         }
     }
 
-    /// The leader first, then each voter in turn. After each round whoever let us in, or one of the other peers:
-    /// the voters that are known here may be gone for good, and another one may have gone on. EACH QUESTION TAKES
-    /// TURNS OF ITS OWN: two that share them may pass the same peer again and again.
-    fn candidate(&self, turn: usize) -> Option<PeerId> {
+    /// Returns the candidate for the given attempt: first the presumed leader, then each voter.
+    /// Each round ends with one initial contact or non-voter, because the known voters may be
+    /// permanently lost and another peer may have recovered the cluster.
+    ///
+    /// Polling and lease renewal count their attempts separately. With a shared counter, each could
+    /// skip the same peer in every round.
+    fn candidate(&self, attempt: usize) -> Option<PeerId> {
         let mut likely: Vec<PeerId> = self.leader_hint.into_iter().collect();
         let mut others = vec![];
         match self.state() {
@@ -158,21 +175,21 @@ impl<S: LogStore> MetaService<S> {
         likely.retain(|peer| *peer != self.config.peer);
         others.retain(|peer| *peer != self.config.peer);
         let round = likely.len() + usize::from(!others.is_empty());
-        let at = turn.checked_rem(round)?;
-        let other = || others[turn / round % others.len()];
+        let at = attempt.checked_rem(round)?;
+        let other = || others[attempt / round % others.len()];
         Some(likely.get(at).copied().unwrap_or_else(other))
     }
 
     pub(super) fn on_follow(&mut self, from: PeerId, request: FollowRequest) {
-        self.give_up_if_outrun(request.applied);
+        self.step_down_if_rolled_back(request.applied);
         let node = self.node.as_ref().filter(|node| node.state().is_some());
         let Some(node) = node else {
             let leader = self.leader().map_or(0, |leader| leader.0);
             return self.send(from, ServiceMessage::NotLeader { leader });
         };
-        let Some(reply) = answer(node, request) else { return };
-        let news = !matches!(&reply, FollowReply::Entries { entries } if entries.is_empty());
-        if news || self.following.held.len() >= HELD_MAX {
+        let Some(reply) = build_reply(node, request) else { return };
+        let has_update = !matches!(&reply, FollowReply::Entries { entries } if entries.is_empty());
+        if has_update || self.following.held.len() >= HELD_MAX {
             self.send(from, ServiceMessage::Followed { reply });
         } else {
             let until = self.now.boot_ms + self.config.follow_hold_ms;
@@ -180,11 +197,11 @@ impl<S: LogStore> MetaService<S> {
         }
     }
 
-    /// The state moved on: everybody who waits is told.
+    /// Replies to the held requests after the state has changed.
     pub(super) fn answer_followers(&mut self) {
         let held = std::mem::take(&mut self.following.held);
         for (peer, (request, until)) in held {
-            let reply = self.node.as_ref().and_then(|node| answer(node, request));
+            let reply = self.node.as_ref().and_then(|node| build_reply(node, request));
             let none =
                 matches!(&reply, Some(FollowReply::Entries { entries }) if entries.is_empty());
             match reply {
@@ -194,7 +211,8 @@ impl<S: LogStore> MetaService<S> {
         }
     }
 
-    /// "Nothing new" tells a follower that its voter lives.
+    /// Sends an empty reply to each expired request, which shows the follower that its voter is
+    /// alive.
     fn release_held(&mut self) {
         let now = self.now.boot_ms;
         let is_late =
@@ -208,7 +226,7 @@ impl<S: LogStore> MetaService<S> {
     }
 
     pub(super) fn on_followed(&mut self, from: PeerId, reply: FollowReply) -> Result<(), Fatal> {
-        // Only what was asked for: a voter is trusted with the state, a stranger is not.
+        // Accept state only from the peer that was asked for it.
         if self.following.asked.is_none_or(|(asked, _)| asked != from) {
             return Ok(());
         }
@@ -223,8 +241,8 @@ impl<S: LogStore> MetaService<S> {
                 self.following.asked = None;
                 self.drive_following();
             }
-            // Another one is asked, AFTER A PAUSE: where nobody's answer is of use, questions would go
-            // round as fast as the network lets them.
+            // Ask another peer after a pause. If no peer has a usable reply, requests would
+            // otherwise circulate as fast as the network allows.
             Err(_) => self.following.asked = Some((from, self.now.boot_ms + self.config.retry_ms)),
         }
         Ok(())
@@ -233,11 +251,11 @@ impl<S: LogStore> MetaService<S> {
     pub(super) fn on_not_leader(&mut self, from: PeerId, leader: u64) {
         self.hint_leader(leader);
         if self.following.asked.is_some_and(|(asked, _)| asked == from) {
-            // Asked again at the next tick, elsewhere. WHERE NOBODY ELSE IS KNOWN it is the same peer, whose answers
-            // may come doubled: each must not be followed by a question.
+            // Ask another peer at the next tick. If no other peer is known it is the same one, and
+            // duplicated replies must not each trigger a new request.
             let pause_ms = if self.leader_hint.is_none() { self.config.raft_tick_ms } else { 0 };
             self.following.asked = Some((from, self.now.boot_ms + pause_ms));
         }
-        self.follow_naming(from);
+        self.on_renewal_redirect(from);
     }
 }

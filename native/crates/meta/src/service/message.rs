@@ -1,4 +1,5 @@
-//! What services tell each other, over one mutually authenticated connection per pair.
+//! The messages that services exchange, over one mutually authenticated connection per pair of
+//! peers (`docs/internals/formats/meta.md`, section 5).
 
 use bytes::Bytes;
 use shoal_types::{DiskId, HeadEpoch, VolumeId};
@@ -9,111 +10,156 @@ use crate::hex::{Hex, ProcessNonce, ProposalId};
 use crate::raft::MESSAGE_BYTES_MAX;
 use crate::state::{Outcome, Proposal};
 
-/// One version byte, one tag byte, the fields.
+/// A message between two services, encoded as a version byte, a tag byte and the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServiceMessage {
-    /// `RaftMessage`, encoded.
+    /// Carries a Raft message.
     Raft {
+        /// An encoded [`crate::raft::RaftMessage`].
         bytes: Bytes,
     },
+    /// Forwards a proposal to the leader.
     Propose {
+        /// The leader replaces its timestamp with its own.
         proposal: Proposal,
     },
+    /// Asks the leader for a volume's head (rule 11).
     TakeHead {
+        /// The ID of the resulting proposal.
         id: ProposalId,
+        /// The volume whose head is requested.
         volume: VolumeId,
+        /// The sender's data process.
         process: ProcessNonce,
+        /// The sender's attachment generation.
         generation: u64,
+        /// The current head epoch, for compare-and-set.
         expected: HeadEpoch,
     },
-    /// To the proposer: it was not proposed. (An applied one reaches it through the log.)
+    /// Notifies the proposer that its proposal was not appended. The outcome of an appended one
+    /// reaches it through the log.
     NotProposed {
+        /// The ID of the proposal.
         id: ProposalId,
+        /// The reason, which determines whether the proposer retries.
         why: ProposeRefused,
     },
+    /// Asks the leader for the index of a linearizable read.
     Read {
+        /// Chosen by the sender and echoed in the reply.
         request: u64,
     },
-    /// Whoever has applied up to here sees everything committed before the read was asked.
+    /// Replies to `Read`.
     ReadAnswer {
+        /// The number of the request.
         request: u64,
+        /// A state at this index includes everything committed before the request.
         index: u64,
     },
+    /// Asks the leader for a lease.
     Renew {
+        /// Chosen by the sender and echoed in the grant.
         sequence: u64,
+        /// The sender's data process.
         process: ProcessNonce,
-        /// The newest cluster level that the sender runs.
+        /// The highest cluster level that the sender supports.
         level: u32,
     },
+    /// Grants a lease.
     Granted {
+        /// The number of the request.
         sequence: u64,
+        /// The length of the lease, counted from when the request was sent.
         duration_ms: u64,
+        /// The holder must apply the log up to this index before it relies on the lease.
         applied: u64,
     },
-    /// The sender's heads stopped answering BEFORE this was sent.
+    /// Releases the sender's lease. Its heads must have stopped serving before this is sent.
     EndSession {
+        /// The data process that held the lease.
         process: ProcessNonce,
     },
+    /// Reports a failed disk to the leader.
     Report {
+        /// The disk that the sender cannot use.
         disk: DiskId,
+        /// The symptom.
         kind: ReportKind,
     },
-    /// Others reach what the receiver reports: its own connections are at fault.
+    /// Notifies a reporter that other peers reach the disk, so that its own connections are at
+    /// fault.
     Blamed {
+        /// The reported disk.
         disk: DiskId,
     },
+    /// Asks a voter for newer state.
     Follow {
+        /// The sender's applied index.
         request: FollowRequest,
     },
+    /// Replies to `Follow`.
     Followed {
+        /// The entries or the snapshot.
         reply: FollowReply,
     },
-    /// "Ask that one": the sender does not lead, or does not vote. 0: it knows nobody.
+    /// Redirects a request, because the sender is not the leader or not a Raft member.
     NotLeader {
+        /// The ID of the presumed leader, or 0 if it is unknown.
         leader: u64,
     },
-    /// The sender has voted and lost its log: it must not vote again.
+    /// The sender was a voter and lost its log, so it must never vote again.
     LostLog {},
-    /// The sender votes and cannot admit peers yet.
+    /// The sender is a voter that needs the authority key in order to admit peers.
     KeyWanted {},
-    /// The cluster was recovered since: what the receiver takes for it is over. It follows anew.
+    /// Announces the sender's incarnation. A recipient with an older one stops serving and follows
+    /// the sender.
     Superseded {
+        /// The sender's incarnation.
         incarnation: u32,
     },
-    /// The authority's secret key, to a voter.
+    /// Sends the authority's secret key to a voter.
     Key {
+        /// The Ed25519 seed.
         seed: Hex<32>,
     },
-    /// The sender's control process says nothing: whoever leads there has nobody to plan.
+    /// The sender's control process is unresponsive, so the sender could not plan rebuilds as the
+    /// leader.
     ControlSilent {},
 }
 
-/// What is wrong with a disk, as its user sees it.
+/// The symptom of a failed disk, as the reporter sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReportKind {
-    /// No connection.
+    /// The reporter has no connection to the store.
     Unreachable,
-    /// Its store said so: fenced after an error, or full for what others have taken.
+    /// The store rejects requests: it is fenced after an error, or has no room for writes that
+    /// other members accepted.
     StoreOut,
-    /// Its store lost writes: wiped, rolled back, damaged.
+    /// The store lost writes, because it was wiped, rolled back or damaged.
     StoreUnfit,
-    /// Its owner says that the disk answers far more slowly than it used to.
+    /// The owning peer measures a latency far above the disk's usual one.
     StoreSlow,
-    /// There is a connection, and no answer in time.
+    /// The connection is up, but requests time out.
     Silent,
 }
 
+/// The reason why a proposal was not appended to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProposeRefused {
+    /// The recipient is not the leader. The proposer retries.
     NotLeader {
+        /// The ID of the presumed leader, or 0 if it is unknown.
         leader: u64,
     },
+    /// The leader cannot accept proposals now. The proposer retries.
     Busy,
+    /// The proposal exceeds the size limit.
     TooLarge,
-    /// Only the leader itself proposes this.
-    Judged,
-    /// Decided without the log: it would be refused.
+    /// Only the leader's own service may propose this command.
+    LeaderOnly,
+    /// The leader decided the outcome without using the log.
     Rejected {
+        /// The final result for the proposer.
         outcome: Outcome,
     },
 }
@@ -121,12 +167,17 @@ pub enum ProposeRefused {
 const VERSION: u8 = 1;
 
 impl ServiceMessage {
+    /// Encodes the message with its version byte.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
         self.put(&mut out);
         out
     }
 
+    /// Decodes the output of [`Self::encode`].
+    ///
+    /// # Errors
+    /// If the bytes are malformed, too long or have another version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() > MESSAGE_BYTES_MAX + 64 {
             let (value, max) = (bytes.len() as u64, MESSAGE_BYTES_MAX as u64);
@@ -169,5 +220,5 @@ codec_enum!(ReportKind: u8 {
     1 => Unreachable, 2 => StoreOut, 3 => StoreUnfit, 4 => StoreSlow, 5 => Silent,
 });
 codec_enum!(ProposeRefused: u8 {
-    1 => NotLeader { leader }, 2 => Busy, 3 => TooLarge, 4 => Judged, 5 => Rejected { outcome },
+    1 => NotLeader { leader }, 2 => Busy, 3 => TooLarge, 4 => LeaderOnly, 5 => Rejected { outcome },
 });

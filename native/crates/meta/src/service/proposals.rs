@@ -1,22 +1,22 @@
-//! Proposals on their way to the leader and back.
+//! Forwards proposals to the leader, retries them, and returns their outcomes. On the leader, it
+//! also performs the checks that depend on leases, such as those for a head takeover.
 
 use std::collections::BTreeMap;
 
 use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
 
-use super::api::{Output, Unavailable};
-use super::message::{ProposeRefused, ServiceMessage};
-use super::meta_service::MetaService;
 use crate::hex::{Hex, ProcessNonce, ProposalId};
 use crate::log_store::LogStore;
 use crate::raft::{Fatal, NotProposed};
+use crate::service::{MetaService, Output, ProposeRefused, ServiceMessage, Unavailable};
 use crate::state::{
     ClusterState, Command, Kind, Outcome, Proposal, ReadMode, Rejection, TakeBasis,
 };
 
-/// Proposals that wait at one peer.
+/// The number of proposals that may wait at one peer.
 const PENDING_MAX: usize = 16_384;
 
+/// A request that this peer is waiting on.
 #[derive(Clone, Debug)]
 pub enum Pending {
     Command(Command),
@@ -30,6 +30,7 @@ struct Waiting {
     retry_ms: u64,
 }
 
+/// This peer's outstanding proposals.
 #[derive(Debug)]
 pub struct Proposals {
     waiting: BTreeMap<ProposalId, Waiting>,
@@ -46,7 +47,7 @@ impl Proposals {
         self.waiting.is_empty()
     }
 
-    /// For the leader's own judgements: the process's nonce makes it unlike any other's.
+    /// Returns an ID for a proposal of the service itself. The process nonce makes it unique.
     pub fn fresh_id(&mut self) -> ProposalId {
         self.own += 1;
         let mut id = self.process.0;
@@ -61,7 +62,7 @@ impl Proposals {
 impl<S: LogStore> MetaService<S> {
     pub(super) fn add_pending(&mut self, id: ProposalId, pending: Pending) -> Result<(), Fatal> {
         if matches!(&pending, Pending::Command(command) if command.is_leader_only()) {
-            return self.give_up(id, Unavailable::Judged);
+            return self.give_up(id, Unavailable::LeaderOnly);
         }
         if self.proposals.waiting.len() >= PENDING_MAX {
             return self.give_up(id, Unavailable::NoLeader);
@@ -94,14 +95,15 @@ impl<S: LogStore> MetaService<S> {
         Ok(())
     }
 
-    /// Here if this peer leads, else to the leader; nowhere while there is none.
+    /// Sends the proposal to the leader, or handles it here if this peer leads. Without a leader it
+    /// waits for the next retry.
     fn try_pending(&mut self, id: ProposalId) -> Result<(), Fatal> {
         if let Some(outcome) = self.state().and_then(|state| state.cached_outcome(id)) {
             let index = self.state().map_or(0, |state| state.index());
             self.finish_proposal(id, index, outcome);
             return Ok(());
         }
-        let (peer, leader) = (self.config.peer, self.ask_whom());
+        let (peer, leader) = (self.config.peer, self.request_target());
         let retry_ms = self.now.boot_ms + self.config.retry_ms;
         let Some(waiting) = self.proposals.waiting.get_mut(&id) else { return Ok(()) };
         waiting.retry_ms = retry_ms;
@@ -131,30 +133,38 @@ impl<S: LogStore> MetaService<S> {
         }
     }
 
-    /// As the leader. Its own clock stamps the command: one peer's wrong clock ages no token.
+    /// Handles a proposal on the leader. The leader sets the timestamp, so that another peer's
+    /// wrong clock cannot expire tokens.
     pub(super) fn on_propose(&mut self, from: PeerId, proposal: Proposal) -> Result<(), Fatal> {
         let id = proposal.id;
         if self.is_removed(from) {
             return Ok(());
         }
         if proposal.command.is_leader_only() {
-            return self.refuse(from, id, ProposeRefused::Judged);
+            return self.refuse(from, id, ProposeRefused::LeaderOnly);
         }
-        if let Some(rejection) = self.judge_promotion(&proposal) {
+        if let Some(rejection) = self.check_promotion(&proposal) {
             let why = ProposeRefused::Rejected { outcome: Err(rejection) };
             return self.refuse(from, id, why);
         }
         let Some(mut proposal) = self.guard(from, proposal)? else { return Ok(()) };
         proposal.time_ms = self.now.wall_ms;
-        self.free_if_over(&mut proposal.command);
+        self.fence_expired_attachment(&mut proposal.command);
         self.propose_as_leader(from, proposal)
     }
 
-    /// ITS CONNECTION MAY OUTLIVE ITS MEMBERSHIP, and it could let itself in again. Judged by the
-    /// leader, which knows all members.
+    /// Returns whether `peer` was removed from the cluster. Its connection may outlive its
+    /// membership, and it must not be able to add itself again. Only the leader's list of peers is
+    /// authoritative.
     fn is_removed(&self, peer: PeerId) -> bool {
         let is_known = |state: &ClusterState| state.peers().contains_key(&peer);
         peer != self.config.peer && self.is_leader() && !self.state().is_some_and(is_known)
+    }
+
+    /// Proposes a command on behalf of the leader's own service.
+    pub(super) fn propose_own(&mut self, command: Command) -> Result<(), Fatal> {
+        let (id, own) = (self.proposals.fresh_id(), self.config.peer);
+        self.propose_as_leader(own, Proposal { id, time_ms: self.now.wall_ms, command })
     }
 
     pub(super) fn propose_as_leader(
@@ -163,16 +173,16 @@ impl<S: LogStore> MetaService<S> {
         proposal: Proposal,
     ) -> Result<(), Fatal> {
         let leader = self.leader().map_or(0, |leader| leader.0);
-        let settled = self.is_leader();
-        let Some(node) = self.node.as_mut().filter(|_| settled) else {
+        let is_leader = self.is_leader();
+        let Some(node) = self.node.as_mut().filter(|_| is_leader) else {
             return self.refuse(from, proposal.id, ProposeRefused::NotLeader { leader });
         };
-        // Answered before: whoever asked finds it in the log.
+        // The proposal was already applied, and the proposer finds its outcome in the log.
         if node.state().is_some_and(|state| state.cached_outcome(proposal.id).is_some()) {
-            self.sessions.take_over_decided(proposal.id);
+            self.sessions.end_takeover(proposal.id);
             return Ok(());
         }
-        if let Some(rejection) = self.held_back(&proposal.command) {
+        if let Some(rejection) = self.check_level(&proposal.command) {
             let why = ProposeRefused::Rejected { outcome: Err(rejection) };
             return self.refuse(from, proposal.id, why);
         }
@@ -192,9 +202,9 @@ impl<S: LogStore> MetaService<S> {
         id: ProposalId,
         why: ProposeRefused,
     ) -> Result<(), Fatal> {
-        // Not in the log, and so never decided there.
-        self.sessions.take_over_decided(id);
-        self.judge.not_proposed(id);
+        // The proposal is not in the log, so nothing may keep waiting for it to be applied.
+        self.sessions.end_takeover(id);
+        self.eviction.on_not_proposed(id);
         if to == self.config.peer {
             return self.on_not_proposed(id, why);
         }
@@ -212,13 +222,13 @@ impl<S: LogStore> MetaService<S> {
         }
         match why {
             ProposeRefused::NotLeader { leader } => {
-                // Asked again at the next retry, there.
+                // The next retry goes to that peer.
                 self.hint_leader(leader);
                 Ok(())
             }
             ProposeRefused::Busy => Ok(()),
             ProposeRefused::TooLarge => self.give_up(id, Unavailable::TooLarge),
-            ProposeRefused::Judged => self.give_up(id, Unavailable::Judged),
+            ProposeRefused::LeaderOnly => self.give_up(id, Unavailable::LeaderOnly),
             ProposeRefused::Rejected { outcome } => {
                 let index = self.state().map_or(0, |state| state.index());
                 self.finish_proposal(id, index, outcome);
@@ -235,11 +245,12 @@ impl<S: LogStore> MetaService<S> {
         if self.proposals.waiting.remove(&id).is_some() {
             self.outputs.push(Output::Proposed { id, result: Ok((index, outcome)) });
         }
-        self.sessions.take_over_decided(id);
-        self.judge.decided(id);
+        self.sessions.end_takeover(id);
+        self.eviction.on_applied(id);
     }
 
-    /// A snapshot may have carried the state past their entries.
+    /// Completes proposals from the outcome cache, because a snapshot may have skipped their
+    /// entries.
     pub(super) fn finish_known_proposals(&mut self) {
         let ids: Vec<ProposalId> = self.proposals.waiting.keys().copied().collect();
         for id in ids {
@@ -251,7 +262,8 @@ impl<S: LogStore> MetaService<S> {
         }
     }
 
-    /// As the leader: may the old owner's lease still run?
+    /// Handles a request for a head on the leader, which checks whether the previous owner's lease
+    /// may still be valid.
     pub(super) fn on_take_head(
         &mut self,
         from: PeerId,
@@ -268,7 +280,7 @@ impl<S: LogStore> MetaService<S> {
         if self.is_removed(from) {
             return Ok(());
         }
-        let basis = match self.judge_head(from, volume) {
+        let basis = match self.check_takeover(from, volume) {
             Ok(basis) => basis,
             Err(rejection) => {
                 let why = ProposeRefused::Rejected { outcome: Err(rejection) };
@@ -277,55 +289,59 @@ impl<S: LogStore> MetaService<S> {
         };
         if basis == TakeBasis::LeaseOver {
             let owner = self.state().and_then(|s| s.volumes()[&volume].head.owner);
-            self.sessions.take_over_begins(id, owner.expect("a lease has an owner").peer);
+            self.sessions.begin_takeover(id, owner.expect("a lease has an owner").peer);
         }
         let peer = from;
         let command = Command::TakeHead { volume, peer, process, generation, expected, basis };
         self.propose_as_leader(from, Proposal { id, time_ms: self.now.wall_ms, command })
     }
 
-    /// An attachment whose peer has no lease any more, or is cut off, is no obstacle: it is fenced as if that had
-    /// been asked for. Only the leader knows; the generation is compared where it is applied.
-    fn free_if_over(&self, command: &mut Command) {
+    /// Turns an `Attach` into a takeover if the current holder's lease has expired or the holder is
+    /// cut off. Only the leader knows this. The state machine still compares the generation.
+    fn fence_expired_attachment(&self, command: &mut Command) {
         let Command::Attach { volume, peer, takeover: takeover @ None, .. } = command else {
             return;
         };
         let Some(volume) = self.state().and_then(|s| s.volumes().get(volume)) else { return };
         let held = volume.attachment.filter(|a| a.peer != *peer && self.is_leader());
-        let is_over = |holder| {
-            self.sessions.is_over(holder, self.now.boot_ms)
+        let is_lost = |holder| {
+            self.sessions.is_expired(holder, self.now.boot_ms)
                 || self.is_cut_off(holder, volume.policy)
         };
-        *takeover = held.filter(|a| is_over(a.peer)).map(|a| a.generation);
+        *takeover = held.filter(|a| is_lost(a.peer)).map(|a| a.generation);
     }
 
-    /// A promotion throws away what every member in sync has: not while one of them may be served. WHAT
-    /// THE STATE SAYS OF ITS PEER IS NO PROOF that it is gone: it may be draining, out, or just back.
-    fn judge_promotion(&self, proposal: &Proposal) -> Option<Rejection> {
+    /// Rejects a promotion while an in-sync member may be available, because it discards that
+    /// member's data. The peer's recorded state does not prove that it is dead: it may be draining,
+    /// out, or just restarted.
+    fn check_promotion(&self, proposal: &Proposal) -> Option<Rejection> {
         let Command::PgPromote { pg, .. } = proposal.command else { return None };
         let state = self.state().filter(|_| self.is_leader())?;
-        // One that was applied is answered from the log: the promoted member is served by now.
+        // A retry is answered from the log. It would fail this check, because the promoted member
+        // is now available.
         if state.cached_outcome(proposal.id).is_some() {
             return None;
         }
         let record = state.pg(pg)?;
-        let is_worthless = |disk: &DiskId| record.member(*disk).is_some_and(|m| m.full);
-        let copies = record.in_sync.iter().filter(|disk| !is_worthless(disk));
-        let (disk, peer) = copies
+        let is_invalid = |disk: &DiskId| record.member(*disk).is_some_and(|m| m.full);
+        let replicas = record.in_sync.iter().filter(|disk| !is_invalid(disk));
+        let (disk, peer) = replicas
             .filter(|disk| !state.is_disk_down(**disk))
             .filter_map(|disk| Some((*disk, state.disks().get(disk)?.peer)))
-            .find(|(_, peer)| self.is_there(*peer))?;
+            .find(|(_, peer)| self.may_be_alive(*peer))?;
         Some(Rejection::Served { pg, disk, peer })
     }
 
-    /// It holds a session, or may hold one of an earlier leader.
-    pub(super) fn is_there(&self, peer: PeerId) -> bool {
-        !self.sessions.is_over(peer, self.now.boot_ms) && !self.sessions.is_gone(peer)
+    /// Returns whether `peer` has a session, or may have one from an earlier leader, and has not
+    /// failed a probe.
+    pub(super) fn may_be_alive(&self, peer: PeerId) -> bool {
+        !self.sessions.is_expired(peer, self.now.boot_ms) && !self.sessions.is_gone(peer)
     }
 
-    fn judge_head(&self, from: PeerId, volume: VolumeId) -> Result<TakeBasis, Rejection> {
+    fn check_takeover(&self, from: PeerId, volume: VolumeId) -> Result<TakeBasis, Rejection> {
         let state = self.state().expect("a leader has a state");
-        // Not left to the log: each answer there would be news, by which others try again.
+        // Reject here and not in the log, where each rejection would be a state change that
+        // triggers further retries.
         state.check_inventory_closed()?;
         let missing = Rejection::NotFound { what: Kind::Volume, id: volume.0 };
         let volume = state.volumes().get(&volume).ok_or(missing)?;
@@ -334,7 +350,7 @@ impl<S: LogStore> MetaService<S> {
             Ok(TakeBasis::Own)
         } else if state.head_reads(volume.id) == ReadMode::Confirmed {
             Ok(TakeBasis::Confirmed)
-        } else if self.sessions.is_over(owner.peer, self.now.boot_ms) {
+        } else if self.sessions.is_expired(owner.peer, self.now.boot_ms) {
             Ok(TakeBasis::LeaseOver)
         } else {
             let (peer, head_epoch) = (owner.peer, volume.head.epoch);

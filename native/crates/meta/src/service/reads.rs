@@ -1,20 +1,20 @@
-//! Linearizable reads: a round that confirms the leader, then waiting until its index is here.
+//! Linearizable reads (Raft ReadIndex). The leader confirms its leadership with a round of
+//! heartbeats, and the reader then waits until it has applied the leader's index. Lease grants use
+//! the same rounds.
 
 use std::collections::BTreeMap;
 
 use shoal_types::PeerId;
 
-use super::api::{Output, Unavailable};
-use super::message::ServiceMessage;
-use super::meta_service::MetaService;
 use crate::log_store::LogStore;
 use crate::raft::Fatal;
+use crate::service::{MetaService, Output, ServiceMessage, Unavailable};
 use crate::state::ClusterState;
 
-/// Rounds that run at once at a leader.
+/// The number of concurrent rounds on a leader.
 const ROUNDS_MAX: usize = 4_096;
 
-/// For whom a round confirms the leader.
+/// What to do when a round has confirmed the leadership.
 #[derive(Debug)]
 pub enum Purpose {
     Barrier { request: u64 },
@@ -27,10 +27,11 @@ struct Barrier {
     token: u64,
     deadline_ms: u64,
     retry_ms: u64,
-    /// Known once the leader answered.
+    /// The index to wait for, once the leader has replied.
     index: Option<u64>,
 }
 
+/// The leader's confirmation rounds and this peer's pending barriers.
 #[derive(Debug, Default)]
 pub struct Reads {
     rounds: BTreeMap<u64, (u64, Purpose)>,
@@ -40,12 +41,12 @@ pub struct Reads {
 }
 
 impl Reads {
-    /// With leadership goes every round; whoever waits asks again.
-    pub fn lose_rounds(&mut self) {
+    /// Drops all rounds after a change of leadership. The requesters retry.
+    pub fn clear_rounds(&mut self) {
         self.rounds.clear();
     }
 
-    pub fn renewal_round_runs(&self) -> bool {
+    pub fn has_renewal_round(&self) -> bool {
         self.rounds.values().any(|(_, purpose)| matches!(purpose, Purpose::Renewals(_)))
     }
 
@@ -72,14 +73,14 @@ impl<S: LogStore> MetaService<S> {
         let deadline_ms = self.now.boot_ms + self.config.deadline_ms;
         let barrier = Barrier { token, deadline_ms, retry_ms: 0, index: None };
         self.reads.barriers.insert(request, barrier);
-        self.ask(request)
+        self.request_read_index(request)
     }
 
     pub(super) fn drive_reads(&mut self) -> Result<(), Fatal> {
         let now = self.now.boot_ms;
-        let patience = self.config.deadline_ms;
-        // A round that the library dropped never comes back.
-        self.reads.rounds.retain(|_, (begun, _)| *begun + patience.min(1_000) > now);
+        let timeout_ms = self.config.deadline_ms;
+        // Expire rounds, because the library may drop one silently.
+        self.reads.rounds.retain(|_, (begun, _)| *begun + timeout_ms.min(1_000) > now);
         let late: Vec<u64> = self
             .reads
             .barriers
@@ -95,15 +96,15 @@ impl<S: LogStore> MetaService<S> {
             (b.index.is_none() && b.retry_ms <= now).then_some(*request)
         };
         let due: Vec<u64> = self.reads.barriers.iter().filter_map(due).collect();
-        due.into_iter().try_for_each(|request| self.ask(request))
+        due.into_iter().try_for_each(|request| self.request_read_index(request))
     }
 
-    fn ask(&mut self, request: u64) -> Result<(), Fatal> {
+    fn request_read_index(&mut self, request: u64) -> Result<(), Fatal> {
         let retry_ms = self.now.boot_ms + self.config.retry_ms;
         if let Some(barrier) = self.reads.barriers.get_mut(&request) {
             barrier.retry_ms = retry_ms;
         }
-        match self.ask_whom() {
+        match self.request_target() {
             Some(leader) if leader == self.config.peer => {
                 self.begin_round(Purpose::Barrier { request })
             }
@@ -125,8 +126,8 @@ impl<S: LogStore> MetaService<S> {
     }
 
     pub(super) fn begin_round(&mut self, purpose: Purpose) -> Result<(), Fatal> {
-        let settled = self.is_leader() && self.reads.rounds.len() < ROUNDS_MAX;
-        let Some(node) = self.node.as_mut().filter(|_| settled) else { return Ok(()) };
+        let can_start = self.is_leader() && self.reads.rounds.len() < ROUNDS_MAX;
+        let Some(node) = self.node.as_mut().filter(|_| can_start) else { return Ok(()) };
         self.reads.next_round += 1;
         let round = self.reads.next_round;
         if node.read_index(round)?.is_ok() {
@@ -150,9 +151,9 @@ impl<S: LogStore> MetaService<S> {
 
     pub(super) fn finish_reads(&mut self) {
         let applied = self.state().map_or(0, ClusterState::index);
-        let shown = |b: &Barrier| b.index.is_some_and(|index| index <= applied);
+        let is_applied = |b: &Barrier| b.index.is_some_and(|index| index <= applied);
         let done: Vec<u64> =
-            self.reads.barriers.iter().filter(|(_, b)| shown(b)).map(|(r, _)| *r).collect();
+            self.reads.barriers.iter().filter(|(_, b)| is_applied(b)).map(|(r, _)| *r).collect();
         for request in done {
             let barrier = self.reads.barriers.remove(&request).expect("just found");
             self.outputs.push(Output::Barrier { token: barrier.token, result: Ok(()) });

@@ -1,4 +1,4 @@
-//! The set of voters that the cluster should have.
+//! Chooses the set of voters that the cluster should have.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,31 +6,35 @@ use shoal_types::PeerId;
 
 use crate::state::{ClusterState, MemberState, Peer};
 
+/// The largest number of voters that is chosen automatically.
 pub const VOTERS_WANTED_MAX: usize = 5;
 
-/// Whether a peer is there, as its leader sees it.
+/// The liveness of a peer, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Attendance {
+pub enum Liveness {
+    /// The peer has a session.
     Present,
-    /// Without a session, not for long yet (or planned): a voter stays, a new one is not made of it.
+    /// The peer is briefly down or in planned maintenance. It keeps its vote, but is not made a
+    /// voter.
     Absent,
-    /// Away for so long that a voter is replaced, if there is somebody to replace it.
+    /// The peer has been down long enough to be replaced as a voter, if there is a replacement.
     Gone,
 }
 
 struct Candidate<'a> {
     peer: &'a Peer,
     is_gone: bool,
-    /// It is being left: it votes until somebody else does in its place.
+    /// A draining voter keeps its vote until another peer replaces it.
     is_draining: bool,
     votes: bool,
 }
 
-/// Never empty: the leader itself always qualifies, or else the voters stay as they are.
+/// Returns the target set of voters, which is never empty. It is the current set unless another has
+/// a better size, fewer gone or draining voters, or a better spread over failure domains.
 pub fn wanted_voters(
     state: &ClusterState,
     leader: PeerId,
-    attendance: impl Fn(PeerId) -> Attendance,
+    attendance: impl Fn(PeerId) -> Liveness,
 ) -> BTreeSet<PeerId> {
     let voters = &state.voters().voters;
     let candidates: Vec<Candidate<'_>> =
@@ -38,11 +42,11 @@ pub fn wanted_voters(
     let count = count_wanted(&candidates, voters.len());
     let best = choose(&candidates, count, leader);
     let kept: Vec<&Candidate<'_>> = candidates.iter().filter(|c| c.votes).collect();
-    let is_whole = kept.len() == count && kept.len() == voters.len();
+    let is_complete = kept.len() == count && kept.len() == voters.len();
     let draining = |chosen: &[&Candidate<'_>]| chosen.iter().filter(|c| c.is_draining).count();
     let has_replacement = kept.iter().any(|c| c.is_gone) && best.iter().all(|c| !c.is_gone)
         || draining(&best) < draining(&kept);
-    if best.is_empty() || is_whole && !has_replacement && crowding(&kept) <= crowding(&best) {
+    if best.is_empty() || is_complete && !has_replacement && crowding(&kept) <= crowding(&best) {
         return voters.clone();
     }
     best.iter().map(|candidate| candidate.peer.id).collect()
@@ -51,7 +55,7 @@ pub fn wanted_voters(
 fn candidate<'a>(
     state: &ClusterState,
     peer: &'a Peer,
-    attendance: &impl Fn(PeerId) -> Attendance,
+    attendance: &impl Fn(PeerId) -> Liveness,
 ) -> Option<Candidate<'a>> {
     if peer.state == MemberState::Out || state.maintenance().never_vote.contains(&peer.id) {
         return None;
@@ -59,19 +63,20 @@ fn candidate<'a>(
     let is_draining = peer.state == MemberState::Draining;
     let votes = state.voters().voters.contains(&peer.id);
     let seen = attendance(peer.id);
-    let takes_part = votes || seen == Attendance::Present && !is_draining;
-    let is_gone = seen == Attendance::Gone;
+    let takes_part = votes || seen == Liveness::Present && !is_draining;
+    let is_gone = seen == Liveness::Gone;
     takes_part.then_some(Candidate { peer, is_gone, is_draining, votes })
 }
 
-/// A DRAIN LEAVES NO FEWER VOTERS than there were: those that remain could tolerate less, and the peer that
-/// is being left may stay for long. It is no reason for more of them, either.
+/// Returns the target number of voters. A drain does not reduce it, because that would lower fault
+/// tolerance and a drain can take long. A draining peer does not increase it either.
 fn count_wanted(candidates: &[Candidate<'_>], voters: usize) -> usize {
     let remaining = candidates.iter().filter(|c| !c.is_draining).count();
     odd_count(remaining).max(odd_count(candidates.len().min(voters)))
 }
 
-/// An even number tolerates no more than the odd one below it.
+/// Rounds down to 1, 3 or 5, because an even number tolerates no more failures than the odd one
+/// below it.
 fn odd_count(candidates: usize) -> usize {
     match candidates {
         0 => 0,
@@ -81,8 +86,9 @@ fn odd_count(candidates: usize) -> usize {
     }
 }
 
-/// One after the other: whoever is there before whoever is gone, whoever stays before whoever is being left,
-/// then the emptiest zone, the emptiest rack, who votes already, the leader, the oldest.
+/// Picks voters greedily. In order of priority it prefers peers that are not gone, that are not
+/// draining, in the least used zone, in the least used rack, that already vote, the leader, and the
+/// lowest ID.
 fn choose<'a>(
     candidates: &'a [Candidate<'a>],
     count: usize,
@@ -103,37 +109,37 @@ fn choose<'a>(
     chosen
 }
 
-/// Voters in the fullest zone, and in the fullest rack: what one failure could take.
+/// Returns the most voters that the failure of one zone, and of one rack, would take down.
 fn crowding(chosen: &[&Candidate<'_>]) -> (usize, usize) {
-    let fullest = |counts: BTreeMap<Place<'_>, usize>| counts.into_values().max().unwrap_or(0);
+    let fullest = |counts: BTreeMap<Domain<'_>, usize>| counts.into_values().max().unwrap_or(0);
     (fullest(zones_of(chosen)), fullest(racks_of(chosen)))
 }
 
-/// Zone and rack; a peer that names none stands for itself.
-type Place<'a> = (&'a str, &'a str, u64);
+/// Identifies a zone or rack. A peer that has no name for it forms a domain of its own.
+type Domain<'a> = (&'a str, &'a str, u64);
 
-fn zones_of<'a>(chosen: &[&Candidate<'a>]) -> BTreeMap<Place<'a>, usize> {
+fn zones_of<'a>(chosen: &[&Candidate<'a>]) -> BTreeMap<Domain<'a>, usize> {
     count(chosen.iter().map(|c| zone(c.peer)))
 }
 
-fn racks_of<'a>(chosen: &[&Candidate<'a>]) -> BTreeMap<Place<'a>, usize> {
+fn racks_of<'a>(chosen: &[&Candidate<'a>]) -> BTreeMap<Domain<'a>, usize> {
     count(chosen.iter().map(|c| rack(c.peer)))
 }
 
-fn count<'a>(places: impl Iterator<Item = Place<'a>>) -> BTreeMap<Place<'a>, usize> {
+fn count<'a>(places: impl Iterator<Item = Domain<'a>>) -> BTreeMap<Domain<'a>, usize> {
     let mut counts = BTreeMap::new();
     places.for_each(|place| *counts.entry(place).or_insert(0) += 1);
     counts
 }
 
-fn zone(peer: &Peer) -> Place<'_> {
+fn zone(peer: &Peer) -> Domain<'_> {
     match peer.domains.zone.as_str() {
         "" => ("", "", peer.id.0),
         zone => (zone, "", 0),
     }
 }
 
-fn rack(peer: &Peer) -> Place<'_> {
+fn rack(peer: &Peer) -> Domain<'_> {
     match peer.domains.rack.as_str() {
         "" => ("", "", peer.id.0),
         rack => (&peer.domains.zone, rack, 0),

@@ -1,13 +1,14 @@
-//! Who shall vote: pure functions of the cluster state and of who is there.
+//! Decides which peers should vote, and the next membership change towards that set. These are pure
+//! functions of the cluster state and of peer liveness, which the leader's service calls.
 //!
-//! One voter up to two peers, three from three on, five from five on; spread over failure domains
-//! as far as there are any, and changed no more than that asks for.
+//! A cluster has one voter with 1–2 peers, three with 3–4, and five with 5 or more. Voters are
+//! spread over failure domains, with as few changes as possible.
 
 mod choice;
 mod step;
 
-pub use choice::{Attendance, VOTERS_WANTED_MAX, wanted_voters};
-pub use step::{Answers, Step, next_step};
+pub use choice::{Liveness, VOTERS_WANTED_MAX, wanted_voters};
+pub use step::{Reliability, Step, next_step};
 
 #[cfg(test)]
 mod tests;

@@ -1,56 +1,64 @@
-//! From the voters there are to those there should be, one change at a time.
+//! Moves the current voters towards the target set, one membership change at a time.
 
 use std::collections::BTreeSet;
 
-use shoal_engine::mutants::{Mutant, is_enabled};
-use shoal_types::PeerId;
+use shoal_types::{PeerId, mutant};
 
-use super::Attendance;
+use super::Liveness;
 use crate::state::{ClusterState, ConfChange, MemberState, Voters};
 
-/// Whether a voter answers, the least useful first.
+/// How far a voter can be relied on for a quorum, from least to most reliable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Answers {
-    /// It lost its log, or was taken out and is away: never again.
+pub enum Reliability {
+    /// The voter will never respond: it lost its log, or it is marked out and down.
     Never,
-    /// It is away, and may come back.
-    NotNow,
-    /// It was taken out: people may switch it off at any moment.
-    ForNow,
-    Now,
+    /// The voter is down, but may return.
+    Down,
+    /// The voter is up but marked out, so the operator may switch it off at any moment.
+    MarkedOut,
+    /// The voter is up and in service.
+    Up,
 }
 
-impl Answers {
-    pub fn of(state: &ClusterState, peer: PeerId, seen: Attendance) -> Self {
-        let forgets = state.maintenance().never_vote.contains(&peer);
+impl Reliability {
+    /// Classifies `peer` by its record in `state` and its liveness.
+    pub fn of(state: &ClusterState, peer: PeerId, liveness: Liveness) -> Self {
+        let lost_log = state.maintenance().never_vote.contains(&peer);
+        mutant!(HealthyVoterRemovedFirst => let lost_log = false);
         let is_out = state.peers().get(&peer).is_some_and(|peer| peer.state == MemberState::Out);
-        match (seen, is_out) {
-            _ if forgets && !is_enabled(Mutant::HealthyVoterRemovedFirst) => Self::Never,
-            (Attendance::Present, true) => Self::ForNow,
-            (Attendance::Present, false) => Self::Now,
-            (Attendance::Absent | Attendance::Gone, true) => Self::Never,
-            (Attendance::Absent | Attendance::Gone, false) => Self::NotNow,
+        match (liveness, is_out) {
+            _ if lost_log => Self::Never,
+            (Liveness::Present, true) => Self::MarkedOut,
+            (Liveness::Present, false) => Self::Up,
+            (Liveness::Absent | Liveness::Gone, true) => Self::Never,
+            (Liveness::Absent | Liveness::Gone, false) => Self::Down,
         }
     }
 }
 
+/// The leader's next action towards the target set of voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
+    /// Propose this membership change.
     Change(ConfChange),
-    /// The leader itself is to go: somebody else leads first, and then removes it.
+    /// Transfer leadership, because the leader itself must be removed. The next leader removes it.
     HandOver {
+        /// The voter that should become the leader.
         to: PeerId,
     },
 }
 
-/// NEW VOTERS COME BEFORE OLD ONES GO, and all new ones learn before the first of them votes: with
-/// one voter more than half must answer of a larger number, and a learner has nothing to answer.
+/// Returns the next step from `voters` towards `wanted`, or `None` if the target is reached or no
+/// step is possible yet.
+///
+/// New voters are added before old ones are removed. All new peers catch up as learners before the
+/// first is promoted, because a promotion enlarges the quorum and a learner does not.
 pub fn next_step(
     voters: &Voters,
     wanted: &BTreeSet<PeerId>,
     leader: PeerId,
     has_caught_up: impl Fn(PeerId) -> bool,
-    answers: impl Fn(PeerId) -> Answers,
+    reliability: impl Fn(PeerId) -> Reliability,
 ) -> Option<Step> {
     let change = |change| Some(Step::Change(change));
     let mut superfluous = voters.learners.iter().filter(|peer| !wanted.contains(peer));
@@ -66,17 +74,18 @@ pub fn next_step(
         return all.then_some(Step::Change(ConfChange::AddVoter { peer: *peer }));
     }
     let mut extra: Vec<PeerId> = voters.voters.difference(wanted).copied().collect();
-    // WHO NEVER ANSWERS GOES FIRST, then who does not now, then who was taken out: were another one removed
-    // before it, those that are left might have no majority any more, whoever comes back.
-    // A LEADER THAT WAS TAKEN OUT HANDS OVER BEFORE THAT: the next one changes no voters for a while, and
-    // until then the others must be able to decide without it.
-    let leaves = |peer| peer == leader && answers(peer) == Answers::ForNow;
-    extra.sort_by_key(|peer| (!leaves(*peer), answers(*peer), *peer == leader, *peer));
+    // Remove the least reliable voter first. Otherwise the remaining voters might never reach a
+    // quorum again, no matter which peers return.
+    //
+    // A leader that is marked out transfers leadership before any removal. The next leader changes
+    // no voters for a while, and until then the others must have a quorum without it.
+    let leaves = |peer| peer == leader && reliability(peer) == Reliability::MarkedOut;
+    extra.sort_by_key(|peer| (!leaves(*peer), reliability(*peer), *peer == leader, *peer));
     match extra.first() {
         Some(peer) if *peer != leader => change(ConfChange::Remove { peer: *peer }),
         Some(_) => {
             let mut others = wanted.iter().chain(&voters.voters).filter(|peer| **peer != leader);
-            let to = others.find(|peer| answers(**peer) == Answers::Now);
+            let to = others.find(|peer| reliability(**peer) == Reliability::Up);
             to.map(|to| Step::HandOver { to: *to })
         }
         None => None,

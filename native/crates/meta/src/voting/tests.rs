@@ -1,26 +1,29 @@
+//! Tests of the choice of voters and of the order of membership changes.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::PeerId;
+use shoal_types::rng::SeededRng;
 
 use super::*;
-use crate::seeded::{Seeded, seeds};
 use crate::state::fixture::{Cluster, new_peer};
 use crate::state::{Command, ConfChange, Domains, MemberState, NewPeer, Voters};
+use crate::test_seeds::seeds;
 
-/// A cluster of peers in these zones ("" for none), and who is there.
-struct Scene {
+/// A cluster with peers in the given zones ("" for none), and their liveness.
+struct Scenario {
     cluster: Cluster,
-    seen: BTreeMap<u64, Attendance>,
+    liveness: BTreeMap<u64, Liveness>,
 }
 
-impl Scene {
+impl Scenario {
     fn new(zones: &[&str]) -> Self {
-        let mut scene = Self { cluster: Cluster::empty(), seen: BTreeMap::new() };
-        scene.place(1, zones[0]);
+        let mut scenario = Self { cluster: Cluster::empty(), liveness: BTreeMap::new() };
+        scenario.place(1, zones[0]);
         for (i, zone) in zones.iter().enumerate().skip(1) {
-            scene.join(i as u64 + 1, zone);
+            scenario.join(i as u64 + 1, zone);
         }
-        scene
+        scenario
     }
 
     fn join(&mut self, n: u64, zone: &str) {
@@ -33,7 +36,7 @@ impl Scene {
         self.update(n, Some(domains), None);
     }
 
-    fn stand(&mut self, n: u64, state: MemberState) {
+    fn set_state(&mut self, n: u64, state: MemberState) {
         self.update(n, None, Some(state));
     }
 
@@ -44,23 +47,24 @@ impl Scene {
         self.cluster.ok(command);
     }
 
-    fn see(&self, peer: PeerId) -> Attendance {
-        self.seen.get(&peer.0).copied().unwrap_or(Attendance::Present)
+    fn liveness_of(&self, peer: PeerId) -> Liveness {
+        self.liveness.get(&peer.0).copied().unwrap_or(Liveness::Present)
     }
 
     fn wanted(&self, leader: u64) -> Vec<u64> {
-        let wanted = wanted_voters(&self.cluster.state, PeerId(leader), |peer| self.see(peer));
+        let wanted =
+            wanted_voters(&self.cluster.state, PeerId(leader), |peer| self.liveness_of(peer));
         wanted.into_iter().map(|peer| peer.0).collect()
     }
 
     fn step(&self, leader: u64) -> Option<Step> {
         let state = &self.cluster.state;
-        let wanted = wanted_voters(state, PeerId(leader), |peer| self.see(peer));
-        let answers = |peer| Answers::of(state, peer, self.see(peer));
-        next_step(state.voters(), &wanted, PeerId(leader), |_| true, answers)
+        let wanted = wanted_voters(state, PeerId(leader), |peer| self.liveness_of(peer));
+        let reliability = |peer| Reliability::of(state, peer, self.liveness_of(peer));
+        next_step(state.voters(), &wanted, PeerId(leader), |_| true, reliability)
     }
 
-    /// Steps until nothing is to be done; gives the changes, and who leads in the end.
+    /// Applies steps until none remains. Returns the changes and the final leader.
     fn settle(&mut self, mut leader: u64) -> (Vec<ConfChange>, u64) {
         let mut changes = Vec::new();
         for _ in 0..40 {
@@ -75,7 +79,7 @@ impl Scene {
                 }
             }
         }
-        panic!("it never settles");
+        panic!("the voters do not converge");
     }
 
     fn voters(&self) -> Vec<u64> {
@@ -85,20 +89,20 @@ impl Scene {
 
 #[test]
 fn one_three_and_five_as_peers_join() {
-    let mut scene = Scene::new(&[""]);
+    let mut scenario = Scenario::new(&[""]);
     let mut sizes = vec![];
     for n in 2..=8 {
-        scene.settle(1);
-        sizes.push(scene.voters().len());
-        scene.join(n, "");
+        scenario.settle(1);
+        sizes.push(scenario.voters().len());
+        scenario.join(n, "");
     }
     assert_eq!(sizes, [1, 1, 3, 3, 5, 5, 5]);
 }
 
 #[test]
-fn new_voters_learn_before_the_first_of_them_votes() {
-    let mut scene = Scene::new(&["", "", ""]);
-    let kinds: Vec<u8> = scene
+fn all_new_voters_become_learners_before_the_first_promotion() {
+    let mut scenario = Scenario::new(&["", "", ""]);
+    let kinds: Vec<u8> = scenario
         .settle(1)
         .0
         .into_iter()
@@ -113,165 +117,170 @@ fn new_voters_learn_before_the_first_of_them_votes() {
 
 #[test]
 fn a_learner_that_does_not_catch_up_is_waited_for() {
-    let scene = Scene::new(&["", "", ""]);
-    let mut voters = scene.cluster.state.voters().clone();
+    let scenario = Scenario::new(&["", "", ""]);
+    let mut voters = scenario.cluster.state.voters().clone();
     voters.learners = [PeerId(2), PeerId(3)].into();
     let wanted: BTreeSet<PeerId> = [PeerId(1), PeerId(2), PeerId(3)].into();
-    let step = next_step(&voters, &wanted, PeerId(1), |peer| peer == PeerId(2), |_| Answers::Now);
+    let step =
+        next_step(&voters, &wanted, PeerId(1), |peer| peer == PeerId(2), |_| Reliability::Up);
     assert_eq!(step, None);
 }
 
-/// Two of three are to go, and the third leads: without the one that is away and comes back, it would be
-/// left with one that never answers.
+/// Two of three voters are to be removed. If the one that is merely down went first, the leader
+/// would be left with one that never responds.
 #[test]
-fn who_lost_its_log_goes_before_who_is_away() {
+fn a_voter_without_its_log_is_removed_before_one_that_is_down() {
     let voters = Voters { voters: [1, 2, 3].map(PeerId).into(), learners: BTreeSet::new() };
     let wanted: BTreeSet<PeerId> = [PeerId(3)].into();
-    let answers = |peer: PeerId| match peer.0 {
-        1 => Answers::NotNow,
-        2 => Answers::Never,
-        _ => Answers::Now,
+    let reliability = |peer: PeerId| match peer.0 {
+        1 => Reliability::Down,
+        2 => Reliability::Never,
+        _ => Reliability::Up,
     };
-    let step = next_step(&voters, &wanted, PeerId(3), |_| true, answers);
+    let step = next_step(&voters, &wanted, PeerId(3), |_| true, reliability);
     assert_eq!(step, Some(Step::Change(ConfChange::Remove { peer: PeerId(2) })));
 }
 
 #[test]
-fn voters_spread_over_zones_and_move_when_that_gets_better() {
-    let mut scene = Scene::new(&["a", "a", "a", "b", "c"]);
-    scene.seen = [(4, Attendance::Absent), (5, Attendance::Absent)].into();
-    scene.settle(1);
-    assert_eq!(scene.voters(), [1, 2, 3], "nobody is made a voter while away");
-    scene.seen.clear();
-    scene.stand(2, MemberState::Out);
-    scene.settle(1);
-    assert_eq!(scene.voters(), [1, 4, 5], "one of each zone");
+fn voters_move_to_improve_their_spread_over_zones() {
+    let mut scenario = Scenario::new(&["a", "a", "a", "b", "c"]);
+    scenario.liveness = [(4, Liveness::Absent), (5, Liveness::Absent)].into();
+    scenario.settle(1);
+    assert_eq!(scenario.voters(), [1, 2, 3], "an absent peer is not made a voter");
+    scenario.liveness.clear();
+    scenario.set_state(2, MemberState::Out);
+    scenario.settle(1);
+    assert_eq!(scenario.voters(), [1, 4, 5], "one of each zone");
 }
 
 #[test]
-fn a_voter_that_is_gone_is_replaced_if_there_is_somebody() {
-    let mut scene = Scene::new(&["", "", "", ""]);
-    scene.settle(1);
-    assert_eq!(scene.voters(), [1, 2, 3]);
-    scene.seen = [(3, Attendance::Absent)].into();
-    assert_eq!(scene.wanted(1), [1, 2, 3], "not for a short while");
-    scene.seen = [(3, Attendance::Gone)].into();
-    let (changes, _) = scene.settle(1);
-    assert_eq!(scene.voters(), [1, 2, 4]);
-    assert_eq!(changes.last(), Some(&ConfChange::Remove { peer: PeerId(3) }), "old ones go last");
-    scene.seen = [(3, Attendance::Gone), (4, Attendance::Gone)].into();
-    assert_eq!(scene.wanted(1), [1, 2, 4], "nobody is left to replace it");
+fn a_gone_voter_is_replaced_if_a_replacement_exists() {
+    let mut scenario = Scenario::new(&["", "", "", ""]);
+    scenario.settle(1);
+    assert_eq!(scenario.voters(), [1, 2, 3]);
+    scenario.liveness = [(3, Liveness::Absent)].into();
+    assert_eq!(scenario.wanted(1), [1, 2, 3], "a short absence changes nothing");
+    scenario.liveness = [(3, Liveness::Gone)].into();
+    let (changes, _) = scenario.settle(1);
+    assert_eq!(scenario.voters(), [1, 2, 4]);
+    assert_eq!(changes.last(), Some(&ConfChange::Remove { peer: PeerId(3) }), "removals come last");
+    scenario.liveness = [(3, Liveness::Gone), (4, Liveness::Gone)].into();
+    assert_eq!(scenario.wanted(1), [1, 2, 4], "no replacement remains");
 }
 
 #[test]
 fn two_peers_have_one_voter_and_a_witness_makes_three() {
-    let mut scene = Scene::new(&["", ""]);
-    assert_eq!(scene.wanted(1), [1]);
-    scene.cluster.ok(Command::AddPeer { peer: NewPeer { witness: true, ..new_peer(3) } });
-    scene.settle(1);
-    assert_eq!(scene.voters(), [1, 2, 3]);
+    let mut scenario = Scenario::new(&["", ""]);
+    assert_eq!(scenario.wanted(1), [1]);
+    scenario.cluster.ok(Command::AddPeer { peer: NewPeer { witness: true, ..new_peer(3) } });
+    scenario.settle(1);
+    assert_eq!(scenario.voters(), [1, 2, 3]);
 }
 
 #[test]
-fn a_leader_that_is_taken_out_hands_over_first() {
-    let mut scene = Scene::new(&["", "", "", ""]);
-    scene.settle(1);
-    scene.stand(1, MemberState::Out);
-    let (_, leader) = scene.settle(1);
+fn a_leader_that_is_marked_out_transfers_leadership_first() {
+    let mut scenario = Scenario::new(&["", "", "", ""]);
+    scenario.settle(1);
+    scenario.set_state(1, MemberState::Out);
+    let (_, leader) = scenario.settle(1);
     assert_ne!(leader, 1);
-    assert_eq!(scene.voters(), [2, 3, 4]);
-    let mut scene = Scene::new(&["", "", ""]);
-    scene.settle(1);
-    scene.stand(1, MemberState::Out);
-    let (_, leader) = scene.settle(1);
-    assert_eq!(scene.voters(), [leader]);
+    assert_eq!(scenario.voters(), [2, 3, 4]);
+    let mut scenario = Scenario::new(&["", "", ""]);
+    scenario.settle(1);
+    scenario.set_state(1, MemberState::Out);
+    let (_, leader) = scenario.settle(1);
+    assert_eq!(scenario.voters(), [leader]);
 }
 
-/// People switch off what they have removed.
+/// The operator switches off a peer after removing it.
 #[test]
-fn who_is_taken_out_loses_its_vote_before_those_that_stay() {
+fn a_voter_that_is_marked_out_is_removed_first() {
     let voters = || {
-        let mut scene = Scene::new(&["", "", ""]);
-        scene.settle(1);
-        scene
+        let mut scenario = Scenario::new(&["", "", ""]);
+        scenario.settle(1);
+        scenario
     };
-    let mut scene = voters();
-    scene.stand(3, MemberState::Out);
-    assert_eq!(scene.settle(1).0, [3, 2].map(|n| ConfChange::Remove { peer: PeerId(n) }));
-    let mut scene = voters();
-    scene.stand(1, MemberState::Out);
-    assert_eq!(scene.step(1), Some(Step::HandOver { to: PeerId(2) }), "before anybody is removed");
-    assert_eq!(scene.settle(1).0, [1, 3].map(|n| ConfChange::Remove { peer: PeerId(n) }));
-    let mut scene = voters();
-    scene.stand(1, MemberState::Out);
-    scene.seen = [(2, Attendance::Absent)].into();
-    assert_eq!(scene.step(1), Some(Step::HandOver { to: PeerId(3) }), "to somebody who is there");
+    let mut scenario = voters();
+    scenario.set_state(3, MemberState::Out);
+    assert_eq!(scenario.settle(1).0, [3, 2].map(|n| ConfChange::Remove { peer: PeerId(n) }));
+    let mut scenario = voters();
+    scenario.set_state(1, MemberState::Out);
+    assert_eq!(scenario.step(1), Some(Step::HandOver { to: PeerId(2) }), "before any removal");
+    assert_eq!(scenario.settle(1).0, [1, 3].map(|n| ConfChange::Remove { peer: PeerId(n) }));
+    let mut scenario = voters();
+    scenario.set_state(1, MemberState::Out);
+    scenario.liveness = [(2, Liveness::Absent)].into();
+    assert_eq!(scenario.step(1), Some(Step::HandOver { to: PeerId(3) }), "to a voter that is up");
 }
 
 #[test]
-fn a_voter_that_is_being_left_stays_until_somebody_replaces_it() {
-    let mut scene = Scene::new(&["", "", ""]);
-    scene.settle(1);
-    scene.stand(3, MemberState::Draining);
-    assert_eq!(scene.wanted(1), [1, 2, 3], "else one peer would decide alone");
-    scene.join(4, "");
-    let (changes, _) = scene.settle(1);
-    assert_eq!(scene.voters(), [1, 2, 4]);
+fn a_draining_voter_stays_until_it_is_replaced() {
+    let mut scenario = Scenario::new(&["", "", ""]);
+    scenario.settle(1);
+    scenario.set_state(3, MemberState::Draining);
+    assert_eq!(scenario.wanted(1), [1, 2, 3], "else one peer would decide alone");
+    scenario.join(4, "");
+    let (changes, _) = scenario.settle(1);
+    assert_eq!(scenario.voters(), [1, 2, 4]);
     assert_eq!(changes.last(), Some(&ConfChange::Remove { peer: PeerId(3) }));
-    scene.stand(2, MemberState::Draining);
-    assert_eq!(scene.wanted(1), [1, 2, 4], "one that is being left, too, is no replacement");
-    scene.stand(2, MemberState::Out);
-    assert_eq!(scene.wanted(1), [1]);
+    scenario.set_state(2, MemberState::Draining);
+    assert_eq!(scenario.wanted(1), [1, 2, 4], "a draining peer is no replacement");
+    scenario.set_state(2, MemberState::Out);
+    assert_eq!(scenario.wanted(1), [1]);
 }
 
 #[test]
-fn a_drain_is_no_reason_for_more_voters() {
-    let mut scene = Scene::new(&["", "", "", ""]);
-    scene.settle(1);
-    scene.stand(3, MemberState::Draining);
-    scene.join(5, "");
-    assert_eq!(scene.wanted(1), [1, 2, 4]);
-    scene.join(6, "");
-    assert_eq!(scene.wanted(1), [1, 2, 4, 5, 6]);
+fn a_drain_does_not_add_voters() {
+    let mut scenario = Scenario::new(&["", "", "", ""]);
+    scenario.settle(1);
+    scenario.set_state(3, MemberState::Draining);
+    scenario.join(5, "");
+    assert_eq!(scenario.wanted(1), [1, 2, 4]);
+    scenario.join(6, "");
+    assert_eq!(scenario.wanted(1), [1, 2, 4, 5, 6]);
 }
 
 #[test]
-fn a_voter_that_forgot_its_votes_is_left_out_for_good() {
-    let mut scene = Scene::new(&["", "", "", ""]);
-    scene.settle(1);
-    scene.cluster.ok(Command::NeverVote { peer: PeerId(2) });
-    scene.settle(1);
-    assert_eq!(scene.voters(), [1, 3, 4]);
-    let index = scene.cluster.state.index() + 1;
+fn a_voter_that_lost_its_log_is_excluded_permanently() {
+    let mut scenario = Scenario::new(&["", "", "", ""]);
+    scenario.settle(1);
+    scenario.cluster.ok(Command::NeverVote { peer: PeerId(2) });
+    scenario.settle(1);
+    assert_eq!(scenario.voters(), [1, 3, 4]);
+    let index = scenario.cluster.state.index() + 1;
     let again = ConfChange::AddLearner { peer: PeerId(2) };
-    assert!(!scene.cluster.state.apply_conf_change(index, again), "not even by mistake");
+    assert!(
+        !scenario.cluster.state.apply_conf_change(index, again),
+        "the state machine rejects it too"
+    );
 }
 
 #[test]
-fn whatever_happens_it_settles_and_a_majority_stays() {
+fn random_changes_always_converge() {
     for seed in seeds(200) {
-        let mut random = Seeded::new(seed);
+        let mut random = SeededRng::new(seed);
         let zones = ["", "a", "b", "c"];
         let count = 1 + random.below(8) as usize;
-        let zones: Vec<&str> = (0..count).map(|_| *random.pick(&zones)).collect();
-        let mut scene = Scene::new(&zones);
+        let zones: Vec<&str> = (0..count).map(|_| *random.pick(&zones).unwrap()).collect();
+        let mut scenario = Scenario::new(&zones);
         let mut leader = 1;
         for _ in 0..12 {
             let peer = 1 + random.below(count as u64);
             match random.below(4) {
-                0 => drop(scene.seen.insert(peer, Attendance::Absent)),
-                1 if peer != leader => drop(scene.seen.insert(peer, Attendance::Gone)),
-                2 => drop(scene.seen.remove(&peer)),
-                _ => scene.stand(peer, *random.pick(&[MemberState::In, MemberState::Out])),
+                0 => drop(scenario.liveness.insert(peer, Liveness::Absent)),
+                1 if peer != leader => drop(scenario.liveness.insert(peer, Liveness::Gone)),
+                2 => drop(scenario.liveness.remove(&peer)),
+                _ => scenario
+                    .set_state(peer, *random.pick(&[MemberState::In, MemberState::Out]).unwrap()),
             }
-            scene.seen.remove(&leader);
-            (_, leader) = scene.settle(leader);
-            let voters = scene.voters();
+            scenario.liveness.remove(&leader);
+            (_, leader) = scenario.settle(leader);
+            let voters = scenario.voters();
             assert!(!voters.is_empty() && voters.len() <= VOTERS_WANTED_MAX);
-            assert!(scene.cluster.state.voters().learners.is_empty());
-            assert_eq!(scene.settle(leader).0, [], "settled is settled");
+            assert!(scenario.cluster.state.voters().learners.is_empty());
+            assert_eq!(scenario.settle(leader).0, [], "the result is stable");
             leader = if voters.contains(&leader) { leader } else { voters[0] };
-            scene.seen.remove(&leader);
+            scenario.liveness.remove(&leader);
         }
     }
 }

@@ -233,7 +233,7 @@ pub fn meta_error(error: &MetaError) -> ControlError {
         MetaError::Unavailable(Unavailable::TooLarge) => {
             ControlError::bad_request("the command is too large")
         }
-        MetaError::Unavailable(Unavailable::Judged) => {
+        MetaError::Unavailable(Unavailable::LeaderOnly) => {
             ControlError::bad_request("only the leader itself proposes this")
         }
     }

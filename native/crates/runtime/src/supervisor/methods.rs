@@ -148,7 +148,7 @@ impl Supervisor {
             map.insert("reachable".into(), json!(reachable));
             map.insert("log_fault".into(), json!(log_fault));
             map.insert("lost_log".into(), json!(lost_log));
-            let rival = rival.map(|r| json!({ "peer": r.peer.0, "gives_way": r.gives_way }));
+            let rival = rival.map(|r| json!({ "peer": r.peer.0, "gives_way": r.has_stepped_down }));
             map.insert("rival".into(), json!(rival));
             map.insert("removed".into(), json!(is_removed));
             map.insert("level_newest".into(), json!(LEVEL_NEWEST));

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use shoal_meta::hex::Hex;
 use shoal_meta::log_store::{DirLog, FsDir};
-use shoal_meta::raft::refound;
+use shoal_meta::raft::bootstrap_recovered;
 use shoal_meta::state::ClusterState;
 use shoal_wire::identity::{Membership, SecretKey};
 
@@ -95,7 +95,7 @@ impl Supervisor {
         let named = |error: &dyn std::fmt::Display| format!("the new state: {error}");
         let dir = FsDir::open(self.context.files.meta_dir()).map_err(|error| named(&error))?;
         let mut log = DirLog::open(dir, state.cluster_id(), me.0);
-        refound(&mut log, &state, term).map_err(|error| named(&error))?;
+        bootstrap_recovered(&mut log, &state, term).map_err(|error| named(&error))?;
         // It has begun, whatever else fails.
         if let Err(error) = self.sign_membership(&state, &authority) {
             say!("the membership of this peer could not be signed: {error}");

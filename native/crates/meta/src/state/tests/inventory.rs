@@ -9,7 +9,7 @@ use crate::state::fixture;
 use crate::state::fixture::{Cluster, POLICY};
 use crate::state::*;
 
-/// The minimum distance by which a reformat advances the log log_position.
+/// The minimum distance by which a reformat advances the log position.
 const REFORMAT_GAP: u64 = 1 << 46;
 
 /// Recovers, from peer 1, a cluster in which each of three disks has a replica of all eight PGs.

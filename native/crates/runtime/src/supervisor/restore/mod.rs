@@ -9,7 +9,7 @@ use std::thread;
 use serde_json::{Value, json};
 use shoal_meta::hex::Hex;
 use shoal_meta::log_store::{DirLog, FsDir};
-use shoal_meta::raft::refound;
+use shoal_meta::raft::bootstrap_recovered;
 use shoal_meta::state::{ClusterState, NewPeer, Severity};
 use shoal_types::{DiskId, PeerId};
 use shoal_wire::identity::{Membership, SecretKey};
@@ -99,7 +99,7 @@ impl Supervisor {
         self.context.files.replace_authority(&authority).map_err(internal)?;
         let dir = FsDir::open(self.context.files.meta_dir()).map_err(|error| io(&error))?;
         let mut log = DirLog::open(dir, state.cluster_id(), me.0);
-        refound(&mut log, &state, 0).map_err(|error| io(&error))?;
+        bootstrap_recovered(&mut log, &state, 0).map_err(|error| io(&error))?;
         for (disk, path) in disks {
             self.context.files.add_disk(*disk, path).map_err(|error| io(&error))?;
         }

@@ -7,7 +7,7 @@ use shoal_engine::head::ReportReason;
 use shoal_meta::hex::ProposalId;
 use shoal_meta::local;
 use shoal_meta::log_store::{DirLog, FsDir};
-use shoal_meta::service::{MetaService, ReportKind, Rival, SessionState, Unavailable};
+use shoal_meta::service::{MetaService, ReportKind, RivalRecovery, SessionState, Unavailable};
 use shoal_meta::state::{ClusterState, Command, Outcome};
 use shoal_store::MapOrder;
 use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
@@ -92,12 +92,12 @@ impl MetaShared {
 
     /// Returns the starting point of a cluster recovery: the newest state and the log's term.
     pub fn recovery_base(&self) -> Option<(ClusterState, u64)> {
-        self.with(Service::legacy).flatten()
+        self.with(Service::recovery_base).flatten()
     }
 
     /// Returns the leader as this peer currently sees it, for display only.
     pub fn leader(&self) -> Option<PeerId> {
-        self.with(|service| service.present_leader()).flatten()
+        self.with(|service| service.reachable_leader()).flatten()
     }
 
     /// Returns whether this peer is the leader.
@@ -126,11 +126,11 @@ impl MetaShared {
     /// disk. `before` means that the disk already held that state when this process started.
     pub fn is_log_older_than(&self, saved: MapOrder, before: bool) -> bool {
         let saved = (saved.incarnation, saved.index);
-        self.with(|service| service.is_outlived_by(saved, before)).unwrap_or(false)
+        self.with(|service| service.is_log_older_than(saved, before)).unwrap_or(false)
     }
 
     /// Returns a peer that descends from a different recovery of the cluster, if one was seen.
-    pub fn rival(&self) -> Option<Rival> {
+    pub fn rival(&self) -> Option<RivalRecovery> {
         self.with(Service::rival).flatten()
     }
 

@@ -10,7 +10,7 @@ use shoal_engine::insync::Probe;
 use shoal_meta::hex::{Hex, ProposalId};
 use shoal_meta::log_store::{DirLog, FsDir, LogError, LogStore};
 use shoal_meta::raft::{self, Fatal};
-use shoal_meta::service::{MetaService, Now, Output, Pace, ServiceConfig, ServiceInit};
+use shoal_meta::service::{MetaService, Now, Output, ServiceConfig, ServiceInit, TickSchedule};
 use shoal_meta::state::{Branch, ClusterState};
 use shoal_types::{DiskId, PeerId};
 use shoal_wire::hello::Purpose;
@@ -50,7 +50,7 @@ pub struct MetaThread {
     barriers: HashMap<u64, Done<()>>,
     next_barrier: u64,
     lease_until_ms: u64,
-    pace: Pace,
+    pace: TickSchedule,
     events: Vec<ConnEvent>,
     cache: StateCache,
     unreachable: UnreachableDisks,
@@ -83,7 +83,7 @@ impl MetaThread {
             barriers: HashMap::new(),
             next_barrier: 1,
             lease_until_ms: 0,
-            pace: Pace::default(),
+            pace: TickSchedule::default(),
             events: Vec::new(),
             cache,
             unreachable: UnreachableDisks::default(),
@@ -170,7 +170,7 @@ impl MetaThread {
         }
         self.contact_at_ms = now_ms + CONTACT_INTERVAL_MS;
         self.drive(|service| {
-            service.call_absent(now());
+            service.announce_incarnation(now());
             Ok(())
         });
     }
@@ -208,11 +208,11 @@ impl MetaThread {
     /// Runs `work` with a single log sync for all entries that it appends.
     fn batched(&mut self, work: impl FnOnce(&mut Self)) {
         self.drive(|service| {
-            service.hold();
+            service.begin_batch();
             Ok(())
         });
         work(self);
-        self.drive(Service::settle_held);
+        self.drive(Service::end_batch);
     }
 
     fn on_message(&mut self, message: MetaMessage) {
@@ -243,7 +243,7 @@ impl MetaThread {
                 self.drive(|service| service.report(disk, kind, now()));
             }
             MetaMessage::Probed { disk, probe } => {
-                self.drive(|service| service.probed(disk, probe, now()));
+                self.drive(|service| service.record_probe(disk, probe, now()));
             }
             MetaMessage::SendToPeer { to, message } => {
                 self.queries.send(clock::now_us(), to, message, &mut self.conns);
@@ -256,12 +256,12 @@ impl MetaThread {
             MetaMessage::MembersChanged => self.conns.close_revoked(),
             MetaMessage::Reconnect => self.conns.close_all(),
             MetaMessage::Removed => self.on_removed(),
-            MetaMessage::RequestKey => self.drive(|service| service.want_key(now())),
+            MetaMessage::RequestKey => self.drive(|service| service.request_key(now())),
             MetaMessage::SendKey { to, seed } => {
-                self.drive(|service| service.give_key(to, seed, now()));
+                self.drive(|service| service.send_key(to, seed, now()));
             }
             MetaMessage::ControlAlive => self.drive(|service| {
-                service.control_spoke(now());
+                service.record_control_activity(now());
                 Ok(())
             }),
             MetaMessage::Stop { answer } => self.stop_request = Some(answer),
@@ -289,7 +289,7 @@ impl MetaThread {
         let Some(peer) = peer else { return };
         let set_aside = self.cache.save_final(state).map_err(LogError::from).and_then(|()| {
             let dir = FsDir::open(&self.start.dir)?;
-            DirLog::open(dir, state.cluster_id(), peer.0).set_aside()
+            DirLog::open(dir, state.cluster_id(), peer.0).quarantine()
         });
         tracing::error!(
         %disk,
@@ -357,7 +357,7 @@ impl MetaThread {
     fn create_log(&self, state: &ClusterState) -> Result<(), OpenError> {
         let dir = FsDir::open(&self.start.dir).map_err(|error| self.open_error(error))?;
         let mut log = DirLog::open(dir, state.cluster_id(), 1);
-        raft::found(&mut log, state).map_err(|error| self.open_error(error))
+        raft::bootstrap(&mut log, state).map_err(|error| self.open_error(error))
     }
 
     /// Registers the callback of a proposal. Without a service, fails it and returns false.
@@ -402,7 +402,7 @@ impl MetaThread {
             Some(Incoming::Message { from, bytes, incarnation }) => self.drive(|service| {
                 let own = service.state().map_or(0, |state| u64::from(state.incarnation()));
                 match incarnation < own {
-                    true => service.receive_behind(from, &bytes, now()),
+                    true => service.receive_from_old_incarnation(from, &bytes, now()),
                     false => service.receive(from, &bytes, now()),
                 }
             }),
@@ -428,7 +428,7 @@ impl MetaThread {
         result: Result<Box<Established>, DialError>,
     ) {
         if let Some(branch) = result.as_ref().err().and_then(|error| error.branch) {
-            self.drive(|service| service.meet_rival(peer, Branch(branch), now()));
+            self.drive(|service| service.report_rival(peer, Branch(branch), now()));
         }
         if result.as_ref().is_err_and(|error| error.is_removal) {
             (self.start.notify)(MetaNotice::Removed);
@@ -454,10 +454,12 @@ impl MetaThread {
         let acted = self.shared.update(|slot| {
             let service = slot.as_deref_mut()?;
             let acted = act(service).map(|()| service.take_outputs());
-            Some(acted.map(|outputs| (outputs, service.lease_until_ms(), service.pace())))
+            Some(acted.map(|outputs| (outputs, service.lease_until_ms(), service.tick_schedule())))
         });
         match acted {
-            None => self.pace = Pace { at_ms: clock::now_ms() + TICK_MS, awake_ms: u64::MAX },
+            None => {
+                self.pace = TickSchedule { at_ms: clock::now_ms() + TICK_MS, awake_ms: u64::MAX }
+            }
             Some(Ok((outputs, lease_until_ms, pace))) => {
                 self.pace = pace;
                 outputs.into_iter().for_each(|output| self.execute(output));
@@ -497,7 +499,7 @@ impl MetaThread {
             Output::Probe { disk, peer } => self.probe(disk, peer),
             Output::KeyWanted { from } => (self.start.notify)(MetaNotice::KeyWanted { from }),
             Output::Key { seed } => (self.start.notify)(MetaNotice::Key { seed }),
-            Output::GaveWay => (self.start.notify)(MetaNotice::Yielded),
+            Output::SteppedDown => (self.start.notify)(MetaNotice::Yielded),
             Output::LogFailed { why } => {
                 tracing::error!(error = %why, "the consensus log failed; voting is suspended")
             }

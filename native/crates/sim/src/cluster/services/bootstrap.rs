@@ -2,7 +2,7 @@
 
 use shoal_meta::hex::{Hex, PublicKey};
 use shoal_meta::log_store::DirLog;
-use shoal_meta::raft::found;
+use shoal_meta::raft::bootstrap;
 use shoal_meta::state::{
     Address, AddressRole, ClusterState, Command, DiskClass, Domains, FailureDomain, Genesis,
     NewDisk, NewPeer, NewPolicy, PgMembers, ReadMode, Redundancy, Settings, TableDelta,
@@ -27,7 +27,7 @@ impl SimCluster {
         };
         let state = ClusterState::genesis(genesis).expect("it is right");
         let dir = self.station(0).dir.clone();
-        found(&mut DirLog::open(dir, CLUSTER, 1), &state).expect("an empty directory");
+        bootstrap(&mut DirLog::open(dir, CLUSTER, 1), &state).expect("an empty directory");
         let founders = self.plan.founders();
         for peer in 0..self.plan.peers {
             match peer < founders {

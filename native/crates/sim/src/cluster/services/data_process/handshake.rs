@@ -61,7 +61,7 @@ impl SimCluster {
         self.drive(peer, |service, now| {
             let own = service.state().map_or(0, ClusterState::incarnation);
             match incarnation < own {
-                true => service.receive_behind(from, bytes, now),
+                true => service.receive_from_old_incarnation(from, bytes, now),
                 false => service.receive(from, bytes, now),
             }
         });
@@ -74,7 +74,7 @@ impl SimCluster {
         let (own, other) = (self.greeting(sender)?, self.greeting(peer)?);
         if own.is_rival(other) {
             let (to, branch) = (id_of(peer), other.branch);
-            self.drive(sender, |service, now| service.meet_rival(to, branch, now));
+            self.drive(sender, |service, now| service.report_rival(to, branch, now));
             return None;
         }
         let may = own.incarnation <= other.incarnation;
@@ -114,7 +114,7 @@ impl SimCluster {
         if self.plan.growth.recovers && leads && now_ms >= self.process(peer).call_at_ms {
             self.process(peer).call_at_ms = now_ms + every_ms;
             self.drive(peer, |service, now| {
-                service.call_absent(now);
+                service.announce_incarnation(now);
                 Ok(())
             });
         }

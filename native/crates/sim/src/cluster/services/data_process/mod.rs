@@ -131,7 +131,7 @@ impl SimCluster {
             }
             RecordEvent::Inlet => self.take_inlet(peer),
             RecordEvent::Probed { disk, probe } => {
-                self.drive(peer, |service, now| service.probed(disk, probe, now));
+                self.drive(peer, |service, now| service.record_probe(disk, probe, now));
             }
             RecordEvent::Open { disk } => self.open_disk(disk),
             RecordEvent::Back { disk } => self.take_back(peer, disk),
@@ -154,7 +154,7 @@ impl SimCluster {
     /// When the service says so, as in production.
     fn plan_service_tick(&mut self, peer: u64) {
         let Some(service) = &self.process(peer).service else { return };
-        let at_us = service.pace().at_ms * 1000;
+        let at_us = service.tick_schedule().at_ms * 1000;
         let wait = self.peers[peer as usize].clock.wait_us(self.now_us, at_us);
         // A clock that stops is looked at again from time to time.
         let wait = wait.min(self.plan.lease_ms * 100);
@@ -168,7 +168,7 @@ impl SimCluster {
     fn tick_if_due(&mut self, peer: u64) {
         let now_ms = self.now_of(peer).boot_ms;
         let service = self.process(peer).service.as_ref();
-        if service.is_some_and(|service| service.pace().is_due(now_ms)) {
+        if service.is_some_and(|service| service.tick_schedule().is_due(now_ms)) {
             self.tick_service(peer);
         }
     }
@@ -243,7 +243,7 @@ impl SimCluster {
             Output::StateChanged { .. } => self.inward(peer, Inward::StateChanged),
             Output::Probe { disk, .. } => self.probe(peer, disk),
             Output::Blamed { .. } => self.counts.blamed += 1,
-            Output::GaveWay => self.give_way(peer),
+            Output::SteppedDown => self.give_way(peer),
             // Keys admit peers; all that there are were admitted.
             Output::KeyWanted { .. } | Output::Key { .. } | Output::LogFailed { .. } => {}
         }

@@ -7,7 +7,7 @@ pub mod guarantees;
 use std::collections::BTreeSet;
 
 use shoal_meta::log_store::{DirLog, MemDir};
-use shoal_meta::raft::refound;
+use shoal_meta::raft::bootstrap_recovered;
 use shoal_meta::service::MetaService;
 use shoal_meta::state::{ClusterState, Command, RemovalReason, Target};
 use shoal_types::VolumeId;
@@ -187,7 +187,7 @@ impl SimCluster {
         }
         // What is acknowledged from now on would be lost: every head ends.
         self.give_way(peer);
-        let legacy = self.process(peer).service.as_ref().and_then(MetaService::legacy);
+        let legacy = self.process(peer).service.as_ref().and_then(MetaService::recovery_base);
         let Some((state, term)) = legacy else { return };
         let last = self.read(peer, ClusterState::encode);
         self.station(peer).known = last;
@@ -231,7 +231,7 @@ impl SimCluster {
         self.check_ids_are_new(&state);
         self.doubt(&known, incarnation - 1);
         let mut log = DirLog::open(self.station(peer).dir.clone(), CLUSTER, survivor.0);
-        if let Err(error) = refound(&mut log, &state, term) {
+        if let Err(error) = bootstrap_recovered(&mut log, &state, term) {
             return self.fail(format!("the next incarnation does not begin: {error}"));
         }
         let station = self.station(peer);

@@ -1,0 +1,234 @@
+//! Guards the proposals of other peers that would remove replicas from PGs (rule 18). The leader
+//! defers such a proposal until it has probed the remaining replicas, and narrows it to the PGs in
+//! which enough of them responded.
+
+use std::collections::BTreeSet;
+
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId, PolicyId};
+
+use super::store_checks::Loss;
+use crate::log_store::LogStore;
+use crate::raft::Fatal;
+use crate::service::{MetaService, ProposeRefused};
+use crate::state::{
+    Applied, ClusterState, Command, Fault, Kind, MemberState, Outcome, PgMembers, PgOutcome,
+    PgRefused, PgResult, Proposal, Rejection, RemovalReason, Target,
+};
+
+/// Within this time a live peer reports its failed disks, and a dead peer's session expires.
+const REPORT_GRACE_MS: u64 = 5_000;
+
+/// A proposal that waits for the results of probes.
+#[derive(Debug)]
+pub struct DeferredProposal {
+    from: PeerId,
+    proposal: Proposal,
+    since_ms: u64,
+}
+
+/// The guard's decision about a command.
+enum Decision {
+    /// Propose the command, which may have been narrowed.
+    Proceed,
+    /// Wait for the results of probes.
+    Defer,
+    /// Nothing of the command remains, so reply with this outcome.
+    Reply(Outcome),
+}
+
+impl<S: LogStore> MetaService<S> {
+    /// Returns the proposal to append, or `None` if it was deferred or answered.
+    pub(in crate::service) fn guard(
+        &mut self,
+        from: PeerId,
+        mut proposal: Proposal,
+    ) -> Result<Option<Proposal>, Fatal> {
+        let id = proposal.id;
+        let since_ms =
+            self.eviction.deferred.remove(&id).map_or(self.now.boot_ms, |held| held.since_ms);
+        let guarded = match &mut proposal.command {
+            _ if !self.is_leader() => Decision::Proceed,
+            Command::LeavePeer { peer, .. } => self.guard_leaving(*peer, since_ms)?,
+            removal @ Command::PgRemove { .. } => self.guard_removal(removal, since_ms),
+            Command::SetPgTable { policy, changes, .. } => {
+                self.guard_table(*policy, &mut changes.0, since_ms)
+            }
+            Command::Attach { peer, .. } | Command::CreateExport { peer, .. }
+                if self.is_marked_out(*peer) =>
+            {
+                let fault = Fault::State;
+                Decision::Reply(Err(Rejection::Invalid { what: Kind::Peer, fault }))
+            }
+            _ => Decision::Proceed,
+        };
+        match guarded {
+            Decision::Proceed => Ok(Some(proposal)),
+            Decision::Defer => {
+                self.eviction.deferred.insert(id, DeferredProposal { from, proposal, since_ms });
+                Ok(None)
+            }
+            Decision::Reply(outcome) => {
+                let why = ProposeRefused::Rejected { outcome };
+                self.refuse(from, id, why).map(|()| None)
+            }
+        }
+    }
+
+    /// Re-evaluates the deferred proposals after a probe has finished or timed out.
+    pub(in crate::service) fn drive_deferred(&mut self) -> Result<(), Fatal> {
+        let held = self.eviction.deferred.values().map(|held| (held.from, held.proposal.clone()));
+        let held: Vec<(PeerId, Proposal)> = held.collect();
+        held.into_iter().try_for_each(|(from, proposal)| self.on_propose(from, proposal))
+    }
+
+    /// First evicts the peer's disks from the PGs that have enough other replicas. In the remaining
+    /// PGs, writes must wait for the peer anyway, and a cluster that shuts down entirely keeps
+    /// `min_in_sync` members in sync.
+    fn guard_leaving(&mut self, peer: PeerId, since_ms: u64) -> Result<Decision, Fatal> {
+        let target = Target::Peer(peer);
+        let losses = self.losses(|state| losses_with(state, target, needed_by_policy(state)));
+        let Some(only) = self.safe_pgs(losses, since_ms) else { return Ok(Decision::Defer) };
+        if !only.is_empty() {
+            let (reason, only) = (RemovalReason::Leaves, Some(only));
+            self.propose_own(Command::PgRemove { target, reason, only })?;
+        }
+        Ok(Decision::Proceed)
+    }
+
+    fn guard_removal(&mut self, removal: &mut Command, since_ms: u64) -> Decision {
+        let Command::PgRemove { target, only, .. } = removal else {
+            unreachable!("dispatched by variant")
+        };
+        let target = *target;
+        let mut losses = self.losses(|state| losses_with(state, target, |_| 1));
+        let all = || losses.iter().map(|loss| (loss.pg, loss.epoch)).collect();
+        let mut rows: Vec<(PgId, PgEpoch)> = only.clone().unwrap_or_else(all);
+        let asked: BTreeSet<PgId> = rows.iter().map(|(pg, _)| *pg).collect();
+        losses.retain(|loss| asked.contains(&loss.pg));
+        let Some(mut lost) = self.unsafe_pgs(losses, since_ms) else { return Decision::Defer };
+        // A disk that the operator marked out may leave even if the remaining store is closed,
+        // because that store may be waiting for this very eviction. But the closed store may also
+        // have just failed, which would leave this the only replica, so its peer first gets time to
+        // report that.
+        let closed = self.state().map(|state| pgs_with_closed_store(state, target, &lost));
+        if let Some(closed) = closed.filter(|closed| !closed.is_empty()) {
+            if self.now.boot_ms < since_ms + REPORT_GRACE_MS {
+                return Decision::Defer;
+            }
+            lost.retain(|pg| !closed.contains(pg));
+        }
+        if lost.is_empty() {
+            return Decision::Proceed;
+        }
+        rows.retain(|(pg, _)| !lost.contains(pg));
+        if !rows.is_empty() {
+            *only = Some(rows);
+            return Decision::Proceed;
+        }
+        let refused = |pg| {
+            let outcome = PgOutcome::Refused { reason: PgRefused::LastInSync };
+            PgResult { pg, outcome }
+        };
+        let results = lost.into_iter().map(refused).collect();
+        Decision::Reply(Ok(Applied::Pgs { results }))
+    }
+
+    /// Drops the rows that would remove a needed in-sync member, because a store deletes its
+    /// replica after it leaves the table.
+    fn guard_table(
+        &mut self,
+        policy: PolicyId,
+        rows: &mut Vec<PgMembers>,
+        since_ms: u64,
+    ) -> Decision {
+        let losses = self.losses(|state| {
+            let loss = |row: &PgMembers| {
+                let record = state.pg(PgId { policy, index: row.index })?;
+                let stays = |disk| row.members.contains(&disk) || row.leaving.contains(&disk);
+                let loses = record.in_sync.iter().any(|disk| !stays(*disk));
+                loses.then(|| Loss::of(state, record, |disk| !stays(disk), 1))
+            };
+            rows.iter().filter_map(loss).collect()
+        });
+        let Some(lost) = self.unsafe_pgs(losses, since_ms) else { return Decision::Defer };
+        rows.retain(|row| !lost.contains(&PgId { policy, index: row.index }));
+        match lost.first().filter(|_| rows.is_empty()) {
+            Some(pg) => {
+                let fault = Fault::LosesInSync;
+                Decision::Reply(Err(Rejection::Placement { pg: *pg, fault }))
+            }
+            None => Decision::Proceed,
+        }
+    }
+
+    /// Returns whether the peer is marked out. Such a peer is removed once nothing depends on it,
+    /// which a new attachment would prevent.
+    fn is_marked_out(&self, peer: PeerId) -> bool {
+        let record = self.state().and_then(|state| state.peers().get(&peer));
+        record.is_some_and(|peer| peer.state == MemberState::Out)
+    }
+
+    pub(super) fn losses(&self, of: impl Fn(&ClusterState) -> Vec<Loss>) -> Vec<Loss> {
+        self.state().map(of).unwrap_or_default()
+    }
+}
+
+/// Returns the PGs that evicting `target` affects. `needed` gives the number of replicas that must
+/// remain, per policy.
+pub(super) fn losses_with(
+    state: &ClusterState,
+    target: Target,
+    needed: impl Fn(PolicyId) -> usize,
+) -> Vec<Loss> {
+    let is_target = |disk: DiskId| match target {
+        Target::Disk(id) => disk == id,
+        Target::Peer(id) => state.disks().get(&disk).is_some_and(|disk| disk.peer == id),
+    };
+    let records = state.tables().values().flat_map(|table| table.records());
+    let loss = |record: &shoal_engine::insync::PgRecord| {
+        let mut leaving = record.in_sync.iter().filter(|disk| is_target(**disk)).peekable();
+        let joins = record.joining.is_some_and(|joining| is_target(joining.disk));
+        if !joins && leaving.peek().is_none() {
+            return None;
+        }
+        Some(match leaving.any(|disk| record.has_valid_data(*disk)) {
+            true => Loss::of(state, record, is_target, needed(record.pg.policy)),
+            false => Loss::harmless(record),
+        })
+    };
+    records.filter_map(loss).collect()
+}
+
+/// Requires as many replicas as a write needs.
+pub(super) fn needed_by_policy(state: &ClusterState) -> impl Fn(PolicyId) -> usize + '_ {
+    |policy| state.policies().get(&policy).map_or(1, |one| usize::from(one.min_in_sync).max(1))
+}
+
+/// Returns those of the `lost` PGs in which `target` is a disk that the operator marked out, and
+/// another valid in-sync replica is on a peer that is up, whether or not its store is serving.
+fn pgs_with_closed_store(
+    state: &ClusterState,
+    target: Target,
+    lost: &BTreeSet<PgId>,
+) -> BTreeSet<PgId> {
+    let Target::Disk(leaves) = target else { return BTreeSet::new() };
+    if !is_marked_out(state, leaves) {
+        return BTreeSet::new();
+    }
+    let is_up = |disk: &DiskId| {
+        let peer = state.disks().get(disk).and_then(|disk| state.peers().get(&disk.peer));
+        peer.is_some_and(|peer| peer.state != MemberState::Down)
+    };
+    let keeps = |pg: &&PgId| {
+        let record = state.pg(**pg);
+        let may_wait = |disk: &DiskId| *disk != leaves && is_up(disk);
+        record
+            .is_some_and(|r| r.in_sync.iter().any(|disk| may_wait(disk) && r.has_valid_data(*disk)))
+    };
+    lost.iter().filter(keeps).copied().collect()
+}
+
+fn is_marked_out(state: &ClusterState, id: DiskId) -> bool {
+    let is_out = state.disks().get(&id).is_some_and(|disk| disk.state == MemberState::Out);
+    is_out && !state.maintenance().given_up.contains(&id)
+}

@@ -1,0 +1,198 @@
+//! Verifies that the remaining replicas of a PG are serving before another is dropped (rule 18).
+//! The leader probes each of their stores on a connection of its own. The state alone is not
+//! enough: a peer may have just died, or may have restarted without the disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_engine::insync::{PgRecord, Probe};
+use shoal_types::{DiskId, PgEpoch, PgId, mutant};
+
+use crate::log_store::LogStore;
+use crate::service::{MetaService, Output};
+use crate::state::ClusterState;
+
+/// The lifetime of a probe's result. It counts only for decisions that were pending before the
+/// probe was sent.
+const RESULT_TTL_MS: u64 = 600;
+/// A store that has not responded within this time counts as not serving.
+const PROBE_TIMEOUT_MS: u64 = 400;
+
+#[derive(Debug)]
+struct Check {
+    started_ms: u64,
+    serves: Option<bool>,
+}
+
+/// The leader's recent probes, by disk.
+#[derive(Debug, Default)]
+pub struct StoreChecks(BTreeMap<DiskId, Check>);
+
+impl StoreChecks {
+    fn find(&self, disk: DiskId, since_ms: u64, now_ms: u64) -> Option<&Check> {
+        let is_fresh = |check: &&Check| {
+            check.started_ms >= since_ms && now_ms < check.started_ms + RESULT_TTL_MS
+        };
+        self.0.get(&disk).filter(is_fresh)
+    }
+
+    /// Returns `None` if no probe was sent since `since_ms`, or if its result is still outstanding.
+    fn serves(&self, disk: DiskId, since_ms: u64, now_ms: u64) -> Option<bool> {
+        let check = self.find(disk, since_ms, now_ms)?;
+        check.serves.or((now_ms >= check.started_ms + PROBE_TIMEOUT_MS).then_some(false))
+    }
+
+    fn start(&mut self, disk: DiskId, now_ms: u64) {
+        self.0.retain(|_, check| now_ms < check.started_ms + RESULT_TTL_MS);
+        self.0.insert(disk, Check { started_ms: now_ms, serves: None });
+    }
+
+    /// Returns whether any probe is outstanding and has not timed out.
+    pub fn is_waiting(&self, now_ms: u64) -> bool {
+        self.0
+            .values()
+            .any(|check| check.serves.is_none() && now_ms < check.started_ms + PROBE_TIMEOUT_MS)
+    }
+
+    pub fn record(&mut self, disk: DiskId, probe: Probe) {
+        if let Some(check) = self.0.get_mut(&disk) {
+            check.serves = Some(probe == Probe::Reached);
+        }
+    }
+}
+
+/// A PG that is about to lose replicas, with the members that would have to serve it.
+#[derive(Debug)]
+pub struct Loss {
+    pub pg: PgId,
+    pub epoch: PgEpoch,
+    /// The remaining members that are in sync, valid and available according to the state.
+    others: Vec<DiskId>,
+    /// The number of `others` that must be serving.
+    needed: usize,
+}
+
+impl Loss {
+    /// Describes the loss of the in-sync members for which `leaves` is true.
+    pub fn of(
+        state: &ClusterState,
+        record: &PgRecord,
+        leaves: impl Fn(DiskId) -> bool,
+        needed: usize,
+    ) -> Self {
+        let is_left = |disk: &DiskId| {
+            !leaves(*disk) && record.has_valid_data(*disk) && state.is_disk_available(*disk)
+        };
+        let others = record.in_sync.iter().copied().filter(is_left).collect();
+        Self { pg: record.pg, epoch: record.epoch, others, needed }
+    }
+
+    /// Describes the loss of a joiner or of an invalid replica, which is always safe.
+    pub fn harmless(record: &PgRecord) -> Self {
+        Self { pg: record.pg, epoch: record.epoch, others: Vec::new(), needed: 0 }
+    }
+
+    fn count(&self, answer: impl Fn(DiskId) -> bool) -> usize {
+        self.others.iter().filter(|disk| answer(**disk)).count()
+    }
+}
+
+impl<S: LogStore> MetaService<S> {
+    /// Returns the PGs in which enough other replicas have responded to probes sent since
+    /// `since_ms`, or `None` while probes are outstanding.
+    pub(super) fn safe_pgs(
+        &mut self,
+        losses: Vec<Loss>,
+        since_ms: u64,
+    ) -> Option<Vec<(PgId, PgEpoch)>> {
+        mutant!(EvictionWithoutProbe => {
+            let safe = losses.iter().filter(|loss| loss.others.len() >= loss.needed);
+            return Some(safe.map(|loss| (loss.pg, loss.epoch)).collect());
+        });
+        losses.iter().for_each(|loss| self.probe_enough(loss, since_ms));
+        let (checks, now_ms) = (&self.eviction.store_checks, self.now.boot_ms);
+        let answer = |disk| checks.serves(disk, since_ms, now_ms);
+        let mut safe = Vec::new();
+        for loss in &losses {
+            let serving = loss.count(|disk| answer(disk) == Some(true));
+            if serving >= loss.needed {
+                safe.push((loss.pg, loss.epoch));
+            } else if serving + loss.count(|disk| answer(disk).is_none()) >= loss.needed {
+                return None;
+            }
+        }
+        Some(safe)
+    }
+
+    /// The complement of [`Self::safe_pgs`].
+    pub(super) fn unsafe_pgs(
+        &mut self,
+        losses: Vec<Loss>,
+        since_ms: u64,
+    ) -> Option<BTreeSet<PgId>> {
+        let mut lost: BTreeSet<PgId> = losses.iter().map(|loss| loss.pg).collect();
+        for (pg, _) in self.safe_pgs(losses, since_ms)? {
+            lost.remove(&pg);
+        }
+        Some(lost)
+    }
+
+    /// Returns those of `disks` that failed their probe, or `None` while probes are outstanding.
+    pub(super) fn unresponsive_among(
+        &mut self,
+        disks: &BTreeSet<DiskId>,
+        since_ms: u64,
+    ) -> Option<Vec<DiskId>> {
+        disks.iter().for_each(|disk| self.probe_store(*disk, since_ms));
+        let now_ms = self.now.boot_ms;
+        let answer = |disk: &DiskId| {
+            self.eviction.store_checks.serves(*disk, since_ms, now_ms).map(|serves| (*disk, serves))
+        };
+        let answers = disks.iter().map(answer).collect::<Option<Vec<_>>>()?;
+        Some(answers.into_iter().filter(|(_, serves)| !serves).map(|(disk, _)| disk).collect())
+    }
+
+    /// Probes only as many stores as must be serving, or all of them once one has failed.
+    fn probe_enough(&mut self, loss: &Loss, since_ms: u64) {
+        let (checks, now_ms) = (&self.eviction.store_checks, self.now.boot_ms);
+        let answer = |disk| checks.serves(disk, since_ms, now_ms);
+        let count = match loss.count(|disk| answer(disk) == Some(false)) {
+            0 => loss.needed,
+            _ => loss.others.len(),
+        };
+        let chosen: Vec<DiskId> = loss.others.iter().copied().take(count).collect();
+        chosen.into_iter().for_each(|disk| self.probe_store(disk, since_ms));
+    }
+
+    fn probe_store(&mut self, disk: DiskId, since_ms: u64) {
+        let now_ms = self.now.boot_ms;
+        if self.eviction.store_checks.find(disk, since_ms, now_ms).is_none() {
+            self.eviction.store_checks.start(disk, now_ms);
+            let record = self.state().and_then(|state| state.disks().get(&disk));
+            let peer = record.map(|record| record.peer);
+            self.outputs.extend(peer.map(|peer| Output::Probe { disk, peer }));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_probe_result_expires_and_a_timeout_counts_as_failure() {
+        let (mut checks, disk) = (StoreChecks::default(), DiskId(1));
+        checks.record(disk, Probe::Reached);
+        assert_eq!(checks.serves(disk, 0, 0), None, "no probe was started");
+        checks.start(disk, 0);
+        assert_eq!(checks.serves(disk, 0, PROBE_TIMEOUT_MS - 1), None);
+        assert_eq!(checks.serves(disk, 0, PROBE_TIMEOUT_MS), Some(false));
+        checks.record(disk, Probe::Reached);
+        assert_eq!(checks.serves(disk, 0, RESULT_TTL_MS - 1), Some(true));
+        assert_eq!(
+            checks.serves(disk, 1, RESULT_TTL_MS - 1),
+            None,
+            "the probe predates the decision"
+        );
+        assert_eq!(checks.serves(disk, 0, RESULT_TTL_MS), None, "the result has expired");
+    }
+}

@@ -1,0 +1,155 @@
+//! The holder's side of the lease protocol: this peer's lease, its outstanding renewals, and the
+//! time of the next one.
+
+use std::collections::BTreeMap;
+
+use shoal_engine::lease::Holder;
+use shoal_types::{PeerId, mutant};
+
+use crate::service::Now;
+
+/// The number of unanswered renewals for which a grant is still accepted.
+const OUTSTANDING_MAX: usize = 16;
+/// The number of consecutive redirects that are followed. Two peers may redirect to each other.
+const REDIRECTS_MAX: u32 = 3;
+
+/// A grant that cannot be used until the local state has reached `index`.
+#[derive(Debug)]
+struct Grant {
+    index: u64,
+    sent_ms: u64,
+    duration_ms: u64,
+}
+
+/// This peer's session lease.
+#[derive(Debug, Default)]
+pub struct LeaseClient {
+    holder: Holder,
+    /// When each unanswered renewal was sent, by sequence number.
+    outstanding: BTreeMap<u64, u64>,
+    /// The sequence number of the latest renewal.
+    sequence: u64,
+    /// The recipient of the latest renewal.
+    recipient: Option<PeerId>,
+    /// Advances through the peers that may know the leader when one does not reply.
+    attempt: usize,
+    /// The number of redirects since the last grant.
+    redirects: u32,
+    next_renewal_ms: u64,
+    pending_grants: Vec<Grant>,
+    /// Whether this process has released its session, after which it never renews.
+    is_released: bool,
+}
+
+impl LeaseClient {
+    /// Returns when the lease expires, or 0 if there is none.
+    pub fn valid_until_ms(&self) -> u64 {
+        self.holder.valid_until_ms()
+    }
+
+    /// See [`Holder::held_since_ms`].
+    pub fn held_since_ms(&self, now_ms: u64, pause_ms: u64) -> Option<u64> {
+        self.holder.held_since_ms(now_ms, pause_ms)
+    }
+
+    /// Stops relying on the current lease. Renewals continue.
+    pub fn invalidate(&mut self) {
+        self.holder.end();
+    }
+
+    /// Ends the lease and all renewals.
+    pub(super) fn release(&mut self) {
+        self.holder.end();
+        self.is_released = true;
+    }
+
+    pub fn attempt(&self) -> usize {
+        self.attempt
+    }
+
+    /// Returns when the next renewal is due, or `u64::MAX` after a release.
+    pub fn renewal_due_ms(&self) -> u64 {
+        if self.is_released { u64::MAX } else { self.next_renewal_ms }
+    }
+
+    pub(super) fn recipient(&self) -> Option<PeerId> {
+        self.recipient
+    }
+
+    /// Returns whether the latest renewal has received neither a grant nor a redirect.
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.outstanding.contains_key(&self.sequence)
+    }
+
+    pub(super) fn next_attempt(&mut self) {
+        self.attempt += 1;
+    }
+
+    /// Registers a renewal to `leader` and returns its sequence number. The lease counts from
+    /// `now_ms`, which precedes the sending.
+    pub(super) fn begin_renewal(&mut self, leader: PeerId, now_ms: u64, retry_ms: u64) -> u64 {
+        self.next_renewal_ms = now_ms + retry_ms;
+        self.sequence += 1;
+        self.outstanding.insert(self.sequence, now_ms);
+        self.recipient = Some(leader);
+        while self.outstanding.len() > OUTSTANDING_MAX {
+            self.outstanding.pop_first();
+        }
+        self.sequence
+    }
+
+    /// Schedules an immediate renewal after a redirect. Returns `false` instead if there were too
+    /// many redirects in a row.
+    pub(super) fn follow_redirect(&mut self, now_ms: u64) -> bool {
+        self.redirects += 1;
+        if self.redirects > REDIRECTS_MAX {
+            self.redirects = 0;
+            return false;
+        }
+        self.outstanding.remove(&self.sequence);
+        self.next_renewal_ms = now_ms;
+        true
+    }
+
+    /// Queues a grant until the state reaches `index`. Returns `false` if it matches no outstanding
+    /// renewal or the session was released.
+    pub(super) fn accept_grant(
+        &mut self,
+        sequence: u64,
+        duration_ms: u64,
+        index: u64,
+        now: Now,
+    ) -> bool {
+        let Some(sent_ms) = self.outstanding.remove(&sequence) else { return false };
+        if self.is_released {
+            return false;
+        }
+        self.pending_grants.push(Grant { index, sent_ms, duration_ms });
+        self.next_renewal_ms = next_renewal_ms(sent_ms, now, duration_ms);
+        self.redirects = 0;
+        true
+    }
+
+    /// Extends the lease by the grants up to index `applied`. The state then shows every head that
+    /// was reassigned before them.
+    pub(super) fn activate_grants(&mut self, applied: u64) {
+        mutant!(GrantBeforeState => let applied = u64::MAX);
+        for grant in self.pending_grants.extract_if(.., |grant| grant.index <= applied) {
+            self.holder.record_grant(grant.sent_ms, grant.duration_ms);
+        }
+    }
+}
+
+/// Returns the time of the renewal that follows the one sent at `sent_ms`.
+///
+/// Renewals are aligned to the wall clock, so that an idle leader wakes once for many peers.
+/// Whatever the clocks show, the interval is at most half a lease, so that a missing reply is
+/// noticed long before the lease expires.
+fn next_renewal_ms(sent_ms: u64, now: Now, duration_ms: u64) -> u64 {
+    let period_ms = (duration_ms * 4 / 10).max(1);
+    let sent_wall_ms = now.wall_ms.saturating_sub(now.boot_ms.saturating_sub(sent_ms));
+    let left_ms = period_ms - sent_wall_ms % period_ms;
+    // A renewal that was slightly early counts for the upcoming period.
+    let is_early = left_ms <= period_ms / 10;
+    sent_ms + left_ms + if is_early { period_ms } else { 0 }
+}

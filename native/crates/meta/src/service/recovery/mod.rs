@@ -1,0 +1,148 @@
+//! Handles the aftermath of a cluster recovery: peers that return with an earlier incarnation, and
+//! independent recoveries that conflict (`docs/internals/formats/meta.md`, "Incarnations").
+
+mod inventory;
+
+use shoal_types::PeerId;
+
+use crate::log_store::LogStore;
+use crate::raft::{Fatal, RaftNode};
+use crate::service::{MetaService, Now, Output, ServiceMessage};
+use crate::state::{Branch, ClusterState};
+
+/// What this peer knows about recoveries of the cluster, beyond its own state.
+#[derive(Debug, Default)]
+pub struct Recovery {
+    /// The highest incarnation known to exist. This peer neither votes nor serves while its state
+    /// is older.
+    superseded_by: u32,
+    rival: Option<RivalRecovery>,
+    /// When the leader last proposed to close the inventory.
+    close_proposed_ms: u64,
+}
+
+impl Recovery {
+    /// Declares every state before `incarnation` obsolete.
+    pub fn supersede(&mut self, incarnation: u32) {
+        self.superseded_by = self.superseded_by.max(incarnation);
+    }
+}
+
+/// An independent recovery that started the same incarnation as this peer's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RivalRecovery {
+    /// A peer that descends from the other recovery.
+    pub peer: PeerId,
+    incarnation: u32,
+    /// Whether the other recovery is the later one, so that this peer has stopped.
+    pub has_stepped_down: bool,
+}
+
+impl<S: LogStore> MetaService<S> {
+    /// Returns the state from which a recovery on this peer would start, including uncommitted log
+    /// entries, and the last Raft term. Returns `None` if the peer has no state.
+    pub fn recovery_base(&self) -> Option<(ClusterState, u64)> {
+        let term = self.node.as_ref().map_or(0, RaftNode::term);
+        let followed = self.follower.state();
+        // A state that other peers committed takes precedence over a longer log that they never
+        // accepted.
+        let from_raft = self.node.as_ref().and_then(|node| node.state_with_log(followed));
+        let newest =
+            from_raft.into_iter().chain(followed.cloned()).max_by_key(ClusterState::index)?;
+        Some((newest, term))
+    }
+
+    /// Processes a message from a peer that connected with an earlier incarnation. Such a peer may
+    /// only request the state; any other message is answered with `Superseded`.
+    pub fn receive_from_old_incarnation(
+        &mut self,
+        from: PeerId,
+        bytes: &[u8],
+        now: Now,
+    ) -> Result<(), Fatal> {
+        self.set_time(now);
+        match (ServiceMessage::decode(bytes), self.state().map(ClusterState::incarnation)) {
+            (Ok(ServiceMessage::Follow { request }), Some(_)) => self.on_follow(from, request),
+            // The sender has caught up since it connected. Two such peers would otherwise exchange
+            // `Superseded` forever.
+            (Ok(ServiceMessage::Superseded { incarnation }), Some(own)) if incarnation >= own => {
+                self.on_superseded(from, incarnation);
+            }
+            (Ok(_), Some(incarnation)) => {
+                self.send(from, ServiceMessage::Superseded { incarnation });
+            }
+            _ => {}
+        }
+        self.settle()
+    }
+
+    /// On the leader, announces its incarnation to every peer without a lease. Call it about once
+    /// per second.
+    ///
+    /// Old voters that return may elect a leader under their obsolete membership, and would never
+    /// contact a survivor that was not a voter. They must make contact first, because a newer
+    /// incarnation cannot connect to an older one. A recipient with a newer incarnation replies
+    /// with it, and all others ignore the announcement.
+    pub fn announce_incarnation(&mut self, now: Now) {
+        self.set_time(now);
+        let Some(state) = self.state().filter(|_| self.is_leading()) else { return };
+        let incarnation = state.incarnation();
+        let is_absent = |peer: &PeerId| {
+            *peer != self.config.peer && !self.sessions.is_held(*peer, self.now.boot_ms)
+        };
+        let absent: Vec<PeerId> = state.peers().keys().copied().filter(is_absent).collect();
+        for peer in absent {
+            self.send(peer, ServiceMessage::Superseded { incarnation });
+        }
+    }
+
+    pub(super) fn on_superseded(&mut self, from: PeerId, incarnation: u32) {
+        let is_older = |state: &ClusterState| {
+            state.incarnation() < incarnation && state.peers().contains_key(&from)
+        };
+        if !self.state().is_some_and(is_older) {
+            return;
+        }
+        self.step_down(incarnation);
+        self.leader_hint = Some(from);
+        self.following.restart();
+    }
+
+    /// Stops voting and gives up the lease, so that nothing is served under the old incarnation.
+    fn step_down(&mut self, to_incarnation: u32) {
+        self.recovery.supersede(to_incarnation);
+        self.close_log();
+        self.lease.invalidate();
+    }
+
+    /// Reports that `peer` refused a connection because it descends from another recovery,
+    /// `branch`, of the same incarnation.
+    ///
+    /// The later recovery continues. The earlier one stops without following the other, because the
+    /// operator must decide whose writes to keep. Another recovery on the chosen side does that,
+    /// and both sides then follow it.
+    pub fn report_rival(&mut self, peer: PeerId, branch: Branch, now: Now) -> Result<(), Fatal> {
+        self.set_time(now);
+        let own = self.state().map(|state| (state.branch(), state.incarnation()));
+        let Some((own, incarnation)) = own.filter(|(own, _)| *own != branch) else {
+            return Ok(());
+        };
+        self.recovery.rival =
+            Some(RivalRecovery { peer, incarnation, has_stepped_down: own < branch });
+        if own < branch && !self.is_superseded() {
+            self.step_down(incarnation + 1);
+            self.outputs.push(Output::SteppedDown);
+        }
+        self.settle()
+    }
+
+    /// Returns the recovery that conflicts with the current incarnation, if one is known.
+    pub fn rival(&self) -> Option<RivalRecovery> {
+        let incarnation = self.state()?.incarnation();
+        self.recovery.rival.filter(|rival| rival.incarnation == incarnation)
+    }
+
+    pub(super) fn is_superseded(&self) -> bool {
+        self.state().is_some_and(|state| state.incarnation() < self.recovery.superseded_by)
+    }
+}

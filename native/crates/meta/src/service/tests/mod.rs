@@ -1,0 +1,12 @@
+//! Tests of whole services, and the in-memory cluster that they run on.
+
+mod basics;
+mod cluster;
+mod cut_off;
+mod following;
+mod last_replica;
+mod leases;
+mod levels;
+mod log_faults;
+mod recovery;
+mod voters;
