@@ -14,7 +14,7 @@ use io_uring::{IoUring, cqueue, opcode};
 use crate::device_info::{DeviceInfo, Features};
 use crate::device_spec::DeviceSpec;
 use crate::limit;
-use crate::uapi::{ControlCommand, DeviceInfoRaw, Params, command};
+use libublk_rs_sys::{self as sys, ublk_params, ublksrv_ctrl_cmd, ublksrv_ctrl_dev_info};
 
 mod error;
 pub use error::ControlError;
@@ -35,7 +35,7 @@ impl Control {
     }
 
     pub fn features(&self) -> Result<Features, ControlError> {
-        let features = self.ask("GET_FEATURES", command::GET_FEATURES, u32::MAX, 0u64)?;
+        let features = self.ask("GET_FEATURES", sys::UBLK_U_CMD_GET_FEATURES, u32::MAX, 0u64)?;
         Ok(Features(features))
     }
 
@@ -43,7 +43,7 @@ impl Control {
     /// without a word: what it returns is compared, and the device is unmade if something lacks.
     pub fn add(&self, spec: &DeviceSpec) -> Result<DeviceInfo, ControlError> {
         spec.check()?;
-        let add = || self.ask("ADD_DEV", command::ADD_DEV, u32::MAX, spec.info());
+        let add = || self.ask("ADD_DEV", sys::UBLK_U_CMD_ADD_DEV, u32::MAX, spec.info());
         let raw = add().or_else(|error| match error.errno() {
             Some(libc::EACCES) => limit::raise(Path::new(limit::PATH), error).and_then(|()| add()),
             _ => Err(error),
@@ -63,56 +63,51 @@ impl Control {
     }
 
     pub fn info(&self, device: u32) -> Result<DeviceInfo, ControlError> {
-        let raw = DeviceInfoRaw::default();
-        let raw = self.ask("GET_DEV_INFO", command::GET_DEV_INFO, device, raw)?;
+        let raw = ublksrv_ctrl_dev_info::default();
+        let raw = self.ask("GET_DEV_INFO", sys::UBLK_U_CMD_GET_DEV_INFO, device, raw)?;
         Ok(DeviceInfo::from(&raw))
-    }
-
-    pub fn params(&self, device: u32) -> Result<Params, ControlError> {
-        let params = Params { len: size_of::<Params>() as u32, ..Default::default() };
-        self.ask("GET_PARAMS", command::GET_PARAMS, device, params)
     }
 
     /// Makes /dev/ublkbN. Returns when all tags of all queues are fetched and the partition
     /// table has been read through them.
     pub fn start(&self, device: u32) -> Result<(), ControlError> {
-        self.tell("START_DEV", command::START_DEV, device, u64::from(std::process::id()))
+        self.tell("START_DEV", sys::UBLK_U_CMD_START_DEV, device, u64::from(std::process::id()))
     }
 
     /// Removes /dev/ublkbN, mounted or not: take a `Claim` first. With a live server it waits
     /// for the requests in flight; without one it fails them.
     pub fn stop(&self, device: u32) -> Result<(), ControlError> {
-        self.tell("STOP_DEV", command::STOP_DEV, device, 0)
+        self.tell("STOP_DEV", sys::UBLK_U_CMD_STOP_DEV, device, 0)
     }
 
     /// Like `stop`, but refused as busy while anybody has the device open. Needs
     /// `Features::SAFE_STOP`.
     pub fn try_stop(&self, device: u32) -> Result<(), ControlError> {
-        self.tell("TRY_STOP_DEV", command::TRY_STOP_DEV, device, 0)
+        self.tell("TRY_STOP_DEV", sys::UBLK_U_CMD_TRY_STOP_DEV, device, 0)
     }
 
     /// Removes /dev/ublkcN and waits until nobody has it or the block device open or mapped.
     pub fn delete(&self, device: u32) -> Result<(), ControlError> {
-        self.tell("DEL_DEV", command::DEL_DEV, device, 0)
+        self.tell("DEL_DEV", sys::UBLK_U_CMD_DEL_DEV, device, 0)
     }
 
     /// Like `delete`, but the last holder frees the number, and nobody waits for him.
     pub fn delete_async(&self, device: u32) -> Result<(), ControlError> {
-        self.tell("DEL_DEV_ASYNC", command::DEL_DEV_ASYNC, device, 0)
+        self.tell("DEL_DEV_ASYNC", sys::UBLK_U_CMD_DEL_DEV_ASYNC, device, 0)
     }
 
     pub(crate) fn start_recovery(&self, device: u32) -> Result<(), ControlError> {
-        self.tell("START_USER_RECOVERY", command::START_USER_RECOVERY, device, 0)
+        self.tell("START_USER_RECOVERY", sys::UBLK_U_CMD_START_USER_RECOVERY, device, 0)
     }
 
     /// Lets the waiting I/O through. Like `start`, needs all tags fetched.
     pub fn end_recovery(&self, device: u32) -> Result<(), ControlError> {
         let process = u64::from(std::process::id());
-        self.tell("END_USER_RECOVERY", command::END_USER_RECOVERY, device, process)
+        self.tell("END_USER_RECOVERY", sys::UBLK_U_CMD_END_USER_RECOVERY, device, process)
     }
 
-    fn set_params(&self, device: u32, params: Params) -> Result<(), ControlError> {
-        self.ask("SET_PARAMS", command::SET_PARAMS, device, params).map(drop)
+    fn set_params(&self, device: u32, params: ublk_params) -> Result<(), ControlError> {
+        self.ask("SET_PARAMS", sys::UBLK_U_CMD_SET_PARAMS, device, params).map(drop)
     }
 
     fn tell(
@@ -122,7 +117,12 @@ impl Control {
         device: u32,
         data: u64,
     ) -> Result<(), ControlError> {
-        let command = ControlCommand { device, queue: u16::MAX, data, ..Default::default() };
+        let command = ublksrv_ctrl_cmd {
+            dev_id: device,
+            queue_id: u16::MAX,
+            data: [data],
+            ..Default::default()
+        };
         match self.run(op, command).map_err(ControlError::Ring)? {
             Some(result) => check_result(name, device, result),
             None => Err(ControlError::TimedOut { command: name, device }),
@@ -138,11 +138,11 @@ impl Control {
         value: T,
     ) -> Result<T, ControlError> {
         let buffer = Box::into_raw(Box::new(value));
-        let command = ControlCommand {
-            device,
-            queue: u16::MAX,
-            buffer_bytes: size_of::<T>() as u16,
-            buffer: buffer as u64,
+        let command = ublksrv_ctrl_cmd {
+            dev_id: device,
+            queue_id: u16::MAX,
+            len: size_of::<T>() as u16,
+            addr: buffer as u64,
             ..Default::default()
         };
         let result = self.run(op, command).map_err(ControlError::Ring)?;
@@ -156,10 +156,10 @@ impl Control {
     }
 
     /// Runs one command on a ring of its own; none: it took longer than we wait.
-    fn run(&self, op: u32, command: ControlCommand) -> io::Result<Option<i32>> {
+    fn run(&self, op: u32, command: ublksrv_ctrl_cmd) -> io::Result<Option<i32>> {
         let mut ring: IoUring<Entry128, cqueue::Entry> = IoUring::builder().build(1)?;
         let mut payload = [0u8; 80];
-        payload[..size_of::<ControlCommand>()].copy_from_slice(command_bytes(&command));
+        payload[..size_of::<ublksrv_ctrl_cmd>()].copy_from_slice(command_bytes(&command));
         let entry = opcode::UringCmd80::new(Fd(self.file.as_raw_fd()), op).cmd(payload).build();
         // SAFETY: the entry names no memory but `command.buffer`, which `ask` keeps for as long
         // as the command may run.
@@ -180,12 +180,12 @@ impl Control {
     }
 }
 
-fn command_bytes(command: &ControlCommand) -> &[u8] {
+fn command_bytes(command: &ublksrv_ctrl_cmd) -> &[u8] {
     // SAFETY: the structure has no padding (its fields fill its 32 bytes) and outlives the slice.
     unsafe {
         std::slice::from_raw_parts(
-            (command as *const ControlCommand).cast(),
-            size_of::<ControlCommand>(),
+            (command as *const ublksrv_ctrl_cmd).cast(),
+            size_of::<ublksrv_ctrl_cmd>(),
         )
     }
 }
@@ -197,7 +197,7 @@ fn check_result(command: &'static str, device: u32, result: i32) -> Result<(), C
     Err(ControlError::Refused { command, device, errno: -result })
 }
 
-const _: () = assert!(size_of::<ControlCommand>() <= 80);
+const _: () = assert!(size_of::<ublksrv_ctrl_cmd>() <= 80);
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,6 @@
 //! What the driver tells about a device, and about itself.
 
-use crate::uapi::{self, DeviceInfoRaw, flag};
+use libublk_rs_sys::{self as sys, ublksrv_ctrl_dev_info};
 
 /// Upper half of the owner tag: tells our devices from those of other programs.
 const OWNER_MARK: u32 = u32::from_be_bytes(*b"Shoa");
@@ -12,14 +12,14 @@ pub struct Features(pub u64);
 impl Features {
     /// Without these a device of ours cannot be made.
     pub const REQUIRED: Self = Self(
-        flag::USER_RECOVERY
-            | flag::USER_RECOVERY_REISSUE
-            | flag::CMD_IOCTL_ENCODE
-            | flag::USER_COPY,
+        (sys::UBLK_F_USER_RECOVERY
+            | sys::UBLK_F_USER_RECOVERY_REISSUE
+            | sys::UBLK_F_CMD_IOCTL_ENCODE
+            | sys::UBLK_F_USER_COPY) as u64,
     );
 
     /// A device that anybody has open can refuse to be stopped.
-    pub const SAFE_STOP: Self = Self(flag::SAFE_STOP_DEV);
+    pub const SAFE_STOP: Self = Self(sys::UBLK_F_SAFE_STOP_DEV as u64);
 
     /// What `wanted` has and these lack.
     pub fn missing(self, wanted: Self) -> Self {
@@ -80,23 +80,23 @@ pub struct DeviceInfo {
     pub owner: Option<OwnerTag>,
 }
 
-impl From<&DeviceInfoRaw> for DeviceInfo {
-    fn from(raw: &DeviceInfoRaw) -> Self {
+impl From<&ublksrv_ctrl_dev_info> for DeviceInfo {
+    fn from(raw: &ublksrv_ctrl_dev_info) -> Self {
         Self {
-            device: raw.device,
-            queues: raw.queues,
-            depth: raw.depth,
-            state: match raw.state {
-                uapi::state::DEAD => DeviceState::Dead,
-                uapi::state::LIVE => DeviceState::Live,
-                uapi::state::QUIESCED => DeviceState::Quiesced,
-                uapi::state::FAIL_IO => DeviceState::FailIo,
-                other => DeviceState::Other(other),
+            device: raw.dev_id,
+            queues: raw.nr_hw_queues,
+            depth: raw.queue_depth,
+            state: match u32::from(raw.state) {
+                sys::UBLK_S_DEV_DEAD => DeviceState::Dead,
+                sys::UBLK_S_DEV_LIVE => DeviceState::Live,
+                sys::UBLK_S_DEV_QUIESCED => DeviceState::Quiesced,
+                sys::UBLK_S_DEV_FAIL_IO => DeviceState::FailIo,
+                _ => DeviceState::Other(raw.state),
             },
-            max_io_bytes: raw.max_io_bytes,
-            server: u32::try_from(raw.server_pid).ok().filter(|pid| *pid > 0),
+            max_io_bytes: raw.max_io_buf_bytes,
+            server: u32::try_from(raw.ublksrv_pid).ok().filter(|pid| *pid > 0),
             features: Features(raw.flags),
-            owner: OwnerTag::from_bits(raw.server_flags),
+            owner: OwnerTag::from_bits(raw.ublksrv_flags),
         }
     }
 }
@@ -117,13 +117,13 @@ mod tests {
     #[test]
     fn missing_names_exactly_what_lacks() {
         assert!(Features(0x1fe).missing(Features::REQUIRED).is_empty());
-        let old = Features(0x1fe & !flag::USER_COPY);
-        assert_eq!(old.missing(Features::REQUIRED), Features(flag::USER_COPY));
+        let old = Features(0x1fe & !u64::from(sys::UBLK_F_USER_COPY));
+        assert_eq!(old.missing(Features::REQUIRED), Features(u64::from(sys::UBLK_F_USER_COPY)));
     }
 
     #[test]
     fn a_device_without_server_has_none() {
-        let raw = DeviceInfoRaw { server_pid: -1, state: 9, ..Default::default() };
+        let raw = ublksrv_ctrl_dev_info { ublksrv_pid: -1, state: 9, ..Default::default() };
         let info = DeviceInfo::from(&raw);
         assert_eq!((info.server, info.state), (None, DeviceState::Other(9)));
     }

@@ -2,10 +2,13 @@
 
 use std::fmt;
 
+use libublk_rs_sys::{
+    self as sys, ublk_param_basic, ublk_param_discard, ublk_params, ublksrv_ctrl_dev_info,
+};
 use shoal_types::BLOCK_BYTES;
 
+use crate::abi::{self, SECTOR_BYTES};
 use crate::device_info::{Features, OwnerTag};
-use crate::uapi::{self, BasicParams, DeviceInfoRaw, DiscardParams, Params, SECTOR_BYTES, flag};
 
 /// Requests in flight per queue.
 pub const DEPTH_DEFAULT: u16 = 128;
@@ -47,10 +50,10 @@ impl fmt::Display for SpecError {
         match self {
             Self::LogicalBlock(bytes) => write!(f, "block size {bytes} is neither 512 nor 4096"),
             Self::Size(bytes) => write!(f, "size {bytes} is not a positive multiple of the block"),
-            Self::Queues(count) => write!(f, "{count} queues: 1 to {} work", uapi::QUEUES_MAX),
-            Self::Depth(count) => write!(f, "depth {count}: 1 to {} work", uapi::QUEUE_DEPTH_MAX),
+            Self::Queues(count) => write!(f, "{count} queues: 1 to {} work", abi::QUEUES_MAX),
+            Self::Depth(count) => write!(f, "depth {count}: 1 to {} work", abi::QUEUE_DEPTH_MAX),
             Self::IoBytes(bytes) => {
-                write!(f, "largest I/O {bytes}: multiples of 4096 to {} work", uapi::IO_BYTES_MAX)
+                write!(f, "largest I/O {bytes}: multiples of 4096 to {} work", abi::IO_BYTES_MAX)
             }
             Self::TrimBytes(bytes) => write!(f, "largest discard {bytes}: no multiple of 4096"),
         }
@@ -83,13 +86,13 @@ impl DeviceSpec {
         if self.size_bytes == 0 || !self.size_bytes.is_multiple_of(u64::from(block)) {
             return Err(SpecError::Size(self.size_bytes));
         }
-        if self.queues == 0 || self.queues > uapi::QUEUES_MAX {
+        if self.queues == 0 || self.queues > abi::QUEUES_MAX {
             return Err(SpecError::Queues(self.queues));
         }
-        if self.depth == 0 || self.depth > uapi::QUEUE_DEPTH_MAX {
+        if self.depth == 0 || self.depth > abi::QUEUE_DEPTH_MAX {
             return Err(SpecError::Depth(self.depth));
         }
-        if !whole_blocks(self.max_io_bytes) || self.max_io_bytes > uapi::IO_BYTES_MAX {
+        if !whole_blocks(self.max_io_bytes) || self.max_io_bytes > abi::IO_BYTES_MAX {
             return Err(SpecError::IoBytes(self.max_io_bytes));
         }
         if !whole_blocks(self.max_trim_bytes) {
@@ -100,48 +103,49 @@ impl DeviceSpec {
 
     /// The features that the device must have been given.
     pub fn features(&self) -> Features {
-        let copy = if self.user_copy { flag::USER_COPY } else { 0 };
-        Features(Features::REQUIRED.0 & !flag::USER_COPY | copy)
+        let user_copy = u64::from(sys::UBLK_F_USER_COPY);
+        let copy = if self.user_copy { user_copy } else { 0 };
+        Features(Features::REQUIRED.0 & !user_copy | copy)
     }
 
-    pub(crate) fn info(&self) -> DeviceInfoRaw {
-        DeviceInfoRaw {
-            queues: self.queues,
-            depth: self.depth,
-            max_io_bytes: self.max_io_bytes,
-            device: u32::MAX, // the driver picks the number
-            server_pid: -1,
+    pub(crate) fn info(&self) -> ublksrv_ctrl_dev_info {
+        ublksrv_ctrl_dev_info {
+            nr_hw_queues: self.queues,
+            queue_depth: self.depth,
+            max_io_buf_bytes: self.max_io_bytes,
+            dev_id: u32::MAX, // The driver picks the number.
+            ublksrv_pid: -1,
             flags: self.features().0,
-            server_flags: self.owner.to_bits(),
+            ublksrv_flags: self.owner.to_bits(),
             ..Default::default()
         }
     }
 
     /// No volatile cache: what is acknowledged is durable, so the kernel has nothing to flush.
-    pub(crate) fn params(&self) -> Params {
+    pub(crate) fn params(&self) -> ublk_params {
         let sectors = |bytes: u32| (u64::from(bytes) / SECTOR_BYTES) as u32;
         let block_shift = BLOCK_BYTES.trailing_zeros() as u8;
-        Params {
-            len: size_of::<Params>() as u32,
-            types: uapi::PARAMS_BASIC | uapi::PARAMS_DISCARD,
-            basic: BasicParams {
-                attributes: if self.read_only { uapi::ATTRIBUTE_READ_ONLY } else { 0 },
-                logical_block_shift: self.logical_block_bytes.trailing_zeros() as u8,
-                physical_block_shift: block_shift,
-                io_optimum_shift: IO_OPTIMUM_BYTES.trailing_zeros() as u8,
-                io_minimum_shift: block_shift,
+        ublk_params {
+            len: abi::PARAMS_BYTES,
+            types: sys::UBLK_PARAM_TYPE_BASIC | sys::UBLK_PARAM_TYPE_DISCARD,
+            basic: ublk_param_basic {
+                attrs: if self.read_only { sys::UBLK_ATTR_READ_ONLY } else { 0 },
+                logical_bs_shift: self.logical_block_bytes.trailing_zeros() as u8,
+                physical_bs_shift: block_shift,
+                io_opt_shift: IO_OPTIMUM_BYTES.trailing_zeros() as u8,
+                io_min_shift: block_shift,
                 max_sectors: sectors(self.max_io_bytes),
                 chunk_sectors: 0,
-                device_sectors: self.size_bytes / SECTOR_BYTES,
-                virtual_boundary_mask: 0,
+                dev_sectors: self.size_bytes / SECTOR_BYTES,
+                virt_boundary_mask: 0,
             },
-            discard: DiscardParams {
-                alignment: 0,
-                granularity: BLOCK_BYTES as u32,
+            discard: ublk_param_discard {
+                discard_alignment: 0,
+                discard_granularity: BLOCK_BYTES as u32,
                 max_discard_sectors: sectors(self.max_trim_bytes),
                 max_write_zeroes_sectors: sectors(self.max_trim_bytes),
-                max_segments: 1,
-                reserved: 0,
+                max_discard_segments: 1,
+                reserved0: 0,
             },
             ..Default::default()
         }
@@ -162,13 +166,13 @@ mod tests {
         spec.check().unwrap();
         let params = spec.params();
         assert_eq!(params.len, 80);
-        assert_eq!(params.basic.attributes, uapi::ATTRIBUTE_READ_ONLY);
-        assert_eq!((params.basic.logical_block_shift, params.basic.physical_block_shift), (9, 12));
-        assert_eq!((params.basic.io_minimum_shift, params.basic.io_optimum_shift), (12, 17));
+        assert_eq!(params.basic.attrs, sys::UBLK_ATTR_READ_ONLY);
+        assert_eq!((params.basic.logical_bs_shift, params.basic.physical_bs_shift), (9, 12));
+        assert_eq!((params.basic.io_min_shift, params.basic.io_opt_shift), (12, 17));
         assert_eq!(params.basic.max_sectors, 2048);
-        assert_eq!(params.basic.device_sectors, 1 << 21);
+        assert_eq!(params.basic.dev_sectors, 1 << 21);
         assert_eq!(params.discard.max_discard_sectors, (128 << 20) / 512);
-        assert_eq!(spec.info().server_flags, OwnerTag(7).to_bits());
+        assert_eq!(spec.info().ublksrv_flags, OwnerTag(7).to_bits());
     }
 
     #[test]
@@ -194,6 +198,6 @@ mod tests {
     fn features_follow_the_data_path() {
         assert_eq!(spec().features(), Features::REQUIRED);
         let buffers = DeviceSpec { user_copy: false, ..spec() };
-        assert_eq!(buffers.features().0 & flag::USER_COPY, 0);
+        assert_eq!(buffers.features().0 & u64::from(sys::UBLK_F_USER_COPY), 0);
     }
 }

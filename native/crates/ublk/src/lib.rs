@@ -5,6 +5,7 @@
 //! and turns their completions into requests. `DeviceDir` remembers on /run what a device is, so
 //! that another process can take it back or remove it. Sequences and formats: docs/internals/formats/ublk.md.
 
+mod abi;
 pub mod claim;
 pub mod control;
 pub mod device;
@@ -17,7 +18,7 @@ pub mod list;
 pub mod queue;
 pub mod recovery;
 pub mod request;
-pub mod uapi;
+
 pub mod verdict;
 
 pub use claim::Claim;

@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use io_uring::types::Fd;
 use io_uring::{opcode, squeue};
+use libublk_rs_sys::{self as sys, ublksrv_io_cmd};
 
 use crate::device::Device;
 use crate::request::Request;
-use crate::uapi::{self, IoCommand, io_command};
 
 mod aligned_buffer;
 mod data;
@@ -80,7 +80,7 @@ impl Queue {
         assert!(self.tags.iter().all(|tag| *tag == Tag::Unused), "a queue is fetched once");
         (0..self.tags.len() as u16).map(|tag| {
             self.tags[usize::from(tag)] = Tag::Fetching;
-            (tag, self.entry(io_command::FETCH, tag, 0))
+            (tag, self.entry(sys::UBLK_U_IO_FETCH_REQ, tag, 0))
         })
     }
 
@@ -101,8 +101,8 @@ impl Queue {
             *state = Tag::Closed;
             self.open -= 1;
             return match result {
-                uapi::RESULT_ABORT if self.open == 0 => Event::Closed,
-                uapi::RESULT_ABORT => Event::Draining,
+                sys::UBLK_IO_RES_ABORT if self.open == 0 => Event::Closed,
+                sys::UBLK_IO_RES_ABORT => Event::Draining,
                 _ => Event::Failed { tag, errno: -result },
             };
         }
@@ -126,7 +126,7 @@ impl Queue {
             Ok(bytes) => i32::try_from(bytes).expect("a request has less than 2 GiB"),
             Err(errno) => -errno,
         };
-        self.entry(io_command::COMMIT_AND_FETCH, tag, result)
+        self.entry(sys::UBLK_U_IO_COMMIT_AND_FETCH_REQ, tag, result)
     }
 
     /// From now on every request is refused with EIO. Those held now are still owed an answer.
@@ -159,7 +159,7 @@ impl Queue {
 
     fn entry(&self, op: u32, tag: u16, result: i32) -> squeue::Entry {
         let address = self.buffers.as_ref().map_or(0, |buffers| buffers.address(tag));
-        let payload = payload(IoCommand { queue: self.index, tag, result, address });
+        let payload = payload(ublksrv_io_cmd { q_id: self.index, tag, result, addr: address });
         // Never by the ring's file table: 6.12 frees a slot's file only when all older commands of
         // the ring are complete, and the fetches of other devices never are: DEL_DEV would hang.
         let fd = Fd(self.device.as_raw_fd());
@@ -167,12 +167,12 @@ impl Queue {
     }
 }
 
-fn payload(command: IoCommand) -> [u8; 16] {
+fn payload(command: ublksrv_io_cmd) -> [u8; 16] {
     let mut bytes = [0; 16];
-    bytes[0..2].copy_from_slice(&command.queue.to_ne_bytes());
+    bytes[0..2].copy_from_slice(&command.q_id.to_ne_bytes());
     bytes[2..4].copy_from_slice(&command.tag.to_ne_bytes());
     bytes[4..8].copy_from_slice(&command.result.to_ne_bytes());
-    bytes[8..16].copy_from_slice(&command.address.to_ne_bytes());
+    bytes[8..16].copy_from_slice(&command.addr.to_ne_bytes());
     bytes
 }
 

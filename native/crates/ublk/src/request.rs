@@ -1,6 +1,8 @@
 //! One request of the kernel, decoded and checked against the device.
 
-use crate::uapi::{self, IoDescriptor, SECTOR_BYTES};
+use libublk_rs_sys::{self as sys, ublksrv_io_desc};
+
+use crate::abi::SECTOR_BYTES;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Op {
@@ -36,16 +38,16 @@ impl Request {
     /// The request in `descriptor`, or the errno to refuse it with.
     pub(crate) fn decode(
         tag: u16,
-        descriptor: &IoDescriptor,
+        descriptor: &ublksrv_io_desc,
         limits: &Limits,
     ) -> Result<Self, i32> {
         let op = match descriptor.op_flags & 0xff {
-            uapi::op::READ => Op::Read,
-            uapi::op::WRITE => Op::Write,
-            uapi::op::FLUSH => Op::Flush,
-            uapi::op::DISCARD => Op::Discard,
-            uapi::op::WRITE_ZEROES => {
-                let may_free = descriptor.op_flags & uapi::IO_FLAG_NO_UNMAP == 0;
+            sys::UBLK_IO_OP_READ => Op::Read,
+            sys::UBLK_IO_OP_WRITE => Op::Write,
+            sys::UBLK_IO_OP_FLUSH => Op::Flush,
+            sys::UBLK_IO_OP_DISCARD => Op::Discard,
+            sys::UBLK_IO_OP_WRITE_ZEROES => {
+                let may_free = descriptor.op_flags & sys::UBLK_IO_F_NOUNMAP == 0;
                 Op::WriteZeroes { may_free }
             }
             _ => return Err(libc::EOPNOTSUPP),
@@ -54,7 +56,8 @@ impl Request {
             return Ok(Self { tag, op, offset: 0, len: 0 });
         }
         let offset = descriptor.start_sector.checked_mul(SECTOR_BYTES).ok_or(libc::EINVAL)?;
-        let request = Self { tag, op, offset, len: u64::from(descriptor.sectors) * SECTOR_BYTES };
+        let request =
+            Self { tag, op, offset, len: u64::from(descriptor.nr_sectors) * SECTOR_BYTES };
         request.check(limits).map(|()| request)
     }
 
@@ -88,14 +91,14 @@ mod tests {
         Limits { size_bytes: 1 << 20, block_bytes: 4096, max_io_bytes: 65536, read_only: false };
 
     fn decode(op_flags: u32, start_sector: u64, sectors: u32, limits: &Limits) -> Result<Op, i32> {
-        let descriptor = IoDescriptor { op_flags, sectors, start_sector, address: 0 };
+        let descriptor = ublksrv_io_desc { op_flags, nr_sectors: sectors, start_sector, addr: 0 };
         Request::decode(5, &descriptor, limits).map(|request| request.op)
     }
 
     #[test]
     fn requests_are_decoded() {
         let descriptor =
-            IoDescriptor { op_flags: 1 | 1 << 13, sectors: 16, start_sector: 8, address: 9 };
+            ublksrv_io_desc { op_flags: 1 | 1 << 13, nr_sectors: 16, start_sector: 8, addr: 9 };
         let request = Request::decode(5, &descriptor, &LIMITS).unwrap();
         assert_eq!(request, Request { tag: 5, op: Op::Write, offset: 4096, len: 8192 });
         assert_eq!(decode(2, 99, 99, &LIMITS), Ok(Op::Flush));
@@ -145,11 +148,11 @@ mod tests {
         };
         let mut passed = 0;
         for _ in 0..100_000 {
-            let descriptor = IoDescriptor {
+            let descriptor = ublksrv_io_desc {
                 op_flags: random() as u32 & 0x87,
-                sectors: random() as u32 >> (random() % 32),
+                nr_sectors: random() as u32 >> (random() % 32),
                 start_sector: random() >> (random() % 44),
-                address: random(),
+                addr: random(),
             };
             if let Ok(request) = Request::decode(0, &descriptor, &LIMITS) {
                 assert!(request.offset + request.len <= LIMITS.size_bytes);

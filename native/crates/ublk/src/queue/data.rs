@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 
 use super::AlignedBuffer;
 use super::{Queue, Tag};
-use crate::uapi;
+use crate::abi;
 
 impl Queue {
     /// The first `len` bytes of a held write, in memory that can go to sockets and O_DIRECT
@@ -18,7 +18,7 @@ impl Queue {
         match &self.buffers {
             Some(buffers) => Ok(AlignedBuffer::copy_of(&buffers.slice(tag)[..len])),
             None => {
-                let position = uapi::data_position(self.index, tag, 0);
+                let position = abi::data_position(self.index, tag, 0);
                 AlignedBuffer::read_exact_at(self.device.file(), position, len)
             }
         }
@@ -34,7 +34,7 @@ impl Queue {
                 Ok(())
             }
             None => {
-                let position = uapi::data_position(self.index, tag, offset);
+                let position = abi::data_position(self.index, tag, offset);
                 self.device.file().read_exact_at(into, position)
             }
         }
@@ -60,7 +60,7 @@ impl Queue {
         let mut done = 0;
         while done < into.len() {
             let rest = &mut into[done..];
-            let position = uapi::data_position(self.index, tag, done as u32);
+            let position = abi::data_position(self.index, tag, done as u32);
             // SAFETY: `rest` is writable memory of that length.
             let count = unsafe {
                 let start = rest.as_mut_ptr().cast();
@@ -90,7 +90,7 @@ impl Queue {
                 Ok(())
             }
             None => {
-                let position = uapi::data_position(self.index, tag, offset);
+                let position = abi::data_position(self.index, tag, offset);
                 self.device.file().write_all_at(data, position)
             }
         }
@@ -118,7 +118,7 @@ impl Queue {
     }
 
     fn write_vectored(&self, tag: u16, offset: u32, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
-        let position = uapi::data_position(self.index, tag, offset);
+        let position = abi::data_position(self.index, tag, offset);
         // SAFETY: IoSlice has the layout of iovec, and the pieces outlive the call.
         let done = unsafe {
             libc::pwritev(

@@ -3,13 +3,14 @@
 use std::io;
 use std::os::fd::AsRawFd;
 
+use crate::abi::QUEUE_DEPTH_MAX;
 use crate::device::Device;
-use crate::uapi::{IoDescriptor, QUEUE_DEPTH_MAX};
+use libublk_rs_sys::ublksrv_io_desc;
 
 const PAGE_BYTES: usize = 4096;
 
 pub(super) struct Descriptors {
-    base: *const IoDescriptor,
+    base: *const ublksrv_io_desc,
     depth: u16,
 }
 
@@ -37,7 +38,7 @@ impl Descriptors {
         Ok(Self { base: base.cast(), depth })
     }
 
-    pub(super) fn read(&self, tag: u16) -> IoDescriptor {
+    pub(super) fn read(&self, tag: u16) -> ublksrv_io_desc {
         assert!(tag < self.depth);
         // SAFETY: within the mapping. The kernel wrote the entry before the completion which the
         // caller has seen, and leaves it alone until the tag is committed.
@@ -54,7 +55,7 @@ impl Drop for Descriptors {
 }
 
 fn mapping_bytes(depth: u16) -> usize {
-    (usize::from(depth) * size_of::<IoDescriptor>()).next_multiple_of(PAGE_BYTES)
+    (usize::from(depth) * size_of::<ublksrv_io_desc>()).next_multiple_of(PAGE_BYTES)
 }
 
 #[cfg(test)]

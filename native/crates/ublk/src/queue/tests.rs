@@ -68,7 +68,7 @@ impl Drop for Bench {
 
 #[test]
 fn payload_is_the_structure() {
-    let command = IoCommand { queue: 0x0102, tag: 0x0304, result: -5, address: 0x0506 };
+    let command = ublksrv_io_cmd { q_id: 0x0102, tag: 0x0304, result: -5, addr: 0x0506 };
     // SAFETY: 16 bytes without padding (checked in uapi).
     let bytes: [u8; 16] = unsafe { std::mem::transmute(command) };
     assert_eq!(payload(command), bytes);
@@ -78,7 +78,7 @@ fn payload_is_the_structure() {
 fn a_tag_goes_round_until_the_device_stops() {
     let mut bench = Bench::started("round", true);
     for round in 0..3 {
-        let event = bench.request(2, uapi::op::READ, 8, 8);
+        let event = bench.request(2, sys::UBLK_IO_OP_READ, 8, 8);
         let expected = Request { tag: 2, op: crate::Op::Read, offset: 4096, len: 4096 };
         assert_eq!(event, Event::Request(expected), "round {round}");
         assert_eq!(bench.queue.held().collect::<Vec<_>>(), [2]);
@@ -94,7 +94,7 @@ fn a_tag_goes_round_until_the_device_stops() {
 #[test]
 fn a_stop_waits_for_the_answers_that_are_owed() {
     let mut bench = Bench::started("owed", true);
-    bench.request(0, uapi::op::WRITE, 0, 8);
+    bench.request(0, sys::UBLK_IO_OP_WRITE, 0, 8);
     for tag in [1, 2, 3] {
         assert_eq!(bench.queue.on_cqe(tag, -libc::ENODEV), Event::Draining);
     }
@@ -106,7 +106,7 @@ fn a_stop_waits_for_the_answers_that_are_owed() {
 fn bad_requests_are_refused_and_still_owed() {
     let mut bench = Bench::started("bad", true);
     let refused = |tag, errno| Event::Refuse { tag, errno };
-    assert_eq!(bench.request(0, uapi::op::READ, 2048, 8), refused(0, libc::EINVAL));
+    assert_eq!(bench.request(0, sys::UBLK_IO_OP_READ, 2048, 8), refused(0, libc::EINVAL));
     assert_eq!(bench.request(1, 77, 0, 8), refused(1, libc::EOPNOTSUPP));
     assert_eq!(bench.queue.held().collect::<Vec<_>>(), [0, 1]);
 }
@@ -114,9 +114,11 @@ fn bad_requests_are_refused_and_still_owed() {
 #[test]
 fn a_fenced_queue_refuses_all_and_keeps_what_it_held() {
     let mut bench = Bench::started("fence", true);
-    assert!(matches!(bench.request(0, uapi::op::WRITE, 0, 8), Event::Request(_)));
+    assert!(matches!(bench.request(0, sys::UBLK_IO_OP_WRITE, 0, 8), Event::Request(_)));
     bench.queue.fence();
-    for (tag, op) in [(1, uapi::op::READ), (2, uapi::op::FLUSH), (3, uapi::op::DISCARD)] {
+    for (tag, op) in
+        [(1, sys::UBLK_IO_OP_READ), (2, sys::UBLK_IO_OP_FLUSH), (3, sys::UBLK_IO_OP_DISCARD)]
+    {
         assert_eq!(bench.request(tag, op, 0, 8), Event::Refuse { tag, errno: libc::EIO });
     }
     assert_eq!(bench.queue.held().collect::<Vec<_>>(), [0, 1, 2, 3]);
@@ -133,7 +135,7 @@ fn a_fetch_that_fails_is_told() {
 #[test]
 fn user_copies_go_to_the_place_of_their_tag() {
     let mut bench = Bench::started("copy", true);
-    bench.request(3, uapi::op::READ, 0, 24);
+    bench.request(3, sys::UBLK_IO_OP_READ, 0, 24);
     let pieces: Vec<Vec<u8>> = (1..=3u8).map(|i| vec![i; 1000 * usize::from(i)]).collect();
     let slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
     bench.queue.copy_to_request_vectored(3, 512, &slices).unwrap();
@@ -142,7 +144,7 @@ fn user_copies_go_to_the_place_of_their_tag() {
     assert_eq!(back, pieces.concat());
 
     let _entry = bench.queue.commit(3, Ok(24 * 512));
-    bench.request(3, uapi::op::WRITE, 0, 24);
+    bench.request(3, sys::UBLK_IO_OP_WRITE, 0, 24);
     let taken = bench.queue.copy_from_request(3, 24 * 512).unwrap();
     assert_eq!(&taken.as_ref()[512..6512], &back);
     let mut part = vec![0; 100];
@@ -153,7 +155,7 @@ fn user_copies_go_to_the_place_of_their_tag() {
 #[test]
 fn tag_buffers_hold_the_data_instead() {
     let mut bench = Bench::started("buffers", false);
-    bench.request(1, uapi::op::READ, 0, 16);
+    bench.request(1, sys::UBLK_IO_OP_READ, 0, 16);
     let pieces = [IoSlice::new(&[7; 4096]), IoSlice::new(&[8; 4096])];
     bench.queue.copy_to_request_vectored(1, 0, &pieces).unwrap();
     let taken = bench.queue.copy_from_request(1, 8192).unwrap();
@@ -164,7 +166,7 @@ fn tag_buffers_hold_the_data_instead() {
 #[should_panic(expected = "holds no request")]
 fn two_answers_are_a_bug() {
     let mut bench = Bench::started("twice", true);
-    bench.request(0, uapi::op::READ, 0, 8);
+    bench.request(0, sys::UBLK_IO_OP_READ, 0, 8);
     let _first = bench.queue.commit(0, Ok(4096));
     let _second = bench.queue.commit(0, Ok(4096));
 }
@@ -173,7 +175,7 @@ fn two_answers_are_a_bug() {
 #[should_panic(expected = "without request")]
 fn data_of_a_tag_in_the_kernel_is_a_bug() {
     let mut bench = Bench::started("late", true);
-    bench.request(0, uapi::op::READ, 0, 8);
+    bench.request(0, sys::UBLK_IO_OP_READ, 0, 8);
     let _entry = bench.queue.commit(0, Ok(4096));
     let _ = bench.queue.copy_to_request(0, 0, &[0; 512]);
 }
