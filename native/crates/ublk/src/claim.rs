@@ -1,19 +1,25 @@
-//! Is a block device mounted? STOP_DEV does not ask: it shuts a mounted file system's disk down.
+//! Detects whether a block device is mounted before the runtime stops it. STOP_DEV does not check
+//! this, and would remove the disk from under a mounted file system.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// The exclusive hold on a block device. While it lives nobody can mount the device; it must be
-/// dropped before DEL_DEV, which waits for every opener. WHO OPENS A DEVICE WITHOUT SUCH A HOLD IS
-/// NOT NOTICED: emulators and loop devices do.
+/// An exclusive (`O_EXCL`) open of a block device, which prevents it from being mounted.
+///
+/// Drop it before DEL_DEV, which waits for all openers. It does not detect programs that open the
+/// device without `O_EXCL`, such as emulators and loop devices.
 pub struct Claim {
     _file: File,
 }
 
 impl Claim {
-    /// None: a file system, a mapping or another program has it, or one of its partitions.
+    /// Claims the device at `path`. Returns `None` if a file system, a device mapping or another
+    /// program holds the device or one of its partitions exclusively.
+    ///
+    /// # Errors
+    /// Any error of `open` other than EBUSY.
     pub fn take(path: &Path) -> io::Result<Option<Self>> {
         match File::options().read(true).custom_flags(libc::O_EXCL).open(path) {
             Ok(file) => Ok(Some(Self { _file: file })),

@@ -1,5 +1,8 @@
-//! Control commands. They block: START_DEV, for one, returns only after the queue threads have
-//! served its partition scan. So they belong on a control thread, never on one that serves a queue.
+//! The control commands on `/dev/ublk-control`, which create, start, stop, recover and delete
+//! devices (docs/internals/formats/ublk.md).
+//!
+//! The commands block, and some wait for requests to be served. Call them from a control thread,
+//! never from a thread that serves a queue.
 
 use std::fs::File;
 use std::io;
@@ -19,41 +22,59 @@ use libublk_rs_sys::{self as sys, ublk_params, ublksrv_ctrl_cmd, ublksrv_ctrl_de
 mod error;
 pub use error::ControlError;
 
+/// The driver's control device.
 pub const CONTROL_PATH: &str = "/dev/ublk-control";
-/// How long a command may take before it is given up, the hang of a broken driver.
+/// The default timeout of a command. Only a hung driver or server reaches it.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
+/// A handle to the driver's control device.
+///
+/// Every command can fail with [`ControlError::Refused`], [`ControlError::TimedOut`] or
+/// [`ControlError::Ring`]. A `device` argument is the number N of `/dev/ublkbN`.
 pub struct Control {
     file: File,
     timeout: Duration,
 }
 
 impl Control {
+    /// Opens the control device at `path`. `timeout` applies to each command.
+    ///
+    /// # Errors
+    /// [`ControlError::NoDriver`] if the device cannot be opened.
     pub fn open(path: &Path, timeout: Duration) -> Result<Self, ControlError> {
         let file = File::options().read(true).write(true).open(path);
         Ok(Self { file: file.map_err(ControlError::NoDriver)?, timeout })
     }
 
+    /// Returns the features that the driver supports (GET_FEATURES).
     pub fn features(&self) -> Result<Features, ControlError> {
-        let features = self.ask("GET_FEATURES", sys::UBLK_U_CMD_GET_FEATURES, u32::MAX, 0u64)?;
+        let features =
+            self.call_with_buffer("GET_FEATURES", sys::UBLK_U_CMD_GET_FEATURES, u32::MAX, 0u64)?;
         Ok(Features(features))
     }
 
-    /// Makes /dev/ublkcN with its parameters set. The driver drops flags that it does not know
-    /// without a word: what it returns is compared, and the device is unmade if something lacks.
+    /// Creates `/dev/ublkcN` and sets its parameters (ADD_DEV, SET_PARAMS). If the driver's device
+    /// limit is reached, the limit is doubled and the command retried.
+    ///
+    /// # Errors
+    /// - [`ControlError::Spec`] if `spec` is invalid.
+    /// - [`ControlError::Full`] if the device limit cannot be raised.
+    /// - [`ControlError::MissingFeatures`] if the driver dropped a requested flag, which it does
+    ///   silently for unknown ones. The device is deleted again.
     pub fn add(&self, spec: &DeviceSpec) -> Result<DeviceInfo, ControlError> {
         spec.check()?;
-        let add = || self.ask("ADD_DEV", sys::UBLK_U_CMD_ADD_DEV, u32::MAX, spec.info());
+        let add =
+            || self.call_with_buffer("ADD_DEV", sys::UBLK_U_CMD_ADD_DEV, u32::MAX, spec.info());
         let raw = add().or_else(|error| match error.errno() {
             Some(libc::EACCES) => limit::raise(Path::new(limit::PATH), error).and_then(|()| add()),
             _ => Err(error),
         })?;
         let info = DeviceInfo::from(&raw);
-        let lacking = info.features.missing(spec.features());
-        let result = if lacking.is_empty() {
+        let missing = info.features.missing(spec.features());
+        let result = if missing.is_empty() {
             self.set_params(info.device, spec.params())
         } else {
-            Err(ControlError::MissingFeatures(lacking))
+            Err(ControlError::MissingFeatures(missing))
         };
         if let Err(error) = result {
             self.delete(info.device)?;
@@ -62,55 +83,60 @@ impl Control {
         Ok(info)
     }
 
+    /// Returns the state of a device (GET_DEV_INFO).
     pub fn info(&self, device: u32) -> Result<DeviceInfo, ControlError> {
         let raw = ublksrv_ctrl_dev_info::default();
-        let raw = self.ask("GET_DEV_INFO", sys::UBLK_U_CMD_GET_DEV_INFO, device, raw)?;
+        let raw =
+            self.call_with_buffer("GET_DEV_INFO", sys::UBLK_U_CMD_GET_DEV_INFO, device, raw)?;
         Ok(DeviceInfo::from(&raw))
     }
 
-    /// Makes /dev/ublkbN. Returns when all tags of all queues are fetched and the partition
-    /// table has been read through them.
+    /// Creates `/dev/ublkbN` (START_DEV). It returns once all tags of all queues have been fetched
+    /// and the kernel's partition scan, if any, has been served.
     pub fn start(&self, device: u32) -> Result<(), ControlError> {
-        self.tell("START_DEV", sys::UBLK_U_CMD_START_DEV, device, u64::from(std::process::id()))
+        self.call("START_DEV", sys::UBLK_U_CMD_START_DEV, device, u64::from(std::process::id()))
     }
 
-    /// Removes /dev/ublkbN, mounted or not: take a `Claim` first. With a live server it waits
-    /// for the requests in flight; without one it fails them.
+    /// Removes `/dev/ublkbN` even if it is mounted (STOP_DEV), so take a [`Claim`](crate::Claim)
+    /// first. It waits for the requests in flight if the server is alive, and fails them otherwise.
     pub fn stop(&self, device: u32) -> Result<(), ControlError> {
-        self.tell("STOP_DEV", sys::UBLK_U_CMD_STOP_DEV, device, 0)
+        self.call("STOP_DEV", sys::UBLK_U_CMD_STOP_DEV, device, 0)
     }
 
-    /// Like `stop`, but refused as busy while anybody has the device open. Needs
-    /// `Features::SAFE_STOP`.
+    /// Like [`Control::stop`], but fails with EBUSY while the device is open (TRY_STOP_DEV). It
+    /// requires [`Features::SAFE_STOP`].
     pub fn try_stop(&self, device: u32) -> Result<(), ControlError> {
-        self.tell("TRY_STOP_DEV", sys::UBLK_U_CMD_TRY_STOP_DEV, device, 0)
+        self.call("TRY_STOP_DEV", sys::UBLK_U_CMD_TRY_STOP_DEV, device, 0)
     }
 
-    /// Removes /dev/ublkcN and waits until nobody has it or the block device open or mapped.
+    /// Removes `/dev/ublkcN`, and waits until neither it nor the block device is open or mapped
+    /// (DEL_DEV).
     pub fn delete(&self, device: u32) -> Result<(), ControlError> {
-        self.tell("DEL_DEV", sys::UBLK_U_CMD_DEL_DEV, device, 0)
+        self.call("DEL_DEV", sys::UBLK_U_CMD_DEL_DEV, device, 0)
     }
 
-    /// Like `delete`, but the last holder frees the number, and nobody waits for him.
+    /// Like [`Control::delete`], but does not wait (DEL_DEV_ASYNC). The device number is freed when
+    /// the last holder closes the device.
     pub fn delete_async(&self, device: u32) -> Result<(), ControlError> {
-        self.tell("DEL_DEV_ASYNC", sys::UBLK_U_CMD_DEL_DEV_ASYNC, device, 0)
+        self.call("DEL_DEV_ASYNC", sys::UBLK_U_CMD_DEL_DEV_ASYNC, device, 0)
     }
 
     pub(crate) fn start_recovery(&self, device: u32) -> Result<(), ControlError> {
-        self.tell("START_USER_RECOVERY", sys::UBLK_U_CMD_START_USER_RECOVERY, device, 0)
+        self.call("START_USER_RECOVERY", sys::UBLK_U_CMD_START_USER_RECOVERY, device, 0)
     }
 
-    /// Lets the waiting I/O through. Like `start`, needs all tags fetched.
+    /// Resumes the I/O of a recovered device (END_USER_RECOVERY). All tags must have been fetched.
     pub fn end_recovery(&self, device: u32) -> Result<(), ControlError> {
         let process = u64::from(std::process::id());
-        self.tell("END_USER_RECOVERY", sys::UBLK_U_CMD_END_USER_RECOVERY, device, process)
+        self.call("END_USER_RECOVERY", sys::UBLK_U_CMD_END_USER_RECOVERY, device, process)
     }
 
     fn set_params(&self, device: u32, params: ublk_params) -> Result<(), ControlError> {
-        self.ask("SET_PARAMS", sys::UBLK_U_CMD_SET_PARAMS, device, params).map(drop)
+        self.call_with_buffer("SET_PARAMS", sys::UBLK_U_CMD_SET_PARAMS, device, params).map(drop)
     }
 
-    fn tell(
+    /// Runs a command that has no buffer.
+    fn call(
         &self,
         name: &'static str,
         op: u32,
@@ -129,8 +155,8 @@ impl Control {
         }
     }
 
-    /// A command with a buffer that the kernel reads and writes.
-    fn ask<T: Copy>(
+    /// Runs a command with a buffer that holds `value`, and returns what the kernel left in it.
+    fn call_with_buffer<T: Copy>(
         &self,
         name: &'static str,
         op: u32,
@@ -147,22 +173,22 @@ impl Control {
         };
         let result = self.run(op, command).map_err(ControlError::Ring)?;
         let Some(result) = result else {
-            // The kernel may yet write to the buffer: it is given up with the command.
+            // The kernel may still write to the buffer, so it is leaked.
             return Err(ControlError::TimedOut { command: name, device });
         };
-        // SAFETY: the command is complete, so the kernel is done with the box made above.
+        // SAFETY: the command has completed, so the kernel no longer uses the box allocated above.
         let value = unsafe { *Box::from_raw(buffer) };
         check_result(name, device, result).map(|()| value)
     }
 
-    /// Runs one command on a ring of its own; none: it took longer than we wait.
+    /// Runs one command on its own ring and returns its result, or `None` on timeout.
     fn run(&self, op: u32, command: ublksrv_ctrl_cmd) -> io::Result<Option<i32>> {
         let mut ring: IoUring<Entry128, cqueue::Entry> = IoUring::builder().build(1)?;
         let mut payload = [0u8; 80];
         payload[..size_of::<ublksrv_ctrl_cmd>()].copy_from_slice(command_bytes(&command));
         let entry = opcode::UringCmd80::new(Fd(self.file.as_raw_fd()), op).cmd(payload).build();
-        // SAFETY: the entry names no memory but `command.buffer`, which `ask` keeps for as long
-        // as the command may run.
+        // SAFETY: the entry refers only to `command.addr`, which `call_with_buffer` keeps allocated
+        // for as long as the command may run.
         unsafe { ring.submission().push(&entry) }.expect("an empty ring takes one entry");
         let timeout = Timespec::from(self.timeout);
         let arguments = SubmitArgs::new().timespec(&timeout);
@@ -204,13 +230,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_driver_is_said_as_such() {
+    fn a_missing_driver_suggests_modprobe() {
         let error = Control::open(Path::new("/dev/no-ublk-here"), TIMEOUT_DEFAULT).err().unwrap();
         assert!(error.to_string().contains("modprobe ublk_drv"), "{error}");
     }
 
     #[test]
-    fn errnos_are_judged() {
+    fn errnos_are_classified() {
         assert!(check_result("STOP_DEV", 3, 0).is_ok());
         assert!(check_result("STOP_DEV", 3, -libc::EBUSY).unwrap_err().is_busy());
         assert!(check_result("STOP_DEV", 3, -libc::ENODEV).unwrap_err().is_gone());

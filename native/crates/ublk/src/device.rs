@@ -1,4 +1,5 @@
-//! /dev/ublkcN, open for serving. The driver lets one process have it open at a time.
+//! The server's open handle to `/dev/ublkcN`, which all queues of a device share. The driver allows
+//! only one process to have it open.
 
 use std::fs::File;
 use std::io;
@@ -9,6 +10,7 @@ use crate::device_info::DeviceInfo;
 use crate::device_spec::DeviceSpec;
 use crate::request::Limits;
 
+/// An open ublk character device, with the limits that its requests are checked against.
 pub struct Device {
     file: File,
     info: DeviceInfo,
@@ -17,7 +19,11 @@ pub struct Device {
 }
 
 impl Device {
-    /// Opens the device that `info` describes for serving what `spec` says.
+    /// Opens the character device of `info` in `dev_dir`, which is normally `/dev`. `spec` must be
+    /// the one that the device was created with.
+    ///
+    /// # Errors
+    /// The error of `open`.
     pub fn open(dev_dir: &Path, info: DeviceInfo, spec: &DeviceSpec) -> io::Result<Self> {
         let path = dev_dir.join(format!("ublkc{}", info.device));
         let file = File::options().read(true).write(true).open(path)?;
@@ -30,10 +36,13 @@ impl Device {
         Ok(Self { file, info, limits, user_copy: spec.user_copy })
     }
 
+    /// Returns the information that the device was opened with.
     pub fn info(&self) -> &DeviceInfo {
         &self.info
     }
 
+    /// Returns whether data is copied with `pread` and `pwrite` rather than through a buffer per
+    /// tag.
     pub fn user_copy(&self) -> bool {
         self.user_copy
     }

@@ -1,9 +1,11 @@
-//! The directory of device files, `/run/shoal/devices`: one file per device, named by its number.
+//! The directory of device records, with one file per device, named by its number
+//! (docs/internals/formats/ublk.md). The records describe devices of the running kernel, so they
+//! are never synced.
 //!
-//! It lies in memory and dies with the kernel, as the devices do; so nothing is ever synced. A file
-//! is WRITTEN BEFORE THE DEVICE IS STARTED AND REMOVED BETWEEN ITS STOP AND ITS END, and replaced by
-//! rename: whenever the server dies, each device that holds a user's I/O has a whole file, and no file
-//! is taken from the next device of that number.
+//! The caller must write a record before START_DEV, and remove it between STOP_DEV and DEL_DEV.
+//! Records are replaced by rename. Whenever the server dies, every device that can hold user I/O
+//! therefore has a complete record, and the record of the next device with the same number is never
+//! removed by mistake.
 
 use std::fs;
 use std::io;
@@ -11,29 +13,41 @@ use std::path::{Path, PathBuf};
 
 use crate::device_record::{DeviceRecord, RECORD_BYTES, RecordError};
 
+/// The default location of the directory.
 pub const DIR_DEFAULT: &str = "/run/shoal/devices";
 
+/// An open directory of [`DeviceRecord`] files. Its methods return the file system's errors.
 pub struct DeviceDir {
     path: PathBuf,
 }
 
 impl DeviceDir {
+    /// Opens the directory, creating it if necessary.
     pub fn open(path: &Path) -> io::Result<Self> {
         fs::create_dir_all(path)?;
         Ok(Self { path: path.canonicalize()? })
     }
 
+    /// Returns the directory's canonical path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
+    /// Atomically creates or replaces the file of `record.device`.
+    ///
+    /// # Panics
+    /// If the record's volume name is invalid.
     pub fn write(&self, record: &DeviceRecord) -> io::Result<()> {
         let part = self.path.join(format!(".{}.part", record.device));
         fs::write(&part, record.encode())?;
         fs::rename(&part, self.file(record.device))
     }
 
-    /// None: there is no file. A damaged one is an error of kind InvalidData.
+    /// Returns the record of a device, or `None` if it has no file.
+    ///
+    /// # Errors
+    /// `InvalidData`, wrapping a [`RecordError`], if the file is corrupt or describes another
+    /// device.
     pub fn read(&self, device: u32) -> io::Result<Option<DeviceRecord>> {
         use std::io::Read;
         let mut bytes = Vec::with_capacity(RECORD_BYTES + 1);
@@ -50,7 +64,7 @@ impl DeviceDir {
         Ok(Some(record))
     }
 
-    /// Numbers of all devices that have a file, ascending.
+    /// Returns the numbers of all devices that have a file, in ascending order.
     pub fn devices(&self) -> io::Result<Vec<u32>> {
         let mut numbers = Vec::new();
         for entry in fs::read_dir(&self.path)? {
@@ -60,7 +74,7 @@ impl DeviceDir {
         Ok(numbers)
     }
 
-    /// The device of the volume `name`; damaged files are passed over.
+    /// Returns the record of the first device of volume `name`. Corrupt files are skipped.
     pub fn find(&self, name: &str) -> io::Result<Option<DeviceRecord>> {
         for device in self.devices()? {
             match self.read(device) {
@@ -72,7 +86,7 @@ impl DeviceDir {
         Ok(None)
     }
 
-    /// Done already is fine too.
+    /// Removes the file of a device. Idempotent.
     pub fn remove(&self, device: u32) -> io::Result<()> {
         match fs::remove_file(self.file(device)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -123,8 +137,8 @@ mod tests {
     }
 
     #[test]
-    fn damaged_files_are_named_as_such_and_hide_nothing() {
-        let scratch = Scratch::new("device-dir-damaged");
+    fn corrupt_files_are_reported_and_do_not_hide_valid_ones() {
+        let scratch = Scratch::new("device-dir-corrupt");
         let dir = &scratch.0;
         dir.write(&record()).unwrap();
         fs::write(dir.path().join("1"), b"").unwrap();

@@ -1,16 +1,19 @@
-//! What the driver tells about a device, and about itself.
+//! The driver's features and a device's state, as the control commands report them, and the owner
+//! tag that marks a device as Shoal's.
 
 use libublk_rs_sys::{self as sys, ublksrv_ctrl_dev_info};
 
-/// Upper half of the owner tag: tells our devices from those of other programs.
+/// The upper half of `ublksrv_flags`, which distinguishes Shoal's devices from those of other
+/// programs.
 const OWNER_MARK: u32 = u32::from_be_bytes(*b"Shoa");
 
-/// The driver's feature bits, as GET_FEATURES or ADD_DEV return them; never guessed from a version.
+/// A set of `UBLK_F_*` bits, as GET_FEATURES or ADD_DEV returns them. Features are never inferred
+/// from the kernel version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Features(pub u64);
 
 impl Features {
-    /// Without these a device of ours cannot be made.
+    /// The features that Shoal's devices need.
     pub const REQUIRED: Self = Self(
         (sys::UBLK_F_USER_RECOVERY
             | sys::UBLK_F_USER_RECOVERY_REISSUE
@@ -18,65 +21,79 @@ impl Features {
             | sys::UBLK_F_USER_COPY) as u64,
     );
 
-    /// A device that anybody has open can refuse to be stopped.
+    /// The driver supports TRY_STOP_DEV, which fails while the device is open.
     pub const SAFE_STOP: Self = Self(sys::UBLK_F_SAFE_STOP_DEV as u64);
 
-    /// What `wanted` has and these lack.
+    /// Returns the features of `wanted` that `self` lacks.
     pub fn missing(self, wanted: Self) -> Self {
         Self(wanted.0 & !self.0)
     }
 
+    /// Returns whether no bit is set.
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 }
 
-/// Which daemon made a device. Kept by the kernel with the device from its first moment, so a
-/// sweep never touches a device of another program or of another daemon on the same machine.
+/// Identifies the daemon that created a device.
+///
+/// The kernel stores the tag from ADD_DEV on, so a cleanup sweep never touches a device of another
+/// program or of another daemon on the same machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OwnerTag(pub u32);
 
 impl OwnerTag {
-    /// The tag of whoever keeps its device files in `dir` (an absolute path).
+    /// Derives a tag from the absolute path of a device directory.
     pub fn of_dir(dir: &std::path::Path) -> Self {
         use std::os::unix::ffi::OsStrExt;
         Self(shoal_types::checksum::crc32c(dir.as_os_str().as_bytes()))
     }
 
+    /// Returns the value to store in `ublksrv_flags`.
     pub fn to_bits(self) -> u64 {
         u64::from(OWNER_MARK) << 32 | u64::from(self.0)
     }
 
+    /// Decodes `ublksrv_flags`. Returns `None` for a device of another program.
     pub fn from_bits(bits: u64) -> Option<Self> {
         (bits >> 32 == u64::from(OWNER_MARK)).then_some(Self(bits as u32))
     }
 }
 
+/// The state of a device in the driver (`UBLK_S_DEV_*`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DeviceState {
-    /// Added and not started, or stopped.
+    /// The device has not been started, or has been stopped.
     Dead,
+    /// The device has been started.
     Live,
-    /// Its server is gone; I/O waits for the next one.
+    /// The server has exited, and I/O waits for the next one.
     Quiesced,
-    /// Its server is gone; I/O fails. Not a state of a device with our flags.
+    /// The server has exited, and I/O fails. Devices with Shoal's flags never enter this state.
     FailIo,
-    /// A newer driver's state.
+    /// A state that a newer driver has added.
     Other(u16),
 }
 
+/// The driver's description of a device.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeviceInfo {
-    /// The number in /dev/ublkbN.
+    /// The number N of `/dev/ublkbN`.
     pub device: u32,
-    /// May be less than asked for: the driver makes at most one queue per CPU.
+    /// The number of queues. It may be lower than requested, because the driver creates at most one
+    /// per CPU.
     pub queues: u16,
+    /// The number of tags per queue.
     pub depth: u16,
+    /// The state at the time of the query.
     pub state: DeviceState,
+    /// The maximum size of a read or write.
     pub max_io_bytes: u32,
-    /// Process that serves or served it; none before the start and after the stop.
+    /// The PID of the current or last server; `None` before the start and after the stop.
     pub server: Option<u32>,
+    /// The features that are enabled for the device.
     pub features: Features,
+    /// The daemon that created the device; `None` for a device of another program.
     pub owner: Option<OwnerTag>,
 }
 
@@ -106,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn owner_tag_survives_the_kernel_and_foreign_flags_are_nobodys() {
+    fn owner_tags_round_trip_and_foreign_flags_have_no_owner() {
         let tag = OwnerTag::of_dir(std::path::Path::new("/run/shoal/devices"));
         assert_eq!(OwnerTag::from_bits(tag.to_bits()), Some(tag));
         assert_ne!(tag, OwnerTag::of_dir(std::path::Path::new("/run/other/devices")));
@@ -115,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn missing_names_exactly_what_lacks() {
+    fn missing_returns_exactly_the_absent_features() {
         assert!(Features(0x1fe).missing(Features::REQUIRED).is_empty());
         let old = Features(0x1fe & !u64::from(sys::UBLK_F_USER_COPY));
         assert_eq!(old.missing(Features::REQUIRED), Features(u64::from(sys::UBLK_F_USER_COPY)));
     }
 
     #[test]
-    fn a_device_without_server_has_none() {
+    fn a_negative_pid_and_an_unknown_state_are_decoded() {
         let raw = ublksrv_ctrl_dev_info { ublksrv_pid: -1, state: 9, ..Default::default() };
         let info = DeviceInfo::from(&raw);
         assert_eq!((info.server, info.state), (None, DeviceState::Other(9)));

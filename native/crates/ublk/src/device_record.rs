@@ -1,7 +1,6 @@
-//! The device file: what a device is, for whoever must take it back or remove it when its server
-//! is gone. 160 bytes, little-endian, drawn in docs/internals/formats/ublk.md.
-
-use std::fmt;
+//! The device record, which holds what a later process needs to recover or remove a device after
+//! its server has exited. It has 160 bytes (docs/internals/formats/ublk.md), and `DeviceDir` stores
+//! it.
 
 use shoal_types::VolumeId;
 use shoal_types::checksum::crc32c;
@@ -11,8 +10,9 @@ use crate::device_spec::{DeviceSpec, SpecError};
 
 const MAGIC: &[u8; 8] = b"SHOALDEV";
 const VERSION: u16 = 1;
+/// The size of an encoded record.
 pub const RECORD_BYTES: usize = 160;
-/// Longest volume name, in bytes.
+/// The maximum length of a volume name, in bytes.
 pub const NAME_BYTES_MAX: usize = 63;
 
 const FLAG_READ_ONLY: u16 = 1;
@@ -20,55 +20,68 @@ const FLAG_FENCED: u16 = 2;
 const FLAG_USER_COPY: u16 = 4;
 const FLAGS_KNOWN: u16 = FLAG_READ_ONLY | FLAG_FENCED | FLAG_USER_COPY;
 
+/// The attachment that a device serves, and the parameters that it was created with.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeviceRecord {
+    /// The number N of `/dev/ublkbN`.
     pub device: u32,
+    /// The attached volume.
     pub volume: VolumeId,
+    /// The volume's name, which must match `[a-z0-9][a-z0-9._-]{0,62}`.
     pub name: String,
-    /// Incarnation of the cluster and generation of the attachment: a head is taken again only
-    /// under both.
+    /// The cluster incarnation at the time of the attach.
     pub incarnation: u64,
+    /// The attachment generation. A head is reacquired only if both it and the incarnation still
+    /// match.
     pub generation: u64,
+    /// The device's capacity.
     pub size_bytes: u64,
+    /// The logical block size: 512 or 4096.
     pub logical_block_bytes: u32,
+    /// The number of queues that the driver created.
     pub queues: u16,
+    /// The number of tags per queue.
     pub depth: u16,
+    /// The maximum size of a read or write.
     pub max_io_bytes: u32,
+    /// The maximum size of a discard or write-zeroes request.
     pub max_trim_bytes: u32,
+    /// Whether the device rejects writes.
     pub read_only: bool,
-    /// Answers EIO until it is detached, whoever serves it.
+    /// Whether this and every later server must fail all I/O with EIO until the device is detached.
     pub fenced: bool,
+    /// See [`DeviceSpec::user_copy`].
     pub user_copy: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// A file is not a valid device record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {
-    /// Not a device file, or cut short.
+    /// The length, the magic or the device number is wrong.
+    #[error("not a device record")]
     Shape,
+    /// The record has this unknown format version.
+    #[error("unsupported device record version {0}")]
     Version(u16),
+    /// The record is corrupt.
+    #[error("device record checksum mismatch")]
     Checksum,
-    /// Unknown flags: written by a newer program.
+    /// A newer version has set these unknown flags.
+    #[error("unknown device record flags {0:#x}")]
     Flags(u16),
+    /// The volume name or its padding is invalid.
+    #[error("invalid volume name in the device record")]
     Name,
+    /// The recorded parameters are invalid.
+    #[error("invalid device record: {0}")]
     Spec(SpecError),
 }
 
-impl fmt::Display for RecordError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Shape => write!(f, "not a device file"),
-            Self::Version(version) => write!(f, "device file of version {version}"),
-            Self::Checksum => write!(f, "device file with a wrong checksum"),
-            Self::Flags(flags) => write!(f, "device file with unknown flags {flags:#x}"),
-            Self::Name => write!(f, "device file without a proper volume name"),
-            Self::Spec(error) => write!(f, "device file: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for RecordError {}
-
 impl DeviceRecord {
+    /// Encodes the record, including its checksum.
+    ///
+    /// # Panics
+    /// If the volume name is invalid.
     pub fn encode(&self) -> [u8; RECORD_BYTES] {
         assert!(is_name(self.name.as_bytes()), "volume name {:?}", self.name);
         let flag = |on: bool, flag: u16| if on { flag } else { 0 };
@@ -96,6 +109,10 @@ impl DeviceRecord {
         bytes
     }
 
+    /// Decodes and validates a record.
+    ///
+    /// # Errors
+    /// [`RecordError`] for the first check that fails.
     pub fn parse(bytes: &[u8]) -> Result<Self, RecordError> {
         let bytes: &[u8; RECORD_BYTES] = bytes.try_into().map_err(|_| RecordError::Shape)?;
         if &bytes[..8] != MAGIC {
@@ -132,7 +149,7 @@ impl DeviceRecord {
         Ok(record)
     }
 
-    /// What to serve, and how, when the device is taken back.
+    /// Returns the specification with which to open the device for recovery.
     pub fn spec(&self, owner: OwnerTag) -> DeviceSpec {
         DeviceSpec {
             size_bytes: self.size_bytes,
@@ -147,14 +164,15 @@ impl DeviceRecord {
         }
     }
 
-    /// Does the kernel's device have the shape that was recorded? A number may be reused.
+    /// Returns whether the kernel's device has the recorded parameters. It may not, because device
+    /// numbers are reused.
     pub fn matches(&self, info: &DeviceInfo) -> bool {
-        let (ours, theirs) = (self.spec(OwnerTag(0)), info);
-        self.device == theirs.device
-            && ours.queues == theirs.queues
-            && ours.depth == theirs.depth
-            && ours.max_io_bytes == theirs.max_io_bytes
-            && theirs.features.missing(ours.features()).is_empty()
+        let spec = self.spec(OwnerTag(0));
+        self.device == info.device
+            && spec.queues == info.queues
+            && spec.depth == info.depth
+            && spec.max_io_bytes == info.max_io_bytes
+            && info.features.missing(spec.features()).is_empty()
     }
 }
 
@@ -167,7 +185,7 @@ fn name_in(bytes: &[u8; RECORD_BYTES]) -> Result<String, RecordError> {
     Ok(String::from_utf8(text.to_vec()).expect("names are ASCII"))
 }
 
-/// `[a-z0-9][a-z0-9._-]{0,62}`: never a path.
+/// Returns whether `name` matches `[a-z0-9][a-z0-9._-]{0,62}`, which rules out paths.
 fn is_name(name: &[u8]) -> bool {
     let plain = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     name.len() <= NAME_BYTES_MAX

@@ -1,6 +1,5 @@
-//! What a device shall be: checked here, because the driver takes odd values without a word.
-
-use std::fmt;
+//! The specification of a device to create, and its conversion to the kernel's structures. It is
+//! validated here, because the driver silently accepts invalid values.
 
 use libublk_rs_sys::{
     self as sys, ublk_param_basic, ublk_param_discard, ublk_params, ublksrv_ctrl_dev_info,
@@ -10,59 +9,67 @@ use shoal_types::BLOCK_BYTES;
 use crate::abi::{self, SECTOR_BYTES};
 use crate::device_info::{Features, OwnerTag};
 
-/// Requests in flight per queue.
+/// The default number of requests in flight per queue.
 pub const DEPTH_DEFAULT: u16 = 128;
-/// Largest read or write: one replication message.
+/// The default maximum size of a read or write, in bytes. It equals one replication message.
 pub const IO_BYTES_DEFAULT: u32 = shoal_types::geometry::MESSAGE_BLOCKS_MAX * BLOCK_BYTES as u32;
-/// Largest discard or write-zeroes: bounds how many extents one request spans.
+/// The default maximum size of a discard or write-zeroes request, in bytes. It bounds the number of
+/// extents that one request spans.
 pub const TRIM_BYTES_DEFAULT: u32 = 128 << 20;
-/// Optimal I/O size told to file systems: one chunk.
+/// The optimal I/O size that is reported to file systems: one chunk.
 const IO_OPTIMUM_BYTES: u32 = shoal_types::geometry::CHUNK_BLOCKS_DEFAULT * BLOCK_BYTES as u32;
 
+/// The parameters of a device to create.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeviceSpec {
+    /// The capacity, a positive multiple of the logical block size.
     pub size_bytes: u64,
-    /// 512 or 4096; physical block and minimum I/O are always 4096.
+    /// The logical block size: 512 or 4096. The physical block size and the minimum I/O size are
+    /// always 4096.
     pub logical_block_bytes: u32,
+    /// Whether the device rejects writes.
     pub read_only: bool,
+    /// The number of queues to request, from 1 to 4,096.
     pub queues: u16,
+    /// The number of tags per queue, from 1 to 4,096.
     pub depth: u16,
+    /// The maximum size of a read or write: a multiple of 4 KiB, up to 32 MiB.
     pub max_io_bytes: u32,
+    /// The maximum size of a discard or write-zeroes request: a multiple of 4 KiB.
     pub max_trim_bytes: u32,
+    /// The tag that marks the device as this daemon's.
     pub owner: OwnerTag,
-    /// Data moves by pread and pwrite on the device (the default), not through a buffer per tag.
+    /// Whether data is copied with `pread` and `pwrite` on the character device (the default)
+    /// rather than through a buffer per tag.
     pub user_copy: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// A field of a [`DeviceSpec`] is invalid. Each variant holds the offending value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SpecError {
+    /// [`DeviceSpec::logical_block_bytes`] is invalid.
+    #[error("block size {0} is neither 512 nor 4096")]
     LogicalBlock(u32),
-    /// Zero, or no multiple of the logical block.
+    /// [`DeviceSpec::size_bytes`] is invalid.
+    #[error("size {0} is not a positive multiple of the block size")]
     Size(u64),
+    /// [`DeviceSpec::queues`] is invalid.
+    #[error("queue count {0} is not between 1 and {max}", max = abi::QUEUES_MAX)]
     Queues(u16),
+    /// [`DeviceSpec::depth`] is invalid.
+    #[error("queue depth {0} is not between 1 and {max}", max = abi::QUEUE_DEPTH_MAX)]
     Depth(u16),
+    /// [`DeviceSpec::max_io_bytes`] is invalid.
+    #[error("maximum I/O size {0} is not a multiple of 4096 up to {max}", max = abi::IO_BYTES_MAX)]
     IoBytes(u32),
+    /// [`DeviceSpec::max_trim_bytes`] is invalid.
+    #[error("maximum discard size {0} is not a positive multiple of 4096")]
     TrimBytes(u32),
 }
 
-impl fmt::Display for SpecError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::LogicalBlock(bytes) => write!(f, "block size {bytes} is neither 512 nor 4096"),
-            Self::Size(bytes) => write!(f, "size {bytes} is not a positive multiple of the block"),
-            Self::Queues(count) => write!(f, "{count} queues: 1 to {} work", abi::QUEUES_MAX),
-            Self::Depth(count) => write!(f, "depth {count}: 1 to {} work", abi::QUEUE_DEPTH_MAX),
-            Self::IoBytes(bytes) => {
-                write!(f, "largest I/O {bytes}: multiples of 4096 to {} work", abi::IO_BYTES_MAX)
-            }
-            Self::TrimBytes(bytes) => write!(f, "largest discard {bytes}: no multiple of 4096"),
-        }
-    }
-}
-
-impl std::error::Error for SpecError {}
-
 impl DeviceSpec {
+    /// Returns the specification of a writable device with 512-byte blocks, one queue, user copy
+    /// and the default limits.
     pub fn new(size_bytes: u64, owner: OwnerTag) -> Self {
         Self {
             size_bytes,
@@ -77,6 +84,10 @@ impl DeviceSpec {
         }
     }
 
+    /// Validates the specification.
+    ///
+    /// # Errors
+    /// [`SpecError`] for the first invalid field.
     pub fn check(&self) -> Result<(), SpecError> {
         let block = self.logical_block_bytes;
         let whole_blocks = |bytes: u32| bytes > 0 && bytes.is_multiple_of(BLOCK_BYTES as u32);
@@ -101,7 +112,7 @@ impl DeviceSpec {
         Ok(())
     }
 
-    /// The features that the device must have been given.
+    /// Returns the features that the driver must enable for this device.
     pub fn features(&self) -> Features {
         let user_copy = u64::from(sys::UBLK_F_USER_COPY);
         let copy = if self.user_copy { user_copy } else { 0 };
@@ -121,7 +132,8 @@ impl DeviceSpec {
         }
     }
 
-    /// No volatile cache: what is acknowledged is durable, so the kernel has nothing to flush.
+    /// Returns the device parameters. They declare no volatile cache, because acknowledged writes
+    /// are durable, so the kernel sends no flushes.
     pub(crate) fn params(&self) -> ublk_params {
         let sectors = |bytes: u32| (u64::from(bytes) / SECTOR_BYTES) as u32;
         let block_shift = BLOCK_BYTES.trailing_zeros() as u8;
@@ -176,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_values_are_refused() {
+    fn invalid_values_are_rejected() {
         let bad = |change: &dyn Fn(&mut DeviceSpec)| {
             let mut spec = spec();
             change(&mut spec);

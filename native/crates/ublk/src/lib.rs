@@ -1,9 +1,14 @@
-//! The kernel's userspace block driver (ublk), in pieces for a ring that serves other things too.
+//! The server side of the kernel's userspace block driver (ublk), for an io_uring event loop that
+//! also serves other work. The runtime uses it to expose volumes as `/dev/ublkbN`
+//! (docs/internals/formats/ublk.md).
 //!
-//! `Control` makes, starts, stops and recovers devices by blocking commands of a control thread.
-//! `Queue` holds no ring and no thread: it makes the entries that its owner puts into his own ring,
-//! and turns their completions into requests. `DeviceDir` remembers on /run what a device is, so
-//! that another process can take it back or remove it. Sequences and formats: docs/internals/formats/ublk.md.
+//! - [`Control`] creates, starts, stops and recovers devices with blocking commands.
+//! - [`Queue`] owns no ring and no thread. It builds submission entries for its owner's ring and
+//!   turns their completions into requests.
+//! - [`DeviceDir`] stores a record of each device, so that another process can recover or remove
+//!   it.
+
+#![warn(missing_docs)]
 
 mod abi;
 pub mod claim;

@@ -1,22 +1,28 @@
-//! The driver makes only so many devices for all programs of a machine together: 64, if nobody says
-//! otherwise. It can be raised since Linux 6.7, and since 6.15 only devices of users without privileges
-//! count.
+//! The driver's limit on the number of devices (`ublks_max`), which all programs on a machine
+//! share. The default is 64. It is writable since Linux 6.7, and counts only unprivileged devices
+//! since 6.15.
 
 use std::fs;
 use std::path::Path;
 
 use crate::control::ControlError;
 
+/// The module parameter that holds the limit.
 pub const PATH: &str = "/sys/module/ublk_drv/parameters/ublks_max";
 
-/// Allows twice as many. `refused`: what the driver said; it is the answer where no limit is to be seen.
+/// Doubles the limit after ADD_DEV has failed with `refused`. That error is returned if the limit
+/// cannot be read.
 pub(crate) fn raise(path: &Path, refused: ControlError) -> Result<(), ControlError> {
     let Some(limit) = read(path) else { return Err(refused) };
     let more = limit.max(1).saturating_mul(2);
     fs::write(path, more.to_string()).map_err(|_| ControlError::Full { limit })
 }
 
-/// Whether one more can be made beside so many `devices`. A limit that can be written is no obstacle.
+/// Checks whether another device can be created when `devices` exist already. A writable or
+/// unreadable limit passes.
+///
+/// # Errors
+/// [`ControlError::Full`] if the limit at `path` is read-only and has been reached.
 pub fn check(path: &Path, devices: usize) -> Result<(), ControlError> {
     let is_fixed = fs::metadata(path).is_ok_and(|found| found.permissions().readonly());
     match read(path) {
@@ -40,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_is_raised_or_named() {
+    fn the_limit_is_raised_or_reported() {
         let path = std::env::temp_dir().join(format!("shoal-ublks-max-{}", std::process::id()));
         assert_eq!(raise(&path, refused()).unwrap_err().errno(), Some(libc::EACCES));
         fs::write(&path, "64\n").unwrap();
@@ -51,9 +57,12 @@ mod tests {
         assert!(check(&path, 127).is_ok());
         assert!(matches!(check(&path, 128), Err(ControlError::Full { limit: 128 })));
         fs::remove_file(&path).unwrap();
-        // A number that nobody may change.
+        // Even root cannot write this file.
         let fixed = Path::new("/proc/sys/kernel/ngroups_max");
-        let told = raise(fixed, refused()).unwrap_err().to_string();
-        assert!(told.contains("no more than 65536 devices") && told.contains(PATH), "{told}");
+        let message = raise(fixed, refused()).unwrap_err().to_string();
+        assert!(
+            message.contains("no more than 65536 devices") && message.contains(PATH),
+            "{message}"
+        );
     }
 }

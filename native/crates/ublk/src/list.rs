@@ -1,12 +1,17 @@
-//! Which ublk devices exist, whoever made them.
+//! Enumerates all ublk devices of the machine through sysfs, including those of other programs. The
+//! runtime calls it at startup to find its own.
 
 use std::io;
 use std::path::Path;
 
-/// The driver's class directory: one entry `ublkcN` per device.
+/// The driver's class directory, which has one entry `ublkcN` per device.
 pub const CLASS_DIR: &str = "/sys/class/ublk-char";
 
-/// Numbers of all devices, ascending. No directory: no driver, so no device.
+/// Returns the numbers of all devices in ascending order. The list is empty if the directory does
+/// not exist, which means that the driver is not loaded.
+///
+/// # Errors
+/// Any other error of reading the directory.
 pub fn devices(class_dir: &Path) -> io::Result<Vec<u32>> {
     let entries = match std::fs::read_dir(class_dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

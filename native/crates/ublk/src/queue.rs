@@ -1,8 +1,9 @@
-//! One hardware queue of a device, without a ring: its owner, always one and the same thread, puts
-//! the entries made here into the ring he has, and hands back their completions.
+//! One hardware queue of a device. It tracks the state of each tag and owns no ring. Its owner,
+//! which must always be the same thread, submits the entries that it builds and passes their
+//! completions back.
 //!
-//! Life of a tag: `fetch` → in the kernel → `on_cqe` → held by us → `commit` → in the kernel ...
-//! until the device is stopped and the kernel hands back every tag.
+//! A tag cycles from `fetch_all` to the kernel, through `on_cqe` to the server, and through
+//! `commit` back to the kernel. When the device is stopped, the kernel aborts every tag.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -23,12 +24,13 @@ pub use aligned_buffer::AlignedBuffer;
 use descriptors::Descriptors;
 use tag_buffers::TagBuffers;
 
+/// The server's side of one ublk queue.
 pub struct Queue {
     device: Arc<Device>,
     index: u16,
     descriptors: Option<Descriptors>,
     tags: Box<[Tag]>,
-    /// Tags that the kernel has not handed back for good.
+    /// The number of tags that the kernel has not aborted or failed.
     open: u16,
     buffers: Option<TagBuffers>,
     fenced: bool,
@@ -37,30 +39,46 @@ pub struct Queue {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Tag {
     Unused,
-    /// A fetch is under way: the kernel completes it when a request comes.
+    /// A fetch is pending. The kernel completes it when a request arrives.
     Fetching,
-    /// A request that we owe an answer.
+    /// The server holds a request and must commit a result.
     Held,
     Closed,
 }
 
+/// The meaning of a completion, as [`Queue::on_cqe`] returns it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// Do it, then `commit` the tag.
+    /// The owner must perform this request and then commit its tag.
     Request(Request),
-    /// A request that must not be done: `commit` the tag with this errno.
-    Refuse { tag: u16, errno: i32 },
-    /// The device was stopped, this tag is done, others of the queue are not yet.
+    /// The request is invalid or the queue is fenced. The owner must commit the error.
+    Refuse {
+        /// The request's tag.
+        tag: u16,
+        /// The positive errno to commit.
+        errno: i32,
+    },
+    /// The device was stopped. This tag is closed, but others of the queue are still open.
     Draining,
-    /// The device was stopped and every tag is back: drop the queue.
+    /// The device was stopped and all tags are closed. The owner drops the queue.
     Closed,
-    /// The kernel did not take the fetch or commit: the queue cannot go on.
-    Failed { tag: u16, errno: i32 },
+    /// The kernel rejected a fetch or a commit. The queue cannot continue.
+    Failed {
+        /// The tag, which is now closed.
+        tag: u16,
+        /// The positive errno that the kernel returned.
+        errno: i32,
+    },
 }
 
 impl Queue {
-    /// Queue `index` of `device`, nothing fetched yet. Data moves by user copy, or through a
-    /// buffer per tag if the device was made without it.
+    /// Creates queue `index` of `device`. Call [`Queue::fetch_all`] and then [`Queue::map`] next.
+    ///
+    /// # Errors
+    /// The error of `mmap`, if the device needs a buffer per tag.
+    ///
+    /// # Panics
+    /// If the device has no such queue.
     pub fn new(device: Arc<Device>, index: u16) -> io::Result<Self> {
         let info = device.info();
         assert!(index < info.queues, "queue {index} of {}", info.queues);
@@ -73,9 +91,14 @@ impl Queue {
         Ok(Self { device, index, descriptors: None, tags, open: depth, buffers, fenced: false })
     }
 
-    /// The first entries, one per tag. THE ENTRIES OF ALL QUEUES OF A DEVICE MUST ENTER THE KERNEL
-    /// IN ONE CALL: Linux 6.12 panics when it recovers a device whose server died with some queues
-    /// fetched and others not.
+    /// Returns the initial fetch entry of each tag.
+    ///
+    /// The entries of all queues of a device must be submitted in one `io_uring_enter` call.
+    /// Otherwise Linux 6.12 can panic during a later recovery (docs/internals/formats/ublk.md,
+    /// recovery rule 1).
+    ///
+    /// # Panics
+    /// If the queue has already been fetched.
     pub fn fetch_all(&mut self) -> impl Iterator<Item = (u16, squeue::Entry)> + '_ {
         assert!(self.tags.iter().all(|tag| *tag == Tag::Unused), "a queue is fetched once");
         (0..self.tags.len() as u16).map(|tag| {
@@ -84,16 +107,27 @@ impl Queue {
         })
     }
 
-    /// Maps the descriptors. AFTER THE FETCHES, BEFORE START_DEV OR END_USER_RECOVERY: 6.12 lets
-    /// no second process map a device whose server died mapped but not fetched, and no request
-    /// comes before the start.
+    /// Maps the request descriptors.
+    ///
+    /// Call it after submitting the fetches, or Linux 6.12 may be unable to recover the device
+    /// (docs/internals/formats/ublk.md, recovery rule 2). Call it before START_DEV or
+    /// END_USER_RECOVERY, after which requests arrive.
+    ///
+    /// # Errors
+    /// The error of `mmap`.
+    ///
+    /// # Panics
+    /// If the queue has not been fetched.
     pub fn map(&mut self) -> io::Result<()> {
         assert!(self.tags.iter().all(|tag| *tag != Tag::Unused), "fetch first, then map");
         self.descriptors = Some(Descriptors::map(&self.device, self.index)?);
         Ok(())
     }
 
-    /// The completion of an entry of this queue.
+    /// Handles the completion of this queue's entry for `tag`. `result` is the CQE's result.
+    ///
+    /// # Panics
+    /// If the tag has no entry in the kernel, or a request arrives before [`Queue::map`].
     pub fn on_cqe(&mut self, tag: u16, result: i32) -> Event {
         let state = &mut self.tags[usize::from(tag)];
         assert_eq!(*state, Tag::Fetching, "completion of tag {tag} that was not fetched");
@@ -117,10 +151,14 @@ impl Queue {
         }
     }
 
-    /// The entry that answers a held request: bytes done (0 but for reads and writes), or errno.
+    /// Returns the entry that completes a held request and fetches the next. `result` is the number
+    /// of bytes read or written (0 for other operations), or a positive errno.
+    ///
+    /// # Panics
+    /// If the tag holds no request.
     pub fn commit(&mut self, tag: u16, result: Result<u32, i32>) -> squeue::Entry {
         let state = &mut self.tags[usize::from(tag)];
-        assert_eq!(*state, Tag::Held, "answer to tag {tag} that holds no request");
+        assert_eq!(*state, Tag::Held, "commit of tag {tag}, which holds no request");
         *state = Tag::Fetching;
         let result = match result {
             Ok(bytes) => i32::try_from(bytes).expect("a request has less than 2 GiB"),
@@ -129,30 +167,33 @@ impl Queue {
         self.entry(sys::UBLK_U_IO_COMMIT_AND_FETCH_REQ, tag, result)
     }
 
-    /// From now on every request is refused with EIO. Those held now are still owed an answer.
+    /// Refuses all further requests with EIO. The owner must still commit those that are held.
     pub fn fence(&mut self) {
         self.fenced = true;
     }
 
+    /// Returns whether [`Queue::fence`] has been called.
     pub fn is_fenced(&self) -> bool {
         self.fenced
     }
 
-    /// Every tag is back for good: nothing comes any more.
+    /// Returns whether all tags are closed, so that no more completions will arrive.
     pub fn is_closed(&self) -> bool {
         self.open == 0
     }
 
-    /// Tags whose requests wait for an answer.
+    /// Returns the tags whose requests have not been committed yet.
     pub fn held(&self) -> impl Iterator<Item = u16> + '_ {
         let held = self.tags.iter().enumerate().filter(|(_, state)| **state == Tag::Held);
         held.map(|(tag, _)| tag as u16)
     }
 
+    /// Returns the queue's index within its device.
     pub fn index(&self) -> u16 {
         self.index
     }
 
+    /// Returns the device that the queue belongs to.
     pub fn device(&self) -> &Arc<Device> {
         &self.device
     }
@@ -160,8 +201,9 @@ impl Queue {
     fn entry(&self, op: u32, tag: u16, result: i32) -> squeue::Entry {
         let address = self.buffers.as_ref().map_or(0, |buffers| buffers.address(tag));
         let payload = payload(ublksrv_io_cmd { q_id: self.index, tag, result, addr: address });
-        // Never by the ring's file table: 6.12 frees a slot's file only when all older commands of
-        // the ring are complete, and the fetches of other devices never are: DEL_DEV would hang.
+        // The file must not be registered with the ring. Linux 6.12 releases a registered file only
+        // after all older commands of the ring have completed, so the pending fetches of other
+        // devices would block DEL_DEV indefinitely.
         let fd = Fd(self.device.as_raw_fd());
         opcode::UringCmd16::new(fd, op).cmd(payload).build()
     }

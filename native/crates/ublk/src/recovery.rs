@@ -1,25 +1,30 @@
-//! Taking a device back whose server died. The steps, and why in this order, are drawn in
-//! docs/internals/formats/ublk.md: begin → open → fetch all (one call) → map → END_USER_RECOVERY.
+//! The first step in recovering a device whose server has exited. The runtime then opens the
+//! device, fetches all tags in one call, maps the descriptors and sends END_USER_RECOVERY.
+//! docs/internals/formats/ublk.md explains the order.
 
 use crate::control::Control;
 use crate::control::ControlError;
 use crate::device_info::DeviceState;
 
+/// The outcome of [`begin`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RecoveryStart {
-    /// The device waits for a server: open and fetch it.
+    /// The device is ready for a new server to open it and fetch its tags.
     Started,
-    /// The kernel is still burying the last server: ask again in a few milliseconds.
+    /// The kernel is still cleaning up after the previous server. Retry in a few milliseconds.
     Busy,
 }
 
-/// Asks the kernel to forget the dead server.
+/// Asks the kernel to release the previous server's state (START_USER_RECOVERY). Idempotent.
+///
+/// # Errors
+/// The [`ControlError`] of a command that fails, for example because the device is not quiesced.
 pub fn begin(control: &Control, device: u32) -> Result<RecoveryStart, ControlError> {
     match control.start_recovery(device) {
         Ok(()) => Ok(RecoveryStart::Started),
         Err(error) if error.is_busy() => Ok(RecoveryStart::Busy),
-        // EINVAL with I/O waiting: a server that died between this step and its first fetch has
-        // asked already, and there is nothing more to forget.
+        // EINVAL on a quiesced device means that an earlier server completed this step and died
+        // before its first fetch (recovery rule 3).
         Err(error) if error.errno() == Some(libc::EINVAL) => match control.info(device)?.state {
             DeviceState::Quiesced => Ok(RecoveryStart::Started),
             _ => Err(error),

@@ -1,31 +1,42 @@
-//! One request of the kernel, decoded and checked against the device.
+//! Decodes the kernel's request descriptors and validates them against the device's limits. `Queue`
+//! calls it for every completed fetch.
 
 use libublk_rs_sys::{self as sys, ublksrv_io_desc};
 
 use crate::abi::SECTOR_BYTES;
 
+/// The operation of a block request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Op {
+    /// The server supplies the data of the range.
     Read,
+    /// The server stores the request's data.
     Write,
-    /// Never sent to a device without volatile cache; answered when it comes all the same.
+    /// The kernel sends no flush to a device without a volatile cache, but one is accepted anyway.
     Flush,
+    /// The range is no longer needed and may be deallocated.
     Discard,
-    /// The blocks read as zeros afterwards; unless `may_free`, their space stays reserved.
+    /// The range must read as zeros afterwards.
     WriteZeroes {
+        /// Whether the range may be deallocated. If not, its space stays reserved.
         may_free: bool,
     },
 }
 
+/// A validated request: within the device, aligned to the logical block size, and permitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Request {
+    /// The tag with which to copy the data and commit the result.
     pub tag: u16,
+    /// The operation to perform.
     pub op: Op,
+    /// The start of the range in bytes; 0 for a flush.
     pub offset: u64,
+    /// The length of the range in bytes; 0 only for a flush.
     pub len: u64,
 }
 
-/// The limits that a request must keep: the driver's own checks are not relied on.
+/// The limits that a request must respect. The driver's own checks are not relied on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Limits {
     pub size_bytes: u64,
@@ -35,7 +46,7 @@ pub(crate) struct Limits {
 }
 
 impl Request {
-    /// The request in `descriptor`, or the errno to refuse it with.
+    /// Returns the request in `descriptor`, or the errno with which to refuse it.
     pub(crate) fn decode(
         tag: u16,
         descriptor: &ublksrv_io_desc,
@@ -61,7 +72,7 @@ impl Request {
         request.check(limits).map(|()| request)
     }
 
-    /// Does the request carry data, and so a user copy?
+    /// Returns whether the request is a read or a write, whose data must be copied.
     pub fn has_data(&self) -> bool {
         matches!(self.op, Op::Read | Op::Write)
     }
@@ -108,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leaves_the_device_is_refused() {
+    fn out_of_range_requests_are_refused() {
         assert_eq!(decode(0, 2040, 8, &LIMITS), Ok(Op::Read), "the last block");
         assert_eq!(decode(0, 2048, 8, &LIMITS), Err(libc::EINVAL));
         assert_eq!(decode(0, 2040, 16, &LIMITS), Err(libc::EINVAL));
@@ -119,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_sectors_are_refused_by_block_size() {
+    fn misaligned_requests_are_refused() {
         assert_eq!(decode(0, 1, 8, &LIMITS), Err(libc::EINVAL));
         assert_eq!(decode(0, 8, 1, &LIMITS), Err(libc::EINVAL));
         let small = Limits { block_bytes: 512, ..LIMITS };
@@ -138,14 +149,11 @@ mod tests {
         }
     }
 
-    /// Whatever the descriptor holds: no panic, and nothing beyond the limits comes out.
+    /// No descriptor causes a panic or yields a request beyond the limits.
     #[test]
     fn random_descriptors_stay_within_the_limits() {
-        let mut state = 1u64;
-        let mut random = move || {
-            state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-            state >> 20
-        };
+        let mut rng = shoal_types::rng::SeededRng::new(1);
+        let mut random = move || rng.next_u64() >> 20;
         let mut passed = 0;
         for _ in 0..100_000 {
             let descriptor = ublksrv_io_desc {

@@ -1,25 +1,30 @@
-//! What a daemon that starts does with a ublk device that it finds.
+//! Decides what a starting daemon does with each ublk device that it finds
+//! (docs/internals/formats/ublk.md). The decision is a pure function; the runtime acts on it.
 
 use crate::device_info::{DeviceInfo, DeviceState, OwnerTag};
 use crate::device_record::DeviceRecord;
 
+/// The classification of an existing device.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Another program's, or another daemon's: hands off.
+    /// The device belongs to another program or daemon and must not be touched.
     Foreign,
-    /// Ours, and its server lives.
+    /// The device belongs to this daemon, and its server is running.
     Served,
-    /// Ours, its server is gone, and we know what it is: take it back.
+    /// The device belongs to this daemon, has no server and matches its record. Recover it.
     Recover,
-    /// Ours, but nobody can say which volume it was: stop and delete it, its I/O hangs otherwise.
+    /// The device belongs to this daemon, but no record identifies its volume. Stop and delete it,
+    /// or its I/O hangs forever.
     Orphan,
-    /// Ours, never started or already stopped: delete it.
+    /// The device belongs to this daemon and was never started or is already stopped. Delete it.
     Dead,
 }
 
-/// `record`: the device file of that number; `server_lives`: is `info.server` a running process?
-/// Only a daemon that holds the lock of its directory may act on the verdict: a device that
-/// another one is just adding looks dead.
+/// Classifies a device. `record` is the one stored under its number, and `server_lives` is whether
+/// `info.server` is a running process.
+///
+/// Only the holder of the device directory's lock may act on the result, because a device that
+/// another process is just adding looks dead.
 pub fn classify(
     info: &DeviceInfo,
     owner: OwnerTag,
@@ -64,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn others_devices_are_left_alone_in_every_state() {
+    fn foreign_devices_are_left_alone_in_every_state() {
         for state in [DeviceState::Dead, DeviceState::Live, DeviceState::Quiesced] {
             for owner in [None, Some(OwnerTag(8))] {
                 let info = DeviceInfo { owner, ..info(state) };
@@ -74,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn ours_are_recovered_when_we_know_them() {
+    fn own_devices_are_recovered_only_with_a_matching_record() {
         let quiesced = info(DeviceState::Quiesced);
         assert_eq!(classify(&quiesced, OURS, Some(&record()), false), Verdict::Recover);
         assert_eq!(classify(&quiesced, OURS, None, false), Verdict::Orphan);
@@ -83,21 +88,21 @@ mod tests {
     }
 
     #[test]
-    fn a_killed_server_is_noticed_before_the_kernel_did() {
+    fn a_killed_server_is_detected_before_the_kernel_quiesces_the_device() {
         let live = info(DeviceState::Live);
         assert_eq!(classify(&live, OURS, Some(&record()), true), Verdict::Served);
         assert_eq!(classify(&live, OURS, Some(&record()), false), Verdict::Recover);
     }
 
-    /// The number of a dead server may have been taken by another process.
+    /// Another process may have reused the dead server's PID.
     #[test]
-    fn a_quiesced_device_has_no_server_whoever_has_its_number() {
+    fn a_quiesced_device_is_recovered_even_if_its_pid_is_in_use() {
         let quiesced = info(DeviceState::Quiesced);
         assert_eq!(classify(&quiesced, OURS, Some(&record()), true), Verdict::Recover);
     }
 
     #[test]
-    fn stopped_devices_are_dead_with_or_without_file() {
+    fn stopped_devices_are_dead_with_or_without_a_record() {
         let dead = info(DeviceState::Dead);
         assert_eq!(classify(&dead, OURS, Some(&record()), true), Verdict::Dead);
         assert_eq!(classify(&dead, OURS, None, false), Verdict::Dead);

@@ -1,4 +1,4 @@
-//! The bytes of a device: a file, mapped shared, so that they survive a killed server.
+//! The backing file of a device. It is mapped shared, so that its data survives a killed server.
 
 use std::fs::File;
 use std::io;
@@ -11,7 +11,7 @@ pub struct Backing {
     len: usize,
 }
 
-// SAFETY: the mapping belongs to this value alone.
+// SAFETY: this value owns the mapping exclusively.
 unsafe impl Send for Backing {}
 
 impl Backing {
@@ -33,7 +33,7 @@ impl Backing {
     }
 
     pub fn slice(&self, offset: u64, len: u64) -> &[u8] {
-        // SAFETY: `start` checks the range; nobody else writes while `self` is borrowed.
+        // SAFETY: `start` checks the range, and nothing else writes while `self` is borrowed.
         unsafe { std::slice::from_raw_parts(self.start(offset, len), len as usize) }
     }
 
@@ -42,10 +42,10 @@ impl Backing {
         unsafe { std::slice::from_raw_parts_mut(self.start(offset, len), len as usize) }
     }
 
-    /// Gives the space back; the range reads as zeros.
+    /// Deallocates a range, which then reads as zeros.
     pub fn free(&self, offset: u64, len: u64) -> io::Result<()> {
         let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-        // SAFETY: plain system call.
+        // SAFETY: the call takes no pointers.
         match unsafe { libc::fallocate(self.file.as_raw_fd(), mode, offset as i64, len as i64) } {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error()),

@@ -1,4 +1,5 @@
-//! Which devices to serve: those that wait for a server, and those that do not exist yet.
+//! Prepares the devices to serve. It recovers the existing ones, removes the leftovers and adds the
+//! missing ones.
 
 use std::path::Path;
 
@@ -10,9 +11,9 @@ use shoal_ublk::{
 
 use crate::backing::Backing;
 use crate::options::Options;
-use crate::{AnyResult, is_process};
+use crate::{AnyResult, is_running};
 
-/// 100 tries, 20 ms apart: how long the kernel may take to bury a killed server.
+/// The number of attempts, 20 ms apart, while the kernel cleans up after a killed server.
 const RECOVERY_TRIES: usize = 100;
 
 pub struct Ready {
@@ -30,14 +31,14 @@ pub fn all(control: &Control, options: &Options) -> AnyResult<Vec<Ready>> {
     for device in list::devices(Path::new(list::CLASS_DIR))? {
         let info = control.info(device)?;
         let record = dir.read(device).unwrap_or_default();
-        match classify(&info, owner, record.as_ref(), is_process(info.server)) {
+        match classify(&info, owner, record.as_ref(), is_running(info.server)) {
             Verdict::Foreign | Verdict::Served => {}
             Verdict::Recover => {
-                let record = record.expect("judged by it");
-                ready.push(take_back(control, &dir, owner, info, record, options)?);
+                let record = record.expect("`Recover` implies a record");
+                ready.push(recover(control, &dir, owner, info, record, options)?);
             }
             Verdict::Dead | Verdict::Orphan => {
-                eprintln!("ublk-file: remove device {device} of a dead server");
+                eprintln!("ublk-file: removing device {device}, whose server has died");
                 control.stop(device)?;
                 dir.remove(device)?;
                 control.delete(device)?;
@@ -89,7 +90,7 @@ fn add(
     open(info, owner, record, true, options)
 }
 
-fn take_back(
+fn recover(
     control: &Control,
     dir: &DeviceDir,
     owner: OwnerTag,
@@ -103,7 +104,7 @@ fn take_back(
         if tries == RECOVERY_TRIES {
             return Err(format!("device {} is still held by its dead server", info.device).into());
         }
-        #[allow(clippy::disallowed_methods)] // the kernel signals nothing when it is done
+        #[allow(clippy::disallowed_methods)] // The kernel does not signal the end of its cleanup.
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
     options.maybe_die("begin");

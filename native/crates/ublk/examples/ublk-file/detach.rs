@@ -1,3 +1,5 @@
+//! The `detach` command, which removes a device with or without a running server.
+
 use std::path::Path;
 
 use shoal_ublk::{Claim, Control, DeviceDir};
@@ -7,7 +9,7 @@ use crate::options::Options;
 
 pub fn detach(control: &Control, options: &Options) -> AnyResult<()> {
     let dir = DeviceDir::open(&options.dir)?;
-    let name = options.names.first().ok_or("which device?")?;
+    let name = options.names.first().ok_or("missing device name")?;
     let record = dir.find(name)?.ok_or(format!("{name} is not attached here"))?;
     let device = record.device;
     let claim = Claim::take(Path::new(&format!("/dev/ublkb{device}")))?;

@@ -1,11 +1,12 @@
-//! Serves files as ublk devices through the crate, with one ring on one thread: what the tests in
-//! the guest (test/vm) drive, and a small model of how the data process uses the crate.
+//! Serves files as ublk devices from one thread with one ring. The guest tests in `test/vm` run it,
+//! and it is a small model of how the data process uses this crate.
 //!
-//!   ublk-file serve --dir D --back B [options] NAME...   add the devices that do not exist, take
-//!                                                        back those that wait; ends when all are
-//!                                                        detached
-//!   ublk-file detach --dir D [--force] NAME              works whether or not a server lives
-//!   ublk-file list --dir D | features
+//! ```text
+//! ublk-file serve --dir D --back B [options] NAME...  adds missing devices and recovers existing
+//!                                                     ones; exits when all are detached
+//! ublk-file detach --dir D [--force] NAME             works with or without a running server
+//! ublk-file list --dir D | features
+//! ```
 //!
 //! Options of serve: --size BYTES, --queues N, --depth N, --block-size N, --read-only, --fence,
 //! --copy user|buffers, --null, --die-after add|begin|open|fetch|map.
@@ -39,7 +40,7 @@ fn run() -> AnyResult<()> {
         "serve" => server::serve(bring_up::all(&control, &options)?)?,
         "detach" => detach::detach(&control, &options)?,
         "list" => print_devices(&control, &options)?,
-        other => return Err(format!("no command {other:?}").into()),
+        other => return Err(format!("unknown command {other:?}").into()),
     }
     Ok(())
 }
@@ -49,7 +50,7 @@ pub fn control() -> AnyResult<Control> {
     Ok(Control::open(path, shoal_ublk::control::TIMEOUT_DEFAULT)?)
 }
 
-pub fn is_process(pid: Option<u32>) -> bool {
+pub fn is_running(pid: Option<u32>) -> bool {
     pid.is_some_and(|pid| Path::new(&format!("/proc/{pid}")).exists())
 }
 
@@ -59,7 +60,7 @@ fn print_devices(control: &Control, options: &Options) -> AnyResult<()> {
     for device in list::devices(Path::new(list::CLASS_DIR))? {
         let info = control.info(device)?;
         let record = dir.read(device).unwrap_or_default();
-        let verdict = verdict::classify(&info, owner, record.as_ref(), is_process(info.server));
+        let verdict = verdict::classify(&info, owner, record.as_ref(), is_running(info.server));
         let name = record.map_or("-".into(), |record| record.name);
         println!("{device} {name} {:?} {verdict:?} queues={}", info.state, info.queues);
     }

@@ -1,3 +1,5 @@
+//! Parses the command line, which `main.rs` describes.
+
 use std::path::PathBuf;
 
 use crate::AnyResult;
@@ -22,7 +24,7 @@ pub struct Options {
 
 impl Options {
     pub fn parse(mut arguments: impl Iterator<Item = String>) -> AnyResult<Self> {
-        let command = arguments.next().ok_or("which command?")?;
+        let command = arguments.next().ok_or("missing command")?;
         let mut options = Self {
             command,
             size: 256 << 20,
@@ -47,16 +49,16 @@ impl Options {
                 "--null" => options.null = true,
                 "--force" => options.force = true,
                 name if !name.starts_with('-') => options.names.push(name.into()),
-                other => return Err(format!("no option {other}").into()),
+                other => return Err(format!("unknown option {other}").into()),
             }
         }
         Ok(options)
     }
 
-    /// For the tests of recovery: die as by SIGKILL, if this is the step to die after.
+    /// Kills this process with SIGKILL if `--die-after` names `step`. The recovery tests use it.
     pub fn maybe_die(&self, step: &str) {
         if self.die_after.as_deref() == Some(step) {
-            // SAFETY: plain system call on ourselves.
+            // SAFETY: the calls take no pointers.
             unsafe { libc::kill(libc::getpid(), libc::SIGKILL) };
         }
     }

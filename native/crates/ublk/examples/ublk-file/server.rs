@@ -1,4 +1,4 @@
-//! One thread, one ring, the queues of all devices.
+//! The event loop, which serves the queues of all devices from one ring.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::backing::Backing;
 use crate::bring_up::Ready;
 use crate::options::Options;
 
-/// Entries of the ring: all tags of the devices of one server enter in one call.
+/// The ring size. It must be large enough to submit the fetches of all tags in one call.
 const RING_ENTRIES: u32 = 4096;
 
 struct Served {
@@ -52,12 +52,12 @@ pub fn serve(devices: Vec<Ready>) -> AnyResult<()> {
     server.run()
 }
 
-/// On a thread of its own: these commands need the queues to be served.
-fn start(devices: Vec<(u32, String, bool)>) -> Result<(), String> {
-    let control = crate::control().map_err(|error| error.to_string())?;
+/// Starts the devices. It runs on its own thread, because these commands block until the queues are
+/// served.
+fn start(devices: Vec<(u32, String, bool)>) -> AnyResult<()> {
+    let control = crate::control()?;
     for (device, name, is_new) in devices {
-        let result = if is_new { control.start(device) } else { control.end_recovery(device) };
-        result.map_err(|error| error.to_string())?;
+        if is_new { control.start(device) } else { control.end_recovery(device) }?;
         println!("ready {name} /dev/ublkb{device}");
     }
     Ok(())
@@ -109,7 +109,7 @@ impl Server {
 
     fn complete(&mut self, index: usize, tag: u16, result: i32) -> AnyResult<()> {
         let slot = self.slots[index].as_mut().expect("completion of a closed queue");
-        let answer = match slot.queue.on_cqe(tag, result) {
+        let outcome = match slot.queue.on_cqe(tag, result) {
             Event::Request(request) => {
                 perform(&mut slot.queue, &mut self.served[slot.served], request)
             }
@@ -121,14 +121,14 @@ impl Server {
             }
             Event::Failed { errno, .. } => return Err(io::Error::from_raw_os_error(errno).into()),
         };
-        let entry = slot.queue.commit(tag, answer);
+        let entry = slot.queue.commit(tag, outcome);
         Ok(push(&mut self.ring, index, tag, entry)?)
     }
 }
 
 fn push(ring: &mut IoUring, slot: usize, tag: u16, entry: squeue::Entry) -> io::Result<()> {
     let entry = entry.user_data((slot as u64) << 16 | u64::from(tag));
-    // SAFETY: the entry names no memory but tag buffers, which live as long as their queue.
+    // SAFETY: the entry refers only to tag buffers, which live as long as their queue.
     while unsafe { ring.submission().push(&entry) }.is_err() {
         ring.submit()?;
     }
@@ -147,7 +147,7 @@ fn perform(queue: &mut Queue, served: &mut Served, request: Request) -> Result<u
             queue.copy_to_request_vectored(tag, 0, &[IoSlice::new(head), IoSlice::new(tail)])
         }
         Op::Read => queue.copy_to_request(tag, 0, backing.slice(offset, len)),
-        // Both ways of taking data, by turns.
+        // Even and odd blocks use different copy methods, so that both are exercised.
         Op::Write if offset & 4096 == 0 => {
             queue.copy_from_request_into(tag, 0, backing.slice_mut(offset, len))
         }

@@ -1,86 +1,74 @@
-//! Why a control command did not do what was asked.
+//! The error type of the control commands.
 
-use std::{fmt, io};
+use std::io;
 
 use crate::device_info::Features;
 use crate::device_spec::SpecError;
 use crate::limit;
 
-#[derive(Debug)]
+/// A control command failed.
+#[derive(Debug, thiserror::Error)]
 pub enum ControlError {
-    /// /dev/ublk-control cannot be opened: no such driver, or not allowed.
+    /// `/dev/ublk-control` cannot be opened: the driver is not loaded, or access is denied.
+    #[error("no ublk driver: {0}; try modprobe ublk_drv")]
     NoDriver(io::Error),
-    /// The ring for the command could not be made or entered.
+    /// The command's io_uring could not be created or entered.
+    #[error("io_uring failed for a ublk command: {0}")]
     Ring(io::Error),
-    Spec(SpecError),
-    /// The kernel's driver lacks these features; the device was not made.
+    /// The device specification is invalid.
+    #[error(transparent)]
+    Spec(#[from] SpecError),
+    /// The driver lacks these features, so the device was not created.
+    #[error("the kernel's ublk driver lacks features {:#x}", (.0).0)]
     MissingFeatures(Features),
+    /// The driver returned an error.
+    #[error("{command} of ublk device {device}: {}", io::Error::from_raw_os_error(*.errno))]
     Refused {
+        /// The command's name, such as `STOP_DEV`.
         command: &'static str,
+        /// The device number; `u32::MAX` if the command names no device.
         device: u32,
+        /// The positive errno.
         errno: i32,
     },
-    /// The driver makes no more devices.
+    /// The driver's device limit is reached and cannot be raised.
+    #[error(
+        "the kernel's ublk driver allows no more than {limit} devices; raise the limit in {}, or, \
+         if that file is read-only, add 'options ublk_drv ublks_max=1024' to \
+         /etc/modprobe.d/ublk.conf and reboot",
+        limit::PATH
+    )]
     Full {
+        /// The value of the module parameter `ublks_max`.
         limit: u32,
     },
-    /// The kernel did not answer in time. The command may still take effect.
+    /// The command did not complete in time. It may still take effect.
+    #[error("{command} of ublk device {device} timed out")]
     TimedOut {
+        /// The command's name.
         command: &'static str,
+        /// The device number.
         device: u32,
     },
 }
 
 impl ControlError {
-    /// The device is in use, or its last server is not quite gone: ask again.
+    /// Returns whether the error is EBUSY: the device is in use, or the kernel is still cleaning up
+    /// after its previous server. The caller may retry.
     pub fn is_busy(&self) -> bool {
         self.errno() == Some(libc::EBUSY)
     }
 
-    /// There is no such device (any more).
+    /// Returns whether the error is ENODEV: the device does not exist.
     pub fn is_gone(&self) -> bool {
         self.errno() == Some(libc::ENODEV)
     }
 
+    /// Returns the errno, if the driver refused the command.
     pub fn errno(&self) -> Option<i32> {
         match self {
             Self::Refused { errno, .. } => Some(*errno),
             _ => None,
         }
-    }
-}
-
-impl fmt::Display for ControlError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoDriver(error) => write!(f, "no ublk driver: {error}; try modprobe ublk_drv"),
-            Self::Ring(error) => write!(f, "no io_uring for a ublk command: {error}"),
-            Self::Spec(error) => error.fmt(f),
-            Self::MissingFeatures(features) => {
-                write!(f, "the kernel's ublk lacks {:#x}", features.0)
-            }
-            Self::Refused { command, device, errno } => {
-                let reason = io::Error::from_raw_os_error(*errno);
-                write!(f, "{command} of ublk device {device}: {reason}")
-            }
-            Self::Full { limit } => write!(
-                f,
-                "the kernel's ublk makes no more than {limit} devices; allow more in {}, or, where \
-                 that cannot be written, by 'options ublk_drv ublks_max=1024' in \
-                 /etc/modprobe.d/ublk.conf and a restart of the machine",
-                limit::PATH
-            ),
-            Self::TimedOut { command, device } => {
-                write!(f, "{command} of ublk device {device}: no answer from the kernel")
-            }
-        }
-    }
-}
-
-impl std::error::Error for ControlError {}
-
-impl From<SpecError> for ControlError {
-    fn from(error: SpecError) -> Self {
-        Self::Spec(error)
     }
 }

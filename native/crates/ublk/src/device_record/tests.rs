@@ -1,4 +1,7 @@
+//! Round-trip, golden and fuzz tests of the device record.
+
 use super::*;
+use shoal_types::rng::SeededRng;
 
 pub(crate) fn record() -> DeviceRecord {
     DeviceRecord {
@@ -19,15 +22,15 @@ pub(crate) fn record() -> DeviceRecord {
     }
 }
 
-/// `bytes` with the checksum made right again.
-fn resummed(mut bytes: [u8; RECORD_BYTES]) -> [u8; RECORD_BYTES] {
+/// Returns `bytes` with a recomputed checksum.
+fn with_checksum(mut bytes: [u8; RECORD_BYTES]) -> [u8; RECORD_BYTES] {
     let sum = crc32c(&bytes[..RECORD_BYTES - 4]);
     bytes[RECORD_BYTES - 4..].copy_from_slice(&sum.to_le_bytes());
     bytes
 }
 
 #[test]
-fn a_record_comes_back_as_it_was() {
+fn records_round_trip() {
     let longest = DeviceRecord { name: "a".repeat(NAME_BYTES_MAX), ..record() };
     let plain = DeviceRecord { fenced: false, read_only: true, ..record() };
     for record in [record(), longest, plain] {
@@ -35,9 +38,9 @@ fn a_record_comes_back_as_it_was() {
     }
 }
 
-/// The format is fixed: a change of these bytes needs a new version.
+/// A change of these bytes needs a new format version.
 #[test]
-fn the_bytes_are_the_golden_ones() {
+fn the_encoding_matches_the_golden_file() {
     let golden = include_str!("../../../../../test/golden/ublk-device.txt");
     let fenced = record();
     let read_only = DeviceRecord {
@@ -63,7 +66,7 @@ fn the_bytes_are_the_golden_ones() {
 }
 
 #[test]
-fn every_changed_bit_is_noticed() {
+fn every_flipped_bit_is_detected() {
     let good = record().encode();
     for bit in 0..RECORD_BYTES * 8 {
         let mut bytes = good;
@@ -76,11 +79,11 @@ fn every_changed_bit_is_noticed() {
 }
 
 #[test]
-fn a_right_sum_does_not_excuse_wrong_fields() {
+fn invalid_fields_are_rejected_despite_a_valid_checksum() {
     let with = |at: usize, byte: u8| {
         let mut bytes = record().encode();
         bytes[at] = byte;
-        DeviceRecord::parse(&resummed(bytes)).unwrap_err()
+        DeviceRecord::parse(&with_checksum(bytes)).unwrap_err()
     };
     assert_eq!(with(8, 2), RecordError::Version(2));
     assert_eq!(with(11, 0x80), RecordError::Flags(0x8000));
@@ -93,21 +96,18 @@ fn a_right_sum_does_not_excuse_wrong_fields() {
     assert_eq!(with(48, 1), RecordError::Spec(SpecError::LogicalBlock(513)));
 }
 
-/// Random bytes behind a right checksum never panic, and what passes is usable.
+/// Random fields with a valid checksum never cause a panic, and accepted records round-trip.
 #[test]
 fn random_fields_never_panic() {
-    let mut state = 7u64;
-    let mut random = move || {
-        state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
-        (state >> 33) as usize
-    };
+    let mut rng = SeededRng::new(7);
+    let mut random = move || rng.next_u64() as usize;
     let mut passed = 0;
     for _ in 0..100_000 {
         let mut bytes = record().encode();
         for _ in 0..1 + random() % 4 {
             bytes[8 + random() % (RECORD_BYTES - 12)] = random() as u8;
         }
-        if let Ok(record) = DeviceRecord::parse(&resummed(bytes)) {
+        if let Ok(record) = DeviceRecord::parse(&with_checksum(bytes)) {
             assert_eq!(DeviceRecord::parse(&record.encode()), Ok(record));
             passed += 1;
         }

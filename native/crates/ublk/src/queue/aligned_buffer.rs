@@ -1,4 +1,5 @@
-//! Memory for the data of one request: aligned for O_DIRECT, never zeroed, cheap to share.
+//! A buffer for the data of one write request. It is aligned for `O_DIRECT`, is not zeroed first,
+//! and converts to `Bytes` without a copy.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::fs::File;
@@ -9,24 +10,30 @@ use std::ptr::NonNull;
 use bytes::Bytes;
 use shoal_types::BLOCK_BYTES;
 
-/// At least one byte; every byte is initialized (the constructors see to it).
+/// A non-empty, fully initialized buffer that is aligned to 4 KiB.
 pub struct AlignedBuffer {
     start: NonNull<u8>,
     len: usize,
 }
 
-// SAFETY: owns its memory alone, like a Box<[u8]>.
+// SAFETY: the buffer owns its memory exclusively, like a `Box<[u8]>`.
 unsafe impl Send for AlignedBuffer {}
 // SAFETY: shared references only read.
 unsafe impl Sync for AlignedBuffer {}
 
 impl AlignedBuffer {
-    /// `len` bytes of `file` from `position` on; an error if there are fewer.
+    /// Reads `len` bytes at byte `position` of `file` into a new buffer.
+    ///
+    /// # Errors
+    /// The error of `pread`, or `UnexpectedEof` if fewer bytes are available.
+    ///
+    /// # Panics
+    /// If `len` is 0.
     pub fn read_exact_at(file: &File, position: u64, len: usize) -> io::Result<Self> {
         let buffer = Self::uninitialized(len);
         let mut done = 0;
         while done < len {
-            // SAFETY: the range lies in our allocation.
+            // SAFETY: the range is within the allocation.
             let count = unsafe {
                 libc::pread(
                     file.as_raw_fd(),
@@ -49,6 +56,10 @@ impl AlignedBuffer {
         Ok(buffer)
     }
 
+    /// Copies `bytes` into a new buffer.
+    ///
+    /// # Panics
+    /// If `bytes` is empty.
     pub fn copy_of(bytes: &[u8]) -> Self {
         let buffer = Self::uninitialized(bytes.len());
         // SAFETY: a new allocation of that length overlaps nothing.
@@ -56,21 +67,22 @@ impl AlignedBuffer {
         buffer
     }
 
+    /// Converts the buffer without copying it.
     pub fn into_bytes(self) -> Bytes {
         Bytes::from_owner(self)
     }
 
-    /// Every constructor must fill it before anyone sees it.
+    /// Allocates a buffer, which the caller must fill before exposing it.
     fn uninitialized(len: usize) -> Self {
         let layout = Self::layout(len);
-        // SAFETY: the layout has a size (checked in `layout`).
+        // SAFETY: `layout` has checked that the size is not 0.
         let start = unsafe { alloc(layout) };
         Self { start: NonNull::new(start).unwrap_or_else(|| handle_alloc_error(layout)), len }
     }
 
     fn layout(len: usize) -> Layout {
         assert!(len > 0, "an empty buffer");
-        Layout::from_size_align(len, BLOCK_BYTES).expect("a length in memory")
+        Layout::from_size_align(len, BLOCK_BYTES).expect("a length that fits the address space")
     }
 }
 
@@ -111,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_bytes_are_an_error_and_never_old_memory() {
+    fn a_short_read_is_an_error_and_exposes_no_uninitialized_memory() {
         let file = scratch("short", &[1; 100]);
         let error = AlignedBuffer::read_exact_at(&file, 0, 101).err().unwrap();
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);

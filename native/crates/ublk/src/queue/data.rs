@@ -1,5 +1,6 @@
-//! Moving a request's data: by pread and pwrite on the device (user copy), so that it goes straight
-//! from and to the memory where the caller wants it, or through the buffer of the tag.
+//! Copies data from write requests and to read requests. With user copy, `pread` and `pwrite` on
+//! the character device access the caller's memory directly. Otherwise the data passes through the
+//! tag's buffer.
 
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
@@ -11,8 +12,14 @@ use super::{Queue, Tag};
 use crate::abi;
 
 impl Queue {
-    /// The first `len` bytes of a held write, in memory that can go to sockets and O_DIRECT
-    /// files as it is.
+    /// Returns the first `len` bytes of a held write in a new buffer, which is aligned for
+    /// `O_DIRECT`.
+    ///
+    /// # Errors
+    /// The error of `pread`.
+    ///
+    /// # Panics
+    /// If the tag holds no request, or `len` is 0 or exceeds the maximum I/O size.
     pub fn copy_from_request(&self, tag: u16, len: usize) -> io::Result<AlignedBuffer> {
         self.check(tag, 0, len);
         match &self.buffers {
@@ -24,7 +31,13 @@ impl Queue {
         }
     }
 
-    /// Fills `into` with the data of a held write from `offset` on.
+    /// Fills `into` with the data of a held write, starting at byte `offset` of the request.
+    ///
+    /// # Errors
+    /// The error of `pread`.
+    ///
+    /// # Panics
+    /// If the tag holds no request, or the range exceeds the maximum I/O size.
     pub fn copy_from_request_into(&self, tag: u16, offset: u32, into: &mut [u8]) -> io::Result<()> {
         self.check(tag, offset, into.len());
         match &self.buffers {
@@ -40,8 +53,8 @@ impl Queue {
         }
     }
 
-    /// Like `copy_from_request_into` from the first byte on, for memory that holds nothing yet: all of `into` is
-    /// written when this succeeds.
+    /// Like [`Queue::copy_from_request_into`] with offset 0, for uninitialized memory. On success,
+    /// all of `into` is initialized.
     pub fn copy_from_request_uninit(
         &self,
         tag: u16,
@@ -80,8 +93,16 @@ impl Queue {
         Ok(())
     }
 
-    /// Hands `data` to a held read, from `offset` on. EVERY BYTE OF THE REQUEST MUST BE GIVEN
-    /// before it is committed as done: what is not given shows old kernel memory to the reader.
+    /// Copies `data` to a held read, starting at byte `offset` of the request.
+    ///
+    /// The caller must supply every byte of the request before it commits a success. Any gap would
+    /// expose stale kernel memory to the reader.
+    ///
+    /// # Errors
+    /// The error of `pwrite`.
+    ///
+    /// # Panics
+    /// If the tag holds no request, or the range exceeds the maximum I/O size.
     pub fn copy_to_request(&mut self, tag: u16, offset: u32, data: &[u8]) -> io::Result<()> {
         self.check(tag, offset, data.len());
         match &mut self.buffers {
@@ -96,35 +117,35 @@ impl Queue {
         }
     }
 
-    /// Like `give`, for data in several pieces and one system call.
+    /// Like [`Queue::copy_to_request`], but copies several slices, normally with one system call.
     pub fn copy_to_request_vectored(
         &mut self,
         tag: u16,
         offset: u32,
-        pieces: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> io::Result<()> {
-        let len = pieces.iter().map(|piece| piece.len()).sum();
+        let len = slices.iter().map(|slice| slice.len()).sum();
         self.check(tag, offset, len);
-        if self.buffers.is_none() && self.write_vectored(tag, offset, pieces)? == len {
+        if self.buffers.is_none() && self.write_vectored(tag, offset, slices)? == len {
             return Ok(());
         }
-        // A buffer per tag, or a short count: piece by piece.
+        // With a buffer per tag, or after a short write, the slices are copied one at a time.
         let mut position = offset;
-        for piece in pieces {
-            self.copy_to_request(tag, position, piece)?;
-            position += piece.len() as u32;
+        for slice in slices {
+            self.copy_to_request(tag, position, slice)?;
+            position += slice.len() as u32;
         }
         Ok(())
     }
 
-    fn write_vectored(&self, tag: u16, offset: u32, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+    fn write_vectored(&self, tag: u16, offset: u32, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let position = abi::data_position(self.index, tag, offset);
-        // SAFETY: IoSlice has the layout of iovec, and the pieces outlive the call.
+        // SAFETY: `IoSlice` has the layout of `iovec`, and the slices outlive the call.
         let done = unsafe {
             libc::pwritev(
                 self.device.as_raw_fd(),
-                pieces.as_ptr().cast(),
-                pieces.len().min(libc::UIO_MAXIOV as usize) as libc::c_int,
+                slices.as_ptr().cast(),
+                slices.len().min(libc::UIO_MAXIOV as usize) as libc::c_int,
                 position as libc::off_t,
             )
         };
@@ -133,7 +154,7 @@ impl Queue {
 
     fn check(&self, tag: u16, offset: u32, len: usize) {
         assert_eq!(self.tags[usize::from(tag)], Tag::Held, "data of tag {tag} without request");
-        let end = (offset as usize).checked_add(len).expect("a length in memory");
+        let end = (offset as usize).checked_add(len).expect("a length that fits the address space");
         assert!(end <= self.device.info().max_io_bytes as usize, "{end} bytes of data");
     }
 }

@@ -1,4 +1,5 @@
-//! The array, one entry per tag, in which the kernel describes requests; mapped read-only.
+//! The read-only mapping of a queue's descriptor array, in which the kernel describes the current
+//! request of each tag.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -14,7 +15,7 @@ pub(super) struct Descriptors {
     depth: u16,
 }
 
-// SAFETY: a read-only mapping that belongs to this value alone.
+// SAFETY: the mapping is read-only, and this value owns it exclusively.
 unsafe impl Send for Descriptors {}
 
 impl Descriptors {
@@ -40,8 +41,8 @@ impl Descriptors {
 
     pub(super) fn read(&self, tag: u16) -> ublksrv_io_desc {
         assert!(tag < self.depth);
-        // SAFETY: within the mapping. The kernel wrote the entry before the completion which the
-        // caller has seen, and leaves it alone until the tag is committed.
+        // SAFETY: the entry is within the mapping. The kernel wrote it before the completion that
+        // the caller has seen, and does not change it until the tag is committed.
         unsafe { self.base.add(usize::from(tag)).read_volatile() }
     }
 }
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queues_lie_as_the_driver_lays_them() {
+    fn mapping_sizes_match_the_driver() {
         assert_eq!(mapping_bytes(1), 4096);
         assert_eq!(mapping_bytes(128), 4096);
         assert_eq!(mapping_bytes(171), 8192);

@@ -1,4 +1,5 @@
-//! One buffer per tag, of the largest request's size: for devices without user copy.
+//! The data buffers of a queue that does not use user copy. Each tag has one buffer of the maximum
+//! request size, all in one anonymous mapping.
 
 use std::io;
 use std::ptr::NonNull;
@@ -9,8 +10,8 @@ pub struct TagBuffers {
     stride: usize,
 }
 
-// SAFETY: a mapping that belongs to this value alone. The kernel writes a tag's part only while
-// the tag is in the kernel; then nobody here looks at it (Queue hands out data of held tags only).
+// SAFETY: this value owns the mapping exclusively. The kernel accesses a tag's buffer only while it
+// has the tag, and `Queue` accesses only the buffers of held tags.
 unsafe impl Send for TagBuffers {}
 
 impl TagBuffers {
@@ -30,7 +31,7 @@ impl TagBuffers {
         if base == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
         }
-        let base = NonNull::new(base.cast()).expect("mmap gives no null");
+        let base = NonNull::new(base.cast()).expect("mmap never returns null");
         Ok(Self { base, depth, stride })
     }
 

@@ -1,5 +1,6 @@
-//! The life of tags over a plain file laid out like the kernel's: descriptors at its start, the
-//! data of user copies where the driver has it. The kernel's own part is tested in the guest.
+//! Tests of the tag life cycle. A plain file with the driver's layout replaces the character
+//! device: the descriptors are at its start, and user copies at their usual positions. The guest
+//! tests cover the real kernel.
 
 use std::fs::File;
 use std::io::IoSlice;
@@ -10,13 +11,13 @@ use super::*;
 use crate::device_info::{DeviceInfo, DeviceState, OwnerTag};
 use crate::device_spec::DeviceSpec;
 
-struct Bench {
+struct Fixture {
     dir: PathBuf,
     file: File,
     queue: Queue,
 }
 
-impl Bench {
+impl Fixture {
     fn new(name: &str, user_copy: bool) -> Self {
         let dir = std::env::temp_dir().join(format!("shoal-queue-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
@@ -40,16 +41,16 @@ impl Bench {
         Self { dir, file, queue }
     }
 
-    /// Fetched and mapped.
+    /// Returns a fixture whose queue is fetched and mapped.
     fn started(name: &str, user_copy: bool) -> Self {
-        let mut bench = Self::new(name, user_copy);
-        let tags: Vec<u16> = bench.queue.fetch_all().map(|(tag, _)| tag).collect();
+        let mut fixture = Self::new(name, user_copy);
+        let tags: Vec<u16> = fixture.queue.fetch_all().map(|(tag, _)| tag).collect();
         assert_eq!(tags, [0, 1, 2, 3]);
-        bench.queue.map().unwrap();
-        bench
+        fixture.queue.map().unwrap();
+        fixture
     }
 
-    /// A request as the kernel brings it.
+    /// Delivers a request as the kernel would.
     fn request(&mut self, tag: u16, op: u32, sector: u64, sectors: u32) -> Event {
         let mut bytes = [0; 24];
         bytes[0..4].copy_from_slice(&op.to_ne_bytes());
@@ -60,129 +61,129 @@ impl Bench {
     }
 }
 
-impl Drop for Bench {
+impl Drop for Fixture {
     fn drop(&mut self) {
         std::fs::remove_dir_all(&self.dir).unwrap();
     }
 }
 
 #[test]
-fn payload_is_the_structure() {
+fn the_payload_has_the_layout_of_the_kernel_structure() {
     let command = ublksrv_io_cmd { q_id: 0x0102, tag: 0x0304, result: -5, addr: 0x0506 };
-    // SAFETY: 16 bytes without padding (checked in uapi).
+    // SAFETY: the structure has 16 bytes and no padding, which the `abi` module asserts.
     let bytes: [u8; 16] = unsafe { std::mem::transmute(command) };
     assert_eq!(payload(command), bytes);
 }
 
 #[test]
-fn a_tag_goes_round_until_the_device_stops() {
-    let mut bench = Bench::started("round", true);
+fn a_tag_is_reused_until_the_device_stops() {
+    let mut fixture = Fixture::started("round", true);
     for round in 0..3 {
-        let event = bench.request(2, sys::UBLK_IO_OP_READ, 8, 8);
+        let event = fixture.request(2, sys::UBLK_IO_OP_READ, 8, 8);
         let expected = Request { tag: 2, op: crate::Op::Read, offset: 4096, len: 4096 };
         assert_eq!(event, Event::Request(expected), "round {round}");
-        assert_eq!(bench.queue.held().collect::<Vec<_>>(), [2]);
-        let _entry = bench.queue.commit(2, Ok(4096));
-        assert_eq!(bench.queue.held().count(), 0);
+        assert_eq!(fixture.queue.held().collect::<Vec<_>>(), [2]);
+        let _entry = fixture.queue.commit(2, Ok(4096));
+        assert_eq!(fixture.queue.held().count(), 0);
     }
     for tag in [1, 3, 0] {
-        assert_eq!(bench.queue.on_cqe(tag, -libc::ENODEV), Event::Draining);
+        assert_eq!(fixture.queue.on_cqe(tag, -libc::ENODEV), Event::Draining);
     }
-    assert_eq!(bench.queue.on_cqe(2, -libc::ENODEV), Event::Closed);
+    assert_eq!(fixture.queue.on_cqe(2, -libc::ENODEV), Event::Closed);
 }
 
 #[test]
-fn a_stop_waits_for_the_answers_that_are_owed() {
-    let mut bench = Bench::started("owed", true);
-    bench.request(0, sys::UBLK_IO_OP_WRITE, 0, 8);
+fn a_stop_waits_for_held_requests() {
+    let mut fixture = Fixture::started("owed", true);
+    fixture.request(0, sys::UBLK_IO_OP_WRITE, 0, 8);
     for tag in [1, 2, 3] {
-        assert_eq!(bench.queue.on_cqe(tag, -libc::ENODEV), Event::Draining);
+        assert_eq!(fixture.queue.on_cqe(tag, -libc::ENODEV), Event::Draining);
     }
-    let _entry = bench.queue.commit(0, Err(libc::EIO));
-    assert_eq!(bench.queue.on_cqe(0, -libc::ENODEV), Event::Closed);
+    let _entry = fixture.queue.commit(0, Err(libc::EIO));
+    assert_eq!(fixture.queue.on_cqe(0, -libc::ENODEV), Event::Closed);
 }
 
 #[test]
-fn bad_requests_are_refused_and_still_owed() {
-    let mut bench = Bench::started("bad", true);
+fn invalid_requests_are_refused_and_stay_held() {
+    let mut fixture = Fixture::started("bad", true);
     let refused = |tag, errno| Event::Refuse { tag, errno };
-    assert_eq!(bench.request(0, sys::UBLK_IO_OP_READ, 2048, 8), refused(0, libc::EINVAL));
-    assert_eq!(bench.request(1, 77, 0, 8), refused(1, libc::EOPNOTSUPP));
-    assert_eq!(bench.queue.held().collect::<Vec<_>>(), [0, 1]);
+    assert_eq!(fixture.request(0, sys::UBLK_IO_OP_READ, 2048, 8), refused(0, libc::EINVAL));
+    assert_eq!(fixture.request(1, 77, 0, 8), refused(1, libc::EOPNOTSUPP));
+    assert_eq!(fixture.queue.held().collect::<Vec<_>>(), [0, 1]);
 }
 
 #[test]
-fn a_fenced_queue_refuses_all_and_keeps_what_it_held() {
-    let mut bench = Bench::started("fence", true);
-    assert!(matches!(bench.request(0, sys::UBLK_IO_OP_WRITE, 0, 8), Event::Request(_)));
-    bench.queue.fence();
+fn a_fenced_queue_refuses_new_requests_and_keeps_held_ones() {
+    let mut fixture = Fixture::started("fence", true);
+    assert!(matches!(fixture.request(0, sys::UBLK_IO_OP_WRITE, 0, 8), Event::Request(_)));
+    fixture.queue.fence();
     for (tag, op) in
         [(1, sys::UBLK_IO_OP_READ), (2, sys::UBLK_IO_OP_FLUSH), (3, sys::UBLK_IO_OP_DISCARD)]
     {
-        assert_eq!(bench.request(tag, op, 0, 8), Event::Refuse { tag, errno: libc::EIO });
+        assert_eq!(fixture.request(tag, op, 0, 8), Event::Refuse { tag, errno: libc::EIO });
     }
-    assert_eq!(bench.queue.held().collect::<Vec<_>>(), [0, 1, 2, 3]);
+    assert_eq!(fixture.queue.held().collect::<Vec<_>>(), [0, 1, 2, 3]);
 }
 
 #[test]
-fn a_fetch_that_fails_is_told() {
-    let mut bench = Bench::new("failed", true);
-    assert_eq!(bench.queue.fetch_all().count(), 4);
+fn a_failed_fetch_is_reported() {
+    let mut fixture = Fixture::new("failed", true);
+    assert_eq!(fixture.queue.fetch_all().count(), 4);
     let failed = Event::Failed { tag: 1, errno: libc::EBUSY };
-    assert_eq!(bench.queue.on_cqe(1, -libc::EBUSY), failed);
+    assert_eq!(fixture.queue.on_cqe(1, -libc::EBUSY), failed);
 }
 
 #[test]
-fn user_copies_go_to_the_place_of_their_tag() {
-    let mut bench = Bench::started("copy", true);
-    bench.request(3, sys::UBLK_IO_OP_READ, 0, 24);
+fn user_copies_use_the_position_of_their_tag() {
+    let mut fixture = Fixture::started("copy", true);
+    fixture.request(3, sys::UBLK_IO_OP_READ, 0, 24);
     let pieces: Vec<Vec<u8>> = (1..=3u8).map(|i| vec![i; 1000 * usize::from(i)]).collect();
     let slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
-    bench.queue.copy_to_request_vectored(3, 512, &slices).unwrap();
+    fixture.queue.copy_to_request_vectored(3, 512, &slices).unwrap();
     let mut back = vec![0; 6000];
-    bench.file.read_exact_at(&mut back, 0x8000_0000 + (3 << 25) + 512).unwrap();
+    fixture.file.read_exact_at(&mut back, 0x8000_0000 + (3 << 25) + 512).unwrap();
     assert_eq!(back, pieces.concat());
 
-    let _entry = bench.queue.commit(3, Ok(24 * 512));
-    bench.request(3, sys::UBLK_IO_OP_WRITE, 0, 24);
-    let taken = bench.queue.copy_from_request(3, 24 * 512).unwrap();
+    let _entry = fixture.queue.commit(3, Ok(24 * 512));
+    fixture.request(3, sys::UBLK_IO_OP_WRITE, 0, 24);
+    let taken = fixture.queue.copy_from_request(3, 24 * 512).unwrap();
     assert_eq!(&taken.as_ref()[512..6512], &back);
     let mut part = vec![0; 100];
-    bench.queue.copy_from_request_into(3, 1512, &mut part).unwrap();
+    fixture.queue.copy_from_request_into(3, 1512, &mut part).unwrap();
     assert_eq!(part, [2; 100]);
 }
 
 #[test]
 fn tag_buffers_hold_the_data_instead() {
-    let mut bench = Bench::started("buffers", false);
-    bench.request(1, sys::UBLK_IO_OP_READ, 0, 16);
+    let mut fixture = Fixture::started("buffers", false);
+    fixture.request(1, sys::UBLK_IO_OP_READ, 0, 16);
     let pieces = [IoSlice::new(&[7; 4096]), IoSlice::new(&[8; 4096])];
-    bench.queue.copy_to_request_vectored(1, 0, &pieces).unwrap();
-    let taken = bench.queue.copy_from_request(1, 8192).unwrap();
+    fixture.queue.copy_to_request_vectored(1, 0, &pieces).unwrap();
+    let taken = fixture.queue.copy_from_request(1, 8192).unwrap();
     assert_eq!(taken.as_ref(), [[7; 4096], [8; 4096]].concat());
 }
 
 #[test]
 #[should_panic(expected = "holds no request")]
-fn two_answers_are_a_bug() {
-    let mut bench = Bench::started("twice", true);
-    bench.request(0, sys::UBLK_IO_OP_READ, 0, 8);
-    let _first = bench.queue.commit(0, Ok(4096));
-    let _second = bench.queue.commit(0, Ok(4096));
+fn committing_twice_panics() {
+    let mut fixture = Fixture::started("twice", true);
+    fixture.request(0, sys::UBLK_IO_OP_READ, 0, 8);
+    let _first = fixture.queue.commit(0, Ok(4096));
+    let _second = fixture.queue.commit(0, Ok(4096));
 }
 
 #[test]
 #[should_panic(expected = "without request")]
-fn data_of_a_tag_in_the_kernel_is_a_bug() {
-    let mut bench = Bench::started("late", true);
-    bench.request(0, sys::UBLK_IO_OP_READ, 0, 8);
-    let _entry = bench.queue.commit(0, Ok(4096));
-    let _ = bench.queue.copy_to_request(0, 0, &[0; 512]);
+fn copying_after_the_commit_panics() {
+    let mut fixture = Fixture::started("late", true);
+    fixture.request(0, sys::UBLK_IO_OP_READ, 0, 8);
+    let _entry = fixture.queue.commit(0, Ok(4096));
+    let _ = fixture.queue.copy_to_request(0, 0, &[0; 512]);
 }
 
 #[test]
 #[should_panic(expected = "fetch first")]
-fn mapping_before_the_fetch_is_a_bug() {
-    let mut bench = Bench::new("early", true);
-    let _ = bench.queue.map();
+fn mapping_before_the_fetch_panics() {
+    let mut fixture = Fixture::new("early", true);
+    let _ = fixture.queue.map();
 }
