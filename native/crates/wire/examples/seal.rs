@@ -1,6 +1,6 @@
-//! How long a frame takes through a session: sealed at one end, opened and decoded at the other.
-//! `cargo run --release -p shoal-wire --example seal`
-// A benchmark reads the clock; nothing else in this crate does.
+//! Measures the time to encrypt a frame at one end of a TLS stream and to decrypt and decode it at
+//! the other. Run it with `cargo run --release -p shoal-wire --example seal`.
+// This benchmark is the only code in the crate that reads the clock.
 #![allow(clippy::disallowed_methods)]
 
 use std::time::Instant;
@@ -15,11 +15,11 @@ use shoal_wire::stream::{Endpoint, SendBuf, Status, StreamLimits, TlsStream};
 use shoal_wire::trust::{Dial, MemberKeys};
 
 fn main() {
-    let (mut dialler, mut acceptor) = open();
+    let (mut dialer, mut acceptor) = open();
     for (blocks, batch, rounds) in
         [(1, 1, 200_000), (1, 32, 20_000), (16, 1, 40_000), (256, 1, 4_000)]
     {
-        measure(&mut dialler, &mut acceptor, blocks, batch, rounds);
+        measure(&mut dialer, &mut acceptor, blocks, batch, rounds);
     }
 }
 
@@ -50,20 +50,21 @@ fn measure(from: &mut TlsStream, to: &mut TlsStream, blocks: usize, batch: u64, 
     );
 }
 
-/// Moves all ciphertext over; returns how many frames came out. The copy stands for the socket.
+/// Delivers all ciphertext to `to` and returns the number of frames decoded. The copy takes the
+/// place of the socket.
 fn open_all(to: &mut TlsStream, decoder: &mut FrameDecoder, out: &mut SendBuf) -> u64 {
     let (mut seen, mut back) = (0, SendBuf::new());
     while !out.is_empty() {
         let taken = to.feed(out.filled());
         out.sent(taken);
         let sink = |_: &_, mut plain: &[u8]| {
-            while let Some(frame) = decoder.next(&mut plain).expect("right") {
-                decode_request(&frame).expect("right");
+            while let Some(frame) = decoder.next(&mut plain).expect("valid") {
+                decode_request(&frame).expect("valid");
                 seen += 1;
             }
             Ok(())
         };
-        to.advance(&mut back, sink).expect("right");
+        to.advance(&mut back, sink).expect("valid");
     }
     seen
 }
@@ -87,16 +88,16 @@ fn open() -> (TlsStream, TlsStream) {
     let (one, two) = (SecretKey::from_seed(&[1; 32]), SecretKey::from_seed(&[2; 32]));
     let keys = MemberKeys::new([(one.public(), PeerId(1)), (two.public(), PeerId(2))]);
     let endpoint = |key| Endpoint::new(key, keys.clone(), StreamLimits::default());
-    let mut dialler = endpoint(&one).dial(Dial::Member(two.public()), 0);
+    let mut dialer = endpoint(&one).dial(Dial::Member(two.public()), 0);
     let mut acceptor = endpoint(&two).accept(0);
     let (mut forth, mut back) = (SendBuf::new(), SendBuf::new());
-    while (dialler.status(), acceptor.status()) != (Status::Open, Status::Open) {
-        dialler.advance(&mut forth, |_, _| Ok(())).expect("right");
+    while (dialer.status(), acceptor.status()) != (Status::Open, Status::Open) {
+        dialer.advance(&mut forth, |_, _| Ok(())).expect("valid");
         let taken = acceptor.feed(forth.filled());
         forth.sent(taken);
-        acceptor.advance(&mut back, |_, _| Ok(())).expect("right");
-        let taken = dialler.feed(back.filled());
+        acceptor.advance(&mut back, |_, _| Ok(())).expect("valid");
+        let taken = dialer.feed(back.filled());
         back.sent(taken);
     }
-    (dialler, acceptor)
+    (dialer, acceptor)
 }

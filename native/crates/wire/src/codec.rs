@@ -1,14 +1,15 @@
-//! Replication messages as frames: what is small and variable lies in meta, block data in the
-//! payload. Every list is bounded by the bytes that hold it, every tag is checked, and nothing may
-//! be left over. The layouts are drawn in docs/internals/formats/wire.md.
+//! Encodes replication requests and replies as frames, and decodes them
+//! (docs/internals/formats/wire.md, section 4). The runtime calls it for every message between a
+//! head or a joining member and a store.
+//!
+//! A message's fields go into the frame's meta section, and its block data into the payload. The
+//! decoder bounds every list by the remaining input, checks every tag and rejects trailing bytes.
 
 mod fields;
 mod reply;
 mod request;
 #[cfg(test)]
 pub(crate) mod tests;
-
-use std::fmt;
 
 use bytes::Bytes;
 use shoal_types::{DiskId, Reply, Request};
@@ -17,46 +18,40 @@ pub use crate::cursor::Malformed;
 use crate::frame::{Frame, Header, Kind, Outgoing, TooLong};
 pub use fields::{COPY_ENTRIES_MAX, INSTALLED_ENTRIES_MAX};
 
-/// Why a message was not understood. The connection is closed: its sender is broken.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A message could not be decoded. The sender is faulty, so the caller closes the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// No message of this kind has this number.
+    /// The message type is not defined.
+    #[error("unknown {kind:?} type {number}")]
     UnknownMessage {
+        /// [`Kind::Request`] or [`Kind::Reply`].
         kind: Kind,
+        /// The first byte of the meta section.
         number: u8,
     },
-    Malformed(Malformed),
-    /// The block data is not as long as the meta part says.
+    /// The meta section is invalid.
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
+    /// The payload's length does not match the blocks that the meta section lists.
+    #[error("expected {expected} bytes of block data, received {got}")]
     PayloadBytes {
+        /// The number of bytes that the meta section requires.
         expected: u64,
+        /// The payload's length in bytes.
         got: usize,
     },
-    /// Compressed or encrypted blocks: reserved, not spoken by this version.
+    /// The blocks are compressed or encrypted. These encodings are reserved.
+    #[error("unsupported block compression or encryption")]
     Encoding,
 }
 
-impl From<Malformed> for CodecError {
-    fn from(error: Malformed) -> Self {
-        Self::Malformed(error)
-    }
-}
-
-impl fmt::Display for CodecError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnknownMessage { kind, number } => write!(f, "unknown {kind:?} number {number}"),
-            Self::Malformed(error) => error.fmt(f),
-            Self::PayloadBytes { expected, got } => {
-                write!(f, "{got} bytes of block data where {expected} are announced")
-            }
-            Self::Encoding => write!(f, "blocks are compressed or encrypted in an unknown way"),
-        }
-    }
-}
-
-impl std::error::Error for CodecError {}
-
-/// Appends `request`, addressed to the store on `disk`.
+/// Appends a request frame for the store on `disk`. The block data is not copied.
+///
+/// # Errors
+/// [`TooLong`] if the message exceeds the frame limits; `out` is then unchanged.
+///
+/// # Panics
+/// If a write does not have exactly one CRC per block.
 pub fn encode_request(
     out: &mut Outgoing,
     request_id: u64,
@@ -76,7 +71,13 @@ pub fn encode_request(
     )
 }
 
-/// Appends the answer to request `request_id` of the store on `disk`.
+/// Appends the reply of the store on `disk` to request `request_id`. The block data is not copied.
+///
+/// # Errors
+/// [`TooLong`] if the message exceeds the frame limits; `out` is then unchanged.
+///
+/// # Panics
+/// If a block's data is not exactly 4 KiB long.
 pub fn encode_reply(
     out: &mut Outgoing,
     request_id: u64,
@@ -92,17 +93,25 @@ pub fn encode_reply(
     )
 }
 
+/// Decodes a frame of kind [`Kind::Request`]. The result shares the frame's payload buffer.
+///
+/// # Errors
+/// [`CodecError`] if the frame is not exactly one valid request.
 pub fn decode_request(frame: &Frame<'_>) -> Result<Request, CodecError> {
     debug_assert_eq!(frame.header.kind, Kind::Request);
     request::decode(frame.meta, &frame.payload)
 }
 
+/// Decodes a frame of kind [`Kind::Reply`]. The result shares the frame's payload buffer.
+///
+/// # Errors
+/// [`CodecError`] if the frame is not exactly one valid reply.
 pub fn decode_reply(frame: &Frame<'_>) -> Result<Reply, CodecError> {
     debug_assert_eq!(frame.header.kind, Kind::Reply);
     reply::decode(frame.meta, &frame.payload)
 }
 
-/// Hands out the payload block by block, in the order in which meta names the blocks.
+/// A cursor over a payload, which holds the blocks in the order that the meta section lists them.
 pub(crate) struct Blocks<'a> {
     payload: &'a Bytes,
     at: usize,
@@ -113,7 +122,7 @@ impl<'a> Blocks<'a> {
         Self { payload, at: 0 }
     }
 
-    /// The next `bytes` bytes, without a copy.
+    /// Returns the next `bytes` bytes without copying them.
     fn take(&mut self, bytes: usize) -> Result<Bytes, CodecError> {
         let end = self.at + bytes;
         if end > self.payload.len() {

@@ -1,34 +1,34 @@
-//! Reading and writing of little-endian fields within bounds.
+//! Bounds-checked reading and writing of little-endian fields. The crate's message, hello and
+//! identity codecs are built on it.
 
-use std::fmt;
-
-/// What is wrong with a run of bytes from outside.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Untrusted input does not follow its format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// The bytes end inside a field.
+    /// The input ends inside a field.
+    #[error("the input is truncated")]
     Truncated,
-    /// Bytes are left over after the last field.
+    /// Bytes remain after the last field.
+    #[error("unexpected bytes after the last field")]
     Trailing,
-    /// A field holds a value that has no meaning.
-    Value { field: &'static str, value: u64 },
-    /// A list announces more entries than are allowed, or than fit in what is left.
-    TooMany { field: &'static str, count: u64 },
+    /// A field holds an invalid value.
+    #[error("invalid {field}: {value}")]
+    Value {
+        /// The field's name.
+        field: &'static str,
+        /// The value that was found.
+        value: u64,
+    },
+    /// A list declares more entries than are allowed, or than the remaining input can hold.
+    #[error("too many entries in {field}: {count}")]
+    TooMany {
+        /// The list's name.
+        field: &'static str,
+        /// The declared number of entries.
+        count: u64,
+    },
 }
 
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Truncated => write!(f, "the bytes end inside a field"),
-            Self::Trailing => write!(f, "bytes are left over after the last field"),
-            Self::Value { field, value } => write!(f, "{field} is {value}, which has no meaning"),
-            Self::TooMany { field, count } => write!(f, "{count} entries of {field} are too many"),
-        }
-    }
-}
-
-impl std::error::Error for Malformed {}
-
-/// Takes fields off the front of a slice.
+/// Reads fields from the front of a slice.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -78,8 +78,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A u32 count of entries of at least `entry_bytes` each. NOTHING IS ALLOCATED BY A COUNT
-    /// BEFORE IT PASSED HERE.
+    /// Reads a u32 count of entries that take at least `entry_bytes` each, and checks that they fit
+    /// the remaining input. Every count must pass this check before it sizes an allocation.
     pub fn count(&mut self, field: &'static str, entry_bytes: usize) -> Result<usize, Malformed> {
         let count = self.u32()?;
         let fits = self.remaining() / entry_bytes;
@@ -89,7 +89,7 @@ impl<'a> Reader<'a> {
         Ok(count as usize)
     }
 
-    /// A list with its count in front.
+    /// Reads a list that is prefixed with its count.
     pub fn list<T>(
         &mut self,
         field: &'static str,
@@ -129,7 +129,8 @@ pub(crate) trait Put {
         self.put(&value.to_le_bytes());
     }
 
-    /// The count of a list. A list of 2^32 entries cannot be sent at all: the frame is bounded.
+    /// Appends the count of a list. Frames are bounded, so no list that can be sent overflows a
+    /// u32.
     fn put_count(&mut self, count: usize) {
         self.put_u32(u32::try_from(count).expect("list longer than any frame"));
     }

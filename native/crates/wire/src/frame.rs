@@ -1,6 +1,8 @@
-//! Frames: what travels inside a TLS session. Framing does not trust TLS for its own integrity:
-//! header and meta carry CRCs of their own, block data is covered end to end by the block CRCs
-//! that the meta part holds.
+//! The frames inside a TLS stream: header layout, size limits, decoder and send queue
+//! (docs/internals/formats/wire.md, section 2). `Link` decodes frames, and the runtime builds them.
+//!
+//! Framing does not rely on TLS for integrity. The header and the meta section have their own CRCs,
+//! and block data is covered end to end by the block CRCs in the meta section.
 //!
 //! ```text
 //! offset size
@@ -9,8 +11,8 @@
 //!      3    1  kind         see `Kind`
 //!      4    2  flags        bit 0 REPLY, bit 1 MORE; others zero
 //!      6    2  zero
-//!      8    8  request id   chosen by the asker, repeated by the answer
-//!     16    8  store        disk id that a replication frame is for; else zero
+//!      8    8  request id   chosen by the requester, repeated in the reply
+//!     16    8  store        disk ID that a replication frame is for; otherwise zero
 //!     24    4  meta bytes
 //!     28    4  payload bytes
 //!     32    4  CRC-32C of meta
@@ -26,8 +28,6 @@ mod outgoing;
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
-
 use shoal_types::DiskId;
 use shoal_types::checksum::crc32c;
 
@@ -36,68 +36,102 @@ pub use gate::Gate;
 pub use kind::Kind;
 pub use outgoing::{Outgoing, TooLong};
 
+/// The first two bytes of every frame.
 pub const FRAME_MAGIC: [u8; 2] = *b"SH";
+/// The version of the header layout. Other versions are rejected.
 pub const FRAME_VERSION: u8 = 1;
+/// The size of a frame header.
 pub const HEADER_BYTES: usize = 40;
 const HEADER_CRC_AT: usize = 36;
 
-/// Most bytes of meta in a request between heads and members.
+/// The maximum size of a replication request's meta section, in bytes.
 pub const REQUEST_META_BYTES_MAX: u32 = 256 << 10;
-/// Most bytes of meta in an answer: lists of entries are paged by it.
+/// The maximum size of a replication reply's meta section, in bytes. Longer lists are paginated.
 pub const REPLY_META_BYTES_MAX: u32 = 1 << 20;
-/// Most opaque bytes of one consensus, cluster state or API frame; more is sent as MORE frames.
+/// The maximum size of one consensus, cluster state or API frame's meta section, in bytes. Longer
+/// messages are split into frames with [`flags::MORE`].
 pub const SERVICE_BYTES_MAX: u32 = 1 << 20;
-/// Most block data of one frame, in bytes.
+/// The maximum amount of block data in one frame, in bytes.
 pub const PAYLOAD_BYTES_MAX: u32 =
     shoal_types::geometry::MESSAGE_BLOCKS_MAX * shoal_types::BLOCK_BYTES as u32;
-/// Most bytes of meta before a connection has proven what it is for.
+/// The maximum size of the meta section in hello, join and goaway frames, in bytes.
 pub const GREETING_BYTES_MAX: u32 = 4 << 10;
 
-/// Bits of the header's flags.
+/// The bits of [`Header::flags`].
 pub mod flags {
-    /// Answers the frame with this request id that went the other way.
+    /// The frame is the reply to the frame with the same request ID in the other direction.
     pub const REPLY: u16 = 1 << 0;
-    /// More frames with this request id follow.
+    /// More frames with the same request ID follow.
     pub const MORE: u16 = 1 << 1;
     pub(super) const KNOWN: u16 = REPLY | MORE;
 }
 
+/// A decoded frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
+    /// The frame type.
     pub kind: Kind,
+    /// A combination of [`flags`].
     pub flags: u16,
+    /// Chosen by the requester and repeated in the reply.
     pub request_id: u64,
+    /// The disk that a replication frame is for; 0 in other frames.
     pub store: DiskId,
+    /// The length of the meta section.
     pub meta_bytes: u32,
+    /// The length of the payload.
     pub payload_bytes: u32,
+    /// The CRC-32C of the meta section.
     pub meta_crc: u32,
 }
 
-/// Why a stream of frames cannot go on. The connection is closed: after any of these the place
-/// where the next frame starts is unknown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A framing error. The start of the next frame is unknown, so the connection must be closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
+    /// The frame does not start with [`FRAME_MAGIC`].
+    #[error("invalid frame magic {0:02x?}")]
     Magic([u8; 2]),
+    /// The version is not [`FRAME_VERSION`].
+    #[error("unsupported frame version {0}")]
     Version(u8),
+    /// The header is corrupt.
+    #[error("frame header checksum mismatch")]
     HeaderCrc,
+    /// The kind is not defined.
+    #[error("unknown frame kind {0}")]
     UnknownKind(u8),
-    /// This kind may not be sent (yet) on this connection.
+    /// The connection's [`Gate`] does not currently allow this kind.
+    #[error("a {0:?} frame is not allowed on this connection")]
     KindRefused(Kind),
+    /// An unknown flag or a reserved bit is set.
+    #[error("unknown frame flags {0:#06x}")]
     Flags(u16),
+    /// The meta section exceeds the limit of the frame's kind.
+    #[error("frame meta section of {bytes} bytes exceeds the limit of {max}")]
     MetaTooLong {
+        /// The declared length.
         bytes: u32,
+        /// The limit in bytes.
         max: u32,
     },
+    /// The payload exceeds the limit of the frame's kind.
+    #[error("frame payload of {bytes} bytes exceeds the limit of {max}")]
     PayloadTooLong {
+        /// The declared length.
         bytes: u32,
+        /// The limit in bytes.
         max: u32,
     },
+    /// The meta section is corrupt.
+    #[error("frame meta section checksum mismatch")]
     MetaCrc,
-    /// An earlier error ended this stream.
+    /// The decoder has already failed.
+    #[error("an earlier framing error ended this stream")]
     Dead,
 }
 
 impl Header {
+    /// Creates a header whose other fields are 0. [`Outgoing`] fills in the lengths and the CRC.
     pub fn new(kind: Kind, request_id: u64) -> Self {
         Self {
             kind,
@@ -110,10 +144,12 @@ impl Header {
         }
     }
 
+    /// Returns whether [`flags::REPLY`] is set.
     pub fn is_reply(&self) -> bool {
         self.flags & flags::REPLY != 0
     }
 
+    /// Encodes the header, including its own CRC.
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..2].copy_from_slice(&FRAME_MAGIC);
@@ -130,7 +166,10 @@ impl Header {
         bytes
     }
 
-    /// Reads a header; whether it may come now is the gate's question.
+    /// Decodes a header. The [`Gate`] checks separately whether its kind and lengths are allowed.
+    ///
+    /// # Errors
+    /// [`FrameError`] if the magic, version, CRC, kind or flags are invalid.
     pub fn decode(bytes: &[u8; HEADER_BYTES]) -> Result<Self, FrameError> {
         let [magic0, magic1, version, kind, ..] = *bytes;
         if [magic0, magic1] != FRAME_MAGIC {
@@ -163,24 +202,3 @@ impl Header {
 fn field<const N: usize>(bytes: &[u8; HEADER_BYTES], at: usize) -> [u8; N] {
     bytes[at..at + N].try_into().expect("a field lies inside the header")
 }
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Magic(got) => write!(f, "not a frame: it starts with {got:02x?}"),
-            Self::Version(got) => write!(f, "frame version {got} is not spoken here"),
-            Self::HeaderCrc => write!(f, "the frame's header fails its checksum"),
-            Self::UnknownKind(kind) => write!(f, "unknown kind of frame {kind}"),
-            Self::KindRefused(kind) => write!(f, "a {kind:?} frame may not come here"),
-            Self::Flags(flags) => write!(f, "unknown flags {flags:#06x}"),
-            Self::MetaTooLong { bytes, max } => write!(f, "meta of {bytes} bytes, {max} allowed"),
-            Self::PayloadTooLong { bytes, max } => {
-                write!(f, "payload of {bytes} bytes, {max} allowed")
-            }
-            Self::MetaCrc => write!(f, "the frame's meta fails its checksum"),
-            Self::Dead => write!(f, "an earlier error ended this stream"),
-        }
-    }
-}
-
-impl std::error::Error for FrameError {}

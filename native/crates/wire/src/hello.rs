@@ -1,7 +1,9 @@
-//! The first frame in each direction: who speaks, which versions, and what the connection is for.
+//! The hello exchange, which is the first frame in each direction. It establishes the peers'
+//! identities, the protocol version and the connection's purpose (docs/internals/formats/wire.md,
+//! section 3). `Link` performs it after the TLS handshake.
 //!
-//! ITS LAYOUT IS FROZEN: every version must be able to read every other version's hello. What
-//! later versions add goes into the extension, which older ones skip.
+//! The layout is frozen, because every version must be able to read every other version's hello.
+//! Later versions add fields to the extension, which older versions skip.
 //!
 //! ```text
 //! hello                                    reply
@@ -12,9 +14,9 @@
 //!      8    2  highest protocol                 7    1  zero
 //!     10    8  required features                8    2  protocol agreed, or lowest here
 //!     18    8  optional features               10    2  the same, or highest here
-//!     26   16  cluster id                      12    8  features agreed, or in question
-//!     42    8  cluster incarnation             20    8  peer id of the answering side
-//!     50    8  peer id (0: none yet)           28    8  process nonce of the answering side
+//!     26   16  cluster id                      12    8  features agreed, or at issue
+//!     42    8  cluster incarnation             20    8  peer id of the accepting side
+//!     50    8  peer id (0: none yet)           28    8  process nonce of the accepting side
 //!     58    1  purpose                         36    2  bytes of credential
 //!     59    8  store (disk id; else 0)         38       credential, then extension as left
 //!     67    8  process nonce
@@ -36,38 +38,40 @@ use crate::Malformed;
 use crate::cursor::{Put, Reader};
 use crate::frame::Gate;
 
-/// Lowest and highest protocol that this build speaks. N talks to N-1.
+/// The lowest protocol version that this build supports. A release must support the protocol of the
+/// previous release.
 pub const PROTOCOL_LOWEST: u16 = 2;
+/// The highest protocol version that this build supports.
 pub const PROTOCOL_HIGHEST: u16 = 2;
-/// Feature bits that this build knows.
+/// The feature bits that this build supports.
 pub const FEATURES_KNOWN: u64 = 0;
 
 const MAGIC: [u8; 5] = *b"SHOAL";
 const LAYOUT: u8 = 1;
-/// Most bytes of extension or credential.
+/// The maximum size of an extension or a credential, in bytes.
 const VARIABLE_BYTES_MAX: usize = 1024;
 const BRANCH_BYTES: usize = 8;
 
-/// Random, chosen once for a cluster.
+/// A cluster's ID, chosen at random when the cluster is created.
 pub type ClusterId = [u8; 16];
 
-/// What a connection is for. It carries the frames of this purpose and no others.
+/// The purpose of a connection, which determines the frame kinds that it may carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Purpose {
-    /// A head or a joining member talks to the store on this disk.
+    /// Requests from a head or a joining member to the store on this disk.
     Replication(DiskId),
     /// Consensus between voters.
     Raft,
-    /// Questions to the cluster state.
+    /// Requests about the cluster state.
     Meta,
     /// API requests forwarded to another peer.
     Api,
-    /// A stranger shows a token.
+    /// A non-member presents a join token.
     Join,
 }
 
 impl Purpose {
-    /// What the accepting side of a connection of this purpose takes after the hello.
+    /// Returns the frame kinds that the accepting side allows after the hello.
     pub fn gate(self) -> Gate {
         match self {
             Self::Replication(_) => Gate::REQUESTS,
@@ -78,7 +82,7 @@ impl Purpose {
         }
     }
 
-    /// The same for the side that dialled.
+    /// Returns the frame kinds that the dialing side allows after the hello.
     pub fn dialer_gate(self) -> Gate {
         match self {
             Self::Replication(_) => Gate::REPLIES,
@@ -113,25 +117,35 @@ impl Purpose {
     }
 }
 
-/// What the dialling side says first.
+/// The dialing side's first message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
+    /// The lowest protocol version that the sender supports.
     pub protocol_lowest: u16,
+    /// The highest protocol version that the sender supports.
     pub protocol_highest: u16,
+    /// The feature bits that the receiver must support.
     pub features_required: u64,
+    /// The other feature bits that the sender supports.
     pub features_optional: u64,
+    /// The sender's cluster.
     pub cluster: ClusterId,
+    /// The cluster incarnation that the sender knows.
     pub incarnation: u64,
-    /// 0 of a stranger that wants to join.
+    /// The sender's peer ID; 0 if it asks to join.
     pub peer: PeerId,
+    /// The purpose of the connection.
     pub purpose: Purpose,
-    /// Random, chosen at the start of a process: tells a restarted peer from the one before.
+    /// A random value chosen at process start, which distinguishes a restarted peer from its
+    /// predecessor.
     pub nonce: u64,
-    /// Which recovery began the incarnation; 0: none, or a version that does not say.
+    /// The ID of the cluster recovery that began the incarnation; 0 if there was none or it is
+    /// unknown.
     pub branch: u64,
 }
 
 impl Hello {
+    /// Encodes the meta section of a hello frame.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(77);
         out.put(&MAGIC);
@@ -156,9 +170,13 @@ impl Hello {
         out
     }
 
+    /// Decodes the meta section of a hello frame, skipping unknown extension bytes.
+    ///
+    /// # Errors
+    /// [`Malformed`] if the bytes are not exactly one valid hello.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
-        read_start(&mut reader)?;
+        read_preamble(&mut reader)?;
         let mut hello = Self {
             protocol_lowest: reader.u16()?,
             protocol_highest: reader.u16()?,
@@ -175,7 +193,7 @@ impl Hello {
             let value = hello.protocol_lowest.into();
             return Err(Malformed::Value { field: "lowest protocol", value });
         }
-        // What follows the branch is of later versions.
+        // Extension bytes after the branch belong to later versions.
         if let Some(branch) = read_variable(&mut reader, "extension")?.first_chunk() {
             hello.branch = u64::from_le_bytes(*branch);
         }
@@ -184,7 +202,7 @@ impl Hello {
     }
 }
 
-fn read_start(reader: &mut Reader<'_>) -> Result<(), Malformed> {
+fn read_preamble(reader: &mut Reader<'_>) -> Result<(), Malformed> {
     let magic: [u8; 5] = reader.array()?;
     if magic != MAGIC {
         return Err(Malformed::Value { field: "magic", value: magic[0].into() });

@@ -1,5 +1,6 @@
-//! Who a peer is: an Ed25519 key, the certificate that shows it, the record by which the cluster's
-//! authority vouches for it, and the token by which a stranger becomes a member.
+//! Peer identity: Ed25519 keys and their files, TLS certificates, membership records signed by the
+//! cluster's authority, and join tokens (docs/internals/formats/wire.md, sections 5 and 6). The
+//! runtime uses them to create a cluster, to join one and to admit peers.
 
 pub mod certificate;
 pub mod file;
@@ -18,7 +19,7 @@ pub use token::{JoinToken, TOKEN_ADDRESSES_MAX, TokenError, TokenSecret};
 
 use aws_lc_rs::digest::{SHA256, digest};
 
-/// First `N` bytes of SHA-256 of `parts` joined: checksum of what people copy by hand.
+/// Returns the first `N` bytes of the SHA-256 of the concatenated `parts`.
 fn short_hash<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
     let hash = digest(&SHA256, &parts.concat());
     *hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes")

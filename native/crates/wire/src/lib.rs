@@ -1,5 +1,10 @@
-//! What peers say to each other, and how they know whom they talk to: frames and messages, the
-//! hello, identities, and TLS sessions. Sans-IO: sockets, clock and disk belong to the callers.
+//! The peer-to-peer wire protocol: peer identities, mutual TLS, the hello exchange, frames and
+//! replication messages (docs/internals/formats/wire.md).
+//!
+//! The crate is sans-IO, except for reading and writing key files. The runtime owns the sockets and
+//! the clock, and drives one [`link::Link`] per connection.
+
+#![warn(missing_docs)]
 
 pub mod codec;
 mod cursor;

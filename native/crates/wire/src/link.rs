@@ -1,6 +1,8 @@
-//! A connection from its first byte to its last: TLS session, hello, then frames of one purpose.
-//! Sans-IO: the owner of the socket receives into `space`, calls `advance`, and sends what is in
-//! the `SendBuf`.
+//! The state machine of one connection: the TLS handshake, the hello exchange, and then the frames
+//! of one purpose.
+//!
+//! It is sans-IO. The socket's owner receives into [`Link::space`], calls [`Link::advance`], and
+//! sends the content of the [`SendBuf`].
 
 #[cfg(test)]
 mod tests;
@@ -19,47 +21,62 @@ use crate::stream::{Endpoint, Peer, Refused, SendBuf, Status, StreamError, TlsSt
 use crate::trust::Dial;
 use crate::{Malformed, service};
 
-/// What the owner of a link does with what arrives.
+/// The callbacks through which a link delivers what it receives.
 pub trait LinkHandler {
-    /// Whether an accepted connection's purpose (its store, the voter's role) is served here now.
+    /// Returns whether this peer currently serves the purpose of an incoming connection, for
+    /// example whether it has the store or is a voter.
     fn serves(&mut self, greeting: &Greeting) -> bool;
 
-    /// A frame of the connection's purpose, or a pong (pings are answered by the link itself). An
-    /// error closes the connection.
+    /// Handles a frame of the connection's purpose, or a pong. The link answers pings itself.
+    ///
+    /// # Errors
+    /// An error closes the connection.
     fn frame(&mut self, greeting: &Greeting, frame: Frame<'_>) -> Result<(), CodecError>;
 }
 
-/// Why a connection ended otherwise than by a goodbye.
-#[derive(Clone, Debug, PartialEq)]
+/// The reason why a connection failed.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum LinkError {
+    /// The TLS stream failed.
+    #[error(transparent)]
     Stream(StreamError),
+    /// A frame was invalid or not allowed.
+    #[error(transparent)]
     Frame(FrameError),
+    /// A hello, a hello reply or a goaway frame was malformed.
+    #[error(transparent)]
     Hello(Malformed),
-    /// The other side refuses us, or we refuse it (it was told).
+    /// Either side refused the hello exchange. The accepting side sends its reason first.
+    #[error(transparent)]
     Refused(HelloRefusal),
+    /// The [`LinkHandler`] rejected a frame.
+    #[error(transparent)]
     Message(CodecError),
 }
 
+/// The phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkStatus {
-    /// TLS or hello is under way.
+    /// The TLS handshake or the hello exchange is in progress.
     Greeting,
-    /// Frames go both ways.
+    /// Frames can be sent and received.
     Open,
-    /// No more will come: drop the socket once the buffer is sent.
+    /// Nothing more will be received. The owner sends the remaining output and closes the socket.
     Closed,
 }
 
+/// One authenticated, encrypted connection to another peer, without its socket.
 pub struct Link {
     stream: TlsStream,
-    greeted: Greeted,
+    receiver: Receiver,
     deadline_ns: u64,
-    /// Hello and reply wait here for the session to be free to seal them.
+    /// Hellos, replies and pongs that are encrypted once the stream has finished processing input.
     pending: Outgoing,
 }
 
-/// The part of a link that plaintext goes to.
-struct Greeted {
+/// The part of a link that consumes plaintext. It is separate so that it can be borrowed while the
+/// stream decrypts.
+struct Receiver {
     decoder: FrameDecoder,
     greeter: Greeter,
     role: Role,
@@ -70,13 +87,14 @@ struct Greeted {
 }
 
 enum Role {
-    /// With the hello that we say.
-    Dialler(Hello),
+    /// The dialing side, with the hello that it sends.
+    Dialer(Hello),
     Acceptor,
 }
 
 impl Link {
-    /// Dials; `advance` gives the first bytes to send.
+    /// Creates the dialing side. The first call of [`Link::advance`] produces the first bytes to
+    /// send. The handshake timeout counts from `now_ns`, and payloads are allocated from `pool`.
     pub fn dial(
         endpoint: &Endpoint,
         dial: Dial,
@@ -88,10 +106,11 @@ impl Link {
         let hello = greeter.hello(purpose);
         let stream = endpoint.dial(dial, now_ns);
         let decoder = FrameDecoder::new(Gate::HELLO_REPLY, pool);
-        Self::new(stream, decoder, greeter, Role::Dialler(hello), Vec::new())
+        Self::new(stream, decoder, greeter, Role::Dialer(hello), Vec::new())
     }
 
-    /// Accepts; `credential` is our membership record, shown to those who come to join.
+    /// Creates the accepting side. `credential` is this peer's signed membership record, which is
+    /// presented to peers that ask to join.
     pub fn accept(
         endpoint: &Endpoint,
         greeter: Greeter,
@@ -113,110 +132,123 @@ impl Link {
     ) -> Self {
         let deadline_ns = stream.deadline_ns();
         let (greeting, goaway, error) = (None, None, None);
-        let greeted = Greeted { decoder, greeter, role, greeting, credential, goaway, error };
-        Self { stream, greeted, deadline_ns, pending: Outgoing::new() }
+        let receiver = Receiver { decoder, greeter, role, greeting, credential, goaway, error };
+        Self { stream, receiver, deadline_ns, pending: Outgoing::new() }
     }
 
-    /// What both sides agreed on, once they did.
+    /// Returns the outcome of the hello exchange, once it has succeeded.
     pub fn greeting(&self) -> Option<&Greeting> {
-        self.greeted.greeting.as_ref()
+        self.receiver.greeting.as_ref()
     }
 
-    /// The other side's key and class, once the handshake ended.
+    /// Returns the remote side's key and class, once the TLS handshake has completed.
     pub fn peer(&self) -> Option<Peer> {
         self.stream.peer()
     }
 
-    /// What the answering side of a join showed; `JoinToken::verify_membership` judges it.
+    /// Returns the membership record that the accepting side of a join presented. Check it with
+    /// `JoinToken::verify_membership`.
     pub fn credential(&self) -> &[u8] {
-        &self.greeted.credential
+        &self.receiver.credential
     }
 
-    /// Why the other side said that it will close, if it did.
+    /// Returns the reason in the remote side's goaway frame, if it sent one.
     pub fn goaway(&self) -> Option<GoawayReason> {
-        self.greeted.goaway
+        self.receiver.goaway
     }
 
+    /// Returns the connection's phase.
     pub fn status(&self) -> LinkStatus {
-        match (self.stream.status(), &self.greeted.greeting) {
+        match (self.stream.status(), &self.receiver.greeting) {
             (Status::PeerClosed | Status::Closed, _) => LinkStatus::Closed,
             (Status::Open, Some(_)) => LinkStatus::Open,
             _ => LinkStatus::Greeting,
         }
     }
 
-    /// Whether TLS and hello did not end in time.
+    /// Returns whether the TLS handshake and the hello exchange have missed their deadline.
     pub fn is_timed_out(&self, now_ns: u64) -> bool {
         self.status() == LinkStatus::Greeting && now_ns >= self.deadline_ns
     }
 
-    /// Whether the other side was removed from the members since.
+    /// Returns whether the remote peer has lost its membership since the handshake.
     pub fn is_revoked(&self) -> bool {
         self.stream.is_revoked()
     }
 
-    /// Whether the connection ended inside a frame: the other side did not close it on purpose.
+    /// Call this when the socket has ended. Returns whether it ended inside a frame or without a
+    /// TLS `close_notify`.
     pub fn ended_abruptly(&self) -> bool {
-        self.greeted.decoder.is_inside_frame() || self.stream.status() != Status::PeerClosed
+        self.receiver.decoder.is_inside_frame() || self.stream.status() != Status::PeerClosed
     }
 
+    /// Returns the buffer to receive into; see [`TlsStream::space`].
     pub fn space(&mut self) -> &mut [u8] {
         self.stream.space()
     }
 
+    /// Records that `count` bytes were received; see [`TlsStream::received`].
     pub fn received(&mut self, count: usize) {
         self.stream.received(count);
     }
 
-    /// See `TlsStream::feed`.
+    /// Copies received bytes in and returns how many were accepted; see [`TlsStream::feed`].
     pub fn feed(&mut self, bytes: &[u8]) -> usize {
         self.stream.feed(bytes)
     }
 
-    /// Works off what was received. After an error, what is in `out` is still to be sent.
+    /// Processes the received bytes, passes complete frames to `handler`, and appends protocol
+    /// output to `out`.
+    ///
+    /// # Errors
+    /// [`LinkError`] ends the connection. The caller must still send `out`, which may hold an alert
+    /// or a refusal.
     pub fn advance(
         &mut self,
         out: &mut SendBuf,
         handler: &mut impl LinkHandler,
     ) -> Result<LinkStatus, LinkError> {
         let before = self.stream.status();
-        let (greeted, pending) = (&mut self.greeted, &mut self.pending);
-        let sink = |peer: &Peer, plain: &[u8]| greeted.plaintext(peer, plain, pending, handler);
+        let (receiver, pending) = (&mut self.receiver, &mut self.pending);
+        let sink = |peer: &Peer, plain: &[u8]| receiver.on_plaintext(peer, plain, pending, handler);
         let advanced = self.stream.advance(out, sink);
         if before == Status::Handshaking
             && matches!(self.stream.status(), Status::Open | Status::PeerClosed)
-            && let Role::Dialler(hello) = &self.greeted.role
+            && let Role::Dialer(hello) = &self.receiver.role
         {
             push(&mut self.pending, Kind::Hello, &hello.encode());
         }
         match advanced {
             Ok(_) => {}
-            Err(StreamError::Refused) => return Err(self.stopped()),
+            Err(StreamError::Refused) => return Err(self.take_receiver_error()),
             Err(error) => return Err(LinkError::Stream(error)),
         }
         self.send_pending(out)?;
-        if let Some(error) = self.greeted.error.take() {
+        if let Some(error) = self.receiver.error.take() {
             self.stream.close(out);
             return Err(error);
         }
         Ok(self.status())
     }
 
-    /// Encrypts frames of the connection's purpose.
+    /// Encrypts frames of the connection's purpose into `out`.
+    ///
+    /// # Errors
+    /// [`LinkError::Stream`] if the link is not open or encryption fails.
     pub fn seal(&mut self, frames: &Outgoing, out: &mut SendBuf) -> Result<(), LinkError> {
-        if self.greeted.greeting.is_none() {
+        if self.receiver.greeting.is_none() {
             return Err(LinkError::Stream(StreamError::NotOpen));
         }
         self.stream.seal(frames, out).map_err(LinkError::Stream)
     }
 
-    /// Says why, and closes.
+    /// Closes the connection. If it is open, a goaway frame with `reason` is sent first.
     pub fn close(&mut self, reason: GoawayReason, out: &mut SendBuf) {
         if self.status() == LinkStatus::Open {
             self.pending.clear();
             service::goaway(&mut self.pending, reason);
-            // A session that cannot say goodbye is closed all the same.
-            let _courtesy = self.send_pending(out);
+            // The stream is closed even if the goaway frame cannot be sent.
+            let _best_effort = self.send_pending(out);
         }
         self.stream.close(out);
     }
@@ -230,22 +262,22 @@ impl Link {
         sealed.map_err(LinkError::Stream)
     }
 
-    fn stopped(&mut self) -> LinkError {
-        self.greeted.error.take().expect("whoever refuses plaintext leaves the reason")
+    fn take_receiver_error(&mut self) -> LinkError {
+        self.receiver.error.take().expect("the receiver records why it refused plaintext")
     }
 }
 
-impl Greeted {
-    fn plaintext(
+impl Receiver {
+    fn on_plaintext(
         &mut self,
         peer: &Peer,
         mut plain: &[u8],
         pending: &mut Outgoing,
         handler: &mut impl LinkHandler,
     ) -> Result<(), Refused> {
-        // After a refusal that is still to be told, nothing more is looked at.
+        // Input is ignored while a refusal waits to be sent.
         while self.error.is_none() {
-            match self.next(peer, &mut plain, pending, handler) {
+            match self.handle_next_frame(peer, &mut plain, pending, handler) {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(error) => {
@@ -257,8 +289,8 @@ impl Greeted {
         Ok(())
     }
 
-    /// Whether there was a whole frame.
-    fn next(
+    /// Handles the next frame, and returns whether there was a complete one.
+    fn handle_next_frame(
         &mut self,
         peer: &Peer,
         plain: &mut &[u8],
@@ -282,18 +314,19 @@ impl Greeted {
             }
             (None, Kind::Hello) => {
                 let hello = Hello::decode(frame.meta).map_err(LinkError::Hello)?;
-                self.answer(&hello, peer, pending, handler);
+                self.on_hello(&hello, peer, pending, handler);
             }
             (None, _) => {
                 let reply = HelloReply::decode(frame.meta).map_err(LinkError::Hello)?;
-                self.agree(reply, peer)?;
+                self.on_hello_reply(reply, peer)?;
             }
         }
         Ok(true)
     }
 
-    /// The accepting side judges a hello. A refusal is told before the connection is closed.
-    fn answer(
+    /// Checks a hello on the accepting side and queues the reply. A refusal is sent before the
+    /// connection is closed.
+    fn on_hello(
         &mut self,
         hello: &Hello,
         peer: &Peer,
@@ -303,7 +336,7 @@ impl Greeted {
         let outcome = negotiate(&self.greeter, hello, &peer.class).and_then(|greeting| {
             if handler.serves(&greeting) { Ok(greeting) } else { Err(HelloRefusal::NotServed) }
         });
-        // Only those who come to join need to be shown who we are.
+        // Only a peer that asks to join needs this peer's credential.
         let joins = hello.purpose == Purpose::Join;
         let credential = if joins { self.credential.clone() } else { Vec::new() };
         let reply = self.greeter.reply(&outcome, credential);
@@ -317,9 +350,9 @@ impl Greeted {
         }
     }
 
-    /// The dialling side checks the reply to its hello.
-    fn agree(&mut self, reply: HelloReply, peer: &Peer) -> Result<(), LinkError> {
-        let Role::Dialler(hello) = &self.role else {
+    /// Checks the reply to the hello on the dialing side.
+    fn on_hello_reply(&mut self, reply: HelloReply, peer: &Peer) -> Result<(), LinkError> {
+        let Role::Dialer(hello) = &self.role else {
             return Err(LinkError::Frame(FrameError::KindRefused(Kind::HelloReply)));
         };
         let greeting =
@@ -335,7 +368,7 @@ impl Greeted {
 
 fn push(out: &mut Outgoing, kind: Kind, meta: &[u8]) {
     let flags = if kind == Kind::HelloReply { flags::REPLY } else { 0 };
-    out.push(Header { flags, ..Header::new(kind, 0) }, meta).expect("a hello is short");
+    out.push(Header { flags, ..Header::new(kind, 0) }, meta).expect("a hello fits a frame");
 }
 
 impl fmt::Debug for Link {
@@ -343,17 +376,3 @@ impl fmt::Debug for Link {
         write!(f, "Link({:?}, {:?})", self.status(), self.greeting())
     }
 }
-
-impl fmt::Display for LinkError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Stream(error) => error.fmt(f),
-            Self::Frame(error) => error.fmt(f),
-            Self::Hello(error) => error.fmt(f),
-            Self::Refused(refusal) => refusal.fmt(f),
-            Self::Message(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for LinkError {}

@@ -1,4 +1,6 @@
-//! Small frames that belong to no purpose, and opaque ones that belong to other parts.
+//! Frames other than replication messages: ping, pong and goaway, which any open connection may
+//! carry, and the opaque messages of consensus, cluster state and API. The runtime builds them
+//! here.
 
 use bytes::Bytes;
 
@@ -6,21 +8,22 @@ use crate::Malformed;
 use crate::cursor::{Put, Reader};
 use crate::frame::{Header, Kind, Outgoing, SERVICE_BYTES_MAX, TooLong, flags};
 
-/// Why the sender will close; the receiver dials again only where that helps.
+/// The reason why the sender closes a connection, which determines whether the receiver should
+/// reconnect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum GoawayReason {
-    /// The process stops: dial again after a while.
+    /// The process is stopping. Reconnect after a delay.
     Shutdown = 1,
-    /// Nothing was sent for long: dial again when needed.
+    /// The connection was idle. Reconnect on demand.
     Idle = 2,
-    /// The receiver's peer was removed from the cluster: do not dial again.
+    /// The receiving peer was removed from the cluster. Do not reconnect.
     Removed = 3,
-    /// The store that this connection is for is gone from here: ask for a newer map.
+    /// The connection's store is no longer on this peer. Fetch a newer map.
     StoreGone = 4,
-    /// Too many connections or too much memory in use: dial again later.
+    /// The sender has too many connections or too little memory. Reconnect later.
     Overload = 5,
-    /// The receiver sent something that may not be sent.
+    /// The receiver violated the protocol.
     Violation = 6,
 }
 
@@ -34,6 +37,10 @@ impl GoawayReason {
         Self::Violation,
     ];
 
+    /// Decodes the meta section of a goaway frame.
+    ///
+    /// # Errors
+    /// [`Malformed`] unless `meta` is exactly one byte with a known reason.
     pub fn decode(meta: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(meta);
         let number = reader.u8()?;
@@ -45,22 +52,28 @@ impl GoawayReason {
     }
 }
 
+/// Appends a goaway frame, which announces that the sender will close the connection.
 pub fn goaway(out: &mut Outgoing, reason: GoawayReason) {
     let header = Header::new(Kind::Goaway, 0);
     out.push_with(header, |meta| meta.put_u8(reason as u8), |_| ()).expect("one byte fits");
 }
 
+/// Appends a ping. The remote link answers with a pong that has the same `request_id`.
 pub fn ping(out: &mut Outgoing, request_id: u64) {
     out.push(Header::new(Kind::Ping, request_id), &[]).expect("an empty frame fits");
 }
 
+/// Appends the reply to the ping with `request_id`.
 pub fn pong(out: &mut Outgoing, request_id: u64) {
     let header = Header { flags: flags::REPLY, ..Header::new(Kind::Pong, request_id) };
     out.push(header, &[]).expect("an empty frame fits");
 }
 
-/// Appends opaque bytes of another part (`Raft`, `Meta`, `Api`), cut into MORE frames where one is
-/// too short for them.
+/// Appends an opaque message of kind `Raft`, `Meta` or `Api`. A message longer than
+/// [`SERVICE_BYTES_MAX`] is split into frames with [`flags::MORE`].
+///
+/// # Errors
+/// [`TooLong`] if `kind` has a lower limit than these three kinds, and `bytes` exceeds it.
 pub fn opaque(
     out: &mut Outgoing,
     kind: Kind,
@@ -68,12 +81,12 @@ pub fn opaque(
     reply: bool,
     bytes: &[u8],
 ) -> Result<(), TooLong> {
-    let own = if reply { flags::REPLY } else { 0 };
+    let reply_flag = if reply { flags::REPLY } else { 0 };
     let mut rest = bytes;
     loop {
         let (part, after) = rest.split_at(rest.len().min(SERVICE_BYTES_MAX as usize));
         let more = if after.is_empty() { 0 } else { flags::MORE };
-        out.push(Header { flags: own | more, ..Header::new(kind, request_id) }, part)?;
+        out.push(Header { flags: reply_flag | more, ..Header::new(kind, request_id) }, part)?;
         if after.is_empty() {
             return Ok(());
         }
@@ -81,23 +94,29 @@ pub fn opaque(
     }
 }
 
-/// Puts the MORE frames of one sender together again, within a bound.
+/// Reassembles the messages that [`opaque`] has split, for one connection.
 #[derive(Debug)]
 pub struct Reassembler {
     bytes_max: usize,
     open: Option<(Kind, u64, Vec<u8>)>,
 }
 
-/// The parts do not belong together, or are longer than allowed: the connection is closed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The parts of a message are interleaved, empty or too long. The connection must be closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the frames of a message are interleaved, empty or too long")]
 pub struct BadParts;
 
 impl Reassembler {
+    /// Creates a reassembler for messages of at most `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
         Self { bytes_max, open: None }
     }
 
-    /// `Some` when the message is whole. The parts of one message come without others between.
+    /// Adds one frame's meta section, and returns the message once it is complete.
+    ///
+    /// # Errors
+    /// [`BadParts`] if the frame belongs to another message than the incomplete one, is empty but
+    /// not the last, or makes the message too long.
     pub fn push(&mut self, header: &Header, part: &[u8]) -> Result<Option<Bytes>, BadParts> {
         let (kind, id) = (header.kind, header.request_id);
         let more = header.flags & flags::MORE != 0;
@@ -109,7 +128,7 @@ impl Reassembler {
             Some((open_kind, open_id, bytes)) if (open_kind, open_id) == (kind, id) => bytes,
             Some(_) => return Err(BadParts),
         };
-        // An empty part would never end the message: it can only be an attack on our time.
+        // Empty parts never reach the size limit, so they could continue forever.
         if bytes.len() + part.len() > self.bytes_max || (more && part.is_empty()) {
             return Err(BadParts);
         }
@@ -126,21 +145,24 @@ impl Reassembler {
 mod tests {
     use super::*;
     use crate::frame::{FrameDecoder, Gate};
-    use crate::testing::Rng;
+    use crate::testing::{Fuzz, SeededRng};
     use shoal_types::buffer::BufferPool;
 
-    fn through(out: &Outgoing, joiner: &mut Reassembler) -> Vec<Result<Option<Bytes>, BadParts>> {
+    fn reassemble(
+        out: &Outgoing,
+        reassembler: &mut Reassembler,
+    ) -> Vec<Result<Option<Bytes>, BadParts>> {
         let bytes = out.to_vec();
         let mut decoder = FrameDecoder::new(Gate::RAFT, BufferPool::new(0));
         let (mut input, mut results) = (&bytes[..], Vec::new());
-        while let Some(frame) = decoder.next(&mut input).expect("right") {
-            results.push(joiner.push(&frame.header, frame.meta));
+        while let Some(frame) = decoder.next(&mut input).expect("valid") {
+            results.push(reassembler.push(&frame.header, frame.meta));
         }
         results
     }
 
     #[test]
-    fn goaway_reasons_come_back_and_others_are_refused() {
+    fn goaway_reasons_round_trip_and_unknown_ones_are_rejected() {
         for number in 0..=255u8 {
             match GoawayReason::decode(&[number]) {
                 Ok(reason) => assert_eq!(reason as u8, number),
@@ -152,30 +174,30 @@ mod tests {
     }
 
     #[test]
-    fn long_messages_are_cut_and_joined() {
+    fn long_messages_are_split_and_reassembled() {
         let max = SERVICE_BYTES_MAX as usize;
         for length in [0, 1, max, max + 1, 3 * max, 3 * max + 17] {
-            let message = Rng::new(length as u64).bytes(length);
+            let message = SeededRng::new(length as u64).bytes(length);
             let mut out = Outgoing::new();
             opaque(&mut out, Kind::Raft, 7, true, &message).expect("fits");
-            let results = through(&out, &mut Reassembler::new(4 << 20));
+            let results = reassemble(&out, &mut Reassembler::new(4 << 20));
             assert_eq!(results.len(), length.div_ceil(max).max(1));
             assert_eq!(results.last(), Some(&Ok(Some(Bytes::from(message)))));
         }
     }
 
     #[test]
-    fn parts_that_are_too_long_or_mixed_are_refused() {
+    fn oversized_or_interleaved_parts_are_rejected() {
         let mut out = Outgoing::new();
         opaque(&mut out, Kind::Raft, 1, false, &vec![1; 3 << 20]).expect("fits");
-        let results = through(&out, &mut Reassembler::new(2 << 20));
+        let results = reassemble(&out, &mut Reassembler::new(2 << 20));
         assert!(results.contains(&Err(BadParts)));
-        assert_eq!(through(&out, &mut Reassembler::new(100))[0], Err(BadParts));
+        assert_eq!(reassemble(&out, &mut Reassembler::new(100))[0], Err(BadParts));
 
         let more = |id| Header { flags: flags::MORE, ..Header::new(Kind::Raft, id) };
-        let mut joiner = Reassembler::new(100);
-        assert_eq!(joiner.push(&more(1), b"a"), Ok(None));
-        assert_eq!(joiner.push(&more(2), b"b"), Err(BadParts));
+        let mut reassembler = Reassembler::new(100);
+        assert_eq!(reassembler.push(&more(1), b"a"), Ok(None));
+        assert_eq!(reassembler.push(&more(2), b"b"), Err(BadParts));
         assert_eq!(Reassembler::new(100).push(&more(1), b""), Err(BadParts));
     }
 
@@ -189,7 +211,7 @@ mod tests {
         let mut decoder = FrameDecoder::new(Gate::META, BufferPool::new(0));
         let mut input = &bytes[..];
         for kind in [Kind::Ping, Kind::Pong, Kind::Goaway] {
-            let frame = decoder.next(&mut input).expect("right").expect("whole");
+            let frame = decoder.next(&mut input).expect("valid").expect("complete");
             assert_eq!(frame.header.kind, kind);
         }
     }

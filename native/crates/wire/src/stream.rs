@@ -1,7 +1,8 @@
-//! A TLS session without a socket: bytes in, bytes out, and who is on the other side.
+//! A mutually authenticated TLS stream without a socket. `Link` owns one per connection.
 //!
-//! Received bytes go into `space`, then `advance` decrypts them and hands plaintext on; frames go
-//! through `seal` into a `SendBuf`. Nothing is handed on before the other side was checked.
+//! The caller receives into [`TlsStream::space`] and calls [`TlsStream::advance`] to decrypt.
+//! [`TlsStream::seal`] encrypts frames into a [`SendBuf`]. No plaintext is delivered before the
+//! remote side has been authorized.
 
 mod endpoint;
 mod incoming;
@@ -24,61 +25,85 @@ use crate::frame::Outgoing;
 use crate::identity::{PublicKey, certificate};
 use crate::trust::{ALPN_JOIN, ALPN_PEER, Dial, MemberKeys, PeerClass};
 
-/// Most bytes of plaintext in one TLS record.
+/// The maximum amount of plaintext in one TLS record, in bytes.
 const RECORD_BYTES_MAX: usize = 16 << 10;
 
+/// The phase of a TLS stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
+    /// The handshake is in progress.
     Handshaking,
-    /// The other side is known; frames go both ways.
+    /// The remote side is authorized, and frames can be sent and received.
     Open,
-    /// The other side said that it sends no more.
+    /// The remote side has sent `close_notify`. Sending is still possible.
     PeerClosed,
-    /// Closed in both directions, or failed: send what is in the buffer, then drop the socket.
+    /// The stream is closed or has failed. The owner sends the remaining output and closes the
+    /// socket.
     Closed,
 }
 
-/// Why a session ended. What the other side may know is already in the `SendBuf` as an alert.
-#[derive(Clone, Debug, PartialEq)]
+/// The reason why a stream failed. Any alert for the remote side is already in the [`SendBuf`].
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum StreamError {
+    /// rustls reported an error.
+    #[error("{}", describe_tls_error(.0))]
     Tls(rustls::Error),
-    /// More handshake bytes than any right one has.
+    /// The handshake exceeded [`StreamLimits::handshake_bytes_max`].
+    #[error("the handshake exceeds {max} bytes")]
     HandshakeTooLong {
+        /// The limit in bytes.
         max: usize,
     },
-    /// The key is not a member's, and it did not come to join.
+    /// The key does not belong to a member, and the connection is not a permitted join.
+    #[error("{0} is not a member")]
     NonMember(PublicKey),
-    /// The other side does not say that it speaks our protocol.
+    /// The remote side did not negotiate the expected ALPN protocol or certificate.
+    #[error("the remote side does not use Shoal's protocol")]
     Protocol,
-    /// The plaintext was refused by whoever got it, who knows why.
+    /// The plaintext sink returned [`Refused`]. The sink records the reason.
+    #[error("the received data was rejected")]
     Refused,
-    /// Frames were to be sent before the handshake ended, or after the close.
+    /// The caller tried to send before the handshake completed or after the close.
+    #[error("the TLS stream is not open")]
     NotOpen,
 }
 
+fn describe_tls_error(error: &rustls::Error) -> String {
+    match error {
+        // This crate's verifiers report a rejected key with this error.
+        rustls::Error::InvalidCertificate(
+            rustls::CertificateError::ApplicationVerificationFailure,
+        ) => "its key does not belong to a member".to_owned(),
+        error => error.to_string(),
+    }
+}
+
 impl StreamError {
-    /// The other side looked at our key, and wants nothing of us.
+    /// Returns whether the remote side rejected this peer's key with an `access_denied` alert.
     pub fn is_denial(&self) -> bool {
         let denied = rustls::Error::AlertReceived(rustls::AlertDescription::AccessDenied);
         *self == Self::Tls(denied)
     }
 }
 
-/// The other side, as of the end of the handshake.
+/// The remote side, as authenticated at the end of the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peer {
+    /// The key that it proved to own.
     pub key: PublicKey,
+    /// The key's membership status at that time.
     pub class: PeerClass,
 }
 
-/// A sink's word that plaintext must not go on.
+/// The error with which a plaintext sink ends the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused;
 
+/// One side of a TLS connection. An [`Endpoint`] creates it.
 pub struct TlsStream {
     tls: Tls,
     keys: Arc<MemberKeys>,
-    /// Set on the dialling side.
+    /// The dial target; `None` on the accepting side.
     dial: Option<Dial>,
     limits: StreamLimits,
     deadline_ns: u64,
@@ -86,52 +111,61 @@ pub struct TlsStream {
     handshake_bytes: usize,
     status: Status,
     peer: Option<Peer>,
-    /// Small parts are gathered here, so that a frame does not cost a record for each of them.
+    /// Coalesces small slices, so that they share a TLS record.
     staging: Vec<u8>,
 }
 
-/// What one call into the TLS library came to.
+/// The outcome of one call into rustls.
 enum Step {
     Again,
     Blocked,
-    /// Plaintext waits, but the other side was not checked yet.
+    /// Plaintext is available, but the remote side has not been authorized yet.
     CheckPeer,
     PeerClosed,
     Closed,
 }
 
 impl TlsStream {
+    /// Returns the stream's phase.
     pub fn status(&self) -> Status {
         self.status
     }
 
+    /// Returns the remote side, once the handshake has completed.
     pub fn peer(&self) -> Option<Peer> {
         self.peer
     }
 
+    /// Returns the time by which the handshake must complete, on the clock passed to the
+    /// [`Endpoint`].
     pub fn deadline_ns(&self) -> u64 {
         self.deadline_ns
     }
 
-    /// Whether the set of members has changed against the other side since the handshake.
+    /// Returns whether the remote side was a member at the handshake and no longer is that member.
     pub fn is_revoked(&self) -> bool {
         self.peer.is_some_and(|Peer { key, class }| {
             matches!(class, PeerClass::Member(_)) && self.keys.class_of(key) != class
         })
     }
 
-    /// Whether the handshake did not end in time.
+    /// Returns whether the handshake has missed its deadline.
     pub fn is_timed_out(&self, now_ns: u64) -> bool {
         self.status == Status::Handshaking && now_ns >= self.deadline_ns
     }
 
-    /// Where to receive into. Never empty. The memory stays in place until `received`, also while
-    /// frames are sealed, so that a receive may be in flight meanwhile.
+    /// Returns the buffer to receive into, which is never empty.
+    ///
+    /// The memory stays in place until [`TlsStream::received`], even while frames are sealed, so an
+    /// asynchronous receive may be in flight meanwhile.
     pub fn space(&mut self) -> &mut [u8] {
         self.incoming.space()
     }
 
-    /// `count` bytes were received into `space`.
+    /// Records that `count` bytes were written to the start of [`TlsStream::space`].
+    ///
+    /// # Panics
+    /// If `count` exceeds the length of that buffer.
     pub fn received(&mut self, count: usize) {
         self.incoming.received(count);
         if self.status == Status::Handshaking {
@@ -139,8 +173,8 @@ impl TlsStream {
         }
     }
 
-    /// Copies received bytes in, as many as there is room for, for callers that do not receive in
-    /// place. Returns how many it took.
+    /// Copies as many of `bytes` as fit into the receive buffer, and returns their number. It
+    /// serves callers that do not receive in place.
     pub fn feed(&mut self, bytes: &[u8]) -> usize {
         let space = self.space();
         let count = bytes.len().min(space.len());
@@ -149,9 +183,12 @@ impl TlsStream {
         count
     }
 
-    /// Works off what was received: `sink` gets the plaintext and whose it is, `out` what is to be sent for the
-    /// handshake. Also starts a dialled session. After an error, what is in `out` is still to be
-    /// sent: it tells the other side.
+    /// Processes the received bytes. `sink` gets the plaintext and its sender, and handshake
+    /// messages are appended to `out`. The first call on the dialing side starts the handshake.
+    ///
+    /// # Errors
+    /// [`StreamError`] closes the stream. The caller must still send `out`, which notifies the
+    /// remote side.
     pub fn advance(
         &mut self,
         out: &mut SendBuf,
@@ -173,7 +210,12 @@ impl TlsStream {
         }
     }
 
-    /// Encrypts frames. Small parts share records; block data of whole records is read in place.
+    /// Encrypts frames into `out`. Small slices share records, and block data that fills whole
+    /// records is read without an intermediate copy.
+    ///
+    /// # Errors
+    /// [`StreamError::NotOpen`] before the handshake or after the close; [`StreamError::Tls`] if
+    /// encryption fails.
     pub fn seal(&mut self, frames: &Outgoing, out: &mut SendBuf) -> Result<(), StreamError> {
         if !matches!(self.status, Status::Open | Status::PeerClosed) {
             return Err(StreamError::NotOpen);
@@ -189,8 +231,11 @@ impl TlsStream {
         result.map_err(StreamError::Tls)
     }
 
-    /// Takes new keys for both directions, under traffic. Needed by no limit (the TLS library keeps
-    /// those of AES-GCM by itself), but a long-lived connection may want it.
+    /// Starts a TLS key update for both directions without interrupting traffic. This is optional,
+    /// because rustls updates the keys itself before the AES-GCM usage limit.
+    ///
+    /// # Errors
+    /// [`StreamError::NotOpen`] unless the stream is open; [`StreamError::Tls`] if rustls fails.
     pub fn refresh_keys(&mut self, out: &mut SendBuf) -> Result<(), StreamError> {
         if self.status != Status::Open {
             return Err(StreamError::NotOpen);
@@ -198,7 +243,8 @@ impl TlsStream {
         self.tls.refresh_keys(&mut self.incoming, out).map_err(StreamError::Tls)
     }
 
-    /// Says that nothing more comes, and ends the session: send what is in `out`, then drop it.
+    /// Closes the stream, with a `close_notify` if it was open. The caller sends `out` and then
+    /// closes the socket.
     pub fn close(&mut self, out: &mut SendBuf) {
         if matches!(self.status, Status::Open | Status::PeerClosed) {
             self.tls.close(&mut self.incoming, out);
@@ -221,7 +267,7 @@ impl TlsStream {
                     self.finish_handshake()?;
                 }
             }
-            // Set by `finish_handshake` alone.
+            // Only `finish_handshake` sets the peer.
             let peer = self.peer.as_ref();
             let bytes = self.incoming.filled_mut();
             let (discard, step) = match &mut self.tls {
@@ -244,8 +290,8 @@ impl TlsStream {
         }
     }
 
-    /// WHO IS ON THE OTHER SIDE IS SETTLED HERE, before the first byte of plaintext is handed on.
-    /// The set of members is asked once more: it may have changed during the handshake.
+    /// Authorizes the remote side before any plaintext is delivered. The key is looked up again,
+    /// because the membership may have changed during the handshake.
     fn finish_handshake(&mut self) -> Result<(), StreamError> {
         let key = self.tls.peer_certificate().and_then(certificate::public_key);
         let key = key.ok_or(StreamError::Protocol)?;
@@ -255,23 +301,23 @@ impl TlsStream {
             _ => return Err(StreamError::Protocol),
         };
         let class = match (self.dial, joins) {
-            // The dialling joiner knows no members: whoever answers must show its credential.
+            // A joining peer knows no members. It checks the remote side's credential later.
             (Some(Dial::Join), true) => PeerClass::NonMember(key),
             (Some(Dial::Member(expected)), false) if expected == key => self.keys.class_of(key),
             (Some(_), _) => return Err(StreamError::Protocol),
             (None, _) => match self.keys.class_of(key) {
-                // It comes with a token, as anybody may.
+                // A removed peer may join with a token, like any other non-member.
                 PeerClass::Removed(_) if joins => PeerClass::NonMember(key),
                 class => class,
             },
         };
-        let is_welcome = match class {
-            // Also to join: it may never have learned that it was admitted.
+        let is_authorized = match class {
+            // A member may also ask to join, because its welcome may have been lost.
             PeerClass::Member(_) => true,
             PeerClass::Removed(_) => self.dial.is_none(),
             PeerClass::NonMember(_) => joins && (self.dial.is_some() || self.keys.joins_open()),
         };
-        if !is_welcome {
+        if !is_authorized {
             return Err(StreamError::NonMember(key));
         }
         self.peer = Some(Peer { key, class });
@@ -280,7 +326,7 @@ impl TlsStream {
     }
 }
 
-/// Gathers small parts, and encrypts whole records of large ones in place.
+/// Encrypts the whole records of a large slice directly, and coalesces the rest in `staging`.
 fn seal_part(
     mut part: &[u8],
     staging: &mut Vec<u8>,
@@ -314,7 +360,7 @@ fn flush(
     result
 }
 
-/// Acts on one state of the TLS library; returns how many received bytes are used up.
+/// Handles one rustls state. Returns the number of received bytes to discard, and the next step.
 fn handle<D>(
     status: UnbufferedStatus<'_, '_, D>,
     peer: Option<&Peer>,
@@ -351,7 +397,7 @@ fn handle<D>(
         }
         Ok(ConnectionState::PeerClosed) => Ok(Step::PeerClosed),
         Ok(ConnectionState::Closed) => Ok(Step::Closed),
-        // Early data, and states of later versions of the library: never asked for.
+        // Early data is never enabled, and later rustls versions may add other states.
         Ok(_) => Err(StreamError::Protocol),
     };
     (discard, step)
@@ -362,22 +408,3 @@ impl fmt::Debug for TlsStream {
         write!(f, "TlsStream({:?}, {:?})", self.status, self.peer)
     }
 }
-
-impl fmt::Display for StreamError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            // What our own verifiers say of a key.
-            Self::Tls(rustls::Error::InvalidCertificate(
-                rustls::CertificateError::ApplicationVerificationFailure,
-            )) => write!(f, "its key is not that of a member"),
-            Self::Tls(error) => error.fmt(f),
-            Self::HandshakeTooLong { max } => write!(f, "a handshake of more than {max} bytes"),
-            Self::NonMember(key) => write!(f, "{key} is not a member"),
-            Self::Protocol => write!(f, "the other side does not speak Shoal's protocol"),
-            Self::Refused => write!(f, "what the stream carried was refused"),
-            Self::NotOpen => write!(f, "the stream is not open"),
-        }
-    }
-}
-
-impl std::error::Error for StreamError {}

@@ -1,4 +1,5 @@
-//! Who may talk to us: the members' keys, and the TLS verifiers that ask for nothing else.
+//! Decides which keys may connect. It holds the set of member keys, which the runtime updates from
+//! the topology map, and the TLS configuration and verifiers that enforce it.
 
 mod config;
 mod member_keys;

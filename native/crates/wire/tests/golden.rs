@@ -1,5 +1,5 @@
-//! The bytes of every format, kept in `test/golden/wire-*`. A change here is a change of what
-//! other versions read: it needs a new version number, not new golden files. To add a format:
+//! Compares the encoding of every wire format with `test/golden/wire-*`. Other versions read these
+//! bytes, so a change needs a new version number rather than new golden files. To add a format, run
 //! `SHOAL_GOLDEN=write cargo test -p shoal-wire --test golden`.
 
 use std::fmt::Write;
@@ -23,12 +23,12 @@ fn path(name: &str) -> PathBuf {
 fn check(name: &str, lines: &[(&str, String)]) {
     let mut text = String::new();
     for (label, value) in lines {
-        writeln!(text, "{label} {value}").expect("a string takes all");
+        writeln!(text, "{label} {value}").expect("writing to a string");
     }
     if std::env::var("SHOAL_GOLDEN").as_deref() == Ok("write") {
-        std::fs::write(path(name), &text).expect("the golden directory is there");
+        std::fs::write(path(name), &text).expect("the golden directory exists");
     }
-    let golden = std::fs::read_to_string(path(name)).expect("the golden file is there");
+    let golden = std::fs::read_to_string(path(name)).expect("the golden file exists");
     for (golden, now) in golden.lines().zip(text.lines()) {
         assert_eq!(golden, now, "{name}: a format has changed");
     }
@@ -37,13 +37,14 @@ fn check(name: &str, lines: &[(&str, String)]) {
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a string takes all");
+        write!(text, "{byte:02x}").expect("writing to a string");
         text
     })
 }
 
-/// Headers and meta of what `push` appends; block data is left out: it travels as it is.
-fn head(push: impl FnOnce(&mut Outgoing)) -> String {
+/// Returns the header and meta section that `push` appends, as hex. Block data is sent unchanged
+/// and is omitted.
+fn header_and_meta(push: impl FnOnce(&mut Outgoing)) -> String {
     let mut out = Outgoing::new();
     push(&mut out);
     hex(out.parts().next().expect("a frame has a header"))
@@ -198,18 +199,20 @@ fn frames() {
     let disk = DiskId(0x0d15_c0de);
     let mut lines = Vec::new();
     for (name, request) in requests() {
-        let frame = head(|out| encode_request(out, 0x0102, disk, &request).expect("fits"));
+        let frame =
+            header_and_meta(|out| encode_request(out, 0x0102, disk, &request).expect("fits"));
         lines.push((format!("request-{name}"), frame));
     }
     for (name, reply) in replies() {
-        let frame = head(|out| encode_reply(out, 0x0102, disk, &reply).expect("fits"));
+        let frame = header_and_meta(|out| encode_reply(out, 0x0102, disk, &reply).expect("fits"));
         lines.push((format!("reply-{name}"), frame));
     }
-    let raft = head(|out| out.push(Header::new(Kind::Raft, 3), b"opaque").expect("fits"));
+    let raft =
+        header_and_meta(|out| out.push(Header::new(Kind::Raft, 3), b"opaque").expect("fits"));
     lines.push(("raft".into(), raft));
-    lines.push(("ping".into(), head(|out| service::ping(out, 4))));
-    lines.push(("pong".into(), head(|out| service::pong(out, 4))));
-    let goaway = head(|out| service::goaway(out, GoawayReason::Removed));
+    lines.push(("ping".into(), header_and_meta(|out| service::ping(out, 4))));
+    lines.push(("pong".into(), header_and_meta(|out| service::pong(out, 4))));
+    let goaway = header_and_meta(|out| service::goaway(out, GoawayReason::Removed));
     lines.push(("goaway-removed".into(), goaway));
     let lines: Vec<_> = lines.iter().map(|(name, hex)| (name.as_str(), hex.clone())).collect();
     check("wire-frames.txt", &lines);

@@ -1,4 +1,5 @@
-//! Fields that several messages share.
+//! Encoders and decoders for the fields that several replication messages share. The request and
+//! reply codecs call them.
 
 use shoal_types::message::{CopyEntry, Encoding, EntryInfo, EntryKind};
 use shoal_types::{
@@ -14,25 +15,25 @@ pub const PG_BYTES: usize = 8;
 pub const VERSION_BYTES: usize = 12;
 pub const ENTRY_BYTES: usize = 16 + VERSION_BYTES + 4 + 1;
 pub const COPY_ENTRY_BYTES: usize = 32;
-/// Room for the fixed fields beside a list.
+/// Bytes set aside for the fixed fields of a reply that carries a list.
 const FIXED_BYTES: usize = 64;
 
-/// Most entries of one `Reply::Installed`; a member pages what is longer.
+/// The maximum number of entries in one `Reply::Installed`. A member paginates longer lists.
 pub const INSTALLED_ENTRIES_MAX: usize =
     (REPLY_META_BYTES_MAX as usize - FIXED_BYTES) / ENTRY_BYTES;
-/// Most entries of one `Reply::CopyList`.
+/// The maximum number of entries in one `Reply::CopyList`.
 pub const COPY_ENTRIES_MAX: usize =
     (REPLY_META_BYTES_MAX as usize - FIXED_BYTES) / COPY_ENTRY_BYTES;
 
 pub const ABSENT: u8 = 0;
 pub const ZERO: u8 = 1;
 pub const DATA: u8 = 2;
-/// Of a body alone: zeros that leave no trace where nothing was.
+/// Only in a write: zeroes the blocks, but creates no entry for a block that is absent.
 pub const CLEAR: u8 = 3;
-/// Content that nobody in reach can read; no bytes of it follow, but its checksum.
+/// A lost block, which no reachable replica can read. Only its checksum follows.
 pub const LOST: u8 = 4;
 
-/// Fields of the replication messages, as they are written.
+/// Appends the shared fields of replication messages.
 pub trait PutFields: Put {
     fn put_pg(&mut self, pg: PgId) {
         self.put_u32(pg.policy.0);
@@ -57,7 +58,8 @@ pub trait PutFields: Put {
         }
     }
 
-    /// Same size with and without a cursor, so that a page's size does not depend on it.
+    /// Appends a pagination cursor. `None` takes the same space, so a page's size does not depend
+    /// on it.
     fn put_cursor(&mut self, after: Option<(LayerId, u64)>) {
         let (layer, block) = after.unwrap_or_default();
         self.put_u8(after.is_some().into());
@@ -161,7 +163,8 @@ impl Reader<'_> {
         }
     }
 
-    /// A run of blocks that a message may name: at least one, at most `max`, without overflow.
+    /// Reads a block range as `(first block, count)`. The count must be in `1..=max`, and the end
+    /// must not overflow.
     pub fn run(&mut self, max: u32) -> Result<(u64, u32), Malformed> {
         let (block, blocks) = (self.u64()?, self.u32()?);
         if blocks == 0 || blocks > max {
@@ -173,7 +176,7 @@ impl Reader<'_> {
         Ok((block, blocks))
     }
 
-    /// Anything else is reserved, and refused.
+    /// Reads an encoding and rejects all but [`Encoding::PLAIN`]; the others are reserved.
     pub fn plain_encoding(&mut self) -> Result<Encoding, CodecError> {
         let encoding = Encoding { codec: self.u8()?, cipher: self.u8()?, stored_len: self.u16()? };
         if encoding == Encoding::PLAIN { Ok(encoding) } else { Err(CodecError::Encoding) }

@@ -1,4 +1,5 @@
-//! `shoal_types::Reply` <-> meta bytes: one byte that says which, then its fields in order.
+//! Converts between [`Reply`] and a frame's meta section and payload. The meta section holds one
+//! byte for the message type, followed by the fields in order.
 
 use bytes::Bytes;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
@@ -10,7 +11,7 @@ use super::{Blocks, CodecError};
 use crate::cursor::{Malformed, Put, Reader};
 use crate::frame::Kind;
 
-/// Numbers are part of the wire format and never reused.
+/// Message types. The numbers are part of the wire format and are never reused.
 mod number {
     pub const WRITTEN: u8 = 1;
     pub const BLOCKS: u8 = 2;
@@ -31,7 +32,7 @@ mod refusal {
     pub const STALE_HEAD: u8 = 1;
     pub const STALE_PG: u8 = 2;
     pub const NOT_INSTALLED: u8 = 3;
-    pub const NO_SESSION: u8 = 4;
+    pub const NO_RESYNC: u8 = 4;
     pub const UNFIT: u8 = 5;
     pub const NOT_MEMBER: u8 = 6;
     pub const DELETED: u8 = 7;
@@ -41,11 +42,11 @@ mod refusal {
     pub const NOT_FOUND: u8 = 11;
 }
 
-/// The block data that goes with a reply, in the order in which meta names the blocks.
+/// Passes a reply's block data to `push`, in the order that the meta section lists the blocks.
 pub fn payload(reply: &Reply, mut push: impl FnMut(&Bytes)) {
     let mut state = |state: &BlockState| {
         if let BlockState::Data { data, .. } = state {
-            assert_eq!(data.len(), shoal_types::BLOCK_BYTES, "a block's data is one block long");
+            assert_eq!(data.len(), shoal_types::BLOCK_BYTES, "block data must be one block long");
             push(data);
         }
     };
@@ -140,17 +141,17 @@ fn encode_lists(out: &mut Vec<u8>, reply: &Reply) {
                 out.put_state(&block.state);
             }
         }
-        _ => unreachable!("only lists come here"),
+        _ => unreachable!("not a reply with a list"),
     }
 }
 
-/// One shape for all: a byte that says which, and an epoch (zero where there is none).
+/// Encodes a refusal as a reason byte and an epoch, which is 0 if the reason has none.
 fn encode_refusal(out: &mut Vec<u8>, refusal: &Refusal) {
     let (number, epoch) = match refusal {
         Refusal::StaleHead { installed } => (refusal::STALE_HEAD, installed.0),
         Refusal::StalePg { seen } => (refusal::STALE_PG, seen.0),
         Refusal::NotInstalled { installed } => (refusal::NOT_INSTALLED, installed.0),
-        Refusal::NoResync => (refusal::NO_SESSION, 0),
+        Refusal::NoResync => (refusal::NO_RESYNC, 0),
         Refusal::Unfit => (refusal::UNFIT, 0),
         Refusal::NotMember => (refusal::NOT_MEMBER, 0),
         Refusal::Deleted => (refusal::DELETED, 0),
@@ -250,7 +251,7 @@ fn decode_refusal(r: &mut Reader<'_>) -> Result<Refusal, CodecError> {
         refusal::STALE_HEAD => return Ok(Refusal::StaleHead { installed: HeadEpoch(epoch) }),
         refusal::STALE_PG => return Ok(Refusal::StalePg { seen: PgEpoch(epoch) }),
         refusal::NOT_INSTALLED => return Ok(Refusal::NotInstalled { installed: HeadEpoch(epoch) }),
-        refusal::NO_SESSION => Refusal::NoResync,
+        refusal::NO_RESYNC => Refusal::NoResync,
         refusal::UNFIT => Refusal::Unfit,
         refusal::NOT_MEMBER => Refusal::NotMember,
         refusal::DELETED => Refusal::Deleted,

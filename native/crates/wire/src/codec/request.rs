@@ -1,4 +1,5 @@
-//! `shoal_types::Request` <-> meta bytes: one byte that says which, then its fields in order.
+//! Converts between [`Request`] and a frame's meta section and payload. The meta section holds one
+//! byte for the message type, followed by the fields in order.
 
 use bytes::Bytes;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
@@ -10,7 +11,7 @@ use super::{Blocks, CodecError};
 use crate::cursor::{Malformed, Put, Reader};
 use crate::frame::Kind;
 
-/// Numbers are part of the wire format and never reused.
+/// Message types. The numbers are part of the wire format and are never reused.
 mod number {
     pub const WRITE: u8 = 1;
     pub const READ: u8 = 2;
@@ -31,7 +32,7 @@ const PG_EPOCH_BYTES: usize = PG_BYTES + 4;
 const WATERMARK_BYTES: usize = PG_EPOCH_BYTES + VERSION_BYTES;
 const VOLUME_VERSION_BYTES: usize = 8 + VERSION_BYTES;
 
-/// The block data that goes with a request.
+/// Returns the block data of a request, if it has any.
 pub fn payload(request: &Request) -> Option<&Bytes> {
     match request {
         Request::Write(WriteRequest { body: Body::Data { data, .. }, .. }) => Some(data),
@@ -78,7 +79,7 @@ pub fn encode(out: &mut Vec<u8>, request: &Request) {
             out.put_u32(head_epoch.0);
             out.put_entry(entry);
         }
-        Request::Confirm { .. } | Request::Settle { .. } => encode_rounds(out, request),
+        Request::Confirm { .. } | Request::Settle { .. } => encode_confirm_or_settle(out, request),
         Request::OpenLayer { volume, layer, head_epoch } => {
             out.put_u8(number::OPEN_LAYER);
             out.put_u64(volume.0);
@@ -119,7 +120,7 @@ fn encode_write(out: &mut Vec<u8>, write: &WriteRequest) {
     }
 }
 
-fn encode_rounds(out: &mut Vec<u8>, request: &Request) {
+fn encode_confirm_or_settle(out: &mut Vec<u8>, request: &Request) {
     match request {
         Request::Confirm { volume, head_epoch, pgs } => {
             out.put_u8(number::CONFIRM);
@@ -142,7 +143,7 @@ fn encode_rounds(out: &mut Vec<u8>, request: &Request) {
                 out.put_version(*watermark);
             }
         }
-        _ => unreachable!("only rounds come here"),
+        _ => unreachable!("not a confirm or settle request"),
     }
 }
 
@@ -183,7 +184,7 @@ fn encode_resync(out: &mut Vec<u8>, request: &Request) {
             out.put_u64(*block);
             out.put_u32(*blocks);
         }
-        _ => unreachable!("only resync requests come here"),
+        _ => unreachable!("not a resync request"),
     }
 }
 

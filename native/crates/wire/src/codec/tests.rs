@@ -1,12 +1,14 @@
+//! Round-trip and fuzz tests of the message codec, and the random messages that other tests share.
+
 use bytes::Bytes;
 use shoal_types::message::{CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, WriteRequest};
 use shoal_types::*;
 
 use super::*;
 use crate::frame::{FrameDecoder, Gate, HEADER_BYTES};
-use crate::testing::Rng;
+use crate::testing::{Fuzz, SeededRng};
 
-/// Requests and replies in one stream, which no connection carries.
+/// Allows requests and replies in one stream, which no real connection does.
 pub(crate) const BOTH: Gate = Gate::of(&[Kind::Request, Kind::Reply]);
 
 pub(crate) fn frames_of(out: &Outgoing) -> Vec<(Header, Vec<u8>, Bytes)> {
@@ -14,38 +16,38 @@ pub(crate) fn frames_of(out: &Outgoing) -> Vec<(Header, Vec<u8>, Bytes)> {
     assert_eq!(bytes.len(), out.len());
     let mut decoder = FrameDecoder::new(BOTH, buffer::BufferPool::new(0));
     let (mut input, mut frames) = (&bytes[..], Vec::new());
-    while let Some(frame) = decoder.next(&mut input).expect("own frames are right") {
+    while let Some(frame) = decoder.next(&mut input).expect("valid frames") {
         frames.push((frame.header, frame.meta.to_vec(), frame.payload));
     }
     assert!(!decoder.is_inside_frame());
     frames
 }
 
-fn version(rng: &mut Rng) -> Version {
+fn version(rng: &mut SeededRng) -> Version {
     Version::new(rng.wide() as u32, rng.wide() & Seq::MAX.0)
 }
 
-fn epoch(rng: &mut Rng) -> PgEpoch {
+fn epoch(rng: &mut SeededRng) -> PgEpoch {
     PgEpoch(rng.wide() as u32)
 }
 
-fn pg(rng: &mut Rng) -> PgId {
+fn pg(rng: &mut SeededRng) -> PgId {
     PgId::new(rng.wide() as u32, rng.wide() as u32)
 }
 
-fn role(rng: &mut Rng) -> Role {
-    if rng.flip() { Role::InSync } else { Role::Joining { join_at: epoch(rng) } }
+fn role(rng: &mut SeededRng) -> Role {
+    if rng.one_in(2) { Role::InSync } else { Role::Joining { join_at: epoch(rng) } }
 }
 
-fn cursor(rng: &mut Rng) -> Option<(LayerId, u64)> {
-    rng.flip().then(|| (LayerId(rng.wide()), rng.wide()))
+fn cursor(rng: &mut SeededRng) -> Option<(LayerId, u64)> {
+    rng.one_in(2).then(|| (LayerId(rng.wide()), rng.wide()))
 }
 
-fn list<T>(rng: &mut Rng, mut entry: impl FnMut(&mut Rng) -> T) -> Vec<T> {
+fn list<T>(rng: &mut SeededRng, mut entry: impl FnMut(&mut SeededRng) -> T) -> Vec<T> {
     (0..rng.below(5)).map(|_| entry(rng)).collect()
 }
 
-fn entry(rng: &mut Rng) -> EntryInfo {
+fn entry(rng: &mut SeededRng) -> EntryInfo {
     let kinds = [EntryKind::Data, EntryKind::Zero, EntryKind::Absent];
     EntryInfo {
         layer: LayerId(rng.wide()),
@@ -56,30 +58,30 @@ fn entry(rng: &mut Rng) -> EntryInfo {
     }
 }
 
-fn state(rng: &mut Rng) -> BlockState {
+fn state(rng: &mut SeededRng) -> BlockState {
     match rng.below(4) {
         0 => BlockState::Absent,
         1 => BlockState::Zero,
-        2 => BlockState::Lost { crc: rng.next() as u32 },
+        2 => BlockState::Lost { crc: rng.next_u64() as u32 },
         _ => {
             let data = Bytes::from(rng.bytes(BLOCK_BYTES));
-            BlockState::Data { data, crc: rng.next() as u32 }
+            BlockState::Data { data, crc: rng.next_u64() as u32 }
         }
     }
 }
 
-fn write(rng: &mut Rng) -> WriteRequest {
-    let body = if rng.flip() {
+fn write(rng: &mut SeededRng) -> WriteRequest {
+    let body = if rng.one_in(2) {
         let blocks = rng.below(1 << 31) as u32 + 1;
         match rng.below(3) {
             0 => Body::Zero { blocks },
             1 => Body::Clear { blocks },
-            _ => Body::Lost { crc: rng.next() as u32 },
+            _ => Body::Lost { crc: rng.next_u64() as u32 },
         }
     } else {
         let blocks = 1 + rng.below(4) as usize;
         let data = Bytes::from(rng.bytes(blocks * BLOCK_BYTES));
-        let crcs = (0..blocks).map(|_| rng.next() as u32).collect();
+        let crcs = (0..blocks).map(|_| rng.next_u64() as u32).collect();
         Body::Data { data, crcs, encoding: Encoding::PLAIN }
     };
     WriteRequest {
@@ -97,8 +99,8 @@ fn write(rng: &mut Rng) -> WriteRequest {
 
 pub(crate) const REQUESTS: u64 = 13;
 
-/// Request number `which` of `REQUESTS`, with random fields.
-pub(crate) fn request(which: u64, rng: &mut Rng) -> Request {
+/// Returns a request of type `which` (below `REQUESTS`) with random fields.
+pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
     let (volume, layer) = (VolumeId(rng.wide()), LayerId(rng.wide()));
     let (block, blocks) = (rng.wide() >> 1, 1 + rng.below(256) as u32);
     let (head_epoch, pg_epoch) = (HeadEpoch(rng.wide() as u32), epoch(rng));
@@ -123,7 +125,7 @@ pub(crate) fn request(which: u64, rng: &mut Rng) -> Request {
             pg,
             join_at,
             joiner: DiskId(rng.wide()),
-            after: rng.flip().then(|| VolumeId(rng.wide())),
+            after: rng.one_in(2).then(|| VolumeId(rng.wide())),
         },
         7 => Request::CopyList { pg, join_at, since: epoch(rng), after: cursor(rng) },
         8 => Request::CopyRead { pg, join_at, layer, block, blocks },
@@ -140,17 +142,17 @@ pub(crate) fn request(which: u64, rng: &mut Rng) -> Request {
     }
 }
 
-fn copy_entry(rng: &mut Rng) -> CopyEntry {
+fn copy_entry(rng: &mut SeededRng) -> CopyEntry {
     CopyEntry {
         volume: VolumeId(rng.wide()),
         layer: LayerId(rng.wide()),
         block: rng.wide(),
-        mask: rng.next() as u32,
+        mask: rng.next_u64() as u32,
         stamp: epoch(rng),
     }
 }
 
-fn refusal(which: u64, rng: &mut Rng) -> Refusal {
+fn refusal(which: u64, rng: &mut SeededRng) -> Refusal {
     let installed = HeadEpoch(rng.wide() as u32);
     match which {
         0 => Refusal::StaleHead { installed },
@@ -169,8 +171,8 @@ fn refusal(which: u64, rng: &mut Rng) -> Refusal {
 
 pub(crate) const REPLIES: u64 = 23;
 
-/// Reply number `which` of `REPLIES`, with random fields.
-pub(crate) fn reply(which: u64, rng: &mut Rng) -> Reply {
+/// Returns a reply of type `which` (below `REPLIES`) with random fields.
+pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
     match which {
         0 => {
             let (version, pg_epoch) = (version(rng), epoch(rng));
@@ -179,20 +181,20 @@ pub(crate) fn reply(which: u64, rng: &mut Rng) -> Reply {
         1 => Reply::Blocks { blocks: list(rng, state) },
         2 => {
             let (watermark, newest) = (version(rng), version(rng));
-            Reply::Installed { entries: list(rng, entry), watermark, newest, more: rng.flip() }
+            Reply::Installed { entries: list(rng, entry), watermark, newest, more: rng.one_in(2) }
         }
         3 => Reply::Entry { state: state(rng) },
         4 => Reply::Confirmed,
         5 => Reply::Settled,
         6 => Reply::JoinOpened {
-            more: rng.flip(),
+            more: rng.one_in(2),
             heads: list(rng, |rng| (VolumeId(rng.wide()), HeadEpoch(rng.wide() as u32))),
             layers: list(rng, |rng| (VolumeId(rng.wide()), LayerId(rng.wide()))),
             marks: list(rng, |rng| (VolumeId(rng.wide()), version(rng), version(rng))),
         },
-        7 => Reply::CopyList { entries: list(rng, copy_entry), more: rng.flip() },
+        7 => Reply::CopyList { entries: list(rng, copy_entry), more: rng.one_in(2) },
         8 => {
-            let block = |rng: &mut Rng| {
+            let block = |rng: &mut SeededRng| {
                 let (version, stamp) = (version(rng), epoch(rng));
                 CopyBlock { version, stamp, state: state(rng) }
             };
@@ -200,14 +202,14 @@ pub(crate) fn reply(which: u64, rng: &mut Rng) -> Reply {
         }
         9 => Reply::LayerOpened,
         10 => Reply::Pong { map_epoch: MapEpoch(rng.wide()) },
-        11 => Reply::Extents { extents: list(rng, Rng::wide), after: cursor(rng) },
+        11 => Reply::Extents { extents: list(rng, SeededRng::wide), after: cursor(rng) },
         _ => Reply::Refused(refusal(which - 12, rng)),
     }
 }
 
 #[test]
-fn every_request_survives_the_wire() {
-    let mut rng = Rng::new(1);
+fn every_request_round_trips() {
+    let mut rng = SeededRng::new(1);
     for round in 0..4000 {
         let message = request(round % REQUESTS, &mut rng);
         let (id, disk) = (rng.wide(), DiskId(rng.wide()));
@@ -221,8 +223,8 @@ fn every_request_survives_the_wire() {
 }
 
 #[test]
-fn every_reply_survives_the_wire_and_keeps_its_alignment() {
-    let mut rng = Rng::new(2);
+fn every_reply_round_trips_with_aligned_blocks() {
+    let mut rng = SeededRng::new(2);
     for round in 0..4000 {
         let message = reply(round % REPLIES, &mut rng);
         let mut out = Outgoing::new();
@@ -230,21 +232,21 @@ fn every_reply_survives_the_wire_and_keeps_its_alignment() {
         let [(header, meta, payload)] = &frames_of(&out)[..] else { panic!("one frame") };
         assert!(header.is_reply());
         let frame = Frame { header: *header, meta, payload: payload.clone() };
-        let decoded = decode_reply(&frame).expect("own messages are right");
+        let decoded = decode_reply(&frame).expect("valid message");
         assert_eq!(decoded, message);
         if let Reply::Blocks { blocks } = decoded {
             for block in blocks {
                 let BlockState::Data { data, .. } = block else { continue };
-                assert!(buffer::is_aligned(&data), "blocks are fit for O_DIRECT");
+                assert!(buffer::is_aligned(&data), "blocks must be aligned for O_DIRECT");
             }
         }
     }
 }
 
 #[test]
-fn mutated_messages_are_refused_or_mean_something_and_never_panic() {
-    let mut rng = Rng::new(3);
-    let (mut refused, mut understood) = (0u32, 0u32);
+fn mutated_messages_are_rejected_or_decode_canonically() {
+    let mut rng = SeededRng::new(3);
+    let (mut refused, mut decoded) = (0u32, 0u32);
     for round in 0..100_000u64 {
         let mut out = Outgoing::new();
         let is_request = round % 2 == 0;
@@ -264,7 +266,7 @@ fn mutated_messages_are_refused_or_mean_something_and_never_panic() {
             payload.truncate(rng.below(payload.len() as u64 + 1) as usize);
         }
         let payload = Bytes::from(payload);
-        // What is understood must be exactly what was sent: one message, one encoding.
+        // Each message has exactly one encoding, so re-encoding must reproduce the input.
         let again = if is_request {
             request::decode(&meta, &payload).map(|message| {
                 let mut again = Vec::new();
@@ -281,17 +283,17 @@ fn mutated_messages_are_refused_or_mean_something_and_never_panic() {
         match again {
             Ok(again) => {
                 assert_eq!(again, meta);
-                understood += 1;
+                decoded += 1;
             }
             Err(_) => refused += 1,
         }
     }
-    assert!(refused > 30_000 && understood > 10_000, "{refused} refused, {understood} understood");
+    assert!(refused > 30_000 && decoded > 10_000, "{refused} refused, {decoded} decoded");
 }
 
 #[test]
-fn every_message_cut_short_or_too_long_is_refused() {
-    let mut rng = Rng::new(4);
+fn truncated_and_oversized_messages_are_rejected() {
+    let mut rng = SeededRng::new(4);
     for which in 0..REQUESTS {
         let message = request(which, &mut rng);
         let mut meta = Vec::new();
@@ -304,13 +306,13 @@ fn every_message_cut_short_or_too_long_is_refused() {
         assert_eq!(request::decode(&meta, &payload), Err(Malformed::Trailing.into()));
         meta.pop();
         let longer = Bytes::from([&payload[..], &[0; BLOCK_BYTES]].concat());
-        let error = request::decode(&meta, &longer).expect_err("data that nobody announced");
+        let error = request::decode(&meta, &longer).expect_err("unexpected payload");
         assert!(matches!(error, CodecError::PayloadBytes { .. }));
     }
 }
 
 #[test]
-fn hostile_counts_and_runs_are_refused() {
+fn overflowing_counts_and_ranges_are_rejected() {
     let confirm = [&[5u8][..], &[0; 12], &u32::MAX.to_le_bytes()].concat();
     let settle = [&[6u8][..], &confirm[1..]].concat();
     for meta in [confirm, settle] {
@@ -341,7 +343,7 @@ fn hostile_counts_and_runs_are_refused() {
 
 #[test]
 fn reserved_encodings_are_refused() {
-    let mut rng = Rng::new(5);
+    let mut rng = SeededRng::new(5);
     let body = Body::Data {
         data: Bytes::from(vec![0; BLOCK_BYTES]),
         crcs: vec![1],
@@ -355,9 +357,9 @@ fn reserved_encodings_are_refused() {
 }
 
 #[test]
-fn the_page_limits_fit_and_one_more_does_not() {
-    let mut rng = Rng::new(6);
-    let installed = |count: usize, rng: &mut Rng| Reply::Installed {
+fn full_pages_fit_a_frame_and_larger_ones_do_not() {
+    let mut rng = SeededRng::new(6);
+    let installed = |count: usize, rng: &mut SeededRng| Reply::Installed {
         entries: vec![entry(rng); count],
         watermark: Version::ZERO,
         newest: Version::ZERO,
@@ -369,7 +371,7 @@ fn the_page_limits_fit_and_one_more_does_not() {
     let before = out.len();
     let over = installed(INSTALLED_ENTRIES_MAX + 2, &mut rng);
     encode_reply(&mut out, 2, DiskId(1), &over).expect_err("too long");
-    assert_eq!(out.len(), before, "nothing of a refused frame is left behind");
+    assert_eq!(out.len(), before, "a rejected frame must leave no bytes behind");
     let list =
         Reply::CopyList { entries: vec![copy_entry(&mut rng); COPY_ENTRIES_MAX], more: false };
     encode_reply(&mut out, 3, DiskId(1), &list).expect("fits");

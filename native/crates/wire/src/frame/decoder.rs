@@ -1,4 +1,5 @@
-//! Turns decrypted bytes, cut anywhere, into frames.
+//! The incremental frame decoder. It accepts decrypted bytes in arbitrary fragments and owns the
+//! one incomplete frame of a connection.
 
 use bytes::Bytes;
 use shoal_types::AlignedBuf;
@@ -7,19 +8,24 @@ use shoal_types::checksum::crc32c;
 
 use super::{FrameError, Gate, HEADER_BYTES, Header};
 
-/// Meta memory above this is given back after the frame that needed it, in bytes.
+/// A meta buffer larger than this many bytes is freed when the next frame starts.
 const META_KEPT_BYTES_MAX: usize = 64 << 10;
 
-/// A whole frame. `payload` starts on a `BUFFER_ALIGN` boundary, fit for O_DIRECT.
+/// A complete frame whose header and meta section have passed their checksums.
 #[derive(Debug)]
 pub struct Frame<'a> {
+    /// The decoded header.
     pub header: Header,
+    /// The meta section, borrowed from the decoder.
     pub meta: &'a [u8],
+    /// The block data, aligned to `BUFFER_ALIGN` so that it can be used for `O_DIRECT`.
     pub payload: Bytes,
 }
 
-/// Holds at most one unfinished frame, so its memory is bounded by the limits of `Kind`. After an
-/// error it is dead: a stream that lost its place is never picked up again.
+/// Decodes a byte stream into frames.
+///
+/// It buffers at most one incomplete frame, so the limits of [`Kind`](super::Kind) bound its
+/// memory. The first error is permanent: the decoder never tries to resynchronize.
 #[derive(Debug)]
 pub struct FrameDecoder {
     gate: Gate,
@@ -39,18 +45,22 @@ enum State {
 }
 
 impl FrameDecoder {
+    /// Creates a decoder that accepts the kinds in `gate` and allocates payloads from `pool`.
     pub fn new(gate: Gate, pool: BufferPool) -> Self {
         let (state, header) = (State::Header, [0; HEADER_BYTES]);
         Self { gate, pool, state, header, header_bytes: 0, meta: Vec::new() }
     }
 
-    /// Holds from the next header on.
+    /// Replaces the set of allowed kinds, starting with the next header.
     pub fn set_gate(&mut self, gate: Gate) {
         self.gate = gate;
     }
 
-    /// Takes bytes off the front of `input`. `Some` as soon as a frame is whole; `None` when the
-    /// input is used up. Call again until then.
+    /// Consumes bytes from the front of `input` until a frame is complete. Returns `None` when
+    /// `input` is exhausted; call it repeatedly until then.
+    ///
+    /// # Errors
+    /// [`FrameError`] for the first invalid frame, and [`FrameError::Dead`] from then on.
     pub fn next<'a>(&'a mut self, input: &mut &[u8]) -> Result<Option<Frame<'a>>, FrameError> {
         match self.advance(input) {
             Ok(None) => Ok(None),
@@ -63,7 +73,7 @@ impl FrameDecoder {
         }
     }
 
-    /// Whether a frame has begun and is not whole: a stream that ends now was cut.
+    /// Returns whether a frame is partially received. A stream that ends now was truncated.
     pub fn is_inside_frame(&self) -> bool {
         self.header_bytes > 0 || !matches!(self.state, State::Header)
     }
@@ -102,7 +112,7 @@ impl FrameDecoder {
         }
     }
 
-    /// NOTHING IS ALLOCATED for a frame before its header passed CRC, gate and limits.
+    /// Reads a header. Memory is allocated only after it has passed the CRC, gate and limit checks.
     fn take_header(&mut self, input: &mut &[u8]) -> Result<Option<Header>, FrameError> {
         let bytes = take(input, HEADER_BYTES - self.header_bytes);
         self.header[self.header_bytes..][..bytes.len()].copy_from_slice(bytes);

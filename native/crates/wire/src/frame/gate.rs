@@ -1,29 +1,38 @@
-//! Which kinds of frame a connection may carry now.
+//! The set of frame kinds that a connection currently accepts. `Link` replaces it as the connection
+//! advances, and the decoder enforces it.
 
 use super::{FrameError, Header, Kind};
 
-/// A set of kinds. A connection starts with `HELLO` or `HELLO_REPLY` and is widened once its hello
-/// was accepted; what is not in the set is refused by its header, before anything is allocated.
+/// A set of allowed frame kinds.
+///
+/// A connection starts with [`Gate::HELLO`] or [`Gate::HELLO_REPLY`], and switches to the gate of
+/// its purpose once the hello is accepted. Other kinds are rejected by their header, before any
+/// allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gate {
     kinds: u64,
 }
 
 impl Gate {
-    /// What the accepting side takes first.
+    /// The accepting side, before the hello.
     pub const HELLO: Self = Self::of(&[Kind::Hello]);
-    /// What the dialling side takes first.
+    /// The dialing side, before the reply to its hello.
     pub const HELLO_REPLY: Self = Self::of(&[Kind::HelloReply, Kind::Goaway]);
-    /// A stranger with a token: one kind, taken once.
+    /// The accepting side of a join, which allows one join request.
     pub const JOIN: Self = Self::of(&[Kind::Join, Kind::Goaway]);
+    /// The dialing side of a join, which allows one reply.
     pub const JOIN_REPLY: Self = Self::of(&[Kind::JoinReply, Kind::Goaway]);
-    /// Nothing more is expected.
+    /// Either side of a join, after its one message.
     pub const GOODBYE: Self = Self::of(&[Kind::Goaway]);
-    /// What a store takes from a head or a joining member, and what these take from it.
+    /// A store, which receives requests from a head or a joining member.
     pub const REQUESTS: Self = Self::service(&[Kind::Request]);
+    /// A head or a joining member, which receives replies from a store.
     pub const REPLIES: Self = Self::service(&[Kind::Reply]);
+    /// Either side of a consensus connection.
     pub const RAFT: Self = Self::service(&[Kind::Raft]);
+    /// Either side of a cluster state connection.
     pub const META: Self = Self::service(&[Kind::Meta]);
+    /// Either side of an API connection.
     pub const API: Self = Self::service(&[Kind::Api]);
 
     pub(crate) const fn of(kinds: &[Kind]) -> Self {
@@ -41,11 +50,12 @@ impl Gate {
         Self { kinds: common.kinds | Self::of(kinds).kinds }
     }
 
+    /// Returns whether `kind` is in the set.
     pub fn allows(self, kind: Kind) -> bool {
         self.kinds & (1 << kind as u8) != 0
     }
 
-    /// Refuses by the header alone: kind first, then lengths.
+    /// Checks a header's kind, then its lengths.
     pub(super) fn admit(self, header: &Header) -> Result<(), FrameError> {
         if !self.allows(header.kind) {
             return Err(FrameError::KindRefused(header.kind));

@@ -1,35 +1,37 @@
-//! What a frame is for.
+//! The frame types and their size limits, which apply to both sending and receiving.
 
-/// Numbers are part of the wire format and never reused.
+/// The type of a frame. The numbers are part of the wire format and are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Kind {
-    /// First frame of the dialler: `hello::Hello`.
+    /// The dialing side's first frame: `hello::Hello`.
     Hello = 1,
-    /// Its answer, first frame of the other side: `hello::HelloReply`.
+    /// The accepting side's first frame: `hello::HelloReply`.
     HelloReply = 2,
-    /// `join::JoinRequest`, on a connection with purpose join alone.
+    /// A `join::JoinRequest`. It is allowed only on a connection whose purpose is to join.
     Join = 3,
-    /// `join::JoinReply`.
+    /// A `join::JoinReply`.
     JoinReply = 4,
-    /// "Are you there": no meta; answered by `Pong` with the same request id.
+    /// A liveness probe without a meta section.
     Ping = 5,
+    /// The reply to a ping, with the same request ID.
     Pong = 6,
-    /// The sender will close: `service::Goaway`.
+    /// The sender is about to close the connection: `service::GoawayReason`.
     Goaway = 7,
-    /// `shoal_types::Request` to the store that the header names.
+    /// A `shoal_types::Request` for the store that the header names.
     Request = 16,
-    /// `shoal_types::Reply`.
+    /// A `shoal_types::Reply`.
     Reply = 17,
-    /// Opaque to this crate: consensus messages between voters.
+    /// A consensus message between voters, opaque to this crate.
     Raft = 32,
-    /// Opaque: questions to the cluster state and their answers (flag REPLY).
+    /// A request or reply about the cluster state, opaque to this crate.
     Meta = 33,
-    /// Opaque: API requests forwarded to another peer and their answers (flag REPLY).
+    /// An API request forwarded to another peer, or its reply, opaque to this crate.
     Api = 34,
 }
 
 impl Kind {
+    /// Every defined kind.
     pub const ALL: [Self; 12] = [
         Self::Hello,
         Self::HelloReply,
@@ -45,11 +47,12 @@ impl Kind {
         Self::Api,
     ];
 
+    /// Returns the kind with this number, if it is defined.
     pub fn from_u8(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as u8 == number)
     }
 
-    /// Most bytes of meta that a frame of this kind may have.
+    /// Returns the maximum size of the meta section, in bytes.
     pub fn meta_bytes_max(self) -> u32 {
         use super::{
             GREETING_BYTES_MAX, REPLY_META_BYTES_MAX, REQUEST_META_BYTES_MAX, SERVICE_BYTES_MAX,
@@ -65,7 +68,7 @@ impl Kind {
         }
     }
 
-    /// Most bytes of block data that a frame of this kind may have.
+    /// Returns the maximum size of the payload, in bytes.
     pub fn payload_bytes_max(self) -> u32 {
         match self {
             Self::Request | Self::Reply => super::PAYLOAD_BYTES_MAX,

@@ -1,81 +1,85 @@
-//! Frames on their way out: headers and meta in one vector, block data by reference.
+//! The queue of encoded frames that wait for encryption. It stores headers and meta sections in one
+//! vector and holds block data by reference.
 
 use bytes::Bytes;
 use shoal_types::checksum::crc32c;
 
 use super::{HEADER_BYTES, Header, Kind};
 
-/// One or more encoded frames. Kept and cleared by its owner, so that sending allocates nothing
-/// once the vectors have grown; block data is neither copied nor summed here.
+/// A sequence of encoded frames.
+///
+/// The owner clears and reuses it, so that sending allocates nothing once the vectors have grown.
+/// Block data is neither copied nor checksummed here.
 #[derive(Debug, Default)]
 pub struct Outgoing {
-    /// Headers and meta parts of all frames, one after the other.
-    heads: Vec<u8>,
-    /// Each payload, and the offset in `heads` that it follows.
+    /// The headers and meta sections of all frames, concatenated.
+    headers: Vec<u8>,
+    /// Each payload buffer, with the offset in `headers` at which it is inserted.
     payloads: Vec<(usize, Bytes)>,
     payload_bytes: usize,
 }
 
-/// A frame does not fit the limits of its kind; nothing was appended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A frame exceeds the limits of its kind and was not appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{kind:?} frame of {meta_bytes} + {payload_bytes} bytes is too long")]
 pub struct TooLong {
+    /// The frame's kind.
     pub kind: Kind,
+    /// The length of its meta section.
     pub meta_bytes: usize,
+    /// The length of its payload.
     pub payload_bytes: usize,
 }
 
-impl std::fmt::Display for TooLong {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { kind, meta_bytes, payload_bytes } = self;
-        write!(f, "{kind:?} frame of {meta_bytes} + {payload_bytes} bytes is too long")
-    }
-}
-
-impl std::error::Error for TooLong {}
-
 impl Outgoing {
+    /// Creates an empty queue without allocating.
     pub fn new() -> Self {
         Self::default()
     }
 
+    /// Removes all frames and keeps the capacity.
     pub fn clear(&mut self) {
-        self.heads.clear();
+        self.headers.clear();
         self.payloads.clear();
         self.payload_bytes = 0;
     }
 
+    /// Returns whether no frame is queued.
     pub fn is_empty(&self) -> bool {
-        self.heads.is_empty()
+        self.headers.is_empty()
     }
 
-    /// Bytes of all frames together.
+    /// Returns the total size of all frames, in bytes.
     pub fn len(&self) -> usize {
-        self.heads.len() + self.payload_bytes
+        self.headers.len() + self.payload_bytes
     }
 
-    /// Appends a frame whose meta is `meta`.
+    /// Appends a frame without a payload, and fills in the header's lengths and CRC.
+    ///
+    /// # Errors
+    /// [`TooLong`] if `meta` exceeds the limit of the frame's kind.
     pub fn push(&mut self, header: Header, meta: &[u8]) -> Result<(), TooLong> {
         self.push_with(header, |out| out.extend_from_slice(meta), |_| ())
     }
 
-    /// Appends a frame: `meta` writes its meta part, `payload` hands over its block data.
+    /// Appends a frame. `meta` writes its meta section, and `payload` supplies its block data.
     pub(crate) fn push_with(
         &mut self,
         header: Header,
         meta: impl FnOnce(&mut Vec<u8>),
         payload: impl FnOnce(&mut Payloads<'_>),
     ) -> Result<(), TooLong> {
-        let (start, payloads_before) = (self.heads.len(), self.payloads.len());
-        self.heads.extend_from_slice(&[0; HEADER_BYTES]);
-        meta(&mut self.heads);
-        let after = self.heads.len();
+        let (start, payloads_before) = (self.headers.len(), self.payloads.len());
+        self.headers.extend_from_slice(&[0; HEADER_BYTES]);
+        meta(&mut self.headers);
+        let after = self.headers.len();
         let mut sink = Payloads { after, list: &mut self.payloads, bytes: 0 };
         payload(&mut sink);
         let (meta_bytes, payload_bytes) = (after - start - HEADER_BYTES, sink.bytes);
         let fits = meta_bytes <= header.kind.meta_bytes_max() as usize
             && payload_bytes <= header.kind.payload_bytes_max() as usize;
         if !fits {
-            self.heads.truncate(start);
+            self.headers.truncate(start);
             self.payloads.truncate(payloads_before);
             return Err(TooLong { kind: header.kind, meta_bytes, payload_bytes });
         }
@@ -83,14 +87,14 @@ impl Outgoing {
         let header = Header {
             meta_bytes: meta_bytes as u32,
             payload_bytes: payload_bytes as u32,
-            meta_crc: crc32c(&self.heads[start + HEADER_BYTES..]),
+            meta_crc: crc32c(&self.headers[start + HEADER_BYTES..]),
             ..header
         };
-        self.heads[start..start + HEADER_BYTES].copy_from_slice(&header.encode());
+        self.headers[start..start + HEADER_BYTES].copy_from_slice(&header.encode());
         Ok(())
     }
 
-    /// The bytes to send, in order.
+    /// Returns the slices to send, in order.
     pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
         let mut at = 0;
         let mut payloads = self.payloads.iter().peekable();
@@ -101,20 +105,20 @@ impl Outgoing {
                 payloads.next();
                 return Some(&data[..]);
             }
-            let end = payloads.peek().map_or(self.heads.len(), |(after, _)| *after);
-            let part = &self.heads[at..end];
+            let end = payloads.peek().map_or(self.headers.len(), |(after, _)| *after);
+            let part = &self.headers[at..end];
             at = end;
             (!part.is_empty()).then_some(part)
         })
     }
 
-    /// Bytes that no honest peer sends.
+    /// Wraps arbitrary bytes, to simulate a faulty peer.
     #[cfg(test)]
     pub(crate) fn raw(bytes: &[u8]) -> Self {
-        Self { heads: bytes.to_vec(), ..Self::default() }
+        Self { headers: bytes.to_vec(), ..Self::default() }
     }
 
-    /// All bytes in one vector, for tests and tools.
+    /// Copies all frames into one vector, for tests and tools.
     pub fn to_vec(&self) -> Vec<u8> {
         self.parts().collect::<Vec<_>>().concat()
     }

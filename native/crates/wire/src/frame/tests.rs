@@ -1,19 +1,21 @@
+//! Tests of the frame decoder with fragmented, corrupt and oversized input.
+
 use bytes::Bytes;
 use shoal_types::buffer::{BufferPool, is_aligned};
 
 use super::*;
 use crate::codec::{self, tests as messages};
-use crate::testing::Rng;
+use crate::testing::{Fuzz, SeededRng};
 
 fn decoder(gate: Gate) -> FrameDecoder {
     FrameDecoder::new(gate, BufferPool::new(0))
 }
 
-/// Several frames with meta and payload, as bytes.
-fn stream(rng: &mut Rng, frames: u64) -> Outgoing {
+/// Returns `frames` random requests and replies.
+fn stream(rng: &mut SeededRng, frames: u64) -> Outgoing {
     let mut out = Outgoing::new();
     for i in 0..frames {
-        if rng.flip() {
+        if rng.one_in(2) {
             let message = messages::request(rng.below(messages::REQUESTS), rng);
             codec::encode_request(&mut out, i, DiskId(i), &message).expect("fits");
         } else {
@@ -39,34 +41,34 @@ fn feed(
 }
 
 #[test]
-fn a_cut_at_every_byte_gives_the_same_frames() {
-    let out = stream(&mut Rng::new(1), 6);
+fn splitting_at_any_byte_yields_the_same_frames() {
+    let out = stream(&mut SeededRng::new(1), 6);
     let bytes = out.to_vec();
     let whole = messages::frames_of(&out);
     assert_eq!(whole.len(), 6);
     for cut in 0..bytes.len() {
         let (mut decoder, mut frames) = (decoder(messages::BOTH), Vec::new());
-        feed(&mut decoder, &bytes[..cut], &mut frames).expect("right");
-        feed(&mut decoder, &bytes[cut..], &mut frames).expect("right");
+        feed(&mut decoder, &bytes[..cut], &mut frames).expect("valid");
+        feed(&mut decoder, &bytes[cut..], &mut frames).expect("valid");
         assert_eq!(frames, whole);
         assert!(!decoder.is_inside_frame());
     }
 }
 
 #[test]
-fn byte_by_byte_gives_the_same_frames_with_aligned_payloads() {
-    let out = stream(&mut Rng::new(2), 40);
+fn single_bytes_yield_the_same_frames_with_aligned_payloads() {
+    let out = stream(&mut SeededRng::new(2), 40);
     let (mut decoder, mut frames) = (decoder(messages::BOTH), Vec::new());
     for byte in out.to_vec() {
-        feed(&mut decoder, &[byte], &mut frames).expect("right");
+        feed(&mut decoder, &[byte], &mut frames).expect("valid");
     }
     assert_eq!(frames, messages::frames_of(&out));
     assert!(frames.iter().all(|(.., payload)| payload.is_empty() || is_aligned(payload)));
 }
 
 #[test]
-fn a_mutated_stream_never_panics_and_gives_no_damaged_meta() {
-    let mut rng = Rng::new(3);
+fn a_mutated_stream_never_panics_or_yields_corrupt_meta() {
+    let mut rng = SeededRng::new(3);
     let mut dead = 0;
     for _ in 0..100_000 {
         let out = stream(&mut rng, 2);
@@ -88,7 +90,7 @@ fn a_mutated_stream_never_panics_and_gives_no_damaged_meta() {
 
 #[test]
 fn random_bytes_are_refused_within_a_header() {
-    let mut rng = Rng::new(4);
+    let mut rng = SeededRng::new(4);
     for _ in 0..10_000 {
         let bytes = rng.bytes(HEADER_BYTES);
         assert!(decoder(messages::BOTH).next(&mut &bytes[..]).is_err());
@@ -107,9 +109,9 @@ fn refused(gate: Gate, bytes: [u8; HEADER_BYTES]) -> FrameError {
 
 #[test]
 fn each_wrong_field_has_its_own_error() {
-    let right = Header::new(Kind::Request, 7).encode();
+    let valid = Header::new(Kind::Request, 7).encode();
     let edit = |at: usize, value: u8| {
-        let mut bytes = right;
+        let mut bytes = valid;
         bytes[at] = value;
         with_crc(bytes)
     };
@@ -119,18 +121,18 @@ fn each_wrong_field_has_its_own_error() {
     assert_eq!(refused(gate, edit(3, 99)), FrameError::UnknownKind(99));
     assert_eq!(refused(gate, edit(5, 1)), FrameError::Flags(256));
     assert_eq!(refused(gate, edit(6, 1)), FrameError::Flags(0));
-    let mut bytes = right;
+    let mut bytes = valid;
     bytes[8] ^= 1;
     assert_eq!(refused(gate, bytes), FrameError::HeaderCrc);
     let raft = Header::new(Kind::Raft, 7).encode();
     assert_eq!(refused(gate, raft), FrameError::KindRefused(Kind::Raft));
-    assert_eq!(refused(Gate::REPLIES, right), FrameError::KindRefused(Kind::Request));
-    assert_eq!(refused(Gate::HELLO, right), FrameError::KindRefused(Kind::Request));
-    assert_eq!(refused(Gate::JOIN, right), FrameError::KindRefused(Kind::Request));
+    assert_eq!(refused(Gate::REPLIES, valid), FrameError::KindRefused(Kind::Request));
+    assert_eq!(refused(Gate::HELLO, valid), FrameError::KindRefused(Kind::Request));
+    assert_eq!(refused(Gate::JOIN, valid), FrameError::KindRefused(Kind::Request));
 }
 
 #[test]
-fn hostile_lengths_are_refused_by_the_header_alone() {
+fn oversized_lengths_are_rejected_by_the_header_alone() {
     for kind in Kind::ALL {
         let gate = Gate::of(&[kind]);
         let (meta_max, payload_max) = (kind.meta_bytes_max(), kind.payload_bytes_max());
@@ -148,7 +150,7 @@ fn hostile_lengths_are_refused_by_the_header_alone() {
 }
 
 #[test]
-fn damaged_meta_fails_its_checksum() {
+fn corrupt_meta_fails_its_checksum() {
     let mut out = Outgoing::new();
     out.push(Header::new(Kind::Raft, 1), b"some opaque bytes").expect("fits");
     let mut bytes = out.to_vec();
@@ -158,22 +160,22 @@ fn damaged_meta_fails_its_checksum() {
 }
 
 #[test]
-fn the_gate_opens_for_the_next_frame_only_when_told() {
+fn a_new_gate_applies_from_the_next_frame() {
     let mut out = Outgoing::new();
     out.push(Header::new(Kind::Hello, 1), b"hello").expect("fits");
     out.push(Header::new(Kind::Api, 2), b"api").expect("fits");
     let bytes = out.to_vec();
     let mut decoder = decoder(Gate::HELLO);
     let mut input = &bytes[..];
-    let first = decoder.next(&mut input).expect("allowed").expect("whole");
+    let first = decoder.next(&mut input).expect("allowed").expect("complete");
     assert_eq!((first.header.kind, first.meta), (Kind::Hello, &b"hello"[..]));
     decoder.set_gate(Gate::API);
-    let second = decoder.next(&mut input).expect("allowed").expect("whole");
+    let second = decoder.next(&mut input).expect("allowed").expect("complete");
     assert_eq!((second.header.kind, second.meta), (Kind::Api, &b"api"[..]));
 }
 
 #[test]
-fn kinds_have_distinct_numbers_and_come_back() {
+fn kinds_have_distinct_numbers_and_round_trip() {
     for number in 0..=255 {
         let kind = Kind::from_u8(number);
         assert!(kind.is_none_or(|kind| kind as u8 == number));
@@ -182,8 +184,8 @@ fn kinds_have_distinct_numbers_and_come_back() {
 }
 
 #[test]
-fn a_payload_of_the_largest_size_arrives_whole() {
-    let mut rng = Rng::new(5);
+fn a_payload_of_the_maximum_size_arrives_intact() {
+    let mut rng = SeededRng::new(5);
     let data = Bytes::from(rng.bytes(PAYLOAD_BYTES_MAX as usize));
     let mut out = Outgoing::new();
     let header = Header::new(Kind::Request, 1);

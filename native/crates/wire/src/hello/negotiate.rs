@@ -1,4 +1,5 @@
-//! What two hellos agree on. Pure: the same hellos always end the same way.
+//! Decides whether a hello is accepted, and with which protocol version and features. The functions
+//! are pure; `Link` calls them on both sides of a connection.
 
 use shoal_types::PeerId;
 
@@ -6,36 +7,49 @@ use super::{ClusterId, Hello, HelloRefusal, HelloReply, Purpose};
 use super::{FEATURES_KNOWN, PROTOCOL_HIGHEST, PROTOCOL_LOWEST};
 use crate::trust::PeerClass;
 
-/// One side's part of every hello.
+/// The local peer's identity and capabilities, from which it builds and checks hellos.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greeter {
+    /// The lowest supported protocol version.
     pub protocol_lowest: u16,
+    /// The highest supported protocol version.
     pub protocol_highest: u16,
+    /// The feature bits that the remote peer must support.
     pub features_required: u64,
-    /// All features spoken, the required ones among them.
+    /// All supported feature bits, including the required ones.
     pub features_known: u64,
+    /// The local peer's cluster.
     pub cluster: ClusterId,
+    /// The cluster incarnation that the local peer knows.
     pub incarnation: u64,
+    /// The local peer's ID; 0 if it has not joined yet.
     pub peer: PeerId,
+    /// See [`Hello::nonce`].
     pub nonce: u64,
+    /// See [`Hello::branch`].
     pub branch: u64,
 }
 
-/// What a connection runs under.
+/// The outcome of a successful hello exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greeting {
+    /// The highest protocol version that both sides support.
     pub protocol: u16,
+    /// The feature bits that both sides support.
     pub features: u64,
-    /// The other side; 0 if it is a stranger.
+    /// The remote peer's ID; 0 if it asks to join.
     pub peer: PeerId,
+    /// The remote process's nonce.
     pub nonce: u64,
+    /// The purpose of the connection.
     pub purpose: Purpose,
-    /// As the dialling side gave it; of who answers it is taken to be the own.
+    /// The dialing side's incarnation. The reply carries none, so the dialing side assumes that the
+    /// accepting side has the same.
     pub incarnation: u64,
 }
 
 impl Greeter {
-    /// As this build greets.
+    /// Creates a greeter with this build's protocol versions and features, and with branch 0.
     pub fn new(cluster: ClusterId, incarnation: u64, peer: PeerId, nonce: u64) -> Self {
         Self {
             protocol_lowest: PROTOCOL_LOWEST,
@@ -50,6 +64,7 @@ impl Greeter {
         }
     }
 
+    /// Returns the hello that opens a connection for `purpose`.
     pub fn hello(&self, purpose: Purpose) -> Hello {
         Hello {
             protocol_lowest: self.protocol_lowest,
@@ -65,7 +80,7 @@ impl Greeter {
         }
     }
 
-    /// The answer that goes with what `negotiate` returned.
+    /// Returns the reply for an outcome of [`negotiate`]. A refusal omits the credential.
     pub fn reply(
         &self,
         outcome: &Result<Greeting, HelloRefusal>,
@@ -81,8 +96,13 @@ impl Greeter {
     }
 }
 
-/// Judges a hello that arrived on a connection of `class`. WHO ASKS IS SETTLED BEFORE ANYTHING
-/// ELSE, so that a stranger learns nothing but that it is one.
+/// Checks a hello on the accepting side. `class` is the status of the key that the remote side
+/// proved in the TLS handshake.
+///
+/// The sender's identity is checked first, so that a non-member learns nothing about the cluster.
+///
+/// # Errors
+/// The [`HelloRefusal`] to send to the dialing side.
 pub fn negotiate(
     own: &Greeter,
     hello: &Hello,
@@ -90,7 +110,7 @@ pub fn negotiate(
 ) -> Result<Greeting, HelloRefusal> {
     match (class, hello.purpose) {
         (PeerClass::Removed(_), Purpose::Join) => return Err(HelloRefusal::NonMember),
-        // A member may not know that it is one: it was admitted, and the answer was lost.
+        // A member may ask to join again if the reply that admitted it was lost.
         (_, Purpose::Join) if hello.peer == PeerId(0) => {}
         (PeerClass::NonMember(_), _) | (_, Purpose::Join) => return Err(HelloRefusal::NonMember),
         (PeerClass::Member(peer) | PeerClass::Removed(peer), _) if *peer != hello.peer => {
@@ -101,18 +121,19 @@ pub fn negotiate(
     if hello.cluster != own.cluster {
         return Err(HelloRefusal::WrongCluster);
     }
-    // A stranger has a token, not a map: it cannot know the incarnation. A member that missed a
-    // recovery may ask for the state, and for nothing else.
-    let asks = hello.purpose == Purpose::Meta && hello.incarnation < own.incarnation;
-    if hello.purpose != Purpose::Join && hello.incarnation != own.incarnation && !asks {
+    // A joining peer has no map, so it cannot know the incarnation. A member that missed a cluster
+    // recovery may only fetch the cluster state.
+    let catches_up = hello.purpose == Purpose::Meta && hello.incarnation < own.incarnation;
+    if hello.purpose != Purpose::Join && hello.incarnation != own.incarnation && !catches_up {
         return Err(HelloRefusal::WrongIncarnation);
     }
-    // TWO RECOVERIES THAT DID NOT KNOW OF EACH OTHER gave out the same numbers for different things.
-    let is_other = hello.branch != own.branch && hello.branch != 0 && own.branch != 0;
-    if hello.purpose != Purpose::Join && hello.incarnation == own.incarnation && is_other {
+    // Two independent recoveries have assigned the same IDs and epochs to different things.
+    let diverged = hello.branch != own.branch && hello.branch != 0 && own.branch != 0;
+    if hello.purpose != Purpose::Join && hello.incarnation == own.incarnation && diverged {
         return Err(HelloRefusal::OtherBranch { branch: own.branch });
     }
-    // ONLY NOW: who goes on from a later recovery is not removed by what came before it.
+    // This check must follow the ones above: a removal does not apply to a peer that continues from
+    // a later or different recovery.
     if matches!(class, PeerClass::Removed(_)) {
         return Err(HelloRefusal::Removed);
     }
@@ -135,8 +156,11 @@ pub fn negotiate(
     Ok(Greeting { protocol, features, peer, nonce, purpose, incarnation })
 }
 
-/// The dialling side's check of an accepted reply: what was agreed must lie within what was
-/// offered, and the answer must come from the peer that was dialled.
+/// Checks a reply on the dialing side. The agreed version and features must be among those offered,
+/// and the reply must come from the peer that was dialed.
+///
+/// # Errors
+/// The reply's own [`HelloRefusal`], or the one that describes the mismatch.
 pub fn check_reply(
     own: &Greeter,
     hello: &Hello,

@@ -1,67 +1,92 @@
-//! The answer to a hello.
-
-use std::fmt;
+//! The reply to a hello and the reasons for refusing one. The parent module shows the layout.
 
 use shoal_types::PeerId;
 
-use super::{LAYOUT, MAGIC, VARIABLE_BYTES_MAX, read_start, read_variable};
+use super::{LAYOUT, MAGIC, VARIABLE_BYTES_MAX, read_preamble, read_variable};
 use crate::Malformed;
 use crate::cursor::{Put, Reader};
 
-/// Why a hello was refused; says no more than its reader may know.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The reason why a hello was refused. It reveals no more than the dialing side may know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloRefusal {
-    /// No version is spoken by both: upgrade the older side.
+    /// The sides have no protocol version in common. The older one must be upgraded.
+    #[error("the remote peer supports only protocol versions {lowest} to {highest}")]
     NoCommonProtocol {
+        /// The lowest version that the refusing side supports.
         lowest: u16,
+        /// The highest version that the refusing side supports.
         highest: u16,
     },
-    /// The dialling side requires these features, which the answering one does not have.
+    /// The dialing side requires features that the accepting side lacks.
+    #[error("the remote peer lacks required features {bits:#x}")]
     FeaturesUnknown {
+        /// The missing feature bits.
         bits: u64,
     },
-    /// The answering side requires these features.
+    /// The accepting side requires features that the dialing side lacks.
+    #[error("the remote peer requires unsupported features {bits:#x}")]
     FeaturesRequired {
+        /// The missing feature bits.
         bits: u64,
     },
+    /// The cluster IDs differ.
+    #[error("the remote peer belongs to another cluster")]
     WrongCluster,
-    /// The cluster was recovered or imported since: the dialling side must fetch the new map.
+    /// The cluster was recovered or imported, and the dialing side must fetch the new map.
+    #[error("the cluster was recovered and has a new incarnation")]
     WrongIncarnation,
-    /// The peer id does not belong to the key that the connection was made with.
+    /// The peer ID does not belong to the key that was proved in the TLS handshake.
+    #[error("the peer ID does not match the key")]
     WrongPeer,
-    /// Not a member, and not here to join; or no token is open.
+    /// The dialing side is not a member, and its hello is not a valid request to join.
+    #[error("not a member of this cluster")]
     NonMember,
-    /// The purpose (or this store) is not served here now.
+    /// The accepting side does not currently serve this purpose or store.
+    #[error("the remote peer does not currently provide this service")]
     NotServed,
-    /// The cluster was recovered twice, apart from each other; this is the other side's recovery.
+    /// The sides descend from two independent recoveries of the cluster.
+    #[error("the cluster was recovered twice, independently")]
     OtherBranch {
+        /// The ID of the accepting side's recovery.
         branch: u64,
     },
-    /// This peer was a member of the cluster, as it is now or was before, and was removed.
+    /// The dialing side was removed from the cluster, in this or an earlier incarnation.
+    #[error("the peer was removed from the cluster")]
     Removed,
 }
 
+/// The accepting side's first message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HelloReply {
+    /// The connection is open.
     Accepted {
+        /// The agreed protocol version.
         protocol: u16,
+        /// The agreed feature bits.
         features: u64,
+        /// The accepting side's peer ID.
         peer: PeerId,
+        /// The accepting side's process nonce.
         nonce: u64,
-        /// `Membership` record of the answering side, on a connection with purpose join.
+        /// The accepting side's signed `Membership` record; empty unless the purpose is to join.
         credential: Vec<u8>,
     },
+    /// The accepting side closes the connection after this reply.
     Refused(HelloRefusal),
 }
 
 impl HelloReply {
+    /// Encodes the meta section of a hello reply frame.
+    ///
+    /// # Panics
+    /// If the credential is longer than 1,024 bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         out.put(&MAGIC);
         out.put_u8(LAYOUT);
         match self {
             Self::Accepted { protocol, features, peer, nonce, credential } => {
-                assert!(credential.len() <= VARIABLE_BYTES_MAX, "a credential is short");
+                assert!(credential.len() <= VARIABLE_BYTES_MAX, "the credential is too long");
                 put_fields(&mut out, 0, (*protocol, *protocol), *features, (*peer, *nonce));
                 out.put_u16(credential.len() as u16);
                 out.put(credential);
@@ -75,9 +100,13 @@ impl HelloReply {
         out
     }
 
+    /// Decodes the meta section of a hello reply frame, skipping unknown extension bytes.
+    ///
+    /// # Errors
+    /// [`Malformed`] if the bytes are not a valid reply.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
-        read_start(&mut reader)?;
+        read_preamble(&mut reader)?;
         let number = reader.u8()?;
         if reader.u8()? != 0 {
             return Err(Malformed::Value { field: "zero", value: 1 });
@@ -85,7 +114,7 @@ impl HelloReply {
         let (lowest, highest) = (reader.u16()?, reader.u16()?);
         let (features, peer, nonce) = (reader.u64()?, PeerId(reader.u64()?), reader.u64()?);
         let credential = read_variable(&mut reader, "credential")?;
-        // What is left was added by a later version.
+        // The remaining bytes are an extension of a later version.
         if reader.remaining() > VARIABLE_BYTES_MAX {
             return Err(Malformed::Trailing);
         }
@@ -118,7 +147,7 @@ fn put_fields(
 }
 
 impl HelloRefusal {
-    /// Number, protocols and feature bits as they are sent.
+    /// Returns the refusal's number and the values of the reply's protocol and feature fields.
     fn fields(self) -> (u8, (u16, u16), u64) {
         match self {
             Self::NoCommonProtocol { lowest, highest } => (1, (lowest, highest), 0),
@@ -150,30 +179,3 @@ impl HelloRefusal {
         })
     }
 }
-
-impl fmt::Display for HelloRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoCommonProtocol { lowest, highest } => {
-                write!(f, "the other side speaks protocols {lowest} to {highest} only")
-            }
-            Self::FeaturesUnknown { bits } => {
-                write!(f, "the other side lacks features that are required here: {bits:#x}")
-            }
-            Self::FeaturesRequired { bits } => {
-                write!(f, "the other side requires features that are unknown here: {bits:#x}")
-            }
-            Self::WrongCluster => write!(f, "the other side belongs to another cluster"),
-            Self::WrongIncarnation => write!(f, "the cluster was recovered since"),
-            Self::WrongPeer => write!(f, "the peer id does not belong to this key"),
-            Self::NonMember => write!(f, "not a member of this cluster"),
-            Self::NotServed => write!(f, "the other side does not serve this now"),
-            Self::OtherBranch { .. } => {
-                write!(f, "the cluster was recovered twice, apart from each other")
-            }
-            Self::Removed => write!(f, "the peer was removed from the cluster"),
-        }
-    }
-}
-
-impl std::error::Error for HelloRefusal {}

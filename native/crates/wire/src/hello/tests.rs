@@ -1,9 +1,11 @@
+//! Tests of the hello encoding and of the negotiation rules.
+
 use super::*;
 use crate::identity::SecretKey;
-use crate::testing::Rng;
+use crate::testing::{Fuzz, SeededRng};
 use crate::trust::PeerClass;
 
-fn hello(rng: &mut Rng) -> Hello {
+fn hello(rng: &mut SeededRng) -> Hello {
     let purposes =
         [Purpose::Replication(DiskId(rng.wide())), Purpose::Raft, Purpose::Meta, Purpose::Api];
     let lowest = rng.below(100) as u16;
@@ -36,13 +38,13 @@ fn refusals() -> [HelloRefusal; 10] {
     ]
 }
 
-fn reply(rng: &mut Rng) -> HelloReply {
-    if rng.flip() {
+fn reply(rng: &mut SeededRng) -> HelloReply {
+    if rng.one_in(2) {
         return HelloReply::Refused(refusals()[rng.below(10) as usize]);
     }
     let credential_bytes = rng.below(200) as usize;
     HelloReply::Accepted {
-        protocol: rng.next() as u16,
+        protocol: rng.next_u64() as u16,
         features: rng.wide(),
         peer: PeerId(rng.wide()),
         nonce: rng.wide(),
@@ -51,8 +53,8 @@ fn reply(rng: &mut Rng) -> HelloReply {
 }
 
 #[test]
-fn hellos_and_replies_come_back() {
-    let mut rng = Rng::new(1);
+fn hellos_and_replies_round_trip() {
+    let mut rng = SeededRng::new(1);
     for _ in 0..2000 {
         let hello = hello(&mut rng);
         assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
@@ -66,8 +68,8 @@ fn hellos_and_replies_come_back() {
 }
 
 #[test]
-fn what_later_versions_add_is_skipped() {
-    let mut rng = Rng::new(2);
+fn unknown_extensions_are_skipped() {
+    let mut rng = SeededRng::new(2);
     let hello = hello(&mut rng);
     let mut bytes = hello.encode();
     let at = bytes.len() - 10;
@@ -81,7 +83,7 @@ fn what_later_versions_add_is_skipped() {
 
 #[test]
 fn mutated_hellos_never_panic() {
-    let mut rng = Rng::new(3);
+    let mut rng = SeededRng::new(3);
     let mut refused = 0;
     for round in 0..100_000 {
         let mut bytes =
@@ -98,8 +100,8 @@ fn mutated_hellos_never_panic() {
 }
 
 #[test]
-fn every_cut_of_a_hello_is_refused() {
-    let hello = hello(&mut Rng::new(4)).encode();
+fn truncated_hellos_are_rejected() {
+    let hello = hello(&mut SeededRng::new(4)).encode();
     for cut in 0..hello.len() {
         assert_eq!(Hello::decode(&hello[..cut]), Err(Malformed::Truncated));
     }
@@ -113,12 +115,12 @@ fn greeter(peer: u64) -> Greeter {
     Greeter::new(CLUSTER, 1, PeerId(peer), 100 + peer)
 }
 
-fn stranger() -> PeerClass {
+fn non_member() -> PeerClass {
     PeerClass::NonMember(SecretKey::from_seed(&[9; 32]).public())
 }
 
-/// Peer 1 dials peer 2; both ends' outcome.
-fn meet(
+/// Lets peer 1 dial peer 2, and returns the outcomes on the dialing and the accepting side.
+fn exchange(
     one: Greeter,
     two: Greeter,
     change: impl Fn(&mut Hello),
@@ -127,13 +129,13 @@ fn meet(
     change(&mut hello);
     let outcome = negotiate(&two, &hello, &PeerClass::Member(PeerId(1)));
     let reply = two.reply(&outcome, Vec::new());
-    let reply = HelloReply::decode(&reply.encode()).expect("right");
+    let reply = HelloReply::decode(&reply.encode()).expect("valid");
     (check_reply(&one, &hello, &reply, &PeerClass::Member(PeerId(2))), outcome)
 }
 
 #[test]
 fn equal_builds_agree() {
-    let (dialler, acceptor) = meet(greeter(1), greeter(2), |_| ());
+    let (dialer, acceptor) = exchange(greeter(1), greeter(2), |_| ());
     let greeting = Greeting {
         protocol: PROTOCOL_HIGHEST,
         features: FEATURES_KNOWN,
@@ -142,7 +144,7 @@ fn equal_builds_agree() {
         purpose: Purpose::Meta,
         incarnation: greeter(1).incarnation,
     };
-    assert_eq!(dialler, Ok(greeting));
+    assert_eq!(dialer, Ok(greeting));
     assert_eq!(acceptor, Ok(Greeting { peer: PeerId(1), nonce: 101, ..greeting }));
 }
 
@@ -160,8 +162,8 @@ fn the_highest_common_protocol_is_taken() {
             protocol_highest: highest,
             ..greeter(peer)
         };
-        let (dialler, acceptor) = meet(with(1, ours), with(2, theirs), |_| ());
-        assert_eq!(dialler.map(|greeting| greeting.protocol).ok(), expected);
+        let (dialer, acceptor) = exchange(with(1, ours), with(2, theirs), |_| ());
+        assert_eq!(dialer.map(|greeting| greeting.protocol).ok(), expected);
         let (lowest, highest) = theirs;
         let refusal = HelloRefusal::NoCommonProtocol { lowest, highest };
         assert_eq!(acceptor.is_err(), acceptor == Err(refusal));
@@ -169,24 +171,24 @@ fn the_highest_common_protocol_is_taken() {
 }
 
 #[test]
-fn features_are_what_both_know_and_required_ones_are_a_must() {
+fn agreed_features_are_the_intersection_and_include_required_ones() {
     let with = |peer, required, known| Greeter {
         features_required: required,
         features_known: required | known,
         ..greeter(peer)
     };
-    let (dialler, acceptor) = meet(with(1, 0b001, 0b110), with(2, 0b100, 0b1001), |_| ());
-    assert_eq!(dialler.expect("agree").features, 0b101);
+    let (dialer, acceptor) = exchange(with(1, 0b001, 0b110), with(2, 0b100, 0b1001), |_| ());
+    assert_eq!(dialer.expect("agree").features, 0b101);
     assert_eq!(acceptor.expect("agree").features, 0b101);
-    let (dialler, _) = meet(with(1, 0b010, 0), with(2, 0, 0b001), |_| ());
-    assert_eq!(dialler, Err(HelloRefusal::FeaturesUnknown { bits: 0b010 }));
-    let (dialler, _) = meet(with(1, 0, 0b001), with(2, 0b010, 0), |_| ());
-    assert_eq!(dialler, Err(HelloRefusal::FeaturesRequired { bits: 0b010 }));
+    let (dialer, _) = exchange(with(1, 0b010, 0), with(2, 0, 0b001), |_| ());
+    assert_eq!(dialer, Err(HelloRefusal::FeaturesUnknown { bits: 0b010 }));
+    let (dialer, _) = exchange(with(1, 0, 0b001), with(2, 0b010, 0), |_| ());
+    assert_eq!(dialer, Err(HelloRefusal::FeaturesRequired { bits: 0b010 }));
 }
 
 #[test]
-fn each_wrong_claim_has_its_refusal() {
-    let refused = |change: fn(&mut Hello)| meet(greeter(1), greeter(2), change).0.unwrap_err();
+fn each_mismatch_has_its_own_refusal() {
+    let refused = |change: fn(&mut Hello)| exchange(greeter(1), greeter(2), change).0.unwrap_err();
     assert_eq!(refused(|hello| hello.cluster = [8; 16]), HelloRefusal::WrongCluster);
     assert_eq!(refused(|hello| hello.incarnation = 2), HelloRefusal::WrongIncarnation);
     let older = |purpose| {
@@ -194,7 +196,7 @@ fn each_wrong_claim_has_its_refusal() {
         let hello = Hello { incarnation: 7, ..greeter(1).hello(purpose) };
         negotiate(&two, &hello, &PeerClass::Member(PeerId(1)))
     };
-    assert_eq!(older(Purpose::Meta).expect("it may ask").incarnation, 7);
+    assert_eq!(older(Purpose::Meta).expect("it may fetch the state").incarnation, 7);
     for purpose in [Purpose::Raft, Purpose::Replication(DiskId(1))] {
         assert_eq!(older(purpose), Err(HelloRefusal::WrongIncarnation));
     }
@@ -203,52 +205,56 @@ fn each_wrong_claim_has_its_refusal() {
 }
 
 #[test]
-fn recoveries_apart_from_each_other_have_nothing_to_say_to_each_other() {
+fn peers_of_independent_recoveries_refuse_each_other() {
     let of = |peer, branch| Greeter { branch, ..greeter(peer) };
     for purpose in [Purpose::Raft, Purpose::Meta, Purpose::Replication(DiskId(1))] {
-        let meets = |one: Greeter, two: Greeter| {
+        let outcome = |one: Greeter, two: Greeter| {
             negotiate(&two, &one.hello(purpose), &PeerClass::Member(PeerId(1))).map(drop)
         };
-        assert_eq!(meets(of(1, 5), of(2, 6)), Err(HelloRefusal::OtherBranch { branch: 6 }));
-        assert_eq!(meets(of(1, 6), of(2, 6)), Ok(()));
-        assert_eq!(meets(of(1, 0), of(2, 6)), Ok(()), "an older version does not say");
+        assert_eq!(outcome(of(1, 5), of(2, 6)), Err(HelloRefusal::OtherBranch { branch: 6 }));
+        assert_eq!(outcome(of(1, 6), of(2, 6)), Ok(()));
+        assert_eq!(outcome(of(1, 0), of(2, 6)), Ok(()), "branch 0 matches any branch");
     }
 }
 
 #[test]
-fn who_was_removed_is_told_so_unless_it_knows_better() {
+fn a_removed_peer_is_notified_unless_it_has_another_recovery() {
     let of = |incarnation, branch| Greeter { incarnation, branch, ..greeter(1) };
-    let told = |one: Greeter, purpose| {
+    let outcome = |one: Greeter, purpose| {
         let two = Greeter { incarnation: 8, branch: 6, ..greeter(2) };
         negotiate(&two, &one.hello(purpose), &PeerClass::Removed(PeerId(1))).map(drop)
     };
-    for asks in [of(7, 5), of(8, 6)] {
-        assert_eq!(told(asks, Purpose::Meta), Err(HelloRefusal::Removed));
+    for dialer in [of(7, 5), of(8, 6)] {
+        assert_eq!(outcome(dialer, Purpose::Meta), Err(HelloRefusal::Removed));
     }
-    assert_eq!(told(of(9, 7), Purpose::Meta), Err(HelloRefusal::WrongIncarnation));
-    assert_eq!(told(of(8, 7), Purpose::Meta), Err(HelloRefusal::OtherBranch { branch: 6 }));
+    assert_eq!(outcome(of(9, 7), Purpose::Meta), Err(HelloRefusal::WrongIncarnation));
+    assert_eq!(outcome(of(8, 7), Purpose::Meta), Err(HelloRefusal::OtherBranch { branch: 6 }));
     let again = Greeter { peer: PeerId(5), ..of(8, 6) };
-    assert_eq!(told(again, Purpose::Meta), Err(HelloRefusal::WrongPeer), "it came back since");
+    assert_eq!(outcome(again, Purpose::Meta), Err(HelloRefusal::WrongPeer), "it has rejoined");
     let joins = Greeter { peer: PeerId(0), ..of(0, 0) };
-    assert_eq!(told(joins, Purpose::Join), Err(HelloRefusal::NonMember), "not on this way");
+    assert_eq!(
+        outcome(joins, Purpose::Join),
+        Err(HelloRefusal::NonMember),
+        "not as a removed peer"
+    );
 }
 
 #[test]
-fn a_stranger_may_join_and_learns_nothing_else() {
+fn a_non_member_may_only_join() {
     let joiner = greeter(0);
     let two = greeter(2);
     let joins = Hello { incarnation: 0, ..joiner.hello(Purpose::Join) };
-    assert!(negotiate(&two, &joins, &stranger()).is_ok());
+    assert!(negotiate(&two, &joins, &non_member()).is_ok());
     for purpose in [Purpose::Raft, Purpose::Meta, Purpose::Api, Purpose::Replication(DiskId(1))] {
         let hello = Hello { protocol_lowest: 90, protocol_highest: 99, ..joiner.hello(purpose) };
-        assert_eq!(negotiate(&two, &hello, &stranger()), Err(HelloRefusal::NonMember));
+        assert_eq!(negotiate(&two, &hello, &non_member()), Err(HelloRefusal::NonMember));
     }
-    let pretends = Hello { peer: PeerId(1), ..joins };
-    assert_eq!(negotiate(&two, &pretends, &stranger()), Err(HelloRefusal::NonMember));
+    let impostor = Hello { peer: PeerId(1), ..joins };
+    assert_eq!(negotiate(&two, &impostor, &non_member()), Err(HelloRefusal::NonMember));
 }
 
 #[test]
-fn a_reply_outside_of_what_was_offered_is_refused() {
+fn a_reply_outside_the_offer_is_refused() {
     let one = greeter(1);
     let hello = one.hello(Purpose::Raft);
     let class = PeerClass::Member(PeerId(2));
@@ -272,6 +278,6 @@ fn a_peer_that_offers_only_unknown_protocols_is_refused() {
     let refusal = Err(HelloRefusal::NoCommonProtocol { lowest, highest });
     for unknown in [lowest - 1, highest + 1] {
         let other = Greeter { protocol_lowest: unknown, protocol_highest: unknown, ..greeter(1) };
-        assert_eq!(meet(other, greeter(2), |_| ()), (refusal, refusal));
+        assert_eq!(exchange(other, greeter(2), |_| ()), (refusal, refusal));
     }
 }

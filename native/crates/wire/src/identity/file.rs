@@ -1,4 +1,4 @@
-//! The file that holds a secret key: one line of text, mode 0600.
+//! Reads and writes secret key files. A key file is one line of text and has mode 0600.
 //!
 //! ```text
 //! shoal-key-1 ROLE BASE64URL\n        ROLE: peer | authority
@@ -19,30 +19,37 @@ use super::{SecretKey, short_hash};
 
 const FORMAT: &str = "shoal-key-1";
 const BODY_BYTES: usize = 72;
-/// Longest file that is read, in bytes.
+/// The maximum number of bytes that are read from a key file.
 const FILE_BYTES_MAX: u64 = 256;
-/// Bits of the mode that let others than the owner in.
+/// The mode bits that grant access to the group or to other users.
 const OTHERS: u32 = 0o077;
 
-/// What a key is for. A file of one role is not taken for the other.
+/// The purpose of a key. A file is rejected if it holds a key of the other role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Identity of one peer.
+    /// The identity of one peer.
     Peer,
-    /// Signs memberships of a whole cluster.
+    /// The key that signs a cluster's membership records.
     Authority,
 }
 
-#[derive(Debug)]
+/// A key file could not be read or written.
+#[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
-    Io(io::Error),
-    /// Others than the owner may read or write it: `chmod 600`.
+    /// A file operation failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The file has this mode, which grants access to users other than its owner.
+    #[error("the key file has mode {0:o} and is accessible to other users; run chmod 600")]
     Mode(u32),
-    /// Not a key file, or a later format.
+    /// The file is not a key file, or has a later format.
+    #[error("not a key file of a supported format")]
     Format,
-    /// A key of the other role.
+    /// The file holds a key of the other [`Role`].
+    #[error("the key has the wrong role")]
     Role,
-    /// Damaged: the checksum or the public key does not fit.
+    /// The checksum or the public key does not match the seed.
+    #[error("the key file is corrupt")]
     Checksum,
 }
 
@@ -55,7 +62,7 @@ impl Role {
     }
 }
 
-/// The file's content.
+/// Returns the content of the key file for `key`, including the final newline.
 pub fn encode(key: &SecretKey, role: Role) -> Zeroizing<String> {
     let mut body = Zeroizing::new([0; BODY_BYTES]);
     body[..32].copy_from_slice(key.seed());
@@ -66,6 +73,10 @@ pub fn encode(key: &SecretKey, role: Role) -> Zeroizing<String> {
     Zeroizing::new(format!("{FORMAT} {} {}\n", role.name(), *text))
 }
 
+/// Parses the content of a key file.
+///
+/// # Errors
+/// [`KeyFileError::Format`], [`KeyFileError::Role`] or [`KeyFileError::Checksum`].
 pub fn parse(text: &str, role: Role) -> Result<SecretKey, KeyFileError> {
     let line = text.strip_suffix('\n').unwrap_or(text);
     let rest = line.strip_prefix(FORMAT).and_then(|rest| rest.strip_prefix(' '));
@@ -90,7 +101,10 @@ pub fn parse(text: &str, role: Role) -> Result<SecretKey, KeyFileError> {
     Ok(key)
 }
 
-/// Writes a new file, durably. Fails if there is one: a key is never replaced by accident.
+/// Creates a key file and syncs it and its directory.
+///
+/// # Errors
+/// [`KeyFileError::Io`], also if the file exists, so that a key is never replaced by accident.
 pub fn create(path: &Path, key: &SecretKey, role: Role) -> Result<(), KeyFileError> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(encode(key, role).as_bytes())?;
@@ -100,6 +114,10 @@ pub fn create(path: &Path, key: &SecretKey, role: Role) -> Result<(), KeyFileErr
     Ok(())
 }
 
+/// Reads a key file.
+///
+/// # Errors
+/// [`KeyFileError::Io`], [`KeyFileError::Mode`], or any error of [`parse`].
 pub fn load(path: &Path, role: Role) -> Result<SecretKey, KeyFileError> {
     let file = File::open(path)?;
     let mode = file.metadata()?.mode();
@@ -114,23 +132,3 @@ pub fn load(path: &Path, role: Role) -> Result<SecretKey, KeyFileError> {
 fn checksum(role: Role, keys: &[u8]) -> [u8; 8] {
     short_hash(&[FORMAT.as_bytes(), b" ", role.name().as_bytes(), keys])
 }
-
-impl From<io::Error> for KeyFileError {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
-}
-
-impl std::fmt::Display for KeyFileError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Io(error) => error.fmt(f),
-            Self::Mode(mode) => write!(f, "mode is {mode:o}: others may read the key; chmod 600"),
-            Self::Format => write!(f, "not a key file of a format known here"),
-            Self::Role => write!(f, "a key of another role"),
-            Self::Checksum => write!(f, "the key file is damaged"),
-        }
-    }
-}
-
-impl std::error::Error for KeyFileError {}

@@ -1,7 +1,9 @@
-//! How a stranger becomes a member: it checks who answers, proves its token, and gets a membership.
+//! The messages with which a peer joins a cluster (docs/internals/formats/wire.md, section 6). The
+//! new peer verifies the member that it dialed, proves that it has a token, and receives a
+//! membership record.
 //!
-//! The secret itself never travels. The proof is a signature that names the joiner's own key, so
-//! it is worth nothing to whoever sees it, and any peer may pass it on to the leader.
+//! The token's secret is never sent. The proof is a signature that covers the new peer's own key,
+//! so it is useless to an observer, and any peer may forward it to the leader.
 //!
 //! ```text
 //! request                                    reply
@@ -18,46 +20,57 @@ use crate::cursor::{Put, Reader};
 use crate::hello::ClusterId;
 use crate::identity::JoinToken;
 
-/// Most bytes of details in either direction.
+/// The maximum size of the details in a request or a reply, in bytes.
 pub const DETAILS_BYTES_MAX: usize = 3 << 10;
 const DOMAIN: &[u8] = b"shoal join 1\0";
 
-/// What the joiner sends once it trusts the other side.
+/// The request that a new peer sends after it has verified the member that it dialed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRequest {
-    /// Names the token.
+    /// The public key derived from the token's secret, which identifies the token.
     pub token: PublicKey,
+    /// The token key's signature over the cluster ID, both public keys and the details' hash.
     pub proof: [u8; 64],
-    /// What the control plane wants to know of a new peer: name, addresses, disks.
+    /// A description of the new peer, such as its name and addresses. It is opaque to this crate.
     pub details: Vec<u8>,
 }
 
+/// The cluster's reply to a [`JoinRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinReply {
-    Welcome { membership: [u8; MEMBERSHIP_BYTES], details: Vec<u8> },
+    /// The peer was admitted.
+    Welcome {
+        /// The new peer's signed [`Membership`] record.
+        membership: [u8; MEMBERSHIP_BYTES],
+        /// What the new peer needs to contact the cluster. It is opaque to this crate.
+        details: Vec<u8>,
+    },
+    /// The peer was not admitted.
     Refused(JoinRefusal),
 }
 
-/// Told to whoever proved that it has the token; all others hear `Unknown`.
+/// The reason why a join was refused. A peer without a valid proof receives only `Unknown`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum JoinRefusal {
-    /// No such token, or the proof is wrong.
+    /// The token does not exist, or the proof is invalid.
     Unknown = 1,
-    /// The token was used.
+    /// The token has already been used.
     Used = 2,
+    /// The token has expired.
     Expired = 3,
-    /// The cluster cannot decide now: try again.
+    /// The cluster cannot decide at the moment. The peer may retry.
     Unavailable = 4,
-    /// The cluster does not take peers of this version.
+    /// The cluster does not accept peers of this version.
     Version = 5,
-    /// This key was a member's and was removed: make a new identity.
+    /// The key belongs to a removed peer. The peer needs a new identity.
     Removed = 6,
-    /// Another peer of the cluster has the joiner's name, or its key. The token is as good as before.
+    /// Another peer has the same name or key. The token remains valid.
     Taken = 7,
 }
 
 impl JoinRequest {
+    /// Creates a request for the peer with key `joiner`, signed with the token's key.
     pub fn new(
         cluster: &ClusterId,
         secret: &TokenSecret,
@@ -66,19 +79,22 @@ impl JoinRequest {
     ) -> Self {
         let key = secret.key();
         let token = key.public();
-        let proof = key.sign(&statement(cluster, &token, joiner, &details));
+        let proof = key.sign(&signed_bytes(cluster, &token, joiner, &details));
         Self { token, proof, details }
     }
 
-    /// Whether the token's owner asks to make `joiner` (the key that the connection was made
-    /// with) a member of this cluster. That the token is known, unused and not expired is the
-    /// cluster state's to say.
+    /// Returns whether the token's holder signed this request for this cluster and for `joiner`,
+    /// the key that was proved in the TLS handshake. The caller must still check in the cluster
+    /// state that the token exists and is neither used nor expired.
     pub fn is_proven(&self, cluster: &ClusterId, joiner: &PublicKey) -> bool {
-        let statement = statement(cluster, &self.token, joiner, &self.details);
-        self.token.verifies(&statement, &self.proof)
+        let signed_bytes = signed_bytes(cluster, &self.token, joiner, &self.details);
+        self.token.verifies(&signed_bytes, &self.proof)
     }
 
-    /// An error: the details are too long.
+    /// Encodes the meta section of a join frame.
+    ///
+    /// # Errors
+    /// [`Malformed::TooMany`] if the details exceed [`DETAILS_BYTES_MAX`].
     pub fn encode(&self) -> Result<Vec<u8>, Malformed> {
         let mut out = Vec::with_capacity(98 + self.details.len());
         out.put(&self.token.0);
@@ -87,6 +103,10 @@ impl JoinRequest {
         Ok(out)
     }
 
+    /// Decodes the meta section of a join frame, without checking the proof.
+    ///
+    /// # Errors
+    /// [`Malformed`] if the bytes are not exactly one request.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
         let (token, proof) = (PublicKey(reader.array()?), reader.array()?);
@@ -97,7 +117,10 @@ impl JoinRequest {
 }
 
 impl JoinReply {
-    /// An error: the details are too long.
+    /// Encodes the meta section of a join reply frame.
+    ///
+    /// # Errors
+    /// [`Malformed::TooMany`] if the details exceed [`DETAILS_BYTES_MAX`].
     pub fn encode(&self) -> Result<Vec<u8>, Malformed> {
         let mut out = Vec::new();
         match self {
@@ -111,6 +134,10 @@ impl JoinReply {
         Ok(out)
     }
 
+    /// Decodes the meta section of a join reply frame, without verifying the membership record.
+    ///
+    /// # Errors
+    /// [`Malformed`] if the bytes are not exactly one reply.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
         let reply = match reader.u8()? {
@@ -133,17 +160,20 @@ impl JoinReply {
 }
 
 impl JoinToken {
-    /// The joiner's check of the peer that answered, BEFORE IT IS TOLD ANYTHING: its credential
-    /// must be signed by the token's authority, for the token's cluster and for the very key that
-    /// the connection was made with.
-    pub fn verify_membership(&self, credential: &[u8], answered: &PublicKey) -> Option<Membership> {
-        let membership = Membership::verify(credential, &self.authority).ok()?;
-        let right = membership.cluster == self.cluster && membership.key == *answered;
-        right.then_some(membership)
+    /// Returns the decoded `record` if the token's authority signed it for the token's cluster and
+    /// for `key`.
+    ///
+    /// A new peer must check the credential of the member that it dialed, against that member's TLS
+    /// key, before it sends the join request. It checks its own record in the welcome in the same
+    /// way.
+    pub fn verify_membership(&self, record: &[u8], key: &PublicKey) -> Option<Membership> {
+        let membership = Membership::verify(record, &self.authority).ok()?;
+        let matches = membership.cluster == self.cluster && membership.key == *key;
+        matches.then_some(membership)
     }
 }
 
-fn statement(
+fn signed_bytes(
     cluster: &ClusterId,
     token: &PublicKey,
     joiner: &PublicKey,

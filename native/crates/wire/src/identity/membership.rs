@@ -1,4 +1,4 @@
-//! The authority's word that a key belongs to a peer of the cluster.
+//! The membership record, in which the cluster's authority certifies that a key belongs to a peer.
 //!
 //! ```text
 //! offset size
@@ -11,8 +11,8 @@
 //!     40   32  public key
 //!     72   64  Ed25519 signature of the authority over DOMAIN | bytes 0..72
 //! ```
-//! It introduces a peer to a stranger. Between members the map says who is one, and a removal from
-//! it is the revocation.
+//! A member presents its record to a peer that asks to join. Members authenticate each other by the
+//! topology map instead, so removal from the map revokes a key.
 
 use shoal_types::PeerId;
 
@@ -21,31 +21,40 @@ use crate::Malformed;
 use crate::cursor::{Put, Reader};
 use crate::hello::ClusterId;
 
+/// The size of a signed record.
 pub const MEMBERSHIP_BYTES: usize = 136;
 const SIGNED_BYTES: usize = 72;
 const MAGIC: [u8; 4] = *b"SHMR";
 const FORMAT: u8 = 1;
-/// Keeps a signature for one purpose from being used for another.
+/// The domain separator, which prevents a signature from being reused for another purpose.
 const DOMAIN: &[u8] = b"shoal membership 1\0";
 
+/// The content of a membership record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Membership {
+    /// The cluster that the peer belongs to.
     pub cluster: ClusterId,
+    /// The cluster's incarnation when the record was signed.
     pub incarnation: u64,
+    /// The peer's ID.
     pub peer: PeerId,
+    /// The peer's public key.
     pub key: PublicKey,
 }
 
-/// Why a membership record is worth nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A membership record is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
+    /// The record does not follow the format.
+    #[error(transparent)]
     Malformed(Malformed),
-    /// Not signed by this authority.
+    /// The signature is not that of the given authority.
+    #[error("the membership record is not signed by the cluster's authority")]
     Signature,
 }
 
 impl Membership {
-    /// The signed record.
+    /// Encodes the record and signs it with the authority's key.
     pub fn sign(&self, authority: &SecretKey) -> [u8; MEMBERSHIP_BYTES] {
         let mut out = Vec::with_capacity(MEMBERSHIP_BYTES);
         out.put(&MAGIC);
@@ -60,8 +69,10 @@ impl Membership {
         out.try_into().expect("fields fill the record")
     }
 
-    /// The record, if this authority signed it. Whether it is of the right cluster and key is the
-    /// caller's question.
+    /// Decodes a record and verifies its signature. The caller must check the cluster and the key.
+    ///
+    /// # Errors
+    /// [`MembershipError`] if the record is malformed or `authority` did not sign it.
     pub fn verify(record: &[u8], authority: &PublicKey) -> Result<Self, MembershipError> {
         let (membership, signature) = Self::read(record).map_err(MembershipError::Malformed)?;
         let signed = [DOMAIN, &record[..SIGNED_BYTES]].concat();
@@ -89,14 +100,3 @@ impl Membership {
         Ok((membership, signature))
     }
 }
-
-impl std::fmt::Display for MembershipError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Malformed(error) => error.fmt(f),
-            Self::Signature => write!(f, "the membership is not signed by the cluster's authority"),
-        }
-    }
-}
-
-impl std::error::Error for MembershipError {}

@@ -1,4 +1,4 @@
-//! Public half of an identity.
+//! Ed25519 public keys, which identify peers, authorities and tokens, and their text form.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,16 +8,17 @@ use base64ct::{Base64UrlUnpadded, Encoding};
 
 const PREFIX: &str = "ed25519:";
 
-/// Ed25519 public key. As text: `ed25519:` and 43 characters of base64url.
+/// An Ed25519 public key. Its text form is `ed25519:` followed by 43 characters of base64url.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublicKey(pub [u8; 32]);
 
-/// Not the text form of a public key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A string is not the text form of a public key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not a public key; expected {PREFIX} followed by 43 characters")]
 pub struct NotAKey;
 
 impl PublicKey {
-    /// Whether the owner of this key signed exactly `message`.
+    /// Returns whether `signature` is this key's signature of `message`.
     pub fn verifies(&self, message: &[u8], signature: &[u8; 64]) -> bool {
         UnparsedPublicKey::new(&ED25519, &self.0).verify(message, signature).is_ok()
     }
@@ -45,11 +46,3 @@ impl FromStr for PublicKey {
         if decoded.len() == 32 { Ok(Self(key)) } else { Err(NotAKey) }
     }
 }
-
-impl fmt::Display for NotAKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "not a public key ({PREFIX} and 43 characters)")
-    }
-}
-
-impl std::error::Error for NotAKey {}

@@ -1,10 +1,12 @@
+//! Tests of keys, key files, certificates and membership records.
+
 use std::os::unix::fs::PermissionsExt;
 
 use shoal_types::PeerId;
 
 use super::file::{KeyFileError, Role};
 use super::*;
-use crate::testing::Rng;
+use crate::testing::{Fuzz, SeededRng};
 
 mod token;
 
@@ -13,7 +15,7 @@ fn key(seed: u8) -> SecretKey {
 }
 
 #[test]
-fn signatures_hold_for_their_key_and_message_alone() {
+fn signatures_verify_only_for_their_key_and_message() {
     let signature = key(1).sign(b"message");
     assert!(key(1).public().verifies(b"message", &signature));
     assert!(!key(2).public().verifies(b"message", &signature));
@@ -34,7 +36,7 @@ fn a_known_seed_gives_the_known_key() {
 }
 
 #[test]
-fn public_keys_come_back_from_text_and_other_text_is_refused() {
+fn public_keys_round_trip_as_text_and_other_text_is_rejected() {
     let text = key(1).public().to_string();
     assert_eq!(text.parse(), Ok(key(1).public()));
     for wrong in ["", "ed25519:", &text[1..], &text[..text.len() - 1], &format!("{text}A")] {
@@ -43,24 +45,24 @@ fn public_keys_come_back_from_text_and_other_text_is_refused() {
 }
 
 #[test]
-fn debug_output_tells_no_secret() {
+fn debug_output_contains_no_secret() {
     let secret = TokenSecret::new([0x41; 16]);
     let shown = format!("{:?} {:?}", key(0x41), secret);
     assert!(!shown.contains("65") && !shown.contains("AAAA") && !shown.contains("QUFB"), "{shown}");
 }
 
 #[test]
-fn key_files_come_back_and_every_damage_shows() {
+fn key_files_round_trip_and_corruption_is_detected() {
     let text = file::encode(&key(3), Role::Peer);
     assert_eq!(file::parse(&text, Role::Peer).unwrap().public(), key(3).public());
     assert!(matches!(file::parse(&text, Role::Authority), Err(KeyFileError::Role)));
-    let mut rng = Rng::new(1);
+    let mut rng = SeededRng::new(1);
     for _ in 0..20_000 {
         let mut bytes = text.as_bytes().to_vec();
         rng.mutate(&mut bytes);
-        let Ok(damaged) = String::from_utf8(bytes) else { continue };
-        if let Ok(key) = file::parse(&damaged, Role::Peer) {
-            assert_eq!(damaged.trim_end(), text.trim_end());
+        let Ok(corrupt) = String::from_utf8(bytes) else { continue };
+        if let Ok(key) = file::parse(&corrupt, Role::Peer) {
+            assert_eq!(corrupt.trim_end(), text.trim_end());
             assert_eq!(key.public(), self::key(3).public());
         }
     }
@@ -82,7 +84,7 @@ fn a_key_file_is_private_and_never_replaced() {
 }
 
 #[test]
-fn a_certificate_gives_its_key_back_and_nothing_else_passes() {
+fn a_certificate_yields_its_key_and_altered_ones_do_not() {
     let der = certificate::self_signed(&key(1));
     assert_eq!(der.len(), certificate::CERTIFICATE_BYTES);
     assert_eq!(certificate::public_key(&der), Some(key(1).public()));
@@ -103,7 +105,7 @@ fn membership() -> Membership {
 }
 
 #[test]
-fn a_membership_holds_for_its_authority_and_every_byte_of_it_counts() {
+fn a_membership_verifies_only_unaltered_and_with_its_authority() {
     let record = membership().sign(&key(9));
     assert_eq!(Membership::verify(&record, &key(9).public()), Ok(membership()));
     assert!(Membership::verify(&record, &key(8).public()).is_err());

@@ -1,10 +1,10 @@
-//! The join token: one line that can be pasted.
+//! The join token, a single line of text that the operator copies from a member to a new peer.
 //!
 //! ```text
 //! shoal1-BASE64URL of
 //! offset size
 //!      0    1  zero
-//!      1    2  bytes of all this, checksum included (tells a cut token from a mistyped one)
+//!      1    2  total bytes, checksum included (distinguishes truncation from typos)
 //!      3   16  cluster id
 //!     19   32  authority's public key
 //!     51   16  secret
@@ -23,54 +23,73 @@ use crate::cursor::{Put, Reader};
 use crate::hello::ClusterId;
 use crate::{Malformed, identity::NoEntropy};
 
+/// The maximum number of addresses in a token.
 pub const TOKEN_ADDRESSES_MAX: usize = 8;
 const PREFIX: &str = "shoal1-";
 const START_BYTES: usize = 3;
 const CHECKSUM_BYTES: usize = 4;
-/// Longest text that is looked at, in bytes, spaces included.
+/// The maximum length of the text to parse, in bytes, including whitespace.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 const SEED_DOMAIN: &[u8] = b"shoal token key 1\0";
 
-/// 128 random bits. The cluster keeps only the public key that is derived from it, so that a copy
-/// of the cluster state lets nobody in.
+/// A token's secret of 128 random bits. The cluster stores only the public key derived from it, so
+/// a leaked copy of the cluster state does not allow a peer to join.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TokenSecret(Zeroizing<[u8; 16]>);
 
+/// Everything that a new peer needs to find a cluster, authenticate it and ask to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinToken {
+    /// The cluster to join.
     pub cluster: ClusterId,
-    /// Who must vouch for the peer that answers.
+    /// The key that must have signed the membership record of the member that is dialed.
     pub authority: PublicKey,
+    /// The secret that authorizes one join.
     pub secret: TokenSecret,
+    /// The expiry time, in seconds since the Unix epoch.
     pub expires_unix_s: u64,
-    /// "host:port" of members, in the order in which to try them.
+    /// The `host:port` addresses of members, in the order in which to try them.
     pub addresses: Vec<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A string is not a valid join token.
+///
+/// Every message contains the word "token". src/cluster/membership/membership.ts relies on that to
+/// add advice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It does not start like a token.
+    /// The prefix is missing.
+    #[error("not a join token: a token starts with \"{PREFIX}\"")]
     NotAToken,
-    /// A token of another version of Shoal.
+    /// The prefix names another format version.
+    #[error("the join token is from another version of Shoal")]
     Version,
-    /// The end is missing: copy the whole line.
+    /// The text is shorter than its length field requires.
+    #[error("the token is truncated: copy the whole line")]
     Truncated,
-    /// Characters are wrong, or too many.
+    /// The text has wrong or extra characters.
+    #[error("the token is mistyped")]
     Mistyped,
 }
 
 impl TokenSecret {
+    /// Generates a random secret.
+    ///
+    /// # Errors
+    /// [`NoEntropy`] if the system's random number generator fails.
     pub fn generate() -> Result<Self, NoEntropy> {
         let mut bytes = Zeroizing::new([0; 16]);
         aws_lc_rs::rand::fill(&mut *bytes).map_err(|_| NoEntropy)?;
         Ok(Self(bytes))
     }
 
+    /// Wraps an existing secret.
     pub fn new(bytes: [u8; 16]) -> Self {
         Self(Zeroizing::new(bytes))
     }
 
-    /// Signs the join; its public half is the token's name in the cluster state.
+    /// Derives the key that signs the join request. Its public key identifies the token in the
+    /// cluster state.
     pub fn key(&self) -> SecretKey {
         let seed = Zeroizing::new(short_hash::<32>(&[SEED_DOMAIN, &*self.0]));
         SecretKey::from_seed(&seed)
@@ -78,11 +97,15 @@ impl TokenSecret {
 }
 
 impl JoinToken {
+    /// Returns whether `address` is a `host:port` of at most 255 bytes that a token can carry.
     pub fn can_hold(address: &str) -> bool {
         is_address(address.as_bytes())
     }
 
-    /// An error: there is no address, there are too many, or one that no token can hold.
+    /// Returns the token's text.
+    ///
+    /// # Errors
+    /// [`Malformed`] if there is no address, more than [`TOKEN_ADDRESSES_MAX`], or an invalid one.
     pub fn encode(&self) -> Result<Zeroizing<String>, Malformed> {
         check_count(self.addresses.len())?;
         let mut body = Zeroizing::new(vec![0; START_BYTES]);
@@ -104,8 +127,13 @@ impl JoinToken {
         Ok(Zeroizing::new(format!("{PREFIX}{}", *text)))
     }
 
-    /// Reads a token as pasted: blanks and line ends around and inside it are ignored. WHETHER IT HAS
-    /// EXPIRED THE CLUSTER SAYS: whoever joins may have a clock that is years off.
+    /// Parses a pasted token, ignoring all whitespace.
+    ///
+    /// The expiry is not checked here. The cluster checks it, because the new peer's clock may be
+    /// wrong by years.
+    ///
+    /// # Errors
+    /// [`TokenError`], which distinguishes truncation from typos.
     pub fn parse(pasted: &str) -> Result<Self, TokenError> {
         if pasted.len() > TEXT_BYTES_MAX {
             return Err(TokenError::Mistyped);
@@ -154,7 +182,7 @@ fn strip_prefix(text: &str) -> Result<&str, TokenError> {
     }
 }
 
-/// The token's bytes, as many as they say they are.
+/// Decodes the base64url body and checks it against its length field.
 fn decode(encoded: &str) -> Result<Zeroizing<Vec<u8>>, TokenError> {
     let letters = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
     if !encoded.bytes().all(letters) {
@@ -192,7 +220,8 @@ fn check_address(text: &[u8]) -> Result<(), Malformed> {
     }
 }
 
-/// "host:port", with a host of letters, digits, `.-_` or brackets with `:` inside (IPv6).
+/// Returns whether `text` is `host:port`. The host may contain letters, digits, `.-_` and, for
+/// IPv6, `[]:%`.
 fn is_address(text: &[u8]) -> bool {
     let legal = |b: &u8| b.is_ascii_alphanumeric() || b".-_:[]%".contains(b);
     let Some(colon) = text.iter().rposition(|b| *b == b':') else { return false };
@@ -206,16 +235,3 @@ impl fmt::Debug for TokenSecret {
         write!(f, "TokenSecret")
     }
 }
-
-impl fmt::Display for TokenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotAToken => write!(f, "not a join token: it starts with \"{PREFIX}\""),
-            Self::Version => write!(f, "a join token of another version of Shoal"),
-            Self::Truncated => write!(f, "the end of the token is missing: copy the whole line"),
-            Self::Mistyped => write!(f, "the token is mistyped"),
-        }
-    }
-}
-
-impl std::error::Error for TokenError {}

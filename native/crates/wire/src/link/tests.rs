@@ -1,4 +1,4 @@
-//! Two links joined in memory, from the first byte to the goodbye.
+//! Tests of two links that are connected in memory, from the handshake to the close.
 
 use std::sync::Arc;
 
@@ -9,13 +9,13 @@ use crate::codec::{decode_reply, decode_request, encode_reply, encode_request};
 use crate::identity::join::{JoinReply, JoinRequest};
 use crate::identity::{JoinToken, Membership, SecretKey, TokenSecret};
 use crate::stream::StreamLimits;
-use crate::testing::Rng;
+use crate::testing::{Fuzz, SeededRng};
 use crate::trust::{MemberKeys, PeerClass};
 
 const CLUSTER: [u8; 16] = [5; 16];
 
-/// Answers requests at once and keeps what it saw.
-struct Host {
+/// A handler that answers requests immediately and records what it receives.
+struct Handler {
     serves: bool,
     requests: Vec<Request>,
     replies: Vec<Reply>,
@@ -23,7 +23,7 @@ struct Host {
     answers: Outgoing,
 }
 
-impl LinkHandler for Host {
+impl LinkHandler for Handler {
     fn serves(&mut self, _greeting: &Greeting) -> bool {
         self.serves
     }
@@ -46,29 +46,29 @@ impl LinkHandler for Host {
 struct End {
     link: Link,
     out: SendBuf,
-    host: Host,
+    handler: Handler,
     error: Option<LinkError>,
 }
 
 impl End {
     fn new(link: Link) -> Self {
-        let host = Host {
+        let handler = Handler {
             serves: true,
             requests: Vec::new(),
             replies: Vec::new(),
             opaque: Vec::new(),
             answers: Outgoing::new(),
         };
-        Self { link, out: SendBuf::new(), host, error: None }
+        Self { link, out: SendBuf::new(), handler, error: None }
     }
 
     fn advance(&mut self) {
-        if let Err(error) = self.link.advance(&mut self.out, &mut self.host) {
+        if let Err(error) = self.link.advance(&mut self.out, &mut self.handler) {
             self.error.get_or_insert(error);
         }
-        if !self.host.answers.is_empty() && self.link.status() == LinkStatus::Open {
-            self.link.seal(&self.host.answers, &mut self.out).expect("open");
-            self.host.answers.clear();
+        if !self.handler.answers.is_empty() && self.link.status() == LinkStatus::Open {
+            self.link.seal(&self.handler.answers, &mut self.out).expect("open");
+            self.handler.answers.clear();
         }
     }
 
@@ -95,21 +95,21 @@ impl End {
 }
 
 impl Link {
-    /// Sends bytes that no honest link sends.
+    /// Encrypts arbitrary bytes, to simulate a faulty peer.
     fn seal_raw(&mut self, bytes: &[u8], out: &mut SendBuf) {
         self.stream.seal(&Outgoing::raw(bytes), out).expect("open");
     }
 }
 
-fn pump(dialler: &mut End, acceptor: &mut End, mut cut: impl FnMut() -> usize) {
-    dialler.advance();
+fn pump(dialer: &mut End, acceptor: &mut End, mut cut: impl FnMut() -> usize) {
+    dialer.advance();
     loop {
-        let (forth, back) = (dialler.take(), acceptor.take());
+        let (forth, back) = (dialer.take(), acceptor.take());
         if forth.is_empty() && back.is_empty() {
             return;
         }
         acceptor.receive(&forth, &mut cut);
-        dialler.receive(&back, &mut cut);
+        dialer.receive(&back, &mut cut);
     }
 }
 
@@ -137,120 +137,120 @@ fn pool() -> BufferPool {
 fn pair(purpose: Purpose, greeter_one: Greeter) -> (End, End) {
     let keys = members();
     let dial = Dial::Member(key(2).public());
-    let dialled = Link::dial(&endpoint(1, &keys), dial, greeter_one, purpose, pool(), 0);
+    let dialed = Link::dial(&endpoint(1, &keys), dial, greeter_one, purpose, pool(), 0);
     let accepted = Link::accept(&endpoint(2, &keys), greeter(2), Vec::new(), pool(), 0);
-    (End::new(dialled), End::new(accepted))
+    (End::new(dialed), End::new(accepted))
 }
 
 #[test]
-fn a_link_opens_and_carries_requests_and_replies_however_it_is_cut() {
-    let mut rng = Rng::new(1);
+fn a_link_carries_requests_and_replies_under_any_fragmentation() {
+    let mut rng = SeededRng::new(1);
     for round in 0..20 {
         let purpose = Purpose::Replication(DiskId(7));
-        let (mut dialler, mut acceptor) = pair(purpose, greeter(1));
+        let (mut dialer, mut acceptor) = pair(purpose, greeter(1));
         let limit = [1, 50, 5000, 1 << 20][round % 4];
-        pump(&mut dialler, &mut acceptor, || 1 + rng.below(limit) as usize);
-        assert_eq!(dialler.link.status(), LinkStatus::Open);
-        let greeting = *dialler.link.greeting().expect("open");
+        pump(&mut dialer, &mut acceptor, || 1 + rng.below(limit) as usize);
+        assert_eq!(dialer.link.status(), LinkStatus::Open);
+        let greeting = *dialer.link.greeting().expect("open");
         assert_eq!((greeting.peer, greeting.purpose), (PeerId(2), purpose));
         assert_eq!(acceptor.link.greeting().map(|greeting| greeting.peer), Some(PeerId(1)));
 
         let requests: Vec<_> =
             (0..11).map(|which| crate::codec::tests::request(which, &mut rng)).collect();
-        dialler.send(|out| {
+        dialer.send(|out| {
             for request in &requests {
                 encode_request(out, 1, DiskId(7), request).expect("fits");
             }
         });
-        pump(&mut dialler, &mut acceptor, || 1 + rng.below(limit) as usize);
-        assert_eq!(acceptor.host.requests, requests);
-        assert_eq!(dialler.host.replies.len(), requests.len());
-        assert_eq!((dialler.error, acceptor.error), (None, None));
+        pump(&mut dialer, &mut acceptor, || 1 + rng.below(limit) as usize);
+        assert_eq!(acceptor.handler.requests, requests);
+        assert_eq!(dialer.handler.replies.len(), requests.len());
+        assert_eq!((dialer.error, acceptor.error), (None, None));
     }
 }
 
 #[test]
 fn nothing_is_sent_before_the_hello_was_answered() {
-    let (mut dialler, mut acceptor) = pair(Purpose::Raft, greeter(1));
-    dialler.advance();
-    acceptor.receive(&dialler.take(), &mut || usize::MAX);
-    dialler.receive(&acceptor.take(), &mut || usize::MAX);
-    assert_eq!(dialler.link.status(), LinkStatus::Greeting);
-    let error = dialler.link.seal(&Outgoing::new(), &mut dialler.out);
+    let (mut dialer, mut acceptor) = pair(Purpose::Raft, greeter(1));
+    dialer.advance();
+    acceptor.receive(&dialer.take(), &mut || usize::MAX);
+    dialer.receive(&acceptor.take(), &mut || usize::MAX);
+    assert_eq!(dialer.link.status(), LinkStatus::Greeting);
+    let error = dialer.link.seal(&Outgoing::new(), &mut dialer.out);
     assert_eq!(error, Err(LinkError::Stream(StreamError::NotOpen)));
     let limit = StreamLimits::default().handshake_ns_max;
-    assert!(dialler.link.is_timed_out(limit) && !dialler.link.is_timed_out(limit - 1));
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert!(!dialler.link.is_timed_out(u64::MAX));
+    assert!(dialer.link.is_timed_out(limit) && !dialer.link.is_timed_out(limit - 1));
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    assert!(!dialer.link.is_timed_out(u64::MAX));
 }
 
 #[test]
-fn a_refused_hello_is_told_with_its_reason() {
+fn both_sides_learn_why_a_hello_was_refused() {
     let other_cluster = Greeter { cluster: [6; 16], ..greeter(1) };
-    let pretender = greeter(3);
-    for (who, reason) in
-        [(other_cluster, HelloRefusal::WrongCluster), (pretender, HelloRefusal::WrongPeer)]
+    let impostor = greeter(3);
+    for (local, reason) in
+        [(other_cluster, HelloRefusal::WrongCluster), (impostor, HelloRefusal::WrongPeer)]
     {
-        let (mut dialler, mut acceptor) = pair(Purpose::Meta, who);
-        pump(&mut dialler, &mut acceptor, || usize::MAX);
-        assert_eq!(dialler.error, Some(LinkError::Refused(reason)));
+        let (mut dialer, mut acceptor) = pair(Purpose::Meta, local);
+        pump(&mut dialer, &mut acceptor, || usize::MAX);
+        assert_eq!(dialer.error, Some(LinkError::Refused(reason)));
         assert_eq!(acceptor.error, Some(LinkError::Refused(reason)));
         assert_eq!(acceptor.link.status(), LinkStatus::Closed);
     }
-    let (mut dialler, mut acceptor) = pair(Purpose::Replication(DiskId(9)), greeter(1));
-    acceptor.host.serves = false;
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert_eq!(dialler.error, Some(LinkError::Refused(HelloRefusal::NotServed)));
+    let (mut dialer, mut acceptor) = pair(Purpose::Replication(DiskId(9)), greeter(1));
+    acceptor.handler.serves = false;
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    assert_eq!(dialer.error, Some(LinkError::Refused(HelloRefusal::NotServed)));
 }
 
 #[test]
-fn a_link_carries_its_own_purpose_alone() {
-    let (mut dialler, mut acceptor) = pair(Purpose::Meta, greeter(1));
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    dialler.send(|out| service::opaque(out, Kind::Meta, 1, false, b"fine").expect("fits"));
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert_eq!(acceptor.host.opaque, [(Kind::Meta, b"fine".to_vec())]);
-    dialler.send(|out| service::opaque(out, Kind::Raft, 1, false, b"vote").expect("fits"));
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
+fn a_link_carries_only_frames_of_its_purpose() {
+    let (mut dialer, mut acceptor) = pair(Purpose::Meta, greeter(1));
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    dialer.send(|out| service::opaque(out, Kind::Meta, 1, false, b"fine").expect("fits"));
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    assert_eq!(acceptor.handler.opaque, [(Kind::Meta, b"fine".to_vec())]);
+    dialer.send(|out| service::opaque(out, Kind::Raft, 1, false, b"vote").expect("fits"));
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
     let refused = FrameError::KindRefused(Kind::Raft);
     assert_eq!(acceptor.error, Some(LinkError::Frame(refused)));
-    assert_eq!(acceptor.host.opaque.len(), 1);
-    assert_eq!(dialler.link.status(), LinkStatus::Closed);
+    assert_eq!(acceptor.handler.opaque.len(), 1);
+    assert_eq!(dialer.link.status(), LinkStatus::Closed);
 }
 
 #[test]
 fn pings_are_answered_by_the_link() {
-    let (mut dialler, mut acceptor) = pair(Purpose::Raft, greeter(1));
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    dialler.send(|out| (1..=3).for_each(|id| service::ping(out, id)));
+    let (mut dialer, mut acceptor) = pair(Purpose::Raft, greeter(1));
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    dialer.send(|out| (1..=3).for_each(|id| service::ping(out, id)));
     acceptor.send(|out| service::ping(out, 9));
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert_eq!(dialler.host.opaque, vec![(Kind::Pong, Vec::new()); 3]);
-    assert_eq!(acceptor.host.opaque, vec![(Kind::Pong, Vec::new())]);
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    assert_eq!(dialer.handler.opaque, vec![(Kind::Pong, Vec::new()); 3]);
+    assert_eq!(acceptor.handler.opaque, vec![(Kind::Pong, Vec::new())]);
 }
 
 #[test]
-fn a_goodbye_has_a_reason() {
-    let (mut dialler, mut acceptor) = pair(Purpose::Api, greeter(1));
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
+fn a_close_delivers_its_reason() {
+    let (mut dialer, mut acceptor) = pair(Purpose::Api, greeter(1));
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
     acceptor.link.close(GoawayReason::Removed, &mut acceptor.out);
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert_eq!(dialler.link.goaway(), Some(GoawayReason::Removed));
-    assert_eq!(dialler.link.status(), LinkStatus::Closed);
-    assert!(!dialler.link.ended_abruptly());
-    let (mut dialler, mut acceptor) = pair(Purpose::Api, greeter(1));
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert!(dialler.link.ended_abruptly(), "a connection that just ends was cut");
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    assert_eq!(dialer.link.goaway(), Some(GoawayReason::Removed));
+    assert_eq!(dialer.link.status(), LinkStatus::Closed);
+    assert!(!dialer.link.ended_abruptly());
+    let (mut dialer, mut acceptor) = pair(Purpose::Api, greeter(1));
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    assert!(dialer.link.ended_abruptly(), "the connection ended without close_notify");
 }
 
-/// A member that went mad: proper TLS, and anything inside.
+/// A faulty member completes the handshake and then sends arbitrary bytes.
 #[test]
-fn a_hostile_member_can_end_its_own_link_and_no_more() {
-    let mut rng = Rng::new(2);
-    let (mut ended, mut heard) = (0, 0);
+fn a_hostile_member_can_only_end_its_own_link() {
+    let mut rng = SeededRng::new(2);
+    let (mut ended, mut received) = (0, 0);
     for round in 0..400 {
-        let (mut dialler, mut acceptor) = pair(Purpose::Replication(DiskId(7)), greeter(1));
-        pump(&mut dialler, &mut acceptor, || usize::MAX);
+        let (mut dialer, mut acceptor) = pair(Purpose::Replication(DiskId(7)), greeter(1));
+        pump(&mut dialer, &mut acceptor, || usize::MAX);
         let mut frames = Outgoing::new();
         for which in 0..4 {
             let request = crate::codec::tests::request((round + which) % 11, &mut rng);
@@ -258,9 +258,9 @@ fn a_hostile_member_can_end_its_own_link_and_no_more() {
         }
         let mut bytes = frames.to_vec();
         rng.mutate(&mut bytes);
-        dialler.link.seal_raw(&bytes, &mut dialler.out);
-        pump(&mut dialler, &mut acceptor, || 1 + rng.below(9000) as usize);
-        heard += acceptor.host.requests.len();
+        dialer.link.seal_raw(&bytes, &mut dialer.out);
+        pump(&mut dialer, &mut acceptor, || 1 + rng.below(9000) as usize);
+        received += acceptor.handler.requests.len();
         match acceptor.error {
             None => {}
             Some(LinkError::Frame(_) | LinkError::Message(_)) => {
@@ -270,24 +270,24 @@ fn a_hostile_member_can_end_its_own_link_and_no_more() {
             other => panic!("{other:?}"),
         }
     }
-    assert!(ended > 100 && heard > 100, "{ended} ended, {heard} requests heard");
+    assert!(ended > 100 && received > 100, "{ended} ended, {received} requests received");
 }
 
 #[test]
 fn mutated_hellos_end_the_link_on_both_sides_without_a_panic() {
-    let mut rng = Rng::new(3);
+    let mut rng = SeededRng::new(3);
     for _ in 0..300 {
-        let (mut dialler, mut acceptor) = pair(Purpose::Meta, greeter(1));
-        dialler.advance();
-        acceptor.receive(&dialler.take(), &mut || usize::MAX);
+        let (mut dialer, mut acceptor) = pair(Purpose::Meta, greeter(1));
+        dialer.advance();
+        acceptor.receive(&dialer.take(), &mut || usize::MAX);
         let mut hello = greeter(1).hello(Purpose::Meta).encode();
         rng.mutate(&mut hello);
-        dialler.link.greeted.role = Role::Acceptor;
-        dialler.receive(&acceptor.take(), &mut || usize::MAX);
+        dialer.link.receiver.role = Role::Acceptor;
+        dialer.receive(&acceptor.take(), &mut || usize::MAX);
         let mut frame = Outgoing::new();
         frame.push(Header::new(Kind::Hello, 0), &hello).expect("short");
-        dialler.link.seal_raw(&frame.to_vec(), &mut dialler.out);
-        pump(&mut dialler, &mut acceptor, || usize::MAX);
+        dialer.link.seal_raw(&frame.to_vec(), &mut dialer.out);
+        pump(&mut dialer, &mut acceptor, || usize::MAX);
         let right = acceptor.link.greeting().is_some_and(|greeting| greeting.peer == PeerId(1));
         assert!(right || acceptor.error.is_some());
     }
@@ -303,7 +303,7 @@ fn token(authority: &SecretKey) -> JoinToken {
     }
 }
 
-/// Stranger 66 dials peer 2, which shows `credential`.
+/// Non-member 66 dials peer 2, which presents `credential`.
 fn joining(credential: Vec<u8>, purpose: Purpose) -> (End, End) {
     let keys = members();
     keys.set_joins_open(true);
@@ -312,22 +312,22 @@ fn joining(credential: Vec<u8>, purpose: Purpose) -> (End, End) {
 
 fn joining_with(keys: &Arc<MemberKeys>, credential: Vec<u8>, purpose: Purpose) -> (End, End) {
     let own = MemberKeys::new([]);
-    let who = Greeter { incarnation: 0, ..greeter(0) };
-    let dialled = Link::dial(&endpoint(66, &own), Dial::Join, who, purpose, pool(), 0);
+    let local = Greeter { incarnation: 0, ..greeter(0) };
+    let dialed = Link::dial(&endpoint(66, &own), Dial::Join, local, purpose, pool(), 0);
     let accepted = Link::accept(&endpoint(2, keys), greeter(2), credential, pool(), 0);
-    (End::new(dialled), End::new(accepted))
+    (End::new(dialed), End::new(accepted))
 }
 
 #[test]
-fn who_was_removed_is_told_so_and_may_join_with_a_token_as_anybody() {
+fn a_removed_peer_is_notified_and_may_rejoin_with_a_token() {
     let keys = MemberKeys::new([(key(2).public(), PeerId(2))]);
     keys.replace_removed([(key(1).public(), PeerId(1)), (key(66).public(), PeerId(4))]);
     let dial = Dial::Member(key(2).public());
-    let dialled = Link::dial(&endpoint(1, &members()), dial, greeter(1), Purpose::Meta, pool(), 0);
+    let dialed = Link::dial(&endpoint(1, &members()), dial, greeter(1), Purpose::Meta, pool(), 0);
     let accepted = Link::accept(&endpoint(2, &keys), greeter(2), Vec::new(), pool(), 0);
-    let (mut dialler, mut acceptor) = (End::new(dialled), End::new(accepted));
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert_eq!(dialler.error, Some(LinkError::Refused(HelloRefusal::Removed)));
+    let (mut dialer, mut acceptor) = (End::new(dialed), End::new(accepted));
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    assert_eq!(dialer.error, Some(LinkError::Refused(HelloRefusal::Removed)));
     assert_eq!(acceptor.link.status(), LinkStatus::Closed);
     for is_open in [false, true] {
         keys.set_joins_open(is_open);
@@ -337,9 +337,9 @@ fn who_was_removed_is_told_so_and_may_join_with_a_token_as_anybody() {
     }
 }
 
-/// Its token was used for it, so that none is open, and the answer was lost.
+/// The peer's first join consumed the only open token, and the reply was lost.
 #[test]
-fn a_member_that_never_learned_of_it_may_join_again() {
+fn a_member_whose_welcome_was_lost_may_join_again() {
     let keys = MemberKeys::new([(key(2).public(), PeerId(2)), (key(66).public(), PeerId(4))]);
     let (mut joiner, mut acceptor) = joining_with(&keys, b"credential".to_vec(), Purpose::Join);
     pump(&mut joiner, &mut acceptor, || usize::MAX);
@@ -348,11 +348,11 @@ fn a_member_that_never_learned_of_it_may_join_again() {
     assert_eq!(acceptor.link.greeting().map(|greeting| greeting.peer), Some(PeerId(0)));
     let (mut joiner, mut acceptor) = joining_with(&keys, Vec::new(), Purpose::Meta);
     pump(&mut joiner, &mut acceptor, || usize::MAX);
-    assert_eq!(joiner.error, Some(LinkError::Refused(HelloRefusal::WrongPeer)), "only that");
+    assert_eq!(joiner.error, Some(LinkError::Refused(HelloRefusal::WrongPeer)), "it may only join");
 }
 
 #[test]
-fn a_stranger_with_a_token_becomes_a_member() {
+fn a_non_member_with_a_token_becomes_a_member() {
     let authority = key(9);
     let token = token(&authority);
     let server =
@@ -362,45 +362,45 @@ fn a_stranger_with_a_token_becomes_a_member() {
     let answered = joiner.link.peer().expect("open");
     assert_eq!(token.verify_membership(joiner.link.credential(), &answered.key), Some(server));
 
-    let stranger = key(66).public();
-    let request = JoinRequest::new(&CLUSTER, &token.secret, &stranger, b"p4".to_vec());
+    let joiner_key = key(66).public();
+    let request = JoinRequest::new(&CLUSTER, &token.secret, &joiner_key, b"p4".to_vec());
     joiner.send(|out| {
         out.push(Header::new(Kind::Join, 1), &request.encode().unwrap()).expect("fits")
     });
     pump(&mut joiner, &mut acceptor, || usize::MAX);
-    let (Kind::Join, meta) = &acceptor.host.opaque[0] else { panic!("a join") };
-    let PeerClass::NonMember(shown) = acceptor.link.peer().expect("open").class else {
-        panic!("a stranger")
+    let (Kind::Join, meta) = &acceptor.handler.opaque[0] else { panic!("a join") };
+    let PeerClass::NonMember(presented) = acceptor.link.peer().expect("open").class else {
+        panic!("expected a non-member")
     };
-    let request = JoinRequest::decode(meta).expect("right");
-    assert!(request.is_proven(&CLUSTER, &shown));
+    let request = JoinRequest::decode(meta).expect("valid");
+    assert!(request.is_proven(&CLUSTER, &presented));
     assert_eq!(request.token, token.secret.key().public());
 
-    let member = Membership { peer: PeerId(4), key: shown, ..server };
+    let member = Membership { peer: PeerId(4), key: presented, ..server };
     let welcome = JoinReply::Welcome { membership: member.sign(&authority), details: Vec::new() };
     acceptor.send(|out| {
         out.push(Header::new(Kind::JoinReply, 1), &welcome.encode().unwrap()).expect("fits");
     });
     pump(&mut joiner, &mut acceptor, || usize::MAX);
-    let (Kind::JoinReply, meta) = &joiner.host.opaque[0] else { panic!("a join reply") };
+    let (Kind::JoinReply, meta) = &joiner.handler.opaque[0] else { panic!("a join reply") };
     let Ok(JoinReply::Welcome { membership, .. }) = JoinReply::decode(meta) else { panic!() };
-    assert_eq!(token.verify_membership(&membership, &stranger), Some(member));
+    assert_eq!(token.verify_membership(&membership, &joiner_key), Some(member));
 
     joiner.send(|out| {
         out.push(Header::new(Kind::Join, 2), &request.encode().unwrap()).expect("fits")
     });
     pump(&mut joiner, &mut acceptor, || usize::MAX);
     let refused = FrameError::KindRefused(Kind::Join);
-    assert_eq!(acceptor.error, Some(LinkError::Frame(refused)), "one try for a connection");
+    assert_eq!(acceptor.error, Some(LinkError::Frame(refused)), "one attempt per connection");
 }
 
 #[test]
-fn a_stranger_that_wants_anything_else_is_refused() {
+fn a_non_member_is_refused_for_any_other_purpose() {
     for purpose in [Purpose::Raft, Purpose::Meta, Purpose::Api, Purpose::Replication(DiskId(1))] {
         let (mut joiner, mut acceptor) = joining(b"credential".to_vec(), purpose);
         pump(&mut joiner, &mut acceptor, || usize::MAX);
         assert_eq!(joiner.error, Some(LinkError::Refused(HelloRefusal::NonMember)));
-        assert!(joiner.link.credential().is_empty(), "and is shown nothing");
+        assert!(joiner.link.credential().is_empty(), "no credential is sent");
     }
     let (mut joiner, mut acceptor) = joining(Vec::new(), Purpose::Join);
     pump(&mut joiner, &mut acceptor, || usize::MAX);

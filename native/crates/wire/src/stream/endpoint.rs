@@ -1,4 +1,5 @@
-//! From which sessions come: our identity, the members, the limits.
+//! The factory for TLS streams. It holds this peer's TLS identity, the member keys and the
+//! per-stream limits.
 
 use std::sync::Arc;
 
@@ -13,14 +14,16 @@ use super::{RECORD_BYTES_MAX, Status, TlsStream};
 use crate::identity::SecretKey;
 use crate::trust::{Dial, MemberKeys, TlsIdentity, client_config, server_config};
 
+/// The resource limits of one TLS stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamLimits {
-    /// Most received bytes until a handshake must have ended; a right one has under 4 KiB.
+    /// The maximum number of bytes received during the handshake. A normal one needs less than 4
+    /// KiB.
     pub handshake_bytes_max: usize,
-    /// Longest time until a handshake must have ended.
+    /// The handshake timeout, in nanoseconds.
     pub handshake_ns_max: u64,
-    /// Memory of a connection for received bytes. More of it means fewer system calls for large
-    /// payloads. Raised to hold two records at least.
+    /// The size of the receive buffer in bytes, raised to hold at least two records. A larger
+    /// buffer needs fewer system calls for large payloads.
     pub receive_bytes: usize,
 }
 
@@ -34,7 +37,7 @@ impl Default for StreamLimits {
     }
 }
 
-/// One for a process.
+/// Creates the TLS streams of a process. Clones share the configuration and the member keys.
 #[derive(Clone)]
 pub struct Endpoint {
     identity: TlsIdentity,
@@ -44,25 +47,28 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
+    /// Creates an endpoint that authenticates itself with `key` and authorizes remote peers by
+    /// `keys`.
     pub fn new(key: &SecretKey, keys: Arc<MemberKeys>, limits: StreamLimits) -> Self {
         let identity = TlsIdentity::new(key);
         let server = server_config(&identity, keys.clone());
         Self { identity, keys, server, limits }
     }
 
-    /// A session that we dial. `advance` then gives the first bytes to send.
+    /// Creates the dialing side of a stream, whose handshake timeout counts from `now_ns`. The
+    /// first call of [`TlsStream::advance`] produces the first bytes to send.
     pub fn dial(&self, dial: Dial, now_ns: u64) -> TlsStream {
-        // The name is part of the library's interface; it is neither sent nor checked.
+        // rustls requires a server name, but it is neither sent nor checked.
         let name = ServerName::try_from("shoal").expect("a legal name");
         let config = client_config(&self.identity, dial);
-        let tls = UnbufferedClientConnection::new(config, name).expect("the configuration is ours");
+        let tls = UnbufferedClientConnection::new(config, name).expect("a valid configuration");
         self.stream(Tls::Client(tls), Some(dial), now_ns)
     }
 
-    /// A session that somebody dialled.
+    /// Creates the accepting side of a stream, whose handshake timeout counts from `now_ns`.
     pub fn accept(&self, now_ns: u64) -> TlsStream {
         let config = self.server.clone();
-        let tls = UnbufferedServerConnection::new(config).expect("the configuration is ours");
+        let tls = UnbufferedServerConnection::new(config).expect("a valid configuration");
         self.stream(Tls::Server(tls), None, now_ns)
     }
 

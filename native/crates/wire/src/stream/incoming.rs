@@ -1,12 +1,13 @@
-//! Received bytes that are not used up yet, in memory of a fixed size.
+//! The fixed-size receive buffer of a TLS stream. It holds the ciphertext that rustls has not yet
+//! consumed.
 
-/// Two of the largest records that TLS allows, so that room is never short of a whole one.
+/// The minimum size: two TLS records of the maximum size, so that a whole record always fits.
 const BYTES_MIN: usize = 40 << 10;
 
 pub struct Incoming {
     memory: Box<[u8]>,
     start: usize,
-    /// Up to here the TLS library has looked.
+    /// The end of the bytes that have been passed to rustls.
     seen: usize,
     end: usize,
 }
@@ -16,9 +17,10 @@ impl Incoming {
         Self { memory: vec![0; bytes.max(BYTES_MIN)].into(), start: 0, seen: 0, end: 0 }
     }
 
-    /// Room behind what is filled. What is left of earlier bytes (less than a record) moves to the
-    /// front when the room behind it gets short; NO OTHER PLACE moves bytes: a receive into this
-    /// room may be in flight.
+    /// Returns the free space after the received bytes. When that is short, the remainder (less
+    /// than one record) first moves to the front.
+    ///
+    /// No other method may move bytes, because a receive into this space may be in flight.
     pub fn space(&mut self) -> &mut [u8] {
         if self.start == self.end {
             (self.start, self.seen, self.end) = (0, 0, 0);
@@ -32,35 +34,35 @@ impl Incoming {
     }
 
     pub fn received(&mut self, count: usize) {
-        assert!(count <= self.memory.len() - self.end, "more received than there was room for");
+        assert!(count <= self.memory.len() - self.end, "received more bytes than the buffer holds");
         self.end += count;
     }
 
-    /// All bytes that were received.
+    /// Returns all unconsumed bytes, and marks them as seen.
     pub fn filled_mut(&mut self) -> &mut [u8] {
         self.seen = self.end;
         &mut self.memory[self.start..self.end]
     }
 
-    /// Without those that `filled_mut` has not given out yet.
+    /// Returns only the unconsumed bytes that `filled_mut` has already returned.
     pub fn seen_mut(&mut self) -> &mut [u8] {
         &mut self.memory[self.start..self.seen]
     }
 
     pub fn discard(&mut self, count: usize) {
         self.start += count;
-        assert!(self.start <= self.seen, "more discarded than was seen");
+        assert!(self.start <= self.seen, "discarded bytes that rustls has not seen");
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Rng;
+    use crate::testing::SeededRng;
 
     #[test]
-    fn bytes_keep_their_order_and_what_was_seen_stays_seen() {
-        let mut rng = Rng::new(1);
+    fn compaction_preserves_order_and_the_seen_range() {
+        let mut rng = SeededRng::new(1);
         let mut incoming = Incoming::new(0);
         let (mut sent, mut used) = (0u64, 0u64);
         let byte = |position: u64| (position * 31 % 251) as u8;

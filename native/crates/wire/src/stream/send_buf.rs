@@ -1,50 +1,57 @@
-//! Ciphertext on its way out.
+//! The buffer of outgoing ciphertext. A TLS stream appends to it, and the socket's owner drains it.
 
 use rustls::Error;
 use rustls::unbuffered::{EncodeError, EncodeTlsData, EncryptError};
 
 use super::tls::Writer;
 
-/// TLS adds this much to a record, at most: header, content type, tag.
+/// The maximum overhead of a TLS record: header, content type and authentication tag.
 const RECORD_OVERHEAD_BYTES: usize = 22;
-/// Room for what the TLS library may put before the data, such as a key update.
+/// Extra space for messages that rustls may insert before the data, such as a key update.
 const SLACK_BYTES: usize = 128;
 
-/// Filled by sessions and emptied by the socket's owner. Kept between uses, its memory is neither
-/// allocated nor cleared again. While a send from it is in flight it must not be filled: use two
-/// in turn.
+/// Ciphertext that waits to be sent. Its memory is reused without reallocating or zeroing.
+///
+/// Appending may move the memory, so it is not allowed while a send from the buffer is in flight.
+/// Alternate between two buffers instead.
 #[derive(Debug, Default)]
 pub struct SendBuf {
-    /// Initialised up to its whole length; `end` says how much of it means something.
+    /// Fully initialized; only `start..end` holds unsent data.
     memory: Vec<u8>,
     start: usize,
     end: usize,
 }
 
 impl SendBuf {
+    /// Creates an empty buffer without allocating.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What is to be sent.
+    /// Returns the unsent bytes.
     pub fn filled(&self) -> &[u8] {
         &self.memory[self.start..self.end]
     }
 
+    /// Returns whether everything has been sent.
     pub fn is_empty(&self) -> bool {
         self.start == self.end
     }
 
-    /// The first `count` bytes were sent.
+    /// Removes the first `count` bytes, which have been sent.
+    ///
+    /// # Panics
+    /// If fewer bytes are buffered.
     pub fn sent(&mut self, count: usize) {
         self.start += count;
-        assert!(self.start <= self.end, "more sent than there is");
+        assert!(self.start <= self.end, "sent more bytes than were buffered");
         if self.start == self.end {
             (self.start, self.end) = (0, 0);
         }
     }
 
-    /// Gives memory above `bytes` back, once all is sent: after a burst of large payloads.
+    /// Frees the memory if the buffer is empty and larger than `bytes`, as after a burst of large
+    /// payloads.
     pub fn shrink(&mut self, bytes: usize) {
         if self.is_empty() && self.memory.len() > bytes {
             self.memory = Vec::new();

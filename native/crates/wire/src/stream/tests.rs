@@ -1,5 +1,5 @@
-//! Two sessions joined in memory. What is checked throughout: no plaintext from a side that was
-//! not let in, whatever it sends and however its bytes are cut.
+//! Tests of two TLS streams that are connected in memory. They all check that no plaintext from an
+//! unauthorized side is delivered, whatever it sends and however its bytes are fragmented.
 
 use bytes::Bytes;
 use shoal_types::PeerId;
@@ -8,12 +8,12 @@ use shoal_types::buffer::BufferPool;
 use super::*;
 use crate::frame::{FrameDecoder, Gate, Header, Kind, Outgoing};
 use crate::identity::SecretKey;
-use crate::testing::Rng;
+use crate::testing::{Fuzz, SeededRng};
 
 mod hostile;
 mod traffic;
 
-/// One end of a connection, with all plaintext that it handed on.
+/// One end of a connection, with all the plaintext that it has delivered.
 struct End {
     stream: TlsStream,
     out: SendBuf,
@@ -37,7 +37,7 @@ impl End {
         }
     }
 
-    /// Takes in `bytes` in pieces of the size that `cut` gives.
+    /// Receives `bytes` in fragments whose sizes `cut` returns.
     fn receive(&mut self, mut bytes: &[u8], mut cut: impl FnMut() -> usize) {
         while !bytes.is_empty() && self.stream.status() != Status::Closed {
             let count = cut().clamp(1, bytes.len());
@@ -60,16 +60,16 @@ impl End {
     }
 }
 
-/// Carries bytes to and fro until both sides are silent.
-fn pump(dialler: &mut End, acceptor: &mut End, mut cut: impl FnMut() -> usize) {
-    dialler.advance();
+/// Transfers bytes in both directions until neither side has output.
+fn pump(dialer: &mut End, acceptor: &mut End, mut cut: impl FnMut() -> usize) {
+    dialer.advance();
     loop {
-        let (forth, back) = (dialler.take(), acceptor.take());
+        let (forth, back) = (dialer.take(), acceptor.take());
         if forth.is_empty() && back.is_empty() {
             return;
         }
         acceptor.receive(&forth, &mut cut);
-        dialler.receive(&back, &mut cut);
+        dialer.receive(&back, &mut cut);
     }
 }
 
@@ -90,27 +90,27 @@ fn endpoint(peer: &Member, keys: &Arc<MemberKeys>) -> Endpoint {
     Endpoint::new(&peer.key, keys.clone(), StreamLimits::default())
 }
 
-/// Peers 1 and 2, members of one cluster, 1 dials 2.
+/// Returns the two ends of a connection from member 1 to member 2.
 fn pair() -> (End, End) {
     let (one, two) = (peer(1), peer(2));
     let keys = members(&[&one, &two]);
-    let dialled = endpoint(&one, &keys).dial(Dial::Member(two.key.public()), 0);
-    (End::new(dialled), End::new(endpoint(&two, &keys).accept(0)))
+    let dialed = endpoint(&one, &keys).dial(Dial::Member(two.key.public()), 0);
+    (End::new(dialed), End::new(endpoint(&two, &keys).accept(0)))
 }
 
 fn open_pair() -> (End, End) {
-    let (mut dialler, mut acceptor) = pair();
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert_eq!((dialler.stream.status(), acceptor.stream.status()), (Status::Open, Status::Open));
-    (dialler, acceptor)
+    let (mut dialer, mut acceptor) = pair();
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    assert_eq!((dialer.stream.status(), acceptor.stream.status()), (Status::Open, Status::Open));
+    (dialer, acceptor)
 }
 
 #[test]
-fn members_know_each_other_after_the_handshake() {
-    let (dialler, acceptor) = open_pair();
+fn members_identify_each_other_in_the_handshake() {
+    let (dialer, acceptor) = open_pair();
     let (one, two) = (peer(1), peer(2));
     let other = |end: &End| end.stream.peer().map(|peer| (peer.key, peer.class));
-    assert_eq!(other(&dialler), Some((two.key.public(), PeerClass::Member(two.id))));
+    assert_eq!(other(&dialer), Some((two.key.public(), PeerClass::Member(two.id))));
     assert_eq!(other(&acceptor), Some((one.key.public(), PeerClass::Member(one.id))));
     assert!(acceptor.stream.handshake_bytes < 4096, "{}", acceptor.stream.handshake_bytes);
     assert!(!acceptor.stream.is_revoked() && !acceptor.stream.is_timed_out(u64::MAX));
@@ -118,58 +118,58 @@ fn members_know_each_other_after_the_handshake() {
 
 #[test]
 fn a_handshake_survives_any_fragmentation() {
-    let (mut dialler, mut acceptor) = pair();
-    pump(&mut dialler, &mut acceptor, || 1);
-    assert_eq!((dialler.stream.status(), acceptor.stream.status()), (Status::Open, Status::Open));
-    let mut rng = Rng::new(1);
+    let (mut dialer, mut acceptor) = pair();
+    pump(&mut dialer, &mut acceptor, || 1);
+    assert_eq!((dialer.stream.status(), acceptor.stream.status()), (Status::Open, Status::Open));
+    let mut rng = SeededRng::new(1);
     for _ in 0..50 {
-        let (mut dialler, mut acceptor) = pair();
-        pump(&mut dialler, &mut acceptor, || 1 + rng.below(200) as usize);
+        let (mut dialer, mut acceptor) = pair();
+        pump(&mut dialer, &mut acceptor, || 1 + rng.below(200) as usize);
         assert_eq!(acceptor.stream.status(), Status::Open);
-        assert_eq!(dialler.stream.status(), Status::Open);
+        assert_eq!(dialer.stream.status(), Status::Open);
     }
 }
 
 #[test]
-fn the_dialler_refuses_any_key_but_the_one_it_dialled() {
+fn the_dialer_refuses_any_key_but_the_expected_one() {
     let (one, two, three) = (peer(1), peer(2), peer(3));
     let keys = members(&[&one, &two, &three]);
-    let mut dialler = End::new(endpoint(&one, &keys).dial(Dial::Member(two.key.public()), 0));
+    let mut dialer = End::new(endpoint(&one, &keys).dial(Dial::Member(two.key.public()), 0));
     let mut acceptor = End::new(endpoint(&three, &keys).accept(0));
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert!(matches!(dialler.error, Some(StreamError::Tls(_))), "{:?}", dialler.error);
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    assert!(matches!(dialer.error, Some(StreamError::Tls(_))), "{:?}", dialer.error);
     assert!(matches!(acceptor.error, Some(StreamError::Tls(_))), "{:?}", acceptor.error);
-    assert_eq!((dialler.stream.peer(), acceptor.stream.peer()), (None, None));
-    assert_eq!(dialler.send(b"secret"), Err(StreamError::NotOpen));
-    assert!(dialler.plain.is_empty() && acceptor.plain.is_empty());
+    assert_eq!((dialer.stream.peer(), acceptor.stream.peer()), (None, None));
+    assert_eq!(dialer.send(b"secret"), Err(StreamError::NotOpen));
+    assert!(dialer.plain.is_empty() && acceptor.plain.is_empty());
 }
 
-/// Dials peer 2 with `key`, sends a frame as early as the library lets it, and hands back both.
+/// Dials peer 2 with `key`, sends a frame as early as rustls allows, and returns both ends.
 fn dial_and_send(key: &Member, dial: Dial, keys: &Arc<MemberKeys>) -> (End, End) {
     let own = members(&[&peer(1), &peer(2), key]);
-    let mut dialler = End::new(endpoint(key, &own).dial(dial, 0));
+    let mut dialer = End::new(endpoint(key, &own).dial(dial, 0));
     let mut acceptor = End::new(endpoint(&peer(2), keys).accept(0));
-    dialler.advance();
-    acceptor.receive(&dialler.take(), || usize::MAX);
-    dialler.receive(&acceptor.take(), || usize::MAX);
-    dialler.send(b"application bytes").expect("a TLS client may send after its Finished");
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    (dialler, acceptor)
+    dialer.advance();
+    acceptor.receive(&dialer.take(), || usize::MAX);
+    dialer.receive(&acceptor.take(), || usize::MAX);
+    dialer.send(b"application bytes").expect("a TLS client may send after its Finished");
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    (dialer, acceptor)
 }
 
 #[test]
-fn a_stranger_is_refused_before_any_application_byte() {
+fn a_non_member_is_refused_before_any_application_byte() {
     let keys = members(&[&peer(1), &peer(2)]);
     let dial = Dial::Member(peer(2).key.public());
-    let (stranger, acceptor) = dial_and_send(&peer(66), dial, &keys);
+    let (non_member, acceptor) = dial_and_send(&peer(66), dial, &keys);
     assert!(matches!(acceptor.error, Some(StreamError::Tls(_))), "{:?}", acceptor.error);
-    assert!(matches!(stranger.error, Some(StreamError::Tls(_))), "{:?}", stranger.error);
-    assert!(acceptor.plain.is_empty() && stranger.plain.is_empty());
+    assert!(matches!(non_member.error, Some(StreamError::Tls(_))), "{:?}", non_member.error);
+    assert!(acceptor.plain.is_empty() && non_member.plain.is_empty());
     assert_eq!(acceptor.stream.status(), Status::Closed);
 }
 
 #[test]
-fn with_a_token_open_a_stranger_gets_in_to_join_and_for_nothing_else() {
+fn an_open_token_admits_a_non_member_only_to_join() {
     let keys = members(&[&peer(1), &peer(2)]);
     let (_, acceptor) = dial_and_send(&peer(66), Dial::Join, &keys);
     assert!(acceptor.error.is_some() && acceptor.plain.is_empty(), "no token is open");
@@ -177,23 +177,23 @@ fn with_a_token_open_a_stranger_gets_in_to_join_and_for_nothing_else() {
     keys.set_joins_open(true);
     let dial = Dial::Member(peer(2).key.public());
     let (_, acceptor) = dial_and_send(&peer(66), dial, &keys);
-    let stranger = peer(66).key.public();
-    assert_eq!(acceptor.error, Some(StreamError::NonMember(stranger)));
+    let non_member = peer(66).key.public();
+    assert_eq!(acceptor.error, Some(StreamError::NonMember(non_member)));
     assert!(acceptor.plain.is_empty());
 
-    let (dialler, acceptor) = dial_and_send(&peer(66), Dial::Join, &keys);
+    let (dialer, acceptor) = dial_and_send(&peer(66), Dial::Join, &keys);
     assert_eq!(acceptor.error, None);
     assert_eq!(
         acceptor.stream.peer(),
-        Some(Peer { key: stranger, class: PeerClass::NonMember(stranger) })
+        Some(Peer { key: non_member, class: PeerClass::NonMember(non_member) })
     );
     let two = peer(2).key.public();
-    assert_eq!(dialler.stream.peer(), Some(Peer { key: two, class: PeerClass::NonMember(two) }));
+    assert_eq!(dialer.stream.peer(), Some(Peer { key: two, class: PeerClass::NonMember(two) }));
     assert!(!acceptor.plain.is_empty());
 }
 
 #[test]
-fn a_removed_peer_is_refused_and_its_open_session_is_found() {
+fn a_removed_peer_is_refused_and_its_open_stream_is_revoked() {
     let (one, two) = (peer(1), peer(2));
     let keys = members(&[&one, &two]);
     let dial = Dial::Member(two.key.public());
@@ -201,8 +201,8 @@ fn a_removed_peer_is_refused_and_its_open_session_is_found() {
     assert_eq!(open.stream.status(), Status::Open);
     keys.replace([(two.key.public(), two.id)]);
     assert!(open.stream.is_revoked());
-    let (dialler, acceptor) = dial_and_send(&one, dial, &keys);
-    assert!(acceptor.error.is_some() && acceptor.plain.is_empty() && dialler.plain.is_empty());
+    let (dialer, acceptor) = dial_and_send(&one, dial, &keys);
+    assert!(acceptor.error.is_some() && acceptor.plain.is_empty() && dialer.plain.is_empty());
 }
 
 #[test]
@@ -211,23 +211,23 @@ fn a_peer_removed_during_its_handshake_is_refused() {
     let keys = members(&[&one, &two]);
     keys.set_joins_open(true);
     let own = members(&[&one, &two]);
-    let mut dialler = End::new(endpoint(&one, &own).dial(Dial::Member(two.key.public()), 0));
+    let mut dialer = End::new(endpoint(&one, &own).dial(Dial::Member(two.key.public()), 0));
     let mut acceptor = End::new(endpoint(&two, &keys).accept(0));
-    dialler.advance();
-    acceptor.receive(&dialler.take(), || usize::MAX);
+    dialer.advance();
+    acceptor.receive(&dialer.take(), || usize::MAX);
     keys.replace([(two.key.public(), two.id)]);
-    dialler.receive(&acceptor.take(), || usize::MAX);
-    dialler.send(b"too late").expect("sent in good faith");
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
+    dialer.receive(&acceptor.take(), || usize::MAX);
+    dialer.send(b"too late").expect("the dialer considers the stream open");
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
     assert_eq!(acceptor.error, Some(StreamError::NonMember(one.key.public())));
     assert!(acceptor.plain.is_empty());
-    assert_eq!(dialler.stream.status(), Status::PeerClosed, "and the dialler is told");
+    assert_eq!(dialer.stream.status(), Status::PeerClosed, "the dialer is notified");
 }
 
 #[test]
-fn a_handshake_has_a_time_limit() {
-    let (dialler, _) = pair();
+fn a_handshake_has_a_timeout() {
+    let (dialer, _) = pair();
     let limit = StreamLimits::default().handshake_ns_max;
-    assert!(!dialler.stream.is_timed_out(limit - 1));
-    assert!(dialler.stream.is_timed_out(limit));
+    assert!(!dialer.stream.is_timed_out(limit - 1));
+    assert!(dialer.stream.is_timed_out(limit));
 }

@@ -1,6 +1,7 @@
-//! The two ends of the TLS library's unbuffered interface as one type. THE SEAM for a record layer
-//! of our own: once the handshake has ended, records are made through `Writer` alone and opened
-//! where `process_tls_records` is called.
+//! Wraps the unbuffered client and server connections of rustls in one type for `TlsStream`.
+//!
+//! A custom record layer would be inserted here: after the handshake, records are encrypted only
+//! through `Writer` and decrypted only by `process_tls_records`.
 
 use rustls::Error;
 use rustls::client::UnbufferedClientConnection;
@@ -15,7 +16,7 @@ pub enum Tls {
     Server(UnbufferedServerConnection),
 }
 
-/// Makes records.
+/// Encrypts TLS records.
 pub trait Writer {
     fn encrypt(&mut self, data: &[u8], out: &mut [u8]) -> Result<usize, EncryptError>;
     fn close_notify(&mut self, out: &mut [u8]) -> Result<usize, EncryptError>;
@@ -41,7 +42,7 @@ impl Tls {
         }
     }
 
-    /// The one certificate that the other side showed.
+    /// Returns the remote side's only certificate.
     pub fn peer_certificate(&self) -> Option<&[u8]> {
         let chain = match self {
             Self::Client(tls) => tls.peer_certificates(),
@@ -57,11 +58,11 @@ impl Tls {
         }
     }
 
-    /// Gets to where records can be written, and writes them. What the library itself has to send
-    /// first (an answer to a key update) goes out before.
+    /// Drives rustls until it can encrypt, then calls `write`. Pending messages of rustls itself,
+    /// such as the reply to a key update, are output first.
     ///
-    /// THE LIBRARY MUST SEE THE SAME RECEIVED BYTES AS BEFORE: it keeps offsets into them while a
-    /// handshake message is incomplete, and panics when they are gone.
+    /// rustls must be given the same received bytes as in the previous call. It keeps offsets into
+    /// an incomplete handshake message, and panics if the bytes are missing.
     pub fn write(
         &mut self,
         seen: &mut Incoming,
@@ -81,8 +82,8 @@ impl Tls {
         }
     }
 
-    /// Asks for new keys in both directions: ours from the next record on, theirs when they answer.
-    /// The library does the same by itself before a key has sealed as much as AES-GCM allows.
+    /// Requests a key update. The local key changes with the next record, and the remote key when
+    /// the remote side replies.
     pub fn refresh_keys(&mut self, seen: &mut Incoming, out: &mut SendBuf) -> Result<(), Error> {
         self.write(seen, out, &mut |_, _| Ok(()))?;
         match self {
@@ -93,15 +94,17 @@ impl Tls {
         Ok(())
     }
 
-    /// Says goodbye on a session that is whole. Plaintext that nobody took is dropped.
+    /// Outputs `close_notify` on a stream that has no TLS error. Undelivered plaintext is dropped.
     pub fn close(&mut self, seen: &mut Incoming, out: &mut SendBuf) {
         if self.write(seen, out, &mut |writer, out| out.close(writer)).is_err() {
             self.flush(out);
         }
     }
 
-    /// What the library has ready to be sent, and nothing else: after its own error, the alert. IT
-    /// MUST NOT LOOK AT RECEIVED BYTES AGAIN: it would fail on them twice, and assert.
+    /// Outputs only what rustls has queued, such as the alert after an error.
+    ///
+    /// rustls must not see the received bytes again. It would fail on them a second time and hit an
+    /// assertion.
     pub fn flush(&mut self, out: &mut SendBuf) {
         let mut nothing = |_: &mut dyn Writer, _: &mut SendBuf| Ok(());
         while self.wants_write() {
@@ -123,7 +126,7 @@ impl Tls {
     }
 }
 
-/// The state is known to be the one that writes: `write` just left it there.
+/// Starts a key update. The preceding `Tls::write` has left rustls in the `WriteTraffic` state.
 fn refresh<D>(status: UnbufferedStatus<'_, '_, D>) -> Result<(), Error> {
     debug_assert_eq!(status.discard, 0);
     match status.state? {
@@ -132,7 +135,8 @@ fn refresh<D>(status: UnbufferedStatus<'_, '_, D>) -> Result<(), Error> {
     }
 }
 
-/// Whether `write` was called; an error where nothing can be written.
+/// Handles one rustls state. Returns the number of received bytes to discard and whether `write`
+/// was called, or an error if the stream cannot be written.
 fn step<D>(
     status: UnbufferedStatus<'_, '_, D>,
     out: &mut SendBuf,
@@ -148,7 +152,7 @@ fn step<D>(
         }
         Ok(ConnectionState::WriteTraffic(mut writer)) => write(&mut writer, out).map(|()| true),
         Ok(ConnectionState::PeerClosed) => Ok(false),
-        // Only on the way to a close: `advance` leaves no plaintext behind.
+        // This happens only while closing, because `advance` consumes all plaintext.
         Ok(ConnectionState::ReadTraffic(mut traffic)) => {
             while let Some(Ok(record)) = traffic.next_record() {
                 discard += record.discard;

@@ -1,5 +1,6 @@
-//! Certificate verifiers that know two things: the shape of our certificates, and the set of keys
-//! that may connect. No names, no chains, no dates: a clock that is wrong locks nobody out.
+//! The certificate verifiers that rustls calls during a handshake. They check only the
+//! certificate's fixed form and its key. Names, chains and dates are ignored, so a wrong clock
+//! cannot lock a peer out.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,20 +16,20 @@ use crate::identity::{PublicKey, certificate};
 
 const SCHEMES: [SignatureScheme; 1] = [SignatureScheme::ED25519];
 
-/// The dialling side's verifier: exactly one key will do, or (to join) any.
+/// The dialing side's verifier. It accepts only the expected key, or any key when joining.
 pub struct ServerVerifier {
     pub expected: Option<PublicKey>,
     pub algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// The accepting side's verifier: members, those who have to be told that they are none any more, and
-/// strangers while a token is open.
+/// The accepting side's verifier. It accepts members, removed peers (to notify them of the
+/// removal), and non-members while a token is open.
 pub struct ClientVerifier {
     pub keys: Arc<MemberKeys>,
     pub algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// The key of a certificate chain that is one certificate of ours.
+/// Returns the key of a chain that consists of exactly one Shoal certificate.
 fn key_of(end: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<PublicKey, Error> {
     if !others.is_empty() {
         return Err(CertificateError::BadEncoding.into());
@@ -36,7 +37,7 @@ fn key_of(end: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<Pub
     certificate::public_key(end).ok_or_else(|| CertificateError::BadEncoding.into())
 }
 
-/// POSSESSION OF THE KEY IS PROVEN HERE, by a signature over this very handshake.
+/// Verifies the signature over this handshake, which proves possession of the certificate's key.
 fn verify_signature(
     message: &[u8],
     cert: &CertificateDer<'_>,
@@ -51,8 +52,8 @@ fn verify_signature(
     verify_tls13_signature_with_raw_key(message, &spki, dss, algorithms)
 }
 
-fn tls12_is_not_spoken() -> Error {
-    Error::General("TLS 1.2 is not spoken".into())
+fn tls12_unsupported() -> Error {
+    Error::General("TLS 1.2 is not supported".into())
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -79,7 +80,7 @@ impl ServerCertVerifier for ServerVerifier {
         _cert: &CertificateDer<'_>,
         _dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(tls12_is_not_spoken())
+        Err(tls12_unsupported())
     }
 
     fn verify_tls13_signature(
@@ -122,7 +123,7 @@ impl ClientCertVerifier for ClientVerifier {
         _cert: &CertificateDer<'_>,
         _dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(tls12_is_not_spoken())
+        Err(tls12_unsupported())
     }
 
     fn verify_tls13_signature(

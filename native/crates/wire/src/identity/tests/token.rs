@@ -1,3 +1,5 @@
+//! Tests of join tokens and join messages.
+
 use super::*;
 use crate::identity::join::{DETAILS_BYTES_MAX, JoinRefusal, JoinReply, JoinRequest};
 
@@ -12,7 +14,7 @@ fn token() -> JoinToken {
 }
 
 #[test]
-fn tokens_come_back_also_when_the_paste_was_wrapped() {
+fn tokens_round_trip_even_with_line_breaks() {
     let text = token().encode().unwrap();
     assert!(text.starts_with("shoal1-") && !text.contains(char::is_whitespace));
     assert_eq!(JoinToken::parse(&text), Ok(token()));
@@ -38,7 +40,7 @@ fn each_wrong_token_has_its_own_error() {
 }
 
 #[test]
-fn every_single_mistyped_character_is_noticed() {
+fn every_single_mistyped_character_is_detected() {
     let text = token().encode().unwrap();
     for at in 7..text.len() {
         for other in ['A', 'b', '7', '-'] {
@@ -58,18 +60,18 @@ fn every_single_mistyped_character_is_noticed() {
 #[test]
 fn mutated_tokens_never_panic_and_never_pass() {
     let text = token().encode().unwrap();
-    let mut rng = Rng::new(2);
+    let mut rng = SeededRng::new(2);
     for _ in 0..50_000 {
         let mut bytes = text.as_bytes().to_vec();
         rng.mutate(&mut bytes);
-        let Ok(damaged) = String::from_utf8(bytes) else { continue };
-        let same = damaged.split_ascii_whitespace().collect::<String>() == *text;
-        assert_eq!(JoinToken::parse(&damaged).is_ok(), same);
+        let Ok(corrupt) = String::from_utf8(bytes) else { continue };
+        let same = corrupt.split_ascii_whitespace().collect::<String>() == *text;
+        assert_eq!(JoinToken::parse(&corrupt).is_ok(), same);
     }
 }
 
 #[test]
-fn addresses_that_no_token_can_hold_are_refused() {
+fn invalid_address_lists_are_rejected() {
     let with = |addresses| JoinToken { addresses, ..token() }.encode();
     let long = format!("{}:7400", "a".repeat(251));
     assert!(!JoinToken::can_hold("no port") && !JoinToken::can_hold(&long));
@@ -88,7 +90,7 @@ fn the_joiner_trusts_only_a_member_of_the_tokens_cluster() {
     assert_eq!(
         token.verify_membership(&membership().sign(&key(8)), &server),
         None,
-        "own authority"
+        "another authority"
     );
     let elsewhere = Membership { cluster: [6; 16], ..membership() }.sign(&key(9));
     assert_eq!(token.verify_membership(&elsewhere, &server), None);
@@ -96,12 +98,12 @@ fn the_joiner_trusts_only_a_member_of_the_tokens_cluster() {
 }
 
 #[test]
-fn a_proof_holds_for_one_joiner_one_cluster_and_these_details() {
+fn a_proof_is_bound_to_its_joiner_cluster_and_details() {
     let (token, joiner) = (token(), key(7).public());
     let request = JoinRequest::new(&token.cluster, &token.secret, &joiner, b"name=p4".to_vec());
     assert_eq!(request.token, token.secret.key().public());
     assert!(request.is_proven(&token.cluster, &joiner));
-    assert!(!request.is_proven(&token.cluster, &key(8).public()), "somebody else's proof");
+    assert!(!request.is_proven(&token.cluster, &key(8).public()), "another peer's proof");
     assert!(!request.is_proven(&[6; 16], &joiner), "another cluster");
     let edited = JoinRequest { details: b"name=p5".to_vec(), ..request.clone() };
     assert!(!edited.is_proven(&token.cluster, &joiner));
@@ -110,11 +112,11 @@ fn a_proof_holds_for_one_joiner_one_cluster_and_these_details() {
     let claimed = JoinRequest { token: request.token, ..guess };
     assert!(!claimed.is_proven(&token.cluster, &joiner));
     let encoded = request.encode().unwrap();
-    assert!(!encoded.windows(16).any(|window| window == [0x41; 16]), "the secret stays here");
+    assert!(!encoded.windows(16).any(|window| window == [0x41; 16]), "the secret was sent");
 }
 
 #[test]
-fn join_messages_come_back_and_mutated_ones_never_panic() {
+fn join_messages_round_trip_and_mutated_ones_never_panic() {
     let (token, joiner) = (token(), key(7).public());
     let details = vec![1; DETAILS_BYTES_MAX];
     let request = JoinRequest::new(&token.cluster, &token.secret, &joiner, details.clone());
@@ -131,7 +133,7 @@ fn join_messages_come_back_and_mutated_ones_never_panic() {
     assert!(JoinReply::decode(&[8]).is_err());
     let too_long = JoinReply::Welcome { membership, details: vec![1; DETAILS_BYTES_MAX + 1] };
     assert!(too_long.encode().is_err());
-    let mut rng = Rng::new(3);
+    let mut rng = SeededRng::new(3);
     for _ in 0..20_000 {
         let (mut request, mut reply) = (request.encode().unwrap(), welcome.encode().unwrap());
         rng.mutate(&mut request);
@@ -139,6 +141,6 @@ fn join_messages_come_back_and_mutated_ones_never_panic() {
         if let Ok(request) = JoinRequest::decode(&request) {
             assert!(request.details.len() <= DETAILS_BYTES_MAX);
         }
-        let _understood_or_not = JoinReply::decode(&reply);
+        let _any_result = JoinReply::decode(&reply);
     }
 }

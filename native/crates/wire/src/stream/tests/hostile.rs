@@ -1,18 +1,18 @@
-//! Bytes from those who mean harm.
+//! Tests of TLS streams with corrupt, replayed and oversized input.
 
 use super::*;
 
 #[test]
 fn ten_thousand_fuzzed_dials_give_no_application_byte() {
-    let mut rng = Rng::new(1);
+    let mut rng = SeededRng::new(1);
     let keys = members(&[&peer(1), &peer(2)]);
     keys.set_joins_open(true);
     let acceptors = endpoint(&peer(2), &keys);
-    // A recorded flight of a member is as good a start for an attack as any.
+    // A member's recorded ClientHello is the seed for the mutations.
     let first = {
-        let (mut dialler, _) = pair();
-        dialler.advance();
-        dialler.take()
+        let (mut dialer, _) = pair();
+        dialer.advance();
+        dialer.take()
     };
     for round in 0..10_000 {
         let mut acceptor = End::new(acceptors.accept(0));
@@ -29,13 +29,13 @@ fn ten_thousand_fuzzed_dials_give_no_application_byte() {
 
 #[test]
 fn a_mutated_handshake_never_opens_with_a_wrong_peer() {
-    let mut rng = Rng::new(2);
+    let mut rng = SeededRng::new(2);
     for _ in 0..300 {
-        let (mut dialler, mut acceptor) = pair();
+        let (mut dialer, mut acceptor) = pair();
         let mut rounds = 0;
-        dialler.advance();
+        dialer.advance();
         loop {
-            let (mut forth, mut back) = (dialler.take(), acceptor.take());
+            let (mut forth, mut back) = (dialer.take(), acceptor.take());
             if forth.is_empty() && back.is_empty() || rounds > 10 {
                 break;
             }
@@ -46,21 +46,21 @@ fn a_mutated_handshake_never_opens_with_a_wrong_peer() {
                 }
             }
             acceptor.receive(&forth, || usize::MAX);
-            dialler.receive(&back, || usize::MAX);
+            dialer.receive(&back, || usize::MAX);
         }
         let one = Peer { key: peer(1).key.public(), class: PeerClass::Member(peer(1).id) };
         assert!(acceptor.stream.peer().is_none_or(|peer| peer == one));
-        assert!(acceptor.plain.is_empty() && dialler.plain.is_empty());
+        assert!(acceptor.plain.is_empty() && dialer.plain.is_empty());
     }
 }
 
 #[test]
-fn every_flipped_bit_of_a_record_is_noticed() {
-    let mut rng = Rng::new(3);
+fn a_flipped_bit_in_a_record_is_detected() {
+    let mut rng = SeededRng::new(3);
     for _ in 0..100 {
-        let (mut dialler, mut acceptor) = open_pair();
-        dialler.send(&[9; 200]).expect("open");
-        let mut bytes = dialler.take();
+        let (mut dialer, mut acceptor) = open_pair();
+        dialer.send(&[9; 200]).expect("open");
+        let mut bytes = dialer.take();
         let at = rng.below(bytes.len() as u64) as usize;
         bytes[at] ^= 1 << rng.below(8);
         acceptor.receive(&bytes, || usize::MAX);
@@ -69,13 +69,13 @@ fn every_flipped_bit_of_a_record_is_noticed() {
 }
 
 #[test]
-fn a_repeated_or_left_out_record_ends_the_session() {
+fn a_replayed_or_dropped_record_ends_the_stream() {
     for repeat in [true, false] {
-        let (mut dialler, mut acceptor) = open_pair();
-        dialler.send(b"first").expect("open");
-        let first = dialler.take();
-        dialler.send(b"second").expect("open");
-        let second = dialler.take();
+        let (mut dialer, mut acceptor) = open_pair();
+        dialer.send(b"first").expect("open");
+        let first = dialer.take();
+        dialer.send(b"second").expect("open");
+        let second = dialer.take();
         if repeat {
             acceptor.receive(&first, || usize::MAX);
             acceptor.receive(&first, || usize::MAX);
@@ -89,10 +89,10 @@ fn a_repeated_or_left_out_record_ends_the_session() {
 }
 
 #[test]
-fn an_endless_handshake_is_cut_off() {
+fn an_oversized_handshake_is_aborted() {
     let keys = members(&[&peer(2)]);
     let mut acceptor = End::new(endpoint(&peer(2), &keys).accept(0));
-    // A handshake record that announces a ClientHello of 60,000 bytes, then more and more of it.
+    // The record declares a ClientHello of 60,000 bytes, and the next record continues it.
     let mut record = vec![22, 3, 1, 0x40, 0x00, 1, 0, 0xea, 0x60];
     record.resize(5 + 0x4000, 0);
     acceptor.receive(&record, || usize::MAX);
@@ -113,6 +113,6 @@ fn plain_text_and_older_tls_are_refused() {
         let mut acceptor = End::new(acceptors.accept(0));
         acceptor.receive(bytes, || usize::MAX);
         assert!(acceptor.error.is_some() && acceptor.plain.is_empty());
-        assert!(!acceptor.out.is_empty(), "the other side is told");
+        assert!(!acceptor.out.is_empty(), "an alert is sent");
     }
 }

@@ -1,9 +1,9 @@
-//! Frames through open sessions.
+//! Tests that send frames through open TLS streams.
 
 use super::*;
 
-/// Frames with and without block data, large and small.
-fn frames(rng: &mut Rng, count: u64) -> Outgoing {
+/// Returns `count` frames with payloads from 0 bytes to 1 MiB.
+fn frames(rng: &mut SeededRng, count: u64) -> Outgoing {
     let mut out = Outgoing::new();
     for id in 0..count {
         let meta_bytes = 1 + rng.below(300) as usize;
@@ -19,14 +19,14 @@ fn frames(rng: &mut Rng, count: u64) -> Outgoing {
 
 #[test]
 fn frames_of_all_sizes_arrive_as_they_were_sent_in_both_directions() {
-    let mut rng = Rng::new(1);
-    let (mut dialler, mut acceptor) = open_pair();
+    let mut rng = SeededRng::new(1);
+    let (mut dialer, mut acceptor) = open_pair();
     for round in 0..30u64 {
         let sent = frames(&mut rng, 1 + round % 4);
         let (from, to) = if round % 2 == 0 {
-            (&mut dialler, &mut acceptor)
+            (&mut dialer, &mut acceptor)
         } else {
-            (&mut acceptor, &mut dialler)
+            (&mut acceptor, &mut dialer)
         };
         from.stream.seal(&sent, &mut from.out).expect("open");
         let limit = 1 + rng.below(100_000);
@@ -37,12 +37,12 @@ fn frames_of_all_sizes_arrive_as_they_were_sent_in_both_directions() {
 }
 
 #[test]
-fn a_cut_at_every_byte_gives_the_same_plaintext() {
-    let (mut dialler, mut acceptor) = open_pair();
+fn splitting_at_any_byte_yields_the_same_plaintext() {
+    let (mut dialer, mut acceptor) = open_pair();
     let message = [7; 150];
     for cut in 0.. {
-        dialler.send(&message).expect("open");
-        let bytes = dialler.take();
+        dialer.send(&message).expect("open");
+        let bytes = dialer.take();
         if cut > bytes.len() {
             break;
         }
@@ -56,54 +56,54 @@ fn a_cut_at_every_byte_gives_the_same_plaintext() {
 
 #[test]
 fn frames_sent_with_the_last_handshake_bytes_are_not_lost() {
-    let (mut dialler, mut acceptor) = pair();
-    dialler.advance();
-    acceptor.receive(&dialler.take(), || usize::MAX);
-    dialler.receive(&acceptor.take(), || usize::MAX);
-    assert_eq!(dialler.stream.status(), Status::Open);
-    dialler.send(b"at once").expect("open");
-    acceptor.receive(&dialler.take(), || usize::MAX);
+    let (mut dialer, mut acceptor) = pair();
+    dialer.advance();
+    acceptor.receive(&dialer.take(), || usize::MAX);
+    dialer.receive(&acceptor.take(), || usize::MAX);
+    assert_eq!(dialer.stream.status(), Status::Open);
+    dialer.send(b"at once").expect("open");
+    acceptor.receive(&dialer.take(), || usize::MAX);
     assert_eq!(acceptor.stream.status(), Status::Open);
     assert!(acceptor.plain.ends_with(b"at once"));
 }
 
 #[test]
 fn small_parts_share_records_and_large_data_fills_them() {
-    let (mut dialler, _) = open_pair();
+    let (mut dialer, _) = open_pair();
     let mut out = Outgoing::new();
     for id in 0..100 {
         out.push(Header::new(Kind::Request, id), b"meta").expect("fits");
     }
-    dialler.stream.seal(&out, &mut dialler.out).expect("open");
-    assert!(dialler.take().len() < out.len() + 2 * 22);
+    dialer.stream.seal(&out, &mut dialer.out).expect("open");
+    assert!(dialer.take().len() < out.len() + 2 * 22);
 
     let data = Bytes::from(vec![1; 1 << 20]);
     out.clear();
     out.push_with(Header::new(Kind::Request, 1), |_| (), |to| to.push(&data)).expect("fits");
-    dialler.stream.seal(&out, &mut dialler.out).expect("open");
-    assert_eq!(dialler.take().len(), out.len() + (1 + (1 << 20) / RECORD_BYTES_MAX) * 22);
+    dialer.stream.seal(&out, &mut dialer.out).expect("open");
+    assert_eq!(dialer.take().len(), out.len() + (1 + (1 << 20) / RECORD_BYTES_MAX) * 22);
 }
 
 #[test]
-fn payloads_decoded_from_a_session_are_aligned() {
-    let (mut dialler, mut acceptor) = open_pair();
-    let data = Bytes::from(Rng::new(2).bytes(256 << 10));
+fn payloads_decoded_from_a_stream_are_aligned() {
+    let (mut dialer, mut acceptor) = open_pair();
+    let data = Bytes::from(SeededRng::new(2).bytes(256 << 10));
     let mut out = Outgoing::new();
     out.push_with(Header::new(Kind::Request, 1), |_| (), |to| to.push(&data)).expect("fits");
-    dialler.stream.seal(&out, &mut dialler.out).expect("open");
+    dialer.stream.seal(&out, &mut dialer.out).expect("open");
     let mut decoder = FrameDecoder::new(Gate::REQUESTS, BufferPool::new(1 << 20));
     let mut payload = None;
-    let bytes = dialler.take();
+    let bytes = dialer.take();
     let mut rest = &bytes[..];
     while !rest.is_empty() {
         rest = &rest[acceptor.stream.feed(rest)..];
         let sink = |_: &Peer, mut plain: &[u8]| {
-            while let Some(frame) = decoder.next(&mut plain).expect("right") {
+            while let Some(frame) = decoder.next(&mut plain).expect("valid") {
                 payload = Some(frame.payload);
             }
             Ok(())
         };
-        acceptor.stream.advance(&mut acceptor.out, sink).expect("right");
+        acceptor.stream.advance(&mut acceptor.out, sink).expect("valid");
     }
     let payload = payload.expect("one frame");
     assert!(shoal_types::buffer::is_aligned(&payload));
@@ -111,41 +111,41 @@ fn payloads_decoded_from_a_session_are_aligned() {
 }
 
 #[test]
-fn a_close_is_told_and_what_was_sent_before_still_arrives() {
-    let (mut dialler, mut acceptor) = open_pair();
-    dialler.send(b"last words").expect("open");
-    dialler.stream.close(&mut dialler.out);
-    assert_eq!(dialler.send(b"more"), Err(StreamError::NotOpen));
-    acceptor.receive(&dialler.take(), || usize::MAX);
+fn a_close_is_signaled_after_the_data_before_it() {
+    let (mut dialer, mut acceptor) = open_pair();
+    dialer.send(b"last words").expect("open");
+    dialer.stream.close(&mut dialer.out);
+    assert_eq!(dialer.send(b"more"), Err(StreamError::NotOpen));
+    acceptor.receive(&dialer.take(), || usize::MAX);
     assert!(acceptor.plain.ends_with(b"last words"));
     assert_eq!(acceptor.stream.status(), Status::PeerClosed);
-    acceptor.send(b"still heard by nobody").expect("our direction is open");
+    acceptor.send(b"never read").expect("our direction is open");
     acceptor.stream.close(&mut acceptor.out);
     assert_eq!(acceptor.stream.status(), Status::Closed);
     assert!(!acceptor.out.is_empty());
 }
 
 #[test]
-fn refused_plaintext_ends_the_session() {
-    let (mut dialler, mut acceptor) = open_pair();
-    dialler.send(b"fine for TLS").expect("open");
-    let bytes = dialler.take();
+fn refused_plaintext_ends_the_stream() {
+    let (mut dialer, mut acceptor) = open_pair();
+    dialer.send(b"fine for TLS").expect("open");
+    let bytes = dialer.take();
     acceptor.stream.feed(&bytes);
     let error = acceptor.stream.advance(&mut acceptor.out, |_, _| Err(Refused));
     assert_eq!(error, Err(StreamError::Refused));
     assert_eq!(acceptor.stream.status(), Status::Closed);
-    dialler.receive(&acceptor.take(), || usize::MAX);
-    assert_eq!(dialler.stream.status(), Status::PeerClosed);
+    dialer.receive(&acceptor.take(), || usize::MAX);
+    assert_eq!(dialer.stream.status(), Status::PeerClosed);
 }
 
 #[test]
-fn keys_change_under_traffic_and_nothing_is_lost() {
-    let mut rng = Rng::new(4);
-    let (mut dialler, mut acceptor) = open_pair();
+fn key_updates_under_traffic_lose_nothing() {
+    let mut rng = SeededRng::new(4);
+    let (mut dialer, mut acceptor) = open_pair();
     let (mut expected_there, mut expected_back) = (Vec::new(), Vec::new());
     for round in 0..200u64 {
-        let (from, expected) = if rng.flip() {
-            (&mut dialler, &mut expected_there)
+        let (from, expected) = if rng.one_in(2) {
+            (&mut dialer, &mut expected_there)
         } else {
             (&mut acceptor, &mut expected_back)
         };
@@ -155,31 +155,31 @@ fn keys_change_under_traffic_and_nothing_is_lost() {
         if rng.below(4) == 0 {
             from.stream.refresh_keys(&mut from.out).expect("open");
         }
-        if rng.flip() {
-            let (forth, back) = (dialler.take(), acceptor.take());
+        if rng.one_in(2) {
+            let (forth, back) = (dialer.take(), acceptor.take());
             acceptor.receive(&forth, || 1 + rng.below(3000) as usize);
-            dialler.receive(&back, || 1 + rng.below(3000) as usize);
+            dialer.receive(&back, || 1 + rng.below(3000) as usize);
         }
     }
-    pump(&mut dialler, &mut acceptor, || usize::MAX);
-    assert_eq!((&dialler.error, &acceptor.error), (&None, &None));
-    assert!(acceptor.plain == expected_there && dialler.plain == expected_back);
+    pump(&mut dialer, &mut acceptor, || usize::MAX);
+    assert_eq!((&dialer.error, &acceptor.error), (&None, &None));
+    assert!(acceptor.plain == expected_there && dialer.plain == expected_back);
 }
 
 #[test]
 fn frames_are_sealed_while_a_record_is_half_received() {
-    let mut rng = Rng::new(5);
-    let (mut dialler, mut acceptor) = open_pair();
+    let mut rng = SeededRng::new(5);
+    let (mut dialer, mut acceptor) = open_pair();
     for _ in 0..200 {
-        dialler.send(&[1; 500]).expect("open");
-        dialler.stream.refresh_keys(&mut dialler.out).expect("open");
-        let bytes = dialler.take();
+        dialer.send(&[1; 500]).expect("open");
+        dialer.stream.refresh_keys(&mut dialer.out).expect("open");
+        let bytes = dialer.take();
         let cut = 1 + rng.below(bytes.len() as u64 - 1) as usize;
         acceptor.receive(&bytes[..cut], || usize::MAX);
         acceptor.send(&[2; 100]).expect("open");
         acceptor.receive(&bytes[cut..], || usize::MAX);
-        dialler.receive(&acceptor.take(), || usize::MAX);
+        dialer.receive(&acceptor.take(), || usize::MAX);
         assert!(std::mem::take(&mut acceptor.plain).ends_with(&[1; 500]));
-        assert!(std::mem::take(&mut dialler.plain).ends_with(&[2; 100]));
+        assert!(std::mem::take(&mut dialer.plain).ends_with(&[2; 100]));
     }
 }
