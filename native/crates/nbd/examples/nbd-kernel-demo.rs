@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! nbd-kernel-demo serve FILE SIZE BLOCK [ro]   prints "ready /dev/nbdN"
-//! nbd-kernel-demo resume FILE SIZE INDEX       takes a device back
+//! nbd-kernel-demo resume FILE SIZE INDEX       reconnects an existing device
 //! nbd-kernel-demo disconnect INDEX
 //! nbd-kernel-demo devices
 //! ```
 //!
-//! A server ends when its device is disconnected.
+//! A server exits when its device is disconnected.
 
 mod common;
 
@@ -43,7 +43,7 @@ fn main() -> Outcome {
         }
         ["disconnect", index] => control()?.disconnect(index.parse()?).map_err(failed),
         ["devices"] => devices(),
-        _ => Err("usage: see the head of this file".into()),
+        _ => Err("usage: nbd-kernel-demo serve|resume|disconnect|devices ARGUMENTS...".into()),
     }
 }
 
@@ -73,27 +73,28 @@ fn run(
     kernel_side: UnixStream,
     server: JoinHandle<()>,
 ) -> Outcome {
-    // The kernel holds its own reference; ours would hide the end of the connection.
+    // The kernel holds its own reference. Keeping this one would hide the end of the connection.
     drop(kernel_side);
     control.set_retry_interval(index, RETRY)?;
     println!("ready {}", device_path(index).display());
     server.join().map_err(|_| "the server thread panicked".into())
 }
 
-/// The server runs before the kernel knows the other end: the first requests come at once.
+/// Starts the server on a socket pair and returns the kernel's end. The server must run first,
+/// because the kernel sends requests as soon as it is connected.
 fn serve_pair(export: &Export, file: &Path) -> Outcome<(UnixStream, JoinHandle<()>)> {
     let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(file, export.size)?);
     let pool = BufferPool::new(POOL_BYTES);
     let connection = Connection::for_kernel(export.clone(), Limits::default(), pool);
-    let (theirs, ours) = UnixStream::pair()?;
+    let (kernel_side, server_side) = UnixStream::pair()?;
     let server = thread::spawn(move || {
-        let result = serve(ours, connection, Some(disk), |_| unreachable!("not negotiated"));
+        let result = serve(server_side, connection, Some(disk), |_| unreachable!("not negotiated"));
         eprintln!("closed: {result:?}");
     });
-    Ok((theirs, server))
+    Ok((kernel_side, server))
 }
 
-/// Whose devices these are.
+/// Returns the backend identifier, which marks the owner of a device.
 fn backend() -> String {
     std::env::var("BACKEND").unwrap_or_else(|_| String::from("shoal:demo"))
 }

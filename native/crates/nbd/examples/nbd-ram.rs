@@ -4,7 +4,7 @@
 //! cargo run -p shoal-nbd --example nbd-ram -- SOCKET SIZE [NAME...]
 //! ```
 //!
-//! SIZE in bytes; a NAME that ends in `:ro` is read-only, in `:4k` has blocks of 4096.
+//! SIZE is in bytes. The suffix `:ro` makes an export read-only, and `:4k` gives it 4 KiB blocks.
 
 mod common;
 

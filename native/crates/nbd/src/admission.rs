@@ -1,4 +1,5 @@
-//! Which requests are let in, and what the others are told.
+//! Validates each request header against the export and the negotiated features. `Connection` calls
+//! it to decide whether to accept a request, reply with an error or close.
 
 use crate::constants::{cmd, cmd_flag};
 use crate::error::{Errno, Violation};
@@ -6,21 +7,22 @@ use crate::export::Export;
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::request::Header;
 
-/// What negotiation agreed on.
+/// The outcome of the negotiation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Negotiated {
     pub export: Export,
     pub structured: bool,
-    /// base:allocation was selected for this very export.
+    /// Whether `base:allocation` was selected for this export.
     pub block_status: bool,
 }
 
+/// What to do with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     Accept,
-    /// Nothing to do, and that succeeds.
+    /// The request has length 0 and succeeds without any work.
     Empty,
-    /// A refused WRITE still sends its payload.
+    /// The request fails with this error. A write's payload must still be consumed.
     Refuse(Errno),
     Disconnect,
     Close(Violation),
@@ -57,8 +59,8 @@ impl Negotiated {
         }
     }
 
-    /// FUA is valid everywhere; it says nothing new, because every write is durable when it is
-    /// answered.
+    /// Returns the flags that are valid for `command`. FUA is always valid and has no effect,
+    /// because every acknowledged write is durable.
     fn allowed_flags(&self, command: u16) -> Result<u16, Errno> {
         let own = match command {
             cmd::READ if self.structured => cmd_flag::DF,
@@ -83,7 +85,7 @@ impl Negotiated {
             });
         }
         if header.command == cmd::READ && header.length > PAYLOAD_BYTES_MAX {
-            // OVERFLOW is only for clients that know DF.
+            // Only clients with structured replies understand EOVERFLOW.
             return Err(if self.structured { Errno::Overflow } else { Errno::Invalid });
         }
         Ok(())

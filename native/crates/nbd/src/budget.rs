@@ -1,13 +1,17 @@
-//! Memory that all clients of a process share, so that many of them hold no more than a few would.
+//! The memory budget that all NBD connections of a process share, so that memory use does not grow
+//! with the number of clients. Each `Connection` reserves from it before it accepts a request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What each connection holds without asking, in bytes: small requests never touch the shared count.
-const OWN_BYTES: u64 = 256 << 10;
+/// The bytes that a connection may hold without a reservation, so that small requests never touch
+/// the shared counter.
+const UNRESERVED_BYTES: u64 = 256 << 10;
 
-/// Payload of requests in flight and of answers not yet sent. A connection that finds it used up goes
-/// on with one request at a time: NOBODY WAITS FOR ANOTHER CLIENT, which may never read its answers.
+/// A shared limit on the payloads of requests in flight and on unsent replies.
+///
+/// When the budget is exhausted, each connection continues with one request at a time. It never
+/// waits for another client, which might never read its replies.
 #[derive(Debug)]
 pub struct MemoryBudget {
     bytes_max: u64,
@@ -15,12 +19,14 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
+    /// Creates a budget of `bytes_max` bytes, beyond the 256 KiB that each connection may always
+    /// hold.
     pub fn new(bytes_max: u64) -> Arc<Self> {
         Arc::new(Self { bytes_max, reserved: AtomicU64::new(0) })
     }
 }
 
-/// What one connection has of it; given back when it is dropped.
+/// One connection's share of the budget, which is released on drop.
 pub(crate) struct Reservation {
     budget: Arc<MemoryBudget>,
     bytes: u64,
@@ -31,15 +37,15 @@ impl Reservation {
         Self { budget, bytes: 0 }
     }
 
-    /// Whether the connection may hold so many bytes in all.
+    /// Returns whether the connection may hold `held` bytes in total.
     pub fn allows(&self, held: u64) -> bool {
-        let more = held.saturating_sub(OWN_BYTES + self.bytes);
+        let more = held.saturating_sub(UNRESERVED_BYTES + self.bytes);
         more == 0 || self.budget.reserved.load(Ordering::Relaxed) + more <= self.budget.bytes_max
     }
 
-    /// The connection holds so many bytes now.
+    /// Records that the connection now holds `held` bytes in total.
     pub fn set(&mut self, held: u64) {
-        let bytes = held.saturating_sub(OWN_BYTES);
+        let bytes = held.saturating_sub(UNRESERVED_BYTES);
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes != before {
             self.budget.reserved.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);

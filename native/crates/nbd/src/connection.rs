@@ -1,10 +1,8 @@
-//! The server's side of one connection. Bytes in, requests out; answers in, bytes out.
-//!
-//! An I/O loop repeats: receive into `recv_targets`, call `received`; take `next_event` until
-//! there is none; `reply_*` as answers come; send `slices`, call `advance`; stop when `finished`.
+//! The server's state machine for one NBD connection. It parses received bytes into requests,
+//! encodes replies, and applies backpressure. The runtime's I/O thread owns the socket and drives
+//! it.
 
 mod replies;
-mod room;
 #[cfg(test)]
 mod tests;
 
@@ -32,20 +30,28 @@ use crate::option::OptionHeader;
 use crate::outbox::Outbox;
 use crate::request::{Event, Header, Request};
 
+/// The server side of one NBD connection, without its socket.
+///
+/// The owner repeats these steps until [`Connection::finished`] returns a reason:
+///
+/// 1. Receive into [`Connection::recv_targets`] and call [`Connection::received`].
+/// 2. Drain [`Connection::next_event`].
+/// 3. Call a `reply_*` method for each request that has completed.
+/// 4. Send [`Connection::slices`] and call [`Connection::advance`].
 pub struct Connection {
     limits: Limits,
     reservation: Option<Reservation>,
     exports: Arc<dyn Exports + Send + Sync>,
     input: Input,
     phase: Phase,
-    /// The write whose payload is coming in.
+    /// The write whose payload is being received.
     incoming: Option<Header>,
     out: Outbox,
     requests: InFlightTable,
     events: VecDeque<Event>,
     closing: Option<CloseReason>,
     shutting_down: bool,
-    /// Parsing waits for answers to go out. While it does, nothing is received.
+    /// Whether parsing waits for replies to be sent. Nothing is received meanwhile.
     paused: bool,
 }
 
@@ -55,7 +61,7 @@ enum Phase {
     Transmission(Negotiated),
 }
 
-/// What one step of parsing came to.
+/// The outcome of one parsing step.
 enum Step {
     Again,
     NeedBytes,
@@ -63,7 +69,8 @@ enum Step {
 }
 
 impl Connection {
-    /// A client has connected: it is greeted, and negotiates. Payloads live in memory of `pool`.
+    /// Creates a connection that negotiates one of `exports`, and queues the server's greeting.
+    /// Write payloads are allocated from `pool`.
     pub fn new(exports: Arc<dyn Exports + Send + Sync>, limits: Limits, pool: BufferPool) -> Self {
         let mut connection = Self::in_phase(Phase::ClientFlags, exports, limits, pool);
         // u64 "NBDMAGIC", u64 "IHAVEOPT", u16 handshake flags
@@ -75,14 +82,14 @@ impl Connection {
         connection
     }
 
-    /// The kernel's client, which is told everything over netlink and never negotiates: requests
-    /// come at once, without `Event::Opened`.
+    /// Creates a connection for the kernel's nbd client, which is configured over netlink and does
+    /// not negotiate. Requests arrive without an [`Event::Opened`].
     pub fn for_kernel(export: Export, limits: Limits, pool: BufferPool) -> Self {
         let negotiated = Negotiated { export, structured: false, block_status: false };
         Self::in_phase(Phase::Transmission(negotiated), Arc::new(NoExports), limits, pool)
     }
 
-    /// Beside its own limits, it keeps to what it shares with others.
+    /// Subjects the connection to a shared budget, in addition to its own [`Limits`].
     pub fn with_budget(self, budget: Arc<MemoryBudget>) -> Self {
         Self { reservation: Some(Reservation::new(budget)), ..self }
     }
@@ -109,31 +116,35 @@ impl Connection {
         }
     }
 
-    /// Where to receive, first part first; one may be empty. `None`: do not receive now. THE
-    /// MEMORY STAYS WHERE IT IS, whatever else is called, until `received`, so that a ring may
-    /// hold its address; the connection must outlive the operation.
+    /// Returns the two buffers to receive into, in order. One may be empty. `None` means that the
+    /// owner must not receive now.
+    ///
+    /// The memory stays in place until [`Connection::received`], whatever else is called, so its
+    /// address can be submitted to a ring. The connection must outlive that operation.
     pub fn recv_targets(&mut self) -> Option<[&mut [MaybeUninit<u8>]; 2]> {
         let open = !self.paused && self.closing.is_none();
         open.then(|| self.input.targets())
     }
 
-    /// The first part of `recv_targets` that is not empty.
+    /// Returns the first non-empty buffer of [`Connection::recv_targets`].
     pub fn recv_target(&mut self) -> Option<&mut [MaybeUninit<u8>]> {
         let [payload, staging] = self.recv_targets()?;
         Some(if payload.is_empty() { staging } else { payload })
     }
 
-    /// `count` bytes came in. Events may have come up.
+    /// Parses `count` newly received bytes, which may produce events.
     ///
     /// # Safety
-    /// They must have been written to what `recv_targets` or `recv_target` gave, in its order.
+    /// The caller must have written `count` bytes, in order, to the buffers from `recv_targets` or
+    /// `recv_target`.
     pub unsafe fn received(&mut self, count: usize) {
-        // SAFETY: the caller's word.
+        // SAFETY: the caller guarantees that the bytes were written.
         unsafe { self.input.received(count) };
-        self.pump();
+        self.parse();
     }
 
-    /// Takes in a copy of as many of `bytes` as fit; says how many. Zero: not now.
+    /// Copies in and parses as many of `bytes` as possible, and returns their number. It is 0 while
+    /// the connection is paused or closing.
     pub fn feed(&mut self, bytes: &[u8]) -> usize {
         let mut taken = 0;
         while taken < bytes.len() {
@@ -142,52 +153,59 @@ impl Connection {
             for (slot, byte) in target.iter_mut().zip(&bytes[taken..taken + count]) {
                 slot.write(*byte);
             }
-            // SAFETY: just written.
+            // SAFETY: the loop above wrote `count` bytes.
             unsafe { self.received(count) };
             taken += count;
         }
         taken
     }
 
+    /// Returns the oldest event that has not been returned yet.
     pub fn next_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// Fills `slices` with what is to be sent, in order; says how many were filled. THE BYTES
-    /// STAY WHERE THEY ARE until `advance`.
+    /// Fills `slices` with the bytes to send, in order, and returns the number of slices used. The
+    /// bytes stay in place until [`Connection::advance`].
     pub fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         self.out.slices(slices)
     }
 
-    /// What is to be sent, in order.
+    /// Returns the buffers to send, in order.
     pub fn outgoing(&self) -> impl Iterator<Item = &Bytes> {
-        self.out.pieces()
+        self.out.buffers()
     }
 
-    /// In bytes.
+    /// Returns the number of bytes that wait to be sent.
     pub fn outgoing_bytes(&self) -> u64 {
         self.out.bytes()
     }
 
-    /// `count` bytes were sent.
+    /// Removes `count` sent bytes. This may resume parsing and produce events.
+    ///
+    /// # Panics
+    /// If fewer bytes are queued.
     pub fn advance(&mut self, count: usize) {
         self.out.advance(count);
         self.resume();
     }
 
-    /// The export goes away for good: new requests get ESHUTDOWN, those in flight are still to be
-    /// answered, then `finished` says so.
+    /// Shuts down because the export is permanently gone. New requests fail with ESHUTDOWN. The
+    /// connection finishes once the owner has replied to those in flight.
     pub fn shutdown(&mut self) {
         self.shutting_down = true;
     }
 
+    /// Returns whether [`Connection::shutdown`] has been called.
     pub fn is_shut_down(&self) -> bool {
         self.shutting_down
     }
 
-    /// The server goes away, and the export may come back: answers given before are sent, then
-    /// `finished` says so. WHAT IS IN FLIGHT GETS NONE, so that the client asks again on its next
-    /// connection: an error would be its user's.
+    /// Closes because the server is stopping, although the export may return. The connection
+    /// finishes once the queued replies are sent.
+    ///
+    /// Requests in flight get no reply, so that the client retries them after reconnecting. An
+    /// error reply would reach the client's application instead.
     pub fn leave(&mut self) {
         self.events.clear();
         if self.is_sending() {
@@ -195,8 +213,8 @@ impl Connection {
         }
     }
 
-    /// Set once the socket is to be closed; what had to be sent before is sent. A loop that
-    /// cannot wait for a client which does not read closes on its own.
+    /// Returns the reason once the socket should be closed. Except after a violation, all output
+    /// has been sent by then. The owner needs its own timeout for a client that stops reading.
     pub fn finished(&self) -> Option<CloseReason> {
         let drained = self.requests.is_empty() && self.out.is_empty();
         match self.closing {
@@ -208,24 +226,47 @@ impl Connection {
         }
     }
 
-    /// Until then a time limit should apply.
+    /// Returns whether the negotiation is incomplete. The owner should apply a timeout to it.
     pub fn is_negotiating(&self) -> bool {
         matches!(self.phase, Phase::ClientFlags | Phase::Options(_))
     }
 
-    /// Requests handed out and not answered.
+    /// Returns the number of accepted requests that have no reply yet.
     pub fn in_flight(&self) -> usize {
         self.requests.len()
     }
 
-    fn resume(&mut self) {
-        self.update_reservation(0);
-        if std::mem::take(&mut self.paused) {
-            self.pump();
+    /// Returns whether a request that pins `cost` bytes fits the limits. An idle connection always
+    /// accepts one request.
+    fn has_room(&self, cost: u64) -> bool {
+        let held = self.held_bytes().saturating_add(cost);
+        let idle = self.requests.is_empty() && self.out.is_empty();
+        let in_budget = self.reservation.as_ref().is_none_or(|share| share.allows(held));
+        let fits = held <= self.limits.bytes_max && in_budget;
+        self.requests.len() < self.limits.requests_max && (fits || idle)
+    }
+
+    /// Sets the reservation to the bytes held plus the `cost` of a request being accepted.
+    fn update_reservation(&mut self, cost: u64) {
+        let held = self.held_bytes() + cost;
+        if let Some(reservation) = &mut self.reservation {
+            reservation.set(held);
         }
     }
 
-    fn pump(&mut self) {
+    fn held_bytes(&self) -> u64 {
+        self.requests.cost() + self.out.cost() + self.incoming.as_ref().map_or(0, Header::cost)
+    }
+
+    /// Resumes parsing, if it was paused, after a request or its reply has released memory.
+    fn resume(&mut self) {
+        self.update_reservation(0);
+        if std::mem::take(&mut self.paused) {
+            self.parse();
+        }
+    }
+
+    fn parse(&mut self) {
         while self.closing.is_none() && self.input.skipped() {
             match self.step() {
                 Ok(Step::Again) => {}
@@ -241,14 +282,14 @@ impl Connection {
 
     fn step(&mut self) -> Result<Step, Violation> {
         match &self.phase {
-            Phase::ClientFlags => self.client_flags(),
-            Phase::Options(_) => self.option(),
-            Phase::Transmission(_) if self.incoming.is_some() => Ok(self.payload()),
-            Phase::Transmission(_) => self.request(),
+            Phase::ClientFlags => self.parse_client_flags(),
+            Phase::Options(_) => self.parse_option(),
+            Phase::Transmission(_) if self.incoming.is_some() => Ok(self.finish_payload()),
+            Phase::Transmission(_) => self.parse_request(),
         }
     }
 
-    fn client_flags(&mut self) -> Result<Step, Violation> {
+    fn parse_client_flags(&mut self) -> Result<Step, Violation> {
         let Some(raw) = self.input.staged().first_chunk::<4>() else { return Ok(Step::NeedBytes) };
         let flags = u32::from_be_bytes(*raw);
         if flags & !(FLAG_C_FIXED_NEWSTYLE | FLAG_C_NO_ZEROES) != 0 {
@@ -259,7 +300,7 @@ impl Connection {
         Ok(Step::Again)
     }
 
-    fn option(&mut self) -> Result<Step, Violation> {
+    fn parse_option(&mut self) -> Result<Step, Violation> {
         let staged = self.input.staged();
         let Some(raw) = staged.first_chunk() else { return Ok(Step::NeedBytes) };
         let header = OptionHeader::parse(raw)?;
@@ -267,12 +308,13 @@ impl Connection {
             return Err(Violation::OptionTooLong(header.length));
         }
         let whole = OptionHeader::BYTES + header.length as usize;
-        let looked_at = header.length <= OPTION_BYTES_MAX;
-        if looked_at && staged.len() < whole {
+        let parsable = header.length <= OPTION_BYTES_MAX;
+        if parsable && staged.len() < whole {
             return Ok(Step::NeedBytes);
         }
         if !self.out.is_empty() {
-            // The protocol lets a client send an option only after it has read the last answer.
+            // The protocol allows a client to send an option only after it has read the previous
+            // reply.
             return Ok(Step::Paused);
         }
         let Phase::Options(negotiation) = &mut self.phase else { unreachable!("phase of option") };
@@ -281,18 +323,18 @@ impl Connection {
             return Err(Violation::TooManyOptions);
         }
         let next = if self.shutting_down {
-            negotiation.answer_shutdown(header.option, &mut self.out)
-        } else if looked_at {
+            negotiation.handle_during_shutdown(header.option, &mut self.out)
+        } else if parsable {
             let data = &staged[OptionHeader::BYTES..whole];
-            negotiation.answer(header.option, data, &*self.exports, &mut self.out)
+            negotiation.handle_option(header.option, data, &*self.exports, &mut self.out)
         } else {
-            negotiation.answer_too_big(header.option, &mut self.out)
+            negotiation.handle_oversized(header.option, &mut self.out)
         };
         self.input.skip(whole as u64);
-        self.follow(next)
+        self.apply_next(next)
     }
 
-    fn follow(&mut self, next: Next) -> Result<Step, Violation> {
+    fn apply_next(&mut self, next: Next) -> Result<Step, Violation> {
         match next {
             Next::Option => {}
             Next::Transmission(negotiated) => {
@@ -305,7 +347,7 @@ impl Connection {
         Ok(Step::Again)
     }
 
-    fn request(&mut self) -> Result<Step, Violation> {
+    fn parse_request(&mut self) -> Result<Step, Violation> {
         let Some(raw) = self.input.staged().first_chunk() else { return Ok(Step::NeedBytes) };
         let header = Header::parse(raw)?;
         let Phase::Transmission(negotiated) = &self.phase else { unreachable!("phase of request") };
@@ -322,9 +364,9 @@ impl Connection {
                 self.incoming = Some(header);
             }
             Admission::Accept => self.accept(&header, None),
-            Admission::Empty => self.answer(&header, Ok(())),
+            Admission::Empty => self.reply_immediately(&header, Ok(())),
             Admission::Refuse(errno) => {
-                self.answer(&header, Err(errno));
+                self.reply_immediately(&header, Err(errno));
                 if header.command == cmd::WRITE {
                     self.input.skip(u64::from(header.length));
                 }
@@ -335,7 +377,7 @@ impl Connection {
         Ok(Step::Again)
     }
 
-    fn payload(&mut self) -> Step {
+    fn finish_payload(&mut self) -> Step {
         let Some(data) = self.input.take_payload() else { return Step::NeedBytes };
         let header = self.incoming.take().expect("a payload has a header");
         self.accept(&header, Some(data));
@@ -344,7 +386,7 @@ impl Connection {
 
     fn accept(&mut self, header: &Header, data: Option<Bytes>) {
         if self.shutting_down {
-            return self.answer(header, Err(Errno::Shutdown));
+            return self.reply_immediately(header, Err(Errno::Shutdown));
         }
         let tag = self.requests.insert(InFlight {
             cookie: header.cookie,

@@ -1,4 +1,5 @@
-//! Numbers of the protocol, by the names its specification uses. All are big-endian on the wire.
+//! The constants of the NBD protocol, named as in its specification (`doc/proto.md` of the NBD
+//! project). All values are big-endian on the wire.
 
 pub const NBDMAGIC: u64 = 0x4e42_444d_4147_4943;
 pub const IHAVEOPT: u64 = 0x4948_4156_454f_5054;
@@ -55,7 +56,7 @@ pub mod rep {
     pub const ERR_TOO_BIG: u32 = ERROR + 9;
 }
 
-/// Pieces of information in the answer to INFO and GO.
+/// Information types in the reply to INFO and GO.
 pub mod info {
     pub const EXPORT: u16 = 0;
     pub const NAME: u16 = 1;
@@ -95,7 +96,7 @@ pub mod chunk {
     pub const ERROR_OFFSET: u16 = (1 << 15) + 2;
 }
 
-/// The one metadata context there is, and its id.
+/// The only supported metadata context, followed by its ID and its state bits.
 pub const BASE_ALLOCATION: &str = "base:allocation";
 pub const BASE_ALLOCATION_ID: u32 = 1;
 pub const STATE_HOLE: u32 = 1 << 0;

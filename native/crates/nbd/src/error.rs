@@ -1,27 +1,33 @@
-//! Errors as clients see them, and the reasons for which a connection ends.
-
-use std::fmt;
-
-/// The error values of the protocol.
+//! The error codes that are sent to clients, and the reasons why a connection ends.
+/// An error code of the NBD protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u32)]
 pub enum Errno {
+    /// EPERM: the export is read-only.
     NotPermitted = 1,
+    /// EIO: the data could not be read or written.
     Io = 5,
+    /// ENOMEM: the server is out of memory.
     NoMemory = 12,
+    /// EINVAL: the request is invalid.
     Invalid = 22,
+    /// ENOSPC: no space is left, or a write extends beyond the export.
     NoSpace = 28,
+    /// EOVERFLOW: a read is too large.
     Overflow = 75,
+    /// ENOTSUP: zeroing with FAST_ZERO would not be faster than writing.
     NotSupported = 95,
+    /// ESHUTDOWN: the export is gone.
     Shutdown = 108,
 }
 
 impl Errno {
+    /// Returns the value on the wire.
     pub fn code(self) -> u32 {
         self as u32
     }
 
-    /// For the human who reads the client's log.
+    /// Returns the text of a structured error reply, which clients write to their logs.
     pub fn message(self) -> &'static str {
         match self {
             Self::NotPermitted => "not permitted on this export",
@@ -36,41 +42,41 @@ impl Errno {
     }
 }
 
-/// Why a connection ends. Whatever had to be sent before has been sent.
+/// The reason why a connection has finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The client said goodbye, in negotiation (ABORT) or transmission (DISC).
+    /// The client sent ABORT during negotiation or DISC during transmission.
     Disconnected,
-    /// `Connection::shutdown`, and nothing is in flight any more.
+    /// `Connection::shutdown` was called, and no request is in flight any more.
     Shutdown,
-    /// `Connection::leave`: what was in flight goes unanswered.
+    /// `Connection::leave` was called. Requests in flight got no reply.
     Left,
-    /// The client broke a rule that has no polite answer; what is in flight goes unanswered.
+    /// The client violated the protocol. Requests in flight got no reply.
     Violation(Violation),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A client error for which the protocol has no error reply, so the connection is closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
+    /// The client set a handshake flag that the server did not offer.
+    #[error("unknown client flags {0:#x}")]
     UnknownClientFlags(u32),
+    /// An option does not start with `IHAVEOPT`.
+    #[error("invalid option magic {0:#x}")]
     BadOptionMagic(u64),
+    /// An option exceeds 1 MiB.
+    #[error("an option of {0} bytes is too long")]
     OptionTooLong(u32),
+    /// The negotiation exceeds 4,096 options.
+    #[error("too many options")]
     TooManyOptions,
-    /// EXPORT_NAME has no way to say no.
+    /// The export named by EXPORT_NAME is unavailable.
+    #[error("export refused")]
     ExportRefused,
+    /// A request does not start with the request magic.
+    #[error("invalid request magic {0:#x}")]
     BadRequestMagic(u32),
+    /// A write exceeds 32 MiB.
+    #[error("a payload of {0} bytes is too long")]
     PayloadTooLong(u32),
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnknownClientFlags(flags) => write!(f, "unknown client flags {flags:#x}"),
-            Self::BadOptionMagic(magic) => write!(f, "option begins with {magic:#x}"),
-            Self::OptionTooLong(len) => write!(f, "option of {len} bytes"),
-            Self::TooManyOptions => write!(f, "too many options"),
-            Self::ExportRefused => write!(f, "export refused"),
-            Self::BadRequestMagic(magic) => write!(f, "request begins with {magic:#x}"),
-            Self::PayloadTooLong(len) => write!(f, "payload of {len} bytes"),
-        }
-    }
 }

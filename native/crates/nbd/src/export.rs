@@ -1,45 +1,48 @@
-//! What is served, and under which name.
+//! The description of an export, and the lookup interface that the runtime implements for the
+//! negotiation.
 
 use crate::constants::flag;
 use crate::limits::PAYLOAD_BYTES_MAX;
 
-/// One export as its clients see it, fixed for the life of a connection.
+/// An export as its clients see it. It is fixed for the lifetime of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
-    /// Canonical name: a volume's.
+    /// The canonical name, which is the volume's name.
     pub name: String,
-    /// For humans; may be empty.
+    /// A human-readable description, which may be empty.
     pub description: String,
-    /// In bytes, a multiple of `blocks.minimum`.
+    /// The size in bytes, a multiple of `blocks.minimum`.
     pub size: u64,
+    /// The alignment constraints.
     pub blocks: BlockSizes,
+    /// Whether requests that modify data fail with EPERM.
     pub read_only: bool,
 }
 
-/// In bytes, powers of two.
+/// The block size constraints of an export, in bytes. Both are powers of two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockSizes {
-    /// Smallest unit and alignment of a request; others get EINVAL.
+    /// The required alignment of offsets and lengths. Other requests fail with EINVAL.
     pub minimum: u32,
-    /// Requests in multiples of this need no merging.
+    /// Writes that are aligned to this size need no read-modify-write.
     pub preferred: u32,
 }
 
 impl BlockSizes {
-    /// The head merges parts of blocks, so any byte can be written.
+    /// Byte granularity, which is possible because the head merges partial blocks.
     pub const BYTES: Self = Self { minimum: 1, preferred: 4096 };
-    /// For volumes with a logical block size of 4096.
+    /// The constraints of a volume with a logical block size of 4096.
     pub const BLOCKS: Self = Self { minimum: 4096, preferred: 4096 };
 
-    /// Largest payload of one request.
+    /// Returns the maximum length of a read or write, in bytes.
     pub fn payload_max(self) -> u32 {
         PAYLOAD_BYTES_MAX
     }
 }
 
 impl Export {
-    /// Transmission flags. CAN_MULTI_CONN is true of every volume: a completed write is durable
-    /// and seen by all connections, because one head orders them and no front end caches.
+    /// Returns the transmission flags. CAN_MULTI_CONN always holds: one head orders all writes and
+    /// no front end caches, so a completed write is durable and visible on every connection.
     pub(crate) fn flags(&self, structured: bool) -> u16 {
         let mut flags = flag::HAS_FLAGS
             | flag::SEND_FLUSH
@@ -58,27 +61,38 @@ impl Export {
     }
 }
 
-/// A line of the answer to LIST.
+/// One entry of the reply to LIST.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportEntry {
+    /// The name by which a client selects the export.
     pub name: String,
+    /// A human-readable description, which may be empty.
     pub description: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The reason why an export cannot be opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LookupError {
+    /// No export has this name. The client receives ERR_UNKNOWN.
+    #[error("no such export")]
     Unknown,
-    /// It exists, but not for this client or not now.
+    /// The export is not currently available to this client, which receives ERR_POLICY.
+    #[error("export not available")]
     Refused,
 }
 
-/// Where a negotiation finds exports. The empty name means the default export, if there is one.
+/// The exports that a connection can negotiate.
 pub trait Exports {
+    /// Returns the exports to include in the reply to LIST.
     fn list(&self) -> Vec<ExportEntry>;
+    /// Looks up an export. The empty name selects the default export, if there is one.
+    ///
+    /// # Errors
+    /// [`LookupError`], which is reported to the client.
     fn find(&self, name: &str) -> Result<Export, LookupError>;
 }
 
-/// The kernel's client never asks.
+/// An empty set, for the kernel client, which does not negotiate.
 pub struct NoExports;
 
 impl Exports for NoExports {

@@ -1,7 +1,9 @@
-//! Requests handed out and not yet answered.
+//! The table of a connection's requests that have been accepted and have no reply yet. It assigns
+//! their tags and sums the memory that they pin.
 
 use crate::request::Tag;
 
+/// What a connection must remember to reply to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InFlight {
     pub cookie: u64,
@@ -9,15 +11,16 @@ pub struct InFlight {
     pub flags: u16,
     pub offset: u64,
     pub length: u32,
-    /// Bytes of a read already answered by chunks.
+    /// The bytes of a read that have already been sent in chunks.
     pub covered: u64,
-    /// An error chunk was sent: the reply has failed, whatever follows.
+    /// Whether an error chunk was sent, which fails the request regardless of later chunks.
     pub failed: bool,
-    /// What its payload is counted as, in bytes.
+    /// The bytes that the request counts against the connection's limit.
     pub cost: u64,
 }
 
-/// Slots are reused, tags are not: the upper half of a tag counts the uses of its slot.
+/// Requests by tag. A tag combines a slot index with that slot's generation, so a stale tag is
+/// detected.
 #[derive(Default)]
 pub struct InFlightTable {
     slots: Vec<(u32, Option<InFlight>)>,
@@ -44,20 +47,22 @@ impl InFlightTable {
             self.slots.push((0, None));
             self.slots.len() as u32 - 1
         });
-        let (uses, place) = &mut self.slots[slot as usize];
-        *uses = uses.wrapping_add(1);
-        *place = Some(pending);
-        Tag(u64::from(*uses) << 32 | u64::from(slot))
+        let (generation, entry) = &mut self.slots[slot as usize];
+        *generation = generation.wrapping_add(1);
+        *entry = Some(pending);
+        Tag(u64::from(*generation) << 32 | u64::from(slot))
     }
 
-    /// Panics on a tag that was answered already: an answer given twice is a broken invariant.
+    /// Returns the request with `tag`. Panics if it has been removed, since a second reply is a
+    /// bug.
     pub fn get_mut(&mut self, tag: Tag) -> &mut InFlight {
-        let (uses, place) = &mut self.slots[tag.0 as u32 as usize];
-        assert!(u64::from(*uses) == tag.0 >> 32, "{tag:?} is answered");
-        place.as_mut().unwrap_or_else(|| panic!("{tag:?} is answered"))
+        let (generation, entry) = &mut self.slots[tag.0 as u32 as usize];
+        assert!(u64::from(*generation) == tag.0 >> 32, "{tag:?} is not in flight");
+        entry.as_mut().unwrap_or_else(|| panic!("{tag:?} is not in flight"))
     }
 
-    /// `cost` bytes of a flight, already taken off its own count, are pinned no more.
+    /// Subtracts `cost` bytes from the total, after the caller has subtracted them from one
+    /// request.
     pub fn refund(&mut self, cost: u64) {
         self.cost -= cost;
     }

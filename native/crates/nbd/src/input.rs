@@ -1,5 +1,5 @@
-//! Where received bytes go: a staging area for headers and options, and the payload buffer of
-//! the write that is coming in, so that its bytes are placed once and never moved.
+//! The receive buffers of a connection. Headers and options go to a staging buffer. A write's
+//! payload goes directly to its final buffer, so that it need not be copied.
 
 use std::mem::MaybeUninit;
 
@@ -11,18 +11,18 @@ use crate::limits::STAGING_BYTES;
 
 pub struct Input {
     staging: Box<[MaybeUninit<u8>]>,
-    /// `staging[start..end]` is received and not yet parsed.
+    /// `staging[start..end]` has been received and not yet parsed.
     start: usize,
     end: usize,
     payload: Option<Payload>,
-    /// Bytes of a refused option or write still to be thrown away.
+    /// The number of upcoming bytes to discard, such as those of a refused option or write.
     skip: u64,
     pool: BufferPool,
 }
 
 struct Payload {
     buf: AlignedBuf,
-    /// Bytes before the payload, so that block boundaries are aligned in memory.
+    /// The padding before the payload, in bytes, which aligns its block boundaries in memory.
     lead: usize,
     missing: usize,
 }
@@ -33,8 +33,8 @@ impl Input {
         Self { staging, start: 0, end: 0, payload: None, skip: 0, pool }
     }
 
-    /// Where the next bytes belong, in this order; either part may be empty, not both. THE
-    /// MEMORY MUST STAY PUT until `received`: nothing else may touch it meanwhile.
+    /// Returns the buffers for the next bytes, in order. At most one is empty. The memory must not
+    /// be moved or accessed until `received`.
     pub fn targets(&mut self) -> [&mut [MaybeUninit<u8>]; 2] {
         self.compact();
         let staging = &mut self.staging[self.end..];
@@ -47,22 +47,24 @@ impl Input {
         }
     }
 
+    /// Records that `count` bytes were received.
+    ///
     /// # Safety
-    /// `count` bytes must have been written to the targets, in their order.
+    /// The caller must have written `count` bytes to the targets, in order.
     pub unsafe fn received(&mut self, count: usize) {
         let mut rest = count;
         if let Some(payload) = &mut self.payload {
             let taken = rest.min(payload.missing);
-            // SAFETY: the caller wrote them behind `len`, inside the capacity.
+            // SAFETY: the caller wrote these bytes after `len` and within the capacity.
             unsafe { payload.buf.set_len(payload.buf.len() + taken) };
             payload.missing -= taken;
             rest -= taken;
         }
-        assert!(rest <= self.staging.len() - self.end, "more received than there was room for");
+        assert!(rest <= self.staging.len() - self.end, "received more bytes than the buffer holds");
         self.end += rest;
     }
 
-    /// Received and not parsed.
+    /// Returns the staged bytes that have not been parsed.
     pub fn staged(&self) -> &[u8] {
         let staged = &self.staging[self.start..self.end];
         // SAFETY: bytes below `end` were written before `received` counted them.
@@ -74,12 +76,12 @@ impl Input {
         self.start += count;
     }
 
-    /// The next `count` bytes of the stream mean nothing.
+    /// Marks the next `count` bytes of the stream for discarding.
     pub fn skip(&mut self, count: u64) {
         self.skip += count;
     }
 
-    /// Whether all that was to be skipped is gone.
+    /// Discards the staged bytes that are marked, and returns whether no marked bytes remain.
     pub fn skipped(&mut self) -> bool {
         let now = self.skip.min((self.end - self.start) as u64);
         self.start += now as usize;
@@ -87,7 +89,8 @@ impl Input {
         self.skip == 0
     }
 
-    /// The next `length` bytes of the stream are a payload for `offset` of the volume.
+    /// Treats the next `length` bytes of the stream as the payload of a write at volume byte
+    /// `offset`.
     pub fn begin_payload(&mut self, offset: u64, length: u32) {
         let lead = (offset % BLOCK_BYTES as u64) as usize;
         let length = length as usize;
@@ -99,7 +102,7 @@ impl Input {
         self.payload = Some(Payload { buf, lead, missing: length - staged });
     }
 
-    /// The payload, once it is complete.
+    /// Returns the payload once it is complete.
     pub fn take_payload(&mut self) -> Option<Bytes> {
         let payload = self.payload.take_if(|payload| payload.missing == 0)?;
         let mut bytes = payload.buf.freeze();

@@ -1,7 +1,8 @@
-//! The kernel's nbd client as a front end: `/dev/nbdN` on kernels without ublk. A socket pair
-//! joins the device to `Connection::for_kernel`; the device is set up over generic netlink.
+//! Configures the kernel's nbd client, which provides `/dev/nbdN` on kernels without ublk. The
+//! runtime connects the device to `Connection::for_kernel` through a socket pair.
 //!
-//! `message` and `command` build and read messages, without I/O; `control` is the thin edge.
+//! [`message`] and [`command`] encode and decode generic netlink messages without I/O, and
+//! [`control`] exchanges them with the kernel.
 
 pub mod command;
 pub mod control;

@@ -1,5 +1,8 @@
-//! NBD without I/O: the server's side of one connection (`Connection`), and the set-up of the
-//! kernel's nbd client over netlink (`kernel`). Formats and refusals: docs/internals/formats/nbd.md.
+//! The NBD front end (docs/internals/formats/nbd.md). [`Connection`] is the sans-IO server side of
+//! one connection, which the runtime's I/O threads drive. [`kernel`] configures the kernel's nbd
+//! client over netlink.
+
+#![warn(missing_docs)]
 
 mod admission;
 mod budget;

@@ -1,38 +1,39 @@
-//! What one connection may cost.
+//! The limits that bound the memory and work of one connection (docs/internals/formats/nbd.md).
 
-/// Longest option that is looked at, in bytes: an export name (4096 by the protocol) with room
-/// for queries.
+/// The maximum size of an option that is parsed, in bytes. It fits an export name and some queries.
 pub const OPTION_BYTES_MAX: u32 = 8 * 1024;
-/// Longest option that is skipped politely, in bytes. Above it the connection is closed.
+/// The maximum size of an option that is skipped with an error reply, in bytes. A longer one closes
+/// the connection.
 pub const OPTION_SKIP_BYTES_MAX: u32 = 1 << 20;
-/// Options of one negotiation; a client with more of them is looping.
+/// The maximum number of options in one negotiation. A client that sends more is looping.
 pub const OPTIONS_MAX: u32 = 4096;
-/// Longest name the protocol allows, in bytes.
+/// The maximum length of a name in the protocol, in bytes.
 pub const NAME_BYTES_MAX: u32 = 4096;
-/// Information requests in one INFO or GO; the protocol defines four.
+/// The maximum number of information requests in one INFO or GO. The protocol defines four.
 pub const INFO_REQUESTS_MAX: u16 = 64;
-/// Queries in one LIST_META_CONTEXT or SET_META_CONTEXT.
+/// The maximum number of queries in one LIST_META_CONTEXT or SET_META_CONTEXT.
 pub const META_QUERIES_MAX: u32 = 64;
-/// Exports in one answer to LIST.
+/// The maximum number of exports in a reply to LIST.
 pub const LIST_EXPORTS_MAX: usize = 10_000;
-/// Bytes received ahead of parsing: holds one option, or some hundred request headers.
+/// The size of the staging buffer, which holds one option or several hundred request headers.
 pub const STAGING_BYTES: usize = 16 * 1024;
-/// Largest payload of a read or a write, in bytes; also the largest payload of a refused write
-/// that is skipped, because up to this size the protocol forbids to call it an attack.
+/// The maximum length of a read or write, in bytes. A refused write up to this size is skipped,
+/// because the protocol does not allow the server to treat it as an attack.
 pub const PAYLOAD_BYTES_MAX: u32 = 32 << 20;
-/// Extents in one answer to BLOCK_STATUS; a client asks again for the rest.
+/// The maximum number of extents in a reply to BLOCK_STATUS. The client queries the rest again.
 pub const EXTENTS_MAX: usize = 16 * 1024;
-/// Holes shorter than this are sent as zeros, in bytes: a chunk of its own costs more.
+/// Holes shorter than this many bytes are sent as zeros, because a separate chunk costs more.
 pub const HOLE_BYTES_MIN: u32 = 4096;
 
-/// Adjustable limits of one connection. A client that reaches them is not read from until
-/// answers went out; nothing is lost and other connections do not notice.
+/// The adjustable limits of one connection. When a client reaches them, the server stops reading
+/// from it until replies have been sent. No request is lost, and other connections are not
+/// affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Requests handed out and not answered.
+    /// The maximum number of requests in flight.
     pub requests_max: usize,
-    /// Payload of these requests plus answers not yet sent, in bytes. One request is always let
-    /// in, so a connection holds at most this much, or one largest request if that is more.
+    /// The maximum size of the payloads in flight plus the unsent replies, in bytes. An idle
+    /// connection always accepts one request, even a larger one.
     pub bytes_max: u64,
 }
 

@@ -1,4 +1,5 @@
-//! Option haggling (fixed newstyle): one option in, its replies out, and what comes next.
+//! The fixed newstyle negotiation. `Connection` passes it one option at a time; it queues the
+//! replies and remembers the features that the client has selected.
 
 use bytes::{BufMut, BytesMut};
 
@@ -17,12 +18,13 @@ use crate::outbox::Outbox;
 pub struct Negotiation {
     no_zeroes: bool,
     structured: bool,
-    /// Canonical name of the export for which base:allocation is selected.
+    /// The canonical name of the export for which `base:allocation` is selected.
     selected: Option<String>,
+    /// The number of options received so far.
     pub options: u32,
 }
 
-/// What follows an option.
+/// What the connection does after an option.
 #[derive(Debug)]
 pub enum Next {
     Option,
@@ -36,7 +38,8 @@ impl Negotiation {
         Self { no_zeroes: client_flags & FLAG_C_NO_ZEROES != 0, ..Self::default() }
     }
 
-    pub fn answer(
+    /// Handles one option and queues its replies.
+    pub fn handle_option(
         &mut self,
         option: u32,
         data: &[u8],
@@ -61,8 +64,8 @@ impl Negotiation {
         Next::Option
     }
 
-    /// Answers an option while the server goes away.
-    pub fn answer_shutdown(&self, option: u32, out: &mut Outbox) -> Next {
+    /// Handles an option that arrives after `Connection::shutdown`.
+    pub fn handle_during_shutdown(&self, option: u32, out: &mut Outbox) -> Next {
         match option {
             opt::EXPORT_NAME => return Next::Close(Violation::ExportRefused),
             opt::ABORT => {
@@ -74,11 +77,11 @@ impl Negotiation {
         Next::Option
     }
 
-    /// Answers an option that is too long to look at.
-    pub fn answer_too_big(&mut self, option: u32, out: &mut Outbox) -> Next {
+    /// Handles an option that is too long to parse.
+    pub fn handle_oversized(&mut self, option: u32, out: &mut Outbox) -> Next {
         match option {
             opt::EXPORT_NAME => return Next::Close(Violation::ExportRefused),
-            // The contexts selected before are gone even if this fails.
+            // Even a failed SET clears the previous selection.
             opt::SET_META_CONTEXT => self.selected = None,
             _ => {}
         }
@@ -86,6 +89,8 @@ impl Negotiation {
         Next::Option
     }
 
+    /// Handles EXPORT_NAME, whose reply has no header:
+    ///
     /// ```text
     /// u64 size   u16 transmission flags   124 zeros unless NO_ZEROES
     /// ```
@@ -99,7 +104,7 @@ impl Negotiation {
             buf.put_u16(export.flags(self.structured));
             buf.put_bytes(0, padding);
         });
-        Next::Transmission(self.negotiated(export))
+        Next::Transmission(self.finish(export))
     }
 
     fn info_or_go(
@@ -125,16 +130,16 @@ impl Negotiation {
         };
         self.describe(option, &request, &export, out);
         ack(out, option);
-        if option == opt::GO { Next::Transmission(self.negotiated(export)) } else { Next::Option }
+        if option == opt::GO { Next::Transmission(self.finish(export)) } else { Next::Option }
     }
 
-    fn describe(&self, option: u32, asked: &InfoRequest, export: &Export, out: &mut Outbox) {
+    fn describe(&self, option: u32, request: &InfoRequest, export: &Export, out: &mut Outbox) {
         reply(out, option, rep::INFO, 12, |buf| {
             buf.put_u16(info::EXPORT);
             buf.put_u64(export.size);
             buf.put_u16(export.flags(self.structured));
         });
-        // Always, asked or not: a client that knows the sizes does better.
+        // The block sizes are sent even if not requested, because they help any client.
         reply(out, option, rep::INFO, 14, |buf| {
             buf.put_u16(info::BLOCK_SIZE);
             buf.put_u32(export.blocks.minimum);
@@ -142,7 +147,7 @@ impl Negotiation {
             buf.put_u32(export.blocks.payload_max());
         });
         for (info, text) in [(info::NAME, &export.name), (info::DESCRIPTION, &export.description)] {
-            if asked.wants(info) && !text.is_empty() {
+            if request.wants(info) && !text.is_empty() {
                 reply(out, option, rep::INFO, 2 + text.len(), |buf| {
                     buf.put_u16(info);
                     buf.put_slice(text.as_bytes());
@@ -162,11 +167,11 @@ impl Negotiation {
     fn meta_context(&mut self, option: u32, data: &[u8], exports: &dyn Exports, out: &mut Outbox) {
         let set = option == opt::SET_META_CONTEXT;
         if set {
-            // Replaces what was selected before, also when it fails.
+            // SET replaces the previous selection even if it fails.
             self.selected = None;
         }
         if !self.structured {
-            return refuse(out, option, rep::ERR_INVALID, "structured replies come first");
+            return refuse(out, option, rep::ERR_INVALID, "negotiate structured replies first");
         }
         let request = match MetaRequest::parse(data) {
             Ok(request) => request,
@@ -194,12 +199,14 @@ impl Negotiation {
         ack(out, option);
     }
 
-    fn negotiated(&mut self, export: Export) -> Negotiated {
+    fn finish(&mut self, export: Export) -> Negotiated {
         let block_status = self.selected.take().is_some_and(|name| name == export.name);
         Negotiated { export, structured: self.structured, block_status }
     }
 }
 
+/// Handles LIST with one reply per export:
+///
 /// ```text
 /// SERVER: u32 length of the name, name, description
 /// ```
@@ -222,9 +229,11 @@ fn list(data: &[u8], exports: &dyn Exports, out: &mut Outbox) {
     ack(out, opt::LIST);
 }
 
+/// Queues an option reply:
+///
 /// ```text
 /// u64 magic   0x3e889045565a9
-/// u32 option  the one that is answered
+/// u32 option  the option that is answered
 /// u32 reply
 /// u32 length  of the data that follows
 /// ```
@@ -255,7 +264,7 @@ fn refuse(out: &mut Outbox, option: u32, kind: u32, text: &str) {
 fn refuse_bad(out: &mut Outbox, option: u32, bad: BadOption) {
     match bad {
         BadOption::Invalid => refuse(out, option, rep::ERR_INVALID, "malformed option"),
-        BadOption::TooBig => refuse(out, option, rep::ERR_TOO_BIG, "too much in one option"),
+        BadOption::TooBig => refuse(out, option, rep::ERR_TOO_BIG, "option exceeds a limit"),
     }
 }
 

@@ -1,10 +1,12 @@
-//! Options of the negotiation as they come in. The length was checked before; nothing here
-//! allocates more than the option holds.
+//! Parses the options that a client sends during negotiation. `Connection` has already bounded
+//! their length, and the parsers allocate only in proportion to it.
 
 use crate::constants::IHAVEOPT;
 use crate::error::Violation;
 use crate::limits::{INFO_REQUESTS_MAX, META_QUERIES_MAX, NAME_BYTES_MAX};
 
+/// The header of an option:
+///
 /// ```text
 /// u64 magic   "IHAVEOPT"
 /// u32 option
@@ -21,10 +23,10 @@ impl OptionHeader {
 
     pub fn parse(raw: &[u8; Self::BYTES]) -> Result<Self, Violation> {
         let mut fields = Fields(raw);
-        let whole = "fixed layout";
-        let magic = fields.u64().expect(whole);
-        let option = fields.u32().expect(whole);
-        let length = fields.u32().expect(whole);
+        let fixed = "fixed layout";
+        let magic = fields.u64().expect(fixed);
+        let option = fields.u32().expect(fixed);
+        let length = fields.u32().expect(fixed);
         if magic != IHAVEOPT {
             return Err(Violation::BadOptionMagic(magic));
         }
@@ -32,7 +34,7 @@ impl OptionHeader {
     }
 }
 
-/// Why the data of an option cannot be used.
+/// The reason why an option's data is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadOption {
     Invalid,
@@ -50,7 +52,7 @@ pub enum BadOption {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InfoRequest<'a> {
     pub name: &'a str,
-    /// Big-endian u16 each.
+    /// The requested information types, each a big-endian u16.
     wanted: &'a [u8],
 }
 
@@ -100,7 +102,7 @@ impl<'a> MetaRequest<'a> {
     }
 }
 
-/// A name that stands alone (EXPORT_NAME).
+/// Parses a name without a length prefix, as in EXPORT_NAME.
 pub fn parse_name(data: &[u8]) -> Result<&str, BadOption> {
     if data.len() > NAME_BYTES_MAX as usize {
         return Err(BadOption::TooBig);

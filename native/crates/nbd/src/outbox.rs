@@ -1,16 +1,18 @@
-//! What is to be sent: small headers cut from a shared arena, and payloads as they came.
+//! The send queue of a connection. Small headers are allocated from an arena, and payloads are
+//! queued by reference.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// Headers are cut from arenas of this many bytes: one allocation for some two hundred of them.
+/// The size of a header arena, which serves about 200 headers with one allocation.
 const ARENA_BYTES: usize = 4096;
-/// What a queued piece takes beside its bytes.
-const PIECE_COST_BYTES: u64 = size_of::<Bytes>() as u64;
+/// The memory overhead of one queued buffer.
+const BUFFER_OVERHEAD_BYTES: u64 = size_of::<Bytes>() as u64;
 
-/// Bytes never move once they are queued: a send may be under way with their addresses.
+/// A queue of buffers. Queued bytes never move, because a send may be in flight with their
+/// addresses.
 #[derive(Default)]
 pub struct Outbox {
     queue: VecDeque<Bytes>,
@@ -27,29 +29,30 @@ impl Outbox {
         self.bytes
     }
 
-    /// Memory held, in bytes: many small answers cost more than they send.
+    /// Returns the memory held, in bytes. It includes the overhead, which dominates for small
+    /// replies.
     pub fn cost(&self) -> u64 {
-        self.bytes + PIECE_COST_BYTES * self.queue.len() as u64
+        self.bytes + BUFFER_OVERHEAD_BYTES * self.queue.len() as u64
     }
 
-    /// Queues what `write` appends.
+    /// Queues the bytes that `write` appends.
     pub fn put(&mut self, size_hint: usize, write: impl FnOnce(&mut BytesMut)) {
         if self.arena.capacity() < size_hint {
             self.arena.reserve(size_hint.max(ARENA_BYTES));
         }
         write(&mut self.arena);
-        let piece = self.arena.split().freeze();
-        self.push(piece);
+        let buffer = self.arena.split().freeze();
+        self.push(buffer);
     }
 
-    pub fn push(&mut self, piece: Bytes) {
-        if !piece.is_empty() {
-            self.bytes += piece.len() as u64;
-            self.queue.push_back(piece);
+    pub fn push(&mut self, buffer: Bytes) {
+        if !buffer.is_empty() {
+            self.bytes += buffer.len() as u64;
+            self.queue.push_back(buffer);
         }
     }
 
-    /// Zeros without memory of their own.
+    /// Queues `count` zeros without allocating memory for them.
     pub fn push_zeros(&mut self, mut count: u64) {
         static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
         while count > 0 {
@@ -59,23 +62,23 @@ impl Outbox {
         }
     }
 
-    pub fn pieces(&self) -> impl Iterator<Item = &Bytes> {
+    pub fn buffers(&self) -> impl Iterator<Item = &Bytes> {
         self.queue.iter()
     }
 
-    /// Fills `slices` from the front of the queue; says how many there are.
+    /// Fills `slices` from the front of the queue, and returns the number of slices used.
     pub fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let mut count = 0;
-        for (slot, piece) in slices.iter_mut().zip(&self.queue) {
-            *slot = IoSlice::new(piece);
+        for (slot, buffer) in slices.iter_mut().zip(&self.queue) {
+            *slot = IoSlice::new(buffer);
             count += 1;
         }
         count
     }
 
-    /// `count` bytes were sent.
+    /// Removes the first `count` bytes, which have been sent.
     pub fn advance(&mut self, mut count: usize) {
-        assert!(count as u64 <= self.bytes, "more sent than was queued");
+        assert!(count as u64 <= self.bytes, "sent more bytes than were queued");
         self.bytes -= count as u64;
         while count > 0 {
             let front = self.queue.front_mut().expect("bytes counts the queue");

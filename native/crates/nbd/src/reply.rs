@@ -1,4 +1,4 @@
-//! Answers of the transmission phase, as bytes.
+//! Encodes the simple and structured replies of the transmission phase into a connection's outbox.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -10,15 +10,17 @@ use crate::in_flight::InFlight;
 use crate::limits::{EXTENTS_MAX, HOLE_BYTES_MIN};
 use crate::outbox::Outbox;
 
-/// A run of what was read.
+/// A contiguous part of a read's result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadPart {
+    /// Data, which is sent without a copy.
     Data(Bytes),
-    /// This many bytes that read as zeros.
+    /// This number of zero bytes.
     Hole(u32),
 }
 
 impl ReadPart {
+    /// Returns the length in bytes.
     pub fn len(&self) -> u64 {
         match self {
             Self::Data(data) => data.len() as u64,
@@ -26,6 +28,7 @@ impl ReadPart {
         }
     }
 
+    /// Returns whether the length is 0.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -35,13 +38,14 @@ impl ReadPart {
     }
 }
 
-/// A run of equal allocation.
+/// A range with a uniform allocation state, in the reply to a block status query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
+    /// The length in bytes.
     pub length: u64,
-    /// Nothing is stored: a write may meet ENOSPC.
+    /// Whether the range is unallocated, so that a write to it may fail with ENOSPC.
     pub hole: bool,
-    /// Reads as zeros.
+    /// Whether the range is known to read as zeros.
     pub zero: bool,
 }
 
@@ -53,9 +57,11 @@ impl Extent {
     }
 }
 
+/// Queues a simple reply:
+///
 /// ```text
 /// u32 magic   0x67446698
-/// u32 error   0 = done
+/// u32 error   0 = success
 /// u64 cookie
 /// ```
 pub fn simple(out: &mut Outbox, cookie: u64, error: u32) {
@@ -66,7 +72,7 @@ pub fn simple(out: &mut Outbox, cookie: u64, error: u32) {
     });
 }
 
-/// The simple answer to a read: header, then all bytes.
+/// Queues the simple reply to a read, followed by all its data.
 pub fn simple_read(out: &mut Outbox, cookie: u64, parts: Vec<ReadPart>) {
     simple(out, cookie, 0);
     for part in parts {
@@ -74,12 +80,14 @@ pub fn simple_read(out: &mut Outbox, cookie: u64, parts: Vec<ReadPart>) {
     }
 }
 
+/// Queues the header of a structured reply chunk, followed by the fields that `fixed` writes:
+///
 /// ```text
 /// u32 magic   0x668e33ef
-/// u16 flags   bit 0: last chunk of this answer
+/// u16 flags   bit 0: last chunk of this reply
 /// u16 type
 /// u64 cookie
-/// u32 length  of the chunk's payload; its fixed part is written by `fixed`
+/// u32 length  of the chunk's payload
 /// ```
 fn chunk(
     out: &mut Outbox,
@@ -103,7 +111,7 @@ pub fn done(out: &mut Outbox, cookie: u64) {
     chunk(out, cookie, (chunk::NONE, true), 0, |_| {});
 }
 
-/// `u32 error, u16 length, message`
+/// Queues a final error chunk: `u32 error, u16 length, message`.
 pub fn error(out: &mut Outbox, cookie: u64, errno: Errno) {
     let text = errno.message();
     chunk(out, cookie, (chunk::ERROR, true), 6 + text.len() as u64, |buf| {
@@ -111,7 +119,7 @@ pub fn error(out: &mut Outbox, cookie: u64, errno: Errno) {
     });
 }
 
-/// `u32 error, u16 length, message, u64 offset`
+/// Queues a non-final error chunk with an offset: `u32 error, u16 length, message, u64 offset`.
 pub fn error_at(out: &mut Outbox, cookie: u64, errno: Errno, offset: u64) {
     let text = errno.message();
     chunk(out, cookie, (chunk::ERROR_OFFSET, false), 14 + text.len() as u64, |buf| {
@@ -127,8 +135,9 @@ fn put_error(buf: &mut bytes::BytesMut, errno: Errno) {
     buf.put_slice(text.as_bytes());
 }
 
-/// Content of a read as chunks: one for each run of data, one for each hole worth it. With
-/// `whole` (the client forbids fragments) exactly one. The last one ends the answer if `last`.
+/// Queues read data as chunks, one per run of data and one per sufficiently large hole. With
+/// `whole`, which the client's DF flag requires, there is exactly one. With `last`, the final chunk
+/// ends the reply.
 pub fn read_chunks(
     out: &mut Outbox,
     cookie: u64,
@@ -156,12 +165,12 @@ pub fn read_chunks(
     }
 }
 
-/// `u64 offset`, then the data
+/// Queues the start of a data chunk: `u64 offset`. The caller appends the data.
 fn put_data(out: &mut Outbox, cookie: u64, offset: u64, length: u64, done: bool) {
     chunk(out, cookie, (chunk::OFFSET_DATA, done), 8 + length, |buf| buf.put_u64(offset));
 }
 
-/// `u64 offset, u32 length`
+/// Queues a hole chunk: `u64 offset, u32 length`.
 fn put_hole(out: &mut Outbox, cookie: u64, offset: u64, length: u64, done: bool) {
     chunk(out, cookie, (chunk::OFFSET_HOLE, done), 12, |buf| {
         buf.put_u64(offset);
@@ -176,12 +185,12 @@ fn push_part(out: &mut Outbox, part: ReadPart) {
     }
 }
 
-/// `u32 context`, then `u32 length, u32 state` for each extent. Equal neighbours are merged,
-/// and the list ends with the request.
+/// Queues a block status chunk: `u32 context`, then `u32 length, u32 state` per extent. Adjacent
+/// extents with the same state are merged, and the list is clipped to the request.
 pub fn block_status(out: &mut Outbox, pending: &InFlight, one: bool, extents: &[Extent]) {
-    let most = if one { 1 } else { EXTENTS_MAX };
-    let list = clip(extents, u64::from(pending.length), most);
-    assert!(!list.is_empty(), "an answer names at least one extent");
+    let count_max = if one { 1 } else { EXTENTS_MAX };
+    let list = clip(extents, u64::from(pending.length), count_max);
+    assert!(!list.is_empty(), "a reply needs at least one extent");
     let length = 4 + 8 * list.len() as u64;
     chunk(out, pending.cookie, (chunk::BLOCK_STATUS, true), length, |buf| {
         buf.put_u32(BASE_ALLOCATION_ID);
@@ -192,17 +201,17 @@ pub fn block_status(out: &mut Outbox, pending: &InFlight, one: bool, extents: &[
     });
 }
 
-fn clip(extents: &[Extent], mut room: u64, most: usize) -> Vec<(u32, u32)> {
+fn clip(extents: &[Extent], mut remaining: u64, count_max: usize) -> Vec<(u32, u32)> {
     let mut list: Vec<(u32, u32)> = Vec::new();
     for extent in extents {
-        let length = extent.length.min(room) as u32;
-        room -= u64::from(length);
+        let length = extent.length.min(remaining) as u32;
+        remaining -= u64::from(length);
         let same = list.last().is_some_and(|(_, state)| *state == extent.state());
         if length == 0 {
             continue;
         } else if same {
             list.last_mut().expect("same as the last").0 += length;
-        } else if list.len() == most {
+        } else if list.len() == count_max {
             break;
         } else {
             list.push((length, extent.state()));

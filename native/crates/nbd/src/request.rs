@@ -1,4 +1,5 @@
-//! What a client asks for, after all checks.
+//! The requests of the transmission phase: their header on the wire, and the validated form that
+//! `Connection` passes to its owner.
 
 use bytes::Bytes;
 
@@ -7,55 +8,75 @@ use crate::constants::{REQUEST_MAGIC, cmd, cmd_flag};
 use crate::error::Violation;
 use crate::limits::EXTENTS_MAX;
 
-/// Names one request of one connection until it is answered. Cookies are the client's and may
-/// repeat; tags do not.
+/// Identifies a request of one connection until its reply. Unlike the client's cookies, tags do not
+/// repeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Tag(pub(crate) u64);
 
+/// An event that a connection reports to its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Transmission begins; all requests are for this export.
+    /// The negotiation has completed. All following requests are for this export.
     Opened(Export),
-    /// Must be answered exactly once, in any order.
+    /// A request, which needs exactly one reply. Replies may be given in any order.
     Request(Request),
 }
 
-/// Within the export and aligned to its minimum block size; permitted on it.
+/// A validated request: within the export, aligned to its minimum block size, and permitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
+    /// The tag to pass to the reply method.
     pub tag: Tag,
+    /// The start of the range, in bytes.
     pub offset: u64,
-    /// In bytes; zero for `Flush` alone. Reads and writes: at most `PAYLOAD_BYTES_MAX`.
+    /// The length of the range in bytes. It is 0 only for a flush, and at most 32 MiB for a read or
+    /// write.
     pub length: u32,
+    /// The operation and its arguments.
     pub command: Command,
 }
 
+/// The operation of a request. The reply is `Connection::reply_ok` unless stated otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Answer: `Connection::reply_read`, or `read_chunk` and `reply_done`.
+    /// Reads the range. Reply with `Connection::reply_read`, or with `read_chunk` and `reply_done`.
     Read,
-    /// `data` lies in memory as on the volume: where `offset` is a multiple of 4096, so is its
-    /// address, and so is the address of every later block boundary.
-    Write { data: Bytes, fua: bool },
-    /// Every write completed before is durable when this is answered.
+    /// Writes the range.
+    Write {
+        /// The payload. Its address equals the offset modulo 4096, so whole blocks are aligned.
+        data: Bytes,
+        /// Whether the client set force unit access.
+        fua: bool,
+    },
+    /// Makes all previously completed writes durable.
     Flush,
-    /// A hint.
-    Trim { fua: bool },
-    /// `no_hole`: keep the space; `fast`: ENOTSUP unless it is faster than writing.
-    WriteZeroes { no_hole: bool, fast: bool, fua: bool },
-    /// Answer: `Connection::reply_block_status`.
+    /// A hint that the range is no longer needed.
+    Trim {
+        /// Whether the client set force unit access.
+        fua: bool,
+    },
+    /// Zeroes the range.
+    WriteZeroes {
+        /// Whether the range must stay allocated.
+        no_hole: bool,
+        /// Whether to fail with ENOTSUP unless zeroing is faster than writing.
+        fast: bool,
+        /// Whether the client set force unit access.
+        fua: bool,
+    },
+    /// Queries the range's allocation. Reply with `Connection::reply_block_status`.
     BlockStatus,
-    /// A hint that reads will follow.
+    /// A hint that the range will be read soon.
     Cache,
 }
 
-/// A request as it comes in.
+/// A request header as it is received.
 ///
 /// ```text
 /// u32 magic   0x25609513
 /// u16 flags   command flags
 /// u16 command
-/// u64 cookie  given back in the answer
+/// u64 cookie  repeated in the reply
 /// u64 offset
 /// u32 length  a WRITE is followed by this many bytes
 /// ```
@@ -90,7 +111,7 @@ impl Header {
         }
     }
 
-    /// Memory that it pins until its answer is sent, in bytes.
+    /// Returns the bytes of memory that the request pins until its reply is sent.
     pub fn cost(&self) -> u64 {
         match self.command {
             cmd::READ | cmd::WRITE => u64::from(self.length),
@@ -99,7 +120,7 @@ impl Header {
         }
     }
 
-    /// What an admitted request asks for; a write comes with its payload.
+    /// Returns the command of an accepted request. `data` is the payload of a write.
     pub fn decode_command(&self, data: Option<Bytes>) -> Command {
         let fua = self.has(cmd_flag::FUA);
         match (self.command, data) {
@@ -123,7 +144,7 @@ impl Header {
     }
 }
 
-/// Only for slices whose length is known to suffice.
+/// Splits off `N` bytes. The slice must be long enough.
 fn take<const N: usize>(bytes: &[u8]) -> ([u8; N], &[u8]) {
     let (head, rest) = bytes.split_first_chunk::<N>().expect("fixed layout");
     (*head, rest)

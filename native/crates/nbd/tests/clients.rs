@@ -1,4 +1,5 @@
-//! Real clients: libnbd (nbdinfo, nbdcopy), QEMU (qemu-io, qemu-img) and fio.
+//! Interoperability tests with real clients: libnbd (nbdinfo, nbdcopy), QEMU (qemu-io, qemu-img)
+//! and fio.
 
 mod support;
 
@@ -21,7 +22,7 @@ fn qemu_io(uri: &str, commands: &[&str]) -> String {
 }
 
 #[test]
-fn nbdinfo_sees_what_is_offered() {
+fn nbdinfo_reports_the_advertised_features() {
     let server = Server::start();
     let info = run_ok(LIBNBD, "nbdinfo", &["--json", &server.uri("vol")]);
     for fact in [
@@ -62,14 +63,14 @@ fn nbdinfo_lists_and_refuses() {
     }
     let output = run(LIBNBD, "nbdinfo", &[&server.uri("nope")]);
     assert!(!output.status.success());
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("no such export") || said.contains("nope"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(stderr.contains("no such export") || stderr.contains("nope"), "{stderr}");
     // The default export is the first.
     assert_eq!(run_ok(LIBNBD, "nbdinfo", &["--size", &server.uri("")]).trim(), "67108864");
 }
 
 #[test]
-fn nbdcopy_goes_in_across_and_out_over_many_connections() {
+fn nbdcopy_copies_in_between_and_out_with_several_connections() {
     let server = Server::start();
     let source = server.path("source");
     let content = sample(&source, SIZE as usize, 1);
@@ -82,7 +83,7 @@ fn nbdcopy_goes_in_across_and_out_over_many_connections() {
     let back = server.path("back");
     run_ok(LIBNBD, "nbdcopy", &["--synchronous", &to, text(&back)]);
     assert!(fs::read(&back).unwrap() == content);
-    // Whole-request sizes at and near the largest payload.
+    // This copy uses requests of the maximum payload size.
     run_ok(LIBNBD, "nbdcopy", &["--request-size=33554432", &from, text(&back)]);
     assert!(fs::read(&back).unwrap() == content);
 }
@@ -144,7 +145,7 @@ fn qemu_io_reads_what_it_wrote() {
 #[test]
 fn qemu_io_works_with_blocks_of_4096() {
     let server = Server::start();
-    // QEMU merges parts of blocks itself, because the minimum is announced.
+    // QEMU does the read-modify-write itself, because the server advertises a minimum block size.
     qemu_io(&server.uri("wblocks"), &["write -P 0x11 0 64k", "write -P 0x22 512 512"]);
     let whole = server.content("wblocks");
     assert!(whole[512..1024].iter().all(|byte| *byte == 0x22));
@@ -152,7 +153,7 @@ fn qemu_io_works_with_blocks_of_4096() {
 }
 
 #[test]
-fn read_only_stays_as_it_is() {
+fn a_read_only_export_is_not_modified() {
     let server = Server::start();
     let uri = server.uri("xlocked");
     let output = run(QEMU, "qemu-io", &["-f", "raw", "-c", "write 0 4k", &uri]);

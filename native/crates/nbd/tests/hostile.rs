@@ -1,5 +1,5 @@
-//! Clients that break every rule: no panic, bounded memory, nothing handed out that should not
-//! be, and neighbours unharmed.
+//! Fuzz tests with clients that violate the protocol. The server must not panic, exceed its memory
+//! bound, deliver an invalid request or disturb other clients.
 
 mod support;
 
@@ -14,10 +14,11 @@ use shoal_nbd::{
     BlockSizes, Command, Connection, Errno, Event, Export, Extent, Limits, ReadPart, Request,
 };
 use shoal_types::buffer::BufferPool;
+use shoal_types::rng::SeededRng;
 use support::common::RamExports;
-use support::{Random, Server, run_ok, sample, text};
+use support::{Server, run_ok, sample, text};
 
-/// Counts what this thread has allocated and not freed.
+/// An allocator that tracks the live and peak bytes of each thread.
 struct Counting;
 
 thread_local! {
@@ -30,17 +31,17 @@ fn count(bytes: i64) {
     PEAK.set(PEAK.get().max(LIVE.get()));
 }
 
-// SAFETY: hands everything to the system's allocator.
+// SAFETY: every call is forwarded to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as i64);
-        // SAFETY: the caller's word.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
         count(-(layout.size() as i64));
-        // SAFETY: the caller's word.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { System.dealloc(memory, layout) };
     }
 }
@@ -51,8 +52,8 @@ static ALLOCATOR: Counting = Counting;
 const STREAMS: u64 = 100_000;
 const SIZE: u64 = 1 << 20;
 const LIMITS: Limits = Limits { requests_max: 8, bytes_max: 256 << 10 };
-/// The largest request on these exports, the limit on top of it, staging, tables and the
-/// answers to one option.
+/// The memory bound: the largest request on these exports, the byte limit, and room for the staging
+/// buffer, the tables and the replies to one option.
 const MEMORY_MAX: i64 = (1 << 20) + (256 << 10) + (64 << 10);
 
 #[test]
@@ -64,7 +65,7 @@ fn a_hundred_thousand_hostile_streams() {
     ]);
     let (mut opened, mut requests, mut violations, mut peak) = (0, 0, 0, 0);
     for seed in 0..STREAMS {
-        let mut random = Random(seed);
+        let mut random = SeededRng::new(seed);
         let kernel = random.below(8) == 0;
         let stream = hostile_stream(&mut random, kernel);
         let before = LIVE.get();
@@ -80,7 +81,7 @@ fn a_hundred_thousand_hostile_streams() {
         assert_eq!(LIVE.get(), before, "seed {seed} leaks");
     }
     println!("{opened} opened, {requests} requests, {violations} closed, {peak} bytes");
-    // The streams are worth something only if many get far.
+    // The test is meaningful only if many streams reach the later phases.
     assert!(opened > STREAMS / 4, "{opened} opened");
     assert!(requests > STREAMS, "{requests} requests");
     assert!(violations > STREAMS / 10, "{violations} violations");
@@ -92,14 +93,14 @@ fn export(name: &str, blocks: BlockSizes, read_only: bool) -> Export {
 
 struct Client<'a> {
     connection: Connection,
-    random: &'a mut Random,
+    random: &'a mut SeededRng,
     export: Option<Export>,
     waiting: Vec<Request>,
     requests: u64,
 }
 
 impl<'a> Client<'a> {
-    fn new(exports: &Arc<RamExports>, random: &'a mut Random, kernel: bool) -> Self {
+    fn new(exports: &Arc<RamExports>, random: &'a mut SeededRng, kernel: bool) -> Self {
         let pool = BufferPool::new(0);
         let connection = if kernel {
             Connection::for_kernel(export("k", BlockSizes::BYTES, false), LIMITS, pool)
@@ -109,19 +110,20 @@ impl<'a> Client<'a> {
         Self { connection, random, export: None, waiting: Vec::new(), requests: 0 }
     }
 
-    /// Sends in fragments, reads answers now and then, sometimes never.
+    /// Sends `stream` in fragments. Most clients read some of their replies, and the rest read
+    /// none.
     fn play(&mut self, stream: &[u8]) {
-        let patience = self.random.below(8);
+        let reads_replies = self.random.below(8) > 0;
         let mut rest = stream;
         let mut stuck = 0;
         while !rest.is_empty() && stuck < 100 && self.connection.finished().is_none() {
-            let piece = 1 + self.random.below(rest.len().min(4000) as u64) as usize;
-            let taken = self.connection.feed(&rest[..piece]);
+            let fragment = 1 + self.random.below(rest.len().min(4000) as u64) as usize;
+            let taken = self.connection.feed(&rest[..fragment]);
             rest = &rest[taken..];
             stuck = if taken == 0 { stuck + 1 } else { 0 };
             self.take_events();
-            if patience > 0 {
-                self.read_answers();
+            if reads_replies {
+                self.read_replies();
             }
             if self.random.below(2000) == 0 {
                 self.connection.shutdown();
@@ -129,7 +131,7 @@ impl<'a> Client<'a> {
         }
     }
 
-    fn read_answers(&mut self) {
+    fn read_replies(&mut self) {
         let some = self.random.below(self.connection.outgoing_bytes() + 1);
         self.connection.advance(some as usize);
         if self.random.below(2) == 0 {
@@ -153,11 +155,11 @@ impl<'a> Client<'a> {
         while !self.waiting.is_empty() && self.random.below(3) > 0 {
             let index = self.random.below(self.waiting.len() as u64) as usize;
             let request = self.waiting.swap_remove(index);
-            self.answer(request);
+            self.reply(request);
         }
     }
 
-    /// What the head may rely on.
+    /// Asserts the guarantees that the head relies on.
     fn check(&self, request: &Request) {
         let kernel = export("k", BlockSizes::BYTES, false);
         let export = self.export.as_ref().unwrap_or(&kernel);
@@ -178,7 +180,7 @@ impl<'a> Client<'a> {
         }
     }
 
-    fn answer(&mut self, request: Request) {
+    fn reply(&mut self, request: Request) {
         let Request { tag, offset, length, command } = request;
         let random = self.random.below(4);
         let connection = &mut self.connection;
@@ -204,8 +206,8 @@ impl<'a> Client<'a> {
     }
 }
 
-/// Mostly the language of the protocol, then damaged.
-fn hostile_stream(random: &mut Random, kernel: bool) -> Vec<u8> {
+/// Returns a mostly well-formed client stream, which is corrupted half of the time.
+fn hostile_stream(random: &mut SeededRng, kernel: bool) -> Vec<u8> {
     let mut stream = Vec::new();
     if !kernel {
         stream.extend((random.below(16).min(3) as u32).to_be_bytes());
@@ -218,13 +220,13 @@ fn hostile_stream(random: &mut Random, kernel: bool) -> Vec<u8> {
         request(random, &mut stream);
     }
     if random.below(2) > 0 && !stream.is_empty() {
-        damage(random, &mut stream);
+        corrupt(random, &mut stream);
     }
     stream
 }
 
-fn option(random: &mut Random, stream: &mut Vec<u8>) {
-    // Rarely the two that end a negotiation.
+fn option(random: &mut SeededRng, stream: &mut Vec<u8>) {
+    // The two options that end a negotiation are rare.
     let code = if random.below(20) == 0 { 1 + random.below(2) } else { 3 + random.below(10) };
     let data = match random.below(4) {
         0 => Vec::new(),
@@ -234,12 +236,12 @@ fn option(random: &mut Random, stream: &mut Vec<u8>) {
             data.extend(b"base:allocation");
             data
         }
-        _ => (0..random.below(300)).map(|_| random.next() as u8).collect(),
+        _ => (0..random.below(300)).map(|_| random.next_u64() as u8).collect(),
     };
     put_option(stream, code as u32, &data);
 }
 
-fn named(random: &mut Random, rest: &[u8]) -> Vec<u8> {
+fn named(random: &mut SeededRng, rest: &[u8]) -> Vec<u8> {
     let name = [b'a' + random.below(4) as u8];
     let mut data = (name.len() as u32).to_be_bytes().to_vec();
     data.extend(name);
@@ -254,14 +256,14 @@ fn put_option(stream: &mut Vec<u8>, code: u32, data: &[u8]) {
     stream.extend(data);
 }
 
-fn request(random: &mut Random, stream: &mut Vec<u8>) {
-    // Rarely a goodbye, or a command that does not exist.
+fn request(random: &mut SeededRng, stream: &mut Vec<u8>) {
+    // Command 9 is undefined. A disconnect is rare.
     let usual = [0u16, 1, 3, 4, 5, 6, 7, 9][random.below(8) as usize];
     let command = if random.below(50) == 0 { 2 } else { usual };
     let flags = if random.below(3) == 0 { random.below(64) as u16 } else { 0 };
     let unit = [1, 512, 4096][random.below(3) as usize];
     let (offset, length) = match random.below(40) {
-        0 => (random.next(), random.next() as u32),
+        0 => (random.next_u64(), random.next_u64() as u32),
         1 => (SIZE - unit, 2 * unit as u32),
         2 => (0, 0),
         _ => (unit * random.below(SIZE / unit), (unit * random.below(8)) as u32),
@@ -277,11 +279,11 @@ fn request(random: &mut Random, stream: &mut Vec<u8>) {
     }
 }
 
-fn damage(random: &mut Random, stream: &mut Vec<u8>) {
+fn corrupt(random: &mut SeededRng, stream: &mut Vec<u8>) {
     for _ in 0..1 + random.below(4) {
         let range = range(random, stream.len());
         match random.below(5) {
-            0 => stream[range].iter_mut().for_each(|byte| *byte = random.next() as u8),
+            0 => stream[range].iter_mut().for_each(|byte| *byte = random.next_u64() as u8),
             1 if range.len() < stream.len() => drop(stream.drain(range)),
             2 => {
                 let copy = stream[range.clone()].to_vec();
@@ -296,14 +298,14 @@ fn damage(random: &mut Random, stream: &mut Vec<u8>) {
     }
 }
 
-fn range(random: &mut Random, length: usize) -> Range<usize> {
+fn range(random: &mut SeededRng, length: usize) -> Range<usize> {
     let start = random.below(length as u64) as usize;
     let end = start + random.below((length - start).min(64) as u64) as usize;
     start..end
 }
 
 #[test]
-fn neighbours_of_hostile_clients_are_unharmed() {
+fn hostile_clients_do_not_affect_other_clients() {
     let server = Server::start();
     let source = server.path("source");
     let content = sample(&source, support::SIZE as usize, 11);
@@ -322,13 +324,13 @@ fn neighbours_of_hostile_clients_are_unharmed() {
     assert!(server.content("vol") == content, "attackers never named this export");
 }
 
-/// Three hundred connections that go wrong, on exports whose names do not exist.
+/// Opens 300 connections with hostile streams, which name no existing export.
 fn attack(path: &std::path::Path, seed: u64) {
-    let mut random = Random(seed);
+    let mut random = SeededRng::new(seed);
     for _ in 0..300 {
         let mut stream = std::os::unix::net::UnixStream::connect(path).unwrap();
         let garbage = hostile_stream(&mut random, false);
-        // The server may close midway; that is the point.
+        // The server is expected to close some connections early.
         let _ = stream.write_all(&garbage);
         let _ = stream.shutdown(std::net::Shutdown::Write);
         let _ = stream.take(random.below(10_000)).read_to_end(&mut Vec::new());

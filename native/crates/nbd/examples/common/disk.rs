@@ -1,4 +1,5 @@
-//! What a served disk can do. Small and blocking: it stands where a volume's head stands.
+//! The storage interface of the example servers, and a file-backed implementation. It is a small,
+//! blocking stand-in for a volume's head.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -11,13 +12,13 @@ use shoal_nbd::{Extent, ReadPart};
 
 pub trait Disk: Send + Sync {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()>;
-    /// The range reads as zeros, and gives its space back where it can.
+    /// Zeroes a range and deallocates it where possible.
     fn zero(&self, offset: u64, length: u64) -> io::Result<()>;
     fn read(&self, offset: u64, length: u64) -> io::Result<Vec<ReadPart>>;
     fn extents(&self, offset: u64, length: u64) -> Vec<Extent>;
 }
 
-/// A sparse file, so that a served disk outlives its server.
+/// A disk in a sparse file, whose data outlives the server.
 pub struct FileDisk {
     file: File,
 }
@@ -39,7 +40,7 @@ impl Disk for FileDisk {
     fn zero(&self, offset: u64, length: u64) -> io::Result<()> {
         let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
         let (offset, length) = (offset as libc::off_t, length as libc::off_t);
-        // SAFETY: no memory is passed.
+        // SAFETY: the call takes no pointers.
         let result = unsafe { libc::fallocate(self.file.as_raw_fd(), mode, offset, length) };
         if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
     }

@@ -1,5 +1,5 @@
-//! A RAM disk behind `shoal_nbd::Connection`, served with blocking threads: for trying the
-//! protocol with real clients, without a cluster.
+//! A thread-per-client NBD server for RAM disks, built on `shoal_nbd::Connection`. The examples and
+//! tests use it to exercise the protocol with real clients, without a cluster.
 
 #![allow(dead_code, reason = "each example and test uses its part")]
 
@@ -19,10 +19,10 @@ pub use serve::serve;
 use shoal_nbd::{Connection, Export, ExportEntry, Exports, Limits, LookupError};
 use shoal_types::buffer::BufferPool;
 
-/// Idle payload memory that a server keeps, in bytes.
+/// The amount of idle payload memory that a server retains, in bytes.
 pub const POOL_BYTES: usize = 64 << 20;
 
-/// Exports by name; the first one is also the default.
+/// The exports by name. The first in sort order is the default export.
 pub struct RamExports(pub BTreeMap<String, (Export, Arc<RamDisk>)>);
 
 impl RamExports {
@@ -57,7 +57,7 @@ impl Exports for RamExports {
     }
 }
 
-/// Accepts for ever, one thread per client.
+/// Accepts clients until an error occurs, and serves each on its own thread.
 pub fn listen(listener: UnixListener, exports: Arc<RamExports>, limits: Limits) -> io::Result<()> {
     let pool = BufferPool::new(POOL_BYTES);
     for stream in listener.incoming() {

@@ -1,4 +1,4 @@
-//! Blocks in memory; what was never written, or was discarded, takes none.
+//! A sparse disk in memory. Unwritten and discarded blocks take no memory.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -41,7 +41,7 @@ impl Disk for RamDisk {
         Ok(())
     }
 
-    /// Whole blocks are given back, parts are overwritten.
+    /// Frees whole blocks and overwrites partial ones.
     fn zero(&self, offset: u64, length: u64) -> io::Result<()> {
         let mut blocks = self.lock();
         for (index, from, to) in spans(offset, length) {
@@ -73,7 +73,7 @@ impl Disk for RamDisk {
     }
 }
 
-/// `(block, from, to)` of each block that a range touches.
+/// Returns `(block index, start, end)` for each block that a byte range touches.
 fn spans(offset: u64, length: u64) -> impl Iterator<Item = (usize, usize, usize)> {
     let end = offset + length;
     (offset / BLOCK..end.div_ceil(BLOCK)).map(move |block| {

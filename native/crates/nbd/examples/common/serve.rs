@@ -1,5 +1,5 @@
-//! One connection, one thread. Answers go out in reverse order of the requests that came in
-//! together, and large reads in chunks, so that clients meet what the protocol allows.
+//! Serves one connection with blocking I/O. Requests that arrive together are answered in reverse
+//! order, and large reads in chunks, so that clients are tested against what the protocol allows.
 
 use std::io::{self, IoSlice, Write};
 use std::os::fd::AsRawFd;
@@ -10,11 +10,12 @@ use shoal_nbd::{CloseReason, Command, Connection, Errno, Event, Export, Request,
 
 use super::Disk;
 
-/// Reads above this many bytes are answered in pieces of it.
+/// Longer reads are answered in chunks of this many bytes.
 const CHUNK_BYTES: u64 = 256 << 10;
 const SLICES: usize = 64;
 
-/// `disk` is given where nothing is negotiated. `None`: the client just went away.
+/// Serves until the connection ends. `disk` is given for the kernel client, which does not
+/// negotiate. Returns `None` if the client closed the socket without a disconnect request.
 pub fn serve(
     mut stream: UnixStream,
     mut connection: Connection,
@@ -35,7 +36,7 @@ pub fn serve(
         if let Some(reason) = connection.finished() {
             return Ok(Some(reason));
         }
-        // Sending may have let parked requests in.
+        // Sending may have resumed parsing and produced more requests.
         let idle = connection.in_flight() == 0;
         if idle && connection.recv_targets().is_some() && receive(&stream, &mut connection)? == 0 {
             return Ok(None);
@@ -83,7 +84,7 @@ fn read_in_chunks(
     length: u64,
 ) {
     let end = offset + length;
-    // Back to front: the client has to put them in order.
+    // The chunks are sent last to first, so the client must reorder them.
     let mut to = end;
     while to > offset {
         let from = offset.max(to.saturating_sub(CHUNK_BYTES));
@@ -114,13 +115,13 @@ fn send_all(stream: &mut UnixStream, connection: &mut Connection) -> io::Result<
     Ok(())
 }
 
-/// One receive, straight into the payload under way and behind it into the staging area.
+/// Receives once, directly into the incomplete payload and then into the staging buffer.
 fn receive(stream: &UnixStream, connection: &mut Connection) -> io::Result<usize> {
-    let targets = connection.recv_targets().expect("asked before");
+    let targets = connection.recv_targets().expect("the caller has checked");
     let vectors = targets
         .map(|target| libc::iovec { iov_base: target.as_mut_ptr().cast(), iov_len: target.len() });
     loop {
-        // SAFETY: the targets are valid for writes of their length, and stay where they are.
+        // SAFETY: the targets are valid for writes of their length and do not move.
         let count = unsafe { libc::readv(stream.as_raw_fd(), vectors.as_ptr(), 2) };
         if let Ok(count) = usize::try_from(count) {
             // SAFETY: the kernel wrote that many bytes to the targets, in order.

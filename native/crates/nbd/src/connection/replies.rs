@@ -1,5 +1,6 @@
-//! Answers to requests, in any order. Each request gets exactly one answer; a read may get it
-//! in chunks. Answers after the connection has failed, or was left, are dropped.
+//! The reply methods of `Connection`. Each request gets exactly one reply, in any order, and a
+//! read's reply may consist of several chunks. Replies are dropped after a protocol violation or
+//! `leave`.
 
 use crate::connection::{Connection, Phase};
 use crate::constants::{cmd, cmd_flag};
@@ -8,18 +9,25 @@ use crate::reply::{self, Extent, ReadPart};
 use crate::request::{Header, Tag};
 
 impl Connection {
-    /// Success of anything but a read or a block status query.
+    /// Replies with success to a request that returns no content.
+    ///
+    /// # Panics
+    /// If `tag` is not in flight, or is a read or a block status query.
     pub fn reply_ok(&mut self, tag: Tag) {
         let pending = self.requests.remove(tag);
         let with_content = matches!(pending.command, cmd::READ | cmd::BLOCK_STATUS);
-        assert!(!with_content, "{tag:?} is answered with content");
+        assert!(!with_content, "{tag:?} needs a reply with content");
         self.send_result(pending.cookie, pending.command, Ok(()));
         self.resume();
     }
 
+    /// Fails a request with `errno`.
+    ///
+    /// # Panics
+    /// If `tag` is not in flight.
     pub fn reply_error(&mut self, tag: Tag, errno: Errno) {
         let pending = self.requests.remove(tag);
-        // ENOTSUP means "not fast" and is only for those who asked.
+        // ENOTSUP means "not fast", and is allowed only for a request with FAST_ZERO.
         let asked_fast = pending.flags & cmd_flag::FAST_ZERO != 0;
         let unasked = errno == Errno::NotSupported && !asked_fast;
         let errno = if unasked { Errno::Invalid } else { errno };
@@ -27,13 +35,17 @@ impl Connection {
         self.resume();
     }
 
-    /// All that was read, in order of offset, exactly as long as the request. No byte is copied.
+    /// Replies to a read with all its data, in offset order. The data is not copied.
+    ///
+    /// # Panics
+    /// If `tag` is not a read in flight, a chunk has already been sent for it, or `parts` do not
+    /// add up to its length.
     pub fn reply_read(&mut self, tag: Tag, parts: Vec<ReadPart>) {
         let pending = self.requests.remove(tag);
         let length: u64 = parts.iter().map(ReadPart::len).sum();
         let untouched = pending.command == cmd::READ && pending.covered == 0 && !pending.failed;
-        assert!(untouched, "{tag:?} is not a fresh read");
-        assert_eq!(length, u64::from(pending.length), "{tag:?} is answered whole");
+        assert!(untouched, "{tag:?} is not an unanswered read");
+        assert_eq!(length, u64::from(pending.length), "{tag:?} needs one complete reply");
         if self.is_sending() {
             if self.structured() {
                 let whole = pending.flags & cmd_flag::DF != 0;
@@ -46,22 +58,29 @@ impl Connection {
         self.resume();
     }
 
-    /// Whether this read may be answered in chunks; if not, `reply_read` is the only way.
+    /// Returns whether `tag` is a read that may be answered in chunks. Otherwise the owner must use
+    /// [`Connection::reply_read`].
+    ///
+    /// # Panics
+    /// If `tag` is not in flight.
     pub fn can_chunk(&mut self, tag: Tag) -> bool {
         let pending = self.requests.get_mut(tag);
         let read = pending.command == cmd::READ && pending.flags & cmd_flag::DF == 0;
         read && self.structured()
     }
 
-    /// Part of a read, while the rest is still on its way. Parts must not overlap.
+    /// Sends one chunk of a read, at byte `offset` of the export. Chunks must not overlap.
+    ///
+    /// # Panics
+    /// If [`Connection::can_chunk`] is false, or the chunk is outside the request.
     pub fn read_chunk(&mut self, tag: Tag, offset: u64, part: ReadPart) {
-        assert!(self.can_chunk(tag), "{tag:?} is answered whole");
+        assert!(self.can_chunk(tag), "{tag:?} needs one complete reply");
         let pending = self.requests.get_mut(tag);
         let end = offset + part.len();
         let inside = offset >= pending.offset && end <= pending.offset + u64::from(pending.length);
         assert!(inside, "{tag:?}: chunk {offset}..{end} is outside the request");
         pending.covered += part.len();
-        // What is queued counts there from now on.
+        // The outbox accounts for these bytes from now on.
         let cost = part.len().min(pending.cost);
         pending.cost -= cost;
         let cookie = pending.cookie;
@@ -72,9 +91,12 @@ impl Connection {
         }
     }
 
-    /// The bytes from `offset` on could not be read; other parts of the answer stay valid.
+    /// Reports that a read failed at byte `offset` of the export. Its other chunks remain valid.
+    ///
+    /// # Panics
+    /// If [`Connection::can_chunk`] is false, or `offset` is outside the request.
     pub fn read_chunk_error(&mut self, tag: Tag, offset: u64, errno: Errno) {
-        assert!(self.can_chunk(tag), "{tag:?} is answered whole");
+        assert!(self.can_chunk(tag), "{tag:?} needs one complete reply");
         let pending = self.requests.get_mut(tag);
         let inside = offset.checked_sub(pending.offset);
         let inside = inside.is_some_and(|from| from < u64::from(pending.length));
@@ -86,7 +108,10 @@ impl Connection {
         }
     }
 
-    /// Ends an answer given in chunks: all is there, or an error was among them.
+    /// Completes a read that was answered in chunks.
+    ///
+    /// # Panics
+    /// If `tag` is not in flight, or its chunks neither cover the request nor include an error.
     pub fn reply_done(&mut self, tag: Tag) {
         let pending = self.requests.remove(tag);
         let complete = pending.covered == u64::from(pending.length);
@@ -97,8 +122,11 @@ impl Connection {
         self.resume();
     }
 
-    /// Allocation from the request's offset on: at least one extent; what lies beyond the
-    /// request is cut off, and a list that ends early makes the client ask again.
+    /// Replies to a block status query. `extents` start at the request's offset and are clipped to
+    /// its end. If they end earlier, the client queries the rest.
+    ///
+    /// # Panics
+    /// If `tag` is not a block status query in flight, or `extents` cover no byte.
     pub fn reply_block_status(&mut self, tag: Tag, extents: &[Extent]) {
         let pending = self.requests.remove(tag);
         assert_eq!(pending.command, cmd::BLOCK_STATUS, "{tag:?}");
@@ -109,8 +137,8 @@ impl Connection {
         self.resume();
     }
 
-    /// Answers a request that is never handed out.
-    pub(super) fn answer(&mut self, header: &Header, result: Result<(), Errno>) {
+    /// Replies to a request that is never passed to the owner.
+    pub(super) fn reply_immediately(&mut self, header: &Header, result: Result<(), Errno>) {
         self.send_result(header.cookie, header.command, result);
     }
 
@@ -120,7 +148,7 @@ impl Connection {
         }
         let structured = self.structured();
         match result {
-            // Four bytes less than a chunk, and allowed where there is no content.
+            // A simple reply is four bytes shorter than a chunk, and is allowed without content.
             Ok(()) if !(structured && command == cmd::READ) => {
                 reply::simple(&mut self.out, cookie, 0);
             }

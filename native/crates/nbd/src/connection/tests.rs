@@ -1,4 +1,4 @@
-//! The protocol, message by message. Sequences by hand, bytes as the specification draws them.
+//! Message-level tests of the protocol, with byte sequences written from the specification.
 
 use super::*;
 use crate::constants::{STRUCTURED_REPLY_MAGIC, chunk, cmd_flag, flag, opt, rep};

@@ -1,4 +1,8 @@
-//! The commands of the kernel's nbd family, and of the controller that knows families by name.
+//! Encodes the commands of the generic netlink family `nbd` (`include/uapi/linux/nbd-netlink.h`)
+//! and the controller's family lookup, and decodes their replies. `NbdControl` sends them.
+//!
+//! In all encoders, `family` is the ID that the controller assigned, and `sequence` is repeated in
+//! the reply.
 
 use std::os::fd::RawFd;
 
@@ -6,6 +10,7 @@ use crate::Export;
 use crate::constants::flag;
 use crate::kernel::message::{Attributes, Builder};
 
+/// The name of the generic netlink family.
 pub const FAMILY: &str = "nbd";
 const VERSION: u8 = 1;
 
@@ -14,9 +19,11 @@ const CONTROLLER_GET_FAMILY: u8 = 3;
 const CONTROLLER_ATTR_ID: u16 = 1;
 const CONTROLLER_ATTR_NAME: u16 = 2;
 
+/// `NBD_CMD_CONNECT`.
 pub const CONNECT: u8 = 1;
 const DISCONNECT: u8 = 2;
 const RECONFIGURE: u8 = 3;
+/// `NBD_CMD_STATUS`.
 pub const STATUS: u8 = 5;
 
 /// Attributes of a command.
@@ -31,61 +38,74 @@ mod attr {
     pub const DEAD_CONN_TIMEOUT: u16 = 8;
     pub const DEVICE_LIST: u16 = 9;
     pub const BACKEND_IDENTIFIER: u16 = 10;
-    /// Within SOCKETS: items, each with one descriptor.
+    /// Nested in SOCKETS. Each item holds one file descriptor.
     pub const SOCKET_ITEM: u16 = 1;
     pub const SOCKET_FD: u16 = 1;
-    /// Within DEVICE_LIST: items, each with an index and whether it is connected.
+    /// Nested in DEVICE_LIST. Each item holds an index and a connected flag.
     pub const DEVICE_ITEM: u16 = 1;
     pub const DEVICE_INDEX: u16 = 1;
     pub const DEVICE_CONNECTED: u16 = 2;
 }
 
-/// Longest name of a backend, in bytes.
+/// The maximum length of a backend identifier, in bytes.
 pub const BACKEND_BYTES_MAX: usize = 128;
 
-/// Sets up a device.
+/// The command that configures and starts a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Connect {
-    /// Which device; `None`: the kernel takes a free one, or makes one.
+    /// The N of `/dev/nbdN`. With `None`, the kernel picks a free device or creates one.
     pub index: Option<u32>,
-    /// In bytes.
+    /// The capacity in bytes, a positive multiple of the block size.
     pub size: u64,
-    /// 512 to 4096, in bytes.
+    /// The logical block size in bytes: a power of two from 512 to 4096.
     pub block_size: u32,
+    /// Whether the device rejects writes.
     pub read_only: bool,
+    /// Whether the device is reported as rotational.
     pub rotational: bool,
-    /// Seconds that requests wait for a server that went away to come back with `Reconfigure`;
-    /// then they fail. Zero: they fail at once.
+    /// How long requests wait for a [`Reconfigure`] after the connection has died, before they
+    /// fail. With 0, they fail immediately.
     pub dead_connection_seconds: u64,
-    /// One stream socket; the kernel keeps it open for itself. NEVER SEVERAL, AND NEVER WITH A
-    /// TIME LIMIT: with either the kernel takes a slow answer for a dead connection, cuts it and
-    /// fails the I/O, while a write may rightly wait for its members.
+    /// A stream socket, to which the kernel takes its own reference.
+    ///
+    /// There must be exactly one socket and no request timeout. Otherwise the kernel treats a slow
+    /// reply as a dead connection and fails the I/O, although a write may legitimately wait for its
+    /// members.
     pub socket: RawFd,
-    /// Tells whose device this is; a `Reconfigure` must name it again. Shown in
-    /// `/sys/block/nbdN/backend`.
+    /// Identifies the device's owner, and must be repeated in every [`Reconfigure`]. The kernel
+    /// shows it in `/sys/block/nbdN/backend`.
     pub backend: String,
 }
 
-/// Gives a device a new socket for the one that died, or a new size.
+/// The command that replaces a device's dead socket or changes its size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reconfigure {
+    /// The N of `/dev/nbdN`.
     pub index: u32,
+    /// The new socket, if any.
     pub socket: Option<RawFd>,
+    /// The identifier that the device was connected with.
     pub backend: String,
-    /// A new size, in bytes.
+    /// The new capacity in bytes, if it changes.
     pub size: Option<u64>,
 }
 
-/// Why a command is not sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A command has an invalid argument and was not sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadCommand {
+    /// [`Connect::block_size`] is invalid.
+    #[error("block size {0} is not a power of two from 512 to 4096")]
     BlockSize(u32),
-    /// No multiple of the block size, or zero.
+    /// [`Connect::size`] is invalid.
+    #[error("size {0} is not a positive multiple of the block size")]
     Size(u64),
+    /// The backend identifier exceeds [`BACKEND_BYTES_MAX`] or contains a NUL.
+    #[error("invalid backend identifier")]
     Backend,
 }
 
 impl Connect {
+    /// Returns the command for `export` on any free device, with no wait for a dead connection.
     pub fn new(export: &Export, block_size: u32, backend: &str, socket: RawFd) -> Self {
         Self {
             index: None,
@@ -99,6 +119,10 @@ impl Connect {
         }
     }
 
+    /// Encodes the netlink message.
+    ///
+    /// # Errors
+    /// [`BadCommand`] if the block size, the size or the backend identifier is invalid.
     pub fn encode(&self, family: u16, sequence: u32) -> Result<Vec<u8>, BadCommand> {
         if !(512..=4096).contains(&self.block_size) || !self.block_size.is_power_of_two() {
             return Err(BadCommand::BlockSize(self.block_size));
@@ -122,8 +146,8 @@ impl Connect {
         Ok(put_socket(builder, self.socket).finish())
     }
 
-    /// Neither FLUSH nor FUA: every write is durable when it is answered, so the device has no
-    /// volatile cache, and the kernel sends no flushes.
+    /// Returns the transmission flags. They omit FLUSH and FUA: every acknowledged write is
+    /// durable, so the device has no volatile cache and the kernel need not send flushes.
     fn flags(&self) -> u16 {
         let mut flags = flag::HAS_FLAGS;
         if self.read_only {
@@ -136,6 +160,10 @@ impl Connect {
 }
 
 impl Reconfigure {
+    /// Encodes the netlink message.
+    ///
+    /// # Errors
+    /// [`BadCommand::Backend`] if the backend identifier is invalid.
     pub fn encode(&self, family: u16, sequence: u32) -> Result<Vec<u8>, BadCommand> {
         check_backend(&self.backend)?;
         let mut builder = Builder::new(family, RECONFIGURE, VERSION, sequence)
@@ -152,8 +180,8 @@ impl Reconfigure {
 }
 
 fn check_backend(backend: &str) -> Result<(), BadCommand> {
-    let good = backend.len() <= BACKEND_BYTES_MAX && !backend.contains('\0');
-    if good { Ok(()) } else { Err(BadCommand::Backend) }
+    let valid = backend.len() <= BACKEND_BYTES_MAX && !backend.contains('\0');
+    if valid { Ok(()) } else { Err(BadCommand::Backend) }
 }
 
 fn put_socket(builder: Builder, socket: RawFd) -> Builder {
@@ -162,11 +190,12 @@ fn put_socket(builder: Builder, socket: RawFd) -> Builder {
     })
 }
 
+/// Encodes the command that disconnects device `index`.
 pub fn disconnect(family: u16, sequence: u32, index: u32) -> Vec<u8> {
     Builder::new(family, DISCONNECT, VERSION, sequence).u32(attr::INDEX, index).finish()
 }
 
-/// Of one device, or of all.
+/// Encodes the status query for device `index`, or for all devices with `None`.
 pub fn status(family: u16, sequence: u32, index: Option<u32>) -> Vec<u8> {
     let builder = Builder::new(family, STATUS, VERSION, sequence);
     match index {
@@ -176,30 +205,33 @@ pub fn status(family: u16, sequence: u32, index: Option<u32>) -> Vec<u8> {
     .finish()
 }
 
-/// Asks the controller for the id of a family.
+/// Encodes the controller query for the ID of the family `name`.
 pub fn get_family(name: &str, sequence: u32) -> Vec<u8> {
     Builder::new(CONTROLLER_FAMILY, CONTROLLER_GET_FAMILY, 1, sequence)
         .string(CONTROLLER_ATTR_NAME, name)
         .finish()
 }
 
-/// Of the controller's answer.
+/// Returns the family ID in the reply to [`get_family`].
 pub fn family_id(attributes: Attributes) -> Option<u16> {
     attributes.find_u16(CONTROLLER_ATTR_ID)
 }
 
-/// Of the answer to CONNECT.
+/// Returns the device index in the reply to a [`Connect`].
 pub fn connected_index(attributes: Attributes) -> Option<u32> {
     attributes.find_u32(attr::INDEX)
 }
 
+/// One device in the reply to a status query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeviceStatus {
+    /// The N of `/dev/nbdN`.
     pub index: u32,
+    /// Whether the device is in use.
     pub connected: bool,
 }
 
-/// Of the answer to STATUS.
+/// Returns the devices in the reply to [`status`], skipping malformed entries.
 pub fn devices(attributes: Attributes) -> Vec<DeviceStatus> {
     let list = Attributes(attributes.find(attr::DEVICE_LIST).unwrap_or(&[]));
     let item = |(kind, value): (u16, _)| {

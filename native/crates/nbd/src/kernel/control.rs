@@ -1,5 +1,5 @@
-//! Devices of the kernel's nbd client: set up, given new sockets, taken down. Needs
-//! CAP_SYS_ADMIN. Calls block for as long as the kernel takes; not for an I/O thread.
+//! Connects, reconfigures and disconnects devices of the kernel's nbd client, which requires
+//! CAP_SYS_ADMIN. The calls block until the kernel replies, so they must not run on an I/O thread.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,31 +9,28 @@ use crate::kernel::command::{self, BadCommand, Connect, DeviceStatus, FAMILY, Re
 use crate::kernel::message::{Content, messages};
 use crate::kernel::socket::Socket;
 
-#[derive(Debug)]
+/// A command to the kernel's nbd driver failed.
+#[derive(Debug, thiserror::Error)]
 pub enum KernelError {
-    /// The kernel has no nbd, or the module is not loaded.
+    /// The kernel has no nbd driver, or its module is not loaded.
+    #[error("the nbd kernel module is not loaded")]
     NoModule,
-    BadCommand(BadCommand),
-    /// What the kernel said, as errno: EPERM, EBUSY (in use), EINVAL (no such device, or
-    /// another backend)...
+    /// The command was invalid and was not sent.
+    #[error(transparent)]
+    BadCommand(#[from] BadCommand),
+    /// The kernel returned this errno, such as EPERM, EBUSY (the device is in use) or EINVAL
+    /// (no such device, or another backend identifier).
+    #[error("{}", io::Error::from_raw_os_error(*.0))]
     Refused(i32),
-    /// The answer is not one.
+    /// The kernel's reply could not be decoded.
+    #[error("malformed netlink reply")]
     Malformed,
-    Io(io::Error),
+    /// The netlink socket failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
 }
 
-impl From<io::Error> for KernelError {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
-}
-
-impl From<BadCommand> for KernelError {
-    fn from(bad: BadCommand) -> Self {
-        Self::BadCommand(bad)
-    }
-}
-
+/// A netlink connection to the nbd driver. Every command can fail with a [`KernelError`].
 pub struct NbdControl {
     socket: Socket,
     family: u16,
@@ -41,15 +38,19 @@ pub struct NbdControl {
 }
 
 impl NbdControl {
+    /// Opens the socket and resolves the nbd family.
+    ///
+    /// # Errors
+    /// [`KernelError::NoModule`] if the driver is not loaded.
     pub fn open() -> Result<Self, KernelError> {
         let mut control = Self { socket: Socket::open()?, family: 0, sequence: 0 };
         control.family = control.resolve(FAMILY)?.ok_or(KernelError::NoModule)?;
         Ok(control)
     }
 
-    /// Gives back which device it is. The kernel may send requests at once.
+    /// Starts a device and returns its index. The kernel may send requests before this returns.
     pub fn connect(&mut self, connect: &Connect) -> Result<u32, KernelError> {
-        let sequence = self.next();
+        let sequence = self.next_sequence();
         let message = connect.encode(self.family, sequence)?;
         let mut index = None;
         self.call(sequence, &message, |kind, attributes| {
@@ -60,23 +61,24 @@ impl NbdControl {
         index.ok_or(KernelError::Malformed)
     }
 
-    /// Requests that were in flight on the dead socket are sent again on the new one.
+    /// Replaces a device's socket or size. The kernel resends the requests that were in flight on
+    /// the dead socket.
     pub fn reconfigure(&mut self, reconfigure: &Reconfigure) -> Result<(), KernelError> {
-        let sequence = self.next();
+        let sequence = self.next_sequence();
         let message = reconfigure.encode(self.family, sequence)?;
         self.call(sequence, &message, |_, _| {})
     }
 
-    /// The device sends a goodbye. No error if it is not connected.
+    /// Makes the device send a disconnect request. It succeeds also if the device is not connected.
     pub fn disconnect(&mut self, index: u32) -> Result<(), KernelError> {
-        let sequence = self.next();
+        let sequence = self.next_sequence();
         let message = command::disconnect(self.family, sequence, index);
         self.call(sequence, &message, |_, _| {})
     }
 
-    /// All devices, connected or not.
+    /// Returns all devices, whether connected or not.
     pub fn devices(&mut self) -> Result<Vec<DeviceStatus>, KernelError> {
-        let sequence = self.next();
+        let sequence = self.next_sequence();
         let message = command::status(self.family, sequence, None);
         let mut devices = Vec::new();
         self.call(sequence, &message, |kind, attributes| {
@@ -87,23 +89,21 @@ impl NbdControl {
         Ok(devices)
     }
 
-    /// A device that nobody uses at this moment; `connect` without an index asks the kernel to
-    /// choose, which no other process can get between.
-    pub fn find_free(&mut self) -> Result<Option<u32>, KernelError> {
-        let devices = self.devices()?;
-        Ok(devices.iter().find(|device| !device.connected).map(|device| device.index))
-    }
-
-    /// How soon requests that were in flight on a dead socket are tried on a new one: the
-    /// kernel looks at each request this long after it was sent, and again and again. One that
-    /// is only slow is left alone. Without it: 30 seconds.
+    /// Sets how soon the requests that were in flight on a dead socket are resent on a new one. The
+    /// default is 30 seconds.
+    ///
+    /// The kernel checks each request at this interval after sending it. A request that is merely
+    /// slow is not affected.
+    ///
+    /// # Errors
+    /// The error of writing the device's `io_timeout` in sysfs.
     pub fn set_retry_interval(&self, index: u32, interval: Duration) -> io::Result<()> {
         let path = format!("/sys/block/nbd{index}/queue/io_timeout");
         fs::write(path, interval.as_millis().to_string())
     }
 
     fn resolve(&mut self, name: &str) -> Result<Option<u16>, KernelError> {
-        let sequence = self.next();
+        let sequence = self.next_sequence();
         let message = command::get_family(name, sequence);
         let mut id = None;
         let result = self.call(sequence, &message, |_, attributes| {
@@ -115,12 +115,13 @@ impl NbdControl {
         }
     }
 
-    fn next(&mut self) -> u32 {
+    fn next_sequence(&mut self) -> u32 {
         self.sequence = self.sequence.wrapping_add(1);
         self.sequence
     }
 
-    /// Sends, and hands over the data of the answer until it is acknowledged.
+    /// Sends a command and passes each data message of the reply to `data`, until the
+    /// acknowledgement.
     fn call(
         &mut self,
         sequence: u32,
@@ -132,7 +133,7 @@ impl NbdControl {
             for message in messages(self.socket.receive()?) {
                 let message = message.map_err(|_| KernelError::Malformed)?;
                 if message.sequence != sequence {
-                    // The late answer of a call that was given up.
+                    // This is a late reply to an earlier call that failed.
                     continue;
                 }
                 match message.content().map_err(|_| KernelError::Malformed)? {
@@ -145,7 +146,7 @@ impl NbdControl {
     }
 }
 
-/// Where a device appears.
+/// Returns the path of the device with `index`.
 pub fn device_path(index: u32) -> PathBuf {
     PathBuf::from(format!("/dev/nbd{index}"))
 }
@@ -154,9 +155,9 @@ pub fn device_path(index: u32) -> PathBuf {
 mod tests {
     use super::*;
 
-    /// The kernel under the tests, whatever modules it has: the controller is always there.
+    /// Uses the running kernel. The controller family exists regardless of the loaded modules.
     #[test]
-    fn the_controller_answers() {
+    fn the_controller_resolves_families() {
         let socket = Socket::open().expect("generic netlink");
         let mut control = NbdControl { socket, family: 0, sequence: 0 };
         assert_eq!(control.resolve("nlctrl").unwrap(), Some(0x10));

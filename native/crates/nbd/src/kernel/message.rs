@@ -1,4 +1,5 @@
-//! Generic netlink messages: built and read as bytes, in the byte order of the host.
+//! Builds and parses generic netlink messages for the nbd commands. All fields are in host byte
+//! order.
 //!
 //! ```text
 //! u32 length   of the whole message      \
@@ -17,20 +18,21 @@ const GENERIC_BYTES: usize = 4;
 const ATTRIBUTE_BYTES: usize = 4;
 const ALIGN: usize = 4;
 
+/// `NLMSG_ERROR`, the message type of errors and acknowledgements.
 pub const TYPE_ERROR: u16 = 2;
 const FLAG_REQUEST: u16 = 1;
 const FLAG_ACK: u16 = 4;
-/// Upper bits of an attribute's type: nested, byte order.
+/// Masks out the "nested" and "network byte order" bits of an attribute's type.
 const ATTRIBUTE_TYPE_MASK: u16 = 0x3fff;
 
-/// A request under construction.
+/// A request under construction. Its methods panic if an attribute exceeds 64 KiB.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Builder {
     bytes: Vec<u8>,
 }
 
 impl Builder {
-    /// The kernel will answer with data, if any, and an acknowledgement in the end.
+    /// Starts a request that the kernel answers with its data, if any, and then an acknowledgement.
     pub fn new(family: u16, command: u8, version: u8, sequence: u32) -> Self {
         let mut bytes = vec![0; 4];
         bytes.extend(family.to_ne_bytes());
@@ -41,20 +43,22 @@ impl Builder {
         Self { bytes }
     }
 
+    /// Appends a 32-bit attribute of type `kind`.
     pub fn u32(self, kind: u16, value: u32) -> Self {
         self.attribute(kind, &value.to_ne_bytes())
     }
 
+    /// Appends a 64-bit attribute of type `kind`.
     pub fn u64(self, kind: u16, value: u64) -> Self {
         self.attribute(kind, &value.to_ne_bytes())
     }
 
-    /// With the zero byte that the kernel expects at the end.
+    /// Appends a NUL-terminated string attribute of type `kind`.
     pub fn string(self, kind: u16, value: &str) -> Self {
         self.attribute(kind, &[value.as_bytes(), &[0]].concat())
     }
 
-    /// An attribute made of attributes.
+    /// Appends an attribute that contains the attributes that `fill` appends.
     pub fn nested(mut self, kind: u16, fill: impl FnOnce(Self) -> Self) -> Self {
         let start = self.bytes.len();
         self = fill(self.attribute(kind, &[]));
@@ -63,6 +67,7 @@ impl Builder {
         self
     }
 
+    /// Fills in the total length and returns the message.
     pub fn finish(mut self) -> Vec<u8> {
         let length = u32::try_from(self.bytes.len()).expect("requests are small");
         self.bytes[..4].copy_from_slice(&length.to_ne_bytes());
@@ -82,30 +87,37 @@ fn attribute_length(length: usize) -> [u8; 2] {
     u16::try_from(length).expect("attributes are small").to_ne_bytes()
 }
 
-/// A message that came in.
+/// A received message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Message<'a> {
+    /// The family ID, or [`TYPE_ERROR`].
     pub kind: u16,
+    /// The sequence number of the request that it answers.
     pub sequence: u32,
-    /// Behind the netlink header.
+    /// The bytes after the netlink header.
     pub body: &'a [u8],
 }
 
-/// What a message says.
+/// The decoded body of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content<'a> {
-    /// The end of an answer: 0, or an errno.
+    /// The end of a reply, with 0 for success or a positive errno.
     Acknowledged(i32),
+    /// A part of a reply.
     Data {
+        /// The command in the generic netlink header.
         command: u8,
+        /// The attributes after that header.
         attributes: Attributes<'a>,
     },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A message is truncated or has an invalid field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("malformed netlink message")]
 pub struct Malformed;
 
-/// Splits a datagram into messages. Ends at the first that is malformed, with an error.
+/// Splits a datagram into messages. The first malformed one yields an error and ends the iteration.
 pub fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Result<Message<'_>, Malformed>> {
     std::iter::from_fn(move || {
         if bytes.is_empty() {
@@ -130,6 +142,10 @@ fn take_message(bytes: &[u8]) -> Result<(Message<'_>, &[u8]), Malformed> {
 }
 
 impl<'a> Message<'a> {
+    /// Decodes the body.
+    ///
+    /// # Errors
+    /// [`Malformed`] if the body is too short or holds an invalid error code.
     pub fn content(&self) -> Result<Content<'a>, Malformed> {
         if self.kind == TYPE_ERROR {
             let code = u32_at(self.body, 0)? as i32;
@@ -141,12 +157,12 @@ impl<'a> Message<'a> {
     }
 }
 
-/// A run of attributes.
+/// A sequence of encoded attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attributes<'a>(pub &'a [u8]);
 
 impl<'a> Attributes<'a> {
-    /// Each with its type. Stops at what is malformed.
+    /// Returns each attribute's type and value, up to the first malformed one.
     pub fn iter(self) -> impl Iterator<Item = (u16, &'a [u8])> {
         let mut rest = self.0;
         std::iter::from_fn(move || {
@@ -158,18 +174,22 @@ impl<'a> Attributes<'a> {
         })
     }
 
+    /// Returns the value of the first attribute of type `kind`.
     pub fn find(self, kind: u16) -> Option<&'a [u8]> {
         self.iter().find(|(found, _)| *found == kind).map(|(_, value)| value)
     }
 
+    /// Like [`Attributes::find`], for a u8. A value that is too short counts as absent.
     pub fn find_u8(self, kind: u16) -> Option<u8> {
         self.find(kind)?.first().copied()
     }
 
+    /// Like [`Attributes::find_u8`], for a u16.
     pub fn find_u16(self, kind: u16) -> Option<u16> {
         u16_at(self.find(kind)?, 0).ok()
     }
 
+    /// Like [`Attributes::find_u8`], for a u32.
     pub fn find_u32(self, kind: u16) -> Option<u32> {
         u32_at(self.find(kind)?, 0).ok()
     }

@@ -1,11 +1,12 @@
-//! The generic netlink socket: one request at a time, answered by the kernel at once.
+//! The blocking generic netlink socket through which `NbdControl` sends one command at a time.
 
 use std::io;
 use std::mem::{MaybeUninit, size_of, zeroed};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
-/// A status of all devices is the largest answer: some 16 bytes for each.
-const ANSWER_BYTES_MAX: usize = 256 * 1024;
+/// The size of the receive buffer. The largest reply is the status of all devices, with about 16
+/// bytes for each.
+const REPLY_BYTES_MAX: usize = 256 * 1024;
 
 pub struct Socket {
     fd: OwnedFd,
@@ -15,17 +16,17 @@ pub struct Socket {
 impl Socket {
     pub fn open() -> io::Result<Self> {
         let kind = libc::SOCK_RAW | libc::SOCK_CLOEXEC;
-        // SAFETY: no memory is passed.
+        // SAFETY: the call takes no pointers.
         let fd = unsafe { libc::socket(libc::AF_NETLINK, kind, libc::NETLINK_GENERIC) };
         if fd < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: just opened, and owned by nobody else.
+        // SAFETY: the descriptor was just opened and has no other owner.
         let fd = unsafe { OwnedFd::from_raw_fd(fd) };
-        let socket = Self { fd, buffer: Box::new_uninit_slice(ANSWER_BYTES_MAX) };
-        // Connected to the kernel (port 0): what any other process sends is dropped.
+        let socket = Self { fd, buffer: Box::new_uninit_slice(REPLY_BYTES_MAX) };
+        // Connecting to the kernel (port 0) discards messages from other processes.
         let kernel = kernel_address();
-        // SAFETY: an address and its length.
+        // SAFETY: the pointer and the length describe `kernel`.
         let result = unsafe {
             let length = size_of::<libc::sockaddr_nl>() as libc::socklen_t;
             libc::connect(socket.fd.as_raw_fd(), (&raw const kernel).cast(), length)
@@ -34,17 +35,17 @@ impl Socket {
     }
 
     pub fn send(&self, message: &[u8]) -> io::Result<()> {
-        // SAFETY: a buffer and its length.
+        // SAFETY: the pointer and the length describe `message`.
         let sent =
             unsafe { libc::send(self.fd.as_raw_fd(), message.as_ptr().cast(), message.len(), 0) };
-        // A datagram goes whole or not at all.
+        // A datagram is never sent partially.
         if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
     }
 
-    /// One datagram; one that does not fit is an error, not a shorter datagram.
+    /// Receives one datagram. A datagram that exceeds the buffer is an error rather than truncated.
     pub fn receive(&mut self) -> io::Result<&[u8]> {
         loop {
-            // SAFETY: a buffer and its length.
+            // SAFETY: the pointer and the length describe `self.buffer`.
             let count = unsafe {
                 let buffer = self.buffer.as_mut_ptr().cast();
                 libc::recv(self.fd.as_raw_fd(), buffer, self.buffer.len(), libc::MSG_TRUNC)

@@ -1,4 +1,4 @@
-//! A server in this process, and the programs of other authors that talk to it.
+//! An in-process NBD server, and helpers that run third-party clients against it.
 
 #![allow(dead_code, reason = "each test file uses its part")]
 
@@ -6,7 +6,7 @@
 pub mod common;
 
 use std::fs;
-use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Arc;
@@ -15,10 +15,12 @@ use std::thread;
 
 use common::{Disk, RamExports};
 use shoal_nbd::{BlockSizes, Export, Limits};
+use shoal_types::rng::SeededRng;
 
 pub const SIZE: u64 = 64 << 20;
 
-/// Exports `vol` (the default), `blocks` (4096), `locked` (read-only) and `odd` (odd size).
+/// Serves `vol` (the default), `vol2`, `wblocks` (4 KiB blocks), `xlocked` (read-only) and `xodd`
+/// (an odd size).
 pub struct Server {
     pub exports: Arc<RamExports>,
     pub directory: PathBuf,
@@ -40,7 +42,7 @@ impl Server {
             export("xodd", 1_000_001, BlockSizes::BYTES, false),
         ]);
         let served = exports.clone();
-        // Ends with the test process.
+        // The thread ends with the test process.
         thread::spawn(move || common::listen(listener, served, Limits::default()));
         Self { exports, directory }
     }
@@ -53,11 +55,7 @@ impl Server {
         self.directory.join(name)
     }
 
-    pub fn dial(&self) -> UnixStream {
-        UnixStream::connect(self.path("socket")).unwrap()
-    }
-
-    /// What `name` holds, byte by byte.
+    /// Returns the whole content of export `name`.
     pub fn content(&self, name: &str) -> Vec<u8> {
         let size = self.exports.0[name].0.size;
         let mut content = Vec::new();
@@ -83,7 +81,8 @@ fn export(name: &str, size: u64, blocks: BlockSizes, read_only: bool) -> Export 
     Export { name: name.into(), description: format!("about {name}"), size, blocks, read_only }
 }
 
-/// Runs a program of Debian package `package`; its absence fails the test, it is not skipped.
+/// Runs `program` from the Debian package `package`. A missing program fails the test rather than
+/// skipping it.
 pub fn run(package: &str, program: &str, args: &[&str]) -> Output {
     match Command::new(program).args(args).output() {
         Ok(output) => output,
@@ -91,7 +90,7 @@ pub fn run(package: &str, program: &str, args: &[&str]) -> Output {
     }
 }
 
-/// Its standard output; panics with both outputs if it fails.
+/// Runs a program and returns its standard output. Panics with both outputs if it fails.
 pub fn run_ok(package: &str, program: &str, args: &[&str]) -> String {
     let output = run(package, program, args);
     let out = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -104,36 +103,20 @@ pub fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// A file of `size` bytes: runs of random bytes, of one byte, and of zeros.
+/// Writes and returns `size` bytes that mix runs of random bytes, of one repeated byte and of
+/// zeros.
 pub fn sample(path: &Path, size: usize, seed: u64) -> Vec<u8> {
-    let mut random = Random(seed);
+    let mut random = SeededRng::new(seed);
     let mut content = Vec::with_capacity(size);
     while content.len() < size {
-        let length = (random.next() % 200_000) as usize;
-        match random.next() % 3 {
+        let length = (random.next_u64() % 200_000) as usize;
+        match random.next_u64() % 3 {
             0 => content.resize(content.len() + length, 0),
-            1 => content.resize(content.len() + length, random.next() as u8),
-            _ => content.extend((0..length).map(|_| random.next() as u8)),
+            1 => content.resize(content.len() + length, random.next_u64() as u8),
+            _ => content.extend((0..length).map(|_| random.next_u64() as u8)),
         }
     }
     content.truncate(size);
     fs::write(path, &content).unwrap();
     content
-}
-
-/// SplitMix64: enough for tests, and the same everywhere.
-pub struct Random(pub u64);
-
-impl Random {
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    pub fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit
-    }
 }

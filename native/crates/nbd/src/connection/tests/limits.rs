@@ -1,3 +1,5 @@
+//! Tests of backpressure, memory limits and fragmented input.
+
 use super::*;
 
 #[test]
@@ -19,7 +21,7 @@ fn too_many_requests_wait() {
 }
 
 #[test]
-fn payloads_wait_for_room_but_one_always_fits() {
+fn the_byte_limit_pauses_requests_but_always_admits_one() {
     let limits = Limits { bytes_max: 10_000, ..Limits::default() };
     let mut connection = open("db0", false, limits);
     connection.feed(&request(cmd::READ, 0, 1, 0, 500_000));
@@ -27,13 +29,13 @@ fn payloads_wait_for_room_but_one_always_fits() {
     let first = next_request(&mut connection);
     assert_eq!(connection.next_event(), None, "the second waits");
     connection.reply_read(first.tag, vec![ReadPart::Hole(500_000)]);
-    assert_eq!(connection.next_event(), None, "until the answer is sent, too");
+    assert_eq!(connection.next_event(), None, "it also waits until the reply is sent");
     connection.advance(500_000);
     assert_eq!(next_request(&mut connection).length, 512);
 }
 
 #[test]
-fn clients_share_their_memory_and_none_waits_for_another() {
+fn clients_share_the_budget_without_waiting_for_each_other() {
     const READ_BYTES: u32 = 512 << 10;
     let budget = MemoryBudget::new(8 * u64::from(READ_BYTES));
     let greedy = || {
@@ -49,15 +51,15 @@ fn clients_share_their_memory_and_none_waits_for_another() {
         sent(connection);
         connection.in_flight()
     };
-    assert_eq!(serve_one(&mut second), 1, "one after the other");
+    assert_eq!(serve_one(&mut second), 1, "one request at a time");
     drop(first);
-    assert_eq!(serve_one(&mut second), 8, "what the other one held is free");
+    assert_eq!(serve_one(&mut second), 8, "the first client's share is released");
     while serve_one(&mut second) > 0 {}
-    assert_eq!(greedy().in_flight(), 8, "who rests holds nothing");
+    assert_eq!(greedy().in_flight(), 8, "an idle client holds nothing");
 }
 
 #[test]
-fn a_client_that_never_reads_its_refusals_is_not_read_either() {
+fn a_client_that_never_reads_its_errors_is_paused() {
     let limits = Limits { bytes_max: 100_000, ..Limits::default() };
     let mut connection = open("db0", false, limits);
     let raw = request(99, 0, 0, 0, 0).repeat(1000);
@@ -67,20 +69,20 @@ fn a_client_that_never_reads_its_refusals_is_not_read_either() {
     }
     assert!(fed < 200_000, "{fed}");
     assert!(connection.outgoing_bytes() < 100_000);
-    let mut answers = 0;
+    let mut replies = 0;
     while connection.outgoing_bytes() > 0 {
-        answers += sent(&mut connection).len() / 16;
+        replies += sent(&mut connection).len() / 16;
     }
-    assert_eq!(answers, fed / 28);
+    assert_eq!(replies, fed / 28);
 }
 
 #[test]
-fn every_fragmentation_reads_the_same() {
+fn any_fragmentation_yields_the_same_output() {
     let mut stream = option(opt::STRUCTURED_REPLY, &[]);
     stream.extend(option(opt::SET_META_CONTEXT, &meta_data("db0", &["base:allocation"])));
     stream.extend(option(77, &[1; 9000]));
     stream.extend(option(opt::GO, &info_data("db0", &[1, 3])));
-    // Refusals overtake answers, so it comes first.
+    // An immediate error can overtake earlier replies, so the failing write comes first.
     stream.extend(write(3, SIZE, &[4; 700]));
     stream.extend(write(1, 100, &[3; 600]));
     stream.extend(request(cmd::READ, 0, 2, 0, 900));
@@ -98,8 +100,8 @@ fn every_fragmentation_reads_the_same() {
     }
 }
 
-/// Feeds the stream in pieces and answers each request at once; all that was sent, and all
-/// that was written.
+/// Feeds `stream` split at `cuts`, and replies to each request immediately. Returns the server's
+/// output interleaved with the written data.
 fn run(stream: &[u8], cuts: &[usize]) -> Vec<u8> {
     let mut connection = connection(Limits::default());
     connection.feed(&3u32.to_be_bytes());

@@ -1,3 +1,5 @@
+//! Tests of the negotiation phase.
+
 use super::*;
 
 #[test]
@@ -45,7 +47,7 @@ fn go_describes_the_export_and_opens_it() {
 }
 
 #[test]
-fn info_describes_and_goes_on() {
+fn info_describes_the_export_and_continues_negotiating() {
     let mut connection = negotiating();
     connection.feed(&option(opt::INFO, &info_data("db1", &[])));
     let replies = option_replies(&sent(&mut connection));
@@ -73,7 +75,7 @@ fn export_name_opens_with_or_without_zeroes() {
 }
 
 #[test]
-fn export_name_cannot_be_refused_politely() {
+fn a_refused_export_name_closes_the_connection() {
     for name in ["nope", "secret"] {
         let mut connection = negotiating();
         connection.feed(&option(opt::EXPORT_NAME, name.as_bytes()));
@@ -146,7 +148,7 @@ fn meta_contexts_are_found_selected_and_replaced() {
     };
     assert_eq!(set(&mut connection, "db0", &["base:"]), [rep::ACK]);
     assert_eq!(set(&mut connection, "db0", &["base:allocation"]), [rep::META_CONTEXT, rep::ACK]);
-    // A failure forgets the selection too.
+    // A failed SET also clears the selection.
     assert_eq!(set(&mut connection, "nope", &["base:allocation"]), [rep::ERR_UNKNOWN]);
     connection.feed(&option(opt::GO, &info_data("db0", &[])));
     sent(&mut connection);
@@ -173,7 +175,7 @@ fn a_context_of_another_export_does_not_count() {
 fn abort_is_acknowledged_then_closed() {
     let mut connection = negotiating();
     connection.feed(&option(opt::ABORT, b"bye"));
-    assert_eq!(connection.finished(), None, "the answer is still to be sent");
+    assert_eq!(connection.finished(), None, "the reply has not been sent");
     assert_eq!(kinds(&sent(&mut connection)), [rep::ACK]);
     assert_eq!(connection.finished(), Some(CloseReason::Disconnected));
 }
@@ -205,12 +207,12 @@ fn bad_magic_endless_and_too_many_options_close() {
 }
 
 #[test]
-fn options_wait_until_the_last_answer_is_read() {
+fn an_option_waits_until_the_previous_reply_is_sent() {
     let mut connection = negotiating();
     let flood = option(opt::LIST, &[]).repeat(10_000);
     let taken = connection.feed(&flood);
     assert!(taken <= crate::limits::STAGING_BYTES, "{taken}");
-    assert_eq!(kinds(&sent(&mut connection)).len(), 3, "one answer at a time");
+    assert_eq!(kinds(&sent(&mut connection)).len(), 3, "one option at a time");
     assert_eq!(kinds(&sent(&mut connection)).len(), 3);
 }
 
@@ -221,7 +223,7 @@ fn a_shut_down_server_refuses_options() {
     connection.shutdown();
     assert_eq!(connection.finished(), None);
     connection.feed(&option(opt::GO, &info_data("db0", &[])));
-    // The pipelined option is looked at once the first answer went out.
+    // The pipelined option is parsed after the first reply has been sent.
     sent(&mut connection);
     assert_eq!(kinds(&sent(&mut connection)), [rep::ERR_SHUTDOWN]);
     assert_eq!(connection.finished(), Some(CloseReason::Shutdown));

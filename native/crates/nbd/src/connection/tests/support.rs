@@ -1,12 +1,12 @@
-//! A client made of byte strings.
+//! Helpers that build client messages and parse the server's replies.
 
 use super::*;
 
 pub const SIZE: u64 = 1 << 20;
 
-pub struct Two;
+pub struct TestExports;
 
-impl Exports for Two {
+impl Exports for TestExports {
     fn list(&self) -> Vec<ExportEntry> {
         ["db0", "db1"].map(|name| ExportEntry { name: name.into(), description: "x".into() }).into()
     }
@@ -33,12 +33,12 @@ pub fn export(name: &str, read_only: bool) -> Export {
 }
 
 pub fn connection(limits: Limits) -> Connection {
-    Connection::new(Arc::new(Two), limits, BufferPool::new(1 << 20))
+    Connection::new(Arc::new(TestExports), limits, BufferPool::new(1 << 20))
 }
 
-/// Everything queued, taken as sent.
+/// Returns all queued output and marks it as sent.
 pub fn sent(connection: &mut Connection) -> Vec<u8> {
-    let bytes: Vec<u8> = connection.outgoing().flat_map(|piece| piece.to_vec()).collect();
+    let bytes: Vec<u8> = connection.outgoing().flat_map(|buffer| buffer.to_vec()).collect();
     assert_eq!(bytes.len() as u64, connection.outgoing_bytes());
     connection.advance(bytes.len());
     bytes
@@ -72,7 +72,7 @@ pub fn meta_data(name: &str, queries: &[&str]) -> Vec<u8> {
     raw
 }
 
-/// `(option, reply, data)` of each option reply.
+/// Returns `(option, reply type, data)` for each option reply.
 pub fn option_replies(mut raw: &[u8]) -> Vec<(u32, u32, Vec<u8>)> {
     let mut replies = Vec::new();
     while !raw.is_empty() {
@@ -84,12 +84,12 @@ pub fn option_replies(mut raw: &[u8]) -> Vec<(u32, u32, Vec<u8>)> {
     replies
 }
 
-/// Reply types alone.
+/// Returns the type of each option reply.
 pub fn kinds(raw: &[u8]) -> Vec<u32> {
     option_replies(raw).iter().map(|reply| reply.1).collect()
 }
 
-/// Past the greeting, negotiating.
+/// Returns a connection that waits for its first option.
 pub fn negotiating() -> Connection {
     let mut connection = connection(Limits::default());
     sent(&mut connection);
@@ -97,7 +97,7 @@ pub fn negotiating() -> Connection {
     connection
 }
 
-/// In transmission with `name`.
+/// Returns a connection in the transmission phase for export `name`.
 pub fn open(name: &str, structured: bool, limits: Limits) -> Connection {
     let mut connection = connection(limits);
     sent(&mut connection);
@@ -144,7 +144,7 @@ pub fn simple_reply(cookie: u64, error: u32) -> Vec<u8> {
     raw
 }
 
-/// `(flags, type, cookie, payload)` of each structured chunk.
+/// Returns `(flags, type, cookie, payload)` for each structured chunk.
 pub fn chunks(mut raw: &[u8]) -> Vec<(u16, u16, u64, Vec<u8>)> {
     let mut list = Vec::new();
     while !raw.is_empty() {
@@ -157,7 +157,7 @@ pub fn chunks(mut raw: &[u8]) -> Vec<(u16, u16, u64, Vec<u8>)> {
     list
 }
 
-/// The error of an answer that failed, in either form.
+/// Returns the error code of a failed simple or structured reply.
 pub fn error_of(raw: &[u8]) -> u32 {
     if be32(raw) == STRUCTURED_REPLY_MAGIC { be32(&raw[20..]) } else { be32(&raw[4..]) }
 }

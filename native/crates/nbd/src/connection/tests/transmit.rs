@@ -1,9 +1,11 @@
+//! Tests of the transmission phase.
+
 use super::*;
 
 const EINVAL: u32 = 22;
 
 #[test]
-fn a_write_is_handed_out_aligned_and_answered() {
+fn a_write_is_delivered_aligned_and_acknowledged() {
     let mut connection = open("db0", false, Limits::default());
     let data: Vec<u8> = (0..8192u32).map(|i| i as u8).collect();
     connection.feed(&write(7, 4096, &data));
@@ -18,7 +20,7 @@ fn a_write_is_handed_out_aligned_and_answered() {
 }
 
 #[test]
-fn an_odd_write_keeps_block_boundaries_aligned() {
+fn an_unaligned_write_keeps_block_boundaries_aligned() {
     let mut connection = open("db0", false, Limits::default());
     connection.feed(&write(7, 4096 + 100, &[9; 5000]));
     let Command::Write { data, .. } = next_request(&mut connection).command else { panic!() };
@@ -35,7 +37,7 @@ fn payload_is_received_into_its_final_place() {
     assert_eq!(payload.len(), data.len());
     let place = payload.as_ptr().addr();
     place_bytes(payload, &data);
-    // The next request comes with the same receive.
+    // The next request arrives in the same receive.
     let next = request(cmd::FLUSH, 0, 2, 0, 0);
     place_bytes(staging, &next);
     // SAFETY: both written above.
@@ -48,7 +50,7 @@ fn payload_is_received_into_its_final_place() {
 }
 
 #[test]
-fn a_simple_read_sends_the_very_bytes() {
+fn a_simple_read_sends_its_data_without_a_copy() {
     let mut connection = open("db0", false, Limits::default());
     connection.feed(&request(cmd::READ, 0, 3, 0, 10_000));
     let request = next_request(&mut connection);
@@ -63,7 +65,7 @@ fn a_simple_read_sends_the_very_bytes() {
 }
 
 #[test]
-fn a_structured_read_names_its_holes() {
+fn a_structured_read_reports_holes() {
     let mut connection = open("db0", true, Limits::default());
     connection.feed(&request(cmd::READ, 0, 3, 8192, 20_000));
     let tag = next_request(&mut connection).tag;
@@ -160,7 +162,7 @@ fn commands_and_flags_are_passed_on() {
 }
 
 #[test]
-fn not_supported_is_only_for_those_who_asked_for_speed() {
+fn enotsup_is_sent_only_for_fast_zero() {
     let mut connection = open("db0", false, Limits::default());
     connection.feed(&request(cmd::WRITE_ZEROES, 0, 1, 0, 4096));
     let tag = next_request(&mut connection).tag;
@@ -194,7 +196,7 @@ fn refusals_by_request() {
     for (name, raw, errno) in &cases {
         for structured in [true, false] {
             let mut connection = open(name, structured, Limits::default());
-            // A refused write's payload is thrown away, and the next request is understood.
+            // A refused write's payload is discarded, so the next request is parsed correctly.
             connection.feed(raw);
             assert_eq!(error_of(&sent(&mut connection)), *errno, "{name} {raw:?}");
             connection.feed(&request(cmd::FLUSH, 0, 2, 0, 0));
@@ -242,7 +244,7 @@ fn huge_reads_overflow_and_huge_writes_close() {
     });
     connection.feed(&request(cmd::READ, 0, 1, 0, (32 << 20) + 1));
     assert_eq!(error_of(&sent(&mut connection)), 75);
-    // Without payload any length goes.
+    // A request without a payload may have any length.
     connection.feed(&request(cmd::WRITE_ZEROES, 0, 1, 0, u32::MAX));
     assert_eq!(next_request(&mut connection).length, u32::MAX);
     connection.feed(&request(cmd::WRITE, 0, 1, 0, u32::MAX));
@@ -251,7 +253,7 @@ fn huge_reads_overflow_and_huge_writes_close() {
 }
 
 #[test]
-fn answers_come_in_any_order_and_cookies_may_repeat() {
+fn replies_may_be_reordered_and_cookies_may_repeat() {
     let mut connection = open("db0", false, Limits::default());
     let raw: Vec<u8> = (0..5u64).flat_map(|i| request(cmd::TRIM, 0, i / 2, i * 512, 512)).collect();
     connection.feed(&raw);
@@ -264,8 +266,8 @@ fn answers_come_in_any_order_and_cookies_may_repeat() {
 }
 
 #[test]
-#[should_panic(expected = "is answered")]
-fn a_second_answer_is_a_broken_invariant() {
+#[should_panic(expected = "is not in flight")]
+fn replying_twice_panics() {
     let mut connection = open("db0", false, Limits::default());
     connection.feed(&request(cmd::FLUSH, 0, 1, 0, 0));
     let first = next_request(&mut connection).tag;
@@ -275,12 +277,12 @@ fn a_second_answer_is_a_broken_invariant() {
 }
 
 #[test]
-fn goodbye_waits_for_what_is_in_flight() {
+fn a_disconnect_waits_for_requests_in_flight() {
     let mut connection = open("db0", false, Limits::default());
     connection.feed(&write(1, 0, &[1; 512]));
     connection.feed(&request(cmd::DISC, 0, 0, 0, 0));
     assert_eq!(connection.finished(), None);
-    assert!(connection.recv_targets().is_none(), "nothing may follow a goodbye");
+    assert!(connection.recv_targets().is_none(), "nothing may follow a disconnect");
     let tag = next_request(&mut connection).tag;
     connection.reply_ok(tag);
     assert_eq!(connection.finished(), None);
@@ -289,7 +291,7 @@ fn goodbye_waits_for_what_is_in_flight() {
 }
 
 #[test]
-fn shutdown_answers_what_is_in_flight_and_refuses_what_comes() {
+fn shutdown_completes_requests_in_flight_and_refuses_new_ones() {
     let mut connection = open("db0", true, Limits::default());
     connection.feed(&request(cmd::FLUSH, 0, 1, 0, 0));
     let whole = write(2, 0, &[1; 512]);
@@ -309,7 +311,7 @@ fn shutdown_answers_what_is_in_flight_and_refuses_what_comes() {
 }
 
 #[test]
-fn a_server_that_leaves_sends_the_answers_that_it_gave_and_no_others() {
+fn leave_sends_only_the_replies_already_queued() {
     let mut connection = open("db0", false, Limits::default());
     for cookie in 1..=3 {
         connection.feed(&request(cmd::FLUSH, 0, cookie, 0, 0));
@@ -318,7 +320,7 @@ fn a_server_that_leaves_sends_the_answers_that_it_gave_and_no_others() {
     connection.reply_ok(first);
     connection.leave();
     assert_eq!(connection.finished(), None);
-    assert_eq!(connection.next_event(), None, "nobody is asked any more");
+    assert_eq!(connection.next_event(), None, "pending events are dropped");
     connection.reply_error(second, Errno::Shutdown);
     connection.feed(&request(cmd::FLUSH, 0, 4, 0, 0));
     assert_eq!(sent(&mut connection), simple_reply(1, 0));
@@ -326,7 +328,7 @@ fn a_server_that_leaves_sends_the_answers_that_it_gave_and_no_others() {
 }
 
 #[test]
-fn a_bad_request_closes_at_once_and_late_answers_are_dropped() {
+fn a_bad_magic_closes_immediately_and_drops_late_replies() {
     let mut connection = open("db0", false, Limits::default());
     connection.feed(&request(cmd::FLUSH, 0, 1, 0, 0));
     let tag = next_request(&mut connection).tag;

@@ -1,6 +1,9 @@
+//! Tests of the netlink encoding, without a kernel.
+
 use super::*;
 use crate::BlockSizes;
 use crate::kernel::message::{Content, Malformed, messages};
+use shoal_types::rng::SeededRng;
 
 fn connect() -> Connect {
     let export = Export {
@@ -13,7 +16,7 @@ fn connect() -> Connect {
     Connect::new(&export, 512, "shoal:v", 7)
 }
 
-/// The attributes of a request, as the kernel would find them.
+/// Returns the attributes of an encoded command.
 fn attributes(raw: &[u8]) -> Vec<(u16, Vec<u8>)> {
     let message = messages(raw).next().unwrap().unwrap();
     let Content::Data { attributes, .. } = message.content().unwrap() else { panic!() };
@@ -21,7 +24,7 @@ fn attributes(raw: &[u8]) -> Vec<(u16, Vec<u8>)> {
 }
 
 #[test]
-fn connect_says_it_all() {
+fn connect_encodes_every_attribute() {
     let connect = Connect { dead_connection_seconds: 60, ..connect() };
     let raw = connect.encode(30, 9).unwrap();
     assert_eq!(raw.len() % 4, 0);
@@ -52,7 +55,7 @@ fn connect_says_it_all() {
 }
 
 #[test]
-fn an_index_and_read_only_are_named() {
+fn the_index_and_optional_flags_are_encoded() {
     let connect = Connect { index: Some(3), read_only: true, rotational: true, ..connect() };
     let found = attributes(&connect.encode(30, 9).unwrap());
     assert_eq!(found[0], (attr::INDEX, 3u32.to_ne_bytes().to_vec()));
@@ -61,7 +64,7 @@ fn an_index_and_read_only_are_named() {
 }
 
 #[test]
-fn what_the_kernel_would_misread_is_not_sent() {
+fn invalid_commands_are_rejected() {
     let bad = |change: fn(&mut Connect)| {
         let mut connect = connect();
         change(&mut connect);
@@ -77,7 +80,7 @@ fn what_the_kernel_would_misread_is_not_sent() {
 }
 
 #[test]
-fn reconfigure_names_the_backend_again() {
+fn reconfigure_repeats_the_backend() {
     let reconfigure = Reconfigure { index: 4, socket: None, backend: "b".into(), size: Some(9) };
     let expected = vec![
         (attr::INDEX, 4u32.to_ne_bytes().to_vec()),
@@ -91,8 +94,8 @@ fn reconfigure_names_the_backend_again() {
 }
 
 #[test]
-fn a_status_is_read() {
-    // What the kernel sends: its own header, then the same attributes.
+fn a_status_reply_is_decoded() {
+    // The kernel's reply has the same layout as a command, so `Builder` can produce it.
     let item = |list: Builder, index: u32, connected: u32| {
         list.nested(attr::DEVICE_ITEM, |item| {
             item.u32(attr::DEVICE_INDEX, index).u32(attr::DEVICE_CONNECTED, connected)
@@ -113,7 +116,7 @@ fn a_status_is_read() {
 }
 
 #[test]
-fn errors_and_acknowledgements_are_read() {
+fn errors_and_acknowledgements_are_decoded() {
     for (code, errno) in [(0, 0), (-16, 16)] {
         let mut raw = 36u32.to_ne_bytes().to_vec();
         raw.extend(2u16.to_ne_bytes());
@@ -128,32 +131,29 @@ fn errors_and_acknowledgements_are_read() {
 }
 
 #[test]
-fn damaged_answers_are_refused_and_never_loop() {
+fn corrupt_replies_are_rejected_and_parsing_terminates() {
     let raw = [status(30, 1, Some(2)), connect().encode(30, 2).unwrap()].concat();
     assert_eq!(messages(&raw).count(), 2);
-    let mut state = 1u64;
-    let mut random = move |limit: usize| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (state >> 33) as usize % limit
-    };
+    let mut rng = SeededRng::new(1);
+    let mut random = move |limit: usize| rng.below(limit as u64) as usize;
     let mut refused = 0;
     for _ in 0..100_000 {
-        let mut damaged = raw.clone();
+        let mut corrupt = raw.clone();
         for _ in 0..1 + random(4) {
-            let at = random(damaged.len());
-            damaged[at] = random(256) as u8;
+            let at = random(corrupt.len());
+            corrupt[at] = random(256) as u8;
         }
-        damaged.truncate(random(raw.len() + 1));
-        for message in messages(&damaged) {
+        corrupt.truncate(random(raw.len() + 1));
+        for message in messages(&corrupt) {
             let Ok(message) = message else {
                 refused += 1;
                 continue;
             };
             if let Ok(Content::Data { attributes, .. }) = message.content() {
-                assert!(attributes.iter().count() <= damaged.len() / 4);
+                assert!(attributes.iter().count() <= corrupt.len() / 4);
                 connected_index(attributes);
                 family_id(attributes);
-                assert!(devices(attributes).len() <= damaged.len() / 4);
+                assert!(devices(attributes).len() <= corrupt.len() / 4);
             }
         }
     }
