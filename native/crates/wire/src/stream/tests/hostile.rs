@@ -54,17 +54,33 @@ fn a_mutated_handshake_never_opens_with_a_wrong_peer() {
     }
 }
 
+/// Sends one record with one bit flipped, and returns the plaintext that the receiver delivers.
+fn deliver_flipped(at: usize, bit: u64) -> Vec<u8> {
+    let (mut dialer, mut acceptor) = open_pair();
+    dialer.stream.seal(&Outgoing::raw(&[9; 240]), &mut dialer.out).expect("open");
+    let mut bytes = dialer.take();
+    assert_eq!(bytes.len(), 240 + 22);
+    bytes[at] ^= 1 << bit;
+    acceptor.receive(&bytes, || usize::MAX);
+    acceptor.plain
+}
+
 #[test]
 fn a_flipped_bit_in_a_record_is_detected() {
     let mut rng = SeededRng::new(3);
     for _ in 0..100 {
-        let (mut dialer, mut acceptor) = open_pair();
-        dialer.send(&[9; 200]).expect("open");
-        let mut bytes = dialer.take();
-        let at = rng.below(bytes.len() as u64) as usize;
-        bytes[at] ^= 1 << rng.below(8);
-        acceptor.receive(&bytes, || usize::MAX);
-        assert!(acceptor.plain.is_empty(), "bit at {at}");
+        let at = rng.range(3, 240 + 22) as usize;
+        assert!(deliver_flipped(at, rng.below(8)).is_empty(), "bit at {at}");
+    }
+}
+
+/// The first three bytes of a record are the outer type and version, which TLS 1.3 keeps only for
+/// compatibility (RFC 8446, section 5.2). rustls does not authenticate them.
+#[test]
+fn a_flipped_bit_in_the_legacy_header_never_alters_the_plaintext() {
+    for (at, bit) in (0..3).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+        let plain = deliver_flipped(at, bit);
+        assert!(plain.is_empty() || plain == [9; 240], "bit {bit} at {at}");
     }
 }
 
