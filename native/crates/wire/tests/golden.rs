@@ -150,7 +150,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("refused-stale-head", Refusal::StaleHead { installed: HeadEpoch(9) }),
         ("refused-stale-pg", Refusal::StalePg { seen: PgEpoch(9) }),
         ("refused-not-installed", Refusal::NotInstalled { installed: HeadEpoch(9) }),
-        ("refused-no-stream", Refusal::NoResync),
+        ("refused-no-resync", Refusal::NoResync),
         ("refused-unfit", Refusal::Unfit),
         ("refused-not-member", Refusal::NotMember),
         ("refused-deleted", Refusal::Deleted),
