@@ -69,7 +69,7 @@ fn recent_lists_by_epoch_and_version() {
     };
     assert_eq!(recent(1, 0), [0, 32]);
     assert_eq!(recent(1, 1), [32]);
-    assert_eq!(recent(1, 2), [], "the last write has a later epoch");
+    assert!(recent(1, 2).is_empty(), "the last write has a later epoch");
     assert_eq!(recent(2, 2), [64]);
 }
 
