@@ -1,7 +1,14 @@
-//! A seeded simulator: whole clusters of the production head, member, in-sync and lease code in
-//! one thread, over simulated network, disks and clocks, with faults, and checked.
+//! A deterministic cluster simulator. It runs the production head, member, metadata and store code
+//! in one thread over a simulated network, disks and clocks, injects faults, and checks the
+//! results.
 //!
-//! `run(seed, verbose)` plays one seed; equal seeds give equal traces.
+//! [`run`] simulates one seed, and [`search`] explores the interleavings of a single PG. The
+//! `shoal-sim` binary and this crate's tests call both. See `docs/internals/simulator.md`.
+//!
+//! Regression tests name seeds. A change to the order of random draws or of events changes what
+//! those seeds test.
+
+#![warn(missing_docs)]
 
 mod check;
 mod cluster;
@@ -14,26 +21,33 @@ mod trace;
 use std::collections::BTreeMap;
 
 use cluster::SimCluster;
-use shoal_engine::cover;
+use shoal_engine::{cover, mutants};
 
 pub use cluster::Counts;
 
-/// What a seed came to.
+/// The result of simulating one seed.
 #[derive(Clone, Debug)]
 pub struct Outcome {
+    /// The seed that determined the plan and every random choice.
     pub seed: u64,
-    /// Of the whole trace.
+    /// Hash of the whole trace. Equal seeds give equal hashes.
     pub hash: u64,
+    /// Number of events processed.
     pub events: u64,
+    /// Virtual time at the end of the run, in microseconds.
     pub simulated_us: u64,
+    /// Statistics of the run. They are all zero after a panic.
     pub counts: Counts,
+    /// The first violation or panic; `None` if the run passed.
     pub failure: Option<String>,
-    /// Named branches of the engine that the run took, where the build can tell.
+    /// Hits per coverage point of the engine. Empty in builds that do not record coverage.
     pub cover: BTreeMap<&'static str, u64>,
 }
 
 impl Outcome {
-    /// Long and eventful enough to be counted among the seeds that were tried.
+    /// Returns whether the run was long and eventful enough to count as a meaningful test: at least
+    /// 60 simulated seconds, [`OPS_COUNTED`] requests, ten faults of three kinds, and one restart
+    /// of a member.
     pub fn is_counted(&self) -> bool {
         let counts = &self.counts;
         self.simulated_us >= 60_000_000
@@ -44,38 +58,41 @@ impl Outcome {
     }
 }
 
-/// Requests of clients in a seed that counts.
+/// Minimum number of client requests in a run that [`Outcome::is_counted`] accepts.
 pub const OPS_COUNTED: u64 = 1_000;
 
-/// Plays one seed. A broken assertion of the production code is a failure like any other.
+/// Simulates one seed, and prints its trace to standard output if `verbose` is set.
+///
+/// A panic, such as a failed assertion in production code, is caught and returned in
+/// [`Outcome::failure`].
 pub fn run(seed: u64, verbose: bool) -> Outcome {
-    let play = || {
-        let mut world = SimCluster::new(seed, verbose);
-        world.run();
+    let simulate = || {
+        let mut cluster = SimCluster::new(seed, verbose);
+        cluster.run();
         Outcome {
             seed,
-            hash: world.trace.hash(),
-            events: world.trace.events(),
-            simulated_us: world.now_us,
-            counts: world.counts.clone(),
-            failure: world.failure.clone(),
+            hash: cluster.trace.hash(),
+            events: cluster.trace.events(),
+            simulated_us: cluster.now_us,
+            counts: cluster.counts.clone(),
+            failure: cluster.failure.clone(),
             cover: BTreeMap::new(),
         }
     };
     drop(cover::take());
-    let outcome = std::panic::catch_unwind(play).unwrap_or_else(|panic| Outcome {
+    let outcome = std::panic::catch_unwind(simulate).unwrap_or_else(|panic| Outcome {
         seed,
         hash: 0,
         events: 0,
         simulated_us: 0,
         counts: Counts::default(),
-        failure: Some(panic_text(&*panic)),
+        failure: Some(panic_message(&*panic)),
         cover: BTreeMap::new(),
     });
     Outcome { cover: cover::take(), ..outcome }
 }
 
-pub(crate) fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
+pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
     let text = text.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
     format!("panic: {}", text.unwrap_or_default())

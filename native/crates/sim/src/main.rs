@@ -1,5 +1,6 @@
-//! `shoal-sim --seed N` replays one seed with a readable trace; `shoal-sim --seeds A..B
-//! [--jobs J] [--for 40s]` plays many and exits 1 with the failing seed last when one fails.
+//! The `shoal-sim` command, usually run through `scripts/sim`. It replays one seed with its trace,
+//! runs a range of seeds in parallel, or searches the interleavings of one PG. It exits with 1 if a
+//! check fails and with 2 on a usage error.
 
 mod options;
 
@@ -17,7 +18,7 @@ use shoal_sim::search::{
 };
 use shoal_sim::{Outcome, run};
 
-/// Worlds are made of small objects.
+/// The simulator allocates mostly small objects, for which mimalloc is fast.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
@@ -31,30 +32,30 @@ fn main() -> ExitCode {
     };
     match options.task {
         Task::Help => {
-            say(USAGE);
+            print_line(USAGE);
             ExitCode::SUCCESS
         }
-        Task::One { seed } => one(seed, &options),
-        Task::Many { from, to } => many(from, to, &options),
-        Task::Walks { from, to } => walks(from, to, &options),
-        Task::All { start } => all(start, &options),
+        Task::One { seed } => run_seed(seed, &options),
+        Task::Many { from, to } => run_seeds(from, to, &options),
+        Task::Walks { from, to } => run_walks(from, to, &options),
+        Task::All { start } => run_search(start, &options),
     }
 }
 
-/// A reader that went away is no reason to fail.
-fn say(text: &str) {
+/// Prints a line and ignores write errors, such as a closed pipe.
+fn print_line(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
-fn one(seed: u64, options: &Options) -> ExitCode {
+fn run_seed(seed: u64, options: &Options) -> ExitCode {
     options.enable_mutant();
     let outcome = run(seed, true);
-    say(&format!("{outcome:#?}"));
+    print_line(&format!("{outcome:#?}"));
     if outcome.failure.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-fn many(from: u64, to: u64, options: &Options) -> ExitCode {
-    // What panics is a failure of its seed, told at the end.
+fn run_seeds(from: u64, to: u64, options: &Options) -> ExitCode {
+    // A panic is reported at the end, as the failure of its seed.
     std::panic::set_hook(Box::new(|_| {}));
     let started = now();
     let next = AtomicU64::new(from);
@@ -78,66 +79,72 @@ fn many(from: u64, to: u64, options: &Options) -> ExitCode {
         drop(send);
         for outcome in receive {
             report.add(&outcome);
-            let late = options.limit.is_some_and(|limit| now() - started > limit);
+            let timed_out = options.limit.is_some_and(|limit| now() - started > limit);
             if outcome.failure.is_some() {
                 failed.push(outcome);
             }
-            stop.store(late || !failed.is_empty(), Ordering::Relaxed);
+            stop.store(timed_out || !failed.is_empty(), Ordering::Relaxed);
         }
     });
     failed.sort_by_key(|o| o.seed);
     match failed.first() {
         None => {
-            say(&report.to_string());
+            print_line(&report.to_string());
             ExitCode::SUCCESS
         }
         Some(first) => {
-            say(&format!("{report}\n{}", first.failure.clone().unwrap_or_default()));
-            say(&format!("failing seed {}", first.seed));
+            print_line(&format!("{report}\n{}", first.failure.clone().unwrap_or_default()));
+            print_line(&format!("failing seed {}", first.seed));
             ExitCode::FAILURE
         }
     }
 }
 
-fn walks(from: u64, to: u64, options: &Options) -> ExitCode {
+fn run_walks(from: u64, to: u64, options: &Options) -> ExitCode {
     options.enable_mutant();
     std::panic::set_hook(Box::new(|_| {}));
     let starts = STARTS.len() + PREPARED.len();
     if options.start.is_some_and(|start| start >= starts as u64) {
-        eprintln!("error: there are starts 0 to {}: {STARTS:?} {PREPARED:?}", starts - 1);
+        eprintln!("error: the start must be between 0 and {}: {STARTS:?} {PREPARED:?}", starts - 1);
         return ExitCode::from(2);
     }
     let mut steps = 0;
     for seed in from..to {
-        let found = match options.start {
+        let result = match options.start {
             Some(start) => walk_from(start as usize, seed),
             None => walk(seed),
         };
-        steps += found.states;
-        if let Some((why, trace)) = found.broken {
-            say(&format!("{}\n{why}\nfailing walk {seed}", trace.join("\n")));
+        steps += result.states;
+        if let Some((reason, trace)) = result.violation {
+            print_line(&format!("{}\n{reason}\nfailing walk {seed}", trace.join("\n")));
             return ExitCode::FAILURE;
         }
     }
-    say(&format!("{} walks, {steps} steps", to - from));
+    print_line(&format!("{} walks, {steps} steps", to - from));
     ExitCode::SUCCESS
 }
 
-fn all(start: u64, options: &Options) -> ExitCode {
+fn run_search(start: u64, options: &Options) -> ExitCode {
     options.enable_mutant();
     if start >= STARTS.len() as u64 {
-        eprintln!("error: there are starts 0 to {}: {STARTS:?}", STARTS.len() - 1);
+        eprintln!("error: the start must be between 0 and {}: {STARTS:?}", STARTS.len() - 1);
         return ExitCode::from(2);
     }
     std::panic::set_hook(Box::new(|_| {}));
     let mut failed = false;
     for lease in [true, false] {
-        for one in small_configurations().iter().chain(&large_configurations()) {
-            let (name, found) = (one.name, explore(start as usize, lease, one, options.states_max));
-            let end = if found.complete { "complete" } else { "cut off" };
-            say(&format!("start {start}, lease {lease}, {name}: {} states, {end}", found.states));
-            if let Some((why, trace)) = found.broken {
-                say(&format!("{}\n{why}", trace.join("\n")));
+        for configuration in small_configurations().iter().chain(&large_configurations()) {
+            let (name, result) = (
+                configuration.name,
+                explore(start as usize, lease, configuration, options.states_max),
+            );
+            let end = if result.complete { "complete" } else { "state limit reached" };
+            print_line(&format!(
+                "start {start}, lease {lease}, {name}: {} states, {end}",
+                result.states
+            ));
+            if let Some((reason, trace)) = result.violation {
+                print_line(&format!("{}\n{reason}", trace.join("\n")));
                 failed = true;
             }
         }
@@ -145,7 +152,7 @@ fn all(start: u64, options: &Options) -> ExitCode {
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Only the tool's own time limit is measured by a clock.
+/// Reads the real clock, which only the `--for` limit uses.
 #[allow(clippy::disallowed_methods)]
 fn now() -> Instant {
     Instant::now()

@@ -1,19 +1,51 @@
-//! The command line.
+//! Command-line options of `shoal-sim`. `main` parses them once and shares them with its threads.
 
 use std::time::Duration;
 
+#[cfg(feature = "mutants")]
+use shoal_engine::mutants::Mutant;
+
 pub const USAGE: &str = "\
-usage: shoal-sim --seed N                                 one seed, with its trace
-       shoal-sim --seeds A..B [--jobs J] [--for 40s] [--every K]  many; exit 1 when one fails
-       shoal-sim --walks A..B [--from N]                  short ones, in the smallest world
-       shoal-sim --all N [--states M]                     all orders from prepared start N
+usage: shoal-sim --seed N                              replay one seed and print its trace
+       shoal-sim --seeds A..B [--jobs J] [--for 40s] [--every K]
+                                                       run seeds A to B-1; exit 1 if one fails
+       shoal-sim --walks A..B [--from N]               run random walks over one PG
+       shoal-sim --all N [--states M]                  search all interleavings from start N
 
---jobs   threads; all cores if it is not given
---every  one seed in so many: those of one kind
---from   walks from this prepared start, else from each in turn
---states where a search of all orders gives up; 2000000 if it is not given
---for    begin no seed after so long: 40s, 10m or 2h";
+  --jobs    number of threads (default: all cores)
+  --for     start no further seed after this time, such as 40s, 10m or 2h
+  --every   run every Kth seed; with 32, all seeds have the same scenario
+  --from    start state of the walks (default: each basic start in turn)
+  --states  maximum number of states per search (default: 2000000)
+  --mutant  enable the named mutant (requires the `mutants` feature)";
 
+/// An invalid command line.
+#[derive(Debug, thiserror::Error)]
+pub enum UsageError {
+    #[error("{0} needs a value")]
+    MissingValue(String),
+    #[error("{0}: unknown option")]
+    UnknownOption(String),
+    #[error("one of --seed, --seeds, --walks and --all is required")]
+    NoTask,
+    #[error("only one of --seed, --seeds, --walks and --all may be given")]
+    SeveralTasks,
+    #[error("{0}: expected a number from 0 to {max}", max = u64::MAX)]
+    Number(String),
+    #[error("{0}: expected a range A..B")]
+    Range(String),
+    #[error("{0}: the range is empty; its end is exclusive")]
+    EmptyRange(String),
+    #[error("--jobs: expected a number from 1 to {JOBS_MAX}")]
+    Jobs,
+    #[error("{0}: expected a duration such as 40s, 10m or 2h")]
+    Duration(String),
+    #[cfg(feature = "mutants")]
+    #[error("{0}: unknown mutant; expected one of {all:?}", all = Mutant::ALL)]
+    UnknownMutant(String),
+}
+
+/// The parsed command line. [`USAGE`] describes the options.
 pub struct Options {
     pub task: Task,
     pub jobs: usize,
@@ -22,9 +54,10 @@ pub struct Options {
     pub start: Option<u64>,
     pub states_max: usize,
     #[cfg(feature = "mutants")]
-    bug: Option<shoal_engine::mutants::Mutant>,
+    mutant: Option<Mutant>,
 }
 
+/// What to run. The end of a range is exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
     Help,
@@ -35,7 +68,8 @@ pub enum Task {
 }
 
 impl Options {
-    pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
+    /// Parses the arguments that follow the program name.
+    pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, UsageError> {
         let mut task = None;
         let mut options = Self {
             task: Task::Help,
@@ -45,113 +79,112 @@ impl Options {
             start: None,
             states_max: 2_000_000,
             #[cfg(feature = "mutants")]
-            bug: None,
+            mutant: None,
         };
         while let Some(name) = args.next() {
             if matches!(name.as_str(), "--help" | "-h") {
                 return Ok(options);
             }
-            let mut value = || args.next().ok_or(format!("{name} needs a value"));
+            let mut value = || args.next().ok_or_else(|| UsageError::MissingValue(name.clone()));
             match name.as_str() {
-                "--seed" => set(&mut task, Task::One { seed: number(&value()?)? })?,
-                "--seeds" => set(&mut task, range(&value()?)?)?,
-                "--walks" => match range(&value()?)? {
-                    Task::Many { from, to } => set(&mut task, Task::Walks { from, to })?,
-                    _ => unreachable!("a range"),
+                "--seed" => set_task(&mut task, Task::One { seed: parse_number(&value()?)? })?,
+                "--seeds" => set_task(&mut task, parse_range(&value()?)?)?,
+                "--walks" => match parse_range(&value()?)? {
+                    Task::Many { from, to } => set_task(&mut task, Task::Walks { from, to })?,
+                    _ => unreachable!("a range parses as Task::Many"),
                 },
-                "--all" => set(&mut task, Task::All { start: number(&value()?)? })?,
-                "--jobs" => options.jobs = jobs(&value()?)?,
-                "--every" => options.every = number(&value()?)?.max(1),
-                "--from" => options.start = Some(number(&value()?)?),
-                "--states" => options.states_max = number(&value()?)? as usize,
-                "--for" => options.limit = Some(duration(&value()?)?),
+                "--all" => set_task(&mut task, Task::All { start: parse_number(&value()?)? })?,
+                "--jobs" => options.jobs = parse_jobs(&value()?)?,
+                "--every" => options.every = parse_number(&value()?)?.max(1),
+                "--from" => options.start = Some(parse_number(&value()?)?),
+                "--states" => options.states_max = parse_number(&value()?)? as usize,
+                "--for" => options.limit = Some(parse_duration(&value()?)?),
                 #[cfg(feature = "mutants")]
-                "--bug" => options.bug = Some(bug_named(&value()?)?),
-                other => return Err(format!("{other}: no such option")),
+                "--mutant" => options.mutant = Some(parse_mutant(&value()?)?),
+                other => return Err(UsageError::UnknownOption(other.to_owned())),
             }
         }
-        options.task = task.ok_or("say which seeds: --seed N or --seeds A..B")?;
+        options.task = task.ok_or(UsageError::NoTask)?;
         Ok(options)
     }
 
-    /// Switches the planted bug on in this thread, if one was asked for.
+    /// Enables the mutant of `--mutant`, if any, in the calling thread.
     #[cfg(feature = "mutants")]
     pub fn enable_mutant(&self) {
-        shoal_engine::mutants::enable(self.bug);
+        shoal_engine::mutants::enable(self.mutant);
     }
 
     #[cfg(not(feature = "mutants"))]
     pub fn enable_mutant(&self) {}
 }
 
-fn set(task: &mut Option<Task>, to: Task) -> Result<(), String> {
+fn set_task(task: &mut Option<Task>, to: Task) -> Result<(), UsageError> {
     match task.replace(to) {
         None => Ok(()),
-        Some(_) => Err("either one --seed or one --seeds".to_owned()),
+        Some(_) => Err(UsageError::SeveralTasks),
     }
 }
 
-fn number(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("{text}: not a number from 0 to {}", u64::MAX))
+fn parse_number(text: &str) -> Result<u64, UsageError> {
+    text.parse().map_err(|_| UsageError::Number(text.to_owned()))
 }
 
-fn range(text: &str) -> Result<Task, String> {
-    let (from, to) = text.split_once("..").ok_or(format!("{text}: seeds are given as A..B"))?;
-    let (from, to) = (number(from)?, number(to)?);
+fn parse_range(text: &str) -> Result<Task, UsageError> {
+    let (from, to) = text.split_once("..").ok_or_else(|| UsageError::Range(text.to_owned()))?;
+    let (from, to) = (parse_number(from)?, parse_number(to)?);
     if from >= to {
-        return Err(format!("{text}: no seed lies in it; the second number is not one of them"));
+        return Err(UsageError::EmptyRange(text.to_owned()));
     }
     Ok(Task::Many { from, to })
 }
 
-/// More threads than that help nobody.
+/// Upper limit of `--jobs`.
 const JOBS_MAX: u64 = 1024;
 
-fn jobs(text: &str) -> Result<usize, String> {
-    match number(text)? {
-        0 => Err("--jobs: at least 1".to_owned()),
-        many if many > JOBS_MAX => Err(format!("--jobs: at most {JOBS_MAX}")),
-        jobs => Ok(jobs as usize),
+fn parse_jobs(text: &str) -> Result<usize, UsageError> {
+    match parse_number(text)? {
+        jobs @ 1..=JOBS_MAX => Ok(jobs as usize),
+        _ => Err(UsageError::Jobs),
     }
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, UsageError> {
     let (digits, unit) = text.split_at(text.len() - usize::from(text.ends_with(['s', 'm', 'h'])));
     let seconds = match unit {
         "m" => 60,
         "h" => 3600,
         _ => 1,
     };
-    let seconds = number(digits).ok().and_then(|n| n.checked_mul(seconds));
-    seconds.map(Duration::from_secs).ok_or(format!("{text}: no time; 40s, 10m or 2h"))
+    let seconds = parse_number(digits).ok().and_then(|n| n.checked_mul(seconds));
+    seconds.map(Duration::from_secs).ok_or_else(|| UsageError::Duration(text.to_owned()))
 }
 
 #[cfg(feature = "mutants")]
-fn bug_named(name: &str) -> Result<shoal_engine::mutants::Mutant, String> {
-    let all = shoal_engine::mutants::Mutant::ALL;
-    let named = all.iter().find(|bug| format!("{bug:?}") == name);
-    named.copied().ok_or_else(|| format!("{name}: no such bug; there are {all:?}"))
+fn parse_mutant(name: &str) -> Result<Mutant, UsageError> {
+    let all = Mutant::ALL;
+    let named = all.iter().find(|mutant| format!("{mutant:?}") == name);
+    named.copied().ok_or_else(|| UsageError::UnknownMutant(name.to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Result<Options, String> {
+    fn parse(line: &str) -> Result<Options, UsageError> {
         Options::parse(line.split_whitespace().map(str::to_owned))
     }
 
     #[test]
-    fn takes_what_the_usage_says() {
-        let options = parse("--seeds 3..9 --jobs 2 --for 2m").expect("it is right");
+    fn parses_the_documented_options() {
+        let options = parse("--seeds 3..9 --jobs 2 --for 2m").expect("valid");
         assert_eq!(options.task, Task::Many { from: 3, to: 9 });
         assert_eq!((options.jobs, options.limit), (2, Some(Duration::from_secs(120))));
-        assert_eq!(parse("--seed 7").expect("right").task, Task::One { seed: 7 });
-        assert_eq!(parse("--help").expect("right").task, Task::Help);
+        assert_eq!(parse("--seed 7").expect("valid").task, Task::One { seed: 7 });
+        assert_eq!(parse("--help").expect("valid").task, Task::Help);
     }
 
     #[test]
-    fn refuses_the_rest() {
+    fn rejects_invalid_command_lines() {
         for line in [
             "",
             "--seed",

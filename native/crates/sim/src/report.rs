@@ -1,31 +1,38 @@
-//! What many seeds came to, in sum.
+//! Statistics over many seeds. The binary and the seed tests add each [`Outcome`] to a [`Report`]
+//! and print it, to show that the runs exercised the faults and code paths they were meant to.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::Outcome;
 
+/// Totals over the added outcomes. `Display` prints them with histograms of faults and requests.
 #[derive(Default)]
 pub struct Report {
+    /// Number of seeds added.
     pub seeds: u64,
+    /// Number of seeds for which [`Outcome::is_counted`] holds.
     pub counted: u64,
+    /// Total virtual time, in microseconds.
     pub simulated_us: u64,
     faults: BTreeMap<&'static str, u64>,
     ops: BTreeMap<&'static str, u64>,
     ops_failed: u64,
     recoveries: u64,
-    take_overs: u64,
+    takeovers: u64,
     removals: u64,
     joins: u64,
-    record_worlds: u64,
+    service_runs: u64,
     commands: u64,
-    record_messages: u64,
+    service_messages: u64,
     blamed: u64,
-    pub ops_in_silence: u64,
+    /// Client requests that succeeded while all metadata messages were being dropped.
+    pub ops_in_meta_outage: u64,
     cover: BTreeMap<&'static str, u64>,
 }
 
 impl Report {
+    /// Adds the statistics of one run, whether it passed or failed.
     pub fn add(&mut self, outcome: &Outcome) {
         let counts = &outcome.counts;
         self.seeds += 1;
@@ -36,16 +43,17 @@ impl Report {
         add_all(&mut self.cover, &outcome.cover);
         self.ops_failed += counts.ops_failed;
         self.recoveries += counts.recoveries;
-        self.take_overs += counts.take_overs;
+        self.takeovers += counts.takeovers;
         self.removals += counts.removals;
         self.joins += counts.joins;
-        self.record_worlds += counts.record_worlds;
+        self.service_runs += counts.service_runs;
         self.commands += counts.commands;
-        self.record_messages += counts.record_messages;
+        self.service_messages += counts.service_messages;
         self.blamed += counts.blamed;
-        self.ops_in_silence += counts.ops_in_silence;
+        self.ops_in_meta_outage += counts.ops_in_meta_outage;
     }
 
+    /// Returns the total number of injected faults.
     pub fn faults(&self) -> u64 {
         self.faults.values().sum()
     }
@@ -57,18 +65,18 @@ fn add_all(to: &mut BTreeMap<&'static str, u64>, from: &BTreeMap<&'static str, u
     }
 }
 
-/// Columns of the widest bar.
-const BAR: u64 = 40;
+/// Width of the longest histogram bar, in columns.
+const BAR_COLUMNS: u64 = 40;
 
 fn histogram(
     f: &mut fmt::Formatter<'_>,
     title: &str,
-    of: &BTreeMap<&'static str, u64>,
+    counts: &BTreeMap<&'static str, u64>,
 ) -> fmt::Result {
     writeln!(f, "{title}")?;
-    let most = of.values().copied().max().unwrap_or(1).max(1);
-    for (name, count) in of {
-        let bar = "#".repeat((count * BAR).div_ceil(most) as usize);
+    let max = counts.values().copied().max().unwrap_or(1).max(1);
+    for (name, count) in counts {
+        let bar = "#".repeat((count * BAR_COLUMNS).div_ceil(max) as usize);
         writeln!(f, "  {name:<24} {count:>12}  {bar}")?;
     }
     Ok(())
@@ -80,28 +88,28 @@ impl fmt::Display for Report {
         histogram(f, "requests", &self.ops)?;
         let all = shoal_engine::cover::POINTS;
         let hit = all.iter().filter(|point| self.cover.contains_key(**point)).count();
-        writeln!(f, "branches of the engine that are named: {hit} of {} taken", all.len())?;
+        writeln!(f, "engine coverage points: {hit} of {} hit", all.len())?;
         for point in all.iter().filter(|point| !self.cover.contains_key(**point)) {
-            writeln!(f, "  never taken: {point}")?;
+            writeln!(f, "  never hit: {point}")?;
         }
         writeln!(
             f,
-            "{} requests without success, {} recoveries, {} take-overs, {} removals, {} joins",
-            self.ops_failed, self.recoveries, self.take_overs, self.removals, self.joins
+            "{} failed requests, {} recoveries, {} takeovers, {} removals, {} joins",
+            self.ops_failed, self.recoveries, self.takeovers, self.removals, self.joins
         )?;
         writeln!(
             f,
-            "production record: {} commands, {} messages, {} heads blamed, {} requests done while \
-             nobody heard anybody of it",
-            self.commands, self.record_messages, self.blamed, self.ops_in_silence
+            "metadata service: {} commands, {} messages, {} heads blamed, {} requests completed \
+             during outages",
+            self.commands, self.service_messages, self.blamed, self.ops_in_meta_outage
         )?;
         write!(
             f,
-            "{} seeds, {} of them counted, {} with the production record, {:.1} simulated minutes, \
+            "{} seeds, {} of them counted, {} with the metadata service, {:.1} simulated minutes, \
              {} faults",
             self.seeds,
             self.counted,
-            self.record_worlds,
+            self.service_runs,
             self.simulated_us as f64 / 60e6,
             self.faults()
         )

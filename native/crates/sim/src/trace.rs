@@ -1,4 +1,5 @@
-//! The trace of a run: a hash always, text on request.
+//! The trace of a run. Every event enters a hash, which the determinism tests compare. Events are
+//! printed only in verbose mode.
 
 use std::fmt::{Debug, Write as _};
 use std::hash::{Hash, Hasher};
@@ -10,7 +11,7 @@ pub struct Trace {
     events: u64,
 }
 
-/// Longest line shown.
+/// Maximum length of a printed event, in bytes.
 const LINE_BYTES: usize = 400;
 
 impl Trace {
@@ -18,25 +19,28 @@ impl Trace {
         Self { verbose, hash: Fnv(0xCBF2_9CE4_8422_2325), events: 0 }
     }
 
-    /// `mark`: what tells this event from others; formatting each would cost more than the rest.
-    pub fn event(&mut self, now_us: u64, event: &impl Debug, mark: impl Hash) {
+    /// Records an event. Only `key` is hashed, because formatting every event would dominate the
+    /// run time.
+    pub fn event(&mut self, now_us: u64, event: &impl Debug, key: impl Hash) {
         self.events += 1;
-        (now_us, mark).hash(&mut self.hash);
+        (now_us, key).hash(&mut self.hash);
         if self.verbose {
             let mut text = String::new();
-            let _ = write!(Shortened(&mut text), "{event:?}");
+            let _ = write!(TruncatingWriter(&mut text), "{event:?}");
             print_line(now_us, &text);
         }
     }
 
+    /// Prints a remark in verbose mode. It does not affect the hash.
     pub fn note(&mut self, now_us: u64, text: impl FnOnce() -> String) {
         if self.verbose {
             print_line(now_us, &text());
         }
     }
 
-    pub fn mix(&mut self, mark: impl Hash) {
-        mark.hash(&mut self.hash);
+    /// Adds a value to the hash without counting an event.
+    pub fn mix(&mut self, key: impl Hash) {
+        key.hash(&mut self.hash);
     }
 
     pub fn hash(&self) -> u64 {
@@ -49,11 +53,11 @@ impl Trace {
 }
 
 fn print_line(now_us: u64, text: &str) {
-    // A reader that went away (`| head`) ends the listing, not the run.
+    // A closed pipe (`| head`) ends the output, but the run continues.
     let _ = writeln!(std::io::stdout(), "{:>12.6} {text}", now_us as f64 / 1e6);
 }
 
-/// FNV-1a: the same in every process.
+/// A variant of FNV-1a. It has no random state, so hashes are comparable across processes.
 struct Fnv(u64);
 
 impl Hasher for Fnv {
@@ -72,13 +76,13 @@ impl Hasher for Fnv {
     }
 }
 
-/// Takes what fits on a line; the bytes of blocks would fill pages.
-struct Shortened<'a>(&'a mut String);
+/// A writer that stops at [`LINE_BYTES`], so that block contents do not flood the trace.
+struct TruncatingWriter<'a>(&'a mut String);
 
-impl std::fmt::Write for Shortened<'_> {
+impl std::fmt::Write for TruncatingWriter<'_> {
     fn write_str(&mut self, part: &str) -> std::fmt::Result {
         if self.0.len() + part.len() > LINE_BYTES {
-            // Ends the formatting early: nothing of the rest is shown.
+            // The error aborts the formatting, which skips the rest of the event.
             return Err(std::fmt::Error);
         }
         self.0.push_str(part);

@@ -1,13 +1,13 @@
-//! The simulator finds bugs that are planted on purpose: each rule left out in its turn.
+//! Checks that the simulator detects every mutant, each of which omits one rule of the protocol.
 //!
-//! Each has a seed here in which it shows; `scripts/sim --bug NAME --seeds 0..1000` looks for others.
-//! Those that hardly any meets are left to walks (`search.rs`).
+//! Each mutant is listed with a seed that detects it; `scripts/sim --mutant NAME --seeds 0..1000`
+//! finds others. Mutants that full cluster runs rarely expose are covered by walks in `search.rs`.
 
 use shoal_engine::mutants::{Mutant, enable};
 use shoal_sim::run;
 
-/// Each with a seed in which it shows, of the first 1,000 or, where it is rare there, of the next.
-const SHOWS_IN: &[(Mutant, u64)] = &[
+/// Each mutant with a seed that detects it.
+const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::H1AckWithoutJoiner, 5),
     (Mutant::AckWithoutAll, 0),
     (Mutant::DuplicateCounted, 1),
@@ -38,11 +38,11 @@ const SHOWS_IN: &[(Mutant, u64)] = &[
     (Mutant::RefusedWriteAccepted, 956),
     (Mutant::LeaseFromReply, 556),
     (Mutant::LeaseExpiryNotAwaited, 213),
-    // With the production record.
+    // These need the production metadata service.
     (Mutant::HealthyVoterRemovedFirst, 123),
     (Mutant::OrphanedHeadsKept, 182),
     (Mutant::DeletedLayerKept, 9),
-    // Where everything aims at who leads, who has the head, and resyncs that begin anew.
+    // These need faults that target the leader, the head or a running resync.
     (Mutant::FencedDeviceReattached, 1),
     (Mutant::LeaseUnconfirmed, 289),
     (Mutant::FencedHeadNotReleased, 78),
@@ -51,21 +51,21 @@ const SHOWS_IN: &[(Mutant, u64)] = &[
     (Mutant::GrantBeforeState, 302),
     (Mutant::LostLogVotes, 36),
     (Mutant::JoinRestartedOnce, 93),
-    // Where the last good copy of a block is away.
+    // This needs the last good replica of a block to be down.
     (Mutant::LostBlockOverwritesData, 766),
-    // Where the voters are lost, and the cluster goes on from a survivor.
+    // These need a cluster recovery after the voters were lost.
     (Mutant::EpochsNotSkipped, 4),
     (Mutant::IdsNotSkipped, 4),
     (Mutant::StaleReplicaTrusted, 17),
-    // Where groups move, peers stop in order, and disks die.
+    // These concern eviction and disks that were wiped or died.
     (Mutant::EvictionWithoutProbe, 374),
     (Mutant::ReformattedStoreAdmitted, 2),
-    // Where blocks change places in an answer.
+    // This needs blocks that are swapped in a read reply.
     (Mutant::CrcWithoutAddress, 80),
 ];
 
-/// Left to walks.
-const IN_WALKS: &[Mutant] = &[
+/// Mutants that `search.rs` detects.
+const DETECTED_BY_WALK: &[Mutant] = &[
     Mutant::H3JoinerLeftOut,
     Mutant::H4StampsOnly,
     Mutant::H5StampNotStored,
@@ -80,30 +80,33 @@ const IN_WALKS: &[Mutant] = &[
 ];
 
 #[test]
-fn none_is_left_out() {
-    let kept = |bug: &Mutant| IN_WALKS.contains(bug) || SHOWS_IN.iter().any(|(b, _)| b == bug);
-    let left: Vec<Mutant> = Mutant::ALL.into_iter().filter(|bug| !kept(bug)).collect();
-    assert!(left.is_empty(), "found nowhere: {left:?}");
+fn every_mutant_has_a_test() {
+    let has_test = |mutant: &Mutant| {
+        DETECTED_BY_WALK.contains(mutant) || DETECTED_BY_SEED.iter().any(|(b, _)| b == mutant)
+    };
+    let untested: Vec<Mutant> =
+        Mutant::ALL.into_iter().filter(|mutant| !has_test(mutant)).collect();
+    assert!(untested.is_empty(), "mutants without a test: {untested:?}");
 }
 
 #[test]
-fn each_planted_bug_is_found() {
-    let hidden: Vec<String> = SHOWS_IN
+fn each_mutant_is_detected() {
+    let undetected: Vec<String> = DETECTED_BY_SEED
         .iter()
-        .filter(|(bug, seed)| {
-            enable(Some(*bug));
-            let broken = run(*seed, false);
+        .filter(|(mutant, seed)| {
+            enable(Some(*mutant));
+            let mutated = run(*seed, false);
             enable(None);
-            broken.failure.is_none()
+            mutated.failure.is_none()
         })
-        .map(|(bug, seed)| format!("{bug:?} in seed {seed}"))
+        .map(|(mutant, seed)| format!("{mutant:?} in seed {seed}"))
         .collect();
-    assert!(hidden.is_empty(), "these do not show: {hidden:?}");
+    assert!(undetected.is_empty(), "undetected mutants: {undetected:?}");
 }
 
 #[test]
-fn the_same_seeds_are_clean_without_them() {
-    let mut seeds: Vec<u64> = SHOWS_IN.iter().map(|(_, seed)| *seed).collect();
+fn the_same_seeds_pass_without_mutants() {
+    let mut seeds: Vec<u64> = DETECTED_BY_SEED.iter().map(|(_, seed)| *seed).collect();
     seeds.sort_unstable();
     seeds.dedup();
     for seed in seeds {
@@ -112,31 +115,32 @@ fn the_same_seeds_are_clean_without_them() {
     }
 }
 
-/// The canary: were the planted bugs not compiled in, or all runs called clean, this would show it.
+/// A canary that fails if mutants are not compiled in, or if every run is reported as passing.
 #[test]
-fn a_sound_run_and_a_broken_one_are_told_apart() {
-    let sound = run(0, false);
+fn a_seed_passes_without_a_mutant_and_fails_with_it() {
+    let clean = run(0, false);
     enable(Some(Mutant::AckBeforeDurable));
-    let broken = run(0, false);
+    let mutated = run(0, false);
     enable(None);
-    assert_eq!(sound.failure, None);
-    assert!(broken.failure.is_some(), "the canary lives: nothing would be found");
-    assert!(sound.is_counted(), "and the sound one saw enough: {:?}", sound.counts);
+    assert_eq!(clean.failure, None);
+    assert!(mutated.failure.is_some(), "the mutant was not detected");
+    assert!(clean.is_counted(), "the passing run did too little: {:?}", clean.counts);
 }
 
-/// Looked for from seed 0 on: all of them with `SHOAL_SIM_LONG=1 cargo test --release -p shoal-sim`.
+/// Searches for a detecting seed from 0. It covers two mutants by default, and all of them with
+/// `SHOAL_SIM_LONG=1 cargo test --release -p shoal-sim`.
 #[test]
-fn each_planted_bug_is_found_within_a_thousand_seeds() {
+fn each_mutant_is_detected_within_a_thousand_seeds() {
     let is_long = std::env::var_os("SHOAL_SIM_LONG").is_some();
-    let bugs = if is_long { SHOWS_IN } else { &SHOWS_IN[..2] };
-    for (bug, _) in bugs {
-        enable(Some(*bug));
-        // Only a world whose voters are lost can show it: one in 16 is.
-        let step = if *bug == Mutant::EpochsNotSkipped { 32 } else { 1 };
+    let mutants = if is_long { DETECTED_BY_SEED } else { &DETECTED_BY_SEED[..2] };
+    for (mutant, _) in mutants {
+        enable(Some(*mutant));
+        // Only the cluster recovery scenario can expose this mutant, so try only its seeds.
+        let step = if *mutant == Mutant::EpochsNotSkipped { 32 } else { 1 };
         let mut seeds = (0..1_000).map(|count| 17 % step + count * step);
         let found = seeds.find(|seed| run(*seed, false).failure.is_some());
         enable(None);
-        let seed = found.unwrap_or_else(|| panic!("{bug:?} does not show in 1,000 seeds"));
-        assert_eq!(run(seed, false).failure, None, "{seed} is clean without {bug:?}");
+        let seed = found.unwrap_or_else(|| panic!("{mutant:?} is not detected in 1,000 seeds"));
+        assert_eq!(run(seed, false).failure, None, "seed {seed} must pass without {mutant:?}");
     }
 }

@@ -1,5 +1,5 @@
-//! All orders of the smallest world, and walks through it: a tiny form here, more with
-//! `npm run test:long -- --only search`.
+//! Runs the exhaustive search and random walks over one PG. The default bounds are small;
+//! `SHOAL_SIM_LONG=1`, which `npm run test:long -- --only search` sets, raises them.
 
 use shoal_engine::mutants::{Mutant, enable};
 use shoal_sim::search::{
@@ -12,104 +12,112 @@ fn is_long() -> bool {
 }
 
 #[test]
-fn walks_are_clean() {
+fn walks_pass() {
     let walks = if is_long() { 200_000 } else { 3_000 };
     let mut steps = 0;
     for seed in 0..walks {
-        let found = walk(seed);
-        steps += found.states;
-        assert!(found.broken.is_none(), "walk {seed}: {:#?}", found.broken);
+        let result = walk(seed);
+        steps += result.states;
+        assert!(result.violation.is_none(), "walk {seed}: {:#?}", result.violation);
     }
-    assert!(steps > 10 * walks as usize, "they go somewhere: {steps} steps");
+    assert!(steps > 10 * walks as usize, "the walks are too short: {steps} steps");
 }
 
 #[test]
-fn all_orders_of_small_configurations_are_clean() {
+fn all_interleavings_of_small_configurations_pass() {
     let states_max = if is_long() { 150_000 } else { 350 };
     let mut configurations = small_configurations();
     if is_long() {
         configurations.extend(large_configurations());
     }
-    let found: Vec<(usize, usize)> = std::thread::scope(|scope| {
+    let result: Vec<(usize, usize)> = std::thread::scope(|scope| {
         let spawn = |one| scope.spawn(move || search(one, states_max));
         let threads: Vec<_> = configurations.iter().map(spawn).collect();
         threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
-    let states: usize = found.iter().map(|one| one.0).sum();
-    let ended: usize = found.iter().map(|one| one.1).sum();
-    let all = found.len() * SEARCHES;
-    println!("{states} states in all orders, {ended} of {all} searches to their end");
-    assert!(3 * ended >= all, "{ended} of {all}");
-    let named = configurations.iter().zip(&found).filter(|(_, one)| one.1 == SEARCHES);
-    let whole: Vec<&str> = named.map(|(configuration, _)| configuration.name).collect();
-    assert!(!is_long() || WHOLE.iter().all(|name| whole.contains(name)), "only {whole:?} ended");
+    let states: usize = result.iter().map(|one| one.0).sum();
+    let completed: usize = result.iter().map(|one| one.1).sum();
+    let all = result.len() * SEARCHES;
+    println!("{states} states in all orders, {completed} of {all} searches completed");
+    assert!(3 * completed >= all, "{completed} of {all}");
+    let named = configurations.iter().zip(&result).filter(|(_, one)| one.1 == SEARCHES);
+    let complete: Vec<&str> = named.map(|(configuration, _)| configuration.name).collect();
+    assert!(
+        !is_long() || MUST_COMPLETE.iter().all(|name| complete.contains(name)),
+        "completed: {complete:?}"
+    );
 }
 
-/// These come to their end from every start, and with both kinds of reads.
-const WHOLE: [&str; 7] = [
+/// Configurations that the long run must search completely, from every start and in both read
+/// modes.
+const MUST_COMPLETE: [&str; 7] = [
     "a join",
-    "a write and a take-over",
-    "a read and a take-over",
+    "a write and a takeover",
+    "a read and a takeover",
     "a write and a removal",
     "two blocks: a write and a removal",
     "a join and a removal",
     "a join and a crash",
 ];
 
-/// Of one configuration: from each start, with both kinds of reads.
+/// Searches per configuration: one for each start and read mode.
 const SEARCHES: usize = 2 * STARTS.len();
 
-/// How many states were seen, and how many of its searches came to their end.
+/// Returns the number of states visited and the number of searches that completed.
 fn search(configuration: &Configuration, states_max: usize) -> (usize, usize) {
-    let (mut states, mut ended) = (0, 0);
+    let (mut states, mut completed) = (0, 0);
     for start in 0..STARTS.len() {
         for lease in [true, false] {
-            let found = explore(start, lease, configuration, states_max);
+            let result = explore(start, lease, configuration, states_max);
             let what = format!("start {start}, lease {lease}, {}", configuration.name);
-            assert!(found.broken.is_none(), "{what}: {:#?}", found.broken);
-            states += found.states;
-            ended += usize::from(found.complete);
+            assert!(result.violation.is_none(), "{what}: {:#?}", result.violation);
+            states += result.states;
+            completed += usize::from(result.complete);
         }
     }
-    println!("{}: {ended} of {SEARCHES} ended, {states} states", configuration.name);
-    (states, ended)
+    println!("{}: {completed} of {SEARCHES} completed, {states} states", configuration.name);
+    (states, completed)
 }
 
-/// Walks that failed once, with what was found by them.
-const KEPT: &[u64] = &[
-    // A joiner that had come in sync told a round of its joining epoch that it held nothing.
+/// Walks that once exposed a bug.
+const REGRESSION_WALKS: &[u64] = &[
+    // A joiner that was already in sync sent an empty list to a collect round of its joining epoch.
     11059,
 ];
 
 #[test]
-fn walks_that_failed_once_are_clean() {
-    for seed in KEPT {
-        let found = walk(*seed);
-        assert!(found.broken.is_none(), "walk {seed}: {:#?}", found.broken);
+fn regression_walks_pass() {
+    for seed in REGRESSION_WALKS {
+        let result = walk(*seed);
+        assert!(result.violation.is_none(), "walk {seed}: {:#?}", result.violation);
     }
 }
 
 #[test]
-fn walks_from_prepared_starts_are_clean() {
+fn walks_from_prepared_starts_pass() {
     let walks = if is_long() { 10_000 } else { 60 };
     for start in STARTS.len()..STARTS.len() + PREPARED.len() {
         for seed in 0..walks {
-            let found = walk_from(start, seed);
-            assert!(found.broken.is_none(), "walk {seed} from {start}: {:#?}", found.broken);
+            let result = walk_from(start, seed);
+            assert!(
+                result.violation.is_none(),
+                "walk {seed} from {start}: {:#?}",
+                result.violation
+            );
         }
     }
 }
 
-/// Each with a walk below 1,000 in which it shows: what the large worlds meet too seldom.
-const SHOWS_IN: &[(Mutant, u64)] = &[
+/// Mutants that full cluster runs rarely expose, each with a walk that detects it.
+const DETECTED_BY_WALK: &[(Mutant, u64)] = &[
     (Mutant::H3JoinerLeftOut, 14),
     (Mutant::H4StampsOnly, 56),
     (Mutant::H11ResyncWithoutHeadEpochs, 261),
     (Mutant::JoinerServesReads, 129),
 ];
 
-/// Each with a prepared start, and a walk from there.
-const SHOWS_FROM: &[(Mutant, usize, u64)] = &[
+/// Mutants that need a prepared start: (mutant, start, walk).
+const DETECTED_FROM_START: &[(Mutant, usize, u64)] = &[
     (Mutant::H10SourceLeaves, 6, 5),
     (Mutant::H13ConfirmWithoutJoiner, 7, 14),
     (Mutant::H7JoinerMovesWatermark, 9, 2),
@@ -120,15 +128,16 @@ const SHOWS_FROM: &[(Mutant, usize, u64)] = &[
 ];
 
 #[test]
-fn rare_bugs_show_in_walks() {
-    let any = SHOWS_IN.iter().map(|(bug, seed)| (*bug, None, *seed));
-    let prepared = SHOWS_FROM.iter().map(|(bug, start, seed)| (*bug, Some(*start), *seed));
-    for (bug, start, seed) in any.chain(prepared) {
-        let play = || start.map_or_else(|| walk(seed), |start| walk_from(start, seed));
-        enable(Some(bug));
-        let broken = play().broken;
+fn walks_detect_rare_mutants() {
+    let any = DETECTED_BY_WALK.iter().map(|(mutant, seed)| (*mutant, None, *seed));
+    let prepared =
+        DETECTED_FROM_START.iter().map(|(mutant, start, seed)| (*mutant, Some(*start), *seed));
+    for (mutant, start, seed) in any.chain(prepared) {
+        let run_walk = || start.map_or_else(|| walk(seed), |start| walk_from(start, seed));
+        enable(Some(mutant));
+        let violation = run_walk().violation;
         enable(None);
-        assert!(broken.is_some(), "{bug:?} does not show in walk {seed} from {start:?}");
-        assert!(play().broken.is_none(), "walk {seed} from {start:?} is clean");
+        assert!(violation.is_some(), "{mutant:?} is not detected by walk {seed} from {start:?}");
+        assert!(run_walk().violation.is_none(), "walk {seed} from {start:?} must pass");
     }
 }

@@ -1,13 +1,13 @@
-//! Fixed seeds, those that once failed, and fresh ones of this commit. `scripts/sim --seeds A..B`
-//! plays as many as one likes.
+//! Runs regression seeds, fresh seeds derived from the current commit, and determinism checks. Use
+//! `scripts/sim --seeds A..B` to run more.
 
 use std::process::Command;
 
 use shoal_sim::report::Report;
 use shoal_sim::run;
 
-/// Seeds that found something once.
-const ONCE_FAILED: [u64; 73] = [
+/// Seeds that once exposed a bug, in the product or in the simulator itself.
+const REGRESSION_SEEDS: [u64; 73] = [
     0,
     2,
     10,
@@ -29,118 +29,139 @@ const ONCE_FAILED: [u64; 73] = [
     522134469853500,
     438996075939669,
     545111878475931,
-    // A second copy of a refused write found room, and what it brought was taken for the old content.
+    // A duplicate of a refused write found space, and its data was mistaken for the old content.
     56613602840730,
-    // With the production record: a fenced device's head was never given back; a dead resync was asked
-    // for anew only once; a sound voter was removed before one that had lost its log; the heads of a
-    // peer's earlier process stayed its own for as long as the next one lived.
+    // With the metadata service: a fenced device's head was never released; a failed resync was
+    // restarted only once; a healthy voter was removed before one that had lost its log; the heads
+    // of a peer's previous process stayed assigned to it while the next process ran.
     155,
     267,
     203,
     235,
     603,
-    // A peer that had seen more than the voter it asked was sent the whole state as fast as the
-    // network could carry it.
+    // A peer that was ahead of the voter it followed was sent the whole state in a tight loop.
     116,
-    // The last of two voters asked the other one for its vote, which had been removed.
+    // The last of two voters requested the vote of the other, which had been removed.
     475,
-    // A member that was filled anew was called worthless by a head that was ahead of it, and lost its
-    // other groups.
+    // A head with a newer view reported a rebuilding member as unfit, which evicted it from its
+    // other PGs.
     18123,
-    // A take that was answered too late, or a release that was lost: the head had no owner who knew.
+    // After a late reply to a take or a lost release, a head's owner did not know that it owned it.
     6740,
-    // A disk was said to be back once, and nobody heard it.
+    // A disk's return was reported only once, and the report was lost.
     1611,
-    // A sound voter that was away went before one that had lost its log.
+    // A healthy voter that was down was removed before one that had lost its log.
     9204,
-    // A learner that was removed believed in its leader for ever.
+    // A removed learner trusted its last leader forever.
     6484,
-    // An older image was believed after many starts that nobody had heard of.
+    // An older image was trusted after many starts that the cluster had not recorded.
     1524,
-    // A second pause ended before the first one, and what came later was told first.
+    // A second pause ended before the first, which reordered the deferred events.
     387669112454245,
-    // A joiner spared a block for a live write, was in sync, and then found no room for that write.
+    // A joiner skipped a copy in favour of a live write, became in sync, and then had no space for
+    // the write.
     2002970,
-    // A head asked the only copy of a block again and again while its disk stood still.
+    // A head kept re-reading the only replica of a block while that disk was stalled.
     31102812,
-    // A source told of a layer just before its volume was deleted; a joiner heard of it long afterwards.
+    // A source listed a layer just before its volume was deleted, and the joiner received the list
+    // much later.
     33007419,
-    // Whom to follow and whom to take for the leader shared one counter, which went past the same voter
-    // again and again.
+    // The choice of a voter to follow and the search for the leader shared one counter, which
+    // always skipped the same voter.
     34141934,
-    // What a disk was asked for while it stood still waited for the end of the stall after the world was healed.
+    // I/O submitted to a stalled disk waited for the stall's original end although the cluster was
+    // healed.
     36217332,
-    // A disk that had dropped a deleted volume and was restarted before the cluster forgot it never did.
+    // A disk that restarted between purging a volume and the cluster forgetting it never forgot the
+    // volume.
     49217110218075,
-    // One that never had a deleted volume's layer did not remember that after a restart, and took it from a
-    // source that still had it.
+    // A disk that never had a deleted volume's layer forgot the deletion on restart, and copied the
+    // layer from a source that still had it.
     123,
-    // An older image held the batch that was in flight, and so was as long as the run that had begun since.
+    // An older image held the batch that was in flight, so its log was as long as that of the next
+    // run.
     44003743,
-    // A joiner was given a block without its bytes, and then took the write that had them for a second copy.
+    // A joiner received a block as lost, and then ignored the write with its data as a duplicate.
     44039864,
-    // After a recovery an older copy was taken for one that had lost writes, for the survivor had not heard of the last heads.
+    // After a recovery, a stale replica was reported for lost writes, because the survivor had
+    // missed the last heads.
     3076,
-    // After a recovery a member was filled from such a copy, and hid that by the versions that it had had itself.
+    // After a recovery, a member was resynced from a stale replica, and its own newer versions hid
+    // that.
     936708,
-    // A blank disk in place of a dead one took writes of a head that was cut off.
+    // A blank disk that replaced a dead one accepted writes from a partitioned head.
     100429,
-    // A removal was decided long after it was judged, and left a group to a disk that had died since.
+    // An eviction committed long after it was decided, and left a PG with only a disk that had
+    // since died.
     102057,
-    // The same older image as in 44003743, where the model of the store began its runs one step further only.
+    // The same older image as in 44003743, when the model store advanced its position by only one
+    // per start.
     56006011,
-    // A start found the log full, added nothing, and was refused for telling what the cluster knew.
+    // A store started with a full log, appended nothing, and was rejected for announcing a known
+    // position.
     57000059,
-    // Disks heard of the last views from the simulator, beside their peer, and kept what they had of groups that they left.
+    // The simulator sent the last views directly to disks, so they kept the data of PGs that they
+    // had left.
     57017939,
-    // A disk was to be marked that had been taken out meanwhile.
+    // A disk was to be marked unfit after it had been removed.
     58003990,
-    // The world ended while a store that had failed late was being opened anew.
+    // The run ended while a store that had failed late was being reopened.
     60036948,
-    // A fenced head wrote to a copy that had been put out, and a recovery counted this copy again.
+    // A fenced head wrote to an evicted replica, and a recovery counted that replica as in sync
+    // again.
     60045572,
-    // A disk that had stood still was let back when the world had stopped waiting.
+    // A stalled disk was readmitted after the simulator had stopped waiting for it.
     60102660,
-    // A member answered a write, went back to an older image, and was known for it before the other one answered.
+    // A member acknowledged a write and was found rolled back before the other member replied.
     60112507,
-    // Of two who let in the same disk, one was answered when it had been taken out again.
+    // Of two requests to add the same disk, one was answered after the disk had been removed again.
     61009782,
-    // A volume that was deleted while the world rested had a moment left until it was forgotten.
+    // A volume that was deleted during the idle period had not been forgotten yet at the final
+    // check.
     61068692,
-    // A peer that was let in asked for the state where nobody was, in turn with its questions for a lease: for ever.
+    // A new peer alternated state and lease requests so that it always requested the state from an
+    // absent peer.
     61019254,
-    // After a recovery an emptied disk counted as in sync, and a copy that came back kept older blocks that it alone had.
+    // After a recovery, an emptied disk counted as in sync, and a returning replica kept stale
+    // blocks that only it had.
     63072740,
-    // A copy counted that had left while one write was stuck on its way there, and a later one was not.
+    // A recovery trusted a replica that was evicted while one write to it was delayed and a later
+    // one was not.
     63102628,
-    // The survivor had not heard that a volume had grown, and nobody compared the copies behind its old end.
+    // The survivor had missed a resize, so the replicas were not compared beyond the volume's old
+    // end.
     64027428,
-    // Each refusal of a head was decided by the log, and so was news by which its peer asked again at once.
+    // Each rejected take of a head was logged, and the state change made its peer retry
+    // immediately.
     66013252,
-    // A store that was opened by an old state served in a recovered cluster before it had said what it holds.
+    // A store opened under an old state served in a recovered cluster before it had reported its
+    // replicas.
     66022884,
-    // A disk had heard of a volume's last head alone, and nobody told it there to forget that.
+    // A disk had only the last head epoch of a deleted volume, and was never instructed to forget
+    // it.
     70002636,
-    // Lost voters gave a volume away once more before anybody heard of the recovery.
+    // The lost voters granted a volume once more before any peer had learned of the recovery.
     71022833,
-    // A damaged store was put right for the promise, and was another disk's.
+    // The fault atlas repaired a damaged store that turned out to belong to another disk.
     80035775,
-    // A disk was let in, let go and let in again by somebody who had died meanwhile.
+    // A disk was added, removed, and added again by a proposal of a peer that had since crashed.
     80052118,
-    // A source called a block lost by a view from before another copy came in sync.
+    // A source declared a block lost under a view from before another replica became in sync.
     80065432,
-    // A person had taken a disk out, and the only other copy died: nobody had heard of it yet.
+    // The operator took a disk out just when the only other replica had died undetected.
     82010038,
-    // A take-over gave a block up without its checksum, and that went over the good copy when it came back.
+    // A takeover declared a block lost without its checksum, which overwrote the good replica on
+    // its return.
     90075102,
-    // A learner with an empty log kept nothing of what it followed: after a restart it knew only a removed peer.
+    // A learner with an empty log did not persist the state it followed, and knew only a removed
+    // peer after a restart.
     90095222,
 ];
 
-/// Seeds of a run of all tests that nobody played before.
-const FRESH: u64 = 500;
+/// Number of fresh seeds per test run.
+const FRESH_SEEDS: u64 = 500;
 
-fn play(seeds: impl Iterator<Item = u64>) -> Report {
+fn run_seeds(seeds: impl Iterator<Item = u64>) -> Report {
     let mut report = Report::default();
     for seed in seeds {
         let outcome = run(seed, false);
@@ -151,43 +172,43 @@ fn play(seeds: impl Iterator<Item = u64>) -> Report {
 }
 
 #[test]
-fn seeds_that_once_failed() {
-    play(ONCE_FAILED.into_iter());
+fn regression_seeds_pass() {
+    run_seeds(REGRESSION_SEEDS.into_iter());
 }
 
-/// Two threads, one for the wide worlds and one for the narrow: see `Plan::of`.
+/// Wide and narrow plans (see `Plan::from_seed`) are separate tests so that they run in parallel.
 #[test]
-fn fresh_wide_worlds() {
-    fresh(0);
+fn fresh_seeds_with_wide_plans_pass() {
+    run_fresh_seeds(0);
 }
 
 #[test]
-fn fresh_narrow_worlds() {
-    fresh(1);
+fn fresh_seeds_with_narrow_plans_pass() {
+    run_fresh_seeds(1);
 }
 
-fn fresh(odd: u64) {
+fn run_fresh_seeds(odd: u64) {
     let first = fresh_seed() + odd;
-    let report = play((first..first + FRESH).step_by(2));
-    // A world in which nothing happens would prove nothing.
-    println!("seeds from {first} on, every second:\n{report}");
-    assert!(report.counted * 2 >= report.seeds, "too few count:\n{report}");
+    let report = run_seeds((first..first + FRESH_SEEDS).step_by(2));
+    // Runs with few requests or faults would prove nothing.
+    println!("every second seed from {first}:\n{report}");
+    assert!(report.counted * 2 >= report.seeds, "too few seeds were counted:\n{report}");
     assert!(report.faults() > 10 * report.seeds, "{report}");
 }
 
-/// Worlds whose record is kept by the production services: I/O goes on while consensus does not.
+/// With the production metadata service, I/O continues while consensus is unavailable.
 #[test]
-fn requests_succeed_while_nobody_hears_of_the_record() {
-    let report = play([11, 20, 27, 43, 52, 59].into_iter());
-    assert!(report.ops_in_silence > 100, "{report}");
+fn requests_succeed_during_a_metadata_outage() {
+    let report = run_seeds([11, 20, 27, 43, 52, 59].into_iter());
+    assert!(report.ops_in_meta_outage > 100, "{report}");
 }
 
-/// Of the commit, so that every one plays others; a tree without a history plays always the same.
-/// Even: the kinds of worlds alternate.
+/// Returns an even seed derived from the commit hash, so that each commit tests different seeds.
+/// Outside a git repository it is constant.
 fn fresh_seed() -> u64 {
     let mut git = Command::new("git");
-    let asked = git.args(["rev-parse", "HEAD"]).output();
-    let commit = asked.ok().filter(|o| o.status.success()).map(|o| o.stdout).unwrap_or_default();
+    let output = git.args(["rev-parse", "HEAD"]).output();
+    let commit = output.ok().filter(|o| o.status.success()).map(|o| o.stdout).unwrap_or_default();
     let digits = String::from_utf8_lossy(&commit[..commit.len().min(12)]).into_owned();
     u64::from_str_radix(&digits, 16).unwrap_or(10_000) * 2
 }
@@ -203,18 +224,18 @@ fn equal_seeds_give_equal_traces() {
     assert_ne!(run(7, false).hash, run(8, false).hash);
 }
 
-/// Nothing of this process (addresses, hash seeds, times) gets into a trace.
+/// No per-process state, such as addresses, hash seeds or real time, may affect a trace.
 #[test]
 fn two_processes_give_the_same_trace() {
-    let play = |seed: &str| {
+    let run_seeds = |seed: &str| {
         let program = env!("CARGO_BIN_EXE_shoal-sim");
-        let run = Command::new(program).args(["--seed", seed]).output().expect("it starts");
+        let run = Command::new(program).args(["--seed", seed]).output().expect("it runs");
         assert!(run.status.success());
         run.stdout
     };
     for seed in ["7", "11"] {
-        let (first, second) = (play(seed), play(seed));
-        assert!(first.len() > 100_000, "a readable trace");
+        let (first, second) = (run_seeds(seed), run_seeds(seed));
+        assert!(first.len() > 100_000, "the trace is too short");
         assert!(first == second, "the traces of seed {seed} differ");
     }
 }

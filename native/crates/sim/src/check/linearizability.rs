@@ -1,4 +1,5 @@
-//! Linearizability of one register, by search (Wing and Gong, with Lowe's memory of dead ends).
+//! A linearizability checker for one read/write register. It uses the search of Wing and Gong with
+//! Lowe's memoization of failed states. Callers keep one [`Register`] per sector or block.
 
 use std::collections::HashSet;
 
@@ -13,16 +14,17 @@ pub enum Action {
 #[derive(Clone, Copy, Debug)]
 struct Op {
     start: u64,
-    /// `u64::MAX`: the outcome is unknown; it may take effect at any later time, or never.
+    /// `u64::MAX` if the outcome is unknown: the operation may take effect at any later time, or
+    /// never.
     end: u64,
     action: Action,
 }
 
-/// The history of one register; its first value is 0.
+/// The history of one register, whose initial value is 0.
 #[derive(Clone, Debug, Default)]
 pub struct Register {
     ops: Vec<Op>,
-    /// Writes that cannot have happened, as long as it is known which copies count.
+    /// Writes that must not have taken effect, unless a cluster recovery chose stale replicas.
     refused: Vec<Refused>,
 }
 
@@ -34,24 +36,28 @@ struct Refused {
 }
 
 impl Register {
+    /// Records an operation. Times are logical, and `end` is `None` if the outcome is unknown.
     pub fn add(&mut self, start: u64, end: Option<u64>, action: Action) {
         self.ops.push(Op { start, end: end.unwrap_or(u64::MAX), action });
     }
 
+    /// Records a write that the head of epoch `by` must not have applied.
     pub fn refuse(&mut self, start: u64, value: u64, by: HeadEpoch) {
         self.refused.push(Refused { start, value, by });
     }
 
-    /// The same history, in which it is unknown whether refused writes of these heads happened.
-    pub fn with_refused(&self, of: impl Fn(HeadEpoch) -> bool) -> Self {
+    /// Returns a copy in which the refused writes of the selected heads have an unknown outcome.
+    pub fn with_refused(&self, selects: impl Fn(HeadEpoch) -> bool) -> Self {
         let mut register = self.clone();
-        for Refused { start, value, .. } in self.refused.iter().filter(|refused| of(refused.by)) {
+        for Refused { start, value, .. } in
+            self.refused.iter().filter(|refused| selects(refused.by))
+        {
             register.add(*start, None, Action::Write(*value));
         }
         register
     }
 
-    /// Whatever the order: somebody asked for each value that was read.
+    /// Returns whether every value that was read is 0 or was submitted by some write, in any order.
     pub fn has_only_written(&self) -> bool {
         let is_write = |value: u64| self.ops.iter().any(|op| op.action == Action::Write(value));
         let is_written =
@@ -62,7 +68,7 @@ impl Register {
         })
     }
 
-    /// For the message of a failure.
+    /// Formats the history for a failure message, one line per operation.
     pub fn lines(&self) -> Vec<String> {
         let end = |op: &Op| match op.end {
             u64::MAX => "?".to_owned(),
@@ -72,11 +78,12 @@ impl Register {
     }
 }
 
-/// Whether some order of the operations explains all reads.
+/// Returns whether some sequential order of the operations respects real time and explains all
+/// reads.
 pub fn is_linearizable(register: &Register) -> bool {
     let mut ops = register.ops.clone();
     let read = |value: u64| ops.iter().any(|o| o.action == Action::Read(value));
-    // An unknown write whose value nobody saw may be left out.
+    // A write with an unknown outcome can be omitted if no read returned its value.
     let seen: Vec<bool> = ops
         .iter()
         .map(|op| match op.action {
@@ -85,25 +92,25 @@ pub fn is_linearizable(register: &Register) -> bool {
         })
         .collect();
     let mut keep = seen.iter();
-    ops.retain(|_| *keep.next().expect("one each"));
+    ops.retain(|_| *keep.next().expect("one flag per operation"));
     ops.sort_by_key(|op| op.start);
-    Search { taken: vec![0; ops.len().div_ceil(64)], ops, dead: HashSet::new() }.run()
+    Search { taken: vec![0; ops.len().div_ceil(64)], ops, dead_ends: HashSet::new() }.run()
 }
 
 struct Search {
     ops: Vec<Op>,
     taken: Vec<u64>,
-    dead: HashSet<(usize, Vec<u64>, u64)>,
+    dead_ends: HashSet<(usize, Vec<u64>, u64)>,
 }
 
-/// One point of the search; what led to it is undone when it turns out dead.
+/// One node of the search. Its operations are undone when it proves to be a dead end.
 struct Frame {
-    /// Everything before it is taken.
+    /// All operations before this index are linearized.
     from: usize,
     value: u64,
-    /// The write that led here.
+    /// The write that led to this node.
     by: Option<usize>,
-    /// Reads of the value, taken at once: that is never wrong.
+    /// Reads of the current value. Linearizing them immediately never excludes a solution.
     reads: Vec<usize>,
     writes: Vec<usize>,
     next: usize,
@@ -118,23 +125,25 @@ impl Search {
         self.taken[i / 64] ^= 1 << (i % 64);
     }
 
-    /// A STACK OF ITS OWN: a history that is wrong late is searched as deep as it is long.
+    /// Uses an explicit stack, because the depth of the search can reach the length of the history.
     fn run(&mut self) -> bool {
         let Some(first) = self.enter(None, 0, 0) else { return true };
         let mut stack = vec![first];
         while let Some(top) = stack.last_mut() {
             let Some(write) = top.writes.get(top.next).copied() else {
-                let frame = stack.pop().expect("just seen");
-                self.dead.insert(self.key(&frame));
+                let frame = stack.pop().expect("the stack is not empty");
+                self.dead_ends.insert(self.key(&frame));
                 self.undo(&frame);
                 continue;
             };
             top.next += 1;
-            let Action::Write(value) = self.ops[write].action else { unreachable!("a write") };
+            let Action::Write(value) = self.ops[write].action else {
+                unreachable!("only writes are listed")
+            };
             let from = top.from;
             self.flip(write);
             let Some(frame) = self.enter(Some(write), from, value) else { return true };
-            if self.dead.contains(&self.key(&frame)) {
+            if self.dead_ends.contains(&self.key(&frame)) {
                 self.undo(&frame);
             } else {
                 stack.push(frame);
@@ -143,7 +152,7 @@ impl Search {
         false
     }
 
-    /// The point after `by`; `None` when nothing is left that must be explained.
+    /// Returns the node after the write `by`, or `None` if all completed operations are linearized.
     fn enter(&mut self, by: Option<usize>, from: usize, value: u64) -> Option<Frame> {
         let mut from = from;
         let mut reads = Vec::new();
@@ -162,23 +171,25 @@ impl Search {
         }
     }
 
-    /// Of unknown writes of one value the first will do: whatever the others could be for later, they are
-    /// there then as well. Many that wrote zeros would be tried in every order otherwise.
+    /// Returns the writes to try next. Of several unknown writes of one value only the first is
+    /// tried, because the others remain available later. Otherwise many unknown writes of zeros
+    /// would be tried in every order.
     fn writes_among(&self, next: &[usize]) -> Vec<usize> {
         let mut writes: Vec<usize> = Vec::new();
         for i in next.iter().copied() {
             let op = self.ops[i];
-            let alike =
+            let is_equivalent =
                 |j: &usize| self.ops[*j].end == u64::MAX && self.ops[*j].action == op.action;
-            let doubled = op.end == u64::MAX && writes.iter().any(alike);
-            if matches!(op.action, Action::Write(_)) && !doubled {
+            let is_redundant = op.end == u64::MAX && writes.iter().any(is_equivalent);
+            if matches!(op.action, Action::Write(_)) && !is_redundant {
                 writes.push(i);
             }
         }
         writes
     }
 
-    /// What may come next: begun before the first end among all that is left.
+    /// Returns the operations that may come next: those that started before the earliest remaining
+    /// one ended. Returns `None` if no completed operation remains.
     fn candidates(&self, from: usize) -> Option<Vec<usize>> {
         let mut deadline = u64::MAX;
         let mut next = Vec::new();
@@ -215,13 +226,13 @@ mod tests {
     }
 
     #[test]
-    fn sees_a_stale_read() {
+    fn detects_a_stale_read() {
         use Action::{Read, Write};
         let stale = [(1, Some(2), Write(7)), (3, Some(4), Read(7)), (5, Some(9), Read(0))];
         assert!(!is_linearizable(&register(&[(1, Some(2), Write(7)), (3, Some(4), Read(0))])));
         assert!(!is_linearizable(&register(&stale)));
-        let beside = [(1, Some(5), Write(7)), (3, Some(4), Read(7)), (2, Some(9), Read(0))];
-        assert!(is_linearizable(&register(&beside)));
+        let concurrent = [(1, Some(5), Write(7)), (3, Some(4), Read(7)), (2, Some(9), Read(0))];
+        assert!(is_linearizable(&register(&concurrent)));
     }
 
     #[test]
@@ -241,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_history_that_is_wrong_at_its_end() {
+    fn detects_a_violation_at_the_end_of_a_long_history() {
         let mut register = Register::default();
         for i in 1..30_000 {
             register.add(4 * i, Some(4 * i + 1), Action::Write(i));
@@ -252,9 +263,9 @@ mod tests {
         assert!(!is_linearizable(&register));
     }
 
-    /// Without end if the search told one unknown write of zeros from another.
+    /// This would take exponential time if the search distinguished unknown writes of equal values.
     #[test]
-    fn many_unknown_zeros_and_a_wrong_end() {
+    fn detects_a_violation_after_many_unknown_zero_writes() {
         let mut register = Register::default();
         for i in 1..80 {
             register.add(10 * i, None, Action::Write(0));

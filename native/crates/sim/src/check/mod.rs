@@ -1,4 +1,5 @@
-//! Checkers: what must be true of a history and of the stores.
+//! Checkers of client histories: linearizability, and the data pattern that identifies each write.
+//! The simulated cluster and the interleaving search both use them.
 
 mod linearizability;
 pub mod value;

@@ -1,5 +1,6 @@
-//! Clients: each does one thing after the other, at whatever head says it serves the volume, and
-//! remembers what it was told.
+//! Simulated clients. Each issues one request at a time to any head of its volume, including
+//! deposed ones. This module checks each reply and records the histories for the linearizability
+//! check.
 
 use std::collections::BTreeMap;
 
@@ -12,44 +13,47 @@ use crate::check::value::{SECTOR_BYTES, SECTORS, fill, value_of};
 use crate::check::{Action, Register};
 
 pub struct Clients {
-    busy: BTreeMap<u64, Doing>,
+    in_flight: BTreeMap<u64, PendingOp>,
     next_op: u64,
     next_value: u64,
-    /// Orders beginnings and ends; no two are equal.
+    /// A logical clock that gives each start and end of a request a distinct time.
     clock: u64,
+    /// The history of each sampled sector, by volume and sector number.
     pub histories: BTreeMap<(VolumeId, u64), Register>,
-    /// Clients rest: the world is about to be checked.
-    pub rest: bool,
+    /// Clients issue no more requests, because the final checks are about to run.
+    pub stopped: bool,
+    /// For each volume whose final read was issued, whether it has succeeded.
     pub final_reads: BTreeMap<VolumeId, bool>,
-    /// The newest head of each volume that served, and since when.
+    /// The newest head of each volume that became active, and the logical time at which it did.
     served: BTreeMap<VolumeId, (HeadEpoch, u64)>,
 }
 
 #[derive(Clone, Debug)]
-struct Doing {
+struct PendingOp {
     volume: VolumeId,
+    /// `None` for the final read of a volume.
     client: Option<u64>,
     head: u64,
     head_epoch: HeadEpoch,
     start: u64,
-    what: What,
-    /// Sectors.
+    kind: OpKind,
+    /// The first sector; `count` is in sectors too.
     from: u64,
     count: u64,
-    /// Its client goes on without an answer.
-    given_up: bool,
+    /// The client has stopped waiting for the reply.
+    abandoned: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum What {
+enum OpKind {
     Read,
-    /// What is stored: as much of it as the head tells at once.
+    /// Queries the allocated ranges. The reply may cover only a prefix of the request.
     Map,
     Write(u64),
     Flush,
 }
 
-impl What {
+impl OpKind {
     fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -61,18 +65,18 @@ impl What {
     }
 }
 
-/// Requests that nobody waits for any more; beyond it clients wait after all.
-const GIVEN_UP_MAX: usize = 12;
+/// Maximum number of abandoned requests. At the limit, clients keep waiting.
+const ABANDONED_MAX: usize = 12;
 
 impl Clients {
     pub fn new() -> Self {
         Self {
-            busy: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             next_op: 1,
             next_value: 1,
             clock: 1,
             histories: BTreeMap::new(),
-            rest: false,
+            stopped: false,
             final_reads: BTreeMap::new(),
             served: BTreeMap::new(),
         }
@@ -83,7 +87,8 @@ impl Clients {
         self.clock
     }
 
-    /// Every in-sync member installed this head's epoch: no older head may write from here on.
+    /// Records that every in-sync member has installed this head epoch, which fences all older
+    /// heads.
     pub fn served(&mut self, volume: VolumeId, head_epoch: HeadEpoch) {
         let now = self.tick();
         let newest = self.served.entry(volume).or_insert((head_epoch, now));
@@ -92,92 +97,94 @@ impl Clients {
         }
     }
 
-    /// Its device was taken away before it was asked: no write of it may happen, ever.
-    fn is_fenced(&self, doing: &Doing) -> bool {
-        let newest = self.served.get(&doing.volume);
-        newest.is_some_and(|(epoch, since)| *epoch > doing.head_epoch && *since < doing.start)
+    /// Returns whether a newer head was active before the request started. Such a write must never
+    /// take effect.
+    fn is_fenced(&self, pending: &PendingOp) -> bool {
+        let newest = self.served.get(&pending.volume);
+        newest.is_some_and(|(epoch, since)| *epoch > pending.head_epoch && *since < pending.start)
     }
 
     pub fn is_idle(&self) -> bool {
-        self.busy.is_empty()
+        self.in_flight.is_empty()
     }
 
-    /// Nothing is under way that may change this block.
-    pub fn leave_alone(&self, volume: VolumeId, block: u64) -> bool {
-        let writes = |d: &Doing| matches!(d.what, What::Write(_)) && d.volume == volume;
-        let meets =
-            |d: &Doing| d.from < (block + 1) * SECTORS && block * SECTORS < d.from + d.count;
-        !self.busy.values().any(|d| writes(d) && meets(d))
+    /// Returns whether no request in flight can change this block.
+    pub fn has_no_pending_write(&self, volume: VolumeId, block: u64) -> bool {
+        let writes = |d: &PendingOp| matches!(d.kind, OpKind::Write(_)) && d.volume == volume;
+        let overlaps =
+            |d: &PendingOp| d.from < (block + 1) * SECTORS && block * SECTORS < d.from + d.count;
+        !self.in_flight.values().any(|d| writes(d) && overlaps(d))
     }
 
     pub fn oldest(&self) -> String {
-        format!("{:?}", self.busy.values().next())
+        format!("{:?}", self.in_flight.values().next())
     }
 
-    fn refuse(&mut self, doing: &Doing, value: u64) {
-        for sector in (doing.from..doing.from + doing.count).filter(|s| is_watched(*s)) {
-            let register = self.histories.entry((doing.volume, sector)).or_default();
-            register.refuse(doing.start, value, doing.head_epoch);
+    fn refuse(&mut self, pending: &PendingOp, value: u64) {
+        for sector in (pending.from..pending.from + pending.count).filter(|s| is_sampled(*s)) {
+            let register = self.histories.entry((pending.volume, sector)).or_default();
+            register.refuse(pending.start, value, pending.head_epoch);
         }
     }
 
-    fn add(&mut self, doing: &Doing, end: Option<u64>, action: impl Fn(u64) -> Action) {
-        for sector in (doing.from..doing.from + doing.count).filter(|s| is_watched(*s)) {
-            let register = self.histories.entry((doing.volume, sector)).or_default();
-            register.add(doing.start, end, action(sector));
+    fn add(&mut self, pending: &PendingOp, end: Option<u64>, action: impl Fn(u64) -> Action) {
+        for sector in (pending.from..pending.from + pending.count).filter(|s| is_sampled(*s)) {
+            let register = self.histories.entry((pending.volume, sector)).or_default();
+            register.add(pending.start, end, action(sector));
         }
     }
 }
 
-/// Histories are kept of the first, a middle and the last sector of each block.
-fn is_watched(sector: u64) -> bool {
+/// Histories are kept for the first, a middle and the last sector of each block.
+fn is_sampled(sector: u64) -> bool {
     matches!(sector % SECTORS, 0 | 3 | 7)
 }
 
 impl SimCluster {
-    pub fn client_turn(&mut self, volume: VolumeId, client: u64) {
-        if self.clients.rest || !self.cluster.volumes.contains_key(&volume) {
+    pub fn issue_request(&mut self, volume: VolumeId, client: u64) {
+        if self.clients.stopped || !self.committed.volumes.contains_key(&volume) {
             return;
         }
         let heads: Vec<u64> =
             self.heads.iter().filter(|(_, h)| h.volume == volume).map(|(id, _)| *id).collect();
-        // Mostly the newest; sometimes one that does not know yet that it is over.
+        // Clients usually pick the newest head, and sometimes one that may already be deposed.
         let newest = self.rng.percent(70);
         let chosen = if newest { heads.last().copied() } else { self.rng.pick(&heads).copied() };
-        let awake = |id: &u64| self.pause_left(self.heads[id].peer).is_none();
-        let Some(head) = chosen.filter(awake) else {
-            return self.at(20_000, Event::Client { volume, client });
+        let is_running = |id: &u64| self.remaining_pause_us(self.heads[id].peer).is_none();
+        let Some(head) = chosen.filter(is_running) else {
+            return self.schedule(20_000, Event::Client { volume, client });
         };
-        let used = self.cluster.volumes[&volume].used;
-        let (what, from, count) = match self.only_reads_at(head) {
-            true => (What::Read, self.rng.below(used) * self.plan.stride * SECTORS, SECTORS),
-            false => self.choose(used),
+        let used = self.committed.volumes[&volume].used;
+        let (kind, from, count) = match self.only_reads_at(head) {
+            true => (OpKind::Read, self.rng.below(used) * self.plan.stride * SECTORS, SECTORS),
+            false => self.choose_op(used),
         };
-        let what = if self.is_spared(volume, from, count) { What::Read } else { what };
-        self.submit(volume, Some(client), head, what, from, count);
+        let kind = if self.is_write_protected(volume, from, count) { OpKind::Read } else { kind };
+        self.submit(volume, Some(client), head, kind, from, count);
     }
 
-    fn choose(&mut self, blocks: u64) -> (What, u64, u64) {
+    fn choose_op(&mut self, blocks: u64) -> (OpKind, u64, u64) {
         let stride = self.plan.stride;
         let first = self.rng.below(blocks) * stride;
-        let most = if stride > 1 { 1 } else { (blocks - first).min(6) };
+        let max = if stride > 1 { 1 } else { (blocks - first).min(6) };
         let many = self.rng.percent(25);
-        let count = if many { self.rng.range(1, most + 1) } else { 1 };
+        let count = if many { self.rng.range(1, max + 1) } else { 1 };
         self.clients.next_value += 1;
         let value = self.clients.next_value;
         let (from, sectors) = (first * SECTORS, count * SECTORS);
         match self.rng.below(100) {
-            0..45 => (What::Write(value), from, sectors),
-            78..82 if self.plan.maps => (What::Map, from, sectors),
-            45..82 => (What::Read, from, sectors),
-            82..90 => (What::Write(0), from, sectors),
+            0..45 => (OpKind::Write(value), from, sectors),
+            78..82 if self.plan.maps => (OpKind::Map, from, sectors),
+            45..82 => (OpKind::Read, from, sectors),
+            82..90 => (OpKind::Write(0), from, sectors),
             90..97 => {
                 let skip = self.rng.below(SECTORS);
                 let len = self.rng.range(1, sectors - skip + 1);
-                let what = if self.rng.percent(25) { What::Write(0) } else { What::Write(value) };
-                (what, from + skip, len)
+                let kind =
+                    if self.rng.percent(25) { OpKind::Write(0) } else { OpKind::Write(value) };
+                (kind, from + skip, len)
             }
-            _ => (What::Flush, 0, 0),
+            _ => (OpKind::Flush, 0, 0),
         }
     }
 
@@ -186,148 +193,158 @@ impl SimCluster {
         volume: VolumeId,
         client: Option<u64>,
         head: u64,
-        what: What,
+        kind: OpKind,
         from: u64,
         count: u64,
     ) {
         let (offset, len) = (from * SECTOR_BYTES as u64, count * SECTOR_BYTES as u64);
-        let op = match what {
-            What::Read => ClientOp::Read { offset, len: len as u32 },
-            What::Map => ClientOp::Map { offset, len },
-            What::Write(0) => ClientOp::Zero { offset, len },
-            What::Write(value) => ClientOp::Write { offset, data: fill(value, count) },
-            What::Flush => ClientOp::Flush,
+        let op = match kind {
+            OpKind::Read => ClientOp::Read { offset, len: len as u32 },
+            OpKind::Map => ClientOp::Map { offset, len },
+            OpKind::Write(0) => ClientOp::Zero { offset, len },
+            OpKind::Write(value) => ClientOp::Write { offset, data: fill(value, count) },
+            OpKind::Flush => ClientOp::Flush,
         };
         let (op_id, start) = (self.clients.next_op, self.clients.tick());
         self.clients.next_op += 1;
-        let given_up = false;
+        let abandoned = false;
         let head_epoch = self.heads[&head].head_epoch;
-        let doing = Doing { volume, client, head, head_epoch, start, what, from, count, given_up };
-        self.note(|| format!("op {op_id}: {doing:?}"));
-        self.clients.busy.insert(op_id, doing);
+        let pending =
+            PendingOp { volume, client, head, head_epoch, start, kind, from, count, abandoned };
+        self.note(|| format!("op {op_id}: {pending:?}"));
+        self.clients.in_flight.insert(op_id, pending);
         self.counts.ops += 1;
-        *self.counts.op_kinds.entry(what.name()).or_default() += 1;
+        *self.counts.op_kinds.entry(kind.name()).or_default() += 1;
         if client.is_some() {
-            let patience = self.rng.range(50_000, 1_500_000);
-            self.at(patience, Event::Patience { op_id });
+            let timeout_us = self.rng.range(50_000, 1_500_000);
+            self.schedule(timeout_us, Event::ClientTimeout { op_id });
         }
         self.head_event(head, HeadEvent::Request { op_id, op });
     }
 
-    /// The client does something else; the request is still under way.
-    pub fn lose_patience(&mut self, op_id: u64) {
-        let given_up = self.clients.busy.values().filter(|d| d.given_up).count();
-        let Some(doing) = self.clients.busy.get_mut(&op_id) else { return };
-        if given_up >= GIVEN_UP_MAX {
-            return self.at(500_000, Event::Patience { op_id });
+    /// Lets the client issue its next request while this one stays in flight.
+    pub fn on_client_timeout(&mut self, op_id: u64) {
+        let abandoned = self.clients.in_flight.values().filter(|d| d.abandoned).count();
+        let Some(pending) = self.clients.in_flight.get_mut(&op_id) else { return };
+        if abandoned >= ABANDONED_MAX {
+            return self.schedule(500_000, Event::ClientTimeout { op_id });
         }
-        doing.given_up = true;
-        let (volume, client) = (doing.volume, doing.client.expect("only clients lose patience"));
-        self.at(1, Event::Client { volume, client });
+        pending.abandoned = true;
+        let (volume, client) =
+            (pending.volume, pending.client.expect("final reads have no timeout"));
+        self.schedule(1, Event::Client { volume, client });
     }
 
-    pub fn completed(&mut self, head: u64, op_id: u64, result: Result<ClientReply, ClientError>) {
-        let doing = self.clients.busy.remove(&op_id).expect("each request ends once");
+    /// Checks the reply to a request and records it in the histories.
+    pub fn on_completed(
+        &mut self,
+        head: u64,
+        op_id: u64,
+        result: Result<ClientReply, ClientError>,
+    ) {
+        let pending = self.clients.in_flight.remove(&op_id).expect("each request ends once");
         let end = self.clients.tick();
         self.trace.mix((op_id, result.is_ok()));
-        let in_silence = result.is_ok() && doing.what != What::Flush && self.is_silent();
-        self.counts.ops_in_silence += u64::from(in_silence);
+        let in_outage = result.is_ok() && pending.kind != OpKind::Flush && self.is_meta_outage();
+        self.counts.ops_in_meta_outage += u64::from(in_outage);
         self.note(|| format!("op {op_id} ends: {:?}", result.as_ref().map(|_| ())));
-        match (doing.what, result) {
-            (What::Flush, Ok(ClientReply::Flushed)) => {}
-            (What::Write(_), Ok(_)) if self.is_fenced(&doing) => {
-                self.fail(format!("{doing:?} was accepted, and a newer head served before"));
+        match (pending.kind, result) {
+            (OpKind::Flush, Ok(ClientReply::Flushed)) => {}
+            (OpKind::Write(_), Ok(_)) if self.is_fenced(&pending) => {
+                self.fail(format!("{pending:?} was accepted after a newer head became active"));
             }
-            (What::Write(value), Ok(ClientReply::Written)) => {
-                self.clients.add(&doing, Some(end), |_| Action::Write(value));
-                self.check_acknowledged(head, doing.volume, doing.from, doing.count, value);
+            (OpKind::Write(value), Ok(ClientReply::Written)) => {
+                self.clients.add(&pending, Some(end), |_| Action::Write(value));
+                self.check_acknowledged(head, pending.volume, pending.from, pending.count, value);
             }
-            (What::Read, Ok(ClientReply::Read(segments))) => {
-                self.add_read(&doing, end, segments);
-                if doing.client.is_none() {
-                    self.clients.final_reads.insert(doing.volume, true);
+            (OpKind::Read, Ok(ClientReply::Read(segments))) => {
+                self.add_read(&pending, end, segments);
+                if pending.client.is_none() {
+                    self.clients.final_reads.insert(pending.volume, true);
                 }
             }
-            (What::Map, Ok(ClientReply::Read(segments))) => {
-                let told: usize = segments.iter().map(Segment::len).sum();
-                let count = doing.count.min((told / SECTOR_BYTES).max(1) as u64);
-                self.add_read(&Doing { count, ..doing.clone() }, end, segments);
+            (OpKind::Map, Ok(ClientReply::Read(segments))) => {
+                let covered: usize = segments.iter().map(Segment::len).sum();
+                let count = pending.count.min((covered / SECTOR_BYTES).max(1) as u64);
+                self.add_read(&PendingOp { count, ..pending.clone() }, end, segments);
             }
-            (What::Write(_), Err(ClientError::BadBlock { offset }))
-                if !self.may_be_bad(doing.volume, offset / BLOCK_BYTES as u64) =>
+            (OpKind::Write(_), Err(ClientError::BadBlock { offset }))
+                if !self.may_return_eio(pending.volume, offset / BLOCK_BYTES as u64) =>
             {
-                self.fail(format!("{doing:?} failed by a bad block with a good copy there"));
+                self.fail(format!("{pending:?} failed on a corrupt block despite a good replica"));
             }
-            (What::Write(_), Err(ClientError::OutOfRange)) if self.is_beyond(head, &doing) => {
+            (OpKind::Write(_), Err(ClientError::OutOfRange))
+                if self.is_beyond_known_size(head, &pending) =>
+            {
                 self.counts.ops_failed += 1;
             }
-            (What::Write(value), Err(error)) => {
+            (OpKind::Write(value), Err(error)) => {
                 self.counts.ops_failed += 1;
                 self.counts.no_space += u64::from(error == ClientError::NoSpace);
-                self.end_unknown(&doing, value, error == ClientError::NoSpace);
+                self.end_unknown(&pending, value, error == ClientError::NoSpace);
             }
             (_, Err(ClientError::Fenced | ClientError::Closed)) => self.counts.ops_failed += 1,
-            (_, Err(ClientError::Deleted)) if self.cluster.deleted.has(doing.volume) => {
+            (_, Err(ClientError::Deleted)) if self.committed.deleted.has(pending.volume) => {
                 self.counts.ops_failed += 1;
             }
-            (What::Read | What::Map, Err(ClientError::OutOfRange))
-                if self.is_beyond(head, &doing) =>
+            (OpKind::Read | OpKind::Map, Err(ClientError::OutOfRange))
+                if self.is_beyond_known_size(head, &pending) =>
             {
                 self.counts.ops_failed += 1;
-                if doing.client.is_none() {
-                    self.clients.final_reads.remove(&doing.volume);
+                if pending.client.is_none() {
+                    self.clients.final_reads.remove(&pending.volume);
                 }
             }
-            (What::Read | What::Map, Err(ClientError::BadBlock { offset }))
-                if self.may_be_bad(doing.volume, offset / BLOCK_BYTES as u64) =>
+            (OpKind::Read | OpKind::Map, Err(ClientError::BadBlock { offset }))
+                if self.may_return_eio(pending.volume, offset / BLOCK_BYTES as u64) =>
             {
                 self.counts.ops_failed += 1;
-                if doing.client.is_none() {
-                    self.clients.final_reads.remove(&doing.volume);
+                if pending.client.is_none() {
+                    self.clients.final_reads.remove(&pending.volume);
                 }
             }
-            (what, result) => self.fail(format!("{what:?} was answered with {result:?}")),
+            (kind, result) => self.fail(format!("{kind:?} was answered with {result:?}")),
         }
-        self.next_turn(&doing);
+        self.schedule_next_request(&pending);
     }
 
-    /// After a recovery the newer head may have gone on from other copies.
-    fn is_fenced(&self, doing: &Doing) -> bool {
-        let mut sectors = doing.from..doing.from + doing.count;
-        self.clients.is_fenced(doing)
-            && !sectors.any(|sector| self.is_given_up(doing.volume, sector))
+    /// As [`Clients::is_fenced`], except where a recovery may have continued from stale replicas.
+    fn is_fenced(&self, pending: &PendingOp) -> bool {
+        let mut sectors = pending.from..pending.from + pending.count;
+        self.clients.is_fenced(pending)
+            && !sectors.any(|sector| self.may_be_stale(pending.volume, sector))
     }
 
-    /// The head has not heard yet that the volume grew.
-    fn is_beyond(&self, head: u64, doing: &Doing) -> bool {
+    /// Returns whether the request is beyond the volume size that the head knows.
+    fn is_beyond_known_size(&self, head: u64, pending: &PendingOp) -> bool {
         let used = self.heads.get(&head).map_or(0, |h| h.used);
-        doing.from + doing.count > self.plan.blocks_between(used) * SECTORS
+        pending.from + pending.count > self.plan.blocks_spanned(used) * SECTORS
     }
 
-    /// It may happen at any later time or never; one that found no room, or came to a head that was
-    /// over, did not happen. (Of several blocks, some may have had room.)
-    fn end_unknown(&mut self, doing: &Doing, value: u64, no_space: bool) {
-        let single = doing.from / SECTORS == (doing.from + doing.count - 1) / SECTORS;
-        if (no_space && single) || self.is_fenced(doing) {
-            return self.clients.refuse(doing, value);
+    /// Records a failed write. It may take effect at any later time, unless it went to a fenced
+    /// head or was a single block without space. Of several blocks, some may have found space.
+    fn end_unknown(&mut self, pending: &PendingOp, value: u64, no_space: bool) {
+        let single = pending.from / SECTORS == (pending.from + pending.count - 1) / SECTORS;
+        if (no_space && single) || self.is_fenced(pending) {
+            return self.clients.refuse(pending, value);
         }
-        self.clients.add(doing, None, |_| Action::Write(value));
+        self.clients.add(pending, None, |_| Action::Write(value));
     }
 
-    fn next_turn(&mut self, doing: &Doing) {
-        if doing.given_up {
+    fn schedule_next_request(&mut self, pending: &PendingOp) {
+        if pending.abandoned {
             return;
         }
         let think = self.rng.below(self.plan.think_us) + 1;
-        match doing.client {
-            Some(client) => self.at(think, Event::Client { volume: doing.volume, client }),
+        match pending.client {
+            Some(client) => self.schedule(think, Event::Client { volume: pending.volume, client }),
             None => {
-                self.clients.final_reads.entry(doing.volume).or_insert(false);
+                self.clients.final_reads.entry(pending.volume).or_insert(false);
             }
         }
     }
 
-    fn add_read(&mut self, doing: &Doing, end: u64, segments: Vec<Segment>) {
+    fn add_read(&mut self, pending: &PendingOp, end: u64, segments: Vec<Segment>) {
         let mut bytes = Vec::new();
         for segment in segments {
             match segment {
@@ -336,36 +353,36 @@ impl SimCluster {
             }
         }
         let values: Vec<Option<u64>> = bytes.chunks(SECTOR_BYTES).map(value_of).collect();
-        if values.len() as u64 != doing.count || values.contains(&None) {
-            return self.fail(format!("{doing:?} returned wrong bytes: {values:?}"));
+        if values.len() as u64 != pending.count || values.contains(&None) {
+            return self.fail(format!("{pending:?} returned wrong bytes: {values:?}"));
         }
-        let value = |sector: u64| values[(sector - doing.from) as usize].expect("checked");
-        self.clients.add(doing, Some(end), |sector| Action::Read(value(sector)));
+        let value = |sector: u64| values[(sector - pending.from) as usize].expect("checked");
+        self.clients.add(pending, Some(end), |sector| Action::Read(value(sector)));
     }
 
-    /// The head's process died: its clients will never know.
-    pub fn lose_requests_of(&mut self, head: u64) {
-        let of = |(id, d): (&u64, &Doing)| (d.head == head).then_some(*id);
-        for op in self.clients.busy.iter().filter_map(of).collect::<Vec<_>>() {
-            let doing = self.clients.busy.remove(&op).expect("listed");
-            if let What::Write(value) = doing.what {
-                self.end_unknown(&doing, value, false);
+    /// Ends the requests of a head that is gone. Their outcome is unknown.
+    pub fn abort_requests_of(&mut self, head: u64) {
+        let of = |(id, d): (&u64, &PendingOp)| (d.head == head).then_some(*id);
+        for op in self.clients.in_flight.iter().filter_map(of).collect::<Vec<_>>() {
+            let pending = self.clients.in_flight.remove(&op).expect("listed");
+            if let OpKind::Write(value) = pending.kind {
+                self.end_unknown(&pending, value, false);
             }
-            if doing.client.is_none() {
-                self.clients.final_reads.remove(&doing.volume);
+            if pending.client.is_none() {
+                self.clients.final_reads.remove(&pending.volume);
             }
-            self.next_turn(&doing);
+            self.schedule_next_request(&pending);
         }
     }
 
-    /// One read of everything, at the newest head.
+    /// Issues the final read of the whole volume to its newest head.
     pub fn read_all(&mut self, volume: VolumeId) {
         let heads = self.heads.iter().rev();
         let newest = heads.filter(|(_, h)| h.volume == volume).map(|(id, _)| *id).next();
         if let Some(head) = newest {
             self.clients.final_reads.insert(volume, false);
             let sectors = self.volume_blocks(volume) * SECTORS;
-            self.submit(volume, None, head, What::Read, 0, sectors);
+            self.submit(volume, None, head, OpKind::Read, 0, sectors);
         }
     }
 }

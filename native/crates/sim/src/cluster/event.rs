@@ -1,4 +1,5 @@
-//! What happens in the world, in order of time.
+//! The events of the simulation, and the messages between peers and the cluster state.
+//! `SimCluster::dispatch` routes each event to its handler.
 
 use std::mem::{Discriminant, discriminant};
 
@@ -6,50 +7,53 @@ use shoal_engine::head::{HeadEvent, ReportReason};
 use shoal_engine::member::{JoinFailure, MemberEvent};
 use shoal_types::{DiskId, HeadEpoch, PgEpoch, PgId, PgView, Reply, Request, VolumeId};
 
-use super::services::RecordEvent;
+use super::services::ServiceEvent;
 
-/// Who asks members: a head or, in a resync, another member.
+/// The sender of a request to a member: a head, or another member that resyncs or repairs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Asker {
+pub enum Requester {
     Head(u64),
     Member(DiskId),
 }
 
+/// An entry of the event queue. `boot_id` names the run of a peer or member that the event is meant
+/// for, and the event is dropped after a restart. `link` names one instance of a connection.
 #[derive(Clone, Debug)]
 pub enum Event {
     ToMember {
         disk: DiskId,
-        asker: Asker,
+        requester: Requester,
         link: u64,
         request_id: u64,
         request: Request,
     },
-    ToAsker {
-        asker: Asker,
+    ToRequester {
+        requester: Requester,
         disk: DiskId,
         link: u64,
         request_id: u64,
         reply: Reply,
     },
-    /// A connection is looked at: broken if it should be, made again if it can be.
+    /// Checks a connection, and breaks or re-establishes it according to the state of the network.
     Connection {
-        asker: Asker,
+        requester: Requester,
         disk: DiskId,
     },
+    /// A disk completes some of its pending I/O.
     Commit {
         disk: DiskId,
-        life: u64,
+        boot_id: u64,
     },
     HeadTick {
         head: u64,
     },
-    HeadTold {
+    HeadInput {
         head: u64,
         event: HeadEvent,
     },
-    MemberTold {
+    MemberInput {
         disk: DiskId,
-        life: u64,
+        boot_id: u64,
         event: MemberEvent,
     },
     ToCluster {
@@ -58,65 +62,69 @@ pub enum Event {
     },
     ToPeer {
         peer: u64,
-        life: u64,
+        boot_id: u64,
         message: ToPeer,
     },
+    /// A client issues its next request.
     Client {
         volume: VolumeId,
         client: u64,
     },
+    /// A peer renews its lease with the oracle.
     Renew {
         peer: u64,
     },
-    /// The cluster's own periodic work: joins, take-overs, telling views.
-    Cluster,
+    /// A periodic reconciliation pass, which starts joins, places heads and resends views.
+    Reconcile,
     Fault,
     Restart {
         peer: u64,
     },
-    /// The process ends and starts again, as after a disk error.
+    /// The peer's process exits and restarts, as after a disk error.
     Bounce {
         peer: u64,
-        life: u64,
+        boot_id: u64,
     },
-    /// A client has waited long enough for this request.
-    Patience {
+    /// A client stops waiting for this request.
+    ClientTimeout {
         op_id: u64,
     },
-    /// A disk that stood still is looked at by its own peer.
-    StallSeen {
+    /// The peer checks whether its disk is still stalled.
+    StallCheck {
         disk: DiskId,
-        life: u64,
+        boot_id: u64,
     },
-    /// Two disks are put back into their places.
+    /// Two swapped disks return to their places.
     SwapBack {
         a: DiskId,
         b: DiskId,
     },
-    /// A peer that hears late of everything is cut off.
+    /// Partitions a peer whose messages from the oracle are already delayed.
     CutOff {
         peer: u64,
         for_us: u64,
     },
-    /// A volume takes the place of one that was deleted.
+    /// Creates a volume to replace a deleted one.
     Create,
+    /// Unblocks one direction of a link.
     Heal {
         from: u64,
         to: u64,
     },
-    /// At a peer's process, where services keep the record.
-    Record {
+    /// An event for a peer's data process, in runs with metadata services.
+    Service {
         peer: u64,
-        life: u64,
-        what: RecordEvent,
+        boot_id: u64,
+        event: ServiceEvent,
     },
 }
 
+/// A request from a peer to the oracle or to its own metadata service.
 #[derive(Clone, Debug)]
 pub enum ToCluster {
     Renew {
         sent_ms: u64,
-        life: u64,
+        boot_id: u64,
     },
     Report {
         disk: DiskId,
@@ -126,24 +134,24 @@ pub enum ToCluster {
     Refresh {
         head: u64,
         pg: PgId,
-        asked: u64,
+        refresh_id: u64,
     },
     JoinDone {
         disk: DiskId,
-        life: u64,
+        boot_id: u64,
         pg: PgId,
         join_at: PgEpoch,
         source: DiskId,
     },
     JoinFailed {
         disk: DiskId,
-        life: u64,
+        boot_id: u64,
         pg: PgId,
         join_at: PgEpoch,
         reason: JoinFailure,
     },
-    /// A deleted volume's layer is gone from this disk, durably.
-    LayerGone {
+    /// The disk has durably dropped the layer of a deleted volume.
+    LayerPurged {
         disk: DiskId,
         volume: VolumeId,
     },
@@ -151,26 +159,29 @@ pub enum ToCluster {
         volume: VolumeId,
         head_epoch: HeadEpoch,
     },
-    /// Its own peer says that a disk failed or stands still: out of every in-sync set, for so long.
+    /// The owner reports that a disk failed or stalled. It is evicted and may not rejoin for
+    /// `for_us`.
     DiskOut {
         disk: DiskId,
         for_us: u64,
     },
 }
 
+/// A message from the oracle to a peer.
 #[derive(Clone, Debug)]
 pub enum ToPeer {
-    /// With the heads given away so far: a lease counts only for who knows of them.
+    /// A lease grant with the current head epochs. The peer must revoke older heads before using
+    /// it.
     Leased {
         sent_ms: u64,
         heads: Vec<(VolumeId, HeadEpoch)>,
     },
     View(PgView),
-    /// Answer to `Refresh`.
-    Newest {
+    /// The reply to [`ToCluster::Refresh`].
+    RefreshedView {
         head: u64,
         view: PgView,
-        asked: u64,
+        refresh_id: u64,
     },
     Granted {
         volume: VolumeId,
@@ -178,12 +189,12 @@ pub enum ToPeer {
         views: Vec<PgView>,
         used: u64,
     },
-    /// So many blocks of the volume are used now.
-    Grown {
+    /// The volume was resized and now has `used` blocks in use.
+    Resized {
         volume: VolumeId,
         used: u64,
     },
-    /// Volumes that were deleted, and those of which no disk holds anything any more.
+    /// Lists the volumes that are being deleted, and those that every disk has purged.
     Deleted {
         volumes: Vec<VolumeId>,
         forgotten: Vec<VolumeId>,
@@ -193,36 +204,38 @@ pub enum ToPeer {
     },
 }
 
-/// What tells an event from others in the trace's hash.
-pub type Mark = (Discriminant<Event>, u64, u64, u64);
+/// The part of an event that enters the trace hash.
+pub type TraceKey = (Discriminant<Event>, u64, u64, u64);
 
 impl Event {
-    pub fn mark(&self) -> Mark {
+    pub fn trace_key(&self) -> TraceKey {
         let (a, b, c) = match self {
-            Self::ToMember { disk, asker, request_id, .. }
-            | Self::ToAsker { disk, asker, request_id, .. } => {
-                (disk.0, asker.number(), *request_id)
+            Self::ToMember { disk, requester, request_id, .. }
+            | Self::ToRequester { disk, requester, request_id, .. } => {
+                (disk.0, requester.number(), *request_id)
             }
-            Self::Connection { asker, disk } => (disk.0, asker.number(), 0),
-            Self::Commit { disk, life }
-            | Self::StallSeen { disk, life }
-            | Self::MemberTold { disk, life, .. } => (disk.0, *life, 0),
-            Self::HeadTick { head } | Self::HeadTold { head, .. } => (*head, 0, 0),
+            Self::Connection { requester, disk } => (disk.0, requester.number(), 0),
+            Self::Commit { disk, boot_id }
+            | Self::StallCheck { disk, boot_id }
+            | Self::MemberInput { disk, boot_id, .. } => (disk.0, *boot_id, 0),
+            Self::HeadTick { head } | Self::HeadInput { head, .. } => (*head, 0, 0),
             Self::ToCluster { peer, .. } => (*peer, 0, 0),
-            Self::ToPeer { peer, life, .. } | Self::Bounce { peer, life } => (*peer, *life, 0),
+            Self::ToPeer { peer, boot_id, .. } | Self::Bounce { peer, boot_id } => {
+                (*peer, *boot_id, 0)
+            }
             Self::Client { volume, client } => (volume.0, *client, 0),
             Self::Renew { peer } | Self::Restart { peer } => (*peer, 0, 0),
-            Self::Patience { op_id } => (*op_id, 0, 0),
+            Self::ClientTimeout { op_id } => (*op_id, 0, 0),
             Self::SwapBack { a, b } => (a.0, b.0, 0),
             Self::Heal { from: a, to: b } | Self::CutOff { peer: a, for_us: b } => (*a, *b, 0),
-            Self::Record { peer, life, what } => (*peer, *life, what.number()),
-            Self::Cluster | Self::Fault | Self::Create => (0, 0, 0),
+            Self::Service { peer, boot_id, event } => (*peer, *boot_id, event.number()),
+            Self::Reconcile | Self::Fault | Self::Create => (0, 0, 0),
         };
         (discriminant(self), a, b, c)
     }
 }
 
-impl Asker {
+impl Requester {
     fn number(self) -> u64 {
         match self {
             Self::Head(head) => head << 8,

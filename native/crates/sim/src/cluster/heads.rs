@@ -1,4 +1,5 @@
-//! Head processes, each with one production `Head`.
+//! The running heads, each a production `Head`. This module delivers their events, schedules their
+//! timers, and executes their commands against the simulated network and cluster state.
 
 use shoal_engine::head::{
     Head, HeadCommand, HeadConfig, HeadEvent, HeadTiming, ReadMode, ReportReason,
@@ -6,7 +7,7 @@ use shoal_engine::head::{
 use shoal_types::{HeadEpoch, LineageId, PgView, PolicyId, VolumeId};
 
 use super::SimCluster;
-use super::event::{Asker, Event, ToCluster};
+use super::event::{Event, Requester, ToCluster};
 
 const TICK_US_MAX: u64 = 2_000_000;
 
@@ -16,14 +17,14 @@ pub struct HeadProcess {
     pub head_epoch: HeadEpoch,
     pub head: Head,
     pub active: bool,
-    /// Blocks of the volume that are used, as it was told.
+    /// Number of used blocks in the volume, as far as this head knows.
     pub used: u64,
-    /// Of the attachment that it was taken under; 0 where the record has none.
+    /// The attachment generation under which the head was taken; 0 with the oracle.
     pub generation: u64,
     tick_due: bool,
 }
 
-/// With what a head begins.
+/// The initial state of a head.
 pub struct Launch {
     pub peer: u64,
     pub generation: u64,
@@ -49,7 +50,7 @@ impl SimCluster {
             volume,
             lineage: LineageId(volume.0),
             layer: plan.layer_of(volume),
-            size_bytes: plan.blocks_between(used) * 4096,
+            size_bytes: plan.blocks_spanned(used) * 4096,
             policy: PolicyId(1),
             pg_count: plan.pg_count,
             blocks_per_extent: plan.blocks_per_extent,
@@ -91,33 +92,33 @@ impl SimCluster {
 
     pub fn head_event(&mut self, id: u64, event: HeadEvent) {
         let Some(peer) = self.heads.get(&id).map(|h| h.peer) else { return };
-        if let Some(wait) = self.pause_left(peer) {
-            return self.put_off(wait, Event::HeadTold { head: id, event });
+        if let Some(wait) = self.remaining_pause_us(peer) {
+            return self.defer(wait, Event::HeadInput { head: id, event });
         }
         let local_us = self.peers[peer as usize].clock.local_us(self.now_us);
         let mut commands = Vec::new();
-        let process = self.heads.get_mut(&id).expect("just seen");
+        let process = self.heads.get_mut(&id).expect("checked above");
         process.head.handle(local_us, event, &mut commands);
         for command in commands {
-            self.carry_out(id, peer, command);
+            self.execute_head_command(id, peer, command);
         }
-        self.plan_tick(id);
+        self.schedule_head_tick(id);
     }
 
     pub fn head_event_soon(&mut self, head: u64, event: HeadEvent) {
-        self.at(0, Event::HeadTold { head, event });
+        self.schedule(0, Event::HeadInput { head, event });
     }
 
-    fn plan_tick(&mut self, id: u64) {
+    fn schedule_head_tick(&mut self, id: u64) {
         let Some(process) = self.heads.get_mut(&id) else { return };
         let Some(deadline) = process.head.next_deadline_us() else { return };
         if std::mem::replace(&mut process.tick_due, true) {
             return;
         }
-        // A clock that stops or jumps is looked at again from time to time.
+        // The wait is capped because the clock may stop or jump meanwhile.
         let clock = &self.peers[process.peer as usize].clock;
         let wait = clock.wait_us(self.now_us, deadline).clamp(1, TICK_US_MAX);
-        self.at(wait, Event::HeadTick { head: id });
+        self.schedule(wait, Event::HeadTick { head: id });
     }
 
     pub fn tick_head(&mut self, id: u64) {
@@ -127,25 +128,26 @@ impl SimCluster {
         }
     }
 
-    fn carry_out(&mut self, id: u64, peer: u64, command: HeadCommand) {
+    fn execute_head_command(&mut self, id: u64, peer: u64, command: HeadCommand) {
         match command {
             HeadCommand::Send { disk, request_id, request } => {
-                self.send_request(Asker::Head(id), disk, request_id, request);
+                self.send_request(Requester::Head(id), disk, request_id, request);
             }
-            HeadCommand::Complete { op_id, result, .. } => self.completed(id, op_id, result),
+            HeadCommand::Complete { op_id, result, .. } => self.on_completed(id, op_id, result),
             HeadCommand::ReportUnreachable { disk, reason } => {
                 if reason == ReportReason::LostWrites {
-                    self.fail(format!("{disk} is said to have lost writes, and has not"));
+                    self.fail(format!("{disk} was wrongly reported to have lost writes"));
                 }
-                self.tell_cluster(peer, ToCluster::Report { disk, reason, head: id });
+                self.send_to_cluster(peer, ToCluster::Report { disk, reason, head: id });
             }
-            HeadCommand::RefreshView { pg, refresh_id: asked } => {
-                self.tell_cluster(peer, ToCluster::Refresh { head: id, pg, asked });
+            HeadCommand::RefreshView { pg, refresh_id } => {
+                self.send_to_cluster(peer, ToCluster::Refresh { head: id, pg, refresh_id });
             }
             HeadCommand::BadBlock { disk, block, .. } => {
-                if !self.plan.lies {
-                    let why = format!("{disk} gave a bad block {block}, and no disk is at fault");
-                    self.fail(why);
+                if !self.plan.corruption {
+                    let reason =
+                        format!("{disk} returned corrupt block {block} without a disk fault");
+                    self.fail(reason);
                 }
             }
             HeadCommand::Active { .. } => {
@@ -154,7 +156,7 @@ impl SimCluster {
                     let (volume, head_epoch) = (process.volume, process.head_epoch);
                     let generation = process.generation;
                     self.clients.served(volume, head_epoch);
-                    self.head_serves(volume, generation, head_epoch);
+                    self.on_head_active(volume, generation, head_epoch);
                 }
             }
             HeadCommand::Released => {
@@ -163,7 +165,7 @@ impl SimCluster {
                     match self.has_services() {
                         true => self.head_released(peer, id, volume, head_epoch),
                         false => {
-                            self.tell_cluster(peer, ToCluster::Released { volume, head_epoch });
+                            self.send_to_cluster(peer, ToCluster::Released { volume, head_epoch });
                         }
                     }
                 }
@@ -179,11 +181,11 @@ impl SimCluster {
         }
     }
 
-    /// The process is gone: what it had not answered is unknown.
+    /// Removes a head. The outcome of its unanswered requests is unknown.
     pub fn drop_head(&mut self, id: u64) -> Option<HeadProcess> {
         let process = self.heads.remove(&id)?;
-        self.net.forget(Asker::Head(id));
-        self.lose_requests_of(id);
+        self.net.forget(Requester::Head(id));
+        self.abort_requests_of(id);
         Some(process)
     }
 
@@ -194,7 +196,7 @@ impl SimCluster {
         Some(of)
     }
 
-    pub fn end_heads_before(&mut self, peer: u64, newest: &[(VolumeId, HeadEpoch)]) {
+    pub fn revoke_older_heads(&mut self, peer: u64, newest: &[(VolumeId, HeadEpoch)]) {
         for id in self.heads_on(peer) {
             let head = &self.heads[&id];
             let over = newest.iter().any(|(v, he)| *v == head.volume && *he > head.head_epoch);
@@ -208,7 +210,7 @@ impl SimCluster {
         self.heads.iter().filter(|(_, h)| h.peer == peer).map(|(id, _)| *id).collect()
     }
 
-    pub fn each_head(&mut self, peer: u64, event: HeadEvent) {
+    pub fn send_to_heads(&mut self, peer: u64, event: HeadEvent) {
         for id in self.heads_on(peer) {
             self.head_event(id, event.clone());
         }

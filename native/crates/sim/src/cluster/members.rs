@@ -1,4 +1,5 @@
-//! Disks: a store, and the production `Member` that guards it while its peer lives.
+//! The simulated disks. Each has a store and, while its peer runs, a production `Member`. This
+//! module connects the member to the store and the network, and models disk latency.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,63 +8,65 @@ use shoal_meta::local::{DeletedVolumes, StoreViewTracker};
 use shoal_types::{DiskId, LayerId, PgId, PgView, Request};
 
 use super::SimCluster;
-use super::event::{Asker, Event, ToCluster};
-use crate::store::{AnyStore, Snapshot};
+use super::event::{Event, Requester, ToCluster};
+use crate::store::{SimStore, Snapshot};
 
 pub struct DiskState {
-    pub store: AnyStore,
+    pub store: SimStore,
     pub member: Option<Member>,
-    /// Grows with each start of the member.
-    pub life: u64,
-    /// The store is a new one in place of one that was lost.
+    /// Incremented at each start and crash of the member.
+    pub boot_id: u64,
+    /// The store was formatted to replace one that was lost.
     pub replaced: bool,
+    /// The result of each finished join, resent until a view shows that it was processed.
     pub join_messages: BTreeMap<PgId, ToCluster>,
-    /// It failed: out until its process starts again.
+    /// The store failed, and stays out of service until its process restarts.
     pub failed: bool,
-    /// Each command takes 50 times as long until then.
+    /// Until this time, I/O takes [`SLOW_DISK_FACTOR`] times as long.
     pub slow_until_us: u64,
-    /// Nothing is answered until then.
+    /// Until this time, no I/O completes.
     pub stalled_until_us: u64,
-    /// The store in it is another disk's.
+    /// The disk currently holds the store of another disk.
     pub swapped: bool,
-    /// An older content, to be put back one day, and its log's position.
-    pub old: Option<(Snapshot, u64)>,
-    /// The right content, while the disk has another: the fault atlas may have to give it back.
-    pub kept: Option<Snapshot>,
-    replies: BTreeMap<u64, (Asker, u64, u64)>,
+    /// A snapshot and its log position, saved for a later rollback fault.
+    pub old_image: Option<(Snapshot, u64)>,
+    /// The correct content while a fault has replaced it. The fault atlas may have to restore it.
+    pub original: Option<Snapshot>,
+    /// The requester, link and request ID of each unanswered request.
+    replies: BTreeMap<u64, (Requester, u64, u64)>,
     next_reply: u64,
     commit_due: bool,
-    /// Opened, and not believed yet.
+    /// The recovered state of a store that is open but not yet accepted by the cluster.
     pub opened: Option<Recovered>,
-    /// Incarnation of the cluster in which it was.
+    /// The cluster incarnation in which the store was opened.
     pub opened_in: u32,
-    /// The cluster was told that what it holds is worth nothing, and may have heard it.
-    pub given_up: bool,
-    /// Layers that it had dropped when it was opened, or did since, until it may forget them.
+    /// `MarkStoreUnfit` was proposed for this disk and may have been committed.
+    pub unfit_proposed: bool,
+    /// Layers that the store has deleted but may not forget yet.
     pub dropped: BTreeSet<LayerId>,
-    /// What was found on it, and not looked for in the cluster yet.
+    /// Volumes and layers found at open that have not been compared with the cluster state yet.
     pub found: DeletedVolumes,
-    /// What its member was told of groups, where services keep the record.
-    pub told: StoreViewTracker,
-    /// It never comes back; a blank one takes its place.
+    /// The views that the member has received, in runs with metadata services.
+    pub view_tracker: StoreViewTracker,
+    /// The disk failed permanently and was replaced by a blank one.
     pub is_dead: bool,
 }
 
 impl DiskState {
-    pub fn new(store: AnyStore) -> Self {
+    pub fn new(store: SimStore) -> Self {
         Self {
             store,
             member: None,
-            life: 0,
+            boot_id: 0,
             replaced: false,
             failed: false,
             slow_until_us: 0,
             stalled_until_us: 0,
             swapped: false,
-            old: None,
-            kept: None,
+            old_image: None,
+            original: None,
             join_messages: BTreeMap::new(),
-            given_up: false,
+            unfit_proposed: false,
             replies: BTreeMap::new(),
             next_reply: 1,
             commit_due: false,
@@ -71,26 +74,26 @@ impl DiskState {
             opened_in: 0,
             dropped: BTreeSet::new(),
             found: DeletedVolumes::default(),
-            told: StoreViewTracker::default(),
+            view_tracker: StoreViewTracker::default(),
             is_dead: false,
         }
     }
 }
 
 impl DiskState {
-    /// What is in it is not what its member wrote.
-    pub fn is_exchanged(&self) -> bool {
-        self.kept.is_some() || self.swapped || self.is_dead
+    /// Returns whether a fault replaced the content that the member wrote.
+    pub fn is_content_replaced(&self) -> bool {
+        self.original.is_some() || self.swapped || self.is_dead
     }
 
-    /// Requests that the member has not answered.
+    /// Returns the number of requests that the member has not answered.
     pub fn unanswered(&self) -> usize {
         self.replies.len()
     }
 }
 
-/// How much longer a slow disk takes.
-const SLOW: u64 = 50;
+/// Factor by which the latency of a slow disk grows.
+const SLOW_DISK_FACTOR: u64 = 50;
 
 impl SimCluster {
     pub fn start_member(&mut self, id: DiskId) {
@@ -106,16 +109,16 @@ impl SimCluster {
         member.set_free_blocks(disk.store.free_blocks());
         disk.member = Some(member);
         self.counts.recoveries += u64::from(self.now_us > 0);
-        for view in self.cluster.views_of(id) {
+        for view in self.committed.views_of(id) {
             self.member_view(id, &view);
         }
     }
 
-    /// Another life of its member begins.
+    /// Resets the volatile state of a disk before its member starts.
     pub fn reset_disk(&mut self, id: DiskId) {
         self.net.begin(id);
         let disk = self.disk(id);
-        disk.life += 1;
+        disk.boot_id += 1;
         disk.commit_due = false;
         disk.failed = false;
         disk.replies.clear();
@@ -126,20 +129,20 @@ impl SimCluster {
         let disk = self.disks.get_mut(&id).expect("every peer has its disk");
         disk.member = None;
         disk.opened = None;
-        disk.life += 1;
+        disk.boot_id += 1;
         disk.store.crash(&mut self.rng);
-        self.net.forget(Asker::Member(id));
-        for (asker, disk) in self.net.across(|_, d| d == id) {
-            // Some find out at once, some after a while.
+        self.net.forget(Requester::Member(id));
+        for (requester, disk) in self.net.connections_where(|_, d| d == id) {
+            // Some requesters notice the crash immediately, others after a timeout.
             let after = if self.rng.percent(50) { 0 } else { self.rng.below(500_000) };
-            self.suspect_connection(asker, disk, after);
+            self.schedule_connection_check(requester, disk, after);
         }
     }
 
     pub fn member_request(
         &mut self,
         id: DiskId,
-        asker: Asker,
+        requester: Requester,
         link: u64,
         request_id: u64,
         request: Request,
@@ -147,7 +150,7 @@ impl SimCluster {
         let disk = self.disk(id);
         let to = ReplyTo(disk.next_reply);
         disk.next_reply += 1;
-        disk.replies.insert(to.0, (asker, link, request_id));
+        disk.replies.insert(to.0, (requester, link, request_id));
         self.member_event(id, MemberEvent::Request { to, request });
     }
 
@@ -161,15 +164,15 @@ impl SimCluster {
     }
 
     pub fn member_event_soon(&mut self, disk: DiskId, event: MemberEvent) {
-        let life = self.disk(disk).life;
-        self.at(0, Event::MemberTold { disk, life, event });
+        let boot_id = self.disk(disk).boot_id;
+        self.schedule(0, Event::MemberInput { disk, boot_id, event });
     }
 
-    pub fn member_told(&mut self, id: DiskId, life: u64, event: MemberEvent) {
-        if let Some(wait) = self.pause_left(self.plan.peer_of(id)) {
-            return self.put_off(wait, Event::MemberTold { disk: id, life, event });
+    pub fn deliver_member_event(&mut self, id: DiskId, boot_id: u64, event: MemberEvent) {
+        if let Some(wait) = self.remaining_pause_us(self.plan.peer_of(id)) {
+            return self.defer(wait, Event::MemberInput { disk: id, boot_id, event });
         }
-        if self.disk(id).life == life {
+        if self.disk(id).boot_id == boot_id {
             self.member_event(id, event);
         }
     }
@@ -191,25 +194,25 @@ impl SimCluster {
         match output {
             MemberOutput::Store { token, op } => {
                 self.disk(id).store.submit(token, op);
-                self.plan_commit(id);
+                self.schedule_commit(id);
             }
             MemberOutput::Reply { to, reply } => {
                 let known = self.disk(id).replies.remove(&to.0);
-                let (asker, link, request_id) = known.expect("each request is answered once");
-                self.send_reply(asker, id, link, request_id, reply);
+                let (requester, link, request_id) = known.expect("each request is answered once");
+                self.send_reply(requester, id, link, request_id, reply);
             }
             MemberOutput::RemoteRequest { disk, request_id, request } => {
-                self.send_request(Asker::Member(id), disk, request_id, request);
+                self.send_request(Requester::Member(id), disk, request_id, request);
             }
             MemberOutput::JoinDone { pg, join_at, source } => {
-                let life = self.disk(id).life;
-                let message = ToCluster::JoinDone { disk: id, life, pg, join_at, source };
-                self.tell_join(id, pg, message);
+                let boot_id = self.disk(id).boot_id;
+                let message = ToCluster::JoinDone { disk: id, boot_id, pg, join_at, source };
+                self.report_join(id, pg, message);
             }
             MemberOutput::JoinFailed { pg, join_at, reason } => {
-                let life = self.disk(id).life;
-                let message = ToCluster::JoinFailed { disk: id, life, pg, join_at, reason };
-                self.tell_join(id, pg, message);
+                let boot_id = self.disk(id).boot_id;
+                let message = ToCluster::JoinFailed { disk: id, boot_id, pg, join_at, reason };
+                self.report_join(id, pg, message);
             }
             MemberOutput::LayerDeleted { layer } => self.layer_deleted(id, layer),
             MemberOutput::RepairEnded { .. } => {}
@@ -217,60 +220,61 @@ impl SimCluster {
         }
     }
 
-    /// Its own peer takes it out, and starts it again some time (docs/internals/protocol.md, "Disks that
-    /// fail").
+    /// Reports a failed store and schedules a restart of its peer (docs/internals/protocol.md,
+    /// "Disks that fail").
     fn store_lost(&mut self, id: DiskId) {
         self.disk(id).failed = true;
         let peer = self.plan.peer_of(id);
-        self.tell_cluster(peer, ToCluster::DiskOut { disk: id, for_us: 0 });
-        let (life, wait) = (self.peers[peer as usize].life, self.rng.range(100_000, 6_000_000));
-        self.at(wait, Event::Bounce { peer, life });
+        self.send_to_cluster(peer, ToCluster::DiskOut { disk: id, for_us: 0 });
+        let (boot_id, wait) =
+            (self.peers[peer as usize].boot_id, self.rng.range(100_000, 6_000_000));
+        self.schedule(wait, Event::Bounce { peer, boot_id });
     }
 
-    fn tell_join(&mut self, id: DiskId, pg: PgId, message: ToCluster) {
+    fn report_join(&mut self, id: DiskId, pg: PgId, message: ToCluster) {
         self.disk(id).join_messages.insert(pg, message.clone());
-        self.tell_cluster(self.plan.peer_of(id), message);
+        self.send_to_cluster(self.plan.peer_of(id), message);
     }
 
-    fn plan_commit(&mut self, id: DiskId) {
-        let most = self.plan.commit_us_max;
-        let mut wait = self.rng.range(10, 10 + most);
+    fn schedule_commit(&mut self, id: DiskId) {
+        let max = self.plan.commit_us_max;
+        let mut wait = self.rng.range(10, 10 + max);
         let now_us = self.now_us;
         let disk = self.disk(id);
-        let life = disk.life;
+        let boot_id = disk.boot_id;
         if disk.slow_until_us > now_us {
-            wait *= SLOW;
+            wait *= SLOW_DISK_FACTOR;
         }
         wait = wait.max(disk.stalled_until_us.saturating_sub(now_us));
         if !std::mem::replace(&mut disk.commit_due, true) {
-            self.at(wait, Event::Commit { disk: id, life });
+            self.schedule(wait, Event::Commit { disk: id, boot_id });
         }
     }
 
-    /// What it was asked for while it stood still is due now, not when the stall would have ended.
+    /// Ends a stall or slowdown early, and makes the pending I/O due immediately.
     pub fn end_stall(&mut self, id: DiskId) {
         let disk = self.disk(id);
         disk.slow_until_us = 0;
         disk.stalled_until_us = 0;
-        let (life, is_due) = (disk.life, disk.commit_due && disk.member.is_some());
+        let (boot_id, is_due) = (disk.boot_id, disk.commit_due && disk.member.is_some());
         if is_due {
-            self.at(0, Event::Commit { disk: id, life });
+            self.schedule(0, Event::Commit { disk: id, boot_id });
         }
     }
 
-    pub fn commit(&mut self, id: DiskId, life: u64) {
-        if self.disk(id).life != life {
+    pub fn commit(&mut self, id: DiskId, boot_id: u64) {
+        if self.disk(id).boot_id != boot_id {
             return;
         }
-        if let Some(wait) = self.pause_left(self.plan.peer_of(id)) {
-            return self.put_off(wait, Event::Commit { disk: id, life });
+        if let Some(wait) = self.remaining_pause_us(self.plan.peer_of(id)) {
+            return self.defer(wait, Event::Commit { disk: id, boot_id });
         }
         let count = self.rng.range(1, 8) as usize;
         let (now_us, now_ms) = (self.now_us, self.now_us / 1000);
         let disk = self.disks.get_mut(&id).expect("every peer has its disk");
         if disk.stalled_until_us > now_us {
             let wait = disk.stalled_until_us - now_us;
-            return self.at(wait, Event::Commit { disk: id, life });
+            return self.schedule(wait, Event::Commit { disk: id, boot_id });
         }
         disk.commit_due = false;
         let done = disk.store.commit(count, now_ms, &mut self.rng);
@@ -282,7 +286,7 @@ impl SimCluster {
             self.member_event(id, MemberEvent::Store { token, result });
         }
         if !self.disk(id).store.is_idle() {
-            self.plan_commit(id);
+            self.schedule_commit(id);
         }
     }
 }

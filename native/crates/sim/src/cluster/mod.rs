@@ -1,4 +1,6 @@
-//! A cluster in one thread: virtual time, one source of chance, the production head and member.
+//! The simulated cluster and its event loop. [`SimCluster`] owns virtual time, the random
+//! generator, the network, and all peers, disks, heads and clients. [`crate::run`] creates one per
+//! seed, and the submodules handle its events.
 
 mod checks;
 mod clients;
@@ -20,94 +22,112 @@ use shoal_types::{DiskId, VolumeId};
 
 use crate::OPS_COUNTED;
 use crate::plan::Plan;
-use crate::store::AnyStore;
-use crate::store::image::Key;
+use crate::store::SimStore;
+use crate::store::image::BlockKey;
 use crate::trace::Trace;
 use clients::Clients;
 use event::Event;
 use heads::HeadProcess;
 use members::DiskState;
-use network::Net;
-use oracle::Cluster;
+use network::Network;
+use oracle::CommittedState;
 use peer::Peer;
 use queue::Queue;
-use services::{Record, Services};
+use services::{MetaBackend, Services};
 
-/// More due at once than any sound world has.
+/// A longer event queue indicates unbounded growth.
 const EVENTS_MAX: usize = 100_000;
-/// Given to the world after the faults to become whole and answer everything.
+/// Time within which the healed cluster must converge and answer all requests.
 const HEAL_US: u64 = 60_000_000;
 
-/// Given to it then to put away what is left over.
-const REST_US: u64 = 3_000_000;
-/// Rests until nothing damaged is left.
-const RESTS_MAX: u32 = 20;
+/// Length of one idle period after convergence, in which the cluster cleans up.
+const IDLE_US: u64 = 3_000_000;
+/// Maximum number of idle periods.
+const IDLE_PERIODS_MAX: u32 = 20;
 
+/// The complete state of one run. Peers are identified by their index, starting at 0.
 pub struct SimCluster {
     pub plan: Plan,
     pub rng: SeededRng,
     pub now_us: u64,
     queue: Queue,
     pub trace: Trace,
-    pub net: Net,
+    pub net: Network,
     pub peers: Vec<Peer>,
     pub disks: BTreeMap<DiskId, DiskState>,
     pub heads: BTreeMap<u64, HeadProcess>,
     next_head: u64,
-    pub cluster: Cluster,
-    pub record: Record,
+    /// The committed cluster state, as the checkers and the fault atlas read it.
+    pub committed: CommittedState,
+    pub meta: MetaBackend,
     pub clients: Clients,
     pub counts: Counts,
+    /// Fault injection has ended.
     pub healing: bool,
-    /// Whole again, at its end: nothing more goes wrong.
-    pub resting: bool,
-    /// Until then a read may say EIO: a disk lied, or seemed to.
-    damage_until_us: u64,
-    /// A block whose last good copy is with a disk that was away.
-    away: Option<Key>,
+    /// The cluster has converged and is in its final idle periods.
+    pub idling: bool,
+    /// Until this time a read may fail with EIO, because corruption was recently reverted.
+    eio_allowed_until_us: u64,
+    /// A block whose last good replica is on a disk that was taken down.
+    last_replica_block: Option<BlockKey>,
     scrub_at_us: u64,
-    /// More was lost than the promise bears: from then on nothing is judged but what was read until then.
-    ends_us: u64,
+    /// The time at which the run ends early because more was lost than the system tolerates. Only
+    /// the histories are checked then.
+    early_end_us: u64,
     pub failure: Option<String>,
 }
 
-/// What a run saw.
+/// Statistics of one run.
 #[derive(Clone, Debug, Default)]
 pub struct Counts {
+    /// Client requests submitted.
     pub ops: u64,
+    /// Client requests by kind.
     pub op_kinds: BTreeMap<&'static str, u64>,
     /// Starts of a member after a crash.
     pub recoveries: u64,
+    /// Client requests that ended with a permitted error.
     pub ops_failed: u64,
+    /// Requests and replies sent to and by members.
     pub messages: u64,
+    /// Injected faults by kind.
     pub faults: BTreeMap<&'static str, u64>,
+    /// Members that entered an in-sync set.
     pub joins: u64,
+    /// Members that left an in-sync set.
     pub removals: u64,
-    pub take_overs: u64,
+    /// Head grants, including the first of each volume.
+    pub takeovers: u64,
+    /// Writes that failed for lack of space.
     pub no_space: u64,
-    /// Where services keep the record: what they committed, what they said, whom they blamed.
+    /// Commands that the metadata services committed.
     pub commands: u64,
-    pub record_messages: u64,
+    /// Messages sent between metadata services.
+    pub service_messages: u64,
+    /// Verdicts in which the leader blamed the reporter of a failure instead of the disk.
     pub blamed: u64,
-    /// Requests that succeeded while nobody heard anybody of the record.
-    pub ops_in_silence: u64,
-    pub record_worlds: u64,
+    /// Client requests that succeeded while all metadata messages were being dropped.
+    pub ops_in_meta_outage: u64,
+    /// 1 if the run used the production metadata service, and 0 if it used the oracle.
+    pub service_runs: u64,
 }
 
 impl SimCluster {
+    /// Builds the cluster of `seed` and schedules its first events. With metadata services, this
+    /// also simulates the cluster's creation.
     pub fn new(seed: u64, verbose: bool) -> Self {
-        let plan = Plan::of(seed);
+        let plan = Plan::from_seed(seed);
         let mut rng = SeededRng::new(seed.wrapping_mul(0x1234_5677).wrapping_add(99));
         let peers: Vec<Peer> =
             (0..plan.peers).map(|_| Peer::new(&mut rng, plan.confirmed_reads)).collect();
-        let record = match plan.growth.services {
-            true => Record::Services(Box::new(Services::new(&plan, &mut rng))),
-            false => Record::Oracle,
+        let meta = match plan.scenario.services {
+            true => MetaBackend::Services(Box::new(Services::new(&plan, &mut rng))),
+            false => MetaBackend::Oracle,
         };
-        let mut world = Self {
-            net: Net::new(plan.peers),
-            cluster: Cluster::new(&plan),
-            record,
+        let mut cluster = Self {
+            net: Network::new(plan.peers),
+            committed: CommittedState::new(&plan),
+            meta,
             clients: Clients::new(),
             trace: Trace::new(verbose),
             now_us: 0,
@@ -118,17 +138,17 @@ impl SimCluster {
             next_head: 1,
             counts: Counts::default(),
             healing: false,
-            resting: false,
-            damage_until_us: 0,
-            away: None,
+            idling: false,
+            eio_allowed_until_us: 0,
+            last_replica_block: None,
             scrub_at_us: 0,
-            ends_us: u64::MAX,
+            early_end_us: u64::MAX,
             failure: None,
             plan,
             rng,
         };
-        world.start();
-        world
+        cluster.start();
+        cluster
     }
 
     fn start(&mut self) {
@@ -137,148 +157,156 @@ impl SimCluster {
         }
         for peer in 0..self.plan.peers {
             for disk in self.plan.disks_of(peer) {
-                self.disks.insert(disk, DiskState::new(AnyStore::new(&self.plan, disk)));
+                self.disks.insert(disk, DiskState::new(SimStore::new(&self.plan, disk)));
                 self.start_member(disk);
             }
-            self.at(0, Event::Renew { peer });
+            self.schedule(0, Event::Renew { peer });
         }
         for volume in 1..=self.plan.volumes {
             self.start_clients(VolumeId(volume));
         }
-        self.at(1_000, Event::Cluster);
+        self.schedule(1_000, Event::Reconcile);
         let first = self.rng.below(self.plan.fault_every_us * 2);
-        self.at(first, Event::Fault);
+        self.schedule(first, Event::Fault);
     }
 
     fn start_services(&mut self) {
-        self.counts.record_worlds = 1;
+        self.counts.service_runs = 1;
         for disk in (0..self.plan.peers).flat_map(|peer| self.plan.disks_of(peer)) {
-            self.disks.insert(disk, DiskState::new(AnyStore::new(&self.plan, disk)));
+            self.disks.insert(disk, DiskState::new(SimStore::new(&self.plan, disk)));
         }
-        self.found_cluster();
-        self.at(1_000, Event::Cluster);
+        self.bootstrap();
+        self.schedule(1_000, Event::Reconcile);
         let first = self.rng.below(self.plan.fault_every_us * 2);
-        self.at(first, Event::Fault);
+        self.schedule(first, Event::Fault);
     }
 
-    /// Runs to the end; afterwards `failure` says whether something was wrong.
+    /// Injects faults, heals the cluster, waits for convergence and runs the final checks.
+    /// Afterwards `failure` holds the first violation, if any.
     pub fn run(&mut self) {
-        // Where hardly anything succeeds it takes longer to see much.
-        let most_us = self.plan.faults_until_us * 3;
-        while self.goes_on()
+        // A run in which few requests get through is extended, up to three times its length.
+        let max_us = self.plan.faults_until_us * 3;
+        while self.is_running()
             && (self.now_us < self.plan.faults_until_us
-                || (self.counts.ops < OPS_COUNTED && self.now_us < most_us))
+                || (self.counts.ops < OPS_COUNTED && self.now_us < max_us))
         {
             self.step();
         }
-        if self.goes_on() {
+        if self.is_running() {
             self.heal();
         }
         let deadline = self.now_us + HEAL_US;
-        while self.goes_on() && !self.is_whole() {
+        while self.is_running() && !self.poll_converged() {
             if self.now_us > deadline {
-                let why = self.not_whole();
-                return self.fail(format!("not whole after the faults ended: {why}"));
+                let reason = self.describe_divergence();
+                return self.fail(format!("no convergence after the faults ended: {reason}"));
             }
             self.step();
         }
-        if self.is_over() {
+        if self.has_ended_early() {
             return self.check_histories();
         }
-        // Services tell their own disks, in order.
-        if self.goes_on() && !self.has_services() {
-            self.tell_everyone();
+        // With metadata services, each peer sends views to its own disks in order.
+        if self.is_running() && !self.has_services() {
+            self.send_all_views();
         }
-        self.rest();
-        match self.is_over() {
+        self.idle();
+        match self.has_ended_early() {
             true => self.check_histories(),
             false if self.failure.is_none() => self.check_end(),
             false => {}
         }
     }
 
-    fn goes_on(&self) -> bool {
-        self.failure.is_none() && !self.is_over()
+    fn is_running(&self) -> bool {
+        self.failure.is_none() && !self.has_ended_early()
     }
 
-    fn is_over(&self) -> bool {
-        self.now_us >= self.ends_us
+    fn has_ended_early(&self) -> bool {
+        self.now_us >= self.early_end_us
     }
 
-    /// A write that the disk lost shows once the fold that made it is over: damage is looked for again
-    /// after a rest, and what had to be repaired is followed by another one. So is a disk that left once
-    /// more: what was decided before the healing may be heard late, and clocks that are far off let
-    /// leases lapse.
-    fn rest(&mut self) {
-        self.resting = true;
-        for _ in 0..RESTS_MAX {
-            let until = self.now_us + REST_US;
-            while self.goes_on() && self.now_us < until {
+    /// Lets the cluster idle until a scrub is clean and no repair or resync is running.
+    ///
+    /// One period may not be enough. A lost write only becomes visible after its fold has finished.
+    /// A disk can also be evicted again, because decisions from before the healing arrive late, or
+    /// because a badly drifting clock lets a lease expire.
+    fn idle(&mut self) {
+        self.idling = true;
+        for _ in 0..IDLE_PERIODS_MAX {
+            let until = self.now_us + IDLE_US;
+            while self.is_running() && self.now_us < until {
                 self.step();
             }
-            if !self.goes_on() || (self.scrub() && self.is_undisturbed()) {
+            if !self.is_running() || (self.scrub() && self.is_quiescent()) {
                 return;
             }
         }
     }
 
     fn step(&mut self) {
-        let (at_us, event) = self.queue.pop().expect("something is always due");
+        let (at_us, event) = self.queue.pop().expect("periodic events keep the queue non-empty");
         self.now_us = self.now_us.max(at_us);
         if self.queue.len() > EVENTS_MAX {
-            self.fail(format!("{} events are due: something grows", self.queue.len()));
+            self.fail(format!("the event queue grew to {} events", self.queue.len()));
         }
-        self.trace.event(self.now_us, &event, event.mark());
+        self.trace.event(self.now_us, &event, event.trace_key());
         self.dispatch(event);
     }
 
     fn dispatch(&mut self, event: Event) {
         match event {
-            Event::ToMember { disk, asker, link, request_id, request } => {
-                self.deliver_request(disk, asker, link, request_id, request);
+            Event::ToMember { disk, requester, link, request_id, request } => {
+                self.deliver_request(disk, requester, link, request_id, request);
             }
-            Event::ToAsker { asker, disk, link, request_id, reply } => {
-                self.deliver_reply(asker, disk, link, request_id, reply);
+            Event::ToRequester { requester, disk, link, request_id, reply } => {
+                self.deliver_reply(requester, disk, link, request_id, reply);
             }
-            Event::Connection { asker, disk } => self.look_at_connection(asker, disk),
-            Event::Commit { disk, life } => self.commit(disk, life),
+            Event::Connection { requester, disk } => self.check_connection(requester, disk),
+            Event::Commit { disk, boot_id } => self.commit(disk, boot_id),
             Event::HeadTick { head } => self.tick_head(head),
-            Event::HeadTold { head, event } => self.head_event(head, event),
-            Event::MemberTold { disk, life, event } => self.member_told(disk, life, event),
+            Event::HeadInput { head, event } => self.head_event(head, event),
+            Event::MemberInput { disk, boot_id, event } => {
+                self.deliver_member_event(disk, boot_id, event)
+            }
             Event::ToCluster { peer, message } => self.deliver_to_oracle(peer, message),
-            Event::ToPeer { peer, life, message } => self.deliver_to_peer(peer, life, message),
-            Event::Client { volume, client } => self.client_turn(volume, client),
+            Event::ToPeer { peer, boot_id, message } => {
+                self.deliver_to_peer(peer, boot_id, message)
+            }
+            Event::Client { volume, client } => self.issue_request(volume, client),
             Event::Renew { peer } => self.renew(peer),
-            Event::Cluster => self.cluster_turn(),
-            Event::Fault => self.fault(),
+            Event::Reconcile => self.reconcile(),
+            Event::Fault => self.inject_fault(),
             Event::Restart { peer } => self.restart_peer(peer),
-            Event::Bounce { peer, life } => self.bounce_peer(peer, life),
-            Event::Patience { op_id } => self.lose_patience(op_id),
-            Event::StallSeen { disk, life } => self.stall_seen(disk, life),
+            Event::Bounce { peer, boot_id } => self.bounce_peer(peer, boot_id),
+            Event::ClientTimeout { op_id } => self.on_client_timeout(op_id),
+            Event::StallCheck { disk, boot_id } => self.check_stall(disk, boot_id),
             Event::SwapBack { a, b } => self.swap_back(a, b),
             Event::Heal { from, to } => self.net.unblock(from, to),
             Event::CutOff { peer, for_us } => self.cut_off(peer, for_us),
             Event::Create => self.create_volume(),
-            Event::Record { peer, life, what } => self.record_event(peer, life, what),
+            Event::Service { peer, boot_id, event } => self.on_service_event(peer, boot_id, event),
         }
     }
 
-    /// Something happens after so many microseconds.
-    pub fn at(&mut self, delay_us: u64, event: Event) {
+    /// Schedules `event` to occur after `delay_us` microseconds.
+    pub fn schedule(&mut self, delay_us: u64, event: Event) {
         self.queue.push(self.now_us + delay_us, event);
     }
 
-    /// What is being dealt with meets someone who stands still.
-    pub fn put_off(&mut self, delay_us: u64, event: Event) {
-        self.queue.put_off(self.now_us + delay_us, event);
+    /// Postpones the current event, or one that it caused, because its recipient is paused.
+    pub fn defer(&mut self, delay_us: u64, event: Event) {
+        self.queue.defer(self.now_us + delay_us, event);
     }
 
+    /// Adds a remark to the verbose trace.
     pub fn note(&mut self, text: impl FnOnce() -> String) {
         self.trace.note(self.now_us, text);
     }
 
-    pub fn fail(&mut self, why: String) {
-        self.trace.note(self.now_us, || format!("FAILED: {why}"));
-        self.failure.get_or_insert(why);
+    /// Records a violation, which ends the run. Only the first one is kept.
+    pub fn fail(&mut self, reason: String) {
+        self.trace.note(self.now_us, || format!("FAILED: {reason}"));
+        self.failure.get_or_insert(reason);
     }
 }

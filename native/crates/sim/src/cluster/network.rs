@@ -1,6 +1,6 @@
-//! Links between peers, and connections over them. A connection keeps what was sent while its
-//! link is blocked (as TCP does) until it is found broken; what was under way on a broken one is
-//! lost, or arrives late.
+//! The simulated network: links between peers, and the connections to members that run over them.
+//! Like TCP, a connection retransmits while its link is blocked, until it is detected as broken.
+//! Messages in flight on a broken connection are lost or arrive late.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,40 +9,44 @@ use shoal_engine::member::MemberEvent;
 use shoal_types::{BlockState, DiskId, Reply, Request};
 
 use super::SimCluster;
-use super::event::{Asker, Event};
+use super::event::{Event, Requester};
 
 #[derive(Debug)]
-pub struct Net {
-    /// (from, to) pairs that carry nothing. Peer number `peers` stands for the cluster's voters.
+pub struct Network {
+    /// Directed links (from, to) that drop all traffic.
     blocked: BTreeSet<(u64, u64)>,
-    /// (from, to): until then everything takes so much longer.
+    /// Directed links with extra latency, as (from, to) to (end time, extra latency) in
+    /// microseconds.
     clogged: BTreeMap<(u64, u64), (u64, u64)>,
-    connections: BTreeMap<(Asker, DiskId), Connection>,
+    connections: BTreeMap<(Requester, DiskId), Connection>,
     next_link: u64,
-    /// Of each disk's member as it runs now: links that are older led to another process.
+    /// The first link number of each member's current process. Lower ones led to an earlier
+    /// process.
     first_links: BTreeMap<DiskId, u64>,
+    /// The pseudo peer number of the oracle, which follows the real peers.
     pub voters: u64,
-    /// In the next answer with two blocks of data they change places, as by a fault of memory or code.
-    pub mixes: bool,
+    /// If set, the next read reply that starts and ends with data blocks has those two swapped, as
+    /// by a memory or software fault.
+    pub swap_next_reply: bool,
 }
 
 #[derive(Debug)]
 struct Connection {
-    /// A new number each time it is made.
+    /// A number that changes each time the connection is established.
     link: u64,
     up: bool,
-    /// Of the disk's member when it was made: no connection outlives a process.
-    life: u64,
-    /// A look at it is scheduled.
-    looked_at: bool,
+    /// The member's boot ID when the connection was established. A restart breaks the connection.
+    boot_id: u64,
+    /// Whether an [`Event::Connection`] is scheduled.
+    check_scheduled: bool,
 }
 
-/// Between two attempts to connect.
+/// Interval between two connection attempts.
 const RECONNECT_US: u64 = 50_000;
-/// How often a blocked connection is tried.
+/// Interval between two retransmissions over a blocked link.
 const RESEND_US: u64 = 25_000;
 
-impl Net {
+impl Network {
     pub fn new(peers: u64) -> Self {
         let (blocked, connections) = (BTreeSet::new(), BTreeMap::new());
         let (clogged, first_links) = (BTreeMap::new(), BTreeMap::new());
@@ -53,16 +57,16 @@ impl Net {
             next_link: 1,
             first_links,
             voters: peers,
-            mixes: false,
+            swap_next_reply: false,
         }
     }
 
-    /// A process begins: what was on its way to the one before it is lost.
+    /// Records that a member has restarted, so that requests to its previous process are dropped.
     pub fn begin(&mut self, disk: DiskId) {
         self.first_links.insert(disk, self.next_link);
     }
 
-    fn led_elsewhere(&self, disk: DiskId, link: u64) -> bool {
+    fn is_link_stale(&self, disk: DiskId, link: u64) -> bool {
         self.first_links.get(&disk).is_some_and(|first| link < *first)
     }
 
@@ -89,36 +93,40 @@ impl Net {
         !self.blocked.contains(&(from, to))
     }
 
-    pub fn both_ways(&self, a: u64, b: u64) -> bool {
+    pub fn is_connected(&self, a: u64, b: u64) -> bool {
         self.carries(a, b) && self.carries(b, a)
     }
 
-    pub fn forget(&mut self, asker: Asker) {
-        self.connections.retain(|(a, _), _| *a != asker);
+    pub fn forget(&mut self, requester: Requester) {
+        self.connections.retain(|(a, _), _| *a != requester);
     }
 
-    fn mix(&mut self, mut reply: Reply) -> Reply {
+    fn maybe_swap_blocks(&mut self, mut reply: Reply) -> Reply {
         if let Reply::Blocks { blocks } = &mut reply
             && let [one @ BlockState::Data { .. }, .., other @ BlockState::Data { .. }] =
                 &mut blocks[..]
-            && std::mem::take(&mut self.mixes)
+            && std::mem::take(&mut self.swap_next_reply)
         {
             std::mem::swap(one, other);
         }
         reply
     }
 
-    fn is_current(&self, asker: Asker, disk: DiskId, link: u64) -> bool {
-        self.connections.get(&(asker, disk)).is_some_and(|c| c.up && c.link == link)
+    fn is_current(&self, requester: Requester, disk: DiskId, link: u64) -> bool {
+        self.connections.get(&(requester, disk)).is_some_and(|c| c.up && c.link == link)
     }
 
-    /// Connections that go through a pair of peers, in order.
-    pub fn across(&self, hit: impl Fn(Asker, DiskId) -> bool) -> Vec<(Asker, DiskId)> {
+    /// Returns the connections that satisfy `hit`, in a deterministic order.
+    pub fn connections_where(
+        &self,
+        hit: impl Fn(Requester, DiskId) -> bool,
+    ) -> Vec<(Requester, DiskId)> {
         self.connections.keys().copied().filter(|(a, d)| hit(*a, *d)).collect()
     }
 }
 
 impl SimCluster {
+    /// Draws the latency of one message, in microseconds.
     pub fn delay(&mut self) -> u64 {
         if self.rng.permille(self.plan.late_permille) && !self.healing {
             return self.rng.range(50_000, 900_000);
@@ -126,189 +134,207 @@ impl SimCluster {
         self.rng.range(20, 20 + self.plan.delay_us_max)
     }
 
-    /// How much longer a message takes that is sent now.
+    /// Returns the extra latency of a message that is sent now over a clogged link, in
+    /// microseconds.
     pub fn clog(&self, from: u64, to: u64) -> u64 {
         let clogged = self.net.clogged.get(&(from, to));
         clogged.filter(|(until, _)| *until > self.now_us).map_or(0, |(_, extra)| *extra)
     }
 
-    fn asker_peer(&self, asker: Asker) -> Option<u64> {
-        match asker {
-            Asker::Head(head) => self.heads.get(&head).map(|h| h.peer),
-            Asker::Member(disk) => Some(self.plan.peer_of(disk)),
+    fn requester_peer(&self, requester: Requester) -> Option<u64> {
+        match requester {
+            Requester::Head(head) => self.heads.get(&head).map(|h| h.peer),
+            Requester::Member(disk) => Some(self.plan.peer_of(disk)),
         }
     }
 
-    fn can_connect(&self, asker: Asker, disk: DiskId) -> bool {
-        let Some(from) = self.asker_peer(asker) else { return false };
+    fn can_connect(&self, requester: Requester, disk: DiskId) -> bool {
+        let Some(from) = self.requester_peer(requester) else { return false };
         let up = self.disks.get(&disk).is_some_and(|d| d.member.is_some());
-        up && self.net.both_ways(from, self.plan.peer_of(disk))
+        up && self.net.is_connected(from, self.plan.peer_of(disk))
     }
 
-    /// A new connection: greetings come first.
-    fn can_greet(&self, asker: Asker, disk: DiskId) -> bool {
-        let from = self.asker_peer(asker);
-        from.is_some_and(|from| self.may_greet(from, self.plan.peer_of(disk)))
+    /// Returns whether the handshake of a new connection would succeed.
+    fn can_handshake(&self, requester: Requester, disk: DiskId) -> bool {
+        let from = self.requester_peer(requester);
+        from.is_some_and(|from| self.handshake_succeeds(from, self.plan.peer_of(disk)))
     }
 
-    pub fn send_request(&mut self, asker: Asker, disk: DiskId, request_id: u64, request: Request) {
-        if !self.net.connections.contains_key(&(asker, disk)) {
-            let up = self.can_connect(asker, disk) && self.can_greet(asker, disk);
+    pub fn send_request(
+        &mut self,
+        requester: Requester,
+        disk: DiskId,
+        request_id: u64,
+        request: Request,
+    ) {
+        if !self.net.connections.contains_key(&(requester, disk)) {
+            let up = self.can_connect(requester, disk) && self.can_handshake(requester, disk);
             let link = self.net.next_link;
             self.net.next_link += 1;
-            let life = self.disks[&disk].life;
-            let fresh = Connection { link, up, life, looked_at: !up };
-            self.net.connections.insert((asker, disk), fresh);
+            let boot_id = self.disks[&disk].boot_id;
+            let fresh = Connection { link, up, boot_id, check_scheduled: !up };
+            self.net.connections.insert((requester, disk), fresh);
             if !up {
-                self.tell_connection(asker, disk, false);
-                self.at(RECONNECT_US, Event::Connection { asker, disk });
+                self.notify_connection(requester, disk, false);
+                self.schedule(RECONNECT_US, Event::Connection { requester, disk });
             }
         }
-        let connection = &self.net.connections[&(asker, disk)];
+        let connection = &self.net.connections[&(requester, disk)];
         if !connection.up {
             return;
         }
         let link = connection.link;
         self.counts.messages += 1;
-        let copies = 1 + u64::from(self.rng.permille(self.plan.duplicate_permille));
-        for _ in 0..copies {
+        let deliveries = 1 + u64::from(self.rng.permille(self.plan.duplicate_permille));
+        for _ in 0..deliveries {
             let mut delay = self.delay();
             if matches!(request, Request::CopyRead { .. }) && !self.healing {
-                delay += self.rng.below(self.plan.copy_pause_us);
+                delay += self.rng.below(self.plan.resync_delay_us_max);
             }
             let request = request.clone();
-            self.at(delay, Event::ToMember { disk, asker, link, request_id, request });
+            self.schedule(delay, Event::ToMember { disk, requester, link, request_id, request });
         }
     }
 
-    pub fn send_reply(&mut self, asker: Asker, disk: DiskId, link: u64, id: u64, reply: Reply) {
-        let reply = self.net.mix(reply);
+    pub fn send_reply(
+        &mut self,
+        requester: Requester,
+        disk: DiskId,
+        link: u64,
+        id: u64,
+        reply: Reply,
+    ) {
+        let reply = self.net.maybe_swap_blocks(reply);
         self.counts.messages += 1;
-        let copies = 1 + u64::from(self.rng.permille(self.plan.duplicate_permille));
-        for _ in 0..copies {
+        let deliveries = 1 + u64::from(self.rng.permille(self.plan.duplicate_permille));
+        for _ in 0..deliveries {
             let (delay, reply) = (self.delay(), reply.clone());
-            self.at(delay, Event::ToAsker { asker, disk, link, request_id: id, reply });
+            self.schedule(
+                delay,
+                Event::ToRequester { requester, disk, link, request_id: id, reply },
+            );
         }
     }
 
     pub fn deliver_request(
         &mut self,
         disk: DiskId,
-        asker: Asker,
+        requester: Requester,
         link: u64,
         request_id: u64,
         request: Request,
     ) {
-        let again = |request| Event::ToMember { disk, asker, link, request_id, request };
-        let current = self.net.is_current(asker, disk, link);
-        // What a broken connection still held may arrive all the same, even after its sender died.
-        if !current && (self.rng.percent(50) || self.net.led_elsewhere(disk, link)) {
+        let retry = |request| Event::ToMember { disk, requester, link, request_id, request };
+        let current = self.net.is_current(requester, disk, link);
+        // A request on a broken connection may still arrive, even after its sender has crashed.
+        if !current && (self.rng.percent(50) || self.net.is_link_stale(disk, link)) {
             return;
         }
-        let from = self.asker_peer(asker);
+        let from = self.requester_peer(requester);
         if from.is_some_and(|from| !self.net.carries(from, self.plan.peer_of(disk))) {
             if current {
-                self.at(RESEND_US, again(request));
+                self.schedule(RESEND_US, retry(request));
             }
             return;
         }
-        if let Some(wait) = self.pause_left(self.plan.peer_of(disk)) {
-            return self.put_off(wait, again(request));
+        if let Some(wait) = self.remaining_pause_us(self.plan.peer_of(disk)) {
+            return self.defer(wait, retry(request));
         }
-        let life = self.disks[&disk].life;
-        let old = current && self.net.connections[&(asker, disk)].life != life;
+        let boot_id = self.disks[&disk].boot_id;
+        let old = current && self.net.connections[&(requester, disk)].boot_id != boot_id;
         if old || self.disks[&disk].member.is_none() {
-            return self.break_connection(asker, disk);
+            return self.break_connection(requester, disk);
         }
-        self.member_request(disk, asker, link, request_id, request);
+        self.member_request(disk, requester, link, request_id, request);
     }
 
     pub fn deliver_reply(
         &mut self,
-        asker: Asker,
+        requester: Requester,
         disk: DiskId,
         link: u64,
         request_id: u64,
         reply: Reply,
     ) {
-        let Some(to) = self.asker_peer(asker) else { return };
-        if !self.net.is_current(asker, disk, link) {
+        let Some(to) = self.requester_peer(requester) else { return };
+        if !self.net.is_current(requester, disk, link) {
             return;
         }
-        let again = |reply| Event::ToAsker { asker, disk, link, request_id, reply };
+        let retry = |reply| Event::ToRequester { requester, disk, link, request_id, reply };
         if !self.net.carries(self.plan.peer_of(disk), to) {
-            return self.at(RESEND_US, again(reply));
+            return self.schedule(RESEND_US, retry(reply));
         }
-        if let Some(wait) = self.pause_left(to) {
-            return self.put_off(wait, again(reply));
+        if let Some(wait) = self.remaining_pause_us(to) {
+            return self.defer(wait, retry(reply));
         }
-        match asker {
-            Asker::Head(head) => {
+        match requester {
+            Requester::Head(head) => {
                 self.head_event(head, HeadEvent::Reply { disk, request_id, reply });
             }
-            Asker::Member(joiner) => {
+            Requester::Member(joiner) => {
                 self.member_event(joiner, MemberEvent::RemoteReply { disk, request_id, reply });
             }
         }
     }
 
-    /// The connection is found broken: what is under way on it is as good as lost.
-    pub fn break_connection(&mut self, asker: Asker, disk: DiskId) {
-        let Some(connection) = self.net.connections.get_mut(&(asker, disk)) else { return };
+    /// Marks a connection as broken, notifies the requester and schedules a reconnect.
+    pub fn break_connection(&mut self, requester: Requester, disk: DiskId) {
+        let Some(connection) = self.net.connections.get_mut(&(requester, disk)) else { return };
         if !connection.up {
             return;
         }
         connection.up = false;
-        let look = !std::mem::replace(&mut connection.looked_at, true);
-        self.tell_connection(asker, disk, false);
-        if look {
-            self.at(RECONNECT_US, Event::Connection { asker, disk });
+        let needs_check = !std::mem::replace(&mut connection.check_scheduled, true);
+        self.notify_connection(requester, disk, false);
+        if needs_check {
+            self.schedule(RECONNECT_US, Event::Connection { requester, disk });
         }
     }
 
-    pub fn look_at_connection(&mut self, asker: Asker, disk: DiskId) {
-        if !self.net.connections.contains_key(&(asker, disk)) {
+    pub fn check_connection(&mut self, requester: Requester, disk: DiskId) {
+        if !self.net.connections.contains_key(&(requester, disk)) {
             return;
         }
-        let (able, greets) = (self.can_connect(asker, disk), self.can_greet(asker, disk));
-        let life = self.disks[&disk].life;
+        let (reachable, handshake_ok) =
+            (self.can_connect(requester, disk), self.can_handshake(requester, disk));
+        let boot_id = self.disks[&disk].boot_id;
         let link = self.net.next_link;
-        let connection = self.net.connections.get_mut(&(asker, disk)).expect("just seen");
-        connection.looked_at = false;
-        let is_same = if connection.up { connection.life == life } else { greets };
-        match (connection.up, able && is_same) {
-            (true, false) => self.break_connection(asker, disk),
+        let connection = self.net.connections.get_mut(&(requester, disk)).expect("checked above");
+        connection.check_scheduled = false;
+        let is_same = if connection.up { connection.boot_id == boot_id } else { handshake_ok };
+        match (connection.up, reachable && is_same) {
+            (true, false) => self.break_connection(requester, disk),
             (false, true) => {
-                (connection.up, connection.link, connection.life) = (true, link, life);
+                (connection.up, connection.link, connection.boot_id) = (true, link, boot_id);
                 self.net.next_link += 1;
-                self.tell_connection(asker, disk, true);
+                self.notify_connection(requester, disk, true);
             }
             (false, false) => {
-                connection.looked_at = true;
-                self.at(RECONNECT_US, Event::Connection { asker, disk });
+                connection.check_scheduled = true;
+                self.schedule(RECONNECT_US, Event::Connection { requester, disk });
             }
             (true, true) => {}
         }
     }
 
-    /// Looks at a connection after a while, as a time-out would.
-    pub fn suspect_connection(&mut self, asker: Asker, disk: DiskId, after_us: u64) {
-        if let Some(connection) = self.net.connections.get_mut(&(asker, disk)) {
-            connection.looked_at = true;
-            self.at(after_us, Event::Connection { asker, disk });
+    /// Schedules a check of the connection, which models a timeout.
+    pub fn schedule_connection_check(&mut self, requester: Requester, disk: DiskId, after_us: u64) {
+        if let Some(connection) = self.net.connections.get_mut(&(requester, disk)) {
+            connection.check_scheduled = true;
+            self.schedule(after_us, Event::Connection { requester, disk });
         }
     }
 
-    fn tell_connection(&mut self, asker: Asker, disk: DiskId, up: bool) {
-        match asker {
-            Asker::Head(head) => {
+    fn notify_connection(&mut self, requester: Requester, disk: DiskId, up: bool) {
+        match requester {
+            Requester::Head(head) => {
                 let event = match up {
                     true => HeadEvent::Connected { disk },
                     false => HeadEvent::Disconnected { disk },
                 };
                 self.head_event_soon(head, event);
             }
-            Asker::Member(joiner) => {
+            Requester::Member(joiner) => {
                 let event = match up {
                     true => MemberEvent::Connected { disk },
                     false => MemberEvent::Disconnected { disk },

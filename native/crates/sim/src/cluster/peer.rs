@@ -1,10 +1,10 @@
-//! A peer: its process (one life after the other), its clock, its lease.
+//! A simulated peer: its process, monotonic clock and lease. This module crashes and restarts
+//! peers, and exchanges their messages with the oracle.
 
 use shoal_engine::head::HeadEvent;
 use shoal_engine::lease::Holder;
-use shoal_engine::mutants::{Mutant, is_enabled};
-use shoal_types::PgView;
 use shoal_types::rng::SeededRng;
+use shoal_types::{PgView, mutant};
 
 use super::SimCluster;
 use super::event::{Event, ToCluster, ToPeer};
@@ -13,8 +13,8 @@ use super::members::DiskState;
 #[derive(Debug)]
 pub struct Peer {
     pub alive: bool,
-    /// Grows with each start.
-    pub life: u64,
+    /// Incremented at each start of the process.
+    pub boot_id: u64,
     pub paused_until_us: u64,
     pub clock: Clock,
     pub lease: Holder,
@@ -23,9 +23,9 @@ pub struct Peer {
 /// A peer's monotonic clock.
 #[derive(Debug)]
 pub struct Clock {
-    /// In thousandths of real time: within the lease's bound where there are leases.
+    /// Speed in thousandths of real time. With lease reads it stays within the lease's drift bound.
     rate: u64,
-    /// (real, its own) time of the last change.
+    /// The real time and the local time of the last jump or stop.
     since_us: (u64, u64),
     stopped_until_us: u64,
 }
@@ -44,13 +44,13 @@ impl Clock {
         self.since_us.1 + running * self.rate / 1000
     }
 
-    /// Real time until it shows so much, if it goes on running.
+    /// Returns the real time until the clock reaches `local_us`, assuming no further jump or stop.
     pub fn wait_us(&self, now_us: u64, local_us: u64) -> u64 {
         let left = local_us.saturating_sub(self.local_us(now_us)) * 1000 / self.rate;
         self.stopped_until_us.saturating_sub(now_us) + left + 1
     }
 
-    /// Forwards only: a monotonic clock never goes back.
+    /// Moves the clock forward. A monotonic clock never goes back.
     pub fn jump(&mut self, now_us: u64, by_us: u64) {
         self.since_us = (now_us, self.local_us(now_us) + by_us);
     }
@@ -64,91 +64,91 @@ impl Clock {
 impl Peer {
     pub fn new(rng: &mut SeededRng, confirmed_reads: bool) -> Self {
         let clock = Clock::new(rng, confirmed_reads);
-        Self { alive: true, life: 1, paused_until_us: 0, clock, lease: Holder::new() }
+        Self { alive: true, boot_id: 1, paused_until_us: 0, clock, lease: Holder::new() }
     }
 }
 
 impl SimCluster {
-    /// How long the peer still stands still.
-    pub fn pause_left(&self, peer: u64) -> Option<u64> {
+    /// Returns the remaining time of the peer's pause in microseconds, or `None` if it is not
+    /// paused.
+    pub fn remaining_pause_us(&self, peer: u64) -> Option<u64> {
         let until = self.peers[peer as usize].paused_until_us;
         (until >= self.now_us && until > 0).then(|| until - self.now_us + 1)
     }
 
+    /// Renews the peer's lease with the oracle, and resends its disk failures and join results.
     pub fn renew(&mut self, peer: u64) {
         let every_us = self.plan.lease_ms * 1000 / 3;
-        self.at(every_us, Event::Renew { peer });
+        self.schedule(every_us, Event::Renew { peer });
         let p = &self.peers[peer as usize];
-        if !p.alive || self.pause_left(peer).is_some() {
+        if !p.alive || self.remaining_pause_us(peer).is_some() {
             return;
         }
-        let (sent_ms, life) = (p.clock.local_us(self.now_us) / 1000, p.life);
-        self.tell_cluster(peer, ToCluster::Renew { sent_ms, life });
+        let (sent_ms, boot_id) = (p.clock.local_us(self.now_us) / 1000, p.boot_id);
+        self.send_to_cluster(peer, ToCluster::Renew { sent_ms, boot_id });
         for id in self.plan.disks_of(peer) {
             if self.disks[&id].failed {
-                self.tell_cluster(peer, ToCluster::DiskOut { disk: id, for_us: 0 });
+                self.send_to_cluster(peer, ToCluster::DiskOut { disk: id, for_us: 0 });
             }
             let pending = self.disks[&id].join_messages.values().cloned();
             for message in pending.collect::<Vec<_>>() {
-                self.tell_cluster(peer, message);
+                self.send_to_cluster(peer, message);
             }
         }
     }
 
-    pub fn tell_cluster(&mut self, peer: u64, message: ToCluster) {
+    pub fn send_to_cluster(&mut self, peer: u64, message: ToCluster) {
         if self.has_services() {
-            return self.say(peer, message);
+            return self.submit_to_service(peer, message);
         }
         let delay = self.delay() + self.clog(peer, self.net.voters);
-        self.at(delay, Event::ToCluster { peer, message });
+        self.schedule(delay, Event::ToCluster { peer, message });
     }
 
-    pub fn tell_peer(&mut self, peer: u64, message: ToPeer) {
+    pub fn send_to_peer(&mut self, peer: u64, message: ToPeer) {
         let delay = self.delay() + self.clog(self.net.voters, peer);
-        let life = self.peers[peer as usize].life;
-        self.at(delay, Event::ToPeer { peer, life, message });
+        let boot_id = self.peers[peer as usize].boot_id;
+        self.schedule(delay, Event::ToPeer { peer, boot_id, message });
     }
 
-    pub fn deliver_to_peer(&mut self, peer: u64, life: u64, message: ToPeer) {
-        if let Some(wait) = self.pause_left(peer) {
-            return self.put_off(wait, Event::ToPeer { peer, life, message });
+    pub fn deliver_to_peer(&mut self, peer: u64, boot_id: u64, message: ToPeer) {
+        if let Some(wait) = self.remaining_pause_us(peer) {
+            return self.defer(wait, Event::ToPeer { peer, boot_id, message });
         }
         let p = &mut self.peers[peer as usize];
-        if !p.alive || p.life != life || !self.net.carries(self.net.voters, peer) {
+        if !p.alive || p.boot_id != boot_id || !self.net.carries(self.net.voters, peer) {
             return;
         }
         match message {
             ToPeer::Leased { sent_ms, heads } => {
-                // A LEASE THAT IS RENEWED AFTER IT LAPSED COVERS NO HEAD THAT WAS GIVEN AWAY.
-                self.end_heads_before(peer, &heads);
+                // A lease that is renewed after it expired must not cover a head that was granted
+                // to another peer meanwhile.
+                self.revoke_older_heads(peer, &heads);
                 let p = &mut self.peers[peer as usize];
-                let sent_ms = match is_enabled(Mutant::LeaseFromReply) {
-                    true => p.clock.local_us(self.now_us) / 1000,
-                    false => sent_ms,
-                };
+                mutant!(LeaseFromReply => let sent_ms = p.clock.local_us(self.now_us) / 1000);
                 p.lease.record_grant(sent_ms, self.plan.lease_ms);
                 let valid_until_us = p.lease.valid_until_ms() * 1000;
-                self.each_head(peer, HeadEvent::Lease { valid_until_us });
+                self.send_to_heads(peer, HeadEvent::Lease { valid_until_us });
             }
             ToPeer::View(view) => {
-                self.each_member_view(peer, &view);
-                self.each_head(peer, HeadEvent::View(view));
+                self.send_view_to_members(peer, &view);
+                self.send_to_heads(peer, HeadEvent::View(view));
             }
-            ToPeer::Newest { head, view, asked } => {
-                self.each_member_view(peer, &view);
-                self.each_head(peer, HeadEvent::View(view.clone()));
-                self.head_event(head, HeadEvent::ViewRefreshed { view, refresh_id: asked });
+            ToPeer::RefreshedView { head, view, refresh_id } => {
+                self.send_view_to_members(peer, &view);
+                self.send_to_heads(peer, HeadEvent::View(view.clone()));
+                self.head_event(head, HeadEvent::ViewRefreshed { view, refresh_id });
             }
             ToPeer::Granted { volume, head_epoch, views, used } => {
                 self.start_head(peer, volume, head_epoch, views, used);
             }
-            ToPeer::Grown { volume, used } => self.head_grows(peer, volume, used),
+            ToPeer::Resized { volume, used } => self.resize_heads(peer, volume, used),
             ToPeer::Deleted { volumes, forgotten } => {
-                self.told_deleted(peer, &volumes, &forgotten);
+                self.on_volumes_deleted(peer, &volumes, &forgotten);
             }
             ToPeer::Revoked { head } => {
                 if let Some((volume, head_epoch)) = self.revoke_head(head) {
-                    self.tell_cluster(peer, ToCluster::Released { volume, head_epoch });
+                    self.send_to_cluster(peer, ToCluster::Released { volume, head_epoch });
                 }
             }
         }
@@ -174,28 +174,28 @@ impl SimCluster {
             return;
         }
         p.alive = true;
-        p.life += 1;
+        p.boot_id += 1;
         if self.has_services() {
             self.start_service(peer);
         }
         self.plan.disks_of(peer).into_iter().for_each(|disk| self.start_member(disk));
     }
 
-    fn each_member_view(&mut self, peer: u64, view: &PgView) {
+    fn send_view_to_members(&mut self, peer: u64, view: &PgView) {
         for disk in self.plan.disks_of(peer) {
-            if view.members.contains(&disk) || self.plan.growth.disks_per_peer == 1 {
+            if view.members.contains(&disk) || self.plan.scenario.disks_per_peer == 1 {
                 self.member_view(disk, view);
             }
         }
     }
 
-    /// The process ends, and starts again soon.
-    pub fn bounce_peer(&mut self, peer: u64, life: u64) {
+    /// Crashes the peer and schedules its restart, unless it has restarted since `boot_id`.
+    pub fn bounce_peer(&mut self, peer: u64, boot_id: u64) {
         let p = &self.peers[peer as usize];
-        if p.alive && p.life == life {
+        if p.alive && p.boot_id == boot_id {
             self.crash_peer(peer);
             let down = self.rng.range(1_000, 300_000);
-            self.at(down, Event::Restart { peer });
+            self.schedule(down, Event::Restart { peer });
         }
     }
 

@@ -1,22 +1,23 @@
-//! What is due, by time; equal times in the order in which it was due first, then in order of making.
+//! The event queue of `SimCluster`, ordered by virtual time. Ties are broken by the time at which
+//! an event was originally due, and then by insertion order, so the order is deterministic.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::event::Event;
 
-/// Events lie still in `events`; the heap moves their places only.
+/// Events stay in the slots of `events`; the heap holds only their keys and slot numbers.
 #[derive(Default)]
 pub struct Queue {
     heap: BinaryHeap<Reverse<(u64, Rank, u64, u32)>>,
     events: Vec<Option<Event>>,
     free: Vec<u32>,
     order: u64,
-    /// Of the newest that was taken out.
+    /// The rank of the event that was popped last.
     rank: Rank,
 }
 
-/// When it was due first, and what it was among those made.
+/// The time at which an event was originally due, and its insertion number.
 type Rank = (u64, u64);
 
 impl Queue {
@@ -25,32 +26,32 @@ impl Queue {
         self.put(at_us, (at_us, self.order), event);
     }
 
-    /// What was just taken out, or follows from it, and has to wait: it is not overtaken by what came
-    /// later and waits for the same.
-    pub fn put_off(&mut self, at_us: u64, event: Event) {
+    /// Inserts an event with the rank of the one that was popped last. Events that wait for the end
+    /// of the same pause therefore keep their order.
+    pub fn defer(&mut self, at_us: u64, event: Event) {
         self.order += 1;
         self.put(at_us, self.rank, event);
     }
 
     fn put(&mut self, at_us: u64, rank: Rank, event: Event) {
-        let place = match self.free.pop() {
-            Some(place) => {
-                self.events[place as usize] = Some(event);
-                place
+        let slot = match self.free.pop() {
+            Some(slot) => {
+                self.events[slot as usize] = Some(event);
+                slot
             }
             None => {
                 self.events.push(Some(event));
                 self.events.len() as u32 - 1
             }
         };
-        self.heap.push(Reverse((at_us, rank, self.order, place)));
+        self.heap.push(Reverse((at_us, rank, self.order, slot)));
     }
 
     pub fn pop(&mut self) -> Option<(u64, Event)> {
-        let Reverse((at_us, rank, _, place)) = self.heap.pop()?;
+        let Reverse((at_us, rank, _, slot)) = self.heap.pop()?;
         self.rank = rank;
-        self.free.push(place);
-        let event = self.events[place as usize].take().expect("each place is named once");
+        self.free.push(slot);
+        let event = self.events[slot as usize].take().expect("each slot is in the heap once");
         Some((at_us, event))
     }
 

@@ -1,4 +1,6 @@
-//! Volumes that grow, go, and are followed by others; all of it under I/O.
+//! Creation, resizing and deletion of volumes under I/O. This module tracks each deleted volume
+//! until every disk has purged it. With metadata services, it forwards the operations to the
+//! simulated operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,52 +12,54 @@ use super::SimCluster;
 use super::event::{Event, ToCluster, ToPeer};
 use super::oracle::VolumeRecord;
 
-/// Volumes that are gone; their numbers are never used again.
+/// The deleted volumes. Their IDs are never reused.
 #[derive(Debug, Default)]
 pub struct Deleted {
-    /// Until every disk said that it holds nothing of it: which did.
-    going: BTreeMap<VolumeId, BTreeSet<DiskId>>,
+    /// Volumes that are still being purged, each with the disks that have confirmed the purge.
+    purging: BTreeMap<VolumeId, BTreeSet<DiskId>>,
     forgotten: Vec<VolumeId>,
 }
 
-/// Blocks that a volume grows by.
+/// Maximum number of used blocks that one resize adds.
 const GROWS_BY_MAX: u64 = 8;
-/// A volume that has so many grows no more.
+/// Maximum number of used blocks in a resized volume.
 const USED_MAX: u64 = 48;
 
 impl Deleted {
-    /// As a peer hears of them with its lease: no head of them is the newest.
+    /// Returns each deleted volume with the maximum head epoch, so that a lease grant revokes its
+    /// heads.
     pub fn heads(&self) -> impl Iterator<Item = (VolumeId, HeadEpoch)> {
-        let all = self.going.keys().chain(&self.forgotten);
+        let all = self.purging.keys().chain(&self.forgotten);
         all.map(|volume| (*volume, HeadEpoch(u32::MAX)))
     }
 
     pub fn has(&self, volume: VolumeId) -> bool {
-        self.going.contains_key(&volume) || self.forgotten.contains(&volume)
+        self.purging.contains_key(&volume) || self.forgotten.contains(&volume)
     }
 
     pub fn begin(&mut self, volume: VolumeId) {
-        self.going.insert(volume, BTreeSet::new());
+        self.purging.insert(volume, BTreeSet::new());
     }
 
-    /// Those that nobody waits for any more.
+    /// Marks every volume that is not in `deleting` as completely purged.
     pub fn forget_all_but(&mut self, deleting: &[VolumeId]) {
-        let gone = self.going.keys().copied().filter(|v| !deleting.contains(v));
-        for volume in gone.collect::<Vec<_>>() {
-            self.going.remove(&volume);
+        let purged = self.purging.keys().copied().filter(|v| !deleting.contains(v));
+        for volume in purged.collect::<Vec<_>>() {
+            self.purging.remove(&volume);
             self.forgotten.push(volume);
         }
     }
 
-    /// It may be filled with what others did not drop yet: it drops that once more.
-    pub fn made_anew(&mut self, disk: DiskId) {
-        self.going.values_mut().for_each(|gone| {
-            gone.remove(&disk);
+    /// Requires a reformatted disk to purge again, because it may be rebuilt from a disk that has
+    /// not.
+    pub fn on_reformatted(&mut self, disk: DiskId) {
+        self.purging.values_mut().for_each(|purged| {
+            purged.remove(&disk);
         });
     }
 
     pub fn all_forgotten(&self) -> bool {
-        self.going.is_empty()
+        self.purging.is_empty()
     }
 }
 
@@ -63,13 +67,13 @@ impl SimCluster {
     pub fn start_clients(&mut self, volume: VolumeId) {
         for client in 0..self.plan.clients {
             let think = self.rng.below(self.plan.think_us);
-            self.at(think, Event::Client { volume, client });
+            self.schedule(think, Event::Client { volume, client });
         }
     }
 
     pub fn volume_blocks(&self, volume: VolumeId) -> u64 {
-        let used = self.cluster.volumes.get(&volume).map_or(self.plan.blocks, |r| r.used);
-        self.plan.blocks_between(used)
+        let used = self.committed.volumes.get(&volume).map_or(self.plan.blocks, |r| r.used);
+        self.plan.blocks_spanned(used)
     }
 
     pub fn fault_resize(&mut self) -> bool {
@@ -77,23 +81,23 @@ impl SimCluster {
             let by = self.rng.range(1, GROWS_BY_MAX + 1);
             return self.fault_grow(by, USED_MAX);
         }
-        let volumes: Vec<VolumeId> = self.cluster.volumes.keys().copied().collect();
+        let volumes: Vec<VolumeId> = self.committed.volumes.keys().copied().collect();
         let Some(volume) = self.rng.pick(&volumes).copied() else { return false };
         let by = self.rng.range(1, GROWS_BY_MAX + 1);
-        let record = self.cluster.volumes.get_mut(&volume).expect("listed");
+        let record = self.committed.volumes.get_mut(&volume).expect("listed");
         if record.used + by > USED_MAX {
             return false;
         }
         record.used += by;
         let used = record.used;
         for peer in 0..self.plan.peers {
-            self.tell_peer(peer, ToPeer::Grown { volume, used });
+            self.send_to_peer(peer, ToPeer::Resized { volume, used });
         }
         true
     }
 
-    pub fn head_grows(&mut self, peer: u64, volume: VolumeId, used: u64) {
-        let size_bytes = self.plan.blocks_between(used) * 4096;
+    pub fn resize_heads(&mut self, peer: u64, volume: VolumeId, used: u64) {
+        let size_bytes = self.plan.blocks_spanned(used) * 4096;
         for id in self.heads_on(peer) {
             let head = self.heads.get_mut(&id).expect("listed");
             if head.volume == volume && head.used < used {
@@ -103,48 +107,48 @@ impl SimCluster {
         }
     }
 
-    /// Its heads and clients hear of it in time, or by being refused.
+    /// Deletes a random volume. Its heads learn of it from a later message or from a refusal.
     pub fn fault_delete(&mut self) -> bool {
         if self.has_services() {
             let wait = self.rng.range(10_000, 2_000_000);
-            self.at(wait, Event::Create);
-            return self.fault_unwanted();
+            self.schedule(wait, Event::Create);
+            return self.fault_schedule_deletion();
         }
-        let volumes: Vec<VolumeId> = self.cluster.volumes.keys().copied().collect();
+        let volumes: Vec<VolumeId> = self.committed.volumes.keys().copied().collect();
         let Some(volume) = self.rng.pick(&volumes).copied() else { return false };
-        self.cluster.volumes.remove(&volume);
-        self.cluster.deleted.going.insert(volume, BTreeSet::new());
-        self.retell_volumes();
+        self.committed.volumes.remove(&volume);
+        self.committed.deleted.purging.insert(volume, BTreeSet::new());
+        self.resend_volume_changes();
         let wait = self.rng.range(10_000, 2_000_000);
-        self.at(wait, Event::Create);
+        self.schedule(wait, Event::Create);
         true
     }
 
     pub fn create_volume(&mut self) {
-        if self.clients.rest {
+        if self.clients.stopped {
             return;
         }
         if self.has_services() {
             return self.propose_volume();
         }
-        let known = self.cluster.volumes.keys().map(|v| v.0);
-        let gone = self.cluster.deleted.heads().map(|(v, _)| v.0);
-        let volume = VolumeId(known.chain(gone).max().unwrap_or(0) + 1);
-        self.cluster.volumes.insert(volume, VolumeRecord::new(self.plan.blocks));
+        let known = self.committed.volumes.keys().map(|v| v.0);
+        let purged = self.committed.deleted.heads().map(|(v, _)| v.0);
+        let volume = VolumeId(known.chain(purged).max().unwrap_or(0) + 1);
+        self.committed.volumes.insert(volume, VolumeRecord::new(self.plan.blocks));
         self.start_clients(volume);
     }
 
-    /// Some did not hear it the first time.
-    pub fn retell_volumes(&mut self) {
-        if self.plan.growth.weights.resize > 0 {
+    /// Resends resizes and deletions, which some peers may have missed.
+    pub fn resend_volume_changes(&mut self) {
+        if self.plan.scenario.weights.resize > 0 {
             let of = |(v, r): (&VolumeId, &VolumeRecord)| Some((*v, r.owner?.0, r.used));
-            let owned: Vec<_> = self.cluster.volumes.iter().filter_map(of).collect();
+            let owned: Vec<_> = self.committed.volumes.iter().filter_map(of).collect();
             for (volume, peer, used) in owned {
-                self.tell_peer(peer, ToPeer::Grown { volume, used });
+                self.send_to_peer(peer, ToPeer::Resized { volume, used });
             }
         }
-        let deleted = &self.cluster.deleted;
-        let volumes: Vec<VolumeId> = deleted.going.keys().copied().collect();
+        let deleted = &self.committed.deleted;
+        let volumes: Vec<VolumeId> = deleted.purging.keys().copied().collect();
         let forgotten = deleted.forgotten.clone();
         if volumes.is_empty() && forgotten.is_empty() {
             return;
@@ -152,13 +156,14 @@ impl SimCluster {
         for peer in 0..self.plan.peers {
             if self.rng.percent(20) {
                 let (volumes, forgotten) = (volumes.clone(), forgotten.clone());
-                self.tell_peer(peer, ToPeer::Deleted { volumes, forgotten });
+                self.send_to_peer(peer, ToPeer::Deleted { volumes, forgotten });
             }
         }
     }
 
-    /// Its heads end; its disks drop what they hold of it.
-    pub fn told_deleted(&mut self, peer: u64, volumes: &[VolumeId], forgotten: &[VolumeId]) {
+    /// Revokes the peer's heads of deleted volumes, and makes its disks purge or forget the
+    /// volumes.
+    pub fn on_volumes_deleted(&mut self, peer: u64, volumes: &[VolumeId], forgotten: &[VolumeId]) {
         for id in self.heads_on(peer) {
             if volumes.contains(&self.heads[&id].volume) {
                 self.head_event(id, HeadEvent::Revoked);
@@ -179,18 +184,19 @@ impl SimCluster {
 
     pub fn layer_deleted(&mut self, disk: DiskId, layer: LayerId) {
         let volume = self.plan.volume_of(layer);
-        self.tell_cluster(self.plan.peer_of(disk), ToCluster::LayerGone { disk, volume });
+        self.send_to_cluster(self.plan.peer_of(disk), ToCluster::LayerPurged { disk, volume });
     }
 
-    /// Forgotten once every disk confirmed it and no head is left that could open it again.
-    pub fn layer_gone(&mut self, disk: DiskId, volume: VolumeId) {
+    /// Records a disk's purge. The volume is forgotten once all disks have confirmed and no head is
+    /// left that could reopen its layer.
+    pub fn on_layer_purged(&mut self, disk: DiskId, volume: VolumeId) {
         let disks = self.plan.disks() as usize;
-        let Some(gone) = self.cluster.deleted.going.get_mut(&volume) else { return };
-        gone.insert(disk);
+        let Some(purged) = self.committed.deleted.purging.get_mut(&volume) else { return };
+        purged.insert(disk);
         let heads = self.heads.values().any(|h| h.volume == volume);
-        if gone.len() == disks && !heads {
-            self.cluster.deleted.going.remove(&volume);
-            self.cluster.deleted.forgotten.push(volume);
+        if purged.len() == disks && !heads {
+            self.committed.deleted.purging.remove(&volume);
+            self.committed.deleted.forgotten.push(volume);
         }
     }
 }

@@ -1,54 +1,63 @@
-//! What one seed's world looks like: size, speeds, rates of faults. Everything comes from the seed.
+//! The plan of a run: cluster size, workload, latencies and fault rates, all derived from the seed.
+//! This module draws the base plan, and `scenario` specializes it for some seeds. `SimCluster::new`
+//! calls [`Plan::from_seed`].
 
 mod scenario;
 
 use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, VolumeId};
 
-use scenario::Growth;
+use scenario::Scenario;
 
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub peers: u64,
-    /// Copies of each PG.
-    pub copies: usize,
+    /// Replicas per PG.
+    pub replicas: usize,
     pub min_in_sync: u32,
     pub volumes: u64,
     pub pg_count: u32,
+    /// Initial number of blocks that clients use in each volume.
     pub blocks: u64,
-    /// Distance between two blocks that are used: far apart, a resync takes many messages.
+    /// Distance between two used blocks. With a large stride, a resync takes many messages.
     pub stride: u64,
     pub blocks_per_extent: u32,
-    /// Clients ask what is stored as well.
+    /// Whether clients also issue `Map` requests, which query the allocated ranges.
     pub maps: bool,
+    /// Clients per volume.
     pub clients: u64,
     pub confirmed_reads: bool,
-    /// Faults happen until then; afterwards the world is healed.
+    /// Faults are injected until this time; then the cluster is healed.
     pub faults_until_us: u64,
     /// Mean time between two faults.
     pub fault_every_us: u64,
+    /// Maximum pause of a client between two requests.
     pub think_us: u64,
+    /// Maximum ordinary network latency.
     pub delay_us_max: u64,
-    /// A resync's reads take up to so much longer: it is throttled.
-    pub copy_pause_us: u64,
-    /// One message in so many thousand is very late.
+    /// Maximum extra latency of a resync read, which models throttling.
+    pub resync_delay_us_max: u64,
+    /// Messages per thousand that are delayed by 50 to 900 ms.
     pub late_permille: u64,
     pub duplicate_permille: u64,
+    /// Maximum ordinary disk latency.
     pub commit_us_max: u64,
     pub lease_ms: u64,
-    /// Between two turns of the cluster's own work.
-    pub turn_us: u64,
-    /// Data blocks that fit on a disk.
+    /// Interval between two reconciliation passes.
+    pub reconcile_interval_us: u64,
+    /// Capacity of a model store, in data blocks.
     pub capacity: usize,
-    /// The production store over simulated disks; otherwise the model.
+    /// Whether disks run the production store instead of the model.
     pub production_store: bool,
-    /// Disks may hold other bytes than were written.
-    pub lies: bool,
+    /// Whether disks may corrupt data or fail reads.
+    pub corruption: bool,
     /// Relative weights of the kinds of faults.
     pub weights: Weights,
-    pub growth: Growth,
+    pub scenario: Scenario,
 }
 
+/// Relative weights of the faults that every scenario can use. A weight of 0 disables the fault.
 #[derive(Clone, Debug)]
 pub struct Weights {
     pub crash: u64,
@@ -57,7 +66,7 @@ pub struct Weights {
     pub pause: u64,
     pub break_connection: u64,
     pub wipe: u64,
-    pub take_over: u64,
+    pub takeover: u64,
     pub removal: u64,
     pub disk_error: u64,
     pub slow_disk: u64,
@@ -65,7 +74,7 @@ pub struct Weights {
     pub old_image: u64,
     pub swapped_disks: u64,
     pub clock_jump: u64,
-    /// Beyond what a lease allows: only where reads are confirmed.
+    /// A stopped clock violates the assumption of leases, so it requires confirmed reads.
     pub clock_stop: u64,
     pub read_error: u64,
     pub rot: u64,
@@ -75,29 +84,31 @@ pub struct Weights {
 }
 
 impl Plan {
-    /// Half of the seeds are wide worlds, half are narrow ones, in which everything happens to the
-    /// same few blocks at the same time.
-    pub fn of(seed: u64) -> Self {
+    /// Derives the plan of `seed`. Even seeds start from a wide plan with many blocks and PGs. Odd
+    /// seeds start from a narrow plan, in which requests and faults concentrate on a few blocks.
+    pub fn from_seed(seed: u64) -> Self {
         let mut rng = SeededRng::new(seed);
         let wide = Self::wide(&mut rng);
         if seed.is_multiple_of(2) {
             let production_store = seed % 16 == 6;
-            return Self { production_store, maps: seed % 8 == 4, ..wide }.grown(seed).sound();
+            return Self { production_store, maps: seed % 8 == 4, ..wide }
+                .with_scenario(seed)
+                .normalize();
         }
-        let is_real = seed % 8 == 7;
+        let is_production = seed % 8 == 7;
         let narrow = Self::narrow(&mut rng, wide);
-        // In small extents, so that a discard finds some that hold nothing.
-        let is_dense = is_real && narrow.stride == 1;
+        // Small extents let a discard find extents that hold no data.
+        let is_dense = is_production && narrow.stride == 1;
         let blocks_per_extent = if is_dense { 2 } else { narrow.blocks_per_extent };
-        Self { production_store: is_real, maps: is_real, blocks_per_extent, ..narrow }
-            .grown(seed)
-            .sound()
+        Self { production_store: is_production, maps: is_production, blocks_per_extent, ..narrow }
+            .with_scenario(seed)
+            .normalize()
     }
 
-    /// Faults that this world cannot have, and those that each must have.
-    fn sound(mut self) -> Self {
-        if !self.lies {
-            self.weights.no_lies();
+    /// Disables the faults that this plan cannot tolerate, and makes sure that crashes are enabled.
+    fn normalize(mut self) -> Self {
+        if !self.corruption {
+            self.weights.disable_corruption();
         }
         if !self.confirmed_reads {
             self.weights.clock_stop = 0;
@@ -111,13 +122,13 @@ impl Plan {
         let blocks = rng.range(2, 6);
         Self {
             peers,
-            copies: 3,
+            replicas: 3,
             min_in_sync: rng.range(1, 3) as u32,
             volumes: 1,
             pg_count: 1,
             stride: [1, 40][rng.below(2) as usize],
             blocks_per_extent: 8,
-            copy_pause_us: [1, 200_000, 800_000][rng.below(3) as usize],
+            resync_delay_us_max: [1, 200_000, 800_000][rng.below(3) as usize],
             blocks,
             clients: rng.range(3, 7),
             fault_every_us: rng.range(15_000, 250_000),
@@ -125,7 +136,7 @@ impl Plan {
             delay_us_max: [2_000, 20_000, 60_000][rng.below(3) as usize],
             late_permille: [0, 10, 50][rng.below(3) as usize],
             lease_ms: rng.range(100, 600),
-            turn_us: rng.range(5_000, 60_000),
+            reconcile_interval_us: rng.range(5_000, 60_000),
             capacity: 10 * blocks as usize + 100,
             weights: Weights::narrow(rng),
             ..wide
@@ -134,17 +145,17 @@ impl Plan {
 
     fn wide(rng: &mut SeededRng) -> Self {
         let peers = [1, 2, 3, 3, 3, 4, 5][rng.below(7) as usize];
-        let copies = peers.min(rng.range(2, 4)).max(1) as usize;
+        let replicas = peers.min(rng.range(2, 4)).max(1) as usize;
         let blocks = rng.range(4, 25);
         let volumes = rng.range(1, 4);
-        let tight = rng.percent(15);
-        // A full disk cannot take its share back: nothing may wait for that for ever.
-        let two = copies > 1 && rng.percent(60) && !tight;
+        let nearly_full = rng.percent(15);
+        // A full disk may never finish its resync, so `min_in_sync` must not depend on it.
+        let two = replicas > 1 && rng.percent(60) && !nearly_full;
         let min_in_sync = if two { 2 } else { 1 };
         let all = (blocks * volumes) as usize;
         Self {
             peers,
-            copies,
+            replicas,
             min_in_sync,
             volumes,
             pg_count: 1 << rng.below(3),
@@ -162,69 +173,70 @@ impl Plan {
             lease_ms: rng.range(300, 1_500),
             production_store: false,
             maps: false,
-            lies: rng.percent(50),
-            capacity: if tight { all * 3 / 4 } else { all * 10 + 100 },
-            turn_us: 60_000,
+            corruption: rng.percent(50),
+            capacity: if nearly_full { all * 3 / 4 } else { all * 10 + 100 },
+            reconcile_interval_us: 60_000,
             stride: 1,
-            copy_pause_us: 1,
-            weights: Weights::of(rng),
-            growth: Growth::default(),
+            resync_delay_us_max: 1,
+            weights: Weights::wide(rng),
+            scenario: Scenario::default(),
         }
     }
 }
 
 impl Plan {
-    /// Of a volume on which so many blocks are used.
-    pub fn blocks_between(&self, used: u64) -> u64 {
+    /// Returns the size, in blocks, of a volume in which `used` blocks are used.
+    pub fn blocks_spanned(&self, used: u64) -> u64 {
         (used - 1) * self.stride + 1
     }
 
-    /// A volume has one layer; the record numbers both by itself.
+    /// Returns the only layer of `volume`. The metadata service gives both the same number.
     pub fn layer_of(&self, volume: VolumeId) -> LayerId {
-        LayerId(volume.0 * self.layers_apart())
+        LayerId(volume.0 * self.layer_id_stride())
     }
 
     pub fn volume_of(&self, layer: LayerId) -> VolumeId {
-        VolumeId(layer.0 / self.layers_apart())
+        VolumeId(layer.0 / self.layer_id_stride())
     }
 
-    fn layers_apart(&self) -> u64 {
-        if self.growth.services { 1 } else { 10 }
+    fn layer_id_stride(&self) -> u64 {
+        if self.scenario.services { 1 } else { 10 }
     }
 
-    /// Peers that are there from the beginning.
+    /// Returns the number of peers that are members from the start.
     pub fn founders(&self) -> u64 {
-        self.peers - self.growth.newcomers
+        self.peers - self.scenario.late_peers
     }
 
     pub fn disks(&self) -> u64 {
-        self.peers * self.growth.disks_per_peer
+        self.peers * self.scenario.disks_per_peer
     }
 
-    /// Number `at` of a peer's disks: the first peer has the first ones.
+    /// Returns disk number `at` of `peer`, wrapping around. Disk IDs start at 1 and follow peer
+    /// order.
     pub fn disk_of(&self, peer: u64, at: u64) -> DiskId {
-        let each = self.growth.disks_per_peer;
+        let each = self.scenario.disks_per_peer;
         DiskId(peer * each + at % each + 1)
     }
 
     pub fn disks_of(&self, peer: u64) -> Vec<DiskId> {
-        (0..self.growth.disks_per_peer).map(|at| self.disk_of(peer, at)).collect()
+        (0..self.scenario.disks_per_peer).map(|at| self.disk_of(peer, at)).collect()
     }
 
     pub fn peer_of(&self, disk: DiskId) -> u64 {
-        (disk.0 - 1) / self.growth.disks_per_peer
+        (disk.0 - 1) / self.scenario.disks_per_peer
     }
 
-    /// Disks may run full.
-    pub fn is_tight(&self) -> bool {
+    /// Returns whether disks can run out of space.
+    pub fn can_run_full(&self) -> bool {
         self.capacity < (self.blocks * self.volumes) as usize
     }
 }
 
 impl Weights {
-    /// Short faults that hit what is under way.
+    /// Draws weights that favour short faults, which hit requests in flight.
     fn narrow(rng: &mut SeededRng) -> Self {
-        let mut weight = |most: u64| if rng.percent(30) { 0 } else { rng.range(1, most + 1) };
+        let mut weight = |max: u64| if rng.percent(30) { 0 } else { rng.range(1, max + 1) };
         Self {
             crash: weight(4),
             head_crash: weight(10),
@@ -232,7 +244,7 @@ impl Weights {
             pause: weight(1),
             break_connection: weight(12),
             wipe: weight(1),
-            take_over: weight(8),
+            takeover: weight(8),
             removal: weight(12),
             disk_error: weight(2),
             slow_disk: weight(1),
@@ -249,9 +261,9 @@ impl Weights {
         }
     }
 
-    fn of(rng: &mut SeededRng) -> Self {
-        // Some kinds are off in some seeds: what hides behind a frequent fault shows there.
-        let mut weight = |most: u64| if rng.percent(25) { 0 } else { rng.range(1, most + 1) };
+    fn wide(rng: &mut SeededRng) -> Self {
+        // Each seed disables some faults, because a frequent fault can mask bugs that need another.
+        let mut weight = |max: u64| if rng.percent(25) { 0 } else { rng.range(1, max + 1) };
         Self {
             crash: weight(8),
             head_crash: weight(6),
@@ -259,7 +271,7 @@ impl Weights {
             pause: weight(4),
             break_connection: weight(8),
             wipe: weight(3),
-            take_over: weight(6),
+            takeover: weight(6),
             removal: weight(4),
             disk_error: weight(4),
             slow_disk: weight(2),
@@ -284,7 +296,7 @@ impl Weights {
             pause: 0,
             break_connection: 0,
             wipe: 0,
-            take_over: 0,
+            takeover: 0,
             removal: 0,
             disk_error: 0,
             slow_disk: 0,
@@ -301,14 +313,14 @@ impl Weights {
         }
     }
 
-    fn no_lies(&mut self) {
-        let lies = [
+    fn disable_corruption(&mut self) {
+        let corruption = [
             &mut self.read_error,
             &mut self.rot,
             &mut self.lost_write,
             &mut self.torn_write,
             &mut self.misdirected_write,
         ];
-        lies.into_iter().for_each(|weight| *weight = 0);
+        corruption.into_iter().for_each(|weight| *weight = 0);
     }
 }

@@ -1,39 +1,45 @@
-//! When two states are one: they differ in nothing but the names of requests, and in what decides nothing.
-//! Names are keys of a head's or a member's own entries: compared with each other, never more.
+//! Fingerprints by which the exhaustive search recognizes visited states. Two states are equivalent
+//! if they differ only in request IDs and in fields that do not affect behaviour. A head or member
+//! only compares its request IDs for equality, so they can be renumbered.
+//!
+//! A fingerprint hashes `Debug` output, so this module depends on the field names in
+//! [`IGNORED_FIELDS`].
 
 use std::collections::HashMap;
 use std::collections::hash_map::DefaultHasher;
 use std::fmt::Write;
 use std::hash::Hasher;
 
-use super::shared::{Part, Section};
-use super::state::{Asker, Packet, Small};
+use super::shared::{Component, Shared};
+use super::state::{Packet, Requester, SearchState};
 
-/// Two looks with one mark would have to agree in 128 bits.
-pub type Mark = (u64, u64);
+/// A 128-bit hash of a state.
+pub type Fingerprint = (u64, u64);
 
-/// Fields that nothing is decided by, with what ends them.
-const IDLE: [(&str, char); 5] = [
+/// Fields that do not affect behaviour: the text that starts each, and the character that ends it.
+const IGNORED_FIELDS: [(&str, char); 5] = [
     ("trace: OpTrace {", '}'),
     ("times: Times {", '}'),
     ("position: ", ' '),
     ("next_reply: ", ' '),
-    // Other parts' names: looked at by themselves.
+    // This field holds request IDs of other components, and is fingerprinted separately.
     ("replies: [", ']'),
 ];
 
-/// A key has its generation in the upper half, which begins at 1; no other number is as long.
-const NAME_DIGITS: std::ops::RangeInclusive<usize> = 10..=18;
+/// Decimal length of a request ID. Its upper 32 bits are a generation that starts at 1, and no
+/// other number in a state has this length.
+const REQUEST_ID_DIGITS: std::ops::RangeInclusive<usize> = 10..=18;
 
-pub fn without_idle(text: &str) -> String {
+/// Removes the [`IGNORED_FIELDS`] from `Debug` output.
+pub fn strip_ignored_fields(text: &str) -> String {
     let mut left = String::with_capacity(text.len());
     let mut rest = text;
-    // All of them begin behind a blank, which few other places do.
+    // Each field follows a space, so only those positions need to be compared.
     while let Some(at) = rest.find(' ') {
         let (before, after) = rest.split_at(at + 1);
         left.push_str(before);
-        let idle = IDLE.iter().find(|(start, _)| after.starts_with(start));
-        rest = idle.map_or(after, |(start, end)| {
+        let ignored = IGNORED_FIELDS.iter().find(|(start, _)| after.starts_with(start));
+        rest = ignored.map_or(after, |(start, end)| {
             let value = &after[start.len()..];
             value.find(*end).map_or("", |at| &value[at + 1..])
         });
@@ -42,82 +48,92 @@ pub fn without_idle(text: &str) -> String {
     left
 }
 
-pub fn mark(small: &Small) -> Mark {
-    let Small { record, epoch, heads, members, net, budget, histories, doing, acked, .. } = small;
+pub fn fingerprint(state: &SearchState) -> Fingerprint {
+    let SearchState {
+        record, epoch, heads, members, net, budget, histories, pending, acked, ..
+    } = state;
     let replies: Vec<_> = members.iter().map(|m| &m.replies).collect();
     let mut text =
-        format!("{record:?}{epoch:?}{budget:?}{histories:?}{doing:?}{acked:?}{replies:?}");
-    let mut section = |asker: Asker, part: &dyn Section| {
-        let packets = packets_of(net, |of| of == Some(asker));
-        // What a member is working on has a name that is not its own: it keeps that.
+        format!("{record:?}{epoch:?}{budget:?}{histories:?}{pending:?}{acked:?}{replies:?}");
+    let mut append_component = |requester: Requester, part: &dyn Component| {
+        let packets = packets_of(net, |of| of == Some(requester));
+        // A member stores the ID of a request that it is processing, so that ID is not renumbered.
         let all = replies.iter().flat_map(|replies| replies.iter());
-        let kept = all.filter(|(_, of, _)| *of == asker).map(|(.., id)| (*id, *id));
+        let kept = all.filter(|(_, of, _)| *of == requester).map(|(.., id)| (*id, *id));
         let kept: HashMap<u64, u64> = kept.collect();
         if packets.is_empty() && kept.is_empty() {
-            write!(text, "{:x?}", part.alone()).expect("memory is there");
+            write!(text, "{:x?}", part.standalone_fingerprint())
+                .expect("writing to a string succeeds");
         } else {
-            add(&mut text, part.look(), packets, kept);
+            append_renumbered(&mut text, part.text(), packets, kept);
         }
     };
-    heads.iter().for_each(|head| section(Asker::Head(head.id), head));
-    members.iter().for_each(|member| section(Asker::Member(member.disk), member));
-    // WHAT A HEAD SENT OUTLIVES IT, and may still do harm.
-    let is_left = |of| match of {
-        Some(Asker::Head(id)) => heads.iter().all(|head| head.id != id),
-        Some(Asker::Member(_)) => false,
+    heads.iter().for_each(|head| append_component(Requester::Head(head.id), head));
+    members.iter().for_each(|member| append_component(Requester::Member(member.disk), member));
+    // Packets outlive the head that sent them, and can still affect members.
+    let is_orphaned = |of| match of {
+        Some(Requester::Head(id)) => heads.iter().all(|head| head.id != id),
+        Some(Requester::Member(_)) => false,
         None => true,
     };
-    add(&mut text, "", packets_of(net, is_left), HashMap::new());
-    mark_of(&text)
+    append_renumbered(&mut text, "", packets_of(net, is_orphaned), HashMap::new());
+    hash_text(&text)
 }
 
-fn mark_of(text: &str) -> Mark {
+fn hash_text(text: &str) -> Fingerprint {
     let mut hashers = [DefaultHasher::new(), DefaultHasher::new()];
     hashers[1].write_u8(1);
     hashers.iter_mut().for_each(|hasher| hasher.write(text.as_bytes()));
     (hashers[0].finish(), hashers[1].finish())
 }
 
-/// The mark of a part that nobody else has names of.
-pub fn alone(look: &str) -> Mark {
-    let mut text = String::with_capacity(look.len());
-    add(&mut text, look, Vec::new(), HashMap::new());
-    mark_of(&text)
+/// Returns the fingerprint of a component whose request IDs appear nowhere else.
+pub fn standalone_fingerprint(part_text: &str) -> Fingerprint {
+    let mut text = String::with_capacity(part_text.len());
+    append_renumbered(&mut text, part_text, Vec::new(), HashMap::new());
+    hash_text(&text)
 }
 
-/// In an order that no name has a part in, where there is one.
-fn packets_of(net: &[Part<Packet>], chosen: impl Fn(Option<Asker>) -> bool) -> Vec<&str> {
+/// Returns the texts of the selected packets, sorted so that request IDs only break ties.
+fn packets_of(net: &[Shared<Packet>], chosen: impl Fn(Option<Requester>) -> bool) -> Vec<&str> {
     let of = |packet: &Packet| match packet {
-        Packet::Ask { asker, .. } | Packet::Answer { asker, .. } => Some(*asker),
+        Packet::Request { requester, .. } | Packet::Reply { requester, .. } => Some(*requester),
         _ => None,
     };
-    let mut looks: Vec<&str> = net.iter().filter(|p| chosen(of(p))).map(Section::look).collect();
-    looks.sort_by_cached_key(|look| {
-        let mut blank = String::with_capacity(look.len());
-        each_number(look, |text, name| blank.push_str(if name.is_some() { "#" } else { text }));
-        (blank, *look)
+    let mut texts: Vec<&str> = net.iter().filter(|p| chosen(of(p))).map(Component::text).collect();
+    texts.sort_by_cached_key(|part_text| {
+        let mut blank = String::with_capacity(part_text.len());
+        split_request_ids(part_text, |text, id| {
+            blank.push_str(if id.is_some() { "#" } else { text })
+        });
+        (blank, *part_text)
     });
-    looks
+    texts
 }
 
-/// Names become the places at which they are met first.
-fn add(text: &mut String, owner: &str, packets: Vec<&str>, mut names: HashMap<u64, u64>) {
-    for look in std::iter::once(owner).chain(packets) {
-        each_number(look, |piece, name| match name {
+/// Appends a component and its packets to `text`, with request IDs renumbered by first occurrence.
+fn append_renumbered(
+    text: &mut String,
+    owner: &str,
+    packets: Vec<&str>,
+    mut ids: HashMap<u64, u64>,
+) {
+    for part_text in std::iter::once(owner).chain(packets) {
+        split_request_ids(part_text, |piece, id| match id {
             None => text.push_str(piece),
-            Some(name) => {
-                let next = names.len() as u64;
-                let place = *names.entry(name).or_insert(next);
+            Some(id) => {
+                let next = ids.len() as u64;
+                let number = *ids.entry(id).or_insert(next);
                 text.push('#');
-                text.push_str(&place.to_string());
+                text.push_str(&number.to_string());
             }
         });
         text.push('\n');
     }
 }
 
-/// Cuts a text into names and what is between them.
-fn each_number(text: &str, mut found: impl FnMut(&str, Option<u64>)) {
+/// Splits `text` into request IDs and the text between them, and passes each part to `found`.
+fn split_request_ids(text: &str, mut found: impl FnMut(&str, Option<u64>)) {
     let bytes = text.as_bytes();
     let (mut from, mut at) = (0, 0);
     while at < bytes.len() {
@@ -126,7 +142,7 @@ fn each_number(text: &str, mut found: impl FnMut(&str, Option<u64>)) {
             continue;
         }
         let digits = bytes[at..].iter().take_while(|b| b.is_ascii_digit()).count();
-        if NAME_DIGITS.contains(&digits) {
+        if REQUEST_ID_DIGITS.contains(&digits) {
             found(&text[from..at], None);
             found("", text[at..at + digits].parse().ok());
             from = at + digits;
@@ -138,41 +154,41 @@ fn each_number(text: &str, mut found: impl FnMut(&str, Option<u64>)) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::explore::settle;
+    use super::super::explore::deliver_all;
     use super::super::starts::start;
     use super::super::state::{Budget, Step};
     use super::*;
 
-    fn look(owner: &str, packets: Vec<&str>) -> String {
+    fn text(owner: &str, packets: Vec<&str>) -> String {
         let mut text = String::new();
-        add(&mut text, owner, packets, HashMap::new());
+        append_renumbered(&mut text, owner, packets, HashMap::new());
         text
     }
 
     #[test]
-    fn names_are_compared_and_numbers_are_read() {
-        let one = look("a 4294967296 b 4294967297", vec!["4294967297 has 7"]);
-        assert_eq!(one, look("a 8589934592 b 4294967296", vec!["4294967296 has 7"]));
-        assert_ne!(one, look("a 8589934592 b 4294967296", vec!["8589934592 has 7"]));
-        assert_ne!(one, look("a 8589934592 b 4294967296", vec!["4294967296 has 8"]));
+    fn request_ids_are_renumbered_and_other_numbers_are_kept() {
+        let one = text("a 4294967296 b 4294967297", vec!["4294967297 has 7"]);
+        assert_eq!(one, text("a 8589934592 b 4294967296", vec!["4294967296 has 7"]));
+        assert_ne!(one, text("a 8589934592 b 4294967296", vec!["8589934592 has 7"]));
+        assert_ne!(one, text("a 8589934592 b 4294967296", vec!["4294967296 has 8"]));
     }
 
     #[test]
-    fn what_a_head_sent_before_its_end_tells_states_apart() {
+    fn packets_of_a_crashed_head_distinguish_states() {
         let budget = Budget { writes: 1, head_crashes: 1, ..Budget::default() };
-        let mut small = start(0, false, budget);
-        small.take_over();
-        settle(&mut small);
-        small.take(Step::Write { head: 0, block: 0 });
-        small.take(Step::CrashHead(0));
-        let mut without = small.clone();
+        let mut state = start(0, false, budget);
+        state.take_over();
+        deliver_all(&mut state);
+        state.apply(Step::Write { head: 0, block: 0 });
+        state.apply(Step::CrashHead(0));
+        let mut without = state.clone();
         without.net.pop().expect("its write may still arrive");
-        assert_ne!(mark(&small), mark(&without));
+        assert_ne!(fingerprint(&state), fingerprint(&without));
     }
 
     #[test]
-    fn what_decides_nothing_is_left_out() {
+    fn ignored_fields_are_stripped() {
         let text = "Op { id: 1, trace: OpTrace { sent_us: 3 }, open: 1, position: 77 }";
-        assert_eq!(without_idle(text), "Op { id: 1, , open: 1, }");
+        assert_eq!(strip_ignored_fields(text), "Op { id: 1, , open: 1, }");
     }
 }

@@ -1,5 +1,6 @@
-//! The search of all orders, and walks through them, in the smallest world (`small`), from
-//! prepared starts (`starts`): what long runs of large worlds meet too seldom.
+//! Model checking of the replication protocol on one PG with three members. [`explore`] enumerates
+//! every interleaving of a small configuration, and [`walk`] samples longer ones at random. Both
+//! reach races that full cluster runs rarely hit.
 
 mod checks;
 mod explore;
@@ -10,7 +11,8 @@ mod starts;
 mod state;
 
 pub use explore::{
-    Configuration, Found, explore, large_configurations, small_configurations, walk, walk_from,
+    Configuration, SearchResult, explore, large_configurations, small_configurations, walk,
+    walk_from,
 };
 pub use prepared::PREPARED;
 pub use starts::STARTS;

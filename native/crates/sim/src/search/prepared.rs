@@ -1,226 +1,229 @@
-//! Starts that walks would hardly ever reach: played up to where it becomes dangerous, by the
-//! production code, in an order that may happen.
+//! Start states that random walks would almost never reach. Each one drives the production code
+//! through a legal sequence of steps and stops just before a dangerous race.
 
 use shoal_types::DiskId;
 
-use super::explore::settle;
+use super::explore::deliver_all;
 use super::starts::{A, B, C, start};
-use super::state::{Asker, Budget, Packet, Small, Step};
+use super::state::{Budget, Packet, Requester, SearchState, Step};
 
-/// Names, in order of their numbers, which go on after those of `STARTS`.
+/// Descriptions of the prepared starts. Their numbers continue after those of
+/// [`STARTS`](super::STARTS).
 pub const PREPARED: [&str; 8] = [
-    "one joins, from a source that holds an unknown write",
-    "a head knows one member, and another one is in sync alone by now",
-    "a round has the answer of a member that left and came back since",
-    "one with an older unknown write joins for the second time, after live writes",
-    "one that joins took a write that its source did not, and begins anew",
-    "one that joins is sent a write of the session after this one",
-    "one of three took a write, and the two others left under two epochs",
-    "one that joined was sent zeros of what it had not got yet, and another one joins from it",
+    "a member joins from a source that holds an unacknowledged write",
+    "a head knows only one member, and another member is now the only one in sync",
+    "a collect round holds the reply of a member that has since left and rejoined",
+    "a member with an old unacknowledged write joins a second time, after live writes",
+    "a joiner accepted a write that its source did not, and restarts",
+    "a joiner receives a write that belongs to its next resync",
+    "one of three members accepted a write, and the other two left in different epochs",
+    "a joiner received zeros for a block before its copy, and is now another joiner's source",
 ];
 
-/// `number` counts from the first prepared start.
-pub fn prepared(number: usize, budget: Budget) -> Small {
-    let lots =
+/// Builds the start `PREPARED[number]`, from which a walk may spend `budget`.
+pub fn prepared(number: usize, budget: Budget) -> SearchState {
+    let setup_budget =
         Budget { joins: 9, writes: 9, reads: 9, removals: 9, member_crashes: 9, ..budget.clone() };
-    let mut small = match number {
-        0 => joins_from_one_with_an_unknown_write(lots),
-        1 => in_sync_alone(lots),
-        2 => answered_and_came_back(lots),
-        3 => joins_again_with_leftovers(lots),
-        4 => took_what_its_source_did_not(lots),
-        5 => sent_what_is_of_the_next_session(lots),
-        6 => acknowledged_two_epochs_ago(lots),
-        _ => zeros_before_the_copy(lots),
+    let mut state = match number {
+        0 => source_has_unacknowledged_write(setup_budget),
+        1 => only_unknown_member_in_sync(setup_budget),
+        2 => replied_then_rejoined(setup_budget),
+        3 => rejoins_with_unsettled_write(setup_budget),
+        4 => joiner_ahead_of_source(setup_budget),
+        5 => write_of_next_resync(setup_budget),
+        6 => acknowledged_two_epochs_ago(setup_budget),
+        _ => zeros_before_the_copy(setup_budget),
     };
-    small.budget = budget;
-    small
+    state.budget = budget;
+    state
 }
 
-fn joins_from_one_with_an_unknown_write(budget: Budget) -> Small {
-    let mut small = start(3, false, budget);
-    join(&mut small, C);
-    tell(&mut small, C);
-    deliver(&mut small, |p| !is_copy(p));
-    // The others go on without it; nothing is copied yet.
-    small.take(Step::Remove(A));
-    small.take_over();
-    deliver(&mut small, |p| !is_copy(p));
-    small
+fn source_has_unacknowledged_write(budget: Budget) -> SearchState {
+    let mut state = start(3, false, budget);
+    join(&mut state, C);
+    send_view(&mut state, C);
+    deliver(&mut state, |p| !is_copy(p));
+    // The PG continues without A. Nothing has been copied yet.
+    state.apply(Step::Remove(A));
+    state.take_over();
+    deliver(&mut state, |p| !is_copy(p));
+    state
 }
 
-fn in_sync_alone(budget: Budget) -> Small {
-    let mut small = start(4, false, budget);
-    small.take_over();
-    settle(&mut small);
-    join(&mut small, C);
-    small.take(Step::TellHead(0));
-    tell(&mut small, C);
-    deliver(&mut small, |_| true);
-    // In sync by now, and A is out; neither A nor the head has heard of it.
-    small.take(Step::Remove(A));
-    small.take_over();
-    deliver(&mut small, |p| !is_of(p, A));
-    write(&mut small, 1, 0);
-    deliver(&mut small, |p| !is_of(p, A));
-    small.take(Step::Read { head: 0, block: 0 });
-    small
+fn only_unknown_member_in_sync(budget: Budget) -> SearchState {
+    let mut state = start(4, false, budget);
+    state.take_over();
+    deliver_all(&mut state);
+    join(&mut state, C);
+    state.apply(Step::SendViewToHead(0));
+    send_view(&mut state, C);
+    deliver(&mut state, |_| true);
+    // C is in sync by now and A is evicted, but neither A nor the head has that view.
+    state.apply(Step::Remove(A));
+    state.take_over();
+    deliver(&mut state, |p| !involves_disk(p, A));
+    write(&mut state, 1, 0);
+    deliver(&mut state, |p| !involves_disk(p, A));
+    state.apply(Step::Read { head: 0, block: 0 });
+    state
 }
 
-fn answered_and_came_back(budget: Budget) -> Small {
-    let mut small = start(0, false, budget);
-    small.take(Step::Remove(C));
-    small.take_over();
-    settle(&mut small);
-    write(&mut small, 0, 0);
-    deliver(&mut small, |_| true);
-    small.take_over();
-    deliver(&mut small, |p| is_of(p, A));
-    // The older head goes on without A, which comes back later.
-    small.take(Step::Remove(A));
-    small.take(Step::TellHead(0));
+fn replied_then_rejoined(budget: Budget) -> SearchState {
+    let mut state = start(0, false, budget);
+    state.apply(Step::Remove(C));
+    state.take_over();
+    deliver_all(&mut state);
+    write(&mut state, 0, 0);
+    deliver(&mut state, |_| true);
+    state.take_over();
+    deliver(&mut state, |p| involves_disk(p, A));
+    // The older head continues without A, which rejoins later.
+    state.apply(Step::Remove(A));
+    state.apply(Step::SendViewToHead(0));
     for block in [0, 1] {
-        write(&mut small, 0, block);
-        deliver(&mut small, |p| is_of_head(p, 2));
+        write(&mut state, 0, block);
+        deliver(&mut state, |p| is_between_b_and_head(p, 2));
     }
-    join(&mut small, A);
-    tell(&mut small, A);
-    deliver(&mut small, |p| !is_any_head(p));
-    small
+    join(&mut state, A);
+    send_view(&mut state, A);
+    deliver(&mut state, |p| !is_any_head(p));
+    state
 }
 
-fn joins_again_with_leftovers(budget: Budget) -> Small {
-    let mut small = start(2, false, budget);
-    small.take_over();
-    settle(&mut small);
-    join(&mut small, C);
-    small.take(Step::TellHead(0));
-    tell(&mut small, C);
-    // Nothing is copied yet.
+fn rejoins_with_unsettled_write(budget: Budget) -> SearchState {
+    let mut state = start(2, false, budget);
+    state.take_over();
+    deliver_all(&mut state);
+    join(&mut state, C);
+    state.apply(Step::SendViewToHead(0));
+    send_view(&mut state, C);
+    // Nothing has been copied yet.
     for _ in 0..2 {
-        write(&mut small, 0, 1);
-        deliver(&mut small, |p| !is_copy(p));
+        write(&mut state, 0, 1);
+        deliver(&mut state, |p| !is_copy(p));
     }
-    small.take(Step::CrashMember(2));
-    small.record.cancel_join(C, None).expect("it joins");
-    join(&mut small, C);
-    small
+    state.apply(Step::CrashMember(2));
+    state.record.cancel_join(C, None).expect("C is joining");
+    join(&mut state, C);
+    state
 }
 
-fn took_what_its_source_did_not(budget: Budget) -> Small {
-    let mut small = start(4, false, budget);
-    small.take_over();
-    settle(&mut small);
-    join(&mut small, C);
-    small.take(Step::TellHead(0));
-    tell(&mut small, C);
-    deliver(&mut small, |p| !is_copy(p));
-    write(&mut small, 0, 0);
-    deliver(&mut small, |p| is_any_head(p) && is_of(p, C));
-    small.take(Step::CrashMember(2));
-    small
+fn joiner_ahead_of_source(budget: Budget) -> SearchState {
+    let mut state = start(4, false, budget);
+    state.take_over();
+    deliver_all(&mut state);
+    join(&mut state, C);
+    state.apply(Step::SendViewToHead(0));
+    send_view(&mut state, C);
+    deliver(&mut state, |p| !is_copy(p));
+    write(&mut state, 0, 0);
+    deliver(&mut state, |p| is_any_head(p) && involves_disk(p, C));
+    state.apply(Step::CrashMember(2));
+    state
 }
 
-fn sent_what_is_of_the_next_session(budget: Budget) -> Small {
-    let mut small = start(4, false, budget);
-    small.take_over();
-    settle(&mut small);
-    join(&mut small, C);
-    small.take(Step::TellHead(0));
-    tell(&mut small, C);
-    deliver(&mut small, |p| !is_copy(p));
-    let epoch = small.record.epoch;
-    small.record.join(C, epoch).expect("it joins, and begins anew");
-    small.take(Step::TellHead(0));
-    write(&mut small, 0, 0);
-    deliver(&mut small, |p| is_any_head(p) && is_of(p, C));
-    tell(&mut small, C);
-    small
+fn write_of_next_resync(budget: Budget) -> SearchState {
+    let mut state = start(4, false, budget);
+    state.take_over();
+    deliver_all(&mut state);
+    join(&mut state, C);
+    state.apply(Step::SendViewToHead(0));
+    send_view(&mut state, C);
+    deliver(&mut state, |p| !is_copy(p));
+    let epoch = state.record.epoch;
+    state.record.join(C, epoch).expect("a joiner can restart its join");
+    state.apply(Step::SendViewToHead(0));
+    write(&mut state, 0, 0);
+    deliver(&mut state, |p| is_any_head(p) && involves_disk(p, C));
+    send_view(&mut state, C);
+    state
 }
 
-fn acknowledged_two_epochs_ago(budget: Budget) -> Small {
-    let mut small = start(0, false, budget);
-    small.take_over();
-    settle(&mut small);
-    write(&mut small, 0, 0);
-    deliver(&mut small, |p| is_any_head(p) && is_of(p, A));
+fn acknowledged_two_epochs_ago(budget: Budget) -> SearchState {
+    let mut state = start(0, false, budget);
+    state.take_over();
+    deliver_all(&mut state);
+    write(&mut state, 0, 0);
+    deliver(&mut state, |p| is_any_head(p) && involves_disk(p, A));
     for disk in [C, B] {
-        small.take(Step::Remove(disk));
-        small.take(Step::TellHead(0));
+        state.apply(Step::Remove(disk));
+        state.apply(Step::SendViewToHead(0));
     }
-    join(&mut small, B);
-    tell(&mut small, B);
-    deliver(&mut small, |p| !is_any_head(p));
-    small
+    join(&mut state, B);
+    send_view(&mut state, B);
+    deliver(&mut state, |p| !is_any_head(p));
+    state
 }
 
-fn zeros_before_the_copy(budget: Budget) -> Small {
-    let mut small = start(0, false, budget);
-    small.take(Step::Remove(B));
-    small.take_over();
-    settle(&mut small);
-    // The second one settles the first at C, which leaves with it.
+fn zeros_before_the_copy(budget: Budget) -> SearchState {
+    let mut state = start(0, false, budget);
+    state.apply(Step::Remove(B));
+    state.take_over();
+    deliver_all(&mut state);
+    // The second write settles the first at C, which is then evicted.
     for block in [0, 1] {
-        write(&mut small, 0, block);
-        settle(&mut small);
+        write(&mut state, 0, block);
+        deliver_all(&mut state);
     }
-    small.take(Step::Remove(C));
-    small.take(Step::TellHead(0));
-    join(&mut small, B);
-    small.take(Step::TellHead(0));
-    tell(&mut small, B);
-    deliver(&mut small, |p| !is_copy(p));
-    small.zero(0, 0);
-    settle(&mut small);
-    // B alone knows.
-    small.take(Step::Remove(A));
-    join(&mut small, C);
-    small
+    state.apply(Step::Remove(C));
+    state.apply(Step::SendViewToHead(0));
+    join(&mut state, B);
+    state.apply(Step::SendViewToHead(0));
+    send_view(&mut state, B);
+    deliver(&mut state, |p| !is_copy(p));
+    state.zero(0, 0);
+    deliver_all(&mut state);
+    // Only B remains in sync with the zeros.
+    state.apply(Step::Remove(A));
+    join(&mut state, C);
+    state
 }
 
-fn join(small: &mut Small, disk: DiskId) {
-    small.take(Step::Join(disk));
+fn join(state: &mut SearchState, disk: DiskId) {
+    state.apply(Step::Join(disk));
 }
 
-fn tell(small: &mut Small, disk: DiskId) {
-    let at = small.members.iter().position(|m| m.disk == disk).expect("one of three");
-    small.take(Step::TellMember(at));
+fn send_view(state: &mut SearchState, disk: DiskId) {
+    let at = state.members.iter().position(|m| m.disk == disk).expect("the disk is a member");
+    state.apply(Step::SendViewToMember(at));
 }
 
-fn write(small: &mut Small, head: usize, block: u64) {
-    small.take(Step::Write { head, block });
+fn write(state: &mut SearchState, head: usize, block: u64) {
+    state.apply(Step::Write { head, block });
 }
 
-/// What is chosen arrives, and what follows from it; the rest goes on waiting.
-fn deliver(small: &mut Small, chosen: impl Fn(&Packet) -> bool) {
+/// Delivers the selected packets, including those that the deliveries cause. Others stay in flight.
+fn deliver(state: &mut SearchState, chosen: impl Fn(&Packet) -> bool) {
     for _ in 0..200 {
-        let Some(at) = small.net.iter().position(|p| chosen(p)) else { return };
-        small.take(Step::Deliver(at));
+        let Some(at) = state.net.iter().position(|p| chosen(p)) else { return };
+        state.apply(Step::Deliver(at));
     }
 }
 
-/// Asked of this disk.
-fn is_of(packet: &Packet, of: DiskId) -> bool {
-    matches!(packet, Packet::Ask { disk, .. } | Packet::Answer { disk, .. } if *disk == of)
+/// Returns whether the packet is a request to the disk, or a reply from it.
+fn involves_disk(packet: &Packet, of: DiskId) -> bool {
+    matches!(packet, Packet::Request { disk, .. } | Packet::Reply { disk, .. } if *disk == of)
 }
 
-fn asker(packet: &Packet) -> Option<Asker> {
+fn requester(packet: &Packet) -> Option<Requester> {
     match packet {
-        Packet::Ask { asker, .. } | Packet::Answer { asker, .. } => Some(*asker),
+        Packet::Request { requester, .. } | Packet::Reply { requester, .. } => Some(*requester),
         _ => None,
     }
 }
 
 fn is_any_head(packet: &Packet) -> bool {
-    matches!(asker(packet), Some(Asker::Head(_)))
+    matches!(requester(packet), Some(Requester::Head(_)))
 }
 
-fn is_of_head(packet: &Packet, head: u64) -> bool {
-    asker(packet) == Some(Asker::Head(head)) && !is_of(packet, C) && is_of(packet, B)
+fn is_between_b_and_head(packet: &Packet, head: u64) -> bool {
+    requester(packet) == Some(Requester::Head(head))
+        && !involves_disk(packet, C)
+        && involves_disk(packet, B)
 }
 
 fn is_copy(packet: &Packet) -> bool {
     use shoal_types::Request;
     let reads = |r: &Request| matches!(r, Request::CopyRead { .. });
-    matches!(packet, Packet::Ask { request, .. } if reads(request))
+    matches!(packet, Packet::Request { request, .. } if reads(request))
 }

@@ -1,50 +1,56 @@
-//! A part of the smallest world: states that share it keep it once, and what it looks like is worked out
-//! once for each change. A search meets millions of states, and a step changes one or two parts.
+//! A copy-on-write component of a search state, which caches its text and fingerprint. A search
+//! visits millions of states and a step changes only one or two components, so states share the
+//! rest.
 
 use std::cell::OnceCell;
 use std::fmt::Debug;
 use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
 
-use super::fingerprint::{Mark, alone, without_idle};
+use super::fingerprint::{Fingerprint, standalone_fingerprint, strip_ignored_fields};
 
 #[derive(Clone, Debug)]
-pub struct Part<T> {
+pub struct Shared<T> {
     value: Rc<T>,
-    look: OnceCell<Rc<str>>,
-    alone: OnceCell<Mark>,
+    text: OnceCell<Rc<str>>,
+    standalone_fingerprint: OnceCell<Fingerprint>,
 }
 
-/// What is kept of a part's look.
-pub trait Section {
-    /// All of it that decides what comes next.
-    fn look(&self) -> &str;
-    fn alone(&self) -> Mark;
+/// Access to the cached representations of a component.
+pub trait Component {
+    /// Returns the `Debug` text of all fields that affect behaviour.
+    fn text(&self) -> &str;
+    /// Returns the fingerprint of the component when none of its requests are in flight.
+    fn standalone_fingerprint(&self) -> Fingerprint;
 }
 
-impl<T: Debug> Section for Part<T> {
-    fn look(&self) -> &str {
-        self.look.get_or_init(|| without_idle(&format!("{:?}", self.value)).into())
+impl<T: Debug> Component for Shared<T> {
+    fn text(&self) -> &str {
+        self.text.get_or_init(|| strip_ignored_fields(&format!("{:?}", self.value)).into())
     }
 
-    fn alone(&self) -> Mark {
-        *self.alone.get_or_init(|| alone(self.look()))
+    fn standalone_fingerprint(&self) -> Fingerprint {
+        *self.standalone_fingerprint.get_or_init(|| standalone_fingerprint(self.text()))
     }
 }
 
-impl<T: Clone> Part<T> {
+impl<T: Clone> Shared<T> {
     pub fn into_inner(self) -> T {
         Rc::unwrap_or_clone(self.value)
     }
 }
 
-impl<T> From<T> for Part<T> {
+impl<T> From<T> for Shared<T> {
     fn from(value: T) -> Self {
-        Self { value: Rc::new(value), look: OnceCell::new(), alone: OnceCell::new() }
+        Self {
+            value: Rc::new(value),
+            text: OnceCell::new(),
+            standalone_fingerprint: OnceCell::new(),
+        }
     }
 }
 
-impl<T> Deref for Part<T> {
+impl<T> Deref for Shared<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -52,10 +58,10 @@ impl<T> Deref for Part<T> {
     }
 }
 
-impl<T: Clone> DerefMut for Part<T> {
+impl<T: Clone> DerefMut for Shared<T> {
     fn deref_mut(&mut self) -> &mut T {
-        self.look.take();
-        self.alone.take();
+        self.text.take();
+        self.standalone_fingerprint.take();
         Rc::make_mut(&mut self.value)
     }
 }

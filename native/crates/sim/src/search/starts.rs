@@ -1,11 +1,12 @@
-//! Where a search begins. Each start is a state that the protocol itself can reach.
+//! The basic start states of a search. They are built by writing to the stores and the PG record
+//! directly, but each is a state that the protocol can reach.
 
 use shoal_engine::insync::PgRecord;
 use shoal_types::message::Encoding;
 use shoal_types::rng::SeededRng;
 use shoal_types::{Body, DiskId, HeadEpoch, PgEpoch, Raise, Seq, StoreOp, Version, checksum};
 
-use super::state::{Budget, LAYER, PG, Small, VOLUME};
+use super::state::{Budget, LAYER, PG, SearchState, VOLUME};
 use crate::check::value::{SECTORS, fill};
 use crate::store::model::ModelStore;
 
@@ -13,18 +14,19 @@ pub(super) const A: DiskId = DiskId(1);
 pub(super) const B: DiskId = DiskId(2);
 pub(super) const C: DiskId = DiskId(3);
 
-/// Names, in order of their numbers.
+/// Descriptions of the basic starts, indexed by their numbers.
 pub const STARTS: [&str; 6] = [
-    "nothing is written, all are in sync",
-    "one is out and lacks a write",
-    "one is out and holds what nobody else has",
-    "an unknown write is on one of two, the head is gone",
-    "one is in sync, two are out",
-    "one of two holds an older unknown write, and nobody serves",
+    "nothing is written, and all members are in sync",
+    "one member is out of sync and lacks a write",
+    "one member is out of sync and holds a write that no other member has",
+    "an unacknowledged write is on one of two in-sync members, and its head is gone",
+    "one member is in sync and two are out of sync",
+    "one of two in-sync members holds an older unacknowledged write, and no head is active",
 ];
 
-/// `lease`: reads by the lease, else confirmed.
-pub fn start(number: usize, lease: bool, budget: Budget) -> Small {
+/// Builds the start `STARTS[number]`. Heads use lease reads if `lease` is set, else confirmed
+/// reads.
+pub fn start(number: usize, lease: bool, budget: Budget) -> SearchState {
     let mut record = PgRecord::new(PG, &[A, B, C]);
     let mut stores: Vec<ModelStore> = [A, B, C].map(|d| ModelStore::new(d, 100)).into();
     for store in &mut stores {
@@ -40,7 +42,7 @@ pub fn start(number: usize, lease: bool, budget: Budget) -> Small {
                 remove(&mut record, &[B]);
             }
         }
-        // Sent under epoch 1, arrived at C alone; in sync until epoch 2.
+        // The write was sent in epoch 1 and reached only C, which stays in sync until epoch 2.
         2 => {
             write(&mut stores[2..], 0, 2, 7, 1);
             remove(&mut record, &[B]);
@@ -55,13 +57,13 @@ pub fn start(number: usize, lease: bool, budget: Budget) -> Small {
             remove(&mut record, &[A]);
         }
     }
-    let mut small = Small::new(record, stores, 2, lease, budget);
+    let mut state = SearchState::new(record, stores, 2, lease, budget);
     match number {
-        1 | 4 => small.was_written(0, 7, version(1)),
+        1 | 4 => state.add_acknowledged_write(0, 7, version(1)),
         0 => {}
-        _ => small.was_tried(0, 7),
+        _ => state.add_unacknowledged_write(0, 7),
     }
-    small
+    state
 }
 
 fn version(seq: u64) -> Version {
@@ -71,7 +73,7 @@ fn version(seq: u64) -> Version {
 fn submit(store: &mut ModelStore, op: StoreOp) {
     store.submit(0, op);
     let done = store.commit(1, &mut SeededRng::new(0));
-    assert!(done.iter().all(|(_, result)| result.is_ok()), "a start can be built");
+    assert!(done.iter().all(|(_, result)| result.is_ok()), "building a start failed");
 }
 
 fn raise(store: &mut ModelStore, he: u32, pe: u32, wm: Option<Version>) {
@@ -103,6 +105,6 @@ fn write(stores: &mut [ModelStore], block: u64, seq: u64, value: u64, stamp: u32
 
 fn remove(record: &mut PgRecord, disks: &[DiskId]) {
     for disk in disks {
-        record.remove(*disk, None).expect("others are left");
+        record.remove(*disk, None).expect("another member is in sync");
     }
 }

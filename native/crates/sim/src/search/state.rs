@@ -1,5 +1,6 @@
-//! One PG of three members, one volume, and everything that may happen to them next: the smallest
-//! world in which the protocol can go wrong. Packets arrive in any order; stores are durable at once.
+//! The state of the search: one volume on one PG with three members, and the steps that can follow.
+//! It runs the production `Head`, `Member` and `PgRecord`. Packets arrive in any order, and store
+//! operations are durable immediately.
 
 use shoal_engine::head::{
     ClientOp, Head, HeadCommand, HeadConfig, HeadEvent, HeadTiming, ReadMode,
@@ -12,7 +13,7 @@ use shoal_types::{
     VolumeId,
 };
 
-use super::shared::Part;
+use super::shared::Shared;
 use crate::check::value::{SECTORS, fill};
 use crate::check::{Action as Effect, Register};
 use crate::store::model::ModelStore;
@@ -21,33 +22,42 @@ pub const PG: PgId = PgId::new(1, 0);
 pub const VOLUME: VolumeId = VolumeId(1);
 pub const LAYER: LayerId = LayerId(10);
 const BLOCK: u64 = 4096;
-/// Capacity of a store: never full.
-const ROOM: usize = 100;
+/// Capacity of a store in blocks, which a search never exhausts.
+const CAPACITY_BLOCKS: usize = 100;
 
-/// What may still happen: each is used up.
+/// The number of requests and faults of each kind that may still occur.
 #[derive(Clone, Debug, Default, Hash)]
 pub struct Budget {
+    /// Client writes of one block.
     pub writes: u32,
+    /// Client reads of one block.
     pub reads: u32,
+    /// Evictions of a member from the in-sync set.
     pub removals: u32,
+    /// Joins, including restarts of a failed join.
     pub joins: u32,
-    pub take_overs: u32,
+    /// Takeovers by a new head.
+    pub takeovers: u32,
+    /// Crashes of a member, each followed by an immediate restart.
     pub member_crashes: u32,
+    /// Crashes of a head.
     pub head_crashes: u32,
+    /// Broken connections between a head and a member.
     pub breaks: u32,
+    /// Timer expirations at a head.
     pub ticks: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Asker {
+pub enum Requester {
     Head(u64),
     Member(DiskId),
 }
 
 #[derive(Clone, Debug)]
 pub enum Packet {
-    Ask { disk: DiskId, asker: Asker, id: u64, request: Request },
-    Answer { disk: DiskId, asker: Asker, id: u64, reply: Reply },
+    Request { disk: DiskId, requester: Requester, id: u64, request: Request },
+    Reply { disk: DiskId, requester: Requester, id: u64, reply: Reply },
     JoinDone { disk: DiskId, join_at: PgEpoch, source: DiskId },
     JoinFailed { disk: DiskId, join_at: PgEpoch },
 }
@@ -55,13 +65,13 @@ pub enum Packet {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Deliver(usize),
-    TellHead(usize),
-    TellMember(usize),
+    SendViewToHead(usize),
+    SendViewToMember(usize),
     Write { head: usize, block: u64 },
     Read { head: usize, block: u64 },
     Remove(DiskId),
     Join(DiskId),
-    TakeOver,
+    Takeover,
     CrashMember(usize),
     CrashHead(usize),
     Break { head: usize, disk: DiskId },
@@ -73,7 +83,7 @@ pub struct HeadSlot {
     pub id: u64,
     pub head: Head,
     pub epoch: HeadEpoch,
-    pub(super) told: PgEpoch,
+    pub(super) view_epoch: PgEpoch,
     now_us: u64,
     pub active: bool,
 }
@@ -84,40 +94,40 @@ pub struct MemberSlot {
     pub member: Member,
     pub store: ModelStore,
     fit: bool,
-    told: PgEpoch,
-    pub(super) replies: Vec<(u64, Asker, u64)>,
+    view_epoch: PgEpoch,
+    pub(super) replies: Vec<(u64, Requester, u64)>,
     next_reply: u64,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Doing {
+pub(super) struct PendingOp {
     pub(super) op: u64,
     pub(super) head: u64,
     pub(super) block: u64,
     pub(super) start: u64,
-    /// Of a write.
+    /// The value of a write; `None` for a read.
     pub(super) value: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
-pub struct Small {
+pub struct SearchState {
     pub record: PgRecord,
     pub epoch: HeadEpoch,
     pub lease: bool,
-    pub heads: Vec<Part<HeadSlot>>,
-    pub members: Vec<Part<MemberSlot>>,
-    pub net: Vec<Part<Packet>>,
+    pub heads: Vec<Shared<HeadSlot>>,
+    pub members: Vec<Shared<MemberSlot>>,
+    pub net: Vec<Shared<Packet>>,
     pub budget: Budget,
     pub(super) blocks: u64,
-    pub(super) doing: Vec<Doing>,
+    pub(super) pending: Vec<PendingOp>,
     pub histories: Vec<Register>,
     pub(super) acked: Vec<(u64, Version)>,
     next: u64,
     clock: u64,
-    pub broken: Option<String>,
+    pub violation: Option<String>,
 }
 
-impl Small {
+impl SearchState {
     pub fn new(
         record: PgRecord,
         stores: Vec<ModelStore>,
@@ -140,24 +150,24 @@ impl Small {
             net: Vec::new(),
             budget,
             blocks,
-            doing: Vec::new(),
+            pending: Vec::new(),
             histories,
             acked: Vec::new(),
             next: 1_000,
             clock: 1,
-            broken: None,
+            violation: None,
         }
     }
 
-    /// A value that was written and acknowledged before the beginning.
-    pub fn was_written(&mut self, block: u64, value: u64, version: Version) {
+    /// Records a write that was acknowledged before the search started.
+    pub fn add_acknowledged_write(&mut self, block: u64, value: u64, version: Version) {
         let (start, end) = (self.tick(), self.tick());
         self.histories[block as usize].add(start, Some(end), Effect::Write(value));
         self.acked.push((block, version));
     }
 
-    /// A value that some member may hold, and nobody was told of.
-    pub fn was_tried(&mut self, block: u64, value: u64) {
+    /// Records an earlier write that was never acknowledged, but that some member may hold.
+    pub fn add_unacknowledged_write(&mut self, block: u64, value: u64) {
         let start = self.tick();
         self.histories[block as usize].add(start, None, Effect::Write(value));
     }
@@ -167,13 +177,13 @@ impl Small {
         self.clock
     }
 
-    /// Everything that may come next.
+    /// Returns every step that is possible in this state.
     pub fn steps(&self) -> Vec<Step> {
         let mut steps: Vec<Step> = (0..self.net.len()).map(Step::Deliver).collect();
         let b = &self.budget;
         for (i, slot) in self.heads.iter().enumerate() {
-            if slot.told < self.record.epoch {
-                steps.push(Step::TellHead(i));
+            if slot.view_epoch < self.record.epoch {
+                steps.push(Step::SendViewToHead(i));
             }
             for block in 0..self.blocks {
                 if b.writes > 0 {
@@ -194,8 +204,8 @@ impl Small {
             }
         }
         for (i, slot) in self.members.iter().enumerate() {
-            if slot.told < self.record.epoch {
-                steps.push(Step::TellMember(i));
+            if slot.view_epoch < self.record.epoch {
+                steps.push(Step::SendViewToMember(i));
             }
             if b.member_crashes > 0 {
                 steps.push(Step::CrashMember(i));
@@ -208,35 +218,35 @@ impl Small {
                 steps.push(Step::Join(slot.disk));
             }
         }
-        if b.take_overs > 0 {
-            steps.push(Step::TakeOver);
+        if b.takeovers > 0 {
+            steps.push(Step::Takeover);
         }
         steps
     }
 
-    pub fn take(&mut self, step: Step) {
+    pub fn apply(&mut self, step: Step) {
         match step {
             Step::Deliver(i) => {
                 let packet = self.net.remove(i);
                 self.deliver(packet.into_inner());
             }
-            Step::TellHead(i) => {
-                self.heads[i].told = self.record.epoch;
+            Step::SendViewToHead(i) => {
+                self.heads[i].view_epoch = self.record.epoch;
                 self.head_event(self.heads[i].id, HeadEvent::View(self.record.view()));
             }
-            Step::TellMember(i) => self.tell_member(i),
+            Step::SendViewToMember(i) => self.send_view_to_member(i),
             Step::Write { head, block } => self.client(head, block, true),
             Step::Read { head, block } => self.client(head, block, false),
             Step::Remove(disk) => {
                 self.budget.removals -= 1;
-                self.record.remove(disk, None).expect("it is one of several");
+                self.record.remove(disk, None).expect("another member is in sync");
             }
             Step::Join(disk) => {
                 self.budget.joins -= 1;
-                self.record.join(disk, self.record.epoch).expect("nobody joins");
+                self.record.join(disk, self.record.epoch).expect("the PG has no joiner");
             }
-            Step::TakeOver => {
-                self.budget.take_overs -= 1;
+            Step::Takeover => {
+                self.budget.takeovers -= 1;
                 self.take_over();
             }
             Step::CrashMember(i) => self.crash_member(i),
@@ -256,27 +266,27 @@ impl Small {
                 self.head_event(self.heads[i].id, HeadEvent::Tick);
             }
         }
-        self.check_at_rest();
+        self.check_idle_members_agree();
     }
 
     fn deliver(&mut self, packet: Packet) {
         match packet {
-            Packet::Ask { disk, asker, id, request } => {
+            Packet::Request { disk, requester, id, request } => {
                 let slot = self.slot(disk);
                 let to = slot.next_reply;
                 slot.next_reply += 1;
-                slot.replies.push((to, asker, id));
+                slot.replies.push((to, requester, id));
                 self.member_event(disk, MemberEvent::Request { to: ReplyTo(to), request });
             }
-            Packet::Answer { disk, asker: Asker::Head(head), id, reply } => {
+            Packet::Reply { disk, requester: Requester::Head(head), id, reply } => {
                 self.head_event(head, HeadEvent::Reply { disk, request_id: id, reply });
             }
-            Packet::Answer { disk, asker: Asker::Member(joiner), id, reply } => {
+            Packet::Reply { disk, requester: Requester::Member(joiner), id, reply } => {
                 self.member_event(joiner, MemberEvent::RemoteReply { disk, request_id: id, reply });
             }
             Packet::JoinDone { disk, join_at, source } => {
                 if self.record.mark_in_sync(disk, join_at, source).is_ok() {
-                    self.check_acked("is in sync");
+                    self.check_acked("a joiner became in sync");
                 }
             }
             Packet::JoinFailed { disk, join_at } => {
@@ -284,9 +294,9 @@ impl Small {
                     self.record.joining.is_some_and(|j| j.disk == disk && j.join_at == join_at);
                 if current && self.budget.joins > 0 {
                     self.budget.joins -= 1;
-                    self.record.join(disk, self.record.epoch).expect("it is joining");
+                    self.record.join(disk, self.record.epoch).expect("the disk is joining");
                 } else if current {
-                    self.record.cancel_join(disk, None).expect("it is joining");
+                    self.record.cancel_join(disk, None).expect("the disk is joining");
                 }
             }
         }
@@ -294,7 +304,7 @@ impl Small {
 
     pub fn take_over(&mut self) {
         if self.lease {
-            // Rule 11: the old lease is over.
+            // Rule 11: the old head's lease has expired.
             for id in self.heads.iter().map(|h| h.id).collect::<Vec<_>>() {
                 self.head_event(id, HeadEvent::Lease { valid_until_us: 0 });
             }
@@ -305,7 +315,7 @@ impl Small {
             id,
             head: Head::new(config(self.blocks)),
             epoch: self.epoch,
-            told: self.record.epoch,
+            view_epoch: self.record.epoch,
             now_us: 1,
             active: false,
         };
@@ -324,7 +334,7 @@ impl Small {
         self.submit(head, block, write.then_some(self.next));
     }
 
-    /// Only prepared starts have these.
+    /// Submits a write of zeros. Only prepared starts use this.
     pub(super) fn zero(&mut self, head: usize, block: u64) {
         self.submit(head, block, Some(0));
     }
@@ -332,7 +342,7 @@ impl Small {
     fn submit(&mut self, head: usize, block: u64, value: Option<u64>) {
         let (head, op, start) = (self.heads[head].id, self.next, self.tick());
         self.next += 1;
-        self.doing.push(Doing { op, head, block, start, value });
+        self.pending.push(PendingOp { op, head, block, start, value });
         let offset = block * BLOCK;
         let request = match value {
             Some(0) => ClientOp::Zero { offset, len: BLOCK },
@@ -349,10 +359,13 @@ impl Small {
         for command in commands {
             match command {
                 HeadCommand::Send { disk, request_id, request } => {
-                    let asker = Asker::Head(id);
-                    self.net.push(Packet::Ask { disk, asker, id: request_id, request }.into());
+                    let requester = Requester::Head(id);
+                    self.net
+                        .push(Packet::Request { disk, requester, id: request_id, request }.into());
                 }
-                HeadCommand::Complete { op_id, result, .. } => self.completed(op_id, result.ok()),
+                HeadCommand::Complete { op_id, result, .. } => {
+                    self.on_completed(op_id, result.ok())
+                }
                 HeadCommand::Active { .. } => {
                     if let Some(slot) = self.heads.iter_mut().find(|h| h.id == id) {
                         slot.active = true;
@@ -364,29 +377,30 @@ impl Small {
         }
     }
 
-    /// What it sent may still arrive; nobody hears the answers.
+    /// Removes a head. Its requests may still arrive, but their replies are dropped.
     fn drop_head(&mut self, id: u64) {
         self.heads.retain(|h| h.id != id);
-        let answers_it =
-            |p: &Packet| matches!(p, Packet::Answer { asker, .. } if *asker == Asker::Head(id));
-        self.net.retain(|p| !answers_it(p));
-        for doing in self.doing.extract_if(.., |d| d.head == id).collect::<Vec<_>>() {
-            self.unknown(&doing);
+        let head = Requester::Head(id);
+        let is_reply =
+            |p: &Packet| matches!(p, Packet::Reply { requester, .. } if *requester == head);
+        self.net.retain(|p| !is_reply(p));
+        for pending in self.pending.extract_if(.., |d| d.head == id).collect::<Vec<_>>() {
+            self.record_unknown_outcome(&pending);
         }
     }
 
-    pub(super) fn unknown(&mut self, doing: &Doing) {
-        if let Some(value) = doing.value {
-            self.histories[doing.block as usize].add(doing.start, None, Effect::Write(value));
+    pub(super) fn record_unknown_outcome(&mut self, pending: &PendingOp) {
+        if let Some(value) = pending.value {
+            self.histories[pending.block as usize].add(pending.start, None, Effect::Write(value));
         }
     }
 
-    fn slot(&mut self, disk: DiskId) -> &mut Part<MemberSlot> {
-        self.members.iter_mut().find(|m| m.disk == disk).expect("one of three")
+    fn slot(&mut self, disk: DiskId) -> &mut Shared<MemberSlot> {
+        self.members.iter_mut().find(|m| m.disk == disk).expect("the disk is a member")
     }
 
-    fn tell_member(&mut self, i: usize) {
-        self.members[i].told = self.record.epoch;
+    fn send_view_to_member(&mut self, i: usize) {
+        self.members[i].view_epoch = self.record.epoch;
         let (disk, view) = (self.members[i].disk, self.record.view());
         self.member_event(disk, MemberEvent::View(view));
     }
@@ -396,13 +410,13 @@ impl Small {
         while let Some(event) = events.pop() {
             let slot = self.slot(disk);
             let mut outputs = Vec::new();
-            slot.member.set_free_blocks(ROOM as u32);
+            slot.member.set_free_blocks(CAPACITY_BLOCKS as u32);
             slot.member.handle(event, &mut outputs);
             let mut done = Vec::new();
             for output in outputs {
                 self.member_output(disk, output, &mut done);
             }
-            // The oldest first.
+            // `events` is a stack, so reverse the completions to handle the oldest first.
             events.extend(done.into_iter().rev());
         }
     }
@@ -418,13 +432,19 @@ impl Small {
                 );
             }
             MemberOutput::Reply { to, reply } => {
-                let at = slot.replies.iter().position(|(t, ..)| *t == to.0).expect("asked");
-                let (_, asker, id) = slot.replies.remove(at);
-                self.net.push(Packet::Answer { disk, asker, id, reply }.into());
+                let at = slot
+                    .replies
+                    .iter()
+                    .position(|(t, ..)| *t == to.0)
+                    .expect("the request is pending");
+                let (_, requester, id) = slot.replies.remove(at);
+                self.net.push(Packet::Reply { disk, requester, id, reply }.into());
             }
             MemberOutput::RemoteRequest { disk: source, request_id, request } => {
-                let asker = Asker::Member(disk);
-                self.net.push(Packet::Ask { disk: source, asker, id: request_id, request }.into());
+                let requester = Requester::Member(disk);
+                self.net.push(
+                    Packet::Request { disk: source, requester, id: request_id, request }.into(),
+                );
             }
             MemberOutput::JoinDone { join_at, source, .. } => {
                 self.net.push(Packet::JoinDone { disk, join_at, source }.into());
@@ -436,22 +456,23 @@ impl Small {
         }
     }
 
-    /// Its process ends and begins again; connections to it and from it break.
+    /// Crashes and restarts a member, which breaks all connections to and from it.
     fn crash_member(&mut self, i: usize) {
         self.budget.member_crashes -= 1;
         let disk = self.members[i].disk;
-        let gone = |p: &Packet| match p {
-            Packet::Ask { disk: d, asker, .. } | Packet::Answer { disk: d, asker, .. } => {
-                *d == disk || *asker == Asker::Member(disk)
+        let is_affected = |p: &Packet| match p {
+            Packet::Request { disk: d, requester, .. }
+            | Packet::Reply { disk: d, requester, .. } => {
+                *d == disk || *requester == Requester::Member(disk)
             }
             Packet::JoinDone { disk: d, .. } | Packet::JoinFailed { disk: d, .. } => *d == disk,
         };
-        self.net.retain(|p| !gone(p));
+        self.net.retain(|p| !is_affected(p));
         let old = &self.members[i];
         let (mut store, fit) = (old.store.clone(), old.fit);
         store.crash_after(0);
         self.members[i] = MemberSlot::open(disk, store, fit).into();
-        self.tell_member(i);
+        self.send_view_to_member(i);
         for id in self.heads.iter().map(|h| h.id).collect::<Vec<_>>() {
             self.reconnect(id, disk);
         }
@@ -462,13 +483,14 @@ impl Small {
         }
     }
 
-    /// What was sent may still arrive; the answers are lost.
+    /// Breaks and restores a head's connection. Requests in flight may still arrive; replies are
+    /// lost.
     fn reconnect(&mut self, id: u64, disk: DiskId) {
-        let answer = |p: &Packet| {
-            matches!(p, Packet::Answer { disk: d, asker, .. }
-            if *d == disk && *asker == Asker::Head(id))
+        let is_reply = |p: &Packet| {
+            matches!(p, Packet::Reply { disk: d, requester, .. }
+            if *d == disk && *requester == Requester::Head(id))
         };
-        self.net.retain(|p| !answer(p));
+        self.net.retain(|p| !is_reply(p));
         self.head_event(id, HeadEvent::Disconnected { disk });
         self.head_event(id, HeadEvent::Connected { disk });
     }
@@ -476,11 +498,11 @@ impl Small {
 
 impl MemberSlot {
     fn open(disk: DiskId, mut store: ModelStore, fit: bool) -> Self {
-        let recovered = store.open(disk).expect("a sound store");
+        let recovered = store.open(disk).expect("the store is healthy");
         let config = MemberConfig { disk, admit_all_pgs: fit, copy_window_bytes: 4096 };
         let member = Member::new(config, recovered);
-        let (told, replies, next_reply) = (PgEpoch::ZERO, Vec::new(), 1);
-        Self { disk, member, store, fit, told, replies, next_reply }
+        let (view_epoch, replies, next_reply) = (PgEpoch::ZERO, Vec::new(), 1);
+        Self { disk, member, store, fit, view_epoch, replies, next_reply }
     }
 }
 

@@ -1,15 +1,16 @@
-//! What a model store holds, and what each operation does to it.
+//! The content of a model store, and the effect of each `StoreOp` on it. It is the reference for
+//! what the operations mean. `ModelStore` adds durability and faults on top.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::message::{CopyEntry, EntryInfo, EntryKind};
 use shoal_types::{
     BLOCK_BYTES, BlockState, Body, CopyItem, HeadEpoch, LayerId, PgEpoch, PgId, Raise, StoreError,
-    StoreOp, StoreReply, Version, VolumeId,
+    StoreOp, StoreReply, Version, VolumeId, mutant,
 };
 
-pub type Key = (PgId, LayerId, u64);
+/// The address of a block: PG, layer and block number.
+pub type BlockKey = (PgId, LayerId, u64);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -19,26 +20,28 @@ pub struct Entry {
     pub state: BlockState,
 }
 
-/// What a store holds at one moment.
+/// The content of a store at one instant.
 #[derive(Clone, Debug, Default)]
 pub struct Image {
     pub heads: BTreeMap<VolumeId, HeadEpoch>,
     pub pgs: BTreeMap<PgId, PgEpoch>,
+    /// The watermark and the newest version of each volume in each PG.
     pub marks: BTreeMap<(PgId, VolumeId), (Version, Version)>,
     pub blocks: BTreeMap<(PgId, LayerId, u64), Entry>,
     pub layers: BTreeMap<LayerId, VolumeId>,
-    /// Gone, and not to come again by mistake.
+    /// Deleted layers, remembered so that they are not reopened by mistake.
     pub deleted: BTreeMap<LayerId, VolumeId>,
     pub data_blocks: usize,
-    /// Counts changes and starts, as a log's end does.
+    /// Stands in for the log position: it grows with each change and each start.
     pub position: u64,
 }
 
 impl Image {
+    /// Executes one operation on a store that has room for `capacity` data blocks.
     pub fn apply(&mut self, op: &StoreOp, capacity: usize) -> Result<StoreReply, StoreError> {
         match op {
             StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body } => {
-                let layer = self.known(*layer)?;
+                let layer = self.require_layer(*layer)?;
                 self.admit(*pg, layer, *block, body, capacity)?;
                 self.raise(&[(*volume, version.head_epoch)], &[(*pg, *stamp)]);
                 if let Some(wm) = watermark {
@@ -65,7 +68,7 @@ impl Image {
                 self.layers.insert(*layer, *volume);
                 Ok(StoreReply::Done)
             }
-            // Which blocks are bad is kept beside the image.
+            // `ModelStore` tracks corrupt blocks, so only lost blocks need a change here.
             StoreOp::Repair { pg, layer, block, data, crc, .. } => {
                 let key = (*pg, *layer, *block);
                 if let Some(entry) = self.blocks.get_mut(&key).filter(|e| is_lost(&e.state)) {
@@ -74,8 +77,8 @@ impl Image {
                 Ok(StoreReply::Done)
             }
             StoreOp::DropPg { pg } => {
-                let gone: Vec<_> = self.blocks.keys().filter(|k| k.0 == *pg).copied().collect();
-                gone.into_iter().for_each(|key| self.put(key, None));
+                let removed: Vec<_> = self.blocks.keys().filter(|k| k.0 == *pg).copied().collect();
+                removed.into_iter().for_each(|key| self.put(key, None));
                 self.marks.retain(|(of, _), _| of != pg);
                 Ok(StoreReply::Done)
             }
@@ -83,15 +86,17 @@ impl Image {
                 if let Some(volume) = self.layers.remove(layer) {
                     self.deleted.insert(*layer, volume);
                 }
-                let gone: Vec<_> = self.blocks.keys().filter(|k| k.1 == *layer).copied().collect();
-                gone.into_iter().for_each(|key| self.put(key, None));
+                let removed: Vec<_> =
+                    self.blocks.keys().filter(|k| k.1 == *layer).copied().collect();
+                removed.into_iter().for_each(|key| self.put(key, None));
                 Ok(StoreReply::Done)
             }
             StoreOp::ForgetLayer { layer } => {
-                let gone: Vec<_> = self.blocks.keys().filter(|k| k.1 == *layer).copied().collect();
-                gone.into_iter().for_each(|key| self.put(key, None));
-                let living = self.layers.remove(layer);
-                if let Some(volume) = self.deleted.remove(layer).or(living) {
+                let removed: Vec<_> =
+                    self.blocks.keys().filter(|k| k.1 == *layer).copied().collect();
+                removed.into_iter().for_each(|key| self.put(key, None));
+                let live = self.layers.remove(layer);
+                if let Some(volume) = self.deleted.remove(layer).or(live) {
                     self.forget_volume(volume);
                 }
                 Ok(StoreReply::Done)
@@ -108,12 +113,12 @@ impl Image {
         items: &[CopyItem],
         capacity: usize,
     ) -> Result<StoreReply, StoreError> {
-        let layer = self.known(layer)?;
+        let layer = self.require_layer(layer)?;
         let is_new = |item: &&CopyItem| {
             let held = self.blocks.get(&(pg, layer, item.block)).map(|e| &e.state);
-            takes_room(&item.state) && !held.is_some_and(takes_room)
+            takes_space(&item.state) && !held.is_some_and(takes_space)
         };
-        self.check_room(items.iter().filter(is_new).count(), capacity)?;
+        self.check_space(items.iter().filter(is_new).count(), capacity)?;
         for CopyItem { block, version, stamp, state } in items.iter().cloned() {
             self.raise_mark(pg, volume, Version::ZERO, version);
             self.put((pg, layer, block), Some(Entry { volume, version, stamp, state }));
@@ -152,12 +157,12 @@ impl Image {
                 };
                 Ok(self.chunks(*pg, *after, *limit, |e| e.stamp <= *until && is_above(e)))
             }
-            other => unreachable!("changes: {other:?}"),
+            other => unreachable!("not a read: {other:?}"),
         }
     }
 
     pub fn volumes(&self) -> BTreeSet<VolumeId> {
-        // Marks of volume 0 are the PG's own.
+        // Marks under volume 0 belong to the PG itself.
         let marked = self.marks.keys().map(|(_, volume)| *volume).filter(|volume| volume.0 > 0);
         self.heads.keys().copied().chain(marked).collect()
     }
@@ -166,24 +171,24 @@ impl Image {
         self.after(pg, None).map(|(_, entry)| entry.stamp).max().unwrap_or_default()
     }
 
-    /// Room is given back for all that is gone.
-    pub fn holds_what_it_counts(&self) -> bool {
+    /// Returns whether `data_blocks` equals the number of blocks that take space.
+    pub fn is_count_consistent(&self) -> bool {
         self.blocks.keys().filter(|key| self.holds_data(key)).count() == self.data_blocks
     }
 
-    pub fn holds_data(&self, key: &Key) -> bool {
-        self.blocks.get(key).is_some_and(|entry| takes_room(&entry.state))
+    pub fn holds_data(&self, key: &BlockKey) -> bool {
+        self.blocks.get(key).is_some_and(|entry| takes_space(&entry.state))
     }
 
-    pub fn lacks_bytes(&self) -> bool {
+    pub fn has_lost_blocks(&self) -> bool {
         self.blocks.values().any(|entry| is_lost(&entry.state))
     }
 
-    pub fn is_lost(&self, key: &Key) -> bool {
+    pub fn is_lost(&self, key: &BlockKey) -> bool {
         self.blocks.get(key).is_some_and(|entry| is_lost(&entry.state))
     }
 
-    fn known(&self, layer: LayerId) -> Result<LayerId, StoreError> {
+    fn require_layer(&self, layer: LayerId) -> Result<LayerId, StoreError> {
         if self.layers.contains_key(&layer) { Ok(layer) } else { Err(StoreError::NoLayer) }
     }
 
@@ -198,11 +203,11 @@ impl Image {
         let blocks = body.data_blocks() as usize;
         let held = |i: &usize| self.holds_data(&(pg, layer, block + *i as u64));
         let need = blocks - (0..blocks).filter(held).count();
-        self.check_room(need, capacity)
+        self.check_space(need, capacity)
     }
 
-    /// What needs no new room is always admitted.
-    fn check_room(&self, need: usize, capacity: usize) -> Result<(), StoreError> {
+    /// An operation that needs no new space is always admitted.
+    fn check_space(&self, need: usize, capacity: usize) -> Result<(), StoreError> {
         let full = need > 0 && self.data_blocks + need > capacity;
         if full { Err(StoreError::NoSpace) } else { Ok(()) }
     }
@@ -254,17 +259,16 @@ impl Image {
     fn write_block(&mut self, key: (PgId, LayerId, u64), entry: Entry) {
         match self.blocks.get_mut(&key) {
             Some(old) if old.version > entry.version => {}
-            Some(old) if old.version == entry.version && !lacks(old, &entry) => {
-                if !is_enabled(Mutant::H5StampNotStored) {
-                    old.stamp = old.stamp.max(entry.stamp);
-                }
+            Some(old) if old.version == entry.version && !restores_data(old, &entry) => {
+                mutant!(H5StampNotStored => return);
+                old.stamp = old.stamp.max(entry.stamp);
             }
             _ => self.put(key, Some(entry)),
         }
     }
 
     fn put(&mut self, key: (PgId, LayerId, u64), entry: Option<Entry>) {
-        let is_data = |e: &Option<Entry>| e.as_ref().is_some_and(|entry| takes_room(&entry.state));
+        let is_data = |e: &Option<Entry>| e.as_ref().is_some_and(|entry| takes_space(&entry.state));
         self.data_blocks += usize::from(is_data(&entry));
         let old = match entry {
             Some(Entry { state: BlockState::Absent, .. }) | None => self.blocks.remove(&key),
@@ -316,12 +320,12 @@ impl Image {
     }
 }
 
-fn takes_room(state: &BlockState) -> bool {
+fn takes_space(state: &BlockState) -> bool {
     matches!(state, BlockState::Data { .. } | BlockState::Lost { .. })
 }
 
-/// The write brings what is missing.
-fn lacks(old: &Entry, new: &Entry) -> bool {
+/// Returns whether `new` supplies the data of a lost block.
+fn restores_data(old: &Entry, new: &Entry) -> bool {
     is_lost(&old.state) && !is_lost(&new.state) && new.stamp >= old.stamp
 }
 
@@ -338,7 +342,7 @@ fn info((_, layer, block): &(PgId, LayerId, u64), e: &Entry) -> EntryInfo {
 }
 
 fn page<T>(from: impl Iterator<Item = T>, limit: usize) -> (Vec<T>, bool) {
-    // Small pages, so that every run crosses their borders.
+    // Pages are small so that every run exercises pagination.
     let limit = limit.min(3);
     let mut found: Vec<T> = from.take(limit + 1).collect();
     let more = found.len() > limit;

@@ -1,4 +1,6 @@
-//! The bytes of a simulated disk, and beside them what they should be where a fault changed them.
+//! The bytes of a simulated disk, used by the production store. For each sector that a fault
+//! changed, the medium also keeps the correct content, so that the fault atlas can revert the
+//! fault.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,74 +16,76 @@ type Sector = [u8; SECTOR_BYTES];
 #[derive(Clone, Default)]
 pub struct Medium {
     cells: BTreeMap<u64, Rc<[u8; CELL_BYTES]>>,
-    /// By sector number: what a sound disk would hold there.
-    truth: BTreeMap<u64, Sector>,
+    /// The correct content of each corrupted sector, by sector number.
+    correct: BTreeMap<u64, Sector>,
 }
 
 impl Medium {
-    /// As it should be.
+    /// Stores a write without any fault. `offset` is in bytes and sector-aligned.
     pub fn write(&mut self, offset: u64, data: &[u8]) {
         for (number, sector) in sectors(offset, data) {
             self.put(number, sector);
-            self.truth.remove(&number);
+            self.correct.remove(&number);
         }
     }
 
-    /// Answered, and nothing happened.
+    /// Simulates a lost write: nothing is stored.
     pub fn lose(&mut self, offset: u64, data: &[u8]) {
-        sectors(offset, data).for_each(|(number, sector)| self.miss(number, sector));
+        sectors(offset, data).for_each(|(number, sector)| self.skip_sector(number, sector));
     }
 
-    /// Some sectors happened.
+    /// Simulates a torn write: each sector is stored with a probability of one half.
     pub fn tear(&mut self, offset: u64, data: &[u8], rng: &mut SeededRng) {
         for (number, sector) in sectors(offset, data) {
             match rng.percent(50) {
                 true => self.write(number * SECTOR_BYTES as u64, sector),
-                false => self.miss(number, sector),
+                false => self.skip_sector(number, sector),
             }
         }
     }
 
-    /// Went to another place, over what was there.
+    /// Simulates a misdirected write: it is lost, and its first cell overwrites a random cell.
     pub fn misdirect(&mut self, offset: u64, data: &[u8], rng: &mut SeededRng) {
         self.lose(offset, data);
-        let Some(cell) = self.some_cell(rng) else { return };
+        let Some(cell) = self.random_cell(rng) else { return };
         let victim = cell * CELL_BYTES as u64;
         for (number, sector) in sectors(victim, &data[..CELL_BYTES]) {
             let held = self.get(number);
-            self.truth.entry(number).or_insert(held);
+            self.correct.entry(number).or_insert(held);
             self.put(number, sector);
         }
     }
 
-    /// A bit flips somewhere.
+    /// Flips one random bit.
     pub fn rot(&mut self, rng: &mut SeededRng) {
-        let Some(cell) = self.some_cell(rng) else { return };
+        let Some(cell) = self.random_cell(rng) else { return };
         let sectors_in_cell = (CELL_BYTES / SECTOR_BYTES) as u64;
         let number = cell * sectors_in_cell + rng.below(sectors_in_cell);
         let mut sector = self.get(number);
-        self.truth.entry(number).or_insert(sector);
+        self.correct.entry(number).or_insert(sector);
         sector[rng.below(SECTOR_BYTES as u64) as usize] ^= 1 << rng.below(8);
         self.put(number, &sector);
     }
 
-    /// Neither old nor new: a write that power failed under.
+    /// Fills the range of a write with noise, as a power failure may. This does not count as
+    /// damage.
     pub fn scramble(&mut self, offset: u64, data: &[u8], rng: &mut SeededRng) {
         let noise = rng.next_u64().to_le_bytes().repeat(data.len() / 8);
         self.write(offset, &noise);
     }
 
     pub fn is_damaged(&self) -> bool {
-        !self.truth.is_empty()
+        !self.correct.is_empty()
     }
 
-    /// As if no fault had happened.
+    /// Restores the correct content of every corrupted sector.
     pub fn undo_damage(&mut self) {
-        for (number, sector) in std::mem::take(&mut self.truth) {
+        for (number, sector) in std::mem::take(&mut self.correct) {
             self.put(number, &sector);
         }
     }
 
+    /// Reads whole cells. `offset` and `len` are in bytes, and unwritten cells read as zeros.
     pub fn read(&self, offset: u64, len: u64) -> Bytes {
         let first = offset / CELL_BYTES as u64;
         let mut bytes = Vec::with_capacity(len as usize);
@@ -94,7 +98,7 @@ impl Medium {
         Bytes::from(bytes)
     }
 
-    fn some_cell(&self, rng: &mut SeededRng) -> Option<u64> {
+    fn random_cell(&self, rng: &mut SeededRng) -> Option<u64> {
         let count = self.cells.len() as u64;
         if count == 0 {
             return None;
@@ -102,10 +106,10 @@ impl Medium {
         self.cells.keys().nth(rng.below(count) as usize).copied()
     }
 
-    fn miss(&mut self, number: u64, sector: &[u8]) {
+    fn skip_sector(&mut self, number: u64, sector: &[u8]) {
         match self.get(number)[..] == *sector {
-            true => self.truth.remove(&number),
-            false => self.truth.insert(number, sector.try_into().expect("a sector")),
+            true => self.correct.remove(&number),
+            false => self.correct.insert(number, sector.try_into().expect("a sector")),
         };
     }
 
@@ -134,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_fault_shows_and_can_be_undone() {
+    fn every_fault_is_recorded_and_can_be_undone() {
         let mut rng = SeededRng::new(5);
         let mut medium = Medium::default();
         let (old, new) = (vec![1; CELL_BYTES], vec![2; CELL_BYTES]);

@@ -1,7 +1,7 @@
-//! A disk's store: the model, which is fast and can be looked into, or the production store over a
-//! simulated disk.
+//! The store of a simulated disk. [`SimStore`] is either an in-memory model, which is fast and
+//! which the checkers can inspect, or the production store on a simulated medium. The plan chooses
+//! one kind for all disks of a run.
 
-pub mod fault;
 pub mod image;
 mod medium;
 pub mod model;
@@ -16,147 +16,180 @@ use shoal_types::{
 };
 
 use crate::plan::Plan;
-use fault::{DiskFault, OpenError};
-use image::{Image, Key};
+use image::{BlockKey, Image};
 use medium::Medium;
 use model::ModelStore;
-use production::DiskStore;
+use production::ProductionStore;
 
-pub enum AnyStore {
-    Model(Box<ModelStore>),
-    Disk(Box<DiskStore>),
+/// A fault that can be injected into a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskFault {
+    /// The next write or sync fails, and any part of it may be durable.
+    WriteError,
+    /// The next read fails.
+    ReadError,
+    /// One stored bit flips.
+    Rot,
+    /// The next write is acknowledged but not stored.
+    LostWrite,
+    /// The next write is acknowledged, but only some of its sectors are stored.
+    TornWrite,
+    /// The next write is stored at a wrong address.
+    MisdirectedWrite,
 }
 
-/// A disk's content at one moment.
+/// The reason why a store failed to open.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OpenError {
+    OtherDisk { found: DiskId },
+    Damaged(String),
+}
+
+pub enum SimStore {
+    Model(Box<ModelStore>),
+    Production(Box<ProductionStore>),
+}
+
+/// The content of a disk at one instant.
 pub enum Snapshot {
     Model(Box<ModelStore>),
-    Disk(Medium),
+    Production(Medium),
 }
 
-impl AnyStore {
+impl SimStore {
     pub fn new(plan: &Plan, disk: DiskId) -> Self {
         match plan.production_store {
-            true => Self::Disk(Box::new(DiskStore::new(disk, plan.growth.device_bytes))),
+            true => {
+                Self::Production(Box::new(ProductionStore::new(disk, plan.scenario.device_bytes)))
+            }
             false => Self::Model(Box::new(ModelStore::new(disk, plan.capacity))),
         }
     }
 
-    /// What a start of the disk's member finds.
+    /// Recovers the store without writing to it, and returns the state that its member starts from.
+    ///
+    /// # Errors
+    /// If the disk holds another disk's store, a damaged store, or none.
     pub fn open(&mut self, id: DiskId) -> Result<Recovered, OpenError> {
         match self {
             Self::Model(model) => model.open(id),
-            Self::Disk(disk) => disk.open(id),
+            Self::Production(disk) => disk.open(id),
         }
     }
 
-    /// Its run begins: from now on it is written to.
+    /// Starts a run of the opened store, which accepts writes from now on.
     pub fn begin(&mut self) {
         match self {
             Self::Model(model) => model.begin(),
-            Self::Disk(disk) => disk.begin(),
+            Self::Production(disk) => disk.begin(),
         }
     }
 
-    /// Ends what `open` began.
+    /// Closes a store that was opened.
     pub fn close(&mut self) {
         match self {
             Self::Model(_) => {}
-            Self::Disk(disk) => disk.close(),
+            Self::Production(disk) => disk.close(),
         }
     }
 
-    /// Only grows, as long as nobody exchanges the disk's content.
+    /// Returns the log position. It only grows, unless a fault replaces the disk's content.
     pub fn position(&self) -> u64 {
         match self {
             Self::Model(model) => model.position(),
-            Self::Disk(disk) => disk.position(),
+            Self::Production(disk) => disk.position(),
         }
     }
 
-    /// A damage at the end of the log may hide acknowledged writes.
-    pub fn may_have_lost(&self) -> bool {
+    /// Returns whether corruption at the end of the log may hide acknowledged writes.
+    pub fn may_have_lost_writes(&self) -> bool {
         match self {
             Self::Model(_) => false,
-            Self::Disk(disk) => disk.may_have_lost(),
+            Self::Production(disk) => disk.may_have_lost_writes(),
         }
     }
 
+    /// Injects bit rot immediately, or arms any other fault for the next matching I/O.
     pub fn arm(&mut self, fault: DiskFault, rng: &mut SeededRng) {
         match self {
             Self::Model(model) => model.arm(fault, rng),
-            Self::Disk(disk) => disk.arm(fault),
+            Self::Production(disk) => disk.arm(fault),
         }
     }
 
-    /// This very block cannot be read any more.
-    pub fn rot_at(&mut self, key: Key) -> bool {
+    /// Makes one block unreadable and returns whether it did. Only the model supports this.
+    pub fn corrupt_block(&mut self, key: BlockKey) -> bool {
         match self {
-            Self::Model(model) => model.rot_at(key),
-            Self::Disk(_) => false,
+            Self::Model(model) => model.corrupt_block(key),
+            Self::Production(_) => false,
         }
     }
 
-    /// Holds, or is about to hold, something that it will not read back.
+    /// Returns whether the store has injected corruption, or an armed fault other than a write
+    /// error.
     pub fn is_damaged(&self) -> bool {
         match self {
             Self::Model(model) => model.is_damaged(),
-            Self::Disk(disk) => disk.is_damaged(),
+            Self::Production(disk) => disk.is_damaged(),
         }
     }
 
-    /// Some block came without its bytes: undoing damage does not bring them.
-    pub fn lacks_bytes(&self) -> bool {
+    /// Returns whether some block was stored as lost, without data. `undo_damage` does not restore
+    /// it.
+    pub fn has_lost_blocks(&self) -> bool {
         match self {
-            Self::Model(model) => model.lacks_bytes(),
-            Self::Disk(disk) => disk.lacks_bytes(),
+            Self::Model(model) => model.has_lost_blocks(),
+            Self::Production(disk) => disk.has_lost_blocks(),
         }
     }
 
-    pub fn lacks_bytes_of(&self, key: &Key) -> bool {
+    pub fn is_block_lost(&self, key: &BlockKey) -> bool {
         match self {
-            Self::Model(model) => model.lacks_bytes_of(key),
-            Self::Disk(disk) => disk.lacks_bytes_of(key),
+            Self::Model(model) => model.is_block_lost(key),
+            Self::Production(disk) => disk.is_block_lost(key),
         }
     }
 
-    /// As if the disk had never lied.
+    /// Reverts all injected corruption and disarms all faults except write errors.
     pub fn undo_damage(&mut self) {
         match self {
             Self::Model(model) => model.undo_damage(),
-            Self::Disk(disk) => disk.undo_damage(),
+            Self::Production(disk) => disk.undo_damage(),
         }
     }
 
     pub fn snapshot(&self) -> Snapshot {
         match self {
             Self::Model(model) => Snapshot::Model(model.clone()),
-            Self::Disk(disk) => Snapshot::Disk(disk.snapshot()),
+            Self::Production(disk) => Snapshot::Production(disk.snapshot()),
         }
     }
 
-    /// While no member has it open.
+    /// Replaces the disk's content. The store must be closed.
     pub fn restore(&mut self, snapshot: Snapshot) {
         match (self, snapshot) {
             (Self::Model(model), Snapshot::Model(old)) => *model = old,
-            (Self::Disk(disk), Snapshot::Disk(medium)) => disk.restore(medium),
-            _ => unreachable!("a store's own snapshot"),
+            (Self::Production(disk), Snapshot::Production(medium)) => disk.restore(medium),
+            _ => unreachable!("the snapshot is of another kind of store"),
         }
     }
 
     pub fn submit(&mut self, token: u64, op: StoreOp) {
         match self {
             Self::Model(model) => model.submit(token, op),
-            Self::Disk(disk) => disk.submit(token, op),
+            Self::Production(disk) => disk.submit(token, op),
         }
     }
 
     pub fn is_idle(&self) -> bool {
         match self {
             Self::Model(model) => model.is_idle(),
-            Self::Disk(disk) => disk.is_idle(),
+            Self::Production(disk) => disk.is_idle(),
         }
     }
 
+    /// Completes up to `count` operations (model) or disk commands (production store), and returns
+    /// the token and result of each operation that finished.
     pub fn commit(
         &mut self,
         count: usize,
@@ -165,82 +198,83 @@ impl AnyStore {
     ) -> Vec<(u64, Result<StoreReply, StoreError>)> {
         match self {
             Self::Model(model) => model.commit(count, rng),
-            Self::Disk(disk) => disk.commit(count, now_ms, rng),
+            Self::Production(disk) => disk.commit(count, now_ms, rng),
         }
     }
 
+    /// Simulates a power failure: writes that are not durable yet may be lost.
     pub fn crash(&mut self, rng: &mut SeededRng) {
         match self {
             Self::Model(model) => model.crash(rng),
-            Self::Disk(disk) => disk.crash(rng),
+            Self::Production(disk) => disk.crash(rng),
         }
     }
 
-    /// Nothing is left, not even the mark of a store.
+    /// Erases the disk, including its superblock.
     pub fn wipe(&mut self) {
         match self {
             Self::Model(model) => model.wipe(),
-            Self::Disk(disk) => disk.restore(Medium::default()),
+            Self::Production(disk) => disk.restore(Medium::default()),
         }
     }
 
-    /// Makes a new store under the disk's name, beyond the old one's position.
+    /// Formats a new store for the disk. Its log starts beyond the old store's position, `beyond`.
     pub fn format(&mut self, id: DiskId, beyond: u64) {
         match self {
             Self::Model(model) => model.format(id, beyond),
-            Self::Disk(disk) => disk.format(id, beyond),
+            Self::Production(disk) => disk.format(id, beyond),
         }
     }
 
     pub fn free_blocks(&self) -> u32 {
         match self {
             Self::Model(model) => model.free_blocks(),
-            Self::Disk(disk) => disk.free_blocks(),
+            Self::Production(disk) => disk.free_blocks(),
         }
     }
 
-    /// What is durable, where that can be looked at.
+    /// Returns the durable state of the model, or `None` for the production store.
     pub fn durable(&self) -> Option<&Image> {
         match self {
             Self::Model(model) => Some(model.durable()),
-            Self::Disk(_) => None,
+            Self::Production(_) => None,
         }
     }
 
-    /// What it keeps and nothing needs, once all is folded and it rests.
-    pub fn leak(&mut self) -> Option<String> {
+    /// Describes space that the idle store holds without needing it, if there is any.
+    pub fn find_leak(&mut self) -> Option<String> {
         match self {
-            Self::Model(model) => model.leak(),
-            Self::Disk(disk) => disk.leak(),
+            Self::Model(model) => model.find_leak(),
+            Self::Production(disk) => disk.find_leak(),
         }
     }
 
-    /// Of the blocks that a start found.
+    /// Returns the newest stamp among the blocks of `pg` that `open` found.
     pub fn newest_stamp(&self, pg: PgId) -> PgEpoch {
         match self {
             Self::Model(model) => model.durable().newest_stamp(pg),
-            Self::Disk(disk) => disk.newest_stamp(pg),
+            Self::Production(disk) => disk.newest_stamp(pg),
         }
     }
 
-    /// Of which it has a row: a head epoch, a watermark or a newest version.
+    /// Returns the volumes for which the store has a head epoch, a watermark or a newest version.
     pub fn volumes(&self) -> BTreeSet<VolumeId> {
         match self {
             Self::Model(model) => model.durable().volumes(),
-            Self::Disk(disk) => disk.volumes(),
+            Self::Production(disk) => disk.volumes(),
         }
     }
 
-    /// One block as a reader sees it, at the end.
-    pub fn read_now(
+    /// Reads one block synchronously, for the final checks.
+    pub fn read_block(
         &mut self,
         pg: PgId,
         layer: LayerId,
         block: u64,
     ) -> Result<BlockState, StoreError> {
         match self {
-            Self::Model(model) => model.read_now(pg, layer, block),
-            Self::Disk(disk) => disk.read_now(pg, layer, block),
+            Self::Model(model) => model.read_block(pg, layer, block),
+            Self::Production(disk) => disk.read_block(pg, layer, block),
         }
     }
 }

@@ -1,18 +1,19 @@
-//! A store in memory: what `StoreOp` means, without a disk. Ops become durable in order, after a
-//! delay; a crash keeps some prefix of what was not durable yet, and nothing else.
+//! An in-memory store that implements `StoreOp` without a disk. Operations become durable in order
+//! when `commit` is called, and a crash keeps a prefix of those that were not durable yet. The
+//! simulated cluster and the interleaving search both use it.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use shoal_engine::member::Recovered;
-use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_types::rng::SeededRng;
 use shoal_types::{
     BlockState, Body, DiskId, LayerId, PgId, StoreError, StoreOp, StoreReply, Version, VolumeId,
+    mutant,
 };
 
-use super::fault::{DiskFault, OpenError};
-use super::image::{Image, Key};
+use super::image::{BlockKey, Image};
+use super::{DiskFault, OpenError};
 
 #[derive(Clone, Debug)]
 struct Pending {
@@ -22,24 +23,25 @@ struct Pending {
     changes: bool,
 }
 
-/// More than is ever under way at once: an image from before a start may hold what the crash took.
-const BEGINS_BEYOND: u64 = 10_000;
+/// Advance of the log position at each start. It exceeds the operations that can be in flight,
+/// because an older image may hold operations that a crash dropped.
+const START_POSITION_JUMP: u64 = 10_000;
 
-/// As far as a store that is made anew begins its log behind the one before.
-const FORMATS_BEYOND: u64 = 1 << 46;
+/// Distance between the log of a reformatted store and that of its predecessor, as in production.
+const FORMAT_POSITION_JUMP: u64 = 1 << 46;
 
 #[derive(Clone, Debug)]
 pub struct ModelStore {
-    /// As its superblock says; none: there is no store.
+    /// The disk that the superblock names; `None` if the disk is blank.
     disk: Option<DiskId>,
     durable: Image,
-    /// With everything that was submitted.
+    /// The image with all submitted operations applied.
     newest: Image,
     pending: VecDeque<Pending>,
-    /// Data blocks that fit in.
+    /// Capacity in data blocks.
     capacity: usize,
-    /// Blocks whose bytes do not fit their checksum.
-    bad: BTreeSet<Key>,
+    /// Blocks whose data does not match their checksum.
+    corrupt: BTreeSet<BlockKey>,
     armed: Vec<DiskFault>,
     fenced: bool,
 }
@@ -47,8 +49,8 @@ pub struct ModelStore {
 impl ModelStore {
     pub fn new(disk: DiskId, capacity: usize) -> Self {
         let (durable, newest) = (Image::default(), Image::default());
-        let (pending, bad, armed) = (VecDeque::new(), BTreeSet::new(), Vec::new());
-        Self { disk: Some(disk), durable, newest, pending, capacity, bad, armed, fenced: false }
+        let (pending, corrupt, armed) = (VecDeque::new(), BTreeSet::new(), Vec::new());
+        Self { disk: Some(disk), durable, newest, pending, capacity, corrupt, armed, fenced: false }
     }
 
     pub fn open(&mut self, id: DiskId) -> Result<Recovered, OpenError> {
@@ -62,8 +64,8 @@ impl ModelStore {
     }
 
     pub fn begin(&mut self) {
-        self.durable.position += BEGINS_BEYOND;
-        self.newest.position += BEGINS_BEYOND;
+        self.durable.position += START_POSITION_JUMP;
+        self.newest.position += START_POSITION_JUMP;
     }
 
     pub fn position(&self) -> u64 {
@@ -77,22 +79,23 @@ impl ModelStore {
         }
         let was_lost = matches!(&op, StoreOp::Repair { pg, layer, block, .. }
             if self.newest.is_lost(&(*pg, *layer, *block)));
-        let reply = match self.bad_block_of(&op) {
+        let reply = match self.checksum_error(&op) {
             Some(error) => Err(error),
             None => self.newest.apply(&op, self.capacity),
         };
-        let reply = if self.bad.is_empty() { reply } else { self.as_read(&op, reply) };
+        let reply = if self.corrupt.is_empty() { reply } else { self.apply_corruption(&op, reply) };
         let done = reply.as_ref().is_ok_and(|r| *r == StoreReply::Done);
         let changes = done && (was_lost || !matches!(op, StoreOp::Repair { .. }));
-        if done && !self.bad.is_empty() {
+        if done && !self.corrupt.is_empty() {
             let newest = &self.newest;
-            self.bad.retain(|key| !is_replaced_by(key, &op) && newest.holds_data(key));
+            self.corrupt.retain(|key| !is_replaced_by(key, &op) && newest.holds_data(key));
         }
         self.pending.push_back(Pending { token, op, reply, changes });
     }
 
-    /// What the medium gives: wrong bytes where a block is bad, if nobody looks.
-    fn as_read(
+    /// Applies corruption to a reply: `Describe` reports a corrupt block as lost, and a read that
+    /// skipped the checksum returns wrong bytes.
+    fn apply_corruption(
         &self,
         op: &StoreOp,
         reply: Result<StoreReply, StoreError>,
@@ -100,7 +103,7 @@ impl ModelStore {
         if let (StoreOp::Describe { pg, layer, block }, Ok(StoreReply::Versioned(blocks))) =
             (op, &reply)
             && let [(version, stamp, BlockState::Data { crc, .. })] = blocks[..]
-            && self.bad.contains(&(*pg, *layer, *block))
+            && self.corrupt.contains(&(*pg, *layer, *block))
         {
             return Ok(StoreReply::Versioned(vec![(version, stamp, BlockState::Lost { crc })]));
         }
@@ -110,9 +113,9 @@ impl ModelStore {
             return reply;
         };
         for (i, state) in blocks.iter_mut().enumerate() {
-            let bad = self.bad.contains(&(*pg, *layer, block + i as u64));
+            let corrupt = self.corrupt.contains(&(*pg, *layer, block + i as u64));
             if let BlockState::Data { data, .. } = state
-                && bad
+                && corrupt
             {
                 let mut bytes = data.to_vec();
                 bytes[77] ^= 0x20;
@@ -122,22 +125,21 @@ impl ModelStore {
         Ok(StoreReply::Blocks(blocks))
     }
 
-    /// A read that meets a bad block, or a repair of one with bytes that do not fit.
-    fn bad_block_of(&mut self, op: &StoreOp) -> Option<StoreError> {
+    /// Returns the error for a read of an unreadable block, or for a repair with the wrong
+    /// checksum.
+    fn checksum_error(&mut self, op: &StoreOp) -> Option<StoreError> {
         match op {
             StoreOp::Read { pg, layer, block, blocks }
             | StoreOp::ReadVersioned { pg, layer, block, blocks } => {
                 let keys = || (*block..block + u64::from(*blocks)).map(|b| (*pg, *layer, b));
                 let lost = keys().find(|key| self.newest.is_lost(key));
-                let bad = lost.or_else(|| keys().find(|key| self.bad.contains(key)));
-                if is_enabled(Mutant::ChecksumIgnored) {
-                    return None;
-                }
+                let corrupt = lost.or_else(|| keys().find(|key| self.corrupt.contains(key)));
+                mutant!(ChecksumIgnored => return None);
                 let failed = keys().find(|key| self.newest.holds_data(key)).filter(|_| {
                     let at = self.armed.iter().position(|f| *f == DiskFault::ReadError);
                     at.map(|at| self.armed.remove(at)).is_some()
                 });
-                let block = bad.or(failed)?.2;
+                let block = corrupt.or(failed)?.2;
                 Some(StoreError::BadBlock { block })
             }
             StoreOp::Repair { pg, layer, block, crc, .. } => {
@@ -149,23 +151,23 @@ impl ModelStore {
                     ) => recorded == crc,
                     _ => true,
                 };
-                let refused = (self.bad.contains(&key) || self.newest.is_lost(&key)) && !fits;
+                let refused = (self.corrupt.contains(&key) || self.newest.is_lost(&key)) && !fits;
                 refused.then_some(StoreError::BadBlock { block: *block })
             }
             _ => None,
         }
     }
 
-    pub fn leak(&self) -> Option<String> {
-        let wrong = !self.durable.holds_what_it_counts() || !self.newest.holds_what_it_counts();
-        wrong.then(|| "counts blocks that it does not hold".to_owned())
+    pub fn find_leak(&self) -> Option<String> {
+        let wrong = !self.durable.is_count_consistent() || !self.newest.is_count_consistent();
+        wrong.then(|| "the count of data blocks is wrong".to_owned())
     }
 
     pub fn is_idle(&self) -> bool {
         self.pending.is_empty()
     }
 
-    /// The oldest `count` ops are durable now.
+    /// Makes the oldest `count` operations durable and returns their results.
     pub fn commit(
         &mut self,
         count: usize,
@@ -174,23 +176,25 @@ impl ModelStore {
         let failing = self.armed.iter().position(|f| *f == DiskFault::WriteError);
         if let Some(at) = failing.filter(|_| self.pending.iter().any(|p| p.changes)) {
             self.armed.remove(at);
-            if !is_enabled(Mutant::WriteErrorIgnored) {
-                return self.fence(rng);
-            }
-            let pending = std::mem::take(&mut self.pending);
-            return pending.into_iter().map(|p| (p.token, p.reply)).collect();
+            mutant!(WriteErrorIgnored => return self.acknowledge_without_persisting());
+            return self.fence(rng);
         }
         let mut done = Vec::new();
         for _ in 0..count {
             let Some(pending) = self.pending.pop_front() else { break };
             self.persist(&pending);
-            self.lie_about(&pending.op, rng);
+            self.apply_write_fault(&pending.op, rng);
             done.push((pending.token, pending.reply));
         }
         done
     }
 
-    /// A write failed: some of what was under way is stable, and nobody is told what.
+    /// Implements the mutant `WriteErrorIgnored`.
+    fn acknowledge_without_persisting(&mut self) -> Vec<(u64, Result<StoreReply, StoreError>)> {
+        self.pending.drain(..).map(|p| (p.token, p.reply)).collect()
+    }
+
+    /// Handles a write error: all pending operations fail, but a random prefix of them is durable.
     fn fence(&mut self, rng: &mut SeededRng) -> Vec<(u64, Result<StoreReply, StoreError>)> {
         self.fenced = true;
         let stable = rng.below(self.pending.len() as u64 + 1) as usize;
@@ -200,33 +204,35 @@ impl ModelStore {
         pending.iter().map(|p| (p.token, Err(StoreError::Fenced))).collect()
     }
 
-    /// An armed lie hits the first block of this write.
-    fn lie_about(&mut self, op: &StoreOp, rng: &mut SeededRng) {
+    /// Applies an armed lost, torn or misdirected write to the first block of `op`.
+    fn apply_write_fault(&mut self, op: &StoreOp, rng: &mut SeededRng) {
         let StoreOp::Write { pg, layer, block, body: Body::Data { .. }, .. } = op else { return };
-        let lie = |f: &DiskFault| !matches!(f, DiskFault::WriteError | DiskFault::ReadError);
-        let Some(at) = self.armed.iter().position(lie) else { return };
+        let is_silent_fault =
+            |f: &DiskFault| !matches!(f, DiskFault::WriteError | DiskFault::ReadError);
+        let Some(at) = self.armed.iter().position(is_silent_fault) else { return };
         if self.armed.remove(at) == DiskFault::MisdirectedWrite {
             self.rot(rng);
         }
-        self.spoil((*pg, *layer, *block));
+        self.mark_corrupt((*pg, *layer, *block));
     }
 
     fn rot(&mut self, rng: &mut SeededRng) {
-        let keys: Vec<Key> = self.durable.blocks.keys().copied().collect();
+        let keys: Vec<BlockKey> = self.durable.blocks.keys().copied().collect();
         if let Some(key) = rng.pick(&keys) {
-            self.spoil(*key);
+            self.mark_corrupt(*key);
         }
     }
 
-    /// False if anything is on its way to the block.
-    pub fn rot_at(&mut self, key: Key) -> bool {
-        let rests = self.newest.blocks.get(&key) == self.durable.blocks.get(&key);
-        rests && self.durable.holds_data(&key) && self.bad.insert(key)
+    /// Corrupts one block. Returns `false` if it has no data, has a pending write or is already
+    /// corrupt.
+    pub fn corrupt_block(&mut self, key: BlockKey) -> bool {
+        let is_settled = self.newest.blocks.get(&key) == self.durable.blocks.get(&key);
+        is_settled && self.durable.holds_data(&key) && self.corrupt.insert(key)
     }
 
-    fn spoil(&mut self, key: Key) {
+    fn mark_corrupt(&mut self, key: BlockKey) {
         if self.durable.holds_data(&key) && self.newest.holds_data(&key) {
-            self.bad.insert(key);
+            self.corrupt.insert(key);
         }
     }
 
@@ -238,26 +244,26 @@ impl ModelStore {
     }
 
     pub fn is_damaged(&self) -> bool {
-        !self.bad.is_empty() || self.armed.iter().any(|f| *f != DiskFault::WriteError)
+        !self.corrupt.is_empty() || self.armed.iter().any(|f| *f != DiskFault::WriteError)
     }
 
-    pub fn lacks_bytes(&self) -> bool {
-        self.newest.lacks_bytes() || self.durable.lacks_bytes()
+    pub fn has_lost_blocks(&self) -> bool {
+        self.newest.has_lost_blocks() || self.durable.has_lost_blocks()
     }
 
-    pub fn lacks_bytes_of(&self, key: &Key) -> bool {
+    pub fn is_block_lost(&self, key: &BlockKey) -> bool {
         self.newest.is_lost(key) || self.durable.is_lost(key)
     }
 
     pub fn undo_damage(&mut self) {
-        self.bad.clear();
+        self.corrupt.clear();
         self.armed.retain(|f| *f == DiskFault::WriteError);
     }
 
     fn persist(&mut self, pending: &Pending) {
         if pending.changes {
-            let again = self.durable.apply(&pending.op, self.capacity);
-            assert_eq!(again, pending.reply, "the same ops in the same order");
+            let replayed = self.durable.apply(&pending.op, self.capacity);
+            assert_eq!(replayed, pending.reply, "replaying an operation gives the same result");
             self.durable.position += 1;
         }
     }
@@ -267,14 +273,14 @@ impl ModelStore {
         self.crash_after(kept);
     }
 
-    /// The oldest `kept` ops of those under way are stable, and nothing else.
+    /// Simulates a crash in which only the oldest `kept` pending operations became durable.
     pub fn crash_after(&mut self, kept: usize) {
         let pending = std::mem::take(&mut self.pending);
         pending.iter().take(kept).for_each(|p| self.persist(p));
         self.newest = self.durable.clone();
         self.armed.clear();
         let durable = &self.durable;
-        self.bad.retain(|key| durable.holds_data(key));
+        self.corrupt.retain(|key| durable.holds_data(key));
     }
 
     pub fn wipe(&mut self) {
@@ -283,12 +289,17 @@ impl ModelStore {
 
     pub fn format(&mut self, id: DiskId, beyond: u64) {
         *self = Self::new(id, self.capacity);
-        self.durable.position = beyond + FORMATS_BEYOND;
+        self.durable.position = beyond + FORMAT_POSITION_JUMP;
     }
 
-    pub fn read_now(&self, pg: PgId, layer: LayerId, block: u64) -> Result<BlockState, StoreError> {
+    pub fn read_block(
+        &self,
+        pg: PgId,
+        layer: LayerId,
+        block: u64,
+    ) -> Result<BlockState, StoreError> {
         let key = (pg, layer, block);
-        if self.bad.contains(&key) {
+        if self.corrupt.contains(&key) {
             return Err(StoreError::BadBlock { block });
         }
         if self.durable.is_lost(&key) {
@@ -303,7 +314,7 @@ impl ModelStore {
     }
 
     pub fn free_blocks(&self) -> u32 {
-        // The soft limit leaves room for what races past admission.
+        // The soft limit reserves space for writes that race past admission.
         self.capacity.saturating_sub(self.newest.data_blocks + self.capacity / 16) as u32
     }
 
@@ -323,8 +334,8 @@ impl ModelStore {
     }
 }
 
-/// The op puts other bytes, or the right ones, in the place of a bad block.
-fn is_replaced_by(key: &Key, op: &StoreOp) -> bool {
+/// Returns whether `op` overwrites, repairs or drops the block `key`.
+fn is_replaced_by(key: &BlockKey, op: &StoreOp) -> bool {
     let (pg, layer, block) = *key;
     match op {
         StoreOp::Write { pg: p, layer: l, block: first, body, .. } => {

@@ -1,5 +1,6 @@
-//! The production store over a simulated disk with a volatile cache: a crash keeps, loses or tears
-//! (at 512 bytes) each write that was not stable yet, and the disk may lie.
+//! The production store on a simulated disk with a volatile write cache. This module executes the
+//! store's disk commands against a [`Medium`] and applies the armed faults. A crash keeps, loses or
+//! tears (at 512 bytes) each write that is not durable yet.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -15,35 +16,35 @@ use shoal_types::{
     VolumeId,
 };
 
-use super::fault::{DiskFault, OpenError};
-use super::image::Key;
+use super::image::BlockKey;
 use super::medium::Medium;
+use super::{DiskFault, OpenError};
 
 const CLUSTER: [u8; 16] = [7; 16];
-/// Token of a read that the checker makes.
+/// Token of the reads that the checkers issue.
 const CHECKER: u64 = u64::MAX;
 const EIO: IoError = IoError { code: 5 };
 
-/// So many folds and checkpoints free all that one of them may still need.
-const FOLDS: usize = 3;
-/// A store that has not come to rest after so many rounds never does.
-const COMMANDS_MAX: usize = 20_000;
-/// A start counts differently by so much: pages that it has not written yet.
-const CELLS_OF_START: u64 = 4;
+/// Rounds of fold and checkpoint after which everything that can be freed is free.
+const FOLD_ROUNDS: usize = 3;
+/// A store that is still busy after this many rounds of I/O is considered hung.
+const DRAIN_ROUNDS_MAX: usize = 20_000;
+/// Tolerance of the leak check, in cells, for pages that a restarted store has not written yet.
+const LEAK_TOLERANCE_CELLS: u64 = 4;
 
 type Done = (u64, Result<StoreReply, StoreError>);
 
-pub struct DiskStore {
+pub struct ProductionStore {
     device_bytes: u64,
     medium: Medium,
-    /// Before the last start, where the medium was damaged then.
+    /// The medium as it was before the last open, if it was damaged then.
     before_start: Option<Medium>,
-    /// Answered writes that a sync has not covered, and when they were answered.
+    /// Completed writes that no sync has covered yet: (completion number, offset, data).
     cached: Vec<(u64, u64, Vec<u8>)>,
-    /// Issued, not answered; and what had been answered by then.
+    /// Commands in flight, each with the number of completions at the time it was issued.
     issued: Vec<(DiskIo, u64)>,
-    answered: u64,
-    /// Opened, and not written to yet.
+    completions: u64,
+    /// The store between `open` and `begin`, while it is read-only.
     found: Option<RecoveredStore>,
     store: Option<Box<Store>>,
     done: VecDeque<Done>,
@@ -51,14 +52,14 @@ pub struct DiskStore {
     starts: u64,
     formats: u8,
     armed: Vec<DiskFault>,
-    /// Came without their bytes, as far as the operations tell.
-    lost: BTreeSet<Key>,
-    /// Of the log, when the store was last open.
+    /// Blocks that the submitted operations stored as lost, without data.
+    lost: BTreeSet<BlockKey>,
+    /// The highest log position that the store had when it was closed.
     last_position: u64,
     rng: SeededRng,
 }
 
-impl DiskStore {
+impl ProductionStore {
     pub fn new(disk: DiskId, device_bytes: u64) -> Self {
         let mut fresh = Self {
             device_bytes,
@@ -66,7 +67,7 @@ impl DiskStore {
             before_start: None,
             cached: Vec::new(),
             issued: Vec::new(),
-            answered: 0,
+            completions: 0,
             found: None,
             store: None,
             done: VecDeque::new(),
@@ -82,9 +83,10 @@ impl DiskStore {
         fresh
     }
 
-    /// A new store under the disk's name, beyond everything that was heard of the old one.
+    /// Formats a new store whose log starts beyond `log_beyond`, the old store's last known
+    /// position.
     pub fn format(&mut self, disk: DiskId, previous_log_position: u64) {
-        self.put_back(Medium::default());
+        self.replace_medium(Medium::default());
         self.armed.clear();
         self.lost.clear();
         self.formats += 1;
@@ -99,12 +101,12 @@ impl DiskStore {
                 format.on_io(io.id, Ok(read));
             }
             if let Some(outcome) = format.take() {
-                return outcome.expect("a sound disk can be formatted");
+                return outcome.expect("a healthy disk can be formatted");
             }
         }
     }
 
-    /// Opens the store as a start would; gives what it recovered.
+    /// Runs the store's recovery and returns the state that it found.
     pub fn open(&mut self, disk: DiskId) -> Result<Recovered, OpenError> {
         self.starts += 1;
         self.before_start = self.medium.is_damaged().then(|| self.medium.clone());
@@ -136,17 +138,17 @@ impl DiskStore {
     }
 
     pub fn begin(&mut self) {
-        let mut opening = self.found.take().expect("a store that was opened").begin();
+        let mut opening = self.found.take().expect("the store was opened").begin();
         while let Some(io) = opening.poll() {
             let read = self.execute(&io, u64::MAX);
             opening.on_io(io.id, Ok(read));
         }
-        let store = opening.take().expect("it waits for nothing else");
+        let store = opening.take().expect("all commands completed");
         self.store = Some(store.expect("no command failed"));
     }
 
-    /// The end of the log may lie under a damage that this start did not notice.
-    pub fn may_have_lost(&self) -> bool {
+    /// Returns whether undetected corruption may have made recovery stop before the end of the log.
+    pub fn may_have_lost_writes(&self) -> bool {
         self.before_start.is_some() && self.position() < self.last_position
     }
 
@@ -164,7 +166,7 @@ impl DiskStore {
 
     pub fn submit(&mut self, token: u64, op: StoreOp) {
         self.note_lost(&op);
-        self.opened().submit(token, op);
+        self.open_store().submit(token, op);
         self.pump();
     }
 
@@ -188,44 +190,48 @@ impl DiskStore {
         }
     }
 
-    pub fn lacks_bytes(&self) -> bool {
+    pub fn has_lost_blocks(&self) -> bool {
         !self.lost.is_empty()
     }
 
-    pub fn lacks_bytes_of(&self, key: &Key) -> bool {
+    pub fn is_block_lost(&self, key: &BlockKey) -> bool {
         self.lost.contains(key)
     }
 
-    fn opened(&mut self) -> &mut Store {
+    fn open_store(&mut self) -> &mut Store {
         self.store.as_mut().expect("a member's store is open")
     }
 
     fn pump(&mut self) {
-        while let Some(output) = self.opened().poll() {
+        while let Some(output) = self.open_store().poll() {
             match output {
-                Output::Io(io) => self.issued.push((io, self.answered)),
+                Output::Io(io) => self.issued.push((io, self.completions)),
                 Output::Done { token, result } => self.done.push_back((token, result)),
                 Output::More => {}
             }
         }
     }
 
-    /// A fold may take its time, and writes may wait for it, without any command under way. THEN THE STORE SAYS WHEN IT
-    /// GOES ON: nobody else would wake it.
+    /// Returns whether the store needs no further `commit`. A paced fold, and writes that wait for
+    /// it, can be pending without any command in flight.
+    ///
+    /// # Panics
+    /// If such a store has no deadline, because nothing would wake it.
     pub fn is_idle(&self) -> bool {
         let is_quiet = self.issued.is_empty() && self.done.is_empty();
         let waits = |store: &Store| is_quiet && !store.is_idle() && !store.is_fenced();
         let waiting = self.store.as_deref().filter(|store| waits(store));
-        assert!(waiting.is_none_or(|store| store.next_deadline().is_some()), "a store hangs");
+        assert!(waiting.is_none_or(|store| store.next_deadline().is_some()), "the store is hung");
         is_quiet && waiting.is_none()
     }
 
-    /// Answers `count` disk commands, in any order; gives the operations that ended by it.
+    /// Completes up to `count` disk commands in random order, and returns the operations that
+    /// finished.
     pub fn commit(&mut self, count: usize, now_ms: u64, rng: &mut SeededRng) -> Vec<Done> {
         self.now_ms = self.now_ms.max(now_ms);
-        self.opened().tick(now_ms);
+        self.open_store().tick(now_ms);
         if rng.permille(5) {
-            self.opened().fold();
+            self.open_store().fold();
         }
         self.pump();
         for _ in 0..count {
@@ -233,18 +239,18 @@ impl DiskStore {
                 break;
             }
             let (io, covers) = self.issued.remove(rng.below(self.issued.len() as u64) as usize);
-            let answer = match self.fails(&io) {
+            let result = match self.inject_error(&io) {
                 true => Err(EIO),
                 false => Ok(self.execute(&io, covers)),
             };
-            self.opened().on_io(io.id, answer);
+            self.open_store().on_io(io.id, result);
             self.pump();
         }
         self.done.drain(..).collect()
     }
 
-    /// An armed error hits this command; what a failed write left behind is any part of it.
-    fn fails(&mut self, io: &DiskIo) -> bool {
+    /// Consumes an armed error that matches `io`, if any. A failed write may be partly stored.
+    fn inject_error(&mut self, io: &DiskIo) -> bool {
         let fault = match io.kind {
             IoKind::Read { .. } => DiskFault::ReadError,
             _ => DiskFault::WriteError,
@@ -260,17 +266,18 @@ impl DiskStore {
     }
 
     fn execute(&mut self, io: &DiskIo, covers: u64) -> Option<Bytes> {
-        self.answered += 1;
+        self.completions += 1;
         match &io.kind {
-            IoKind::Read { offset, len } => Some(self.current(*offset, *len)),
+            IoKind::Read { offset, len } => Some(self.read_through_cache(*offset, *len)),
             IoKind::Write { offset, bufs, durable } => {
                 let data = bufs.concat();
                 if *durable {
-                    // What lies in the cache below it was there before.
-                    self.flush_below(*offset, data.len() as u64);
-                    self.settle(*offset, &data);
+                    // Cached writes to the same range are older, so they must reach the medium
+                    // first.
+                    self.flush_overlapping(*offset, data.len() as u64);
+                    self.persist(*offset, &data);
                 } else {
-                    self.cached.push((self.answered, *offset, data));
+                    self.cached.push((self.completions, *offset, data));
                 }
                 None
             }
@@ -278,17 +285,18 @@ impl DiskStore {
                 let (stable, kept): (Vec<_>, Vec<_>) =
                     self.cached.drain(..).partition(|(at, ..)| *at <= covers);
                 self.cached = kept;
-                stable.iter().for_each(|(_, offset, data)| self.settle(*offset, data));
+                stable.iter().for_each(|(_, offset, data)| self.persist(*offset, data));
                 None
             }
             IoKind::Discard { .. } => None,
         }
     }
 
-    /// A write reaches the medium, unless the disk lies.
-    fn settle(&mut self, offset: u64, data: &[u8]) {
-        let lie = |f: &DiskFault| !matches!(f, DiskFault::WriteError | DiskFault::ReadError);
-        let Some(at) = self.armed.iter().position(lie) else {
+    /// Writes to the medium, applying an armed lost, torn or misdirected write.
+    fn persist(&mut self, offset: u64, data: &[u8]) {
+        let is_silent_fault =
+            |f: &DiskFault| !matches!(f, DiskFault::WriteError | DiskFault::ReadError);
+        let Some(at) = self.armed.iter().position(is_silent_fault) else {
             return self.medium.write(offset, data);
         };
         match self.armed.remove(at) {
@@ -298,24 +306,24 @@ impl DiskStore {
         }
     }
 
-    fn flush_below(&mut self, offset: u64, len: u64) {
-        let below = |(_, at, data): &(u64, u64, Vec<u8>)| {
+    fn flush_overlapping(&mut self, offset: u64, len: u64) {
+        let overlaps = |(_, at, data): &(u64, u64, Vec<u8>)| {
             *at < offset + len && offset < at + data.len() as u64
         };
-        let (stable, kept): (Vec<_>, Vec<_>) = self.cached.drain(..).partition(below);
+        let (stable, kept): (Vec<_>, Vec<_>) = self.cached.drain(..).partition(overlaps);
         stable.iter().for_each(|(_, offset, data)| self.medium.write(*offset, data));
         self.cached = kept;
     }
 
-    /// What a reader sees: the cache over the medium.
-    fn current(&self, offset: u64, len: u64) -> Bytes {
-        let over = |at: u64, data: &[u8]| at < offset + len && offset < at + data.len() as u64;
-        if !self.cached.iter().any(|(_, at, data)| over(*at, data)) {
+    /// Reads the medium with the cached writes applied on top.
+    fn read_through_cache(&self, offset: u64, len: u64) -> Bytes {
+        let overlaps = |at: u64, data: &[u8]| at < offset + len && offset < at + data.len() as u64;
+        if !self.cached.iter().any(|(_, at, data)| overlaps(*at, data)) {
             return self.medium.read(offset, len);
         }
         let mut seen = Medium::default();
         seen.write(offset, &self.medium.read(offset, len));
-        for (_, at, data) in self.cached.iter().filter(|(_, at, data)| over(*at, data)) {
+        for (_, at, data) in self.cached.iter().filter(|(_, at, data)| overlaps(*at, data)) {
             seen.write(*at, data);
         }
         seen.read(offset, len)
@@ -330,12 +338,12 @@ impl DiskStore {
             }
         }
         self.armed.clear();
-        // What this run wrote since is the truth now.
+        // The writes of this run supersede the saved medium.
         self.before_start = None;
         self.close();
     }
 
-    /// Whole, not at all, some of its sectors, or noise in the sectors that were being written.
+    /// Applies an interrupted write: completely, not at all, as random bytes, or only some sectors.
     fn interrupt(&mut self, offset: u64, data: &[u8], rng: &mut SeededRng) {
         match rng.below(7) {
             0 | 1 => self.medium.write(offset, data),
@@ -368,7 +376,7 @@ impl DiskStore {
         if self.store.is_none()
             && let Some(medium) = self.before_start.take()
         {
-            self.put_back(medium);
+            self.replace_medium(medium);
         }
         self.medium.undo_damage();
     }
@@ -380,14 +388,14 @@ impl DiskStore {
         medium
     }
 
-    /// Another content, of whatever age.
+    /// Replaces the disk's content with `medium`, which may be of any age.
     pub fn restore(&mut self, medium: Medium) {
         self.before_start = None;
-        self.put_back(medium);
+        self.replace_medium(medium);
     }
 
-    /// What a start wrote to the content that was there before has not happened.
-    fn put_back(&mut self, medium: Medium) {
+    /// Replaces the medium and drops all cached and in-flight writes to the previous one.
+    fn replace_medium(&mut self, medium: Medium) {
         self.cached.clear();
         self.issued.clear();
         self.medium = medium;
@@ -398,35 +406,35 @@ impl DiskStore {
         free.min(u64::from(u32::MAX)) as u32
     }
 
-    /// Cells or log space that nothing needs: everything is folded, and what is free then is compared
-    /// with what a new start finds free, which counts anew.
-    pub fn leak(&mut self) -> Option<String> {
+    /// Looks for leaked cells and log space. It folds everything, then compares the free space with
+    /// that of a restarted store, which recomputes it.
+    pub fn find_leak(&mut self) -> Option<String> {
         self.store.as_ref()?;
-        for _ in 0..FOLDS {
-            self.opened().fold();
-            self.opened().checkpoint();
-            let rests = self.drain();
-            if self.opened().stats().fenced {
-                // By a fault that had waited for the next write: nothing is folded any more.
+        for _ in 0..FOLD_ROUNDS {
+            self.open_store().fold();
+            self.open_store().checkpoint();
+            let is_drained = self.drain();
+            if self.open_store().stats().fenced {
+                // An armed write error fenced the store, so it cannot fold any more.
                 return None;
             }
-            if !rests {
-                return Some("the store finds no rest".to_owned());
+            if !is_drained {
+                return Some("the store does not become idle".to_owned());
             }
         }
-        let (id, kept) = (self.opened().identity().disk, self.opened().stats());
+        let (id, kept) = (self.open_store().identity().disk, self.open_store().stats());
         self.close();
         if let Err(error) = self.open(id) {
-            // By what the disk had lied about: only a start reads it.
-            let lied = self.medium.is_damaged();
-            return (!lied).then(|| format!("does not open: {error:?}"));
+            // Injected corruption can be in structures that only recovery reads.
+            let is_corrupted = self.medium.is_damaged();
+            return (!is_corrupted).then(|| format!("the store fails to reopen: {error:?}"));
         }
         self.begin();
-        let found = self.opened().stats();
+        let found = self.open_store().stats();
         let free = |s: &Stats| s.cells_free + s.cells_quarantined;
-        let cells_leak = free(&kept) + CELLS_OF_START < free(&found) || kept.memory.dirty > 0;
+        let cells_leak = free(&kept) + LEAK_TOLERANCE_CELLS < free(&found) || kept.memory.dirty > 0;
         let leaks = cells_leak || kept.data_log_used > kept.data_log_bytes / 4;
-        leaks.then(|| format!("keeps {kept:?}, and a start finds {found:?}"))
+        leaks.then(|| format!("space leaked: {kept:?}, but after a restart {found:?}"))
     }
 
     pub fn newest_stamp(&self, pg: PgId) -> PgEpoch {
@@ -440,26 +448,26 @@ impl DiskStore {
         heads.chain(marks.map(|(volume, ..)| volume)).collect()
     }
 
-    /// All that is under way ends; false: it does not.
+    /// Runs all pending work to completion. Returns `false` if the store does not become idle.
     fn drain(&mut self) -> bool {
-        for _ in 0..COMMANDS_MAX {
+        for _ in 0..DRAIN_ROUNDS_MAX {
             self.now_ms += 10;
             let now_ms = self.now_ms;
-            self.opened().tick(now_ms);
+            self.open_store().tick(now_ms);
             self.pump();
-            if self.issued.is_empty() && self.opened().is_idle() {
+            if self.issued.is_empty() && self.open_store().is_idle() {
                 return true;
             }
             for (io, covers) in std::mem::take(&mut self.issued) {
-                let answer = self.execute(&io, covers);
-                self.opened().on_io(io.id, Ok(answer));
+                let result = self.execute(&io, covers);
+                self.open_store().on_io(io.id, Ok(result));
             }
         }
         false
     }
 
-    /// One block as the store would answer it now.
-    pub fn read_now(
+    /// Reads one block through the store, executing disk commands until the read finishes.
+    pub fn read_block(
         &mut self,
         pg: PgId,
         layer: LayerId,
@@ -468,10 +476,10 @@ impl DiskStore {
         self.submit(CHECKER, StoreOp::Read { pg, layer, block, blocks: 1 });
         loop {
             if let Some(at) = self.done.iter().position(|(token, _)| *token == CHECKER) {
-                let (_, result) = self.done.remove(at).expect("just found");
+                let (_, result) = self.done.remove(at).expect("the index is valid");
                 return match result {
                     Ok(StoreReply::Blocks(mut blocks)) => Ok(blocks.remove(0)),
-                    Ok(other) => panic!("a read gave {other:?}"),
+                    Ok(other) => panic!("a read returned {other:?}"),
                     Err(StoreError::NoLayer) => Ok(BlockState::Absent),
                     Err(error) => Err(error),
                 };
@@ -479,7 +487,7 @@ impl DiskStore {
             assert!(!self.issued.is_empty(), "a read hangs");
             let (io, covers) = self.issued.remove(0);
             let read = self.execute(&io, covers);
-            self.opened().on_io(io.id, Ok(read));
+            self.open_store().on_io(io.id, Ok(read));
             self.pump();
         }
     }

@@ -1,4 +1,5 @@
-//! After the faults: the world is healed, must become whole, and is checked.
+//! The end of a run. This module removes all faults, drives the cluster until it has converged, and
+//! then checks the histories and compares the replicas.
 
 use shoal_engine::member::{JoinPhase, MemberEvent};
 use shoal_types::{BlockState, DiskId, StoreError, VolumeId};
@@ -6,35 +7,37 @@ use shoal_types::{BlockState, DiskId, StoreError, VolumeId};
 use crate::check::is_linearizable;
 use crate::cluster::SimCluster;
 
-/// While something is bad everything is read again so often.
+/// Interval between scrubs while corrupt blocks remain.
 const SCRUB_EVERY_US: u64 = 200_000;
 
 impl SimCluster {
+    /// Ends fault injection, restores the network, and restarts crashed peers and failed stores.
     pub fn heal(&mut self) {
         self.note(|| "healing".to_owned());
         self.healing = true;
         self.net.unblock_all();
-        self.heal_record();
+        self.end_service_outages();
         for peer in 0..self.plan.peers {
-            // Pauses end by themselves: what waits for their end must not be overtaken.
+            // Pauses are left to expire, so that the events deferred by them keep their order.
             self.restart_peer(peer);
             for id in self.plan.disks_of(peer) {
                 self.end_stall(id);
                 if self.disk(id).failed {
-                    let life = self.peers[peer as usize].life;
-                    self.bounce_peer(peer, life);
+                    let boot_id = self.peers[peer as usize].boot_id;
+                    self.bounce_peer(peer, boot_id);
                 }
             }
         }
     }
 
-    /// Everything answered, everyone in sync, and everything read once more. Called after each
-    /// event, it also takes the steps that lead there.
-    pub fn is_whole(&mut self) -> bool {
-        if !self.clients.rest {
-            self.clients.rest = true;
+    /// Returns whether all requests are answered, all members are in sync, and every volume has
+    /// been read once more. It is called after each event, and also issues the final reads and
+    /// scrubs.
+    pub fn poll_converged(&mut self) -> bool {
+        if !self.clients.stopped {
+            self.clients.stopped = true;
         }
-        if !self.cluster.deleted.all_forgotten() || self.peers.iter().any(|peer| !peer.alive) {
+        if !self.committed.deleted.all_forgotten() || self.peers.iter().any(|peer| !peer.alive) {
             return false;
         }
         if !self.clients.is_idle() || !self.is_in_sync() || !self.has_heads() {
@@ -43,31 +46,31 @@ impl SimCluster {
         if !self.is_recovered() {
             return false;
         }
-        let volumes: Vec<VolumeId> = self.cluster.volumes.keys().copied().collect();
-        let mut whole = true;
+        let volumes: Vec<VolumeId> = self.committed.volumes.keys().copied().collect();
+        let mut converged = true;
         for volume in volumes {
             match self.clients.final_reads.get(&volume) {
                 Some(true) => {}
                 Some(false) => {
-                    // It failed (a head ended): again.
+                    // The read has not succeeded, for example because its head ended. Retry it.
                     self.clients.final_reads.remove(&volume);
-                    whole = false;
+                    converged = false;
                 }
                 None => {
                     self.read_all(volume);
-                    whole = false;
+                    converged = false;
                 }
             }
         }
-        whole && self.is_scrubbed() && self.unforgotten().is_none()
+        converged && self.is_scrubbed() && self.find_deleted_volume_metadata().is_none()
     }
 
-    /// A disk that keeps rows of a deleted volume: it came back lately, and is told of it in a moment.
-    fn unforgotten(&self) -> Option<(DiskId, VolumeId)> {
+    /// Finds a disk that still has metadata of a deleted volume, as one that just restarted may.
+    fn find_deleted_volume_metadata(&self) -> Option<(DiskId, VolumeId)> {
         let stray = |(id, disk): (&DiskId, &crate::cluster::DiskState)| {
             disk.member.as_ref()?;
             let known = disk.store.volumes().into_iter();
-            let deleted = known.filter(|volume| !self.cluster.volumes.contains_key(volume));
+            let deleted = known.filter(|volume| !self.committed.volumes.contains_key(volume));
             deleted.map(|volume| (*id, volume)).next()
         };
         self.disks.iter().find_map(stray)
@@ -82,34 +85,34 @@ impl SimCluster {
     }
 
     fn is_in_sync(&self) -> bool {
-        // A full disk cannot take its share back.
-        let tight = self.plan.is_tight();
+        // A full disk may never finish its resync.
+        let can_run_full = self.plan.can_run_full();
         let is_full = |r: &shoal_engine::insync::PgRecord| r.in_sync.len() == r.members.len();
-        // A store that failed late is opened anew in a moment.
+        // A store that failed late is about to be reopened.
         let is_open = |disk: &DiskId| self.disks[disk].member.is_some();
-        let mut in_sync = self.cluster.records.values().flat_map(|record| &record.in_sync);
-        let is_full = tight || self.cluster.records.values().all(is_full);
+        let mut in_sync = self.committed.records.values().flat_map(|record| &record.in_sync);
+        let is_full = can_run_full || self.committed.records.values().all(is_full);
         is_full && in_sync.all(is_open) && self.is_placed()
     }
 
-    /// Everyone in sync, and nobody on the way there; a take-over or a deletion that was asked for before the
-    /// healing, and decided after it, is over, too.
-    pub fn is_undisturbed(&self) -> bool {
+    /// Returns whether all members are in sync and no resync is running. Takeovers and deletions
+    /// that were requested before the healing and committed after it must have finished too.
+    pub fn is_quiescent(&self) -> bool {
         let resyncs = |disk: &crate::cluster::DiskState| {
             let member = disk.member.as_ref();
             member.is_some_and(|m| m.progress().iter().any(|p| p.phase != JoinPhase::Done))
         };
-        // A full disk may never take its share back, and tries again and again.
+        // A full disk may retry its resync forever.
         let is_settled = self.is_in_sync() && !self.disks.values().any(resyncs);
         let is_served = !self.has_services() || self.has_heads();
-        let is_tidy = self.disks.keys().all(|disk| self.left_behind(*disk).is_none())
-            && self.cluster.deleted.all_forgotten()
-            && self.unforgotten().is_none();
-        is_served && is_tidy && (self.plan.is_tight() || is_settled)
+        let is_tidy = self.disks.keys().all(|disk| self.find_stray_block(*disk).is_none())
+            && self.committed.deleted.all_forgotten()
+            && self.find_deleted_volume_metadata().is_none();
+        is_served && is_tidy && (self.plan.can_run_full() || is_settled)
     }
 
     fn has_heads(&self) -> bool {
-        self.cluster.volumes.iter().all(|(volume, record)| {
+        self.committed.volumes.iter().all(|(volume, record)| {
             let serves = |h: &crate::cluster::HeadProcess| {
                 h.volume == *volume && h.head_epoch == record.head_epoch && h.active
             };
@@ -117,24 +120,25 @@ impl SimCluster {
         })
     }
 
-    pub fn not_whole(&self) -> String {
+    pub fn describe_divergence(&self) -> String {
         let out = |r: &&shoal_engine::insync::PgRecord| r.in_sync.len() < r.members.len();
-        let records: Vec<_> = self.cluster.records.values().filter(out).collect();
+        let records: Vec<_> = self.committed.records.values().filter(out).collect();
         let status: Vec<_> = self.heads.values().map(|h| (h.volume, h.head.status())).collect();
         let progress: Vec<_> =
             self.disks.values().filter_map(|d| d.member.as_ref()).map(|m| m.progress()).collect();
         format!(
-            "oldest request {}, out of sync {records:?}, heads {status:?}, resyncs {progress:?}, rows of \
-             what was deleted {:?}{}",
+            "oldest request {}, out of sync {records:?}, heads {status:?}, resyncs {progress:?}, \
+             metadata of deleted volumes {:?}{}",
             self.clients.oldest(),
-            self.unforgotten(),
-            self.services_shown()
+            self.find_deleted_volume_metadata(),
+            self.describe_services()
         )
     }
 
-    /// Some never heard of the last view: what they keep for an older one is no leak.
-    pub fn tell_everyone(&mut self) {
-        for view in self.cluster.views() {
+    /// Sends all views to all members. Data kept for a view that a member missed would look like a
+    /// leak.
+    pub fn send_all_views(&mut self) {
+        for view in self.committed.views() {
             for disk in self.disks.keys().copied().collect::<Vec<_>>() {
                 self.member_view(disk, &view);
             }
@@ -153,21 +157,21 @@ impl SimCluster {
         }
     }
 
-    /// What nobody was told yet may have happened or not.
+    /// Checks every history. Requests that are still in flight count as having an unknown outcome.
     pub fn check_histories(&mut self) {
         for head in self.heads.keys().copied().collect::<Vec<_>>() {
-            self.lose_requests_of(head);
+            self.abort_requests_of(head);
         }
         let histories = std::mem::take(&mut self.clients.histories);
         for ((volume, sector), register) in &histories {
-            // What a fenced head sent to a copy that had been put out may be there after a recovery that counts
-            // this copy again, and knows nothing of the newer head.
-            let forgotten = |head| self.is_of_another_history(*volume, *sector, head);
-            let is_right = match self.is_given_up(*volume, *sector) {
+            // A fenced head's write to an evicted replica may become visible after a recovery that
+            // counts this replica as in sync and does not know of the newer head.
+            let forgotten = |head| self.predates_risky_recovery(*volume, *sector, head);
+            let is_valid = match self.may_be_stale(*volume, *sector) {
                 true => register.has_only_written(),
                 false => is_linearizable(&register.with_refused(forgotten)),
             };
-            if !is_right {
+            if !is_valid {
                 let lines = register.lines().join("\n  ");
                 return self.fail(format!(
                     "volume {volume} sector {sector} is not linearizable:\n  {lines}"
@@ -177,7 +181,7 @@ impl SimCluster {
     }
 
     fn check_members_agree(&mut self) {
-        for volume in self.cluster.volumes.keys().copied().collect::<Vec<_>>() {
+        for volume in self.committed.volumes.keys().copied().collect::<Vec<_>>() {
             for block in 0..self.volume_blocks(volume) {
                 self.check_block(volume, block);
             }
@@ -187,44 +191,46 @@ impl SimCluster {
     fn check_block(&mut self, volume: VolumeId, block: u64) {
         let (pg, layer) = (self.pg_of(volume, block), self.plan.layer_of(volume));
         let mut first = None;
-        for disk in self.cluster.records[&pg].in_sync.clone() {
-            let content = match self.disk(disk).store.read_now(pg, layer, block) {
+        for disk in self.committed.records[&pg].in_sync.clone() {
+            let content = match self.disk(disk).store.read_block(pg, layer, block) {
                 Ok(BlockState::Data { data, .. }) => Some(data),
                 Ok(BlockState::Zero | BlockState::Absent) => None,
                 Ok(state @ BlockState::Lost { .. }) => {
-                    return self.fail(format!("{disk} tells a reader {state:?}"));
+                    return self.fail(format!("{disk} returns {state:?} to a reader"));
                 }
                 Err(error) => {
-                    return self.fail(format!("{disk} fails {layer} block {block}: {error:?}"));
+                    return self
+                        .fail(format!("{disk} cannot read {layer} block {block}: {error:?}"));
                 }
             };
             let (other, seen) = first.get_or_insert_with(|| (disk, content.clone()));
             if *seen != content {
-                let why = format!("{pg}: {disk} and {other} differ at {layer} block {block}");
-                return self.fail(why);
+                let reason = format!("{pg}: {disk} and {other} differ at {layer} block {block}");
+                return self.fail(reason);
             }
         }
     }
 
-    /// Reads everything everywhere, and has repaired what fails. True: nothing did.
+    /// Reads every block on every in-sync member and starts repairs. Returns `true` if all reads
+    /// succeed.
     pub fn scrub(&mut self) -> bool {
-        let mut sound = true;
+        let mut clean = true;
         for disk in self.disks.keys().copied().collect::<Vec<_>>() {
-            for volume in self.cluster.volumes.keys().copied().collect::<Vec<_>>() {
+            for volume in self.committed.volumes.keys().copied().collect::<Vec<_>>() {
                 for block in 0..self.volume_blocks(volume) {
-                    sound &= self.scrub_block(disk, volume, block);
+                    clean &= self.scrub_block(disk, volume, block);
                 }
             }
         }
-        sound
+        clean
     }
 
     fn scrub_block(&mut self, disk: DiskId, volume: VolumeId, block: u64) -> bool {
         let (pg, layer) = (self.pg_of(volume, block), self.plan.layer_of(volume));
-        if !self.cluster.records[&pg].is_in_sync(disk) || self.disks[&disk].member.is_none() {
+        if !self.committed.records[&pg].is_in_sync(disk) || self.disks[&disk].member.is_none() {
             return true;
         }
-        let read = self.disk(disk).store.read_now(pg, layer, block);
+        let read = self.disk(disk).store.read_block(pg, layer, block);
         let Err(StoreError::BadBlock { .. }) = read else { return read.is_ok() };
         self.member_event(disk, MemberEvent::Repair { pg, layer, block });
         false

@@ -1,57 +1,58 @@
-//! What must be bounded all the time, and gone once the world rests.
+//! Resource checks. Work in flight must be bounded throughout the run, and an idle cluster must
+//! hold no requests, resyncs or space that it does not need.
 
 use shoal_engine::member::JoinPhase;
 use shoal_types::{DiskId, LayerId, PgId};
 
 use crate::cluster::SimCluster;
-use crate::store::image::Key;
+use crate::store::image::BlockKey;
 
-/// Requests of one member that are not answered: heads, resyncs and doubles of both.
+/// Maximum unanswered requests at one member, from heads and resyncs, including duplicates.
 const UNANSWERED_MAX: usize = 2_000;
-/// Pieces of one head per request under way.
-const PIECES_PER_REQUEST: u32 = 40;
-/// Of a head: blocks that are rolled at once, in each of its groups.
-const PIECES_OF_ROLL: u32 = 32;
+/// Maximum sub-requests of a head per client request in flight.
+const SUB_REQUESTS_PER_OP: u32 = 40;
+/// Maximum sub-requests of a head per PG, for the blocks that it rolls forward at once.
+const SUB_REQUESTS_PER_PG: u32 = 32;
 
 impl SimCluster {
-    /// Nothing grows without end, whatever goes wrong.
+    /// Checks that work in flight is bounded. This must hold under any faults.
     pub fn check_bounds(&mut self) {
         for (id, disk) in &self.disks {
             if disk.unanswered() > UNANSWERED_MAX {
-                let why = format!("{id} owes {} answers", disk.unanswered());
-                return self.fail(why);
+                let reason = format!("{id} has {} unanswered requests", disk.unanswered());
+                return self.fail(reason);
             }
         }
         for head in self.heads.values() {
             let status = head.head.status();
-            let most =
-                PIECES_PER_REQUEST * status.ops_in_flight + PIECES_OF_ROLL * self.plan.pg_count;
-            if status.sub_requests_in_flight > most {
-                return self.fail(format!("a head keeps too much: {status:?}"));
+            let max = SUB_REQUESTS_PER_OP * status.ops_in_flight
+                + SUB_REQUESTS_PER_PG * self.plan.pg_count;
+            if status.sub_requests_in_flight > max {
+                return self.fail(format!("a head has too many sub-requests: {status:?}"));
             }
         }
     }
 
-    /// After a rest: no request, no resync, no block and no row of a deleted volume, no cell and no log space
-    /// that nothing needs.
+    /// Checks that the idle cluster has no requests or resyncs, no data or metadata of deleted
+    /// volumes, and no leaked cells or log space.
     pub fn check_nothing_leaks(&mut self) {
         for head in self.heads.values() {
             let status = head.head.status();
             if status.ops_in_flight + status.sub_requests_in_flight > 0 {
-                return self.fail(format!("a head at rest keeps something: {status:?}"));
+                return self.fail(format!("an idle head has requests in flight: {status:?}"));
             }
         }
         for id in self.disks.keys().copied().collect::<Vec<_>>() {
-            if let Some(why) = self.leak_of(id) {
-                return self.fail(format!("{id} at rest: {why}"));
+            if let Some(reason) = self.find_disk_leak(id) {
+                return self.fail(format!("idle disk {id}: {reason}"));
             }
         }
     }
 
-    /// Of a group of which it is no member.
-    pub fn left_behind(&self, id: DiskId) -> Option<Key> {
-        let records = &self.cluster.records;
-        if self.is_forgotten(id) {
+    /// Finds a block that the disk holds for a PG of which it is no longer a member.
+    pub fn find_stray_block(&self, id: DiskId) -> Option<BlockKey> {
+        let records = &self.committed.records;
+        if self.is_disk_removed(id) {
             return None;
         }
         let is_left = |pg: &PgId| records.get(pg).is_none_or(|record| record.member(id).is_none());
@@ -59,20 +60,20 @@ impl SimCluster {
         image.blocks.keys().find(|(pg, ..)| is_left(pg)).copied()
     }
 
-    fn leak_of(&mut self, id: DiskId) -> Option<String> {
+    fn find_disk_leak(&mut self, id: DiskId) -> Option<String> {
         let live: Vec<LayerId> =
-            self.cluster.volumes.keys().map(|v| self.plan.layer_of(*v)).collect();
-        let tight = self.plan.is_tight();
-        let all_gone = self.cluster.deleted.all_forgotten();
-        if let Some(left) = self.left_behind(id) {
-            return Some(format!("holds {left:?} of a group that it left"));
+            self.committed.volumes.keys().map(|v| self.plan.layer_of(*v)).collect();
+        let can_run_full = self.plan.can_run_full();
+        let all_gone = self.committed.deleted.all_forgotten();
+        if let Some(left) = self.find_stray_block(id) {
+            return Some(format!("holds {left:?} of a PG that it left"));
         }
         let disk = self.disk(id);
         let member = disk.member.as_ref()?;
-        // A full disk may never take its share back, and tries again and again.
-        let goes_on = member.progress().into_iter().find(|p| p.phase != JoinPhase::Done);
-        if let Some(progress) = goes_on.filter(|_| !tight) {
-            return Some(format!("resyncs {progress:?}"));
+        // A full disk may retry its resync forever.
+        let running = member.progress().into_iter().find(|p| p.phase != JoinPhase::Done);
+        if let Some(progress) = running.filter(|_| !can_run_full) {
+            return Some(format!("still resyncs: {progress:?}"));
         }
         if let Some(image) = disk.store.durable() {
             let stray = image.blocks.keys().find(|(_, layer, _)| !live.contains(layer));
@@ -80,11 +81,13 @@ impl SimCluster {
                 return Some(format!("holds {stray:?}, which was deleted"));
             }
         }
-        if let Some(why) = disk.store.leak() {
-            return Some(why);
+        if let Some(reason) = disk.store.find_leak() {
+            return Some(reason);
         }
         let known = disk.store.volumes();
-        let stray = known.into_iter().find(|volume| !self.cluster.volumes.contains_key(volume));
-        stray.filter(|_| all_gone).map(|volume| format!("has rows of {volume}, which was deleted"))
+        let stray = known.into_iter().find(|volume| !self.committed.volumes.contains_key(volume));
+        stray
+            .filter(|_| all_gone)
+            .map(|volume| format!("has metadata of {volume}, which was deleted"))
     }
 }

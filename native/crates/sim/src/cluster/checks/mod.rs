@@ -1,5 +1,5 @@
-//! Checks of the whole cluster: resource bounds during the run, and convergence and leaks at its end.
-//! `SimCluster::run` calls them. A violation is recorded with `SimCluster::fail`.
+//! Checks of the whole cluster: resource bounds during the run, and convergence and leaks at its
+//! end. `SimCluster` calls them from its event loop and records a violation in `failure`.
 
 mod convergence;
 mod leaks;

@@ -1,4 +1,5 @@
-//! Links that carry everything late, heads that are cut off behind one, and takes that collide.
+//! Faults of message delivery: clogged links, swapped blocks in a reply, heads that are cut off
+//! behind a clogged link, and takeovers that race with each other.
 
 use crate::cluster::SimCluster;
 use crate::cluster::event::Event;
@@ -13,11 +14,11 @@ impl SimCluster {
         from != to
     }
 
-    pub fn fault_mixed_answer(&mut self) -> bool {
-        !std::mem::replace(&mut self.net.mixes, true)
+    pub fn fault_swapped_blocks(&mut self) -> bool {
+        !std::mem::replace(&mut self.net.swap_next_reply, true)
     }
 
-    /// What the voters say to a head's peer comes late; then the peer is cut off, but for that.
+    /// Delays the oracle's messages to a head's peer, and then blocks all other links of that peer.
     pub fn fault_cut_off(&mut self) -> bool {
         let heads: Vec<u64> = self.heads.values().map(|h| h.peer).collect();
         let Some(peer) = self.rng.pick(&heads).copied() else { return false };
@@ -26,7 +27,7 @@ impl SimCluster {
         let voters = self.net.voters;
         self.net.clog(voters, peer, self.now_us + late, late);
         let soon = self.rng.range(1_000, lease_us);
-        self.at(soon, Event::CutOff { peer, for_us: late * 2 });
+        self.schedule(soon, Event::CutOff { peer, for_us: late * 2 });
         true
     }
 
@@ -39,29 +40,30 @@ impl SimCluster {
             for (from, to) in [(peer, other), (other, peer)] {
                 if from != voters {
                     self.net.block(from, to);
-                    self.at(for_us, Event::Heal { from, to });
+                    self.schedule(for_us, Event::Heal { from, to });
                 }
             }
         }
-        let hit = self.net.across(|_, _| true);
-        for (asker, disk) in hit {
+        let hit = self.net.connections_where(|_, _| true);
+        for (requester, disk) in hit {
             let after = self.rng.range(50_000, 400_000);
-            self.suspect_connection(asker, disk, after);
+            self.schedule_connection_check(requester, disk, after);
         }
     }
 
-    /// Several peers take a volume at once. Where reads go by leases only its own peer may.
-    pub fn fault_contest(&mut self) -> bool {
+    /// Requests several takeovers of one volume at once. With the oracle and lease reads, only the
+    /// current owner may take it again.
+    pub fn fault_concurrent_takeover(&mut self) -> bool {
         if self.has_services() {
             let peers = self.rng.range(2, 5);
             return self.fault_attachment(peers);
         }
-        let volumes: Vec<_> = self.cluster.volumes.keys().copied().collect();
+        let volumes: Vec<_> = self.committed.volumes.keys().copied().collect();
         let Some(volume) = self.rng.pick(&volumes).copied() else { return false };
-        let owner = self.cluster.volumes[&volume].owner.map(|(peer, _)| peer);
+        let owner = self.committed.volumes[&volume].owner.map(|(peer, _)| peer);
         for _ in 0..self.rng.range(2, 5) {
             let peer = match (self.plan.confirmed_reads, owner) {
-                (true, _) => self.some_peer(),
+                (true, _) => self.random_peer(),
                 (false, Some(peer)) => peer,
                 (false, None) => return false,
             };

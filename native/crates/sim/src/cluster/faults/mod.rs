@@ -1,4 +1,6 @@
-//! What goes wrong, when, and for how long.
+//! Fault injection. Each [`Event::Fault`] picks one kind of fault by the weights of the plan and
+//! schedules the next. This module has the table of all kinds, and the process and partition
+//! faults.
 
 mod atlas;
 mod disk;
@@ -11,20 +13,20 @@ use shoal_types::DiskId;
 use super::SimCluster;
 use super::event::Event;
 use crate::plan::Plan;
-use crate::store::fault::DiskFault;
+use crate::store::DiskFault;
 
-/// Says whether there was anything to hit.
+/// Injects one fault. Returns `false` if there was no suitable target.
 type Apply = fn(&mut SimCluster) -> bool;
 
 fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 44] {
-    let (w, more) = (&plan.weights, &plan.growth.weights);
+    let (w, extra) = (&plan.weights, &plan.scenario.weights);
     [
         (w.crash, "crash", SimCluster::fault_crash),
         (w.head_crash, "head crash", SimCluster::fault_head_crash),
         (w.partition, "partition", SimCluster::fault_partition),
         (w.pause, "pause", SimCluster::fault_pause),
         (w.break_connection, "broken connection", SimCluster::fault_connection),
-        (w.take_over, "take-over", SimCluster::fault_take_over),
+        (w.takeover, "takeover", SimCluster::fault_takeover),
         (w.removal, "removal", SimCluster::fault_removal),
         (w.clock_jump, "clock jump", SimCluster::fault_clock_jump),
         (w.clock_stop, "clock stop", SimCluster::fault_clock_stop),
@@ -33,48 +35,49 @@ fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 44] {
         (w.swapped_disks, "swapped disks", SimCluster::fault_swapped_disks),
         (w.slow_disk, "slow disk", SimCluster::fault_slow_disk),
         (w.stalled_disk, "stalled disk", SimCluster::fault_stalled_disk),
-        (w.disk_error, "write error", |w| w.fault_of_disk(DiskFault::WriteError)),
-        (w.read_error, "read error", |w| w.fault_of_disk(DiskFault::ReadError)),
-        (w.rot, "bit rot", |w| w.fault_of_disk(DiskFault::Rot)),
-        (w.lost_write, "lost write", |w| w.fault_of_disk(DiskFault::LostWrite)),
-        (w.torn_write, "torn write", |w| w.fault_of_disk(DiskFault::TornWrite)),
+        (w.disk_error, "write error", |w| w.fault_disk_io(DiskFault::WriteError)),
+        (w.read_error, "read error", |w| w.fault_disk_io(DiskFault::ReadError)),
+        (w.rot, "bit rot", |w| w.fault_disk_io(DiskFault::Rot)),
+        (w.lost_write, "lost write", |w| w.fault_disk_io(DiskFault::LostWrite)),
+        (w.torn_write, "torn write", |w| w.fault_disk_io(DiskFault::TornWrite)),
         (w.misdirected_write, "misdirected write", |w| {
-            w.fault_of_disk(DiskFault::MisdirectedWrite)
+            w.fault_disk_io(DiskFault::MisdirectedWrite)
         }),
-        (more.clogged_link, "clogged link", SimCluster::fault_clogged_link),
-        (more.cut_off, "cut off", SimCluster::fault_cut_off),
-        (more.contest, "contest", SimCluster::fault_contest),
-        (more.resize, "resize", SimCluster::fault_resize),
-        (more.delete, "delete", SimCluster::fault_delete),
-        (more.leader_crash, "leader crash", SimCluster::fault_leader_crash),
-        (more.leader_alone, "leader alone", SimCluster::fault_leader_alone),
-        (more.voters_crash, "most voters crash", SimCluster::fault_voters_crash),
-        (more.silent_record, "silent record", SimCluster::fault_silent_record),
-        (more.lost_log, "lost consensus log", SimCluster::fault_lost_log),
-        (more.wall_clock, "wall clock", SimCluster::fault_wall_clock),
-        (more.control_gone, "control gone", SimCluster::fault_control_gone),
-        (more.usurp, "usurped head", SimCluster::fault_usurp),
-        (more.attach_back, "attached back", SimCluster::fault_attach_back),
-        (more.forgotten_vote, "forgotten vote", SimCluster::fault_forgotten_vote),
-        (more.overtaken_join, "overtaken join", SimCluster::fault_overtaken_join),
-        (more.last_copy_away, "last copy away", SimCluster::fault_last_copy_away),
-        (more.orderly_stop, "orderly stop", SimCluster::fault_orderly_stop),
-        (more.drain, "drained disk", SimCluster::fault_drain),
-        (more.dead_disk, "dead disk", SimCluster::fault_dead_disk),
-        (more.lost_voters, "lost voters", SimCluster::fault_lost_voters),
-        (more.newcomer, "newcomer", SimCluster::fault_newcomer),
-        (more.goodbye, "goodbye", SimCluster::fault_goodbye),
-        (more.mixed_answer, "mixed answer", SimCluster::fault_mixed_answer),
+        (extra.clogged_link, "clogged link", SimCluster::fault_clogged_link),
+        (extra.cut_off, "cut off", SimCluster::fault_cut_off),
+        (extra.concurrent_takeover, "concurrent takeover", SimCluster::fault_concurrent_takeover),
+        (extra.resize, "resize", SimCluster::fault_resize),
+        (extra.delete, "delete", SimCluster::fault_delete),
+        (extra.leader_crash, "leader crash", SimCluster::fault_leader_crash),
+        (extra.leader_isolation, "leader isolation", SimCluster::fault_leader_isolation),
+        (extra.voters_crash, "most voters crash", SimCluster::fault_voters_crash),
+        (extra.meta_outage, "metadata outage", SimCluster::fault_meta_outage),
+        (extra.lost_log, "lost consensus log", SimCluster::fault_lost_log),
+        (extra.wall_clock, "wall clock", SimCluster::fault_wall_clock),
+        (extra.control_outage, "control plane outage", SimCluster::fault_control_outage),
+        (extra.forced_takeover, "forced takeover", SimCluster::fault_forced_takeover),
+        (extra.reattach, "reattachment", SimCluster::fault_reattach),
+        (extra.lost_vote, "lost vote", SimCluster::fault_lost_vote),
+        (extra.interrupted_join, "interrupted join", SimCluster::fault_interrupted_join),
+        (extra.last_replica_down, "last replica down", SimCluster::fault_last_replica_down),
+        (extra.graceful_shutdown, "graceful shutdown", SimCluster::fault_graceful_shutdown),
+        (extra.drain, "drained disk", SimCluster::fault_drain),
+        (extra.dead_disk, "dead disk", SimCluster::fault_dead_disk),
+        (extra.lost_voters, "lost voters", SimCluster::fault_lost_voters),
+        (extra.add_peer, "added peer", SimCluster::fault_add_peer),
+        (extra.decommission, "decommissioned peer", SimCluster::fault_decommission),
+        (extra.swapped_blocks, "swapped blocks", SimCluster::fault_swapped_blocks),
     ]
 }
 
 impl SimCluster {
-    pub fn fault(&mut self) {
+    /// Injects one random fault and schedules the next, unless the cluster is healing.
+    pub fn inject_fault(&mut self) {
         if self.healing {
             return;
         }
         let wait = self.rng.below(self.plan.fault_every_us * 2) + 1;
-        self.at(wait, Event::Fault);
+        self.schedule(wait, Event::Fault);
         let kinds = kinds(&self.plan);
         let total: u64 = kinds.iter().map(|(weight, ..)| weight).sum();
         if total == 0 {
@@ -93,26 +96,26 @@ impl SimCluster {
         }
     }
 
-    pub fn some_disk(&mut self) -> DiskId {
+    pub fn random_disk(&mut self) -> DiskId {
         DiskId(self.rng.below(self.plan.disks()) + 1)
     }
 
-    pub fn some_peer(&mut self) -> u64 {
-        let peers = self.peers_here();
+    pub fn random_peer(&mut self) -> u64 {
+        let peers = self.admitted_peers();
         self.rng.below(peers)
     }
 
     fn fault_crash(&mut self) -> bool {
         let all = self.rng.percent(8);
-        let peer = self.some_peer();
+        let peer = self.random_peer();
         let mut hit = false;
         for p in 0..self.plan.peers {
             if (all || p == peer) && self.peers[p as usize].alive {
                 self.crash_peer(p);
                 let long = self.rng.percent(30);
-                let most = if long { 8_000_000 } else { 400_000 };
-                let down = self.rng.range(1_000, most);
-                self.at(down, Event::Restart { peer: p });
+                let max = if long { 8_000_000 } else { 400_000 };
+                let down = self.rng.range(1_000, max);
+                self.schedule(down, Event::Restart { peer: p });
                 hit = true;
             }
         }
@@ -129,12 +132,12 @@ impl SimCluster {
         let sides = self.plan.peers + 1;
         let (a, b) = (self.rng.below(sides), self.rng.below(sides));
         let pairs: Vec<(u64, u64)> = match self.rng.below(4) {
-            // One pair, one way or both.
+            // Cut one link, in one direction or in both.
             0 => vec![(a, b)],
             1 => vec![(a, b), (b, a)],
-            // One alone.
+            // Isolate one peer.
             2 => (0..sides).flat_map(|p| [(a, p), (p, a)]).collect(),
-            // Two halves.
+            // Split the cluster in two.
             _ => {
                 let split = self.rng.next_u64();
                 let side = |p: u64| split >> p & 1;
@@ -142,51 +145,51 @@ impl SimCluster {
                 all.filter(|(x, y)| side(*x) != side(*y)).collect()
             }
         };
-        let lasts = self.rng.range(50_000, 4_000_000);
+        let duration_us = self.rng.range(50_000, 4_000_000);
         for (from, to) in pairs {
             if from != to {
                 self.net.block(from, to);
-                self.at(lasts, Event::Heal { from, to });
+                self.schedule(duration_us, Event::Heal { from, to });
             }
         }
-        let hit = self.net.across(|_, _| true);
-        for (asker, disk) in hit {
+        let hit = self.net.connections_where(|_, _| true);
+        for (requester, disk) in hit {
             let after = self.rng.range(100_000, 900_000);
-            self.suspect_connection(asker, disk, after);
+            self.schedule_connection_check(requester, disk, after);
         }
         true
     }
 
     fn fault_pause(&mut self) -> bool {
-        let peer = self.some_peer();
-        let lasts = self.rng.range(10_000, 5_000_000);
-        // NEVER SOONER THAN BEFORE: what waits for the end of this pause would overtake what waits already.
+        let peer = self.random_peer();
+        let duration_us = self.rng.range(10_000, 5_000_000);
+        // Never shorten a pause: newly deferred events would overtake those already deferred.
         let until_us = &mut self.peers[peer as usize].paused_until_us;
-        *until_us = (self.now_us + lasts).max(*until_us);
-        for (asker, disk) in self.net.across(|_, d| self.plan.peer_of(d) == peer) {
+        *until_us = (self.now_us + duration_us).max(*until_us);
+        for (requester, disk) in self.net.connections_where(|_, d| self.plan.peer_of(d) == peer) {
             let after = self.rng.range(300_000, 900_000);
-            if after < lasts {
-                // Found silent for too long: given up, and tried again.
-                self.suspect_connection(asker, disk, after);
+            if after < duration_us {
+                // The connection times out during the pause.
+                self.schedule_connection_check(requester, disk, after);
             }
         }
         true
     }
 
     fn fault_connection(&mut self) -> bool {
-        let all = self.net.across(|_, _| true);
+        let all = self.net.connections_where(|_, _| true);
         let hit = self.rng.pick(&all).copied();
-        hit.map(|(asker, disk)| self.break_connection(asker, disk)).is_some()
+        hit.map(|(requester, disk)| self.break_connection(requester, disk)).is_some()
     }
 
-    fn fault_take_over(&mut self) -> bool {
+    fn fault_takeover(&mut self) -> bool {
         if self.has_services() {
             return self.fault_attachment(1);
         }
-        let at = self.rng.below(self.cluster.volumes.len().max(1) as u64) as usize;
-        let Some(volume) = self.cluster.volumes.keys().nth(at).copied() else { return false };
+        let at = self.rng.below(self.committed.volumes.len().max(1) as u64) as usize;
+        let Some(volume) = self.committed.volumes.keys().nth(at).copied() else { return false };
         if self.plan.confirmed_reads {
-            let peer = self.some_peer();
+            let peer = self.random_peer();
             self.grant_head(volume, peer);
             return true;
         }
@@ -201,17 +204,17 @@ impl SimCluster {
 
     fn fault_removal(&mut self) -> bool {
         if self.has_services() {
-            return self.fault_ordered_removal();
+            return self.fault_operator_eviction();
         }
         let pgs = self.pgs();
         let pg = self.rng.pick(&pgs).copied().expect("there is a PG");
-        let in_sync = self.cluster.records[&pg].in_sync.clone();
+        let in_sync = self.committed.records[&pg].in_sync.clone();
         let disk = self.rng.pick(&in_sync).copied().expect("never empty");
-        let record = self.cluster.records.get_mut(&pg).expect("listed");
+        let record = self.committed.records.get_mut(&pg).expect("listed");
         let removed = record.remove(disk, None).is_ok();
         if removed {
             self.counts.removals += 1;
-            self.changed(pg);
+            self.publish_view(pg);
         }
         removed
     }

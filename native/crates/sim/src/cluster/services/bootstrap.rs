@@ -1,4 +1,6 @@
-//! A cluster is founded, and grows to its size, before anything goes wrong.
+//! Creates the cluster before any fault is injected. It founds the cluster on peer 0, adds the
+//! other founders with their disks, and creates the policy and the volumes, all through ordinary
+//! commands.
 
 use shoal_meta::hex::{Hex, PublicKey};
 use shoal_meta::log_store::DirLog;
@@ -9,15 +11,15 @@ use shoal_meta::state::{
 };
 use shoal_types::{DiskId, PolicyId};
 
-use super::sim_peer::After;
+use super::sim_peer::Continuation;
 use super::{CLUSTER, WALL_START_MS, id_of, uuid_of};
 use crate::cluster::SimCluster;
 
-/// Virtual time within which each step of it must be done.
+/// Timeout of each bootstrap step, in virtual time.
 const STEP_US: u64 = 20_000_000;
 
 impl SimCluster {
-    pub fn found_cluster(&mut self) {
+    pub fn bootstrap(&mut self) {
         let genesis = Genesis {
             cluster_id: CLUSTER,
             name: "sim".to_owned(),
@@ -25,8 +27,8 @@ impl SimCluster {
             time_ms: WALL_START_MS,
             peer: new_peer(0),
         };
-        let state = ClusterState::genesis(genesis).expect("it is right");
-        let dir = self.station(0).dir.clone();
+        let state = ClusterState::genesis(genesis).expect("the genesis is valid");
+        let dir = self.sim_peer(0).dir.clone();
         bootstrap(&mut DirLog::open(dir, CLUSTER, 1), &state).expect("an empty directory");
         let founders = self.plan.founders();
         for peer in 0..self.plan.peers {
@@ -35,27 +37,28 @@ impl SimCluster {
                 false => self.peers[peer as usize].alive = false,
             }
         }
-        self.wait_for("a leader", |world| world.leader().is_some());
+        self.wait_for("a leader", |cluster| cluster.leader().is_some());
         for command in self.members() {
             self.settle_command(command);
         }
         self.settle_command(Command::CreatePolicy { policy: self.new_policy() });
-        let expected_map_epoch = self.newest(ClusterState::map_epoch).expect("it has a state");
+        let expected_map_epoch =
+            self.newest(ClusterState::map_epoch).expect("a leader has a state");
         let (policy, algorithm_version) = (PolicyId(1), 1);
         let changes = self.first_table();
         let table = Command::SetPgTable { policy, expected_map_epoch, algorithm_version, changes };
         self.settle_command(table);
         for _ in 0..self.plan.volumes {
-            let before = self.cluster.volumes.len();
+            let before = self.committed.volumes.len();
             self.propose_volume();
-            self.wait_for("a volume", |world| world.cluster.volumes.len() > before);
+            self.wait_for("a volume", |cluster| cluster.committed.volumes.len() > before);
         }
-        self.wait_for("voters", |world| world.voters().len() as u64 == wanted_voters(founders));
+        self.wait_for("voters", |cluster| cluster.voters().len() as u64 == wanted_voters(founders));
         (0..founders)
             .for_each(|p| self.plan.disks_of(p).into_iter().for_each(|d| self.open_disk(d)));
-        self.wait_for("disks", |world| {
-            let of = |disk: &DiskId| world.plan.peer_of(*disk) < founders;
-            world.disks.iter().all(|(id, disk)| !of(id) || disk.member.is_some())
+        self.wait_for("disks", |cluster| {
+            let of = |disk: &DiskId| cluster.plan.peer_of(*disk) < founders;
+            cluster.disks.iter().all(|(id, disk)| !of(id) || disk.member.is_some())
         });
         self.services().is_set_up = true;
     }
@@ -77,7 +80,7 @@ impl SimCluster {
     fn new_policy(&self) -> NewPolicy {
         NewPolicy {
             name: "default".to_owned(),
-            redundancy: Redundancy::Replicas { copies: self.plan.copies as u8 },
+            redundancy: Redundancy::Replicas { copies: self.plan.replicas as u8 },
             failure_domain: FailureDomain::Peer,
             class: None,
             min_in_sync: self.plan.min_in_sync as u8,
@@ -94,7 +97,7 @@ impl SimCluster {
                 let at = u64::from(index) + i as u64;
                 self.plan.disk_of(at % self.plan.founders(), at / self.plan.founders())
             };
-            let members = (0..self.plan.copies).map(member).collect();
+            let members = (0..self.plan.replicas).map(member).collect();
             PgMembers { index, members, leaving: Vec::new() }
         };
         TableDelta((0..self.plan.pg_count).map(row).collect())
@@ -102,10 +105,10 @@ impl SimCluster {
 
     fn settle_command(&mut self, command: Command) {
         let before = self.services().index;
-        self.propose(0, command, After::Nothing);
-        self.wait_for("a command", |world| {
-            let services = world.record.services().expect("it has them");
-            services.index > before && services.stations[0].process.proposals.is_empty()
+        self.propose(0, command, Continuation::Nothing);
+        self.wait_for("a command", |cluster| {
+            let services = cluster.meta.services().expect("the run has metadata services");
+            services.index > before && services.sim_peers[0].process.proposals.is_empty()
         });
     }
 
@@ -113,16 +116,16 @@ impl SimCluster {
         let deadline = self.now_us + STEP_US;
         while !done(self) && self.failure.is_none() {
             if self.now_us > deadline {
-                let shown = self.services_shown();
-                let why = format!("never came while the cluster was founded: {what}{shown}");
-                return self.fail(why);
+                let shown = self.describe_services();
+                let reason = format!("bootstrap timed out waiting for {what}{shown}");
+                return self.fail(reason);
             }
             self.step();
         }
     }
 }
 
-/// As `shoal_meta::voting` wants them.
+/// Returns the number of voters that the metadata service aims for in a cluster of this size.
 pub fn wanted_voters(peers: u64) -> u64 {
     match peers {
         0..=2 => 1,

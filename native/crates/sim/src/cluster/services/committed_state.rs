@@ -1,5 +1,6 @@
-//! What the cluster has decided: the newest state that any service applied, in the form in which the
-//! checkers and the fault atlas read it.
+//! Tracks the newest state that any metadata service has applied, and copies it into
+//! `SimCluster::committed` for the checkers and the fault atlas. It also checks head grants, and
+//! that all peers apply the same state.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use super::operator::UNUSED;
 use crate::cluster::SimCluster;
 use crate::cluster::oracle::VolumeRecord;
 
-/// Who has the head of a volume, and the newest of its attachments.
+/// The head of a volume, the attachment that it was granted to, and the volume's newest attachment.
 struct Grant {
     volume: VolumeId,
     head_epoch: HeadEpoch,
@@ -21,8 +22,8 @@ struct Grant {
     generation: u64,
 }
 
-/// From one state that was seen to the next.
-const DECIDED_MAX: u64 = 1 << 31;
+/// A larger step in the log index between two observed states is the jump of a cluster recovery.
+const INDEX_STEP_MAX: u64 = 1 << 31;
 
 impl Grant {
     fn of(volume: &Volume) -> Self {
@@ -32,25 +33,26 @@ impl Grant {
     }
 }
 
-struct News {
+/// The parts of a newly applied state that the simulator tracks.
+struct StateSummary {
     index: u64,
     map_epoch: MapEpoch,
     records: Vec<PgRecord>,
     volumes: Vec<(VolumeId, HeadEpoch, Option<u64>, u64)>,
-    /// The highest id of one that is there.
+    /// The highest ID of an existing volume.
     volume_max: u64,
     grants: Vec<Grant>,
     deleting: Vec<VolumeId>,
     positions: Vec<(DiskId, u64)>,
     down: Vec<PeerId>,
     disks: BTreeSet<DiskId>,
-    /// After a recovery.
-    is_hearing: bool,
+    /// The cluster was recovered and is still collecting the replica reports of its disks.
+    is_inventory_open: bool,
 }
 
-impl News {
-    fn of(state: &ClusterState, told: Option<MapEpoch>) -> Self {
-        let changed = local::changed_views(state, told);
+impl StateSummary {
+    fn of(state: &ClusterState, known_epoch: Option<MapEpoch>) -> Self {
+        let changed = local::changed_views(state, known_epoch);
         let is_used = |v: &&Volume| v.is_active() && !v.name.starts_with(UNUSED);
         let active = state.volumes().values().filter(is_used);
         let deleting = |v: &&Volume| v.state != VolumeState::Active;
@@ -66,105 +68,107 @@ impl News {
             positions: state.disks().values().map(|d| (d.id, d.log_position)).collect(),
             down: state.maintenance().peers_down.keys().copied().collect(),
             disks: state.disks().keys().copied().collect(),
-            is_hearing: state.inventory().is_open,
+            is_inventory_open: state.inventory().is_open,
         }
     }
 }
 
 impl SimCluster {
-    /// The newest state of all, for people who look.
+    /// Reads the newest state that any running peer has applied.
     pub fn newest<R>(&self, read: impl FnOnce(&ClusterState) -> R) -> Option<R> {
-        let services = self.record.services()?;
-        let states = services.stations.iter().filter_map(|station| station.state());
+        let services = self.meta.services()?;
+        let states = services.sim_peers.iter().filter_map(|sim_peer| sim_peer.state());
         states.max_by_key(|state| state.index()).map(read)
     }
 
-    pub fn learn(&mut self, peer: u64) {
-        let services = self.record.services().expect("one of them speaks");
-        let (index, told) = (services.index, services.map_epoch);
-        let state = services.stations[peer as usize].state();
+    /// Updates the committed state if `peer` has applied a newer one.
+    pub fn observe_state(&mut self, peer: u64) {
+        let services = self.meta.services().expect("the run has metadata services");
+        let (index, known_epoch) = (services.index, services.map_epoch);
+        let state = services.sim_peers[peer as usize].state();
         let Some(state) = state.filter(|state| state.index() > index) else { return };
-        let news = News::of(state, told);
+        let summary = StateSummary::of(state, known_epoch);
         let services = self.services();
-        (services.index, services.map_epoch) = (news.index, Some(news.map_epoch));
-        services.recovery.volume_max = services.recovery.volume_max.max(news.volume_max);
-        // A recovery skips more than anybody decides.
-        let decided = news.index - index;
-        if decided > DECIDED_MAX {
-            // No grant follows from a recovery, and others decided until it was heard of.
+        (services.index, services.map_epoch) = (summary.index, Some(summary.map_epoch));
+        services.recovery.volume_max = services.recovery.volume_max.max(summary.volume_max);
+        // A recovery skips more log indexes than any run commits.
+        let index_step = summary.index - index;
+        if index_step > INDEX_STEP_MAX {
+            // A recovery changes head epochs without a grant, and the old voters may have kept
+            // committing until they learned of it.
             self.services().attached.clear();
         }
-        self.counts.commands += if decided > DECIDED_MAX { 0 } else { decided };
-        self.learn_absences(&news.down);
-        self.services().goodbyes.learn(news.disks);
-        for record in news.records {
-            self.learn_record(record);
+        self.counts.commands += if index_step > INDEX_STEP_MAX { 0 } else { index_step };
+        self.observe_absences(&summary.down);
+        self.services().decommissions.observe_state(summary.disks);
+        for record in summary.records {
+            self.observe_record(record);
         }
-        if !news.is_hearing {
-            let services = self.record.services_mut().expect("one of them speaks");
-            services.doubts.end_hearing(self.cluster.records.values());
+        if !summary.is_inventory_open {
+            let services = self.meta.services_mut().expect("the run has metadata services");
+            services.guarantees.close_inventory(self.committed.records.values());
         }
-        self.cluster.positions.extend(news.positions);
-        news.grants.into_iter().for_each(|grant| self.check_grant(grant));
-        self.learn_volumes(&news.volumes, &news.deleting);
+        self.committed.positions.extend(summary.positions);
+        summary.grants.into_iter().for_each(|grant| self.check_grant(grant));
+        self.observe_volumes(&summary.volumes, &summary.deleting);
     }
 
-    fn learn_absences(&mut self, down: &[PeerId]) {
-        let lives: Vec<u64> = self.peers.iter().map(|peer| peer.life).collect();
+    fn observe_absences(&mut self, down: &[PeerId]) {
+        let boot_ids: Vec<u64> = self.peers.iter().map(|peer| peer.boot_id).collect();
         let known = &mut self.services().down;
         known.retain(|peer, _| down.contains(peer));
         for peer in down {
-            known.entry(*peer).or_insert(lives[number_of(*peer) as usize]);
+            known.entry(*peer).or_insert(boot_ids[number_of(*peer) as usize]);
         }
     }
 
-    fn learn_record(&mut self, record: PgRecord) {
+    fn observe_record(&mut self, record: PgRecord) {
         let pg = record.pg;
         self.note(|| format!("view {:?}", record.view()));
-        self.services().doubts.note_record(&record);
-        if let Some(old) = self.cluster.records.insert(pg, record) {
-            let new = &self.cluster.records[&pg];
+        self.services().guarantees.note_record(&record);
+        if let Some(old) = self.committed.records.insert(pg, record) {
+            let new = &self.committed.records[&pg];
             let left = old.in_sync.iter().filter(|d| !new.is_in_sync(**d)).count();
-            let came = new.in_sync.iter().filter(|d| !old.is_in_sync(**d)).count();
+            let joined = new.in_sync.iter().filter(|d| !old.is_in_sync(**d)).count();
             self.counts.removals += left as u64;
-            self.counts.joins += came as u64;
+            self.counts.joins += joined as u64;
         }
         if self.disks.len() as u64 == self.plan.disks() {
-            self.keep_a_good_copy(pg);
+            self.keep_a_good_replica(pg);
         }
     }
 
-    /// THE PROMISE: once an attachment was fenced, no head is given to it.
+    /// Checks that no head is granted to an attachment after it was fenced.
     fn check_grant(&mut self, grant: Grant) {
         let Grant { volume, head_epoch, granted_to, generation } = grant;
         let before = self.services().attached.insert(volume, (head_epoch, generation));
         let (Some(before), Some(granted_to)) = (before, granted_to) else { return };
         if head_epoch > before.0 && granted_to < before.1 {
-            let why = format!(
+            let reason = format!(
                 "the head of volume {volume} was given to attachment {granted_to}, fenced by {}",
                 before.1
             );
-            self.fail(why);
+            self.fail(reason);
         }
     }
 
-    fn learn_volumes(
+    fn observe_volumes(
         &mut self,
         volumes: &[(VolumeId, HeadEpoch, Option<u64>, u64)],
         deleting: &[VolumeId],
     ) {
-        let gone: Vec<VolumeId> = self.cluster.volumes.keys().copied().collect();
+        let gone: Vec<VolumeId> = self.committed.volumes.keys().copied().collect();
         for volume in gone.into_iter().filter(|v| volumes.iter().all(|(id, ..)| id != v)) {
-            self.cluster.volumes.remove(&volume);
-            self.cluster.deleted.begin(volume);
+            self.committed.volumes.remove(&volume);
+            self.committed.deleted.begin(volume);
         }
-        self.cluster.deleted.forget_all_but(deleting);
+        self.committed.deleted.forget_all_but(deleting);
         for (volume, head_epoch, owner, size_bytes) in volumes {
-            let used = self.used_of(*size_bytes);
-            let is_new = !self.cluster.volumes.contains_key(volume);
+            let used = self.used_blocks(*size_bytes);
+            let is_new = !self.committed.volumes.contains_key(volume);
             let record =
-                self.cluster.volumes.entry(*volume).or_insert_with(|| VolumeRecord::new(used));
-            self.counts.take_overs += u64::from(record.head_epoch != *head_epoch);
+                self.committed.volumes.entry(*volume).or_insert_with(|| VolumeRecord::new(used));
+            self.counts.takeovers += u64::from(record.head_epoch != *head_epoch);
             record.head_epoch = *head_epoch;
             record.owner = owner.map(|peer| (peer, 0));
             record.used = used;
@@ -174,16 +178,16 @@ impl SimCluster {
         }
     }
 
-    /// For whoever looks why a world does not become whole.
-    pub fn services_shown(&self) -> String {
-        let Some(services) = self.record.services() else { return String::new() };
+    /// Describes each peer's metadata service, for a failure message.
+    pub fn describe_services(&self) -> String {
+        let Some(services) = self.meta.services() else { return String::new() };
         let mut text = String::new();
-        for (peer, station) in services.stations.iter().enumerate() {
-            let Some(service) = &station.process.service else { continue };
+        for (peer, sim_peer) in services.sim_peers.iter().enumerate() {
+            let Some(service) = &sim_peer.process.service else { continue };
             let node =
                 service.node().map(|n| (n.term(), n.committed(), n.is_voter(), n.incidents()));
             let state = service.state().map(|s| (s.index(), s.voters().clone()));
-            let (leader, heads) = (service.leader(), &station.process.heads);
+            let (leader, heads) = (service.leader(), &sim_peer.process.heads);
             let lost = service.lost_log();
             text += &format!(
                 "\n  peer {peer}: leader {leader:?}, node {node:?}, state {state:?}, \
@@ -193,16 +197,16 @@ impl SimCluster {
         text
     }
 
-    /// Whoever has applied as much holds the same bytes.
+    /// Checks that peers at the same log index have byte-identical states.
     pub fn check_states_agree(&mut self) {
-        let Some(services) = self.record.services() else { return };
+        let Some(services) = self.meta.services() else { return };
         let mut seen: Vec<(u64, Vec<u8>)> = Vec::new();
-        for state in services.stations.iter().filter_map(|station| station.state()) {
+        for state in services.sim_peers.iter().filter_map(|sim_peer| sim_peer.state()) {
             let bytes = state.encode();
             match seen.iter().find(|(index, _)| *index == state.index()) {
                 Some((index, other)) if *other != bytes => {
-                    let why = format!("two peers hold different states at index {index}");
-                    return self.fail(why);
+                    let reason = format!("two peers hold different states at index {index}");
+                    return self.fail(reason);
                 }
                 Some(_) => {}
                 None => seen.push((state.index(), bytes)),

@@ -1,10 +1,10 @@
-//! What happens at one peer's process, as far as the record is concerned.
+//! Events for the simulated data process of one peer. `SimCluster::on_service_event` handles them.
 
 use shoal_engine::insync::Probe;
 use shoal_types::{DiskId, PeerId};
 
 #[derive(Clone, Debug)]
-pub enum RecordEvent {
+pub enum ServiceEvent {
     Tick,
     Message {
         from: PeerId,
@@ -14,47 +14,47 @@ pub enum RecordEvent {
     Disconnected {
         from: PeerId,
     },
-    /// What the service said is there to be dealt with.
-    Inlet,
-    /// The leader's own attempt to reach a disk ended.
+    /// Notifications from the metadata service are waiting to be handled.
+    Notifications,
+    /// The leader's probe of a disk finished.
     Probed {
         disk: DiskId,
         probe: Probe,
     },
-    /// A disk that could not be announced is opened again.
+    /// Retries opening a disk that could not be announced.
     Open {
         disk: DiskId,
     },
-    /// A disk that was held back is in again.
-    Back {
+    /// The backoff of a stalled disk has ended.
+    BackoffEnded {
         disk: DiskId,
     },
-    /// What was not granted is asked for again.
+    /// Retries the heads that were not granted.
     Retry,
-    /// At the leader: a voter loses its log, and the leader is away.
-    Forget {
+    /// At the leader: destroys the log of `voter` and crashes the leader.
+    LoseLog {
         voter: u64,
     },
-    /// The next step of an orderly end.
-    Leaving,
-    /// The cluster goes on from here.
+    /// Advances a graceful shutdown.
+    Shutdown,
+    /// Recovers the cluster from this peer's state.
     Recover,
 }
 
-impl RecordEvent {
-    /// Tells it from others in the trace's hash.
+impl ServiceEvent {
+    /// Returns the value that represents this event in the trace hash.
     pub fn number(&self) -> u64 {
         match self {
             Self::Tick => 1,
             Self::Message { from, bytes } => 2 + (from.0 << 8) + ((bytes.len() as u64) << 16),
             Self::Disconnected { from } => 3 + (from.0 << 8),
-            Self::Inlet => 4,
+            Self::Notifications => 4,
             Self::Probed { disk, probe } => 5 + ((*probe as u64) << 4) + (disk.0 << 8),
             Self::Open { disk } => 7 + (disk.0 << 8),
-            Self::Back { disk } => 8 + (disk.0 << 8),
+            Self::BackoffEnded { disk } => 8 + (disk.0 << 8),
             Self::Retry => 9,
-            Self::Forget { voter } => 10 + (voter << 8),
-            Self::Leaving => 11,
+            Self::LoseLog { voter } => 10 + (voter << 8),
+            Self::Shutdown => 11,
             Self::Recover => 12,
         }
     }

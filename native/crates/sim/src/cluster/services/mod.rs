@@ -1,7 +1,9 @@
-//! The cluster record as production keeps it: a `MetaService` on each peer, consensus among the
-//! voters, its log on a simulated directory, its messages over the simulated network. What each peer
-//! makes of the state is `shoal_meta::local`; this is the edge around it, as the data process has
-//! one.
+//! Runs in which the cluster state is kept as in production: each peer has a `MetaService`, the
+//! voters run Raft over a simulated directory, and messages use the simulated network.
+//!
+//! Peers interpret the state with the production functions in `shoal_meta::local`. The code around
+//! these is a model: `data_process` mirrors the supervisor, `control_plane` mirrors the TypeScript
+//! reconciler, and `operator` issues the commands that a user would.
 
 mod bootstrap;
 mod committed_state;
@@ -21,64 +23,66 @@ use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, VolumeId};
 
 use crate::plan::Plan;
 use control_plane::absences::Absences;
-use control_plane::decommission::Goodbyes;
-use control_plane::placement::Places;
-use data_process::handshake::Ways;
-use operator::admission::Newcomers;
-use operator::forced_takeover::Contest;
+use control_plane::decommission::Decommissions;
+use control_plane::placement::Placement;
+use data_process::handshake::Connections;
+use operator::admission::Admissions;
+use operator::forced_takeover::ForcedTakeover;
 use recovery::Recovery;
-use recovery::guarantees::Doubts;
+use recovery::guarantees::Guarantees;
 
-pub use event::RecordEvent;
-pub use sim_peer::Station;
+pub use event::ServiceEvent;
+pub use sim_peer::SimPeer;
 
-/// Who keeps the cluster record: what `SimCluster::cluster` says is decided there.
-pub enum Record {
-    /// One object, linearizable and always there.
+/// The component that decides the cluster state, which `SimCluster::committed` reflects.
+pub enum MetaBackend {
+    /// A single linearizable object that never fails.
     Oracle,
     Services(Box<Services>),
 }
 
+/// The metadata services of all peers, and the state of the models and checkers around them.
 pub struct Services {
-    stations: Vec<Station>,
+    sim_peers: Vec<SimPeer>,
     next_proposal: u128,
-    /// Of the newest state that anybody applied.
+    /// The log index of the newest state that any peer has applied.
     index: u64,
     map_epoch: Option<MapEpoch>,
-    /// Newest head of each volume that served, and its attachment.
+    /// The newest head of each volume that became active, and its attachment generation.
     served: BTreeMap<VolumeId, (HeadEpoch, u64)>,
-    /// Newest head of each volume, and its newest attachment.
+    /// The newest committed head epoch and attachment generation of each volume.
     attached: BTreeMap<VolumeId, (HeadEpoch, u64)>,
-    /// Volumes that their user wants to be gone.
-    unwanted: BTreeSet<VolumeId>,
+    /// Volumes that the operator intends to delete.
+    to_delete: BTreeSet<VolumeId>,
+    /// Number of volume names generated so far.
     names: u64,
-    /// Nobody hears anybody of the record until then.
-    silent_until_us: u64,
-    /// Consensus logs that were lost.
+    /// Until this time, all messages between metadata services are dropped.
+    meta_outage_until_us: u64,
+    /// Number of Raft logs that faults have destroyed.
     lost_logs: u64,
-    /// The control process of whoever leads does nothing until then.
-    control_gone_until_us: u64,
-    /// A volume that people take away from a peer that nobody reaches.
-    contest: Option<Contest>,
+    /// Until this time, the leader's control plane does nothing.
+    control_outage_until_us: u64,
+    /// The current forced takeover from a partitioned peer.
+    forced_takeover: Option<ForcedTakeover>,
     is_set_up: bool,
-    /// Where groups shall lie, and who is away for how long: of whoever leads.
-    places: Places,
-    /// Peers that the state calls down, by the life that they had when it was decided.
+    /// The target placement, which is shared by successive leaders.
+    placement: Placement,
+    /// Peers that are marked down, each with its boot ID at the time of that commit.
     down: BTreeMap<PeerId, u64>,
     absences: Absences,
-    ways: Ways,
+    connections: Connections,
     recovery: Recovery,
-    doubts: Doubts,
-    newcomers: Newcomers,
-    goodbyes: Goodbyes,
+    guarantees: Guarantees,
+    late_peers: Admissions,
+    decommissions: Decommissions,
 }
 
-/// Everything is founded as this cluster.
+/// The ID of every simulated cluster.
 const CLUSTER: ClusterId = Hex([7; 16]);
-/// Wall clocks begin here, in milliseconds.
+/// The wall-clock time at the start of a run, in milliseconds since the Unix epoch.
 const WALL_START_MS: u64 = 1_700_000_000_000;
 
-impl Record {
+impl MetaBackend {
     pub fn services(&self) -> Option<&Services> {
         match self {
             Self::Oracle => None,
@@ -97,27 +101,27 @@ impl Record {
 impl Services {
     pub fn new(plan: &Plan, rng: &mut SeededRng) -> Self {
         Self {
-            stations: (0..plan.peers).map(|_| Station::new(rng)).collect(),
+            sim_peers: (0..plan.peers).map(|_| SimPeer::new(rng)).collect(),
             next_proposal: 1,
             index: 0,
             map_epoch: None,
             served: BTreeMap::new(),
             attached: BTreeMap::new(),
-            unwanted: BTreeSet::new(),
+            to_delete: BTreeSet::new(),
             names: 0,
-            silent_until_us: 0,
+            meta_outage_until_us: 0,
             lost_logs: 0,
-            control_gone_until_us: 0,
-            contest: None,
+            control_outage_until_us: 0,
+            forced_takeover: None,
             is_set_up: false,
-            places: Places::default(),
+            placement: Placement::default(),
             down: BTreeMap::new(),
             absences: Absences::default(),
-            ways: Ways::new(),
+            connections: Connections::new(),
             recovery: Recovery::new(),
-            doubts: Doubts::default(),
-            newcomers: Newcomers::new(plan.founders()),
-            goodbyes: Goodbyes::default(),
+            guarantees: Guarantees::default(),
+            late_peers: Admissions::new(plan.founders()),
+            decommissions: Decommissions::default(),
         }
     }
 
@@ -135,7 +139,7 @@ fn number_of(peer: PeerId) -> u64 {
     peer.0 - 1
 }
 
-/// A store keeps its name when it is made anew.
+/// Returns the UUID of a disk's store, which a reformat preserves.
 fn uuid_of(disk: DiskId) -> StoreUuid {
     Hex::from_u128(u128::from(disk.0))
 }

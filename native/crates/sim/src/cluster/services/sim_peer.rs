@@ -1,4 +1,6 @@
-//! What a peer has of the record: on its disk, and in its process.
+//! The metadata state of one simulated peer. [`SimPeer`] holds what survives a crash, and
+//! [`Process`] holds the volatile state of its data process. The `data_process` modules operate on
+//! both.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,120 +12,123 @@ use shoal_meta::state::{ClusterState, InSyncItem, Outcome, Voters};
 use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, MapEpoch, PgEpoch, PgId, VolumeId};
 
-use super::data_process::handshake::Greeting;
+use super::data_process::handshake::Handshake;
 use super::data_process::heads::Entry;
 use super::data_process::shutdown::Closing;
 
 pub type Service = MetaService<DirLog<MemDir>>;
 
-pub struct Station {
+pub struct SimPeer {
+    /// The directory of the Raft log.
     pub dir: MemDir,
-    /// Kept beside the log by who does not vote; replaced whole.
-    pub known: Option<Vec<u8>>,
-    pub kept_at_ms: u64,
-    /// Incarnation of the membership that `cluster.json` has.
-    pub signed: u32,
-    /// Of this peer's wall clock, against the true time.
+    /// The encoded cluster state that a non-voter caches beside the log. It is replaced atomically.
+    pub cached_state: Option<Vec<u8>>,
+    pub cached_at_ms: u64,
+    /// The cluster incarnation recorded in this peer's `cluster.json`.
+    pub config_incarnation: u32,
+    /// The error of this peer's wall clock.
     pub wall_offset_ms: i64,
     pub process: Process,
 }
 
-/// Gone with the process.
+/// The state that a crash destroys.
 pub struct Process {
     pub service: Option<Service>,
     pub nonce: ProcessNonce,
-    pub greets: Greeting,
+    pub handshake: Handshake,
+    /// The local time at which the leader next contacts absent peers.
     pub call_at_ms: u64,
-    /// By the state that was kept last.
-    pub kept_voters: Voters,
+    /// The voters in the state that was cached last.
+    pub cached_voters: Voters,
     pub lease_until_ms: u64,
-    /// When the service is ticked next; events that come earlier are of before.
+    /// The time of the next tick. Tick events that arrive earlier are stale.
     pub tick_at_us: u64,
-    /// Map epoch whose views heads and stores were told.
-    pub told: Option<MapEpoch>,
-    /// The state is at least as new as the cluster's at some time since the start.
+    /// The map epoch whose views the heads and members have received.
+    pub published_epoch: Option<MapEpoch>,
+    /// A read barrier has confirmed that the state includes all commits from before the start.
     pub is_current: bool,
-    pub is_asking: bool,
-    pub proposals: BTreeMap<ProposalId, After>,
-    pub barriers: BTreeMap<u64, Look>,
+    /// That barrier is in flight.
+    pub is_barrier_pending: bool,
+    pub proposals: BTreeMap<ProposalId, Continuation>,
+    pub barriers: BTreeMap<u64, BarrierPurpose>,
     pub next_barrier: u64,
-    pub inlet: VecDeque<Inward>,
-    pub inlet_due: bool,
+    pub notifications: VecDeque<Notification>,
+    pub notifications_due: bool,
     pub heads: BTreeMap<VolumeId, Entry>,
     pub next_key: u64,
-    /// Heads that are being given back, and that nobody here has.
-    pub giving_back: u32,
-    /// Disks of which the cluster is being told whether they are down.
-    pub standings_told: BTreeSet<DiskId>,
-    /// Layers that disks were told to drop.
+    /// Number of releases in flight for heads that this peer owns but does not run.
+    pub releases_in_flight: u32,
+    /// Disks for which a change between down and in is being proposed.
+    pub disk_states_in_flight: BTreeSet<DiskId>,
+    /// Layers that members were instructed to delete.
     pub deleting: BTreeSet<(DiskId, LayerId)>,
-    /// Disks that are held back: out until somebody says otherwise.
-    pub held: BTreeSet<DiskId>,
-    pub rejoins: ResyncBackoff,
+    /// Disks that stay down until their backoff after a stall ends.
+    pub in_backoff: BTreeSet<DiskId>,
+    pub resync_backoff: ResyncBackoff,
     pub forgotten: DeletedVolumes,
-    pub begun_us: u64,
-    /// It stops in order.
+    pub started_us: u64,
+    /// Set during a graceful shutdown.
     pub closing: Option<Closing>,
-    /// The cluster is being told that this peer is back.
+    /// A `ReturnPeer` command for this peer is in flight.
     pub is_returning: bool,
 }
 
-/// What goes on when a proposal was answered.
+/// Identifies what to do when the reply to a proposal arrives.
 #[derive(Clone, Debug)]
-pub enum After {
+pub enum Continuation {
     Nothing,
-    LetIn,
+    Admitted,
     Taken { volume: VolumeId, key: u64 },
     Joined(InSyncItem),
-    Heard { disk: DiskId, life: u64 },
-    Asked { disk: DiskId, life: u64 },
-    Announced { disk: DiskId, life: u64 },
-    Unfit { disk: DiskId, life: u64 },
+    ReplicasReported { disk: DiskId, boot_id: u64 },
+    PositionQueried { disk: DiskId, boot_id: u64 },
+    Announced { disk: DiskId, boot_id: u64 },
+    Unfit { disk: DiskId, boot_id: u64 },
     Purged { disk: DiskId, volume: VolumeId, layer: LayerId },
     Restarted { disk: DiskId, pg: PgId, join_at: PgEpoch },
-    Orphan,
-    Standing { disk: DiskId },
+    OrphanReleased,
+    DiskStateSet { disk: DiskId },
     Cancelled { disk: DiskId, pg: PgId, join_at: PgEpoch },
     Left,
     Returned,
-    LetGo { disk: DiskId },
+    DiskRemoved { disk: DiskId },
 }
 
-/// Who wanted to see the newest state.
+/// The reason for a read barrier, which waits until the local state is current.
 #[derive(Clone, Debug)]
-pub enum Look {
-    First,
-    /// Somebody wants to recover the cluster from here.
+pub enum BarrierPurpose {
+    Startup,
+    /// The operator wants to recover the cluster from this peer.
     Recover,
     View {
         head: u64,
         pg: PgId,
-        asked: u64,
+        refresh_id: u64,
     },
 }
 
-/// From the service, in order.
+/// An output of the metadata service for the supervisor. They are handled in order.
 #[derive(Debug)]
-pub enum Inward {
+pub enum Notification {
     StateChanged,
     Lease { until_ms: u64 },
-    Answered { after: After, result: Result<Outcome, Unavailable> },
-    Looked { look: Look, is_newest: bool },
+    ProposalDone { continuation: Continuation, result: Result<Outcome, Unavailable> },
+    BarrierDone { purpose: BarrierPurpose, is_newest: bool },
 }
 
-impl Station {
+impl SimPeer {
     pub fn new(rng: &mut SeededRng) -> Self {
         Self {
             dir: MemDir::new(),
-            known: None,
-            kept_at_ms: 0,
-            signed: 1,
+            cached_state: None,
+            cached_at_ms: 0,
+            config_incarnation: 1,
             wall_offset_ms: 0,
             process: Process::new(rng),
         }
     }
 
-    /// The state as this peer has applied it.
+    /// Returns the cluster state that this peer has applied.
     pub fn state(&self) -> Option<&ClusterState> {
         self.process.service.as_ref()?.state()
     }
@@ -135,32 +140,32 @@ impl Station {
 
 impl Process {
     pub fn new(rng: &mut SeededRng) -> Self {
-        let word = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
+        let nonce = u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
         Self {
             service: None,
-            nonce: Hex::from_u128(word),
-            greets: Greeting::signed(1),
+            nonce: Hex::from_u128(nonce),
+            handshake: Handshake::from_config(1),
             call_at_ms: 0,
-            kept_voters: Voters::default(),
+            cached_voters: Voters::default(),
             lease_until_ms: 0,
             tick_at_us: u64::MAX,
-            told: None,
+            published_epoch: None,
             is_current: false,
-            is_asking: false,
+            is_barrier_pending: false,
             proposals: BTreeMap::new(),
             barriers: BTreeMap::new(),
             next_barrier: 1,
-            inlet: VecDeque::new(),
-            inlet_due: false,
+            notifications: VecDeque::new(),
+            notifications_due: false,
             heads: BTreeMap::new(),
             next_key: 1,
-            giving_back: 0,
-            standings_told: BTreeSet::new(),
+            releases_in_flight: 0,
+            disk_states_in_flight: BTreeSet::new(),
             deleting: BTreeSet::new(),
-            held: BTreeSet::new(),
-            rejoins: ResyncBackoff::default(),
+            in_backoff: BTreeSet::new(),
+            resync_backoff: ResyncBackoff::default(),
             forgotten: DeletedVolumes::default(),
-            begun_us: 0,
+            started_us: 0,
             closing: None,
             is_returning: false,
         }

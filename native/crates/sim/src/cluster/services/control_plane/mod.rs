@@ -1,6 +1,6 @@
-//! The control plane of whoever leads, played: it marks peers down and up, and has members that are
-//! out of sync brought up to date. It may be late, ask twice or be gone: every command is a
-//! compare-and-set.
+//! A model of the leader's control plane (`src/daemon/reconcile`). It marks peers down and up,
+//! evicts and moves replicas, and starts joins. It may act late, repeat a command or be suspended,
+//! which is safe because every command is a compare-and-set.
 
 pub mod absences;
 pub mod decommission;
@@ -15,42 +15,45 @@ use shoal_meta::service::SessionState;
 use shoal_meta::state::{ClusterState, Command, JoinItem, MemberState, RemovalReason, Target};
 use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
 
-use super::sim_peer::After;
+use super::sim_peer::Continuation;
 use crate::cluster::SimCluster;
 use decommission::removals;
-use placement::Seen;
+use placement::PlanInput;
 use presence::Presence;
 
 type Sessions = BTreeMap<PeerId, (SessionState, u64)>;
 
-/// Of a hundred looks, a copy is to lie elsewhere after so many.
+/// Probability, in percent, that a pass moves one replica to another disk.
 const MOVES_PERCENT: u64 = 1;
 
 impl SimCluster {
-    pub fn record_turn(&mut self) {
+    pub fn reconcile_services(&mut self) {
         for peer in 0..self.plan.peers {
-            let lazy = !self.healing && self.rng.percent(70);
-            let gone = self.services().control_gone_until_us > self.now_us;
-            let awake = self.peers[peer as usize].alive && self.pause_left(peer).is_none();
-            if awake && !lazy && !gone && self.station(peer).is_leader() {
+            let skips = !self.healing && self.rng.percent(70);
+            let suspended = self.services().control_outage_until_us > self.now_us;
+            let awake = self.peers[peer as usize].alive && self.remaining_pause_us(peer).is_none();
+            if awake && !skips && !suspended && self.sim_peer(peer).is_leader() {
                 self.decide(peer);
             }
             if awake {
-                self.drop_left_groups(peer);
-                self.let_go_of_disks(peer);
+                self.drop_left_pgs(peer);
+                self.remove_unused_disks(peer);
             }
         }
-        self.users_turn();
+        self.run_operator();
     }
 
-    /// In the order of `src/daemon/reconcile/decide.ts`: what follows from a change is planned at the next look.
+    /// Plans in the order of `src/daemon/reconcile/decide.ts`. The consequences of a change are
+    /// planned in the next pass.
     fn decide(&mut self, peer: u64) {
         let Some(sessions) = self.sessions_at(peer) else { return };
         let Some(state) = self.read(peer, ClusterState::clone) else { return };
-        let mut commands = standings(&state, &sessions);
+        let mut commands = peer_state_changes(&state, &sessions);
         if state.inventory().is_open {
-            // Nothing moves before it is known who has what.
-            commands.into_iter().for_each(|command| self.propose(peer, command, After::Nothing));
+            // After a recovery, nothing moves until the disks have reported their replicas.
+            commands
+                .into_iter()
+                .for_each(|command| self.propose(peer, command, Continuation::Nothing));
             return;
         }
         if commands.is_empty() {
@@ -59,15 +62,15 @@ impl SimCluster {
         if commands.is_empty() {
             let absent = sessions.into_iter().filter(|(_, session)| is_away(*session));
             let absent = absent.map(|(peer, _)| peer).collect();
-            let there = Presence::of(&state, &absent, |disk| self.store_seen(disk));
-            commands.extend(evictions(&state, &there));
-            commands.extend(cancels(&state, &there.serving));
-            commands.extend(self.next_table(&state, &there));
-            commands.extend(joins(&state, &there.serving));
-            commands.extend(removals(&state, &there));
+            let presence = Presence::of(&state, &absent, |disk| self.store_status(disk));
+            commands.extend(evictions(&state, &presence));
+            commands.extend(cancels(&state, &presence.serving));
+            commands.extend(self.next_table(&state, &presence));
+            commands.extend(joins(&state, &presence.serving));
+            commands.extend(removals(&state, &presence));
         }
         for command in commands {
-            self.propose(peer, command, After::Nothing);
+            self.propose(peer, command, Continuation::Nothing);
         }
     }
 
@@ -77,30 +80,31 @@ impl SimCluster {
     }
 
     fn next_absence(&mut self, leader: u64, state: &ClusterState) -> Option<Command> {
-        let (limit_us, width) = (self.plan.growth.rebuild_after_us?, self.plan.copies);
+        let (limit_us, replicas) = (self.plan.scenario.rebuild_after_us?, self.plan.replicas);
         let now_us = self.now_us;
         let absences = &mut self.services().absences;
-        absences.look(leader, state, now_us);
-        absences.next(state, now_us, limit_us, width)
+        absences.observe(leader, state, now_us);
+        absences.next(state, now_us, limit_us, replicas)
     }
 
-    fn next_table(&mut self, state: &ClusterState, there: &Presence) -> Option<Command> {
-        self.plan.growth.rebuild_after_us?;
-        let seen = Seen { state, there, width: self.plan.copies };
+    fn next_table(&mut self, state: &ClusterState, presence: &Presence) -> Option<Command> {
+        self.plan.scenario.rebuild_after_us?;
+        let input = PlanInput { state, presence, replicas: self.plan.replicas };
         let moves = !self.healing && self.rng.percent(MOVES_PERCENT);
-        let services = self.record.services_mut().expect("asked for where there are some");
-        services.places.plan(&seen, &mut self.rng);
+        let services = self.meta.services_mut().expect("the run has metadata services");
+        services.placement.plan(&input, &mut self.rng);
         if moves {
-            services.places.move_one(state, &mut self.rng);
+            services.placement.move_one(state, &mut self.rng);
         }
-        services.places.next_table(&seen)
+        services.placement.next_table(&input)
     }
 
-    /// Every group lies where it shall.
+    /// Returns whether every PG has reached its target placement.
     pub fn is_placed(&self) -> bool {
-        let Some(services) = self.record.services() else { return true };
-        let reached = |record| services.places.is_reached(record, self.plan.copies);
-        self.plan.growth.rebuild_after_us.is_none() || self.cluster.records.values().all(reached)
+        let Some(services) = self.meta.services() else { return true };
+        let reached = |record| services.placement.is_reached(record, self.plan.replicas);
+        self.plan.scenario.rebuild_after_us.is_none()
+            || self.committed.records.values().all(reached)
     }
 }
 
@@ -108,7 +112,7 @@ fn is_away((state, _): (SessionState, u64)) -> bool {
     matches!(state, SessionState::Gone | SessionState::Lapsed)
 }
 
-fn standings(state: &ClusterState, sessions: &Sessions) -> Vec<Command> {
+fn peer_state_changes(state: &ClusterState, sessions: &Sessions) -> Vec<Command> {
     let wrong = state.peers().values().filter_map(|peer| {
         let session = *sessions.get(&peer.id)?;
         let is_back = session.0 == SessionState::Live;
@@ -124,17 +128,17 @@ fn standings(state: &ClusterState, sessions: &Sessions) -> Vec<Command> {
     wrong.collect()
 }
 
-/// `planEvictions` in `src/daemon/reconcile/removals.ts`: who went out for good, or lost writes, stops counting as
-/// far as another copy is there.
-fn evictions(state: &ClusterState, there: &Presence) -> Vec<Command> {
+/// Evicts disks that are permanently out or have lost writes, where another replica is available.
+/// Mirrors `planEvictions` in `src/daemon/reconcile/removals.ts`.
+fn evictions(state: &ClusterState, presence: &Presence) -> Vec<Command> {
     let is_out = |disk: &DiskId| state.disks()[disk].state == MemberState::Out;
-    let is_gone = |disk: &DiskId| is_out(disk) && !there.staying.contains(disk);
+    let is_gone = |disk: &DiskId| is_out(disk) && !presence.staying.contains(disk);
     let mut only: BTreeMap<DiskId, Vec<(PgId, PgEpoch)>> = BTreeMap::new();
     for record in state.tables().values().flat_map(|table| table.records()) {
-        let whole = || record.in_sync.iter().filter(|disk| record.has_valid_data(**disk));
-        let is_served = whole().any(|disk| there.serving.contains(disk));
+        let valid = || record.in_sync.iter().filter(|disk| record.has_valid_data(**disk));
+        let is_served = valid().any(|disk| presence.serving.contains(disk));
         let is_given_up = |disk: &DiskId| state.maintenance().given_up.contains(disk);
-        let others = |disk: &DiskId| whole().any(|one| one != disk && there.left.contains(one));
+        let others = |disk: &DiskId| valid().any(|one| one != disk && presence.left.contains(one));
         let may_leave = |disk: &DiskId| is_served || (!is_given_up(disk) && others(disk));
         let leaves =
             |disk: &&DiskId| (is_gone(disk) || !record.has_valid_data(**disk)) && may_leave(disk);
@@ -159,7 +163,7 @@ fn cancels(state: &ClusterState, present: &BTreeSet<DiskId>) -> Vec<Command> {
     away.collect()
 }
 
-/// One at a time in each group, where there is a source.
+/// Starts one join in each PG that has no joiner and has an available source.
 fn joins(state: &ClusterState, present: &BTreeSet<DiskId>) -> Option<Command> {
     let records = state.tables().values().flat_map(|table| table.records());
     let items = records.filter_map(|record: &PgRecord| {

@@ -1,4 +1,5 @@
-//! Which disks are there, as the leader's control plane makes it out (`src/data/presence.ts`).
+//! Determines which disks the leader's control plane considers available. Mirrors
+//! `src/data/presence.ts`.
 
 use std::collections::BTreeSet;
 
@@ -7,79 +8,79 @@ use shoal_types::{DiskId, PeerId};
 
 use crate::cluster::SimCluster;
 
-/// What a peer says of its store.
+/// The state of a store, as its peer reports it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum StoreSeen {
+pub enum StoreStatus {
     Open,
     Opening,
     Fenced,
-    /// Nobody told.
+    /// The peer has not reported it.
     Unknown,
 }
 
 pub struct Presence {
-    /// Their stores serve.
+    /// Disks whose stores serve requests.
     pub serving: BTreeSet<DiskId>,
-    /// They serve, or are being opened.
+    /// Disks whose stores serve requests or are being opened.
     pub staying: BTreeSet<DiskId>,
-    /// Their peers are there, whatever their stores do.
+    /// Disks that are not down and whose peers are present, whatever the state of their stores.
     pub left: BTreeSet<DiskId>,
 }
 
 impl Presence {
-    /// `absent`: peers that hold no lease, or are known to be gone.
+    /// `absent` lists the peers that hold no lease or are known to be gone.
     pub fn of(
         state: &ClusterState,
         absent: &BTreeSet<PeerId>,
-        seen: impl Fn(DiskId) -> StoreSeen,
+        status: impl Fn(DiskId) -> StoreStatus,
     ) -> Self {
-        let none = |_| StoreSeen::Unknown;
-        let not_opening = |disk| match seen(disk) {
-            StoreSeen::Opening => StoreSeen::Unknown,
+        let none = |_| StoreStatus::Unknown;
+        let not_opening = |disk| match status(disk) {
+            StoreStatus::Opening => StoreStatus::Unknown,
             other => other,
         };
-        let serving = disks_there(state, absent, &seen);
-        let staying = disks_there(state, absent, &not_opening);
-        let left = disks_there(state, absent, &none);
+        let serving = available_disks(state, absent, &status);
+        let staying = available_disks(state, absent, &not_opening);
+        let left = available_disks(state, absent, &none);
         Self { serving, staying, left }
     }
 }
 
-fn disks_there(
+fn available_disks(
     state: &ClusterState,
     absent: &BTreeSet<PeerId>,
-    seen: &dyn Fn(DiskId) -> StoreSeen,
+    status: &dyn Fn(DiskId) -> StoreStatus,
 ) -> BTreeSet<DiskId> {
-    let is_there = |disk: &&Disk| {
-        let is_closed = matches!(seen(disk.id), StoreSeen::Opening | StoreSeen::Fenced);
+    let is_available = |disk: &&Disk| {
+        let is_closed = matches!(status(disk.id), StoreStatus::Opening | StoreStatus::Fenced);
         !is_away(state, disk) && !is_closed && !absent.contains(&disk.peer)
     };
-    state.disks().values().filter(is_there).map(|disk| disk.id).collect()
+    state.disks().values().filter(is_available).map(|disk| disk.id).collect()
 }
 
-/// Down, or on a peer that is, or given up for that.
+/// Returns whether the disk or its peer is down, or the disk was given up for being down.
 pub fn is_away(state: &ClusterState, disk: &Disk) -> bool {
     let is_peer_down = state.peers()[&disk.peer].state == MemberState::Down;
     disk.state == MemberState::Down || is_peer_down || state.is_given_up_while_peer_up(disk.id)
 }
 
 impl SimCluster {
-    /// By the newest state that anybody has; and its peer has not been up since, or something that was decided then
-    /// might still be under way.
-    pub fn is_known_away(&self, disk: DiskId) -> bool {
+    /// Returns whether the disk's peer is marked down and has not restarted since. After a restart,
+    /// a command that relies on the disk could still be in flight.
+    pub fn is_known_down(&self, disk: DiskId) -> bool {
         let peer = self.plan.peer_of(disk);
-        let services = self.record.services().expect("asked for where there are some");
+        let services = self.meta.services().expect("the run has metadata services");
         services.down.get(&crate::cluster::services::id_of(peer))
-            == Some(&self.peers[peer as usize].life)
+            == Some(&self.peers[peer as usize].boot_id)
     }
 
-    pub fn store_seen(&self, disk: DiskId) -> StoreSeen {
+    pub fn store_status(&self, disk: DiskId) -> StoreStatus {
         let (peer, found) = (&self.peers[self.plan.peer_of(disk) as usize], &self.disks[&disk]);
         match peer.alive {
-            false => StoreSeen::Unknown,
-            true if found.failed => StoreSeen::Fenced,
-            true if found.member.is_none() => StoreSeen::Opening,
-            true => StoreSeen::Open,
+            false => StoreStatus::Unknown,
+            true if found.failed => StoreStatus::Fenced,
+            true if found.member.is_none() => StoreStatus::Opening,
+            true => StoreStatus::Open,
         }
     }
 }

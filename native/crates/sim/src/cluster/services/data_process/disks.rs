@@ -1,5 +1,5 @@
-//! The disks of a peer whose record is kept by services: opened, announced, made anew
-//! (docs/internals/protocol.md rule 30, "Damaged stores").
+//! Opens, announces and reformats a peer's stores, in the same order as the supervisor. See
+//! `docs/internals/protocol.md`, rule 30 and "Damaged stores".
 
 use shoal_engine::insync::PgRecord;
 use shoal_engine::member::{Member, MemberConfig};
@@ -9,47 +9,50 @@ use shoal_meta::state::{ClusterState, Command, Outcome, Rejection};
 use shoal_types::DiskId;
 
 use crate::cluster::SimCluster;
-use crate::cluster::services::sim_peer::After;
-use crate::cluster::services::{RecordEvent, uuid_of};
-use crate::store::fault::OpenError;
+use crate::cluster::services::sim_peer::Continuation;
+use crate::cluster::services::{ServiceEvent, uuid_of};
+use crate::store::OpenError;
 
-/// Pause before a store that could not be announced is opened again.
-const AGAIN_US: u64 = 400_000;
-/// So long a world goes on after more was lost than the promise bears.
-const LOOKED_ON_US: u64 = 5_000_000;
+/// Delay before a store that could not be announced is reopened.
+const REOPEN_DELAY_US: u64 = 400_000;
+/// Time for which a run continues after more was lost than the system tolerates.
+const EARLY_END_DELAY_US: u64 = 5_000_000;
 
 impl SimCluster {
-    /// BEFORE A STORE IS WRITTEN TO, the cluster says how far its log had come.
+    /// Opens a store. It is not written to until its log position was compared with the cluster's.
     pub fn open_disk(&mut self, id: DiskId) {
-        if self.disks[&id].member.is_some() || self.is_forgotten(id) {
+        if self.disks[&id].member.is_some() || self.is_disk_removed(id) {
             return;
         }
         self.reset_disk(id);
         let found = self.disk(id).store.open(id);
         match found {
-            Ok(_) if self.disks[&id].store.may_have_lost() => self.open_right(id),
+            Ok(_) if self.disks[&id].store.may_have_lost_writes() => {
+                self.revert_faults_and_open(id)
+            }
             Ok(recovered) => {
                 self.disk(id).opened = Some(recovered);
-                self.ask(id);
+                self.query_position(id);
             }
             Err(OpenError::OtherDisk { found }) => {
                 self.note(|| format!("{id} holds the store of {found}"));
             }
-            Err(OpenError::Damaged(why)) => {
-                self.note(|| format!("{id} is damaged: {why}"));
+            Err(OpenError::Damaged(reason)) => {
+                self.note(|| format!("{id} is damaged: {reason}"));
                 self.disk(id).store.close();
                 self.mark_unfit(id);
             }
         }
     }
 
-    /// What the store holds is compared with the others first.
-    fn tell_copies(&mut self, disk: DiskId) {
+    /// Reports the store's replicas to a recovered cluster, which compares them before the store
+    /// serves.
+    fn report_replicas(&mut self, disk: DiskId) {
         let state = &self.disks[&disk];
         let Some(recovered) = &state.opened else { return };
         let copies = recovered.replicas(|pg| state.store.newest_stamp(pg));
         let (store, position, lost_writes) = (uuid_of(disk), state.store.position(), false);
-        let after = After::Heard { disk, life: state.life };
+        let continuation = Continuation::ReplicasReported { disk, boot_id: state.boot_id };
         let command = Command::ReportReplicas {
             disk,
             store,
@@ -57,17 +60,18 @@ impl SimCluster {
             lost_writes,
             replicas: copies,
         };
-        self.propose(self.plan.peer_of(disk), command, after);
+        self.propose(self.plan.peer_of(disk), command, continuation);
     }
 
-    pub fn on_heard(&mut self, disk: DiskId, result: Result<Outcome, Unavailable>) {
+    pub fn on_replicas_reported(&mut self, disk: DiskId, result: Result<Outcome, Unavailable>) {
         match result {
-            Ok(Ok(_)) => self.ask(disk),
-            _ => self.open_again(disk),
+            Ok(Ok(_)) => self.query_position(disk),
+            _ => self.retry_open(disk),
         }
     }
 
-    /// The cluster was recovered since these were opened: old heads write there no more, and what each holds is told anew.
+    /// Reopens the stores that were opened before a cluster recovery. This disconnects old heads
+    /// and makes each store report its replicas.
     pub fn reopen_disks(&mut self, peer: u64) {
         let newest = self.read(peer, ClusterState::incarnation).unwrap_or_default();
         for disk in self.plan.disks_of(peer) {
@@ -80,161 +84,174 @@ impl SimCluster {
         }
     }
 
-    fn ask(&mut self, disk: DiskId) {
+    fn query_position(&mut self, disk: DiskId) {
         let incarnation = self.read(self.plan.peer_of(disk), ClusterState::incarnation);
         let state = self.disk(disk);
         state.opened_in = incarnation.unwrap_or_default();
-        let life = state.life;
-        // Never more than was heard: it is refused, and the refusal says what was.
-        self.tell_position(disk, 0, After::Asked { disk, life });
+        let boot_id = state.boot_id;
+        // Position 0 is never ahead, so it is rejected, and the rejection has the recorded
+        // position.
+        self.announce_position(disk, 0, Continuation::PositionQueried { disk, boot_id });
     }
 
-    fn tell_position(&mut self, disk: DiskId, session: u64, after: After) {
+    fn announce_position(&mut self, disk: DiskId, session: u64, continuation: Continuation) {
         let command = Command::AnnounceStore { disk, store: uuid_of(disk), log_position: session };
-        self.propose(self.plan.peer_of(disk), command, after);
+        self.propose(self.plan.peer_of(disk), command, continuation);
     }
 
-    pub fn on_asked(&mut self, disk: DiskId, result: Result<Outcome, Unavailable>) {
-        let (position, life) = (self.disks[&disk].store.position(), self.disks[&disk].life);
+    pub fn on_position_queried(&mut self, disk: DiskId, result: Result<Outcome, Unavailable>) {
+        let (position, boot_id) = (self.disks[&disk].store.position(), self.disks[&disk].boot_id);
         match result {
             Ok(Err(Rejection::Stale { current, .. })) if current <= position => {
-                self.begin(disk, life);
+                self.begin(disk, boot_id);
             }
-            // The cluster was recovered.
-            Ok(Err(Rejection::InventoryPending { .. })) => self.tell_copies(disk),
+            // The cluster was recovered and is collecting replica reports.
+            Ok(Err(Rejection::InventoryPending { .. })) => self.report_replicas(disk),
             Ok(Err(Rejection::Stale { .. } | Rejection::Invalid { .. })) => {
                 self.note(|| format!("{disk} has an older image"));
                 self.disk(disk).store.close();
                 self.mark_unfit(disk);
             }
-            _ => self.open_again(disk),
+            _ => self.retry_open(disk),
         }
     }
 
-    /// BEFORE A STORE SERVES, the cluster hears of the first record of its run.
+    /// Lets the store serve once the cluster has recorded the position of the first record of its
+    /// run.
     pub fn on_announced(&mut self, disk: DiskId, result: Result<Outcome, Unavailable>) {
         let session = self.disks[&disk].store.position();
         match result {
             Ok(outcome) if local::is_announced(&outcome, session) => self.serve(disk),
-            _ => self.open_again(disk),
+            _ => self.retry_open(disk),
         }
     }
 
-    fn open_again(&mut self, disk: DiskId) {
+    fn retry_open(&mut self, disk: DiskId) {
         self.disk(disk).store.close();
-        self.record_soon(self.plan.peer_of(disk), AGAIN_US, RecordEvent::Open { disk });
+        self.schedule_service_event(
+            self.plan.peer_of(disk),
+            REOPEN_DELAY_US,
+            ServiceEvent::Open { disk },
+        );
     }
 
-    /// What it held is on other members; if not, the fault did not happen. ONCE THE CLUSTER WAS TOLD it
-    /// did: the command may be decided at any time, whatever the answer.
+    /// Proposes to mark a store as unfit if other members hold its data, and otherwise reverts the
+    /// fault. After a first proposal the fault cannot be reverted, because the command may commit
+    /// at any time, whatever the reply was.
     fn mark_unfit(&mut self, disk: DiskId) {
         let state = &self.disks[&disk];
-        if !state.given_up && !state.is_dead && !self.may_lose(disk) {
-            return self.open_right(disk);
+        if !state.unfit_proposed && !state.is_dead && !self.may_lose(disk) {
+            return self.revert_faults_and_open(disk);
         }
         let peer = self.plan.peer_of(disk);
         if !self.are_sources_served(peer, disk) {
-            return self.open_again(disk);
+            return self.retry_open(disk);
         }
-        self.disk(disk).given_up = true;
-        let life = self.disks[&disk].life;
-        self.propose(peer, Command::MarkStoreUnfit { disk }, After::Unfit { disk, life });
+        self.disk(disk).unfit_proposed = true;
+        let boot_id = self.disks[&disk].boot_id;
+        self.propose(peer, Command::MarkStoreUnfit { disk }, Continuation::Unfit { disk, boot_id });
     }
 
-    /// `ask_for_sources` of the data process: its copies are given up only once others that have them serve.
+    /// Returns whether each PG of the disk has another source that serves. As in the supervisor,
+    /// the disk's replicas are only given up then.
     fn are_sources_served(&self, peer: u64, disk: DiskId) -> bool {
         let serves = |one: &DiskId| {
             let (owner, state) = (self.plan.peer_of(*one), &self.disks[one]);
-            let is_up = self.peers[owner as usize].alive && self.pause_left(owner).is_none();
-            is_up && self.net.both_ways(peer, owner) && state.member.is_some() && !state.failed
+            let is_up =
+                self.peers[owner as usize].alive && self.remaining_pause_us(owner).is_none();
+            is_up && self.net.is_connected(peer, owner) && state.member.is_some() && !state.failed
         };
-        let groups = self.read(peer, |state| local::alternative_sources(state, disk));
-        groups.is_some_and(|groups| groups.iter().all(|group| group.iter().any(serves)))
+        let pgs = self.read(peer, |state| local::alternative_sources(state, disk));
+        pgs.is_some_and(|pgs| pgs.iter().all(|sources| sources.iter().any(serves)))
     }
 
-    /// ORDER: out of all in-sync sets and marked, durably; only then it is formatted.
+    /// Reformats the store only after it is durably marked and evicted from all in-sync sets.
     pub fn on_unfit(&mut self, disk: DiskId, result: Result<Outcome, Unavailable>) {
         let is_last = |state: &ClusterState| local::has_invalid_last_replica(state, disk);
         match result {
-            Ok(outcome) if local::is_fully_evicted(&outcome) => self.format_anew(disk),
+            Ok(outcome) if local::is_fully_evicted(&outcome) => self.reformat(disk),
             Ok(Ok(_)) if self.read(self.plan.peer_of(disk), is_last) == Some(true) => {
-                self.go_on_unfit(disk);
+                self.open_unfit(disk);
             }
-            // Others serve, and the cluster does not call them so yet.
-            Ok(Ok(_)) => self.open_again(disk),
-            // Its peer was taken out meanwhile.
-            Ok(Err(_)) if self.is_forgotten(disk) => {}
-            Ok(Err(why)) => self.fail(format!("{disk} cannot be marked: {why:?}")),
-            Err(_) => self.open_again(disk),
+            // Other members serve, but the cluster state does not show that yet.
+            Ok(Ok(_)) => self.retry_open(disk),
+            // The disk's peer was removed meanwhile.
+            Ok(Err(_)) if self.is_disk_removed(disk) => {}
+            Ok(Err(reason)) => self.fail(format!("{disk} cannot be marked unfit: {reason:?}")),
+            Err(_) => self.retry_open(disk),
         }
     }
 
-    /// It is opened as it is, and serves nothing where it lost writes; one that cannot be opened waits.
-    fn go_on_unfit(&mut self, disk: DiskId) {
+    /// Opens an unfit store unchanged. It serves no PG in which it lost writes. A store that cannot
+    /// be opened is retried later.
+    fn open_unfit(&mut self, disk: DiskId) {
         let is_alone = |record: &PgRecord| {
             let others = record.in_sync.iter().filter(|one| **one != disk);
             record.is_in_sync(disk) && !others.into_iter().any(|one| record.has_valid_data(*one))
         };
-        if self.cluster.records.values().any(is_alone) {
-            self.too_much_is_lost(disk);
+        if self.committed.records.values().any(is_alone) {
+            self.end_run_early(disk);
         }
-        // An older image was taken while it was in use: nobody asks any more for what was under way then.
+        // An older image was taken from a running store, so discard the operations that were in
+        // flight.
         self.disks.get_mut(&disk).expect("every peer has its disk").store.crash(&mut self.rng);
         match self.disk(disk).store.open(disk) {
             Ok(recovered) => {
-                let life = self.disks[&disk].life;
+                let boot_id = self.disks[&disk].boot_id;
                 self.disk(disk).opened = Some(recovered);
-                self.begin(disk, life);
+                self.begin(disk, boot_id);
             }
-            Err(_) => self.open_again(disk),
+            Err(_) => self.retry_open(disk),
         }
     }
 
-    /// The others left while the command was on its way: nobody is promised that a group is served whose last
-    /// member lost what it held. BUT NOTHING OLD IS READ: that is looked on for a while.
-    fn too_much_is_lost(&mut self, disk: DiskId) {
+    /// Ends the run early, because the other members left while the command was in flight and the
+    /// last member of a PG has lost its data. Availability is not guaranteed then, but the run
+    /// continues briefly to check that no stale data is read.
+    fn end_run_early(&mut self, disk: DiskId) {
         if self.disks[&disk].is_dead {
-            return self.fail(format!("{disk} is dead, and the last in sync of some group"));
+            return self.fail(format!("{disk} is dead, but is a PG's last in-sync member"));
         }
-        self.note(|| format!("{disk} was the last in sync of some group"));
-        self.ends_us = self.ends_us.min(self.now_us + LOOKED_ON_US);
+        self.note(|| format!("{disk} was the last in-sync member of a PG"));
+        self.early_end_us = self.early_end_us.min(self.now_us + EARLY_END_DELAY_US);
     }
 
-    fn begin(&mut self, disk: DiskId, life: u64) {
+    fn begin(&mut self, disk: DiskId, boot_id: u64) {
         self.disk(disk).store.begin();
         let position = self.disks[&disk].store.position();
-        self.tell_position(disk, position, After::Announced { disk, life });
+        self.announce_position(disk, position, Continuation::Announced { disk, boot_id });
     }
 
-    fn format_anew(&mut self, disk: DiskId) {
+    fn reformat(&mut self, disk: DiskId) {
         let peer = self.plan.peer_of(disk);
         let session = self.read(peer, |s| s.disks().get(&disk).map(|d| d.log_position));
-        let Some(Some(session)) = session else { return self.open_again(disk) };
-        self.note(|| format!("{disk} is made anew"));
+        let Some(Some(session)) = session else { return self.retry_open(disk) };
+        self.note(|| format!("{disk} is reformatted"));
         let state = self.disk(disk);
-        (state.kept, state.old) = (None, None);
-        (state.given_up, state.is_dead) = (false, false);
+        (state.original, state.old_image) = (None, None);
+        (state.unfit_proposed, state.is_dead) = (false, false);
         state.store.format(disk, session);
         self.open_disk(disk);
     }
 
-    /// The promise needs this copy.
-    fn open_right(&mut self, disk: DiskId) {
-        if let Some(recovered) = self.put_right(disk) {
+    /// Reverts the faults of a disk whose replicas are needed, and continues opening it.
+    fn revert_faults_and_open(&mut self, disk: DiskId) {
+        if let Some(recovered) = self.revert_faults(disk) {
             self.disk(disk).opened = Some(recovered);
-            self.ask(disk);
+            self.query_position(disk);
         }
     }
 
     fn serve(&mut self, disk: DiskId) {
         let peer = self.plan.peer_of(disk);
-        let worthless =
+        let unfit_pgs =
             self.read(peer, |state| local::invalid_replicas(state, disk)).unwrap_or_default();
         let state = self.disk(disk);
         let Some(mut recovered) = state.opened.take() else { return };
-        recovered.unfit_pgs = worthless;
-        state.told = StoreViewTracker::at_start(recovered.pgs.iter().map(|(pg, _)| *pg).collect());
-        state.kept = None;
+        recovered.unfit_pgs = unfit_pgs;
+        state.view_tracker =
+            StoreViewTracker::at_start(recovered.pgs.iter().map(|(pg, _)| *pg).collect());
+        state.original = None;
         state.dropped = recovered.deleted_layers.iter().map(|(_, layer)| *layer).collect();
         state.found = DeletedVolumes::on_disk(
             recovered.heads.iter().map(|(volume, _)| *volume),
@@ -245,8 +262,8 @@ impl SimCluster {
         member.set_free_blocks(state.store.free_blocks());
         state.member = Some(member);
         self.process(peer).deleting.retain(|(of, _)| *of != disk);
-        self.counts.recoveries += u64::from(self.record.services().is_some_and(|s| s.is_set_up));
-        self.tell_all_views(peer, disk);
+        self.counts.recoveries += u64::from(self.meta.services().is_some_and(|s| s.is_set_up));
+        self.send_all_views_to_disk(peer, disk);
         if self.process(peer).is_current {
             self.sync_deletions(peer);
         }

@@ -1,5 +1,6 @@
-//! Who hears whom after a recovery: what peers greet each other with, as `shoal_wire::hello` judges it. A peer
-//! that missed a recovery may ask for the state, and for nothing else; a newer one cannot greet an older one.
+//! Models the connection handshake of `shoal_wire::hello`, which decides which peers can
+//! communicate after a cluster recovery. A peer that missed the recovery may only request the
+//! state. A peer of a newer incarnation cannot connect to one of an older incarnation.
 
 use std::collections::BTreeMap;
 
@@ -7,24 +8,24 @@ use shoal_meta::state::{Branch, ClusterState};
 use shoal_types::PeerId;
 
 use crate::cluster::SimCluster;
-use crate::cluster::services::{RecordEvent, id_of, number_of};
+use crate::cluster::services::{ServiceEvent, id_of, number_of};
 
-/// Of the state by which a process goes.
+/// The incarnation and branch that a process presents in its handshakes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Greeting {
+pub struct Handshake {
     pub incarnation: u32,
     branch: Branch,
 }
 
-/// Connections for the record's messages, by pair of peers, each with the incarnation in which it was dialled.
-pub type Ways = BTreeMap<(u64, u64), u32>;
+/// Open metadata connections by pair of peers, each with the incarnation of the peer that dialled.
+pub type Connections = BTreeMap<(u64, u64), u32>;
 
-/// How often a leader calls those that do not answer to it: four times in a lease, as in production.
+/// Attempts per lease duration in which a leader contacts absent peers, as in production.
 const CALLS_PER_LEASE: u64 = 4;
 
-impl Greeting {
-    /// As `cluster.json` says it, until the state is looked at.
-    pub fn signed(incarnation: u32) -> Self {
+impl Handshake {
+    /// Returns the handshake that `cluster.json` implies, which is used until the state is loaded.
+    pub fn from_config(incarnation: u32) -> Self {
         Self { incarnation, branch: Branch::default() }
     }
 
@@ -44,20 +45,22 @@ fn pair(a: u64, b: u64) -> (u64, u64) {
 }
 
 impl SimCluster {
-    fn greeting(&self, peer: u64) -> Option<Greeting> {
-        Some(self.record.services()?.stations[peer as usize].process.greets)
+    fn handshake(&self, peer: u64) -> Option<Handshake> {
+        Some(self.meta.services()?.sim_peers[peer as usize].process.handshake)
     }
 
-    /// For anything but the record's messages both must be of one incarnation. What is connected stays so.
-    pub fn may_greet(&self, from: u64, to: u64) -> bool {
-        let (own, other) = (self.greeting(from), self.greeting(to));
+    /// Returns whether a data connection can be opened, which requires equal incarnations and no
+    /// rival branch. Existing connections are not affected.
+    pub fn handshake_succeeds(&self, from: u64, to: u64) -> bool {
+        let (own, other) = (self.handshake(from), self.handshake(to));
         let is_rival = own.zip(other).is_some_and(|(own, other)| own.is_rival(other));
         own.map(|own| own.incarnation) == other.map(|other| other.incarnation) && !is_rival
     }
 
-    /// A message came over the connection that there is, or over a new one if its sender may make it.
-    pub fn hear(&mut self, peer: u64, from: PeerId, bytes: &[u8]) {
-        let Some(incarnation) = self.way_from(number_of(from), peer) else { return };
+    /// Delivers a metadata message over the existing connection, or a new one if the handshake
+    /// allows it.
+    pub fn receive_message(&mut self, peer: u64, from: PeerId, bytes: &[u8]) {
+        let Some(incarnation) = self.connection_from(number_of(from), peer) else { return };
         self.drive(peer, |service, now| {
             let own = service.state().map_or(0, ClusterState::incarnation);
             match incarnation < own {
@@ -67,51 +70,53 @@ impl SimCluster {
         });
     }
 
-    fn way_from(&mut self, sender: u64, peer: u64) -> Option<u32> {
-        if let Some(incarnation) = self.services().ways.get(&pair(sender, peer)) {
+    fn connection_from(&mut self, sender: u64, peer: u64) -> Option<u32> {
+        if let Some(incarnation) = self.services().connections.get(&pair(sender, peer)) {
             return Some(*incarnation);
         }
-        let (own, other) = (self.greeting(sender)?, self.greeting(peer)?);
+        let (own, other) = (self.handshake(sender)?, self.handshake(peer)?);
         if own.is_rival(other) {
             let (to, branch) = (id_of(peer), other.branch);
             self.drive(sender, |service, now| service.report_rival(to, branch, now));
             return None;
         }
         let may = own.incarnation <= other.incarnation;
-        may.then(|| self.services().ways.insert(pair(sender, peer), own.incarnation));
+        may.then(|| self.services().connections.insert(pair(sender, peer), own.incarnation));
         may.then_some(own.incarnation)
     }
 
-    pub fn end_ways(&mut self, peer: u64) {
-        self.services().ways.retain(|(a, b), _| *a != peer && *b != peer);
+    pub fn close_connections(&mut self, peer: u64) {
+        self.services().connections.retain(|(a, b), _| *a != peer && *b != peer);
     }
 
-    /// The state is of a newer incarnation than this process greets with: greet anew, everywhere.
+    /// Adopts the incarnation and branch of a newer state, and closes all metadata connections so
+    /// that they repeat the handshake.
     pub fn sync_incarnation(&mut self, peer: u64) {
-        let Some(new) = self.read(peer, Greeting::of) else { return };
-        let known = self.process(peer).greets;
+        let Some(new) = self.read(peer, Handshake::of) else { return };
+        let known = self.process(peer).handshake;
         if known.incarnation > new.incarnation || known == new {
             return;
         }
-        self.process(peer).greets = new;
-        let is_of = |(a, b): &(u64, u64)| *a == peer || *b == peer;
-        let ways: Vec<(u64, u64)> =
-            self.services().ways.keys().copied().filter(|w| is_of(w)).collect();
-        self.end_ways(peer);
-        for (a, b) in ways {
+        self.process(peer).handshake = new;
+        let involves_peer = |(a, b): &(u64, u64)| *a == peer || *b == peer;
+        let connections: Vec<(u64, u64)> =
+            self.services().connections.keys().copied().filter(|w| involves_peer(w)).collect();
+        self.close_connections(peer);
+        for (a, b) in connections {
             let (other, here) = (if a == peer { b } else { a }, id_of(peer));
-            self.record_soon(other, 0, RecordEvent::Disconnected { from: here });
+            self.schedule_service_event(other, 0, ServiceEvent::Disconnected { from: here });
             self.drive(peer, |service, now| service.disconnected(id_of(other), now));
         }
     }
 
-    /// Where no recovery is to come everybody would pass it over.
+    /// Lets the leader contact absent peers. Runs without recoveries skip it, since peers would
+    /// ignore it.
     pub fn call_absent(&mut self, peer: u64) {
         let now_ms = self.now_of(peer).boot_ms;
         let every_ms = self.plan.lease_ms / CALLS_PER_LEASE;
         let process = self.process(peer);
         let leads = process.service.as_ref().is_some_and(|service| service.is_leader());
-        if self.plan.growth.recovers && leads && now_ms >= self.process(peer).call_at_ms {
+        if self.plan.scenario.recovers && leads && now_ms >= self.process(peer).call_at_ms {
             self.process(peer).call_at_ms = now_ms + every_ms;
             self.drive(peer, |service, now| {
                 service.announce_incarnation(now);
@@ -120,16 +125,16 @@ impl SimCluster {
         }
     }
 
-    /// Every peer goes by the newest incarnation.
-    pub fn is_one_cluster(&self) -> bool {
-        let Some(services) = self.record.services() else { return true };
-        let newest = self.newest(Greeting::of);
-        services.stations.iter().all(|station| station.state().map(Greeting::of) == newest)
+    /// Returns whether every peer has the newest incarnation and branch.
+    pub fn has_one_incarnation(&self) -> bool {
+        let Some(services) = self.meta.services() else { return true };
+        let newest = self.newest(Handshake::of);
+        services.sim_peers.iter().all(|sim_peer| sim_peer.state().map(Handshake::of) == newest)
     }
 
-    /// All follow the recovery, with all that they have.
+    /// Returns whether all peers have adopted the last recovery and all disks serve again.
     pub fn is_recovered(&self) -> bool {
         let is_open = self.disks.values().all(|disk| disk.member.is_some());
-        !self.plan.growth.recovers || is_open && self.is_one_cluster()
+        !self.plan.scenario.recovers || is_open && self.has_one_incarnation()
     }
 }

@@ -1,5 +1,6 @@
-//! Lets a service do something, then does what it says; the simulated counterpart of the thread that
-//! a data process keeps for it.
+//! A model of the data process around each `MetaService`. This module corresponds to the metadata
+//! thread: it starts, ticks and crashes the service, and executes its outputs. The submodules
+//! mirror the supervisor.
 
 mod disks;
 pub mod handshake;
@@ -16,42 +17,42 @@ use shoal_meta::service::{MetaService, Now, Output, ServiceConfig, ServiceInit};
 use shoal_meta::state::{ClusterState, Command};
 use shoal_types::{DiskId, PeerId};
 
-use super::sim_peer::{After, Inward, Look, Process, Service};
-use super::{CLUSTER, RecordEvent, Services, Station, WALL_START_MS, id_of, number_of};
+use super::sim_peer::{BarrierPurpose, Continuation, Notification, Process, Service};
+use super::{CLUSTER, ServiceEvent, Services, SimPeer, WALL_START_MS, id_of, number_of};
 use crate::cluster::SimCluster;
 use crate::cluster::event::Event;
-use handshake::Greeting;
+use handshake::Handshake;
 
-/// Between two copies of the state that a peer keeps which does not vote.
-const KEEP_MS: u64 = 2_000;
-/// From the service's thread to the others.
-const INLET_US_MAX: u64 = 2_000;
+/// Minimum interval between two saves of a peer's cached state.
+const CACHE_INTERVAL_MS: u64 = 2_000;
+/// Maximum latency from the metadata thread to the supervisor.
+const NOTIFY_US_MAX: u64 = 2_000;
 
 impl SimCluster {
     pub fn has_services(&self) -> bool {
-        self.record.services().is_some()
+        self.meta.services().is_some()
     }
 
     pub fn services(&mut self) -> &mut Services {
-        self.record.services_mut().expect("asked for in worlds that have them")
+        self.meta.services_mut().expect("the run has metadata services")
     }
 
-    pub fn station(&mut self, peer: u64) -> &mut Station {
-        &mut self.services().stations[peer as usize]
+    pub fn sim_peer(&mut self, peer: u64) -> &mut SimPeer {
+        &mut self.services().sim_peers[peer as usize]
     }
 
     pub fn process(&mut self, peer: u64) -> &mut Process {
-        &mut self.station(peer).process
+        &mut self.sim_peer(peer).process
     }
 
-    /// What this peer knows of the cluster.
+    /// Reads the cluster state as this peer has applied it. Returns `None` if it has none.
     pub fn read<R>(&self, peer: u64, read: impl FnOnce(&ClusterState) -> R) -> Option<R> {
-        self.record.services()?.stations[peer as usize].state().map(read)
+        self.meta.services()?.sim_peers[peer as usize].state().map(read)
     }
 
     pub fn now_of(&self, peer: u64) -> Now {
         let boot_ms = self.peers[peer as usize].clock.local_us(self.now_us) / 1000;
-        let offset = self.record.services().map_or(0, |s| s.stations[peer as usize].wall_offset_ms);
+        let offset = self.meta.services().map_or(0, |s| s.sim_peers[peer as usize].wall_offset_ms);
         let wall_ms = (WALL_START_MS + self.now_us / 1000).saturating_add_signed(offset);
         Now { boot_ms, wall_ms }
     }
@@ -60,7 +61,7 @@ impl SimCluster {
         let (seed, lease_ms) = (self.rng.next_u64(), self.plan.lease_ms);
         let nonce = self.process(peer).nonce;
         let mut config = ServiceConfig::new(id_of(peer), nonce, seed);
-        // In the proportions of production, whatever the lease.
+        // The timeouts keep their production ratios to the lease duration.
         config.lease_ms = lease_ms;
         config.raft_tick_ms = (lease_ms / 40).max(5);
         config.retry_ms = lease_ms / 8;
@@ -71,74 +72,78 @@ impl SimCluster {
         config
     }
 
-    /// The process of a peer begins: from what is on its disk.
+    /// Starts the peer's metadata service from its log and its cached state.
     pub fn start_service(&mut self, peer: u64) {
         let config = self.service_config(peer);
         let contacts = (0..self.plan.peers).map(id_of).filter(|p| *p != config.peer).collect();
         let (now, now_us) = (self.now_of(peer), self.now_us);
-        self.end_ways(peer);
-        let station = self.station(peer);
-        station.process.begun_us = now_us;
-        let mut log = DirLog::open(station.dir.clone(), CLUSTER, config.peer.0);
-        let state = station.known.as_ref().map(|bytes| ClusterState::decode(bytes));
-        let state = state.map(|state| state.expect("kept whole"));
+        self.close_connections(peer);
+        let sim_peer = self.sim_peer(peer);
+        sim_peer.process.started_us = now_us;
+        let mut log = DirLog::open(sim_peer.dir.clone(), CLUSTER, config.peer.0);
+        let state = sim_peer.cached_state.as_ref().map(|bytes| ClusterState::decode(bytes));
+        let state = state.map(|state| state.expect("the cached state is written atomically"));
         let has_log = log.exists();
         match MetaService::open(config, ServiceInit { log, has_log, state, contacts }, now) {
-            Ok(service) => station.process.service = Some(service),
-            Err(fatal) => return self.fail(format!("the record of peer {peer}: {fatal}")),
+            Ok(service) => sim_peer.process.service = Some(service),
+            Err(fatal) => return self.fail(format!("metadata service of peer {peer}: {fatal}")),
         }
         self.drive(peer, |_, _| Ok(()));
     }
 
-    /// The process ends; what was not synced is as lost as after a power cut.
+    /// Crashes the peer's metadata service. Unsynced writes may be lost, as in a power failure.
     pub fn crash_service(&mut self, peer: u64) {
         let process = Process::new(&mut self.rng);
-        let (record, rng) = (&mut self.record, &mut self.rng);
+        let (record, rng) = (&mut self.meta, &mut self.rng);
         let Some(services) = record.services_mut() else { return };
-        let station = &mut services.stations[peer as usize];
-        station.process = process;
-        station.process.greets = Greeting::signed(station.signed);
-        station.dir.crash(|bound| rng.below(bound));
-        self.end_ways(peer);
+        let sim_peer = &mut services.sim_peers[peer as usize];
+        sim_peer.process = process;
+        sim_peer.process.handshake = Handshake::from_config(sim_peer.config_incarnation);
+        sim_peer.dir.crash(|bound| rng.below(bound));
+        self.close_connections(peer);
         for other in (0..self.plan.peers).filter(|p| *p != peer) {
             if self.rng.percent(50) {
-                let (after, from) = (self.rng.below(100_000), id_of(peer));
-                self.record_soon(other, after, RecordEvent::Disconnected { from });
+                let (continuation, from) = (self.rng.below(100_000), id_of(peer));
+                self.schedule_service_event(
+                    other,
+                    continuation,
+                    ServiceEvent::Disconnected { from },
+                );
             }
         }
     }
 
-    pub fn record_soon(&mut self, peer: u64, delay_us: u64, what: RecordEvent) {
-        let life = self.peers[peer as usize].life;
-        self.at(delay_us, Event::Record { peer, life, what });
+    pub fn schedule_service_event(&mut self, peer: u64, delay_us: u64, event: ServiceEvent) {
+        let boot_id = self.peers[peer as usize].boot_id;
+        self.schedule(delay_us, Event::Service { peer, boot_id, event });
     }
 
-    pub fn record_event(&mut self, peer: u64, life: u64, what: RecordEvent) {
+    pub fn on_service_event(&mut self, peer: u64, boot_id: u64, event: ServiceEvent) {
         let p = &self.peers[peer as usize];
-        if !p.alive || p.life != life {
+        if !p.alive || p.boot_id != boot_id {
             return;
         }
-        if let Some(wait) = self.pause_left(peer) {
-            return self.put_off(wait, Event::Record { peer, life, what });
+        if let Some(wait) = self.remaining_pause_us(peer) {
+            return self.defer(wait, Event::Service { peer, boot_id, event });
         }
-        match what {
-            // One that an earlier one made up for.
-            RecordEvent::Tick if self.now_us < self.process(peer).tick_at_us => {}
-            RecordEvent::Tick => self.tick_service(peer),
-            RecordEvent::Message { from, bytes } => self.on_message(peer, from, bytes),
-            RecordEvent::Disconnected { from } => {
+        match event {
+            // This tick was superseded when an earlier one rescheduled the timer.
+            ServiceEvent::Tick if self.now_us < self.process(peer).tick_at_us => {}
+            ServiceEvent::Tick => self.tick_service(peer),
+            ServiceEvent::Message { from, bytes } => self.on_message(peer, from, bytes),
+            ServiceEvent::Disconnected { from } => {
                 self.drive(peer, |service, now| service.disconnected(from, now));
             }
-            RecordEvent::Inlet => self.take_inlet(peer),
-            RecordEvent::Probed { disk, probe } => {
+            ServiceEvent::Notifications => self.handle_notifications(peer),
+            ServiceEvent::Probed { disk, probe } => {
                 self.drive(peer, |service, now| service.record_probe(disk, probe, now));
             }
-            RecordEvent::Open { disk } => self.open_disk(disk),
-            RecordEvent::Back { disk } => self.take_back(peer, disk),
-            RecordEvent::Retry => self.retry_heads(peer),
-            RecordEvent::Forget { voter } => self.forget(peer, voter),
-            RecordEvent::Leaving => self.go_on_leaving(peer),
-            RecordEvent::Recover => self.recover(peer),
+            ServiceEvent::Open { disk } => self.open_disk(disk),
+            ServiceEvent::BackoffEnded { disk } => self.end_backoff(peer, disk),
+            ServiceEvent::Retry => self.retry_heads(peer),
+            ServiceEvent::LoseLog { voter } => self.lose_log_and_leader(peer, voter),
+            ServiceEvent::Shutdown => self.advance_shutdown(peer),
+            ServiceEvent::Recover => self.recover(peer),
         }
     }
 
@@ -146,22 +151,22 @@ impl SimCluster {
         self.process(peer).tick_at_us = u64::MAX;
         self.drive(peer, MetaService::tick);
         self.call_absent(peer);
-        self.keep_state(peer);
-        self.begin_rejoins(peer);
+        self.cache_state(peer);
+        self.restart_due_joins(peer);
         self.sync_return(peer);
     }
 
-    /// When the service says so, as in production.
-    fn plan_service_tick(&mut self, peer: u64) {
+    /// Schedules the next tick for the deadline that the service requests, as in production.
+    fn schedule_service_tick(&mut self, peer: u64) {
         let Some(service) = &self.process(peer).service else { return };
         let at_us = service.tick_schedule().at_ms * 1000;
         let wait = self.peers[peer as usize].clock.wait_us(self.now_us, at_us);
-        // A clock that stops is looked at again from time to time.
+        // The wait is capped because the clock may stop meanwhile.
         let wait = wait.min(self.plan.lease_ms * 100);
         let (now_us, process) = (self.now_us, self.process(peer));
         if now_us + wait < process.tick_at_us {
             process.tick_at_us = now_us + wait;
-            self.record_soon(peer, wait, RecordEvent::Tick);
+            self.schedule_service_event(peer, wait, ServiceEvent::Tick);
         }
     }
 
@@ -173,132 +178,142 @@ impl SimCluster {
         }
     }
 
-    /// A voter has its log; where that may be lost it keeps who else votes.
-    fn keep_state(&mut self, peer: u64) {
-        let (now_ms, may_be_lost) = (self.now_us / 1000, self.plan.growth.recovers);
-        let station = self.station(peer);
-        let Some(service) = &station.process.service else { return };
+    /// Caches the state of a peer that does not log it. In runs that can lose logs, a voter also
+    /// caches it when the voter set changes.
+    fn cache_state(&mut self, peer: u64) {
+        let (now_ms, may_be_lost) = (self.now_us / 1000, self.plan.scenario.recovers);
+        let sim_peer = self.sim_peer(peer);
+        let Some(service) = &sim_peer.process.service else { return };
         let Some(state) = service.state() else { return };
-        let is_news = match service.is_state_logged() {
-            true => may_be_lost && *state.voters() != station.process.kept_voters,
+        let has_changed = match service.is_state_logged() {
+            true => may_be_lost && *state.voters() != sim_peer.process.cached_voters,
             false => true,
         };
-        if is_news && now_ms >= station.kept_at_ms + KEEP_MS {
+        if has_changed && now_ms >= sim_peer.cached_at_ms + CACHE_INTERVAL_MS {
             let voters = state.voters().clone();
-            station.known = Some(state.encode());
-            station.kept_at_ms = now_ms;
-            station.process.kept_voters = voters;
+            sim_peer.cached_state = Some(state.encode());
+            sim_peer.cached_at_ms = now_ms;
+            sim_peer.process.cached_voters = voters;
         }
     }
 
     fn on_message(&mut self, peer: u64, from: PeerId, bytes: Vec<u8>) {
-        let silent = self.services().silent_until_us > self.now_us;
+        let in_outage = self.services().meta_outage_until_us > self.now_us;
         let sender = number_of(from);
-        let carried = self.net.carries(sender, peer) || self.is_heard_again(sender, peer);
-        if silent || !carried {
+        let carried = self.net.carries(sender, peer) || self.is_partially_healed(sender, peer);
+        if in_outage || !carried {
             if self.rng.percent(20) {
-                // What cannot be delivered is found out by its sender, some time.
-                let (after, from_here) = (self.rng.below(500_000), id_of(peer));
-                let lost = RecordEvent::Disconnected { from: from_here };
-                self.record_soon(sender, after, lost);
+                // The sender sometimes notices the failed delivery later.
+                let (continuation, from_here) = (self.rng.below(500_000), id_of(peer));
+                let lost = ServiceEvent::Disconnected { from: from_here };
+                self.schedule_service_event(sender, continuation, lost);
             }
             return;
         }
-        self.hear(peer, from, &bytes);
+        self.receive_message(peer, from, &bytes);
         self.tick_if_due(peer);
     }
 
-    /// A fatal error ends a process: one that cannot write its log must not answer for it.
+    /// Calls the peer's service and executes its outputs. A fatal error of the service fails the
+    /// run.
     pub fn drive(&mut self, peer: u64, act: impl FnOnce(&mut Service, Now) -> Result<(), Fatal>) {
         let now = self.now_of(peer);
         let Some(service) = &mut self.process(peer).service else { return };
         let outputs = match act(service, now) {
             Ok(()) => service.take_outputs(),
-            Err(fatal) => return self.fail(format!("the record of peer {peer}: {fatal}")),
+            Err(fatal) => return self.fail(format!("metadata service of peer {peer}: {fatal}")),
         };
         let until_ms = service.lease_until_ms();
-        outputs.into_iter().for_each(|output| self.carry_out_output(peer, output));
-        // AFTER the state: a lease counts only for who knows of what was given away before it.
+        outputs.into_iter().for_each(|output| self.execute_output(peer, output));
+        // The lease follows the state change: a peer may only use a lease once it knows of all
+        // heads that were reassigned before the grant.
         if std::mem::replace(&mut self.process(peer).lease_until_ms, until_ms) != until_ms {
-            self.inward(peer, Inward::Lease { until_ms });
+            self.notify(peer, Notification::Lease { until_ms });
         }
-        self.plan_service_tick(peer);
-        self.learn(peer);
+        self.schedule_service_tick(peer);
+        self.observe_state(peer);
     }
 
-    fn carry_out_output(&mut self, peer: u64, output: Output) {
+    fn execute_output(&mut self, peer: u64, output: Output) {
         match output {
             Output::Send { to, bytes } => self.send_message(peer, to, &bytes),
             Output::Proposed { id, result } => {
-                let after = self.process(peer).proposals.remove(&id).unwrap_or(After::Nothing);
+                let continuation =
+                    self.process(peer).proposals.remove(&id).unwrap_or(Continuation::Nothing);
                 let result = result.map(|(_, outcome)| outcome);
-                self.note(|| format!("peer {peer}: {after:?} {result:?}"));
-                self.inward(peer, Inward::Answered { after, result });
+                self.note(|| format!("peer {peer}: {continuation:?} {result:?}"));
+                self.notify(peer, Notification::ProposalDone { continuation, result });
             }
             Output::Barrier { token, result } => {
-                if let Some(look) = self.process(peer).barriers.remove(&token) {
-                    self.inward(peer, Inward::Looked { look, is_newest: result.is_ok() });
+                if let Some(purpose) = self.process(peer).barriers.remove(&token) {
+                    self.notify(
+                        peer,
+                        Notification::BarrierDone { purpose, is_newest: result.is_ok() },
+                    );
                 }
             }
-            Output::StateChanged { .. } => self.inward(peer, Inward::StateChanged),
+            Output::StateChanged { .. } => self.notify(peer, Notification::StateChanged),
             Output::Probe { disk, .. } => self.probe(peer, disk),
             Output::Blamed { .. } => self.counts.blamed += 1,
-            Output::SteppedDown => self.give_way(peer),
-            // Keys admit peers; all that there are were admitted.
+            Output::SteppedDown => self.fence_all_heads(peer),
+            // Key lookups admit peers, and every simulated peer is already admitted.
             Output::KeyWanted { .. } | Output::Key { .. } | Output::LogFailed { .. } => {}
         }
     }
 
     fn send_message(&mut self, peer: u64, to: PeerId, bytes: &[u8]) {
         let to = number_of(to);
-        self.counts.record_messages += 1;
-        let copies = 1 + u64::from(self.rng.permille(self.plan.duplicate_permille));
-        for _ in 0..copies {
-            let delay = self.delay() + self.clog(peer, to) + self.thinness(to, bytes.len());
+        self.counts.service_messages += 1;
+        let deliveries = 1 + u64::from(self.rng.permille(self.plan.duplicate_permille));
+        for _ in 0..deliveries {
+            let delay =
+                self.delay() + self.clog(peer, to) + self.long_message_delay_us(to, bytes.len());
             let (from, bytes) = (id_of(peer), bytes.to_vec());
-            self.record_soon(to, delay, RecordEvent::Message { from, bytes });
+            self.schedule_service_event(to, delay, ServiceEvent::Message { from, bytes });
         }
     }
 
-    fn inward(&mut self, peer: u64, what: Inward) {
+    fn notify(&mut self, peer: u64, event: Notification) {
         let process = self.process(peer);
-        process.inlet.push_back(what);
-        if !std::mem::replace(&mut process.inlet_due, true) {
-            let delay = self.rng.below(INLET_US_MAX);
-            self.record_soon(peer, delay, RecordEvent::Inlet);
+        process.notifications.push_back(event);
+        if !std::mem::replace(&mut process.notifications_due, true) {
+            let delay = self.rng.below(NOTIFY_US_MAX);
+            self.schedule_service_event(peer, delay, ServiceEvent::Notifications);
         }
     }
 
-    /// A connection to the very store. Where the process is gone, its host says so.
+    /// Simulates the leader's connection to a store. If the process is down, its host refuses it.
     fn probe(&mut self, peer: u64, disk: DiskId) {
         let owner = self.plan.peer_of(disk);
         let process = &self.peers[owner as usize];
         let is_open = self.disks[&disk].member.is_some() && !self.disks[&disk].failed;
-        let serves = is_open && self.may_greet(peer, owner);
-        let probe = match (self.net.both_ways(peer, owner), process.alive) {
+        let serves = is_open && self.handshake_succeeds(peer, owner);
+        let probe = match (self.net.is_connected(peer, owner), process.alive) {
             (true, false) => Probe::Refused,
-            (true, true) if serves && self.pause_left(owner).is_none() => Probe::Reached,
+            (true, true) if serves && self.remaining_pause_us(owner).is_none() => Probe::Reached,
             _ => Probe::Failed,
         };
         let delay = self.delay() * 2;
-        self.record_soon(peer, delay, RecordEvent::Probed { disk, probe });
+        self.schedule_service_event(peer, delay, ServiceEvent::Probed { disk, probe });
     }
 
-    pub fn propose(&mut self, peer: u64, command: Command, after: After) {
+    /// Proposes a command through the peer's service. `continuation` selects the handler of the
+    /// reply.
+    pub fn propose(&mut self, peer: u64, command: Command, continuation: Continuation) {
         let id = self.services().fresh_id();
         self.note(|| format!("peer {peer} proposes {command:?}"));
         if self.process(peer).service.is_none() {
             return;
         }
-        self.process(peer).proposals.insert(id, after);
+        self.process(peer).proposals.insert(id, continuation);
         self.drive(peer, |service, now| service.propose(id, command, now));
     }
 
-    pub fn look(&mut self, peer: u64, look: Look) {
+    pub fn start_barrier(&mut self, peer: u64, purpose: BarrierPurpose) {
         let process = self.process(peer);
         let token = process.next_barrier;
         process.next_barrier += 1;
-        process.barriers.insert(token, look);
+        process.barriers.insert(token, purpose);
         self.drive(peer, |service, now| service.barrier(token, now));
     }
 }

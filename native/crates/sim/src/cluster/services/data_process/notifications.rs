@@ -1,107 +1,125 @@
-//! What the service said, dealt with in order.
+//! Handles the notifications of a peer's metadata service in order: state changes, lease updates,
+//! and the replies to proposals and read barriers.
 
 use shoal_engine::head::HeadEvent;
-use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_meta::local;
 use shoal_meta::service::Unavailable;
 use shoal_meta::state::{Command, InSyncItem, Outcome};
-use shoal_types::{DiskId, LayerId, PgEpoch, PgId, VolumeId};
+use shoal_types::{DiskId, LayerId, PgEpoch, PgId, VolumeId, mutant};
 
 use crate::cluster::SimCluster;
-use crate::cluster::services::RecordEvent;
-use crate::cluster::services::sim_peer::{After, Inward, Look};
+use crate::cluster::services::ServiceEvent;
+use crate::cluster::services::sim_peer::{BarrierPurpose, Continuation, Notification};
 
 impl SimCluster {
-    pub fn take_inlet(&mut self, peer: u64) {
-        self.process(peer).inlet_due = false;
-        let mut all = std::mem::take(&mut self.process(peer).inlet);
-        while let Some(what) = all.pop_front() {
-            match what {
-                Inward::StateChanged => self.sync_state(peer),
-                Inward::Lease { until_ms } => {
-                    self.each_head(peer, HeadEvent::Lease { valid_until_us: until_ms * 1000 });
+    pub fn handle_notifications(&mut self, peer: u64) {
+        self.process(peer).notifications_due = false;
+        let mut all = std::mem::take(&mut self.process(peer).notifications);
+        while let Some(notification) = all.pop_front() {
+            match notification {
+                Notification::StateChanged => self.sync_state(peer),
+                Notification::Lease { until_ms } => {
+                    self.send_to_heads(peer, HeadEvent::Lease { valid_until_us: until_ms * 1000 });
                 }
-                Inward::Answered { after, result } => self.go_on(peer, after, result),
-                Inward::Looked { look, is_newest } => self.on_looked(peer, look, is_newest),
+                Notification::ProposalDone { continuation, result } => {
+                    self.run_continuation(peer, continuation, result)
+                }
+                Notification::BarrierDone { purpose, is_newest } => {
+                    self.on_barrier_done(peer, purpose, is_newest)
+                }
             }
         }
     }
 
-    fn go_on(&mut self, peer: u64, after: After, result: Result<Outcome, Unavailable>) {
-        match after {
-            After::Nothing | After::LetIn => {}
-            After::Taken { volume, key } => self.on_taken(peer, volume, key, result),
-            After::Joined(item) => self.on_joined(peer, item, result),
-            // Its peer has been restarted since.
-            After::Heard { disk, life }
-            | After::Asked { disk, life }
-            | After::Announced { disk, life }
-            | After::Unfit { disk, life }
-                if self.disks[&disk].life != life => {}
-            After::Heard { disk, .. } => self.on_heard(disk, result),
-            After::Asked { disk, .. } => self.on_asked(disk, result),
-            After::Announced { disk, .. } => self.on_announced(disk, result),
-            After::Unfit { disk, .. } => self.on_unfit(disk, result),
-            After::Purged { disk, volume, layer } => self.on_purged(peer, disk, volume, layer),
-            After::Orphan => {
-                self.process(peer).giving_back -= 1;
-                self.give_back_orphans(peer);
+    fn run_continuation(
+        &mut self,
+        peer: u64,
+        continuation: Continuation,
+        result: Result<Outcome, Unavailable>,
+    ) {
+        match continuation {
+            Continuation::Nothing | Continuation::Admitted => {}
+            Continuation::Taken { volume, key } => self.on_taken(peer, volume, key, result),
+            Continuation::Joined(item) => self.on_joined(peer, item, result),
+            // The member has restarted since the proposal.
+            Continuation::ReplicasReported { disk, boot_id }
+            | Continuation::PositionQueried { disk, boot_id }
+            | Continuation::Announced { disk, boot_id }
+            | Continuation::Unfit { disk, boot_id }
+                if self.disks[&disk].boot_id != boot_id => {}
+            Continuation::ReplicasReported { disk, .. } => self.on_replicas_reported(disk, result),
+            Continuation::PositionQueried { disk, .. } => self.on_position_queried(disk, result),
+            Continuation::Announced { disk, .. } => self.on_announced(disk, result),
+            Continuation::Unfit { disk, .. } => self.on_unfit(disk, result),
+            Continuation::Purged { disk, volume, layer } => {
+                self.on_purged(peer, disk, volume, layer)
             }
-            After::Standing { disk } => {
-                self.process(peer).standings_told.remove(&disk);
+            Continuation::OrphanReleased => {
+                self.process(peer).releases_in_flight -= 1;
+                self.release_orphaned_heads(peer);
+            }
+            Continuation::DiskStateSet { disk } => {
+                self.process(peer).disk_states_in_flight.remove(&disk);
                 if result.is_err() {
-                    self.sync_standings(peer);
+                    self.sync_disk_states(peer);
                 }
             }
-            After::Restarted { .. } if is_enabled(Mutant::JoinRestartedOnce) => {}
-            After::Restarted { disk, pg, join_at } => self.restart_join(peer, disk, pg, join_at),
-            After::Cancelled { disk, pg, join_at } => self.cancel_join(peer, disk, pg, join_at),
-            After::Left => self.on_left(peer),
-            After::LetGo { disk } => self.on_let_go(disk, result),
-            // Looked at again: not done is asked for again.
-            After::Returned => self.process(peer).is_returning = false,
+            Continuation::Restarted { disk, pg, join_at } => {
+                mutant!(JoinRestartedOnce => return);
+                self.restart_join(peer, disk, pg, join_at);
+            }
+            Continuation::Cancelled { disk, pg, join_at } => {
+                self.cancel_join(peer, disk, pg, join_at)
+            }
+            Continuation::Left => self.on_left(peer),
+            Continuation::DiskRemoved { disk } => self.on_disk_removed(disk, result),
+            // The next tick checks the state, and repeats the command if it did not commit.
+            Continuation::Returned => self.process(peer).is_returning = false,
         }
     }
 
-    fn on_looked(&mut self, peer: u64, look: Look, is_newest: bool) {
-        match look {
-            Look::First => self.end_first_look(peer, is_newest),
-            // Refused while anybody decides. The process ends with it: after what came with this answer.
-            Look::Recover if is_newest => {}
-            Look::Recover => self.record_soon(peer, 0, RecordEvent::Recover),
-            Look::View { head, pg, asked } => {
+    fn on_barrier_done(&mut self, peer: u64, purpose: BarrierPurpose, is_newest: bool) {
+        match purpose {
+            BarrierPurpose::Startup => self.on_startup_barrier(peer, is_newest),
+            // Recovery is refused while a quorum exists. Otherwise it ends the process, so it runs
+            // as a separate event after the remaining notifications.
+            BarrierPurpose::Recover if is_newest => {}
+            BarrierPurpose::Recover => self.schedule_service_event(peer, 0, ServiceEvent::Recover),
+            BarrierPurpose::View { head, pg, refresh_id } => {
                 let view = self.read(peer, |state| state.pg(pg).map(|record| record.view()));
                 if let (true, Some(Some(view))) = (is_newest, view) {
-                    self.head_event(head, HeadEvent::ViewRefreshed { view, refresh_id: asked });
+                    self.head_event(head, HeadEvent::ViewRefreshed { view, refresh_id });
                 }
             }
         }
     }
 
-    /// Rule 26: repeated until the cluster has answered; a session that it refuses begins anew.
+    /// Repeats `PgInSync` until the cluster replies, and restarts a resync that the cluster did not
+    /// accept (rule 26).
     fn on_joined(&mut self, peer: u64, item: InSyncItem, result: Result<Outcome, Unavailable>) {
         match result {
             Ok(Ok(_)) => self.restart_join(peer, item.disk, item.pg, item.join_at),
             Ok(Err(_)) => {}
             Err(_) if self.read(peer, |s| local::is_joining(s, &item)) == Some(true) => {
                 let items = vec![item];
-                self.propose(peer, Command::PgInSync { items }, After::Joined(item));
+                self.propose(peer, Command::PgInSync { items }, Continuation::Joined(item));
             }
             Err(_) => {}
         }
     }
 
-    /// Rule 25. Repeated until the session is over: the group may have changed meanwhile.
+    /// Requests a new join epoch (rule 25). It repeats until the old join is gone from the state,
+    /// because a concurrent change of the PG makes the command fail.
     pub fn restart_join(&mut self, peer: u64, disk: DiskId, pg: PgId, join_at: PgEpoch) {
         let again = self.read(peer, |state| local::restart_join(state, disk, pg, join_at));
         if let Some(Some(command)) = again {
-            self.propose(peer, command, After::Restarted { disk, pg, join_at });
+            self.propose(peer, command, Continuation::Restarted { disk, pg, join_at });
         }
     }
 
-    pub fn begin_rejoins(&mut self, peer: u64) {
+    pub fn restart_due_joins(&mut self, peer: u64) {
         let now_ms = self.now_of(peer).boot_ms;
-        for (disk, pg, join_at) in self.process(peer).rejoins.take_due(now_ms) {
+        for (disk, pg, join_at) in self.process(peer).resync_backoff.take_due(now_ms) {
             self.restart_join(peer, disk, pg, join_at);
         }
     }
@@ -113,7 +131,8 @@ impl SimCluster {
         {
             self.purged(peer, disk, volume);
         } else if self.process(peer).deleting.remove(&(disk, layer)) {
-            // The cluster may wait for this disk again: then it is told, and answers, anew.
+            // If the cluster waits for this disk again, the deletion and its confirmation are
+            // repeated.
             self.disk(disk).dropped.insert(layer);
         }
     }

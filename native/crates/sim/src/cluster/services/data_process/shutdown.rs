@@ -1,23 +1,24 @@
-//! A peer that stops in order, and comes back: as `supervisor/shutdown.rs` and `leave.rs` of the data process have it.
+//! A peer's graceful shutdown and its return, in the same steps as the supervisor. This module also
+//! drains disks, and drops the data of PGs that a disk has left.
 
 use shoal_meta::local;
 use shoal_meta::state::{Command, MemberState};
 
 use crate::cluster::SimCluster;
 use crate::cluster::event::Event;
-use crate::cluster::services::sim_peer::After;
-use crate::cluster::services::{RecordEvent, id_of};
+use crate::cluster::services::sim_peer::Continuation;
+use crate::cluster::services::{ServiceEvent, id_of};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// The heads are being released.
     Heads,
-    /// The cluster was told.
-    Asked,
-    /// Others are being told.
-    Lingers,
-    /// Somebody else is to lead.
-    HandsOver,
+    /// `LeavePeer` was proposed.
+    Proposed,
+    /// The peer waits so that the change can reach the other peers.
+    Linger,
+    /// Leadership is being transferred to another voter.
+    HandOver,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -28,25 +29,26 @@ pub struct Closing {
 
 const STEP_US: u64 = 20_000;
 const HEADS_US: u64 = 2_000_000;
-const ASKED_US: u64 = 1_500_000;
+const PROPOSE_US: u64 = 1_500_000;
 const LINGER_US: u64 = 250_000;
 const HAND_OVER_US: u64 = 500_000;
-/// The disks of a peer that comes back wait for each other so long.
+/// Time for which a returning peer waits until all of its disks are open.
 const OPEN_US: u64 = 5_000_000;
-/// A store drops what it has of a group that it left so long ago.
-const KEPT_MS: u64 = 1_000;
+/// Time for which a store keeps the data of a PG after leaving it.
+const RETENTION_MS: u64 = 1_000;
 
 impl SimCluster {
-    pub fn fault_orderly_stop(&mut self) -> bool {
-        let peer = self.some_peer();
-        let is_there = self.peers[peer as usize].alive && self.pause_left(peer).is_none();
-        if !is_there || self.process(peer).closing.is_some() {
+    pub fn fault_graceful_shutdown(&mut self) -> bool {
+        let peer = self.random_peer();
+        let is_available =
+            self.peers[peer as usize].alive && self.remaining_pause_us(peer).is_none();
+        if !is_available || self.process(peer).closing.is_some() {
             return false;
         }
         self.close_stage(peer, Stage::Heads, HEADS_US);
         let volumes: Vec<_> = self.process(peer).heads.keys().copied().collect();
         volumes.into_iter().for_each(|volume| self.close_head(peer, volume, HEADS_US / 2));
-        self.record_soon(peer, 0, RecordEvent::Leaving);
+        self.schedule_service_event(peer, 0, ServiceEvent::Shutdown);
         true
     }
 
@@ -55,29 +57,29 @@ impl SimCluster {
         self.process(peer).closing = Some(Closing { stage, until_us });
     }
 
-    pub fn go_on_leaving(&mut self, peer: u64) {
+    pub fn advance_shutdown(&mut self, peer: u64) {
         let Some(Closing { stage, until_us }) = self.process(peer).closing else { return };
         let is_over = until_us <= self.now_us;
         match stage {
             Stage::Heads if is_over || self.process(peer).heads.is_empty() => {
-                self.close_stage(peer, Stage::Asked, ASKED_US);
+                self.close_stage(peer, Stage::Proposed, PROPOSE_US);
                 let process = self.process(peer).nonce;
                 let command = Command::LeavePeer { peer: id_of(peer), process };
-                self.propose(peer, command, After::Left);
+                self.propose(peer, command, Continuation::Left);
             }
-            Stage::Asked | Stage::Lingers if is_over => {
-                self.close_stage(peer, Stage::HandsOver, HAND_OVER_US);
+            Stage::Proposed | Stage::Linger if is_over => {
+                self.close_stage(peer, Stage::HandOver, HAND_OVER_US);
                 self.drive(peer, |service, now| service.hand_over_leadership(now).map(drop));
             }
-            Stage::HandsOver if is_over || !self.is_leading(peer) => return self.end_process(peer),
+            Stage::HandOver if is_over || !self.is_leading(peer) => return self.end_process(peer),
             _ => {}
         }
-        self.record_soon(peer, STEP_US, RecordEvent::Leaving);
+        self.schedule_service_event(peer, STEP_US, ServiceEvent::Shutdown);
     }
 
     pub fn on_left(&mut self, peer: u64) {
-        if self.process(peer).closing.is_some_and(|closing| closing.stage == Stage::Asked) {
-            self.close_stage(peer, Stage::Lingers, LINGER_US);
+        if self.process(peer).closing.is_some_and(|closing| closing.stage == Stage::Proposed) {
+            self.close_stage(peer, Stage::Linger, LINGER_US);
         }
     }
 
@@ -88,7 +90,7 @@ impl SimCluster {
             .is_some_and(crate::cluster::services::sim_peer::Service::is_leading)
     }
 
-    /// THE LEASE IS GIVEN BACK AFTER the heads have stopped answering reads.
+    /// Ends the process. The lease is released only after the heads have stopped serving reads.
     fn end_process(&mut self, peer: u64) {
         for head in self.heads_on(peer) {
             self.drop_head(head);
@@ -97,14 +99,14 @@ impl SimCluster {
         self.crash_peer(peer);
         let long = !self.healing && self.rng.percent(40);
         let down = self.rng.range(1_000, if long { 10_000_000 } else { 1_000_000 });
-        self.at(down, Event::Restart { peer });
+        self.schedule(down, Event::Restart { peer });
     }
 
-    /// An earlier process of this peer left in order: it is back once its disks serve again.
+    /// Proposes the return of a peer whose previous process left gracefully, once its disks serve.
     pub fn sync_return(&mut self, peer: u64) {
         let now_us = self.now_us;
         let process = self.process(peer);
-        let (nonce, waits) = (process.nonce, process.begun_us + OPEN_US > now_us);
+        let (nonce, waits) = (process.nonce, process.started_us + OPEN_US > now_us);
         if process.is_returning || process.closing.is_some() {
             return;
         }
@@ -113,45 +115,45 @@ impl SimCluster {
         let left = self.read(peer, |state| local::has_left(state, id_of(peer), nonce));
         if left == Some(true) && !(waits && is_opening) {
             self.process(peer).is_returning = true;
-            self.propose(peer, Command::ReturnPeer { peer: id_of(peer) }, After::Returned);
+            self.propose(peer, Command::ReturnPeer { peer: id_of(peer) }, Continuation::Returned);
         }
     }
 
-    pub fn drop_left_groups(&mut self, peer: u64) {
+    pub fn drop_left_pgs(&mut self, peer: u64) {
         let now_ms = self.now_of(peer).boot_ms;
         for disk in self.plan.disks_of(peer) {
-            for (pg, epoch) in self.disk(disk).told.take_left(now_ms, KEPT_MS) {
-                self.note(|| format!("{disk} drops what it has of {pg}"));
+            for (pg, epoch) in self.disk(disk).view_tracker.take_left(now_ms, RETENTION_MS) {
+                self.note(|| format!("{disk} drops its data of {pg}"));
                 let event = shoal_engine::member::MemberEvent::RemovedFromPg { pg, epoch };
                 self.member_event(disk, event);
             }
         }
     }
 
-    /// People empty a disk, and use it again after a while.
+    /// Starts to drain a random disk, or puts it back in service if it is draining.
     pub fn fault_drain(&mut self) -> bool {
-        let disk = self.some_disk();
+        let disk = self.random_disk();
         let of =
             |state: &shoal_meta::state::ClusterState| state.disks().get(&disk).map(|d| d.state);
         let to = match self.newest(of).flatten() {
-            Some(MemberState::In) if !self.is_known_away(disk) => MemberState::Draining,
+            Some(MemberState::In) if !self.is_known_down(disk) => MemberState::Draining,
             Some(MemberState::Draining) => MemberState::In,
             _ => return false,
         };
-        let peer = self.some_peer();
-        self.propose(peer, local::set_disk_state(disk, to), After::Nothing);
+        let peer = self.random_peer();
+        self.propose(peer, local::set_disk_state(disk, to), Continuation::Nothing);
         true
     }
 
-    /// What was drained is used again.
+    /// Puts all draining disks back in service.
     pub fn end_drains(&mut self) {
         let drained = |state: &shoal_meta::state::ClusterState| {
             let disks = state.disks().values().filter(|disk| disk.state == MemberState::Draining);
             disks.map(|disk| disk.id).collect::<Vec<_>>()
         };
         for disk in self.newest(drained).unwrap_or_default() {
-            let peer = self.some_peer();
-            self.propose(peer, local::set_disk_state(disk, MemberState::In), After::Nothing);
+            let peer = self.random_peer();
+            self.propose(peer, local::set_disk_state(disk, MemberState::In), Continuation::Nothing);
         }
     }
 }

@@ -1,19 +1,18 @@
-//! What follows at a peer from a new cluster state: views, heads, deletions. Idempotent, and in the
-//! order of the data process.
+//! Applies a new cluster state to a peer's views, heads and deleted volumes. Each step is
+//! idempotent, and the steps run in the same order as in the supervisor.
 
 use shoal_engine::head::HeadEvent;
 use shoal_engine::member::MemberEvent;
-use shoal_engine::mutants::{Mutant, is_enabled};
 use shoal_meta::local::{self, DeletedVolumes, StoreUpdate};
 use shoal_meta::state::ClusterState;
-use shoal_types::{DiskId, HeadEpoch, LayerId, PgView, VolumeId};
+use shoal_types::{DiskId, HeadEpoch, LayerId, PgView, VolumeId, mutant};
 
 use super::heads::EntryState;
 use crate::cluster::SimCluster;
 use crate::cluster::services::id_of;
-use crate::cluster::services::sim_peer::{After, Look};
+use crate::cluster::services::sim_peer::{BarrierPurpose, Continuation};
 
-/// How long a head that is not wanted any more may finish its I/O.
+/// Time for which a head that is no longer wanted may finish its I/O.
 const CLOSE_US: u64 = 500_000;
 
 impl SimCluster {
@@ -22,53 +21,58 @@ impl SimCluster {
         if !self.is_current(peer) {
             return;
         }
-        // BEFORE anything is told: what is told may move the state on at once, where one peer decides.
-        let told = self.read(peer, ClusterState::map_epoch);
+        // Read the epoch first: with a single voter, the steps below can commit a newer state at
+        // once.
+        let published_epoch = self.read(peer, ClusterState::map_epoch);
         self.reopen_disks(peer);
-        let are_told = self.sync_views(peer);
+        let published = self.sync_views(peer);
         self.sync_heads(peer);
         self.sync_deletions(peer);
-        self.sync_standings(peer);
-        self.process(peer).told = told.filter(|_| are_told);
+        self.sync_disk_states(peer);
+        self.process(peer).published_epoch = published_epoch.filter(|_| published);
     }
 
-    /// NOTHING IS MADE TO AGREE WITH AN OLD STATE: the cluster is asked first.
+    /// Returns whether the startup barrier has passed, and starts it if necessary. Before that, the
+    /// local state may be stale and must not be acted on.
     fn is_current(&mut self, peer: u64) -> bool {
         let process = self.process(peer);
-        if !process.is_current && !process.is_asking {
-            process.is_asking = true;
-            self.look(peer, Look::First);
+        if !process.is_current && !process.is_barrier_pending {
+            process.is_barrier_pending = true;
+            self.start_barrier(peer, BarrierPurpose::Startup);
         }
         self.process(peer).is_current
     }
 
-    pub fn end_first_look(&mut self, peer: u64, is_newest: bool) {
-        self.process(peer).is_asking = false;
+    pub fn on_startup_barrier(&mut self, peer: u64, is_newest: bool) {
+        self.process(peer).is_barrier_pending = false;
         self.process(peer).is_current |= is_newest;
         self.sync_state(peer);
     }
 
-    /// False: it is too early for any.
+    /// Sends changed views to the members and heads. Returns `false` if views may not be published
+    /// yet.
     fn sync_views(&mut self, peer: u64) -> bool {
-        let told = self.process(peer).told;
-        let views = self.read(peer, |state| local::views_to_publish(state, told)).flatten();
+        let published_epoch = self.process(peer).published_epoch;
+        let views =
+            self.read(peer, |state| local::views_to_publish(state, published_epoch)).flatten();
         let Some(views) = views else { return false };
         for disk in self.plan.disks_of(peer) {
-            self.tell_disk(peer, disk, &views);
+            self.send_views_to_disk(peer, disk, &views);
         }
-        views.into_iter().for_each(|view| self.each_head(peer, HeadEvent::View(view)));
+        views.into_iter().for_each(|view| self.send_to_heads(peer, HeadEvent::View(view)));
         true
     }
 
-    fn tell_disk(&mut self, peer: u64, disk: DiskId, views: &[PgView]) {
+    fn send_views_to_disk(&mut self, peer: u64, disk: DiskId, views: &[PgView]) {
         if self.disks[&disk].member.is_none() {
             return;
         }
         let now_ms = self.now_of(peer).boot_ms;
-        let services = self.record.services().expect("asked for in worlds that have them");
-        let Some(state) = services.stations[peer as usize].state() else { return };
-        let told = &mut self.disks.get_mut(&disk).expect("just seen").told;
-        let StoreUpdate { blocked, views, admitted } = told.update(state, disk, views, now_ms);
+        let services = self.meta.services().expect("the run has metadata services");
+        let Some(state) = services.sim_peers[peer as usize].state() else { return };
+        let view_tracker = &mut self.disks.get_mut(&disk).expect("checked above").view_tracker;
+        let StoreUpdate { blocked, views, admitted } =
+            view_tracker.update(state, disk, views, now_ms);
         for pg in blocked {
             self.member_event(disk, MemberEvent::MarkUnfit { pg });
         }
@@ -78,10 +82,10 @@ impl SimCluster {
         }
     }
 
-    pub fn tell_all_views(&mut self, peer: u64, disk: DiskId) {
+    pub fn send_all_views_to_disk(&mut self, peer: u64, disk: DiskId) {
         if self.process(peer).is_current {
             let views = self.read(peer, |state| local::views_to_publish(state, None)).flatten();
-            self.tell_disk(peer, disk, &views.unwrap_or_default());
+            self.send_views_to_disk(peer, disk, &views.unwrap_or_default());
         }
     }
 
@@ -97,56 +101,68 @@ impl SimCluster {
         let heads = self.process(peer).heads.keys().copied();
         let unwanted = heads.filter(|v| attached.iter().all(|(other, _)| other != v));
         for volume in unwanted.collect::<Vec<_>>() {
-            self.give_up(peer, volume);
+            self.drop_attachment(peer, volume);
         }
-        self.give_back_orphans(peer);
+        self.release_orphaned_heads(peer);
         self.take_free_heads(peer);
     }
 
-    /// Heads that the cluster counts as its, and nobody there has. Repeated until it knows.
-    pub fn give_back_orphans(&mut self, peer: u64) {
-        let (nonce, asked) = (self.process(peer).nonce, self.process(peer).giving_back);
-        if asked > 0 || is_enabled(Mutant::OrphanedHeadsKept) {
+    /// Releases heads that the state assigns to this peer but that it does not run. It repeats
+    /// until the state agrees.
+    pub fn release_orphaned_heads(&mut self, peer: u64) {
+        mutant!(OrphanedHeadsKept => return);
+        let (nonce, releases) = (self.process(peer).nonce, self.process(peer).releases_in_flight);
+        if releases > 0 {
             return;
         }
-        let services = self.record.services().expect("asked for in worlds that have them");
-        let entries = &services.stations[peer as usize].process.heads;
+        let services = self.meta.services().expect("the run has metadata services");
+        let entries = &services.sim_peers[peer as usize].process.heads;
         let has = |volume: VolumeId, head_epoch: HeadEpoch| {
-            let entry = entries.get(&volume);
-            let of = |id: u64| self.heads.get(&id).map(|head| head.head_epoch);
-            let has = entry.is_some_and(|entry| {
-                let is_asked_for = entry.state == EntryState::Taking;
-                is_asked_for || entry.head.and_then(of) == Some(head_epoch)
-            });
-            has || is_enabled(Mutant::FencedHeadNotReleased)
+            mutant!(FencedHeadNotReleased => return true);
+            let epoch_of = |id: u64| self.heads.get(&id).map(|head| head.head_epoch);
+            entries.get(&volume).is_some_and(|entry| {
+                entry.state == EntryState::Taking
+                    || entry.head.and_then(epoch_of) == Some(head_epoch)
+            })
         };
         let orphans = self.read(peer, |s| local::orphaned_heads(s, id_of(peer), nonce, has));
         for command in orphans.unwrap_or_default() {
-            self.process(peer).giving_back += 1;
-            self.propose(peer, command, After::Orphan);
+            self.process(peer).releases_in_flight += 1;
+            self.propose(peer, command, Continuation::OrphanReleased);
         }
     }
 
     fn sync_head(&mut self, peer: u64, volume: VolumeId, generation: u64) {
         let Some(entry) = self.process(peer).heads.get(&volume).cloned() else { return };
         if entry.generation != generation {
-            let is_asked = entry.asked_as == generation;
-            match is_enabled(Mutant::FencedDeviceReattached) && (is_asked || entry.head.is_none()) {
-                true if is_asked => {}
-                true => self.take(peer, volume),
-                false => self.on_fenced(peer, volume),
-            }
+            self.fence_old_attachment(peer, volume, generation);
         }
         let size = self.read(peer, |s| s.volumes().get(&volume).map(|v| v.size_bytes));
         if let Some(Some(size)) = size {
-            let used = self.used_of(size);
-            self.head_grows(peer, volume, used);
+            let used = self.used_blocks(size);
+            self.resize_heads(peer, volume, used);
         }
     }
 
-    fn give_up(&mut self, peer: u64, volume: VolumeId) {
+    /// Fences the device of an earlier attachment. It must never serve under the new `generation`.
+    fn fence_old_attachment(&mut self, peer: u64, volume: VolumeId, generation: u64) {
+        mutant!(FencedDeviceReattached => return self.reattach_device(peer, volume, generation));
+        self.on_fenced(peer, volume);
+    }
+
+    /// Implements the mutant `FencedDeviceReattached`.
+    fn reattach_device(&mut self, peer: u64, volume: VolumeId, generation: u64) {
+        let entry = &self.process(peer).heads[&volume];
+        match (entry.requested_generation == generation, entry.head) {
+            (true, _) => {}
+            (false, None) => self.take(peer, volume),
+            (false, Some(_)) => self.on_fenced(peer, volume),
+        }
+    }
+
+    fn drop_attachment(&mut self, peer: u64, volume: VolumeId) {
         let generation = self.process(peer).heads[&volume].generation;
-        let me = Self::me(peer);
+        let me = Some(id_of(peer));
         let lost = self.read(peer, |state| {
             let volume = state.volumes().get(&volume)?;
             let over = local::is_taken_over(volume, me, generation);
@@ -159,7 +175,7 @@ impl SimCluster {
         }
     }
 
-    /// Heads that waited for their old owner: it gave them back.
+    /// Retries the refused takes whose previous owner has released the head.
     fn take_free_heads(&mut self, peer: u64) {
         let heads = self.process(peer).heads.iter();
         let waiting = heads.filter(|(_, entry)| entry.state == EntryState::Refused);
@@ -176,9 +192,9 @@ impl SimCluster {
             if self.disks[&disk].member.is_none() {
                 continue;
             }
-            let doomed =
+            let to_purge =
                 |state: &ClusterState| local::layers_to_purge(state, disk).collect::<Vec<_>>();
-            for (volume, layer) in self.read(peer, doomed).unwrap_or_default() {
+            for (volume, layer) in self.read(peer, to_purge).unwrap_or_default() {
                 if self.process(peer).deleting.insert((disk, layer)) {
                     self.member_event(disk, MemberEvent::DeleteLayer { volume, layer });
                 }
@@ -187,25 +203,27 @@ impl SimCluster {
         self.forget_deleted(peer);
     }
 
-    /// All disks have dropped them, and the cluster has forgotten their volumes.
+    /// Makes the members forget volumes that all disks have purged and that the state no longer
+    /// lists.
     fn forget_deleted(&mut self, peer: u64) {
-        let told = self.process(peer).deleting.iter().map(|(_, layer)| *layer);
-        let (mut dropped, mut found) = (told.collect::<Vec<LayerId>>(), DeletedVolumes::default());
+        let requested = self.process(peer).deleting.iter().map(|(_, layer)| *layer);
+        let (mut dropped, mut found) =
+            (requested.collect::<Vec<LayerId>>(), DeletedVolumes::default());
         for disk in self.plan.disks_of(peer) {
             let disk = self.disk(disk);
             found.extend(std::mem::take(&mut disk.found));
             dropped.extend(disk.dropped.iter().copied());
         }
-        let services = self.record.services_mut().expect("asked for where there are some");
-        let station = &mut services.stations[peer as usize];
-        let mut forgotten = std::mem::take(&mut station.process.forgotten);
-        let gone = station
+        let services = self.meta.services_mut().expect("the run has metadata services");
+        let sim_peer = &mut services.sim_peers[peer as usize];
+        let mut forgotten = std::mem::take(&mut sim_peer.process.forgotten);
+        let gone = sim_peer
             .state()
             .map(|state| forgotten.take_deleted(state, found, dropped))
             .unwrap_or_default();
-        station.process.forgotten = forgotten;
+        sim_peer.process.forgotten = forgotten;
         let (mut layers, mut volumes) = gone.into_parts();
-        // In the same order each time.
+        // Sort for a deterministic order.
         layers.sort_unstable();
         volumes.sort_unstable();
         layers.into_iter().for_each(|layer| self.forget_layer(peer, layer));

@@ -1,9 +1,11 @@
-//! What is promised of a group after a recovery. A survivor may count a copy as in sync that had been put out since:
+//! Tracks which guarantees hold for each PG after a cluster recovery. The survivor may count a
+//! replica as in sync although it had been evicted. Such a PG is *at risk*:
 //!
-//! - What disks say of their copies shows it. SO NOTHING ACKNOWLEDGED IS LOST, and nothing old read, if one of those
-//!   that really were in sync is heard, also where the survivor does not count it, and stays until each volume has a new
-//!   head.
-//! - Otherwise an older copy may be gone on from, as people are told.
+//! - If a replica that really was in sync reports to the recovered cluster, and stays in sync until
+//!   each volume has a new head, no acknowledged write may be lost and no stale data read. This
+//!   holds even if the survivor did not count that replica.
+//! - Otherwise the PG may continue from a stale replica, as `cluster recover` warns. The checkers
+//!   then only require that every value that is read was once written.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,70 +16,71 @@ use crate::check::value::SECTORS;
 use crate::cluster::SimCluster;
 
 #[derive(Debug, Default)]
-pub struct Doubts {
-    /// Of the newest state that anybody had, less one.
+pub struct Guarantees {
+    /// Number of recoveries so far: the newest incarnation minus one.
     recoveries: u32,
-    /// Disks are still to say what they hold: until then nobody has left for good.
-    is_hearing: bool,
-    /// Groups in which copies are still to be compared.
-    open: BTreeMap<PgId, Doubt>,
-    /// Every group that was among these.
-    known: BTreeSet<PgId>,
-    /// Of these an older copy may be gone on from.
-    given_up: BTreeSet<PgId>,
+    /// Disks are still reporting their replicas, so no eviction is final yet.
+    is_inventory_open: bool,
+    /// At-risk PGs whose replicas have not all been compared yet.
+    unresolved: BTreeMap<PgId, AtRiskPg>,
+    /// Every PG that has ever been at risk.
+    ever_at_risk: BTreeSet<PgId>,
+    /// PGs that may have continued from a stale replica.
+    possibly_stale: BTreeSet<PgId>,
 }
 
 #[derive(Debug)]
-struct Doubt {
-    /// They have all that was acknowledged.
-    whole: BTreeSet<DiskId>,
-    /// Volumes that have had no head since.
+struct AtRiskPg {
+    /// The disks that hold every acknowledged write.
+    complete: BTreeSet<DiskId>,
+    /// Volumes that have had no new head since the recovery.
     waiting: BTreeSet<VolumeId>,
 }
 
-impl Doubts {
+impl Guarantees {
     pub fn note_record(&mut self, record: &PgRecord) {
         let pg = record.pg;
-        if let Some(doubt) = self.open.get_mut(&pg).filter(|_| !self.is_hearing) {
-            doubt.whole.retain(|disk| record.is_in_sync(*disk));
-            if doubt.whole.is_empty() {
-                self.give_up(pg);
+        if let Some(at_risk) = self.unresolved.get_mut(&pg).filter(|_| !self.is_inventory_open) {
+            at_risk.complete.retain(|disk| record.is_in_sync(*disk));
+            if at_risk.complete.is_empty() {
+                self.mark_possibly_stale(pg);
             }
         }
     }
 
-    /// The cluster has chosen from whom each group goes on.
-    pub fn end_hearing<'a>(&mut self, records: impl Iterator<Item = &'a PgRecord>) {
-        if std::mem::take(&mut self.is_hearing) {
+    /// Re-evaluates all PGs once the cluster has chosen the replicas that they continue from.
+    pub fn close_inventory<'a>(&mut self, records: impl Iterator<Item = &'a PgRecord>) {
+        if std::mem::take(&mut self.is_inventory_open) {
             records.for_each(|record| self.note_record(record));
         }
     }
 
-    fn give_up(&mut self, pg: PgId) {
-        self.open.remove(&pg);
-        self.given_up.insert(pg);
+    fn mark_possibly_stale(&mut self, pg: PgId) {
+        self.unresolved.remove(&pg);
+        self.possibly_stale.insert(pg);
     }
 
-    /// The group as it was, and as the survivor knows it.
+    /// Compares the newest committed record of a PG with the record that the survivor knows.
     fn compare(&mut self, newest: &PgRecord, known: &PgRecord, volumes: &BTreeSet<VolumeId>) {
         let pg = known.pg;
         let in_sync = newest.in_sync.iter().copied();
-        let whole: BTreeSet<DiskId> = in_sync.filter(|disk| newest.has_valid_data(*disk)).collect();
-        let are_whole = known.in_sync.iter().all(|disk| whole.contains(disk));
-        let before = self.open.get_mut(&pg);
-        if before.is_none() && are_whole {
+        let complete: BTreeSet<DiskId> =
+            in_sync.filter(|disk| newest.has_valid_data(*disk)).collect();
+        let all_complete = known.in_sync.iter().all(|disk| complete.contains(disk));
+        let before = self.unresolved.get_mut(&pg);
+        if before.is_none() && all_complete {
             return;
         }
-        // If nobody has chosen since the recovery before, those who had everything then have it still.
-        if let Some(doubt) = before.filter(|_| !self.is_hearing) {
-            doubt.whole.retain(|disk| whole.contains(disk));
+        // If the previous recovery has not chosen replicas yet, its complete replicas still are.
+        if let Some(at_risk) = before.filter(|_| !self.is_inventory_open) {
+            at_risk.complete.retain(|disk| complete.contains(disk));
         }
-        self.known.insert(pg);
+        self.ever_at_risk.insert(pg);
         let waiting = volumes.clone();
-        let doubt = self.open.entry(pg).or_insert(Doubt { whole, waiting });
-        doubt.waiting.clone_from(volumes);
-        if doubt.whole.is_empty() {
-            self.give_up(pg);
+        let at_risk = self.unresolved.entry(pg).or_insert(AtRiskPg { complete, waiting });
+        at_risk.waiting.clone_from(volumes);
+        if at_risk.complete.is_empty() {
+            self.mark_possibly_stale(pg);
         }
     }
 
@@ -85,53 +88,62 @@ impl Doubts {
         if self.is_old(head_epoch) {
             return;
         }
-        self.open.values_mut().for_each(|doubt| doubt.waiting.retain(|other| *other != volume));
-        self.open.retain(|_, doubt| !doubt.waiting.is_empty());
+        self.unresolved
+            .values_mut()
+            .for_each(|at_risk| at_risk.waiting.retain(|other| *other != volume));
+        self.unresolved.retain(|_, at_risk| !at_risk.waiting.is_empty());
     }
 
-    /// From before the last recovery.
+    /// Returns whether the head was granted before the last recovery.
     fn is_old(&self, head_epoch: HeadEpoch) -> bool {
         head_epoch.0 / RECOVERY_JUMP < self.recoveries
     }
 }
 
 impl SimCluster {
-    pub fn doubt(&mut self, known: &[PgRecord], recoveries: u32) {
-        let volumes: BTreeSet<VolumeId> = self.cluster.volumes.keys().copied().collect();
-        let records = &self.cluster.records;
-        let services = self.record.services_mut().expect("one of them was recovered");
-        let doubts = &mut services.doubts;
-        doubts.recoveries = recoveries;
-        known.iter().for_each(|record| doubts.compare(&records[&record.pg], record, &volumes));
-        doubts.is_hearing = true;
-        let text = format!("in doubt: {:?}, given up: {:?}", doubts.open, doubts.given_up);
+    /// Determines the at-risk PGs of a recovery, given the survivor's records.
+    pub fn assess_recovery(&mut self, known: &[PgRecord], recoveries: u32) {
+        let volumes: BTreeSet<VolumeId> = self.committed.volumes.keys().copied().collect();
+        let records = &self.committed.records;
+        let services = self.meta.services_mut().expect("the run has metadata services");
+        let guarantees = &mut services.guarantees;
+        guarantees.recoveries = recoveries;
+        known.iter().for_each(|record| guarantees.compare(&records[&record.pg], record, &volumes));
+        guarantees.is_inventory_open = true;
+        let text = format!(
+            "PGs at risk: {:?}, possibly stale: {:?}",
+            guarantees.unresolved, guarantees.possibly_stale
+        );
         self.note(|| text);
     }
 
-    /// Who is in sync may have an older copy, or nobody decides who is: then no disk is lost.
-    pub fn is_in_doubt(&self) -> bool {
-        self.record.services().is_some_and(|services| {
-            !services.doubts.open.is_empty() || services.recovery.is_under_way()
+    /// Returns whether a recovery is pending or some PG is at risk. No disk may be wiped then.
+    pub fn is_recovery_unresolved(&self) -> bool {
+        self.meta.services().is_some_and(|services| {
+            !services.guarantees.unresolved.is_empty() || services.recovery.is_under_way()
         })
     }
 
-    /// All members in sync were compared for it.
-    pub fn end_doubts_of(&mut self, volume: VolumeId, head_epoch: HeadEpoch) {
-        if let Some(services) = self.record.services_mut() {
-            services.doubts.note_head(volume, head_epoch);
+    /// Records that a head became active, which means that it has compared all in-sync members.
+    pub fn note_replicas_compared(&mut self, volume: VolumeId, head_epoch: HeadEpoch) {
+        if let Some(services) = self.meta.services_mut() {
+            services.guarantees.note_head(volume, head_epoch);
         }
     }
 
-    /// Any copy of this sector may have been gone on from.
-    pub fn is_given_up(&self, volume: VolumeId, sector: u64) -> bool {
+    /// Returns whether the sector's PG may have continued from a stale replica.
+    pub fn may_be_stale(&self, volume: VolumeId, sector: u64) -> bool {
         let pg = self.pg_of(volume, sector / SECTORS);
-        self.record.services().is_some_and(|services| services.doubts.given_up.contains(&pg))
+        self.meta
+            .services()
+            .is_some_and(|services| services.guarantees.possibly_stale.contains(&pg))
     }
 
-    /// A head from before the last recovery, in a group that may have other members in sync since.
-    pub fn is_of_another_history(&self, volume: VolumeId, sector: u64, head: HeadEpoch) -> bool {
-        let Some(services) = self.record.services() else { return false };
+    /// Returns whether the head predates the last recovery and the sector's PG has been at risk, so
+    /// that its in-sync set may differ from the one that the head used.
+    pub fn predates_risky_recovery(&self, volume: VolumeId, sector: u64, head: HeadEpoch) -> bool {
+        let Some(services) = self.meta.services() else { return false };
         let pg = self.pg_of(volume, sector / SECTORS);
-        services.doubts.is_old(head) && services.doubts.known.contains(&pg)
+        services.guarantees.is_old(head) && services.guarantees.ever_at_risk.contains(&pg)
     }
 }

@@ -1,6 +1,6 @@
-//! Most voters lose their logs for good, and a person has the cluster go on from a survivor
-//! (`shoal cluster recover`), as `supervisor/recover.rs` of the data process does it. All others follow by
-//! themselves, sooner or later.
+//! Loss of the voters, followed by `shoal cluster recover`. A majority of the voters permanently
+//! lose their logs, and the operator recovers the cluster from a survivor, in the same steps as the
+//! supervisor. The other peers must adopt the new incarnation by themselves.
 
 pub mod guarantees;
 
@@ -13,35 +13,35 @@ use shoal_meta::state::{ClusterState, Command, RemovalReason, Target};
 use shoal_types::VolumeId;
 
 use super::bootstrap::key;
-use super::data_process::handshake::Greeting;
-use super::sim_peer::{After, Look};
+use super::data_process::handshake::Handshake;
+use super::sim_peer::{BarrierPurpose, Continuation};
 use super::{CLUSTER, id_of};
 use crate::cluster::SimCluster;
 use crate::cluster::event::Event;
 
-/// So often one run loses its voters.
+/// Maximum number of times that one run loses its voters.
 const LOSSES_MAX: u64 = 3;
-/// So long before a peer may have heard nothing of the others.
-const DEAF_US_MAX: u64 = 4_000_000;
-/// Longer than between two turns of the cluster.
-const TURN_US: u64 = 100_000;
-/// The control process starts a data process that has ended.
+/// Maximum time for which the spared peer is partitioned before the loss.
+const PARTITION_US_MAX: u64 = 4_000_000;
+/// Extra partition time, longer than the interval between two reconciliation passes.
+const PARTITION_MARGIN_US: u64 = 100_000;
+/// Maximum time until the control process restarts a data process that has exited.
 const RESTART_US_MAX: u64 = 500_000;
-/// After that a person looks at what became of it.
-const LOOK_AGAIN_US: u64 = 3_000_000;
+/// Time after which the operator retries a recovery that has not happened.
+const RETRY_US: u64 = 3_000_000;
 
 #[derive(Debug, Default)]
 pub struct Recovery {
     losses: u64,
-    /// When voters are lost, and the peer that is spared.
+    /// The time of the next loss, and the peer that it spares.
     due: Option<(u64, u64)>,
-    /// Peers whose logs are lost, until the cluster is recovered.
+    /// Peers that lost their logs; cleared by the recovery.
     lost: BTreeSet<u64>,
-    /// A person does something about it from then on.
-    attended_at_us: u64,
-    /// Of the newest state that anybody had.
+    /// The time at which the operator next attempts a recovery.
+    attempt_at_us: u64,
+    /// The newest incarnation of the cluster.
     incarnation: u32,
-    /// The highest id that any volume had.
+    /// The highest ID that any volume has had.
     pub volume_max: u64,
 }
 
@@ -56,23 +56,24 @@ impl Recovery {
 }
 
 impl SimCluster {
-    /// One peer is spared. It may hear nothing of the others for a while before: then it does not know what they
-    /// decided last.
+    /// Schedules the loss of the voters. One peer is spared, and it may be partitioned beforehand
+    /// so that it misses the last commits.
     pub fn fault_lost_voters(&mut self) -> bool {
         let recovery = &self.services().recovery;
         let may = !recovery.is_under_way() && recovery.losses < LOSSES_MAX;
-        let spared = self.some_peer();
+        let spared = self.random_peer();
         let voters = self.voters();
-        if !may || !self.is_one_cluster() || voters == [spared] {
+        if !may || !self.has_one_incarnation() || voters == [spared] {
             return false;
         }
-        let after = if self.rng.percent(70) { self.rng.range(200_000, DEAF_US_MAX) } else { 0 };
+        let after =
+            if self.rng.percent(70) { self.rng.range(200_000, PARTITION_US_MAX) } else { 0 };
         for other in (0..self.plan.peers).filter(|p| *p != spared && after > 0) {
-            self.cut(spared, other, after + TURN_US);
-            self.cut(other, spared, after + TURN_US);
+            self.cut(spared, other, after + PARTITION_MARGIN_US);
+            self.cut(other, spared, after + PARTITION_MARGIN_US);
         }
         if after > 0 {
-            self.change_groups(spared, self.now_us + after);
+            self.evict_unseen_by(spared, self.now_us + after);
             self.propose_unused_volume((spared + 1) % self.plan.peers);
         }
         let due_us = self.now_us + after;
@@ -81,35 +82,38 @@ impl SimCluster {
         true
     }
 
-    /// People have copies put out, nothing brings them back, and one peer does not hear of it.
-    fn change_groups(&mut self, deaf: u64, until_us: u64) {
-        let gone_until_us = &mut self.services().control_gone_until_us;
-        *gone_until_us = until_us.max(*gone_until_us);
+    /// Evicts replicas without the `partitioned` peer's knowledge, and suspends the control plane
+    /// so that they do not rejoin.
+    fn evict_unseen_by(&mut self, partitioned: u64, until_us: u64) {
+        let outage_until_us = &mut self.services().control_outage_until_us;
+        *outage_until_us = until_us.max(*outage_until_us);
         for pg in self.pgs() {
-            let record = &self.cluster.records[&pg];
+            let record = &self.committed.records[&pg];
             let (in_sync, epoch) = (record.in_sync.clone(), record.epoch);
-            let by = (deaf + 1) % self.plan.peers;
+            let by = (partitioned + 1) % self.plan.peers;
             if let Some(disk) = self.rng.pick(&in_sync).copied().filter(|_| self.rng.percent(60)) {
                 let (target, reason) = (Target::Disk(disk), RemovalReason::Ordered);
                 let command = Command::PgRemove { target, reason, only: Some(vec![(pg, epoch)]) };
-                self.propose(by, command, After::Nothing);
+                self.propose(by, command, Continuation::Nothing);
             }
         }
     }
 
-    /// WHO IS SPARED KEEPS THE STATE, whatever happens to its process.
+    /// Destroys the logs, provided that the spared peer has the state on disk and so survives a
+    /// crash.
     fn lose_voters(&mut self, spared: u64) {
-        let lost = if self.keeps_state(spared) { self.choose_lost(spared) } else { Vec::new() };
+        let lost =
+            if self.has_durable_state(spared) { self.choose_lost(spared) } else { Vec::new() };
         if lost.is_empty() {
             return;
         }
-        self.note(|| format!("{lost:?} lose the record, and not peer {spared}"));
-        lost.into_iter().for_each(|peer| self.lose_record(peer));
+        self.note(|| format!("peers {lost:?} lose their logs; peer {spared} is spared"));
+        lost.into_iter().for_each(|peer| self.lose_metadata(peer));
         let after = self.rng.range(100_000, 8_000_000);
-        self.services().recovery.attended_at_us = self.now_us + after;
+        self.services().recovery.attempt_at_us = self.now_us + after;
     }
 
-    /// More than half of the voters, or all peers but one.
+    /// Chooses a majority of the voters, or all peers except the spared one.
     fn choose_lost(&mut self, spared: u64) -> Vec<u64> {
         let mut voters = self.voters();
         let majority = voters.len() / 2 + 1;
@@ -127,31 +131,32 @@ impl SimCluster {
         voters
     }
 
-    /// That of the newest incarnation: in its log, or beside it.
-    fn keeps_state(&mut self, peer: u64) -> bool {
-        let station = self.station(peer);
-        let votes = station.process.service.as_ref().is_some_and(|s| s.node().is_some());
-        let kept = station.known.as_ref().and_then(|bytes| ClusterState::decode(bytes).ok());
+    /// Returns whether the peer has a state of the newest incarnation in its log or its cache.
+    fn has_durable_state(&mut self, peer: u64) -> bool {
+        let sim_peer = self.sim_peer(peer);
+        let votes = sim_peer.process.service.as_ref().is_some_and(|s| s.node().is_some());
+        let kept =
+            sim_peer.cached_state.as_ref().and_then(|bytes| ClusterState::decode(bytes).ok());
         let kept = kept.map(|state| state.incarnation());
         let incarnation = if votes { self.read(peer, ClusterState::incarnation) } else { kept };
         incarnation == Some(self.services().recovery.incarnation)
     }
 
-    fn lose_record(&mut self, peer: u64) {
+    fn lose_metadata(&mut self, peer: u64) {
         if self.peers[peer as usize].alive {
             self.crash_peer(peer);
             let down = self.rng.range(1_000, 10_000_000);
-            self.at(down, Event::Restart { peer });
+            self.schedule(down, Event::Restart { peer });
         }
         let forgets_all = self.rng.percent(50);
-        let station = self.station(peer);
-        station.dir = MemDir::new();
-        station.known.take_if(|_| forgets_all);
+        let sim_peer = self.sim_peer(peer);
+        sim_peer.dir = MemDir::new();
+        sim_peer.cached_state.take_if(|_| forgets_all);
         self.services().recovery.lost.insert(peer);
     }
 
-    /// People look at it with every turn.
-    pub fn attend_recovery(&mut self) {
+    /// Runs in each reconciliation pass: triggers a loss that is due, and attempts the recovery.
+    pub fn advance_recovery(&mut self) {
         let (now_us, healing) = (self.now_us, self.healing);
         let recovery = &mut self.services().recovery;
         recovery.due.take_if(|_| healing);
@@ -159,64 +164,65 @@ impl SimCluster {
             self.lose_voters(spared);
         }
         let recovery = &self.services().recovery;
-        if recovery.lost.is_empty() || recovery.attended_at_us > now_us {
+        if recovery.lost.is_empty() || recovery.attempt_at_us > now_us {
             return;
         }
         if let Some(survivor) = self.best_survivor() {
-            self.services().recovery.attended_at_us = now_us + LOOK_AGAIN_US;
-            self.look(survivor, Look::Recover);
+            self.services().recovery.attempt_at_us = now_us + RETRY_US;
+            self.start_barrier(survivor, BarrierPurpose::Recover);
         }
     }
 
-    /// "Run it on one survivor, the one that knows most": of earlier recoveries at least.
+    /// Picks the running survivor with the newest state, as the operator is instructed to. It must
+    /// know of all earlier recoveries.
     fn best_survivor(&mut self) -> Option<u64> {
-        let Recovery { lost, incarnation, .. } = &self.record.services()?.recovery;
-        let there = (0..self.plan.peers).filter(|p| !lost.contains(p) && self.is_awake(*p));
+        let Recovery { lost, incarnation, .. } = &self.meta.services()?.recovery;
+        let survivors = (0..self.plan.peers).filter(|p| !lost.contains(p) && self.is_awake(*p));
         let is_newest =
             |peer: &u64| self.read(*peer, ClusterState::incarnation) == Some(*incarnation);
-        there.filter(is_newest).max_by_key(|peer| self.read(*peer, ClusterState::map_epoch))
+        survivors.filter(is_newest).max_by_key(|peer| self.read(*peer, ClusterState::map_epoch))
     }
 
     fn is_awake(&self, peer: u64) -> bool {
-        self.peers[peer as usize].alive && self.pause_left(peer).is_none()
+        self.peers[peer as usize].alive && self.remaining_pause_us(peer).is_none()
     }
 
     pub fn recover(&mut self, peer: u64) {
         if self.services().recovery.lost.is_empty() {
             return;
         }
-        // What is acknowledged from now on would be lost: every head ends.
-        self.give_way(peer);
+        // Fence all local heads, because writes that they acknowledged from now on could be lost.
+        self.fence_all_heads(peer);
         let legacy = self.process(peer).service.as_ref().and_then(MetaService::recovery_base);
         let Some((state, term)) = legacy else { return };
         let last = self.read(peer, ClusterState::encode);
-        self.station(peer).known = last;
+        self.sim_peer(peer).cached_state = last;
         self.crash_peer(peer);
         self.begin_incarnation(peer, state, term);
         let down = self.rng.range(1_000, RESTART_US_MAX);
-        self.at(down, Event::Restart { peer });
+        self.schedule(down, Event::Restart { peer });
     }
 
-    pub fn give_way(&mut self, peer: u64) {
+    pub fn fence_all_heads(&mut self, peer: u64) {
         let volumes: Vec<VolumeId> = self.process(peer).heads.keys().copied().collect();
         volumes.into_iter().for_each(|volume| self.on_fenced(peer, volume));
     }
 
-    /// No epoch is used twice, also none that the survivor never heard of.
+    /// Checks that the recovery reuses no PG epoch, including those that the survivor never saw.
     fn check_epochs_are_new(&mut self, recovered: &ClusterState) {
-        let mut records = self.cluster.records.iter();
+        let mut records = self.committed.records.iter();
         let again =
             records.find(|(pg, old)| recovered.pg(**pg).is_some_and(|new| new.epoch <= old.epoch));
         if let Some((pg, old)) = again {
-            self.fail(format!("{pg} was at {:?} already, and uses an epoch again", old.epoch));
+            self.fail(format!("{pg} reuses an epoch: it had already reached {:?}", old.epoch));
         }
     }
 
-    /// Nor the id of a volume: a new one would find what the disks hold of the other.
+    /// Checks that the recovery reuses no volume ID. A new volume would find the old one's blocks.
     fn check_ids_are_new(&mut self, recovered: &ClusterState) {
         let (next, had) = (recovered.counters().volume + 1, self.services().recovery.volume_max);
         if next <= had {
-            self.fail(format!("the next volume is number {next}, and there was one of {had}"));
+            self.fail(format!("volume IDs are reused: the next is {next}, but {had} existed"));
         }
     }
 
@@ -229,16 +235,17 @@ impl SimCluster {
         self.note(|| format!("recovered by peer {peer}, as incarnation {incarnation}"));
         self.check_epochs_are_new(&state);
         self.check_ids_are_new(&state);
-        self.doubt(&known, incarnation - 1);
-        let mut log = DirLog::open(self.station(peer).dir.clone(), CLUSTER, survivor.0);
+        self.assess_recovery(&known, incarnation - 1);
+        let mut log = DirLog::open(self.sim_peer(peer).dir.clone(), CLUSTER, survivor.0);
         if let Err(error) = bootstrap_recovered(&mut log, &state, term) {
-            return self.fail(format!("the next incarnation does not begin: {error}"));
+            return self.fail(format!("failed to start the next incarnation: {error}"));
         }
-        let station = self.station(peer);
-        (station.signed, station.process.greets) = (incarnation, Greeting::signed(incarnation));
+        let sim_peer = self.sim_peer(peer);
+        (sim_peer.config_incarnation, sim_peer.process.handshake) =
+            (incarnation, Handshake::from_config(incarnation));
         *self.counts.faults.entry("recovered cluster").or_default() += 1;
         let services = self.services();
-        // No grant follows from a recovery.
+        // A recovery changes head epochs without a grant.
         services.attached.clear();
         services.recovery.lost.clear();
         services.recovery.incarnation = incarnation;
