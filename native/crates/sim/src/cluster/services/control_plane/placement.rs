@@ -95,8 +95,8 @@ fn pick_free_disk(state: &ClusterState, row: &[DiskId], rng: &mut SeededRng) -> 
     rng.pick(&free).copied()
 }
 
-/// Plans the next member list of one PG, as `src/placement/migration/batch.ts` does. New members are added
-/// first, and an old replica leaves once they are in sync.
+/// Plans the next member list of one PG, as `src/placement/migration/batch.ts` does. New members
+/// are added first, and an old replica leaves once they are in sync.
 fn next_row(input: &PlanInput<'_>, record: &PgRecord, wanted: &[DiskId]) -> Option<PgMembers> {
     let is_source = |disk: &DiskId| is_available(input, *disk) && record.has_valid_data(*disk);
     if wanted.is_empty() || !record.in_sync.iter().any(is_source) {
@@ -118,8 +118,8 @@ fn is_available(input: &PlanInput<'_>, disk: DiskId) -> bool {
         && input.presence.serving.contains(&disk)
 }
 
-/// Returns the old members that must stay for now, as `src/placement/steps.ts` does. One may leave
-/// for each new member that is in sync and available. Out-of-sync members stay if they have no
+/// Returns the old members that must stay for now, as `migration/batch.ts` does. One may leave for
+/// each new member that is in sync and available. Out-of-sync members stay if they have no
 /// successor, and disks that were given up stay until two members are in sync.
 fn leaving_of(input: &PlanInput<'_>, record: &PgRecord, wanted: &[DiskId]) -> Vec<DiskId> {
     let (state, replicas) = (input.state, input.replicas);
@@ -145,7 +145,7 @@ fn leaving_of(input: &PlanInput<'_>, record: &PgRecord, wanted: &[DiskId]) -> Ve
     left.into_iter().filter(stays).collect()
 }
 
-/// Reduces `kept` to `count` disks, as `src/placement/leaving.ts` does. Unavailable disks are
+/// Reduces `kept` to `count` disks, as `migration/leaving-members.ts` does. Unavailable disks are
 /// dropped first, then those that are out, then those that are draining.
 fn choose(input: &PlanInput<'_>, mut kept: Vec<DiskId>, count: usize) -> Vec<DiskId> {
     let drop_priority = |disk: DiskId| match effective_state(input.state, disk) {
