@@ -290,22 +290,24 @@ impl SimCluster {
             (OpKind::Read | OpKind::Map, Err(ClientError::OutOfRange))
                 if self.is_beyond_known_size(head, &pending) =>
             {
-                self.counts.ops_failed += 1;
-                if pending.client.is_none() {
-                    self.clients.final_reads.remove(&pending.volume);
-                }
+                self.on_read_failed(&pending);
             }
             (OpKind::Read | OpKind::Map, Err(ClientError::BadBlock { offset }))
                 if self.may_return_eio(pending.volume, offset / BLOCK_BYTES as u64) =>
             {
-                self.counts.ops_failed += 1;
-                if pending.client.is_none() {
-                    self.clients.final_reads.remove(&pending.volume);
-                }
+                self.on_read_failed(&pending);
             }
             (kind, result) => self.fail(format!("{kind:?} was answered with {result:?}")),
         }
         self.schedule_next_request(&pending);
+    }
+
+    /// Counts a read that failed with a permitted error. A final read is issued again.
+    fn on_read_failed(&mut self, pending: &PendingOp) {
+        self.counts.ops_failed += 1;
+        if pending.client.is_none() {
+            self.clients.final_reads.remove(&pending.volume);
+        }
     }
 
     /// As [`Clients::is_fenced`], except where a recovery may have continued from stale replicas.
