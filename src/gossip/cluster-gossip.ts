@@ -1,29 +1,32 @@
-// Gossip of one peer in one cluster, from its start to its end: finds, spreads and suspects. Nothing
-// is decided by it.
+// Runs gossip for one peer in one cluster: it connects to the members, disseminates records and
+// detects failures. Its results are advisory, and no safety decision depends on them. `GossipHost`
+// starts and stops it.
 import type { Clock } from '../common/clock.ts'
 import type { Log } from '../common/log.ts'
 import type { Random } from '../common/random.ts'
 import { fullMeshMax } from './limits.ts'
-import { DialPlan } from './membership/dial-scheduler.ts'
-import { type Presence, PresenceBoard, silenceMsMax } from './membership/failure-detector.ts'
+import { DialScheduler } from './membership/dial-scheduler.ts'
+import { FailureDetector, type Presence, silenceMsMax } from './membership/failure-detector.ts'
 import type { Identity } from './membership/identity.ts'
 import { signerOf } from './membership/keys.ts'
 import { type Member, MemberTable } from './membership/member-table.ts'
 import { GossipNode } from './network/node.ts'
-import { Records } from './records/record-exchange.ts'
+import { RecordExchange } from './records/record-exchange.ts'
 import type { Body, DigestBody, EventBody, GossipRecord } from './records/types.ts'
 
+/** The settings `gossip.digest_interval`, `gossip.sync_interval` and `gossip.down_after`. */
 export interface GossipTimes {
   digestMs: number
   syncMs: number
   downAfterMs: number
 }
 
+/** Configuration of `ClusterGossip`. The callbacks report only new information from other peers. */
 export interface ClusterGossipInit {
   identity: Identity
   clusterId: string
   self: number
-  /** As libp2p writes it. */
+  /** The listen address, as a multiaddr. */
   listen: string
   version: string
   times: GossipTimes
@@ -33,10 +36,11 @@ export interface ClusterGossipInit {
   onDigest: (peer: number, digest: DigestBody) => void
   onMapEpoch: (epoch: number) => void
   onEvent: (peer: number, event: EventBody) => void
-  /** Someone came or went. */
+  /** Called when the presence of any member changes. */
   onPresence: () => void
 }
 
+/** The failure detector's view of another member. */
 export interface PeerPresence {
   peer: number
   isConnected: boolean
@@ -44,17 +48,18 @@ export interface PeerPresence {
 }
 
 const tickMs = 1_000
-/** While all are there: nobody to find, to ask or to dial. */
-const restMs = 5_000
-/** Refused callers that are remembered. */
-const strangersMax = 1_024
+/** Tick interval while all members are up, when there is nothing to probe or dial. */
+const idleTickMs = 5_000
+/** Maximum number of refused non-members that are remembered and logged. */
+const refusedPeersMax = 1_024
 
+/** Owns the libp2p node, the member table, the records, the failure detector and their timer. */
 export class ClusterGossip {
   readonly #init: ClusterGossipInit
   readonly #members = new MemberTable()
-  readonly #records: Records
-  readonly #presence: PresenceBoard
-  readonly #plan: DialPlan
+  readonly #records: RecordExchange
+  readonly #detector: FailureDetector
+  readonly #dials: DialScheduler
   readonly #probing = new Set<string>()
   #node: GossipNode | undefined
   #cancelTick: () => void = () => undefined
@@ -62,21 +67,21 @@ export class ClusterGossip {
   #nextSyncMs = 0
   #mapEpoch = 0
   #lastPresence = ''
-  readonly #strangers = new Set<string>()
+  readonly #refusedPeers = new Set<string>()
 
   constructor(init: ClusterGossipInit) {
     const { clusterId, self, identity, clock, log } = init
     this.#init = init
-    this.#presence = new PresenceBoard(clock.monotonicMs())
-    this.#plan = new DialPlan(self, init.random)
-    this.#records = new Records({
+    this.#detector = new FailureDetector(clock.monotonicMs())
+    this.#dials = new DialScheduler(self, init.random)
+    this.#records = new RecordExchange({
       clusterId,
       self,
       sign: signerOf(identity.seed),
       members: this.#members,
       clock,
-      onNews: record => this.#news(record),
-      onFault: (fault, sender) => log.debug({ code: fault.code, sender }, fault.message),
+      onRecord: record => this.#dispatch(record),
+      onError: (error, sender) => log.debug({ code: error.code, sender }, error.message),
     })
   }
 
@@ -84,6 +89,7 @@ export class ClusterGossip {
     return this.#node
   }
 
+  /** Starts listening and dialling. Rejects if the listen address cannot be bound. */
   async start(): Promise<void> {
     const { identity, clusterId, listen, version, clock, log } = this.#init
     this.#node = await GossipNode.start({
@@ -93,30 +99,27 @@ export class ClusterGossip {
       version,
       clock,
       isMember: peerId => this.#members.peerOf(peerId) !== undefined,
-      onStranger: peerId => this.#refused(peerId),
-      onRecord: (bytes, sender) => this.#records.hear(bytes, sender),
-      onConnect: (peerId, isDialler) => this.#connected(peerId, isDialler),
-      onDisconnect: peerId => this.#disconnected(peerId),
+      onNonMember: peerId => this.#logRefusal(peerId),
+      onRecord: (bytes, sender) => this.#records.receive(bytes, sender),
+      onConnect: (peerId, isDialler) => this.#onConnect(peerId, isDialler),
+      onDisconnect: peerId => this.#onDisconnect(peerId),
       source: this.#records,
-      // Where everyone is connected with everyone a digest passed on would be a copy; a sync gives
-      // it to whom it did not reach.
-      passesOn: kind => kind !== 'digest' || this.#members.size > fullMeshMax,
+      // In a full mesh a forwarded digest would be a duplicate. A peer that missed the original
+      // receives it in a sync.
+      shouldForward: kind => kind !== 'digest' || this.#members.size > fullMeshMax,
     })
-    log.info({ peer_id: this.#node.peerId, listen }, 'gossip listens')
+    log.info({ peer_id: this.#node.peerId, listen }, 'gossip is listening')
     this.#tick()
   }
 
-  /** Said once for each: a stranger that dials on must not fill the log. */
-  #refused(peerId: string): void {
-    if (this.#strangers.size >= strangersMax || this.#strangers.has(peerId)) return
-    this.#strangers.add(peerId)
-    this.#init.log.warn(
-      { peer_id: peerId },
-      'refused a gossip connection: no member of this cluster',
-    )
+  /** Logs each non-member only once, so that its retries cannot flood the log. */
+  #logRefusal(peerId: string): void {
+    if (this.#refusedPeers.size >= refusedPeersMax || this.#refusedPeers.has(peerId)) return
+    this.#refusedPeers.add(peerId)
+    this.#init.log.warn({ peer_id: peerId }, 'refused a gossip connection from a non-member')
   }
 
-  /** Says goodbye, so that nobody has to suspect it. */
+  /** Publishes a `leaving` digest, so that other peers need not wait for a timeout, and stops. */
   async stop(): Promise<void> {
     this.#cancelTick()
     this.#cancelTick = () => undefined
@@ -124,42 +127,42 @@ export class ClusterGossip {
     this.#node = undefined
     const last = this.#records.newest('digest', this.#init.self)?.body
     if (node && last?.kind === 'digest') {
-      const bytes = this.#records.say({ ...last, state: 'leaving' })
+      const bytes = this.#records.create({ ...last, state: 'leaving' })
       await node.publish('digest', bytes).catch(() => undefined)
     }
     await node?.stop()
   }
 
   /**
-   * The members and the map epoch that the cluster state names. ONE announces it, the leader: all
-   * learn it at the same time, and would all tell all others.
+   * Applies the members and the map epoch from the cluster state. Only the leader sets `announces`:
+   * all peers learn a new epoch at about the same time, and would otherwise all broadcast it.
    */
   update(members: readonly Member[], mapEpoch: number, announces: boolean): void {
     const changed = this.#members.replace(members)
     const isMember = (peer: number) => this.#members.has(peer)
-    this.#records.forgetStrangers()
-    this.#presence.keepOnly(isMember)
-    this.#plan.keepOnly(isMember)
+    this.#records.pruneNonMembers()
+    this.#detector.keepOnly(isMember)
+    this.#dials.keepOnly(isMember)
     const nowMs = this.#init.clock.monotonicMs()
-    for (const peer of changed) this.#plan.encourage(peer, nowMs)
-    this.#node?.closeStrangers()
+    for (const peer of changed) this.#dials.resetBackoff(peer, nowMs)
+    this.#node?.disconnectNonMembers()
     if (mapEpoch > this.#mapEpoch) {
       this.#mapEpoch = mapEpoch
-      if (announces) this.#say({ kind: 'map', map_epoch: mapEpoch })
+      if (announces) this.#publish({ kind: 'map', map_epoch: mapEpoch })
     }
     this.#dial()
     if (changed.length > 0) this.#tickIn(tickMs)
   }
 
   publishDigest(digest: DigestBody): void {
-    this.#say(digest)
+    this.#publish(digest)
   }
 
   publishEvent(event: EventBody): void {
-    this.#say(event)
+    this.#publish(event)
   }
 
-  /** Every other member. */
+  /** Returns the presence of every member except this peer. */
   peers(): PeerPresence[] {
     const { self, clock, times } = this.#init
     const nowMs = clock.monotonicMs()
@@ -171,73 +174,75 @@ export class ClusterGossip {
       .filter(peer => peer !== self)
       .map(peer => ({
         peer,
-        isConnected: this.#presence.isConnected(peer),
-        presence: this.#presence.presence(peer, nowMs, silenceMs, isNeighbour(peer)),
+        isConnected: this.#detector.isConnected(peer),
+        presence: this.#detector.presence(peer, nowMs, silenceMs, isNeighbour(peer)),
       }))
   }
 
-  #say(body: Body): void {
-    const bytes = this.#records.say(body)
-    // Who misses it is given it by a neighbour.
+  #publish(body: Body): void {
+    const bytes = this.#records.create(body)
+    // A peer that misses the record receives it in a later sync.
     this.#node?.publish(body.kind, bytes).catch(() => undefined)
   }
 
-  #news({ origin, body }: GossipRecord): void {
+  #dispatch({ origin, body }: GossipRecord): void {
     const { onDigest, onEvent, clock } = this.#init
     if (body.kind === 'event') {
       onEvent(origin.peer, body)
       return
     }
     if (body.kind === 'digest') {
-      this.#presence.digested(origin.peer, body.state === 'leaving', clock.monotonicMs())
+      this.#detector.digestReceived(origin.peer, body.state === 'leaving', clock.monotonicMs())
       onDigest(origin.peer, body)
     }
-    this.#sawMapEpoch(body.map_epoch)
+    this.#observeMapEpoch(body.map_epoch)
   }
 
-  #sawMapEpoch(epoch: number): void {
+  #observeMapEpoch(epoch: number): void {
     if (epoch <= this.#mapEpoch) return
     this.#mapEpoch = epoch
     this.#init.onMapEpoch(epoch)
   }
 
-  #connected(peerId: string, isDialler: boolean): void {
+  #onConnect(peerId: string, isDialler: boolean): void {
     const peer = this.#members.peerOf(peerId)
     if (peer === undefined) return
     const nowMs = this.#init.clock.monotonicMs()
-    this.#plan.connected(peer, nowMs)
-    this.#presence.connected(peer, nowMs)
-    this.#watchPresence()
+    this.#dials.connected(peer, nowMs)
+    this.#detector.connected(peer, nowMs)
+    this.#reportPresenceChange()
     if (isDialler) this.#sync(peerId)
   }
 
-  #disconnected(peerId: string): void {
+  #onDisconnect(peerId: string): void {
     const peer = this.#members.peerOf(peerId)
-    if (peer === undefined || !this.#presence.isConnected(peer)) return
+    if (peer === undefined || !this.#detector.isConnected(peer)) return
     const nowMs = this.#init.clock.monotonicMs()
-    this.#plan.disconnected(peer, nowMs)
-    this.#presence.disconnected(peer, nowMs)
-    this.#watchPresence()
+    this.#dials.disconnected(peer, nowMs)
+    this.#detector.disconnected(peer, nowMs)
+    this.#reportPresenceChange()
     this.#tickIn(tickMs)
   }
 
   #tick(): void {
     this.#tickDueMs = Number.POSITIVE_INFINITY
-    this.#findLost()
+    this.#detectClosedConnections()
     this.#probeSilent()
     this.#dial()
-    this.#watchPresence()
-    this.#syncInTurn()
-    if (this.#isAtRest()) this.#rest()
+    this.#reportPresenceChange()
+    this.#syncIfDue()
+    if (this.#isIdle()) this.#scheduleIdleTick()
     else this.#tickIn(tickMs)
   }
 
-  #rest(): void {
+  #scheduleIdleTick(): void {
     const untilSyncMs = this.#nextSyncMs - this.#init.clock.monotonicMs()
-    this.#tickIn(Math.min(restMs, Math.max(tickMs, untilSyncMs)))
+    this.#tickIn(Math.min(idleTickMs, Math.max(tickMs, untilSyncMs)))
   }
 
-  /** Never later than it is due already: who comes and goes all the time must not put it off. */
+  /**
+   * Schedules a tick unless one is due sooner, so that a flapping peer cannot postpone it forever.
+   */
   #tickIn(ms: number): void {
     const { clock } = this.#init
     const dueMs = clock.monotonicMs() + ms
@@ -247,28 +252,28 @@ export class ClusterGossip {
     this.#cancelTick = clock.after(ms, () => this.#tick())
   }
 
-  #isAtRest(): boolean {
+  #isIdle(): boolean {
     const isMesh = this.#members.size <= fullMeshMax
     return isMesh && this.peers().every(one => one.presence === 'up')
   }
 
-  #syncInTurn(): void {
+  #syncIfDue(): void {
     const { clock, times, random } = this.#init
     const nowMs = clock.monotonicMs()
     if (nowMs < this.#nextSyncMs) return
     this.#nextSyncMs = nowMs + times.syncMs * (0.75 + random.fraction() / 2)
-    const near = this.#members.peers().filter(peer => this.#presence.isConnected(peer))
-    const chosen = near[Math.floor(random.fraction() * near.length)]
+    const connected = this.#members.peers().filter(peer => this.#detector.isConnected(peer))
+    const chosen = connected[Math.floor(random.fraction() * connected.length)]
     const peerId = chosen === undefined ? undefined : this.#members.peerIdOf(chosen)
     if (peerId !== undefined) this.#sync(peerId)
   }
 
-  /** A connection may end while it is still being set up, and then nobody says so. */
-  #findLost(): void {
+  /** Detects connections that closed during setup, for which libp2p emits no disconnect event. */
+  #detectClosedConnections(): void {
     const open = this.#node?.connectedPeerIds()
     for (const peer of this.#members.peers()) {
       const peerId = this.#members.peerIdOf(peer)!
-      if (this.#presence.isConnected(peer) && !open?.has(peerId)) this.#disconnected(peerId)
+      if (this.#detector.isConnected(peer) && !open?.has(peerId)) this.#onDisconnect(peerId)
     }
   }
 
@@ -283,18 +288,20 @@ export class ClusterGossip {
   }
 
   #sync(peerId: string): void {
-    this.#node?.sync(peerId).catch(thrown => this.#init.log.debug({ err: thrown }, 'a sync failed'))
+    this.#node
+      ?.sync(peerId)
+      .catch(thrown => this.#init.log.debug({ err: thrown }, 'gossip sync failed'))
   }
 
   #dial(): void {
     const node = this.#node
     if (!node) return
     const { clock } = this.#init
-    const isConnected = (peer: number) => this.#presence.isConnected(peer)
-    for (const peer of this.#plan.due(this.#members.peers(), isConnected, clock.monotonicMs()))
+    const isConnected = (peer: number) => this.#detector.isConnected(peer)
+    for (const peer of this.#dials.due(this.#members.peers(), isConnected, clock.monotonicMs()))
       this.#dialOne(node, peer)
         .catch(() => undefined)
-        .finally(() => this.#plan.dialled(peer, clock.monotonicMs()))
+        .finally(() => this.#dials.dialled(peer, clock.monotonicMs()))
   }
 
   async #dialOne(node: GossipNode, peer: number): Promise<void> {
@@ -303,7 +310,7 @@ export class ClusterGossip {
     if (peerId !== undefined && addresses.length > 0) await node.dial(peerId, addresses)
   }
 
-  #watchPresence(): void {
+  #reportPresenceChange(): void {
     const now = this.peers()
       .map(one => `${one.peer}${one.presence}`)
       .join()

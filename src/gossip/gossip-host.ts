@@ -1,5 +1,5 @@
-// Gossip of one daemon: nothing before this peer is a member of a cluster, then the cluster's, and
-// nothing again after it left. A fault of gossip is logged and tried again; it never stops a daemon.
+// Manages the life cycle of gossip in the daemon: it runs a `ClusterGossip` while this peer is a
+// member of a cluster. A failure to start is logged and retried, and never stops the daemon.
 import type { Clock } from '../common/clock.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
@@ -10,18 +10,20 @@ import type { Member } from './membership/member-table.ts'
 import { toMultiaddr } from './network/multiaddr.ts'
 import type { DigestBody, EventBody } from './records/types.ts'
 
+/** The part of the cluster state that gossip needs. `self` is this peer's ID. */
 export interface GossipView {
   clusterId: string
   self: number
   mapEpoch: number
-  /** This peer leads: it announces the epoch. */
+  /** Whether this peer is the leader, which announces new map epochs. */
   isLeader: boolean
   members: readonly Member[]
 }
 
+/** Configuration of `GossipHost`. `identityPath` is the peer's key file. */
 export interface GossipHostInit {
   identityPath: string
-  /** HOST:PORT. */
+  /** The listen address, as HOST:PORT. */
   listen: string
   version: string
   times: GossipTimes
@@ -32,14 +34,18 @@ export interface GossipHostInit {
 
 const retryMs = 5_000
 
+/**
+ * The daemon's handle on gossip. Each `on…` method sets the single callback for its event. Records
+ * that are published while gossip is not running are dropped.
+ */
 export class GossipHost {
   readonly #init: GossipHostInit
   #running: { clusterId: string; self: number; gossip: ClusterGossip } | undefined
   #view: GossipView | null = null
   #isStopped = false
-  #isWorking = false
+  #isRestarting = false
   #notBeforeMs = 0
-  #work: Promise<void> = Promise.resolve()
+  #restarting: Promise<void> = Promise.resolve()
   #onDigest: (peer: number, digest: DigestBody) => void = () => undefined
   #onMapEpoch: (epoch: number) => void = () => undefined
   #onEvent: (peer: number, event: EventBody) => void = () => undefined
@@ -65,17 +71,21 @@ export class GossipHost {
     this.#onPresence = call
   }
 
-  /** Null: this peer is no member. Returns at once; starting and stopping happen behind it. */
+  /**
+   * Applies a new view; null means that this peer is not a member. It returns immediately, and
+   * gossip starts or stops in the background. A failed start is retried by the first call after 5
+   * s.
+   */
   update(view: GossipView | null): void {
     this.#view = view
-    if (this.#isFitting()) {
+    if (this.#matchesView()) {
       if (view) this.#running?.gossip.update(view.members, view.mapEpoch, view.isLeader)
       return
     }
-    if (this.#isWorking || this.#init.clock.monotonicMs() < this.#notBeforeMs) return
-    this.#isWorking = true
-    this.#work = this.#change().finally(() => {
-      this.#isWorking = false
+    if (this.#isRestarting || this.#init.clock.monotonicMs() < this.#notBeforeMs) return
+    this.#isRestarting = true
+    this.#restarting = this.#restart().finally(() => {
+      this.#isRestarting = false
     })
   }
 
@@ -87,41 +97,42 @@ export class GossipHost {
     this.#running?.gossip.publishEvent(event)
   }
 
-  /** Every other member; empty while there is no gossip. */
+  /** Returns the presence of every other member, or nothing while gossip is not running. */
   peers(): PeerPresence[] {
     return this.#running?.gossip.peers() ?? []
   }
 
+  /** Stops gossip permanently. */
   async stop(): Promise<void> {
     this.#isStopped = true
-    await this.#work
-    await this.#end()
+    await this.#restarting
+    await this.#stopGossip()
   }
 
-  #isFitting(): boolean {
+  #matchesView(): boolean {
     if (!this.#view) return this.#running === undefined
     const { clusterId, self } = this.#view
     return this.#running?.clusterId === clusterId && this.#running.self === self
   }
 
-  async #change(): Promise<void> {
+  async #restart(): Promise<void> {
     try {
-      await this.#end()
-      if (this.#view && !this.#isStopped) await this.#begin(this.#view)
+      await this.#stopGossip()
+      if (this.#view && !this.#isStopped) await this.#startGossip(this.#view)
     } catch (thrown) {
       this.#notBeforeMs = this.#init.clock.monotonicMs() + retryMs
-      const { message, why, next } = cannotListen(thrown) ?? toShoalError(thrown)
-      this.#init.log.error({ why, next }, `gossip does not run: ${message}`)
+      const { message, why, next } = toListenError(thrown) ?? toShoalError(thrown)
+      this.#init.log.error({ why, next }, `failed to start gossip: ${message}`)
     }
   }
 
-  async #begin(view: GossipView): Promise<void> {
+  async #startGossip(view: GossipView): Promise<void> {
     const { identityPath, version, times, clock, random, log } = this.#init
     const identity = await loadIdentity(identityPath)
     const listen = toMultiaddr(this.#init.listen)
     if (!identity) throw new Error(`there is no identity in ${identityPath}`)
     if (listen === undefined) throw new Error(`"${this.#init.listen}" is not HOST:PORT`)
-    // Loaded here: a daemon that does not gossip never loads libp2p.
+    // Import lazily, so that a daemon without gossip never loads libp2p.
     const { ClusterGossip } = await import('./cluster-gossip.ts')
     const { clusterId, self } = view
     const gossip = new ClusterGossip({
@@ -134,25 +145,28 @@ export class GossipHost {
     gossip.update(view.members, view.mapEpoch, view.isLeader)
     await gossip.start()
     this.#running = { clusterId, self, gossip }
-    // What changed while it started.
+    // Apply any view that arrived during startup.
     const latest = this.#view
-    if (latest && this.#isFitting()) gossip.update(latest.members, latest.mapEpoch, latest.isLeader)
+    if (latest && this.#matchesView())
+      gossip.update(latest.members, latest.mapEpoch, latest.isLeader)
     this.#onPresence()
   }
 
-  async #end(): Promise<void> {
+  async #stopGossip(): Promise<void> {
     const running = this.#running
     this.#running = undefined
     await running?.gossip.stop()
   }
 }
 
-/** libp2p says it in many lines, with a stack. */
-function cannotListen(thrown: unknown): ShoalError | undefined {
+/**
+ * Extracts the cause of a listen failure from libp2p's multi-line message, which includes a stack.
+ */
+function toListenError(thrown: unknown): ShoalError | undefined {
   const why = thrown instanceof Error && /listen E[A-Z]+: .*/.exec(thrown.message)?.[0]
   if (!why) return undefined
-  return new ShoalError('io', 'the address cannot be listened on', {
+  return new ShoalError('io', 'cannot listen on the address', {
     why,
-    next: 'free it, or set another gossip.listen in shoal.toml and restart the daemon',
+    next: 'free the address, or set another gossip.listen in shoal.toml and restart the daemon',
   })
 }

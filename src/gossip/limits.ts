@@ -1,9 +1,11 @@
-// Every bound of gossip, in one place (docs/internals/formats/gossip.md).
+// The size, time and connection limits of gossip. Most are part of the protocol and are documented
+// in docs/internals/formats/gossip.md.
 
-/** One record, signature included. */
+/** Maximum size of a record, including its signature. */
 export const recordBytesMax = 16 * 1024
-/** What comes before a body, and the signature behind it. */
+/** Size of a record's header plus its signature. */
 export const envelopeBytes = 48 + 64
+// Limits on the lists and strings in record bodies.
 export const disksPerDigestMax = 256
 export const scrubsPerDigestMax = 64
 export const versionBytesMax = 32
@@ -11,19 +13,23 @@ export const stateBytesMax = 32
 export const codeBytesMax = 64
 export const subjectBytesMax = 128
 export const messageBytesMax = 1024
-/** Newest events kept of each peer. */
+/** Number of most recent events that are retained per peer. */
 export const eventsPerPeerMax = 16
-/** Records named in one summary. */
+/** Maximum number of records listed in a summary. */
 export const summaryEntriesMax = 32_768
-/** One message of a sync, and what is sent in one sync; the rest waits for the next. */
+/** Maximum size of one sync message. */
 export const syncBytesMax = 1024 * 1024
+/** Maximum record bytes that one side sends in a sync. The rest waits for the next sync. */
 export const syncRecordBytesMax = 512 * 1024
-/** For a sync as a whole, and for an answer to a ping. */
-export const answerTimeoutMs = 5_000
-/** One message of gossipsub: a few records and what the mesh says of itself. */
+/** Timeout of a whole sync, and of a ping. */
+export const requestTimeoutMs = 5_000
+/** Maximum size of a gossipsub message, which holds a few records and control data. */
 export const inboundBytesMax = 256 * 1024
-/** Up to so many members everyone is connected with everyone; beyond, with some. */
+/** Clusters up to this size are fully connected. */
 export const fullMeshMax = 100
+/** Number of connections that a peer maintains in a larger cluster. */
 export const sparseConnections = 32
-export const dialsAtOnceMax = 8
+/** Maximum number of concurrent dials. */
+export const concurrentDialsMax = 8
+/** Addresses of a member beyond this number are ignored. */
 export const addressesPerMemberMax = 8

@@ -1,15 +1,17 @@
-// Whom to dial now: everyone who is not connected, in a small cluster; so many that the mesh holds,
-// in a large one. Decided here, done elsewhere.
+// Decides which members to dial and when, with exponential backoff. A small cluster is fully
+// connected, and in a large one each peer dials a random subset. It does no I/O; `ClusterGossip`
+// dials and reports the results.
 import type { Random } from '../../common/random.ts'
-import { dialsAtOnceMax, fullMeshMax, sparseConnections } from '../limits.ts'
+import { concurrentDialsMax, fullMeshMax, sparseConnections } from '../limits.ts'
 
+/** The initial backoff. It doubles with each attempt, up to `retryMsMax`. */
 export const firstRetryMs = 500
 export const retryMsMax = 15_000
-/** The peer of the greater id waits so long for the other one to dial. */
-export const politenessMs = 1_500
+/** The peer with the higher ID waits this long, so that the two do not dial each other at once. */
+export const higherIdDelayMs = 1_500
 
-/** A connection that ends sooner is not made again at once. */
-export const healthyMs = 5_000
+/** A connection that closes sooner than this counts as a failed dial. */
+export const stableConnectionMs = 5_000
 
 interface Attempt {
   failures: number
@@ -18,7 +20,8 @@ interface Attempt {
   connectedMs: number
 }
 
-export class DialPlan {
+/** Owns the backoff state of every member. All times are monotonic milliseconds. */
+export class DialScheduler {
   readonly #self: number
   readonly #random: Random
   readonly #attempts = new Map<number, Attempt>()
@@ -28,43 +31,43 @@ export class DialPlan {
     this.#random = random
   }
 
-  /** Those to dial now; each is reported by `dialled` afterwards. */
+  /** Returns the members to dial now. The caller reports each finished dial with `dialled`. */
   due(members: readonly number[], isConnected: (peer: number) => boolean, nowMs: number): number[] {
     const others = members.filter(peer => peer !== this.#self)
     const open = others.filter(isConnected).length
     const wanted = others.length <= fullMeshMax ? others.length : sparseConnections
     const dialling = [...this.#attempts.values()].filter(one => one.isDialling).length
-    const room = Math.min(wanted - open - dialling, dialsAtOnceMax - dialling)
+    const room = Math.min(wanted - open - dialling, concurrentDialsMax - dialling)
     if (room <= 0) return []
     const ready = others.filter(peer => !isConnected(peer) && this.#isReady(peer, nowMs))
     const chosen = others.length <= fullMeshMax ? ready : this.#shuffled(ready)
     const found = chosen.slice(0, room)
-    for (const peer of found) this.#of(peer, nowMs).isDialling = true
+    for (const peer of found) this.#attemptOf(peer, nowMs).isDialling = true
     return found
   }
 
   /**
-   * The dial came to an end. Even one that went well may be refused a moment later: until the other
-   * side has shown itself, the next one has to wait.
+   * Records the end of a dial. It backs off even after a success, because the remote peer may still
+   * refuse the connection before it identifies itself.
    */
   dialled(peer: number, nowMs: number): void {
-    const attempt = this.#of(peer, nowMs)
+    const attempt = this.#attemptOf(peer, nowMs)
     attempt.isDialling = false
-    this.#postpone(attempt, nowMs)
+    this.#backOff(attempt, nowMs)
   }
 
   connected(peer: number, nowMs: number): void {
-    Object.assign(this.#of(peer, nowMs), { isDialling: false, connectedMs: nowMs })
+    Object.assign(this.#attemptOf(peer, nowMs), { isDialling: false, connectedMs: nowMs })
   }
 
   disconnected(peer: number, nowMs: number): void {
-    const attempt = this.#of(peer, nowMs)
-    if (nowMs - attempt.connectedMs < healthyMs) this.#postpone(attempt, nowMs)
+    const attempt = this.#attemptOf(peer, nowMs)
+    if (nowMs - attempt.connectedMs < stableConnectionMs) this.#backOff(attempt, nowMs)
     else this.#attempts.delete(peer)
   }
 
-  /** A member that is new, moved or was heard of by others: worth a try at once. */
-  encourage(peer: number, nowMs: number): void {
+  /** Allows an immediate dial, for a member that is new or has changed its address. */
+  resetBackoff(peer: number, nowMs: number): void {
     const attempt = this.#attempts.get(peer)
     if (attempt && !attempt.isDialling) Object.assign(attempt, { failures: 0, nextMs: nowMs })
   }
@@ -73,22 +76,22 @@ export class DialPlan {
     for (const peer of this.#attempts.keys()) if (!isMember(peer)) this.#attempts.delete(peer)
   }
 
-  #postpone(attempt: Attempt, nowMs: number): void {
+  #backOff(attempt: Attempt, nowMs: number): void {
     const waitMs = Math.min(firstRetryMs * 2 ** attempt.failures, retryMsMax)
     attempt.failures++
-    // Spread, so that a cluster that starts at once does not dial in step.
+    // Add jitter, so that peers that started together do not dial in lockstep.
     attempt.nextMs = nowMs + waitMs * (0.75 + this.#random.fraction() / 2)
   }
 
   #isReady(peer: number, nowMs: number): boolean {
-    const attempt = this.#of(peer, nowMs)
+    const attempt = this.#attemptOf(peer, nowMs)
     return !attempt.isDialling && nowMs >= attempt.nextMs
   }
 
-  #of(peer: number, nowMs: number): Attempt {
+  #attemptOf(peer: number, nowMs: number): Attempt {
     let attempt = this.#attempts.get(peer)
     if (!attempt) {
-      const waitMs = peer < this.#self ? politenessMs : 0
+      const waitMs = peer < this.#self ? higherIdDelayMs : 0
       attempt = { failures: 0, nextMs: nowMs + waitMs, isDialling: false, connectedMs: nowMs }
       this.#attempts.set(peer, attempt)
     }

@@ -1,77 +1,88 @@
-// Who seems to be there: a guess from what was heard, which decides nothing.
+// A timeout-based failure detector that works from connection events and received digests
+// (docs/internals/formats/gossip.md, section 5). `ClusterGossip` feeds it. Its results affect
+// status output and never membership.
 
+/** The estimated liveness of a member. */
 export type Presence = 'unknown' | 'up' | 'suspect' | 'down'
 
 const digestsMissedMax = 2
-/** A peer hears of every other one once in each interval: so it hears one digest in two seconds at most. */
+/**
+ * The digest interval grows by this much per member, so a peer receives one digest per 2 s at most.
+ */
 const msPerMember = 2_000
 
-/** Digests go out on change, else this often: so the load of a peer does not grow with the cluster. */
+/**
+ * Returns the interval between unchanged digests, which keeps a peer's load flat as `members`
+ * grows.
+ */
 export function digestIntervalMs(members: number, shortestMs: number): number {
   return Math.max(shortestMs, members * msPerMember)
 }
 
-/** Without a word for so long someone counts as down. */
+/** Returns how long a member may be silent before it counts as suspect or down. */
 export function silenceMsMax(members: number, downAfterMs: number, shortestMs: number): number {
   return Math.max(downAfterMs, digestsMissedMax * digestIntervalMs(members, shortestMs))
 }
 
-interface Heard {
-  /** Undefined until it was heard of once. */
+interface Liveness {
+  /** Time of the last sign of life; undefined if there has been none. */
   lastMs: number | undefined
   isConnected: boolean
   isLeaving: boolean
 }
 
-export class PresenceBoard {
+/** Tracks the last sign of life of every member. All times are monotonic milliseconds. */
+export class FailureDetector {
   readonly #startedMs: number
-  readonly #heard = new Map<number, Heard>()
+  readonly #liveness = new Map<number, Liveness>()
 
   constructor(nowMs: number) {
     this.#startedMs = nowMs
   }
 
   connected(peer: number, nowMs: number): void {
-    Object.assign(this.#of(peer), { isConnected: true, lastMs: nowMs, isLeaving: false })
+    Object.assign(this.#livenessOf(peer), { isConnected: true, lastMs: nowMs, isLeaving: false })
   }
 
   disconnected(peer: number, nowMs: number): void {
-    const heard = this.#of(peer)
-    if (heard.isConnected) Object.assign(heard, { isConnected: false, lastMs: nowMs })
+    const liveness = this.#livenessOf(peer)
+    if (liveness.isConnected) Object.assign(liveness, { isConnected: false, lastMs: nowMs })
   }
 
-  /** A digest that was new, from whomever it came. */
-  digested(peer: number, isLeaving: boolean, nowMs: number): void {
-    Object.assign(this.#of(peer), { lastMs: nowMs, isLeaving })
+  /** Records a new digest of `peer`, whichever peer forwarded it. */
+  digestReceived(peer: number, isLeaving: boolean, nowMs: number): void {
+    Object.assign(this.#livenessOf(peer), { lastMs: nowMs, isLeaving })
   }
 
   keepOnly(isMember: (peer: number) => boolean): void {
-    for (const peer of this.#heard.keys()) if (!isMember(peer)) this.#heard.delete(peer)
+    for (const peer of this.#liveness.keys()) if (!isMember(peer)) this.#liveness.delete(peer)
   }
 
   isConnected(peer: number): boolean {
-    return this.#heard.get(peer)?.isConnected ?? false
+    return this.#liveness.get(peer)?.isConnected ?? false
   }
 
-  /** `isNeighbour`: someone with whom a connection is wanted, so that its loss says something. */
+  /**
+   * Classifies `peer`. `isNeighbour` means that a connection is expected, so its absence counts.
+   */
   presence(peer: number, nowMs: number, silenceMs: number, isNeighbour: boolean): Presence {
-    const heard = this.#heard.get(peer)
-    // It may hang: a connection says nothing before it breaks.
-    if (heard?.isConnected) return nowMs - heard.lastMs! < silenceMs ? 'up' : 'suspect'
-    if (heard?.lastMs === undefined)
+    const liveness = this.#liveness.get(peer)
+    // An open connection does not prove liveness, since the peer may be hung.
+    if (liveness?.isConnected) return nowMs - liveness.lastMs! < silenceMs ? 'up' : 'suspect'
+    if (liveness?.lastMs === undefined)
       return isNeighbour && nowMs - this.#startedMs >= silenceMs ? 'down' : 'unknown'
-    // It said so itself: nobody has to wait.
-    if (heard.isLeaving) return 'down'
-    if (nowMs - heard.lastMs >= silenceMs) return 'down'
+    // The peer announced its shutdown, so no timeout is needed.
+    if (liveness.isLeaving) return 'down'
+    if (nowMs - liveness.lastMs >= silenceMs) return 'down'
     return isNeighbour ? 'suspect' : 'up'
   }
 
-  #of(peer: number): Heard {
-    let heard = this.#heard.get(peer)
-    if (!heard) {
-      heard = { lastMs: undefined, isConnected: false, isLeaving: false }
-      this.#heard.set(peer, heard)
+  #livenessOf(peer: number): Liveness {
+    let liveness = this.#liveness.get(peer)
+    if (!liveness) {
+      liveness = { lastMs: undefined, isConnected: false, isLeaving: false }
+      this.#liveness.set(peer, liveness)
     }
-    return heard
+    return liveness
   }
 }

@@ -1,11 +1,13 @@
-// The key file of a peer (docs/internals/formats/wire.md, section 5): read here, written by the data process.
+// Reads this peer's key file, which the data process writes (docs/internals/formats/wire.md,
+// section 5). Gossip uses the key for libp2p connections and to sign records.
 import { createHash } from 'node:crypto'
 import { open } from 'node:fs/promises'
 import { ShoalError } from '../../common/errors.ts'
 import { publicKeyOfSeed } from './keys.ts'
 
+/** A peer's Ed25519 key pair, 32 bytes each. */
 export interface Identity {
-  /** Private key of RFC 8032. */
+  /** The private key, as defined in RFC 8032. */
   seed: Uint8Array
   publicKey: Uint8Array
 }
@@ -17,7 +19,11 @@ const fileBytesMax = 256
 const readableByOthers = 0o077
 const linePattern = /^shoal-key-1 peer ([A-Za-z0-9_-]+)\n$/
 
-/** Undefined when there is none yet: this peer is no member of a cluster. */
+/**
+ * Loads the key file. Returns undefined if it does not exist, as before the peer joins a cluster.
+ * @throws ShoalError `io` if it cannot be opened, or `refused` if it is damaged or accessible to
+ *   other users.
+ */
 export async function loadIdentity(path: string): Promise<Identity | undefined> {
   const file = await open(path, 'r').catch((thrown: NodeJS.ErrnoException) => {
     if (thrown.code === 'ENOENT') return undefined
@@ -27,27 +33,31 @@ export async function loadIdentity(path: string): Promise<Identity | undefined> 
   try {
     const { mode, size } = await file.stat()
     if ((mode & readableByOthers) !== 0) throw exposed(path, mode)
-    if (size > fileBytesMax) throw damaged(path, `it has ${size} bytes`)
+    if (size > fileBytesMax) throw damaged(path, `the file is too large: ${size} bytes`)
     return parseIdentity(await file.readFile('utf8'), path)
   } finally {
     await file.close()
   }
 }
 
+/**
+ * Parses the contents of a key file. `path` is used only in errors.
+ * @throws ShoalError `refused` if the contents are damaged.
+ */
 export function parseIdentity(text: string, path: string): Identity {
   const match = linePattern.exec(text)
-  if (!match) throw damaged(path, 'it is not the line of a peer key')
+  if (!match) throw damaged(path, 'the file does not contain a peer key')
   const bytes = Buffer.from(match[1]!, 'base64url')
   if (bytes.length !== seedBytes + keyBytes + sumBytes || bytes.toString('base64url') !== match[1])
-    throw damaged(path, `it holds ${bytes.length} bytes`)
+    throw damaged(path, `the key is malformed (${bytes.length} bytes)`)
   const keys = bytes.subarray(0, seedBytes + keyBytes)
   const sum = createHash('sha256').update('shoal-key-1 peer').update(keys).digest()
   if (!sum.subarray(0, sumBytes).equals(bytes.subarray(seedBytes + keyBytes)))
-    throw damaged(path, 'its checksum is wrong')
+    throw damaged(path, 'the checksum does not match')
   const seed = Uint8Array.from(keys.subarray(0, seedBytes))
   const publicKey = Uint8Array.from(keys.subarray(seedBytes))
   if (!Buffer.from(publicKeyOfSeed(seed)).equals(publicKey))
-    throw damaged(path, 'its two halves do not belong together')
+    throw damaged(path, 'the public key does not match the private key')
   return { seed, publicKey }
 }
 
@@ -55,17 +65,17 @@ function damaged(path: string, why: string): ShoalError {
   return new ShoalError('refused', `the identity in ${path} is damaged`, {
     why,
     next:
-      'put back a copy of the file; without one, remove this peer from the cluster, and let it join ' +
-      'anew with an empty directory',
+      'restore the file from a backup; otherwise remove this peer from the cluster and join it ' +
+      'again with an empty directory',
   })
 }
 
 function exposed(path: string, mode: number): ShoalError {
-  return new ShoalError('refused', `the identity in ${path} may be read by others`, {
+  return new ShoalError('refused', `the identity in ${path} is accessible to other users`, {
     why: `its mode is 0${(mode & 0o777).toString(8)}`,
-    // `cluster leave` keeps the key.
+    // An empty directory is needed because `cluster leave` keeps the key.
     next:
-      `chmod 0600 ${path}; if someone else may have read it, remove this peer, and let it join ` +
-      'anew with an empty directory',
+      `chmod 0600 ${path}; if the key may have been read, remove this peer and join it ` +
+      'again with an empty directory',
   })
 }

@@ -1,49 +1,53 @@
-// The members of the cluster as gossip needs them: who may be dialled and answered, and who signs.
+// The cluster's members as gossip needs them: which peers may connect, where to dial them, and how
+// to verify their records. `ClusterGossip` replaces the contents whenever the cluster state
+// changes.
 import { publicKeyFromRaw } from '@libp2p/crypto/keys'
 import { peerIdFromPublicKey } from '@libp2p/peer-id'
 import { addressesPerMemberMax } from '../limits.ts'
 import { toMultiaddr } from '../network/multiaddr.ts'
 import { parsePublicKey, type Verifier, verifierOf } from './keys.ts'
 
+/** A member as listed in the cluster state. */
 export interface Member {
   peer: number
-  /** Ed25519, as the cluster state shows it. */
+  /** The Ed25519 public key, in a form that `parsePublicKey` accepts. */
   publicKey: string
-  /** HOST:PORT of its gossip. */
+  /** Its gossip addresses, as HOST:PORT. */
   addresses: readonly string[]
 }
 
-interface KnownMember {
+interface MemberEntry {
   peer: number
   publicKey: string
-  /** How libp2p names the key. */
+  /** The libp2p peer ID, which is derived from the public key. */
   peerId: string
   verifier: Verifier
   multiaddrs: string[]
 }
 
+/** Looks up members by Shoal peer ID (`peer`) or by libp2p peer ID (`peerId`). */
 export class MemberTable {
-  #byPeer = new Map<number, KnownMember>()
-  #byPeerId = new Map<string, KnownMember>()
+  #byPeer = new Map<number, MemberEntry>()
+  #byPeerId = new Map<string, MemberEntry>()
 
   get size(): number {
     return this.#byPeer.size
   }
 
-  /** Those that are new here, or moved. */
+  /** Replaces all members, and returns those that are new or have a different key or addresses. */
   replace(members: readonly Member[]): number[] {
-    const byPeer = new Map<number, KnownMember>()
+    const byPeer = new Map<number, MemberEntry>()
     const changed: number[] = []
     for (const member of members) {
       const before = this.#byPeer.get(member.peer)
-      const known = knownMember(member, before)
-      if (!known) continue
-      byPeer.set(member.peer, known)
-      if (before?.peerId !== known.peerId || `${before.multiaddrs}` !== `${known.multiaddrs}`)
+      const entry = entryOf(member, before)
+      if (!entry) continue
+      byPeer.set(member.peer, entry)
+      if (before?.peerId !== entry.peerId || `${before.multiaddrs}` !== `${entry.multiaddrs}`)
         changed.push(member.peer)
     }
     this.#byPeer = byPeer
-    this.#byPeerId = new Map([...byPeer.values()].map(known => [known.peerId, known]))
+    this.#byPeerId = new Map([...byPeer.values()].map(entry => [entry.peerId, entry]))
     return changed
   }
 
@@ -72,8 +76,8 @@ export class MemberTable {
   }
 }
 
-/** Undefined when the cluster state holds something that is no key: nobody can have it. */
-function knownMember(member: Member, before: KnownMember | undefined): KnownMember | undefined {
+/** Returns undefined if the public key is invalid, since no peer could authenticate with it. */
+function entryOf(member: Member, before: MemberEntry | undefined): MemberEntry | undefined {
   const { peer, publicKey } = member
   const multiaddrs = member.addresses
     .slice(0, addressesPerMemberMax)

@@ -1,5 +1,6 @@
-// How libp2p is set up. Several of its defaults are made for strangers on the internet and break a
-// cluster whose peers share a host or a network: each such setting says what it prevents.
+// The libp2p configuration of `GossipNode`. Several libp2p defaults assume untrusted peers on the
+// internet, and break a cluster whose peers share a host or a network. Each override states its
+// reason.
 import { hash } from 'node:crypto'
 import { type GossipSub, type GossipSubComponents, gossipsub } from '@libp2p/gossipsub'
 import { type Identify, identify } from '@libp2p/identify'
@@ -12,19 +13,20 @@ import type { Libp2pOptions } from 'libp2p'
 import { inboundBytesMax } from '../limits.ts'
 import { topicsOf } from './topics.ts'
 
+/** The libp2p services that a node runs. */
 export type NodeServices = { identify: Identify; ping: Ping; gossip: GossipSub }
 
 const connectionsMax = 2_048
 const pendingInboundMax = 200
 const dialTimeoutMs = 5_000
 /**
- * The mesh is a second way only: who publishes sends to everyone, and a sync fills the gaps. So nobody
- * is told, with each heartbeat, what he has long had (Dlazy, gossipFactor).
+ * The mesh is only a fallback: publishers send to every connected peer, and syncs fill the gaps.
+ * For the same reason, `noLazyGossip` stops heartbeats from advertising recent messages.
  */
 const mesh = { D: 2, Dlo: 1, Dhi: 3, Dout: 0, Dscore: 1, heartbeatInterval: 5_000 }
-const tellsNothingTwice = { Dlazy: 0, gossipFactor: 0 }
-/** A copy is known by all of its bytes: nothing else can be taken for what it is a copy of. */
-const content = ({ data }: { data: Uint8Array }) => hash('sha256', data, 'buffer')
+const noLazyGossip = { Dlazy: 0, gossipFactor: 0 }
+/** The message ID is a hash of all bytes, so a forgery cannot suppress a genuine record. */
+const contentHash = ({ data }: { data: Uint8Array }) => hash('sha256', data, 'buffer')
 const rpcLimits = {
   maxSubscriptions: 16,
   maxMessages: 256,
@@ -35,16 +37,18 @@ const rpcLimits = {
   maxPeerInfos: 0,
 }
 
+/** The parameters of `nodeOptions`. `listen` is a multiaddr. */
 export interface NodeSetup {
   privateKey: PrivateKey
   listen: string
   clusterId: string
   version: string
   isMember: (peerId: string) => boolean
-  /** Somebody dialled here who is no member, and was refused. */
-  onStranger: (peerId: string) => void
+  /** Called when an inbound connection from a non-member is refused. */
+  onNonMember: (peerId: string) => void
 }
 
+/** Returns the options for a node that connects only to members of the cluster. */
 export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
   return {
     privateKey: setup.privateKey,
@@ -55,37 +59,37 @@ export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
     streamMuxers: [yamux({ enableKeepAlive: false })],
     connectionGater: membersOnly(setup),
     connectionManager: {
-      // By default 5 a second from one host: peers behind one address could not all connect.
+      // The default of 5 per second and host would lock out peers that share an address.
       inboundConnectionThreshold: Number.POSITIVE_INFINITY,
       maxIncomingPendingConnections: pendingInboundMax,
       maxConnections: connectionsMax,
       dialTimeout: dialTimeoutMs,
-      // Who is dialled again, and when, is decided by the dial plan alone.
+      // `DialScheduler` alone decides when to reconnect.
       reconnectRetries: 0,
     },
-    // It opens a stream for every ping. Here digests show who is alive, and only who is silent is
-    // asked.
+    // The monitor opens a stream for every ping. Digests already show liveness, so only silent
+    // peers are probed.
     connectionMonitor: { enabled: false },
     services: {
       identify: identify(),
       ping: ping(),
-      gossip: endsWhole({
+      gossip: gossipsubWithCleanStop({
         ...mesh,
-        ...tellsNothingTwice,
+        ...noLazyGossip,
         emitSelf: false,
-        msgIdFn: content,
+        msgIdFn: contentHash,
         allowPublishToZeroTopicPeers: true,
-        // Records are signed by whoever says them; a second signature around each would cost a peer at
-        // rest more than all else that it hears.
+        // Records are signed by their origin. A second signature on each message would cost an idle
+        // peer more CPU than all its other gossip work.
         globalSignaturePolicy: 'StrictNoSign',
-        // Everyone is connected with everyone: one hop, whatever the mesh looks like.
+        // Publish to every connected peer, so that delivery takes one hop regardless of the mesh.
         floodPublish: true,
         fallbackToFloodsub: false,
         doPX: false,
         allowedTopics: topicsOf(setup.clusterId),
         maxInboundDataLength: inboundBytesMax,
         decodeRpcLimits: rpcLimits,
-        // By default more than 10 peers of one address are shut out of the mesh.
+        // By default, more than 10 peers on one address are excluded from the mesh.
         scoreParams: { IPColocationFactorWeight: 0 },
       }),
     },
@@ -93,12 +97,12 @@ export function nodeOptions(setup: NodeSetup): Libp2pOptions<NodeServices> {
 }
 
 /**
- * gossipsub 17 leaves the timer of its next heartbeat behind when it stops, which would hold the
- * process for up to 6 s more.
+ * Wraps gossipsub to clear its heartbeat timer on stop. Version 17 leaves the timer running, which
+ * delays process exit by up to 6 s.
  */
-function endsWhole(options: Parameters<typeof gossipsub>[0]) {
+function gossipsubWithCleanStop(options: Parameters<typeof gossipsub>[0]) {
   return (components: GossipSubComponents): GossipSub => {
-    const gossip = gossipsub(options)(components) as GossipSub & Heart
+    const gossip = gossipsub(options)(components) as GossipSub & GossipSubInternals
     const stop = gossip.stop.bind(gossip)
     gossip.stop = async () => {
       clearTimeout(gossip.status.heartbeatTimeout)
@@ -108,22 +112,24 @@ function endsWhole(options: Parameters<typeof gossipsub>[0]) {
   }
 }
 
-interface Heart {
+interface GossipSubInternals {
   status: { heartbeatTimeout?: NodeJS.Timeout }
   stop(): Promise<void>
 }
 
-/** A stranger's key is known when the handshake ends, and nothing but the handshake is spoken. */
-function membersOnly({ isMember, onStranger }: NodeSetup): ConnectionGater {
-  const isStranger = (peerId: { toString(): string }) => !isMember(peerId.toString())
+/**
+ * Refuses non-members as soon as the handshake reveals their key, before any other protocol runs.
+ */
+function membersOnly({ isMember, onNonMember }: NodeSetup): ConnectionGater {
+  const isNonMember = (peerId: { toString(): string }) => !isMember(peerId.toString())
   return {
-    denyDialPeer: isStranger,
+    denyDialPeer: isNonMember,
     denyDialMultiaddr: () => false,
     denyInboundEncryptedConnection: peerId => {
-      if (!isStranger(peerId)) return false
-      onStranger(peerId.toString())
+      if (!isNonMember(peerId)) return false
+      onNonMember(peerId.toString())
       return true
     },
-    denyOutboundEncryptedConnection: isStranger,
+    denyOutboundEncryptedConnection: isNonMember,
   }
 }

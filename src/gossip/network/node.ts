@@ -1,5 +1,5 @@
-// The libp2p node: connections with members, topics, syncs. It knows keys and bytes, not what they
-// mean.
+// Wraps the libp2p node: connections to members, topics, pings and sync streams. It handles keys
+// and opaque bytes, and leaves their interpretation to `ClusterGossip`, which owns it.
 import { privateKeyFromRaw } from '@libp2p/crypto/keys'
 import { type Message, TopicValidatorResult } from '@libp2p/gossipsub'
 import type { Connection, Libp2p, PeerId, Stream } from '@libp2p/interface'
@@ -7,32 +7,41 @@ import { peerIdFromString } from '@libp2p/peer-id'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import type { Clock } from '../../common/clock.ts'
-import { answerSync, askSync, type SyncSource, syncProtocol } from '../anti-entropy/sync-stream.ts'
-import { answerTimeoutMs, recordBytesMax } from '../limits.ts'
+import {
+  initiateSync,
+  respondToSync,
+  type SyncSource,
+  syncProtocol,
+} from '../anti-entropy/sync-stream.ts'
+import { recordBytesMax, requestTimeoutMs } from '../limits.ts'
 import type { Identity } from '../membership/identity.ts'
 import type { Kind } from '../records/types.ts'
 import { type NodeServices, nodeOptions } from './node-options.ts'
 import { kinds, topicOf, topicsOf } from './topics.ts'
 
+/** The outcome of validating a record: forward it, drop it, or drop it and penalize the sender. */
 export type Verdict = 'accept' | 'ignore' | 'reject'
 
+/** Configuration of `GossipNode`. Peers are identified by their libp2p peer ID. */
 export interface NodeInit {
   identity: Identity
-  /** As libp2p writes it. */
+  /** The listen address, as a multiaddr. */
   listen: string
   clusterId: string
   version: string
   clock: Clock
   isMember: (peerId: string) => boolean
-  /** Somebody dialled here who is no member, and was refused. */
-  onStranger: (peerId: string) => void
-  /** A record came from the network; `sender` may only have passed it on. */
+  /** Called when an inbound connection from a non-member is refused. */
+  onNonMember: (peerId: string) => void
+  /** Validates and consumes a received record. `sender` may be a forwarder and not the origin. */
   onRecord: (bytes: Uint8Array, sender: string) => Verdict
   onConnect: (peerId: string, isDialler: boolean) => void
   onDisconnect: (peerId: string) => void
   source: SyncSource
-  /** Whether what is heard goes on to others: not where its publisher reaches everyone itself. */
-  passesOn: (kind: Kind) => boolean
+  /**
+   * Whether to forward records of this kind. It is unnecessary if the origin reaches every peer.
+   */
+  shouldForward: (kind: Kind) => boolean
 }
 
 const results = {
@@ -45,6 +54,7 @@ const stopMsMax = 1_000
 const keepAliveTag = 'keep-alive-shoal'
 const inboundSyncsMax = 2
 
+/** A running libp2p node that is subscribed to the topics of one cluster. */
 export class GossipNode {
   readonly #init: NodeInit
   readonly #libp2p: Libp2p<NodeServices>
@@ -54,11 +64,12 @@ export class GossipNode {
     this.#libp2p = libp2p
   }
 
+  /** Creates and starts a node. Rejects if the listen address cannot be bound. */
   static async start(init: NodeInit): Promise<GossipNode> {
-    const { identity, listen, clusterId, version, isMember, onStranger } = init
+    const { identity, listen, clusterId, version, isMember, onNonMember } = init
     const raw = Buffer.concat([identity.seed, identity.publicKey])
     const privateKey = privateKeyFromRaw(raw)
-    const setup = { privateKey, listen, clusterId, version, isMember, onStranger }
+    const setup = { privateKey, listen, clusterId, version, isMember, onNonMember }
     const libp2p = await createLibp2p({ ...nodeOptions(setup), start: false })
     const node = new GossipNode(init, libp2p)
     await node.#listen()
@@ -69,7 +80,7 @@ export class GossipNode {
     return this.#libp2p.peerId.toString()
   }
 
-  /** Really listened on: with port 0 the kernel chooses one. */
+  /** The TCP ports actually bound, which the kernel chooses if the configured port is 0. */
   get ports(): number[] {
     return this.#libp2p.getMultiaddrs().flatMap(address => {
       const port = /\/tcp\/(\d+)/.exec(address.toString())
@@ -86,16 +97,16 @@ export class GossipNode {
     await this.#libp2p.dial(targets)
   }
 
-  /** Asks someone who is connected and silent for a sign of life; without one the connection ends. */
+  /** Pings a connected but silent peer, and aborts its connections if it does not reply. */
   async probe(peerId: string): Promise<void> {
     const id = peerIdFromString(peerId)
     try {
-      await this.#timed(async signal => {
+      await this.#withTimeout(async signal => {
         await this.#libp2p.services.ping.ping(id, { signal })
       })
     } catch {
       for (const connection of this.#libp2p.getConnections(id))
-        connection.abort(new Error('it does not answer'))
+        connection.abort(new Error('the peer did not answer a ping'))
     }
   }
 
@@ -103,74 +114,77 @@ export class GossipNode {
     return new Set(this.#libp2p.getConnections().map(one => one.remotePeer.toString()))
   }
 
+  /** Runs an anti-entropy sync with a peer. Rejects if it fails or times out. */
   async sync(peerId: string): Promise<void> {
-    await this.#timed(async signal => {
+    await this.#withTimeout(async signal => {
       const id = peerIdFromString(peerId)
       const stream = await this.#libp2p.dialProtocol(id, syncProtocol, { signal })
-      await orAbort(stream, askSync(stream, this.#init.source, signal))
+      await abortOnError(stream, initiateSync(stream, this.#init.source, signal))
     })
   }
 
-  /** Ends every connection with someone who is no member any more. */
-  closeStrangers(): void {
+  /** Aborts all connections to peers that are no longer members. */
+  disconnectNonMembers(): void {
     for (const connection of this.#libp2p.getConnections()) {
       if (!this.#init.isMember(connection.remotePeer.toString()))
-        connection.abort(new Error('no member any more'))
+        connection.abort(new Error('the peer is no longer a member'))
     }
   }
 
   async stop(): Promise<void> {
     const stopped = Promise.resolve(this.#libp2p.stop())
-    // What hangs, hangs with a connection of someone who is gone.
-    const timeUp = new Promise<void>(resolve => this.#init.clock.after(stopMsMax, resolve))
-    await Promise.race([stopped, timeUp])
+    // Limit the wait, because closing a connection to a dead peer can hang.
+    const timeout = new Promise<void>(resolve => this.#init.clock.after(stopMsMax, resolve))
+    await Promise.race([stopped, timeout])
   }
 
   async #listen(): Promise<void> {
     const { gossip } = this.#libp2p.services
     for (const kind of kinds) {
-      const validate = (sender: PeerId, message: Message) => this.#judge(kind, sender, message)
+      const validate = (sender: PeerId, message: Message) => this.#validate(kind, sender, message)
       gossip.topicValidators.set(topicOf(this.#init.clusterId, kind), validate)
     }
-    // NOT when the connection opens: who dials believes it open before the other side has looked at
-    // the key, and may have refused it. Who has identified itself has taken us for a member.
-    this.#libp2p.addEventListener('peer:identify', event => this.#opened(event.detail.connection))
+    // Wait for identify and not for the connection to open. The dialler sees it open before the
+    // remote peer has checked its key, but a peer that identifies itself has accepted it.
+    this.#libp2p.addEventListener('peer:identify', event =>
+      this.#onIdentified(event.detail.connection),
+    )
     this.#libp2p.addEventListener('peer:disconnect', event =>
       this.#init.onDisconnect(event.detail.toString()),
     )
-    await this.#libp2p.handle(syncProtocol, stream => this.#answer(stream), {
+    await this.#libp2p.handle(syncProtocol, stream => this.#handleSync(stream), {
       maxInboundStreams: inboundSyncsMax,
     })
     await this.#libp2p.start()
     for (const topic of topicsOf(this.#init.clusterId)) gossip.subscribe(topic)
   }
 
-  /** Learned here; what is only ignored goes no further, and is held against nobody. */
-  #judge(kind: Kind, sender: PeerId, message: Message): TopicValidatorResult {
+  /** Validates and delivers a message. `ignore` stops forwarding without penalizing the sender. */
+  #validate(kind: Kind, sender: PeerId, message: Message): TopicValidatorResult {
     if (message.data.length > recordBytesMax) return results.reject
     const verdict = this.#init.onRecord(message.data, sender.toString())
-    return results[verdict === 'accept' && !this.#init.passesOn(kind) ? 'ignore' : verdict]
+    return results[verdict === 'accept' && !this.#init.shouldForward(kind) ? 'ignore' : verdict]
   }
 
-  #opened(connection: Connection): void {
+  #onIdentified(connection: Connection): void {
     const peerId = connection.remotePeer
     const tags = { [keepAliveTag]: { value: 100 } }
     this.#libp2p.peerStore.merge(peerId, { tags }).catch(() => undefined)
     this.#init.onConnect(peerId.toString(), connection.direction === 'outbound')
   }
 
-  async #answer(stream: Stream): Promise<void> {
-    await this.#timed(signal =>
-      orAbort(stream, answerSync(stream, this.#init.source, signal)),
+  async #handleSync(stream: Stream): Promise<void> {
+    await this.#withTimeout(signal =>
+      abortOnError(stream, respondToSync(stream, this.#init.source, signal)),
     ).catch(
-      // Who asked sees the stream end, and asks again.
+      // The initiator sees the stream abort, and retries in a later sync.
       () => undefined,
     )
   }
 
-  async #timed(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
+  async #withTimeout(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
     const controller = new AbortController()
-    const cancel = this.#init.clock.after(answerTimeoutMs, () => controller.abort())
+    const cancel = this.#init.clock.after(requestTimeoutMs, () => controller.abort())
     try {
       await work(controller.signal)
     } finally {
@@ -179,7 +193,7 @@ export class GossipNode {
   }
 }
 
-async function orAbort(stream: Stream, work: Promise<void>): Promise<void> {
+async function abortOnError(stream: Stream, work: Promise<void>): Promise<void> {
   try {
     await work
   } catch (thrown) {

@@ -1,5 +1,6 @@
-// The bytes of what records say (docs/internals/formats/gossip.md). What follows the last known field was
-// added by a later version and is skipped.
+// Encodes and decodes the bodies of gossip records (docs/internals/formats/gossip.md, section 2).
+// Decoding ignores bytes after the last known field, so that a later version can append fields.
+// `record-codec.ts` adds the envelope and the signature.
 
 import {
   codeBytesMax,
@@ -13,7 +14,7 @@ import {
   versionBytesMax,
 } from '../limits.ts'
 import type { ByteReader, ByteWriter } from './bytes.ts'
-import { RecordFault } from './errors.ts'
+import { RecordError } from './errors.ts'
 import type {
   Body,
   DigestBody,
@@ -27,27 +28,38 @@ import type {
 const kinds = ['map', 'digest', 'event'] as const satisfies readonly Kind[]
 const states = ['up', 'leaving'] as const
 const fullnesses = ['no', 'data', 'tables'] as const satisfies readonly Fullness[]
-/** u64 disk, order, done, total; u32 seconds left, or this. */
+/** Encoded size of a scrub: disk, order, done and total as u64, and the seconds left as u32. */
 const scrubBytes = 36
+/** Encodes an unknown number of seconds left. */
 const noEta = 2 ** 32 - 1
 const severities = ['info', 'warn', 'error'] as const
 
+/** Returns the wire number of a record kind. */
 export function kindNumber(kind: Kind): number {
   return kinds.indexOf(kind) + 1
 }
 
+/**
+ * Returns the record kind for a wire number.
+ * @throws RecordError `unknown_kind`.
+ */
 export function kindOf(number: number): Kind {
   const kind = kinds[number - 1]
   if (kind) return kind
-  throw new RecordFault('unknown_kind', `kind ${number} is of a later version`)
+  throw new RecordError('unknown_kind', `unknown record kind ${number}`)
 }
 
+/** Appends a body. Strings and lists that exceed their limits are truncated. */
 export function writeBody(out: ByteWriter, body: Body): void {
   if (body.kind === 'map') out.u64(body.map_epoch)
   else if (body.kind === 'digest') writeDigest(out, body)
   else writeEvent(out, body)
 }
 
+/**
+ * Reads a body of the given kind.
+ * @throws RecordError `truncated` or `bad_value`.
+ */
 export function readBody(kind: Kind, from: ByteReader): Body {
   if (kind === 'map') return { kind, map_epoch: from.u64() }
   return kind === 'digest' ? readDigest(from) : readEvent(from)
@@ -69,7 +81,7 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
   writeScrubs(out, body.scrubs)
 }
 
-/** As many as the record has room for. */
+/** Writes as many scrubs as fit in the record. */
 function writeScrubs(out: ByteWriter, all: readonly DigestScrub[]): void {
   const room = Math.floor((recordBytesMax - envelopeBytes - out.length - 1) / scrubBytes)
   const scrubs = all.slice(0, Math.min(room, scrubsPerDigestMax))
@@ -81,25 +93,25 @@ function writeScrubs(out: ByteWriter, all: readonly DigestScrub[]): void {
 }
 
 function readDigest(from: ByteReader): DigestBody {
-  const state = choice(states, from.u8())
+  const state = enumValue(states, from.u8())
   const [sent_at_ms, map_epoch, load_percent] = [from.u64(), from.u64(), from.u32()]
   const control_version = from.text(versionBytesMax)
   const data_version = from.text(versionBytesMax)
   const count = from.u16()
-  if (count > disksPerDigestMax) throw new RecordFault('bad_value', `${count} disks`)
+  if (count > disksPerDigestMax) throw new RecordError('bad_value', `too many disks: ${count}`)
   const disks: DigestDisk[] = []
   while (disks.length < count) disks.push(readDisk(from))
-  // Earlier versions end here, or behind the times; later ones may know more ways to be full.
-  if (from.left >= 4 * count) for (const disk of disks) disk.write_us = from.u32()
-  if (from.left >= count) for (const disk of disks) disk.full = fullnesses[from.u8()] ?? 'no'
-  const scrubs = from.left > 0 ? readScrubs(from) : []
+  for (const disk of disks) disk.write_us = from.u32()
+  // A later version may define more kinds of fullness.
+  for (const disk of disks) disk.full = fullnesses[from.u8()] ?? 'no'
+  const scrubs = readScrubs(from)
   const times = { sent_at_ms, map_epoch, load_percent }
   return { kind: 'digest', state, ...times, control_version, data_version, disks, scrubs }
 }
 
 function readScrubs(from: ByteReader): DigestScrub[] {
   const count = from.u8()
-  if (count > scrubsPerDigestMax) throw new RecordFault('bad_value', `${count} scrubs`)
+  if (count > scrubsPerDigestMax) throw new RecordError('bad_value', `too many scrubs: ${count}`)
   return Array.from({ length: count }, () => {
     const [disk, order, done, total] = [from.u64(), from.u64(), from.u64(), from.u64()]
     const eta = from.u32()
@@ -121,14 +133,14 @@ function writeEvent(out: ByteWriter, body: EventBody): void {
 
 function readEvent(from: ByteReader): EventBody {
   const time_ms = from.u64()
-  const severity = choice(severities, from.u8())
+  const severity = enumValue(severities, from.u8())
   const code = from.text(codeBytesMax)
   const subject = from.text(subjectBytesMax)
   return { kind: 'event', time_ms, severity, code, subject, message: from.text(messageBytesMax) }
 }
 
-function choice<T>(words: readonly T[], number: number): T {
-  const word = words[number - 1]
-  if (word !== undefined) return word
-  throw new RecordFault('bad_value', `there is no choice ${number}`)
+function enumValue<T>(values: readonly T[], number: number): T {
+  const value = values[number - 1]
+  if (value !== undefined) return value
+  throw new RecordError('bad_value', `invalid enum value ${number}`)
 }

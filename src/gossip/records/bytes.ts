@@ -1,7 +1,11 @@
-// Little-endian fields, written and read one after the other. Reading never goes beyond the end and
-// never makes room by a length that it has not checked.
-import { RecordFault } from './errors.ts'
+// A sequential writer and reader of little-endian fields, for the record and sync codecs. The
+// reader checks every length against its input before it reads or allocates.
+import { RecordError } from './errors.ts'
 
+/**
+ * Builds a byte string. `u64` throws a `RangeError` unless its value is a safe, non-negative
+ * integer.
+ */
 export class ByteWriter {
   readonly #parts: Uint8Array[] = []
 
@@ -18,7 +22,8 @@ export class ByteWriter {
   }
 
   u64(value: number): this {
-    if (!Number.isSafeInteger(value) || value < 0) throw new RangeError(`${value} is no u64`)
+    if (!Number.isSafeInteger(value) || value < 0)
+      throw new RangeError(`${value} is not a valid u64`)
     return this.#number(8, view => view.setBigUint64(0, BigInt(value), true))
   }
 
@@ -27,9 +32,12 @@ export class ByteWriter {
     return this
   }
 
-  /** One or two bytes of length, then UTF-8, cut to `bytesMax` at a character. */
+  /**
+   * Writes a length (u16 if `bytesMax` > 255, else u8) and UTF-8, truncated at a character
+   * boundary.
+   */
   text(value: string, bytesMax: number): this {
-    const bytes = cutText(value, bytesMax)
+    const bytes = truncateUtf8(value, bytesMax)
     if (bytesMax > 255) this.u16(bytes.length)
     else this.u8(bytes.length)
     return this.bytes(bytes)
@@ -50,15 +58,18 @@ export class ByteWriter {
   }
 }
 
-function cutText(value: string, bytesMax: number): Uint8Array {
+function truncateUtf8(value: string, bytesMax: number): Uint8Array {
   const bytes = Buffer.from(value, 'utf8')
   if (bytes.length <= bytesMax) return bytes
   let end = bytesMax
-  // A byte 10xxxxxx goes on with a character that began before.
+  // A byte of the form 10xxxxxx is a UTF-8 continuation byte.
   while (end > 0 && (bytes[end]! & 0xc0) === 0x80) end--
   return bytes.subarray(0, end)
 }
 
+/**
+ * Reads what `ByteWriter` wrote. Every method throws `RecordError` on truncated or invalid input.
+ */
 export class ByteReader {
   readonly #bytes: Uint8Array
   readonly #view: DataView
@@ -88,7 +99,7 @@ export class ByteReader {
   u64(): number {
     const value = Number(this.#view.getBigUint64(this.#skip(8), true))
     if (Number.isSafeInteger(value)) return value
-    throw new RecordFault('bad_value', 'a number is beyond 2^53')
+    throw new RecordError('bad_value', 'a number is 2^53 or greater')
   }
 
   bytes(size: number): Uint8Array {
@@ -98,18 +109,18 @@ export class ByteReader {
 
   text(bytesMax: number): string {
     const size = bytesMax > 255 ? this.u16() : this.u8()
-    if (size > bytesMax) throw new RecordFault('bad_value', `a text of ${size} bytes`)
+    if (size > bytesMax) throw new RecordError('bad_value', `a string of ${size} bytes is too long`)
     try {
       return utf8.decode(this.bytes(size))
     } catch (thrown) {
-      if (thrown instanceof RecordFault) throw thrown
-      throw new RecordFault('bad_value', 'a text is not UTF-8')
+      if (thrown instanceof RecordError) throw thrown
+      throw new RecordError('bad_value', 'a string is not valid UTF-8')
     }
   }
 
   #skip(size: number): number {
     if (size > this.left)
-      throw new RecordFault('truncated', `${size - this.left} bytes are missing`)
+      throw new RecordError('truncated', `${size - this.left} bytes are missing`)
     const from = this.#at
     this.#at += size
     return from

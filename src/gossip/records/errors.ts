@@ -1,6 +1,8 @@
-// Why a record or a message from outside is not taken.
+// The reasons for which a received record or sync message is not accepted. The codecs throw them,
+// and `RecordExchange` decides from the code whether to penalize the sender.
 
-export type RecordFaultCode =
+/** Identifies why decoding failed. It appears as `code` in the debug log. */
+export type RecordErrorCode =
   | 'truncated'
   | 'too_long'
   | 'not_a_record'
@@ -11,17 +13,20 @@ export type RecordFaultCode =
   | 'not_a_member'
   | 'bad_signature'
 
-export class RecordFault extends Error {
-  readonly code: RecordFaultCode
+/** A record or sync message that is malformed, unsupported or not authentic. */
+export class RecordError extends Error {
+  readonly code: RecordErrorCode
 
-  constructor(code: RecordFaultCode, message: string) {
+  constructor(code: RecordErrorCode, message: string) {
     super(message)
-    this.name = 'RecordFault'
+    this.name = 'RecordError'
     this.code = code
   }
 }
 
-/** Sent in good faith: by a later version, or by someone who knows other members than we do. */
-export function isInnocent(code: RecordFaultCode): boolean {
+/**
+ * Returns whether a correct sender can cause the error: by a later version or another member list.
+ */
+export function isBenign(code: RecordErrorCode): boolean {
   return code === 'later_format' || code === 'unknown_kind' || code === 'not_a_member'
 }

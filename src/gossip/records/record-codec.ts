@@ -1,11 +1,12 @@
-// The envelope of a record (docs/internals/formats/gossip.md): who says it, in which cluster,
-// signed. A record is passed on by others as it is, so it carries a signature of its own.
+// Encodes, signs and verifies the envelope of a gossip record (docs/internals/formats/gossip.md,
+// section 2). Other peers forward a record unchanged, so each one carries the signature of its
+// origin.
 
 import { recordBytesMax } from '../limits.ts'
 import { type Signer, signatureBytes, type Verifier } from '../membership/keys.ts'
 import { kindNumber, kindOf, readBody, writeBody } from './body-codec.ts'
 import { ByteReader, ByteWriter } from './bytes.ts'
-import { RecordFault } from './errors.ts'
+import { RecordError } from './errors.ts'
 import type { Body, GossipRecord, Origin } from './types.ts'
 
 const magic = Buffer.from('SHGR')
@@ -13,9 +14,13 @@ const format = 1
 const clusterIdBytes = 16
 const domain = Buffer.from('shoal gossip 1\0')
 
-/** The public key of a member, as something that checks signatures; undefined for others. */
+/** Returns the signature verifier of a member, or undefined for a non-member. */
 export type VerifierOfPeer = (peer: number) => Verifier | undefined
 
+/**
+ * Returns the signed record. `clusterId` is 32 hex digits.
+ * @throws RangeError if the record is too large or a number is out of range.
+ */
 export function encodeRecord(
   clusterId: string,
   origin: Origin,
@@ -37,35 +42,40 @@ export function encodeRecord(
     .bytes(bytes)
     .finish()
   const record = Buffer.concat([signed, sign(Buffer.concat([domain, signed]))])
-  if (record.length > recordBytesMax) throw new RangeError(`a record of ${record.length} bytes`)
+  if (record.length > recordBytesMax)
+    throw new RangeError(`a record of ${record.length} bytes is too long`)
   return record
 }
 
-/** Throws `RecordFault`. What it returns was said by a member of this cluster. */
+/**
+ * Verifies and decodes a record. The result was signed by a member of this cluster.
+ * @throws RecordError if the record is malformed, unsupported or not authentic.
+ */
 export function decodeRecord(
   clusterId: string,
   record: Uint8Array,
   verifierOf: VerifierOfPeer,
 ): GossipRecord {
   if (record.length > recordBytesMax)
-    throw new RecordFault('too_long', `a record of ${record.length} bytes`)
+    throw new RecordError('too_long', `a record of ${record.length} bytes is too long`)
   const from = new ByteReader(record)
   if (!magic.equals(from.bytes(magic.length)))
-    throw new RecordFault('not_a_record', 'it does not start like a record')
-  if (from.u8() !== format) throw new RecordFault('later_format', 'its format is not known here')
+    throw new RecordError('not_a_record', 'bad magic number')
+  if (from.u8() !== format) throw new RecordError('later_format', 'unknown record format')
   const kindByte = from.u8()
   const size = from.u16()
   const cluster = Buffer.from(from.bytes(clusterIdBytes)).toString('hex')
-  if (cluster !== clusterId) throw new RecordFault('wrong_cluster', `it is for cluster ${cluster}`)
+  if (cluster !== clusterId)
+    throw new RecordError('wrong_cluster', `the record belongs to cluster ${cluster}`)
   const origin = { peer: from.u64(), incarnation: from.u64(), sequence: from.u64() }
   const body = from.bytes(size)
   if (from.left !== signatureBytes)
-    throw new RecordFault('truncated', `${from.left} bytes where the signature should be`)
+    throw new RecordError('truncated', `${from.left} bytes where the signature should be`)
   const verify = verifierOf(origin.peer)
-  if (!verify) throw new RecordFault('not_a_member', `peer ${origin.peer} is no member`)
+  if (!verify) throw new RecordError('not_a_member', `peer ${origin.peer} is not a member`)
   const signed = record.subarray(0, record.length - signatureBytes)
-  // BEFORE anything inside is looked at: only members' words are parsed further.
+  // Verify first, so that only bodies signed by a member are ever parsed.
   if (!verify(Buffer.concat([domain, signed]), from.bytes(signatureBytes)))
-    throw new RecordFault('bad_signature', `peer ${origin.peer} did not sign it`)
+    throw new RecordError('bad_signature', `the signature is not that of peer ${origin.peer}`)
   return { origin, body: readBody(kindOf(kindByte), new ByteReader(body)) }
 }

@@ -1,42 +1,45 @@
-// What this peer says and what it has heard: signs its own records, checks those of others, keeps
-// the newest, and tells whoever wants to know.
+// Signs this peer's records and verifies and deduplicates those of other peers. It owns the record
+// store and this peer's incarnation and sequence numbers. `ClusterGossip` connects it to the
+// network.
 import type { Clock } from '../../common/clock.ts'
 import type { SyncSource } from '../anti-entropy/sync-stream.ts'
 import type { Signer } from '../membership/keys.ts'
 import type { MemberTable } from '../membership/member-table.ts'
 import type { Verdict } from '../network/node.ts'
-import { isInnocent, RecordFault } from './errors.ts'
+import { isBenign, RecordError } from './errors.ts'
 import { decodeRecord, encodeRecord } from './record-codec.ts'
 import { RecordStore, type SummaryEntry } from './record-store.ts'
 import type { Body, GossipRecord, Kind } from './types.ts'
 
-export interface RecordsInit {
+/** Dependencies of `RecordExchange`. `self` is this peer's ID. */
+export interface RecordExchangeInit {
   clusterId: string
   self: number
   sign: Signer
   members: MemberTable
   clock: Clock
-  /** A record of another peer that is news here. */
-  onNews: (record: GossipRecord) => void
-  /** A record that is wrong, and who sent it. */
-  onFault: (fault: RecordFault, sender: string) => void
+  /** Called once for each new record of another peer. */
+  onRecord: (record: GossipRecord) => void
+  /** Called for each record that fails to decode or verify, with its sender. */
+  onError: (error: RecordError, sender: string) => void
 }
 
-export class Records implements SyncSource {
-  readonly #init: RecordsInit
+/** The path of all records into and out of the store, both for topics and for syncs. */
+export class RecordExchange implements SyncSource {
+  readonly #init: RecordExchangeInit
   readonly #store = new RecordStore()
   #incarnation: number
   #sequence = 0
 
-  constructor(init: RecordsInit) {
+  constructor(init: RecordExchangeInit) {
     this.#init = init
-    // Greater than that of the last start, as long as the clock was not set back meanwhile; if it
-    // was, a neighbour shows what this peer said before, and it is raised beyond that.
+    // The wall clock normally exceeds the previous incarnation. If it was set back, a sync returns
+    // this peer's old records, and `#raiseIncarnation` corrects it.
     this.#incarnation = init.clock.nowMs()
   }
 
-  /** The record to be published. */
-  say(body: Body): Uint8Array {
+  /** Signs and stores a record of this peer, and returns the bytes to publish. */
+  create(body: Body): Uint8Array {
     const { clusterId, self, sign } = this.#init
     const origin = { peer: self, incarnation: this.#incarnation, sequence: ++this.#sequence }
     const bytes = encodeRecord(clusterId, origin, body, sign)
@@ -44,22 +47,24 @@ export class Records implements SyncSource {
     return bytes
   }
 
-  /** From `sender`, who may only pass it on: whose it is shows its signature. */
-  hear(bytes: Uint8Array, sender: string): Verdict {
+  /**
+   * Verifies and stores a record. `sender` may be a forwarder; the signature identifies the origin.
+   */
+  receive(bytes: Uint8Array, sender: string): Verdict {
     try {
       const { clusterId, members } = this.#init
       const record = decodeRecord(clusterId, bytes, peer => members.verifierOf(peer))
-      return this.#learn(record, bytes) ? 'accept' : 'ignore'
+      return this.#accept(record, bytes) ? 'accept' : 'ignore'
     } catch (thrown) {
-      if (!(thrown instanceof RecordFault)) throw thrown
-      this.#init.onFault(thrown, sender)
-      return isInnocent(thrown.code) ? 'ignore' : 'reject'
+      if (!(thrown instanceof RecordError)) throw thrown
+      this.#init.onError(thrown, sender)
+      return isBenign(thrown.code) ? 'ignore' : 'reject'
     }
   }
 
-  /** From a neighbour that passes on what it has heard. */
-  take(records: readonly Uint8Array[]): void {
-    for (const bytes of records) this.hear(bytes, 'a neighbour')
+  /** Receives the records of a sync. */
+  receiveAll(records: readonly Uint8Array[]): void {
+    for (const bytes of records) this.receive(bytes, 'a neighbour')
   }
 
   summary(): SummaryEntry[] {
@@ -74,23 +79,27 @@ export class Records implements SyncSource {
     return this.#store.newest(kind, peer)
   }
 
-  forgetStrangers(): void {
+  /** Drops the records of peers that are no longer in the member table. */
+  pruneNonMembers(): void {
     this.#store.keepOnly(peer => this.#init.members.has(peer))
   }
 
-  #learn(record: GossipRecord, bytes: Uint8Array): boolean {
+  #accept(record: GossipRecord, bytes: Uint8Array): boolean {
     if (record.origin.peer === this.#init.self) {
-      this.#outgrow(record.origin.incarnation)
+      this.#raiseIncarnation(record.origin.incarnation)
       return false
     }
-    // A COPY: what came from the network is a window on a buffer that is used again, or kept whole.
+    // Copy the bytes: they are a view of a network buffer that may be reused, or would be retained
+    // whole.
     if (!this.#store.offer({ ...record, bytes: Uint8Array.from(bytes) })) return false
-    this.#init.onNews(record)
+    this.#init.onRecord(record)
     return true
   }
 
-  /** Said by this peer before its clock was set back: what it says now has to win. */
-  #outgrow(incarnation: number): void {
+  /**
+   * Moves past an incarnation from before the clock was set back, so that new records supersede it.
+   */
+  #raiseIncarnation(incarnation: number): void {
     if (incarnation <= this.#incarnation || incarnation >= Number.MAX_SAFE_INTEGER) return
     this.#incarnation = incarnation + 1
   }

@@ -1,38 +1,43 @@
-// The newest record of each kind and peer, and the newest events of each peer: what a neighbour that
-// missed something is given. Bounded by the number of members.
+// Holds each member's newest map record, newest digest and most recent events, so its size is
+// bounded by the member count. `RecordExchange` owns it and serves anti-entropy syncs from it.
 import { eventsPerPeerMax, syncRecordBytesMax } from '../limits.ts'
 import { compareOrigins, type GossipRecord, type Kind, type Origin } from './types.ts'
 
+/** A decoded record together with its signed bytes, which are forwarded unchanged. */
 export interface StoredRecord extends GossipRecord {
   bytes: Uint8Array
 }
 
+/** Identifies one stored record in a sync summary. */
 export type SummaryEntry = { kind: Kind } & Origin
 
+/** The newest records of every member. It does not verify signatures. */
 export class RecordStore {
   readonly #newest = new Map<string, StoredRecord>()
-  /** By peer, oldest first. */
+  /** Each peer's events, oldest first. */
   readonly #events = new Map<number, StoredRecord[]>()
 
-  /** False when it is known already, or older than what is known. */
+  /**
+   * Stores the record and returns true, unless it is a duplicate or older than what is retained.
+   */
   offer(record: StoredRecord): boolean {
     if (record.body.kind === 'event') return this.#offerEvent(record)
     const key = `${record.body.kind} ${record.origin.peer}`
-    const known = this.#newest.get(key)
-    if (known && compareOrigins(record.origin, known.origin) <= 0) return false
+    const existing = this.#newest.get(key)
+    if (existing && compareOrigins(record.origin, existing.origin) <= 0) return false
     this.#newest.set(key, record)
     return true
   }
 
   #offerEvent(record: StoredRecord): boolean {
     const { peer } = record.origin
-    const known = this.#events.get(peer) ?? []
-    const at = known.findIndex(one => compareOrigins(one.origin, record.origin) >= 0)
-    if (at >= 0 && compareOrigins(known[at]!.origin, record.origin) === 0) return false
-    if (at === 0 && known.length >= eventsPerPeerMax) return false
-    known.splice(at < 0 ? known.length : at, 0, record)
-    if (known.length > eventsPerPeerMax) known.shift()
-    this.#events.set(peer, known)
+    const existing = this.#events.get(peer) ?? []
+    const at = existing.findIndex(one => compareOrigins(one.origin, record.origin) >= 0)
+    if (at >= 0 && compareOrigins(existing[at]!.origin, record.origin) === 0) return false
+    if (at === 0 && existing.length >= eventsPerPeerMax) return false
+    existing.splice(at < 0 ? existing.length : at, 0, record)
+    if (existing.length > eventsPerPeerMax) existing.shift()
+    this.#events.set(peer, existing)
     return true
   }
 
@@ -50,8 +55,8 @@ export class RecordStore {
   }
 
   /**
-   * What someone with this summary lacks, as far as one sync may carry. What does not fit comes with
-   * the next one: by then this is known there and no longer in the way.
+   * Returns the records that a peer with this summary lacks, up to `bytesMax` in total. The rest
+   * follows in later syncs, whose summaries will include the records sent now.
    */
   missing(summary: readonly SummaryEntry[], bytesMax = syncRecordBytesMax): Uint8Array[] {
     const theirs = new Map<string, SummaryEntry>()
@@ -60,8 +65,8 @@ export class RecordStore {
     const found: Uint8Array[] = []
     let left = bytesMax
     for (const record of this.records()) {
-      const known = theirs.get(keyOf(record.body.kind, record.origin))
-      if (known && compareOrigins(record.origin, known) <= 0) continue
+      const existing = theirs.get(keyOf(record.body.kind, record.origin))
+      if (existing && compareOrigins(record.origin, existing) <= 0) continue
       if (record.body.kind === 'event' && isTooOld(record.origin, events)) continue
       left -= record.bytes.length
       if (left < 0) break
@@ -70,7 +75,7 @@ export class RecordStore {
     return found
   }
 
-  /** Forgets whoever is no member any more. */
+  /** Drops the records of peers that are no longer members. */
   keepOnly(isMember: (peer: number) => boolean): void {
     for (const [key, record] of this.#newest)
       if (!isMember(record.origin.peer)) this.#newest.delete(key)
@@ -78,38 +83,38 @@ export class RecordStore {
   }
 }
 
-/** Of maps and digests one is known for each peer, of events each by itself. */
+/** Maps and digests have one key per peer, whereas every event has its own. */
 function keyOf(kind: Kind, origin: Origin): string {
   const { peer, incarnation, sequence } = origin
   return kind === 'event' ? `event ${peer} ${incarnation} ${sequence}` : `${kind} ${peer}`
 }
 
-/** By peer: how many events are known there, and the oldest of them. */
+/** Returns, for each origin peer, the number of events in the summary and the oldest of them. */
 function oldestEvents(
   summary: readonly SummaryEntry[],
 ): Map<number, { count: number; oldest: Origin }> {
   const found = new Map<number, { count: number; oldest: Origin }>()
   for (const entry of summary) {
     if (entry.kind !== 'event') continue
-    const known = found.get(entry.peer)
-    if (!known) found.set(entry.peer, { count: 1, oldest: entry })
+    const existing = found.get(entry.peer)
+    if (!existing) found.set(entry.peer, { count: 1, oldest: entry })
     else {
-      known.count++
-      if (compareOrigins(entry, known.oldest) < 0) known.oldest = entry
+      existing.count++
+      if (compareOrigins(entry, existing.oldest) < 0) existing.oldest = entry
     }
   }
   return found
 }
 
-/** They hold as many as anyone keeps, all of them newer: they would not take it. */
+/** Returns whether the receiver would discard the event, because its list is full of newer ones. */
 function isTooOld(
   origin: Origin,
   events: ReadonlyMap<number, { count: number; oldest: Origin }>,
 ): boolean {
-  const known = events.get(origin.peer)
+  const existing = events.get(origin.peer)
   return (
-    known !== undefined &&
-    known.count >= eventsPerPeerMax &&
-    compareOrigins(origin, known.oldest) < 0
+    existing !== undefined &&
+    existing.count >= eventsPerPeerMax &&
+    compareOrigins(origin, existing.oldest) < 0
   )
 }

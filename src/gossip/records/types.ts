@@ -1,58 +1,71 @@
-// What is spread: the words, without their bytes.
+// The decoded form of gossip records. The daemon publishes and consumes these types; their encoding
+// is specified in docs/internals/formats/gossip.md, section 2.
 
+/** The publisher of a record, and the record's version. */
 export interface Origin {
-  /** Id of the peer that says it. */
+  /** ID of the publishing peer. */
   peer: number
-  /** Raised with each start of that peer, so that what it says now wins over what it said before. */
+  /** Increases with each start of that peer, so that its new records supersede the old ones. */
   incarnation: number
-  /** Raised with each record of one incarnation. */
+  /** Increases with each record within an incarnation. */
   sequence: number
 }
 
+/** Announces a new epoch of the topology map. */
 export interface MapBody {
   kind: 'map'
   map_epoch: number
 }
 
-/** What a disk has no room for: new data, or even its own tables. */
+/**
+ * Whether a disk is full: `data` if it has no room for new data, `tables` if not even for metadata.
+ */
 export type Fullness = 'no' | 'data' | 'tables'
 
+/** The status of one of the publisher's disks. */
 export interface DigestDisk {
   id: number
   size_bytes: number
   used_bytes: number
-  /** As the store names it: open, fenced, ... */
+  /** The store's state, such as `open` or `fenced`. */
   state: string
-  /** Median of its small writes, microseconds; 0: not known. */
+  /** Median latency of small writes in microseconds; 0 if unknown. */
   write_us: number
   full: Fullness
 }
 
-/** Bytes of a disk that are read and verified, of those that were there when it began. */
+/**
+ * Progress of a running scrub: `done` bytes verified, of the `total` that the disk held at the
+ * start.
+ */
 export interface DigestScrub {
   disk: number
-  /** As the store was told: 0 by itself, else the number of an event, else of a check of this peer. */
+  /**
+   * Scrub request ID: 0 for a background scrub, else the ID of a cluster request or a local check.
+   */
   order: number
   done: number
   total: number
-  /** Seconds; null before it can be told. */
+  /** Estimated seconds left; null until there is an estimate. */
   eta_s: number | null
 }
 
+/** A peer's periodic status report. `sent_at_ms` is Unix time by that peer's clock. */
 export interface DigestBody {
   kind: 'digest'
   state: 'up' | 'leaving'
   sent_at_ms: number
   map_epoch: number
-  /** Processes that want to run, in hundredths, over the last minute. */
+  /** The one-minute load average, multiplied by 100. */
   load_percent: number
   control_version: string
   data_version: string
   disks: DigestDisk[]
-  /** Under way. */
+  /** The scrubs in progress. */
   scrubs: DigestScrub[]
 }
 
+/** A cluster event. `time_ms` is Unix time. */
 export interface EventBody {
   kind: 'event'
   time_ms: number
@@ -62,11 +75,14 @@ export interface EventBody {
   message: string
 }
 
+/** The payload of a record. */
 export type Body = MapBody | DigestBody | EventBody
+/** The type of a record, which also selects its topic. */
 export type Kind = Body['kind']
+/** A decoded record. */
 export type GossipRecord = { origin: Origin; body: Body }
 
-/** Which of two records of one peer is the newer one: positive when `a` is. */
+/** Compares the versions of two records of one peer. The result is positive if `a` is newer. */
 export function compareOrigins(a: Origin, b: Origin): number {
   return a.incarnation - b.incarnation || a.sequence - b.sequence
 }

@@ -1,4 +1,5 @@
-// Real peers that gossip over loopback, in one process.
+// Fixtures for the gossip tests: deterministic keys, sample records, and real peers that gossip
+// over loopback within one process.
 import { createHash } from 'node:crypto'
 import * as assert from 'uvu/assert'
 import { poll, systemClock } from '../../../src/common/clock.ts'
@@ -11,15 +12,15 @@ import type { Member } from '../../../src/gossip/membership/member-table.ts'
 import type { DigestBody, EventBody } from '../../../src/gossip/records/types.ts'
 
 export const clusterId = 'c0'.repeat(16)
-/** Generous: the machine may be busy. Nothing waits for it when all is well. */
-export const patienceMs = 30_000
+/** Generous, because the machine may be busy. A passing test never waits this long. */
+export const timeoutMs = 30_000
 
 export function identityOf(number: number): Identity {
   const seed = new Uint8Array(32).fill(number)
   return { seed, publicKey: publicKeyOfSeed(seed) }
 }
 
-/** As the data process writes it. */
+/** Returns the key file of a peer, as the data process writes it. */
 export function keyFileOf(number: number): string {
   const { seed, publicKey } = identityOf(number)
   const keys = Buffer.concat([seed, publicKey])
@@ -27,7 +28,7 @@ export function keyFileOf(number: number): string {
   return `shoal-key-1 peer ${Buffer.concat([keys, sum]).toString('base64url')}\n`
 }
 
-export function digestOf(sent_at_ms: number, more: Partial<DigestBody> = {}): DigestBody {
+export function digestOf(sent_at_ms: number, overrides: Partial<DigestBody> = {}): DigestBody {
   return {
     kind: 'digest',
     state: 'up',
@@ -40,7 +41,7 @@ export function digestOf(sent_at_ms: number, more: Partial<DigestBody> = {}): Di
       { id: 1, size_bytes: 2 ** 31, used_bytes: 4096, state: 'open', write_us: 250, full: 'data' },
     ],
     scrubs: [{ disk: 1, order: 2 ** 48 + 1, done: 4096, total: 2 ** 40, eta_s: 90 }],
-    ...more,
+    ...overrides,
   }
 }
 
@@ -92,7 +93,7 @@ export class TestPeer {
   }
 }
 
-/** Peers 1 to `count`, started and not yet acquainted. */
+/** Starts peers 1 to `count`. They do not know each other until `introduce` is called. */
 export async function startPeers(
   count: number,
   times: Partial<GossipTimes> = {},
@@ -113,9 +114,9 @@ export async function meshed(peers: readonly TestPeer[]): Promise<void> {
   )
 }
 
-export async function eventually(what: string, ask: () => boolean): Promise<void> {
-  const found = await poll(patienceMs, 10, () => (ask() ? true : undefined))
-  assert.ok(found, `${what}: not within ${patienceMs} ms`)
+export async function eventually(what: string, condition: () => boolean): Promise<void> {
+  const found = await poll(timeoutMs, 10, () => (condition() ? true : undefined))
+  assert.ok(found, `${what}: not within ${timeoutMs} ms`)
 }
 
 export async function stopAll(peers: readonly TestPeer[]): Promise<void> {

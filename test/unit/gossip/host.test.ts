@@ -1,3 +1,4 @@
+// Tests the life cycle of `GossipHost`: joining, leaving and retrying a failed start.
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -13,23 +14,23 @@ import { clusterId, digestOf, eventually, identityOf, keyFileOf } from './fixtur
 
 const host = suite('gossip host')
 
-/** Both dial, and each syncs by itself once. */
+/** Maximum number of syncs at startup: both peers dial, and each runs one periodic sync. */
 const syncsAtStart = 4
 
 interface Hosted {
   host: GossipHost
   keyPath: string
-  faults: string[]
-  heard: number[]
-  /** Skips the wait before a start is tried again. */
-  hurry: () => void
+  errors: string[]
+  received: number[]
+  /** Advances the clock past the retry delay. */
+  skipRetryDelay: () => void
 }
 
 function makeHost(dir: string, number: number, port: number): Hosted {
   const keyPath = join(dir, `${number}.key`)
-  const faults: string[] = []
+  const errors: string[] = []
   const log = createLog('error')
-  log.error = (_: unknown, message?: string) => faults.push(message ?? '')
+  log.error = (_: unknown, message?: string) => errors.push(message ?? '')
   let skippedMs = 0
   const clock: Clock = {
     ...systemClock,
@@ -42,12 +43,12 @@ function makeHost(dir: string, number: number, port: number): Hosted {
     times: { digestMs: 5_000, syncMs: 600_000, downAfterMs: 600_000 },
     ...{ clock, random: seededRandom(number), log },
   })
-  const heard: number[] = []
-  found.onDigest((_, digest) => heard.push(digest.sent_at_ms))
-  const hurry = () => {
+  const received: number[] = []
+  found.onDigest((_, digest) => received.push(digest.sent_at_ms))
+  const skipRetryDelay = () => {
     skippedMs += 10_000
   }
-  return { host: found, keyPath, faults, heard, hurry }
+  return { host: found, keyPath, errors, received, skipRetryDelay }
 }
 
 function viewOf(self: number, ports: readonly number[]): GossipView {
@@ -68,7 +69,7 @@ async function inDirectory(work: (dir: string, ports: number[]) => Promise<void>
   }
 }
 
-host('members find each other, one leaves and comes back', async () => {
+host('members connect, and one leaves and rejoins', async () => {
   await inDirectory(async (dir, ports) => {
     const hosts = [1, 2].map(number => makeHost(dir, number, ports[number - 1]!))
     const [one, two] = hosts as [Hosted, Hosted]
@@ -78,47 +79,48 @@ host('members find each other, one leaves and comes back', async () => {
     one.host.update(viewOf(1, ports))
     two.host.update(viewOf(2, ports))
     await eventually('both are up', isUp)
-    // The first ones may be heard by syncs, the farewell below only by who is known to listen.
+    // The first digests may arrive by sync. Wait for more, because the `leaving` digest below
+    // reaches only peers whose subscription is already known.
     await eventually('digests', () => {
-      two.host.publishDigest(digestOf(one.heard.length))
-      return one.heard.length > syncsAtStart
+      two.host.publishDigest(digestOf(one.received.length))
+      return one.received.length > syncsAtStart
     })
     two.host.update(null)
-    await eventually('it is gone', () => one.host.peers()[0]?.presence === 'down')
+    await eventually('the second peer is down', () => one.host.peers()[0]?.presence === 'down')
     assert.equal(two.host.peers(), [])
     two.host.publishDigest(digestOf(6))
-    await eventually('it is back', () => {
+    await eventually('the second peer is up again', () => {
       two.host.update(viewOf(2, ports))
       return isUp()
     })
-    assert.equal([...one.faults, ...two.faults], [])
+    assert.equal([...one.errors, ...two.errors], [])
     await Promise.all(hosts.map(each => each.host.stop()))
   })
 })
 
-host('what keeps gossip from running is logged and tried again', async () => {
+host('a failed start is logged and retried', async () => {
   await inDirectory(async (dir, ports) => {
     const found = makeHost(dir, 1, ports[0]!)
     const view = viewOf(1, ports)
     const blocker = await occupy(ports[0]!)
     const fails = async (expected: string) => {
-      const before = found.faults.length
+      const before = found.errors.length
       found.host.update(view)
-      await eventually(expected, () => found.faults.length > before)
-      assert.match(found.faults.at(-1)!, expected)
+      await eventually(expected, () => found.errors.length > before)
+      assert.match(found.errors.at(-1)!, expected)
       assert.equal(found.host.peers(), [])
-      // At once nothing is tried again.
+      // There is no retry before the delay has passed.
       found.host.update(view)
-      assert.is(found.faults.length, before + 1)
-      found.hurry()
+      assert.is(found.errors.length, before + 1)
+      found.skipRetryDelay()
     }
     await fails('there is no identity')
     writeFileSync(found.keyPath, 'x', { mode: 0o600 })
     await fails('is damaged')
     writeFileSync(found.keyPath, keyFileOf(1))
-    await fails('the address cannot be listened on')
+    await fails('cannot listen on the address')
     await new Promise(resolve => blocker.close(resolve))
-    await eventually('it runs', () => {
+    await eventually('gossip is running', () => {
       found.host.update(view)
       return found.host.peers().length === 1
     })

@@ -1,3 +1,4 @@
+// Tests that a malicious member cannot corrupt or block the gossip of other peers.
 import { privateKeyFromRaw } from '@libp2p/crypto/keys'
 import { lpStream } from '@libp2p/utils'
 import { multiaddr } from '@multiformats/multiaddr'
@@ -24,36 +25,36 @@ import {
 
 const hostile = suite('gossip with a hostile member')
 
-/** What peer `number` says, in the bytes that it would publish. */
-function saidBy(number: number, sequence: number, sent_at_ms: number): Uint8Array {
+/** Returns a digest record that is signed by peer `number`. */
+function signedBy(number: number, sequence: number, sent_at_ms: number): Uint8Array {
   const origin = { peer: number, incarnation: 1, sequence }
   const sign = signerOf(identityOf(number).seed)
   return encodeRecord(clusterId, origin, digestOf(sent_at_ms), sign)
 }
 
-hostile('forged, old, oversized and senseless records change nothing', async () => {
+hostile('forged, stale, oversized and malformed records have no effect', async () => {
   const peers = await startPeers(3)
   const [first, second, bad] = peers as [TestPeer, TestPeer, TestPeer]
   introduce(peers)
   await meshed(peers)
   first.gossip.publishDigest(digestOf(100))
-  await eventually('the true digest', () => second.digests.get(1)?.sent_at_ms === 100)
+  await eventually('the genuine digest', () => second.digests.get(1)?.sent_at_ms === 100)
   const node = bad.gossip.node!
   const random = seededRandom(5)
   const forged = (sequence: number) => {
-    const record = Buffer.from(saidBy(3, sequence, 666))
+    const record = Buffer.from(signedBy(3, sequence, 666))
     record.writeUInt32LE(1, 24)
     return record
   }
-  const old = saidBy(1, 1, 1)
+  const old = signedBy(1, 1, 1)
   const junk = Array.from({ length: 20 }, () => Buffer.from(random.hex(200), 'hex'))
   const oversized = new Uint8Array(recordBytesMax + 1)
   for (const bytes of [forged(9), old, oversized, ...junk]) await node.publish('digest', bytes)
   await node.publish('map', forged(10))
-  await node.publish('event', saidBy(1, 2, 1))
-  // What follows on the same streams has passed all of it.
+  await node.publish('event', signedBy(1, 2, 1))
+  // Once a later record has arrived, the bad ones have been processed.
   first.gossip.publishDigest(digestOf(101))
-  await eventually('the next true digest', () => second.digests.get(1)?.sent_at_ms === 101)
+  await eventually('the next genuine digest', () => second.digests.get(1)?.sent_at_ms === 101)
   assert.equal([...second.digests.keys()], [1])
   assert.equal([...first.digests.keys()], [])
   assert.equal([...second.events, ...first.events], [])
@@ -61,7 +62,7 @@ hostile('forged, old, oversized and senseless records change nothing', async () 
   await stopAll(peers)
 })
 
-hostile('a sync that sends nonsense is ended, and the next one works', async () => {
+hostile('a malformed sync is aborted, and the next sync succeeds', async () => {
   const [first, second] = (await startPeers(2)) as [TestPeer, TestPeer]
   const bad = await rawMember(3)
   const publicKey = Buffer.from(identityOf(3).publicKey).toString('hex')
@@ -70,8 +71,8 @@ hostile('a sync that sends nonsense is ended, and the next one works', async () 
   await meshed([first, second])
   const target = first.gossip.node!
   const address = multiaddr(`/ip4/127.0.0.1/tcp/${target.ports[0]}/p2p/${target.peerId}`)
-  const nonsense = [new Uint8Array(0), Buffer.from([1, 255, 255, 255, 255]), new Uint8Array(99)]
-  for (const message of [...nonsense, Buffer.alloc(2 ** 20 + 1)]) {
+  const malformed = [new Uint8Array(0), Buffer.from([1, 255, 255, 255, 255]), new Uint8Array(99)]
+  for (const message of [...malformed, Buffer.alloc(2 ** 20 + 1)]) {
     const stream = await bad.dialProtocol(address, syncProtocol)
     const messages = lpStream(stream)
     const answer = messages.write(message).then(() => messages.read())
@@ -89,7 +90,7 @@ hostile('a sync that sends nonsense is ended, and the next one works', async () 
   await stopAll([first, second])
 })
 
-/** A member that speaks libp2p by its own rules. */
+/** Starts a bare libp2p node with a member's key, which can send arbitrary bytes. */
 async function rawMember(number: number) {
   const { seed, publicKey } = identityOf(number)
   const privateKey = privateKeyFromRaw(Buffer.concat([seed, publicKey]))
@@ -100,7 +101,7 @@ async function rawMember(number: number) {
     clusterId,
     version: '0.1.0',
     isMember: () => true,
-    onStranger: () => undefined,
+    onNonMember: () => undefined,
   }
   return await createLibp2p(nodeOptions(setup))
 }

@@ -1,3 +1,4 @@
+// Tests the parsing of key files and public keys against the data process's golden file.
 import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -29,7 +30,7 @@ function refusal(text: string): string | null {
   }
 }
 
-identity('the file that the data process writes is read', () => {
+identity('parses the key file that the data process writes', () => {
   const found = parseIdentity(line, 'x')
   assert.is(Buffer.from(found.seed).toString('hex'), golden.get('seed'))
   assert.equal(found.publicKey, parsePublicKey(golden.get('public-key')!))
@@ -37,26 +38,26 @@ identity('the file that the data process writes is read', () => {
   assert.ok(verifierOf(found.publicKey)(bytes, signerOf(found.seed)(bytes)))
 })
 
-identity('a file with any letter changed, cut or added is refused', () => {
+identity('refuses a file with any character changed, removed or added', () => {
   for (let at = 0; at < line.length; at++) {
     const other = line[at] === 'A' ? 'B' : 'A'
-    assert.ok(refusal(line.slice(0, at) + other + line.slice(at + 1)), `letter ${at}`)
+    assert.ok(refusal(line.slice(0, at) + other + line.slice(at + 1)), `character ${at}`)
     assert.ok(refusal(line.slice(0, at)), `cut at ${at}`)
   }
   assert.ok(refusal(`${line} `))
   assert.ok(refusal(line + line))
-  assert.match(refusal(`${golden.get('authority-file')}\n`)!, 'not the line of a peer key')
+  assert.match(refusal(`${golden.get('authority-file')}\n`)!, 'does not contain a peer key')
 })
 
-identity('halves that do not belong together are refused, with a right checksum', async () => {
+identity('refuses mismatched private and public keys despite a valid checksum', async () => {
   const { createHash } = await import('node:crypto')
   const keys = Buffer.concat([new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)])
   const sum = createHash('sha256').update('shoal-key-1 peer').update(keys).digest().subarray(0, 8)
   const text = Buffer.concat([keys, sum]).toString('base64url')
-  assert.match(refusal(`shoal-key-1 peer ${text}\n`)!, 'belong together')
+  assert.match(refusal(`shoal-key-1 peer ${text}\n`)!, 'does not match the private key')
 })
 
-identity('a file that others may read, or that is none, is told apart', async () => {
+identity('distinguishes missing, exposed and oversized key files', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-identity-'))
   const path = join(dir, 'identity.key')
   try {
@@ -65,7 +66,7 @@ identity('a file that others may read, or that is none, is told apart', async ()
     assert.is(Buffer.from((await loadIdentity(path))!.seed).toString('hex'), golden.get('seed'))
     chmodSync(path, 0o640)
     const exposed = await loadIdentity(path).catch(thrown => thrown)
-    assert.match(exposed.message, 'may be read by others')
+    assert.match(exposed.message, 'accessible to other users')
     chmodSync(path, 0o600)
     writeFileSync(path, 'x'.repeat(300))
     assert.match((await loadIdentity(path).catch(thrown => thrown)).why, '300 bytes')
@@ -74,7 +75,7 @@ identity('a file that others may read, or that is none, is told apart', async ()
   }
 })
 
-identity('a public key is read in both of its forms, and nothing else is one', () => {
+identity('parses both forms of a public key and rejects anything else', () => {
   const hex = Buffer.from(parsePublicKey(golden.get('public-key')!)!).toString('hex')
   assert.equal(parsePublicKey(hex), parsePublicKey(golden.get('public-key')!))
   for (const text of ['', hex.slice(1), `${hex}00`, 'ed25519:', hex.toUpperCase()])

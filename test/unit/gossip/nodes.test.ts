@@ -1,3 +1,4 @@
+// Tests dissemination, anti-entropy and membership between real libp2p nodes on loopback.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { sleep } from '../../../src/common/clock.ts'
@@ -15,7 +16,7 @@ import {
 const nodes = suite('gossip between real peers')
 
 for (const count of [3, 7]) {
-  nodes(`${count} peers: everyone hears everyone`, async () => {
+  nodes(`${count} peers: every peer receives the records of all others`, async () => {
     const peers = await startPeers(count)
     introduce(peers)
     await meshed(peers)
@@ -34,7 +35,7 @@ for (const count of [3, 7]) {
   })
 }
 
-nodes('a new map epoch reaches all, and is announced once', async () => {
+nodes('a new map epoch reaches all peers and is reported once', async () => {
   const peers = await startPeers(3)
   introduce(peers)
   await meshed(peers)
@@ -51,7 +52,7 @@ nodes('a new map epoch reaches all, and is announced once', async () => {
   await stopAll(peers)
 })
 
-nodes('who comes late is given what was said before', async () => {
+nodes('a peer that joins late receives earlier records', async () => {
   const peers = await startPeers(3)
   const [first, second, late] = peers as [TestPeer, TestPeer, TestPeer]
   introduce([first, second])
@@ -59,7 +60,7 @@ nodes('who comes late is given what was said before', async () => {
   first.gossip.publishDigest(digestOf(1))
   for (const text of ['a', 'b', 'c']) second.gossip.publishEvent(eventOf(text))
   await eventually('the others have it', () => first.events.length === 3)
-  // ONLY to the first: what the second said comes from someone else.
+  // Connect only to the first peer, so that the second one's records must be forwarded.
   const members = peers.map(peer => peer.member)
   const [one, two, three] = members as [TestPeer['member'], TestPeer['member'], TestPeer['member']]
   first.gossip.update(members, 1, false)
@@ -70,19 +71,19 @@ nodes('who comes late is given what was said before', async () => {
   await stopAll(peers)
 })
 
-nodes('who was cut off catches up', async () => {
+nodes('a disconnected peer catches up', async () => {
   const peers = await startPeers(3)
   const [first, second, third] = peers as [TestPeer, TestPeer, TestPeer]
   introduce(peers)
   await meshed(peers)
   first.gossip.publishDigest(digestOf(1))
   await eventually('the first digest', () => third.digests.get(1)?.sent_at_ms === 1)
-  // Cut off: nobody takes the third for a member, so nobody talks with it.
+  // Disconnect the third peer by removing it from the member lists of the others.
   introduce([first, second])
   await eventually('alone', () => third.connections() === 0)
   first.gossip.publishDigest(digestOf(2))
   first.gossip.publishEvent(eventOf('missed'))
-  await eventually('the other one heard it', () => second.digests.get(1)?.sent_at_ms === 2)
+  await eventually('the second peer received it', () => second.digests.get(1)?.sent_at_ms === 2)
   assert.is(third.digests.get(1)?.sent_at_ms, 1)
   introduce(peers)
   await eventually(
@@ -92,31 +93,31 @@ nodes('who was cut off catches up', async () => {
   await stopAll(peers)
 })
 
-nodes('a stranger is refused before any protocol, dialling and being dialled', async () => {
+nodes('a non-member is refused before any protocol runs, in both directions', async () => {
   const peers = await startPeers(3)
-  const [first, second, stranger] = peers as [TestPeer, TestPeer, TestPeer]
+  const [first, second, outsider] = peers as [TestPeer, TestPeer, TestPeer]
   introduce([first, second])
   await meshed([first, second])
   first.gossip.publishDigest(digestOf(1))
-  // It knows us, we do not know it.
+  // The outsider lists the others as members, but they do not list it.
   const members = peers.map(peer => peer.member)
-  stranger.gossip.update(members, 1, false)
+  outsider.gossip.update(members, 1, false)
   const target = first.gossip.node!
   const address = `/ip4/127.0.0.1/tcp/${target.ports[0]}`
   for (let round = 0; round < 3; round++) {
-    await stranger.gossip.node!.dial(target.peerId, [address]).catch(() => undefined)
-    await assertThrows(() => stranger.gossip.node!.sync(target.peerId))
+    await outsider.gossip.node!.dial(target.peerId, [address]).catch(() => undefined)
+    await assertThrows(() => outsider.gossip.node!.sync(target.peerId))
   }
-  assert.is(stranger.digests.size, 0)
+  assert.is(outsider.digests.size, 0)
   assert.is(first.presenceOf(3), undefined)
-  assert.equal(first.warnings, ['refused a gossip connection: no member of this cluster'], 'once')
+  assert.equal(first.warnings, ['refused a gossip connection from a non-member'], 'once')
   await assertThrows(() =>
-    first.gossip.node!.dial(stranger.gossip.node!.peerId, ['/ip4/127.0.0.1/tcp/9']),
+    first.gossip.node!.dial(outsider.gossip.node!.peerId, ['/ip4/127.0.0.1/tcp/9']),
   )
   await stopAll(peers)
 })
 
-nodes('a removed member is cut off and forgotten', async () => {
+nodes('a removed member is disconnected and forgotten', async () => {
   const peers = await startPeers(3)
   const [first, second, removed] = peers as [TestPeer, TestPeer, TestPeer]
   introduce(peers)
@@ -127,14 +128,14 @@ nodes('a removed member is cut off and forgotten', async () => {
   await eventually('cut off', () => removed.connections() === 0)
   removed.gossip.publishEvent(eventOf('from outside'))
   first.gossip.publishEvent(eventOf('among us'))
-  await eventually('the others go on', () => second.events.includes('among us'))
+  await eventually('the remaining peers still gossip', () => second.events.includes('among us'))
   assert.not(second.events.includes('from outside'))
   assert.not(removed.events.includes('among us'))
   assert.is(first.presenceOf(3), undefined)
   await stopAll(peers)
 })
 
-nodes('a peer that starts again under its key is heard again', async () => {
+nodes('a peer that restarts with the same key is accepted again', async () => {
   const peers = await startPeers(3)
   const [first, second, third] = peers as [TestPeer, TestPeer, TestPeer]
   introduce(peers)
@@ -143,7 +144,7 @@ nodes('a peer that starts again under its key is heard again', async () => {
   await eventually('its digest', () => first.digests.get(3)?.sent_at_ms === 30)
   const port = third.gossip.node!.ports[0]!
   await third.gossip.stop()
-  await eventually('it said goodbye', () => first.presenceOf(3) === 'down')
+  await eventually('it announced its shutdown', () => first.presenceOf(3) === 'down')
   const again = new TestPeer(3, port)
   await again.gossip.start()
   introduce([first, second, again])
@@ -153,13 +154,13 @@ nodes('a peer that starts again under its key is heard again', async () => {
   await stopAll([first, second, again])
 })
 
-nodes('silence makes suspect, then down', async () => {
+nodes('a silent peer becomes suspect, then down', async () => {
   const times = { digestMs: 100, downAfterMs: 600 }
   const peers = await startPeers(2, times)
   const [first, second] = peers as [TestPeer, TestPeer]
   introduce(peers)
   await meshed(peers)
-  // No goodbye: the connection ends as with a crash.
+  // Drop the connection without a `leaving` digest, as a crash would.
   const { member } = first
   second.gossip.update([{ ...member, publicKey: 'ff'.repeat(32) }, second.member], 1, false)
   const seen = new Set<string | undefined>()

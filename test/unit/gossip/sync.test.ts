@@ -1,3 +1,4 @@
+// Tests anti-entropy between two record stores, and the robustness of the sync codec.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type Random, seededRandom } from '../../../src/common/random.ts'
@@ -8,7 +9,7 @@ import {
   encodeSummary,
 } from '../../../src/gossip/anti-entropy/sync-codec.ts'
 import { eventsPerPeerMax, summaryEntriesMax } from '../../../src/gossip/limits.ts'
-import { RecordFault } from '../../../src/gossip/records/errors.ts'
+import { RecordError } from '../../../src/gossip/records/errors.ts'
 import { RecordStore, type StoredRecord } from '../../../src/gossip/records/record-store.ts'
 import type { Body } from '../../../src/gossip/records/types.ts'
 import { digestOf, eventOf } from './fixtures.ts'
@@ -16,7 +17,7 @@ import { digestOf, eventOf } from './fixtures.ts'
 const sync = suite('gossip sync')
 const bodies: Body[] = [{ kind: 'map', map_epoch: 1 }, digestOf(1), eventOf('x')]
 
-/** Its bytes name it: what is sent can be found again. */
+/** Returns a record whose bytes describe it, so that `ofBytes` can reconstruct it. */
 function recordOf(kind: number, peer: number, incarnation: number, sequence: number) {
   const bytes = Buffer.from(JSON.stringify([kind, peer, incarnation, sequence]))
   return { origin: { peer, incarnation, sequence }, body: bodies[kind]!, bytes }
@@ -37,32 +38,32 @@ function texts(store: RecordStore): string[] {
   return [...store.records()].map(record => Buffer.from(record.bytes).toString()).sort()
 }
 
-/** Through the bytes, both ways, as over the network. */
-function exchange(asker: RecordStore, answerer: RecordStore, bytesMax: number): number {
-  const toAnswerer = decodeSummary(encodeSummary(asker.summary()))
-  const toAsker = decodeSummary(encodeSummary(answerer.summary()))
-  const lacking = decodeRecords(encodeRecords(answerer.missing(toAnswerer, bytesMax)))
-  for (const bytes of lacking) asker.offer(ofBytes(bytes))
-  const owed = decodeRecords(encodeRecords(asker.missing(toAsker, bytesMax)))
-  for (const bytes of owed) answerer.offer(ofBytes(bytes))
+/** Runs one sync through the codec, in both directions. Returns the number of records sent. */
+function exchange(initiator: RecordStore, responder: RecordStore, bytesMax: number): number {
+  const toResponder = decodeSummary(encodeSummary(initiator.summary()))
+  const toInitiator = decodeSummary(encodeSummary(responder.summary()))
+  const lacking = decodeRecords(encodeRecords(responder.missing(toResponder, bytesMax)))
+  for (const bytes of lacking) initiator.offer(ofBytes(bytes))
+  const owed = decodeRecords(encodeRecords(initiator.missing(toInitiator, bytesMax)))
+  for (const bytes of owed) responder.offer(ofBytes(bytes))
   return lacking.length + owed.length
 }
 
-sync('two that differ in any way come to know the same, and then send nothing', () => {
+sync('any two stores converge, and then send nothing', () => {
   for (let seed = 0; seed < 200; seed++) {
     const random = seededRandom(seed)
     const [a, b] = [new RecordStore(), new RecordStore()]
     fill(a, random, 60)
     fill(b, random, 60)
-    // So little at a time that it takes many rounds.
+    // Use a small limit, so that convergence takes many rounds.
     const bytesMax = 40 + Math.floor(random.fraction() * 400)
     let rounds = 0
-    while (exchange(a, b, bytesMax) > 0) assert.ok(++rounds < 300, `seed ${seed} does not settle`)
+    while (exchange(a, b, bytesMax) > 0) assert.ok(++rounds < 300, `seed ${seed} does not converge`)
     assert.equal(texts(a), texts(b), `seed ${seed}`)
   }
 })
 
-sync('of each peer the newest events are kept, in whatever order they came', () => {
+sync('the newest events of each peer are kept, regardless of arrival order', () => {
   const store = new RecordStore()
   const random = seededRandom(3)
   const numbers = Array.from({ length: 50 }, (_, index) => index + 1)
@@ -77,7 +78,7 @@ sync('of each peer the newest events are kept, in whatever order they came', () 
   assert.not(store.offer(recordOf(2, 1, 1, 3)))
 })
 
-sync('who is no member any more is forgotten', () => {
+sync('the records of former members are dropped', () => {
   const store = new RecordStore()
   fill(store, seededRandom(1), 200)
   store.keepOnly(peer => peer === 2)
@@ -85,7 +86,7 @@ sync('who is no member any more is forgotten', () => {
   assert.ok([...store.records()].every(record => record.origin.peer === 2))
 })
 
-sync('hostile messages are refused, and nothing is made room for', () => {
+sync('corrupt messages are rejected without allocating for their counts', () => {
   const random = seededRandom(11)
   const store = new RecordStore()
   fill(store, random, 100)
@@ -94,7 +95,7 @@ sync('hostile messages are refused, and nothing is made room for', () => {
   for (let round = 0; round < 3000; round++) {
     const bytes = Uint8Array.from(good[round % 2]!)
     for (let count = 1 + Math.floor(random.fraction() * 4); count > 0; count--) {
-      // Mostly in front, where the counts are.
+      // Prefer the start of the message, where the counts are.
       const at = Math.floor(random.fraction() ** 3 * bytes.length)
       bytes[at] = Math.floor(random.fraction() * 256)
     }
@@ -114,7 +115,7 @@ function readOrRefuse(work: () => unknown): void {
   try {
     work()
   } catch (thrown) {
-    assert.instance(thrown, RecordFault)
+    assert.instance(thrown, RecordError)
   }
 }
 
