@@ -1,5 +1,7 @@
-// What can be wrong with a topology, a policy or a table, by name.
+// The errors of the placement module. Invalid input raises a `PlacementError` with a stable code; a
+// violated invariant raises a plain `Error`.
 
+/** Identifies what is invalid. The CLI reports it as `data.placement_code`. */
 export type PlacementErrorCode =
   | 'bad_input'
   | 'bad_id'
@@ -20,7 +22,7 @@ export type PlacementErrorCode =
   | 'bad_table'
   | 'bad_limits'
 
-/** Says what is wrong, where, and what to do next. */
+/** An invalid topology, policy, table or limit. `hint` suggests how to correct it. */
 export class PlacementError extends Error {
   static readonly errorName = 'PlacementError'
   readonly code: PlacementErrorCode
@@ -34,17 +36,19 @@ export class PlacementError extends Error {
   }
 }
 
-/** A broken invariant is a defect of this module, not of its input: stop. */
+/** Asserts an internal invariant. A failure is a bug in this module, not an input error. */
 export function invariant(holds: boolean, what: string): asserts holds {
-  if (!holds) throw new Error(`placement invariant broken: ${what}`)
+  if (!holds) throw new Error(`placement invariant violated: ${what}`)
 }
 
-/** A value as its file has it, so that the text "5" is not taken for the number; never long. */
-export function shown(value: unknown): string {
+/**
+ * Formats an input value for a message. Strings are quoted, so "5" differs from 5, and truncated.
+ */
+export function formatValue(value: unknown): string {
   const isPlain = typeof value !== 'object' || value === null
   if (isPlain && typeof value !== 'string') return String(value)
   const text = isPlain ? JSON.stringify(value) : Array.isArray(value) ? 'a list' : 'an object'
-  return text.length <= SHOWN_MAX ? text : `${text.slice(0, SHOWN_MAX)}...`
+  return text.length <= FORMATTED_LENGTH_MAX ? text : `${text.slice(0, FORMATTED_LENGTH_MAX)}...`
 }
 
-const SHOWN_MAX = 80
+const FORMATTED_LENGTH_MAX = 80

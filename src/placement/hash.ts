@@ -1,6 +1,7 @@
-// Numbers that look random and are the same everywhere: 32-bit multiply, xor and shift only.
+// Deterministic hashing for the planner's pseudo-random choices. It uses only 32-bit
+// multiplication, xor and shifts, so the results are identical on every platform.
 
-/** Finalizer of MurmurHash3 (public domain): every bit of the input reaches every bit. */
+/** The MurmurHash3 finalizer (public domain). Returns an unsigned 32-bit integer. */
 export function mix32(value: number): number {
   let hash = value | 0
   hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b)
@@ -8,6 +9,7 @@ export function mix32(value: number): number {
   return (hash ^ (hash >>> 16)) >>> 0
 }
 
+/** Hashes the UTF-16 code units of `text` with FNV-1a, followed by `mix32`. */
 export function hashText(text: string): number {
   let hash = 0x811c9dc5
   for (let i = 0; i < text.length; i++) {
@@ -16,14 +18,14 @@ export function hashText(text: string): number {
   return mix32(hash)
 }
 
-/** Whole number in 0…count-1, from 32 random bits: the product stays below 2^53. */
+/** Maps a 32-bit hash to an integer in [0, count). The product must stay below 2^53 to be exact. */
 export function below(hash: number, count: number): number {
   return Math.floor((hash * count) / 4294967296)
 }
 
 /**
- * All PGs in an order that has nothing to do with their numbers: odd multipliers and xor-shifts
- * are one-to-one on k bits, so no sort is needed.
+ * Returns a pseudo-random permutation of the indexes below `pgs`, a power of two. Odd multipliers
+ * and xor-shifts are bijections on k bits, so no sort is needed.
  */
 export function hashOrder(pgs: number, seed: number): Uint32Array {
   const bits = 31 - Math.clz32(pgs)

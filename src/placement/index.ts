@@ -1,4 +1,5 @@
-// What other folders may use of the placement.
+// The public interface of placement, which computes the disks of every PG and the batches that move
+// the cluster there (docs/internals/placement.md). Other folders import only this file.
 
 export { PlacementError, type PlacementErrorCode } from './errors.ts'
 export { choosePgCount } from './input/policy.ts'

@@ -1,33 +1,37 @@
+// Plans the table of a single policy, in two phases. `preparePolicy` computes the fair shares;
+// after `plan` has rounded the shares of all policies into targets, `planPolicy` assigns the
+// members.
 import { moveDirectly } from './assignment/direct-moves.ts'
-import { Chooser } from './assignment/disk-sampler.ts'
+import { DiskSampler } from './assignment/disk-sampler.ts'
 import { fillHoles } from './assignment/fill-holes.ts'
 import { keepPositions } from './assignment/positions.ts'
 import { balanceReaders } from './assignment/read-balancing.ts'
-import { stripOffenders } from './assignment/violations.ts'
-import { Board } from './assignment/working-table.ts'
+import { removeViolations } from './assignment/violations.ts'
+import { WorkingTable } from './assignment/working-table.ts'
 import { resolveChains } from './augmenting/augmenting-paths.ts'
-import { shortenDetours } from './augmenting/cycle-cancelling.ts'
+import { cancelNegativeCycles } from './augmenting/cycle-cancelling.ts'
 import { hashOrder, hashText } from './hash.ts'
 import { type CheckedPolicy, choosePgCount } from './input/policy.ts'
 import {
   checkGrowth,
-  inTopology,
-  inTree,
+  fromTreeIndexes,
   narrow,
-  outOfTree,
   reshape,
+  toTopologyIndexes,
+  toTreeIndexes,
 } from './input/previous-table.ts'
 import type { CheckedTopology } from './input/topology.ts'
 import { GRID, HOLE } from './limits.ts'
 import { spreadOf } from './reports/spread.ts'
-import { feasibleShares } from './shares/fair-share.ts'
+import { fairShares } from './shares/fair-share.ts'
 import type { Rounding } from './shares/flow-rounding.ts'
-import { ofNodes } from './shares/rounding-error.ts'
+import { errorsByNode } from './shares/rounding-error.ts'
 import { type Windows, windowsOf } from './shares/tree-rounding.ts'
 import { type DomainTree, domainsOf } from './tree/domain-tree.ts'
 import { buildPolicyTree, DISK, type PolicyTree, ROOT } from './tree/policy-tree.ts'
 import type { PgTable, PlanWarning, PolicyPlan } from './types.ts'
 
+/** The validated input for one policy. `previous` is undefined for a new policy. */
 export interface PolicyInput {
   readonly topology: CheckedTopology
   readonly domains: DomainTree
@@ -35,71 +39,91 @@ export interface PolicyInput {
   readonly previous: PgTable | undefined
 }
 
-/** What is known of a policy before anything is chosen, and then what every node of its tree shall have. */
+/** A policy that is ready to be assigned. `target` is zero until `roundPolicies` fills it in. */
 export interface Prepared extends Rounding {
   readonly input: PolicyInput
-  readonly before: Before
-  readonly board: Board
+  readonly baseline: Baseline
+  readonly table: WorkingTable
 }
 
-interface Before {
+/** The previous table, resized to the policy's current shape. */
+interface Baseline {
   readonly pgs: number
-  /** PGs that there were; the others hold no data, and whoever comes there costs nothing. */
-  readonly written: number
-  /** Positions per PG: more than the policy has members, where it had more before. */
+  /**
+   * The previous PG count. PGs beyond it hold no data, so assigning their members costs nothing.
+   */
+  readonly previousPgs: number
+  /** Positions per PG. This exceeds the policy's width if the width has just been reduced. */
   readonly width: number
-  /** Members where the data is, by index of the topology. */
+  /** The current members, as topology indexes. */
   readonly slots: Uint16Array
 }
 
+/**
+ * Builds the policy tree, the fair shares and the working table.
+ * @throws PlacementError if the previous table is malformed or has more PGs than the policy.
+ */
 export function preparePolicy(input: PolicyInput): Prepared {
   const { topology, policy, domains: all } = input
   const tree = buildPolicyTree(topology, policy)
-  const before = start(input, tree)
-  const share = feasibleShares(tree, before.pgs)
-  const board = new Board(tree, inTree(before.slots, tree), before.pgs, before.width)
-  const [domains, load] = [domainsOf(tree, all), board.diskLoads()]
+  const baseline = baselineOf(input, tree)
+  const share = fairShares(tree, baseline.pgs)
+  const table = new WorkingTable(
+    tree,
+    toTreeIndexes(baseline.slots, tree),
+    baseline.pgs,
+    baseline.width,
+  )
+  const [domains, load] = [domainsOf(tree, all), table.diskLoads()]
   return {
     input,
     tree,
     domains,
     share,
     load,
-    before,
-    board,
+    baseline,
+    table,
     target: new Int32Array(tree.nodeCount),
   }
 }
 
-/** Every node has its share already, rounded down or up. */
-export function isSettled({ tree, share, board }: Prepared): boolean {
+/** Returns whether every node's load already equals its share, rounded down or up. */
+export function isBalanced({ tree, share, table }: Prepared): boolean {
   for (let node = ROOT; node < tree.nodeCount; node++) {
-    if (Math.abs(board.load[node] * GRID - share[node]) >= GRID) return false
+    if (Math.abs(table.load[node] * GRID - share[node]) >= GRID) return false
   }
   return true
 }
 
-/** The table with the targets that were chosen. `others`: what they leave each domain short of. */
+/**
+ * Assigns members to meet `prepared.target`, and appends any warnings. `others` is the rounding
+ * error of the other policies per failure domain, in grid units.
+ */
 export function planPolicy(
   prepared: Prepared,
   others: Float64Array,
   warnings: PlanWarning[],
 ): PolicyPlan {
-  const { input, tree, share, target, before, board } = prepared
+  const { input, tree, share, target, baseline, table } = prepared
   const { topology, policy, previous } = input
-  board.aim(target)
-  const windows = windowsOf(tree, share, target, ofNodes(prepared, others))
-  const free = (before.pgs - before.written) * tree.membersPerPg
-  const { bound, holes, chainChecks } = settleBoard(board, windows, policy, free)
-  const wide = outOfTree(board.slots, tree)
-  const slots = narrow(wide, before.width, policy.width)
+  table.setTargets(target)
+  const windows = windowsOf(tree, share, target, errorsByNode(prepared, others))
+  const free = (baseline.pgs - baseline.previousPgs) * tree.membersPerPg
+  const { bound, holes, chainChecks } = assignMembers(table, windows, policy, free)
+  const wide = fromTreeIndexes(table.slots, tree)
+  const slots = narrow(wide, baseline.width, policy.width)
   const shares = sharesInTopology(tree, share, topology.disks.length)
   const spread = spreadOf(topology, loadsOf(slots, topology.disks.length), shares)
-  warn(prepared, holes, Math.max(spread.disk, spread.peer, spread.rack, spread.zone), warnings)
+  addWarnings(
+    prepared,
+    holes,
+    Math.max(spread.disk, spread.peer, spread.rack, spread.zone),
+    warnings,
+  )
   const name = policy.name
   return {
-    table: { name, pgs: before.pgs, width: policy.width, disks: topology.ids, slots },
-    moved: previous === undefined ? 0 : countMoved(before, wide),
+    table: { name, pgs: baseline.pgs, width: policy.width, disks: topology.ids, slots },
+    moved: previous === undefined ? 0 : countMoved(baseline, wide),
     lowerBound: previous === undefined ? 0 : bound,
     membersPerPg: tree.membersPerPg,
     shares,
@@ -108,47 +132,52 @@ export function planPolicy(
   }
 }
 
-function start(input: PolicyInput, tree: PolicyTree): Before {
+function baselineOf(input: PolicyInput, tree: PolicyTree): Baseline {
   const { topology, policy, previous } = input
   const pgs = policy.pgs ?? previous?.pgs ?? choosePgCount(tree.diskCount, policy.width)
   if (previous === undefined) {
     const slots = new Uint16Array(pgs * policy.width).fill(HOLE)
-    return { pgs, written: pgs, width: policy.width, slots }
+    return { pgs, previousPgs: pgs, width: policy.width, slots }
   }
   checkGrowth(previous, policy, pgs)
-  const slots = reshape(inTopology(previous, topology), previous, pgs, policy.width)
-  return { pgs, written: previous.pgs, width: slots.length / pgs, slots }
+  const slots = reshape(toTopologyIndexes(previous, topology), previous, pgs, policy.width)
+  return { pgs, previousPgs: previous.pgs, width: slots.length / pgs, slots }
 }
 
-interface Settled {
-  /** Members that have to arrive somewhere, whatever the table. */
+interface AssignmentResult {
+  /** A lower bound on the number of members that any valid table moves. */
   readonly bound: number
   readonly holes: number
   readonly chainChecks: number
 }
 
-/** Steps 4 to 9 of docs/internals/placement.md. `free`: members that come to PGs without data. */
-function settleBoard(board: Board, windows: Windows, policy: CheckedPolicy, free: number): Settled {
+/** Runs steps 4 to 9 of docs/internals/placement.md. `free` counts the members of empty PGs. */
+function assignMembers(
+  table: WorkingTable,
+  windows: Windows,
+  policy: CheckedPolicy,
+  free: number,
+): AssignmentResult {
   const seed = hashText(String(policy.name))
-  const order = hashOrder(board.pgs, seed)
-  const chooser = new Chooser(board, seed)
-  const missing = missingOnDisks(board)
-  const bound = Math.max(missing, stripOffenders(board, order)) - free
-  const holes = fillHoles(board, chooser, order)
-  moveDirectly(board, chooser, order)
-  const chainChecks = resolveChains(board, chooser, order)
-  shortenDetours(board, windows, board.newcomers() - free > bound)
-  keepPositions(board)
-  if (!policy.isErasureCoded) balanceReaders(board, order)
+  const order = hashOrder(table.pgs, seed)
+  const sampler = new DiskSampler(table, seed)
+  const deficit = totalDeficit(table)
+  const bound = Math.max(deficit, removeViolations(table, order)) - free
+  const holes = fillHoles(table, sampler, order)
+  moveDirectly(table, sampler, order)
+  const chainChecks = resolveChains(table, sampler, order)
+  cancelNegativeCycles(table, windows, table.countNewMembers() - free > bound)
+  keepPositions(table)
+  if (!policy.isErasureCoded) balanceReaders(table, order)
   return { bound, holes, chainChecks }
 }
 
-function missingOnDisks(board: Board): number {
-  let missing = 0
-  for (let disk = 0; disk < board.tree.diskCount; disk++) {
-    missing += Math.max(0, board.missing(disk))
+function totalDeficit(table: WorkingTable): number {
+  let deficit = 0
+  for (let disk = 0; disk < table.tree.diskCount; disk++) {
+    deficit += Math.max(0, table.deficit(disk))
   }
-  return missing
+  return deficit
 }
 
 function sharesInTopology(tree: PolicyTree, share: Float64Array, disks: number): Float64Array {
@@ -164,22 +193,23 @@ function loadsOf(slots: Uint16Array, disks: number): Int32Array {
   return loads
 }
 
-/** Members of the new rows that the old rows did not have. */
-function countMoved({ slots: before, width, written }: Before, after: Uint16Array): number {
+/** Counts the members of the new rows that the old rows did not have. */
+function countMoved({ slots: baseline, width, previousPgs }: Baseline, after: Uint16Array): number {
   let moved = 0
-  for (let first = 0; first < written * width; first += width) {
+  for (let first = 0; first < previousPgs * width; first += width) {
     for (let at = first; at < first + width; at++) {
       const disk = after[at]
-      if (disk === HOLE || disk === before[at]) continue
+      if (disk === HOLE || disk === baseline[at]) continue
       let isNew = true
-      for (let was = first; was < first + width; was++) if (before[was] === disk) isNew = false
+      for (let slot = first; slot < first + width; slot++)
+        if (baseline[slot] === disk) isNew = false
       if (isNew) moved++
     }
   }
   return moved
 }
 
-function warn(
+function addWarnings(
   { input: { policy }, tree }: Prepared,
   holes: number,
   deviation: number,
@@ -187,13 +217,17 @@ function warn(
 ): void {
   const subject = policy.name
   if (tree.diskCount === 0) {
-    warnings.push({ code: 'no_eligible_disk', message: 'no disk may hold this policy', subject })
+    warnings.push({
+      code: 'no_eligible_disk',
+      message: 'no disk is eligible for this policy',
+      subject,
+    })
   } else if (tree.membersPerPg < policy.width) {
     const message = `the topology has room for ${tree.membersPerPg} of ${policy.width} members`
     warnings.push({ code: 'short_pgs', message, subject })
   }
   if (!tree.isLocalizeMet) {
-    const message = 'the place that one member shall be in has no disk for this policy'
+    const message = 'the peer or zone given by localize has no eligible disk for this policy'
     warnings.push({ code: 'localize_unmet', message, subject })
   }
   if (holes > 0) warnings.push({ code: 'holes', message: `${holes} members have no disk`, subject })

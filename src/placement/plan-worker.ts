@@ -1,5 +1,5 @@
-// Plans in a thread of its own, so that a large one never holds up the event loop. This file is
-// both sides: the thread runs it with `workerData` set.
+// Runs large plans in a worker thread, so that they never block the event loop. This file is both
+// the client and the worker's entry point, which is selected by `workerData`.
 
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
 import { PlacementError, type PlacementErrorCode } from './errors.ts'
@@ -7,42 +7,44 @@ import { type PlanInput, plan } from './plan.ts'
 import { type CapacityOptions, type CapacityOutput, capacityOf } from './reports/capacity.ts'
 import type { Plan } from './types.ts'
 
-/** Up to here (disks + slots of all tables) a plan takes well under 20 ms: not worth a thread. */
+/**
+ * Inputs up to this size (disks + slots) take well under 20 ms, and are planned without a thread.
+ */
 export const INLINE_SIZE_MAX = 8_192
-const MARK = 'placement'
+const JOB_KEY = 'placement'
 
 interface Job {
   readonly input: PlanInput
-  /** Given: what the plan means for capacity is wanted, not the plan. */
+  /** If set, the job returns a capacity report instead of the plan. */
   readonly options?: CapacityOptions
 }
 
-type Answer =
-  | { readonly made: unknown }
+type Reply =
+  | { readonly result: unknown }
   | { readonly code: PlacementErrorCode; readonly message: string; readonly hint: string }
-  | { readonly defect: string }
+  | { readonly crash: string }
 
-/** The same as `plan`, and the same errors. */
+/** Asynchronous `plan`. It rejects with the errors that `plan` throws. */
 export function planOffLoop(input: PlanInput): Promise<Plan> {
-  return offLoop({ input }) as Promise<Plan>
+  return dispatch({ input }) as Promise<Plan>
 }
 
-/** The same as `capacityOf` of the plan of `input`, which takes as long again. */
+/** Asynchronous `plan` followed by `capacityOf`, which takes about as long as the plan itself. */
 export function capacityOffLoop(
   input: PlanInput,
   options: CapacityOptions,
 ): Promise<CapacityOutput> {
-  return offLoop({ input, options }) as Promise<CapacityOutput>
+  return dispatch({ input, options }) as Promise<CapacityOutput>
 }
 
-function offLoop(job: Job): Promise<unknown> {
-  if (sizeOf(job.input) > INLINE_SIZE_MAX) return inThread(job)
+function dispatch(job: Job): Promise<unknown> {
+  if (sizeOf(job.input) > INLINE_SIZE_MAX) return runInWorker(job)
   return new Promise(resolve => {
-    resolve(make(job))
+    resolve(runJob(job))
   })
 }
 
-function make({ input, options }: Job): Plan | CapacityOutput {
+function runJob({ input, options }: Job): Plan | CapacityOutput {
   const planned = plan(input)
   return options === undefined ? planned : capacityOf(input, planned, options)
 }
@@ -50,43 +52,43 @@ function make({ input, options }: Job): Plan | CapacityOutput {
 function sizeOf({ topology, policies, previous }: PlanInput): number {
   let size = topology?.disks?.length ?? 0
   for (const table of previous ?? []) size += table.slots.length
-  // Tables that do not exist yet are as large as their policy says, or as the disks want them.
+  // Estimate the size of new tables from the policy's PG count, or else from the disk count.
   for (const policy of policies ?? []) size += (policy?.pgs ?? 128 * size) * 3
   return size
 }
 
-async function inThread(job: Job): Promise<unknown> {
-  // Making the input and handing it over each take some milliseconds: others have a turn between.
+async function runInWorker(job: Job): Promise<unknown> {
+  // Building the input and cloning it each take milliseconds, so yield between the two.
   await new Promise(resolve => {
     setImmediate(resolve)
   })
   return new Promise((resolve, reject) => {
-    const thread = new Worker(new URL(import.meta.url), { workerData: { [MARK]: job } })
+    const thread = new Worker(new URL(import.meta.url), { workerData: { [JOB_KEY]: job } })
     thread.once('error', reject)
-    thread.once('message', (answer: Answer) => {
-      if ('made' in answer) resolve(answer.made)
-      else if ('code' in answer) {
-        reject(new PlacementError(answer.code, answer.message, answer.hint))
-      } else reject(new Error(answer.defect))
+    thread.once('message', (reply: Reply) => {
+      if ('result' in reply) resolve(reply.result)
+      else if ('code' in reply) {
+        reject(new PlacementError(reply.code, reply.message, reply.hint))
+      } else reject(new Error(reply.crash))
     })
     thread.once('exit', code => {
-      // Without effect when it has answered.
-      reject(new Error(`the planning thread ended with code ${code}`))
+      // This has no effect if the worker has already replied.
+      reject(new Error(`the planning thread exited with code ${code}`))
     })
   })
 }
 
-function answer(job: Job): Answer {
+function replyTo(job: Job): Reply {
   try {
-    return { made: make(job) }
+    return { result: runJob(job) }
   } catch (error) {
     if (error instanceof PlacementError) {
       return { code: error.code, message: error.message, hint: error.hint }
     }
-    return { defect: String((error as Error).stack) }
+    return { crash: String((error as Error).stack) }
   }
 }
 
-if (!isMainThread && workerData?.[MARK] !== undefined) {
-  parentPort?.postMessage(answer(workerData[MARK] as Job))
+if (!isMainThread && workerData?.[JOB_KEY] !== undefined) {
+  parentPort?.postMessage(replyTo(workerData[JOB_KEY] as Job))
 }

@@ -1,3 +1,5 @@
+// The entry point of the planner (docs/internals/placement.md). It validates the input, rounds the
+// shares of all policies together, and then plans each policy's table.
 import { PlacementError } from './errors.ts'
 import { compareIds } from './input/ids.ts'
 import { checkPolicies } from './input/policy.ts'
@@ -6,24 +8,26 @@ import { planPolicy, preparePolicy } from './plan-policy.ts'
 import { slowDisks } from './reports/slow-disks.ts'
 import { spreadOf } from './reports/spread.ts'
 import { roundPolicies } from './shares/round-policies.ts'
-import { addShort, shortOfAll } from './shares/rounding-error.ts'
+import { addRoundingError, totalRoundingError } from './shares/rounding-error.ts'
 import { domainTreeOf } from './tree/domain-tree.ts'
 import type { Id, PgTable, Plan, PlanWarning, Policy, PolicyPlan, Topology } from './types.ts'
 
+/** The arguments of `plan`. */
 export interface PlanInput {
   readonly topology: Topology
   readonly policies: readonly Policy[]
-  /** Where the data is. A join under way counts as a member; see `planningBase`. */
+  /** The current tables, in which a join in progress counts as a member; see `planningBase`. */
   readonly previous?: readonly PgTable[]
 }
 
 /**
- * The next PG table of every policy: a pure function of the previous tables, the topology and the
- * policies. The same bits on every machine, and for every order in which the input is listed.
+ * Computes the next PG table of every policy. This is a pure function: the result is bit-identical
+ * on every machine and for every ordering of the input.
+ * @throws PlacementError if the topology, a policy or a previous table is invalid.
  */
 export function plan(input: PlanInput): Plan {
   const topology = checkTopology(input.topology)
-  // Ties between policies go by their order, which must not depend on that of the list.
+  // Policy order breaks ties, so it must not depend on the order of the input.
   const policies = checkPolicies(input.policies)
   const sorted = policies
     .slice()
@@ -34,14 +38,14 @@ export function plan(input: PlanInput): Plan {
     preparePolicy({ topology, domains, policy, previous: previous.get(policy.name) }),
   )
   roundPolicies(domains, prepared)
-  const short = shortOfAll(domains, prepared)
+  const errors = totalRoundingError(domains, prepared)
   const warnings: PlanWarning[] = []
   const planned = new Map<Id, PolicyPlan>()
   for (const one of prepared) {
-    addShort(short, one, one.target, -1)
-    planned.set(one.input.policy.name, planPolicy(one, short, warnings))
-    // Where the rules stood against its targets, those that come can still make up for it.
-    addShort(short, one, one.board.load, 1)
+    addRoundingError(errors, one, one.target, -1)
+    planned.set(one.input.policy.name, planPolicy(one, errors, warnings))
+    // If the constraints kept this policy from its targets, later policies can compensate.
+    addRoundingError(errors, one, one.table.load, 1)
   }
   warnings.push(...slowDisks(topology.disks))
   return summarize(
@@ -51,7 +55,7 @@ export function plan(input: PlanInput): Plan {
   )
 }
 
-/** The same with the arguments in a row. */
+/** `plan` with positional arguments. */
 export function planTables(
   topology: Topology,
   policies: readonly Policy[],
@@ -71,7 +75,7 @@ function previousByName(tables: readonly PgTable[]): Map<Id, PgTable> {
       throw new PlacementError(
         'bad_table',
         `two previous tables are named ${JSON.stringify(table.name)}`,
-        'hand over one table per policy',
+        'pass one table per policy',
       )
     }
     byName.set(table.name, table)

@@ -1,67 +1,75 @@
-// The words that enter and leave the placement. Nothing here knows a clock, a network or a disk.
+// The input and output types of placement. They are plain data, so that they can be read from JSON
+// or sent to a worker thread.
 
-/** Disks and policies are named by what the cluster state calls them. */
+/**
+ * Identifies a disk, failure domain or policy, as the cluster state or a topology file names it.
+ */
 export type Id = string | number
 
-/** `down` moves nothing; `draining` and `out` keep no share; both lose their members. */
+/** A `down` disk keeps its members. `draining` and `out` disks have no share and lose theirs. */
 export type DiskState = 'in' | 'draining' | 'out' | 'down'
 
-/** Smallest to largest: what can fail together. */
+/** The levels of failure domains, from smallest to largest. */
 export type Domain = 'disk' | 'peer' | 'rack' | 'zone'
 
+/** A disk and its location. Field names are those of the topology file. */
 export interface TopologyDisk {
   readonly id: Id
   readonly peer: Id
-  /** A peer that names no rack, and a rack or peer that names no zone, stands for itself. */
+  /** An unspecified rack or zone is a failure domain of its own. */
   readonly rack?: Id | null
   readonly zone?: Id | null
-  /** Share of the data, by ratio. Default: `size`, then 1. */
+  /** Relative share of the data. Defaults to `size`, or else to 1. */
   readonly weight?: number | null
   readonly size?: number | null
-  /** Part of the weight (same unit) that is kept free. */
+  /** Part of the weight, in the same unit, that is kept free. */
   readonly reserve?: number | null
-  /** Correction of the weight by measured fill, 1 = none; see `nextFillFactors`. */
+  /** Multiplier of the weight that corrects uneven fill; see `nextFillFactors`. Defaults to 1. */
   readonly factor?: number | null
-  /** Used part of the disk, 0…1, as measured. */
+  /** Measured used fraction of the disk, from 0 to 1. */
   readonly fill?: number | null
-  /** Typical time of a small write, as measured; finds disks slower than their class. */
+  /** Measured latency of a small write in microseconds, used to detect slow disks. */
   readonly latency_us?: number | null
   readonly class?: string | null
   readonly state?: DiskState | null
   readonly labels?: readonly string[] | null
 }
 
+/** All disks of a cluster, in any order. */
 export interface Topology {
   readonly disks: readonly TopologyDisk[]
 }
 
-/** One member of every PG is on this peer or in this zone. */
+/** Requires one member of every PG to be on this peer or in this zone. */
 export type Localize = { readonly peer: Id } | { readonly zone: Id }
 
+/** The redundancy and placement constraints of a set of PGs. */
 export interface Policy {
   readonly name: Id
-  /** Either replicas … */
+  /** The replica count. Exactly one of `copies` and `ec` must be set. */
   readonly copies?: number | null
-  /** … or erasure coding, `"k+m"`. */
+  /** The erasure code, as `"k+m"`. */
   readonly ec?: string | null
-  /** No two members in one of these. Default: peer. */
+  /** The level at which no two members may share a failure domain. Defaults to `peer`. */
   readonly domain?: Domain | null
-  /** Upper bounds per domain; a bound for `domain` itself replaces its 1. */
+  /** Maximum members per failure domain. An entry for `domain` overrides its limit of 1. */
   readonly max_per?: Readonly<Partial<Record<Domain, number>>> | null
   readonly class?: string | null
-  /** Only disks that carry all of these. */
+  /** Restricts the policy to disks that have all of these labels. */
   readonly labels?: readonly string[] | null
   readonly localize?: Localize | null
-  /** A power of two. Default: see `choosePgCount`. */
+  /**
+   * The PG count, a power of two. Defaults to the previous table's count, or else `choosePgCount`.
+   */
   readonly pgs?: number | null
 }
 
 /**
- * Members of every PG of one policy, in order.
+ * The ordered members of every PG of one policy.
  *
  *     slots[pg * width + position] = index into `disks`, or HOLE
  *
- * Under replicas position 0 is the preferred reader; under k+m the position is the shard.
+ * With replication, position 0 is the preferred reader. With k+m, the position selects the shard.
  */
 export interface PgTable {
   readonly name: Id
@@ -71,6 +79,7 @@ export interface PgTable {
   readonly slots: Uint16Array
 }
 
+/** Identifies the kind of a `PlanWarning`. */
 export type WarningCode =
   | 'short_pgs'
   | 'localize_unmet'
@@ -79,13 +88,14 @@ export type WarningCode =
   | 'slow_disk'
   | 'no_eligible_disk'
 
+/** A problem that does not prevent planning. `subject` is a policy, or a disk for `slow_disk`. */
 export interface PlanWarning {
   readonly code: WarningCode
   readonly message: string
   readonly subject: Id
 }
 
-/** Largest distance from the feasible share, in slots. */
+/** The largest deviation from the fair share at each level, in slots. */
 export interface Spread {
   readonly disk: number
   readonly peer: number
@@ -93,27 +103,29 @@ export interface Spread {
   readonly zone: number
 }
 
+/** The planned table of one policy, with statistics. */
 export interface PolicyPlan {
   readonly table: PgTable
-  /** Members that a PG did not have before. 0 for a table that did not exist before. */
+  /** Number of members that their PG did not have before; 0 for a new table. */
   readonly moved: number
-  /** No table within one slot of the shares moves fewer. */
+  /** No table that is within one slot of the shares moves fewer members than this. */
   readonly lowerBound: number
-  /** Members a PG has when the topology allows it: less than `width` when domains are short. */
+  /** Members per PG. This is less than `width` if there are too few failure domains. */
   readonly membersPerPg: number
-  /** Feasible share of every disk of `table.disks`, in 1/65,536 slot. */
+  /** The fair share of each disk in `table.disks`, in 1/65,536 slot. */
   readonly shares: Float64Array
   readonly spread: Spread
-  /** Checks that the chains spent of their bound. */
+  /** Number of row checks that the augmenting-path search spent. */
   readonly chainChecks: number
 }
 
+/** The result of `plan`. `policies` is in input order, and the counts are sums over it. */
 export interface Plan {
   readonly disks: readonly Id[]
   readonly policies: readonly PolicyPlan[]
   readonly moved: number
   readonly lowerBound: number
-  /** Of the sum over all policies. */
+  /** The deviation of the sum over all policies. */
   readonly spread: Spread
   readonly warnings: readonly PlanWarning[]
 }

@@ -1,9 +1,9 @@
-// What peers use while nobody asks anything of them: CPU of both processes of each peer of a demo, in
-// percent of a core. `bin/with-node test/bench/idle.ts PEERS SECONDS [SECONDS BEFORE]`
+// Measures the CPU usage of an idle demo cluster, in percent of a core for both processes of each
+// peer. Usage: `bin/with-node test/bench/idle.ts PEERS SECONDS [WARM-UP SECONDS]`
 //
-// On one machine a sender is charged with the receiver's network work, too: the kernel does it before
-// the sender goes on. As root it is measured once more with that work handed to whichever core is free,
-// as if each peer had a machine of its own.
+// On loopback the kernel charges the receiver's network processing to the sender. When run as root,
+// the benchmark measures again with receive packet steering, which approximates one machine per
+// peer.
 import { accessSync, constants, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { cpus } from 'node:os'
 import { DemoCluster } from '../helpers/cluster/demo-cluster.ts'
@@ -11,9 +11,9 @@ import { sleep } from '../helpers/sleep.ts'
 
 const peers = process.argv[2] ?? '3'
 const seconds = Number(process.argv[3] ?? 60)
-/** Copies, connections, voters and the memory of Node have come to rest by then. */
+/** By then replication, connections, the voter set and Node's heap have settled. */
 const settleSeconds = Number(process.argv[4] ?? 240)
-/** Cores that receive what loopback carries, as a mask in hex; 0: the sender's own. */
+/** The hex mask of cores that process loopback packets; 0 means the sender's core. */
 const receivers = '/sys/class/net/lo/queues/rx-0/rps_cpus'
 const demo = new DemoCluster()
 
@@ -21,12 +21,12 @@ async function main(): Promise<void> {
   await demo.up('--peers', peers, '--disk-size', '128MiB')
   await demo.waitHealthy(300_000)
   await sleep(settleSeconds * 1000)
-  await measure('as it runs here')
+  await measure('default settings')
   if (!isWritable(receivers)) return
   const was = readFileSync(receivers, 'utf8')
   try {
     writeFileSync(receivers, ((1 << Math.min(cpus().length, 30)) - 1).toString(16))
-    await measure('receivers counted apart')
+    await measure('with receive packet steering')
   } finally {
     writeFileSync(receivers, was)
   }
@@ -46,10 +46,10 @@ async function measure(how: string): Promise<void> {
   const median = (list: number[]) => list.sort((a, b) => a - b)[Math.floor(list.length / 2)]!
   const load = readFileSync('/proc/loadavg', 'utf8').split(' ')[0]
   console.log(
-    `${peers} peers, ${seconds} s, ${how}, percent of a core for each: control ` +
+    `${peers} peers, ${seconds} s, ${how}, percent of a core per peer: median control ` +
       `${median(used.map(one => one.control)).toFixed(2)} and data ` +
-      `${median(used.map(one => one.data)).toFixed(2)} in the middle, both together ` +
-      `${sums[0]!.toFixed(2)} to ${sums.at(-1)!.toFixed(2)}; load of the machine ${load}`,
+      `${median(used.map(one => one.data)).toFixed(2)}, total ` +
+      `${sums[0]!.toFixed(2)} to ${sums.at(-1)!.toFixed(2)}; load average ${load}`,
   )
 }
 
@@ -66,7 +66,7 @@ function spentBy({ pid, data_pid }: (typeof demo.peers)[number]): [number, numbe
   return [spentNs(pid), spentNs(data_pid)]
 }
 
-/** Of all threads: `/proc/PID/stat` counts in steps of 10 ms, and whoever runs when the clock ticks. */
+/** Sums schedstat over all threads. `/proc/PID/stat` is too coarse, as it samples every 10 ms. */
 function spentNs(pid: number | null): number {
   const tasks = `/proc/${pid}/task`
   const spent = readdirSync(tasks).map(task =>

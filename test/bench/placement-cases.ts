@@ -1,4 +1,4 @@
-// What the placement bench measures, apart from how it is written down.
+// The topologies and measurements of the placement benchmark. `placement.ts` formats the results.
 
 import { performance } from 'node:perf_hooks'
 import {
@@ -15,7 +15,7 @@ const WEIGHTS = [1, 4, 8, 16]
 const DISKS_PER_PEER = 10
 const PEERS_PER_RACK = 10
 
-/** Disks of 1, 4, 8 and 16 TiB, ten to a peer, ten peers to a rack, ten racks to a zone. */
+/** Returns disks of 1, 4, 8 and 16 TiB: ten per peer, ten peers per rack and ten racks per zone. */
 export function cluster(count: number, perPeer = DISKS_PER_PEER): TopologyDisk[] {
   return Array.from({ length: count }, (_, i) => {
     const peer = Math.floor(i / perPeer)
@@ -28,11 +28,11 @@ export function cluster(count: number, perPeer = DISKS_PER_PEER): TopologyDisk[]
 export interface Measured {
   readonly plan: Plan
   readonly wallMs: number
-  /** Of all threads of the process: what the machine spent, whoever else was busy. */
+  /** CPU time of all threads of the process, which other load on the machine does not inflate. */
   readonly cpuMs: number
 }
 
-/** Median by CPU time of `times` runs. */
+/** Plans `times` times, and returns the run with the median CPU time. */
 export function measure(
   disks: readonly TopologyDisk[],
   policy: Policy,
@@ -57,7 +57,7 @@ export interface Change {
   readonly disks: readonly TopologyDisk[]
 }
 
-/** Changes of a cluster of `count` disks. */
+/** Returns typical changes to a cluster of `count` disks. */
 export function changes(count: number): Change[] {
   const disks = cluster(count)
   const perRack = DISKS_PER_PEER * PEERS_PER_RACK
@@ -88,7 +88,7 @@ export function straw2(disks: readonly TopologyDisk[], pgs: number, copies: numb
   return { cpuMs: (user + system) / 1000, loads, rows }
 }
 
-/** Members of `after` that their PG did not have in `before`. */
+/** Counts the members of `after` that their PG did not have in `before`. */
 export function movedRows(before: Uint32Array, after: Uint32Array, copies: number): number {
   let moved = 0
   for (let first = 0; first < after.length; first += copies) {
@@ -103,7 +103,7 @@ export interface HardStep {
   readonly measured: Measured
 }
 
-/** The two cases that chains were slow at: tight rules, few domains. */
+/** Runs the two hardest cases for the augmenting-path search: tight constraints and few domains. */
 export function hardSteps(): HardStep[] {
   return [...zonesReweighted(), ...wideCodeLosing()]
 }
@@ -117,9 +117,9 @@ function zonesReweighted(): HardStep[] {
     })
   const policy: Policy = { name: 'zones', copies: 3, domain: 'zone', pgs: 65_536 }
   return run(policy, [
-    ['4 zones of 50/30/15/5 %, one copy each, 10,000 disks', zones([1, 1, 1, 1])],
-    ['third zone x 3', zones([1, 1, 3, 1])],
-    ['and back', zones([1, 1, 1, 1])],
+    ['4 zones of 50/30/15/5 %, one replica each, 10,000 disks', zones([1, 1, 1, 1])],
+    ['third zone weighted x 3', zones([1, 1, 3, 1])],
+    ['weights restored', zones([1, 1, 1, 1])],
   ])
 }
 
@@ -129,8 +129,8 @@ function wideCodeLosing(): HardStep[] {
   return run(policy, [
     ['12+4 on 20 peers, 240 disks', disks],
     ['a peer lost', disks.slice(12)],
-    ['a second one', disks.slice(24)],
-    ['a third one', disks.slice(36)],
+    ['a second peer lost', disks.slice(24)],
+    ['a third peer lost', disks.slice(36)],
     ['all return', disks],
   ])
 }

@@ -1,4 +1,4 @@
-// What carrying a plan out costs the event loop of the peer that leads.
+// Measures how long computing a migration batch occupies the leader's event loop.
 
 import {
   type CurrentPg,
@@ -7,20 +7,22 @@ import {
   type Policy,
   planTables,
 } from '../../src/placement/index.ts'
-import { lookAtAll } from '../../src/placement/migration/batch.ts'
-import { inTurns } from '../../src/placement/migration/time-slicing.ts'
+import { scanRows } from '../../src/placement/migration/batch.ts'
+import { runTimeSliced } from '../../src/placement/migration/time-slicing.ts'
 import { cluster } from './placement-cases.ts'
 
 export interface StepCosts {
   readonly pgs: number
   readonly wholeMs: number
-  /** The longest that others wait for their turn. */
+  /** The longest time slice, during which the event loop is blocked. */
   readonly longestMs: number
 }
 
 const LIMITS = { perDisk: 4, perPeer: 8, total: 64 }
 
-/** Of the next batch after a disk was told to drain. CPU time of the fastest of five. */
+/**
+ * Measures the first batch after a disk starts draining. Reports the lowest CPU time of five runs.
+ */
 export async function stepCosts(disks: number, pgs: number): Promise<StepCosts> {
   const policy: Policy = { name: 'bench', copies: 3, domain: 'rack', pgs }
   const before = cluster(disks)
@@ -33,18 +35,18 @@ export async function stepCosts(disks: number, pgs: number): Promise<StepCosts> 
     const begun = process.cpuUsage()
     nextBatch(all, { disks: after }, LIMITS)
     costs.wholeMs = Math.min(costs.wholeMs, sinceMs(begun))
-    costs.longestMs = Math.min(costs.longestMs, await longestTurn(all, after))
+    costs.longestMs = Math.min(costs.longestMs, await longestSlice(all, after))
   }
   return costs
 }
 
-async function longestTurn(
+async function longestSlice(
   all: Parameters<typeof nextBatch>[0],
   disks: ReturnType<typeof cluster>,
 ): Promise<number> {
   let longest = 0
   function* timed() {
-    const work = lookAtAll(all, { disks }, LIMITS)
+    const work = scanRows(all, { disks }, LIMITS)
     for (;;) {
       const begun = process.cpuUsage()
       const { done } = work.next()
@@ -53,7 +55,7 @@ async function longestTurn(
       yield
     }
   }
-  await inTurns(timed())
+  await runTimeSliced(timed())
   return longest
 }
 

@@ -1,5 +1,5 @@
-// Measures the placement and writes the figures into docs/internals/placement.md and docs/internals/img/.
-// `npm run bench:placement`; with `-- --print` it only prints.
+// `npm run bench:placement`: benchmarks placement and writes the results into
+// docs/internals/placement.md and docs/internals/img/. With `-- --print` it only prints them.
 
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -83,7 +83,7 @@ function tablesOf(plan: Plan): PgTable[] {
   return plan.policies.map(one => one.table)
 }
 
-/** Small clusters have one disk per peer, so that three peers exist. */
+/** Small clusters have two disks per peer, so that there are enough peers for three replicas. */
 function clusterOf(disks: number) {
   return cluster(disks, disks < 100 ? 2 : 10)
 }
@@ -119,7 +119,15 @@ function bySize(report: Report): void {
   table(
     report,
     'Time and memory by disks',
-    ['disks', 'PGs', 'fresh, ms', 'unchanged, ms', 'a disk lost, ms', 'off, slots', 'memory, MiB'],
+    [
+      'disks',
+      'PGs',
+      'fresh, ms',
+      'unchanged, ms',
+      'a disk lost, ms',
+      'deviation, slots',
+      'memory, MiB',
+    ],
     rows,
   )
   const series = [
@@ -144,7 +152,7 @@ function byPgs(report: Report): void {
       `${moved} / ${lowerBound}`,
     ]
   })
-  const head = ['PGs', 'fresh, ms', 'a disk lost, ms', 'off, slots', 'moved / lower bound']
+  const head = ['PGs', 'fresh, ms', 'a disk lost, ms', 'deviation, slots', 'moved / lower bound']
   table(report, 'Time by PGs, 1,000 disks', head, rows)
 }
 
@@ -165,8 +173,8 @@ function againstStraw2(report: Report): void {
     theirs.push(moved / plan.lowerBound)
     rows.push([name, plan.lowerBound, plan.moved, moved, worst(plan)])
   }
-  const head = ['change', 'lower bound', 'Shoal', 'straw2', 'Shoal off, slots']
-  table(report, 'Members moved, 10,000 disks, 65,536 PGs, 3 copies in racks', head, rows)
+  const head = ['change', 'lower bound', 'Shoal', 'straw2', 'Shoal deviation, slots']
+  table(report, 'Members moved, 10,000 disks, 65,536 PGs, 3 replicas in separate racks', head, rows)
   const series = [
     { name: 'Shoal', values: ours },
     { name: 'straw2', values: theirs },
@@ -193,9 +201,9 @@ function fairness(report: Report, first: Measured, other: ReturnType<typeof stra
     'Fairness of a fresh table, 10,000 disks of 1, 4, 8 and 16 TiB',
     ['', 'Shoal', 'straw2'],
     [
-      ['furthest disk from its share, slots', most(ours), most(theirs)],
+      ['largest deviation of a disk, slots', most(ours), most(theirs)],
       ['standard deviation, slots', deviation(ours), deviation(theirs)],
-      ['fullest disk, times its share', fullest(ours), fullest(theirs)],
+      ['fullest disk, multiple of its share', fullest(ours), fullest(theirs)],
       ['CPU time, ms', ms(first), other.cpuMs.toFixed(0)],
     ],
   )
@@ -208,7 +216,7 @@ function fairness(report: Report, first: Measured, other: ReturnType<typeof stra
   report.images.set('placement-share.svg', dots(title, series, 'disks'))
 }
 
-/** The same shares, the table before 20 % more disks came and after. */
+/** Plots the deviation from the new shares before and after 20 % more disks are added. */
 function beforeAndAfter(report: Report): void {
   const policy = policyOf(1000, 32_768)
   const before = tablesOf(measure(cluster(1000), policy, undefined, 1).plan)
@@ -245,8 +253,16 @@ function hardCases(report: Report): void {
     const checks = policies[0].chainChecks.toLocaleString('en')
     return [name, ms(measured), moved, lowerBound, ratio, worst(measured.plan), checks]
   })
-  const head = ['step', 'ms', 'moved', 'lower bound', 'ratio', 'off, slots', 'chain checks']
-  table(report, 'Tight rules, few domains', head, rows)
+  const head = [
+    'step',
+    'ms',
+    'moved',
+    'lower bound',
+    'ratio',
+    'deviation, slots',
+    'path search checks',
+  ]
+  table(report, 'Tight constraints, few domains', head, rows)
 }
 
 async function steps(report: Report): Promise<void> {
@@ -255,24 +271,24 @@ async function steps(report: Report): Promise<void> {
     const { wholeMs, longestMs } = await stepCosts(10_000, pgs)
     rows.push([pgs.toLocaleString('en'), wholeMs.toFixed(1), longestMs.toFixed(1)])
   }
-  const head = ['PGs', 'next batch, ms', 'longest turn, ms']
-  table(report, 'Steps of a drain, 10,000 disks', head, rows)
+  const head = ['PGs', 'next batch, ms', 'longest time slice, ms']
+  table(report, 'Batches of a drain, 10,000 disks', head, rows)
 }
 
-/** CPU time of many look-ups in a row, the loop and the reading of the row included. */
+/** Measures the CPU time per lookup, including the loop and reading the row. */
 function lookUp(report: Report): void {
   const { table: planned } = measure(cluster(1000), policyOf(1000), undefined, 1).plan.policies[0]
   const nanos = [0, 1, 2].map(() => nanosPerLookUp(planned)).sort((a, b) => a - b)[1]
   const rust = /([\d.]+) ns per look-up/.exec(
     cargo('run', '--release', '--locked', '-p', 'shoal-types', '--example', 'placement_lookup'),
   )
-  const words =
-    `From an extent to its ${COPIES} members: ${nanos.toFixed(1)} ns in TypeScript (at most 100), ` +
-    `${rust?.[1] ?? '?'} ns in Rust, where heads look up (at most 20; the fastest of 500 runs).`
-  report.lines.push('### Look-up', '', words, '')
+  const summary =
+    `Mapping an extent to its ${COPIES} members takes ${nanos.toFixed(1)} ns in TypeScript (budget: 100) and ` +
+    `${rust?.[1] ?? '?'} ns in Rust, which heads use (budget: 20; fastest of 500 runs).`
+  report.lines.push('### Lookup', '', summary, '')
 }
 
-/** What it prints. */
+/** Runs cargo and returns its standard output. */
 function cargo(...args: string[]): string {
   return execFileSync('cargo', args, {
     cwd: new URL('../../native/', import.meta.url),
@@ -292,15 +308,15 @@ function nanosPerLookUp({ slots, pgs, width }: PgTable): number {
   }
   const { user, system } = process.cpuUsage(before)
   // Keeps the loop from being optimized away.
-  if (sum < 0) throw new Error('a sum of indexes is not negative')
+  if (sum < 0) throw new Error('a sum of indexes cannot be negative')
   return ((user + system) * 1000) / count
 }
 
-/** Of the bytes that peers and disks keep: native/crates/meta/tests/map_size.rs encodes them. */
+/** Reports the encoded size of the topology map, from native/crates/meta/tests/map_size.rs. */
 function mapSize(report: Report): void {
   const output = cargo(...'test --locked -p shoal-meta --test map_size -- --nocapture'.split(' '))
   const found = /measured: map (\d+) groups (\d+) topology (\d+) delta (\d+)/.exec(output)
-  if (found === null) throw new Error(`no size of a map in: ${output}`)
+  if (found === null) throw new Error(`no map size found in: ${output}`)
   const [map, groups, topology, delta] = found.slice(1).map(Number) as [
     number,
     number,
@@ -311,9 +327,9 @@ function mapSize(report: Report): void {
   report.lines.push(
     '### Size',
     '',
-    `The map of 10,000 disks in 1,000 peers and 262,144 PGs of 3 members, as it is encoded: ` +
-      `${mib(map)} MiB (at most 4), of which the groups take ${mib(groups)} (5 bytes + 2 per member) and ` +
-      `the topology ${mib(topology)}. The delta when a disk is lost: ${delta.toLocaleString('en')} bytes.`,
+    `The encoded map of 10,000 disks in 1,000 peers and 262,144 PGs of 3 members takes ` +
+      `${mib(map)} MiB (budget: 4): ${mib(groups)} for the PGs (5 bytes + 2 per member) and ` +
+      `${mib(topology)} for the topology. Losing a disk causes a delta of ${delta.toLocaleString('en')} bytes.`,
     '',
   )
 }

@@ -1,6 +1,6 @@
-// What it costs to bring a peer up to date that was away while part of a volume changed: the time by
-// what changed, and what clients wait for meanwhile.
-// `bin/with-node test/bench/resync.ts [time] [writes] [reads] [apart]`
+// Measures the resync of a peer that was down while part of a volume changed: its duration by the
+// amount changed, and the latency of clients meanwhile.
+// Usage: `bin/with-node test/bench/resync.ts [time] [writes] [reads] [apart]`
 import { mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { poll } from '../../src/common/clock.ts'
@@ -11,35 +11,35 @@ import { DemoCluster, type StatusResult, tool } from '../helpers/cluster/demo-cl
 import { StealWatch } from './steal-watch.ts'
 
 const volumeMiB = 1024
-/** The first one shows what coming back takes by itself. */
+/** Percentages of the volume to change. The first measures the fixed cost of rejoining. */
 const percents = [0, 1, 5, 25, 50, 100]
 const quietSeconds = 8
 const underLoadPercent = 25
 const rounds = 5
-/** The own one should be that which gets the interrupts of the disk (/proc/interrupts). */
+/** `ownCore` should be the core that handles the disk's interrupts (see /proc/interrupts). */
 const [ownCore, otherCore] = ['1', '0']
 const demo = new DemoCluster()
 const memory = mkdtempSync('/dev/shm/shoal-bench-')
-let isApart = false
+let isIsolated = false
 
 interface Resync {
   seconds: number
-  /** That the store which came back wrote to its disk. */
+  /** Amount that the returning store wrote to its disk. */
   writtenMiB: number
 }
 
 async function main(): Promise<void> {
-  // Or the peer that is killed again and again would wait ever longer.
+  // Disable the rejoin backoff, which would grow each time the peer is killed.
   process.env[envName('reconcile.hold_back_max')] = '0s'
   await demo.up('--disk-size', '3GiB', '--fill-disks')
   await fio('--rw=write', '--bs=1M', `--size=${volumeMiB}M`)
-  console.log(`${volumeMiB} MiB written, three peers; one is away while blocks of 4 KiB change`)
+  console.log(`${volumeMiB} MiB written, three peers; one is down while blocks of 4 KiB change`)
   if (isWanted('time')) await timeByChange()
-  if (isWanted('writes')) await beside('writes')
-  if (isWanted('reads')) await beside('reads')
+  if (isWanted('writes')) await measureLatency('writes')
+  if (isWanted('reads')) await measureLatency('reads')
   if (isWanted('apart')) {
-    await setApart()
-    await beside('reads')
+    await isolateClient()
+    await measureLatency('reads')
   }
 }
 
@@ -49,36 +49,41 @@ function isWanted(part: string): boolean {
 
 async function timeByChange(): Promise<void> {
   for (const percent of percents) {
-    await away(percent)
-    const { seconds, writtenMiB } = await back()
-    console.log(`${percent} % changed: up to date after ${seconds} s, ${writtenMiB} MiB written`)
+    await killAndOverwrite(percent)
+    const { seconds, writtenMiB } = await restartAndResync()
+    console.log(`${percent} % changed: in sync after ${seconds} s, ${writtenMiB} MiB written`)
   }
 }
 
-async function beside(kind: 'reads' | 'writes'): Promise<void> {
+async function measureLatency(kind: 'reads' | 'writes'): Promise<void> {
   console.log(`${kind} of 4 KiB, 4 in flight, before and while ${underLoadPercent} % are copied`)
-  const [watch, log] = [new StealWatch(isApart ? `cpu${ownCore}` : 'cpu'), join(memory, 'requests')]
+  const [watch, log] = [
+    new StealWatch(isIsolated ? `cpu${ownCore}` : 'cpu'),
+    join(memory, 'requests'),
+  ]
   const settings = [`--size=${volumeMiB}M`, '--thread', ...StealWatch.settings(log)]
-  if (isApart) settings.push(`--cpus_allowed=${ownCore}`)
-  let [calmBefore, calmDuring]: [number[], number[]] = [[], []]
+  if (isIsolated) settings.push(`--cpus_allowed=${ownCore}`)
+  let [undisturbedBefore, undisturbedDuring]: [number[], number[]] = [[], []]
   for (let round = 0; round < rounds; round++) {
     await demo.folded()
     const quiet = await Load[kind](demo.uri, quietSeconds, settings).latency()
-    calmBefore = calmBefore.concat(watch.undisturbed(log))
-    await away(underLoadPercent)
+    undisturbedBefore = undisturbedBefore.concat(watch.undisturbed(log))
+    await killAndOverwrite(underLoadPercent)
     await demo.folded('p1', 'p2')
     await demo.act('start', 'p3')
-    if (isApart) await pin()
+    if (isIsolated) await pin()
     const load = Load[kind](demo.uri, 600, settings)
     const seconds = await untilHealthy(500)
     await load.stop()
-    calmDuring = calmDuring.concat(watch.undisturbed(log))
+    undisturbedDuring = undisturbedDuring.concat(watch.undisturbed(log))
     const during = load.latencySoFar()
     const times = (during.p99Ms / quiet.p99Ms).toFixed(1)
     console.log(`${text(quiet)}; for ${seconds} s: ${text(during)}: ${times} times`)
   }
   watch.stop()
-  console.log(`while the host took no time: ${p99Text(calmBefore)}; during: ${p99Text(calmDuring)}`)
+  console.log(
+    `without steal time, before: ${p99Text(undisturbedBefore)}; during: ${p99Text(undisturbedDuring)}`,
+  )
 }
 
 function p99Text(latenciesMs: number[]): string {
@@ -86,9 +91,9 @@ function p99Text(latenciesMs: number[]): string {
   return `p99 ${p99?.toFixed(2) ?? 'unknown'} ms of ${latenciesMs.length} requests`
 }
 
-/** As on a host of their own, the client and its data process share neither core nor disk with others. */
-async function setApart(): Promise<void> {
-  console.log('from here on the client and p1 have a core and the disk to themselves')
+/** Gives the client and its data process their own core and disk, as on a separate host. */
+async function isolateClient(): Promise<void> {
+  console.log('from here on, the client and p1 have exclusive use of a core and the disk')
   const disks = await apiOf(demo.peer('p1').server).call('disk.list')
   for (const { peer, path } of disks.filter(disk => disk.peer !== 'p1')) {
     await demo.act('stop', peer)
@@ -97,7 +102,7 @@ async function setApart(): Promise<void> {
     await demo.act('start', peer)
     await demo.waitHealthy()
   }
-  isApart = true
+  isIsolated = true
   await pin()
 }
 
@@ -113,10 +118,10 @@ async function pin(): Promise<void> {
 }
 
 function text({ p50Ms, p99Ms, maxMs }: Latency): string {
-  return `p50 ${p50Ms.toFixed(2)}, p99 ${p99Ms.toFixed(2)}, most ${maxMs.toFixed(0)} ms`
+  return `p50 ${p50Ms.toFixed(2)}, p99 ${p99Ms.toFixed(2)}, max ${maxMs.toFixed(0)} ms`
 }
 
-/** Seconds. */
+/** Waits until the cluster is healthy, and returns the seconds that took. */
 async function untilHealthy(everyMs = 100): Promise<number> {
   const [api, begun] = [apiOf(demo.peer('p1').server), performance.now()]
   await poll(
@@ -127,11 +132,11 @@ async function untilHealthy(everyMs = 100): Promise<number> {
   return Math.round((performance.now() - begun) / 100) / 10
 }
 
-/** p3 is killed, and so much of the volume changes. */
-async function away(percent: number): Promise<void> {
+/** Kills p3 and then overwrites `percent` of the volume. */
+async function killAndOverwrite(percent: number): Promise<void> {
   await demo.waitHealthy(300_000)
   await demo.act('kill', 'p3')
-  await demo.waitFor('p3 lost', isAway, 60_000)
+  await demo.waitFor('p3 lost', isDown, 60_000)
   if (percent === 0) return
   const changed = Math.round((volumeMiB * percent) / 100)
   await fio(
@@ -143,7 +148,7 @@ async function away(percent: number): Promise<void> {
   )
 }
 
-async function back(): Promise<Resync> {
+async function restartAndResync(): Promise<Resync> {
   await demo.act('start', 'p3')
   const seconds = await untilHealthy()
   const disks = await demo.json<{ id: number; peer: string }[]>('p3', 'disk', 'list')
@@ -162,7 +167,7 @@ function fio(...settings: string[]): Promise<string> {
   return tool('fio', '--name=bench', '--ioengine=nbd', `--uri=${demo.uri}`, ...settings)
 }
 
-function isAway(status: StatusResult): boolean {
+function isDown(status: StatusResult): boolean {
   return status.peers.some(peer => peer.name === 'p3' && peer.state === 'down')
 }
 

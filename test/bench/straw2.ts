@@ -1,6 +1,6 @@
-// The usual way to place without a directory, to compare with: straw2 draws down the tree. Every
-// child draws ln(hash) / weight, the longest straw wins; a domain that is taken draws again. This
-// is the one place with a logarithm: it is what is measured, not what Shoal does.
+// A straw2 placement, as in Ceph's CRUSH, for comparison in the benchmark only. At each level of
+// the tree every child draws ln(hash) / weight and the longest straw wins. A draw that hits a rack
+// already in use is repeated.
 
 import { mix32 } from '../../src/placement/hash.ts'
 import type { TopologyDisk } from '../../src/placement/index.ts'
@@ -14,7 +14,7 @@ interface Node {
 
 const TRIES_MAX = 50
 
-/** Disk numbers per PG, one per rack. */
+/** Returns the disk numbers of every PG, with at most one per rack. */
 export function straw2Table(
   disks: readonly TopologyDisk[],
   pgs: number,
@@ -73,7 +73,7 @@ function treeOf(disks: readonly TopologyDisk[]): Node {
   return group('root', rackNodes)
 }
 
-/** Ids come from names, so that a change elsewhere in the tree changes none of them. */
+/** Derives the node's ID from its name, so that changes elsewhere in the tree do not affect it. */
 function group(name: string, children: readonly Node[]): Node {
   let id = 0
   for (let i = 0; i < name.length; i++) id = mix32(id ^ name.charCodeAt(i))

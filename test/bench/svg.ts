@@ -1,4 +1,4 @@
-// Small pictures without a library. Colours hold on light and dark pages.
+// Draws the charts of the placement benchmark as SVG. The colours suit both light and dark pages.
 
 const SHOAL = '#2563eb'
 const OTHER = '#d97706'
@@ -46,7 +46,7 @@ function colour(i: number): string {
   return i === 0 ? SHOAL : OTHER
 }
 
-/** One dot per disk: how far it is from its share, disks in a row. */
+/** Draws one dot per disk, showing its deviation from its share. */
 export function dots(title: string, series: readonly Series[], unit: string): string {
   const [width, height, left, top] = [720, 300, 56, 48]
   const most = Math.max(1, ...series.flatMap(one => one.values.map(Math.abs)))
@@ -67,7 +67,7 @@ export function dots(title: string, series: readonly Series[], unit: string): st
   return page(width, height, title, body)
 }
 
-/** Groups of bars from 0: how many times the least. */
+/** Draws groups of horizontal bars that show multiples of the lower bound. */
 export function ratioBars(
   title: string,
   groups: readonly string[],
@@ -91,7 +91,7 @@ export function ratioBars(
   return page(width, height, title, body)
 }
 
-/** Lines over logarithmic axes. */
+/** Draws lines on logarithmic axes. */
 export function curves(
   title: string,
   across: readonly number[],

@@ -1,5 +1,6 @@
-// From kill -9 of a data process to the first answer of its ublk device, on a real kernel whose clock
-// counts instructions. `bin/with-node test/bench/ublk-return.ts [TRIALS]` (root)
+// Measures the time from `kill -9` of a data process to the first completed I/O on its ublk device,
+// in a guest whose clock counts instructions. Usage, as root: `bin/with-node
+// test/bench/ublk-return.ts [TRIALS]`
 import { makeCluster } from '../vm/cluster.ts'
 import { needGuest, runInGuest, serverOf } from '../vm/guest.ts'
 

@@ -1,73 +1,85 @@
+// Chooses the destination disk for one member. The choice is pseudo-random but fully determined by
+// the seed. Hole filling, direct moves and surplus transfer all use it.
 import { below, mix32 } from '../hash.ts'
 import { DRAWS_MAX } from '../limits.ts'
-import type { Board } from './working-table.ts'
+import type { WorkingTable } from './working-table.ts'
 
 /**
- * Chooses the disk for one member: drawn by what is missing, so that the members of one disk
- * spread over all others; exact when the draws hit nothing that the rules allow.
+ * Samples disks with a probability proportional to their deficit, so that the members of one disk
+ * spread over all the others. If the constraints reject every sample, it searches exhaustively.
  */
-export class Chooser {
-  readonly #board: Board
+export class DiskSampler {
+  readonly #table: WorkingTable
   readonly #seed: number
   #draws = 0
 
-  constructor(board: Board, seed: number) {
-    this.#board = board
+  constructor(table: WorkingTable, seed: number) {
+    this.#table = table
     this.#seed = seed
   }
 
-  /** A disk in `node` that is under its target and may join the PG in place of `leaving`, or -1. */
-  under(pg: number, leaving: number, node: number): number {
-    const board = this.#board
-    const first = board.tree.diskFirst[node]
-    const end = board.tree.diskEnd[node]
-    const before = board.deficits.before(first)
-    const missing = board.deficits.before(end) - before
-    if (missing === 0) return -1
+  /**
+   * Returns an underfull disk below `node` that may join the PG in place of slot `leaving`, or -1.
+   */
+  sampleUnderfull(pg: number, leaving: number, node: number): number {
+    const table = this.#table
+    const first = table.tree.diskFirst[node]
+    const end = table.tree.diskEnd[node]
+    const before = table.deficits.before(first)
+    const deficit = table.deficits.before(end) - before
+    if (deficit === 0) return -1
     for (let draw = 0; draw < DRAWS_MAX; draw++) {
-      const disk = board.deficits.find(before + below(this.#next(pg), missing))
-      if (board.hasRoom(pg, disk, leaving)) return disk
+      const disk = table.deficits.find(before + below(this.#nextHash(pg), deficit))
+      if (table.hasRoom(pg, disk, leaving)) return disk
     }
-    return this.#exact(pg, leaving, end, before)
+    return this.#scanUnits(pg, leaving, end, before)
   }
 
-  /** The same without draws, for when few units are left that are under their target. */
-  underByUnit(pg: number, leaving: number): number {
-    return this.#exact(pg, leaving, this.#board.tree.diskCount, 0)
+  /**
+   * Like `sampleUnderfull` from the root, but scans at once. Suits a table with few underfull
+   * units.
+   */
+  findUnderfull(pg: number, leaving: number): number {
+    return this.#scanUnits(pg, leaving, this.#table.tree.diskCount, 0)
   }
 
-  /** Any disk that may join, the one with most missing first; -1 only when the topology has none. */
-  any(pg: number): number {
-    const board = this.#board
-    const diskCount = board.tree.diskCount
+  /**
+   * Returns the allowed disk with the largest deficit, even an overfull one; -1 if none is allowed.
+   */
+  findAllowed(pg: number): number {
+    const table = this.#table
+    const diskCount = table.tree.diskCount
     if (diskCount === 0) return -1
-    const start = below(this.#next(pg), diskCount)
+    const start = below(this.#nextHash(pg), diskCount)
     let best = -1
     for (let i = 0; i < diskCount; i++) {
       const disk = start + i < diskCount ? start + i : start + i - diskCount
-      if (best >= 0 && board.missing(disk) <= board.missing(best)) continue
-      if (board.hasRoom(pg, disk, -1)) best = disk
+      if (best >= 0 && table.deficit(disk) <= table.deficit(best)) continue
+      if (table.hasRoom(pg, disk, -1)) best = disk
     }
     return best
   }
 
-  /** All disks of a unit are allowed or none, so whole units are passed over. */
-  #exact(pg: number, leaving: number, end: number, before: number): number {
-    const { deficits, tree, unit } = this.#board
+  /**
+   * Scans the underfull disks unit by unit, since the constraints allow all disks of a unit or
+   * none.
+   */
+  #scanUnits(pg: number, leaving: number, end: number, before: number): number {
+    const { deficits, tree, unit } = this.#table
     const all = deficits.before(end)
     for (let rank = before; rank < all; ) {
       const disk = deficits.find(rank)
       const unitEnd = Math.min(tree.diskEnd[unit[disk]], end)
       const passed = deficits.before(unitEnd)
-      if (this.#board.hasRoom(pg, disk, leaving)) {
-        return deficits.find(rank + below(this.#next(pg), passed - rank))
+      if (this.#table.hasRoom(pg, disk, leaving)) {
+        return deficits.find(rank + below(this.#nextHash(pg), passed - rank))
       }
       rank = passed
     }
     return -1
   }
 
-  #next(pg: number): number {
+  #nextHash(pg: number): number {
     this.#draws += 1
     return mix32(this.#seed ^ Math.imul(pg + 1, 0x9e3779b1) ^ Math.imul(this.#draws, 0x85ebca6b))
   }

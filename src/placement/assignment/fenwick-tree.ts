@@ -1,5 +1,8 @@
-/** Prefix sums of small counts that change: draw an element by its count in O(log n). */
-export class Fenwick {
+// A Fenwick tree (binary indexed tree). The working table keeps disk deficits in one, so that the
+// sampler can draw a disk in proportion to its deficit.
+
+/** Prefix sums over mutable, non-negative counts. Every operation takes O(log n). */
+export class FenwickTree {
   readonly #sums: Int32Array
   readonly #top: number
 
@@ -19,18 +22,22 @@ export class Fenwick {
     for (let i = index + 1; i < sums.length; i += i & -i) sums[i] += delta
   }
 
-  /** Sum of the counts before `end`. */
+  /** Returns the sum of the counts at the indexes below `end`. */
   before(end: number): number {
     let sum = 0
     for (let i = end; i > 0; i &= i - 1) sum += this.#sums[i]
     return sum
   }
 
+  /** Returns the sum of the counts from `first` to `end`, exclusive. */
   between(first: number, end: number): number {
     return this.before(end) - this.before(first)
   }
 
-  /** The element that holds the unit number `rank` (from 0); `rank` is below the whole sum. */
+  /**
+   * Returns the first index whose inclusive prefix sum exceeds `rank`, which must be below the
+   * total.
+   */
   find(rank: number): number {
     let at = 0
     let left = rank

@@ -1,90 +1,100 @@
+// Assigns a disk to every empty slot of the working table (docs/internals/placement.md, step 5). A
+// new table consists only of holes, so this step builds it entirely.
 import { HOLE } from '../limits.ts'
 import { ROOT } from '../tree/policy-tree.ts'
-import type { Chooser } from './disk-sampler.ts'
-import type { Board } from './working-table.ts'
+import type { DiskSampler } from './disk-sampler.ts'
+import type { WorkingTable } from './working-table.ts'
 
 /**
- * Fills the holes, PG by PG in hash order. A fresh table is all holes, and comes out exact: the
- * only way to fail is that too few PGs are left for what a node still needs, so such a node is
- * served while it can be. What no disk under its target may take goes to any disk that may.
+ * Fills the holes PG by PG, in hash order, and returns how many could not be filled.
+ *
+ * A new table meets its targets exactly. It could miss them only if too few PGs remained for a
+ * node's deficit, so a node that is about to reach that point is served first. If no underfull disk
+ * may take a slot, any allowed disk takes it.
  */
-export function fillHoles(board: Board, chooser: Chooser, order: Uint32Array): number {
-  const waiting = order.filter(pg => board.members(pg) < board.tree.membersPerPg)
-  const urgent = new UrgentNodes(board, waiting.length)
+export function fillHoles(table: WorkingTable, sampler: DiskSampler, order: Uint32Array): number {
+  const incomplete = order.filter(pg => table.members(pg) < table.tree.membersPerPg)
+  const urgent = new UrgentNodes(table, incomplete.length)
   let holes = 0
-  waiting.forEach((pg, i) => {
-    urgent.serve(pg, waiting.length - i, chooser)
-    holes += fillRow(board, chooser, pg)
+  incomplete.forEach((pg, i) => {
+    urgent.serve(pg, incomplete.length - i, sampler)
+    holes += fillRow(table, sampler, pg)
   })
   return holes
 }
 
-function fillRow(board: Board, chooser: Chooser, pg: number): number {
-  for (let missing = board.tree.membersPerPg - board.members(pg); missing > 0; missing--) {
-    const hole = firstHole(board, pg)
-    const under = chooser.under(pg, hole, ROOT)
-    const disk = under >= 0 ? under : chooser.any(pg)
-    if (disk < 0) return missing
-    board.put(hole, disk)
+function fillRow(table: WorkingTable, sampler: DiskSampler, pg: number): number {
+  for (let deficit = table.tree.membersPerPg - table.members(pg); deficit > 0; deficit--) {
+    const hole = firstHole(table, pg)
+    const under = sampler.sampleUnderfull(pg, hole, ROOT)
+    const disk = under >= 0 ? under : sampler.findAllowed(pg)
+    if (disk < 0) return deficit
+    table.put(hole, disk)
   }
   return 0
 }
 
-function firstHole(board: Board, pg: number): number {
-  let at = pg * board.width
-  while (board.slots[at] !== HOLE) at++
+function firstHole(table: WorkingTable, pg: number): number {
+  let at = pg * table.width
+  while (table.slots[at] !== HOLE) at++
   return at
 }
 
 /**
- * Nodes by the number of PGs they need to get what they miss, at `cap` members per PG. A node
- * whose number has come to the number of PGs left needs `cap` members of this one.
+ * A bucket queue of tree nodes, keyed by the number of PGs that a node needs to cover its deficit
+ * at `cap` members per PG. When the key equals the number of remaining PGs, the node is urgent and
+ * must receive members of the current PG.
  *
- * A list per number; a node is looked at only when its number is due, and goes to the list of its
- * new number then.
+ * Keys are updated lazily: a node is examined when its bucket is due, and is then requeued.
  */
 class UrgentNodes {
-  readonly #board: Board
+  readonly #table: WorkingTable
   readonly #head: Int32Array
   readonly #next: Int32Array
 
-  constructor(board: Board, pgsLeft: number) {
-    this.#board = board
+  constructor(table: WorkingTable, pgsLeft: number) {
+    this.#table = table
     this.#head = new Int32Array(pgsLeft + 1).fill(-1)
-    this.#next = new Int32Array(board.tree.nodeCount).fill(-1)
-    // Pushed from the root down, so that each list begins with its deepest nodes.
-    for (let node = ROOT + 1; node < board.tree.nodeCount; node++) this.#push(node, pgsLeft)
+    this.#next = new Int32Array(table.tree.nodeCount).fill(-1)
+    // Push from the root down, so that each bucket starts with its deepest nodes.
+    for (let node = ROOT + 1; node < table.tree.nodeCount; node++) this.#push(node, pgsLeft)
   }
 
-  serve(pg: number, pgsLeft: number, chooser: Chooser): void {
-    const board = this.#board
+  serve(pg: number, pgsLeft: number, sampler: DiskSampler): void {
+    const table = this.#table
     const due: number[] = []
     for (let node = this.#head[pgsLeft]; node >= 0; node = this.#next[node]) due.push(node)
     if (due.length === 0) return
-    // Deepest first: what a child must get counts for its parents too.
+    // Serve the deepest first, because a child's members also count for its ancestors.
     due.sort((a, b) => b - a)
-    for (const node of due) this.#serveNode(board, pg, node, pgsLeft, chooser)
+    for (const node of due) this.#serveNode(table, pg, node, pgsLeft, sampler)
     for (const node of due.reverse()) this.#push(node, pgsLeft - 1)
   }
 
-  #serveNode(board: Board, pg: number, node: number, pgsLeft: number, chooser: Chooser): void {
-    const later = board.tree.cap[node] * (pgsLeft - 1)
-    while (board.target[node] - board.load[node] > later) {
-      if (board.members(pg) >= board.tree.membersPerPg) return
-      const hole = firstHole(board, pg)
-      const disk = chooser.under(pg, hole, node)
+  #serveNode(
+    table: WorkingTable,
+    pg: number,
+    node: number,
+    pgsLeft: number,
+    sampler: DiskSampler,
+  ): void {
+    const later = table.tree.cap[node] * (pgsLeft - 1)
+    while (table.target[node] - table.load[node] > later) {
+      if (table.members(pg) >= table.tree.membersPerPg) return
+      const hole = firstHole(table, pg)
+      const disk = sampler.sampleUnderfull(pg, hole, node)
       if (disk < 0) return
-      board.put(hole, disk)
+      table.put(hole, disk)
     }
   }
 
   #push(node: number, latest: number): void {
-    const { tree, target, load } = this.#board
-    const missing = target[node] - load[node]
-    if (missing <= 0) return
-    const number = Math.min(Math.ceil(missing / tree.cap[node]), latest)
-    if (number < 1) return
-    this.#next[node] = this.#head[number]
-    this.#head[number] = node
+    const { tree, target, load } = this.#table
+    const deficit = target[node] - load[node]
+    if (deficit <= 0) return
+    const bucket = Math.min(Math.ceil(deficit / tree.cap[node]), latest)
+    if (bucket < 1) return
+    this.#next[node] = this.#head[bucket]
+    this.#head[bucket] = node
   }
 }

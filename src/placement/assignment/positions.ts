@@ -1,35 +1,35 @@
+// Restores the position of each member that stays in its PG (docs/internals/placement.md, step 8).
+// Under erasure coding the position determines the shards that a disk holds, so a change of
+// position would move data.
 import { HOLE } from '../limits.ts'
-import type { Board } from './working-table.ts'
+import type { WorkingTable } from './working-table.ts'
 
-/**
- * Who stays keeps its position: under erasure coding the position is the shard that the disk
- * holds. Newcomers take the positions that are left, in the order they stand.
- */
-export function keepPositions(board: Board): void {
-  const { slots, base, width, pgs } = board
+/** Returns retained members to their original positions; new members fill the rest in order. */
+export function keepPositions(table: WorkingTable): void {
+  const { slots, base, width, pgs } = table
   const row = new Uint16Array(width)
   for (let pg = 0; pg < pgs; pg++) {
     const first = pg * width
-    if (isKept(slots, base, first, width)) continue
+    if (isUnchanged(slots, base, first, width)) continue
     row.set(slots.subarray(first, first + width))
     slots.fill(HOLE, first, first + width)
     for (let i = 0; i < width; i++) {
-      const was = base[first + i]
-      const now = was === HOLE ? -1 : row.indexOf(was)
-      if (now < 0) continue
-      slots[first + i] = was
-      row[now] = HOLE
+      const original = base[first + i]
+      const position = original === HOLE ? -1 : row.indexOf(original)
+      if (position < 0) continue
+      slots[first + i] = original
+      row[position] = HOLE
     }
-    placeRest(slots, row, first)
+    placeNewMembers(slots, row, first)
   }
 }
 
-function isKept(slots: Uint16Array, base: Uint16Array, first: number, width: number): boolean {
+function isUnchanged(slots: Uint16Array, base: Uint16Array, first: number, width: number): boolean {
   for (let at = first; at < first + width; at++) if (slots[at] !== base[at]) return false
   return true
 }
 
-function placeRest(slots: Uint16Array, row: Uint16Array, first: number): void {
+function placeNewMembers(slots: Uint16Array, row: Uint16Array, first: number): void {
   let to = first
   for (const disk of row) {
     if (disk === HOLE) continue

@@ -1,79 +1,86 @@
+// Balances reads across disks by choosing the preferred reader of every replicated PG, which is the
+// member at position 0 (docs/internals/placement.md, step 9). Replicas are interchangeable, so
+// reordering a row moves no data.
 import { HOLE, READER_CHECKS_MAX } from '../limits.ts'
 import { DISK } from '../tree/policy-tree.ts'
-import type { Board } from './working-table.ts'
+import type { WorkingTable } from './working-table.ts'
 
 /**
- * Chooses the preferred reader of every PG: the member at position 0. Every disk reads for
- * (its members / members per PG), rounded down or up. Replicas are equal, so a swap of positions
- * moves nothing. A reader that stays is kept where the counts allow it.
+ * Makes each disk the preferred reader of (its members / members per PG) PGs, rounded down or up.
+ * An existing reader is kept where the counts allow it.
  */
-export function balanceReaders(board: Board, order: Uint32Array): void {
-  const { membersPerPg } = board.tree
+export function balanceReaders(table: WorkingTable, order: Uint32Array): void {
+  const { membersPerPg } = table.tree
   if (membersPerPg === 0) return
-  const readers = new Readers(board, order)
-  // ALSO WHERE IT IS THE ONLY MEMBER: it may stand behind the empty position of one that left.
+  const readers = new ReadBalancer(table, order)
+  // This is also needed with a single member, which may follow the hole of a departed one.
   readers.choose()
-  if (membersPerPg > 1) readers.even()
+  if (membersPerPg > 1) readers.balance()
 }
 
-class Readers {
-  readonly #board: Board
+class ReadBalancer {
+  readonly #table: WorkingTable
   readonly #order: Uint32Array
   readonly #count: Int32Array
   readonly #low: Int32Array
   readonly #high: Int32Array
-  /** PGs by reader: a list per disk. */
+  /** Linked lists of the PGs for which each disk is the reader. */
   readonly #head: Int32Array
   readonly #next: Int32Array
   readonly #seen: Int32Array
   #search = 0
   #checksLeft = READER_CHECKS_MAX
 
-  constructor(board: Board, order: Uint32Array) {
-    this.#board = board
+  constructor(table: WorkingTable, order: Uint32Array) {
+    this.#table = table
     this.#order = order
-    const { diskCount, membersPerPg } = board.tree
+    const { diskCount, membersPerPg } = table.tree
     this.#count = new Int32Array(diskCount)
-    const loads = board.load.subarray(board.tree.levelFirst[DISK])
+    const loads = table.load.subarray(table.tree.levelFirst[DISK])
     this.#low = Int32Array.from(loads, load => Math.floor(load / membersPerPg))
     this.#high = Int32Array.from(loads, load => Math.ceil(load / membersPerPg))
     this.#head = new Int32Array(diskCount).fill(-1)
-    this.#next = new Int32Array(board.pgs).fill(-1)
+    this.#next = new Int32Array(table.pgs).fill(-1)
     this.#seen = new Int32Array(diskCount)
   }
 
-  /** Keeps who read before; a PG whose reader left takes the member that reads least. */
+  /**
+   * Keeps existing readers. A PG that lost its reader gets the member furthest below its read
+   * share.
+   */
   choose(): void {
-    const { slots, base, width } = this.#board
-    const open: number[] = []
+    const { slots, base, width } = this.#table
+    const unassigned: number[] = []
     for (const pg of this.#order) {
       const first = pg * width
       if (slots[first] !== HOLE && slots[first] === base[first]) this.#count[slots[first]] += 1
-      else open.push(pg)
+      else unassigned.push(pg)
     }
-    for (const pg of open) {
-      const at = this.#leastReading(pg)
+    for (const pg of unassigned) {
+      const at = this.#leastLoadedSlot(pg)
       if (at < 0) continue
       this.#swap(pg, at)
       this.#count[slots[pg * width]] += 1
     }
   }
 
-  even(): void {
-    const { slots, width, tree } = this.#board
+  balance(): void {
+    const { slots, width, tree } = this.#table
     for (const pg of this.#order) {
       const reader = slots[pg * width]
       if (reader !== HOLE) this.#push(reader, pg)
     }
     for (let disk = 0; disk < tree.diskCount; disk++) {
-      while (this.#count[disk] > this.#high[disk] && this.#giveFrom(disk));
+      while (this.#count[disk] > this.#high[disk] && this.#transferFrom(disk));
     }
     this.#serveStarved()
   }
 
-  /** A disk below its lower bound takes from one that is above its own: search from those. */
+  /**
+   * Raises the disks that are below their lower bound, by searching from the disks above theirs.
+   */
   #serveStarved(): void {
-    const { diskCount } = this.#board.tree
+    const { diskCount } = this.#table.tree
     for (let round = 0; round < 4; round++) {
       let starved = 0
       for (let disk = 0; disk < diskCount; disk++) {
@@ -82,40 +89,42 @@ class Readers {
       if (starved === 0) return
       for (let disk = 0; disk < diskCount && starved > 0; disk++) {
         while (this.#count[disk] > this.#low[disk] && starved > 0) {
-          if (!this.#giveFrom(disk, true)) break
+          if (!this.#transferFrom(disk, true)) break
           starved--
         }
       }
     }
   }
 
-  #leastReading(pg: number): number {
-    const { slots, width, tree, load } = this.#board
+  #leastLoadedSlot(pg: number): number {
+    const { slots, width, tree, load } = this.#table
     const diskBase = tree.levelFirst[DISK]
     let best = -1
-    let bestLack = 0
+    let bestDeficit = 0
     for (let at = pg * width; at < (pg + 1) * width; at++) {
       const disk = slots[at]
       if (disk === HOLE) continue
-      const lack = load[diskBase + disk] - this.#count[disk] * tree.membersPerPg
-      if (best >= 0 && lack <= bestLack) continue
+      const deficit = load[diskBase + disk] - this.#count[disk] * tree.membersPerPg
+      if (best >= 0 && deficit <= bestDeficit) continue
       best = at
-      bestLack = lack
+      bestDeficit = deficit
     }
     return best
   }
 
-  /** Hands one PG on from `from`, along the shortest chain to a disk that may take one more. */
-  #giveFrom(from: number, toStarved = false): boolean {
-    const cameBy = new Map<number, number>()
+  /**
+   * Transfers one reader role away from `from`, along the shortest path to a disk with room for it.
+   */
+  #transferFrom(from: number, toStarved = false): boolean {
+    const reachedVia = new Map<number, number>()
     const queue = [from]
     this.#search += 1
     this.#seen[from] = this.#search
     for (let i = 0; i < queue.length; i++) {
       for (let pg = this.#head[queue[i]]; pg >= 0; pg = this.#next[pg]) {
-        const end = this.#visitRow(pg, queue, cameBy, toStarved)
+        const end = this.#visitRow(pg, queue, reachedVia, toStarved)
         if (end < 0) continue
-        this.#handAlong(from, end, cameBy)
+        this.#applyPath(from, end, reachedVia)
         return true
       }
       if (this.#checksLeft <= 0) return false
@@ -123,14 +132,19 @@ class Readers {
     return false
   }
 
-  #visitRow(pg: number, queue: number[], cameBy: Map<number, number>, toStarved: boolean): number {
-    const { slots, width } = this.#board
+  #visitRow(
+    pg: number,
+    queue: number[],
+    reachedVia: Map<number, number>,
+    toStarved: boolean,
+  ): number {
+    const { slots, width } = this.#table
     this.#checksLeft -= width
     for (let at = pg * width + 1; at < (pg + 1) * width; at++) {
       const disk = slots[at]
       if (disk === HOLE || this.#seen[disk] === this.#search) continue
       this.#seen[disk] = this.#search
-      cameBy.set(disk, pg)
+      reachedVia.set(disk, pg)
       const bound = toStarved ? this.#low[disk] : this.#high[disk]
       if (this.#count[disk] < bound) return disk
       queue.push(disk)
@@ -138,13 +152,13 @@ class Readers {
     return -1
   }
 
-  /** FROM THE END BACKWARDS: each step reads who held the PG before it is changed. */
-  #handAlong(from: number, end: number, cameBy: Map<number, number>): void {
-    const { slots, width } = this.#board
+  /** Applies the path from its end, so that each step reads the PG's reader before replacing it. */
+  #applyPath(from: number, end: number, reachedVia: Map<number, number>): void {
+    const { slots, width } = this.#table
     this.#count[end] += 1
     this.#count[from] -= 1
     for (let disk = end; disk !== from; ) {
-      const pg = cameBy.get(disk) as number
+      const pg = reachedVia.get(disk) as number
       const reader = slots[pg * width]
       this.#unlink(reader, pg)
       this.#swap(pg, slots.indexOf(disk, pg * width))
@@ -154,7 +168,7 @@ class Readers {
   }
 
   #swap(pg: number, at: number): void {
-    const { slots, width } = this.#board
+    const { slots, width } = this.#table
     const first = pg * width
     const reader = slots[at]
     slots[at] = slots[first]

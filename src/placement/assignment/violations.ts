@@ -1,33 +1,35 @@
+// Removes the members that violate a policy's constraints (docs/internals/placement.md, step 4).
+// The resulting holes are filled in the next step.
 import { HOLE } from '../limits.ts'
-import type { Board } from './working-table.ts'
+import type { WorkingTable } from './working-table.ts'
 
 /**
- * Takes out the members that break a rule, or that are too many for the policy. Of those that
- * could go, the one on the disk with most above its target goes: it would have moved anyway.
+ * Removes members that exceed a domain's cap or the policy's member count. Among the candidates it
+ * removes the one on the most overfull disk, which would have had to move anyway.
  *
- * Returns how many members the PGs then lack: so many must come, whatever the table.
+ * Returns the number of members that the PGs then lack, which is a lower bound on the movement.
  */
-export function stripOffenders(board: Board, order: Uint32Array): number {
+export function removeViolations(table: WorkingTable, order: Uint32Array): number {
   let vacant = 0
   for (const pg of order) {
-    for (let node = board.brokenNode(pg); node >= 0; node = board.brokenNode(pg)) {
-      board.take(mostOver(board, pg, node))
+    for (let node = table.violatedNode(pg); node >= 0; node = table.violatedNode(pg)) {
+      table.take(mostOverfullSlot(table, pg, node))
     }
-    while (board.members(pg) > board.tree.membersPerPg) {
-      board.take(mostOver(board, pg, 0))
+    while (table.members(pg) > table.tree.membersPerPg) {
+      table.take(mostOverfullSlot(table, pg, 0))
     }
-    vacant += board.tree.membersPerPg - board.members(pg)
+    vacant += table.tree.membersPerPg - table.members(pg)
   }
   return vacant
 }
 
-function mostOver(board: Board, pg: number, node: number): number {
-  const { tree, slots } = board
+function mostOverfullSlot(table: WorkingTable, pg: number, node: number): number {
+  const { tree, slots } = table
   let worst = -1
-  for (let at = pg * board.width; at < (pg + 1) * board.width; at++) {
+  for (let at = pg * table.width; at < (pg + 1) * table.width; at++) {
     const disk = slots[at]
     if (disk === HOLE || disk < tree.diskFirst[node] || disk >= tree.diskEnd[node]) continue
-    if (worst < 0 || board.missing(disk) < board.missing(slots[worst])) worst = at
+    if (worst < 0 || table.deficit(disk) < table.deficit(slots[worst])) worst = at
   }
   return worst
 }

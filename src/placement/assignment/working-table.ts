@@ -1,31 +1,35 @@
+// The mutable PG table on which one policy is planned. It owns the slots and keeps the load and
+// target of every tree node consistent with them. All assignment and augmenting steps modify the
+// table through it.
 import { HOLE } from '../limits.ts'
 import type { Windows } from '../shares/tree-rounding.ts'
 import { DISK, PEER, type PolicyTree, ROOT } from '../tree/policy-tree.ts'
-import { Fenwick } from './fenwick-tree.ts'
+import { FenwickTree } from './fenwick-tree.ts'
 
 /**
- * The table while it is planned: members by disk of the tree, loads, targets, and what is missing.
+ * A PG table under construction. Disks are identified by their index in the policy tree, and a slot
+ * by `pg * width + position`.
  *
- * A *unit* is the highest node above a disk that holds at most one member of a PG. Inside a unit a
- * member can go to any disk without asking a rule; a PG never has two members in one unit.
+ * A disk's *unit* is its highest ancestor that may hold at most one member of a PG. A member can
+ * therefore move between the disks of a unit without violating any constraint.
  */
-export class Board {
+export class WorkingTable {
   readonly tree: PolicyTree
   readonly pgs: number
   readonly width: number
-  /** Disk of the tree per PG and position, or HOLE. */
+  /** The disk in each slot, or `HOLE`. */
   readonly slots: Uint16Array
-  /** The same where the data is now; HOLE where that disk keeps no member any more. */
+  /** The slots before planning. A slot is `HOLE` if its disk is no longer eligible. */
   readonly base: Uint16Array
-  /** Members per node of the tree. */
+  /** Current number of members under each tree node. */
   readonly load: Int32Array
-  /** Members every node shall have. */
+  /** Number of members that each tree node should have. */
   readonly target: Int32Array
-  /** Node that is the unit of each disk. */
+  /** The tree node that is each disk's unit. */
   readonly unit: Int32Array
-  /** Missing members per disk, to draw from. */
-  readonly deficits: Fenwick
-  /** Bounds above the units that allow more than one member, and fewer than all. */
+  /** How many members each disk is below its target, for weighted sampling. */
+  readonly deficits: FenwickTree
+  /** The `tree.above` arrays of the levels that have a cap between 1 and `width`, exclusive. */
   readonly #wide: readonly Int32Array[]
   readonly #diskBase: number
 
@@ -44,20 +48,21 @@ export class Board {
     for (let node = tree.nodeCount - 1; node > ROOT; node--) {
       this.load[tree.parent[node]] += this.load[node]
     }
-    this.deficits = new Fenwick(new Int32Array(tree.diskCount))
+    this.deficits = new FenwickTree(new Int32Array(tree.diskCount))
   }
 
-  aim(target: Int32Array): void {
+  /** Sets the target of every node. Call it once, before any member is moved. */
+  setTargets(target: Int32Array): void {
     this.target.set(target)
     for (let disk = 0; disk < this.tree.diskCount; disk++) {
-      const missing = this.missing(disk)
-      if (missing > 0) this.deficits.add(disk, missing)
+      const deficit = this.deficit(disk)
+      if (deficit > 0) this.deficits.add(disk, deficit)
     }
   }
 
   /**
-   * Lets `to` keep one member more and `from` one less, where nobody leaves its window by it.
-   * Two disks of one node change nothing for that node.
+   * Moves one slot of target from disk `from` to disk `to`, unless that takes a node outside its
+   * window. Common ancestors are unaffected. Returns whether the targets changed.
    */
   shiftTarget(from: number, to: number, windows: Windows): boolean {
     if (!this.canShiftTarget(from, to, windows)) return false
@@ -66,6 +71,7 @@ export class Board {
     return true
   }
 
+  /** Returns whether `shiftTarget` would succeed. */
   canShiftTarget(from: number, to: number, { low, high }: Windows): boolean {
     const { parent } = this.tree
     let less = this.#diskBase + from
@@ -76,53 +82,59 @@ export class Board {
     return true
   }
 
+  /** Returns a copy of the load of each disk. */
   diskLoads(): Int32Array {
     return this.load.slice(this.#diskBase)
   }
 
-  /** Target less load: above 0 the disk is under, below 0 it is over. */
-  missing(disk: number): number {
+  /** Returns target minus load: positive for an underfull disk, negative for an overfull one. */
+  deficit(disk: number): number {
     const node = this.#diskBase + disk
     return this.target[node] - this.load[node]
   }
 
-  isOver(disk: number): boolean {
+  isOverfull(disk: number): boolean {
     const node = this.#diskBase + disk
     return this.load[node] > this.target[node]
   }
 
+  /** Assigns `disk` to the empty slot `at`. The caller checks the constraints. */
   put(at: number, disk: number): void {
     this.slots[at] = disk
-    if (this.missing(disk) > 0) this.deficits.add(disk, -1)
+    if (this.deficit(disk) > 0) this.deficits.add(disk, -1)
     this.#count(disk, 1)
   }
 
+  /** Empties slot `at` and returns the disk that it held. */
   take(at: number): number {
     const disk = this.slots[at]
     this.slots[at] = HOLE
     this.#count(disk, -1)
-    if (this.missing(disk) > 0) this.deficits.add(disk, 1)
+    if (this.deficit(disk) > 0) this.deficits.add(disk, 1)
     return disk
   }
 
-  /** Did the PG have this member before the plan? If not, placing it elsewhere costs nothing. */
-  isHome(pg: number, disk: number): boolean {
+  /**
+   * Returns whether `disk` was a member of the PG before planning, and so already holds its data.
+   */
+  isOriginalMember(pg: number, disk: number): boolean {
     const first = pg * this.width
     for (let at = first; at < first + this.width; at++) if (this.base[at] === disk) return true
     return false
   }
 
-  /** Members that their PG did not have before the plan. */
-  newcomers(): number {
+  /** Counts the members that their PG did not have before planning. */
+  countNewMembers(): number {
     let count = 0
     for (let at = 0; at < this.slots.length; at++) {
       const disk = this.slots[at]
       if (disk === HOLE || disk === this.base[at]) continue
-      if (!this.isHome(Math.floor(at / this.width), disk)) count++
+      if (!this.isOriginalMember(Math.floor(at / this.width), disk)) count++
     }
     return count
   }
 
+  /** Counts the occupied slots of a PG. */
   members(pg: number): number {
     const first = pg * this.width
     let count = 0
@@ -130,7 +142,7 @@ export class Board {
     return count
   }
 
-  /** May `disk` be a member of the PG, once the member at `leaving` (or nobody: -1) has left? */
+  /** Returns whether `disk` may join the PG once slot `leaving` (-1 for none) is vacated. */
   hasRoom(pg: number, disk: number, leaving: number): boolean {
     const first = pg * this.width
     const unit = this.unit
@@ -147,10 +159,11 @@ export class Board {
   }
 
   /**
-   * A node that has more members of the PG than its bound, or -1. THE LOWEST ONE FIRST: who leaves it
-   * leaves the nodes above, too, and fewest leave in all.
+   * Returns a node that holds more members of the PG than its cap, or -1. The lowest such node
+   * comes first: removing a member from it also relieves its ancestors, which minimizes the number
+   * of removals.
    */
-  brokenNode(pg: number): number {
+  violatedNode(pg: number): number {
     const first = pg * this.width
     for (let at = first; at < first + this.width; at++) {
       const disk = this.slots[at]
@@ -175,25 +188,13 @@ export class Board {
     return -1
   }
 
-  membersIn(pg: number, node: number): number {
-    const first = pg * this.width
-    const from = this.tree.diskFirst[node]
-    const end = this.tree.diskEnd[node]
-    let count = 0
-    for (let at = first; at < first + this.width; at++) {
-      const disk = this.slots[at]
-      if (disk >= from && disk < end) count++
-    }
-    return count
-  }
-
   #retarget(disk: number, delta: number): void {
     const { parent } = this.tree
-    const before = Math.max(0, this.missing(disk))
+    const before = Math.max(0, this.deficit(disk))
     for (let node = this.#diskBase + disk; node >= ROOT; node = parent[node]) {
       this.target[node] += delta
     }
-    this.deficits.add(disk, Math.max(0, this.missing(disk)) - before)
+    this.deficits.add(disk, Math.max(0, this.deficit(disk)) - before)
   }
 
   #countIn(pg: number, above: Int32Array, node: number, leaving: number): number {

@@ -1,79 +1,91 @@
-import type { Chooser } from '../assignment/disk-sampler.ts'
-import type { Board } from '../assignment/working-table.ts'
+// Removes the imbalance that direct moves cannot (docs/internals/placement.md, step 7). It runs the
+// two cheap special cases, surplus transfer and move reversal, and then a general search for
+// augmenting paths.
+import type { DiskSampler } from '../assignment/disk-sampler.ts'
+import type { WorkingTable } from '../assignment/working-table.ts'
 import { CHAIN_CHECKS_MAX, FREE_SLOTS_MAX, HOLE } from '../limits.ts'
-import { Recall } from './move-reversal.ts'
-import { OverSlots } from './overfull-slots.ts'
+import { MoveReversal } from './move-reversal.ts'
+import { OverfullSlots } from './overfull-slots.ts'
 import { SlotIndex } from './slot-index.ts'
-import { type Step, takeSteps } from './step.ts'
-import { HandOn } from './surplus-transfer.ts'
+import { applySteps, type Step } from './step.ts'
+import { SurplusTransfer } from './surplus-transfer.ts'
 
-/** Chains that move more members than this that would else have stayed are not tried. */
+/** Maximum number of members that one path may move which would otherwise have stayed. */
 const CHAIN_COST_MAX = 4
 const PASSES_MAX = 3
 const NONE = -1
 
 /**
- * What direct moves cannot settle: disk U misses a member, disk O has one too many, and no PG of O
- * may take U. Then a chain does it: a PG of X takes U, a PG of O takes X. Searched backwards from
- * U, over units: which PG may take which disk depends on the unit alone, so a unit is looked at
- * once however many disks it has. A member that moved in this plan anyway moves again for free.
+ * Balances the table with augmenting paths (chains of moves). Suppose disk U is underfull, disk O
+ * is overfull, and no PG on O may move to U. Then a PG on a third disk X moves to U, and a PG on O
+ * moves to X.
  *
- * Returns the row checks that were spent; their number is bounded, and so is the time.
+ * The search runs backwards from U over units. The constraints depend only on the unit, so each
+ * unit is visited once regardless of its disk count. Moving a member that this plan has already
+ * moved costs nothing.
+ *
+ * Returns the number of row checks spent, which `CHAIN_CHECKS_MAX` bounds.
  */
-export function resolveChains(board: Board, chooser: Chooser, order: Uint32Array): number {
-  if (!isAnyOver(board)) return 0
-  const index = new SlotIndex(board, order)
-  new HandOn(board, chooser, index).run()
-  if (!isAnyOver(board)) return 0
-  const over = new OverSlots(board, index)
-  new Recall(board, order, index, over).run()
-  return isAnyOver(board) ? new Chains(board, order, index, over).run() : 0
+export function resolveChains(
+  table: WorkingTable,
+  sampler: DiskSampler,
+  order: Uint32Array,
+): number {
+  if (!hasOverfullDisk(table)) return 0
+  const index = new SlotIndex(table, order)
+  new SurplusTransfer(table, sampler, index).run()
+  if (!hasOverfullDisk(table)) return 0
+  const overfull = new OverfullSlots(table, index)
+  new MoveReversal(table, order, index, overfull).run()
+  return hasOverfullDisk(table) ? new PathSearch(table, order, index, overfull).run() : 0
 }
 
-function isAnyOver(board: Board): boolean {
-  for (let disk = 0; disk < board.tree.diskCount; disk++) if (board.isOver(disk)) return true
+function hasOverfullDisk(table: WorkingTable): boolean {
+  for (let disk = 0; disk < table.tree.diskCount; disk++) if (table.isOverfull(disk)) return true
   return false
 }
 
-class Chains {
-  readonly #board: Board
+class PathSearch {
+  readonly #table: WorkingTable
   readonly #order: Uint32Array
   readonly #index: SlotIndex
   #checksLeft = CHAIN_CHECKS_MAX
-  readonly #over: OverSlots
-  /** How many members too many the disks of each unit have. */
-  readonly #overInUnit: Int32Array
-  /** Slots whose member came with this plan. */
+  readonly #overfull: OverfullSlots
+  /** Total surplus of the overfull disks in each unit. */
+  readonly #surplusInUnit: Int32Array
+  /** Slots whose member was assigned by this plan, and can therefore move at no cost. */
   readonly #free: number[] = []
-  /** Where the next walk over the free slots, or over all PGs, begins. */
+  /** Where the next scan of the free slots, or of all PGs, starts. */
   #freeCursor = 0
   #orderCursor = 0
-  /** The search that reached each unit, the step by which, and the unit it steps to. */
+  /**
+   * Per unit: the search that last reached it, the step that did, and that step's destination unit.
+   */
   readonly #seen: Int32Array
   readonly #stepOf: Step[]
   readonly #nextUnit: Int32Array
   #search = 0
 
-  constructor(board: Board, order: Uint32Array, index: SlotIndex, over: OverSlots) {
-    this.#board = board
+  constructor(table: WorkingTable, order: Uint32Array, index: SlotIndex, overfull: OverfullSlots) {
+    this.#table = table
     this.#order = order
     this.#index = index
-    this.#over = over
-    this.#overInUnit = new Int32Array(board.tree.nodeCount)
-    this.#seen = new Int32Array(board.tree.nodeCount)
-    this.#nextUnit = new Int32Array(board.tree.nodeCount)
-    this.#stepOf = new Array(board.tree.nodeCount)
+    this.#overfull = overfull
+    this.#surplusInUnit = new Int32Array(table.tree.nodeCount)
+    this.#seen = new Int32Array(table.tree.nodeCount)
+    this.#nextUnit = new Int32Array(table.tree.nodeCount)
+    this.#stepOf = new Array(table.tree.nodeCount)
     this.#collect()
   }
 
   run(): number {
-    const { tree } = this.#board
+    const { tree } = this.#table
     for (let pass = 0; pass < PASSES_MAX; pass++) {
-      this.#over.forget()
+      this.#overfull.clearCache()
       let left = 0
       for (let disk = 0; disk < tree.diskCount; disk++) {
-        while (this.#board.missing(disk) > 0 && this.#checksLeft > 0 && this.#serve(disk));
-        left += Math.max(0, this.#board.missing(disk))
+        while (this.#table.deficit(disk) > 0 && this.#checksLeft > 0 && this.#augment(disk));
+        left += Math.max(0, this.#table.deficit(disk))
       }
       if (left === 0 || this.#checksLeft <= 0) break
     }
@@ -81,90 +93,90 @@ class Chains {
   }
 
   #collect(): void {
-    const { slots, width, unit, tree } = this.#board
+    const { slots, width, unit, tree } = this.#table
     for (const pg of this.#order) {
       for (let at = pg * width; at < (pg + 1) * width; at++) {
         const disk = slots[at]
-        if (disk !== HOLE && !this.#board.isHome(pg, disk)) this.#free.push(at)
+        if (disk !== HOLE && !this.#table.isOriginalMember(pg, disk)) this.#free.push(at)
       }
     }
     for (let disk = 0; disk < tree.diskCount; disk++) {
-      this.#overInUnit[unit[disk]] += Math.max(0, -this.#board.missing(disk))
+      this.#surplusInUnit[unit[disk]] += Math.max(0, -this.#table.deficit(disk))
     }
   }
 
-  /** Finds the cheapest chain that brings one member to `disk`, and carries it out. */
-  #serve(disk: number): boolean {
-    const start = this.#board.unit[disk]
+  /** Finds and applies the cheapest path that brings one member to `disk`. */
+  #augment(disk: number): boolean {
+    const start = this.#table.unit[disk]
     this.#search += 1
     this.#seen[start] = this.#search
     this.#nextUnit[start] = NONE
-    let wanting = [disk]
-    for (let cost = 0; cost < CHAIN_COST_MAX && wanting.length > 0; cost++) {
-      const last = this.#searchFree(wanting) ?? this.#searchAll(wanting)
+    let frontier = [disk]
+    for (let cost = 0; cost < CHAIN_COST_MAX && frontier.length > 0; cost++) {
+      const last = this.#searchFree(frontier) ?? this.#searchAll(frontier)
       if (last === undefined) return false
-      if (!Array.isArray(last)) return this.#carryOut(last)
-      wanting = last
+      if (!Array.isArray(last)) return this.#applyPath(last)
+      frontier = last
     }
     return false
   }
 
-  /** Reaches every unit that free steps reach (appended to `wanting`); stops at an over disk. */
-  #searchFree(wanting: number[]): Step | undefined {
-    for (let i = 0; i < wanting.length && this.#checksLeft > 0; i++) {
-      const to = wanting[i]
-      const at = this.#over.find(to, () => this.#checksLeft--)
+  /** Appends all units reachable by free steps to `frontier`. Stops early at an overfull disk. */
+  #searchFree(frontier: number[]): Step | undefined {
+    for (let i = 0; i < frontier.length && this.#checksLeft > 0; i++) {
+      const to = frontier[i]
+      const at = this.#overfull.find(to, () => this.#checksLeft--)
       if (at !== NONE) return { at, to }
-      this.#expandFree(to, wanting)
+      this.#expandFree(to, frontier)
     }
     return undefined
   }
 
-  #expandFree(to: number, wanting: number[]): void {
-    const { slots, unit } = this.#board
+  #expandFree(to: number, frontier: number[]): void {
+    const { slots, unit } = this.#table
     const count = Math.min(this.#free.length, FREE_SLOTS_MAX)
     for (let i = 0; i < count; i++) {
       this.#freeCursor = this.#freeCursor + 1 < this.#free.length ? this.#freeCursor + 1 : 0
       const at = this.#free[this.#freeCursor]
       const disk = slots[at]
       if (disk === HOLE || this.#seen[unit[disk]] === this.#search) continue
-      if (this.#mayGo(at, to)) this.#reach(at, to, wanting)
+      if (this.#canMove(at, to)) this.#visit(at, to, frontier)
     }
   }
 
   /**
-   * Steps that move data: to a unit that holds an over disk, whose own member then takes the place
-   * (the step is returned), or to further units (returned as the disks that then miss one).
+   * Tries the steps that move data. Returns a step out of a unit that has an overfull disk if there
+   * is one, or else the next frontier. Returns undefined when the budget is exhausted.
    */
-  #searchAll(wanting: readonly number[]): Step | number[] | undefined {
-    const further: number[] = []
-    for (const to of wanting) {
+  #searchAll(frontier: readonly number[]): Step | number[] | undefined {
+    const nextFrontier: number[] = []
+    for (const to of frontier) {
       for (let i = 0; i < this.#order.length; i++) {
         if (this.#checksLeft <= 0) return undefined
-        const goal = this.#searchRow(this.#order[this.#orderCursor], to, further)
+        const goal = this.#searchRow(this.#order[this.#orderCursor], to, nextFrontier)
         if (goal !== undefined) return goal
         this.#orderCursor = (this.#orderCursor + 1) & (this.#order.length - 1)
       }
     }
-    return further
+    return nextFrontier
   }
 
-  #searchRow(pg: number, to: number, further: number[]): Step | undefined {
-    const { slots, width, unit } = this.#board
+  #searchRow(pg: number, to: number, nextFrontier: number[]): Step | undefined {
+    const { slots, width, unit } = this.#table
     for (let at = pg * width; at < (pg + 1) * width; at++) {
       const disk = slots[at]
       if (disk === HOLE) continue
-      const isGoal = this.#overInUnit[unit[disk]] > 0
+      const isGoal = this.#surplusInUnit[unit[disk]] > 0
       if (!isGoal && this.#seen[unit[disk]] === this.#search) continue
-      if (!this.#mayGo(at, to)) continue
+      if (!this.#canMove(at, to)) continue
       if (isGoal) return { at, to }
-      this.#reach(at, to, further)
+      this.#visit(at, to, nextFrontier)
     }
     return undefined
   }
 
-  #reach(at: number, to: number, list: number[]): void {
-    const { slots, unit } = this.#board
+  #visit(at: number, to: number, list: number[]): void {
+    const { slots, unit } = this.#table
     const reached = unit[slots[at]]
     this.#seen[reached] = this.#search
     this.#stepOf[reached] = { at, to }
@@ -172,20 +184,20 @@ class Chains {
     list.push(slots[at])
   }
 
-  #mayGo(at: number, to: number): boolean {
+  #canMove(at: number, to: number): boolean {
     this.#checksLeft -= 1
-    return this.#board.hasRoom(Math.floor(at / this.#board.width), to, at)
+    return this.#table.hasRoom(Math.floor(at / this.#table.width), to, at)
   }
 
-  #carryOut(last: Step): boolean {
-    const { slots, unit } = this.#board
-    const steps = this.#withOverDisk(last)
+  #applyPath(last: Step): boolean {
+    const { slots, unit } = this.#table
+    const steps = this.#extendToOverfullDisk(last)
     for (let at = unit[last.to]; this.#nextUnit[at] !== NONE; at = this.#nextUnit[at]) {
       steps.push(this.#stepOf[at])
     }
     const source = unit[slots[last.at]]
-    if (takeSteps(this.#board, steps) >= 0) return false
-    this.#overInUnit[source] -= 1
+    if (applySteps(this.#table, steps) >= 0) return false
+    this.#surplusInUnit[source] -= 1
     for (const { at, to } of steps) {
       this.#free.push(at)
       this.#index.add(to, at)
@@ -193,14 +205,16 @@ class Chains {
     return true
   }
 
-  /** When the last step left a disk beside the over disk, a member of that one takes its place. */
-  #withOverDisk(last: Step): Step[] {
-    const { slots, unit } = this.#board
+  /**
+   * If `last` vacates a sibling of the overfull disk, adds a move from that disk to the sibling.
+   */
+  #extendToOverfullDisk(last: Step): Step[] {
+    const { slots, unit } = this.#table
     const left = slots[last.at]
-    if (this.#board.isOver(left)) return [last]
-    for (const disk of this.#over.disks) {
-      if (unit[disk] !== unit[left] || !this.#board.isOver(disk)) continue
-      const at = this.#over.firstOf(disk)
+    if (this.#table.isOverfull(left)) return [last]
+    for (const disk of this.#overfull.disks) {
+      if (unit[disk] !== unit[left] || !this.#table.isOverfull(disk)) continue
+      const at = this.#overfull.firstOf(disk)
       if (at !== NONE) return [{ at, to: left }, last]
     }
     return [last]

@@ -1,116 +1,124 @@
-import type { Board } from '../assignment/working-table.ts'
-import { HOLE, SHORTEN_CHECKS_MAX } from '../limits.ts'
+// Reduces the data movement of a balanced table by negative-cycle cancelling, as in minimum-cost
+// flow (docs/internals/placement.md, step 7). It is the last step of a plan that changes PG
+// membership.
+import type { WorkingTable } from '../assignment/working-table.ts'
+import { CYCLE_CHECKS_MAX, HOLE } from '../limits.ts'
 import type { Windows } from '../shares/tree-rounding.ts'
-import { type Step, takeSteps } from './step.ts'
+import { applySteps, type Step } from './step.ts'
 
 const NONE = -1
-/** Cost of a step that does not exist. */
-const NO_STEP = 9
-/** In place of a slot: the step changes two targets instead. */
+/** Marks a pair of disks that has no edge. */
+const NO_EDGE = 9
+/** Stands in for a slot on an edge that shifts a target instead of moving a member. */
 const RETARGET = -1
 
 /**
- * Takes back detours: a ring of disks x → y → … → x, in which each hands one member of some PG to
- * the next, changes no load. Where it brings more members home than it sends away, less data
- * moves. A step costs 1 when a member that was at home leaves, 0 when one that moves anyway moves
- * elsewhere, −1 when it comes home; rings of negative sum are found by Bellman and Ford. One more
- * step costs 0 and moves nothing: X keeps the member that Y would get, where the shares of both
- * allow the other rounding.
+ * Cancels negative cycles. In a cycle x → y → … → x, each disk passes one member to the next, so no
+ * load changes. An edge costs 1 if it moves an original member, 0 if it redirects a member that
+ * moves anyway, and −1 if it returns a member to its original disk. Bellman-Ford finds the cycles
+ * with a negative sum. An edge of cost 0 also exists where the shares of two disks allow the
+ * opposite rounding, so that one keeps the member that the other would receive.
  *
- * The cost of a round is disks x slots; rounds go on until none is left or the bound is spent.
- * In large tables there is next to nothing to gain, and the bound passes them over.
+ * A round takes disks × slots checks. Rounds continue until no cycle remains or the budget is
+ * exhausted. Large tables exceed the budget at once and are skipped; they have little to gain.
  */
-export function shortenDetours(board: Board, windows: Windows, isWorthIt: boolean): void {
-  const perRound = board.slots.length * board.tree.diskCount
-  if (!isWorthIt || perRound > SHORTEN_CHECKS_MAX) return
-  const rings = new Rings(board, windows)
-  for (let spent = perRound; spent <= SHORTEN_CHECKS_MAX; spent += perRound) {
-    rings.measure()
-    if (rings.cancel() === 0 && !rings.allowBanned()) return
+export function cancelNegativeCycles(
+  table: WorkingTable,
+  windows: Windows,
+  exceedsLowerBound: boolean,
+): void {
+  const perRound = table.slots.length * table.tree.diskCount
+  if (!exceedsLowerBound || perRound > CYCLE_CHECKS_MAX) return
+  const canceller = new CycleCanceller(table, windows)
+  for (let spent = perRound; spent <= CYCLE_CHECKS_MAX; spent += perRound) {
+    canceller.computeEdges()
+    if (canceller.cancel() === 0 && !canceller.liftBans()) return
   }
 }
 
-class Rings {
-  readonly #board: Board
+class CycleCanceller {
+  readonly #table: WorkingTable
   readonly #windows: Windows
   readonly #diskCount: number
-  /** Cheapest step from disk to disk, and the slot that it moves. */
+  /** For each ordered pair of disks, the cost of the cheapest edge and the slot that it moves. */
   readonly #cost: Int8Array
   readonly #slot: Int32Array
-  /** Slots whose step turned out to be impossible together with others, until some ring succeeds. */
+  /**
+   * Slots whose move conflicted with the rest of a cycle. They are retried after a cycle succeeds.
+   */
   readonly #isBanned: Uint8Array
   readonly #bannedShifts = new Set<number>()
   #hasSucceeded = false
 
-  constructor(board: Board, windows: Windows) {
-    this.#board = board
+  constructor(table: WorkingTable, windows: Windows) {
+    this.#table = table
     this.#windows = windows
-    this.#diskCount = board.tree.diskCount
+    this.#diskCount = table.tree.diskCount
     const pairs = this.#diskCount * this.#diskCount
     this.#cost = new Int8Array(pairs)
     this.#slot = new Int32Array(pairs)
-    this.#isBanned = new Uint8Array(board.slots.length)
+    this.#isBanned = new Uint8Array(table.slots.length)
   }
 
-  measure(): void {
-    const { slots, width } = this.#board
-    this.#cost.fill(NO_STEP)
+  computeEdges(): void {
+    const { slots, width } = this.#table
+    this.#cost.fill(NO_EDGE)
     for (let at = 0; at < slots.length; at++) {
       if (slots[at] === HOLE || this.#isBanned[at] === 1) continue
-      this.#measureSlot(Math.floor(at / width), at)
+      this.#addSlotEdges(Math.floor(at / width), at)
     }
-    this.#measureTargets()
+    this.#addTargetEdges()
   }
 
-  #measureTargets(): void {
+  #addTargetEdges(): void {
     for (let from = 0; from < this.#diskCount; from++) {
       for (let to = 0; to < this.#diskCount; to++) {
         const pair = from * this.#diskCount + to
         if (from === to || this.#cost[pair] <= 0 || this.#bannedShifts.has(pair)) continue
-        // The ring brings `from` one more and takes one from `to`.
-        if (!this.#board.canShiftTarget(to, from, this.#windows)) continue
+        // Without a move on this edge, `from` gains one member and `to` loses one.
+        if (!this.#table.canShiftTarget(to, from, this.#windows)) continue
         this.#cost[pair] = 0
         this.#slot[pair] = RETARGET
       }
     }
   }
 
-  #measureSlot(pg: number, at: number): void {
-    const board = this.#board
-    const from = board.slots[at]
-    const leaves = board.isHome(pg, from) ? 0 : -1
+  #addSlotEdges(pg: number, at: number): void {
+    const table = this.#table
+    const from = table.slots[at]
+    const leaveCost = table.isOriginalMember(pg, from) ? 0 : -1
     const first = from * this.#diskCount
     for (let to = 0; to < this.#diskCount; to++) {
-      const known = this.#cost[first + to]
-      if (to === from || known <= leaves) continue
-      const cost = leaves + (board.isHome(pg, to) ? 0 : 1)
-      if (cost >= known || !board.hasRoom(pg, to, at)) continue
+      const best = this.#cost[first + to]
+      if (to === from || best <= leaveCost) continue
+      const cost = leaveCost + (table.isOriginalMember(pg, to) ? 0 : 1)
+      if (cost >= best || !table.hasRoom(pg, to, at)) continue
       this.#cost[first + to] = cost
       this.#slot[first + to] = at
     }
   }
 
-  /** Carries out the rings of negative cost that it finds; returns their number. */
+  /** Finds negative cycles and tries to apply each. Returns the number found. */
   cancel(): number {
-    const cameFrom = this.#relax()
-    if (cameFrom === undefined) return 0
+    const predecessor = this.#relax()
+    if (predecessor === undefined) return 0
     let found = 0
     const state = new Uint32Array(this.#diskCount)
     for (let start = 0; start < this.#diskCount; start++) {
       let disk = start
       while (disk !== NONE && state[disk] === 0) {
         state[disk] = start + 1
-        disk = cameFrom[disk]
+        disk = predecessor[disk]
       }
       if (disk === NONE || state[disk] !== start + 1) continue
       found++
-      if (this.#carryOut(ringAt(disk, cameFrom))) this.#hasSucceeded = true
+      if (this.#applyCycle(cycleAt(disk, predecessor))) this.#hasSucceeded = true
     }
     return found
   }
 
-  /** True when banned slots are worth another look: the table has changed since. */
-  allowBanned(): boolean {
+  /** Lifts the bans if the table has changed since they were set. Returns whether it did. */
+  liftBans(): boolean {
     const hasBanned = this.#isBanned.includes(1) || this.#bannedShifts.size > 0
     if (!this.#hasSucceeded || !hasBanned) return false
     this.#isBanned.fill(0)
@@ -119,84 +127,86 @@ class Rings {
     return true
   }
 
-  /** Bellman and Ford from everywhere at once; undefined when it comes to rest without a ring. */
+  /**
+   * Runs Bellman-Ford from all disks at once. Returns predecessors, or undefined on convergence.
+   */
   #relax(): Int32Array | undefined {
     const count = this.#diskCount
     const distance = new Int32Array(count)
-    const cameFrom = new Int32Array(count).fill(NONE)
+    const predecessor = new Int32Array(count).fill(NONE)
     for (let round = 0; round <= count; round++) {
-      let isAtRest = true
+      let hasConverged = true
       for (let from = 0; from < count; from++) {
         const first = from * count
         for (let to = 0; to < count; to++) {
           const cost = this.#cost[first + to]
-          if (cost === NO_STEP || distance[from] + cost >= distance[to]) continue
+          if (cost === NO_EDGE || distance[from] + cost >= distance[to]) continue
           distance[to] = distance[from] + cost
-          cameFrom[to] = from
-          isAtRest = false
+          predecessor[to] = from
+          hasConverged = false
         }
       }
-      if (isAtRest) return undefined
-      if (round % 4 === 3 && hasRing(cameFrom)) return cameFrom
+      if (hasConverged) return undefined
+      if (round % 4 === 3 && hasCycle(predecessor)) return predecessor
     }
-    return cameFrom
+    return predecessor
   }
 
-  #carryOut(ring: readonly number[]): boolean {
+  #applyCycle(cycle: readonly number[]): boolean {
     const steps: Step[] = []
     const shifts: { less: number; more: number }[] = []
-    for (let i = 0; i < ring.length; i++) {
-      const from = ring[i]
-      const to = ring[(i + 1) % ring.length]
+    for (let i = 0; i < cycle.length; i++) {
+      const from = cycle[i]
+      const to = cycle[(i + 1) % cycle.length]
       const at = this.#slot[from * this.#diskCount + to]
       if (at === RETARGET) shifts.push({ less: to, more: from })
-      // An earlier ring of the same round may have moved it.
-      else if (this.#board.slots[at] !== from) return false
+      // An earlier cycle of the same round may have moved this member.
+      else if (this.#table.slots[at] !== from) return false
       else steps.push({ at, to })
     }
-    return this.#shiftAll(shifts) && this.#take(steps, shifts)
+    return this.#shiftAll(shifts) && this.#applyMoves(steps, shifts)
   }
 
   #shiftAll(shifts: readonly { less: number; more: number }[]): boolean {
     for (let i = 0; i < shifts.length; i++) {
       const { less, more } = shifts[i]
-      if (this.#board.shiftTarget(less, more, this.#windows)) continue
+      if (this.#table.shiftTarget(less, more, this.#windows)) continue
       this.#bannedShifts.add(more * this.#diskCount + less)
-      this.#shiftBack(shifts.slice(0, i))
+      this.#undoShifts(shifts.slice(0, i))
       return false
     }
     return true
   }
 
-  #take(steps: readonly Step[], shifts: readonly { less: number; more: number }[]): boolean {
-    const refused = takeSteps(this.#board, steps)
+  #applyMoves(steps: readonly Step[], shifts: readonly { less: number; more: number }[]): boolean {
+    const refused = applySteps(this.#table, steps)
     if (refused < 0) return true
     this.#isBanned[refused] = 1
-    this.#shiftBack(shifts)
+    this.#undoShifts(shifts)
     return false
   }
 
-  #shiftBack(shifts: readonly { less: number; more: number }[]): void {
+  #undoShifts(shifts: readonly { less: number; more: number }[]): void {
     for (const { less, more } of shifts.slice().reverse()) {
-      this.#board.shiftTarget(more, less, this.#windows)
+      this.#table.shiftTarget(more, less, this.#windows)
     }
   }
 }
 
-/** The disks of the ring that `cameFrom` runs into at `disk`, in the order of the steps. */
-function ringAt(disk: number, cameFrom: Int32Array): number[] {
-  const ring = [disk]
-  for (let at = cameFrom[disk]; at !== disk; at = cameFrom[at]) ring.push(at)
-  return ring.reverse()
+/** Returns the disks of the predecessor cycle through `disk`, in edge order. */
+function cycleAt(disk: number, predecessor: Int32Array): number[] {
+  const cycle = [disk]
+  for (let at = predecessor[disk]; at !== disk; at = predecessor[at]) cycle.push(at)
+  return cycle.reverse()
 }
 
-function hasRing(cameFrom: Int32Array): boolean {
-  const state = new Uint32Array(cameFrom.length)
-  for (let start = 0; start < cameFrom.length; start++) {
+function hasCycle(predecessor: Int32Array): boolean {
+  const state = new Uint32Array(predecessor.length)
+  for (let start = 0; start < predecessor.length; start++) {
     let disk = start
     while (disk !== NONE && state[disk] === 0) {
       state[disk] = start + 1
-      disk = cameFrom[disk]
+      disk = predecessor[disk]
     }
     if (disk !== NONE && state[disk] === start + 1) return true
   }

@@ -1,96 +1,105 @@
-import type { Board } from '../assignment/working-table.ts'
-import { HOLE, RECALL_CHECKS_MAX } from '../limits.ts'
-import type { OverSlots } from './overfull-slots.ts'
+// Finds augmenting paths of three steps that undo an earlier move of the same plan. `resolveChains`
+// runs it after surplus transfer and before the general search.
+import type { WorkingTable } from '../assignment/working-table.ts'
+import { HOLE, REVERSAL_CHECKS_MAX } from '../limits.ts'
+import type { OverfullSlots } from './overfull-slots.ts'
 import type { SlotIndex } from './slot-index.ts'
-import { type Step, takeSteps } from './step.ts'
+import { applySteps, type Step } from './step.ts'
 
 /**
- * Disk U is short; D, which is not over, has a PG that may go to U; D lost another PG in this plan,
- * which X took. Then D gives the one to U and gets the other back from X, and X takes one from a
- * disk that is over: two members leave home and one returns, which is the one move that had to be.
+ * Serves an underfull disk U through a donor D that is not overfull. D has a PG that may move to U,
+ * and lost another PG to disk X in this plan. D gives the first PG to U and takes the second back,
+ * and X receives a member from an overfull disk. Two original members move and one returns, so the
+ * net cost is the one unavoidable move.
  */
-export class Recall {
-  readonly #board: Board
+export class MoveReversal {
+  readonly #table: WorkingTable
   readonly #order: Uint32Array
   readonly #index: SlotIndex
-  readonly #over: OverSlots
-  /** PGs that each disk was a member of before the plan, and is not any more. */
+  readonly #overfull: OverfullSlots
+  /** For each disk, the PGs of which it was a member before planning but no longer is. */
   readonly #lost = new Map<number, number[]>()
   #orderCursor = 0
-  #checksLeft = RECALL_CHECKS_MAX
+  #checksLeft = REVERSAL_CHECKS_MAX
 
-  constructor(board: Board, order: Uint32Array, index: SlotIndex, over: OverSlots) {
-    this.#board = board
+  constructor(table: WorkingTable, order: Uint32Array, index: SlotIndex, overfull: OverfullSlots) {
+    this.#table = table
     this.#order = order
     this.#index = index
-    this.#over = over
+    this.#overfull = overfull
     for (const pg of order) {
-      for (let at = pg * board.width; at < (pg + 1) * board.width; at++) {
-        if (board.base[at] !== HOLE && board.base[at] !== board.slots[at]) this.#noteLost(pg, at)
+      for (let at = pg * table.width; at < (pg + 1) * table.width; at++) {
+        if (table.base[at] !== HOLE && table.base[at] !== table.slots[at]) this.#recordLost(pg, at)
       }
     }
   }
 
   run(): void {
-    for (let disk = 0; disk < this.#board.tree.diskCount; disk++) {
-      while (this.#board.missing(disk) > 0 && this.#checksLeft > 0 && this.#serve(disk));
+    for (let disk = 0; disk < this.#table.tree.diskCount; disk++) {
+      while (this.#table.deficit(disk) > 0 && this.#checksLeft > 0 && this.#augment(disk));
     }
-    this.#over.forget()
+    this.#overfull.clearCache()
   }
 
-  /** A disk of the base may have been listed that only changed its position: checked when used. */
-  #noteLost(pg: number, at: number): void {
-    const disk = this.#board.base[at]
-    const known = this.#lost.get(disk)
-    if (known === undefined) this.#lost.set(disk, [pg])
-    else known.push(pg)
+  /**
+   * May also record a disk that only changed its position; `#returnTo` checks each entry on use.
+   */
+  #recordLost(pg: number, at: number): void {
+    const disk = this.#table.base[at]
+    const pgs = this.#lost.get(disk)
+    if (pgs === undefined) this.#lost.set(disk, [pg])
+    else pgs.push(pg)
   }
 
-  #serve(under: number): boolean {
-    const { slots, width } = this.#board
+  #augment(underfull: number): boolean {
+    const { slots, width } = this.#table
     for (let i = 0; i < this.#order.length && this.#checksLeft > 0; i++) {
       const pg = this.#order[this.#orderCursor]
       for (let at = pg * width; at < (pg + 1) * width; at++) {
         if (slots[at] === HOLE || !this.#lost.has(slots[at])) continue
-        if (this.#mayGo(at, under) && this.#recallTo(slots[at], { at, to: under })) return true
+        if (this.#canMove(at, underfull) && this.#returnTo(slots[at], { at, to: underfull }))
+          return true
       }
       this.#orderCursor = (this.#orderCursor + 1) & (this.#order.length - 1)
     }
     return false
   }
 
-  /** The giver gets one of its own back, if the one who has it can be served from an over disk. */
-  #recallTo(giver: number, gift: Step): boolean {
-    const { slots, width } = this.#board
-    for (const pg of this.#lost.get(giver) ?? []) {
+  /**
+   * Returns a lost PG to the donor, provided that an overfull disk can compensate its new holder.
+   */
+  #returnTo(donor: number, donation: Step): boolean {
+    const { slots, width } = this.#table
+    for (const pg of this.#lost.get(donor) ?? []) {
       for (let at = pg * width; at < (pg + 1) * width; at++) {
         const holder = slots[at]
-        if (holder === HOLE || holder === giver || this.#board.isHome(pg, holder)) continue
-        if (!this.#mayGo(at, giver)) continue
-        const source = this.#over.find(holder, () => this.#checksLeft--)
+        if (holder === HOLE || holder === donor || this.#table.isOriginalMember(pg, holder))
+          continue
+        if (!this.#canMove(at, donor)) continue
+        const source = this.#overfull.find(holder, () => this.#checksLeft--)
         if (source < 0) continue
-        const steps = [gift, { at, to: giver }, { at: source, to: holder }]
-        if (this.#take(steps)) return true
+        const steps = [donation, { at, to: donor }, { at: source, to: holder }]
+        if (this.#applyPath(steps)) return true
       }
     }
     return false
   }
 
-  #take(steps: readonly Step[]): boolean {
-    const { slots, width, base } = this.#board
+  #applyPath(steps: readonly Step[]): boolean {
+    const { slots, width, base } = this.#table
     const from = steps.map(({ at }) => slots[at])
-    if (new Set(from).size < from.length || takeSteps(this.#board, steps) >= 0) return false
+    if (new Set(from).size < from.length || applySteps(this.#table, steps) >= 0) return false
     steps.forEach(({ at, to }, i) => {
       this.#index.add(to, at)
       const pg = Math.floor(at / width)
-      const was = base.indexOf(from[i], pg * width)
-      if (was >= 0 && was < (pg + 1) * width) this.#noteLost(pg, was)
+      const original = base.indexOf(from[i], pg * width)
+      if (original >= 0 && original < (pg + 1) * width) this.#recordLost(pg, original)
     })
     return true
   }
 
-  #mayGo(at: number, to: number): boolean {
+  #canMove(at: number, to: number): boolean {
     this.#checksLeft -= 1
-    return this.#board.hasRoom(Math.floor(at / this.#board.width), to, at)
+    return this.#table.hasRoom(Math.floor(at / this.#table.width), to, at)
   }
 }

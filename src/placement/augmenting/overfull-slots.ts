@@ -1,50 +1,54 @@
-import type { Board } from '../assignment/working-table.ts'
+// Finds the first step of an augmenting path: a slot on an overfull disk that may move to a given
+// disk. It caches failed searches. Move reversal and the general path search share one instance.
+import type { WorkingTable } from '../assignment/working-table.ts'
 import type { SlotIndex } from './slot-index.ts'
 
 const NONE = -1
 
-/** Finds members of overfull disks that may go to a given disk. */
-export class OverSlots {
-  readonly #board: Board
+/** The slots of the disks that were overfull at construction. */
+export class OverfullSlots {
+  readonly #table: WorkingTable
   readonly #index: SlotIndex
-  readonly #over: number[] = []
-  /** Units that no overfull disk can reach in one step, since the last `forget`. */
+  readonly #disks: number[] = []
+  /** Units that no overfull disk could reach in one step since the last `clearCache`. */
   readonly #unreachable = new Set<number>()
 
-  constructor(board: Board, index: SlotIndex) {
-    this.#board = board
+  constructor(table: WorkingTable, index: SlotIndex) {
+    this.#table = table
     this.#index = index
-    for (let disk = 0; disk < board.tree.diskCount; disk++) {
-      if (board.isOver(disk)) this.#over.push(disk)
+    for (let disk = 0; disk < table.tree.diskCount; disk++) {
+      if (table.isOverfull(disk)) this.#disks.push(disk)
     }
   }
 
-  /** Disks that were overfull to begin with; some may not be any more. */
+  /** The disks that were overfull at construction. Some may have been relieved since. */
   get disks(): readonly number[] {
-    return this.#over
+    return this.#disks
   }
 
-  /** Rows have changed since: every unit is worth another look. */
-  forget(): void {
+  /** Discards the cached failures. Call it after rows have changed. */
+  clearCache(): void {
     this.#unreachable.clear()
   }
 
-  /** A slot of an overfull disk whose PG may take `to`, or -1. `spend` counts the checks. */
+  /**
+   * Returns a slot on an overfull disk that may move to `to`, or -1. Calls `spend` for each check.
+   */
   find(to: number, spend: () => void): number {
-    const { unit, width } = this.#board
+    const { unit, width } = this.#table
     if (this.#unreachable.has(unit[to])) return NONE
-    for (const disk of this.#over) {
-      if (!this.#board.isOver(disk)) continue
+    for (const disk of this.#disks) {
+      if (!this.#table.isOverfull(disk)) continue
       for (let at = this.#firstOf(disk); at !== NONE; at = this.#nextOf(disk)) {
         spend()
-        if (this.#board.hasRoom(Math.floor(at / width), to, at)) return at
+        if (this.#table.hasRoom(Math.floor(at / width), to, at)) return at
       }
     }
     this.#unreachable.add(unit[to])
     return NONE
   }
 
-  /** Any slot of the disk, or -1. */
+  /** Returns any slot of the disk, or -1. */
   firstOf(disk: number): number {
     return this.#firstOf(disk)
   }
@@ -53,19 +57,19 @@ export class OverSlots {
 
   #firstOf(disk: number): number {
     this.#cursor = this.#index.first(disk)
-    return this.#settle(disk)
+    return this.#skipStale(disk)
   }
 
   #nextOf(disk: number): number {
     this.#cursor = this.#index.next(this.#cursor)
-    return this.#settle(disk)
+    return this.#skipStale(disk)
   }
 
-  #settle(disk: number): number {
+  #skipStale(disk: number): number {
     const index = this.#index
     while (this.#cursor !== index.end) {
       const at = index.at(this.#cursor)
-      if (this.#board.slots[at] === disk) return at
+      if (this.#table.slots[at] === disk) return at
       this.#cursor = index.next(this.#cursor)
     }
     return NONE

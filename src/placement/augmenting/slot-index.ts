@@ -1,25 +1,27 @@
-import type { Board } from '../assignment/working-table.ts'
+// An inverted index from each disk to its slots in the working table. The augmenting-path searches
+// use it to enumerate a disk's PGs without scanning the table.
+import type { WorkingTable } from '../assignment/working-table.ts'
 import { HOLE } from '../limits.ts'
 
 const END = -1
 
 /**
- * The slots of every disk, as lists. A slot that its disk lost stays listed until someone walks by:
- * whoever walks a list checks that the slot is still the disk's.
+ * One linked list of slots per disk. Entries are never removed, so a caller must check that a
+ * listed slot still belongs to the disk.
  */
 export class SlotIndex {
   readonly #head: Int32Array
   readonly #next: number[]
   readonly #slot: number[]
 
-  /** PGs in hash order, so that nothing is taken from one end of the table first. */
-  constructor(board: Board, order: Uint32Array) {
-    this.#head = new Int32Array(board.tree.diskCount).fill(END)
+  /** Indexes the PGs in hash order, so that moves do not concentrate at one end of the table. */
+  constructor(table: WorkingTable, order: Uint32Array) {
+    this.#head = new Int32Array(table.tree.diskCount).fill(END)
     this.#next = []
     this.#slot = []
     for (const pg of order) {
-      for (let at = pg * board.width; at < (pg + 1) * board.width; at++) {
-        if (board.slots[at] !== HOLE) this.add(board.slots[at], at)
+      for (let at = pg * table.width; at < (pg + 1) * table.width; at++) {
+        if (table.slots[at] !== HOLE) this.add(table.slots[at], at)
       }
     }
   }
@@ -30,7 +32,7 @@ export class SlotIndex {
     this.#head[disk] = this.#slot.length - 1
   }
 
-  /** Cursor of a walk over the slots that `disk` may have; `end` when there are no more. */
+  /** Returns a cursor to the first entry of `disk`. A cursor equals `end` after the last entry. */
   first(disk: number): number {
     return this.#head[disk]
   }

@@ -1,27 +1,31 @@
-import type { Board } from '../assignment/working-table.ts'
+// Applies the steps of an augmenting path or a cycle to the working table atomically. Every search
+// in this folder commits its result through it.
+import type { WorkingTable } from '../assignment/working-table.ts'
 
-/** The member at `at` goes to `to`. */
+/** A move of the member in slot `at` to disk `to`. */
 export interface Step {
   readonly at: number
   readonly to: number
 }
 
 /**
- * Takes all steps or none. EVERYBODY LEAVES BEFORE ANYBODY COMES: one PG may be in a chain twice,
- * and then only the whole tells whether its rules hold. Returns the slot that cannot go, or -1.
+ * Applies all steps or none. Returns -1 on success, or else the slot whose move is not allowed.
+ *
+ * All slots are vacated before any is filled, because a PG can occur twice in a path and only the
+ * final row shows whether it meets the constraints.
  */
-export function takeSteps(board: Board, steps: readonly Step[]): number {
-  const from = steps.map(({ at }) => board.take(at))
+export function applySteps(table: WorkingTable, steps: readonly Step[]): number {
+  const from = steps.map(({ at }) => table.take(at))
   for (let i = 0; i < steps.length; i++) {
     const { at, to } = steps[i]
-    if (!board.hasRoom(Math.floor(at / board.width), to, -1)) {
-      for (let done = 0; done < i; done++) board.take(steps[done].at)
+    if (!table.hasRoom(Math.floor(at / table.width), to, -1)) {
+      for (let done = 0; done < i; done++) table.take(steps[done].at)
       steps.forEach((step, back) => {
-        board.put(step.at, from[back])
+        table.put(step.at, from[back])
       })
       return at
     }
-    board.put(at, to)
+    table.put(at, to)
   }
   return -1
 }

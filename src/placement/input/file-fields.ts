@@ -1,7 +1,9 @@
-// What a file may say of disks and policies. A misspelt field would be a rule that nobody keeps.
+// Checks the field names of a topology file for capacity planning. Unknown fields are rejected,
+// because a misspelt constraint would otherwise be ignored silently.
 import { PlacementError } from '../errors.ts'
 import type { Policy, TopologyDisk } from '../types.ts'
 
+/** The fields allowed in a policy. */
 export const POLICY_FIELDS: readonly (keyof Policy)[] = [
   'name',
   'copies',
@@ -14,8 +16,10 @@ export const POLICY_FIELDS: readonly (keyof Policy)[] = [
   'pgs',
 ]
 
+/** The fields allowed in a policy's `localize`. */
 export const LOCALIZE_FIELDS: readonly string[] = ['peer', 'zone']
 
+/** The fields allowed in a disk. */
 export const DISK_FIELDS: readonly (keyof TopologyDisk)[] = [
   'id',
   'peer',
@@ -32,29 +36,35 @@ export const DISK_FIELDS: readonly (keyof TopologyDisk)[] = [
   'labels',
 ]
 
-/** Numbers that must be there when they are named. */
+/** Numeric fields that may be omitted but must not be null. */
 const AMOUNTS = ['weight', 'size', 'reserve', 'factor'] as const
 
-/** JSON HAS NO NaN: what was one is written as null, and must not be taken for the default. */
+/**
+ * Rejects a null amount. JSON serializes NaN as null, which must not be mistaken for the default.
+ * @throws PlacementError `bad_weight`, with `what` as the location.
+ */
 export function checkAmounts(value: unknown, what: string): void {
   if (typeof value !== 'object' || value === null) return
-  const lost = AMOUNTS.find(name => (value as Record<string, unknown>)[name] === null)
-  if (lost === undefined) return
+  const nullField = AMOUNTS.find(name => (value as Record<string, unknown>)[name] === null)
+  if (nullField === undefined) return
   throw new PlacementError(
     'bad_weight',
-    `${what}: ${lost} is null, as JSON writes a number that is none`,
-    'give a number, or leave the field away',
+    `${what}: ${nullField} is null, which is how JSON encodes NaN`,
+    'specify a number, or omit the field',
   )
 }
 
-/** What is no object is refused where it is read. */
-export function checkFields(value: unknown, known: readonly string[], what: string): void {
+/**
+ * Rejects fields that are not in `allowed`. A non-object passes; the code that reads it rejects it.
+ * @throws PlacementError `unknown_field`, with `what` as the location.
+ */
+export function checkFields(value: unknown, allowed: readonly string[], what: string): void {
   if (typeof value !== 'object' || value === null) return
-  const unknown = Object.keys(value).find(key => !known.includes(key))
+  const unknown = Object.keys(value).find(key => !allowed.includes(key))
   if (unknown === undefined) return
   throw new PlacementError(
     'unknown_field',
-    `${what} has a field ${JSON.stringify(unknown)}, which means nothing`,
-    `it may have: ${known.join(', ')}`,
+    `${what} has an unknown field ${JSON.stringify(unknown)}`,
+    `valid fields: ${allowed.join(', ')}`,
   )
 }

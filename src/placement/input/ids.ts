@@ -1,8 +1,10 @@
-import { PlacementError, shown } from '../errors.ts'
+// Validation and ordering of the IDs of disks, failure domains and policies. The planner sorts its
+// input by ID, which makes a plan independent of the input order.
+import { formatValue, PlacementError } from '../errors.ts'
 import { NAME_LENGTH_MAX } from '../limits.ts'
 import type { Id } from '../types.ts'
 
-/** Total order of ids: numbers by value, then texts by code unit. The same on every machine. */
+/** Orders IDs independently of the locale: numbers by value, then strings by UTF-16 code unit. */
 export function compareIds(left: Id, right: Id): number {
   if (typeof left === 'number') {
     return typeof right === 'number' ? left - right : -1
@@ -11,7 +13,10 @@ export function compareIds(left: Id, right: Id): number {
   return left < right ? -1 : left > right ? 1 : 0
 }
 
-/** `what` says in the message where the id stood. */
+/**
+ * Returns `value` if it is a valid ID.
+ * @throws PlacementError `bad_id`, with `what` as the location.
+ */
 export function checkId(value: unknown, what: string): Id {
   if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 0) return value
   if (typeof value === 'string' && value.length > 0 && value.length <= NAME_LENGTH_MAX) {
@@ -19,12 +24,12 @@ export function checkId(value: unknown, what: string): Id {
   }
   throw new PlacementError(
     'bad_id',
-    `${what} is ${shown(value)}, not an id`,
-    `an id is a whole number or a text of 1 to ${NAME_LENGTH_MAX} characters`,
+    `${what} is ${formatValue(value)}, not an id`,
+    `an id is a non-negative integer or a string of 1 to ${NAME_LENGTH_MAX} characters`,
   )
 }
 
-/** An absent rack or zone is the empty text. */
+/** Like `checkId`, but returns the empty string for an absent rack or zone. */
 export function checkOptionalId(value: unknown, what: string): Id {
   return value === undefined || value === null || value === '' ? '' : checkId(value, what)
 }

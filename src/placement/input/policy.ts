@@ -1,4 +1,6 @@
-import { PlacementError, shown } from '../errors.ts'
+// Validates policies and normalizes them into a width and a cap per failure domain. It also chooses
+// the default PG count. The planner works only with the checked form.
+import { formatValue, PlacementError } from '../errors.ts'
 import {
   COPIES_MAX,
   EC_DATA_MAX,
@@ -6,35 +8,40 @@ import {
   PGS_CHOSEN_MIN,
   PGS_MAX,
   POLICIES_MAX,
-  SLOTS_PER_DISK_WANTED,
+  SLOTS_PER_DISK_TARGET,
 } from '../limits.ts'
 import type { Domain, Id, Localize, Policy } from '../types.ts'
 import { checkId } from './ids.ts'
 
+/** A validated policy with all defaults applied. */
 export interface CheckedPolicy {
   readonly name: Id
-  /** Members per PG: copies, or k+m. */
+  /** Members per PG: the replica count, or k+m. */
   readonly width: number
-  /** Members that may be lost without losing data. */
+  /** Number of members that can be lost without losing data. */
   readonly spare: number
   readonly isErasureCoded: boolean
-  /** Most members of one PG in one domain; the width where no rule speaks. */
+  /** Maximum members of one PG in a domain of each level; `width` where there is no constraint. */
   readonly caps: Readonly<Record<Domain, number>>
   readonly class: string
   readonly labels: readonly string[]
   readonly localize: Localize | null
-  /** null: chosen by the number of disks. */
+  /** The PG count, or null to keep the previous count or derive it from the number of disks. */
   readonly pgs: number | null
 }
 
 const DOMAINS: readonly Domain[] = ['disk', 'peer', 'rack', 'zone']
 
+/**
+ * Validates untrusted policies and returns them in the same order.
+ * @throws PlacementError if a policy is invalid or a name is used twice.
+ */
 export function checkPolicies(policies: readonly Policy[]): CheckedPolicy[] {
   if (!Array.isArray(policies) || policies.length > POLICIES_MAX) {
     throw new PlacementError(
       'bad_input',
       `"policies" is not a list of at most ${POLICIES_MAX}`,
-      'see the input form',
+      'check the input format',
     )
   }
   const checked = policies.map(checkPolicy)
@@ -44,7 +51,7 @@ export function checkPolicies(policies: readonly Policy[]): CheckedPolicy[] {
       throw new PlacementError(
         'duplicate_policy',
         `policy ${JSON.stringify(name)} is listed twice`,
-        'give every policy a name of its own',
+        'give every policy a unique name',
       )
     }
     names.add(name)
@@ -52,9 +59,12 @@ export function checkPolicies(policies: readonly Policy[]): CheckedPolicy[] {
   return checked
 }
 
-/** Next power of two at or above 100 slots per disk, within the bounds. */
+/**
+ * Returns the smallest power of two that gives each of `disks` at least 100 slots, for PGs of
+ * `width` members. The result is between 64 and 262,144.
+ */
 export function choosePgCount(disks: number, width: number): number {
-  const wanted = Math.ceil((SLOTS_PER_DISK_WANTED * disks) / width)
+  const wanted = Math.ceil((SLOTS_PER_DISK_TARGET * disks) / width)
   let pgs = PGS_CHOSEN_MIN
   while (pgs < wanted && pgs < PGS_MAX) pgs *= 2
   return pgs
@@ -62,7 +72,11 @@ export function choosePgCount(disks: number, width: number): number {
 
 function checkPolicy(policy: Policy, at: number): CheckedPolicy {
   if (typeof policy !== 'object' || policy === null) {
-    throw new PlacementError('bad_input', `policies[${at}] is not an object`, 'see the input form')
+    throw new PlacementError(
+      'bad_input',
+      `policies[${at}] is not an object`,
+      'check the input format',
+    )
   }
   const name = checkId(policy.name, `policies[${at}].name`)
   const code = checkRedundancy(policy, name)
@@ -72,7 +86,7 @@ function checkPolicy(policy: Policy, at: number): CheckedPolicy {
     spare: code.spare,
     isErasureCoded: code.isErasureCoded,
     caps: checkCaps(policy, name, code.data + code.spare),
-    class: checkText(policy.class, name),
+    class: checkClass(policy.class, name),
     labels: checkLabels(policy.labels, name),
     localize: checkLocalize(policy.localize, name),
     pgs: checkPgs(policy.pgs, name),
@@ -88,11 +102,15 @@ interface Redundancy {
 function checkRedundancy(policy: Policy, name: Id): Redundancy {
   const { copies, ec } = policy
   if ((copies == null) === (ec == null)) {
-    throw bad(name, 'names both copies and ec, or neither', 'give one of the two')
+    throw badPolicy(name, 'has both copies and ec, or neither', 'specify exactly one')
   }
   if (copies != null) {
     if (!Number.isInteger(copies) || copies < 1 || copies > COPIES_MAX) {
-      throw bad(name, `copies is ${shown(copies)}`, `it is a whole number, 1 to ${COPIES_MAX}`)
+      throw badPolicy(
+        name,
+        `copies is ${formatValue(copies)}`,
+        `use an integer from 1 to ${COPIES_MAX}`,
+      )
     }
     return { data: 1, spare: copies - 1, isErasureCoded: false }
   }
@@ -100,8 +118,8 @@ function checkRedundancy(policy: Policy, name: Id): Redundancy {
   const data = Number(parts?.[1])
   const spare = Number(parts?.[2])
   if (!(data >= 1 && data <= EC_DATA_MAX && spare >= 1 && spare <= EC_PARITY_MAX)) {
-    const most = `${EC_DATA_MAX}+${EC_PARITY_MAX}`
-    throw bad(name, `ec is ${shown(ec)}`, `it is "k+m", at most ${most}`)
+    const largest = `${EC_DATA_MAX}+${EC_PARITY_MAX}`
+    throw badPolicy(name, `ec is ${formatValue(ec)}`, `use "k+m", at most ${largest}`)
   }
   return { data, spare, isErasureCoded: true }
 }
@@ -113,12 +131,12 @@ function checkCaps(policy: Policy, name: Id, width: number): Record<Domain, numb
   caps[domain] = 1
   const bounds = policy.max_per ?? {}
   if (typeof bounds !== 'object' || Array.isArray(bounds)) {
-    throw bad(name, 'max_per is no object', 'for example {"rack": 2}')
+    throw badPolicy(name, 'max_per is not an object', 'for example {"rack": 2}')
   }
   for (const [key, bound] of Object.entries(bounds)) {
     const level = checkDomain(key, name)
     if (!Number.isInteger(bound) || bound < 1) {
-      throw bad(name, `max_per.${key} is ${shown(bound)}`, 'it is a whole number of at least 1')
+      throw badPolicy(name, `max_per.${key} is ${formatValue(bound)}`, 'use a positive integer')
     }
     if (level !== 'disk') caps[level] = Math.min(bound, width)
   }
@@ -126,25 +144,25 @@ function checkCaps(policy: Policy, name: Id, width: number): Record<Domain, numb
 }
 
 function checkDomain(value: unknown, name: Id): Domain {
-  const known = DOMAINS.find(domain => domain === value)
-  if (known !== undefined) return known
+  const match = DOMAINS.find(domain => domain === value)
+  if (match !== undefined) return match
   throw new PlacementError(
     'bad_domain',
-    `policy ${JSON.stringify(name)}: ${shown(value)} is no domain`,
-    `it is one of ${DOMAINS.join(', ')}`,
+    `policy ${JSON.stringify(name)}: ${formatValue(value)} is not a failure domain`,
+    `use one of ${DOMAINS.join(', ')}`,
   )
 }
 
-function checkText(value: unknown, name: Id): string {
+function checkClass(value: unknown, name: Id): string {
   if (value === undefined || value === null) return ''
   if (typeof value === 'string') return value
-  throw bad(name, 'class is no text', 'for example "nvme"')
+  throw badPolicy(name, 'class is not a string', 'for example "nvme"')
 }
 
 function checkLabels(value: unknown, name: Id): readonly string[] {
   if (value === undefined || value === null) return []
   if (Array.isArray(value) && value.every(label => typeof label === 'string')) return value
-  throw bad(name, 'labels are no list of texts', 'use ["a", "b"]')
+  throw badPolicy(name, 'labels is not a list of strings', 'use ["a", "b"]')
 }
 
 function checkLocalize(value: unknown, name: Id): Localize | null {
@@ -152,7 +170,11 @@ function checkLocalize(value: unknown, name: Id): Localize | null {
   const { peer, zone } = value as { peer?: unknown; zone?: unknown }
   if (peer != null && zone == null) return { peer: checkId(peer, 'localize.peer') }
   if (zone != null && peer == null) return { zone: checkId(zone, 'localize.zone') }
-  throw bad(name, 'localize names no peer or zone, or both', 'use {"peer": …} or {"zone": …}')
+  throw badPolicy(
+    name,
+    'localize must name either a peer or a zone',
+    'use {"peer": …} or {"zone": …}',
+  )
 }
 
 function checkPgs(value: unknown, name: Id): number | null {
@@ -162,11 +184,11 @@ function checkPgs(value: unknown, name: Id): number | null {
   }
   throw new PlacementError(
     'bad_pg_count',
-    `policy ${JSON.stringify(name)}: pgs is ${shown(value)}`,
-    `it is a power of two from 1 to ${PGS_MAX}`,
+    `policy ${JSON.stringify(name)}: pgs is ${formatValue(value)}`,
+    `use a power of two from 1 to ${PGS_MAX}`,
   )
 }
 
-function bad(name: Id, what: string, hint: string): PlacementError {
+function badPolicy(name: Id, what: string, hint: string): PlacementError {
   return new PlacementError('bad_policy', `policy ${JSON.stringify(name)}: ${what}`, hint)
 }

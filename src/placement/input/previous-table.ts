@@ -1,3 +1,6 @@
+// Validates a previous PG table and converts it to the current topology and policy. Slots hold disk
+// indexes of one of three kinds (table, topology or policy tree), and `plan-policy.ts` translates
+// between them with these functions.
 import { PlacementError } from '../errors.ts'
 import { HOLE, PGS_MAX } from '../limits.ts'
 import type { PolicyTree } from '../tree/policy-tree.ts'
@@ -5,17 +8,20 @@ import type { PgTable } from '../types.ts'
 import type { CheckedPolicy } from './policy.ts'
 import type { CheckedTopology } from './topology.ts'
 
-/** Members by index of today's topology; HOLE where the disk is not in it any more. */
-export function inTopology(previous: PgTable, topology: CheckedTopology): Uint16Array {
+/**
+ * Returns the slots as indexes into the current topology, with `HOLE` for disks that have left it.
+ * @throws PlacementError `bad_table` or `unknown_disk` if the table is malformed.
+ */
+export function toTopologyIndexes(previous: PgTable, topology: CheckedTopology): Uint16Array {
   checkTable(previous)
-  const now = Uint16Array.from(previous.disks, id => topology.indexOf.get(id) ?? HOLE)
-  return previous.slots.map(disk => (disk === HOLE ? HOLE : now[disk]))
+  const indexes = Uint16Array.from(previous.disks, id => topology.indexOf.get(id) ?? HOLE)
+  return previous.slots.map(disk => (disk === HOLE ? HOLE : indexes[disk]))
 }
 
 /**
- * The rows of a table in the shape that the policy has now. More PGs: the new ones are empty, for
- * what was written before keeps to the old ones. More copies: holes. Fewer copies: the rows stay as
- * wide as they were until it is decided who leaves.
+ * Resizes the rows to the policy's current PG count and width. Added PGs are empty, because
+ * existing data stays in the old ones. Added positions are holes. If the width shrinks, the rows
+ * keep their old width until the planner has chosen which members leave.
  */
 export function reshape(
   slots: Uint16Array,
@@ -33,7 +39,7 @@ export function reshape(
   return rows
 }
 
-/** Rows of `width` again: members beyond it take the free positions. */
+/** Shrinks rows from `wide` to `width` positions. Members beyond `width` move into holes. */
 export function narrow(slots: Uint16Array, wide: number, width: number): Uint16Array {
   if (wide === width) return slots
   const rows = new Uint16Array((slots.length / wide) * width).fill(HOLE)
@@ -48,34 +54,36 @@ export function narrow(slots: Uint16Array, wide: number, width: number): Uint16A
   return rows
 }
 
-/** Disks of the tree instead of the topology; HOLE where the disk keeps no members. */
-export function inTree(slots: Uint16Array, tree: PolicyTree): Uint16Array {
+/** Converts topology indexes to policy-tree indexes, with `HOLE` for ineligible disks. */
+export function toTreeIndexes(slots: Uint16Array, tree: PolicyTree): Uint16Array {
   const { fromTopology } = tree
   return slots.map(disk => (disk === HOLE || fromTopology[disk] < 0 ? HOLE : fromTopology[disk]))
 }
 
-export function outOfTree(slots: Uint16Array, tree: PolicyTree): Uint16Array {
+/** Converts policy-tree indexes back to topology indexes. */
+export function fromTreeIndexes(slots: Uint16Array, tree: PolicyTree): Uint16Array {
   const { toTopology } = tree
   return slots.map(disk => (disk === HOLE ? HOLE : toTopology[disk]))
 }
 
+/** @throws PlacementError `pg_count_shrinks` if `pgs` is below the previous PG count. */
 export function checkGrowth(previous: PgTable, policy: CheckedPolicy, pgs: number): void {
   if (previous.pgs <= pgs) return
   throw new PlacementError(
     'pg_count_shrinks',
-    `policy ${JSON.stringify(policy.name)} has ${previous.pgs} PGs, ${pgs} are asked for`,
-    'PGs become more, never fewer: keep the count, or double it',
+    `policy ${JSON.stringify(policy.name)} has ${previous.pgs} PGs, but ${pgs} were requested`,
+    'the PG count cannot decrease: keep it, or double it',
   )
 }
 
 function checkTable({ name, pgs, width, disks, slots }: PgTable): void {
   const isPowerOfTwo = pgs >= 1 && pgs <= PGS_MAX && (pgs & (pgs - 1)) === 0
-  const isWhole = isPowerOfTwo && Number.isInteger(width) && slots.length === pgs * width
-  if (!isWhole || disks.length > HOLE) {
+  const isWellFormed = isPowerOfTwo && Number.isInteger(width) && slots.length === pgs * width
+  if (!isWellFormed || disks.length > HOLE) {
     throw new PlacementError(
       'bad_table',
       `the previous table of ${JSON.stringify(name)} is not ${pgs} PGs of ${width} members`,
-      'hand over a table that a plan returned',
+      'pass a table that an earlier plan returned',
     )
   }
   for (const disk of slots) {

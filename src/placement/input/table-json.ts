@@ -1,11 +1,13 @@
-import { PlacementError, shown } from '../errors.ts'
+// Converts PG tables to and from the JSON rows of `shoal placement plan`. The input is a file that
+// the operator may have edited, so it is fully validated.
+import { formatValue, PlacementError } from '../errors.ts'
 import { COPIES_MAX, DISKS_MAX, EC_DATA_MAX, EC_PARITY_MAX, HOLE, PGS_MAX } from '../limits.ts'
 import type { Id, PgTable, Policy } from '../types.ts'
 import { checkId } from './ids.ts'
 
 const WIDTH_MAX = Math.max(COPIES_MAX, EC_DATA_MAX + EC_PARITY_MAX)
 
-/** Disks by position; null where one is empty and others follow. */
+/** Returns each PG's disk IDs by position. A hole is null, and trailing holes are omitted. */
 export function rowsOf(table: PgTable): (Id | null)[][] {
   const rows: (Id | null)[][] = []
   for (let pg = 0; pg < table.pgs; pg++) {
@@ -20,14 +22,17 @@ export function rowsOf(table: PgTable): (Id | null)[][] {
   return rows
 }
 
-/** Tables of these policies, from the file of an earlier plan: anything may stand in it. */
+/**
+ * Reads the tables of `policies` from the untrusted output of an earlier plan.
+ * @throws PlacementError if the file is malformed.
+ */
 export function tablesFrom(previous: unknown, policies: readonly Policy[]): PgTable[] {
   const { policies: list, disks } = (previous ?? {}) as { policies?: unknown; disks?: unknown }
   if (!Array.isArray(list)) {
     throw new PlacementError(
       'bad_input',
       'the previous file has no list "policies"',
-      'hand over what an earlier plan wrote',
+      'pass the output of an earlier plan',
     )
   }
   const wanted = new Set(policies.map(policy => policy.name))
@@ -37,8 +42,8 @@ export function tablesFrom(previous: unknown, policies: readonly Policy[]): PgTa
 }
 
 /**
- * A disk that is not in the topology any more has left. One that the earlier plan itself did not list was
- * never there: a slip of the pen, not a loss.
+ * Rejects disks that the earlier plan's own disk list lacks. A disk that is missing only from the
+ * topology has been removed, but one that the plan never listed is a typing error.
  */
 function checkListed(tables: readonly PgTable[], disks: readonly unknown[]): void {
   const listed = new Set(disks.map(one => (one as { disk?: unknown } | null)?.disk))
@@ -47,28 +52,28 @@ function checkListed(tables: readonly PgTable[], disks: readonly unknown[]): voi
     if (unknown === undefined) continue
     throw new PlacementError(
       'unknown_disk',
-      `the previous table of ${JSON.stringify(name)} names disk ${shown(unknown)}`,
-      'its own list "disks" has none of that name: correct it, or leave that list away',
+      `the previous table of ${JSON.stringify(name)} names disk ${formatValue(unknown)}`,
+      'the list "disks" in that file has no such disk: correct the name, or omit the list',
     )
   }
 }
 
-/** Reads what `rowsOf` wrote. */
+/** Parses the rows that `rowsOf` produces. */
 function tableFromRows(value: unknown): PgTable {
   const { name: given, table } = (value ?? {}) as { name?: unknown; table?: unknown }
   const name = checkId(given, 'name of a previous policy')
   if (!Array.isArray(table) || table.length > PGS_MAX || !table.every(isRow)) {
     throw new PlacementError(
       'bad_table',
-      `the previous table of ${JSON.stringify(name)} is no list of rows of disks`,
-      'hand over what an earlier plan wrote',
+      `the previous table of ${JSON.stringify(name)} is not a list of rows of disks`,
+      'pass the output of an earlier plan',
     )
   }
-  const width = table.reduce((most: number, row) => Math.max(most, row.length), 1)
+  const width = table.reduce((widest: number, row) => Math.max(widest, row.length), 1)
   const numbers = new Map<Id, number>()
   const slots = new Uint16Array(table.length * width).fill(HOLE)
   table.forEach((row, pg) => {
-    checkOnce(row, pg, name)
+    checkNoDuplicate(row, pg, name)
     row.forEach((entry, position) => {
       if (entry === null) return
       slots[pg * width + position] = numberOf(checkId(entry, `row ${pg}`), numbers)
@@ -77,14 +82,14 @@ function tableFromRows(value: unknown): PgTable {
   return { name, pgs: table.length, width, disks: [...numbers.keys()], slots }
 }
 
-/** A disk that holds two of a group's members would count as one that is lost. */
-function checkOnce(row: readonly unknown[], pg: number, name: Id): void {
-  const twice = row.find((entry, at) => entry !== null && row.indexOf(entry) < at)
-  if (twice === undefined) return
+/** Rejects a disk that occurs twice in a row. The planner would count the duplicate as lost. */
+function checkNoDuplicate(row: readonly unknown[], pg: number, name: Id): void {
+  const duplicate = row.find((entry, at) => entry !== null && row.indexOf(entry) < at)
+  if (duplicate === undefined) return
   throw new PlacementError(
     'bad_table',
-    `row ${pg} of the previous table of ${JSON.stringify(name)} names disk ${shown(twice)} twice`,
-    'hand over what an earlier plan wrote',
+    `row ${pg} of the previous table of ${JSON.stringify(name)} names disk ${formatValue(duplicate)} twice`,
+    'pass the output of an earlier plan',
   )
 }
 
@@ -93,8 +98,8 @@ function isRow(row: unknown): row is (Id | null)[] {
 }
 
 function numberOf(id: Id, numbers: Map<Id, number>): number {
-  const known = numbers.get(id)
-  if (known !== undefined) return known
+  const index = numbers.get(id)
+  if (index !== undefined) return index
   if (numbers.size >= DISKS_MAX) {
     throw new PlacementError('too_many_disks', `more than ${DISKS_MAX} disks`, 'split the cluster')
   }

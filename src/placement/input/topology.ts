@@ -1,17 +1,19 @@
-import { invariant, PlacementError, shown } from '../errors.ts'
+// Validates a topology, applies defaults and sorts its disks into a canonical order. The planner
+// and the reports work only with the checked form, in which a disk is identified by its index.
+import { formatValue, invariant, PlacementError } from '../errors.ts'
 import { DISKS_MAX, WEIGHT_MAX, WEIGHT_MIN } from '../limits.ts'
 import type { DiskState, Id, Topology, TopologyDisk } from '../types.ts'
 import { checkId, checkOptionalId, compareIds } from './ids.ts'
 
-/** A disk whose every field was checked; absent ones have their default. */
+/** A validated disk with all defaults applied. */
 export interface CheckedDisk {
   readonly id: Id
   readonly peer: Id
   readonly rack: Id
   readonly zone: Id
-  /** Effective: weight less reserve, times the correction by fill. 0 keeps no share. */
+  /** Effective weight: (weight − reserve) × fill factor. A disk of weight 0 receives no members. */
   readonly weight: number
-  /** As given, before reserve and correction. */
+  /** The weight as given, before the reserve and the fill factor. */
   readonly rawWeight: number
   readonly fill: number | null
   readonly latencyUs: number | null
@@ -20,7 +22,7 @@ export interface CheckedDisk {
   readonly labels: ReadonlySet<string>
 }
 
-/** Disks in the order (zone, rack, peer, disk), whatever the order they came in. */
+/** Disks sorted by (zone, rack, peer, disk), so that every failure domain is a contiguous range. */
 export interface CheckedTopology {
   readonly disks: readonly CheckedDisk[]
   readonly ids: readonly Id[]
@@ -29,15 +31,24 @@ export interface CheckedTopology {
 
 const STATES: readonly string[] = ['in', 'draining', 'out', 'down']
 
+/**
+ * Validates an untrusted topology.
+ * @throws PlacementError if a disk is invalid or listed twice, there are too many, or the failure
+ *   domains do not form a tree.
+ */
 export function checkTopology(topology: Topology): CheckedTopology {
   if (typeof topology !== 'object' || topology === null || !Array.isArray(topology.disks)) {
-    throw new PlacementError('bad_input', 'the topology has no list "disks"', 'see the input form')
+    throw new PlacementError(
+      'bad_input',
+      'the topology has no list "disks"',
+      'check the input format',
+    )
   }
   if (topology.disks.length > DISKS_MAX) {
     throw new PlacementError(
       'too_many_disks',
-      `${topology.disks.length} disks; the most is ${DISKS_MAX}`,
-      'a member takes 16 bits of the map: split the cluster',
+      `${topology.disks.length} disks; the maximum is ${DISKS_MAX}`,
+      'the topology map stores a member in 16 bits: split the cluster',
     )
   }
   const disks = topology.disks.map(checkDisk)
@@ -56,7 +67,7 @@ function index(disks: readonly CheckedDisk[]): CheckedTopology {
       throw new PlacementError(
         'duplicate_disk',
         `disk ${JSON.stringify(id)} is listed twice`,
-        'give every disk one entry and an id of its own',
+        'list every disk once, with a unique id',
       )
     }
     indexOf.set(id, i)
@@ -76,7 +87,7 @@ function compareDisks(left: CheckedDisk, right: CheckedDisk): number {
 
 function checkDisk(disk: TopologyDisk, at: number): CheckedDisk {
   if (typeof disk !== 'object' || disk === null) {
-    throw new PlacementError('bad_input', `disks[${at}] is not an object`, 'see the input form')
+    throw new PlacementError('bad_input', `disks[${at}] is not an object`, 'check the input format')
   }
   const id = checkId(disk.id, `disks[${at}].id`)
   const name = `disk ${JSON.stringify(id)}`
@@ -86,14 +97,14 @@ function checkDisk(disk: TopologyDisk, at: number): CheckedDisk {
   const peer = checkId(disk.peer, `${name}: peer`)
   const rack = checkOptionalId(disk.rack, `${name}: rack`)
   const zone = checkOptionalId(disk.zone, `${name}: zone`)
-  const left = rawWeight > reserve ? (rawWeight - reserve) * factor : 0
+  const weight = rawWeight > reserve ? (rawWeight - reserve) * factor : 0
   return {
     id,
     peer,
-    // Who names no rack or zone stands for itself: nothing says that two of them fail together.
+    // An unspecified rack or zone is a domain of its own: nothing implies a shared failure.
     rack: isNamed(rack) ? rack : `peer ${peer}`,
     zone: isNamed(zone) ? zone : isNamed(rack) ? `rack ${rack}` : `peer ${peer}`,
-    weight: left < WEIGHT_MIN ? 0 : left,
+    weight: weight < WEIGHT_MIN ? 0 : weight,
     rawWeight,
     fill: checkFill(disk.fill, name),
     latencyUs: disk.latency_us == null ? null : checkAmount(disk.latency_us, `${name}: latency_us`),
@@ -103,49 +114,57 @@ function checkDisk(disk: TopologyDisk, at: number): CheckedDisk {
   }
 }
 
-/** Zero is a name like any other number. */
+/** Only the empty string means unspecified; the number 0 is a valid name. */
 function isNamed(domain: Id): boolean {
   return domain !== ''
 }
 
-/** Also refuses NaN, which compares as false with everything. */
+/** Also rejects NaN, for which both comparisons are false. */
 function checkAmount(value: unknown, what: string): number {
   if (typeof value === 'number' && value >= 0 && value <= WEIGHT_MAX) return value
   throw new PlacementError(
     'bad_weight',
-    `${what} is ${shown(value)}`,
-    'it is a number from 0 to 2^56; 0 keeps no data',
+    `${what} is ${formatValue(value)}`,
+    'use a number from 0 to 2^56; a disk of weight 0 stores no data',
   )
 }
 
 function checkFill(value: unknown, name: string): number | null {
   if (value === undefined || value === null) return null
   if (typeof value === 'number' && value >= 0 && value <= 1) return value
-  throw new PlacementError('bad_fill', `${name}: fill is ${shown(value)}`, 'it is from 0 to 1')
+  throw new PlacementError(
+    'bad_fill',
+    `${name}: fill is ${formatValue(value)}`,
+    'use a number from 0 to 1',
+  )
 }
 
 function checkState(value: unknown, name: string): DiskState {
   if (typeof value === 'string' && STATES.includes(value)) return value as DiskState
   throw new PlacementError(
     'bad_state',
-    `${name}: state is ${shown(value)}`,
-    `it is one of ${STATES.join(', ')}`,
+    `${name}: state is ${formatValue(value)}`,
+    `use one of ${STATES.join(', ')}`,
   )
 }
 
 function checkClass(value: unknown, name: string): string {
   if (value === undefined || value === null) return ''
   if (typeof value === 'string') return value
-  throw new PlacementError('bad_input', `${name}: class is no text`, 'for example "nvme"')
+  throw new PlacementError('bad_input', `${name}: class is not a string`, 'for example "nvme"')
 }
 
 function checkLabels(value: unknown, name: string): readonly string[] {
   if (value === undefined || value === null) return []
   if (Array.isArray(value) && value.every(label => typeof label === 'string')) return value
-  throw new PlacementError('bad_input', `${name}: labels are no list of texts`, 'use ["a", "b"]')
+  throw new PlacementError(
+    'bad_input',
+    `${name}: labels is not a list of strings`,
+    'use ["a", "b"]',
+  )
 }
 
-/** Failure domains nest, so that rules about them can always be met level by level. */
+/** Checks that failure domains nest, which lets the planner meet the constraints level by level. */
 function checkOneParent(
   disks: readonly CheckedDisk[],
   lower: 'peer' | 'rack',
@@ -163,8 +182,8 @@ function checkOneParent(
 function notATree(lower: string, child: Id, upper: string, one: Id, other: Id): PlacementError {
   return new PlacementError(
     'not_a_tree',
-    `${lower} ${JSON.stringify(child)} lies in two ${upper}s, ` +
+    `${lower} ${JSON.stringify(child)} is in two ${upper}s, ` +
       `${JSON.stringify(one)} and ${JSON.stringify(other)}`,
-    `disks lie in peers, peers in racks, racks in zones: give it one ${upper}, or two names`,
+    `failure domains must nest (disk, peer, rack, zone): assign it to one ${upper}, or use two names`,
   )
 }

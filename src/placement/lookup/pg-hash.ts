@@ -1,30 +1,31 @@
-// From an extent to its PG there is only arithmetic. The same bits as
-// native/crates/types/src/placement_hash.rs; test/golden/placement-hash.json holds both to one
-// table.
+// Maps an extent to its PG by hashing, without a directory.
+// native/crates/types/src/placement_hash.rs implements the same function, and both are tested
+// against test/golden/placement-hash.json.
 
 const LENGTH_BYTES = 16
 const WORD = 4294967296
 
-/** Index of the PG that holds `extent` of the lineage. `pgCount` is a power of two. */
+/** Returns the index of the PG that holds `extent` of the lineage. `pgCount` is a power of two. */
 export function pgOf(lineage: bigint, extent: bigint | number, pgCount: number): number {
   return pgOfExtent(lineageSeed(lineage), extent, pgCount)
 }
 
-/** The lineage's part of the hash, for those who look up many of its extents. */
+/** Precomputes the lineage's part of the hash, for callers that look up many of its extents. */
 export function lineageSeed(lineage: bigint): number {
   const low = Number(BigInt.asUintN(32, lineage))
   const high = Number(BigInt.asUintN(32, lineage >> 32n))
   return mixWord(mixWord(0, low), high)
 }
 
+/** Like `pgOf`, with a `seed` from `lineageSeed`. */
 export function pgOfExtent(seed: number, extent: bigint | number, pgCount: number): number {
   return extentHash(seed, extent) & (pgCount - 1)
 }
 
-/** 32-bit hash of (lineage, extent): MurmurHash3 (public domain) over four words, low first. */
+/** Returns the 32-bit MurmurHash3 (public domain) of (lineage, extent) as four words, low first. */
 export function extentHash(seed: number, extent: bigint | number): number {
   if (typeof extent === 'number') {
-    // `| 0` takes the low 32 bits of any whole number, beyond 2^32 too.
+    // `| 0` yields the low 32 bits of any integer, including those above 2^32.
     const high = extent < WORD ? 0 : Math.floor(extent / WORD)
     return finalize(mixWord(mixWord(seed, extent | 0), high) ^ LENGTH_BYTES)
   }

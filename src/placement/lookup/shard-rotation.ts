@@ -1,18 +1,18 @@
-// Under erasure coding the shards of a stripe rotate over the members of its PG, so that parity, which
-// is written with every change and read only when something is missing, weighs on all of them alike.
-// The same as native/crates/types/src/placement_shards.rs; test/golden/placement-shards.json holds
-// both to one table.
+// Rotates the shards of erasure-coded stripes over the members of a PG. Parity is written on every
+// change but read only when a shard is missing, so rotation spreads its load evenly.
+// native/crates/types/src/placement_shards.rs implements the same mapping, and both are tested
+// against test/golden/placement-shards.json.
 
-/** Which shard of the stripe the member at `position` holds. `stripe`: its index in the lineage. */
+/** Returns the shard that the member at `position` holds. `stripe` is the index in the lineage. */
 export function shardAt(position: number, stripe: bigint, width: number): number {
-  return (position + turn(stripe, width)) % width
+  return (position + rotation(stripe, width)) % width
 }
 
-/** Position of the member that holds `shard` of the stripe. */
+/** Returns the position of the member that holds `shard`. This is the inverse of `shardAt`. */
 export function positionOf(shard: number, stripe: bigint, width: number): number {
-  return (shard + width - turn(stripe, width)) % width
+  return (shard + width - rotation(stripe, width)) % width
 }
 
-function turn(stripe: bigint, width: number): number {
+function rotation(stripe: bigint, width: number): number {
   return Number(stripe % BigInt(width))
 }

@@ -1,44 +1,54 @@
+// Turns a planned PG table into small batches of row changes that are safe to commit
+// (docs/internals/placement.md, "Migration"). It keeps no state between calls. The leader's
+// reconciler commits the batches, and the task views use them to report progress.
 import { PlacementError } from '../errors.ts'
 import { mix32 } from '../hash.ts'
-import { HOLE, ROWS_AT_ONCE } from '../limits.ts'
+import { HOLE, ROWS_PER_SLICE } from '../limits.ts'
 import type { Id, PgTable, Topology, TopologyDisk } from '../types.ts'
-import { chooseLeaving } from './leaving-members.ts'
-import { atOnce, inTurns } from './time-slicing.ts'
+import { chooseRetained } from './leaving-members.ts'
+import { runSync, runTimeSliced } from './time-slicing.ts'
 
-/** A PG as the cluster state has it. */
+/** A PG as recorded in the cluster state. */
 export interface CurrentPg {
   readonly index: number
-  /** Those that shall hold it, then those that leave as the others get in sync. */
+  /** The intended members, followed by those that leave once their replacements are in sync. */
   readonly members: readonly Id[]
   readonly in_sync: readonly Id[]
-  /** Those whose data is worth nothing, among others. */
+  /**
+   * Members that are out of sync. `full` means that the replica is invalid and needs a full
+   * rebuild.
+   */
   readonly out?: readonly { readonly disk: Id; readonly full: boolean }[]
 }
 
+/** A policy's current PGs and the table that they should reach. */
 export interface PolicyMigration {
   readonly name: Id
   readonly pgs: readonly CurrentPg[]
   readonly target: PgTable
 }
 
-/** Members that may be filled at the same time; what runs is always finished. */
+/** Limits on the number of members being filled at once. Fills that have started always finish. */
 export interface BatchLimits {
   readonly perDisk: number
   readonly perPeer: number
   readonly total: number
-  /** Only PGs that lack members in sync are helped; nothing else begins to move. */
+  /** If true, only PGs that lack in-sync members start new fills. */
   readonly isPaused?: boolean
-  /** Disks whose copies can be had now; without it, all that are not down. */
+  /** Disks whose replicas are reachable now. The default is every disk that is not down. */
   readonly available?: ReadonlySet<Id>
-  /** Disks on which nothing can be filled for now: who waits there holds up nobody who gives them room. */
+  /**
+   * Disks that cannot be filled at present. Their pending fills do not count against the limits, so
+   * they cannot block the moves that would free space on them.
+   */
   readonly withoutRoom?: ReadonlySet<Id>
-  /** Given up for their absence alone: what they hold is older, and they may come back. */
+  /** Disks that were marked `out` only for being absent. They may return with stale replicas. */
   readonly givenUp?: ReadonlySet<Id>
-  /** Not back yet after all was lost, and maybe with newer data than who is. */
+  /** Disks that are still missing after cluster recovery. They may hold the newest data. */
   readonly awaited?: ReadonlySet<Id>
 }
 
-/** A row to be committed: its members as the target has them, and who stays until they are full. */
+/** A row to commit: the target's members, and the old members that stay until those are in sync. */
 export interface RowChange {
   readonly policy: Id
   readonly index: number
@@ -46,93 +56,100 @@ export interface RowChange {
   readonly leaving: readonly Id[]
 }
 
+/** The row changes to commit next, and the progress of the migration. */
 export interface Batch {
   readonly changes: readonly RowChange[]
-  /** Members being filled, with those of this batch. */
+  /** Number of members being filled, including those that this batch starts. */
   readonly running: number
-  /** Members that will have to be filled and are not begun. */
+  /** Number of members whose fill has not started yet. */
   readonly waiting: number
-  /** Members that stay where they shall not, because nothing may take their place. */
+  /** Number of members that should move but have no possible replacement. */
   readonly stuck: number
-  /** PGs that stay as they are, because none of their copies in sync is there. */
+  /** Number of PGs that cannot change because none of their in-sync replicas is available. */
   readonly stranded: number
 }
 
 /**
- * The next small part of the way from where the PGs are to their targets: bounded per disk and
- * per peer, most endangered PGs first. A member leaves only after its successor is in sync, and
- * there; who is in sync and shall stay is never touched. Where the topology has too few places for a whole
- * row, members on disks that are not out stay beyond their time, in sync or not: a drain never costs a copy.
- * Nothing is filled on a disk that is down or out.
+ * Computes the next row changes toward the targets, within `limits`, most degraded PGs first.
  *
- * It looks at the cluster state alone, so a change of targets midway needs nothing: plan anew from
- * `planningBase`, and go on.
+ * - A member leaves only after its replacement is in sync and available.
+ * - An in-sync member that the target keeps is never touched.
+ * - If the topology cannot hold a full row, outgoing members that are not `out` stay, whether in
+ *   sync or not. A drain therefore never reduces redundancy.
+ * - No fill starts on a disk that is down or out.
+ *
+ * The result depends only on the arguments. If the targets change midway, the caller plans again
+ * from `planningBase` and continues.
+ *
+ * @throws PlacementError `bad_limits` if a limit is not a non-negative integer.
  */
 export function nextBatch(
   policies: readonly PolicyMigration[],
   topology: Topology,
   limits: BatchLimits,
 ): Batch {
-  return atOnce(lookAtAll(policies, topology, limits))
+  return runSync(scanRows(policies, topology, limits))
 }
 
-/** The same, never holding the event loop for more than a few milliseconds. */
+/** Like `nextBatch`, but never blocks the event loop for more than a few milliseconds. */
 export function nextBatchAsync(
   policies: readonly PolicyMigration[],
   topology: Topology,
   limits: BatchLimits,
 ): Promise<Batch> {
-  return inTurns(lookAtAll(policies, topology, limits))
+  return runTimeSliced(scanRows(policies, topology, limits))
 }
 
-/** Yields between parts of the rows. */
-export function* lookAtAll(
+/** The implementation of `nextBatch`. It yields after every `ROWS_PER_SLICE` rows. */
+export function* scanRows(
   policies: readonly PolicyMigration[],
   topology: Topology,
   limits: BatchLimits,
 ): Generator<void, Batch> {
-  const load = new FillLoad(topology, limits)
-  const places = new Map(topology.disks.map(disk => [disk.id, disk]))
-  const isThere = (id: Id) =>
-    places.get(id)?.state !== 'down' && limits.available?.has(id) !== false
+  const throttle = new FillThrottle(topology, limits)
+  const disksById = new Map(topology.disks.map(disk => [disk.id, disk]))
+  const isAvailable = (id: Id) =>
+    disksById.get(id)?.state !== 'down' && limits.available?.has(id) !== false
   const mayReturn = (id: Id) => limits.givenUp?.has(id) === true
   const isAwaited = (id: Id) => limits.awaited?.has(id) === true
-  const lists = { changes: [], wanted: [], stuck: 0, stranded: 0 }
-  const found: Found = { load, places, isThere, mayReturn, isAwaited, ...lists }
+  const lists = { changes: [], candidates: [], stuck: 0, stranded: 0 }
+  const scan: Scan = { throttle, disksById, isAvailable, mayReturn, isAwaited, ...lists }
   for (const policy of policies) {
-    const now: (CurrentPg | undefined)[] = new Array(policy.target.pgs).fill(undefined)
-    for (const pg of policy.pgs) if (pg.index < now.length) now[pg.index] = pg
-    for (let index = 0; index < now.length; index++) {
-      if (!isAtRest(policy.target, now[index])) look(policy, index, now[index], found)
-      if (index % ROWS_AT_ONCE === ROWS_AT_ONCE - 1) yield
+    const current: (CurrentPg | undefined)[] = new Array(policy.target.pgs).fill(undefined)
+    for (const pg of policy.pgs) if (pg.index < current.length) current[pg.index] = pg
+    for (let index = 0; index < current.length; index++) {
+      if (!isAtTarget(policy.target, current[index])) scanRow(policy, index, current[index], scan)
+      if (index % ROWS_PER_SLICE === ROWS_PER_SLICE - 1) yield
     }
   }
-  const { changes, wanted, stuck, stranded } = found
-  wanted.sort((a, b) => a.safe - b.safe || a.order - b.order)
+  const { changes, candidates, stuck, stranded } = scan
+  candidates.sort((a, b) => a.inSyncCount - b.inSyncCount || a.order - b.order)
   let waiting = 0
-  for (const one of wanted) {
-    const mayBegin = one.isEndangered || limits.isPaused !== true
-    if (mayBegin && load.admit(one.fills, one.drops)) changes.push(one.change)
+  for (const one of candidates) {
+    const mayStart = one.isDegraded || limits.isPaused !== true
+    if (mayStart && throttle.admit(one.fills, one.drops)) changes.push(one.change)
     else waiting += one.fills.length
   }
-  return { changes, running: load.running, waiting, stuck, stranded }
+  return { changes, running: throttle.running, waiting, stuck, stranded }
 }
 
-interface Found {
-  readonly load: FillLoad
-  readonly places: ReadonlyMap<Id, TopologyDisk>
-  readonly isThere: (disk: Id) => boolean
+/** The inputs and accumulated results of one scan over all rows. */
+interface Scan {
+  readonly throttle: FillThrottle
+  readonly disksById: ReadonlyMap<Id, TopologyDisk>
+  readonly isAvailable: (disk: Id) => boolean
   readonly mayReturn: (disk: Id) => boolean
   readonly isAwaited: (disk: Id) => boolean
   readonly changes: RowChange[]
-  readonly wanted: Wanted[]
+  readonly candidates: Candidate[]
   stuck: number
   stranded: number
 }
 
 /**
- * The table to plan from: who holds the data, with joins under way counted as done. What is not
- * begun costs nothing to call off; what is begun goes on where the new plan allows it.
+ * Builds the previous table for `plan` from a policy's current PGs, with `pgs` rows of `width`
+ * positions. Joins in progress count as complete. Moves that have not started are thus cancelled at
+ * no cost, and those in progress continue if the new plan allows it.
  */
 export function planningBase(
   policy: { readonly name: Id; readonly pgs: readonly CurrentPg[] },
@@ -155,110 +172,116 @@ export function planningBase(
   return { name: policy.name, pgs, width, disks, slots }
 }
 
-interface Wanted {
+/** A row change that starts at least one fill, and is therefore subject to the limits. */
+interface Candidate {
   readonly change: RowChange
-  /** Disks that the change makes fill up. */
+  /** Disks that the change starts to fill. */
   readonly fills: readonly Id[]
-  /** Disks that need not fill up any more. */
+  /** Disks whose fill the change cancels. */
   readonly drops: readonly Id[]
-  /** Members in sync: the fewer, the sooner. */
-  readonly safe: number
-  /** Fewer of them than it shall have. */
-  readonly isEndangered: boolean
+  /** Number of in-sync members. PGs with fewer go first. */
+  readonly inSyncCount: number
+  /** Whether the PG has fewer in-sync members than its target has members. */
+  readonly isDegraded: boolean
   readonly order: number
 }
 
-function look(
+function scanRow(
   policy: PolicyMigration,
   index: number,
-  now: CurrentPg | undefined,
-  found: Found,
+  current: CurrentPg | undefined,
+  scan: Scan,
 ): void {
-  const { load, changes, wanted } = found
+  const { throttle, changes, candidates } = scan
   const members = targetRow(policy.target, index)
   if (members.length === 0) return
-  if (now === undefined) {
-    // A row that never existed holds no data and costs nothing. Begun where nobody is, it might never serve.
-    if (members.some(found.isThere)) {
+  if (current === undefined) {
+    // A new row holds no data, so it costs nothing. It needs one available member, or it might
+    // never be able to serve.
+    if (members.some(scan.isAvailable)) {
       changes.push({ policy: policy.name, index, members, leaving: [] })
-    } else found.stranded++
+    } else scan.stranded++
     return
   }
-  if (!hasSource(now, found)) {
-    found.stranded++
+  if (!hasSource(current, scan)) {
+    scan.stranded++
     return
   }
-  const inSync = new Set(now.in_sync)
-  const known = new Set(now.members)
-  const leaving = leavingOf(policy.target.width, now, members, found)
-  const filling = now.members.filter(id => !inSync.has(id))
-  load.count(filling, 1)
-  if (isSameRow(now.members, members, leaving)) return
+  const inSync = new Set(current.in_sync)
+  const currentMembers = new Set(current.members)
+  const leaving = leavingOf(policy.target.width, current, members, scan)
+  const filling = current.members.filter(id => !inSync.has(id))
+  throttle.count(filling, 1)
+  if (isSameRow(current.members, members, leaving)) return
   const change = { policy: policy.name, index, members, leaving }
-  const fills = members.filter(id => !known.has(id))
+  const fills = members.filter(id => !currentMembers.has(id))
   const drops = filling.filter(id => !members.includes(id) && !leaving.includes(id))
-  // Only lets members go, or puts them in order: moves no data.
+  // The change only drops or reorders members, so it moves no data.
   if (fills.length === 0) {
     changes.push(change)
-    load.count(drops, -1)
+    throttle.count(drops, -1)
     return
   }
-  const safe = now.in_sync.length
-  const isEndangered = safe < members.length
-  wanted.push({ change, fills, drops, safe, isEndangered, order: mix32(index) })
+  const inSyncCount = current.in_sync.length
+  const isDegraded = inSyncCount < members.length
+  candidates.push({ change, fills, drops, inSyncCount, isDegraded, order: mix32(index) })
 }
 
 /**
- * Without one nothing can be copied, and WHAT IS OUT OF SYNC MAY BE ALL THAT IS LEFT: an older copy
- * that gets no member any more is deleted by its own store.
+ * Returns whether the PG has a valid, available in-sync replica to copy from. Without one the row
+ * must not change: a stale replica may be all that remains, and a store deletes its replica as soon
+ * as the row no longer lists it.
  */
-function hasSource(now: CurrentPg, { isThere }: Found): boolean {
-  return now.in_sync.some(id => isThere(id) && !isWorthless(now, id))
+function hasSource(current: CurrentPg, { isAvailable }: Scan): boolean {
+  return current.in_sync.some(id => isAvailable(id) && !needsFullRebuild(current, id))
 }
 
-function isWorthless({ out = [] }: CurrentPg, id: Id): boolean {
+function needsFullRebuild({ out = [] }: CurrentPg, id: Id): boolean {
   return out.some(one => one.disk === id && one.full)
 }
 
 /**
- * Who stays until its successor is in sync, or because there is none. FOR EACH ONE THAT LEAVES
- * ANOTHER IS IN SYNC, AND THERE: who is away may never come back. That makes as many copies as the
- * row is wide, and a head never writes to many more.
+ * Returns the outgoing members that stay in the row for now.
  *
- * Where nobody will succeed them, those OUT OF SYNC STAY AS WELL: they rejoin, and a store deletes
- * what it has of a row that does not name it. So do those that were only away for too long, UNTIL TWO ARE IN
- * SYNC: if the one that is should be lost, theirs is the best copy left.
+ * An in-sync member leaves only in exchange for a target member that is in sync and available,
+ * since an unavailable one may never return. This keeps as many replicas as the row is wide, and a
+ * head never writes to many more.
+ *
+ * Out-of-sync members also stay if they have no replacement, because they can resync, whereas a
+ * store deletes the replica of a row that does not list it. Members in `givenUp` stay until two
+ * replicas are in sync: should the only in-sync replica be lost, theirs is the best one left.
  */
-function leavingOf(width: number, now: CurrentPg, members: readonly Id[], found: Found): Id[] {
-  const { places, isThere } = found
-  const mayStay = (id: Id) => (places.get(id)?.state ?? 'out') !== 'out'
-  const settled = members.filter(id => now.in_sync.includes(id) && isThere(id))
-  const left = now.members.filter(id => !members.includes(id))
+function leavingOf(width: number, current: CurrentPg, members: readonly Id[], scan: Scan): Id[] {
+  const { disksById, isAvailable } = scan
+  const mayStay = (id: Id) => (disksById.get(id)?.state ?? 'out') !== 'out'
+  const settled = members.filter(id => current.in_sync.includes(id) && isAvailable(id))
+  const outgoing = current.members.filter(id => !members.includes(id))
   const isDone = settled.length === members.length
-  const inSync = left.filter(id => now.in_sync.includes(id) && (!isDone || mayStay(id)))
+  const inSync = outgoing.filter(id => current.in_sync.includes(id) && (!isDone || mayStay(id)))
   const count = Math.max(0, width - settled.length)
-  const kept = chooseLeaving(inSync, settled, count, places, isThere)
-  const others = left.filter(id => !now.in_sync.includes(id) && mayStay(id))
+  const kept = chooseRetained(inSync, settled, count, disksById, isAvailable)
+  const stale = outgoing.filter(id => !current.in_sync.includes(id) && mayStay(id))
   const holes = Math.max(0, width - members.length - kept.filter(mayStay).length)
-  const back = chooseLeaving(others, [...settled, ...kept], holes, places, isThere)
-  found.stuck += back.length + (isDone ? kept.length : 0)
-  const isAlone = now.in_sync.filter(isThere).length < Math.min(2, width)
-  const isOlder = (id: Id) => isAlone && found.mayReturn(id) && !isWorthless(now, id)
-  const stays = (id: Id) => kept.includes(id) || back.includes(id) || found.isAwaited(id)
-  // In the order in which they are: nothing changes because one of them fell out of sync.
-  return left.filter(id => stays(id) || isOlder(id))
+  const keptStale = chooseRetained(stale, [...settled, ...kept], holes, disksById, isAvailable)
+  scan.stuck += keptStale.length + (isDone ? kept.length : 0)
+  const lacksRedundancy = current.in_sync.filter(isAvailable).length < Math.min(2, width)
+  const isFallback = (id: Id) =>
+    lacksRedundancy && scan.mayReturn(id) && !needsFullRebuild(current, id)
+  const stays = (id: Id) => kept.includes(id) || keptStale.includes(id) || scan.isAwaited(id)
+  // Preserve their order, so that a member falling out of sync does not change the row.
+  return outgoing.filter(id => stays(id) || isFallback(id))
 }
 
-/** Nearly every row, nearly always: all in sync, and just as the target has it. */
-function isAtRest(table: PgTable, now: CurrentPg | undefined): boolean {
-  if (now === undefined || now.in_sync.length !== now.members.length) return false
-  const first = now.index * table.width
+/** The fast path for nearly all rows: every member is in sync, and the row equals its target. */
+function isAtTarget(table: PgTable, current: CurrentPg | undefined): boolean {
+  if (current === undefined || current.in_sync.length !== current.members.length) return false
+  const first = current.index * table.width
   for (let position = 0; position < table.width; position++) {
     const disk = table.slots[first + position]
-    const wanted = disk === HOLE ? undefined : table.disks[disk]
-    if (now.members[position] !== wanted) return false
+    const expected = disk === HOLE ? undefined : table.disks[disk]
+    if (current.members[position] !== expected) return false
   }
-  return now.members.length <= table.width
+  return current.members.length <= table.width
 }
 
 function targetRow(table: PgTable, index: number): Id[] {
@@ -270,17 +293,21 @@ function targetRow(table: PgTable, index: number): Id[] {
   return row
 }
 
-function isSameRow(now: readonly Id[], members: readonly Id[], leaving: readonly Id[]): boolean {
-  if (now.length !== members.length + leaving.length) return false
-  const isKept = members.every((id, at) => now[at] === id)
-  return isKept && leaving.every((id, at) => now[members.length + at] === id)
+function isSameRow(
+  current: readonly Id[],
+  members: readonly Id[],
+  leaving: readonly Id[],
+): boolean {
+  if (current.length !== members.length + leaving.length) return false
+  const isKept = members.every((id, at) => current[at] === id)
+  return isKept && leaving.every((id, at) => current[members.length + at] === id)
 }
 
-/** How many members every disk and peer is filling. */
-class FillLoad {
+/** Counts the fills in progress per disk, per peer and in total, and enforces the limits. */
+class FillThrottle {
   readonly #limits: BatchLimits
   readonly #peerOf: Map<Id, Id>
-  readonly #idle: ReadonlySet<Id>
+  readonly #inactive: ReadonlySet<Id>
   readonly #ofDisk = new Map<Id, number>()
   readonly #ofPeer = new Map<Id, number>()
   running = 0
@@ -292,23 +319,25 @@ class FillLoad {
       throw new PlacementError(
         'bad_limits',
         `${name} is ${String(limit)}`,
-        'limits are whole numbers from 0',
+        'limits must be non-negative integers',
       )
     }
     this.#limits = limits
     this.#peerOf = new Map(topology.disks.map(disk => [disk.id, disk.peer]))
-    const isIdle = ({ id, state }: TopologyDisk) =>
+    const isInactive = ({ id, state }: TopologyDisk) =>
       state === 'down' ||
       state === 'out' ||
       limits.available?.has(id) === false ||
       limits.withoutRoom?.has(id) === true
-    this.#idle = new Set(topology.disks.filter(isIdle).map(one => one.id))
+    this.#inactive = new Set(topology.disks.filter(isInactive).map(one => one.id))
   }
 
-  /** Who waits for its peer to come back, or was given up, is not being filled and holds nobody up. */
+  /**
+   * Adjusts the counts. Fills on unavailable, out or full disks make no progress and are ignored.
+   */
   count(disks: readonly Id[], change: 1 | -1): void {
     for (const disk of disks) {
-      if (this.#idle.has(disk)) continue
+      if (this.#inactive.has(disk)) continue
       const peer = this.#peer(disk)
       this.#ofDisk.set(disk, (this.#ofDisk.get(disk) ?? 0) + change)
       this.#ofPeer.set(peer, (this.#ofPeer.get(peer) ?? 0) + change)
@@ -316,24 +345,27 @@ class FillLoad {
     }
   }
 
-  /** Counts `fills` in place of `drops` if every limit holds then. */
+  /**
+   * Replaces `drops` with `fills` in the counts if all limits still hold. Returns whether it did.
+   */
   admit(fills: readonly Id[], drops: readonly Id[]): boolean {
-    if (fills.some(disk => this.#idle.has(disk))) return false
+    if (fills.some(disk => this.#inactive.has(disk))) return false
     this.count(drops, -1)
     this.count(fills, 1)
-    if (this.running <= this.#limits.total && fills.every(disk => this.#isWithin(disk))) return true
+    if (this.running <= this.#limits.total && fills.every(disk => this.#isWithinLimits(disk)))
+      return true
     this.count(fills, -1)
     this.count(drops, 1)
     return false
   }
 
-  #isWithin(disk: Id): boolean {
+  #isWithinLimits(disk: Id): boolean {
     const ofDisk = this.#ofDisk.get(disk) ?? 0
     const ofPeer = this.#ofPeer.get(this.#peer(disk)) ?? 0
     return ofDisk <= this.#limits.perDisk && ofPeer <= this.#limits.perPeer
   }
 
-  /** A disk that left the topology, and is still named by a row, stands for itself. */
+  /** A disk that is still in a row but no longer in the topology counts as a peer of its own. */
   #peer(disk: Id): Id {
     return this.#peerOf.get(disk) ?? disk
   }

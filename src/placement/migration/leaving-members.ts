@@ -1,43 +1,48 @@
-// Of the members on their way out: who goes first when one of the successors is in sync.
+// Chooses which outgoing members a PG retains while their replacements are being filled. `batch.ts`
+// calls it for every row that differs from its target.
 import type { Id, TopologyDisk } from '../types.ts'
 
-type Places = ReadonlyMap<Id, TopologyDisk>
+type DisksById = ReadonlyMap<Id, TopologyDisk>
 
 /**
- * `count` of `others`, in their order. BEFORE ALL GOES WHO IS AWAY, for it may never come back; then
- * what is out; then what lies in one place with another copy, so that those that are left are as far
- * apart as they can be.
+ * Returns at most `count` of `others` to retain, in their original order. `settled` lists the
+ * members that stay in any case.
+ *
+ * Unavailable disks are dropped first, because they may never return, and then disks that are
+ * `out`. Next come disks that share a failure domain with another replica, so that the remaining
+ * replicas are as far apart as possible.
  */
-export function chooseLeaving(
+export function chooseRetained(
   others: readonly Id[],
   settled: readonly Id[],
   count: number,
-  places: Places,
-  isThere: (disk: Id) => boolean,
+  disks: DisksById,
+  isAvailable: (disk: Id) => boolean,
 ): Id[] {
   const kept = others.slice()
   while (kept.length > count) {
-    const weights = kept.map(
-      id => (isThere(id) ? 0 : AWAY) + burden(id, [...settled, ...kept], places),
+    const penalties = kept.map(
+      id => (isAvailable(id) ? 0 : UNAVAILABLE) + penaltyOf(id, [...settled, ...kept], disks),
     )
-    kept.splice(weights.lastIndexOf(Math.max(...weights)), 1)
+    kept.splice(penalties.lastIndexOf(Math.max(...penalties)), 1)
   }
   return kept
 }
 
-const AWAY = 32
+// Penalties; the member with the highest sum is dropped first.
+const UNAVAILABLE = 32
 const OUT = 16
 const SAME_PEER = 8
 const SAME_RACK = 4
 const SAME_ZONE = 2
 const DRAINING = 1
 
-function burden(id: Id, copies: readonly Id[], places: Places): number {
-  const own = places.get(id)
+function penaltyOf(id: Id, replicas: readonly Id[], disks: DisksById): number {
+  const own = disks.get(id)
   if (own === undefined || own.state === 'out') return OUT
-  const rest = copies.filter(other => other !== id).flatMap(other => places.get(other) ?? [])
-  const shares = (placeOf: (disk: TopologyDisk) => string) =>
-    rest.some(other => placeOf(other) === placeOf(own))
+  const rest = replicas.filter(other => other !== id).flatMap(other => disks.get(other) ?? [])
+  const shares = (domainOf: (disk: TopologyDisk) => string) =>
+    rest.some(other => domainOf(other) === domainOf(own))
   return (
     (shares(disk => `${disk.peer}`) ? SAME_PEER : 0) +
     (shares(rackOf) ? SAME_RACK : 0) +
@@ -46,7 +51,7 @@ function burden(id: Id, copies: readonly Id[], places: Places): number {
   )
 }
 
-/** Who names no rack or zone stands for itself. */
+/** A peer without a rack or zone is a failure domain of its own. */
 function rackOf(disk: TopologyDisk): string {
   return disk.rack ? `rack ${disk.rack}` : `peer ${disk.peer}`
 }

@@ -1,16 +1,17 @@
-// Long work in parts, so that the event loop turns in between. A thread would have to be handed
-// copies of what is looked at, which takes longer than the look.
+// Runs a long computation, written as a generator, either synchronously or in slices between
+// event-loop iterations. A worker thread does not help here: copying the input to it takes longer
+// than the computation.
 
-/** Runs to the end at once. */
-export function atOnce<T>(work: Generator<void, T>): T {
+/** Runs `work` to completion without yielding. */
+export function runSync<T>(work: Generator<void, T>): T {
   for (;;) {
     const { done, value } = work.next()
     if (done === true) return value
   }
 }
 
-/** Others have a turn at every `yield`. What the work looks at must not change meanwhile. */
-export async function inTurns<T>(work: Generator<void, T>): Promise<T> {
+/** Yields to the event loop at every `yield` of `work`. Its input must not change meanwhile. */
+export async function runTimeSliced<T>(work: Generator<void, T>): Promise<T> {
   for (;;) {
     const { done, value } = work.next()
     if (done === true) return value

@@ -1,3 +1,6 @@
+// Capacity planning: reports how a topology would be laid out, and how much data must move to get
+// there (docs/operating/capacity-planning.md). It serves `shoal placement plan` and the `--dry-run`
+// option of cluster commands.
 import { PlacementError } from '../errors.ts'
 import {
   checkAmounts,
@@ -16,34 +19,40 @@ import { type Tolerance, toleranceOf } from './fault-tolerance.ts'
 import { indexesOf, type Movement, movementBetween, type PeerMovement } from './movement.ts'
 import { spreadOf } from './spread.ts'
 
-/** The form of the input file: a topology with the policies that are placed on it. */
+/** The format of the topology file: the disks, and the policies to place on them. */
 export interface CapacityInput {
   readonly policies: readonly Policy[]
   readonly disks: readonly TopologyDisk[]
 }
 
+/** Assumptions for the estimates of bytes and duration. */
 export interface CapacityOptions {
-  /** What one disk writes or reads while data moves. */
+  /** The rate at which one disk reads or writes while data moves. */
   readonly bytesPerSecond: number
-  /** Bytes of all members together. Default: fill x weight of all disks, full where unmeasured. */
+  /**
+   * Total bytes of all members. Null sums fill × weight over the disks; unmeasured disks are full.
+   */
   readonly usedBytes: number | null
 }
 
+/** 100 MiB/s per disk, with usage derived from the topology. */
 export const CAPACITY_DEFAULTS: CapacityOptions = {
   bytesPerSecond: 100 * 1024 * 1024,
   usedBytes: null,
 }
 
+/** The planned table of one policy. */
 export interface PolicyOutput {
   readonly name: Id
   readonly pgs: number
-  /** Disks of every PG, in order; null where a position is empty. */
+  /** The disks of every PG by position; null marks a hole. */
   readonly table: (Id | null)[][]
   readonly members_per_pg: number
-  /** Failures of each kind, at once, that lose no data. */
+  /** Number of simultaneous failures at each level that lose no data. */
   readonly tolerates: Tolerance
 }
 
+/** One disk's totals over all policies, in members. */
 export interface DiskOutput {
   readonly disk: Id
   readonly members: number
@@ -52,15 +61,15 @@ export interface DiskOutput {
   readonly leaving: number
 }
 
-/** What `shoal placement plan` prints with --json. */
+/** The output of `shoal placement plan --json`. */
 export interface CapacityOutput {
   readonly schema_version: 1
   readonly policies: PolicyOutput[]
   readonly moved: number
   readonly lower_bound: number
-  /** Largest distance from the feasible share, in members. */
+  /** Largest deviation from the fair share, in members. */
   readonly spread: Spread
-  /** The same for the previous table, against today's shares; null without one. */
+  /** The deviation of the previous tables from the new shares; null if there are none. */
   readonly spread_before: Spread | null
   readonly seconds: number
   readonly moved_bytes: number
@@ -70,8 +79,9 @@ export interface CapacityOutput {
 }
 
 /**
- * Capacity planning: what a topology would look like, and what it takes to get there from the
- * previous output. Needs no cluster; `previous` is an earlier output.
+ * Plans from parsed, untrusted JSON, without a cluster. `input` should be a `CapacityInput`, and
+ * `previous` an earlier `CapacityOutput`.
+ * @throws PlacementError if either document or an option is invalid.
  */
 export function planCapacity(
   input: unknown,
@@ -85,7 +95,10 @@ export function planCapacity(
   return capacityOf(all, plan(all), options)
 }
 
-/** The same for a plan that was made already, of tables that are at hand. */
+/**
+ * Builds the report for `planned`, which must be the plan of `input`.
+ * @throws PlacementError `bad_limits` if an option is invalid.
+ */
 export function capacityOf(
   input: PlanInput,
   planned: Plan,
@@ -128,8 +141,8 @@ function checkInput(input: unknown): CapacityInput {
   }
   throw new PlacementError(
     'bad_input',
-    'the topology file has no lists "policies" and "disks"',
-    'it looks like {"policies":[{"name":"a","copies":3}],"disks":[{"id":1,"peer":"p1"}]}',
+    'the topology file must contain the lists "policies" and "disks"',
+    'for example {"policies":[{"name":"a","copies":3}],"disks":[{"id":1,"peer":"p1"}]}',
   )
 }
 
@@ -137,7 +150,11 @@ function checkOptions({ bytesPerSecond, usedBytes }: CapacityOptions): void {
   if (bytesPerSecond > 0 && Number.isFinite(bytesPerSecond)) {
     if (usedBytes === null || (usedBytes >= 0 && Number.isFinite(usedBytes))) return
   }
-  throw new PlacementError('bad_limits', 'rate or size is no positive number', 'give bytes')
+  throw new PlacementError(
+    'bad_limits',
+    'the rate or size is not a positive number',
+    'specify it in bytes',
+  )
 }
 
 function policyOutputs(
@@ -182,14 +199,14 @@ function spreadBefore(
   const pgs = new Map(before.map(table => [table.name, table.pgs]))
   const shares = new Float64Array(topology.disks.length)
   for (const { table, shares: own } of planned.policies) {
-    // Shares of as many PGs as there were.
+    // Scale the shares to the previous PG count.
     const part = (pgs.get(table.name) ?? 0) / table.pgs
     for (let i = 0; i < shares.length; i++) shares[i] += own[i] * part
   }
   return spreadOf(topology, countMembers(topology, before), shares)
 }
 
-/** Weights are bytes; as plain ratios (1, 4, 8) they are read as TiB. */
+/** Weights are bytes, but those below this value are ratios (1, 4, 8) and are read as TiB. */
 const RATIO_MAX = 2 ** 20
 const TIB = 2 ** 40
 
@@ -208,13 +225,13 @@ function bytesOfMember(
   return members === 0 ? 0 : (usedBytes ?? used) / members
 }
 
-/** The busiest disk decides: every disk reads and writes at the given rate. */
+/** Estimates the duration from the busiest disk, since all disks transfer in parallel. */
 function secondsOf(movement: Movement, bytesPerMember: number, bytesPerSecond: number): number {
-  let most = 0
+  let busiest = 0
   for (let i = 0; i < movement.arriving.length; i++) {
-    most = Math.max(most, movement.arriving[i], movement.leaving[i])
+    busiest = Math.max(busiest, movement.arriving[i], movement.leaving[i])
   }
-  return Math.ceil((most * bytesPerMember) / bytesPerSecond)
+  return Math.ceil((busiest * bytesPerMember) / bytesPerSecond)
 }
 
 function diskOutputs(topology: CheckedTopology, planned: Plan, movement: Movement): DiskOutput[] {

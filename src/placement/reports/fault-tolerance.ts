@@ -1,9 +1,11 @@
+// Computes how many failure domains a PG table can lose without losing data. It examines the actual
+// rows and not the policy's constraints. Capacity planning reports the result.
 import type { CheckedPolicy } from '../input/policy.ts'
 import type { CheckedDisk, CheckedTopology } from '../input/topology.ts'
 import { HOLE } from '../limits.ts'
 import type { PgTable } from '../types.ts'
 
-/** How many of these can fail at once, whichever they are, without losing data of the policy. */
+/** For each level, the number of arbitrary domains that can fail at once without data loss. */
 export interface Tolerance {
   readonly disk: number
   readonly peer: number
@@ -11,7 +13,7 @@ export interface Tolerance {
   readonly zone: number
 }
 
-/** Every PG counts: the answer is that of the worst one. */
+/** Returns the tolerance of the weakest PG. `table` must index the disks of `topology`. */
 export function toleranceOf(
   topology: CheckedTopology,
   policy: CheckedPolicy,
@@ -33,15 +35,17 @@ export function toleranceOf(
   }
 }
 
-/** The row that the fewest failures of one kind of domain can harm. NOTHING IS MADE PER ROW. */
+/** Finds the row that tolerates the fewest failures at one level, without allocating per row. */
 class WorstRow {
   readonly #table: PgTable
   readonly #domains: Uint16Array
   readonly #needed: number
-  /** Of one row: its domains, the members of each, and how many domains have so many members. */
+  /**
+   * Scratch space for one row: its domains, their member counts, and a histogram of those counts.
+   */
   readonly #seen: Uint16Array
   readonly #members: Uint8Array
-  readonly #having: Uint8Array
+  readonly #histogram: Uint8Array
 
   constructor(table: PgTable, domains: Uint16Array, needed: number) {
     this.#table = table
@@ -49,24 +53,24 @@ class WorstRow {
     this.#needed = needed
     this.#seen = new Uint16Array(table.width)
     this.#members = new Uint8Array(table.width)
-    this.#having = new Uint8Array(table.width + 1)
+    this.#histogram = new Uint8Array(table.width + 1)
   }
 
   failures(): number {
     const { slots, width } = this.#table
-    let least = Number.POSITIVE_INFINITY
-    for (let first = 0; first < slots.length && least > 0; first += width) {
-      least = Math.min(least, this.#failuresOf(first))
+    let min = Number.POSITIVE_INFINITY
+    for (let first = 0; first < slots.length && min > 0; first += width) {
+      min = Math.min(min, this.#failuresOf(first))
     }
-    return least
+    return min
   }
 
-  /** Domains with most members first: so many may go that `needed` members are left. */
+  /** Counts the domains that can fail, largest first, while `needed` members remain. */
   #failuresOf(first: number): number {
     let left = this.#countDomains(first)
     let failures = 0
     for (let members = this.#table.width; members > 0; members--) {
-      for (let more = this.#having[members]; more > 0; more--) {
+      for (let remaining = this.#histogram[members]; remaining > 0; remaining--) {
         left -= members
         if (left < this.#needed) return failures
         failures++
@@ -75,30 +79,30 @@ class WorstRow {
     return failures
   }
 
-  /** Returns the members of the row. */
+  /** Fills the scratch space for the row at `first`, and returns its member count. */
   #countDomains(first: number): number {
     const { slots, width } = this.#table
-    let kinds = 0
+    let domainCount = 0
     let count = 0
     for (let at = first; at < first + width; at++) {
       if (slots[at] === HOLE) continue
       count++
       const domain = this.#domains[slots[at]]
-      let known = 0
-      while (known < kinds && this.#seen[known] !== domain) known++
-      if (known === kinds) {
-        this.#seen[kinds] = domain
-        this.#members[kinds++] = 0
+      let index = 0
+      while (index < domainCount && this.#seen[index] !== domain) index++
+      if (index === domainCount) {
+        this.#seen[domainCount] = domain
+        this.#members[domainCount++] = 0
       }
-      this.#members[known] += 1
+      this.#members[index] += 1
     }
-    this.#having.fill(0)
-    for (let kind = 0; kind < kinds; kind++) this.#having[this.#members[kind]] += 1
+    this.#histogram.fill(0)
+    for (let index = 0; index < domainCount; index++) this.#histogram[this.#members[index]] += 1
     return count
   }
 }
 
-/** Disks come sorted, so a domain is a run of equal names. */
+/** Numbers the domains of one level. Disks are sorted, so a domain is a run of equal names. */
 function numberDomains(
   topology: CheckedTopology,
   names: (disk: CheckedDisk) => readonly unknown[],

@@ -1,24 +1,27 @@
+// Compares two sets of PG tables and counts the members that move, per disk and per pair of peers.
+// Capacity planning reports the result.
 import type { CheckedTopology } from '../input/topology.ts'
 import { HOLE } from '../limits.ts'
 import type { Id, PgTable } from '../types.ts'
 
-/** Members that go from one peer to another; `from` null: made anew from the other members. */
+/** Members that move between two peers. `from` is null if they are rebuilt from other members. */
 export interface PeerMovement {
   readonly from: Id | null
   readonly to: Id
   readonly members: number
 }
 
+/** The movement between two sets of tables. `between` is sorted by descending member count. */
 export interface Movement {
-  /** Members that arrive at and leave each disk of the topology. */
+  /** Number of members that arrive at and leave each disk, by topology index. */
   readonly arriving: Int32Array
   readonly leaving: Int32Array
   readonly between: readonly PeerMovement[]
 }
 
 /**
- * What moves between two tables of the same policies. Within a row, those who leave hand over to
- * those who come, in the order they stand.
+ * Computes the movement from `before` to `after`, matching tables by name. Within a row, leaving
+ * and arriving members are paired in position order.
  */
 export function movementBetween(
   topology: CheckedTopology,
@@ -31,17 +34,18 @@ export function movementBetween(
   for (const table of after) {
     const previous = before.find(one => one.name === table.name)
     if (previous === undefined) continue
-    const [was, now] = [new Rows(topology, previous), new Rows(topology, table)]
+    const [oldRows, newRows] = [new Rows(topology, previous), new Rows(topology, table)]
     for (let pg = 0; pg < Math.min(previous.pgs, table.pgs); pg++) {
-      // Nearly all are as they were: nothing is made for those.
-      if (!was.isSame(pg, now)) countRow(topology, was.row(pg), now.row(pg), movement, between)
+      // Nearly all rows are unchanged; avoid allocating for them.
+      if (!oldRows.isSame(pg, newRows))
+        countRow(topology, oldRows.row(pg), newRows.row(pg), movement, between)
     }
   }
   const list = [...between.values()].sort((a, b) => b.members - a.members)
   return { ...movement, between: list }
 }
 
-/** The rows of a table by index of the topology. */
+/** A view of a table's rows as topology indexes. */
 class Rows {
   readonly #table: PgTable
   readonly #indexOf: Int32Array
@@ -73,29 +77,29 @@ class Rows {
   }
 }
 
-/** Where each disk of a table stands in the topology; -1: not in it any more. */
+/** Returns the topology index of each of the table's disks, or -1 for a disk that has left. */
 export function indexesOf(topology: CheckedTopology, table: PgTable): Int32Array {
   return Int32Array.from(table.disks, id => topology.indexOf.get(id) ?? -1)
 }
 
 function countRow(
   topology: CheckedTopology,
-  was: readonly number[],
-  now: readonly number[],
+  oldRow: readonly number[],
+  newRow: readonly number[],
   movement: { arriving: Int32Array; leaving: Int32Array },
   between: Map<string, { from: Id | null; to: Id; members: number }>,
 ): void {
-  const gone = was.filter(at => !now.includes(at))
-  const come = now.filter(at => !was.includes(at))
-  for (const at of gone) if (at >= 0) movement.leaving[at] += 1
-  come.forEach((at, i) => {
+  const leaving = oldRow.filter(at => !newRow.includes(at))
+  const arriving = newRow.filter(at => !oldRow.includes(at))
+  for (const at of leaving) if (at >= 0) movement.leaving[at] += 1
+  arriving.forEach((at, i) => {
     movement.arriving[at] += 1
-    const source = gone[i] ?? -1
+    const source = leaving[i] ?? -1
     const from = source < 0 ? null : topology.disks[source].peer
     const to = topology.disks[at].peer
     const key = JSON.stringify([from, to])
-    const known = between.get(key)
-    if (known === undefined) between.set(key, { from, to, members: 1 })
-    else known.members += 1
+    const entry = between.get(key)
+    if (entry === undefined) between.set(key, { from, to, members: 1 })
+    else entry.members += 1
   })
 }

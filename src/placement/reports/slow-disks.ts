@@ -1,19 +1,22 @@
+// Detects disks whose write latency is an outlier within their class. Plans and the cluster's
+// health checks report them.
 import type { Id, PlanWarning } from '../types.ts'
 
-/** A disk is slow beyond this many times the median of its class, and this much above it. */
+/** A slow disk exceeds its class's median by this factor and also by `SLOW_US` microseconds. */
 const SLOW_RATIO = 4
 const SLOW_US = 1_000
-/** Fewer disks of a class have no median worth the name. */
+/** Smaller classes have no meaningful median and are skipped. */
 const CLASS_DISKS_MIN = 4
 
+/** A disk and its measured latency. */
 export interface TimedDisk {
   readonly id: Id
   readonly class: string
-  /** Typical time of a small write; null where it is not known. */
+  /** Typical latency of a small write in microseconds; null if unknown. */
   readonly latencyUs: number | null
 }
 
-/** Names the disks that are much slower than their class; the operator may weight them down. */
+/** Returns a `slow_disk` warning for each outlier. The operator may then reduce its weight. */
 export function slowDisks(disks: readonly TimedDisk[]): PlanWarning[] {
   const latencies = new Map<string, number[]>()
   for (const disk of disks) {
@@ -28,7 +31,7 @@ export function slowDisks(disks: readonly TimedDisk[]): PlanWarning[] {
     const median = ofClass[(ofClass.length - 1) >> 1]
     if (disk.latencyUs === null || ofClass.length < CLASS_DISKS_MIN) return []
     if (disk.latencyUs <= Math.max(median * SLOW_RATIO, median + SLOW_US)) return []
-    const message = `${disk.latencyUs} us per write, ${median} us is usual in its class`
+    const message = `${disk.latencyUs} us per write, ${median} us is typical for its class`
     return [{ code: 'slow_disk', message, subject: disk.id }] as const
   })
 }

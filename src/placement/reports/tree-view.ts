@@ -1,20 +1,22 @@
+// Aggregates weight, fill and members over the failure-domain hierarchy, for `shoal cluster map
+// --tree`.
 import { type CheckedDisk, checkTopology } from '../input/topology.ts'
 import { HOLE } from '../limits.ts'
 import type { DiskState, Domain, Id, PgTable, Topology } from '../types.ts'
 
-/** One line of the tree: a domain with the sums of what lies in it. */
+/** A failure domain, with totals over its disks. */
 export interface TreeNode {
   readonly level: Domain
-  /** "peer X" or "rack X" where that one names no rack or zone, and stands for itself. */
+  /** An unspecified rack or zone is named after its only child: "peer X" or "rack X". */
   readonly name: Id
   readonly weight: number
-  /** Used part of what was measured in it; null when nothing was. */
+  /** Used fraction of the disks whose fill is measured; null if there are none. */
   readonly fill: number | null
-  /** Members of all tables. */
+  /** Number of members over all tables. */
   readonly members: number
-  /** Part of all members, 0…1. */
+  /** Fraction of all members, from 0 to 1. */
   readonly share: number
-  /** Of a disk; null above. */
+  /** `state` and `class` are null for every level but disks. */
   readonly state: DiskState | null
   readonly class: string | null
   readonly children: readonly TreeNode[]
@@ -22,7 +24,10 @@ export interface TreeNode {
 
 const LEVELS: readonly Domain[] = ['zone', 'rack', 'peer', 'disk']
 
-/** Zones, racks, peers and disks, in order, for `cluster map --tree`. */
+/**
+ * Returns the zones in canonical order, each with its racks, peers and disks.
+ * @throws PlacementError if the topology is invalid.
+ */
 export function treeOf(topology: Topology, tables: readonly PgTable[]): TreeNode[] {
   const { disks, indexOf } = checkTopology(topology)
   const members = new Int32Array(disks.length)
@@ -38,7 +43,7 @@ export function treeOf(topology: Topology, tables: readonly PgTable[]): TreeNode
   return nodesOf(disks, members, Math.max(1, total), 0, 0, disks.length)
 }
 
-/** Disks come sorted, so every domain is a run of disks with the same name. */
+/** Builds the nodes of one level. Disks are sorted, so a domain is a run of equal names. */
 function nodesOf(
   disks: readonly CheckedDisk[],
   members: Int32Array,
@@ -59,7 +64,7 @@ function nodesOf(
     nodes.push({
       level,
       name,
-      ...weighed(disks.slice(from, to)),
+      ...weightAndFill(disks.slice(from, to)),
       members: held,
       share: held / total,
       state: isDisk ? disks[from].state : null,
@@ -75,7 +80,7 @@ function nameAt(disk: CheckedDisk, level: Domain): Id {
   return level === 'disk' ? disk.id : disk[level]
 }
 
-function weighed(disks: readonly CheckedDisk[]): { weight: number; fill: number | null } {
+function weightAndFill(disks: readonly CheckedDisk[]): { weight: number; fill: number | null } {
   let weight = 0
   let used = 0
   let measured = 0

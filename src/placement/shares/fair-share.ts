@@ -1,27 +1,31 @@
+// Computes the fair share of every node of a policy tree by weighted max-min fairness
+// (docs/internals/placement.md, steps 1 and 2). It uses only basic IEEE 754 arithmetic and total
+// orders, so the result is the same on every platform.
 import { GRID, GRID_SNAP } from '../limits.ts'
 import { DISK, type PolicyTree, ROOT } from '../tree/policy-tree.ts'
 
-/** A bound counts as exceeded beyond this ratio: below it is only the rounding of a sum. */
+/** A sum exceeds its bound only beyond this ratio, which absorbs floating-point error. */
 const TOLERANCE = 1 + 1e-12
 
 /**
- * The feasible share of every node in 1/65,536 slot: weighted max-min fair under the bounds.
+ * Returns each node's fair share in grid units (1/65,536 slot), for a table of `pgs` PGs.
  *
- * Every disk gets weight x level. Bottom-up, where the disks of a node would exceed its bound,
- * the highest levels are cut to one common level that meets the bound exactly. Whole numbers from
- * there on, in which the shares of the children add up to that of their parent.
+ * This is water-filling: a disk's share is its weight × its level. Bottom-up, wherever the disks of
+ * a node would exceed its cap, the highest levels are lowered to a common level that meets the cap
+ * exactly. The shares are then converted to integers such that the children of every node sum to
+ * its share.
  */
-export function feasibleShares(tree: PolicyTree, pgs: number): Float64Array {
+export function fairShares(tree: PolicyTree, pgs: number): Float64Array {
   const level = new Float64Array(tree.diskCount)
   for (let i = 0; i < tree.diskCount; i++) level[i] = pgs / tree.weight[i]
   for (let node = tree.levelFirst[DISK] - 1; node >= ROOT; node--) {
-    cutToBound(tree, level, node, tree.cap[node] * pgs)
+    capLevels(tree, level, node, tree.cap[node] * pgs)
   }
   const exact = sumUp(tree, level)
   return toGrid(tree, exact, pgs)
 }
 
-function cutToBound(tree: PolicyTree, level: Float64Array, node: number, bound: number): void {
+function capLevels(tree: PolicyTree, level: Float64Array, node: number, bound: number): void {
   const first = tree.diskFirst[node]
   const end = tree.diskEnd[node]
   const weight = tree.weight
@@ -68,20 +72,22 @@ function toGrid(tree: PolicyTree, exact: Float64Array, pgs: number): Float64Arra
       share[c] = Math.min(snap(Math.floor(exact[c] * scale + 0.5)), tree.cap[c] * pgs * GRID)
       left -= share[c]
     }
-    spreadRest(tree, share, node, left, pgs)
+    distributeRemainder(tree, share, node, left, pgs)
   }
   return share
 }
 
-/** A share that is a whole number of slots but for rounding must not leave room for the next. */
+/**
+ * Snaps a nearly whole share to a whole slot, so that numeric error cannot let it be rounded up.
+ */
 function snap(parts: number): number {
   const rest = parts % GRID
   if (rest <= GRID_SNAP) return parts - rest
   return rest >= GRID - GRID_SNAP ? parts - rest + GRID : parts
 }
 
-/** Gives what rounding left over, or takes what it gave too much, where that shifts no window. */
-function spreadRest(
+/** Distributes the positive or negative remainder `rest` over the children of `node`. */
+function distributeRemainder(
   tree: PolicyTree,
   share: Float64Array,
   node: number,
@@ -91,13 +97,13 @@ function spreadRest(
   let left = rest
   const first = tree.childFirst[node]
   const end = tree.childEnd[node]
-  // First only inside a window between two whole slots, then wherever the bounds have room.
-  for (const isBroken of [false, true]) {
+  // First keep every share between the same two whole slots, then use any room below the caps.
+  for (const mayCrossSlot of [false, true]) {
     for (let round = 0; left !== 0 && round < 64; round++) {
       let portion = Math.ceil(Math.abs(left) / (end - first))
       for (let c = first; c < end && left !== 0; c++) {
         portion = Math.min(portion, Math.abs(left))
-        const room = roomToShift(share[c], tree.cap[c] * pgs * GRID, left > 0, isBroken)
+        const room = roomToShift(share[c], tree.cap[c] * pgs * GRID, left > 0, mayCrossSlot)
         const shift = Math.min(portion, room)
         share[c] += left > 0 ? shift : -shift
         left += left > 0 ? -shift : shift
@@ -106,8 +112,8 @@ function spreadRest(
   }
 }
 
-function roomToShift(share: number, bound: number, isUp: boolean, mayBreakWindow: boolean): number {
-  if (mayBreakWindow) return isUp ? bound - share : share
+function roomToShift(share: number, bound: number, isUp: boolean, mayCrossSlot: boolean): number {
+  if (mayCrossSlot) return isUp ? bound - share : share
   const rest = share % GRID
   if (rest === 0) return 0
   return isUp ? Math.min(GRID - GRID_SNAP - 1 - rest, bound - share) : rest - GRID_SNAP - 1

@@ -1,26 +1,29 @@
+// Computes weight corrections from the measured fill of disks. PGs are balanced by count, but they
+// hold different amounts of data. The leader's reconciler stores the factors in the cluster state.
 import { checkTopology } from '../input/topology.ts'
 import type { Id, Topology } from '../types.ts'
 
-/** A disk this close to the mean fill of its class keeps its factor: 2 % of its size. */
+/** A disk whose fill is within 2 % of its size from the mean of its class keeps its factor. */
 const HYSTERESIS = 0.02
-/** Below this mean fill the measurement says more about chance than about the disk. */
+/** Below this mean fill, differences are mostly noise, and no factor changes. */
 const MEAN_FILL_MIN = 0.05
-/** One correction, and all of them together, stay within these. */
+/** Bounds on a single correction and on the accumulated factor. */
 const STEP_MAX = 1.1
 const FACTOR_MIN = 0.5
 const FACTOR_MAX = 2
-/** Factors are whole multiples of this part, so that they come to rest. */
+/** Factors are multiples of 1/1024, so that they converge. */
 const PARTS = 1024
 
+/** The multiplier of a disk's weight, from 0.5 to 2. */
 export interface FillFactor {
   readonly id: Id
   readonly factor: number
 }
 
 /**
- * Corrects the weights of disks that fill unevenly: PGs are equal in number, not in what users
- * write to them. A disk fuller than the mean of its class gets less, an emptier one more. Kept
- * with the topology (`factor`), so that the next correction starts from this one.
+ * Returns the next factor of every disk: lower if the disk is fuller than the mean of its class,
+ * and higher if it is emptier. Each correction starts from the disk's current `factor`.
+ * @throws PlacementError if the topology is invalid.
  */
 export function nextFillFactors(topology: Topology): FillFactor[] {
   const { disks } = checkTopology(topology)
@@ -41,7 +44,10 @@ function corrected(factor: number, ratio: number): number {
   return Math.floor(next * PARTS + 0.5) / PARTS
 }
 
-/** Used part of all measured disks of each class that take part, by size. */
+/**
+ * Returns each class's size-weighted mean fill, over measured disks that have weight and are not
+ * out.
+ */
 function meanFills(topology: Topology): Map<string, number> {
   const sums = new Map<string, { used: number; size: number }>()
   for (const disk of checkTopology(topology).disks) {

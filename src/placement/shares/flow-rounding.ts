@@ -1,46 +1,49 @@
+// Corrects the rounding of several policies that share only some of their disks, by treating it as
+// a flow-rounding problem (docs/internals/placement.md, step 3). `roundPolicies` calls it last.
 import { GRID } from '../limits.ts'
 import type { DomainTree } from '../tree/domain-tree.ts'
 import { DISK, type PolicyTree, ROOT } from '../tree/policy-tree.ts'
 
-/** The shares of one policy, rounded to whole slots. */
+/** The shares of one policy, and their rounding to whole slots in `target`. */
 export interface Rounding {
   readonly tree: PolicyTree
-  /** Domain of each node of the tree (`domainsOf`). */
+  /** The failure domain of each tree node, from `domainsOf`. */
   readonly domains: Int32Array
   readonly share: Float64Array
-  /** Members of each disk of the tree now. */
+  /** Current number of members on each disk of the tree. */
   readonly load: Int32Array
   readonly target: Int32Array
 }
 
 /**
- * Rounds anew, here and there, until no domain is a whole slot off its share in the sum over all policies;
- * every node of every policy stays at its share rounded down or up.
+ * Adjusts the targets until the sum over all policies is within one slot of its share in every
+ * domain. Every node of every policy stays at its share, rounded down or up.
  *
- * All roundings together are a flow: from each policy's root down its tree, from its disks to those of the
- * topology, and up through peers, racks and zones. Its arcs are to carry their share rounded down or up. As
- * the shares are such a flow themselves, whatever is wrong with one arc can be led around it, one slot at a
- * time, through arcs that have room: the shortest way, counted in members that would have to move for it.
+ * Together the targets form a flow: from each policy's root down its tree to the disks, and from
+ * there up through the topology's peers, racks and zones. Each arc must carry its share, rounded
+ * down or up. The fractional shares are themselves a feasible flow, so the excess of an arc can
+ * always be rerouted through the residual graph. It is rerouted one slot at a time, along the path
+ * that moves the fewest members.
  */
-export function evenSums(domains: DomainTree, roundings: readonly Rounding[]): void {
-  new SumFlow(domains, roundings).even()
+export function balanceSums(domains: DomainTree, roundings: readonly Rounding[]): void {
+  new RoundingFlow(domains, roundings).balance()
 }
 
-class SumFlow {
+class RoundingFlow {
   readonly #domains: DomainTree
   readonly #roundings: readonly Rounding[]
-  /** First node of each policy's tree in the graph; the domains come after them. */
+  /** Graph index of each policy's root. The domain nodes follow the nodes of all policies. */
   readonly #base: number[] = []
   readonly #domainBase: number
   readonly #policyOf: Int32Array
-  /** Of each domain, over all policies: slots, and between which they may be. */
+  /** For each domain, its slots over all policies and their allowed range. */
   readonly #slots: Int32Array
   readonly #low: Int32Array
   readonly #high: Int32Array
-  /** Leaves of the policies' trees on each disk of the topology. */
+  /** For each disk of the topology, the policy-tree leaves that represent it. */
   readonly #leaves: number[][]
-  /** Of one search: where each node was reached from (-1: not yet). */
-  readonly #from: Int32Array
+  /** The predecessor of each node in the current search, or -1 if it has not been reached. */
+  readonly #predecessor: Int32Array
 
   constructor(domains: DomainTree, roundings: readonly Rounding[]) {
     this.#domains = domains
@@ -55,29 +58,29 @@ class SumFlow {
     roundings.forEach(({ tree }, p) => {
       this.#policyOf.fill(p, this.#base[p], this.#base[p] + tree.nodeCount)
     })
-    this.#from = new Int32Array(nodes + domains.nodeCount)
+    this.#predecessor = new Int32Array(nodes + domains.nodeCount)
     this.#slots = new Int32Array(domains.nodeCount)
     this.#low = new Int32Array(domains.nodeCount)
     this.#high = new Int32Array(domains.nodeCount)
     this.#leaves = Array.from({ length: domains.nodeCount - domains.diskBase }, () => [])
-    this.#addUp()
+    this.#sumPolicies()
   }
 
-  even(): void {
+  balance(): void {
     const { nodeCount, parent } = this.#domains
     for (let domain = ROOT + 1; domain < nodeCount; domain++) {
       while (this.#slots[domain] > this.#high[domain]) {
-        if (!this.#lead(domain, parent[domain])) break
+        if (!this.#reroute(domain, parent[domain])) break
         this.#slots[domain] -= 1
       }
       while (this.#slots[domain] < this.#low[domain]) {
-        if (!this.#lead(parent[domain], domain)) break
+        if (!this.#reroute(parent[domain], domain)) break
         this.#slots[domain] += 1
       }
     }
   }
 
-  #addUp(): void {
+  #sumPolicies(): void {
     const { nodeCount, diskBase, parent } = this.#domains
     const share = new Float64Array(nodeCount)
     this.#roundings.forEach(({ tree, domains, share: own, target }, p) => {
@@ -99,77 +102,79 @@ class SumFlow {
     }
   }
 
-  /** One slot from a domain to another on the cheapest way with room for it. */
-  #lead(start: number, goal: number): boolean {
+  /** Routes one slot from domain `start` to `goal` along the cheapest residual path, if any. */
+  #reroute(start: number, goal: number): boolean {
     const end = this.#domainBase + goal
     if (!this.#search(this.#domainBase + start, end)) return false
-    for (let node = end; this.#from[node] !== node; node = this.#from[node]) {
-      this.#carry(this.#from[node], node)
+    for (let node = end; this.#predecessor[node] !== node; node = this.#predecessor[node]) {
+      this.#push(this.#predecessor[node], node)
     }
     return true
   }
 
-  /** By rings of equal cost; within one, in the order of finding. */
+  /** Runs a 0-1 breadth-first search. Nodes of equal cost are visited in discovery order. */
   #search(start: number, end: number): boolean {
-    const from = this.#from.fill(-1)
-    let ring = [start]
+    const from = this.#predecessor.fill(-1)
+    let frontier = [start]
     let origins = [start]
-    while (ring.length > 0) {
+    while (frontier.length > 0) {
       const next: number[] = []
       const nextOrigins: number[] = []
-      for (let at = 0; at < ring.length; at++) {
-        const node = ring[at]
+      for (let at = 0; at < frontier.length; at++) {
+        const node = frontier[at]
         if (from[node] !== -1) continue
         from[node] = origins[at]
         if (node === end) return true
-        this.#eachWay(node, (to, isFree) => {
+        this.#forEachArc(node, (to, isFree) => {
           if (from[to] !== -1) return
-          ;(isFree ? ring : next).push(to)
+          ;(isFree ? frontier : next).push(to)
           ;(isFree ? origins : nextOrigins).push(node)
         })
       }
-      ring = next
+      frontier = next
       origins = nextOrigins
     }
     return false
   }
 
-  #eachWay(node: number, see: (to: number, isFree: boolean) => void): void {
-    if (node < this.#domainBase) this.#waysInPolicy(node, see)
-    else this.#waysAmongDomains(node - this.#domainBase, see)
+  #forEachArc(node: number, visit: (to: number, isFree: boolean) => void): void {
+    if (node < this.#domainBase) this.#policyArcs(node, visit)
+    else this.#domainArcs(node - this.#domainBase, visit)
   }
 
-  #waysInPolicy(node: number, see: (to: number, isFree: boolean) => void): void {
+  #policyArcs(node: number, visit: (to: number, isFree: boolean) => void): void {
     const base = this.#base[this.#policyOf[node]]
     const { tree, domains, target, share, load } = this.#roundings[this.#policyOf[node]]
     const own = node - base
     const diskBase = tree.levelFirst[DISK]
     const leaf = own - diskBase
     if (own !== ROOT && target[own] * GRID > share[own]) {
-      see(base + tree.parent[own], leaf < 0 || target[own] > load[leaf])
+      visit(base + tree.parent[own], leaf < 0 || target[own] > load[leaf])
     }
-    if (leaf >= 0) see(this.#domainBase + domains[own], true)
+    if (leaf >= 0) visit(this.#domainBase + domains[own], true)
     for (let child = tree.childFirst[own]; child < tree.childEnd[own]; child++) {
       if (target[child] * GRID >= share[child]) continue
-      see(base + child, child < diskBase || target[child] < load[child - diskBase])
+      visit(base + child, child < diskBase || target[child] < load[child - diskBase])
     }
   }
 
-  #waysAmongDomains(domain: number, see: (to: number, isFree: boolean) => void): void {
+  #domainArcs(domain: number, visit: (to: number, isFree: boolean) => void): void {
     const { parent, diskBase, childFirst, childEnd } = this.#domains
     if (domain !== ROOT && this.#slots[domain] < this.#high[domain]) {
-      see(this.#domainBase + parent[domain], true)
+      visit(this.#domainBase + parent[domain], true)
     }
     if (domain >= diskBase) {
-      for (const leaf of this.#leaves[domain - diskBase]) see(leaf, true)
+      for (const leaf of this.#leaves[domain - diskBase]) visit(leaf, true)
     }
     for (let child = childFirst[domain]; child < childEnd[domain]; child++) {
-      if (this.#slots[child] > this.#low[child]) see(this.#domainBase + child, true)
+      if (this.#slots[child] > this.#low[child]) visit(this.#domainBase + child, true)
     }
   }
 
-  /** One slot more where the way goes with the flow, one less where it goes against it. */
-  #carry(from: number, to: number): void {
+  /**
+   * Pushes one slot over a residual arc: a forward arc gains a slot, and a backward arc loses one.
+   */
+  #push(from: number, to: number): void {
     const { parent } = this.#domains
     const [upper, lower] = [from - this.#domainBase, to - this.#domainBase]
     if (upper >= 0 && lower >= 0) {

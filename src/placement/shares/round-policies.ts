@@ -1,25 +1,27 @@
-import { isSettled, type Prepared } from '../plan-policy.ts'
+// Rounds the shares of all policies to targets (docs/internals/placement.md, step 3). Each policy's
+// rounding error is carried over to the next, and flow rounding corrects what remains.
+import { isBalanced, type Prepared } from '../plan-policy.ts'
 import type { DomainTree } from '../tree/domain-tree.ts'
-import { evenSums } from './flow-rounding.ts'
-import { addShort, ofNodes } from './rounding-error.ts'
+import { balanceSums } from './flow-rounding.ts'
+import { addRoundingError, errorsByNode } from './rounding-error.ts'
 import { chooseTargets } from './tree-rounding.ts'
 
 /**
- * Chooses what every node of every policy shall have: each policy's share rounded down or up, so that few
- * members move, and so that the sum over all policies is within a slot of its share everywhere.
+ * Sets `target` of every policy to its shares rounded down or up, such that few members move and
+ * the sum over all policies is within one slot of its share in every domain.
  */
 export function roundPolicies(domains: DomainTree, policies: readonly Prepared[]): void {
-  const short = new Float64Array(domains.nodeCount)
-  // Who is in place stays there, and the others go by it: an unchanged map moves nothing.
-  const settled = policies.map(isSettled)
+  const errors = new Float64Array(domains.nodeCount)
+  // Count the balanced policies first, so that the others adapt and an unchanged map moves nothing.
+  const balanced = policies.map(isBalanced)
   policies.forEach((one, i) => {
-    if (settled[i]) addShort(short, one, one.board.load, 1)
+    if (balanced[i]) addRoundingError(errors, one, one.table.load, 1)
   })
   policies.forEach((one, i) => {
-    if (settled[i]) addShort(short, one, one.board.load, -1)
+    if (balanced[i]) addRoundingError(errors, one, one.table.load, -1)
     const { tree, share, load, target } = one
-    target.set(chooseTargets(tree, share, load, ofNodes(one, short)))
-    addShort(short, one, target, 1)
+    target.set(chooseTargets(tree, share, load, errorsByNode(one, errors)))
+    addRoundingError(errors, one, target, 1)
   })
-  if (policies.length > 1) evenSums(domains, policies)
+  if (policies.length > 1) balanceSums(domains, policies)
 }

@@ -1,28 +1,35 @@
+// Tracks the rounding error of each failure domain, summed over policies. The error is share minus
+// assigned members, in grid units, so it is positive where a domain has too few.
 import { GRID } from '../limits.ts'
 import type { DomainTree } from '../tree/domain-tree.ts'
 import type { Rounding } from './flow-rounding.ts'
 
-/** What all policies together leave each domain short of. */
-export function shortOfAll(domains: DomainTree, policies: readonly Rounding[]): Float64Array {
-  const short = new Float64Array(domains.nodeCount)
-  for (const one of policies) addShort(short, one, one.target, 1)
-  return short
+/** Returns the error of all policies' targets, indexed by node of the domain tree. */
+export function totalRoundingError(
+  domains: DomainTree,
+  policies: readonly Rounding[],
+): Float64Array {
+  const errors = new Float64Array(domains.nodeCount)
+  for (const one of policies) addRoundingError(errors, one, one.target, 1)
+  return errors
 }
 
-/** Adds what a policy leaves each domain short of with so many members, in grid parts. */
-export function addShort(
-  short: Float64Array,
+/**
+ * Adds a policy's error to `errors`, or subtracts it if `sign` is -1. `members` is per tree node.
+ */
+export function addRoundingError(
+  errors: Float64Array,
   { tree, domains, share }: Rounding,
   members: Int32Array,
   sign: 1 | -1,
 ): void {
   for (let node = 0; node < tree.nodeCount; node++) {
     if (domains[node] < 0) continue
-    short[domains[node]] += sign * (share[node] - members[node] * GRID)
+    errors[domains[node]] += sign * (share[node] - members[node] * GRID)
   }
 }
 
-/** The same by node of a policy's tree; nothing above the zones. */
-export function ofNodes({ domains }: Rounding, short: Float64Array): Float64Array {
-  return Float64Array.from(domains, domain => (domain < 0 ? 0 : short[domain]))
+/** Reindexes `errors` by the nodes of a policy's tree. Nodes above the zones get 0. */
+export function errorsByNode({ domains }: Rounding, errors: Float64Array): Float64Array {
+  return Float64Array.from(domains, domain => (domain < 0 ? 0 : errors[domain]))
 }

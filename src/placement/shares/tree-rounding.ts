@@ -1,16 +1,19 @@
+// Rounds the fair shares of one policy to whole slots, by dynamic programming over its tree
+// (docs/internals/placement.md, step 3). `roundPolicies` calls it for each policy in turn.
 import { GRID } from '../limits.ts'
 import { DISK, type PolicyTree, ROOT } from '../tree/policy-tree.ts'
 
-/** A sum over all policies that leaves its window costs more than any movement. */
+/** Penalty for putting the sum over all policies a whole slot off. It outweighs any movement. */
 const WINDOW_COST = 2 ** 22
 
 /**
- * Whole numbers of slots for every node: its share rounded down or up, so that children add up to
- * their parent, and so that the fewest slots move from `load`. A disk whose load is one of its two
- * values stays as it is: that is the hysteresis.
+ * Returns each node's target: its share rounded down or up, such that children sum to their parent
+ * and the fewest members move, given the disks' `load`. A disk whose load already equals one of its
+ * two roundings keeps it, which provides hysteresis.
  *
- * `carried` is what the other policies leave the domain of every node short of (in grid parts, negative:
- * give too much). Among roundings, those come first that keep the sum within one slot.
+ * `carried` is the rounding error of the other policies in each node's domain, in grid units; it is
+ * positive if they assign too little. Roundings that keep the total error below one slot take
+ * precedence.
  */
 export function chooseTargets(
   tree: PolicyTree,
@@ -18,17 +21,17 @@ export function chooseTargets(
   load: Int32Array,
   carried: Float64Array,
 ): Int32Array {
-  const chooser = new TargetChooser(tree, share, load, carried)
-  return chooser.choose()
+  const rounder = new TreeRounder(tree, share, load, carried)
+  return rounder.choose()
 }
 
-/** Between which whole numbers a target may be chosen anew without anyone being off by a slot. */
+/** For each node, the inclusive range of targets that keeps it within one slot of its share. */
 export interface Windows {
   readonly low: Int32Array
   readonly high: Int32Array
 }
 
-/** The rounding up or down of each share, less what would put the sum of all policies off. */
+/** Returns the allowed roundings of each share, without those that put the total a slot off. */
 export function windowsOf(
   tree: PolicyTree,
   share: Float64Array,
@@ -41,35 +44,35 @@ export function windowsOf(
     const rest = share[node] % GRID
     if (rest === 0) continue
     const floor = (share[node] - rest) / GRID
-    const due = carried[node] + rest
-    if (due < GRID) low[node] = Math.min(low[node], floor)
-    if (due > 0) high[node] = Math.max(high[node], floor + 1)
+    const error = carried[node] + rest
+    if (error < GRID) low[node] = Math.min(low[node], floor)
+    if (error > 0) high[node] = Math.max(high[node], floor + 1)
   }
   return { low, high }
 }
 
-class TargetChooser {
+class TreeRounder {
   readonly #tree: PolicyTree
   readonly #low: Int32Array
   readonly #isWhole: Uint8Array
-  /** Cost of the subtree when its node is rounded down, and what rounding up adds. */
+  /** Cost of each subtree if its root is rounded down, and the extra cost of rounding it up. */
   readonly #costLow: Float64Array
   readonly #costUp: Float64Array
-  /** How much rounding up is due: the part beyond the whole slots, and what is carried. */
-  readonly #due: Float64Array
+  /** Rounding error if the node is rounded down: its fractional part plus the carried error. */
+  readonly #error: Float64Array
 
   constructor(tree: PolicyTree, share: Float64Array, load: Int32Array, carried: Float64Array) {
     this.#tree = tree
     this.#low = new Int32Array(tree.nodeCount)
     this.#isWhole = new Uint8Array(tree.nodeCount)
-    this.#due = carried.slice()
+    this.#error = carried.slice()
     this.#costLow = new Float64Array(tree.nodeCount)
     this.#costUp = new Float64Array(tree.nodeCount)
     for (let node = 0; node < tree.nodeCount; node++) {
       const rest = share[node] % GRID
       this.#low[node] = (share[node] - rest) / GRID
       this.#isWhole[node] = rest === 0 ? 1 : 0
-      this.#due[node] += rest
+      this.#error[node] += rest
     }
     const diskBase = tree.levelFirst[DISK]
     for (let i = 0; i < tree.diskCount; i++) {
@@ -95,7 +98,7 @@ class TargetChooser {
     return target
   }
 
-  /** Children that may be raised, cheapest first, and from them the cost of this node. */
+  /** Sorts the children that can be rounded up, cheapest first, and derives this node's costs. */
   #rank(node: number): Uint32Array {
     const tree = this.#tree
     const ranked: number[] = []
@@ -105,8 +108,8 @@ class TargetChooser {
       if (this.#isWhole[c] === 0) ranked.push(c)
     }
     const up = this.#costUp
-    const due = this.#due
-    ranked.sort((a, b) => up[a] - up[b] || due[b] - due[a] || a - b)
+    const error = this.#error
+    ranked.sort((a, b) => up[a] - up[b] || error[b] - error[a] || a - b)
     const atLow = this.#raisedChildren(node, this.#low[node])
     for (let k = 0; k < atLow; k++) cost += up[ranked[k]]
     this.#costLow[node] = cost
@@ -114,7 +117,7 @@ class TargetChooser {
     return Uint32Array.from(ranked)
   }
 
-  /** How many children round up when this node gets `slots`. */
+  /** Returns how many children must be rounded up for this node to have `slots` members. */
   #raisedChildren(node: number, slots: number): number {
     let count = slots
     for (let c = this.#tree.childFirst[node]; c < this.#tree.childEnd[node]; c++) {
@@ -123,11 +126,11 @@ class TargetChooser {
     return count
   }
 
-  /** |carried + share − target| stays below one slot where that is possible at all. */
+  /** Penalizes the roundings for which |carried + share − target| is one slot or more. */
   #addWindowCost(node: number): void {
-    if (this.#due[node] >= GRID) this.#costLow[node] += WINDOW_COST
+    if (this.#error[node] >= GRID) this.#costLow[node] += WINDOW_COST
     if (this.#isWhole[node] === 1) return
-    if (this.#due[node] >= GRID) this.#costUp[node] -= WINDOW_COST
-    if (this.#due[node] <= 0) this.#costUp[node] += WINDOW_COST
+    if (this.#error[node] >= GRID) this.#costUp[node] -= WINDOW_COST
+    if (this.#error[node] <= 0) this.#costUp[node] += WINDOW_COST
   }
 }

@@ -1,21 +1,21 @@
+// The failure-domain tree of the whole topology, independent of any policy. Rounding uses it to
+// balance the sum over all policies.
 import type { CheckedTopology } from '../input/topology.ts'
 import { type PolicyTree, ROOT, ZONE } from './policy-tree.ts'
 
-/**
- * Every disk of a topology, whatever policies may use it: root, zones, racks, peers, disks, numbered in
- * that order. Where the sum over several policies is looked at.
- */
+/** The hierarchy of all disks. Nodes are numbered by level: root, zones, racks, peers, disks. */
 export interface DomainTree {
   readonly nodeCount: number
-  /** Node of the first disk; the others follow in the order of the topology. */
+  /** The node of the first disk. The other disks follow in topology order. */
   readonly diskBase: number
-  /** Node above each; of the root -1. */
+  /** The parent of each node; -1 for the root. */
   readonly parent: Int32Array
-  /** Range of the nodes below each. */
+  /** The half-open range of each node's children. */
   readonly childFirst: Int32Array
   readonly childEnd: Int32Array
 }
 
+/** Builds the tree from the sorted disks of a topology. */
 export function domainTreeOf({ disks }: CheckedTopology): DomainTree {
   const above = [new Int32Array(disks.length), new Int32Array(disks.length)]
   above.push(new Int32Array(disks.length), new Int32Array(disks.length))
@@ -58,7 +58,7 @@ function layOut(above: readonly Int32Array[], counts: number[], disks: number): 
   return { nodeCount, diskBase, parent, childFirst, childEnd }
 }
 
-/** The domain that each node of a policy's tree is (a part of), -1 above the zones. */
+/** Maps each node of a policy tree to the domain that contains it, or to -1 above the zones. */
 export function domainsOf(tree: PolicyTree, domains: DomainTree): Int32Array {
   const of = new Int32Array(tree.nodeCount).fill(-1)
   for (let i = 0; i < tree.diskCount; i++) {

@@ -1,8 +1,10 @@
+// Builds the constraint tree of one policy (docs/internals/placement.md, step 0). Every later step
+// of the planner identifies disks and failure domains by their index in this tree.
 import type { CheckedPolicy } from '../input/policy.ts'
 import type { CheckedDisk, CheckedTopology } from '../input/topology.ts'
-import type { Id, Localize } from '../types.ts'
+import type { Localize } from '../types.ts'
 
-/** Levels of the tree; a node's number grows with its level, then with its disks. */
+/** The levels of the tree, from the top. `ROOT` is also the node index of the root. */
 export const ROOT = 0
 export const GROUP = 1
 export const ZONE = 2
@@ -12,91 +14,96 @@ export const DISK = 5
 const LEVELS = 6
 
 /**
- * The disks that a policy may use, as a tree with a bound of members per PG in every node:
+ * The disks that a policy may use, as a tree in which every node has a cap on members per PG:
  *
  *     root → group → zone → rack → peer → disk
  *
- * There is one group, or two where the policy is localized: the others, and the place where one
- * member must be. The others get one member less everywhere, which forces that one into the place
- * and keeps the rules laminar: upper bounds on nested sets, and nothing else.
+ * There is one group, or two if the policy is localized: the remote disks and the local ones. The
+ * remote group is capped at one member less than the width, which forces one member to be local.
+ * The constraints thus stay laminar: they are all upper bounds on nested sets.
  *
- * Nodes of one level are numbered in a row and their disks lie in a row, so that children and
- * disks of a node are ranges.
+ * Nodes are numbered by level and then in disk order, so the children and the disks of a node are
+ * contiguous ranges.
  */
 export interface PolicyTree {
   readonly diskCount: number
   readonly nodeCount: number
-  /** First node of each level; one more entry at the end. */
+  /** The first node of each level, followed by `nodeCount`. */
   readonly levelFirst: readonly number[]
-  /** Node above, for every node but the root. */
+  /** The parent of each node; -1 for the root. */
   readonly parent: Int32Array
-  /** Range of children of each node. */
+  /** The half-open range of each node's children. */
   readonly childFirst: Int32Array
   readonly childEnd: Int32Array
-  /** Range of disks under each node. */
+  /** The half-open range of the disks below each node. */
   readonly diskFirst: Int32Array
   readonly diskEnd: Int32Array
-  /** Most members of one PG: the rule, and never more than the children can hold. */
+  /**
+   * Maximum members of one PG below each node: the policy's limit, or the children's total if less.
+   */
   readonly cap: Int32Array
-  /** Node of each level above each disk: `above[level][disk]`. */
+  /** The ancestor of each disk at each level: `above[level][disk]`. */
   readonly above: readonly Int32Array[]
   readonly weight: Float64Array
-  /** Index in the topology of each disk, and back (-1: not in this tree). */
+  /** Maps tree disks to topology indexes and back; -1 marks a disk that is not in this tree. */
   readonly toTopology: Uint16Array
   readonly fromTopology: Int32Array
-  /** Members per PG, when the domains are enough for it: `cap[ROOT]`. */
+  /** Members per PG that the topology can hold, at most the policy's width. Equals `cap[ROOT]`. */
   readonly membersPerPg: number
-  /** False where a policy asks for a place that has no disk for it. */
+  /** False if the policy is localized to a peer or zone that has no eligible disk. */
   readonly isLocalizeMet: boolean
 }
 
-interface Member {
+interface Leaf {
   readonly at: number
   readonly disk: CheckedDisk
-  readonly isInPlace: boolean
+  readonly isLocal: boolean
 }
 
+/** Builds the tree of the disks that are eligible for `policy`, which may be none. */
 export function buildPolicyTree(topology: CheckedTopology, policy: CheckedPolicy): PolicyTree {
-  const members = eligible(topology, policy)
-  const isLocalizeMet = policy.localize === null || members.some(member => member.isInPlace)
-  const numbers = numberNodes(members)
-  const tree = layOut(members, numbers, topology.disks.length)
-  boundTree(tree, members, policy, isLocalizeMet ? policy.localize : null)
+  const leaves = eligibleLeaves(topology, policy)
+  const isLocalizeMet = policy.localize === null || leaves.some(leaf => leaf.isLocal)
+  const numbers = numberNodes(leaves)
+  const tree = layOut(leaves, numbers, topology.disks.length)
+  setCaps(tree, leaves, policy, isLocalizeMet ? policy.localize : null)
   return { ...tree, membersPerPg: tree.cap[ROOT], isLocalizeMet }
 }
 
-/** Does this disk keep members of the policy? `down` does: it may come back with them. */
-export function isEligible(disk: CheckedDisk, policy: CheckedPolicy): boolean {
+/** Returns whether the disk may hold the policy's members. A `down` disk may, as it can return. */
+function isEligible(disk: CheckedDisk, policy: CheckedPolicy): boolean {
   if (disk.state !== 'in' && disk.state !== 'down') return false
   if (disk.weight === 0) return false
   if (policy.class !== '' && disk.class !== policy.class) return false
   return policy.labels.every(label => disk.labels.has(label))
 }
 
-function eligible(topology: CheckedTopology, policy: CheckedPolicy): Member[] {
-  const place = policy.localize
-  const others: Member[] = []
-  const inPlace: Member[] = []
+function eligibleLeaves(topology: CheckedTopology, policy: CheckedPolicy): Leaf[] {
+  const localize = policy.localize
+  const remote: Leaf[] = []
+  const local: Leaf[] = []
   topology.disks.forEach((disk, at) => {
     if (!isEligible(disk, policy)) return
-    const isInPlace = isPlace(disk, place)
-    ;(isInPlace ? inPlace : others).push({ at, disk, isInPlace })
+    const isLocal = isLocalTo(disk, localize)
+    ;(isLocal ? local : remote).push({ at, disk, isLocal })
   })
-  return others.concat(inPlace)
+  return remote.concat(local)
 }
 
-function isPlace(disk: CheckedDisk, place: Localize | null): boolean {
-  if (place === null) return false
-  return 'peer' in place ? disk.peer === place.peer : disk.zone === place.zone
+function isLocalTo(disk: CheckedDisk, localize: Localize | null): boolean {
+  if (localize === null) return false
+  return 'peer' in localize ? disk.peer === localize.peer : disk.zone === localize.zone
 }
 
-/** Ordinal of the node above each disk, per level. Disks come sorted, so nodes change in order. */
-function numberNodes(members: readonly Member[]): Int32Array[] {
-  const numbers = Array.from({ length: LEVELS }, () => new Int32Array(members.length))
-  for (let i = 1; i < members.length; i++) {
-    const before = members[i - 1]
-    const { disk, isInPlace } = members[i]
-    let isNew = isInPlace !== before.isInPlace
+/**
+ * Numbers each disk's ancestor within every level. Disks are sorted, so the numbers only increase.
+ */
+function numberNodes(leaves: readonly Leaf[]): Int32Array[] {
+  const numbers = Array.from({ length: LEVELS }, () => new Int32Array(leaves.length))
+  for (let i = 1; i < leaves.length; i++) {
+    const before = leaves[i - 1]
+    const { disk, isLocal } = leaves[i]
+    let isNew = isLocal !== before.isLocal
     numbers[GROUP][i] = numbers[GROUP][i - 1] + (isNew ? 1 : 0)
     isNew ||= disk.zone !== before.disk.zone
     numbers[ZONE][i] = numbers[ZONE][i - 1] + (isNew ? 1 : 0)
@@ -111,8 +118,8 @@ function numberNodes(members: readonly Member[]): Int32Array[] {
 
 type Layout = Omit<PolicyTree, 'membersPerPg' | 'isLocalizeMet'>
 
-function layOut(members: readonly Member[], numbers: Int32Array[], topologySize: number): Layout {
-  const diskCount = members.length
+function layOut(leaves: readonly Leaf[], numbers: Int32Array[], topologySize: number): Layout {
+  const diskCount = leaves.length
   const levelFirst = [0]
   for (const level of numbers) {
     const nodes = diskCount === 0 ? 0 : level[diskCount - 1] + 1
@@ -130,12 +137,12 @@ function layOut(members: readonly Member[], numbers: Int32Array[], topologySize:
     diskEnd: new Int32Array(nodeCount),
     cap: new Int32Array(nodeCount),
     above: numbers.map((level, at) => level.map(number => number + levelFirst[at])),
-    weight: Float64Array.from(members, member => member.disk.weight),
-    toTopology: Uint16Array.from(members, member => member.at),
+    weight: Float64Array.from(leaves, leaf => leaf.disk.weight),
+    toTopology: Uint16Array.from(leaves, leaf => leaf.at),
     fromTopology: new Int32Array(topologySize).fill(-1),
   }
-  members.forEach((member, i) => {
-    tree.fromTopology[member.at] = i
+  leaves.forEach((leaf, i) => {
+    tree.fromTopology[leaf.at] = i
   })
   linkRanges(tree)
   return tree
@@ -157,85 +164,85 @@ function linkRanges(tree: Layout): void {
   }
 }
 
-/** The place that one member must be in. */
-interface Home {
+/** The peer or zone that a localized policy requires one member to be in. */
+interface Locality {
   readonly disk: CheckedDisk
-  /** Members that a peer which is the place holds. */
+  /** Number of members that the local peer holds, if `isPeer`. */
   readonly members: number
   readonly isPeer: boolean
 }
 
 /**
- * A peer that is the place holds one member, the others are spread. ONLY WHERE THEY HAVE NO ROOM it
- * holds more, as many as it takes: a place that is asked for must not cost copies. Every whole row
- * has exactly so many there, so what is left for those beside it in its rack and zone is still an
- * upper bound on nested sets.
+ * Sets the cap of every node. A local peer holds one member, and more only if the remote disks lack
+ * room for the rest, because localization must not cost replicas. Every full row has exactly that
+ * many members on the peer, so the remaining allowance in its rack and zone is still an upper bound
+ * on nested sets.
  */
-function boundTree(
+function setCaps(
   tree: Layout,
-  members: readonly Member[],
+  leaves: readonly Leaf[],
   policy: CheckedPolicy,
-  place: Localize | null,
+  localize: Localize | null,
 ): void {
-  const disk = place === null ? undefined : members.find(member => member.isInPlace)?.disk
-  const isPeer = place !== null && 'peer' in place
-  const bound = (inPlace: number) => {
-    const home = disk === undefined ? null : { disk, isPeer, members: inPlace }
-    boundNodes(tree, members, policy, home)
+  const disk = localize === null ? undefined : leaves.find(leaf => leaf.isLocal)?.disk
+  const isPeer = localize !== null && 'peer' in localize
+  const bound = (local: number) => {
+    const locality = disk === undefined ? null : { disk, isPeer, members: local }
+    capNodes(tree, leaves, policy, locality)
     return tree.cap[ROOT]
   }
   let room = bound(1)
-  for (let inPlace = 2; isPeer && room < policy.width; inPlace++) {
-    const roomThen = inPlace <= policy.caps.peer ? bound(inPlace) : 0
-    if (roomThen <= room) {
-      bound(inPlace - 1)
+  for (let local = 2; isPeer && room < policy.width; local++) {
+    const nextRoom = local <= policy.caps.peer ? bound(local) : 0
+    if (nextRoom <= room) {
+      bound(local - 1)
       return
     }
-    room = roomThen
+    room = nextRoom
   }
 }
 
-function boundNodes(
+function capNodes(
   tree: Layout,
-  members: readonly Member[],
+  leaves: readonly Leaf[],
   policy: CheckedPolicy,
-  home: Home | null,
+  locality: Locality | null,
 ): void {
   const { cap } = tree
   for (let level = DISK; level >= ROOT; level--) {
     for (let node = tree.levelFirst[level]; node < tree.levelFirst[level + 1]; node++) {
       let held = level === DISK && tree.diskCount > 0 ? 1 : 0
       for (let c = tree.childFirst[node]; c < tree.childEnd[node]; c++) held += cap[c]
-      const first = members[tree.diskFirst[node]]
-      const rule = first === undefined ? 0 : ruleOf(level, first, policy, home)
+      const first = leaves[tree.diskFirst[node]]
+      const rule = first === undefined ? 0 : limitOf(level, first, policy, locality)
       cap[node] = Math.min(held, rule)
     }
   }
 }
 
-/** What the policy allows in the node at `level` above the disk `first`. */
-function ruleOf(level: number, first: Member, policy: CheckedPolicy, home: Home | null): number {
-  const isOther = home !== null && !first.isInPlace
+/** Returns the policy's limit for the ancestor at `level` of the disk `first`. */
+function limitOf(
+  level: number,
+  first: Leaf,
+  policy: CheckedPolicy,
+  locality: Locality | null,
+): number {
+  const isRemote = locality !== null && !first.isLocal
   if (level === ROOT) return policy.width
-  if (level === GROUP) return policy.width - (isOther ? 1 : 0)
-  const beside = isOther && home.isPeer ? home : null
+  if (level === GROUP) return policy.width - (isRemote ? 1 : 0)
+  const localPeer = isRemote && locality.isPeer ? locality : null
   if (level === ZONE) {
-    const isShared = beside !== null && first.disk.zone === beside.disk.zone
-    return policy.caps.zone - (isShared ? beside.members : 0)
+    const isShared = localPeer !== null && first.disk.zone === localPeer.disk.zone
+    return policy.caps.zone - (isShared ? localPeer.members : 0)
   }
   if (level === RACK) {
-    const isShared = beside !== null && sameRack(first.disk, beside.disk)
-    return policy.caps.rack - (isShared ? beside.members : 0)
+    const isShared = localPeer !== null && sameRack(first.disk, localPeer.disk)
+    return policy.caps.rack - (isShared ? localPeer.members : 0)
   }
-  if (level === PEER) return home?.isPeer && first.isInPlace ? home.members : policy.caps.peer
+  if (level === PEER) return locality?.isPeer && first.isLocal ? locality.members : policy.caps.peer
   return 1
 }
 
 function sameRack(one: CheckedDisk, other: CheckedDisk): boolean {
   return one.zone === other.zone && one.rack === other.rack
-}
-
-/** The names that lie above a disk, for messages and reports. */
-export function pathOf(disk: CheckedDisk): readonly Id[] {
-  return [disk.zone, disk.rack, disk.peer, disk.id]
 }

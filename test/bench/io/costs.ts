@@ -1,4 +1,5 @@
-// What a measurement cost the cluster: processor time, bytes written to disks, memory.
+// Reads the resource usage of a demo cluster for the I/O benchmark: CPU time, bytes written to
+// disks, and memory.
 import { readFileSync } from 'node:fs'
 import { ApiClient } from '../../../src/api/client.ts'
 import type { PeerInfo } from '../../helpers/cluster/demo-cluster.ts'
@@ -32,7 +33,7 @@ function writtenBytes(metrics: string): number {
   return [...metrics.matchAll(written)].reduce((sum, match) => sum + Number(match[1]), 0)
 }
 
-/** The most memory that any data process ever held, in bytes. */
+/** Returns the highest peak RSS of any data process, in bytes. */
 export function dataMemoryPeak(peers: readonly PeerInfo[]): number {
   const pids = peers.map(peer => peer.data_pid).filter(pid => pid !== null)
   return Math.max(...pids.map(pid => statusKib(pid, 'VmHWM') * 1024))

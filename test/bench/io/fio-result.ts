@@ -1,4 +1,4 @@
-// One measurement by fio, as its JSON tells it.
+// Defines the workloads of the I/O benchmark, runs fio for one of them and parses its JSON output.
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 
 export interface Shape {
@@ -26,7 +26,7 @@ export interface Figures {
   p999_us: number
 }
 
-/** `target`: the engine and what it works on, as fio takes them. */
+/** Runs fio. `target` holds the fio arguments that select the I/O engine and the file or URI. */
 export async function measure(
   shape: Shape,
   target: string[],
@@ -57,7 +57,7 @@ interface FioSide {
 }
 
 export function parseFio(output: string, shape: Shape): Figures {
-  // Warnings may stand before the object.
+  // fio may print warnings before the JSON object.
   const document = JSON.parse(output.slice(output.indexOf('{'))) as {
     jobs: { read: FioSide; write: FioSide }[]
   }

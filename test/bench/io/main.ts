@@ -1,5 +1,6 @@
-// `npm run bench`: raw disk and replicated volume in one run, by fio. Prints JSON; `--doc` writes the
-// table into docs/internals/performance.md; `--part ublk` or `--part io` measures and writes that part alone.
+// `npm run bench`: measures a raw disk and a replicated volume with fio, and prints JSON. `--doc`
+// also updates docs/internals/performance.md. `--part ublk` or `--part io` measures and updates
+// only that part.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -18,14 +19,14 @@ import { measureUblk, type UblkRow, ublkHeading, withUblkSection } from './ublk.
 export interface Row {
   shape: string
   raw: Figures
-  /** The same file behind `qemu-nbd`: what NBD costs without copies, checksums and network. */
+  /** The same file behind `qemu-nbd`: the cost of NBD without replication, checksums or network. */
   plain: Figures
-  /** Requests made up inside the peer: the path of the volume without NBD. */
+  /** Requests generated inside the peer, which measures the volume without NBD. */
   head: Figures
   nbd: Figures
   share: number
   cpu_us_per_op: number
-  /** Bytes that all stores wrote for one byte of the client; null for reads. */
+  /** Bytes written by all stores per byte written by the client; null for reads. */
   write_amplification: number | null
 }
 
@@ -35,17 +36,17 @@ export interface Report {
   cores: number
   seconds: number
   rows: Row[]
-  /** One store on the same disk, without network and copies. */
+  /** A single store on the same disk, without network or replication. */
   store: StoreReport
   memory: { budget_bytes: number; peak_bytes: number }
-  /** Path length of devices; null where no guest can run. */
+  /** Instructions per I/O of ublk devices; null if no guest can run. */
   ublk: UblkRow[] | null
 }
 
 const fileBytes = 2 ** 30
-/** What a peer has by default; a demo is given less. */
+/** The default memory budget of a peer. The demo would otherwise use less. */
 const budgetBytes = 512 * 2 ** 20
-const say = (text: string) => process.stderr.write(`${text}\n`)
+const progress = (text: string) => process.stderr.write(`${text}\n`)
 
 async function measureRaw(seconds: number): Promise<Pick<Row, 'raw' | 'plain'>[]> {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-bench-'))
@@ -63,7 +64,7 @@ async function measureRaw(seconds: number): Promise<Pick<Row, 'raw' | 'plain'>[]
     )
     const found = []
     for (const shape of shapes) {
-      say(`raw disk: ${shape.name}`)
+      progress(`raw disk: ${shape.name}`)
       const sync = shape.rw.endsWith('write') ? ['--sync=dsync'] : []
       const target = ['--ioengine=io_uring', '--direct=1', `--filename=${file}`, ...sync]
       const raw = await measure(shape, target, seconds, fileBytes)
@@ -76,7 +77,7 @@ async function measureRaw(seconds: number): Promise<Pick<Row, 'raw' | 'plain'>[]
 }
 
 async function measurePlain(file: string, shape: Shape, seconds: number): Promise<Figures> {
-  say(`qemu-nbd: ${shape.name}`)
+  progress(`qemu-nbd: ${shape.name}`)
   const socket = `${file}.sock`
   const how = ['--format=raw', '--cache=directsync', '--aio=io_uring', '--persistent']
   const server = spawn('qemu-nbd', [...how, `--socket=${socket}`, file], { stdio: 'ignore' })
@@ -108,9 +109,9 @@ async function measureVolume(
   shape: Shape,
   seconds: number,
 ): Promise<Omit<Row, 'raw' | 'plain' | 'share'>> {
-  say(`three peers, in the head: ${shape.name}`)
+  progress(`three peers, in the head: ${shape.name}`)
   const head = await measureHead(demo, shape, seconds)
-  say(`three peers, NBD: ${shape.name}`)
+  progress(`three peers, NBD: ${shape.name}`)
   const before = await readCosts(demo.peers)
   const nbd = await measure(shape, ['--ioengine=nbd', `--uri=${demo.uri}`], seconds, fileBytes)
   const after = await readCosts(demo.peers)
@@ -129,7 +130,7 @@ async function measureVolume(
 
 async function bench(seconds: number, withUblk: boolean): Promise<Report> {
   const raw = await measureRaw(seconds)
-  say('one store alone')
+  progress('one store alone')
   const store = await measureStore(seconds)
   const demo = new DemoCluster()
   const rows: Row[] = []
@@ -172,7 +173,7 @@ const { values } = parseArgs({
   options: {
     seconds: { type: 'string', default: '10' },
     doc: { type: 'boolean', default: false },
-    /** all, or io or ublk alone: the rest of the page stays. */
+    /** `all`, `io` or `ublk`. The sections of a part that is not measured are preserved. */
     part: { type: 'string', default: 'all' },
   },
 })

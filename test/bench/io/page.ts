@@ -1,36 +1,40 @@
-// docs/internals/performance.md from a report.
+// Renders docs/internals/performance.md from a benchmark report, and preserves its hand-written
+// sections.
 import type { Report, Row } from './main.ts'
 import type { StartRow, StoreRow } from './store-alone.ts'
 
 export function performancePage(report: Report): string {
   return `# Performance
 
-Written by \`npm run bench -- --doc\`: fio for ${report.seconds} s each, on one machine with
-${report.cores} cores (${report.processor}, Linux ${report.kernel}). Raw disk: io_uring, O_DIRECT, and
-O_DSYNC for writes. Volume: three peers on that same machine and disk, three copies, through NBD on a unix
-socket; every write is on stable media of all three before it is acknowledged. Head: the same volume and
-requests, made up inside the peer by \`shoal bench\`, so without client and NBD. For comparison, \`qemu-nbd\` serves the
-raw disk's file with the same flags: one copy, no checksums, no network.
+\`npm run bench -- --doc\` generates this page. Each workload ran for ${report.seconds} s on one machine with
+${report.cores} cores (${report.processor}, Linux ${report.kernel}).
+
+- **Raw disk**: fio with io_uring and O_DIRECT, and O_DSYNC for writes.
+- **qemu-nbd**: the raw disk's file served with the same flags, without replication, checksums or network.
+- **Head**: the volume below, with requests generated inside the peer by \`shoal bench\`, so without a client or NBD.
+- **Volume**: fio over NBD on a unix socket, against three peers and three replicas on the same machine and disk.
+  Every write is on stable media of all three replicas before it is acknowledged.
 
 | | raw disk | qemu-nbd | head | volume | share | p50 | p99 | p99.9 | CPU per I/O | bytes written per byte |
 |---|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|
 ${report.rows.map(tableRow).join('\n')}
 
-IOPS, or MB/s for 1 MiB. Share: the volume's of the raw disk's. Times are the volume's, as the client sees
-them; CPU is that of all processes of the three peers together; bytes written count all three copies,
-logs and folding. A data process may hold
-${mebibytes(report.memory.budget_bytes)} MiB of data and tables; the largest of the three was
-${mebibytes(report.memory.peak_bytes)} MiB in all, code and stacks included.
+Throughput is in IOPS, or in MB/s for 1 MiB. Share is the volume's throughput divided by the raw disk's. Latencies are
+the volume's, as the client sees them. CPU covers all processes of the three peers, and bytes written cover all
+three replicas, including logs and folding.
 
-## One store alone
+Each data process had a budget of ${mebibytes(report.memory.budget_bytes)} MiB for data and tables. The highest peak
+resident size, including code and stacks, was ${mebibytes(report.memory.peak_bytes)} MiB.
 
-One thread, one store, no network, no copies, on the same disk: every write is durable when it is counted.
+## A single store
+
+One thread drives one store on the same disk, without network or replication. A write counts once it is durable.
 
 | | one store | p50 | p99 | p99.9 | CPU per I/O |
 |---|--:|--:|--:|--:|--:|
 ${report.store.loads.map(storeRow).join('\n')}
 
-Its start, after every chunk of 400,000 got one block, the most index that so little data can have:
+Startup time after writing one block to each of 400,000 chunks, which maximizes the index for that amount of data:
 
 | | time | index read | entries | log read | blocks found in the log | index in memory |
 |---|--:|--:|--:|--:|--:|--:|
@@ -40,7 +44,7 @@ ${startRates(report.store.starts)}
 `
 }
 
-/** The second start differs from the first by the log alone. */
+/** Derives rates from two starts that differ only in the log that they replay. */
 function startRates([empty, replayed]: StartRow[]): string {
   if (!empty || !replayed) return ''
   const perGib = (ms: number, bytes: number) => ((ms / 1000) * (2 ** 30 / bytes)).toFixed(1)
@@ -48,12 +52,12 @@ function startRates([empty, replayed]: StartRow[]): string {
   const log = perGib(replayed.ms - empty.ms, replayed.log_bytes)
   const gib = ((empty.index_memory_bytes / empty.index_entries) * chunksPerTib) / 2 ** 30
   return (
-    `That is ${index} s for each GiB of index and ${log} s for each GiB of log. A TiB of whole chunks takes\n` +
-    `${gib.toFixed(2)} GiB of memory for its index, in whatever order their blocks came.`
+    `Startup takes ${index} s per GiB of index and ${log} s per GiB of log. The index of one TiB of full chunks\n` +
+    `needs ${gib.toFixed(2)} GiB of memory, regardless of the order in which their blocks were written.`
   )
 }
 
-/** Of 128 KiB. */
+/** Chunks of 128 KiB in one TiB. */
 const chunksPerTib = 2 ** 23
 
 function tableRow(row: Row): string {
@@ -109,10 +113,10 @@ function micros(us: number): string {
   return us >= 10_000 ? `${(us / 1000).toFixed(1)} ms` : `${Math.round(us)} µs`
 }
 
-/** Written by hand: a new measurement keeps it. */
+/** The heading of the hand-written section, which is preserved when the page is regenerated. */
 export const causesHeading = '## Where the time goes'
 
-/** The page with these sections of the one before. */
+/** Returns `page` followed by the sections of the old page, `before`, that have these headings. */
 export function withKept(page: string, before: string, headings: string[]): string {
   const sections = headings.flatMap(heading => {
     const start = before.indexOf(heading)

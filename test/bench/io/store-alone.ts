@@ -1,4 +1,4 @@
-// One store on a real file, driven by native/crates/runtime/examples/store_disk.rs.
+// Measures a single store on a real file, by running native/crates/runtime/examples/store_disk.rs.
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -14,7 +14,7 @@ export interface StoreRow {
   cpu_us_per_op: number
 }
 
-/** One opening of a store: what it read, and how long that took. */
+/** One start of a store: how much it read, and how long that took. */
 export interface StartRow {
   start: string
   ms: number
@@ -22,7 +22,7 @@ export interface StartRow {
   index_entries: number
   log_bytes: number
   dirty_blocks: number
-  /** What the index takes in memory from then on. */
+  /** Memory that the loaded index occupies. */
   index_memory_bytes: number
 }
 

@@ -1,22 +1,23 @@
-// Path length of ublk: instructions per I/O in an emulated guest, where one nanosecond is one
-// instruction. There times mean nothing, and this figure is the same in every run.
+// Measures the instructions per I/O of ublk in an emulated guest whose clock advances one
+// nanosecond per instruction. Real latencies are meaningless under emulation, but this count is the
+// same in every run.
 
 import { join } from 'node:path'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { serverOf, whyNoGuest } from '../../vm/guest.ts'
 
 export interface UblkRow {
-  /** What serves, and how data moves. */
+  /** The server's backend and its method of transferring data. */
   server: string
   shape: string
-  /** Thousands: fio, kernel and server together. */
+  /** Thousands of instructions, summed over fio, the kernel and the server. */
   instructions: number
 }
 
 const limitSeconds = '600'
 export const ublkHeading = '## ublk: instructions per I/O'
 
-/** Null where no guest can run. */
+/** Runs the measurement. Returns null if no guest can run on this machine. */
 export async function measureUblk(): Promise<UblkRow[] | null> {
   const reason = whyNoGuest()
   if (reason) {
@@ -29,7 +30,7 @@ export async function measureUblk(): Promise<UblkRow[] | null> {
   return readRows(await tool(run, 'ublk-icount', '--icount', '--limit', limitSeconds, ...env))
 }
 
-/** Lines `variant depth:size:direction thousands`, as test/vm/scripts/ublk-icount.sh prints them. */
+/** Parses the lines `variant depth:size:direction thousands` of test/vm/scripts/ublk-icount.sh. */
 export function readRows(output: string): UblkRow[] {
   const found = output.matchAll(/^(\S+) (\d+):(\d+)k:(read|write) ([\d.]+)$/gm)
   return [...found].map(([, server, depth, kib, direction, thousands]) => ({
@@ -51,15 +52,15 @@ export function ublkSection(rows: UblkRow[] | null): string {
   ]
   return `${ublkHeading}
 
-Thousands, of fio, kernel and server together, in an emulated guest that counts them
-(Linux 6.12). The server is \`native/crates/ublk/examples/ublk-file\`: it drops data (null), or keeps it in a file in memory.
-Replication is not in it.
+The figures are thousands of instructions of fio, the kernel and the server together, counted in an emulated guest
+(Linux 6.12). The server is \`native/crates/ublk/examples/ublk-file\`, which either discards data (null) or keeps it
+in an in-memory file. Replication is not included.
 
 ${rows ? table.join('\n') : 'Not measured.'}
 `
 }
 
-/** The page with its ublk section replaced, or added at its end. */
+/** Returns the page with its ublk section replaced, or appended if there is none. */
 export function withUblkSection(page: string, rows: UblkRow[] | null): string {
   const start = page.indexOf(ublkHeading)
   const before = start < 0 ? `${page.trimEnd()}\n\n` : page.slice(0, start)

@@ -1,4 +1,5 @@
-// The cluster under test and what can be done to it, while a client waits.
+// The cluster of the stall benchmark, and the faults that it can inject while a client is running.
+// `cases.ts` combines them into scenarios.
 import { exportAt, retried } from '../../helpers/cluster/api.ts'
 import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { pause, wake } from '../../helpers/faults/pause.ts'
@@ -8,19 +9,19 @@ import { fio, readBlock, writeBlock } from './client.ts'
 
 const volume = 'load'
 const limitMs = 120_000
-const secondsUsual = 9
+const secondsDefault = 9
 const settleMs = 2_000
-/** A data process that ends sooner after its start is started again with a growing delay. */
+/** A data process that exits sooner than this after its start is restarted with a backoff. */
 const steadyMs = 3_000
-/** The first peer: it votes and stores nothing. */
-const bare = 'p1'
+/** The first peer, which is a witness: it votes but has no disk. */
+const witness = 'p1'
 const storing = ['p2', 'p3', 'p4']
 
 export class StallBench {
   readonly #explainMs: number
-  readonly #net = new NetCluster({ peers: 4, diskless: [bare], groups: 32 })
+  readonly #net = new NetCluster({ peers: 4, diskless: [witness], groups: 32 })
 
-  /** Trials that waited for so long are explained on stderr. */
+  /** Trials that stall for `explainMs` or longer print diagnostics to stderr. */
   constructor({ explainMs = Number.POSITIVE_INFINITY } = {}) {
     this.#explainMs = explainMs
   }
@@ -28,9 +29,9 @@ export class StallBench {
   async up(): Promise<void> {
     await this.#net.up()
     const body = { name: volume, size: 2 ** 28, policy: 'default', block_size: 4096 } as const
-    await retried(limitMs, () => this.#api(bare).call('volume.create', { body }))
-    await this.#whole()
-    // What was never written is no measure: the first write of a block is another one.
+    await retried(limitMs, () => this.#api(witness).call('volume.create', { body }))
+    await this.#waitHealthy()
+    // Prefill the volume, because the first write to a block takes a different path.
     await this.#fio('p2', ['--rw=write', '--bs=256k', '--size=64M'])
   }
 
@@ -38,24 +39,26 @@ export class StallBench {
     return this.#net.down()
   }
 
-  /** One that stores and does not lead, nor is `other`. */
+  /** Returns a peer that has a disk and is neither the leader nor `other`. */
   async member(other?: string): Promise<string> {
-    const leader = await this.#whole()
+    const leader = await this.#waitHealthy()
     return storing.find(name => name !== leader && name !== other)!
   }
 
-  async leaderWithCopy(): Promise<string> {
+  async leaderWithReplica(): Promise<string> {
     return this.#leaderAmong(name => storing.includes(name))
   }
 
-  async leaderWithoutCopy(): Promise<string> {
-    return this.#leaderAmong(name => name === bare)
+  async leaderWithoutReplica(): Promise<string> {
+    return this.#leaderAmong(name => name === witness)
   }
 
-  /** A leader that stops in order hands on; whoever starts anew is behind the others for a while. */
+  /**
+   * Restarts leaders until a wanted peer leads. A stopping leader hands over, and lags on return.
+   */
   async #leaderAmong(isWanted: (name: string) => boolean): Promise<string> {
     for (;;) {
-      const leader = await this.#whole()
+      const leader = await this.#waitHealthy()
       if (isWanted(leader)) return leader
       await this.#net.stop(leader)
       await this.#net.start(leader)
@@ -66,7 +69,9 @@ export class StallBench {
     return this.#net.kill(name, part)
   }
 
-  /** Neither a word nor a reset from it any more. */
+  /**
+   * Partitions the peer silently, so that the others receive neither packets nor resets from it.
+   */
   async vanish(name: string): Promise<void> {
     const others = this.#net.names.filter(other => other !== name)
     this.#net.split([name], others)
@@ -84,7 +89,9 @@ export class StallBench {
     wake([control!])
   }
 
-  /** The longest write while `act` happens, served by `user`, or by a member that is not `away`. */
+  /**
+   * Measures the slowest write during `act`. The head is on `user`, or on a peer other than `away`.
+   */
   async loaded(
     act: () => Promise<unknown>,
     more: { user?: string; away?: string; seconds?: number } = {},
@@ -92,7 +99,7 @@ export class StallBench {
     const user = more.user ?? (await this.member(more.away))
     const settings = [
       ...['--rw=randwrite', '--bs=4k', '--iodepth=4', '--size=64M'],
-      ...['--time_based=1', `--runtime=${more.seconds ?? secondsUsual}`],
+      ...['--time_based=1', `--runtime=${more.seconds ?? secondsDefault}`],
     ]
     return this.#fio(user, settings, async () => {
       await sleep(settleMs)
@@ -101,34 +108,34 @@ export class StallBench {
   }
 
   async takeOver(trial: number): Promise<Sample> {
-    await this.#whole()
-    const [from, to] = turn(trial)
+    await this.#waitHealthy()
+    const [from, to] = peerPairOf(trial)
     const old = await this.#serve(from)
     await writeBlock(old.uri)
     const begun = performance.now()
     await this.#net.kill(from)
-    const made = await exportAt(this.#api(to), volume, { limitMs })
-    await writeBlock(made.uri)
+    const next = await exportAt(this.#api(to), volume, { limitMs })
+    await writeBlock(next.uri)
     const longestMs = performance.now() - begun
-    await this.#release(to, made.id)
+    await this.#release(to, next.id)
     await this.#net.start(from)
     return { longestMs }
   }
 
-  /** Given back by one peer and asked for at the next, while the client has neither. */
+  /** Measures from releasing the head on one peer to the first write through another. */
   async moveHead(trial: number): Promise<Sample> {
-    await this.#whole()
-    const [from, to] = turn(trial)
+    await this.#waitHealthy()
+    const [from, to] = peerPairOf(trial)
     const old = await this.#serve(from)
     await writeBlock(old.uri)
     const begun = performance.now()
     await this.#release(from, old.id)
     const released = performance.now()
-    const made = await exportAt(this.#api(to), volume, { limitMs })
+    const next = await exportAt(this.#api(to), volume, { limitMs })
     const created = performance.now()
-    await writeBlock(made.uri)
+    await writeBlock(next.uri)
     const answered = performance.now()
-    await this.#release(to, made.id)
+    await this.#release(to, next.id)
     const parts = {
       release: released - begun,
       export: created - released,
@@ -137,7 +144,7 @@ export class StallBench {
     return { longestMs: answered - begun, parts }
   }
 
-  /** The data process alone: the control process beside it starts the next one. */
+  /** Kills only the data process, which the peer's control process then restarts. */
   async restartData(name: string): Promise<Sample> {
     const { id, uri } = await this.#serve(name)
     await readBlock(uri)
@@ -150,14 +157,15 @@ export class StallBench {
     return { longestMs }
   }
 
-  /** Once nothing is missing anywhere, and a voter may fail; gives the leader. */
-  async #whole(): Promise<string> {
+  /** Waits until the cluster is healthy and can tolerate a voter failure. Returns the leader. */
+  async #waitHealthy(): Promise<string> {
     const end = Date.now() + limitMs
     await this.#net.waitHealthy(limitMs)
     for (;;) {
-      const cluster = await retried(limitMs, () => this.#api(bare).call('cluster.show'))
+      const cluster = await retried(limitMs, () => this.#api(witness).call('cluster.show'))
       if (cluster.may_fail > 0) return this.#net.leader()
-      if (Date.now() > end) throw new Error(`no voter may fail after ${limitMs} ms`)
+      if (Date.now() > end)
+        throw new Error(`the cluster still tolerates no voter failure after ${limitMs} ms`)
       await sleep(200)
     }
   }
@@ -175,35 +183,35 @@ export class StallBench {
     await retried(limitMs, () => this.#api(name).call('export.delete', input))
   }
 
-  /** What fio waited for at a volume that `user` serves, while `act` happens. */
+  /** Runs fio against an export on `user` while `act` runs, and returns its latencies. */
   async #fio(user: string, more: string[], act = async () => {}): Promise<Sample> {
     const { id, uri } = await this.#serve(user)
     const begun = Date.now()
     const [sample] = await Promise.all([fio(uri, more), act()])
-    await this.#mend()
+    await this.#restore()
     if (sample.longestMs >= this.#explainMs) await this.#explain(user, begun)
     await this.#release(user, id)
     return sample
   }
 
-  /** Whoever was cut off or killed comes back. */
-  async #mend(): Promise<void> {
+  /** Heals all partitions and restarts the peers that were killed. */
+  async #restore(): Promise<void> {
     this.#net.heal()
     for (const name of this.#net.names)
       if (this.#net.pids(name).control === null) await this.#net.start(name)
   }
 
-  /** What the head saw of the slowest operations since then, and what the cluster said. */
+  /** Prints the head's slowest operations and the cluster's events since the time `since`. */
   async #explain(user: string, since: number): Promise<void> {
     const api = this.#api(user)
     const slow = await api.call('slow.list', { query: { limit: 50 } })
     for (const one of slow.filter(op => op.at_ms >= since).slice(0, 8)) console.error(one)
     const events = await api.call('event.list', { query: {} })
-    const news = events.filter(event => event.time_ms >= since)
-    for (const { time_ms, code, message } of news) console.error(`${time_ms} ${code} ${message}`)
+    const recent = events.filter(event => event.time_ms >= since)
+    for (const { time_ms, code, message } of recent) console.error(`${time_ms} ${code} ${message}`)
   }
 }
 
-function turn(trial: number): [string, string] {
+function peerPairOf(trial: number): [string, string] {
   return [storing[trial % 3]!, storing[(trial + 1) % 3]!]
 }

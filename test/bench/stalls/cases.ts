@@ -1,12 +1,13 @@
-// What happens to the cluster, and what a client of a volume sees of it.
+// The scenarios of the stall benchmark. Each injects one fault and has a target (`aim`, in
+// milliseconds) for the stall that a client sees.
 import type { StallBench } from './bench.ts'
 
-/** One trial. */
+/** The result of one trial. */
 export interface Sample {
   longestMs: number
-  /** Of all writes of the trial; only where there is a load. */
+  /** The p99.9 latency of the trial's writes. Only scenarios that run a load have it. */
   p999Ms?: number
-  /** What the wait consists of, in ms. */
+  /** A breakdown of the stall, in milliseconds. */
   parts?: Record<string, number>
 }
 
@@ -18,29 +19,29 @@ interface Case {
 }
 
 const frozenMs = 10_000
-/** Of a load that begins before a control process is frozen, and ends after. */
+/** Duration of a load that spans the whole freeze of a control process. */
 const longSeconds = 15
 
 export const cases: Case[] = [
   {
-    ...{ key: 'quiet', name: 'nothing happens', aim: '' },
+    ...{ key: 'quiet', name: 'no fault', aim: '' },
     measure: bench => bench.loaded(async () => undefined),
   },
   {
-    ...{ key: 'control', name: 'the control process beside the head is killed' },
-    aim: 'as if nothing happens',
+    ...{ key: 'control', name: 'the control process of the head peer is killed' },
+    aim: 'same as no fault',
     measure: async (bench, trial) => {
       const user = await userOf(bench, trial)
       return bench.loaded(() => bench.kill(user, 'control'), { user })
     },
   },
   {
-    ...{ key: 'quiet-long', name: `nothing happens, for ${longSeconds} s`, aim: '' },
+    ...{ key: 'quiet-long', name: `no fault, for ${longSeconds} s`, aim: '' },
     measure: bench => bench.loaded(async () => undefined, { seconds: longSeconds }),
   },
   {
-    ...{ key: 'frozen', aim: 'as if nothing happens' },
-    name: `the control process beside the head is frozen for 10 s, of ${longSeconds} s`,
+    ...{ key: 'frozen', aim: 'same as no fault' },
+    name: `the control process of the head peer is frozen for 10 s, of ${longSeconds} s`,
     measure: async (bench, trial) => {
       const user = await userOf(bench, trial)
       const act = () => bench.freezeControl(user, frozenMs)
@@ -48,7 +49,7 @@ export const cases: Case[] = [
     },
   },
   {
-    ...{ key: 'member', name: 'a member that does not lead is killed', aim: 'p99 1000' },
+    ...{ key: 'member', name: 'a non-leader member is killed', aim: 'p99 1000' },
     measure: async (bench, trial) => {
       const user = await userOf(bench, trial)
       const victim = await bench.member(user)
@@ -56,59 +57,59 @@ export const cases: Case[] = [
     },
   },
   {
-    ...{ key: 'silent', name: 'a member is silently gone from the network', aim: '3000' },
+    ...{ key: 'silent', name: 'a member is silently partitioned', aim: '3000' },
     measure: async bench => {
       const victim = await bench.member()
       return bench.loaded(() => bench.vanish(victim), { away: victim })
     },
   },
   {
-    ...{ key: 'leader', name: 'the leader, which holds a copy, is killed', aim: '4000' },
+    ...{ key: 'leader', name: 'the leader, which holds a replica, is killed', aim: '4000' },
     measure: async bench => {
-      const victim = await bench.leaderWithCopy()
+      const victim = await bench.leaderWithReplica()
       return bench.loaded(() => bench.kill(victim), { away: victim })
     },
   },
   {
-    ...{ key: 'bare-leader', name: 'the leader, which holds no copy, is killed' },
+    ...{ key: 'bare-leader', name: 'the leader, which holds no replica, is killed' },
     aim: 'p99.9 1.2x of quiet',
     measure: async bench => {
-      const victim = await bench.leaderWithoutCopy()
+      const victim = await bench.leaderWithoutReplica()
       return bench.loaded(() => bench.kill(victim), { away: victim })
     },
   },
   {
-    ...{ key: 'restart', name: 'a member that does not lead restarts in order', aim: '50' },
+    ...{ key: 'restart', name: 'a non-leader member restarts gracefully', aim: '50' },
     measure: async bench => {
       const victim = await bench.member()
       return bench.loaded(() => bench.restart(victim), { away: victim })
     },
   },
   {
-    ...{ key: 'leader-restart', name: 'the leader restarts in order', aim: '50' },
+    ...{ key: 'leader-restart', name: 'the leader restarts gracefully', aim: '50' },
     measure: async bench => {
-      const victim = await bench.leaderWithCopy()
+      const victim = await bench.leaderWithReplica()
       return bench.loaded(() => bench.restart(victim), { away: victim })
     },
   },
   {
-    ...{ key: 'takeover', name: "the head's peer is killed, until a write elsewhere is answered" },
+    ...{ key: 'takeover', name: "the head's peer is killed, until a write elsewhere completes" },
     aim: 'lease + 1000 = 3000',
     measure: (bench, trial) => bench.takeOver(trial),
   },
   {
-    ...{ key: 'data', name: "the head's data process is killed, until a read is answered" },
+    ...{ key: 'data', name: "the head's data process is killed, until a read completes" },
     aim: '2000',
     measure: async (bench, trial) => bench.restartData(await userOf(bench, trial)),
   },
   {
-    ...{ key: 'move', name: 'a head moves in order, until a write elsewhere is answered' },
+    ...{ key: 'move', name: 'a head moves gracefully, until a write elsewhere completes' },
     aim: '20',
     measure: (bench, trial) => bench.moveHead(trial),
   },
 ]
 
-/** The peer that has the head: the leader itself in every other trial. */
+/** Chooses the peer for the head. In every other trial it is the leader. */
 function userOf(bench: StallBench, trial: number): Promise<string> {
-  return trial % 2 === 1 ? bench.leaderWithCopy() : bench.member()
+  return trial % 2 === 1 ? bench.leaderWithReplica() : bench.member()
 }

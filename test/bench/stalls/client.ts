@@ -1,14 +1,16 @@
-// What waits: fio through NBD, which says how long its slowest write took, or a small client that
-// asks for one block until it is answered well.
+// The clients of the stall benchmark: fio over NBD, which reports its slowest write, and a minimal
+// NBD client that retries one block until it succeeds.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { blockBytes, NbdSocket, type Outcome } from '../../helpers/clients/nbd-socket.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import type { Sample } from './cases.ts'
 
-const askMs = 2
+const retryMs = 2
 
-/** Throws when any write fails: whoever lost the volume has no figure to give. */
+/**
+ * Runs fio and returns its write latencies. Throws if a write fails, as that invalidates the trial.
+ */
 export async function fio(uri: string, more: readonly string[]): Promise<Sample> {
   const settings = ['--name=load', '--ioengine=nbd', `--uri=${uri}`, '--output-format=json']
   const child = spawn('fio', [...settings, '--randseed=7', ...more], {
@@ -26,20 +28,23 @@ export async function fio(uri: string, more: readonly string[]): Promise<Sample>
 }
 
 export function readBlock(uri: string): Promise<void> {
-  return answered(uri, socket => socket.read(0))
+  return retryUntilSuccess(uri, socket => socket.read(0))
 }
 
 export function writeBlock(uri: string): Promise<void> {
-  return answered(uri, socket => socket.write(0, Buffer.alloc(blockBytes, 1)))
+  return retryUntilSuccess(uri, socket => socket.write(0, Buffer.alloc(blockBytes, 1)))
 }
 
-/** Again with a new connection until it is answered well. */
-async function answered(uri: string, ask: (socket: NbdSocket) => Promise<Outcome>): Promise<void> {
+/** Retries the request on a new connection until it succeeds. */
+async function retryUntilSuccess(
+  uri: string,
+  request: (socket: NbdSocket) => Promise<Outcome>,
+): Promise<void> {
   for (;;) {
     const socket = await NbdSocket.open(uri)
-    const outcome = socket && (await ask(socket))
+    const outcome = socket && (await request(socket))
     socket?.close()
     if (outcome && outcome !== 'gone' && outcome.errno === 0) return
-    await sleep(askMs)
+    await sleep(retryMs)
   }
 }

@@ -1,6 +1,6 @@
-// How long a client waits when something happens to the cluster: four peers in network namespaces on
-// this machine, three with a disk. `npm run bench:stalls -- --trials 50 [--case NAME,...]
-// [--explain MS]`. Needs root.
+// Measures how long client I/O stalls during faults. It runs four peers, three of them with a disk,
+// in network namespaces on this machine, and needs root. Usage: `npm run bench:stalls -- --trials
+// 50 [--case NAME,...] [--explain MS]`
 import { parseArgs } from 'node:util'
 import { StallBench } from './bench.ts'
 import { cases, type Sample } from './cases.ts'
@@ -27,7 +27,7 @@ async function main(): Promise<void> {
   try {
     await bench.up()
     const rows = chosen.map(one => ({ ...one, samples: [] as Sample[] }))
-    // In turns: cases are compared with one another, and a machine's speed drifts.
+    // Interleave the cases, because they are compared and the machine's speed drifts.
     for (let trial = 0; trial < trials; trial++) {
       console.error(`trial ${trial + 1} of ${trials}`)
       for (const { measure, samples } of rows) samples.push(await measure(bench, trial))
@@ -42,26 +42,26 @@ async function main(): Promise<void> {
   }
 }
 
-/** Of the longest wait of each trial, in ms; and the worst p99.9 of a trial's writes, in the middle. */
+/** Formats the p50, p99 and maximum of each trial's longest stall, and the median p99.9, in ms. */
 function figures(samples: readonly Sample[]): string {
   const longest = samples.map(sample => sample.longestMs)
   const tails = samples.flatMap(sample => sample.p999Ms ?? [])
-  const all = [middle(longest), text(at(longest, 0.99)), text(at(longest, 1))]
-  return [...all, tails.length === 0 ? '' : middle(tails)].join(' | ')
+  const all = [median(longest), text(quantile(longest, 0.99)), text(quantile(longest, 1))]
+  return [...all, tails.length === 0 ? '' : median(tails)].join(' | ')
 }
 
-/** What the wait consists of: each part alone, in the middle. */
+/** Formats the median of each part of the stall. */
 function partsOf(samples: readonly Sample[]): string {
   const names = Object.keys(samples[0]?.parts ?? {})
-  const said = names.map(name => `${name} ${middle(samples.map(({ parts }) => parts![name]!))}`)
-  return said.length === 0 ? '' : ` (${said.join(', ')})`
+  const medians = names.map(name => `${name} ${median(samples.map(({ parts }) => parts![name]!))}`)
+  return medians.length === 0 ? '' : ` (${medians.join(', ')})`
 }
 
-function middle(values: readonly number[]): string {
-  return text(at(values, 0.5))
+function median(values: readonly number[]): string {
+  return text(quantile(values, 0.5))
 }
 
-function at(values: readonly number[], share: number): number {
+function quantile(values: readonly number[], share: number): number {
   const sorted = values.toSorted((a, b) => a - b)
   return sorted[Math.max(0, Math.ceil(share * sorted.length) - 1)]!
 }

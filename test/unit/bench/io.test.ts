@@ -1,3 +1,4 @@
+// Tests how the I/O benchmark parses its results and writes docs/internals/performance.md.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { parseFio, shapes } from '../../bench/io/fio-result.ts'
@@ -14,7 +15,7 @@ const side = (iops: number) => ({
 })
 const output = `fio: a warning\n${JSON.stringify({ jobs: [{ read: side(5), write: side(7) }] })}`
 
-bench('reads the side of fio that was measured', () => {
+bench('parses the fio results of the measured direction', () => {
   assert.is(parseFio(output, shapes[0]!).iops, 7)
   const read = parseFio(output, shapes[2]!)
   assert.is(read.iops, 5)
@@ -44,11 +45,11 @@ bench('the page has one row for each shape', () => {
   assert.is(page.match(/^\| /gm)?.length, shapes.length + 5)
   assert.match(page, '| a store | 7 | 100 µs |')
   assert.match(page, '| a start | 7 ms | 1 MiB | 3 | 0 MiB | 0 | 2 MiB |')
-  assert.match(page, /hold\n512 MiB .* was\n256 MiB/)
+  assert.match(page, /budget of 512 MiB.*\n.* was 256 MiB/)
   assert.match(page, '| 4 KiB random write, QD 1 | 7 | 6 | 8 | 7 | 1.00 | 100 µs |')
 })
 
-bench('the rows of ublk replace their section, and nothing else', () => {
+bench('the ublk results replace only their own section', () => {
   const rows = readRows('variant depth:size:direction x\nnull-user-copy 32:4k:write 21.5\nnoise\n')
   assert.equal(rows, [
     { server: 'null, user copy', shape: '4 KiB random write, QD 32', instructions: 21.5 },
@@ -63,7 +64,7 @@ bench('the rows of ublk replace their section, and nothing else', () => {
   assert.match(withUblkSection(page, null), 'Not measured.')
 })
 
-bench('what people wrote about the figures outlives them', () => {
+bench('regenerating the page preserves hand-written sections', () => {
   const own = '## Where the time goes\n\nHere.\n'
   const before = `# Performance\n\nold\n\n${own}\n## ublk\n\nrows\n`
   const kept = withKept('# Performance\n\nnew\n', before, [causesHeading])

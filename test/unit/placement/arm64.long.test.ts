@@ -1,5 +1,5 @@
-// The golden files of the placement in Rust, compiled for arm64 and run there: on an arm64 machine as it
-// is, elsewhere under QEMU. docs/internals/placement.md says what has to be installed.
+// Runs the Rust golden tests of placement on arm64: natively on an arm64 machine, and otherwise
+// under QEMU. docs/internals/placement.md lists the required packages.
 import { execFileSync } from 'node:child_process'
 import { arch } from 'node:os'
 import { join } from 'node:path'
@@ -9,7 +9,7 @@ import { skipExitCode } from '../../../scripts/testing/uvu-file.ts'
 
 const target = 'aarch64-unknown-linux-gnu'
 const linker = 'aarch64-linux-gnu-gcc'
-/** Libraries of the other machine, as Debian's cross compiler brings them. */
+/** The arm64 libraries that Debian's cross compiler installs. */
 const sysroot = '/usr/aarch64-linux-gnu'
 const tests = ['placement_hash_golden', 'placement_shards_golden']
 const limitMs = 500_000
@@ -25,16 +25,17 @@ function has(command: string, ...args: string[]): boolean {
   }
 }
 
-/** Undefined: this machine is one. */
+/** Returns the name of the QEMU user-mode binary, or undefined if none is installed. */
 function emulator(): string | undefined {
   return ['qemu-aarch64-static', 'qemu-aarch64'].find(name => has(name, '--version'))
 }
 
 function missing(): string | undefined {
-  if (!has('cargo', '--version')) return 'cargo is not there'
+  if (!has('cargo', '--version')) return 'cargo is not installed'
   if (arch() === 'arm64') return undefined
-  if (emulator() === undefined) return 'qemu-aarch64 is not there: apt install qemu-user-static'
-  if (!has(linker, '--version')) return `${linker} is not there: apt install gcc-aarch64-linux-gnu`
+  if (emulator() === undefined) return 'qemu-aarch64 is not installed: apt install qemu-user-static'
+  if (!has(linker, '--version'))
+    return `${linker} is not installed: apt install gcc-aarch64-linux-gnu`
   const installed = execFileSync('rustc', ['--print', 'target-libdir', '--target', target])
   return has('ls', `${installed}`.trim()) ? undefined : `no ${target}: rustup target add ${target}`
 }
@@ -48,7 +49,7 @@ function environment(): NodeJS.ProcessEnv {
   }
 }
 
-golden('hash and shards are the same bits', () => {
+golden('the PG hash and the shard rotation match the golden files', () => {
   const args = ['test', '--locked', '-p', 'shoal-types', '--target', target]
   const output = execFileSync('cargo', [...args, ...tests.flatMap(name => ['--test', name])], {
     cwd: join(import.meta.dirname, '../../../native'),

@@ -1,3 +1,4 @@
+// Tests the capacity-planning report and the tree view.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import {
@@ -25,7 +26,7 @@ const POLICIES = [
   { name: 'cold', ec: '4+2', max_per: { rack: 2 }, pgs: 64 },
 ]
 
-test('from a file and back: the output is the next previous', () => {
+test('the output round-trips through JSON as the next previous plan', () => {
   const first = planCapacity({ policies: POLICIES, disks: disks(8) })
   assert.is(first.moved, 0)
   assert.is(first.seconds, 0)
@@ -53,17 +54,17 @@ test('from a file and back: the output is the next previous', () => {
   assert.ok((grown.spread_before?.peer ?? 0) > 10 && grown.spread.peer < 1)
 })
 
-test('how long it takes: the busiest disk at the given rate', () => {
+test('the duration is that of the busiest disk at the given rate', () => {
   const first = planCapacity({ policies: POLICIES, disks: disks(8) })
   const options = { bytesPerSecond: 1000, usedBytes: 1_152_000 }
   const grown = planCapacity({ policies: POLICIES, disks: disks(10) }, first, options)
-  // 256 x 3 + 64 x 6 members share the bytes: 1,000 each.
+  // The bytes are spread over 256 x 3 + 64 x 6 members, which makes 1,000 each.
   const busiest = Math.max(...grown.disks.map(disk => Math.max(disk.arriving, disk.leaving)))
   assert.is(grown.seconds, busiest)
   assert.is(grown.moved_bytes, grown.moved * 1000)
 })
 
-test('what can fail', () => {
+test('reports how many failures each level tolerates', () => {
   const now = planCapacity({ policies: POLICIES, disks: disks(8) })
   assert.equal(now.policies[0].tolerates, {
     disk: 2,
@@ -77,21 +78,21 @@ test('what can fail', () => {
   assert.equal(single.policies[0].tolerates, { disk: 0, peer: 0, rack: 0, zone: 0 })
 })
 
-test('a disk that is gone: its members are made anew, from nobody in particular', () => {
+test('the members of a removed disk are reported as rebuilt, without a source peer', () => {
   const first = planCapacity({ policies: POLICIES, disks: disks(8) })
   const lost = planCapacity({ policies: POLICIES, disks: disks(8).slice(1) }, first)
   const held = first.policies
     .flatMap(policy => policy.table.flat())
     .filter(id => id === 'd0').length
   assert.ok(lost.moved <= lost.lower_bound * 1.06, `${lost.moved}, at least ${lost.lower_bound}`)
-  const anew = lost.moves.filter(move => move.from === null)
+  const rebuilt = lost.moves.filter(move => move.from === null)
   assert.is(
-    anew.reduce((sum, move) => sum + move.members, 0),
+    rebuilt.reduce((sum, move) => sum + move.members, 0),
     held,
   )
 })
 
-test('files that are something else get a named error', () => {
+test('malformed files raise the expected error codes', () => {
   const good = { policies: POLICIES, disks: disks(8) }
   const refuses = (code: PlacementErrorCode, act: () => unknown) => {
     try {
@@ -101,7 +102,7 @@ test('files that are something else get a named error', () => {
       assert.is((error as PlacementError).code, code)
       return
     }
-    assert.unreachable(`no error, wanted ${code}`)
+    assert.unreachable(`no error, expected ${code}`)
   }
   for (const bad of [null, undefined, 7, [], {}, { policies: [] }, { disks: [] }]) {
     refuses('bad_input', () => planCapacity(bad))
@@ -135,14 +136,14 @@ test('files that are something else get a named error', () => {
   )
 })
 
-test('the largest file fits: 262,144 PGs', () => {
+test('accepts a table of the maximum size, 262,144 PGs', () => {
   const table = new Array(262_144).fill(['d0'])
   const policies = [{ name: 'a', copies: 1, pgs: 262_144 }]
   const now = planCapacity({ policies, disks: disks(2) }, { policies: [{ name: 'a', table }] })
   assert.is(now.moved, 196_608)
 })
 
-test('the tree has every domain once, with its sums', () => {
+test('the tree lists every domain once, with its totals', () => {
   const list = disks(8).map((one, i) => ({ ...one, fill: i < 8 ? 0.25 : null }))
   const { table } = planTables({ disks: list }, [{ name: 'a', copies: 2, pgs: 256 }]).policies[0]
   const tree = treeOf({ disks: list }, [table])

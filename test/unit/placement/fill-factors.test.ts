@@ -1,3 +1,4 @@
+// Tests the correction of disk weights by measured fill.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import {
@@ -7,7 +8,7 @@ import {
   type TopologyDisk,
 } from '../../../src/placement/index.ts'
 import { nextFillFactors } from '../../../src/placement/shares/fill-factors.ts'
-import { Dice, rows } from './support/fixtures.ts'
+import { rows, SeededRng } from './support/fixtures.ts'
 
 const test = suite('placement: weights by measured fill')
 
@@ -17,7 +18,7 @@ const DISKS: TopologyDisk[] = Array.from({ length: 24 }, (_, i) => ({
   weight: i % 3 === 0 ? 200 : 100,
 }))
 
-/** Part of each disk that is used, when the PGs hold `sizes`. */
+/** Returns the used fraction of each disk, given the size of each PG. */
 function fills(table: PgTable, sizes: readonly number[]): Map<unknown, number> {
   const used = new Map<unknown, number>()
   rows(table).forEach((row, pg) => {
@@ -26,9 +27,9 @@ function fills(table: PgTable, sizes: readonly number[]): Map<unknown, number> {
   return new Map(DISKS.map(one => [one.id, (used.get(one.id) ?? 0) / (one.weight ?? 1)]))
 }
 
-test('disks that got heavy PGs come back to the mean, and then nothing moves any more', () => {
-  const dice = new Dice(8)
-  const sizes = Array.from({ length: 1024 }, () => dice.pick([0.2, 0.5, 2]))
+test('disks with large PGs converge to the mean fill, and movement then stops', () => {
+  const rng = new SeededRng(8)
+  const sizes = Array.from({ length: 1024 }, () => rng.pick([0.2, 0.5, 2]))
   const policy: Policy = { name: 'a', copies: 2, pgs: 1024 }
   let disks = DISKS
   let table = planTables({ disks }, [policy]).policies[0].table
@@ -37,22 +38,22 @@ test('disks that got heavy PGs come back to the mean, and then nothing moves any
     return Math.max(...list) - Math.min(...list)
   }
   const before = widest()
-  let still = 0
+  let stableRounds = 0
   for (let round = 0; round < 30; round++) {
     const measured = fills(table, sizes)
     disks = disks.map(one => ({ ...one, fill: Math.min(1, measured.get(one.id) ?? 0) }))
     const factors = new Map(nextFillFactors({ disks }).map(one => [one.id, one.factor]))
     disks = disks.map(one => ({ ...one, factor: factors.get(one.id) ?? 1 }))
     const next = planTables({ disks }, [policy], [table]).policies[0]
-    still = next.moved === 0 ? still + 1 : 0
+    stableRounds = next.moved === 0 ? stableRounds + 1 : 0
     table = next.table
   }
-  assert.ok(before > 0.1, `only ${before} apart to begin with`)
+  assert.ok(before > 0.1, `the initial spread is only ${before}`)
   assert.ok(widest() < before / 2, `${widest()} apart, ${before} before`)
-  assert.ok(still >= 3, 'it never comes to rest')
+  assert.ok(stableRounds >= 3, 'the factors do not converge')
 })
 
-test('within 2 % of the mean, unmeasured, or nearly empty: the factor stays', () => {
+test('the factor is unchanged within 2 % of the mean, unmeasured or nearly empty', () => {
   const at = (fill: number | null, factor: number): TopologyDisk => ({
     id: `${fill}`,
     peer: `${fill}`,
@@ -74,7 +75,7 @@ test('within 2 % of the mean, unmeasured, or nearly empty: the factor stays', ()
   )
 })
 
-test('one correction is at most a tenth, all of them at most half or double', () => {
+test('one correction is at most 10 %, and the factor stays between 0.5 and 2', () => {
   let disks: TopologyDisk[] = [
     { id: 'full', peer: 'a', weight: 1, fill: 1 },
     { id: 'empty', peer: 'b', weight: 1, fill: 0 },

@@ -1,6 +1,5 @@
-// Topologies and changes whose tables are pinned in test/golden/placement-tables.json. The version
-// of the algorithm rises when one of them changes; write the file anew with
-// `test/unit/placement/golden-write.ts`.
+// The topologies whose tables are pinned in test/golden/placement-tables.json. If a table changes,
+// raise the algorithm version and regenerate the file with `golden-write.ts`.
 
 import { createHash } from 'node:crypto'
 import {
@@ -13,13 +12,13 @@ import {
 export interface GoldenCase {
   readonly name: string
   readonly policies: readonly Policy[]
-  /** Topologies one after the other, each planned from the tables before. */
+  /** Successive topologies. Each is planned from the tables of the previous one. */
   readonly topologies: readonly (readonly TopologyDisk[])[]
 }
 
 type Shuffle = <T>(list: readonly T[]) => T[]
 
-/** SHA-256 after each step: the disks in order as JSON, then the slots, low byte first. */
+/** Returns a SHA-256 per step, over the disk list as JSON followed by the little-endian slots. */
 export function goldenSteps(one: GoldenCase, shuffle: Shuffle): string[] {
   let previous: PgTable[] | undefined
   return one.topologies.map(disks => {
@@ -35,7 +34,7 @@ export function goldenSteps(one: GoldenCase, shuffle: Shuffle): string[] {
   })
 }
 
-/** A tree of uneven weights; `skip` leaves peers out. */
+/** Returns a regular tree of disks with uneven weights, omitting peer number `skip`. */
 function cluster(zones: number, racks: number, peers: number, skip = -1): TopologyDisk[] {
   const disks: TopologyDisk[] = []
   const weights = [1, 4, 8, 16, 2.5, 0.75]

@@ -1,4 +1,5 @@
-// Writes test/golden/placement-tables.json. Run by hand when the algorithm's version rises.
+// Regenerates test/golden/placement-tables.json. Run it by hand after raising the algorithm
+// version.
 
 import { writeFileSync } from 'node:fs'
 import { GOLDEN_CASES, goldenSteps } from './golden-cases.ts'

@@ -1,10 +1,11 @@
+// Checks that the planner's output is bit-identical to test/golden/placement-tables.json.
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type PgTable, planTables } from '../../../src/placement/index.ts'
 import { GOLDEN_CASES, goldenSteps } from './golden-cases.ts'
-import { Dice } from './support/fixtures.ts'
+import { SeededRng } from './support/fixtures.ts'
 
 const test = suite('placement: golden tables')
 
@@ -16,7 +17,7 @@ interface Golden {
 const file = new URL('../../golden/placement-tables.json', import.meta.url)
 const golden = JSON.parse(readFileSync(file, 'utf8')) as Golden[]
 
-test('every machine makes these tables, bit for bit, in whatever order the input comes', () => {
+test('the tables match the golden file, regardless of input order', () => {
   assert.equal(
     golden.map(one => one.name),
     GOLDEN_CASES.map(one => one.name),
@@ -27,9 +28,9 @@ test('every machine makes these tables, bit for bit, in whatever order the input
       golden[i].sha256,
       one.name,
     )
-    const dice = new Dice(i + 1)
+    const rng = new SeededRng(i + 1)
     assert.equal(
-      goldenSteps(one, list => dice.shuffled(list)),
+      goldenSteps(one, list => rng.shuffled(list)),
       golden[i].sha256,
       one.name,
     )

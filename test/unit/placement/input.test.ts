@@ -1,3 +1,4 @@
+// Tests that every kind of invalid input raises a `PlacementError` with the right code.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import {
@@ -7,9 +8,9 @@ import {
   plan,
   planTables,
 } from '../../../src/placement/index.ts'
-import { Dice } from './support/fixtures.ts'
+import { SeededRng } from './support/fixtures.ts'
 
-const test = suite('placement: bad input gets a named error')
+const test = suite('placement: input validation')
 
 const DISKS = Array.from({ length: 6 }, (_, i) => ({
   id: i,
@@ -20,7 +21,7 @@ const DISKS = Array.from({ length: 6 }, (_, i) => ({
 }))
 const POLICY = { name: 'a', copies: 2, pgs: 64 }
 
-/** `input` is what came from a file or the network: anything. */
+/** Asserts that planning the untrusted `input` fails with `code`. */
 function refuses(code: PlacementErrorCode, input: unknown): void {
   try {
     plan(input as PlanInput)
@@ -30,7 +31,7 @@ function refuses(code: PlacementErrorCode, input: unknown): void {
     assert.ok((error as PlacementError).hint.length > 0)
     return
   }
-  assert.unreachable(`no error, wanted ${code}`)
+  assert.unreachable(`no error, expected ${code}`)
 }
 
 function withDisk(changes: object): unknown {
@@ -42,15 +43,17 @@ function withPolicy(changes: object): unknown {
   return { topology: { disks: DISKS }, policies: [{ ...POLICY, ...changes }] }
 }
 
-/** As deep as a file may be that JSON.parse still reads: nothing may walk down it. */
+/**
+ * Returns a deeply nested list, which JSON.parse accepts but which would overflow a recursive walk.
+ */
 function nested(depth: number): unknown {
   let value: unknown = []
   for (let i = 0; i < depth; i++) value = [value]
   return value
 }
 
-test('what is said of a value tells text from number, and stays short', () => {
-  const said = (changes: object) => {
+test('messages distinguish strings from numbers and truncate long values', () => {
+  const messageOf = (changes: object) => {
     try {
       plan(withDisk(changes) as PlanInput)
     } catch (error) {
@@ -58,9 +61,9 @@ test('what is said of a value tells text from number, and stays short', () => {
     }
     return 'nothing'
   }
-  assert.is(said({ weight: '5' }), 'disk "x": weight is "5"')
-  assert.is(said({ weight: [] }), 'disk "x": weight is a list')
-  assert.ok(said({ state: 'x'.repeat(10_000) }).length < 200)
+  assert.is(messageOf({ weight: '5' }), 'disk "x": weight is "5"')
+  assert.is(messageOf({ weight: [] }), 'disk "x": weight is a list')
+  assert.ok(messageOf({ state: 'x'.repeat(10_000) }).length < 200)
 })
 
 test('disks', () => {
@@ -95,7 +98,7 @@ test('domains that do not nest: a peer in two racks, a rack in two zones, a cycl
   refuses('not_a_tree', withDisk({ peer: 'p0', rack: undefined, zone: undefined }))
 })
 
-test('racks and zones are named by any number, 0 too', () => {
+test('any number, including 0, is a valid rack or zone name', () => {
   const disks = Array.from({ length: 6 }, (_, id) => ({
     ...{ id, peer: `p${id}`, rack: Math.max(0, id - 3), zone: 0 },
   }))
@@ -105,13 +108,13 @@ test('racks and zones are named by any number, 0 too', () => {
   const rackOf = (slot: number) => disks[Number(table.disks[slot])]!.rack
   for (let pg = 0; pg < table.pgs; pg++) {
     const row = [...table.slots.subarray(pg * 3, pg * 3 + 3)]
-    assert.is(new Set(row.map(rackOf)).size, 3, `group ${pg}: ${row}`)
+    assert.is(new Set(row.map(rackOf)).size, 3, `PG ${pg}: ${row}`)
   }
   const zones = planTables({ disks }, [{ name: 'a', copies: 3, domain: 'zone', pgs: 64 }])
   assert.is(zones.policies[0].membersPerPg, 1, 'all are in zone 0')
 })
 
-test('policies named 1 and "1" take their turns in one order', () => {
+test('policies named 1 and "1" are planned in a fixed order', () => {
   const policies = [1, '1'].map(name => ({ name, copies: 2, pgs: 64 }))
   const slots = (list: typeof policies) =>
     new Map(
@@ -169,18 +172,18 @@ test('previous tables', () => {
   })
 })
 
-test('random damage to a good input: an error by name or a plan, and never anything else', () => {
-  const dice = new Dice(11)
+test('randomly corrupted input yields either a plan or a PlacementError', () => {
+  const rng = new SeededRng(11)
   const junk = [null, undefined, -1, Number.NaN, 'x', [], {}, 2 ** 53, true, '']
   const fields = ['id', 'peer', 'rack', 'zone', 'weight', 'state', 'class', 'labels', 'reserve']
   let refused = 0
   for (let round = 0; round < 2000; round++) {
     const disks = DISKS.map(one => ({ ...one }) as Record<string, unknown>)
     const policy: Record<string, unknown> = { ...POLICY }
-    for (let hits = dice.below(3); hits >= 0; hits--) {
-      if (dice.below(3) === 0) {
-        policy[dice.pick(['name', 'copies', 'ec', 'domain', 'max_per', 'pgs'])] = dice.pick(junk)
-      } else dice.pick(disks)[dice.pick(fields)] = dice.pick(junk)
+    for (let hits = rng.below(3); hits >= 0; hits--) {
+      if (rng.below(3) === 0) {
+        policy[rng.pick(['name', 'copies', 'ec', 'domain', 'max_per', 'pgs'])] = rng.pick(junk)
+      } else rng.pick(disks)[rng.pick(fields)] = rng.pick(junk)
     }
     try {
       plan({ topology: { disks }, policies: [policy] } as unknown as PlanInput)

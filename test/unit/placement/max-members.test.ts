@@ -1,11 +1,12 @@
+// Checks `maxMembersIn` against full plans.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { maxMembersIn, planTables } from '../../../src/placement/index.ts'
-import { PLACES_DISKS_FEW } from '../../../src/placement/limits.ts'
+import { SAMPLE_DISKS_MAX } from '../../../src/placement/limits.ts'
 import type { Policy } from '../../../src/placement/types.ts'
-import { Dice, randomDisks } from './support/fixtures.ts'
+import { randomDisks, SeededRng } from './support/fixtures.ts'
 
-const test = suite('placement: places')
+const test = suite('placement: members per PG')
 
 const POLICIES: readonly Omit<Policy, 'name'>[] = [
   { copies: 3 },
@@ -18,20 +19,20 @@ const POLICIES: readonly Omit<Policy, 'name'>[] = [
   { ec: '12+4' },
 ]
 
-test('it finds as many as a plan does, though it mostly looks at few disks', () => {
+test('the sampled result equals that of a full plan', () => {
   const found = { whole: 0, short: 0 }
   for (let seed = 1; found.whole + found.short < 400; seed++) {
-    const dice = new Dice(seed * 7919)
-    const disks = randomDisks(dice, { zones: 4, racks: 6, peers: 8, disks: 9 }).map(one => ({
+    const rng = new SeededRng(seed * 7919)
+    const disks = randomDisks(rng, { zones: 4, racks: 6, peers: 8, disks: 9 }).map(one => ({
       ...one,
-      labels: dice.below(100) === 0 ? ['fast'] : [],
+      labels: rng.below(100) === 0 ? ['fast'] : [],
     }))
-    if (disks.length <= PLACES_DISKS_FEW) continue
-    const places = maxMembersIn({ disks })
+    if (disks.length <= SAMPLE_DISKS_MAX) continue
+    const maxMembers = maxMembersIn({ disks })
     for (const shape of POLICIES) {
       const policy = { name: 'a', ...shape, pgs: 1 }
       const { membersPerPg, table } = planTables({ disks }, [policy]).policies[0]!
-      assert.is(places(policy), membersPerPg, `seed ${seed}: ${JSON.stringify(shape)}`)
+      assert.is(maxMembers(policy), membersPerPg, `seed ${seed}: ${JSON.stringify(shape)}`)
       found[membersPerPg === table.width ? 'whole' : 'short']++
     }
   }

@@ -1,3 +1,5 @@
+// Tests the batches that move PGs to their targets: the concurrency limits, and the rules for when
+// a member may leave.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import {
@@ -14,10 +16,10 @@ import {
   type PolicyMigration,
   planningBase,
 } from '../../../src/placement/migration/batch.ts'
-import { chooseLeaving } from '../../../src/placement/migration/leaving-members.ts'
-import { Dice, disk, rows } from './support/fixtures.ts'
+import { chooseRetained } from '../../../src/placement/migration/leaving-members.ts'
+import { disk, rows, SeededRng } from './support/fixtures.ts'
 
-const test = suite('placement: steps')
+const test = suite('placement: migration')
 
 const WIDTH = 3
 const PGS = 64
@@ -29,7 +31,7 @@ interface Row {
   inSync: Id[]
 }
 
-/** The cluster state as far as steps change it. */
+/** A model of the part of the cluster state that batches change. */
 class Cluster {
   readonly rows: Row[]
   disks: TopologyDisk[]
@@ -44,14 +46,14 @@ class Cluster {
     return this.rows.map((row, index) => ({ index, members: row.members, in_sync: row.inSync }))
   }
 
-  /** Plans from where it is. */
+  /** Plans a target from the current rows. */
   target(): PolicyMigration {
     const base = planningBase({ name: 'a', pgs: this.now() }, PGS, WIDTH)
     const { table } = planTables({ disks: this.disks }, [POLICY], [base]).policies[0]
     return { name: 'a', pgs: this.now(), target: table }
   }
 
-  /** Commits a batch as the cluster state does, and checks what must never happen. */
+  /** Applies the next batch as the cluster state would, and asserts that no PG loses redundancy. */
   commit(policy: PolicyMigration, limits = LIMITS): number {
     const batch = nextBatch([policy], { disks: this.disks }, limits)
     for (const { index, members, leaving } of batch.changes) {
@@ -71,11 +73,11 @@ class Cluster {
     return this.rows.flatMap(row => row.members.filter(id => !row.inSync.includes(id)))
   }
 
-  /** One member that is being filled, of some PG, is full. */
-  finishOne(dice: Dice): void {
+  /** Completes one random fill. */
+  finishOne(rng: SeededRng): void {
     const open = this.rows.filter(row => row.members.length > row.inSync.length)
-    const row = dice.pick(open)
-    row.inSync.push(dice.pick(row.members.filter(id => !row.inSync.includes(id))))
+    const row = rng.pick(open)
+    row.inSync.push(rng.pick(row.members.filter(id => !row.inSync.includes(id))))
   }
 }
 
@@ -83,9 +85,11 @@ function peers(count: number): TopologyDisk[] {
   return Array.from({ length: count * 2 }, (_, i) => disk(0, 0, i >> 1, i & 1, 4))
 }
 
-/** What came back with its disk is finished, beyond the limits: `before`, what was filling already. */
+/**
+ * Asserts the limits. Fills in `before` may exceed them, because they resume when a disk returns.
+ */
 function checkLimits(cluster: Cluster, before: Id[] = []): void {
-  const filling = inPlace(cluster)
+  const filling = activeFills(cluster)
   assert.ok(filling.length <= Math.max(LIMITS.total, before.length))
   const peerOf = new Map(cluster.disks.map(one => [one.id, one.peer]))
   const of = (list: unknown[], one: unknown) => list.filter(other => other === one).length
@@ -97,22 +101,24 @@ function checkLimits(cluster: Cluster, before: Id[] = []): void {
   }
 }
 
-/** On a disk that is out nothing is filled, whatever the rows say yet. */
-function inPlace(cluster: Cluster): Id[] {
+/**
+ * Returns the fills in progress. A disk that is out is not filled, even if a row still lists it.
+ */
+function activeFills(cluster: Cluster): Id[] {
   const out = cluster.disks.filter(one => one.state === 'out').map(one => one.id)
   return cluster.filling().filter(id => !out.includes(id))
 }
 
-/** Runs until nothing is left to do; returns the members that were filled. */
-function settle(cluster: Cluster, dice: Dice): number {
+/** Runs the migration to completion, and returns the number of members filled. */
+function runToCompletion(cluster: Cluster, rng: SeededRng): number {
   const target = cluster.target().target
   let filled = 0
   for (let round = 0; round < 5000; round++) {
-    const before = inPlace(cluster)
+    const before = activeFills(cluster)
     const changed = cluster.commit({ name: 'a', pgs: cluster.now(), target })
     checkLimits(cluster, before)
     if (cluster.filling().length > 0) {
-      cluster.finishOne(dice)
+      cluster.finishOne(rng)
       filled++
     } else if (changed === 0) {
       assert.ok(
@@ -121,57 +127,57 @@ function settle(cluster: Cluster, dice: Dice): number {
       return filled
     }
   }
-  return assert.unreachable('it never comes to rest') as never
+  return assert.unreachable('the migration does not finish') as never
 }
 
-test('a drain in small steps: within the limits, nobody leaves early, the target is reached', () => {
+test('a drain stays within the limits, keeps redundancy and reaches its target', () => {
   for (let seed = 1; seed <= 20; seed++) {
-    const dice = new Dice(seed)
+    const rng = new SeededRng(seed)
     const cluster = new Cluster(peers(6))
     const held = cluster.rows.filter(row => row.members.some(id => String(id).startsWith('z0r0p2')))
     cluster.disks = cluster.disks.map(one =>
       one.peer === 'z0r0p2' ? { ...one, state: 'draining' } : one,
     )
-    assert.is(settle(cluster, dice), held.length)
+    assert.is(runToCompletion(cluster, rng), held.length)
   }
 })
 
-test('changes midway: it plans from where it is and still comes to rest', () => {
+test('a migration finishes even if the topology changes midway', () => {
   for (let seed = 1; seed <= 30; seed++) {
-    const dice = new Dice(seed)
+    const rng = new SeededRng(seed)
     const cluster = new Cluster(peers(6))
     for (let change = 0; change < 6; change++) {
-      const peer = `z0r0p${dice.below(6)}`
-      const state = dice.pick(['in', 'draining', 'out'] as const)
+      const peer = `z0r0p${rng.below(6)}`
+      const state = rng.pick(['in', 'draining', 'out'] as const)
       cluster.disks = cluster.disks.map(one => (one.peer === peer ? { ...one, state } : one))
       if (cluster.disks.filter(one => (one.state ?? 'in') === 'in').length < 6) {
         cluster.disks = cluster.disks.map(one => ({ ...one, state: 'in' }))
       }
-      for (let step = dice.below(8); step > 0; step--) {
-        const before = inPlace(cluster)
+      for (let step = rng.below(8); step > 0; step--) {
+        const before = activeFills(cluster)
         cluster.commit(cluster.target())
         checkLimits(cluster, before)
-        if (cluster.filling().length > 0) cluster.finishOne(dice)
+        if (cluster.filling().length > 0) cluster.finishOne(rng)
       }
     }
-    settle(cluster, dice)
+    runToCompletion(cluster, rng)
   }
 })
 
-test('a peer that is gone for good, all of whose copies are out of sync already', () => {
+test('the out-of-sync members of a peer that is out do not count against the limits', () => {
   const cluster = new Cluster(peers(6))
   const isGone = (id: Id) => String(id).startsWith('z0r0p2')
   cluster.disks = cluster.disks.map(one => (isGone(one.id) ? { ...one, state: 'out' } : one))
   for (const row of cluster.rows) row.inSync = row.inSync.filter(id => !isGone(id))
   const lost = cluster.filling().length
-  assert.ok(lost > LIMITS.total, 'more of them than may be filled at once')
+  assert.ok(lost > LIMITS.total, 'they exceed the total limit')
   const target = cluster.target()
   cluster.commit(target)
   checkLimits(cluster)
   assert.is(cluster.filling().filter(id => !isGone(id)).length, LIMITS.total)
 })
 
-test('a drain that is taken back before it began moves nothing', () => {
+test('a drain that is cancelled before it starts moves nothing', () => {
   const cluster = new Cluster(peers(5))
   const holders = () => cluster.rows.map(row => row.members.slice().sort())
   const before = holders()
@@ -180,11 +186,11 @@ test('a drain that is taken back before it began moves nothing', () => {
   cluster.disks[0] = { ...first, state: 'draining' }
   cluster.commit(cluster.target(), paused)
   cluster.disks[0] = first
-  assert.is(settle(cluster, new Dice(1)), 0)
+  assert.is(runToCompletion(cluster, new SeededRng(1)), 0)
   assert.ok(JSON.stringify(holders()) === JSON.stringify(before))
 })
 
-test('in turns it is the same batch, and others have their turn', async () => {
+test('nextBatchAsync returns the same batch and yields to the event loop', async () => {
   const pgs = 32_768
   const disks = peers(8)
   const policy: Policy = { name: 'a', copies: WIDTH, pgs }
@@ -194,19 +200,19 @@ test('in turns it is the same batch, and others have their turn', async () => {
   const base = planningBase({ name: 'a', pgs: now }, pgs, WIDTH)
   const { table } = planTables({ disks: changed }, [policy], [base]).policies[0]
   const all = [{ name: 'a', pgs: now, target: table }]
-  let turns = 0
+  let iterations = 0
   const count = () => {
-    turns++
+    iterations++
     immediate = setImmediate(count)
   }
   let immediate = setImmediate(count)
   const found = await nextBatchAsync(all, { disks: changed }, LIMITS)
   clearImmediate(immediate)
   assert.equal(found, nextBatch(all, { disks: changed }, LIMITS))
-  assert.ok(turns >= pgs / 8192 - 1, `${turns} turns`)
+  assert.ok(iterations >= pgs / 8192 - 1, `${iterations} iterations`)
 })
 
-test('most endangered first', () => {
+test('the most degraded PGs go first', () => {
   const cluster = new Cluster(peers(6))
   cluster.disks = cluster.disks.map(one => (one.peer === 'z0r0p0' ? { ...one, state: 'out' } : one))
   const hit = cluster.rows.filter(row => row.members.some(id => String(id).startsWith('z0r0p0')))
@@ -217,12 +223,12 @@ test('most endangered first', () => {
   const policy = cluster.target()
   const batch = nextBatch([policy], { disks: cluster.disks }, { perDisk: 9, perPeer: 9, total: 6 })
   const fewest = batch.changes.map(({ index }) => policy.pgs[index].in_sync.length)
-  assert.equal(fewest.slice().sort(), fewest, 'in the order of copies left')
+  assert.equal(fewest.slice().sort(), fewest, 'sorted by the number of in-sync replicas')
 })
 
-test('a paused cluster begins nothing, but lets go of what is done', () => {
+test('a paused migration starts no fills but drops replaced members', () => {
   const cluster = new Cluster(peers(5))
-  const dice = new Dice(2)
+  const rng = new SeededRng(2)
   cluster.disks = cluster.disks.map((one, i) => (i === 0 ? { ...one, state: 'draining' } : one))
   const { target } = cluster.target()
   cluster.commit({ name: 'a', pgs: cluster.now(), target })
@@ -230,78 +236,78 @@ test('a paused cluster begins nothing, but lets go of what is done', () => {
   const begun = cluster.filling().length
   assert.ok(begun > 0)
   while (cluster.filling().length > 0) {
-    cluster.finishOne(dice)
+    cluster.finishOne(rng)
     cluster.commit({ name: 'a', pgs: cluster.now(), target }, paused)
   }
   assert.ok(cluster.rows.every(row => row.members.length === WIDTH))
 })
 
-test('rows that move whole give a copy back for each that is made', () => {
+test('a row that moves entirely drops one replica for each one filled', () => {
   const cluster = new Cluster(peers(10))
   cluster.disks = cluster.disks.map((one, i) => (i < 10 ? { ...one, state: 'draining' } : one))
   const whole = cluster.rows.filter(row => row.members.every(id => /p[0-4]d/.test(String(id))))
   assert.ok(whole.length > 0, 'no row is on the drained peers alone')
   const { target } = cluster.target()
-  const dice = new Dice(4)
+  const rng = new SeededRng(4)
   const everything = { perDisk: 99, perPeer: 99, total: 999 }
   for (let round = 0; round < 999; round++) {
     cluster.commit({ name: 'a', pgs: cluster.now(), target }, everything)
     for (const row of cluster.rows) assert.is(row.inSync.length, WIDTH)
     if (cluster.filling().length === 0) return
-    cluster.finishOne(dice)
+    cluster.finishOne(rng)
   }
-  assert.unreachable('it never comes to rest')
+  assert.unreachable('the migration does not finish')
 })
 
-test('who shares a place with another copy leaves first, who is out before all', () => {
+test('out disks are dropped first, then those that share a failure domain', () => {
   const place = (id: string, rack: string, state: TopologyDisk['state'] = 'in') =>
     [id, { id, peer: `p${id}`, rack, state }] as const
-  const places = new Map<Id, TopologyDisk>([
+  const overrides = new Map<Id, TopologyDisk>([
     place('a', 'r1'),
     place('x', 'r2', 'draining'),
     place('y', 'r1'),
     place('z', 'r3', 'out'),
   ])
   const chosen = (others: Id[], settled: Id[], count: number) =>
-    chooseLeaving(others, settled, count, places, () => true)
+    chooseRetained(others, settled, count, overrides, () => true)
   assert.equal(chosen(['x', 'y', 'z'], ['a'], 2), ['x', 'y'])
   assert.equal(chosen(['x', 'y', 'z'], ['a'], 1), ['x'])
   assert.equal(chosen(['x', 'y', 'gone'], [], 2), ['x', 'y'])
   assert.equal(chosen(['x'], [], 2), ['x'])
 })
 
-/** One group, of which no policy has a row at rest: what becomes of its members. */
+/** Returns the members of a single PG after one batch toward `target`. */
 function membersAfter(
   now: Omit<CurrentPg, 'index'>,
   target: Id[],
-  away: Id[],
-  places: TopologyDisk[] = [],
+  unavailable: Id[],
+  overrides: TopologyDisk[] = [],
 ): readonly Id[] {
   const disks = ['a', 'b', 'c', 'd'].map(id => ({ id, peer: `p${id}` }))
-  const known = disks.map(one => places.find(({ id }) => id === one.id) ?? one)
-  const available = new Set(known.map(one => one.id).filter(id => !away.includes(id)))
+  const merged = disks.map(one => overrides.find(({ id }) => id === one.id) ?? one)
+  const available = new Set(merged.map(one => one.id).filter(id => !unavailable.includes(id)))
   const slots = Uint16Array.from(target, id => {
-    const at = known.findIndex(one => one.id === id)
+    const at = merged.findIndex(one => one.id === id)
     return at < 0 ? HOLE : at
   })
-  const names = known.map(one => one.id)
+  const names = merged.map(one => one.id)
   const table = { name: 'a', pgs: 1, width: target.length, disks: names, slots }
   const policy = { name: 'a', pgs: [{ index: 0, ...now }], target: table }
-  const { changes } = nextBatch([policy], { disks: known }, { ...LIMITS, available })
+  const { changes } = nextBatch([policy], { disks: merged }, { ...LIMITS, available })
   const [change] = changes
   return change === undefined ? now.members : [...change.members, ...change.leaving]
 }
 
-test('an older copy stays while none in sync is there: it may be all that is left', () => {
+test('a stale replica stays while no in-sync replica is available', () => {
   const now = { members: ['a', 'b'], in_sync: ['a'] }
   assert.equal(membersAfter(now, ['a', 'd'], ['a']), ['a', 'b'], 'b was drained')
-  assert.equal(membersAfter(now, ['c', 'd'], ['a', 'b']), ['a', 'b'], 'both were given up')
-  assert.equal(membersAfter(now, ['a', 'd'], []), ['a', 'd'], 'a is there')
-  const worthless = { ...now, out: [{ disk: 'a', full: true }] }
-  assert.equal(membersAfter(worthless, ['a', 'd'], []), ['a', 'b'], 'what a has is worth nothing')
+  assert.equal(membersAfter(now, ['c', 'd'], ['a', 'b']), ['a', 'b'], 'both were marked out')
+  assert.equal(membersAfter(now, ['a', 'd'], []), ['a', 'd'], 'a is available')
+  const invalid = { ...now, out: [{ disk: 'a', full: true }] }
+  assert.equal(membersAfter(invalid, ['a', 'd'], []), ['a', 'b'], 'the replica on a is invalid')
 })
 
-test('an older copy that was given up for its absence stays until two are in sync', () => {
+test('the stale replica of an absent disk stays until two replicas are in sync', () => {
   const pgs = (in_sync: string[], members: string[]) => [{ index: 0, members, in_sync }]
   const names = ['a', 'b', 'd']
   const disks = names.map(id => ({
@@ -318,10 +324,10 @@ test('an older copy that was given up for its absence stays until two are in syn
   assert.equal(next(pgs(['a'], ['a', 'b']), ['b']), ['a', 'd', 'b'])
   assert.equal(next(pgs(['a'], ['a', 'd', 'b']), ['b']), undefined, 'd is being filled')
   assert.equal(next(pgs(['a', 'd'], ['a', 'd', 'b']), ['b']), ['a', 'd'])
-  assert.equal(next(pgs(['a'], ['a', 'b']), []), ['a', 'd'], 'a person removed it')
+  assert.equal(next(pgs(['a'], ['a', 'b']), []), ['a', 'd'], 'the operator removed it')
 })
 
-test('an older copy that was given up stays where nothing can take its place', () => {
+test('the stale replica of an absent disk stays if it has no replacement', () => {
   const disks = [
     { id: 'a', peer: 'pa', state: 'in' as const },
     { id: 'b', peer: 'pb', state: 'out' as const },
@@ -330,10 +336,10 @@ test('an older copy that was given up stays where nothing can take its place', (
   const pgs = [{ index: 0, members: ['a', 'b'], in_sync: ['a'] }]
   const limits = { ...LIMITS, available: new Set(['a']), givenUp: new Set(['b']) }
   const { changes } = nextBatch([{ name: 'x', pgs, target }], { disks }, limits)
-  assert.equal(changes, [], 'b loses its place, and its store deletes the copy')
+  assert.equal(changes, [], 'dropping b would make its store delete the replica')
 })
 
-test('a group that was never written does not begin where nobody is there', () => {
+test('a new PG is not created while none of its members is available', () => {
   const names = ['a', 'b', 'c']
   const disks = names.map(id => ({
     id,
@@ -348,40 +354,44 @@ test('a group that was never written does not begin where nobody is there', () =
   )
 })
 
-test('fewer copies: the one that is away does not outlast the one that is there', () => {
+test('reducing the replica count keeps an available replica', () => {
   const now = { members: ['a', 'b'], in_sync: ['a', 'b'] }
   assert.equal(membersAfter(now, ['a'], ['a']), ['a', 'b'])
   const down = [{ id: 'a', peer: 'pa', state: 'down' as const }]
-  assert.equal(membersAfter(now, ['a'], [], down), ['a', 'b'], 'as the topology says it')
+  assert.equal(membersAfter(now, ['a'], [], down), ['a', 'b'], 'a is down in the topology')
   assert.equal(membersAfter(now, ['a'], []), ['a'])
 })
 
-test('of two that drain, the one that is away goes first', () => {
+test('of two draining members, the unavailable one is dropped first', () => {
   const now = { members: ['c', 'd', 'a', 'b'], in_sync: ['c', 'a', 'b'] }
   const drained = ['a', 'b'].map(id => ({ id, peer: `p${id}`, state: 'draining' as const }))
   assert.equal(membersAfter(now, ['c', 'd'], ['a'], drained), ['c', 'd', 'b'])
   assert.equal(membersAfter(now, ['c', 'd'], ['b'], drained), ['c', 'd', 'a'])
 })
 
-/** Who is `draining`, as `membersAfter` takes it. */
+/** Returns draining disks for the last argument of `membersAfter`. */
 function drained(...ids: string[]): TopologyDisk[] {
   return ids.map(id => ({ id, peer: `p${id}`, state: 'draining' }))
 }
 
-test('a drain with nowhere to go keeps its copy through an absence', () => {
+test('a draining member without a replacement stays while it is out of sync', () => {
   const now = { members: ['a', 'b', 'c'], in_sync: ['a', 'b'] }
   const short = ['a', 'b', 'none']
   assert.equal(membersAfter(now, short, [], drained('c')), ['a', 'b', 'c'])
-  assert.equal(membersAfter(now, short, ['c'], drained('c')), ['a', 'b', 'c'], 'still away')
+  assert.equal(membersAfter(now, short, ['c'], drained('c')), ['a', 'b', 'c'], 'still unavailable')
   const emptied = { ...now, out: [{ disk: 'c', full: true }] }
-  assert.equal(membersAfter(emptied, short, [], drained('c')), ['a', 'b', 'c'], 'to be filled anew')
+  assert.equal(
+    membersAfter(emptied, short, [], drained('c')),
+    ['a', 'b', 'c'],
+    'needs a full rebuild',
+  )
   const two = { members: ['a', 'b'], in_sync: ['a'] }
   assert.equal(membersAfter(two, ['a', 'none'], [], drained('b')), ['a', 'b'])
   const both = { members: ['a', 'b', 'c'], in_sync: ['a', 'c'] }
   assert.equal(membersAfter(both, ['a', 'none', 'none'], [], drained('b', 'c')), ['a', 'b', 'c'])
 })
 
-test('it leaves when there is a place, when fewer copies are wanted, or when it is out', () => {
+test('a stale draining member leaves if it is replaced, surplus or out', () => {
   const now = { members: ['a', 'b', 'c'], in_sync: ['a', 'b'] }
   assert.equal(membersAfter(now, ['a', 'b', 'd'], [], drained('c')), ['a', 'b', 'd'])
   assert.equal(membersAfter(now, ['a', 'b'], [], drained('c')), ['a', 'b'])
@@ -391,22 +401,22 @@ test('it leaves when there is a place, when fewer copies are wanted, or when it 
   assert.equal(membersAfter(beside, ['a', 'b', 'd'], [], drained('c')), ['a', 'b', 'd', 'c'])
 })
 
-test('a drained peer that died holds up nobody who takes its place', () => {
+test('a draining peer that died does not block its replacements', () => {
   const cluster = new Cluster(peers(6))
   const isLeft = (id: Id) => String(id).startsWith('z0r0p2')
   cluster.disks = cluster.disks.map(one => (isLeft(one.id) ? { ...one, state: 'draining' } : one))
   for (const row of cluster.rows) row.inSync = row.inSync.filter(id => !isLeft(id))
-  assert.ok(cluster.filling().length > LIMITS.total, 'more of them than may be filled at once')
+  assert.ok(cluster.filling().length > LIMITS.total, 'they exceed the total limit')
   const available = new Set(cluster.disks.map(one => one.id).filter(id => !isLeft(id)))
   const batch = nextBatch([cluster.target()], { disks: cluster.disks }, { ...LIMITS, available })
-  assert.is(batch.running, LIMITS.total, 'those who are filled now')
+  assert.is(batch.running, LIMITS.total, 'fills in progress')
 })
 
-test('a full disk that cannot be filled holds up nobody who gives it room', () => {
+test('a full disk does not block the moves that would free space on it', () => {
   const cluster = new Cluster(peers(3))
   const isFull = (id: Id) => String(id).startsWith('z0r0p2')
   for (const row of cluster.rows) row.inSync = row.inSync.filter(id => !isFull(id))
-  assert.ok(cluster.filling().length > LIMITS.total, 'more of them than may be filled at once')
+  assert.ok(cluster.filling().length > LIMITS.total, 'they exceed the total limit')
   cluster.disks = peers(4)
   const withoutRoom = new Set(cluster.disks.map(one => one.id).filter(isFull))
   const topology = { disks: cluster.disks }
@@ -415,7 +425,7 @@ test('a full disk that cannot be filled holds up nobody who gives it room', () =
   assert.is(changes.filter(({ members }) => members.some(isNew)).length, LIMITS.perPeer)
 })
 
-test('limits that are no numbers are refused', () => {
+test('invalid limits are rejected', () => {
   const cluster = new Cluster(peers(4))
   const policy = cluster.target()
   const topology = { disks: cluster.disks }
@@ -424,11 +434,11 @@ test('limits that are no numbers are refused', () => {
   }
 })
 
-test('a disk that left the topology before its rows were changed does not stop the rest', () => {
+test('a disk that is in a row but no longer in the topology does not block migration', () => {
   const cluster = new Cluster(peers(5))
-  const dice = new Dice(3)
+  const rng = new SeededRng(3)
   cluster.disks = cluster.disks.slice(1)
-  assert.ok(settle(cluster, dice) > 0)
+  assert.ok(runToCompletion(cluster, rng) > 0)
 })
 
 test.run()

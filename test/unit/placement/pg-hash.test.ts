@@ -1,3 +1,4 @@
+// Tests the mapping from extents to PGs.
 import { readFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -13,9 +14,9 @@ interface Case {
 
 const file = new URL('../../golden/placement-hash.json', import.meta.url)
 const cases = JSON.parse(readFileSync(file, 'utf8')) as Case[]
-const test = suite('placement: from an extent to its PG')
+const test = suite('placement: PG hash')
 
-test('every case of the golden file hashes the same; Rust reads it too', () => {
+test('the hash matches the golden file that Rust also uses', () => {
   assert.ok(cases.length >= 100)
   for (const { lineage, extent, hash, pgs, pg } of cases) {
     assert.is(extentHash(lineageSeed(BigInt(lineage)), BigInt(extent)), hash)

@@ -1,15 +1,16 @@
+// Tests the basic properties of a plan: valid, balanced, stable and independent of input order.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type Policy, plan, planTables, type TopologyDisk } from '../../../src/placement/index.ts'
 import {
-  Dice,
   deviation,
   disk,
-  faults,
   randomChange,
   randomDisks,
   rows,
+  SeededRng,
   sameTable,
+  violations,
 } from './support/fixtures.ts'
 
 const test = suite('placement: plan')
@@ -28,32 +29,32 @@ const POLICIES: readonly Policy[] = [
 ]
 
 function check(disks: readonly TopologyDisk[], policy: Policy, result: ReturnType<typeof plan>) {
-  assert.equal(faults(disks, policy, result.policies[0]), [])
+  assert.equal(violations(disks, policy, result.policies[0]), [])
   assert.ok(deviation(result) < 1, `off by ${deviation(result)}: ${JSON.stringify(result.spread)}`)
   assert.ok(result.moved >= result.lowerBound)
 }
 
-test('random topologies and changes: rules hold, every domain is within one slot', () => {
+test('random topologies and changes: constraints hold, and every domain is within one slot', () => {
   for (let seed = 1; seed <= 400; seed++) {
-    const dice = new Dice(seed)
-    let disks = randomDisks(dice, { zones: 4, racks: 3, peers: 4, disks: 4 })
-    const policy = { ...dice.pick(POLICIES), pgs: dice.pick([16, 64, 256]) }
+    const rng = new SeededRng(seed)
+    let disks = randomDisks(rng, { zones: 4, racks: 3, peers: 4, disks: 4 })
+    const policy = { ...rng.pick(POLICIES), pgs: rng.pick([16, 64, 256]) }
     let now = plan({ topology: { disks }, policies: [policy] })
     check(disks, policy, now)
     for (let change = 0; change < 6; change++) {
-      disks = randomChange(dice, disks, seed * 100 + change)
+      disks = randomChange(rng, disks, seed * 100 + change)
       const previous = now.policies.map(one => one.table)
-      now = plan({ topology: { disks: dice.shuffled(disks) }, policies: [policy], previous })
+      now = plan({ topology: { disks: rng.shuffled(disks) }, policies: [policy], previous })
       check(disks, policy, now)
     }
   }
 })
 
-test('repeating an unchanged map moves nothing and changes no position', () => {
+test('replanning an unchanged map moves nothing and changes no position', () => {
   for (let seed = 1; seed <= 60; seed++) {
-    const dice = new Dice(seed)
-    const disks = randomDisks(dice, { zones: 3, racks: 3, peers: 4, disks: 4 })
-    const policy = { ...dice.pick(POLICIES), pgs: 128 }
+    const rng = new SeededRng(seed)
+    const disks = randomDisks(rng, { zones: 3, racks: 3, peers: 4, disks: 4 })
+    const policy = { ...rng.pick(POLICIES), pgs: 128 }
     const first = planTables({ disks }, [policy])
     const again = planTables({ disks }, [policy], [first.policies[0].table])
     assert.is(again.moved, 0)
@@ -62,14 +63,14 @@ test('repeating an unchanged map moves nothing and changes no position', () => {
 })
 
 test('the order in which disks and policies are listed does not matter', () => {
-  const dice = new Dice(5)
-  const disks = randomDisks(dice, { zones: 3, racks: 3, peers: 4, disks: 4 })
+  const rng = new SeededRng(5)
+  const disks = randomDisks(rng, { zones: 3, racks: 3, peers: 4, disks: 4 })
   const policies: Policy[] = [
     { name: 'x', copies: 3, pgs: 64 },
     { name: 'y', copies: 2, domain: 'rack', pgs: 128 },
   ]
   const one = planTables({ disks }, policies)
-  const other = planTables({ disks: dice.shuffled(disks) }, policies.slice().reverse())
+  const other = planTables({ disks: rng.shuffled(disks) }, policies.slice().reverse())
   assert.ok(sameTable(one.policies[0].table, other.policies[1].table))
   assert.ok(sameTable(one.policies[1].table, other.policies[0].table))
 })
@@ -85,7 +86,7 @@ test('a peer that leaves and returns before its data moved costs nothing', () =>
   assert.is(back.moved, 0)
 })
 
-test('down moves nothing, out moves everything of the peer and nothing else', () => {
+test('a down peer moves nothing; an out or draining peer moves exactly its members', () => {
   const disks = Array.from({ length: 20 }, (_, i) => disk(0, 0, i >> 1, i % 2, 4))
   const policy: Policy = { name: 'a', copies: 3, pgs: 256 }
   const before = planTables({ disks }, [policy]).policies[0].table

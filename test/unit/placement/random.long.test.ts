@@ -1,9 +1,17 @@
-// What plan.test.ts and minimality.test.ts do, for thousands of topologies and longer histories.
+// Repeats the checks of plan.test.ts and minimality.test.ts for thousands of topologies and longer
+// histories.
 
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type PgTable, type Policy, planTables } from '../../../src/placement/index.ts'
-import { Dice, deviation, faults, randomChange, randomDisks, rows } from './support/fixtures.ts'
+import {
+  deviation,
+  randomChange,
+  randomDisks,
+  rows,
+  SeededRng,
+  violations,
+} from './support/fixtures.ts'
 import { leastMovement } from './support/oracle.ts'
 
 const test = suite('placement: thousands of random histories')
@@ -22,30 +30,30 @@ const POLICIES: readonly Policy[] = [
   { name: 'a', ec: '12+4' },
 ]
 
-test('4,000 topologies x 10 changes: rules and shares hold', () => {
+test('4,000 topologies x 10 changes: constraints and shares hold', () => {
   for (let seed = 1; seed <= 4000; seed++) {
-    const dice = new Dice(seed * 104_729)
-    let disks = randomDisks(dice, { zones: 4, racks: 4, peers: 6, disks: 6 })
-    const policy = { ...dice.pick(POLICIES), pgs: dice.pick([1, 2, 4, 16, 64, 256]) }
+    const rng = new SeededRng(seed * 104_729)
+    let disks = randomDisks(rng, { zones: 4, racks: 4, peers: 6, disks: 6 })
+    const policy = { ...rng.pick(POLICIES), pgs: rng.pick([1, 2, 4, 16, 64, 256]) }
     let previous: PgTable[] | undefined
     for (let change = 0; change < 10; change++) {
       const now = planTables({ disks }, [policy], previous)
       const what = `seed ${seed}, change ${change}`
-      assert.equal(faults(disks, policy, now.policies[0]), [], what)
+      assert.equal(violations(disks, policy, now.policies[0]), [], what)
       assert.ok(deviation(now) < 1, `${what}: ${JSON.stringify(now.spread)}`)
       previous = now.policies.map(one => one.table)
-      disks = randomChange(dice, disks, seed * 100 + change)
+      disks = randomChange(rng, disks, seed * 100 + change)
     }
   }
 })
 
-test('1,500 topologies x 5 changes: the movement is the optimum, or next to it', () => {
+test('1,500 topologies x 5 changes: movement is optimal or nearly so', () => {
   let steps = 0
   let optimal = 0
   for (let seed = 1; seed <= 1500; seed++) {
-    const dice = new Dice(seed * 15_485_863)
-    let disks = randomDisks(dice, { zones: 4, racks: 4, peers: 6, disks: 4 })
-    const policy = { ...dice.pick(POLICIES), pgs: dice.pick([16, 64, 128]) }
+    const rng = new SeededRng(seed * 15_485_863)
+    let disks = randomDisks(rng, { zones: 4, racks: 4, peers: 6, disks: 4 })
+    const policy = { ...rng.pick(POLICIES), pgs: rng.pick([16, 64, 128]) }
     let previous: PgTable[] | undefined
     for (let change = 0; change < 5; change++) {
       const now = planTables({ disks }, [policy], previous)
@@ -57,7 +65,7 @@ test('1,500 topologies x 5 changes: the movement is the optimum, or next to it',
         if (now.moved === least) optimal++
       }
       previous = now.policies.map(one => one.table)
-      disks = randomChange(dice, disks, seed * 100 + change)
+      disks = randomChange(rng, disks, seed * 100 + change)
     }
   }
   assert.ok(optimal >= steps * 0.99, `${optimal} of ${steps} plans were optimal`)

@@ -1,3 +1,4 @@
+// Tests that the sum over several policies is balanced, and not only each policy.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import {
@@ -8,37 +9,37 @@ import {
   type TopologyDisk,
 } from '../../../src/placement/index.ts'
 import {
-  Dice,
   deviation,
-  faults,
   randomChange,
   randomDisks,
+  SeededRng,
   sameTable,
+  violations,
 } from './support/fixtures.ts'
 
 const test = suite('placement: several policies')
 
-test('the sum over all policies is within one slot, not only each of them', () => {
+test('each policy and the sum over all policies are within one slot', () => {
   let worstOfSum = 0
   for (let seed = 1; seed <= 60; seed++) {
-    const dice = new Dice(seed * 31)
-    let disks = randomDisks(dice, { zones: 3, racks: 3, peers: 4, disks: 4 })
-    const policies: Policy[] = Array.from({ length: 2 + dice.below(7) }, (_, i) => ({
+    const rng = new SeededRng(seed * 31)
+    let disks = randomDisks(rng, { zones: 3, racks: 3, peers: 4, disks: 4 })
+    const policies: Policy[] = Array.from({ length: 2 + rng.below(7) }, (_, i) => ({
       name: `policy ${i}`,
-      ...dice.pick<Partial<Policy>>([
+      ...rng.pick<Partial<Policy>>([
         { copies: 2 },
         { copies: 3 },
         { copies: 3, domain: 'disk' },
         { ec: '4+2', domain: 'disk' },
       ]),
-      pgs: dice.pick([16, 64, 128]),
+      pgs: rng.pick([16, 64, 128]),
     }))
     let previous: PgTable[] = []
     for (let change = 0; change < 4; change++) {
       const now = planTables({ disks }, policies, previous)
       worstOfSum = Math.max(worstOfSum, deviation(now))
       now.policies.forEach((one, i) => {
-        assert.equal(faults(disks, policies[i], one), [])
+        assert.equal(violations(disks, policies[i], one), [])
         const { disk, peer, rack, zone } = one.spread
         assert.ok(
           Math.max(disk, peer, rack, zone) < 1,
@@ -49,21 +50,21 @@ test('the sum over all policies is within one slot, not only each of them', () =
       const again = planTables({ disks }, policies, previous)
       assert.is(again.moved, 0)
       assert.ok(again.policies.every((one, i) => sameTable(one.table, previous[i])))
-      disks = randomChange(dice, disks, seed * 100 + change)
+      disks = randomChange(rng, disks, seed * 100 + change)
     }
   }
   assert.ok(worstOfSum < 1, `the sum is ${worstOfSum} slots off`)
 })
 
-test('so it is where policies share only some of their disks', () => {
+test('the sum is within one slot when policies share only some disks', () => {
   for (let seed = 1; seed <= 60; seed++) {
-    const dice = new Dice(seed * 7919)
-    let disks = marked(dice, randomDisks(dice, { zones: 4, racks: 3, peers: 4, disks: 4 }))
-    const policies = Array.from({ length: 2 + dice.below(5) }, (_, i) => ({
+    const rng = new SeededRng(seed * 7919)
+    let disks = withClasses(rng, randomDisks(rng, { zones: 4, racks: 3, peers: 4, disks: 4 }))
+    const policies = Array.from({ length: 2 + rng.below(5) }, (_, i) => ({
       name: `policy ${i}`,
-      pgs: dice.pick([16, 64, 256]),
-      ...dice.pick(rules),
-      ...narrowed(dice, disks),
+      pgs: rng.pick([16, 64, 256]),
+      ...rng.pick(rules),
+      ...randomSelector(rng, disks),
     }))
     let previous: PgTable[] = []
     for (let change = 0; change < 5; change++) {
@@ -72,7 +73,7 @@ test('so it is where policies share only some of their disks', () => {
       for (const one of now.policies) assert.ok(widest(one.spread) < 1)
       previous = now.policies.map(one => one.table)
       assert.is(planTables({ disks }, policies, previous).moved, 0)
-      disks = marked(dice, randomChange(dice, disks, seed * 100 + change))
+      disks = withClasses(rng, randomChange(rng, disks, seed * 100 + change))
     }
   }
 })
@@ -86,18 +87,18 @@ const rules: Partial<Policy>[] = [
   { copies: 4, max_per: { rack: 2, zone: 3 } },
 ]
 
-/** Disks that have none get a class, and one in three of them a label. */
-function marked(dice: Dice, disks: readonly TopologyDisk[]): TopologyDisk[] {
+/** Assigns a random class to disks that have none, and a label to a third of those. */
+function withClasses(rng: SeededRng, disks: readonly TopologyDisk[]): TopologyDisk[] {
   return disks.map(disk => {
     if (disk.class !== undefined) return disk
-    return { ...disk, class: dice.pick(['ssd', 'hdd']), labels: dice.below(3) === 0 ? ['new'] : [] }
+    return { ...disk, class: rng.pick(['ssd', 'hdd']), labels: rng.below(3) === 0 ? ['new'] : [] }
   })
 }
 
-/** To a part of the disks, or to all of them. */
-function narrowed(dice: Dice, disks: readonly TopologyDisk[]): Partial<Policy> {
-  const one = dice.pick([...disks])
-  return dice.pick<Partial<Policy>>([
+/** Returns a random disk selector or locality constraint, or none. */
+function randomSelector(rng: SeededRng, disks: readonly TopologyDisk[]): Partial<Policy> {
+  const one = rng.pick([...disks])
+  return rng.pick<Partial<Policy>>([
     {},
     {},
     { class: 'ssd' },

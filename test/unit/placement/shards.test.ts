@@ -1,3 +1,4 @@
+// Tests the rotation of erasure-code shards over the members of a PG.
 import { readFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -13,7 +14,7 @@ const file = new URL('../../golden/placement-shards.json', import.meta.url)
 const cases = JSON.parse(readFileSync(file, 'utf8')) as Case[]
 const test = suite('placement: shards of a stripe')
 
-test('every case of the golden file; Rust reads it too', () => {
+test('the rotation matches the golden file that Rust also uses', () => {
   assert.ok(cases.length >= 70)
   for (const { width, stripe, shards } of cases) {
     const at = BigInt(stripe)
@@ -24,7 +25,7 @@ test('every case of the golden file; Rust reads it too', () => {
   }
 })
 
-test('over as many stripes as members everyone holds every shard once', () => {
+test('over `width` consecutive stripes, every member holds every shard once', () => {
   for (const width of [3, 6, 11, 16]) {
     for (const first of [0n, 5n, 2n ** 40n]) {
       for (let position = 0; position < width; position++) {

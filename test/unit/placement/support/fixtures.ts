@@ -1,4 +1,5 @@
-// Seeded topologies and changes of them, and an independent judge of tables.
+// Fixtures for the placement tests: seeded random topologies and changes, and a constraint checker
+// that shares no code with the planner.
 
 import type {
   Domain,
@@ -11,8 +12,8 @@ import type {
 } from '../../../../src/placement/index.ts'
 import { HOLE } from '../../../../src/placement/limits.ts'
 
-/** xorshift32: the same numbers for the same seed. */
-export class Dice {
+/** A deterministic xorshift32 generator. */
+export class SeededRng {
   #state: number
 
   constructor(seed: number) {
@@ -52,16 +53,16 @@ export interface Shape {
   readonly disks: number
 }
 
-/** Up to this many of each in its parent, with uneven counts and weights. */
-export function randomDisks(dice: Dice, shape: Shape): TopologyDisk[] {
-  const weights = dice.pick([[1], [1, 2], [1, 4, 8, 16], [1, 1000], [5, 6, 7]])
+/** Returns a random topology. `shape` gives the maximum number of children at each level. */
+export function randomDisks(rng: SeededRng, shape: Shape): TopologyDisk[] {
+  const weights = rng.pick([[1], [1, 2], [1, 4, 8, 16], [1, 1000], [5, 6, 7]])
   const disks: TopologyDisk[] = []
-  const zones = 1 + dice.below(shape.zones)
+  const zones = 1 + rng.below(shape.zones)
   for (let z = 0; z < zones; z++) {
-    for (let r = dice.below(shape.racks); r >= 0; r--) {
-      for (let p = dice.below(shape.peers); p >= 0; p--) {
-        for (let d = dice.below(shape.disks); d >= 0; d--)
-          disks.push(disk(z, r, p, d, dice.pick(weights)))
+    for (let r = rng.below(shape.racks); r >= 0; r--) {
+      for (let p = rng.below(shape.peers); p >= 0; p--) {
+        for (let d = rng.below(shape.disks); d >= 0; d--)
+          disks.push(disk(z, r, p, d, rng.pick(weights)))
       }
     }
   }
@@ -73,14 +74,14 @@ export function disk(z: number, r: number, p: number, d: number, weight: number)
   return { id: `${rack}p${p}d${d}`, peer: `${rack}p${p}`, rack, zone: `z${z}`, weight }
 }
 
-/** One change as an operator or a failure makes it. */
+/** Applies one random operator action or failure. `fresh` makes the IDs of new disks unique. */
 export function randomChange(
-  dice: Dice,
+  rng: SeededRng,
   disks: readonly TopologyDisk[],
   fresh: number,
 ): TopologyDisk[] {
-  const one = dice.pick(disks)
-  switch (dice.below(7)) {
+  const one = rng.pick(disks)
+  switch (rng.below(7)) {
     case 0:
       return disks.some(other => other.peer !== one.peer)
         ? disks.filter(other => other.peer !== one.peer)
@@ -92,7 +93,7 @@ export function randomChange(
     case 3:
       return disks.concat({ ...one, id: `new${fresh}`, peer: `newp${fresh}` })
     case 4:
-      return disks.map(other => (other === one ? { ...other, weight: 1 + dice.below(9) } : other))
+      return disks.map(other => (other === one ? { ...other, weight: 1 + rng.below(9) } : other))
     case 5:
       return disks.map(other =>
         other.peer === one.peer ? { ...other, state: other.state === 'out' ? 'in' : 'out' } : other,
@@ -118,8 +119,8 @@ export function rows(table: PgTable): Id[][] {
   return list
 }
 
-/** Everything in a table that breaks a rule, in words; empty when it is right. */
-export function faults(
+/** Describes every constraint violation in the planned table. The list is empty if it is valid. */
+export function violations(
   disks: readonly TopologyDisk[],
   policy: Policy,
   planned: PolicyPlan,
@@ -133,9 +134,9 @@ export function faults(
       const member = byId.get(id)
       const state = member?.state ?? 'in'
       if (member === undefined || (state !== 'in' && state !== 'down')) {
-        found.push(`pg ${pg} is on ${id}, which keeps no members`)
+        found.push(`pg ${pg} is on ${id}, which is not eligible`)
       }
-      if (member?.weight === 0) found.push(`pg ${pg} is on ${id} of no weight`)
+      if (member?.weight === 0) found.push(`pg ${pg} is on ${id}, which has weight 0`)
     }
     for (const [level, cap] of caps) {
       const count = new Map<string, number>()
@@ -168,7 +169,7 @@ export function nameOf(one: TopologyDisk, level: Domain): Id {
   return level === 'rack' ? `${zone}/${one.rack ?? ''}` : zone
 }
 
-/** Largest distance from the share on any level. */
+/** Returns the largest deviation from the fair share at any level, in slots. */
 export function deviation(plan: Plan): number {
   const { disk: ofDisk, peer, rack, zone } = plan.spread
   return Math.max(ofDisk, peer, rack, zone)

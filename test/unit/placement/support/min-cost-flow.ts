@@ -1,7 +1,9 @@
-/** Min-cost flow by shortest augmenting levels; costs may be negative, cycles of them may not. */
+// A simple minimum-cost flow solver for the placement oracle.
+
+/** Solves by successive shortest paths. Edges may have negative costs, but cycles must not. */
 export class MinCostFlow {
   readonly #to: number[] = []
-  readonly #room: number[] = []
+  readonly #capacity: number[] = []
   readonly #cost: number[] = []
   readonly #edges: number[][] = []
   #distance = new Float64Array(0)
@@ -13,15 +15,15 @@ export class MinCostFlow {
     return this.#edges.length - 1
   }
 
-  edge(from: number, to: number, room: number, cost: number): void {
-    if (room <= 0) return
+  edge(from: number, to: number, capacity: number, cost: number): void {
+    if (capacity <= 0) return
     this.#edges[from].push(this.#to.length)
     this.#to.push(to)
-    this.#room.push(room)
+    this.#capacity.push(capacity)
     this.#cost.push(cost)
     this.#edges[to].push(this.#to.length)
     this.#to.push(from)
-    this.#room.push(0)
+    this.#capacity.push(0)
     this.#cost.push(-cost)
   }
 
@@ -32,7 +34,7 @@ export class MinCostFlow {
     this.#onPath = new Uint8Array(count)
     let amount = 0
     let cost = 0
-    while (this.#measure(source, sink)) {
+    while (this.#computeDistances(source, sink)) {
       this.#cursor.fill(0)
       for (;;) {
         const pushed = this.#push(source, sink, Number.MAX_SAFE_INTEGER)
@@ -44,8 +46,11 @@ export class MinCostFlow {
     return { amount, cost }
   }
 
-  /** Cheapest way from the source to every node, with a queue (negative costs allowed). */
-  #measure(source: number, sink: number): boolean {
+  /**
+   * Computes shortest distances with queue-based Bellman-Ford. Returns whether the sink is
+   * reachable.
+   */
+  #computeDistances(source: number, sink: number): boolean {
     const distance = this.#distance.fill(Number.POSITIVE_INFINITY)
     const isQueued = new Uint8Array(distance.length)
     distance[source] = 0
@@ -55,10 +60,10 @@ export class MinCostFlow {
       for (const node of queue) {
         isQueued[node] = 0
         for (const edge of this.#edges[node]) {
-          const far = distance[node] + this.#cost[edge]
+          const candidate = distance[node] + this.#cost[edge]
           const to = this.#to[edge]
-          if (this.#room[edge] === 0 || far >= distance[to]) continue
-          distance[to] = far
+          if (this.#capacity[edge] === 0 || candidate >= distance[to]) continue
+          distance[to] = candidate
           if (isQueued[to] === 1) continue
           isQueued[to] = 1
           next.push(to)
@@ -69,19 +74,19 @@ export class MinCostFlow {
     return distance[sink] < Number.POSITIVE_INFINITY
   }
 
-  #push(node: number, sink: number, most: number): number {
-    if (node === sink) return most
+  #push(node: number, sink: number, limit: number): number {
+    if (node === sink) return limit
     const edges = this.#edges[node]
     this.#onPath[node] = 1
     for (; this.#cursor[node] < edges.length; this.#cursor[node]++) {
       const edge = edges[this.#cursor[node]]
       const to = this.#to[edge]
       const isShortest = this.#distance[to] === this.#distance[node] + this.#cost[edge]
-      if (this.#room[edge] === 0 || this.#onPath[to] === 1 || !isShortest) continue
-      const pushed = this.#push(to, sink, Math.min(most, this.#room[edge]))
+      if (this.#capacity[edge] === 0 || this.#onPath[to] === 1 || !isShortest) continue
+      const pushed = this.#push(to, sink, Math.min(limit, this.#capacity[edge]))
       if (pushed === 0) continue
-      this.#room[edge] -= pushed
-      this.#room[edge ^ 1] += pushed
+      this.#capacity[edge] -= pushed
+      this.#capacity[edge ^ 1] += pushed
       this.#onPath[node] = 0
       return pushed
     }

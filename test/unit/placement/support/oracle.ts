@@ -1,10 +1,11 @@
-// The least movement there is, by min-cost flow. Slow and simple: the judge, not the planner.
+// Computes the exact minimum movement by min-cost flow, as a slow but simple reference for the
+// planner.
 //
 //     source → PG → PG's zones → racks → peers → disks → peers → racks → zones → sink
-//                  (bounds of the policy)               (share, rounded down or up)
+//                  (caps of the policy)                 (share, rounded down or up)
 //
-// A member costs 0 where the PG had it before, 1 elsewhere. Both sides are nested sets, so the
-// optimum is whole.
+// A member costs 0 on a disk that the PG already had, and 1 elsewhere. The constraints on both
+// sides are laminar, so the optimum is integral.
 
 import type { Domain, Policy, PolicyPlan, TopologyDisk } from '../../../../src/placement/index.ts'
 import { GRID } from '../../../../src/placement/limits.ts'
@@ -12,10 +13,12 @@ import { capsOf, nameOf } from './fixtures.ts'
 import { MinCostFlow } from './min-cost-flow.ts'
 
 const LEVELS: readonly Domain[] = ['zone', 'rack', 'peer']
-/** Worth more than any movement, so that every lower bound is met where it can be. */
-const MUST = 1_000_000
+/** A reward that outweighs any movement, so that every feasible lower bound is met. */
+const LOWER_BOUND_REWARD = 1_000_000
 
-/** Members that move at least, from `before` to any table within one slot of the shares. */
+/**
+ * Returns the fewest members that move from `before` to any table within one slot of the shares.
+ */
 export function leastMovement(
   disks: readonly TopologyDisk[],
   policy: Policy,
@@ -25,20 +28,20 @@ export function leastMovement(
   const flow = new MinCostFlow()
   const source = flow.node()
   const sink = flow.node()
-  const keeps = disks.filter(
+  const eligible = disks.filter(
     one => ((one.state ?? 'in') === 'in' || one.state === 'down') && (one.weight ?? 1) > 0,
   )
   const shareOf = new Map(planned.table.disks.map((id, at) => [id, planned.shares[at]]))
-  const { ends, mustCost } = addShares(flow, keeps, shareOf, sink)
+  const { ends, totalReward } = addShares(flow, eligible, shareOf, sink)
   const caps = new Map(capsOf(policy))
-  const isAway = awayFrom(policy, keeps)
+  const isRemote = remoteTest(policy, eligible)
   before.forEach(row => {
-    addPg(flow, source, keeps, ends, caps, planned.membersPerPg, new Set(row), isAway)
+    addPg(flow, source, eligible, ends, caps, planned.membersPerPg, new Set(row), isRemote)
   })
   const { amount, cost } = flow.run(source, sink)
   if (amount !== before.length * planned.membersPerPg) throw new Error(`flow of ${amount}`)
-  const movement = cost + mustCost
-  if (movement < 0 || movement > MUST) throw new Error(`bounds not met: ${movement}`)
+  const movement = cost + totalReward
+  if (movement < 0 || movement > LOWER_BOUND_REWARD) throw new Error(`bounds not met: ${movement}`)
   return movement
 }
 
@@ -47,13 +50,13 @@ function addShares(
   disks: readonly TopologyDisk[],
   shareOf: ReadonlyMap<unknown, number>,
   sink: number,
-): { ends: number[]; mustCost: number } {
-  let mustCost = 0
+): { ends: number[]; totalReward: number } {
+  let totalReward = 0
   const bounded = (from: number, to: number, share: number) => {
     const low = Math.floor(share / GRID)
-    flow.edge(from, to, low, -MUST)
+    flow.edge(from, to, low, -LOWER_BOUND_REWARD)
     flow.edge(from, to, Math.ceil(share / GRID) - low, 0)
-    mustCost += low * MUST
+    totalReward += low * LOWER_BOUND_REWARD
   }
   const sums = new Map<string, number>()
   for (const one of disks) {
@@ -63,8 +66,8 @@ function addShares(
   const nodeOf = (paths: readonly string[]): number => {
     if (paths.length === 0) return sink
     const [path, ...above] = paths
-    const known = nodes.get(path)
-    if (known !== undefined) return known
+    const existing = nodes.get(path)
+    if (existing !== undefined) return existing
     const node = flow.node()
     nodes.set(path, node)
     bounded(node, nodeOf(above), sums.get(path)!)
@@ -75,19 +78,24 @@ function addShares(
     bounded(end, nodeOf(pathsOf(one)), shareOf.get(one.id)!)
     return end
   })
-  return { ends, mustCost }
+  return { ends, totalReward }
 }
 
-/** Names of the peer, rack and zone, lowest first, each with what lies above it. */
+/** Returns unique names for the disk's peer, rack and zone, in that order. */
 function pathsOf(one: TopologyDisk): string[] {
   return ['peer', 'rack', 'zone'].map(level => `${level} ${nameOf(one, level as Domain)}`)
 }
 
-/** Which disks are not in the zone where one member shall be; all may be where it has no disk. */
-function awayFrom(policy: Policy, disks: readonly TopologyDisk[]): (one: TopologyDisk) => boolean {
+/**
+ * Returns a test for disks outside the localized zone. It matches none if that zone has no disk.
+ */
+function remoteTest(
+  policy: Policy,
+  disks: readonly TopologyDisk[],
+): (one: TopologyDisk) => boolean {
   const { localize } = policy
   if (localize == null) return () => false
-  if (!('zone' in localize)) throw new Error('the oracle knows no localized peers')
+  if (!('zone' in localize)) throw new Error('the oracle does not support localized peers')
   const isMet = disks.some(one => one.zone === localize.zone)
   return one => isMet && one.zone !== localize.zone
 }
@@ -100,16 +108,16 @@ function addPg(
   caps: ReadonlyMap<Domain, number>,
   members: number,
   had: ReadonlySet<unknown>,
-  isAway: (one: TopologyDisk) => boolean,
+  isRemote: (one: TopologyDisk) => boolean,
 ): void {
   const pg = flow.node()
   flow.edge(source, pg, members, 0)
-  // All but one of the members may be away from the place of a localized policy.
-  const away = flow.node()
-  flow.edge(pg, away, members - 1, 0)
+  // With a localized policy, at most all but one of the members may be remote.
+  const remote = flow.node()
+  flow.edge(pg, remote, members - 1, 0)
   const nodes = new Map<string, number>()
   disks.forEach((one, i) => {
-    let above = isAway(one) ? away : pg
+    let above = isRemote(one) ? remote : pg
     for (const level of LEVELS) {
       const cap = caps.get(level)
       if (cap === undefined) continue
