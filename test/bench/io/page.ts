@@ -10,31 +10,35 @@ export function performancePage(report: Report): string {
 ${report.cores} cores (${report.processor}, Linux ${report.kernel}).
 
 - **Raw disk**: fio with io_uring and O_DIRECT, and O_DSYNC for writes.
-- **qemu-nbd**: the raw disk's file served with the same flags, without replication, checksums or network.
-- **Head**: the volume below, with requests generated inside the peer by \`shoal bench\`, so without a client or NBD.
-- **Volume**: fio over NBD on a unix socket, against three peers and three replicas on the same machine and disk.
+- **qemu-nbd**: the raw disk's file served with the same flags, without replication,
+  checksums or network.
+- **Head**: the volume below, with requests generated inside the peer by \`shoal bench\`,
+  so without a client or NBD.
+- **Volume**: fio over NBD on a unix socket, against three peers and three replicas on one machine and disk.
   Every write is on stable media of all three replicas before it is acknowledged.
 
 | | raw disk | qemu-nbd | head | volume | share | p50 | p99 | p99.9 | CPU per I/O | bytes written per byte |
 |---|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|
 ${report.rows.map(tableRow).join('\n')}
 
-Throughput is in IOPS, or in MB/s for 1 MiB. Share is the volume's throughput divided by the raw disk's. Latencies are
-the volume's, as the client sees them. CPU covers all processes of the three peers, and bytes written cover all
-three replicas, including logs and folding.
+Throughput is in IOPS, or in MB/s for 1 MiB. Share is the volume's throughput divided by the raw disk's.
+Latencies are those that the client sees. CPU covers all processes of the three peers, and bytes
+written cover all three replicas, including logs and folding.
 
-Each data process had a budget of ${mebibytes(report.memory.budget_bytes)} MiB for data and tables. The highest peak
-resident size, including code and stacks, was ${mebibytes(report.memory.peak_bytes)} MiB.
+Each data process had a budget of ${mebibytes(report.memory.budget_bytes)} MiB for data and tables.
+The peak resident size, with code and stacks, was ${mebibytes(report.memory.peak_bytes)} MiB.
 
 ## A single store
 
-One thread drives one store on the same disk, without network or replication. A write counts once it is durable.
+One thread drives one store on the same disk, without network or replication.
+A write counts once it is durable.
 
 | | one store | p50 | p99 | p99.9 | CPU per I/O |
 |---|--:|--:|--:|--:|--:|
 ${report.store.loads.map(storeRow).join('\n')}
 
-Startup time after writing one block to each of 400,000 chunks, which maximizes the index for that amount of data:
+Startup time after writing one block to each of 400,000 chunks, which maximizes the index
+for that amount of data:
 
 | | time | index read | entries | log read | blocks found in the log | index in memory |
 |---|--:|--:|--:|--:|--:|--:|

@@ -52,9 +52,9 @@ export function ublkSection(rows: UblkRow[] | null): string {
   ]
   return `${ublkHeading}
 
-The figures are thousands of instructions of fio, the kernel and the server together, counted in an emulated guest
-(Linux 6.12). The server is \`native/crates/ublk/examples/ublk-file\`, which either discards data (null) or keeps it
-in an in-memory file. Replication is not included.
+The figures are thousands of instructions of fio, the kernel and the server together, counted in an
+emulated guest (Linux 6.12). The server is \`native/crates/ublk/examples/ublk-file\`, which either
+discards data (null) or keeps it in an in-memory file. Replication is not included.
 
 ${rows ? table.join('\n') : 'Not measured.'}
 `
