@@ -1,6 +1,7 @@
 // Runs bin/shoal as a user would.
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
+import { hangGuardMs } from './hang-guard.ts'
 
 export const shoalPath = join(import.meta.dirname, '../../bin/shoal')
 
@@ -17,8 +18,6 @@ export interface RunOptions {
   input?: string
 }
 
-const limitMsUsual = 60_000
-
 // Tests lose the same peer over and over on purpose, and would wait for it minutes at last.
 process.env.SHOAL_RECONCILE_HOLD_BACK_MAX ??= '5s'
 
@@ -26,7 +25,7 @@ export function runShoal(args: string[], options: RunOptions = {}): Promise<Ran>
   const child = spawn(shoalPath, args, {
     stdio: ['pipe', 'pipe', 'pipe'],
     env: { ...process.env, NO_COLOR: '1', ...options.env },
-    timeout: options.limitMs ?? limitMsUsual,
+    timeout: options.limitMs ?? hangGuardMs,
     killSignal: 'SIGKILL',
   })
   child.stdin.on('error', () => undefined)

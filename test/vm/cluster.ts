@@ -9,7 +9,6 @@ import { type Ran, runShoal } from '../helpers/run-shoal.ts'
 
 /** The least that a store takes; all of them lie in the guest's memory. */
 const diskSize = '256MiB'
-const limitMs = 120_000
 
 export interface GuestCluster {
   /** Holds peers.tar, with p1, p2 and so on in it. */
@@ -30,7 +29,7 @@ export async function makeCluster(shape: GuestShape): Promise<GuestCluster> {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-guest-'))
   const demo = ['--dir', dir]
   const sizes = ['--peers', String(peers), '--disks', String(disks), '--disk-size', diskSize]
-  succeeded(await runShoal(['demo', 'up', ...demo, ...sizes, '--no-volume'], { limitMs }))
+  succeeded(await runShoal(['demo', 'up', ...demo, ...sizes, '--no-volume']))
   const server = `unix:${join(dir, 'p1/run/shoal.sock')}`
   const create = ['volume', 'create', 'vol', '--size', volumeSize, '--server', server]
   const created = await runShoal(create)

@@ -1,19 +1,15 @@
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { join } from 'node:path'
-import { createInterface } from 'node:readline'
-import type { Readable } from 'node:stream'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
-import { identifyProcess, isAlive, readPidFile } from '../../../src/common/os/process-identity.ts'
-import { peerPaths } from '../../../src/common/paths.ts'
+import { identifyProcess } from '../../../src/common/os/process-identity.ts'
 import { systemRandom } from '../../../src/common/random.ts'
 import { readDemo, writeDemo } from '../../../src/demo/demo-file.ts'
 import { findFreePorts } from '../../../src/demo/free-port.ts'
 import { DemoCluster, type PeerInfo, tool } from '../../helpers/cluster/demo-cluster.ts'
-import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
+import { expectCleanShutdown } from '../../helpers/scenarios/daemon-shutdown.ts'
 
 const life = suite('demo life')
 const demo = new DemoCluster()
@@ -73,32 +69,15 @@ life('stop and start one peer; status names it meanwhile', async () => {
   await demo.act('stop', 'p3')
   assert.is(demo.peer('p3').pid, null)
   assert.is(demo.peer('p3').data_pid, null)
-  const warned = await demo.waitFor('a warning', status => status.health === 'warn', 30_000)
+  const warned = await demo.waitFor('a warning', status => status.health === 'warn')
   assert.ok(warned.reasons.length > 0)
   await demo.act('start', 'p3')
   await demo.waitHealthy()
 })
 
 for (const signal of ['SIGTERM', 'SIGINT'] as const) {
-  life(`${signal} ends a daemon orderly; nothing keeps it once it has stopped`, async () => {
-    await demo.act('stop', 'p3')
-    const daemon = spawn(shoalPath, ['daemon', 'run', '--dir', demo.peer('p3').dir], {
-      stdio: ['ignore', 'pipe', 'ignore'],
-      // A service manager that does not listen is no reason to stay.
-      env: { ...process.env, NOTIFY_SOCKET: join(demo.dir, 'nobody') },
-    })
-    const ended = once(daemon, 'exit')
-    const stopped = lineWith(daemon.stdout, '"msg":"stopped"')
-    await demo.waitHealthy()
-    const data = readPidFile(peerPaths(demo.peer('p3').dir).dataPid)!
-    daemon.kill(signal)
-    await stopped
-    const since = performance.now()
-    assert.equal(await ended, [0, null])
-    // Nothing is left to do, however busy the machine: a library's timer kept it for up to 5 s once.
-    assert.ok(performance.now() - since < 1_000, `${performance.now() - since} ms`)
-    assert.not(isAlive(data))
-    await demo.act('start', 'p3')
+  life(`${signal} shuts the daemon and its data process down cleanly`, async () => {
+    await expectCleanShutdown(demo, signal)
   })
 }
 
@@ -109,7 +88,7 @@ life('a peer that comes back at other addresses is found there', async () => {
   Object.assign(plan.peers[2]!, { data_port, gossip_port })
   writeDemo(plan)
   await demo.act('start', 'p3')
-  const told = await poll(60_000, 200, async () => {
+  const told = await poll(hangGuardMs, 200, async () => {
     const { addresses } = await demo.json<{ addresses: string[] }>('p1', 'peer', 'show', 'p3')
     return addresses.join() === `127.0.0.1:${data_port},127.0.0.1:${gossip_port}` || undefined
   })
@@ -126,7 +105,7 @@ life('a data process that is told to end leaves in order, also without its daemo
   const before = await left()
   process.kill(pid!, 'SIGKILL')
   process.kill(data_pid!, 'SIGTERM')
-  assert.ok(await poll(20_000, 200, async () => (await left()) > before || undefined))
+  assert.ok(await poll(hangGuardMs, 200, async () => (await left()) > before || undefined))
   await demo.act('start', 'p3')
   await demo.waitHealthy()
 })
@@ -166,10 +145,5 @@ life('down ends every process and removes the directory', async () => {
   )
   assert.not(existsSync(demo.dir))
 })
-
-async function lineWith(stream: Readable, text: string): Promise<void> {
-  for await (const line of createInterface(stream)) if (line.includes(text)) return
-  assert.unreachable(`the daemon ended without ${text}`)
-}
 
 life.run()

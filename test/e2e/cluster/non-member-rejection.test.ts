@@ -12,6 +12,7 @@ import { apiOf } from '../../../src/demo/peer-process.ts'
 import type { DemoPeer } from '../../../src/demo/plan.ts'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
@@ -34,7 +35,7 @@ stranger('who speaks no TLS gets nothing back, and is logged once', async () => 
     assert.is(await bytesForPlainText(), 0, 'only a TLS alert may come back')
   }
   const log = () => readFileSync(peerPaths(demo.peer('p1').dir).dataLog, 'utf8')
-  const said = await poll(10_000, 50, () => log().match(/refused a connection/g) ?? undefined)
+  const said = await poll(hangGuardMs, 50, () => log().match(/refused a connection/g) ?? undefined)
   assert.is(said?.length, 1)
 })
 
@@ -80,7 +81,7 @@ stranger('a token works once, in its time, as it was given; who is removed stays
   assert.match(await refusal(second, made), /was used before/)
   assert.match(await refusal(second, invented(made)), /does not know this token/)
   await demo.json('p1', 'peer', 'remove', 'p8', '--confirm', 'p8')
-  await demo.waitFor('p8 is out', status => status.peers.every(peer => peer.name !== 'p8'), 30_000)
+  await demo.waitFor('p8 is out', status => status.peers.every(peer => peer.name !== 'p8'))
   await untilCutOff(first)
   assert.match(await refusal(second, made), /used/, 'also when who used it is gone')
 })
@@ -125,7 +126,7 @@ function refusal(peer: DemoPeer, token: string): Promise<string> {
 
 /** Each peer closes its door by itself: one that is late lets it show the token, and refuses that. */
 async function shutOut(peer: DemoPeer, token: string): Promise<string> {
-  const said = await poll(30_000, 200, async () => {
+  const said = await poll(hangGuardMs, 200, async () => {
     const one = await refusal(peer, token)
     return /was used before/.test(one) ? undefined : one
   })
@@ -133,12 +134,11 @@ async function shutOut(peer: DemoPeer, token: string): Promise<string> {
 }
 
 async function untilCutOff(peer: DemoPeer): Promise<void> {
-  for (let tries = 0; tries < 100; tries++) {
+  const reportsRemoval = async () => {
     const { reasons } = await apiOf(peer).call('status.show')
-    if (reasons.some(reason => reason.code === 'not_a_member')) return
-    await sleep(200)
+    return reasons.some(reason => reason.code === 'not_a_member') || undefined
   }
-  throw new Error('a peer that was removed does not say so')
+  assert.ok(await poll(hangGuardMs, 200, reportsRemoval), 'the peer does not report its removal')
 }
 
 stranger.run()

@@ -1,8 +1,10 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
-import { Load } from '../../helpers/clients/fio-load.ts'
+import { Load, untilStopped } from '../../helpers/clients/fio-load.ts'
+import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, fio } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
 interface Cluster {
@@ -27,8 +29,9 @@ voters('with the leader killed, I/O of others goes on, and another one leads', a
   const [user, other] = demo.peers.map(peer => peer.name).filter(name => name !== leader)
   await demo.json(user!, 'volume', 'create', 'db', '--size', '256MiB')
   uri = (await demo.json<{ uri: string }>(user!, 'export', 'create', 'db', '--nbd')).uri
-  const load = Load.verified(uri, 9)
-  await sleep(2_000)
+  const api = apiOf(demo.peer(user!).server)
+  const load = Load.verified(uri, untilStopped)
+  await load.waitForProgress(api, 'db')
   await demo.act('kill', leader!)
   const after = await untilCluster(
     'another leader',
@@ -39,13 +42,14 @@ voters('with the leader killed, I/O of others goes on, and another one leads', a
   const warned = await demo.waitFor(
     'a warning about the voter',
     status => status.reasons.some(reason => reason.code === 'voter_down'),
-    30_000,
+    hangGuardMs,
     other!,
   )
   assert.is(warned.health, 'warn')
-  await load.end()
+  await load.waitForProgress(api, 'db')
+  await load.stop()
   await demo.act('start', leader!)
-  await demo.waitHealthy(90_000)
+  await demo.waitHealthy()
 })
 
 voters('with two of three killed, a head goes on until it needs a decision', async () => {
@@ -57,7 +61,7 @@ voters('with two of three killed, a head goes on until it needs a decision', asy
   await demo.waitFor(
     'nobody decides',
     status => status.reasons.some(reason => reason.code === 'no_leader'),
-    30_000,
+    hangGuardMs,
     peer,
   )
   // The only copy left is in sync, but nobody may say that the others are not: reads of what is
@@ -65,7 +69,7 @@ voters('with two of three killed, a head goes on until it needs a decision', asy
   await demo.act('start', others[0]!)
   await fio({ uri, rw: 'read', more })
   await demo.act('start', others[1]!)
-  await demo.waitHealthy(120_000)
+  await demo.waitHealthy()
   await fio({ uri, rw: 'read', more })
 })
 
@@ -79,7 +83,7 @@ async function untilCluster(
   peer: string,
   isTrue: (cluster: Cluster) => boolean,
 ): Promise<Cluster> {
-  for (let tries = 0; tries < 150; tries++) {
+  for (const end = Date.now() + hangGuardMs; Date.now() < end; ) {
     const cluster = await demo.json<Cluster>(peer, 'cluster', 'show')
     if (isTrue(cluster)) return cluster
     await sleep(200)

@@ -12,9 +12,9 @@ kill.after(() => demo.down())
 kill('after the death of all peers at once everything comes back by itself', async () => {
   const more = ['--size=48M', '--bs=16k', '--iodepth=8']
   await fio({ uri: demo.uri, rw: 'randwrite', more })
-  demo.killAtOnce('p1', 'p2', 'p3')
+  await demo.killAtOnce('p1', 'p2', 'p3')
   await demo.up()
-  await demo.waitHealthy(90_000)
+  await demo.waitHealthy()
   await fio({ uri: demo.uri, rw: 'randread', more })
 })
 

@@ -1,9 +1,9 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
-import { Load } from '../../helpers/clients/fio-load.ts'
+import { Load, untilStopped } from '../../helpers/clients/fio-load.ts'
+import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, fio } from '../../helpers/cluster/demo-cluster.ts'
-import { sleep } from '../../helpers/sleep.ts'
 
 const kill = suite('kill a replica')
 const demo = new DemoCluster()
@@ -15,15 +15,17 @@ before(kill, async () => {
 kill.after(() => demo.down())
 
 kill('no client sees an error, status warns, and health returns with the peer', async () => {
-  const load = Load.verified(demo.uri, 12)
-  await sleep(2_000)
+  const api = apiOf(demo.peer('p1').server)
+  const load = Load.verified(demo.uri, untilStopped)
+  await load.waitForProgress(api, 'demo')
   await demo.act('kill', 'p3')
-  const warned = await demo.waitFor('a warning', status => status.health === 'warn', 30_000)
+  const warned = await demo.waitFor('a warning', status => status.health === 'warn')
   assert.ok(warned.reasons.every(reason => reason.next.length > 0))
-  await load.end()
+  await load.waitForProgress(api, 'demo')
+  await load.stop()
   await fio({ uri: demo.uri, rw: 'write', more: missed })
   await demo.act('start', 'p3')
-  await demo.waitHealthy(90_000)
+  await demo.waitHealthy()
 })
 
 kill('the replica that came back holds what was written without it', async () => {

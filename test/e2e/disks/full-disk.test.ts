@@ -2,6 +2,7 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, type StatusResult, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const full = suite('full disk')
 const demo = new DemoCluster()
@@ -31,7 +32,7 @@ full('a full pool says so, takes overwrites and discards, and goes on after a de
 
   // One that is full will do for that, and others hear of it by gossip.
   const isSaid = ({ reasons }: StatusResult) => reasons.some(({ code }) => code === 'disk_full')
-  const { reasons } = await demo.waitFor('a full disk is named', isSaid, 30_000)
+  const { reasons } = await demo.waitFor('a full disk is named', isSaid)
   const reason = reasons.find(({ code }) => code === 'disk_full')
   assert.match(reason!.message, 'is full: writes of new blocks fail')
   const shown = await demo.shoal('p1', 'disk', 'show', await ownDisk())
@@ -102,12 +103,12 @@ async function qemuIo(uri: string, commands: string[]): Promise<string> {
 
 /** What was deleted or discarded is given back in the background. */
 async function writeUntilTaken(uri: string, command: string): Promise<void> {
-  for (let attempt = 0; ; attempt++) {
+  for (const end = Date.now() + hangGuardMs; ; ) {
     try {
       await tool('qemu-io', '-f', 'raw', '-c', command, uri)
       return
     } catch (thrown) {
-      if (attempt >= 30) throw thrown
+      if (Date.now() > end) throw thrown
       await new Promise(resolve => setTimeout(resolve, 1_000))
     }
   }

@@ -9,6 +9,7 @@ import { before } from '../../helpers/before.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, fio, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { cellsOf, flipAt, flipBits, spoilRoots } from '../../helpers/faults/disk-corruption.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 interface Scrub {
   is_done: boolean
@@ -48,10 +49,10 @@ scrub('what flipped while the peer served is found, repaired, and gone the next 
 scrub('what flipped while the peer was down is repaired, too', async () => {
   const { path } = await diskOf('p3')
   await demo.act('kill', 'p3')
-  await demo.waitFor('a warning', status => status.health === 'warn', 30_000)
+  await demo.waitFor('a warning', status => status.health === 'warn')
   flipBits(path, 100, 2)
   await demo.act('start', 'p3')
-  await demo.waitHealthy(90_000)
+  await demo.waitHealthy()
   const check = await checked('p3')
   assert.equal([check.lost, check.postponed], [0, 0])
   assert.is(check.repaired, check.bad)
@@ -72,7 +73,7 @@ scrub('when its time has come a disk is scrubbed, though nobody asks', async () 
   await demo.act('start', 'p2')
   const api = apiOf(demo.peer('p1').server)
   const isOwn = ({ subject }: { subject: string }) => subject.startsWith(`scrub:0 disk:${id} `)
-  const done = await poll(60_000, 200, async () => (await api.call('event.list')).find(isOwn))
+  const done = await poll(hangGuardMs, 200, async () => (await api.call('event.list')).find(isOwn))
   assert.ok(done, 'no scrub')
   const count = (what: string) => Number(new RegExp(` ${what}:(\\d+)`).exec(done.subject)![1])
   assert.equal([count('bad'), count('repaired') + count('postponed')], [64, 64], done.message)
@@ -80,7 +81,7 @@ scrub('when its time has come a disk is scrubbed, though nobody asks', async () 
   const hours = count('postponed') === 0 ? 7 * 24 : 1
   const { disks } = JSON.parse(readFileSync(plan, 'utf8')) as { disks: { next_at_ms: number }[] }
   assert.is(Math.round((disks[0]!.next_at_ms - Date.now()) / 3_600_000), hours, done.message)
-  await demo.waitHealthy(90_000)
+  await demo.waitHealthy()
   await tool('qemu-io', '-f', 'raw', '-c', 'discard 32M 256k', demo.uri)
   await readBack()
 })
@@ -89,10 +90,10 @@ scrub('a store whose metadata is damaged is filled anew from the others', async 
   const { path } = await diskOf('p3')
   await demo.act('kill', 'p3')
   spoilRoots(path)
-  await demo.waitFor('a warning', status => status.health === 'warn', 30_000)
+  await demo.waitFor('a warning', status => status.health === 'warn')
   await demo.act('start', 'p3')
   await demo.event('store_rebuilt')
-  await demo.waitHealthy(90_000)
+  await demo.waitHealthy()
   const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
   await demo.folded()
   const check = await checked('p3')
@@ -101,7 +102,7 @@ scrub('a store whose metadata is damaged is filled anew from the others', async 
   // It is the same store from now on: the next start fills nothing anew.
   await demo.act('kill', 'p3')
   await demo.act('start', 'p3')
-  await demo.waitHealthy(90_000)
+  await demo.waitHealthy()
   const later = await demo.json<{ code: string }[]>('p1', 'event', 'list')
   const marks = (list: { code: string }[]) => list.filter(one => one.code === 'store_unfit').length
   assert.is(marks(later), marks(events))
@@ -157,7 +158,7 @@ async function scrubbed(peer: string): Promise<ScrubResult> {
 async function checked(peer: string): Promise<ScrubResult> {
   const { id } = await diskOf(peer)
   // A peer that was away for a moment stays in sync: its store may still be being opened.
-  const ran = await poll(30_000, 200, async () => {
+  const ran = await poll(hangGuardMs, 200, async () => {
     const one = await demo.shoal(peer, 'disk', 'check', String(id), '--wait', '--json')
     return one.stderr.includes('has no open store') ? undefined : one
   })

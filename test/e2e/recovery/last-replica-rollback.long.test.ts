@@ -43,7 +43,7 @@ lastCopy('an older image is left as it is while the newer copy is away', async (
   await write('pair', 0x11)
   await save()
   await write('pair', 0x12)
-  demo.killAtOnce('p3', 'p2')
+  await demo.killAtOnce('p3', 'p2')
   putBack()
   await demo.act('start', 'p3')
   await untilReason(/left as it is: disk .* does not serve/)
@@ -57,7 +57,7 @@ lastCopy('an older image is left as it is while the newer copy is away', async (
 })
 
 lastCopy('a damaged store is left as it is while the other copy is away', async () => {
-  demo.killAtOnce('p3', 'p2')
+  await demo.killAtOnce('p3', 'p2')
   spoilRoots(disk.path)
   copyFileSync(disk.path, saved, constants.COPYFILE_FICLONE)
   await demo.act('start', 'p3')

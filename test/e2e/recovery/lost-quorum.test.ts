@@ -2,9 +2,11 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { poll } from '../../../src/common/clock.ts'
 import { apiOf } from '../../../src/demo/peer-process.ts'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 interface Cluster {
   leader: string | null
@@ -23,8 +25,7 @@ recover.after(() => demo.down())
 
 recover('any voter admits peers, also without the first one', async () => {
   const keys = ['p2', 'p3'].map(name => join(demo.peer(name).dir, 'authority.key'))
-  for (let tries = 0; tries < 100 && !keys.every(key => existsSync(key)); tries++)
-    await new Promise(resolve => setTimeout(resolve, 200))
+  await poll(hangGuardMs, 200, () => keys.every(key => existsSync(key)) || undefined)
   await demo.act('kill', 'p1')
   await until('another leader', 'p2', ({ leader }) => leader !== null && leader !== 'p1')
   const { token } = await demo.json<{ token: string }>('p2', 'cluster', 'token')
@@ -43,7 +44,7 @@ recover('any voter admits peers, also without the first one', async () => {
   const refused = await demo.shoal('p3', 'cluster', 'recover', '--confirm', 'demo', '--json')
   assert.is(refused.code, 5, 'a majority is there')
   await demo.act('start', 'p1')
-  await demo.waitHealthy(90_000)
+  await demo.waitHealthy()
 })
 
 recover('a survivor goes on alone, and the others follow it when they come back', async () => {
@@ -51,10 +52,8 @@ recover('a survivor goes on alone, and the others follow it when they come back'
   await demo.json('p1', 'export', 'delete', '1')
   await demo.act('kill', 'p2')
   await demo.act('kill', 'p3')
-  await demo.waitFor(
-    'nobody decides',
-    status => status.reasons.some(reason => reason.code === 'no_leader'),
-    30_000,
+  await demo.waitFor('nobody decides', status =>
+    status.reasons.some(reason => reason.code === 'no_leader'),
   )
   const wrong = await demo.shoal('p1', 'cluster', 'recover', '--confirm', 'other')
   assert.is.not(wrong.code, 0)
@@ -68,7 +67,7 @@ recover('a survivor goes on alone, and the others follow it when they come back'
   await demo.act('start', 'p3')
   await until('all follow', 'p3', ({ incarnation }) => incarnation === 2)
   await until('three voters', 'p1', cluster => cluster.may_fail === 1)
-  await demo.waitHealthy(120_000)
+  await demo.waitHealthy()
   const { uri } = await demo.json<{ uri: string }>('p2', 'export', 'create', 'demo', '--nbd')
   const read = await tool('qemu-io', '-f', 'raw', '-c', 'read -P 0x31 0 8M', uri)
   assert.not.match(read, /verification failed/)
@@ -80,7 +79,7 @@ async function until(
   isTrue: (cluster: Cluster) => boolean,
 ): Promise<Cluster> {
   let last = ''
-  for (let tries = 0; tries < 200; tries++) {
+  for (const end = Date.now() + hangGuardMs; Date.now() < end; ) {
     const ran = await demo.shoal(peer, 'cluster', 'show', '--json')
     last = ran.stdout + ran.stderr
     if (ran.code === 0) {

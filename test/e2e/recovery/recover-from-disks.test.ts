@@ -5,8 +5,14 @@ import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { poll, systemClock } from '../../../src/common/clock.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
+import { DataClient } from '../../../src/data/client.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, fio, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { isWell } from '../../helpers/cluster/health.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 interface Restored {
   name: string
@@ -16,8 +22,8 @@ interface Restored {
   unreadable: string[]
 }
 
-/** Stores keep the state every two seconds. */
-const keptMs = 5_000
+/** The header cell of a state backup (docs/internals/formats/store.md); offsets are in bytes. */
+const backupHeader = { magic: 'SHOAL\x01MP', indexOffset: 24, cellBytes: 4096 }
 const names = ['p1', 'p2', 'p3']
 
 const recover = suite('recover from disks')
@@ -35,12 +41,11 @@ let keyFile = ''
 recover('peers are killed, and everything but their disks is deleted', async () => {
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x31 0 8M', demo.uri)
   await fio({ uri: demo.uri, rw: 'randwrite', more: [...verify, '--do_verify=0'] })
-  await new Promise(resolve => setTimeout(resolve, keptMs))
+  await demo.folded()
+  await waitForStateBackups()
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x32 8M 1M', demo.uri)
   keyFile = readFileSync(join(demo.peer('p1').dir, 'authority.key'), 'utf8')
-  const peers = names.map(name => demo.peer(name))
-  for (const pid of peers.flatMap(peer => [peer.pid!, peer.data_pid!])) process.kill(pid, 'SIGKILL')
-  await new Promise(resolve => setTimeout(resolve, 500))
+  await demo.killAtOnce(...names)
   for (const name of names) {
     const { dir } = demo.peer(name)
     for (const entry of readdirSync(dir).filter(one => one !== 'disks'))
@@ -56,7 +61,7 @@ recover('no secret lies on the disks', async () => {
   const seed = Buffer.from(text, 'base64url').subarray(0, 32)
   assert.is(seed.length, 32, 'the form of the key file')
   const start = await startOf(diskOf('p1'))
-  assert.ok(start.includes('SHOAL\x01MP'), 'the state is there')
+  assert.ok(start.includes(backupHeader.magic), 'the state is there')
   assert.not.ok(start.includes(seed))
   assert.not.ok(start.includes(seed.toString('hex')))
   assert.not.ok(start.includes(text.slice(0, 40)))
@@ -96,7 +101,7 @@ recover('the others join and bring their disks, and nothing is lost', async () =
   }
   const twice = await demo.shoal('p3', 'disk', 'add', diskOf('p3'), '--existing')
   assert.is.not(twice.code, 0)
-  const status = await demo.waitFor('health ok', one => one.health === 'ok', 90_000, 'p2')
+  const status = await demo.waitFor('health ok', isWell, hangGuardMs, 'p2')
   assert.equal(status.peers.map(peer => peer.name).sort(), names, 'the lost ones are forgotten')
   const { uri } = await demo.json<{ uri: string }>('p3', 'export', 'create', 'demo', '--nbd')
   const read = await tool('qemu-io', '-f', 'raw', '-c', 'read -P 0x31 0 8M', uri)
@@ -112,6 +117,30 @@ recover('the others join and bring their disks, and nothing is lost', async () =
       code,
     )
 })
+
+/** Waits until every disk holds a backup of the current cluster state, or of a newer one. */
+async function waitForStateBackups(): Promise<void> {
+  const socketPath = peerPaths(demo.peer('p1').dir).dataSocket
+  const init = { socketPath, clock: systemClock, onEvent: () => {}, onClose: () => {} }
+  const { client } = await DataClient.connect(init)
+  const state = await client.request('state.get', {}).finally(() => client.close())
+  const { index } = state as ClusterState
+  for (const name of names) {
+    const isSaved = async () => backupIndex(await startOf(diskOf(name))) >= index || undefined
+    assert.ok(await poll(hangGuardMs, 500, isSaved), `${name} did not save state ${index}`)
+  }
+}
+
+/** Returns the log index of the newest state backup in `bytes`, or 0 if there is none. */
+function backupIndex(bytes: Buffer): number {
+  const { magic, indexOffset, cellBytes } = backupHeader
+  let newest = 0
+  for (let cell = 0; cell < bytes.length; cell += cellBytes) {
+    if (bytes.toString('latin1', cell, cell + magic.length) !== magic) continue
+    newest = Math.max(newest, Number(bytes.readBigUInt64LE(cell + indexOffset)))
+  }
+  return newest
+}
 
 /** Superblock, roots, logs and the slots of the state; far behind them data begins. */
 async function startOf(path: string): Promise<Buffer> {

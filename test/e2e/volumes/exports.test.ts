@@ -8,13 +8,13 @@ import { DataClient } from '../../../src/data/client.ts'
 import type { Command } from '../../../src/data/command.ts'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 interface Exported {
   id: number
   uri: string
 }
 
-const limitMs = 10_000
 const pollMs = 50
 
 const exports = suite('exports')
@@ -73,7 +73,7 @@ async function expectNames(uri: string, names: string[]): Promise<void> {
     return entries.map(entry => entry['export-name']).sort()
   }
   let found: string[] = []
-  await poll(limitMs, pollMs, async () => {
+  await poll(hangGuardMs, pollMs, async () => {
     found = await list()
     return found.join() === names.join() || undefined
   })

@@ -10,6 +10,7 @@ import { before } from '../../helpers/before.ts'
 import { openClient } from '../../helpers/clients/qemu-io.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, fio, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { readExposition } from '../../helpers/prometheus.ts'
 import { shoalPath } from '../../helpers/run-shoal.ts'
 
@@ -105,9 +106,18 @@ nbd('bench measures without a client, and writes over nobody', async () => {
       'p1',
       ...['bench', 'copy', '--runtime', '1s', ...more],
     )
+  // On a loaded machine, one second may be too short to complete more than the first requests.
+  const benchUntil = async (minRequests: number, ...more: string[]) => {
+    const result = await poll(hangGuardMs, 100, async () => {
+      const run = await bench(...more)
+      return run.requests > minRequests ? run : undefined
+    })
+    assert.ok(result, `no run completed more than ${minRequests} requests`)
+    return result!
+  }
   for (const rw of ['randread', 'read']) {
-    const read = await bench('--rw', rw, '--depth', '8')
-    assert.ok(read.requests > 8 && read.p50_us > 0 && read.p50_us <= read.max_us, rw)
+    const read = await benchUntil(8, '--rw', rw, '--depth', '8')
+    assert.ok(read.p50_us > 0 && read.p50_us <= read.max_us, rw)
   }
   const write = ['--rw', 'write', '--block-size', '1MiB', '--depth', '4', '--confirm', 'copy']
   const { uri } = await demo.json<{ uri: string }>('p1', 'export', 'create', 'copy', '--nbd')
@@ -115,8 +125,8 @@ nbd('bench measures without a client, and writes over nobody', async () => {
   const refused = await bench(...write).then(() => 'written', String)
   client.close()
   assert.match(refused, /has NBD clients/)
-  const written = await poll(10_000, 100, () => bench(...write).catch(() => undefined))
-  assert.ok(written!.requests > 4)
+  assert.ok(await poll(hangGuardMs, 100, () => bench(...write).catch(() => undefined)))
+  await benchUntil(4, ...write)
 })
 
 nbd('a bench that writes ends when a client comes, or when it is interrupted', async () => {
@@ -132,21 +142,21 @@ nbd('a bench that writes ends when a client comes, or when it is interrupted', a
     return series.get('shoal_volume_ops_in_flight{volume="copy"}')! > 0 || undefined
   }
   const running = bench(3600)
-  assert.ok(await poll(30_000, 20, isRunning))
+  assert.ok(await poll(hangGuardMs, 20, isRunning))
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x33 0 1M', '-c', 'read -P 0x33 0 1M', uri)
   assert.match(await running, /has NBD clients/)
   await tool('qemu-io', '-f', 'raw', '-c', 'read -P 0x33 0 1M', uri)
   const args = ['bench', 'copy', '--rw', 'write', '--runtime', '1h', '--confirm', 'copy']
   const env = { ...process.env, SHOAL_SERVER: server }
   const interrupted = spawn(shoalPath, args, { env, stdio: 'ignore' })
-  assert.ok(await poll(30_000, 20, isRunning))
+  assert.ok(await poll(hangGuardMs, 20, isRunning))
   interrupted.kill('SIGINT')
-  assert.ok(await poll(10_000, 100, async () => (await bench(1)) === 'measured' || undefined))
+  assert.ok(await poll(hangGuardMs, 100, async () => (await bench(1)) === 'measured' || undefined))
 })
 
 nbd('what was done is counted, for each volume and disk', async () => {
   // A store that answers late is left out.
-  const text = await poll(30_000, 100, async () => {
+  const text = await poll(hangGuardMs, 100, async () => {
     const one = await apiOf(demo.peer('p1').server).text('/metrics')
     return one.includes('shoal_store_commits_total{') ? one : undefined
   })
@@ -163,11 +173,15 @@ nbd('what was done is counted, for each volume and disk', async () => {
 
 nbd('space that is discarded comes back', async () => {
   const used = async () => (await demo.json<{ used: number }>('p1', 'volume', 'show', 'copy')).used
-  const before = await used()
-  assert.ok(before >= 30 * 2 ** 20, `${before}`)
+  // A store that replies late is left out of the figure.
+  const before = await poll(hangGuardMs, 100, async () => {
+    const bytes = await used()
+    return bytes >= 30 * 2 ** 20 ? bytes : undefined
+  })
+  assert.ok(before, 'the written data is not counted as used')
   const { uri } = await demo.json<{ uri: string }>('p1', 'export', 'create', 'copy', '--nbd')
   await tool('qemu-io', '-f', 'raw', '-c', 'discard 0 32M', uri)
-  assert.ok((await used()) < before / 4)
+  assert.ok(await poll(hangGuardMs, 100, async () => (await used()) < before! / 4 || undefined))
 })
 
 nbd.run()

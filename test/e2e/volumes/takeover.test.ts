@@ -4,6 +4,7 @@ import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { openClient } from '../../helpers/clients/qemu-io.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 const takeover = suite('take-over')
 const demo = new DemoCluster()
@@ -38,7 +39,7 @@ takeover('a paused peer is refused, fenced, and changes nothing when it wakes up
   } finally {
     pause('p1', 'SIGCONT')
   }
-  await demo.waitHealthy(90_000)
+  await demo.waitHealthy()
   const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
   assert.ok(events.some(event => event.code === 'attachment_fenced'))
   assert.is((await demo.json<unknown[]>('p1', 'device', 'list')).length, 0, 'p1 let go of it')
@@ -58,13 +59,13 @@ takeover('a killed peer need not be fenced by hand once its lease is over', asyn
     /^(?!.*verification failed)/s,
   )
   await demo.act('start', 'p2')
-  await demo.waitHealthy(90_000)
+  await demo.waitHealthy()
   await expectAll(second.uri, 0x77, '4M')
 })
 
 /** Repeats while the holder's lease is good. */
 async function createAt(peer: string, volume: string, ...more: string[]): Promise<{ uri: string }> {
-  for (let tries = 0; tries < 60; tries++) {
+  for (const end = Date.now() + hangGuardMs; Date.now() < end; ) {
     const ran = await demo.shoal(peer, 'export', 'create', volume, '--nbd', '--json', ...more)
     if (ran.code === 0) return JSON.parse(ran.stdout)
     // 5: somebody has it; 7: a leader is being elected.
@@ -93,7 +94,7 @@ async function untilStopped(pid: number): Promise<void> {
 }
 
 async function untilVoters(): Promise<void> {
-  for (let tries = 0; tries < 150; tries++) {
+  for (const end = Date.now() + hangGuardMs; Date.now() < end; ) {
     const cluster = await demo.json<{ may_fail: number }>('p1', 'cluster', 'show')
     if (cluster.may_fail === 1) return
     await new Promise(resolve => setTimeout(resolve, 200))

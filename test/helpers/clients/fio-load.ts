@@ -2,6 +2,11 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import * as assert from 'uvu/assert'
+import type { ApiClient } from '../../../src/api/client.ts'
+import { poll } from '../../../src/common/clock.ts'
+import { retried } from '../cluster/api.ts'
+import { hangGuardMs } from '../hang-guard.ts'
+import { readExposition } from '../prometheus.ts'
 
 /** What clients waited for their requests, in milliseconds. */
 export interface Latency {
@@ -25,6 +30,11 @@ const verified = [
   '--verify_state_save=0',
 ]
 const timed = ['--bs=4k', '--iodepth=4', '--output-format=json']
+/** More than twice the verify backlog, so that fio has also read back some of these writes. */
+const progressWrites = 600
+
+/** A duration in seconds for a load that the test ends with `stop`. */
+export const untilStopped = 3_600
 
 export class Load {
   readonly #fio: ChildProcess
@@ -59,6 +69,25 @@ export class Load {
 
   assertRunning(): void {
     assert.is(this.#fio.exitCode, null, 'fio saw an error')
+  }
+
+  /**
+   * Waits until the peer of `api` has completed several hundred more writes to `volume`, according
+   * to its metrics. Fails if fio exits in the meantime.
+   */
+  async waitForProgress(api: ApiClient, volume: string): Promise<void> {
+    const series = `shoal_volume_op_seconds_count{volume="${volume}",op="write"}`
+    let first = Number.POSITIVE_INFINITY
+    const hasProgressed = async () => {
+      this.assertRunning()
+      const metrics = await retried(hangGuardMs, () => api.text('/metrics'))
+      const count = readExposition(metrics).get(series)
+      if (count === undefined) return undefined
+      // The counter starts from zero again if the head is restarted.
+      first = Math.min(first, count)
+      return count - first >= progressWrites || undefined
+    }
+    assert.ok(await poll(hangGuardMs, 200, hasProgressed), `writes to ${volume} have stalled`)
   }
 
   /** Until its time is over; it must not have seen an error. */

@@ -1,10 +1,9 @@
 // An NBD client of another author that stays connected: qemu-io, fed line by line. It does not
 // reconnect, so what it says is about the connection it began with.
 import { spawn } from 'node:child_process'
+import { hangGuardMs } from '../hang-guard.ts'
 
 const prompt = 'qemu-io> '
-const startLimitMs = 10_000
-const answerLimitMs = 60_000
 
 export interface OpenClient {
   /** 4 KiB of this byte; false: an error was answered, or the connection is gone. */
@@ -26,8 +25,8 @@ export async function openClient(uri: string): Promise<OpenClient> {
     seen += prompt
     wake()
   })
-  const untilPrompt = async (limitMs: number) => {
-    const end = setTimeout(() => child.kill('SIGKILL'), limitMs)
+  const untilPrompt = async () => {
+    const end = setTimeout(() => child.kill('SIGKILL'), hangGuardMs)
     while (!seen.includes(prompt)) {
       await new Promise<void>(resolve => {
         wake = resolve
@@ -38,13 +37,13 @@ export async function openClient(uri: string): Promise<OpenClient> {
     seen = ''
     return text
   }
-  const hello = await untilPrompt(startLimitMs)
+  const hello = await untilPrompt()
   if (hello.trim() !== '') throw new Error(`qemu-io: ${hello}`)
   return {
     write: async (offset, byte) => {
       if (child.exitCode !== null) return false
       child.stdin.write(`write -P ${byte} ${offset} 4k\n`)
-      return (await untilPrompt(answerLimitMs)).includes('wrote 4096/4096')
+      return (await untilPrompt()).includes('wrote 4096/4096')
     },
     close: () => void child.kill('SIGKILL'),
   }

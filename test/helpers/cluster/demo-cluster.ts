@@ -7,11 +7,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { poll } from '../../../src/common/clock.ts'
+import { identifyProcess } from '../../../src/common/os/process-identity.ts'
 import { systemRandom } from '../../../src/common/random.ts'
 import { findFreePorts } from '../../../src/demo/free-port.ts'
 import { startPeer, stopPeer } from '../../../src/demo/peer-process.ts'
 import type { DemoPeer } from '../../../src/demo/plan.ts'
 import { unmountBelow } from '../faults/faulty-disk.ts'
+import { hangGuardMs } from '../hang-guard.ts'
 import { type Ran, runShoal } from '../run-shoal.ts'
 import { apiOf } from './api.ts'
 import { isWell } from './health.ts'
@@ -46,7 +48,6 @@ export interface StatusResult {
 
 /** Small disks keep the preparation short; they are written in full before they are used. */
 const diskSize = '512MiB'
-const upLimitMs = 120_000
 const pollMs = 200
 
 export class DemoCluster {
@@ -62,7 +63,7 @@ export class DemoCluster {
   async up(...args: string[]): Promise<UpResult> {
     const size = args.includes('--disk-size') ? [] : ['--disk-size', diskSize]
     const all = ['demo', 'up', '--dir', this.dir, ...size, ...args, '--json']
-    const result = ok(await runShoal(all, { limitMs: upLimitMs })) as UpResult
+    const result = ok(await runShoal(all)) as UpResult
     this.peers = result.peers
     this.uri = result.volume?.uri ?? ''
     return result
@@ -91,11 +92,16 @@ export class DemoCluster {
     this.peers = result.peers
   }
 
-  /** Straight to the kernel: `shoal demo kill` takes turns by its lock, which may take longer than a lease. */
-  killAtOnce(...names: string[]): void {
-    for (const { pid, data_pid } of names.map(name => this.peer(name))) {
-      for (const one of [pid, data_pid]) if (one !== null) process.kill(one, 'SIGKILL')
-    }
+  /**
+   * Sends SIGKILL to both processes of all named peers, then waits until they have exited.
+   * `shoal demo kill` handles one peer at a time under a lock, which can take longer than a lease.
+   */
+  async killAtOnce(...names: string[]): Promise<void> {
+    const peers = names.map(name => this.peer(name))
+    const pids = peers.flatMap(peer => [peer.pid, peer.data_pid]).filter(pid => pid !== null)
+    for (const pid of pids) process.kill(pid, 'SIGKILL')
+    const haveExited = () => pids.every(pid => !identifyProcess(pid)) || undefined
+    if (!(await poll(hangGuardMs, 10, haveExited))) throw new Error(`${names} did not exit`)
   }
 
   async status(peer = 'p1'): Promise<StatusResult> {
@@ -105,7 +111,7 @@ export class DemoCluster {
   async waitFor(
     what: string,
     isTrue: (status: StatusResult) => boolean,
-    limitMs: number,
+    limitMs = hangGuardMs,
     peer = 'p1',
   ): Promise<StatusResult> {
     const end = Date.now() + limitMs
@@ -122,7 +128,7 @@ export class DemoCluster {
     throw new Error(`${what} did not come true within ${limitMs} ms; last status: ${last}`)
   }
 
-  waitHealthy(limitMs = 60_000): Promise<StatusResult> {
+  waitHealthy(limitMs = hangGuardMs): Promise<StatusResult> {
     return this.waitFor('health ok', isWell, limitMs)
   }
 
@@ -130,7 +136,7 @@ export class DemoCluster {
   async event(code: string, peer = 'p1'): Promise<void> {
     const api = apiOf(this.peer(peer).server)
     const find = async () => (await api.call('event.list')).find(event => event.code === code)
-    if (!(await poll(60_000, pollMs, find))) throw new Error(`no event says ${code}`)
+    if (!(await poll(hangGuardMs, pollMs, find))) throw new Error(`no event says ${code}`)
   }
 
   /** Until what was written has left the logs of these peers, two seconds after the last write. */
@@ -141,7 +147,8 @@ export class DemoCluster {
         const own = all.filter(disk => disk.peer === peer)
         return own.every(disk => disk.stats?.memory_dirty === 0) || undefined
       }
-      if (!(await poll(60_000, pollMs, isFolded))) throw new Error(`${peer} does not fold its log`)
+      if (!(await poll(hangGuardMs, pollMs, isFolded)))
+        throw new Error(`${peer} does not fold its log`)
     }
   }
 
@@ -157,7 +164,7 @@ export class DemoCluster {
   async down(): Promise<void> {
     await Promise.all(this.strangers.map(stopPeer))
     for (const { dir } of this.strangers) rmSync(dir, { recursive: true, force: true })
-    await runShoal(['demo', 'down', '--dir', this.dir], { limitMs: upLimitMs })
+    await runShoal(['demo', 'down', '--dir', this.dir])
     // What tests put there is theirs to remove.
     unmountBelow(this.dir)
     rmSync(this.dir, { recursive: true, force: true })

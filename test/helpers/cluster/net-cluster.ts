@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ApiClient } from '../../../src/api/client.ts'
 import { votersWanted } from '../../../src/cluster/membership/voters.ts'
+import { poll } from '../../../src/common/clock.ts'
 import { envName } from '../../../src/common/config.ts'
 import {
   isAlive,
@@ -16,13 +17,13 @@ import {
 } from '../../../src/common/os/process-identity.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import type { DiskClass } from '../../../src/data/state.ts'
+import { hangGuardMs } from '../hang-guard.ts'
 import { shoalPath } from '../run-shoal.ts'
 import { sleep } from '../sleep.ts'
 import { apiOf, retried } from './api.ts'
 import { isWell } from './health.ts'
 import { clearDeadRuns, tagOf } from './stale-runs.ts'
 
-const startMs = 60_000
 const diskBytesUsual = 512 * 2 ** 20
 const dataPort = 7440
 const gossipPort = 7441
@@ -127,27 +128,27 @@ export class NetCluster {
         body: { token, witness: peer.name === this.#options.witness },
       })
     }
-    await retried(startMs, ask)
+    await retried(hangGuardMs, ask)
   }
 
   async addDisk({ api, dir }: NetPeer, name = 'disk1'): Promise<void> {
     const path = join(peerPaths(dir).diskDir, name)
     const size = this.#options.diskBytes ?? diskBytesUsual
     const body = { path, size, class: this.#options.diskClass ?? null, wipe: false, reserve: true }
-    await retried(startMs, () => api.call('disk.add', { body }))
+    await retried(hangGuardMs, () => api.call('disk.add', { body }))
   }
 
   async #createPolicy(disks: number): Promise<void> {
     const { api } = this.peers[0]!
-    await retried(startMs, async () => {
-      const known = await api.call('disk.list')
-      if (known.length < disks) return sleep(100)
-    })
+    const listDisks = () => retried(hangGuardMs, () => api.call('disk.list'))
+    await poll(hangGuardMs, 100, async () => (await listDisks()).length >= disks || undefined)
     const copies = Math.min(3, disks)
     const min_in_sync = this.#options.minInSync ?? Math.max(1, copies - 1)
     const shape = { copies, min_in_sync, failure_domain: 'peer' } as const
     const body = { name: 'default', ...shape, class: null, pg_count: this.#options.groups ?? 8 }
-    await retried(startMs, () => api.call('policy.create', { body: { ...body, dry_run: false } }))
+    await retried(hangGuardMs, () =>
+      api.call('policy.create', { body: { ...body, dry_run: false } }),
+    )
   }
 
   peer(name: string): NetPeer {
@@ -173,7 +174,7 @@ export class NetCluster {
     const env = { ...process.env, ...atOnce }
     spawn('ip', inside, { env, stdio: ['ignore', log, log], detached: true }).unref()
     closeSync(log)
-    await retried(startMs, () => api.text('/readyz'))
+    await retried(hangGuardMs, () => api.text('/readyz'))
   }
 
   /** As a power cut would; or one of the processes alone. */
@@ -237,10 +238,11 @@ export class NetCluster {
   /** A peer killed before that could be the only voter. */
   async #untilVoting(count: number): Promise<void> {
     const { api } = this.peers[0]!
-    for (const end = Date.now() + startMs; ; await sleep(100)) {
-      const { voters } = await retried(startMs, () => api.call('cluster.show'))
+    for (const end = Date.now() + hangGuardMs; ; await sleep(100)) {
+      const { voters } = await retried(hangGuardMs, () => api.call('cluster.show'))
       if (voters.length === count) return
-      if (Date.now() > end) throw new Error(`only ${voters.join(', ')} vote after ${startMs} ms`)
+      if (Date.now() > end)
+        throw new Error(`only ${voters.join(', ')} vote after ${hangGuardMs} ms`)
     }
   }
 
@@ -248,8 +250,8 @@ export class NetCluster {
   async outOfSync(volume: string, at: string): Promise<string[]> {
     const { api } = this.peer(at)
     const ask = { params: { name: volume } }
-    const { groups } = await retried(startMs, () => api.call('volume.layout', ask))
-    const disks = await retried(startMs, () => api.call('disk.list'))
+    const { groups } = await retried(hangGuardMs, () => api.call('volume.layout', ask))
+    const disks = await retried(hangGuardMs, () => api.call('disk.list'))
     const isOut = (id: number) =>
       groups.some(group => group.disks.includes(id) && !group.in_sync.includes(id))
     return disks.filter(disk => isOut(disk.id)).map(disk => disk.peer)
@@ -257,7 +259,7 @@ export class NetCluster {
 
   async leader(at = this.names[0]!): Promise<string> {
     for (;;) {
-      const { leader } = await retried(startMs, () => this.peer(at).api.call('cluster.show'))
+      const { leader } = await retried(hangGuardMs, () => this.peer(at).api.call('cluster.show'))
       if (leader) return leader
       await sleep(100)
     }

@@ -1,20 +1,19 @@
 // What one peer's disk holds of the demo's volume: a head reads the disk of its own peer first.
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { hangGuardMs } from '../hang-guard.ts'
 import { apiOf, exportAt, retried } from './api.ts'
 import { type DemoCluster, tool } from './demo-cluster.ts'
-
-const limitMs = 120_000
 
 /** The volume's head goes to this peer, and `demo.uri` with it. */
 export async function moveHead(demo: DemoCluster, to: string): Promise<void> {
   for (const peer of demo.peers) {
     const api = apiOf(peer.server)
-    const exports = await retried(limitMs, () => api.call('export.list'))
+    const exports = await retried(hangGuardMs, () => api.call('export.list'))
     for (const { id } of exports.filter(one => one.peer === peer.name))
-      await retried(limitMs, () => api.call('export.delete', { params: { id }, query: {} }))
+      await retried(hangGuardMs, () => api.call('export.delete', { params: { id }, query: {} }))
   }
-  demo.uri = (await exportAt(apiOf(demo.peer(to).server), 'demo', { limitMs })).uri
+  demo.uri = (await exportAt(apiOf(demo.peer(to).server), 'demo', { limitMs: hangGuardMs })).uri
 }
 
 /** The whole volume reads at this peer as it does at p1, where its head is before and after. */

@@ -6,9 +6,8 @@ import { apiOf, retried } from '../cluster/api.ts'
 import { DemoCluster, tool } from '../cluster/demo-cluster.ts'
 import { moveHead } from '../cluster/replica-contents.ts'
 import { pause, wake } from '../faults/pause.ts'
+import { hangGuardMs } from '../hang-guard.ts'
 import { sleep } from '../sleep.ts'
-
-const limitMs = 120_000
 
 export class OlderImage {
   readonly demo = new DemoCluster()
@@ -52,7 +51,7 @@ export class OlderImage {
     await pause(pids)
     this.save()
     wake(pids)
-    await demo.waitHealthy(limitMs)
+    await demo.waitHealthy()
     await this.write(newer)
     await this.#untilMarked(newer)
     await demo.act('kill', 'p3')
@@ -68,7 +67,7 @@ export class OlderImage {
   async startAndExpect(byte: number, times: number): Promise<void> {
     await this.demo.act('start', 'p3')
     await this.untilUnfit(times)
-    await this.demo.waitHealthy(limitMs)
+    await this.demo.waitHealthy()
     await this.#readAt('p3', byte)
     await this.#readAt('p1', byte)
   }
@@ -79,7 +78,7 @@ export class OlderImage {
    */
   async #untilMarked(byte: number): Promise<void> {
     const mark = () => readFileSync(this.#markPath, 'hex')
-    const end = Date.now() + limitMs
+    const end = Date.now() + hangGuardMs
     const known = mark()
     await this.write(byte)
     while (mark() === known) {
@@ -90,12 +89,12 @@ export class OlderImage {
 
   /** How often the cluster has said of this disk that it cannot be trusted. */
   async timesUnfit(): Promise<number> {
-    const events = await retried(limitMs, () => this.#api('p1').call('event.list'))
+    const events = await retried(hangGuardMs, () => this.#api('p1').call('event.list'))
     return events.filter(one => one.code === 'store_unfit' && one.subject === this.#subject).length
   }
 
   async untilUnfit(times: number): Promise<void> {
-    const end = Date.now() + limitMs
+    const end = Date.now() + hangGuardMs
     while ((await this.timesUnfit()) < times) {
       if (Date.now() > end) throw new Error(`the rollback was not recognised: ${times}`)
       await sleep(200)

@@ -16,10 +16,11 @@ export class ReplacedPeers {
   readonly removed = new Set<string>()
   readonly bench = new PartitionBench(this.net, () => this.#left)
 
-  async up(): Promise<void> {
+  /** Starts the cluster and the load. The client fails over after `failoverMs` without a reply. */
+  async up(failoverMs = 4_000): Promise<void> {
     const { net, bench } = this
     await net.up()
-    await bench.addUser('v0', 4_000)
+    await bench.addUser('v0', failoverMs)
     const body = { name: 'kept', size: keptBytes, policy: 'default', block_size: 4096 } as const
     await retried(limitMs, () => net.peers[0]!.api.call('volume.create', { body }))
     await this.#kept('p1', `write -P 0x5a 0 ${keptBytes}`)

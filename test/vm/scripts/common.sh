@@ -4,6 +4,8 @@ set -eu
 
 mkdir -p /mnt/v
 fio_pid=
+# Seconds to wait for a condition before reporting a hang. It is not a performance requirement.
+hang_guard=120
 
 # Hundredths of a second since the guest's start.
 ticks() { read -r ticks rest </proc/uptime; ticks=${ticks%.*}${ticks#*.}; echo "${ticks#0}"; }

@@ -39,7 +39,7 @@ start() {
   rm -f "$cluster/$1/run/data.sock"
   "$peer_program" run "$cluster/$1/run/data.json" </dev/null >>"$cluster/$1.log" 2>&1 &
   eval "pid_$1=$!"
-  until_true 60 test -S "$cluster/$1/run/data.sock" || die "$1 does not answer"
+  until_true $hang_guard test -S "$cluster/$1/run/data.sock" || die "$1 does not answer"
 }
 
 pid_of() { eval "echo \$pid_$1"; }
@@ -91,7 +91,7 @@ attach() {
   request="$request,\"queues\":${5:-0},\"takeover\":${6:-false}}"
   call "$1" volume.attach "$request" >/run/attached || die "attach of $2 on $1: $(cat /run/call.err)"
   device=$(sed 's/.*"device":"\([^"]*\)".*/\1/' /run/attached)
-  until_true 3 test -b "$device" || die "no device $device"
+  until_true $hang_guard test -b "$device" || die "no device $device"
 }
 
 detach() {

@@ -3,6 +3,15 @@
 . "$SHOAL_ROOT/test/vm/scripts/shoal-lib.sh"
 modprobe xfs
 
+# Waits until the device has completed more writes, so that the next kill interrupts running I/O.
+load_progresses() {
+  writes_before=$(completed_writes)
+  until_true $hang_guard has_more_writes || { loaded; die "the load makes no progress"; }
+  loaded
+}
+completed_writes() { awk '{ print $5 }' "/sys/block/$(basename "$device")/stat"; }
+has_more_writes() { [ "$(completed_writes)" -gt $((writes_before + 16)) ]; }
+
 step "a device"
 bring_up
 attach p1 vol ublk false 2
@@ -13,7 +22,7 @@ mkfs.ext4 -q -F -E nodiscard "$device"
 mount "$device" /mnt/v
 refused detach p1 vol
 load /mnt/v/file --size=1m --iodepth=8 --verify_backlog=64
-killed_under_load 2 p1 "$device" loaded
+killed_under_load 2 p1 "$device" load_progresses
 calm
 say_returns
 
@@ -22,16 +31,16 @@ dd if=/dev/urandom of=/mnt/v/big bs=1M count=8 oflag=direct status=none
 # A store that answers late says nothing.
 has_big() { full=$(written p1 vol); [ "${full:-0}" -ge 8388608 ]; }
 gave_back() { now=$(written p1 vol); [ "${now:-$full}" -lt $((full - 8000000)) ]; }
-until_true 60 has_big || die "written: $full"
+until_true $hang_guard has_big || die "written: $full"
 rm /mnt/v/big
 sync -f /mnt/v
 fstrim /mnt/v
-until_true 60 gave_back || die "of $full: $now after fstrim"
+until_true $hang_guard gave_back || die "of $full: $now after fstrim"
 umount /mnt/v
 e2fsck -fn "$device" >/run/fsck.log || die "$(cat /run/fsck.log)"
 
 step "detached and attached again, xfs"
-until_true 20 detach p1 vol || die "detach: $(cat /run/call.err)"
+until_true $hang_guard detach p1 vol || die "detach: $(cat /run/call.err)"
 [ ! -e "$device" ] || die "$device is still there"
 attach p1 vol
 mkfs.xfs -q -f -K "$device"
