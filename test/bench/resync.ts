@@ -65,11 +65,11 @@ async function measureLatency(kind: 'reads' | 'writes'): Promise<void> {
   if (isIsolated) settings.push(`--cpus_allowed=${ownCore}`)
   let [undisturbedBefore, undisturbedDuring]: [number[], number[]] = [[], []]
   for (let round = 0; round < rounds; round++) {
-    await demo.folded()
+    await demo.waitForFold()
     const quiet = await Load[kind](demo.uri, quietSeconds, settings).latency()
     undisturbedBefore = undisturbedBefore.concat(watch.undisturbed(log))
     await killAndOverwrite(underLoadPercent)
-    await demo.folded('p1', 'p2')
+    await demo.waitForFold('p1', 'p2')
     await demo.act('start', 'p3')
     if (isIsolated) await pin()
     const load = Load[kind](demo.uri, 600, settings)

@@ -2,9 +2,9 @@
 // in a guest whose clock counts instructions. Usage, as root: `bin/with-node
 // test/bench/ublk-return.ts [TRIALS]`
 import { makeCluster } from '../vm/cluster.ts'
-import { needGuest, runInGuest, serverOf } from '../vm/guest.ts'
+import { requireGuest, runInGuest, serverOf } from '../vm/guest.ts'
 
-needGuest()
+requireGuest()
 const SHOAL_VM_PEER = serverOf('SHOAL_VM_PEER', 'shoal-runtime', 'data-peer', 'release')
 const args = [process.argv[2] ?? '50']
 const options = { limitSeconds: 3_600, memoryMib: 3072, countsInstructions: true, args }

@@ -1,23 +1,23 @@
-// What changes of the topology make of the pretended cluster state.
+// Applies topology commands to the cluster state of the fake data process (pretend-data.ts).
 import type { Command, Outcome } from '../../src/data/command.ts'
 import type { ClusterState } from '../../src/data/state.ts'
 
-/** Undefined: the command is about something else. */
+/** Applies `command` to `state`. Returns undefined if it is not a topology command. */
 export function applyTopology(state: ClusterState, command: Command): Outcome | undefined {
   switch (command.type) {
     case 'set_disk': {
-      const { state: standing, weight, reserve_bytes } = command
+      const { state: newState, weight, reserve_bytes } = command
       const disk = state.disks.find(one => one.id === command.disk)!
-      Object.assign(disk, present({ state: standing, weight, reserve_bytes }))
+      Object.assign(disk, present({ state: newState, weight, reserve_bytes }))
       break
     }
     case 'set_disk_labels':
       state.disks.find(one => one.id === command.disk)!.labels = command.labels
       break
     case 'update_peer': {
-      const { state: standing, domains } = command
+      const { state: newState, domains } = command
       const peer = state.peers.find(one => one.id === command.peer)!
-      Object.assign(peer, present({ state: standing, domains }))
+      Object.assign(peer, present({ state: newState, domains }))
       break
     }
     case 'set_policy': {
@@ -56,7 +56,7 @@ export function applyTopology(state: ClusterState, command: Command): Outcome | 
   return { applied: { type: 'done' } }
 }
 
-/** Null: as it is. */
+/** Drops the null fields, which mean "unchanged" in a command. */
 function present(fields: object): object {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== null))
 }

@@ -1,7 +1,9 @@
 import { skipExitCode } from '../../scripts/testing/uvu-file.ts'
 
-/** Ends a test file that cannot run without root, before it makes anything; `what` needs it. */
-export function needRoot(what: string): void {
+/**
+ * Skips the test file unless it runs as root. Call it before any setup; `what` gives the reason.
+ */
+export function requireRoot(what: string): void {
   if (process.getuid?.() === 0) return
   console.log(`${what} needs root`)
   process.exit(skipExitCode)

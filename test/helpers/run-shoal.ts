@@ -1,27 +1,31 @@
-// Runs bin/shoal as a user would.
+// Runs bin/shoal in a child process and captures its output.
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { hangGuardMs } from './hang-guard.ts'
 
+/** The absolute path of the CLI. */
 export const shoalPath = join(import.meta.dirname, '../../bin/shoal')
 
-export interface Ran {
+/** The outcome of a command. `code` is null if a signal ended it. */
+export interface CommandResult {
   code: number | null
   stdout: string
   stderr: string
 }
 
+/** Additional environment variables, a timeout and input for a command. */
 export interface RunOptions {
   env?: Record<string, string>
   limitMs?: number
-  /** What it reads from stdin. */
+  /** The text to send to standard input. */
   input?: string
 }
 
-// Tests lose the same peer over and over on purpose, and would wait for it minutes at last.
+// Tests fail the same peer repeatedly, which would raise its resync backoff to minutes.
 process.env.SHOAL_RECONCILE_HOLD_BACK_MAX ??= '5s'
 
-export function runShoal(args: string[], options: RunOptions = {}): Promise<Ran> {
+/** Runs `shoal` with `args`. A non-zero exit code is returned, not thrown. */
+export function runShoal(args: string[], options: RunOptions = {}): Promise<CommandResult> {
   const child = spawn(shoalPath, args, {
     stdio: ['pipe', 'pipe', 'pipe'],
     env: { ...process.env, NO_COLOR: '1', ...options.env },

@@ -1,8 +1,11 @@
+/** Resolves after `ms` milliseconds. */
 export function sleep(ms: number): Promise<void> {
   return new Promise(resolve => setTimeout(resolve, ms))
 }
 
-/** Null when it takes longer; what comes later is given up. Its timer keeps no process from ending. */
+/**
+ * Returns the result of `work`, or null if it takes longer than `ms`. The work is not cancelled.
+ */
 export async function within<T>(ms: number, work: Promise<T>): Promise<T | null> {
   let timer: NodeJS.Timeout | undefined
   const late = new Promise<null>(resolve => {

@@ -1,29 +1,33 @@
-// A cluster for a guest: made here by the whole program, at full speed, and packed. In the guest its
-// data processes come to life, with no Node (test/vm/scripts/shoal-lib.sh).
+// Prepares a cluster for a guest. The cluster is created on the host at native speed and packed
+// into an archive. The guest then runs only its data processes, without Node
+// (test/vm/scripts/shoal-lib.sh).
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { peerPaths } from '../../src/common/paths.ts'
-import { type Ran, runShoal } from '../helpers/run-shoal.ts'
+import { type CommandResult, runShoal } from '../helpers/run-shoal.ts'
 
-/** The least that a store takes; all of them lie in the guest's memory. */
+/** Disks are small because all of them are kept in the guest's memory. */
 const diskSize = '256MiB'
 
+/** A stopped cluster, packed for a guest. */
 export interface GuestCluster {
-  /** Holds peers.tar, with p1, p2 and so on in it. */
+  /** Contains peers.tar, an archive of the peer directories p1, p2 and so on. */
   dir: string
   remove(): void
 }
 
+/** The size of a guest's cluster. */
 export interface GuestShape {
   peers: number
-  /** Of each peer. */
+  /** Number of disks per peer. */
   disks: number
-  /** Of the volume `vol`; xfs takes no less than 300 MiB. */
+  /** Size of the volume `vol`. XFS needs at least 300 MiB. */
   volumeSize?: string
 }
 
+/** Creates a cluster with the volume `vol`, stops it and packs it. */
 export async function makeCluster(shape: GuestShape): Promise<GuestCluster> {
   const { peers, disks, volumeSize = '384MiB' } = shape
   const dir = mkdtempSync(join(tmpdir(), 'shoal-guest-'))
@@ -36,7 +40,7 @@ export async function makeCluster(shape: GuestShape): Promise<GuestCluster> {
   succeeded(await runShoal(['demo', 'down', ...demo, '--keep']))
   succeeded(created)
   const names = Array.from({ length: peers }, (_, index) => `p${index + 1}`)
-  // Zeros become holes, and are left out: every byte that the guest copies is copied by emulation.
+  // Turn zeros into holes, which tar skips, because copying is slow in an emulated guest.
   for (const disk of disksBelow(dir, names)) execFileSync('fallocate', ['--dig-holes', disk])
   const pack = ['-C', dir, '--sparse', '--exclude=*.sock', '-cf', join(dir, 'peers.tar'), ...names]
   execFileSync('tar', pack)
@@ -48,6 +52,6 @@ function disksBelow(dir: string, names: string[]): string[] {
   return dirs.flatMap(disks => readdirSync(disks).map(disk => join(disks, disk)))
 }
 
-function succeeded(ran: Ran): void {
-  if (ran.code !== 0) throw new Error(`exit ${ran.code}\n${ran.stdout}\n${ran.stderr}`)
+function succeeded(result: CommandResult): void {
+  if (result.code !== 0) throw new Error(`exit ${result.code}\n${result.stdout}\n${result.stderr}`)
 }

@@ -1,21 +1,21 @@
-// The whole program on a real kernel: demo up with a device, attach, detach and device list by the
-// command line, kills of control and data under verified I/O, the kernel's nbd.
+// Tests the complete program and its CLI with real block devices (scripts/shoal-demo.sh): attach,
+// detach, the kernel's nbd client, and killing the control and data processes under verified I/O.
 import { suite } from 'uvu'
 import { before } from '../helpers/before.ts'
-import { needGuest, runInGuest } from './guest.ts'
+import { requireGuest, runInGuest } from './guest.ts'
 import { type GuestProgram, makeProgram } from './program.ts'
 
-needGuest()
+requireGuest()
 const options = { limitSeconds: 3_000, memoryMib: 5120 }
-const demo = suite('the whole program on a real kernel')
+const test = suite('the whole program on a real kernel')
 let program: GuestProgram
-before(demo, () => {
+before(test, () => {
   program = makeProgram()
 })
-demo.after(() => program.remove())
+test.after(() => program.remove())
 
-demo('demo up, attach, detach, detach --force, device list, nbd, kills', () => {
+test('the CLI attaches, lists and detaches ublk and nbd devices, which survive kills', () => {
   runInGuest('shoal-demo', { SHOAL_VM_PROGRAM: program.dir }, options)
 })
 
-demo.run()
+test.run()

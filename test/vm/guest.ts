@@ -1,36 +1,42 @@
-// Runs guest scripts (test/vm/scripts, through test/vm/run) for the tests of this directory.
+// Runs the scripts in test/vm/scripts in a QEMU guest, through test/vm/run. All tests in this
+// directory use it.
 import { execFileSync, spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { clippyEnv } from '../../scripts/testing/clippy.ts'
 
 const guestLimitSeconds = 540
-/** By this code a test file says that the machine cannot run it; its last line says why. */
+/** The exit code of a test file that cannot run here. Its last output line gives the reason. */
 const skipExitCode = 77
 
+/** The repository's top directory. */
 export const root = join(import.meta.dirname, '..', '..')
 
-/** Ends this process unless the machine can start a guest. */
-export function needGuest(): void {
+/** Skips the test file unless this machine can start a guest. */
+export function requireGuest(): void {
   const reason = whyNoGuest()
   if (!reason) return
   console.log(reason)
   process.exit(skipExitCode)
 }
 
+/** Returns the reason why this machine cannot start a guest, or undefined if it can. */
 export function whyNoGuest(): string | undefined {
   if (process.getuid?.() !== 0) return 'a guest needs root: it shares the root directory'
   if (process.arch !== 'x64') return 'guests are x86-64'
-  if (!existsSync('/usr/bin/apt-get')) return 'the guest kernel comes by apt-get'
+  if (!existsSync('/usr/bin/apt-get')) return 'the guest kernel is downloaded with apt-get'
   return undefined
 }
 
-/** Debian packages that only some scripts need; the guest sees this machine's root directory. */
+/** Installs additional Debian packages on the host, whose root directory the guest shares. */
 export function preparePackages(...packages: string[]): void {
   execFileSync(join(root, 'test', 'vm', 'prepare'), packages, { stdio: 'pipe' })
 }
 
-/** The program that a script drives: the one named by the environment, or an example built here. */
+/**
+ * Returns the path of the program that a script tests: the value of the environment variable
+ * `variable` if it is set, and otherwise a Cargo example, which this function builds.
+ */
 export function serverOf(
   variable: string,
   crate: string,
@@ -39,26 +45,27 @@ export function serverOf(
 ): string {
   const named = process.env[variable]
   if (named) return named
-  // The whole workspace has the features that its tests were built with.
+  // Selecting the whole workspace enables the same features as the Rust tests.
   const of = profile === 'release' ? ['--release', '-p', crate] : ['--workspace']
   const args = ['build', '--quiet', ...of, '--example', example]
-  // As the tests of the crates are built: nothing is compiled again.
+  // Use the environment of the Rust tests, so that nothing is recompiled.
   const env = profile === 'debug' ? clippyEnv() : process.env
   execFileSync('cargo', args, { cwd: join(root, 'native'), stdio: 'inherit', env })
   const target = process.env.CARGO_TARGET_DIR ?? join(root, 'native', 'target')
   return join(target, profile, 'examples', example)
 }
 
+/** The resources and arguments of a guest. */
 export interface GuestOptions {
   limitSeconds?: number
   memoryMib?: number
-  /** One CPU, whose clock goes a nanosecond for each instruction. */
+  /** Use one CPU whose clock advances by a nanosecond per instruction. */
   countsInstructions?: boolean
-  /** Of the script. */
+  /** Arguments for the script. */
   args?: string[]
 }
 
-/** Runs a script in a guest of its own, with `env` there; gives what it said, unless it fails. */
+/** Runs a script in a new guest with `env` set, and returns its output. Throws if it fails. */
 export function runInGuest(
   script: string,
   env: Record<string, string>,

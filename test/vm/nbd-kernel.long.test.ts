@@ -1,13 +1,13 @@
-// The kernel's nbd client, the fallback where there is no ublk.
+// Tests the kernel's nbd client, which is the fallback on kernels without ublk.
 import { suite } from 'uvu'
-import { needGuest, runInGuest, serverOf } from './guest.ts'
+import { requireGuest, runInGuest, serverOf } from './guest.ts'
 
-needGuest()
+requireGuest()
 const SHOAL_VM_NBD_DEMO = serverOf('SHOAL_VM_NBD_DEMO', 'shoal-nbd', 'nbd-kernel-demo')
-const nbd = suite('kernel nbd')
+const test = suite('kernel nbd')
 
-nbd('file system, verified I/O, kill -9 and return, detach', () => {
+test('an nbd device carries a file system, survives kill -9 of its server, and detaches', () => {
   runInGuest('nbd-kernel', { SHOAL_VM_NBD_DEMO })
 })
 
-nbd.run()
+test.run()

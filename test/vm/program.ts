@@ -1,17 +1,19 @@
-// The program as it is packed, for guests: there every instruction is emulated, and to take the types
-// off the sources would cost more than all else.
+// Builds the program for a guest, as it would be packaged. Stripping the types from the TypeScript
+// sources at run time would dominate the cost of a test under emulation.
 import { execFileSync } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { root } from './guest.ts'
 
+/** A compiled copy of the program. */
 export interface GuestProgram {
-  /** bin/shoal lies in it. */
+  /** The directory that contains bin/shoal. */
   dir: string
   remove(): void
 }
 
+/** Compiles the program into a temporary directory. The addon must have been built. */
 export function makeProgram(): GuestProgram {
   const dir = mkdtempSync(join(tmpdir(), 'shoal-program-'))
   const node = (...args: string[]) =>

@@ -1,13 +1,14 @@
-// A volume of a real data process as a block device of a real kernel (shoal.long.test.ts has more).
+// Tests one volume of a real data process as a ublk device of a real kernel
+// (scripts/shoal-short.sh). shoal.long.test.ts covers more cases.
 import { suite } from 'uvu'
 import { makeCluster } from './cluster.ts'
-import { needGuest, runInGuest, serverOf } from './guest.ts'
+import { requireGuest, runInGuest, serverOf } from './guest.ts'
 
-needGuest()
+requireGuest()
 const SHOAL_VM_PEER = serverOf('SHOAL_VM_PEER', 'shoal-runtime', 'data-peer')
-const shoal = suite('device of a volume')
+const test = suite('device of a volume')
 
-shoal('ublk: file systems, verified I/O under kill -9, discard, detach', async () => {
+test('a ublk device supports file systems, discard and detach, and survives kill -9', async () => {
   const cluster = await makeCluster({ peers: 1, disks: 3 })
   try {
     runInGuest('shoal-short', { SHOAL_VM_PEER, SHOAL_VM_CLUSTER: cluster.dir })
@@ -16,4 +17,4 @@ shoal('ublk: file systems, verified I/O under kill -9, discard, detach', async (
   }
 })
 
-shoal.run()
+test.run()

@@ -1,13 +1,13 @@
-// ublk in a real kernel: many queues of many devices on one thread.
+// Tests the ublk server against a real kernel, with the queues of several devices on one thread.
 import { suite } from 'uvu'
-import { needGuest, runInGuest, serverOf } from './guest.ts'
+import { requireGuest, runInGuest, serverOf } from './guest.ts'
 
-needGuest()
+requireGuest()
 const SHOAL_VM_SERVER = serverOf('SHOAL_VM_SERVER', 'shoal-ublk', 'ublk-file')
-const queues = suite('ublk queues')
+const test = suite('ublk queues')
 
-queues('three devices of two queues each in one ring; more queues than CPUs', () => {
+test('one ring serves three devices with two queues each; queues are capped by the CPUs', () => {
   runInGuest('ublk-multiqueue', { SHOAL_VM_SERVER })
 })
 
-queues.run()
+test.run()

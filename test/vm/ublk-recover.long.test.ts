@@ -1,14 +1,15 @@
-// ublk in a real kernel: servers that die or hang. One guest for all.
+// Tests ublk recovery against a real kernel, with servers that crash or hang. The scripts share one
+// guest.
 import { suite } from 'uvu'
-import { needGuest, runInGuest, serverOf } from './guest.ts'
+import { requireGuest, runInGuest, serverOf } from './guest.ts'
 
-needGuest()
+requireGuest()
 const SHOAL_VM_SERVER = serverOf('SHOAL_VM_SERVER', 'shoal-ublk', 'ublk-file')
-const recover = suite('ublk recovery')
+const test = suite('ublk recovery')
 
-recover('kill -9 under verified I/O and at every step of a recovery; a hanging server', () => {
+test('devices survive kill -9 at every step of recovery, and a hung server can be detached', () => {
   const args = ['ublk-recover', 'ublk-stuck']
   runInGuest('several', { SHOAL_VM_SERVER }, { args })
 })
 
-recover.run()
+test.run()

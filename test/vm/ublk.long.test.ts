@@ -1,14 +1,14 @@
-// ublk in a real kernel: file systems, verified I/O, discard, read-only, fencing. One guest for all:
-// its start costs as much as a script.
+// Tests the ublk server against a real kernel: file systems, verified I/O, discard, read-only
+// devices and fencing. The scripts share one guest, because booting it takes as long as a script.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { needGuest, runInGuest, serverOf } from './guest.ts'
+import { requireGuest, runInGuest, serverOf } from './guest.ts'
 
-needGuest()
+requireGuest()
 const SHOAL_VM_SERVER = serverOf('SHOAL_VM_SERVER', 'shoal-ublk', 'ublk-file')
-const ublk = suite('ublk')
+const test = suite('ublk')
 
-ublk('a script that fails in the guest fails here', () => {
+test('a script that fails in the guest fails the test', () => {
   const env = { SHOAL_VM_SERVER: '/nonexistent' }
   let failure = 'none'
   try {
@@ -19,9 +19,9 @@ ublk('a script that fails in the guest fails here', () => {
   assert.match(failure, /several ended with 4/)
 })
 
-ublk('file systems, verify, discard, detach; read-only takes no write; fenced answers EIO', () => {
+test('file systems work, a read-only device rejects writes, and a fenced one returns EIO', () => {
   const args = ['ublk-basic', 'ublk-readonly', 'ublk-fenced']
   runInGuest('several', { SHOAL_VM_SERVER }, { args })
 })
 
-ublk.run()
+test.run()

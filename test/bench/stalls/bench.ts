@@ -1,8 +1,8 @@
 // The cluster of the stall benchmark, and the faults that it can inject while a client is running.
 // `cases.ts` combines them into scenarios.
-import { exportAt, retried } from '../../helpers/cluster/api.ts'
+import { exportAt, retry } from '../../helpers/cluster/api.ts'
 import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
-import { pause, wake } from '../../helpers/faults/pause.ts'
+import { pause, resume } from '../../helpers/faults/pause.ts'
 import { sleep } from '../../helpers/sleep.ts'
 import type { Sample } from './cases.ts'
 import { fio, readBlock, writeBlock } from './client.ts'
@@ -29,7 +29,7 @@ export class StallBench {
   async up(): Promise<void> {
     await this.#net.up()
     const body = { name: volume, size: 2 ** 28, policy: 'default', block_size: 4096 } as const
-    await retried(limitMs, () => this.#api(witness).call('volume.create', { body }))
+    await retry(limitMs, () => this.#api(witness).call('volume.create', { body }))
     await this.#waitHealthy()
     // Prefill the volume, because the first write to a block takes a different path.
     await this.#fio('p2', ['--rw=write', '--bs=256k', '--size=64M'])
@@ -86,7 +86,7 @@ export class StallBench {
     const { control } = this.#net.pids(name)
     await pause([control!])
     await sleep(ms)
-    wake([control!])
+    resume([control!])
   }
 
   /**
@@ -162,7 +162,7 @@ export class StallBench {
     const end = Date.now() + limitMs
     await this.#net.waitHealthy(limitMs)
     for (;;) {
-      const cluster = await retried(limitMs, () => this.#api(witness).call('cluster.show'))
+      const cluster = await retry(limitMs, () => this.#api(witness).call('cluster.show'))
       if (cluster.may_fail > 0) return this.#net.leader()
       if (Date.now() > end)
         throw new Error(`the cluster still tolerates no voter failure after ${limitMs} ms`)
@@ -180,7 +180,7 @@ export class StallBench {
 
   async #release(name: string, id: number): Promise<void> {
     const input = { params: { id }, query: { force: true } }
-    await retried(limitMs, () => this.#api(name).call('export.delete', input))
+    await retry(limitMs, () => this.#api(name).call('export.delete', input))
   }
 
   /** Runs fio against an export on `user` while `act` runs, and returns its latencies. */

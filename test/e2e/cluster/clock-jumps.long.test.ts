@@ -1,17 +1,17 @@
-// Wall clocks jump by a day, forward and back, while the peers run and are used.
+// Wall clocks jump forward and backward by a day while the cluster serves I/O.
 import { suite } from 'uvu'
 import { before } from '../../helpers/before.ts'
-import { JumpingClocks } from '../../helpers/scenarios/clock-jumps.ts'
+import { ClockJumpScenario } from '../../helpers/scenarios/clock-jumps.ts'
 
-/** Longer than leases, and than what a voter waits for its leader. */
+/** Longer than a lease and than the election timeout. */
 const restMs = 5_000
 
-const jumps = suite('clock jumps')
-const cluster = new JumpingClocks()
-before(jumps, () => cluster.up())
-jumps.after(() => cluster.net.down())
+const test = suite('clock jumps')
+const cluster = new ClockJumpScenario()
+before(test, () => cluster.up())
+test.after(() => cluster.net.down())
 
-jumps('clients notice nothing, and no copy goes out of sync', () =>
+test('clock jumps cause no failover and no eviction', () =>
   cluster.jump(
     [
       { p1: 1 },
@@ -22,7 +22,6 @@ jumps('clients notice nothing, and no copy goes out of sync', () =>
       { p1: 0, p2: 0, p3: 0 },
     ],
     restMs,
-  ),
-)
+  ))
 
-jumps.run()
+test.run()

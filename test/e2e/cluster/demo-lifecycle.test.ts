@@ -1,3 +1,5 @@
+// Takes one `shoal demo` cluster through its life cycle: start, restarts, signals, an address
+// change, the removal of a peer, and teardown. Each test continues from the previous one.
 import { existsSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -11,11 +13,11 @@ import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 import { expectCleanShutdown } from '../../helpers/scenarios/daemon-shutdown.ts'
 
-const life = suite('demo life')
+const test = suite('demo life cycle')
 const demo = new DemoCluster()
-life.after(() => demo.down())
+test.after(() => demo.down())
 
-life('starts three peers with a volume that clients can use', async () => {
+test('up starts three peers with a usable volume', async () => {
   const up = await demo.up()
   assert.equal(
     up.peers.map(peer => [peer.name, peer.id]),
@@ -30,13 +32,13 @@ life('starts three peers with a volume that clients can use', async () => {
   assert.is((await demo.waitHealthy()).volumes.total, 1)
 })
 
-life('a second up changes nothing and shows the same', async () => {
+test('a second up changes nothing', async () => {
   const before = demo.peers
   const again = await demo.up()
   assert.equal(again.peers, before)
 })
 
-life('up says whom it starts, and returns when that peer is seen again', async () => {
+test('up reports the peer that it restarts, and waits until that peer is up', async () => {
   const up = () => runShoal(['demo', 'up', '--dir', demo.dir])
   await demo.act('kill', 'p3')
   const again = await up()
@@ -46,7 +48,7 @@ life('up says whom it starts, and returns when that peer is seen again', async (
   await demo.up()
 })
 
-life('any peer answers', async () => {
+test('every peer lists all peers as up', async () => {
   for (const name of ['p1', 'p2', 'p3']) {
     const peers = await demo.json<{ name: string; state: string }[]>(name, 'peer', 'list')
     assert.equal(
@@ -60,12 +62,12 @@ life('any peer answers', async () => {
   }
 })
 
-life('the cluster level is raised no further than what the peers run', async () => {
+test('upgrade does not raise the cluster level above what the peers support', async () => {
   const raised = await demo.json<{ was: number; level: number }>('p2', 'cluster', 'upgrade')
   assert.is(raised.level, raised.was)
 })
 
-life('stop and start one peer; status names it meanwhile', async () => {
+test('status warns while a peer is stopped, and recovers when it starts', async () => {
   await demo.act('stop', 'p3')
   assert.is(demo.peer('p3').pid, null)
   assert.is(demo.peer('p3').data_pid, null)
@@ -76,27 +78,27 @@ life('stop and start one peer; status names it meanwhile', async () => {
 })
 
 for (const signal of ['SIGTERM', 'SIGINT'] as const) {
-  life(`${signal} shuts the daemon and its data process down cleanly`, async () => {
+  test(`${signal} shuts the daemon and its data process down cleanly`, async () => {
     await expectCleanShutdown(demo, signal)
   })
 }
 
-life('a peer that comes back at other addresses is found there', async () => {
+test('a peer that restarts with new addresses is reached at them', async () => {
   await demo.act('stop', 'p3')
   const plan = readDemo(demo.dir)!
   const [data_port, gossip_port] = await findFreePorts(2, systemRandom)
   Object.assign(plan.peers[2]!, { data_port, gossip_port })
   writeDemo(plan)
   await demo.act('start', 'p3')
-  const told = await poll(hangGuardMs, 200, async () => {
+  const updated = await poll(hangGuardMs, 200, async () => {
     const { addresses } = await demo.json<{ addresses: string[] }>('p1', 'peer', 'show', 'p3')
     return addresses.join() === `127.0.0.1:${data_port},127.0.0.1:${gossip_port}` || undefined
   })
-  assert.ok(told)
+  assert.ok(updated)
   await demo.waitHealthy()
 })
 
-life('a data process that is told to end leaves in order, also without its daemon', async () => {
+test('a data process leaves cleanly on SIGTERM, even without its control process', async () => {
   const { pid, data_pid } = demo.peer('p3')
   const left = async () =>
     (await demo.json<{ code: string }[]>('p1', 'event', 'list')).filter(
@@ -110,13 +112,13 @@ life('a data process that is told to end leaves in order, also without its daemo
   await demo.waitHealthy()
 })
 
-life('a peer that was started serves its exports when the command returns', async () => {
+test('a peer serves its exports as soon as start returns', async () => {
   await demo.act('stop', 'p1')
   await demo.act('start', 'p1')
   assert.is((await tool('nbdinfo', '--size', demo.uri)).trim(), String(2 ** 30))
 })
 
-life('a peer that was removed stays away; another one may take its place', async () => {
+test('up does not restart a removed peer, and can add a replacement', async () => {
   await demo.act('kill', 'p3')
   await demo.json('p1', 'peer', 'remove', 'p3', '--allow-degraded', '--confirm', 'p3')
   const shown = async (...args: string[]) =>
@@ -128,12 +130,12 @@ life('a peer that was removed stays away; another one may take its place', async
   ]
   assert.equal(await shown(), left)
   assert.equal(await shown('--peers', '3'), [...left, ['p4', true, false]])
-  // Who is a member is not known before somebody leads.
+  // After a full restart, membership is unknown until a leader has been elected.
   await runShoal(['demo', 'down', '--keep', '--dir', demo.dir])
   assert.equal(await shown(), [...left, ['p4', true, false]])
 })
 
-life('down ends every process and removes the directory', async () => {
+test('down stops every process and removes the directory', async () => {
   const status = await runShoal(['demo', 'status', '--dir', demo.dir, '--json'])
   const peers = (JSON.parse(status.stdout) as { peers: PeerInfo[] }).peers
   const pids = peers.flatMap(peer => [peer.pid, peer.data_pid]).filter(pid => pid !== null)
@@ -146,4 +148,4 @@ life('down ends every process and removes the directory', async () => {
   assert.not(existsSync(demo.dir))
 })
 
-life.run()
+test.run()

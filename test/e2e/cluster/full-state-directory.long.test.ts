@@ -1,5 +1,5 @@
-// The file system on which a peer keeps its directory has no room left. Needs root, for a file system of
-// its own.
+// Fills the file system that contains a peer's state directory. The test needs root to mount a
+// separate file system for it.
 import { execFileSync } from 'node:child_process'
 import { closeSync, mkdirSync, openSync, renameSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,16 +7,16 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, fio } from '../../helpers/cluster/demo-cluster.ts'
-import { needRoot } from '../../helpers/require-root.ts'
+import { requireRoot } from '../../helpers/require-root.ts'
 
-needRoot('a file system of its own')
-const full = suite('full root')
+requireRoot('mounting a file system')
+const test = suite('full state directory')
 const demo = new DemoCluster()
 const image = `${demo.dir}.image`
 const peerDir = join(demo.dir, 'p3')
 const filler = join(peerDir, 'filler')
 let isMounted = false
-before(full, async () => {
+before(test, async () => {
   await demo.up('--disk-size', '192MiB')
   await demo.act('stop', 'p3')
   execFileSync('truncate', ['-s', '400M', image])
@@ -25,13 +25,13 @@ before(full, async () => {
   mkdirSync(peerDir)
   execFileSync('mount', ['-o', 'loop', image, peerDir])
   isMounted = true
-  // Its disk lies there, too, and keeps all of its room.
+  // The peer's disk file is on the same file system, so it must stay fully allocated.
   execFileSync('cp', ['-a', '--sparse=never', `${peerDir}.old/.`, peerDir])
   rmSync(`${peerDir}.old`, { recursive: true })
   await demo.act('start', 'p3')
   await demo.waitHealthy()
 })
-full.after(async () => {
+test.after(async () => {
   if (isMounted) {
     await demo.act('kill', 'p3')
     execFileSync('umount', ['-l', peerDir])
@@ -40,10 +40,10 @@ full.after(async () => {
   rmSync(image, { force: true })
 })
 
-full('a peer whose directory has no room left serves on', async () => {
+test('a peer keeps serving when its state directory is full', async () => {
   const { data_pid: before } = demo.peer('p3')
   fill()
-  // Its log tells of the marks that it cannot write, once a second while there are writes.
+  // During writes, the peer fails to persist its log position once a second, and logs the error.
   await fio({ uri: demo.uri, rw: 'randwrite', more: ['--size=16M', '--runtime=6', '--time_based'] })
   await demo.act('start', 'p1')
   assert.is(demo.peer('p3').data_pid, before)
@@ -64,4 +64,4 @@ function fill(): void {
   closeSync(file)
 }
 
-full.run()
+test.run()

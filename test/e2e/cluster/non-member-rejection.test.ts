@@ -1,3 +1,5 @@
+// Peers and clients that are not members try to connect to a cluster. They must be rejected unless
+// they present a valid, unused join token.
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
@@ -16,27 +18,27 @@ import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { runShoal } from '../../helpers/run-shoal.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
-const stranger = suite('strangers')
+const test = suite('non-members')
 const demo = new DemoCluster()
 const other = new DemoCluster()
-before(stranger, async () => {
+before(test, async () => {
   await demo.up('--no-volume')
   await other.up('--peers', '1', '--no-volume')
 })
-stranger.after(async () => {
+test.after(async () => {
   await demo.down()
   await other.down()
 })
 
 const port = () => readDemo(demo.dir)!.peers[0]!.data_port
 
-stranger('who speaks no TLS gets nothing back, and is logged once', async () => {
+test('a client without TLS receives no data, and is logged once', async () => {
   for (let times = 0; times < 3; times++) {
     assert.is(await bytesForPlainText(), 0, 'only a TLS alert may come back')
   }
   const log = () => readFileSync(peerPaths(demo.peer('p1').dir).dataLog, 'utf8')
-  const said = await poll(hangGuardMs, 50, () => log().match(/refused a connection/g) ?? undefined)
-  assert.is(said?.length, 1)
+  const lines = await poll(hangGuardMs, 50, () => log().match(/refused a connection/g) ?? undefined)
+  assert.is(lines?.length, 1)
 })
 
 function bytesForPlainText(): Promise<number> {
@@ -52,7 +54,7 @@ function bytesForPlainText(): Promise<number> {
   })
 }
 
-stranger('who has no identity is refused in the handshake', async () => {
+test('a client without a certificate is rejected during the handshake', async () => {
   const outcome = await new Promise<string>(resolve => {
     const socket = connectTls({ port: port(), host: '127.0.0.1', rejectUnauthorized: false })
     socket.on('data', () => resolve('data'))
@@ -62,52 +64,55 @@ stranger('who has no identity is refused in the handshake', async () => {
   assert.is.not(outcome, 'data')
 })
 
-stranger('a token works once, in its time, as it was given; who is removed stays out', async () => {
-  const [first, second] = await Promise.all([demo.stranger('p8'), demo.stranger('p9')])
+test('a token is valid only once, unaltered and unexpired; a removed peer is locked out', async () => {
+  const [first, second] = await Promise.all([demo.startNonMember('p8'), demo.startNonMember('p9')])
   const token = async (...args: string[]) =>
     (await demo.json<{ token: string }>('p1', 'cluster', 'token', ...args)).token
   const made = await token()
-  const twisted = made.slice(0, -4) + (made.endsWith('aaaa') ? 'bbbb' : 'aaaa')
-  assert.match(await refusal(first, twisted), /mistyped; create a new token on a member/)
+  const mistyped = made.slice(0, -4) + (made.endsWith('aaaa') ? 'bbbb' : 'aaaa')
+  assert.match(await refusal(first, mistyped), /mistyped; create a new token on a member/)
   assert.is((await apiOf(first).call('cluster.join', { body: { token: made } })).peer, 'p8')
-  // Without an open token a stranger is turned away before it can show one.
-  assert.match(await shutOut(second, made), /no open token: this one was used.*create a new token/)
+  // While no token is open, a non-member is rejected before it can present one.
+  assert.match(
+    await gateRefusal(second, made),
+    /no open token: this one was used.*create a new token/,
+  )
   const brief = await token('--ttl', '1s')
-  // A token ends at a whole second: up to two after it was made.
+  // Expiry is rounded up to a whole second, so this token is valid for up to two seconds.
   await sleep(2_100)
   assert.match(await refusal(second, brief), /expired/)
-  assert.match(await shutOut(second, made), /no open token/, 'an expired one keeps no door open')
+  assert.match(await gateRefusal(second, made), /no open token/, 'an expired token is not open')
   await token()
   assert.match(await refusal(second, made), /was used before/)
-  assert.match(await refusal(second, invented(made)), /does not know this token/)
+  assert.match(await refusal(second, forgeToken(made)), /does not know this token/)
   await demo.json('p1', 'peer', 'remove', 'p8', '--confirm', 'p8')
-  await demo.waitFor('p8 is out', status => status.peers.every(peer => peer.name !== 'p8'))
-  await untilCutOff(first)
-  assert.match(await refusal(second, made), /used/, 'also when who used it is gone')
+  await demo.waitFor('the removal of p8', status => status.peers.every(peer => peer.name !== 'p8'))
+  await waitUntilRemoved(first)
+  assert.match(await refusal(second, made), /used/, 'the token stays used after the removal')
 })
 
-stranger('a member of one cluster cannot join another without leaving', async () => {
+test('a member of one cluster cannot join another without leaving', async () => {
   const made = await demo.json<{ token: string }>('p1', 'cluster', 'token')
-  const ran = await runShoal(['cluster', 'join', made.token], {
+  const result = await runShoal(['cluster', 'join', made.token], {
     env: { SHOAL_SERVER: other.peer('p1').server },
   })
-  assert.is.not(ran.code, 0)
+  assert.is.not(result.code, 0)
   const peers = await demo.json<unknown[]>('p1', 'peer', 'list')
   assert.is(peers.length, 3)
 })
 
-stranger('a machine that was set up anew is told that its name is taken', async () => {
-  const again = await demo.stranger('p2', 'again')
+test('a reinstalled machine cannot join under the name of an existing peer', async () => {
+  const again = await demo.startNonMember('p2', 'again')
   const { token } = await demo.json<{ token: string }>('p1', 'cluster', 'token')
   for (let tries = 0; tries < 2; tries++) {
-    const said = await refusal(again, token)
-    assert.match(said, /has a peer named p2 already; .*shoal peer remove p2.* peer\.name/)
-    assert.not.match(said, 'shoal cluster token')
+    const message = await refusal(again, token)
+    assert.match(message, /has a peer named p2 already; .*shoal peer remove p2.* peer\.name/)
+    assert.not.match(message, 'shoal cluster token')
   }
 })
 
-/** A right token in all but its secret. */
-function invented(token: string): string {
+/** Returns a well-formed token that differs from `token` only in its secret. */
+function forgeToken(token: string): string {
   const bytes = Buffer.from(token.slice('shoal1-'.length), 'base64url')
   const body = bytes.subarray(0, -4)
   body.fill(7, 51, 67)
@@ -124,16 +129,19 @@ function refusal(peer: DemoPeer, token: string): Promise<string> {
     )
 }
 
-/** Each peer closes its door by itself: one that is late lets it show the token, and refuses that. */
-async function shutOut(peer: DemoPeer, token: string): Promise<string> {
-  const said = await poll(hangGuardMs, 200, async () => {
+/**
+ * Retries a join until it is rejected at the join gate, and returns the error. Each peer closes its
+ * gate independently; one that lags still receives the token and rejects it as used.
+ */
+async function gateRefusal(peer: DemoPeer, token: string): Promise<string> {
+  const message = await poll(hangGuardMs, 200, async () => {
     const one = await refusal(peer, token)
     return /was used before/.test(one) ? undefined : one
   })
-  return said ?? 'the door stays open'
+  return message ?? 'the join gate stayed open'
 }
 
-async function untilCutOff(peer: DemoPeer): Promise<void> {
+async function waitUntilRemoved(peer: DemoPeer): Promise<void> {
   const reportsRemoval = async () => {
     const { reasons } = await apiOf(peer).call('status.show')
     return reasons.some(reason => reason.code === 'not_a_member') || undefined
@@ -141,4 +149,4 @@ async function untilCutOff(peer: DemoPeer): Promise<void> {
   assert.ok(await poll(hangGuardMs, 200, reportsRemoval), 'the peer does not report its removal')
 }
 
-stranger.run()
+test.run()

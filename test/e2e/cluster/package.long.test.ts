@@ -1,4 +1,4 @@
-// What `npm pack` makes is installed as a user would, and serves a volume.
+// Installs the output of `npm pack` as a user would, and checks that it serves a volume.
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -8,11 +8,11 @@ import * as assert from 'uvu/assert'
 import { packageRoot } from '../../../src/common/version.ts'
 import { tool, type UpResult } from '../../helpers/cluster/demo-cluster.ts'
 
-const installed = suite('the package')
+const test = suite('the package')
 const dir = mkdtempSync(join(tmpdir(), 'shoal-package-'))
-installed.after(() => rmSync(dir, { recursive: true, force: true }))
+test.after(() => rmSync(dir, { recursive: true, force: true }))
 
-installed('is installed without scripts, and runs a demo', async () => {
+test('the package installs without scripts and runs a demo', async () => {
   const npm = (...args: string[]) => execFileSync('npm', args, { cwd: packageRoot, stdio: 'pipe' })
   npm('pack', '--pack-destination', dir)
   const [name] = readdirSync(dir)
@@ -28,4 +28,4 @@ installed('is installed without scripts, and runs a demo', async () => {
   }
 })
 
-installed.run()
+test.run()

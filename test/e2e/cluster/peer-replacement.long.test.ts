@@ -1,16 +1,16 @@
-// Every peer is replaced in turn, under load, until none of the first three is left: one that is
-// drained, one that is taken out with its data on it, one that is dead. What was written before is
-// there at the end, the voters moved along, and who was removed is let in nowhere.
+// Replaces all three original peers under load: one is drained, one is removed with its data, and
+// one is dead. The data must survive, the voter role must move to the new peers, and the removed
+// peers must be locked out.
 import { suite } from 'uvu'
 import { before } from '../../helpers/before.ts'
-import { ReplacedPeers } from '../../helpers/scenarios/peer-replacement.ts'
+import { PeerReplacementScenario } from '../../helpers/scenarios/peer-replacement.ts'
 
-const replace = suite('replace')
-const cluster = new ReplacedPeers()
-before(replace, () => cluster.up())
-replace.after(() => cluster.net.down())
+const test = suite('peer replacement')
+const cluster = new PeerReplacementScenario()
+before(test, () => cluster.up())
+test.after(() => cluster.net.down())
 
-replace('the first one drains and is removed; while its volume is in use it stays', async () => {
+test('a drained peer is removed, but not while it holds a volume', async () => {
   await cluster.grow('p4')
   await cluster.refused('p1', 'busy')
   await cluster.leave('p1')
@@ -19,7 +19,7 @@ replace('the first one drains and is removed; while its volume is in use it stay
   await cluster.settled(['p2', 'p3', 'p4'])
 })
 
-replace('the second one is removed with its data on it', async () => {
+test('a peer that still has replicas is removed by force', async () => {
   await cluster.grow('p5')
   await cluster.leave('p2')
   await cluster.refused('p2', 'busy')
@@ -27,7 +27,7 @@ replace('the second one is removed with its data on it', async () => {
   await cluster.settled(['p3', 'p4', 'p5'])
 })
 
-replace('the third one is dead when it is removed', async () => {
+test('a dead peer is removed by force', async () => {
   await cluster.grow('p6')
   await cluster.leave('p3')
   await cluster.net.kill('p3')
@@ -35,9 +35,9 @@ replace('the third one is dead when it is removed', async () => {
   await cluster.settled(['p4', 'p5', 'p6'])
 })
 
-replace('what was written to the first three is there, and they are let in nowhere', async () => {
+test('all data survives, and the removed peers cannot export a volume', async () => {
   await cluster.net.start('p3')
-  await cluster.expectRight(['p4', 'p5', 'p6'])
+  await cluster.verifyData(['p4', 'p5', 'p6'])
 })
 
-replace.run()
+test.run()

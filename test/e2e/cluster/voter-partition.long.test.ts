@@ -1,30 +1,30 @@
-// Heads that lose most voters and keep their members, at several moments.
+// Cuts a head off from most voters, but not from its members, during each phase of activity.
 import { suite } from 'uvu'
 import { before } from '../../helpers/before.ts'
 import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
-import { momentsOf } from '../../helpers/faults/partition-phases.ts'
+import { phasesOf } from '../../helpers/faults/partition-phases.ts'
 import { fromVoters } from '../../helpers/faults/partitions.ts'
-import { PartitionBench } from '../../helpers/scenarios/partition-harness.ts'
+import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
 
-const brokenMs = 8_000
+const partitionMs = 8_000
 
-const cut = suite('voters cut off, at any moment')
-// All of them vote, and most of them have no disk.
-const net = new NetCluster({ peers: 5, diskless: ['p2', 'p3', 'p4'], holdsBack: false })
-const bench = new PartitionBench(net)
-before(cut, async () => {
+const test = suite('voters cut off in every phase')
+// All five peers vote, and three of them have no disk.
+const net = new NetCluster({ peers: 5, diskless: ['p2', 'p3', 'p4'], resyncBackoff: false })
+const harness = new PartitionHarness(net)
+before(test, async () => {
   await net.up()
-  // Where copies can go when the other one drains.
+  // A spare disk receives the replicas when the first disk of p5 is drained.
   await net.addDisk(net.peer('p5'), 'disk2')
-  await bench.addUser('v0')
+  await harness.addClient('v0')
   await net.waitHealthy(180_000)
 })
-cut.after(() => net.down())
+test.after(() => net.down())
 
-for (const moment of Object.values(momentsOf(bench)))
+for (const phase of Object.values(phasesOf(harness)))
   for (const partition of fromVoters)
-    cut(`${partition.name}, ${moment.name}`, async () => {
-      await bench.cell(partition, moment, brokenMs)
+    test(`${partition.name}, ${phase.name}`, async () => {
+      await harness.runCase(partition, phase, partitionMs)
     })
 
-cut.run()
+test.run()

@@ -1,3 +1,5 @@
+// Kills the leader, and then a majority of the voters, of a three-peer cluster with a volume in
+// use.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
@@ -15,25 +17,25 @@ interface Cluster {
   safety: string
 }
 
-const voters = suite('voters')
+const test = suite('voters')
 const demo = new DemoCluster()
 let uri = ''
-before(voters, async () => {
+before(test, async () => {
   await demo.up()
-  await untilCluster('three voters', 'p1', cluster => cluster.may_fail === 1)
+  await waitForCluster('three voters', 'p1', cluster => cluster.may_fail === 1)
 })
-voters.after(() => demo.down())
+test.after(() => demo.down())
 
-voters('with the leader killed, I/O of others goes on, and another one leads', async () => {
+test('when the leader is killed, I/O at other peers continues and a new leader is elected', async () => {
   const { leader } = await demo.json<Cluster>('p1', 'cluster', 'show')
-  const [user, other] = demo.peers.map(peer => peer.name).filter(name => name !== leader)
-  await demo.json(user!, 'volume', 'create', 'db', '--size', '256MiB')
-  uri = (await demo.json<{ uri: string }>(user!, 'export', 'create', 'db', '--nbd')).uri
-  const api = apiOf(demo.peer(user!).server)
+  const [headPeer, other] = demo.peers.map(peer => peer.name).filter(name => name !== leader)
+  await demo.json(headPeer!, 'volume', 'create', 'db', '--size', '256MiB')
+  uri = (await demo.json<{ uri: string }>(headPeer!, 'export', 'create', 'db', '--nbd')).uri
+  const api = apiOf(demo.peer(headPeer!).server)
   const load = Load.verified(uri, untilStopped)
   await load.waitForProgress(api, 'db')
   await demo.act('kill', leader!)
-  const after = await untilCluster(
+  const after = await waitForCluster(
     'another leader',
     other!,
     cluster => cluster.leader !== null && cluster.leader !== leader,
@@ -52,20 +54,20 @@ voters('with the leader killed, I/O of others goes on, and another one leads', a
   await demo.waitHealthy()
 })
 
-voters('with two of three killed, a head goes on until it needs a decision', async () => {
+test('a head survives the loss of the quorum, and serves reads once it is restored', async () => {
   const { peer } = await holder('db')
   const others = demo.peers.map(one => one.name).filter(name => name !== peer)
   const more = ['--size=16M', '--bs=64k', '--iodepth=4']
   await fio({ uri, rw: 'write', more })
   for (const name of others) await demo.act('kill', name)
   await demo.waitFor(
-    'nobody decides',
+    'the loss of the quorum',
     status => status.reasons.some(reason => reason.code === 'no_leader'),
     hangGuardMs,
     peer,
   )
-  // The only copy left is in sync, but nobody may say that the others are not: reads of what is
-  // here wait for that, and nothing answers wrongly meanwhile. One voter back is a majority.
+  // The remaining replica is in sync, but without a quorum the others cannot be evicted, so reads
+  // wait. Restarting one voter restores the quorum.
   await demo.act('start', others[0]!)
   await fio({ uri, rw: 'read', more })
   await demo.act('start', others[1]!)
@@ -78,7 +80,7 @@ async function holder(volume: string): Promise<{ peer: string }> {
   return shown.attached
 }
 
-async function untilCluster(
+async function waitForCluster(
   what: string,
   peer: string,
   isTrue: (cluster: Cluster) => boolean,
@@ -88,7 +90,7 @@ async function untilCluster(
     if (isTrue(cluster)) return cluster
     await sleep(200)
   }
-  throw new Error(`${what} did not come true`)
+  throw new Error(`timed out waiting for ${what}`)
 }
 
-voters.run()
+test.run()

@@ -1,22 +1,24 @@
+// Pauses and kills the two processes of a peer separately. I/O must not depend on the control
+// process, and the control process must restart a dead data process.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { Load } from '../../helpers/clients/fio-load.ts'
-import { apiOf, untilServed } from '../../helpers/cluster/api.ts'
+import { apiOf, waitUntilServed } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
-import { pause, wake } from '../../helpers/faults/pause.ts'
+import { pause, resume } from '../../helpers/faults/pause.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
-const control = suite('control process')
+const test = suite('control process')
 const demo = new DemoCluster()
-before(control, async () => {
+before(test, async () => {
   await demo.up()
 })
-control.after(() => demo.down())
+test.after(() => demo.down())
 
-control('killed and frozen under load: I/O goes on, and control attaches again', async () => {
+test('I/O continues while the control process is paused or dead, and it reconnects', async () => {
   const { pid, data_pid } = demo.peer('p1')
-  await untilServed(apiOf(demo.peer('p1').server), 'demo', 60_000)
+  await waitUntilServed(apiOf(demo.peer('p1').server), 'demo', 60_000)
   const before = await served()
   const load = Load.verified(demo.uri, 18)
   const frozen = [pid!, demo.peer('p2').pid!]
@@ -24,19 +26,19 @@ control('killed and frozen under load: I/O goes on, and control attaches again',
   await writeAndRead(7)
   await sleep(10_000)
   await writeAndRead(8)
-  wake(frozen)
+  resume(frozen)
   process.kill(pid!, 'SIGKILL')
   await writeAndRead(9)
   await demo.act('start', 'p1')
   assert.is.not(demo.peer('p1').pid, pid)
-  assert.is(demo.peer('p1').data_pid, data_pid, 'the data process was not the same one')
+  assert.is(demo.peer('p1').data_pid, data_pid, 'the data process was not restarted')
   await load.end()
   await demo.waitHealthy()
-  assert.equal(await served(), before, 'it was not attached anew')
-  assert.equal(await downs(), [], 'nobody was taken for dead')
+  assert.equal(await served(), before, 'the attachment is unchanged')
+  assert.equal(await downEvents(), [], 'no peer was declared down')
 })
 
-control('a data process that dies is started again, and the volume comes back', async () => {
+test('a dead data process is restarted, and serves the volume again', async () => {
   const { data_pid } = demo.peer('p1')
   process.kill(data_pid!, 'SIGKILL')
   await demo.waitHealthy(60_000)
@@ -45,7 +47,7 @@ control('a data process that dies is started again, and the volume comes back', 
   assert.ok(up.volume?.uri)
 })
 
-/** A new client, behind what the load uses: it is served while no control process is there. */
+/** Connects a new client without a control process, and uses a range beyond that of the load. */
 async function writeAndRead(pattern: number): Promise<void> {
   const commands = ['write', 'read'].flatMap(op => ['-c', `${op} -P ${pattern} 64M 1M`])
   await tool('qemu-io', '-f', 'raw', ...commands, demo.uri)
@@ -62,9 +64,9 @@ async function served(): Promise<Served[]> {
   return devices.map(({ volume, generation, state }) => ({ volume, generation, state }))
 }
 
-async function downs(): Promise<string[]> {
+async function downEvents(): Promise<string[]> {
   const events = await demo.json<{ message: string }[]>('p2', 'event', 'list')
   return events.filter(event => / is down/.test(event.message)).map(event => event.message)
 }
 
-control.run()
+test.run()

@@ -1,6 +1,7 @@
-// kill -9 at random moments of each command that changes the cluster: of the data process, the
-// control process or both, of the peer that was asked or of the leader. The same command again works
-// or says that it is done, and nothing half-made stays. SHOAL_ROUNDS and SHOAL_SEED choose.
+// Sends SIGKILL at a random time during each command that changes the cluster. The victim is the
+// data process, the control process or both on the receiving peer, or the leader. Repeating the
+// command must succeed or report that it is done, and no partial state may remain. SHOAL_ROUNDS and
+// SHOAL_SEED set the number of rounds and the seed.
 import { rmSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -8,11 +9,11 @@ import { ShoalError } from '../../../src/common/errors.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { before } from '../../helpers/before.ts'
-import { retried } from '../../helpers/cluster/api.ts'
+import { retry } from '../../helpers/cluster/api.ts'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { NetCluster, type NetPeer } from '../../helpers/cluster/net-cluster.ts'
 import {
-  CommandTrial,
+  CommandInterrupter,
   type Stage,
   until,
   type Victim,
@@ -24,85 +25,85 @@ const seed = Number(process.env.SHOAL_SEED ?? 1)
 const limitMs = 120_000
 const mebibyte = 2 ** 20
 const slackBytes = 2 * mebibyte
-/** Where commands are asked that need no disk of their own. */
-const asked = 'p2'
+/** The peer that receives the commands which do not concern a particular peer. */
+const defaultPeer = 'p2'
 
-const kills = suite('command kills')
+const test = suite('interrupted commands')
 const net = new NetCluster({ peers: 3 })
-const trial = new CommandTrial(net, seededRandom(seed))
-const api = (name = asked) => net.peer(name).api
+const interrupter = new CommandInterrupter(net, seededRandom(seed))
+const api = (name = defaultPeer) => net.peer(name).api
 let newest = 3
 let usedBefore = 0
 
-before(kills, async () => {
+before(test, async () => {
   await net.up()
   await net.waitHealthy(limitMs)
   usedBefore = await usedBytes()
 })
-kills.after(() => net.down())
+test.after(() => net.down())
 
 for (let round = 1; round <= rounds; round++) {
   for (const victim of victims) {
-    kills(`round ${round}, ${victim.name}: volumes`, () => volumes(victim))
-    kills(`round ${round}, ${victim.name}: peers and disks`, () => peers(victim))
+    test(`round ${round}, ${victim.name}: volumes`, () => testVolumeCommands(victim))
+    test(`round ${round}, ${victim.name}: peers and disks`, () => testPeerCommands(victim))
   }
   for (const victim of victims.filter(({ isLeader }) => !isLeader))
-    kills(`round ${round}, ${victim.name}: cluster init`, () => founding(victim, round))
+    test(`round ${round}, ${victim.name}: cluster init`, () => testClusterInit(victim, round))
 }
 
-async function volumes(victim: Victim): Promise<void> {
+async function testVolumeCommands(victim: Victim): Promise<void> {
   const body = { name: 'v', size: 64 * mebibyte, policy: 'default', block_size: 4096 } as const
   const find = async () => (await api().call('volume.list')).filter(one => one.name === 'v')
-  await trial.run(victim, {
-    ...{ name: 'volume create', at: asked, done: ['exists'] },
-    ask: () => api().call('volume.create', { body }),
+  await interrupter.run(victim, {
+    ...{ name: 'volume create', at: defaultPeer, done: ['exists'] },
+    send: () => api().call('volume.create', { body }),
     check: async () => (await find()).length === 1,
   })
-  await written('v', 16)
+  await writeTo('v', 16)
   const params = { name: 'v' }
-  await trial.run(victim, {
-    ...{ name: 'volume resize', at: asked, done: [] },
-    ask: () => api().call('volume.resize', { params, body: { size: 128 * mebibyte } }),
+  await interrupter.run(victim, {
+    ...{ name: 'volume resize', at: defaultPeer, done: [] },
+    send: () => api().call('volume.resize', { params, body: { size: 128 * mebibyte } }),
     check: async () => (await find())[0]?.size === 128 * mebibyte,
   })
-  await trial.run(victim, {
-    ...{ name: 'volume delete', at: asked, done: ['not_found'] },
-    ask: () => api().call('volume.delete', { params }),
+  await interrupter.run(victim, {
+    ...{ name: 'volume delete', at: defaultPeer, done: ['not_found'] },
+    send: () => api().call('volume.delete', { params }),
     check: async () => (await find()).length === 0,
   })
   await net.waitHealthy(limitMs)
-  await until('no space is lost', async () => (await usedBytes()) <= usedBefore + slackBytes)
+  await until('no space is leaked', async () => (await usedBytes()) <= usedBefore + slackBytes)
 }
 
-async function peers(victim: Victim): Promise<void> {
+async function testPeerCommands(victim: Victim): Promise<void> {
   const peer = await net.addPeer(`p${++newest}`)
   const { name } = peer
-  const { token } = await retried(limitMs, () =>
+  const { token } = await retry(limitMs, () =>
     api().call('cluster.token', { body: { ttl_ms: 600_000 } }),
   )
-  await trial.run(victim, {
+  await interrupter.run(victim, {
     ...{ name: 'cluster join', at: name, done: ['exists'] },
-    ask: () => peer.api.call('cluster.join', { body: { token, witness: false } }),
+    send: () => peer.api.call('cluster.join', { body: { token, witness: false } }),
     check: async () => {
       const found = (await api().call('peer.list')).filter(one => one.name === name)
       return found.length === 1 && found[0]!.state === 'up'
     },
   })
-  await trial.run(victim, diskAdd(peer))
+  await interrupter.run(victim, diskAdd(peer))
   await net.waitHealthy(limitMs)
   const [disk] = await disksOf(name)
-  await trial.run(victim, {
+  await interrupter.run(victim, {
     ...{ name: 'disk remove', at: name, done: ['not_found'] },
-    ask: () => peer.api.call('disk.remove', { params: { id: disk!.id }, query: { force: true } }),
+    send: () => peer.api.call('disk.remove', { params: { id: disk!.id }, query: { force: true } }),
     check: async () => (await disksOf(name)).length === 0,
   })
   rmSync(diskPath(peer))
   const again = diskAdd(peer)
-  await again.ask()
+  await again.send()
   await until('it has a disk again', again.check)
-  await trial.run(victim, {
-    ...{ name: 'peer remove', at: asked, done: ['not_found'] },
-    ask: () => api().call('peer.remove', { params: { name }, query: { force: true } }),
+  await interrupter.run(victim, {
+    ...{ name: 'peer remove', at: defaultPeer, done: ['not_found'] },
+    send: () => api().call('peer.remove', { params: { name }, query: { force: true } }),
     check: async () => {
       const found = await api().call('peer.list')
       return found.length === 3 && (await api().call('disk.list')).length === 3
@@ -116,7 +117,7 @@ function diskAdd(peer: NetPeer): Stage {
   const body = { path: diskPath(peer), size: 512 * mebibyte, class: null, wipe: false } as const
   return {
     ...{ name: 'disk add', at: peer.name, done: ['exists'] },
-    ask: () => peer.api.call('disk.add', { body }),
+    send: () => peer.api.call('disk.add', { body }),
     check: async () => {
       const found = await peer.api.call('disk.list')
       const own = found.filter(one => one.peer === peer.name)
@@ -125,35 +126,37 @@ function diskAdd(peer: NetPeer): Stage {
   }
 }
 
-/** One that founds a cluster of its own; every other time it then wants to join the other one. */
-async function founding(victim: Victim, round: number): Promise<void> {
+/**
+ * Interrupts `cluster init`. Odd rounds then repeat it; even rounds try to join the main cluster.
+ */
+async function testClusterInit(victim: Victim, round: number): Promise<void> {
   const peer = await net.addPeer(`p${++newest}`)
   const { name } = peer
-  await trial.cut(victim, {
+  await interrupter.interrupt(victim, {
     ...{ name: 'cluster init', at: name, done: ['exists'], check: async () => true },
-    ask: () => peer.api.call('cluster.init', { body: { name: 'own' } }),
+    send: () => peer.api.call('cluster.init', { body: { name: 'own' } }),
   })
-  const { token } = await retried(limitMs, () =>
+  const { token } = await retry(limitMs, () =>
     api().call('cluster.token', { body: { ttl_ms: 600_000 } }),
   )
   const join = () => peer.api.call('cluster.join', { body: { token, witness: false } })
   const init = () => peer.api.call('cluster.init', { body: { name: 'own' } })
-  const said = await trial.again(round % 2 === 0 ? join : init, ['exists'])
-  const shown = await retried(limitMs, () => peer.api.call('cluster.show'))
-  assert.is(shown.name, round % 2 === 0 && said === 'ok' ? 'net' : 'own')
+  const result = await interrupter.repeat(round % 2 === 0 ? join : init, ['exists'])
+  const shown = await retry(limitMs, () => peer.api.call('cluster.show'))
+  assert.is(shown.name, round % 2 === 0 && result === 'ok' ? 'net' : 'own')
   if (shown.name === 'net') {
     const input = { params: { name }, query: { force: true } } as const
-    await retried(limitMs, () => api().call('peer.remove', input))
-    await until('it is forgotten', async () => (await api().call('peer.list')).length === 3)
+    await retry(limitMs, () => api().call('peer.remove', input))
+    await until('the peer is removed', async () => (await api().call('peer.list')).length === 3)
   } else {
     assert.is(shown.peers, 1)
-    await retried(limitMs, () => peer.api.call('cluster.token', { body: { ttl_ms: 60_000 } }))
+    await retry(limitMs, () => peer.api.call('cluster.token', { body: { ttl_ms: 60_000 } }))
   }
   await net.dropPeer(name)
 }
 
 async function disksOf(name: string) {
-  const all = await retried(limitMs, () => api().call('disk.list'))
+  const all = await retry(limitMs, () => api().call('disk.list'))
   return all.filter(disk => disk.peer === name)
 }
 
@@ -164,19 +167,19 @@ function diskPath(peer: NetPeer): string {
 async function usedBytes(): Promise<number> {
   let sum = 0
   for (const name of ['p1', 'p2', 'p3']) {
-    const disks = await retried(limitMs, () => api(name).call('disk.list'))
+    const disks = await retry(limitMs, () => api(name).call('disk.list'))
     sum += disks.find(disk => disk.peer === name)!.stats!.used_bytes!
   }
   return sum
 }
 
-async function written(volume: string, mebibytes: number): Promise<void> {
+async function writeTo(volume: string, mebibytes: number): Promise<void> {
   const body = { volume, kind: 'nbd' } as const
-  const { id, uri } = await retried(limitMs, () => api().call('export.create', { body }))
-  const said = await tool('qemu-io', '-f', 'raw', '-c', `write -P 7 0 ${mebibytes}M`, uri)
-  if (/error/.test(said)) throw new ShoalError('io', said)
+  const { id, uri } = await retry(limitMs, () => api().call('export.create', { body }))
+  const result = await tool('qemu-io', '-f', 'raw', '-c', `write -P 7 0 ${mebibytes}M`, uri)
+  if (/error/.test(result)) throw new ShoalError('io', result)
   const input = { params: { id }, query: { force: true } }
-  await retried(limitMs, () => api().call('export.delete', input))
+  await retry(limitMs, () => api().call('export.delete', input))
 }
 
-kills.run()
+test.run()

@@ -1,4 +1,5 @@
-// The short form of command-kills.long.test.ts: a disk that is being added when its peer dies.
+// Kills a peer while it is adding a disk. interrupted-commands.long.test.ts does the same for every
+// command.
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -10,39 +11,39 @@ import { before } from '../../helpers/before.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
-const halfMade = suite('half made')
+const test = suite('interrupted disk add')
 const demo = new DemoCluster()
-before(halfMade, async () => {
+before(test, async () => {
   await demo.up('--peers', '1', '--no-volume')
 })
-halfMade.after(() => demo.down())
+test.after(() => demo.down())
 
-halfMade('a file in no directory is not made', async () => {
+test('adding a file in a missing directory fails with a hint', async () => {
   const added = await demo.shoal('p1', 'disk', 'add', '/no/such/disk', '--size', '256MiB')
   assert.is(added.code, 3)
   assert.match(added.stderr, 'mkdir -p /no/such')
 })
 
-halfMade('a disk that was being added when all was killed is one disk in the end', async () => {
+test('an interrupted disk add results in exactly one disk when it is repeated', async () => {
   const { dir, data_pid } = demo.peer('p1')
   const add = (path: string) => demo.shoal('p1', 'disk', 'add', path, '--size', '256MiB', '--json')
-  let [path, cut, tries] = ['', Promise.resolve<unknown>(undefined), 0]
-  // One that was added before anybody looked is no use.
-  for (let isCut = false; !isCut; tries++) {
+  let [path, adding, tries] = ['', Promise.resolve<unknown>(undefined), 0]
+  // Repeat until an add is observed in progress.
+  for (let isInProgress = false; !isInProgress; tries++) {
     path = join(peerPaths(dir).diskDir, `late${tries}`)
-    cut = add(path)
-    isCut = await isSeen(path, dir, cut)
+    adding = add(path)
+    isInProgress = await isSeen(path, dir, adding)
   }
-  // Between the cluster's word and the list of disks, or shortly after.
+  // The kill comes between the registration and the update of the disk list, or shortly after.
   process.kill(data_pid!, 'SIGKILL')
   await demo.act('kill', 'p1')
-  await cut
+  await adding
   await demo.act('start', 'p1')
   const again = await add(path)
   assert.ok([0, 5].includes(again.code ?? -1), again.stdout + again.stderr)
   await demo.waitHealthy()
-  // Over once it has a share of the data, which follows when its store serves.
-  assert.ok(await poll(60_000, 100, () => !begun(dir).includes(path) || undefined))
+  // The intent record is cleared once the store is serving and the disk has been given a weight.
+  assert.ok(await poll(60_000, 100, () => !readIntentLog(dir).includes(path) || undefined))
   const disks = await demo.json<DiskView[]>('p1', 'disk', 'list')
   assert.equal(
     disks.filter(disk => disk.path === path).map(disk => [disk.state, disk.weight]),
@@ -51,18 +52,18 @@ halfMade('a disk that was being added when all was killed is one disk in the end
   assert.is(disks.length, 1 + tries)
 })
 
-/** Whether the adding of a disk was seen before it was over. */
-async function isSeen(path: string, dir: string, cut: Promise<unknown>): Promise<boolean> {
+/** Returns whether the add was seen in the intent log before the command finished. */
+async function isSeen(path: string, dir: string, adding: Promise<unknown>): Promise<boolean> {
   let isOver = false
   const over = () => {
     isOver = true
   }
-  cut.then(over, over)
-  while (!isOver && !begun(dir).includes(path)) await sleep(1)
-  return begun(dir).includes(path)
+  adding.then(over, over)
+  while (!isOver && !readIntentLog(dir).includes(path)) await sleep(1)
+  return readIntentLog(dir).includes(path)
 }
 
-function begun(dir: string): string {
+function readIntentLog(dir: string): string {
   try {
     return readFileSync(join(dir, 'adding.json'), 'utf8')
   } catch {
@@ -70,4 +71,4 @@ function begun(dir: string): string {
   }
 }
 
-halfMade.run()
+test.run()

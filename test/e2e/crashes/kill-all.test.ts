@@ -1,15 +1,16 @@
+// Kills all peers at once, as in a power failure, and verifies the data after they restart.
 import { suite } from 'uvu'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, fio } from '../../helpers/cluster/demo-cluster.ts'
 
-const kill = suite('kill all')
+const test = suite('kill all')
 const demo = new DemoCluster()
-before(kill, async () => {
+before(test, async () => {
   await demo.up()
 })
-kill.after(() => demo.down())
+test.after(() => demo.down())
 
-kill('after the death of all peers at once everything comes back by itself', async () => {
+test('the cluster recovers all acknowledged writes after all peers are killed at once', async () => {
   const more = ['--size=48M', '--bs=16k', '--iodepth=8']
   await fio({ uri: demo.uri, rw: 'randwrite', more })
   await demo.killAtOnce('p1', 'p2', 'p3')
@@ -18,4 +19,4 @@ kill('after the death of all peers at once everything comes back by itself', asy
   await fio({ uri: demo.uri, rw: 'randread', more })
 })
 
-kill.run()
+test.run()

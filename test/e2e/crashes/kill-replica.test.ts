@@ -1,3 +1,5 @@
+// Kills a peer that holds a replica while a client is running verified I/O, then restarts it and
+// checks the resync.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
@@ -5,16 +7,16 @@ import { Load, untilStopped } from '../../helpers/clients/fio-load.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, fio } from '../../helpers/cluster/demo-cluster.ts'
 
-const kill = suite('kill a replica')
+const test = suite('kill a replica')
 const demo = new DemoCluster()
-/** Written while p3 is away. */
+/** The range that is written while p3 is down. */
 const missed = ['--offset=64M', '--size=32M', '--bs=64k', '--iodepth=4']
-before(kill, async () => {
+before(test, async () => {
   await demo.up()
 })
-kill.after(() => demo.down())
+test.after(() => demo.down())
 
-kill('no client sees an error, status warns, and health returns with the peer', async () => {
+test('clients see no error, and status warns until the peer returns', async () => {
   const api = apiOf(demo.peer('p1').server)
   const load = Load.verified(demo.uri, untilStopped)
   await load.waitForProgress(api, 'demo')
@@ -28,12 +30,12 @@ kill('no client sees an error, status warns, and health returns with the peer', 
   await demo.waitHealthy()
 })
 
-kill('the replica that came back holds what was written without it', async () => {
-  // A head reads the copy on its own peer.
+test('the resynced replica contains the writes that it missed', async () => {
+  // A head reads from its local replica.
   const [{ id }] = await demo.json<[{ id: number }]>('p1', 'export', 'list')
   await demo.json('p1', 'export', 'delete', String(id))
   const { uri } = await demo.json<{ uri: string }>('p3', 'export', 'create', 'demo', '--nbd')
   await fio({ uri, rw: 'read', more: missed })
 })
 
-kill.run()
+test.run()

@@ -1,5 +1,5 @@
-// Two of three peers away while the volume was used, in all six orders of return; a disk that was
-// wiped while its peer was down; a peer whose wall clock is a day off.
+// Peers return after a crash while a client is running: all three in each of the six orders, one
+// without its disk, and two with wall clocks that are off by a day.
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -7,39 +7,40 @@ import { peerPaths } from '../../../src/common/paths.ts'
 import { before } from '../../helpers/before.ts'
 import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
 import { WallClock } from '../../helpers/faults/wall-clock.ts'
-import { PartitionBench } from '../../helpers/scenarios/partition-harness.ts'
+import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
 import { orders } from '../../helpers/scenarios/return-orders.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
 const limitMs = 180_000
 
-const returns = suite('returns')
+const test = suite('peer return')
 const net = new NetCluster({ peers: 3 })
-const bench = new PartitionBench(net)
-before(returns, async () => {
+const harness = new PartitionHarness(net)
+before(test, async () => {
   await net.up()
-  await bench.addUser('v0', 4_000)
+  await harness.addClient('v0', 4_000)
   await net.waitHealthy(limitMs)
 })
-returns.after(() => net.down())
+test.after(() => net.down())
 
-async function judged(): Promise<void> {
-  await bench.untilAnswered(100)
+async function stopAndVerify(): Promise<void> {
+  await harness.waitForReplies(100)
   await net.waitHealthy(limitMs)
-  await Promise.all(bench.users.map(user => user.stop()))
-  const { operations, unknown } = await bench.history.expectLinearizable()
+  await Promise.all(harness.clients.map(client => client.stop()))
+  const { operations, unknown } = await harness.history.expectLinearizable()
   console.log(`      ${operations} operations, ${unknown} unknown`)
 }
 
-function begin(): Promise<void> {
-  for (const user of bench.users) user.start(0)
-  return bench.untilAnswered(100)
+function startClients(): Promise<void> {
+  for (const client of harness.clients) client.start(0)
+  return harness.waitForReplies(100)
 }
 
 for (const order of orders) {
-  returns(`all went one after the other and come back as ${order}`, async () => {
-    await begin()
-    // Two go on without p3. Alone p1 takes no writes: two copies have to (else: lone-writer.long.test.ts).
+  test(`peers that failed one after another return in the order ${order}`, async () => {
+    await startClients()
+    // I/O continues without p3, but p1 alone accepts no writes, because `min_in_sync` is 2.
+    // sole-replica.long.test.ts covers the other case.
     for (const name of ['p3', 'p2']) {
       await net.kill(name)
       await sleep(4_000)
@@ -49,41 +50,41 @@ for (const order of orders) {
       await net.start(name)
       await sleep(2_000)
     }
-    await judged()
+    await stopAndVerify()
   })
 }
 
-returns('a disk that was wiped while its peer was down is filled again', async () => {
-  await begin()
+test('a disk that was lost while its peer was down is rebuilt on a new one', async () => {
+  await startClients()
   await net.kill('p3')
   await sleep(3_000)
   rmSync(join(peerPaths(net.peer('p3').dir).diskDir, 'disk1'))
   await net.start('p3')
   await net.addDisk(net.peer('p3'), 'disk2')
-  await bench.untilAnswered(100)
+  await harness.waitForReplies(100)
   const disks = await net.peer('p1').api.call('disk.list')
   const lost = disks.find(disk => disk.path.endsWith('p3/disks/disk1'))
   if (lost) {
     const input = { params: { id: lost.id }, query: { force: true } } as const
     await net.peer('p3').api.call('disk.remove', input)
   }
-  await judged()
+  await stopAndVerify()
 })
 
 for (const days of [1, -1]) {
-  returns(`peers whose wall clocks are off by ${days} days`, async () => {
+  test(`peers whose wall clocks are off by ${days} days`, async () => {
     const clock = new WallClock(join(net.dir, 'clock'))
     clock.set(days)
-    await begin()
+    await startClients()
     for (const name of ['p1', 'p2']) {
       await net.kill(name)
       await net.start(name, clock.prefix)
-      await bench.untilAnswered(50)
+      await harness.waitForReplies(50)
     }
     await net.kill('p3')
-    await bench.untilAnswered(50)
+    await harness.waitForReplies(50)
     await net.start('p3')
-    await judged()
+    await stopAndVerify()
     for (const name of ['p1', 'p2']) {
       await net.kill(name)
       await net.start(name)
@@ -92,4 +93,4 @@ for (const days of [1, -1]) {
   })
 }
 
-returns.run()
+test.run()

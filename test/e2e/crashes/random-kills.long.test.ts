@@ -1,10 +1,11 @@
-// kill -9 of random victims under mixed load, round after round: nothing acknowledged is lost, the
-// users go on, and the cluster is whole again by itself. SHOAL_ROUNDS and SHOAL_SEED choose.
+// Kills random victims under mixed load, for many rounds. No acknowledged write may be lost,
+// clients must continue, and the cluster must heal without intervention. SHOAL_ROUNDS and
+// SHOAL_SEED set the number of rounds and the seed.
 import { suite } from 'uvu'
 import { seededRandom } from '../../../src/common/random.ts'
 import { before } from '../../helpers/before.ts'
 import { NetCluster } from '../../helpers/cluster/net-cluster.ts'
-import { PartitionBench } from '../../helpers/scenarios/partition-harness.ts'
+import { PartitionHarness } from '../../helpers/scenarios/partition-harness.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
 const rounds = Number(process.env.SHOAL_ROUNDS ?? 100)
@@ -12,21 +13,21 @@ const seed = Number(process.env.SHOAL_SEED ?? 1)
 const limitMs = 180_000
 const checkEvery = 10
 
-const kills = suite('kill rounds')
+const test = suite('random kills')
 const net = new NetCluster({ peers: 4 })
-const bench = new PartitionBench(net)
+const harness = new PartitionHarness(net)
 const random = seededRandom(seed)
-before(kills, async () => {
+before(test, async () => {
   await net.up()
-  for (const volume of ['v0', 'v1', 'v2']) await bench.addUser(volume, 4_000)
+  for (const volume of ['v0', 'v1', 'v2']) await harness.addClient(volume, 4_000)
   await net.waitHealthy(limitMs)
 })
-kills.after(() => net.down())
+test.after(() => net.down())
 
 interface Kind {
   name: string
   victims: () => Promise<string[]>
-  /** Which of the processes; both by default. */
+  /** The process to kill; by default, both. */
   part?: 'data' | 'control'
 }
 
@@ -40,31 +41,31 @@ const kinds: Kind[] = [
   { name: 'a control process', victims: async () => [anyOf(net.names)], part: 'control' },
 ]
 
-kills('after each of many kills everything comes back by itself', async () => {
-  for (const [at, user] of bench.users.entries()) user.start(at)
-  await bench.untilAnswered(100)
+test('the cluster recovers automatically after each kill', async () => {
+  for (const [at, client] of harness.clients.entries()) client.start(at)
+  await harness.waitForReplies(100)
   for (let round = 1; round <= rounds; round++) {
     const kind = anyOf(kinds)
     const victims = await kind.victims()
-    const begun = Date.now()
+    const startedAt = Date.now()
     await Promise.all(victims.map(name => net.kill(name, kind.part)))
     await sleep(random.fraction() * 3_000)
-    // A dead data process is started again by its control process.
+    // The control process restarts a dead data process.
     if (kind.part !== 'data') await Promise.all(victims.map(name => net.start(name)))
-    await bench.untilAnswered(50)
-    const usedMs = Date.now() - begun
+    await harness.waitForReplies(50)
+    const usedMs = Date.now() - startedAt
     await net.waitHealthy(limitMs)
-    const healthyMs = Date.now() - begun
+    const healthyMs = Date.now() - startedAt
     console.log(
-      `      ${round} ${kind.name} (${victims}): used again ${usedMs} ms, healthy ${healthyMs} ms`,
+      `      ${round} ${kind.name} (${victims}): I/O resumed ${usedMs} ms, healthy ${healthyMs} ms`,
     )
     if (round % checkEvery === 0 || round === rounds) await check()
   }
-  await Promise.all(bench.users.map(user => user.stop()))
+  await Promise.all(harness.clients.map(client => client.stop()))
 })
 
 async function check(): Promise<void> {
-  const { operations, unknown } = await bench.history.expectLinearizable()
+  const { operations, unknown } = await harness.history.expectLinearizable()
   console.log(`      linearizable: ${operations} operations, ${unknown} unknown`)
 }
 
@@ -82,4 +83,4 @@ function shuffled<T>(all: readonly T[]): T[] {
   return keyed.sort((a, b) => a.key - b.key).map(({ one }) => one)
 }
 
-kills.run()
+test.run()

@@ -1,18 +1,17 @@
-// The last of three copies acknowledges writes alone, goes, and comes back after the older ones
-// (lone-writer.long.test.ts has all orders).
+// The last of three replicas acknowledges writes alone, fails, and returns after the stale ones.
+// sole-replica.long.test.ts covers all orders of return.
 import { suite } from 'uvu'
 import { before } from '../../helpers/before.ts'
-import { needRoot } from '../../helpers/require-root.ts'
-import { LoneWriter } from '../../helpers/scenarios/sole-replica.ts'
+import { requireRoot } from '../../helpers/require-root.ts'
+import { SoleReplicaScenario } from '../../helpers/scenarios/sole-replica.ts'
 
-needRoot('a network namespace for each peer')
-const short = suite('lone writer')
-const cluster = new LoneWriter()
-before(short, () => cluster.up())
-short.after(() => cluster.net.down())
+requireRoot('a network namespace for each peer')
+const test = suite('sole replica')
+const cluster = new SoleReplicaScenario()
+before(test, () => cluster.up())
+test.after(() => cluster.net.down())
 
-short('older copies that come back first do not replace what the last one has', () =>
-  cluster.round(['p3', 'p2', 'p1']),
-)
+test('stale replicas that return first do not override the newest one', () =>
+  cluster.round(['p3', 'p2', 'p1']))
 
-short.run()
+test.run()

@@ -1,17 +1,16 @@
-// The last of three copies acknowledges writes alone, and goes, too: all six orders of return.
+// The last of three replicas acknowledges writes alone and then fails too. The three return in each
+// of the six orders.
 import { suite } from 'uvu'
 import { before } from '../../helpers/before.ts'
 import { orders } from '../../helpers/scenarios/return-orders.ts'
-import { LoneWriter } from '../../helpers/scenarios/sole-replica.ts'
+import { SoleReplicaScenario } from '../../helpers/scenarios/sole-replica.ts'
 
-const returns = suite('lone writer')
-const cluster = new LoneWriter()
-before(returns, () => cluster.up())
-returns.after(() => cluster.net.down())
+const test = suite('sole replica')
+const cluster = new SoleReplicaScenario()
+before(test, () => cluster.up())
+test.after(() => cluster.net.down())
 
 for (const order of orders)
-  returns(`what p1 wrote alone is there when they come back as ${order}`, () =>
-    cluster.round(order),
-  )
+  test(`writes that only p1 had survive a return in the order ${order}`, () => cluster.round(order))
 
-returns.run()
+test.run()

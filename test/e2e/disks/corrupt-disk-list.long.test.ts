@@ -1,4 +1,5 @@
-// A peer whose list of its disks is damaged finds them again by what is on them, wherever they are.
+// Corrupts a peer's disks.json and swaps the paths of its disks. The peer must identify the disks
+// by their contents.
 import { readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -8,14 +9,14 @@ import { before } from '../../helpers/before.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 
 const limitMs = 30_000
-const damaged = suite('damaged list of disks')
+const test = suite('corrupt disk list')
 const demo = new DemoCluster()
-before(damaged, async () => {
+before(test, async () => {
   await demo.up('--peers', '1', '--disks', '2', '--disk-size', '128MiB')
 })
-damaged.after(() => demo.down())
+test.after(() => demo.down())
 
-damaged('the only peer serves its data again, and the damaged list is kept', async () => {
+test('the peer finds its disks again, and keeps a copy of the corrupt list', async () => {
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x31 0 8M', demo.uri)
   const [one, two] = await demo.json<DiskView[]>('p1', 'disk', 'list')
   await demo.act('stop', 'p1')
@@ -33,4 +34,4 @@ damaged('the only peer serves its data again, and the damaged list is kept', asy
   assert.is(readFileSync(join(dir, kept!), 'utf8'), rest)
 })
 
-damaged.run()
+test.run()

@@ -1,5 +1,6 @@
-// Paths lead to other disks after a start, as /dev/sdb and /dev/sdc do after a reboot. Disks are found
-// by what is on them, and what only has the name of a removed disk is left as it is.
+// Disks swap their paths across a restart, as /dev/sdb and /dev/sdc can after a reboot. They must
+// be identified by their contents, and a different disk at the path of a removed one must not be
+// erased.
 import { copyFileSync, readFileSync, renameSync, rmSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -9,12 +10,12 @@ import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { until } from '../../helpers/scenarios/interrupted-command.ts'
 
 const limitMs = 60_000
-const moved = suite('moved disks')
+const test = suite('disk path change')
 const demo = new DemoCluster()
-before(moved, async () => {
+before(test, async () => {
   await demo.up('--peers', '1', '--disks', '4', '--disk-size', '128MiB')
 })
-moved.after(() => demo.down())
+test.after(() => demo.down())
 
 const disks = () => demo.json<DiskView[]>('p1', 'disk', 'list')
 
@@ -23,7 +24,7 @@ async function events(): Promise<string[]> {
   return found.map(event => event.code)
 }
 
-moved('two disks that changed their names serve as before', async () => {
+test('two disks that have swapped paths keep serving', async () => {
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x31 0 8M', demo.uri)
   const [one, two, ...others] = await disks()
   await demo.act('stop', 'p1')
@@ -44,7 +45,7 @@ moved('two disks that changed their names serve as before', async () => {
   assert.not.ok(codes.includes('store_rebuilt'))
 })
 
-moved('what has the name of a removed disk is not erased', async () => {
+test('a different disk at the path of a removed disk is not erased', async () => {
   const [first, , , dead] = await disks()
   await demo.act('kill', 'p1')
   rmSync(dead!.path)
@@ -55,10 +56,10 @@ moved('what has the name of a removed disk is not erased', async () => {
   const id = String(dead!.id)
   await demo.json('p1', 'disk', 'remove', id, '--force', '--yes', '--confirm', id)
   await demo.waitFor('three disks', status => status.disks.total === 3, limitMs)
-  await until('it is said that the disk was left as it is', async () =>
+  await until('an event reports that the disk was not erased', async () =>
     (await events()).includes('store_not_erased'),
   )
-  assert.ok(readFileSync(dead!.path).equals(before), 'not a byte of it is changed')
+  assert.ok(readFileSync(dead!.path).equals(before), 'the disk is unchanged')
 })
 
-moved.run()
+test.run()

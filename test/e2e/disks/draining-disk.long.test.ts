@@ -1,4 +1,5 @@
-// A disk that drains, with nowhere to go, stays a member: disks that fail too often end up so.
+// Stalls a disk that is draining but remains a member, because no other disk can take its replicas.
+// A disk that fails too often can end up in this state.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { DiskView } from '../../../src/disk/disks.ts'
@@ -9,11 +10,11 @@ import { assertSameAt } from '../../helpers/cluster/replica-contents.ts'
 import { FaultyDisk } from '../../helpers/faults/faulty-disk.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
-const draining = suite('draining disk')
+const test = suite('draining disk')
 const demo = new DemoCluster()
 let disk: FaultyDisk | undefined
 
-before(draining, async () => {
+before(test, async () => {
   await demo.up()
   const disks = await demo.json<DiskView[]>('p1', 'disk', 'list')
   const { id, path } = disks.find(one => one.peer === 'p3')!
@@ -23,20 +24,20 @@ before(draining, async () => {
   await demo.waitHealthy(90_000)
   await demo.json('p1', 'disk', 'drain', String(id))
 })
-draining.after(async () => {
+test.after(async () => {
   await demo.down()
   await disk?.end()
 })
 
-draining('is not filled again while it hangs, and is once it answers', async () => {
+test('a draining disk is not resynced while it hangs, but is once it responds', async () => {
   const load = Load.writes(demo.uri, 10)
   await sleep(1_000)
   disk!.stall()
   const { maxMs } = await load.latency().finally(() => disk!.resume())
-  // Filled again, it held writes for 15 s and more.
+  // A resync to the hung disk would block writes for 15 s or more.
   assert.ok(maxMs < 10_000, `the longest write took ${maxMs} ms`)
-  await demo.waitFor('its copies are back', status => status.volumes.degraded === 0, 90_000)
+  await demo.waitFor('all replicas in sync', status => status.volumes.degraded === 0, 90_000)
   await assertSameAt(demo, 'p3')
 })
 
-draining.run()
+test.run()

@@ -1,3 +1,5 @@
+// Injects write errors and stalls into one disk. The disk must be evicted without client errors,
+// and resynced once it works again.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
@@ -16,19 +18,19 @@ interface Disk {
   state: string
 }
 
-const faulty = suite('faulty disk')
+const test = suite('faulty disk')
 const demo = new DemoCluster()
 let disk: FaultyDisk | undefined
 
-before(faulty, async () => {
+before(test, async () => {
   await demo.up()
 })
-faulty.after(async () => {
+test.after(async () => {
   await demo.down()
   await disk?.end()
 })
 
-faulty('an error of a log write fences the store, and the rest goes on', async () => {
+test('a failed log write fences the store, and I/O continues on the other replicas', async () => {
   const { path } = await diskOf('p3')
   await demo.act('stop', 'p3')
   disk = await FaultyDisk.over(path, logSectors())
@@ -40,10 +42,10 @@ faulty('an error of a log write fences the store, and the rest goes on', async (
     const disks = await demo.json<Disk[]>('p3', 'disk', 'list')
     return disks.find(one => one.peer === 'p3')?.state === 'fenced' || undefined
   }
-  assert.ok(await poll(90_000, 0, isFenced), 'its log has come to a bad sector')
+  assert.ok(await poll(90_000, 0, isFenced), 'the store was not fenced')
   await demo.waitFor('a warning', status => status.health !== 'ok', 20_000)
-  await demo.event('store_fenced')
-  // On a disk that works again it is brought up to date.
+  await demo.waitForEvent('store_fenced')
+  // Once the disk works again, it is resynced.
   await demo.act('stop', 'p3')
   await disk.end()
   disk = await FaultyDisk.over(path)
@@ -55,7 +57,7 @@ faulty('an error of a log write fences the store, and the rest goes on', async (
   assert.is(events.filter(event => event.code === 'blocks_repaired').length, 0)
 })
 
-faulty('a disk that answers nothing is out in time, and comes back by itself', async () => {
+test('a hung disk is evicted in time, and rejoins automatically', async () => {
   const load = Load.writes(demo.uri, 15)
   await sleep(2_000)
   disk!.stall()
@@ -65,17 +67,18 @@ faulty('a disk that answers nothing is out in time, and comes back by itself', a
   ])
   disk!.resume()
   const longest = (await load.latency()).maxMs
-  // What clients wait for is its detection, with room for a machine that is busy with other tests.
+  // Clients wait only for the detection. The limit leaves a margin for a busy machine.
   assert.ok(longest < 5_000, `the longest write took ${longest} ms`)
   await demo.waitHealthy(90_000)
-  await demo.event('disk_stalled')
+  await demo.waitForEvent('disk_stalled')
   const slow = await apiOf(demo.peer('p1').server).text('/v1/slow')
   assert.match(slow, new RegExp(`"waited_disk":\\s*${(await diskOf('p3')).id}\\b`))
   await assertSameAt(demo, 'p3')
 })
 
-// FUSE asks for a file's attributes within the very call that submits a read, once they are a second old.
-faulty('so is one that falls silent before a read', async () => {
+// FUSE refreshes a file's attributes synchronously, inside the call that submits a read, once they
+// are a second old.
+test('a disk that hangs while a read is being submitted is evicted too', async () => {
   await sleep(1_500)
   disk!.stall()
   try {
@@ -87,7 +90,10 @@ faulty('so is one that falls silent before a read', async () => {
   await demo.waitHealthy(90_000)
 })
 
-/** Every 32nd cell of the data log's second half (docs/internals/formats/store.md): any longer log write fails. */
+/**
+ * Returns write faults at every 32nd cell from the middle of the data log, so that any longer log
+ * write there fails (docs/internals/formats/store.md).
+ */
 function logSectors() {
   const cells = (512 * 2 ** 20) / 4096
   const roots = Math.max(16, Math.floor(cells / 512)) * 4
@@ -104,4 +110,4 @@ async function diskOf(peer: string): Promise<Disk> {
   return disks.find(one => one.peer === peer)!
 }
 
-faulty.run()
+test.run()

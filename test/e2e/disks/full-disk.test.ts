@@ -1,20 +1,22 @@
+// Fills all disks of a cluster. New writes must fail with ENOSPC, while overwrites, discards and
+// deletions keep working.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, type StatusResult, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
-const full = suite('full disk')
+const test = suite('full disk')
 const demo = new DemoCluster()
-before(full, async () => {
+before(test, async () => {
   await demo.up('--disk-size', '192MiB')
 })
-full.after(() => demo.down())
+test.after(() => demo.down())
 
-/** More than three disks of 192 MiB with three copies hold, in MiB. */
-const beyond = 200
+/** More MiB than three replicas on three disks of 192 MiB can hold. */
+const excessMib = 200
 
-full('a full pool says so, takes overwrites and discards, and goes on after a delete', async () => {
+test('a full pool reports ENOSPC, accepts overwrites and discards, and recovers space', async () => {
   await demo.json('p1', 'volume', 'create', 'big', '--size', '1GiB')
   const { id, uri } = await demo.json<{ id: number; uri: string }>(
     'p1',
@@ -23,40 +25,45 @@ full('a full pool says so, takes overwrites and discards, and goes on after a de
     'big',
     '--nbd',
   )
-  const large = await writes(uri, 0x33, '1M', steps(0, beyond, 'M'))
-  assert.ok(large.taken.length > 100, `${large.taken.length} MiB were taken`)
+  const large = await writes(uri, 0x33, '1M', steps(0, excessMib, 'M'))
+  assert.ok(large.accepted.length > 100, `only ${large.accepted.length} MiB were accepted`)
   assert.match(large.text, /No space left on device/)
-  // What is left is filled with small ones, elsewhere.
+  // Fill the remaining space with small writes to another range.
   const small = await writes(uri, 0x33, '4k', steps(1_000_000, 1_600, 'k', 4))
   assert.match(small.text, /No space left on device/)
 
-  // One that is full will do for that, and others hear of it by gossip.
-  const isSaid = ({ reasons }: StatusResult) => reasons.some(({ code }) => code === 'disk_full')
-  const { reasons } = await demo.waitFor('a full disk is named', isSaid)
+  // One full disk is enough to cause ENOSPC. The other peers learn of it through gossip.
+  const reportsFull = ({ reasons }: StatusResult) =>
+    reasons.some(({ code }) => code === 'disk_full')
+  const { reasons } = await demo.waitFor('a disk_full warning', reportsFull)
   const reason = reasons.find(({ code }) => code === 'disk_full')
   assert.match(reason!.message, 'is full: writes of new blocks fail')
   const shown = await demo.shoal('p1', 'disk', 'show', await ownDisk())
-  assert.match(shown.stdout, /^kept_free_bytes:? +[1-9]/m, 'what is left is for overwrites')
+  assert.match(shown.stdout, /^kept_free_bytes:? +[1-9]/m, 'space is reserved for overwrites')
 
-  const again = await writes(uri, 0x44, '1M', large.taken)
-  assert.equal(again.taken, large.taken, `overwrites on a full pool: ${again.text.slice(-400)}`)
-  const scattered = large.taken.filter((_, i) => i % 5 === 0).map(at => at + 20_480)
+  const again = await writes(uri, 0x44, '1M', large.accepted)
+  assert.equal(
+    again.accepted,
+    large.accepted,
+    `overwrites on a full pool: ${again.text.slice(-400)}`,
+  )
+  const scattered = large.accepted.filter((_, i) => i % 5 === 0).map(at => at + 20_480)
   const odd = await writes(uri, 0x55, '4k', scattered)
-  assert.equal(odd.taken, scattered, `small ones: ${odd.text.slice(-400)}`)
+  assert.equal(odd.accepted, scattered, `small overwrites: ${odd.text.slice(-400)}`)
   await verify(uri, 0x55, '4k', scattered)
-  await verify(uri, 0x44, '16k', large.taken)
-  await verify(uri, 0x33, '4k', small.taken.slice(-20))
+  await verify(uri, 0x44, '16k', large.accepted)
+  await verify(uri, 0x33, '4k', small.accepted.slice(-20))
 
-  // What was never written can be discarded, and what was gives its space to others.
+  // Discarding succeeds for unwritten ranges, and frees the space of written ones.
   await tool('qemu-io', '-f', 'raw', '-c', 'discard 300M 600M', uri)
   await tool('qemu-io', '-f', 'raw', '-c', 'discard 0 32M', uri)
-  await writeUntilTaken(uri, 'write -P 0x66 400M 16M')
+  await writeUntilAccepted(uri, 'write -P 0x66 400M 16M')
   await verify(uri, 0, '1M', [0, 31 << 20])
 
   await demo.json('p1', 'export', 'delete', String(id))
   const deleted = await demo.shoal('p1', 'volume', 'delete', 'big', '--yes', '--confirm', 'big')
   assert.is(deleted.code, 0, deleted.stderr)
-  await writeUntilTaken(demo.uri, 'write -P 0x55 0 16M')
+  await writeUntilAccepted(demo.uri, 'write -P 0x55 0 16M')
 })
 
 async function ownDisk(): Promise<string> {
@@ -64,22 +71,22 @@ async function ownDisk(): Promise<string> {
   return String(disks.find(one => one.peer === 'p1')!.id)
 }
 
-/** Offsets in bytes. */
+/** Returns `count` evenly spaced byte offsets. `from` and `every` are in `unit`. */
 function steps(from: number, count: number, unit: 'k' | 'M', every = 1): number[] {
   const bytes = unit === 'k' ? 1024 : 1024 * 1024
   return Array.from({ length: count }, (_, i) => (from + i * every) * bytes)
 }
 
-/** One write at each offset; which of them were taken. */
+/** Writes at each offset. Returns qemu-io's output and the offsets that were accepted. */
 async function writes(uri: string, pattern: number, size: string, at: number[]) {
   const text = await qemuIo(
     uri,
     at.map(offset => `write -P ${pattern} ${offset} ${size}`),
   )
-  const taken = [...text.matchAll(/^wrote .* at offset (\d+)$/gm)].map(([, offset]) =>
+  const accepted = [...text.matchAll(/^wrote .* at offset (\d+)$/gm)].map(([, offset]) =>
     Number(offset),
   )
-  return { text, taken }
+  return { text, accepted }
 }
 
 async function verify(uri: string, pattern: number, size: string, at: number[]): Promise<void> {
@@ -91,7 +98,7 @@ async function verify(uri: string, pattern: number, size: string, at: number[]):
   assert.is([...text.matchAll(/^read .* at offset/gm)].length, at.length, text.slice(-400))
 }
 
-/** What it printed; commands that fail are told there and end nothing. */
+/** Returns qemu-io's output. Failed commands appear in the output and do not throw. */
 async function qemuIo(uri: string, commands: string[]): Promise<string> {
   const args = commands.flatMap(command => ['-c', command])
   try {
@@ -101,8 +108,8 @@ async function qemuIo(uri: string, commands: string[]): Promise<string> {
   }
 }
 
-/** What was deleted or discarded is given back in the background. */
-async function writeUntilTaken(uri: string, command: string): Promise<void> {
+/** Retries a write until it succeeds, since space is reclaimed in the background. */
+async function writeUntilAccepted(uri: string, command: string): Promise<void> {
   for (const end = Date.now() + hangGuardMs; ; ) {
     try {
       await tool('qemu-io', '-f', 'raw', '-c', command, uri)
@@ -114,4 +121,4 @@ async function writeUntilTaken(uri: string, command: string): Promise<void> {
   }
 }
 
-full.run()
+test.run()

@@ -1,5 +1,5 @@
-// A disk that answers nothing while its peer ends, starts, and while it is taken out: nobody waits for it,
-// and the other disk of its peer goes on serving.
+// A disk hangs while its peer stops and starts, and while the disk is removed. No operation may
+// wait for it, and the peer's other disk must keep serving.
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -18,36 +18,36 @@ interface Disk {
 }
 
 const settledMs = 120_000
-const silent = suite('silent disk')
+const test = suite('hung disk')
 const demo = new DemoCluster()
 let disk: FaultyDisk | undefined
-let silentId = 0
+let hungId = 0
 let otherId = 0
 
-before(silent, async () => {
+before(test, async () => {
   await demo.up('--disks', '2')
   const [first, second] = await disksOfP3()
-  silentId = first!.id
+  hungId = first!.id
   otherId = second!.id
   await demo.act('stop', 'p3')
   disk = await FaultyDisk.over(first!.path)
   await demo.act('start', 'p3')
   await demo.waitHealthy(settledMs)
 })
-silent.after(async () => {
+test.after(async () => {
   disk?.resume()
   await demo.down()
   await disk?.end()
 })
 
-silent('keeps its peer neither from ending nor from starting', async () => {
+test('a hung disk does not prevent its peer from stopping or starting', async () => {
   const load = Load.verified(demo.uri, 600)
-  await silence()
+  await hangDisk()
   await demo.act('stop', 'p3')
   const { pid, data_pid } = demo.peer('p3')
   assert.equal([pid, data_pid], [null, null])
-  assert.match(logOfP3('data'), `d${silentId} answers nothing: its store is not closed`)
-  await until('nobody counts on it', async () => (await groupsInSync(otherId)) === 0)
+  assert.match(logOfP3('data'), `d${hungId} answers nothing: its store is not closed`)
+  await until('the other disk is evicted', async () => (await groupsInSync(otherId)) === 0)
   await demo.act('start', 'p3')
   await until('the other disk serves', async () => (await groupsInSync(otherId)) > 0)
   disk!.resume()
@@ -55,27 +55,29 @@ silent('keeps its peer neither from ending nor from starting', async () => {
   await load.stop()
 })
 
-silent('is taken out while the other disk of its peer serves', async () => {
+test('a hung disk can be removed while the other disk of its peer serves', async () => {
   const load = Load.verified(demo.uri, 600)
-  await silence()
-  const confirmed = ['--force', '--allow-degraded', '--yes', '--confirm', String(silentId)]
-  await demo.json('p3', 'disk', 'remove', String(silentId), ...confirmed)
-  await until('it is forgotten', async () => (await disksOfP3()).length === 1)
-  // Every copy that it had is on the other one now.
+  await hangDisk()
+  const confirmed = ['--force', '--allow-degraded', '--yes', '--confirm', String(hungId)]
+  await demo.json('p3', 'disk', 'remove', String(hungId), ...confirmed)
+  await until('the disk is removed', async () => (await disksOfP3()).length === 1)
+  // All its replicas are rebuilt on the other disk.
   await demo.waitHealthy(settledMs)
   assert.equal(
     (await disksOfP3()).map(one => [one.id, one.state]),
     [[otherId, 'in']],
   )
   await load.stop()
-  await until('it is told', async () => /could not be erased/.test(logOfP3('control')))
-  // It is not asked for any more.
+  await until('the failed erase is logged', async () =>
+    /could not be erased/.test(logOfP3('control')),
+  )
+  // After a restart, the peer no longer tries to open the disk.
   await demo.act('stop', 'p3')
   await demo.act('start', 'p3')
   await demo.waitHealthy(settledMs)
 })
 
-async function silence(): Promise<void> {
+async function hangDisk(): Promise<void> {
   await sleep(2_000)
   disk!.stall()
   await demo.waitFor('a warning', status => status.health === 'warn', settledMs)
@@ -102,9 +104,9 @@ function logOfP3(process: 'control' | 'data'): string {
 async function until(what: string, isTrue: () => Promise<boolean>): Promise<void> {
   const end = Date.now() + settledMs
   while (!(await isTrue())) {
-    if (Date.now() > end) throw new Error(`${what}: not within ${settledMs} ms`)
+    if (Date.now() > end) throw new Error(`timed out after ${settledMs} ms waiting until ${what}`)
     await sleep(200)
   }
 }
 
-silent.run()
+test.run()

@@ -1,5 +1,5 @@
-// A disk that answers, but a hundred times slower than it used to, does not take its volumes with it:
-// it is put out, held back, and comes back when it is fast again.
+// A disk becomes a hundred times slower than usual. It must be evicted so that it does not slow its
+// volumes down, and must rejoin after a backoff once it is fast again.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
@@ -14,37 +14,39 @@ interface Event {
   message: string
 }
 
-/** Longer than ten times what a loaded machine needs for a write; nothing counts as stalled yet. */
+/** More than ten times the write latency of a loaded machine, but below the stall threshold. */
 const slowMs = 900
-const slow = suite('slow disk')
+const test = suite('slow disk')
 const demo = new DemoCluster()
 let disk: FaultyDisk | undefined
 
-before(slow, async () => {
+before(test, async () => {
   await demo.up()
 })
-slow.after(async () => {
+test.after(async () => {
   await demo.down()
   await disk?.end()
 })
 
-slow('is put out while the others go on, and comes back', async () => {
+test('a slow disk is evicted while I/O continues, and rejoins later', async () => {
   const disks = await demo.json<{ peer: string; path: string }[]>('p1', 'disk', 'list')
   const { path } = disks.find(one => one.peer === 'p3')!
   await demo.act('stop', 'p3')
   disk = await FaultyDisk.over(path)
   await demo.act('start', 'p3')
   await demo.waitHealthy(90_000)
-  // What is usual is learned first.
-  const usual = await Load.writes(demo.uri, 20).latency()
-  console.log(`      usual: p99 ${usual.p99Ms} ms`)
+  // Let the detector learn the baseline latency first.
+  const baseline = await Load.writes(demo.uri, 20).latency()
+  console.log(`      baseline: p99 ${baseline.p99Ms} ms`)
   await slowDown()
-  const holds = (await slowEvents()).map(event => /held back for (\d+) s/.exec(event.message)?.[1])
-  assert.equal(holds.map(Number), [3])
+  const backoffs = (await slowEvents()).map(
+    event => /held back for (\d+) s/.exec(event.message)?.[1],
+  )
+  assert.equal(backoffs.map(Number), [3])
   await assertSameAt(demo, 'p3')
 })
 
-slow('one that stands still for 30 s, twice, takes nothing with it', async () => {
+test('a disk that stalls twice for 30 s does not stall the volume', async () => {
   const load = Load.verified(demo.uri, 600)
   for (let stalls = 0; stalls < 2; stalls++) {
     await sleep(2_000)
@@ -62,15 +64,15 @@ slow('one that stands still for 30 s, twice, takes nothing with it', async () =>
   await assertSameAt(demo, 'p3')
 })
 
-/** Until it is put out; then it is as fast as ever, and comes back. */
+/** Slows the disk down until it is evicted, then restores its speed and waits for it to rejoin. */
 async function slowDown(): Promise<void> {
   const load = Load.writes(demo.uri, 40)
   await sleep(2_000)
-  const begun = Date.now()
+  const startedAt = Date.now()
   const stop = disk!.slow(slowMs)
   try {
     await untilEvents(1, 25_000)
-    console.log(`      put out and told after ${Date.now() - begun} ms`)
+    console.log(`      evicted and reported after ${Date.now() - startedAt} ms`)
   } finally {
     stop()
   }
@@ -88,9 +90,10 @@ async function slowEvents(): Promise<Event[]> {
 async function untilEvents(count: number, limitMs: number): Promise<void> {
   const end = Date.now() + limitMs
   while ((await slowEvents()).length < count) {
-    if (Date.now() > end) throw new Error(`not told ${count} times within ${limitMs} ms`)
+    if (Date.now() > end)
+      throw new Error(`fewer than ${count} disk_slow events after ${limitMs} ms`)
     await sleep(100)
   }
 }
 
-slow.run()
+test.run()

@@ -1,9 +1,10 @@
-// A disk that writes much slower than the others of its class is named, and may be given less.
+// A disk writes much more slowly than the others of its class. Status must name it and suggest a
+// lower weight.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { fio, type StatusResult } from '../../helpers/cluster/demo-cluster.ts'
-import { MovingCluster, membersByDisk } from '../../helpers/cluster/rebalancing-cluster.ts'
+import { membersByDisk, RebalancingCluster } from '../../helpers/cluster/rebalancing-cluster.ts'
 import { FaultyDisk } from '../../helpers/faults/faulty-disk.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
@@ -15,35 +16,35 @@ interface Disk {
   write_us: number | null
 }
 
-const slow = suite('slow disk, long')
-const demo = new MovingCluster()
+const test = suite('slow disk, long')
+const demo = new RebalancingCluster()
 const restMs = 120_000
-/** Some tens of milliseconds for each of the writes that wait for one another. */
+/** At this rate, each queued write takes tens of milliseconds. */
 const iopsMax = 30
 let disk: FaultyDisk | undefined
 
-before(slow, async () => {
+before(test, async () => {
   await demo.up('--peers', '5', '--disk-size', '2GiB')
 })
-slow.after(async () => {
+test.after(async () => {
   await demo.down()
   await disk?.end()
 })
 
 const disks = () => demo.json<Disk[]>('p1', 'disk', 'list')
 
-slow('every peer tells how long its disk takes to write', async () => {
+test('every peer reports the write latency of its disk', async () => {
   const more = ['--size=64M', '--bs=4k', '--iodepth=4', '--number_ios=6000']
   await fio({ uri: demo.uri, rw: 'randwrite', more })
   const end = Date.now() + restMs
   while ((await disks()).some(one => one.write_us === null)) {
-    assert.ok(Date.now() < end, 'the others were not told')
+    assert.ok(Date.now() < end, 'some latencies were not reported')
     await sleep(500)
   }
   assert.is((await demo.status()).health, 'ok')
 })
 
-slow('a slow one is named by status; with half the weight it has half the share', async () => {
+test('status names a slow disk, and halving its weight halves its share', async () => {
   const found = (await disks()).find(one => one.peer === 'p5')!
   await demo.act('stop', 'p5')
   disk = await FaultyDisk.over(found.path, [], iopsMax)
@@ -64,4 +65,4 @@ slow('a slow one is named by status; with half the weight it has half the share'
   assert.ok(Math.abs(counts.get(found.id)! - share) < 1, `${counts.get(found.id)} of ${share}`)
 })
 
-slow.run()
+test.run()

@@ -1,5 +1,5 @@
-// The last copy in sync has blocks that it cannot read any more. The others are filled from it all the same:
-// these blocks alone are lost, and only until they are written.
+// The last in-sync replica has corrupt blocks. The other replicas must still be rebuilt from it.
+// Only those blocks are lost, and only until they are overwritten.
 import { randomBytes } from 'node:crypto'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -9,7 +9,7 @@ import { peerPaths } from '../../../src/common/paths.ts'
 import { DataClient } from '../../../src/data/client.ts'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, fio } from '../../helpers/cluster/demo-cluster.ts'
-import { flipBits, spoilRoots } from '../../helpers/faults/disk-corruption.ts'
+import { corruptRoots, flipBits } from '../../helpers/faults/disk-corruption.ts'
 
 interface Disk {
   peer: string
@@ -17,55 +17,55 @@ interface Disk {
 }
 
 const limitMs = 120_000
-const lost = suite('lost blocks')
+const test = suite('lost blocks')
 const demo = new DemoCluster()
 const data = ['--size=8M', '--bs=64k', '--iodepth=8']
 
-before(lost, async () => {
+before(test, async () => {
   await demo.up()
   await fio({ uri: demo.uri, rw: 'write', more: data })
-  await demo.folded()
+  await demo.waitForFold()
 })
-lost.after(() => demo.down())
+test.after(() => demo.down())
 
-lost('copies are made of the last one, though it has bad blocks', async () => {
+test('replicas are rebuilt from the last one even though it has corrupt blocks', async () => {
   const disks = await demo.json<Disk[]>('p1', 'disk', 'list')
   const pathOf = (peer: string) => disks.find(disk => disk.peer === peer)!.path
   for (const peer of ['p2', 'p3']) await demo.act('kill', peer)
-  for (const peer of ['p2', 'p3']) spoilRoots(pathOf(peer))
+  for (const peer of ['p2', 'p3']) corruptRoots(pathOf(peer))
   flipBits(pathOf('p1'), 100, 5)
   for (const peer of ['p2', 'p3']) await demo.act('start', peer)
-  const isRefilled = async () => {
+  const isRebuilt = async () => {
     const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
     const { degraded, blocked } = (await demo.status()).volumes
-    const anew = events.filter(event => event.code === 'store_rebuilt').length
-    return (anew === 2 && degraded + blocked === 0) || undefined
+    const rebuilt = events.filter(event => event.code === 'store_rebuilt').length
+    return (rebuilt === 2 && degraded + blocked === 0) || undefined
   }
-  assert.ok(await poll(limitMs, 500, isRefilled), 'both are filled anew')
+  assert.ok(await poll(limitMs, 500, isRebuilt), 'both stores are rebuilt')
 })
 
-lost('what is lost is named, and ends when it is written', async () => {
+test('lost blocks are reported until they are overwritten', async () => {
   const [read] = await Promise.allSettled([fio({ uri: demo.uri, rw: 'read', more: data })])
   assert.is(read!.status, 'rejected')
   await demo.json('p1', 'volume', 'scrub', 'demo', '--wait')
   const lost = await damage()
   assert.ok(lost > 0)
   await fillEvents()
-  assert.is(await damage(), lost, 'its events are gone')
+  assert.is(await damage(), lost, 'the report outlives the event log')
   const { reasons } = await demo.status('p2')
   assert.ok(reasons.some(one => one.code === 'blocks_lost'))
   await demo.act('kill', 'p1')
   await demo.act('start', 'p1')
-  await demo.waitFor('all copies', ({ volumes }) => volumes.degraded === 0, limitMs)
-  assert.is(await damage(), lost, 'a restart mends nothing')
+  await demo.waitFor('all replicas in sync', ({ volumes }) => volumes.degraded === 0, limitMs)
+  assert.is(await damage(), lost, 'the report survives a restart')
   await fio({ uri: demo.uri, rw: 'write', more: data })
   await fio({ uri: demo.uri, rw: 'read', more: data })
   const isOver = async () => (await damage()) === 0 || undefined
-  assert.ok(await poll(limitMs, 500, isOver), 'nobody has to ask for a scrub')
+  assert.ok(await poll(limitMs, 500, isOver), 'the report clears without a scrub')
   await demo.waitHealthy()
 })
 
-/** More than the cluster keeps. */
+/** Records more events than the event log retains. */
 async function fillEvents(): Promise<void> {
   const clock = systemClock
   const socketPath = peerPaths(demo.peer('p1').dir).dataSocket
@@ -77,7 +77,7 @@ async function fillEvents(): Promise<void> {
     onClose: ignored,
   })
   const event = { type: 'record_event', severity: 'info', code: 'test', subject: '' } as const
-  for (let told = 0; told < 1_100; told += 20) {
+  for (let recorded = 0; recorded < 1_100; recorded += 20) {
     const ids = Array.from({ length: 20 }, () => randomBytes(16).toString('hex'))
     const propose = (proposal_id: string) =>
       client.request('propose', { command: { ...event, message: 'one of many' }, proposal_id })
@@ -91,4 +91,4 @@ async function damage(): Promise<number> {
   return ranges.reduce((sum, range) => sum + range.length, 0)
 }
 
-lost.run()
+test.run()

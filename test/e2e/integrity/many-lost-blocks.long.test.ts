@@ -1,4 +1,5 @@
-// More blocks are lost than one scrub names: it says so, and by scrubs and writes in turns all are found.
+// More blocks are lost than one scrub can list. The report must state that it is incomplete, and
+// alternating scrubs and overwrites must find all of them.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Damage } from '../../../src/cluster/health/lost-blocks.ts'
@@ -10,38 +11,42 @@ import { cellsOf, flipAt } from '../../helpers/faults/disk-corruption.ts'
 const byte = 0x5a
 const lostBytes = 40 << 20
 
-const many = suite('many lost blocks')
+const test = suite('many lost blocks')
 const demo = new DemoCluster()
 
-before(many, async () => {
+before(test, async () => {
   await demo.up()
   await io(`write -P ${byte} 0 ${lostBytes}`)
-  await demo.folded()
+  await demo.waitForFold()
   for (const { path } of await demo.json<DiskView[]>('p1', 'disk', 'list'))
     flipAt(path, cellsOf(path, byte))
 })
-many.after(() => demo.down())
+test.after(() => demo.down())
 
-many('each is named in the end, and status warns until then', async () => {
-  let named = 0
-  for (let scrubs = 0; named < lostBytes; scrubs++) {
-    assert.ok(scrubs < 5, `${named} bytes were named`)
-    const { ranges, unnamed_bytes } = await scrubbed()
-    assert.ok(scrubs > 0 || unnamed_bytes > 0, 'one scrub does not name them all')
-    named += ranges.reduce((sum, range) => sum + range.length, 0)
+test('repeated scrubs list every lost block, and status warns until then', async () => {
+  let listed = 0
+  for (let scrubs = 0; listed < lostBytes; scrubs++) {
+    assert.ok(scrubs < 5, `only ${listed} bytes were listed`)
+    const { ranges, unnamed_bytes } = await scrubVolume()
+    assert.ok(scrubs > 0 || unnamed_bytes > 0, 'one scrub cannot list them all')
+    listed += ranges.reduce((sum, range) => sum + range.length, 0)
     await io(...ranges.map(({ offset, length }) => `write -q -P ${byte} ${offset} ${length}`))
-    if (named === lostBytes) break
-    const asksForScrub = ({ next }: { next: string }) => next.startsWith('shoal volume scrub')
-    await demo.waitFor('the word of more', ({ reasons }) => reasons.some(asksForScrub), 60_000)
+    if (listed === lostBytes) break
+    const suggestsScrub = ({ next }: { next: string }) => next.startsWith('shoal volume scrub')
+    await demo.waitFor(
+      'a hint to scrub again',
+      ({ reasons }) => reasons.some(suggestsScrub),
+      60_000,
+    )
   }
-  assert.is(named, lostBytes)
+  assert.is(listed, lostBytes)
   assert.not.match(await io(`read -P ${byte} 0 ${lostBytes}`), /failed/)
-  const { ranges, unnamed_bytes } = await scrubbed()
+  const { ranges, unnamed_bytes } = await scrubVolume()
   assert.equal([ranges, unnamed_bytes], [[], 0])
   await demo.waitHealthy()
 })
 
-async function scrubbed(): Promise<Damage> {
+async function scrubVolume(): Promise<Damage> {
   await demo.json('p1', 'volume', 'scrub', 'demo', '--wait')
   return demo.json('p1', 'volume', 'show', 'demo', '--damage')
 }
@@ -50,4 +55,4 @@ function io(...commands: string[]): Promise<string> {
   return tool('qemu-io', '-f', 'raw', ...commands.flatMap(one => ['-c', one]), demo.uri)
 }
 
-many.run()
+test.run()

@@ -1,5 +1,6 @@
-// A disk that cannot read some sectors: clients are answered from another copy, and what was there is
-// written anew. The bytes below the errors are wrong, too, so that only a real repair makes them good.
+// A disk returns read errors for some sectors. Clients must be served from another replica, and the
+// sectors must be rewritten. The data under the errors is corrupted too, so that only a real repair
+// restores it.
 import { closeSync, openSync, readSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -13,22 +14,22 @@ import { FaultyDisk } from '../../helpers/faults/faulty-disk.ts'
 const byte = 0x5a
 const errors = 40
 
-const unreadable = suite('read errors')
+const test = suite('read errors')
 const demo = new DemoCluster()
 let disk: FaultyDisk | undefined
 
-before(unreadable, async () => {
+before(test, async () => {
   await demo.up()
   await tool('qemu-io', '-f', 'raw', '-c', `write -P ${byte} 0 24M`, demo.uri)
-  await demo.folded('p1')
+  await demo.waitForFold('p1')
 })
-unreadable.after(async () => {
+test.after(async () => {
   await demo.down()
   await disk?.end()
 })
 
-unreadable('what a disk cannot read comes from another copy, and is repaired', async () => {
-  // The head reads from the disk of its own peer first.
+test('unreadable blocks are served from another replica and repaired', async () => {
+  // The head prefers its local replica.
   const { path } = await diskOf('p1')
   await demo.act('stop', 'p1')
   const all = cellsOf(path, byte)
@@ -36,7 +37,7 @@ unreadable('what a disk cannot read comes from another copy, and is repaired', a
   const bad = all.filter((_, at) => at % step === 0).slice(0, errors)
   assert.is(bad.length, errors)
   flipAt(path, bad)
-  // Opened before it is hidden: what lies below the errors.
+  // Open the file before FUSE hides it, to inspect the data under the injected errors.
   const file = openSync(path, 'r')
   disk = await FaultyDisk.over(
     path,
@@ -44,27 +45,28 @@ unreadable('what a disk cannot read comes from another copy, and is repaired', a
   )
   await demo.act('start', 'p1')
   await demo.waitHealthy(90_000)
-  // Of a long read only the first bad block is repaired, and reads avoid a disk that was late.
+  // A long read repairs only its first corrupt block, and reads avoid a disk that was recently
+  // slow.
   await readBack(24 * 1024)
   const isRepaired = async () => {
     await readBack(64)
-    await demo.folded('p1')
+    await demo.waitForFold('p1')
     return bad.every(offset => holdsByte(file, offset)) || undefined
   }
-  assert.ok(await poll(90_000, 0, isRepaired), 'each bad cell is written anew')
+  assert.ok(await poll(90_000, 0, isRepaired), 'every unreadable cell is rewritten')
   closeSync(file)
   const { state, stats } = await diskOf('p1')
-  assert.is(state, 'in', 'a few errors leave it in')
-  assert.is(stats?.read_errors, errors, 'each counts once')
-  // THESE SECTORS FAIL ALSO AFTER THEY WERE WRITTEN: one that is read again is repaired again.
+  assert.is(state, 'in', 'a few errors do not drain the disk')
+  assert.is(stats?.read_errors, errors, 'each sector is counted once')
+  // These sectors keep failing after a rewrite, so each further read repairs them again.
   assert.ok(stats!.repaired_blocks! >= errors)
-  await demo.event('blocks_repaired')
+  await demo.waitForEvent('blocks_repaired')
 })
 
-/** In pieces of so many KiB. */
-async function readBack(piece: number): Promise<void> {
-  const starts = Array.from({ length: (24 * 1024) / piece }, (_, at) => at * piece)
-  const reads = starts.flatMap(start => ['-c', `read -q -P ${byte} ${start}k ${piece}k`])
+/** Verifies the data with reads of `sizeKib` each. */
+async function readBack(sizeKib: number): Promise<void> {
+  const starts = Array.from({ length: (24 * 1024) / sizeKib }, (_, at) => at * sizeKib)
+  const reads = starts.flatMap(start => ['-c', `read -q -P ${byte} ${start}k ${sizeKib}k`])
   assert.not.match(await tool('qemu-io', '-f', 'raw', ...reads, demo.uri), /failed/)
 }
 
@@ -79,4 +81,4 @@ async function diskOf(peer: string): Promise<DiskView> {
   return disks.find(one => one.peer === peer)!
 }
 
-unreadable.run()
+test.run()

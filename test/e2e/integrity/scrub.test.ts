@@ -1,3 +1,5 @@
+// Flips bits on the disks of a cluster. Scrubs and client reads must detect the corrupt blocks and
+// repair them from other replicas, and must report the blocks that have no good replica.
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -8,7 +10,7 @@ import { poll } from '../../../src/common/clock.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, fio, tool } from '../../helpers/cluster/demo-cluster.ts'
-import { cellsOf, flipAt, flipBits, spoilRoots } from '../../helpers/faults/disk-corruption.ts'
+import { cellsOf, corruptRoots, flipAt, flipBits } from '../../helpers/faults/disk-corruption.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 interface Scrub {
@@ -23,49 +25,49 @@ interface Disk {
   state: string
 }
 
-const scrub = suite('scrub')
+const test = suite('scrub')
 const demo = new DemoCluster()
 const data = ['--size=24M', '--bs=64k', '--iodepth=8']
 
-before(scrub, async () => {
+before(test, async () => {
   await demo.up()
   await fio({ uri: demo.uri, rw: 'write', more: data })
 })
-scrub.after(() => demo.down())
+test.after(() => demo.down())
 
-scrub('what flipped while the peer served is found, repaired, and gone the next time', async () => {
-  // AT ONCE: what was acknowledged is read, wherever the store has it by now.
+test('a scrub finds and repairs corruption that occurred while the peer was running', async () => {
+  // Do not wait for a fold: a scrub must cover acknowledged data wherever the store keeps it.
   const places = flipBits((await diskOf('p2')).path, 100, 1)
-  const found = await scrubbed('p2')
-  assert.ok(found.bad > 50, `${found.bad} of ${places.length} places were the volume's`)
+  const found = await scrubVolume('p2')
+  assert.ok(found.bad > 50, `only ${found.bad} of ${places.length} corrupted cells were found`)
   assert.equal([found.repaired, found.lost, found.postponed], [found.bad, 0, 0])
-  const check = await checked('p2')
+  const check = await checkDisk('p2')
   assert.equal([check.bad, check.lost], [0, 0])
-  await demo.folded()
-  assert.is((await scrubbed('p2')).bad, 0)
+  await demo.waitForFold()
+  assert.is((await scrubVolume('p2')).bad, 0)
   await readBack()
 })
 
-scrub('what flipped while the peer was down is repaired, too', async () => {
+test('a disk check repairs corruption that occurred while the peer was down', async () => {
   const { path } = await diskOf('p3')
   await demo.act('kill', 'p3')
   await demo.waitFor('a warning', status => status.health === 'warn')
   flipBits(path, 100, 2)
   await demo.act('start', 'p3')
   await demo.waitHealthy()
-  const check = await checked('p3')
+  const check = await checkDisk('p3')
   assert.equal([check.lost, check.postponed], [0, 0])
   assert.is(check.repaired, check.bad)
-  await demo.folded()
-  const again = await checked('p3')
+  await demo.waitForFold()
+  const again = await checkDisk('p3')
   assert.equal([again.bad, again.metadata], [0, 0])
   await readBack()
 })
 
-scrub('when its time has come a disk is scrubbed, though nobody asks', async () => {
+test('a background scrub runs when it is due', async () => {
   const { id, path } = await diskOf('p2')
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x5a 32M 256k', demo.uri)
-  await demo.folded('p2')
+  await demo.waitForFold('p2')
   await demo.act('stop', 'p2')
   flipAt(path, cellsOf(path, 0x5a))
   const plan = join(demo.peer('p2').dir, 'scrubs.json')
@@ -77,7 +79,7 @@ scrub('when its time has come a disk is scrubbed, though nobody asks', async () 
   assert.ok(done, 'no scrub')
   const count = (what: string) => Number(new RegExp(` ${what}:(\\d+)`).exec(done.subject)![1])
   assert.equal([count('bad'), count('repaired') + count('postponed')], [64, 64], done.message)
-  // So soon after a start others may not be reached yet: what is left does not wait for a week.
+  // Just after a start, other peers may be unreachable. Postponed repairs are retried in an hour.
   const hours = count('postponed') === 0 ? 7 * 24 : 1
   const { disks } = JSON.parse(readFileSync(plan, 'utf8')) as { disks: { next_at_ms: number }[] }
   assert.is(Math.round((disks[0]!.next_at_ms - Date.now()) / 3_600_000), hours, done.message)
@@ -86,20 +88,20 @@ scrub('when its time has come a disk is scrubbed, though nobody asks', async () 
   await readBack()
 })
 
-scrub('a store whose metadata is damaged is filled anew from the others', async () => {
+test('a store with corrupt metadata is rebuilt from the other replicas', async () => {
   const { path } = await diskOf('p3')
   await demo.act('kill', 'p3')
-  spoilRoots(path)
+  corruptRoots(path)
   await demo.waitFor('a warning', status => status.health === 'warn')
   await demo.act('start', 'p3')
-  await demo.event('store_rebuilt')
+  await demo.waitForEvent('store_rebuilt')
   await demo.waitHealthy()
   const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
-  await demo.folded()
-  const check = await checked('p3')
-  assert.ok(check.blocks >= 24 * 256, `${check.blocks} blocks came back`)
+  await demo.waitForFold()
+  const check = await checkDisk('p3')
+  assert.ok(check.blocks >= 24 * 256, `only ${check.blocks} blocks were rebuilt`)
   assert.equal([check.bad, check.metadata], [0, 0])
-  // It is the same store from now on: the next start fills nothing anew.
+  // The rebuilt store is trusted from now on, so the next start does not rebuild it again.
   await demo.act('kill', 'p3')
   await demo.act('start', 'p3')
   await demo.waitHealthy()
@@ -109,20 +111,20 @@ scrub('a store whose metadata is damaged is filled anew from the others', async 
   await readBack()
 })
 
-scrub('a client that meets a bad copy gets a good one, and the copy is repaired', async () => {
-  // The head reads from the disk of its own peer first.
+test('a read of a corrupt block is served from another replica and triggers a repair', async () => {
+  // The head prefers its local replica.
   flipBits((await diskOf('p1')).path, 100, 3)
   await readBack()
-  await demo.folded()
-  const left = await checked('p1')
+  await demo.waitForFold()
+  const left = await checkDisk('p1')
   assert.equal([left.lost, left.postponed], [0, 0])
-  await demo.event('blocks_repaired')
+  await demo.waitForEvent('blocks_repaired')
   await readBack()
 })
 
-scrub('blocks that are bad everywhere are named, and are sound once they are written', async () => {
+test('blocks that are corrupt on every replica are reported as lost until overwritten', async () => {
   const volume = demo.uri.replace(/^.*\/\/\/([^?]*).*$/, '$1')
-  for (const peer of ['p1', 'p2', 'p3']) flipEvery((await diskOf(peer)).path)
+  for (const peer of ['p1', 'p2', 'p3']) corruptHeavily((await diskOf(peer)).path)
   await demo.json<Scrub>('p1', 'volume', 'scrub', volume, '--wait')
   const damage = await demo.json<Damage>('p1', 'volume', 'show', volume, '--damage')
   const lost = damage.ranges.reduce((sum, range) => sum + range.length, 0)
@@ -133,7 +135,7 @@ scrub('blocks that are bad everywhere are named, and are sound once they are wri
   )
   assert.match(read, /Input\/output error|EIO|error=5|err= 5/)
   await fio({ uri: demo.uri, rw: 'write', more: data })
-  await demo.folded()
+  await demo.waitForFold()
   await demo.json<Scrub>('p1', 'volume', 'scrub', volume, '--wait')
   assert.equal((await demo.json<Damage>('p1', 'volume', 'show', volume, '--damage')).ranges, [])
   await readBack()
@@ -148,16 +150,16 @@ async function diskOf(peer: string): Promise<Disk> {
   return disks.find(disk => disk.peer === peer)!
 }
 
-async function scrubbed(peer: string): Promise<ScrubResult> {
+async function scrubVolume(peer: string): Promise<ScrubResult> {
   const volume = demo.uri.replace(/^.*\/\/\/([^?]*).*$/, '$1')
   const found = await demo.json<Scrub>('p1', 'volume', 'scrub', volume, '--wait')
   assert.ok(found.is_done && found.disks.every(disk => disk.result !== null))
   return found.disks.find(disk => disk.peer === peer)!.result!
 }
 
-async function checked(peer: string): Promise<ScrubResult> {
+async function checkDisk(peer: string): Promise<ScrubResult> {
   const { id } = await diskOf(peer)
-  // A peer that was away for a moment stays in sync: its store may still be being opened.
+  // A peer stays in sync across a brief absence, so its store may still be opening.
   const ran = await poll(hangGuardMs, 200, async () => {
     const one = await demo.shoal(peer, 'disk', 'check', String(id), '--wait', '--json')
     return one.stderr.includes('has no open store') ? undefined : one
@@ -166,9 +168,9 @@ async function checked(peer: string): Promise<ScrubResult> {
   return (JSON.parse(ran!.stdout) as { result: ScrubResult }).result
 }
 
-/** Every 512th cell that holds something, the same ones nowhere in particular. */
-function flipEvery(path: string): void {
+/** Corrupts so many cells that some blocks are hit on all replicas. */
+function corruptHeavily(path: string): void {
   flipBits(path, 1_500, 4)
 }
 
-scrub.run()
+test.run()

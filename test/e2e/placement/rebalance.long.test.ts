@@ -1,5 +1,5 @@
-// The long form: changes that come before the last one is done, peers and control processes that die
-// on the way, for minutes, under verified load. Seeded: the same changes at every run.
+// Applies overlapping topology changes for several minutes under verified load, while peers and
+// control processes are killed. The changes are seeded, so every run makes the same ones.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { seededRandom } from '../../../src/common/random.ts'
@@ -9,69 +9,66 @@ import { fio } from '../../helpers/cluster/demo-cluster.ts'
 import {
   assertApart,
   assertEven,
-  MovingCluster,
   membersByDisk,
+  RebalancingCluster,
 } from '../../helpers/cluster/rebalancing-cluster.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
-const rebalance = suite('rebalance, long')
-const demo = new MovingCluster()
+const test = suite('rebalance, long')
+const demo = new RebalancingCluster()
 const random = seededRandom(11)
 const rounds = 16
-const restMs = 180_000
-/** One copy may be away with the peer that was killed. */
+const settleTimeoutMs = 180_000
+/** One replica may be unavailable because its peer was killed. */
 const copiesMin = 2
 const kept = ['--offset=512M', '--size=256M', '--bs=256k', '--iodepth=4']
 const sizes = ['--disks', '2', '--disk-size', '512MiB']
 let load: Load
 
-before(rebalance, async () => {
+before(test, async () => {
   await demo.up('--peers', '5', ...sizes)
-  // As chosen for ten disks, and kept so: one copy on sixteen disks would ask for four times as many.
+  // Pin the default PG count for ten disks. One replica on sixteen disks would quadruple it.
   await demo.json('p1', 'policy', 'set', 'default', '--groups', '512')
   await fio({ uri: demo.uri, rw: 'write', more: [...kept, '--do_verify=0'] })
   load = Load.verified(demo.uri, 15 * 60, ['--bsrange=4k-64k', '--size=96M'])
   await demo.json('p1', 'task', 'set', 'rebalance', '--per-disk', '8', '--per-peer', '16')
 })
-rebalance.after(async () => {
+test.after(async () => {
   load?.kill()
   await demo.down()
 })
 
-rebalance('grows to eight while a peer is killed and comes back', async () => {
+test('the cluster grows to eight peers while one is killed and restarted', async () => {
   const growing = demo.up('--peers', '8', ...sizes)
   await sleep(1_000)
   await growing
   await demo.act('kill', 'p3')
   await sleep(8_000)
   await demo.act('start', 'p3')
-  const map = await demo.settle(restMs, copiesMin)
+  const map = await demo.settle(settleTimeoutMs, copiesMin)
   assertEven(
     map,
     map.disks.map(disk => disk.id),
   )
 })
 
-rebalance(
-  'changes that overtake one another come to rest where the last one wants it',
-  async () => {
-    const draining = new Set<number>()
-    for (let round = 0; round < rounds; round++) {
-      await change(Math.floor(random.fraction() * 5), draining)
-      await sleep(500 + Math.floor(random.fraction() * 4_000))
-      load.assertRunning()
-    }
-    await demo.settle(restMs, copiesMin)
-    for (const disk of draining) await demo.json('p1', 'disk', 'undrain', `${disk}`)
-    const map = await demo.settle(restMs, copiesMin)
-    const peers = new Map(map.disks.map(disk => [disk.id, disk.peer]))
-    assertApart(map, disk => peers.get(disk)!)
-    assertEven(
-      map,
-      map.disks.map(disk => disk.id),
-    )
-  },
-)
+test('overlapping changes converge on the placement for the final topology', async () => {
+  const draining = new Set<number>()
+  for (let round = 0; round < rounds; round++) {
+    await change(Math.floor(random.fraction() * 5), draining)
+    await sleep(500 + Math.floor(random.fraction() * 4_000))
+    load.assertRunning()
+  }
+  await demo.settle(settleTimeoutMs, copiesMin)
+  for (const disk of draining) await demo.json('p1', 'disk', 'undrain', `${disk}`)
+  const map = await demo.settle(settleTimeoutMs, copiesMin)
+  const peers = new Map(map.disks.map(disk => [disk.id, disk.peer]))
+  assertApart(map, disk => peers.get(disk)!)
+  assertEven(
+    map,
+    map.disks.map(disk => disk.id),
+  )
+})
 
 async function change(kind: number, draining: Set<number>): Promise<void> {
   const { disks } = await demo.map()
@@ -102,33 +99,33 @@ async function killControlOfLeader(): Promise<void> {
   await demo.act('start', leader)
 }
 
-rebalance('fewer copies and more of them again', async () => {
+test('the replica count can be lowered and raised again', async () => {
   const set = (copies: number) =>
     demo.json('p1', 'policy', 'set', 'default', '--copies', `${copies}`, '--confirm', 'default')
   await set(2)
-  await demo.settle(restMs, 2, 'p1', 2)
-  // The volume is attached: what was two in sync at least is one from now on.
+  await demo.settle(settleTimeoutMs, 2, 'p1', 2)
+  // This lowers `min_in_sync` from 2 to 1 while the volume is attached.
   await set(1)
-  await demo.settle(restMs, 1, 'p1', 1)
+  await demo.settle(settleTimeoutMs, 1, 'p1', 1)
   await sleep(3_000)
   load.assertRunning()
   await set(3)
-  await demo.settle(restMs, 1)
+  await demo.settle(settleTimeoutMs, 1)
 })
 
-rebalance('a peer drains, is removed, and nothing names it any more', async () => {
+test('a peer is drained and removed completely', async () => {
   await demo.json('p1', 'peer', 'drain', 'p8')
-  const map = await demo.settle(restMs, 3)
+  const map = await demo.settle(settleTimeoutMs, 3)
   const counts = membersByDisk(map)
   for (const disk of map.disks.filter(one => one.peer === 'p8')) assert.is(counts.get(disk.id), 0)
   await demo.json('p1', 'peer', 'remove', 'p8', '--confirm', 'p8')
-  await demo.waitFor('p8 is forgotten', status => status.peers.length === 7, 60_000)
+  await demo.waitFor('the removal of p8', status => status.peers.length === 7, 60_000)
 })
 
-rebalance('no error was seen, and what was written once is there', async () => {
+test('the load saw no error, and the initial data is intact', async () => {
   await load.stop()
   await fio({ uri: demo.uri, rw: 'read', more: kept })
   await demo.waitHealthy(60_000)
 })
 
-rebalance.run()
+test.run()

@@ -1,23 +1,22 @@
-// A disk whose image is taken back to an older one while its peer is down (rollback.long.test.ts
-// has images of more moments).
+// Replaces a disk with an older image of itself while its peer is down. disk-rollback.long.test.ts
+// uses images taken at more points in time.
 import { suite } from 'uvu'
 import { before } from '../../helpers/before.ts'
-import { OlderImage } from '../../helpers/scenarios/disk-rollback.ts'
+import { DiskRollbackScenario } from '../../helpers/scenarios/disk-rollback.ts'
 
-const rollback = suite('rolled-back disk')
-const disk = new OlderImage()
-before(rollback, () => disk.up('--disk-size', '256MiB'))
-rollback.after(() => disk.demo.down())
+const test = suite('rolled-back disk')
+const disk = new DiskRollbackScenario()
+before(test, () => disk.up('--disk-size', '256MiB'))
+test.after(() => disk.demo.down())
 
-rollback('an older image is recognised, and the disk filled anew with what was written last', () =>
-  disk.ofTheSameRun(0x11, 0x12, 1),
-)
+test('a rolled-back disk is detected and rebuilt with the latest data', () =>
+  disk.rollBackWithinRun(0x11, 0x12, 1))
 
-rollback('so is a disk that was wiped', async () => {
+test('a wiped disk is detected and rebuilt', async () => {
   await disk.write(0x13)
   await disk.demo.act('kill', 'p3')
   disk.wipe()
   await disk.startAndExpect(0x13, 2)
 })
 
-rollback.run()
+test.run()

@@ -1,13 +1,13 @@
-// A disk comes back with an older image, and holds the best copy that is left. It is not thrown away
-// while the newer one is only away; and as the last copy in sync it serves nothing old until people go
-// on from it.
+// A rolled-back or corrupt disk holds the best replica that is available. It must not be
+// reformatted while a newer replica is merely down. If it was the last in-sync replica, it must not
+// serve stale data until an operator accepts the loss.
 import { constants, copyFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
-import { spoilRoots } from '../../helpers/faults/disk-corruption.ts'
+import { corruptRoots } from '../../helpers/faults/disk-corruption.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
 interface Disk {
@@ -25,26 +25,26 @@ interface Plan {
 
 const limitMs = 180_000
 
-const lastCopy = suite('last copy')
+const test = suite('rollback of the last replica')
 const demo = new DemoCluster()
 const saved = join(demo.dir, 'saved.img')
 let disk: Disk
 
-before(lastCopy, async () => {
+before(test, async () => {
   await demo.up()
-  // A head would have the disks that it misses put out.
+  // Remove the head, which would otherwise get the unreachable disks evicted.
   await demo.json('p1', 'export', 'delete', '1')
   disk = (await demo.json<Disk[]>('p1', 'disk', 'list')).find(one => one.peer === 'p3')!
 })
-lastCopy.after(() => demo.down())
+test.after(() => demo.down())
 
-lastCopy('an older image is left as it is while the newer copy is away', async () => {
+test('a rolled-back disk is preserved while the newer replica is down', async () => {
   await make('pair', '--copies', '2')
   await write('pair', 0x11)
   await save()
   await write('pair', 0x12)
   await demo.killAtOnce('p3', 'p2')
-  putBack()
+  restoreImage()
   await demo.act('start', 'p3')
   await untilReason(/left as it is: disk .* does not serve/)
   await sleep(5_000)
@@ -56,9 +56,9 @@ lastCopy('an older image is left as it is while the newer copy is away', async (
   await close('p3')
 })
 
-lastCopy('a damaged store is left as it is while the other copy is away', async () => {
+test('a corrupt store is preserved while the other replica is down', async () => {
   await demo.killAtOnce('p3', 'p2')
-  spoilRoots(disk.path)
+  corruptRoots(disk.path)
   copyFileSync(disk.path, saved, constants.COPYFILE_FICLONE)
   await demo.act('start', 'p3')
   await untilReason(/left as it is: disk .* does not serve/)
@@ -71,18 +71,18 @@ lastCopy('a damaged store is left as it is while the other copy is away', async 
   await close('p3')
 })
 
-lastCopy('a damaged last copy is filled anew once people went on from an older one', async () => {
+test('a corrupt last replica is rebuilt after the operator promotes a stale one', async () => {
   const uri = await open('pair', 'p1')
   await demo.act('kill', 'p2')
   await io(uri, 'write -P 0x13 0 32M')
   await close('p1')
   await demo.act('kill', 'p3')
-  spoilRoots(disk.path)
+  corruptRoots(disk.path)
   for (const peer of ['p2', 'p3']) await demo.act('start', peer)
   await untilReason(/it is the last copy of/)
   const args = ['volume', 'recover', 'pair', '--allow-data-loss', '--confirm', 'pair', '--yes']
   const end = Date.now() + limitMs
-  // Its disk is called down only in a moment.
+  // The disk is marked down only after a short delay.
   while ((await demo.json<Plan>('p1', ...args)).groups === 0) {
     assert.ok(Date.now() < end)
     await sleep(500)
@@ -90,29 +90,29 @@ lastCopy('a damaged last copy is filled anew once people went on from an older o
   await demo.waitHealthy(limitMs)
 })
 
-lastCopy('the last copy in sync serves nothing old, and goes on when people say so', async () => {
+test('a rolled-back last replica serves nothing until the operator accepts the loss', async () => {
   await make('one', '--copies', '1', '--localize', 'peer:p3')
   await write('one', 0x21)
   await save()
   const uri = await open('one', 'p1')
   await io(uri, 'write -P 0x22 0 32M')
   await demo.act('kill', 'p3')
-  putBack()
+  restoreImage()
   await demo.act('start', 'p3')
   const status = await demo.waitFor(
-    'it is said that writes were lost',
+    'a report of lost writes',
     ({ reasons }) => reasons.some(reason => reason.code === 'last_copy_lost_writes'),
     limitMs,
   )
-  const said = status.reasons.find(reason => reason.code === 'last_copy_lost_writes')!
-  assert.match(said.next, 'shoal volume recover one')
+  const finding = status.reasons.find(reason => reason.code === 'last_copy_lost_writes')!
+  assert.match(finding.next, 'shoal volume recover one')
   const waits = await io(uri, 'read -P 0x22 0 32M').catch(error => String(error))
-  assert.not.match(waits, /verification failed|32 MiB/, 'it waits')
+  assert.not.match(waits, /verification failed|32 MiB/, 'the read blocks')
   const args = ['volume', 'recover', 'one', '--allow-data-loss', '--confirm', 'one', '--yes']
   const done = await demo.json<Plan>('p1', ...args)
   assert.ok(done.groups > 0)
   assert.equal([done.hopeless, done.refused], [0, 0])
-  // By the head that was there all the time.
+  // The original head serves this read.
   assert.not.match(await io(uri, 'read -P 0x21 0 32M'), /verification failed/)
   await io(uri, 'write -P 0x23 0 32M')
   for (const end of ['stop', 'kill'] as const) {
@@ -144,12 +144,12 @@ async function close(peer: string): Promise<void> {
   for (const { id } of exports) await demo.json(peer, 'export', 'delete', String(id))
 }
 
-/** What waits for ever is ended. */
+/** Runs a qemu-io command, with a timeout in case it blocks. */
 function io(uri: string, command: string): Promise<string> {
   return tool('timeout', '30', 'qemu-io', '-f', 'raw', '-c', command, uri)
 }
 
-/** Of a run that ended before what is written next. */
+/** Saves an image of the disk while p3 is stopped, so that later writes belong to a new run. */
 async function save(): Promise<void> {
   await demo.act('stop', 'p3')
   copyFileSync(disk.path, saved, constants.COPYFILE_FICLONE)
@@ -157,18 +157,18 @@ async function save(): Promise<void> {
   await demo.waitHealthy(limitMs)
 }
 
-function putBack(): void {
+function restoreImage(): void {
   copyFileSync(saved, disk.path, constants.COPYFILE_FICLONE)
 }
 
 async function untilReason(wanted: RegExp): Promise<void> {
   const end = Date.now() + limitMs
-  for (let said = ''; !wanted.test(said); ) {
-    if (Date.now() > end) throw new Error(`disk ${disk.id} says: ${said}`)
+  for (let message = ''; !wanted.test(message); ) {
+    if (Date.now() > end) throw new Error(`unexpected reason for disk ${disk.id}: ${message}`)
     await sleep(500)
-    const ran = await demo.shoal('p3', 'disk', 'show', String(disk.id), '--json')
-    said = ran.code === 0 ? ((JSON.parse(ran.stdout) as Disk).reason ?? '') : ran.stderr
+    const result = await demo.shoal('p3', 'disk', 'show', String(disk.id), '--json')
+    message = result.code === 0 ? ((JSON.parse(result.stdout) as Disk).reason ?? '') : result.stderr
   }
 }
 
-lastCopy.run()
+test.run()

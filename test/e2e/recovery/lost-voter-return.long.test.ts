@@ -1,6 +1,6 @@
-// Lost voters that come back after `cluster recover` went on without them: they follow the survivor,
-// also where nothing of theirs would ever reach it, and what they had served meanwhile leaves no copy
-// that differs from the others.
+// Voters return after `cluster recover` has continued without them. They must follow the survivor,
+// even if they would never contact it themselves, and writes that they served in the meantime must
+// not leave replicas that differ.
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -14,51 +14,51 @@ interface Cluster {
 }
 
 const limitMs = 120_000
-const returning = suite('lost voters that come back')
+const test = suite('return of lost voters')
 let demo = new DemoCluster()
-returning.after.each(() => demo.down())
+test.after.each(() => demo.down())
 
-returning('one that decided alone follows the survivor', async () => {
+test('a former sole voter follows the survivor', async () => {
   demo = new DemoCluster()
   await demo.up('--peers', '2')
   await qemuIo(demo.uri, 'write -P 0x11 0 8M')
   await demo.json('p1', 'export', 'delete', '1')
   await demo.act('kill', 'p1')
-  await recovered('p2')
-  const uri = await exported('p2')
+  await recoverAt('p2')
+  const uri = await moveExport('p2')
   await qemuIo(uri, 'write -P 0x22 0 1M')
   await demo.act('start', 'p1')
-  await follows('p1')
+  await waitUntilFollowing('p1')
   await demo.waitHealthy(limitMs)
-  await equalEverywhere(['p1', 'p2'], ['read -P 0x22 0 1M', 'read -P 0x11 1M 7M'])
+  await verifyAtEach(['p1', 'p2'], ['read -P 0x22 0 1M', 'read -P 0x11 1M 7M'])
 })
 
-returning('a majority that served without the survivor gives way, block by block', async () => {
+test('a majority that served without the survivor steps down and discards its writes', async () => {
   demo = new DemoCluster()
   await demo.up()
   await until('three voters', async () => (await show('p1', 'may_fail')) === 1)
   await qemuIo(demo.uri, 'write -P 0x11 0 8M')
   await demo.json('p1', 'export', 'delete', '1')
   for (const name of ['p1', 'p2']) await demo.act('kill', name)
-  await recovered('p3')
+  await recoverAt('p3')
   await demo.json('p3', 'policy', 'set', 'default', '--min-in-sync', '1', '--confirm', 'default')
-  // Two groups; whoever does not answer is out then.
-  await qemuIo(await exported('p3'), 'write -P 0x33 0 1M', 'write -P 0x33 4M 1M')
+  // Write to two PGs, which evicts their unreachable members.
+  await qemuIo(await moveExport('p3'), 'write -P 0x33 0 1M', 'write -P 0x33 4M 1M')
   await demo.act('kill', 'p3')
   for (const name of ['p1', 'p2']) await demo.act('start', name)
-  await until('they lead', async () => (await show('p1', 'leader')) !== null)
+  await until('the old majority has a leader', async () => (await show('p1', 'leader')) !== null)
   assert.is(await show('p1', 'incarnation'), 1)
-  await qemuIo(await exported('p1'), 'write -P 0x99 2M 1M', 'write -P 0x99 6M 1M')
-  // What rests is settled: it does not look like a leftover any more.
+  await qemuIo(await moveExport('p1'), 'write -P 0x99 2M 1M', 'write -P 0x99 6M 1M')
+  // Let the writes settle, so that they no longer look like interrupted ones.
   await sleep(4_000)
   await demo.act('start', 'p3')
-  for (const name of ['p1', 'p2']) await follows(name)
+  for (const name of ['p1', 'p2']) await waitUntilFollowing(name)
   await demo.waitHealthy(limitMs)
   const expected = ['read -P 0x33 0 1M', 'read -P 0x11 1M 3M', 'read -P 0x33 4M 1M']
-  await equalEverywhere(['p1', 'p2', 'p3'], [...expected, 'read -P 0x11 5M 3M'])
+  await verifyAtEach(['p1', 'p2', 'p3'], [...expected, 'read -P 0x11 5M 3M'])
 })
 
-returning('the newest copies count, though the survivor never heard of them', async () => {
+test('recovery uses the newest replicas, even if the survivor did not know of them', async () => {
   demo = new DemoCluster()
   await demo.up()
   await until('three voters', async () => (await show('p1', 'may_fail')) === 1)
@@ -69,67 +69,67 @@ returning('the newest copies count, though the survivor never heard of them', as
   for (const name of ['p1', 'p2']) await demo.act('kill', name)
   for (const file of ['log', 'state']) rmSync(join(demo.peer('p2').dir, 'meta', file))
   for (const name of ['p2', 'p3']) await demo.act('start', name)
-  await recovered('p3')
+  await recoverAt('p3')
   const expected = ['read -P 0x22 0 1M', 'read -P 0x11 1M 3M', 'read -P 0x22 4M 1M']
-  await equalEverywhere(['p3', 'p2'], [...expected, 'read -P 0x11 5M 3M'])
+  await verifyAtEach(['p3', 'p2'], [...expected, 'read -P 0x11 5M 3M'])
 })
 
-returning('those who were removed meanwhile serve nothing any more', async () => {
+test('voters that were removed in the meantime serve nothing', async () => {
   demo = new DemoCluster()
   await demo.up()
   await until('three voters', async () => (await show('p1', 'may_fail')) === 1)
   await qemuIo(demo.uri, 'write -P 0x11 0 8M')
   await demo.json('p1', 'export', 'delete', '1')
   for (const name of ['p1', 'p2']) await demo.act('kill', name)
-  await recovered('p3')
+  await recoverAt('p3')
   await demo.json('p3', 'policy', 'set', 'default', '--min-in-sync', '1', '--confirm', 'default')
-  await qemuIo(await exported('p3'), 'write -P 0x33 0 1M')
-  for (const name of ['p1', 'p2']) await removed('p3', name)
+  await qemuIo(await moveExport('p3'), 'write -P 0x33 0 1M')
+  for (const name of ['p1', 'p2']) await removePeer('p3', name)
   for (const name of ['p1', 'p2']) await demo.act('start', name)
-  for (const name of ['p1', 'p2']) await untilCutOff(name)
+  for (const name of ['p1', 'p2']) await waitForRemovalReport(name)
   await demo.act('kill', 'p3')
   for (const name of ['p1', 'p2']) await demo.act('stop', name)
   for (const name of ['p1', 'p2']) await demo.act('start', name)
-  // Long enough to elect each other.
+  // Wait long enough for an election between them.
   await sleep(10_000)
   for (const name of ['p1', 'p2']) {
-    await untilCutOff(name)
+    await waitForRemovalReport(name)
     assert.is(await show(name, 'leader'), null)
     const tried = await demo.shoal(name, 'export', 'create', 'demo', '--nbd', '--json')
     assert.is.not(tried.code, 0)
   }
 })
 
-async function removed(at: string, peer: string): Promise<void> {
+async function removePeer(at: string, peer: string): Promise<void> {
   await demo.json(at, 'peer', 'remove', peer, '--allow-degraded', '--confirm', peer)
-  await until(`${peer} is forgotten`, async () => {
+  await until(`${peer} is removed`, async () => {
     const { peers } = await demo.status(at)
     return peers.every(one => one.name !== peer)
   })
 }
 
-function untilCutOff(peer: string): Promise<void> {
-  return until(`${peer} says that it was removed`, async () => {
-    const ran = await demo.shoal(peer, 'status', '--json')
-    return ran.code === 0 && ran.stdout.includes('not_a_member')
+function waitForRemovalReport(peer: string): Promise<void> {
+  return until(`${peer} reports its removal`, async () => {
+    const result = await demo.shoal(peer, 'status', '--json')
+    return result.code === 0 && result.stdout.includes('not_a_member')
   })
 }
 
-async function recovered(peer: string): Promise<void> {
+async function recoverAt(peer: string): Promise<void> {
   const { code } = await demo.shoal(peer, 'status')
   assert.is(code, 0)
-  await until('nobody leads', async () => (await show(peer, 'leader')) === null)
+  await until('there is no leader', async () => (await show(peer, 'leader')) === null)
   await demo.json(peer, 'cluster', 'recover', '--confirm', 'demo')
-  await until('it leads', async () => (await show(peer, 'leader')) === peer)
+  await until('the survivor leads', async () => (await show(peer, 'leader')) === peer)
 }
 
-function follows(peer: string): Promise<void> {
+function waitUntilFollowing(peer: string): Promise<void> {
   return until(`${peer} follows`, async () => (await show(peer, 'incarnation')) === 2)
 }
 
-/** Each peer's head reads its own copy first. */
-async function equalEverywhere(peers: string[], reads: string[]): Promise<void> {
-  for (const peer of peers) await qemuIo(await exported(peer), ...reads)
+/** Verifies the data at each peer, whose head prefers its local replica. */
+async function verifyAtEach(peers: string[], reads: string[]): Promise<void> {
+  for (const peer of peers) await qemuIo(await moveExport(peer), ...reads)
 }
 
 async function show(peer: string, key: keyof Cluster | 'may_fail'): Promise<unknown> {
@@ -137,8 +137,8 @@ async function show(peer: string, key: keyof Cluster | 'may_fail'): Promise<unkn
   return code === 0 ? JSON.parse(stdout)[key] : undefined
 }
 
-/** Nobody else has it any more. */
-async function exported(peer: string): Promise<string> {
+/** Deletes the exports at all other peers, exports the volume at `peer`, and returns the URI. */
+async function moveExport(peer: string): Promise<string> {
   for (const { name } of demo.peers) {
     const listed = await demo.shoal(name, 'export', 'list', '--json')
     if (listed.code !== 0) continue
@@ -149,25 +149,25 @@ async function exported(peer: string): Promise<string> {
   }
   let uri = ''
   await until(`${peer} exports it`, async () => {
-    const ran = await demo.shoal(peer, 'export', 'create', 'demo', '--nbd', '--json')
-    if (ran.code === 0) uri = (JSON.parse(ran.stdout) as { uri: string }).uri
-    return ran.code === 0
+    const result = await demo.shoal(peer, 'export', 'create', 'demo', '--nbd', '--json')
+    if (result.code === 0) uri = (JSON.parse(result.stdout) as { uri: string }).uri
+    return result.code === 0
   })
   return uri
 }
 
 async function qemuIo(uri: string, ...commands: string[]): Promise<void> {
   const args = commands.flatMap(command => ['-c', command])
-  const said = await tool('qemu-io', '-f', 'raw', ...args, uri)
-  assert.not.match(said, /verification failed|error/)
+  const output = await tool('qemu-io', '-f', 'raw', ...args, uri)
+  assert.not.match(output, /verification failed|error/)
 }
 
 async function until(what: string, isTrue: () => Promise<boolean>): Promise<void> {
   const end = Date.now() + limitMs
   while (!(await isTrue())) {
-    if (Date.now() > end) throw new Error(`not true after ${limitMs} ms: ${what}`)
+    if (Date.now() > end) throw new Error(`timed out after ${limitMs} ms waiting until ${what}`)
     await sleep(300)
   }
 }
 
-returning.run()
+test.run()

@@ -1,5 +1,5 @@
-// All peers lose their directories at once, as when they lay on one system disk of their own each.
-// The data disks are left, and everything is there again.
+// All peers lose their state directories at once, as if their system disks had failed. The cluster
+// is then recovered from the data disks alone, without data loss.
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -11,7 +11,7 @@ import { DataClient } from '../../../src/data/client.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, fio, tool } from '../../helpers/cluster/demo-cluster.ts'
-import { isWell } from '../../helpers/cluster/health.ts'
+import { isHealthy } from '../../helpers/cluster/health.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
 interface Restored {
@@ -26,22 +26,22 @@ interface Restored {
 const backupHeader = { magic: 'SHOAL\x01MP', indexOffset: 24, cellBytes: 4096 }
 const names = ['p1', 'p2', 'p3']
 
-const recover = suite('recover from disks')
+const test = suite('recover from disks')
 const demo = new DemoCluster()
-before(recover, async () => {
+before(test, async () => {
   await demo.up()
 })
-recover.after(() => demo.down())
+test.after(() => demo.down())
 
 const diskOf = (name: string) => join(demo.peer(name).dir, 'disks', 'disk1')
 const verify = ['--bs=64k', '--size=24M', '--offset=16M']
 
 let keyFile = ''
 
-recover('peers are killed, and everything but their disks is deleted', async () => {
+test('peers that have lost everything but their disks belong to no cluster', async () => {
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x31 0 8M', demo.uri)
   await fio({ uri: demo.uri, rw: 'randwrite', more: [...verify, '--do_verify=0'] })
-  await demo.folded()
+  await demo.waitForFold()
   await waitForStateBackups()
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x32 8M 1M', demo.uri)
   keyFile = readFileSync(join(demo.peer('p1').dir, 'authority.key'), 'utf8')
@@ -56,18 +56,18 @@ recover('peers are killed, and everything but their disks is deleted', async () 
   assert.match(lost.stdout + lost.stderr, /no_cluster/)
 })
 
-recover('no secret lies on the disks', async () => {
+test('the state backup on the disks does not contain the authority key', async () => {
   const text = keyFile.trim().split(' ').at(-1)!
   const seed = Buffer.from(text, 'base64url').subarray(0, 32)
-  assert.is(seed.length, 32, 'the form of the key file')
+  assert.is(seed.length, 32, 'the key file has the expected format')
   const start = await startOf(diskOf('p1'))
-  assert.ok(start.includes(backupHeader.magic), 'the state is there')
+  assert.ok(start.includes(backupHeader.magic), 'the disk has a state backup')
   assert.not.ok(start.includes(seed))
   assert.not.ok(start.includes(seed.toString('hex')))
   assert.not.ok(start.includes(text.slice(0, 40)))
 })
 
-recover('a peer begins anew from its disk alone, once it is told so', async () => {
+test('after confirmation, one peer recovers the cluster from its disk', async () => {
   const from = ['cluster', 'recover', '--from-disks', diskOf('p2')]
   const shown = await demo.json<Restored>('p2', ...from, '--dry-run')
   assert.is(shown.name, 'demo')
@@ -82,8 +82,8 @@ recover('a peer begins anew from its disk alone, once it is told so', async () =
   const wrong = await demo.shoal('p2', ...from, '--confirm', 'other')
   assert.is.not(wrong.code, 0)
   assert.is.not((await demo.shoal('p2', 'cluster', 'show')).code, 0, 'nothing was changed')
-  const made = await demo.json<Restored>('p2', ...from, '--confirm', 'demo')
-  assert.is(made.incarnation, 2)
+  const recovered = await demo.json<Restored>('p2', ...from, '--confirm', 'demo')
+  assert.is(recovered.incarnation, 2)
   const again = await demo.shoal('p2', ...from, '--dry-run')
   assert.match(again.stderr, /belongs to a cluster/)
   const { reasons } = await demo.status('p2')
@@ -91,18 +91,18 @@ recover('a peer begins anew from its disk alone, once it is told so', async () =
   assert.is(missing.length, 2)
 })
 
-recover('the others join and bring their disks, and nothing is lost', async () => {
+test('the other peers rejoin with their existing disks, and no data is lost', async () => {
   for (const name of ['p1', 'p3']) {
     const { token } = await demo.json<{ token: string }>('p2', 'cluster', 'token')
     await demo.json(name, 'cluster', 'join', token)
     const plain = await demo.shoal(name, 'disk', 'add', diskOf(name))
-    assert.is.not(plain.code, 0, 'what is on it is not destroyed')
+    assert.is.not(plain.code, 0, 'existing data is not overwritten')
     await demo.json(name, 'disk', 'add', diskOf(name), '--existing')
   }
   const twice = await demo.shoal('p3', 'disk', 'add', diskOf('p3'), '--existing')
   assert.is.not(twice.code, 0)
-  const status = await demo.waitFor('health ok', isWell, hangGuardMs, 'p2')
-  assert.equal(status.peers.map(peer => peer.name).sort(), names, 'the lost ones are forgotten')
+  const status = await demo.waitFor('health ok', isHealthy, hangGuardMs, 'p2')
+  assert.equal(status.peers.map(peer => peer.name).sort(), names, 'the old peer records are gone')
   const { uri } = await demo.json<{ uri: string }>('p3', 'export', 'create', 'demo', '--nbd')
   const read = await tool('qemu-io', '-f', 'raw', '-c', 'read -P 0x31 0 8M', uri)
   assert.not.match(read, /verification failed/)
@@ -142,7 +142,7 @@ function backupIndex(bytes: Buffer): number {
   return newest
 }
 
-/** Superblock, roots, logs and the slots of the state; far behind them data begins. */
+/** Reads the first 64 MiB of a disk, which include the superblock, logs and state backups. */
 async function startOf(path: string): Promise<Buffer> {
   const file = await open(path)
   try {
@@ -154,4 +154,4 @@ async function startOf(path: string): Promise<Buffer> {
   }
 }
 
-recover.run()
+test.run()

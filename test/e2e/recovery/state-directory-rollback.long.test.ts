@@ -1,5 +1,6 @@
-// The directory of the only peer comes back from a backup, its disk is as it was: nothing is served by
-// the older state, whose next volume would get the blocks of one that it does not know.
+// The state directory of the only peer is restored from a backup, while its disk stays current. The
+// stale state must not be used, because its next volume would inherit the blocks of a volume that
+// it does not know.
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -7,45 +8,45 @@ import * as assert from 'uvu/assert'
 import { before } from '../../helpers/before.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 
-const older = suite('older directory')
+const test = suite('state directory rollback')
 const demo = new DemoCluster()
 const backup = join(demo.dir, 'backup')
-before(older, async () => {
+before(test, async () => {
   await demo.up('--peers', '1', '--no-volume')
 })
-older.after(() => demo.down())
+test.after(() => demo.down())
 
-const ofDirectory = (dir: string) =>
+const stateFiles = (dir: string) =>
   readdirSync(dir)
     .filter(name => name !== 'disks')
     .map(name => join(dir, name))
 
-older('nothing is decided or served by it', async () => {
+test('a stale cluster state is reported and accepts no changes', async () => {
   const { dir } = demo.peer('p1')
   await demo.act('stop', 'p1')
   await tool('mkdir', backup)
-  await tool('cp', '-a', ...ofDirectory(dir), backup)
+  await tool('cp', '-a', ...stateFiles(dir), backup)
   await demo.act('start', 'p1')
   await demo.json('p1', 'volume', 'create', 'a', '--size', '64MiB')
   await io('a', 'write -P 0x31 0 8M')
   await demo.act('stop', 'p1')
-  for (const path of ofDirectory(dir)) rmSync(path, { recursive: true })
-  await tool('cp', '-a', ...ofDirectory(backup), dir)
+  for (const path of stateFiles(dir)) rmSync(path, { recursive: true })
+  await tool('cp', '-a', ...stateFiles(backup), dir)
   await demo.act('start', 'p1')
-  const told = await demo.waitFor(
-    'it says what is wrong',
+  const reported = await demo.waitFor(
+    'a report of the lost log',
     status => status.reasons.some(reason => reason.code === 'only_log_lost'),
     60_000,
   )
-  assert.is(told.health, 'error')
+  assert.is(reported.health, 'error')
   const made = await demo.shoal('p1', 'volume', 'create', 'b', '--size', '64MiB')
   assert.is.not(made.code, 0)
 })
 
-older('the command that is advised brings all back', async () => {
+test('cluster recover restores the volume, and a new volume is empty', async () => {
   await demo.json('p1', 'cluster', 'recover', '--confirm', 'demo')
   await demo.waitFor(
-    'it serves',
+    'the volume to be available',
     status => status.volumes.total === 1 && status.volumes.blocked === 0,
     60_000,
   )
@@ -57,9 +58,9 @@ older('the command that is advised brings all back', async () => {
 async function io(volume: string, command: string): Promise<string> {
   const create = ['export', 'create', volume, '--nbd']
   const { id, uri } = await demo.json<{ id: number; uri: string }>('p1', ...create)
-  const said = await tool('qemu-io', '-f', 'raw', '-c', command, uri)
+  const output = await tool('qemu-io', '-f', 'raw', '-c', command, uri)
   await demo.json('p1', 'export', 'delete', String(id))
-  return said
+  return output
 }
 
-older.run()
+test.run()

@@ -1,5 +1,5 @@
-// The last copies in sync are gone for good: `volume recover` says what may be old, does nothing by
-// itself, and goes on from the stale copy when it is told to.
+// The last in-sync replicas are lost permanently. `volume recover` must list the ranges that may be
+// stale, and must promote the stale replica only when the operator confirms it.
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -20,37 +20,37 @@ interface Plan {
 const limitMs = 120_000
 const lost = ['p1', 'p2']
 
-const recover = suite('recover a volume')
+const test = suite('recover a volume')
 const demo = new DemoCluster()
-before(recover, async () => {
+before(test, async () => {
   await demo.up()
 })
-recover.after(() => demo.down())
+test.after(() => demo.down())
 
-recover('with copies in sync there is nothing to recover', async () => {
+test('there is nothing to recover while replicas are in sync', async () => {
   await qemuIo(demo.uri, 'write -P 0x11 0 8M')
   await demo.waitHealthy(limitMs)
-  const plan = await planned()
+  const plan = await showPlan()
   assert.equal([plan.groups, plan.hopeless, plan.old_bytes], [0, 0, 0])
 })
 
-recover('once the disks with the newest copies are gone, it says what may be old', async () => {
+test('after the newest replicas are lost, the plan lists the ranges that may be stale', async () => {
   await demo.act('kill', 'p3')
-  // Every group is written, so that p3 is out of all of them.
+  // This write gets p3 evicted from the PGs that it touches.
   await qemuIo(demo.uri, 'write -P 0x22 0 4M')
-  await demo.waitFor('p3 is out', status => status.volumes.degraded > 0, limitMs)
+  await demo.waitFor('the eviction of p3', status => status.volumes.degraded > 0, limitMs)
   await demo.json('p1', 'export', 'delete', '1', '--force')
   for (const name of lost) await demo.act('kill', name)
   for (const name of lost) rmSync(join(peerPaths(demo.peer(name).dir).diskDir, 'disk1'))
   for (const name of ['p1', 'p2', 'p3']) await demo.act('start', name)
   const status = await demo.waitFor(
-    'both disks are known to be gone',
+    'both disks to be down',
     ({ reasons }) => reasons.filter(reason => reason.code === 'disk_down').length === 2,
     limitMs,
     'p3',
   )
   assert.is.not(status.health, 'ok')
-  const plan = await planned()
+  const plan = await showPlan()
   assert.ok(plan.groups > 0, JSON.stringify(plan))
   assert.is(plan.hopeless, 0)
   assert.ok(plan.ranges.some(range => range.offset === 0))
@@ -59,24 +59,24 @@ recover('once the disks with the newest copies are gone, it says what may be old
     plan.ranges.reduce((sum, range) => sum + range.length, 0),
   )
   const unconfirmed = await demo.shoal('p3', 'volume', 'recover', 'demo', '--allow-data-loss')
-  assert.is.not(unconfirmed.code, 0, 'not without a confirmation')
-  assert.equal((await planned()).groups, plan.groups, 'nothing was changed')
+  assert.is.not(unconfirmed.code, 0, 'a confirmation is required')
+  assert.equal((await showPlan()).groups, plan.groups, 'nothing was changed')
 })
 
-recover('nothing is promoted by itself, and then by one command', async () => {
+test('stale replicas are promoted only by the confirmed command', async () => {
   await sleep(5_000)
-  const before = await planned()
+  const before = await showPlan()
   assert.ok(before.groups > 0)
   const args = ['volume', 'recover', 'demo', '--allow-data-loss', '--confirm', 'demo', '--yes']
   const done = await demo.json<Plan>('p3', ...args)
   assert.equal([done.groups, done.refused], [before.groups, 0])
-  assert.is((await planned()).groups, 0)
+  assert.is((await showPlan()).groups, 0)
   const events = await demo.json<{ code: string }[]>('p3', 'event', 'list')
   const promoted = events.filter(event => event.code === 'copy_promoted')
   assert.is(promoted.length, before.groups)
   await demo.json('p3', 'policy', 'set', 'default', '--min-in-sync', '1', '--confirm', 'default')
   const { uri } = await demo.json<{ uri: string }>('p3', 'export', 'create', 'demo', '--nbd')
-  // What only the lost copies had is gone; what p3 has is whole, block by block.
+  // Writes that only the lost replicas had are gone, but each block on p3 is intact.
   await qemuIo(uri, 'read -P 0x11 4M 4M')
   const old = await tool('qemu-io', '-f', 'raw', '-c', 'read -P 0x11 0 4M', uri)
   console.log(`      ${/verification failed/.test(old) ? 'some' : 'all'} of it is old`)
@@ -84,13 +84,13 @@ recover('nothing is promoted by itself, and then by one command', async () => {
   await qemuIo(uri, 'read -P 0x33 0 4M')
 })
 
-function planned(): Promise<Plan> {
+function showPlan(): Promise<Plan> {
   return demo.json<Plan>('p3', 'volume', 'recover', 'demo')
 }
 
 async function qemuIo(uri: string, command: string): Promise<void> {
-  const said = await tool('qemu-io', '-f', 'raw', '-c', command, uri)
-  assert.not.match(said, /verification failed|error/)
+  const output = await tool('qemu-io', '-f', 'raw', '-c', command, uri)
+  assert.not.match(output, /verification failed|error/)
 }
 
-recover.run()
+test.run()

@@ -1,3 +1,5 @@
+// Moves an export between peers without a takeover, and stops a peer while it has requests in
+// flight.
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,7 +12,7 @@ import type { ServedDevice } from '../../../src/data/protocol.ts'
 import { before } from '../../helpers/before.ts'
 import { blockBytes, NbdSocket } from '../../helpers/clients/nbd-socket.ts'
 import { DemoCluster, fio, tool } from '../../helpers/cluster/demo-cluster.ts'
-import { pause, wake } from '../../helpers/faults/pause.ts'
+import { pause, resume } from '../../helpers/faults/pause.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
 interface Exported {
@@ -19,18 +21,18 @@ interface Exported {
 
 const limitMs = 10_000
 const pollMs = 20
-/** Before the restart, which is to meet requests in flight. */
+/** How long the load runs before the restart, so that requests are in flight. */
 const workMs = 2_000
 const reconnectSeconds = 120
 
-const move = suite('one peer at a time')
+const test = suite('detach and attach')
 const demo = new DemoCluster()
-before(move, async () => {
+before(test, async () => {
   await demo.up()
 })
-move.after(() => demo.down())
+test.after(() => demo.down())
 
-move('a second peer is refused, told who has it, and served at once afterwards', async () => {
+test('a second peer is refused with the name of the holder, and succeeds after the detach', async () => {
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x5a 0 1M', demo.uri)
   const refused = await demo.shoal('p2', 'export', 'create', 'demo', '--nbd', '--json')
   assert.is(refused.code, 5)
@@ -45,51 +47,51 @@ move('a second peer is refused, told who has it, and served at once afterwards',
   )
 })
 
-/** Does what the refusal said, until the volume is free. */
+/** Runs the command that the refusal suggested, which frees the volume. */
 async function runHint(hint: string): Promise<void> {
   const words = hint.replace(/^on p1: shoal /, '').split(' ')
-  const ran = await demo.shoal('p1', ...words)
-  assert.is(ran.code, 0, ran.stderr)
+  const result = await demo.shoal('p1', ...words)
+  assert.is(result.code, 0, result.stderr)
 }
 
-move('a peer that stops answers what is in flight, and the rest without an error', async () => {
+test('a stopping peer completes requests in flight and drops later ones without an error', async () => {
   const { uri } = await demo.json<Exported>('p2', 'export', 'create', 'demo', '--nbd')
   const client = await NbdSocket.open(uri)
   assert.ok(client)
-  // Without an answer of the others a write stays in flight, however long the stop takes to begin.
+  // Pause the other replicas, so that the write stays in flight until the shutdown has begun.
   const others = ['p1', 'p3'].map(name => demo.peer(name).data_pid!)
   await pause(others)
   const written = client.write(0, Buffer.alloc(blockBytes, 0x77))
-  await untilHead('p2', 'has the write', head => (head.ops_in_flight ?? 0) > 0)
+  await waitForHead('p2', 'has the write', head => (head.ops_in_flight ?? 0) > 0)
   process.kill(demo.peer('p2').pid!, 'SIGTERM')
-  await untilHead('p2', 'closes', head => head.state === 'closing')
+  await waitForHead('p2', 'closes', head => head.state === 'closing')
   const late = client.read(9)
-  wake(others)
+  resume(others)
   assert.equal(await written, { errno: 0, data: null })
   assert.is(await late, 'gone')
   await demo.act('stop', 'p2')
 })
 
-async function untilHead(
+async function waitForHead(
   peer: string,
   what: string,
-  isSo: (head: ServedDevice) => boolean,
+  matches: (head: ServedDevice) => boolean,
 ): Promise<void> {
   const socketPath = peerPaths(demo.peer(peer).dir).dataSocket
   const init = { socketPath, clock: systemClock, onEvent: () => {}, onClose: () => {} }
   const { client } = await DataClient.connect(init)
   const came = await poll(limitMs, pollMs, async () => {
     const served = await client.request('device.list', {})
-    return served.some(isSo) || undefined
+    return served.some(matches) || undefined
   })
   client.close()
   assert.ok(came, `the head ${what}`)
 }
 
-move('a virtual machine notices nothing of a restart but a pause', async () => {
+test('a virtual machine sees only a pause when its peer restarts', async () => {
   await demo.act('start', 'p2')
   const { uri } = await demo.json<Exported>('p2', 'export', 'create', 'demo', '--nbd')
-  const machine = await connectAgain(new URL(uri).searchParams.get('socket')!)
+  const machine = await startReconnectingProxy(new URL(uri).searchParams.get('socket')!)
   try {
     const more = ['--iodepth=8', '--bs=4k', '--size=16M', '--rate_iops=400']
     const work = fio({ uri: machine.uri, rw: 'randwrite', more })
@@ -99,16 +101,18 @@ move('a virtual machine notices nothing of a restart but a pause', async () => {
   }
 })
 
-/** Without an answer of the others, writes are in flight until the peer gives them up. */
+/** Restarts p2 while the other replicas are paused, so that it abandons writes in flight. */
 async function restartUnderWrites(): Promise<void> {
   const others = ['p1', 'p3'].map(name => demo.peer(name).data_pid!)
   await pause(others)
-  await demo.act('stop', 'p2').finally(() => wake(others))
+  await demo.act('stop', 'p2').finally(() => resume(others))
   await demo.act('start', 'p2')
 }
 
-/** What QEMU does for the disk of a machine, shown to whoever plays the machine. */
-async function connectAgain(peerSocket: string): Promise<{ uri: string; end: () => void }> {
+/** Starts QEMU's reconnecting NBD client, as used for a VM's disk, and re-exports it for fio. */
+async function startReconnectingProxy(
+  peerSocket: string,
+): Promise<{ uri: string; end: () => void }> {
   const socket = join(demo.dir, 'machine.sock')
   const disk = `driver=nbd,node-name=disk,export=demo,reconnect-delay=${reconnectSeconds}`
   const child = spawn(
@@ -132,4 +136,4 @@ async function connectAgain(peerSocket: string): Promise<{ uri: string; end: () 
   return { uri, end }
 }
 
-move.run()
+test.run()

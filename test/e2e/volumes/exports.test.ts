@@ -1,5 +1,5 @@
-// What a peer exports follows its volumes: when they get other names, and when they come back to a
-// peer that they were taken from.
+// Checks that a peer's NBD exports follow their volumes through a rename, and through a takeover
+// and return.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { poll, systemClock } from '../../../src/common/clock.ts'
@@ -17,14 +17,14 @@ interface Exported {
 
 const pollMs = 50
 
-const exports = suite('exports')
+const test = suite('exports')
 const demo = new DemoCluster()
-before(exports, async () => {
+before(test, async () => {
   await demo.up('--no-volume')
 })
-exports.after(() => demo.down())
+test.after(() => demo.down())
 
-exports('a renamed volume has its new name only, and takes no other one away', async () => {
+test('a renamed volume is exported only under its new name, and its old name is reusable', async () => {
   const old = await exportNew('a')
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x11 0 1M', old.uri)
   const refused = await demo.shoal('p1', 'volume', 'rename', 'a', 'b')
@@ -38,7 +38,7 @@ exports('a renamed volume has its new name only, and takes no other one away', a
   await expectByte(next.uri, 0)
 })
 
-exports('a volume that comes back to the peer it was taken from is served there', async () => {
+test('a volume can be exported again at the peer from which it was taken over', async () => {
   const { uri } = await exportNew('back')
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x22 0 1M', uri)
   await attachForDevice('back')
@@ -49,7 +49,7 @@ exports('a volume that comes back to the peer it was taken from is served there'
   await expectByte(again.uri, 0x33)
 })
 
-/** At p1. */
+/** Creates a volume and exports it at p1. */
 async function exportNew(volume: string): Promise<Exported> {
   await demo.json('p1', 'volume', 'create', volume, '--size', '16MiB')
   return create('p1', volume)
@@ -64,12 +64,12 @@ async function expectByte(uri: string, byte: number): Promise<void> {
   assert.not.match(read, /verification failed/)
 }
 
-/** Of all exports at the socket of this one. */
+/** Waits until the socket of `uri` lists exactly the exports in `names`. */
 async function expectNames(uri: string, names: string[]): Promise<void> {
   const socket = new URL(uri).searchParams.get('socket')!
   const list = async () => {
-    const told = await tool('nbdinfo', '--list', '--json', `nbd+unix:///?socket=${socket}`)
-    const entries = JSON.parse(told).exports as { 'export-name': string }[]
+    const listing = await tool('nbdinfo', '--list', '--json', `nbd+unix:///?socket=${socket}`)
+    const entries = JSON.parse(listing).exports as { 'export-name': string }[]
     return entries.map(entry => entry['export-name']).sort()
   }
   let found: string[] = []
@@ -80,8 +80,10 @@ async function expectNames(uri: string, names: string[]): Promise<void> {
   assert.equal(found, names)
 }
 
-/** At p1, as a device that this machine's kernel cannot make: the cluster remembers it when it is
- *  taken over. */
+/**
+ * Records a ublk attachment at p1 by proposing it directly, since the test machine may lack ublk.
+ * The cluster remembers such an attachment as fenced after a takeover.
+ */
 async function attachForDevice(name: string): Promise<void> {
   const { dir, id } = demo.peer('p1')
   const volumes = await demo.json<{ id: number; name: string }[]>('p1', 'volume', 'list')
@@ -96,4 +98,4 @@ async function attachForDevice(name: string): Promise<void> {
   assert.ok('applied' in outcome, JSON.stringify(outcome))
 }
 
-exports.run()
+test.run()

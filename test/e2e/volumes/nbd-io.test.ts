@@ -1,3 +1,5 @@
+// Runs standard NBD clients (libnbd, QEMU and fio) against a healthy three-peer cluster. It also
+// covers `shoal bench`, the I/O metrics and space accounting.
 import { spawn } from 'node:child_process'
 import { createHash, randomFillSync } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -14,14 +16,14 @@ import { hangGuardMs } from '../../helpers/hang-guard.ts'
 import { readExposition } from '../../helpers/prometheus.ts'
 import { shoalPath } from '../../helpers/run-shoal.ts'
 
-const nbd = suite('nbd io')
+const test = suite('nbd io')
 const demo = new DemoCluster()
-before(nbd, async () => {
+before(test, async () => {
   await demo.up()
 })
-nbd.after(() => demo.down())
+test.after(() => demo.down())
 
-nbd('clients see what the volume is and can do', async () => {
+test('the export advertises its size and capabilities', async () => {
   const info = JSON.parse(await tool('nbdinfo', '--json', demo.uri))
   const [shown] = info.exports
   assert.is(shown['export-size'], 2 ** 30)
@@ -30,7 +32,7 @@ nbd('clients see what the volume is and can do', async () => {
   assert.is(shown.is_read_only, false)
 })
 
-nbd('what one client copies in, another copies out', async () => {
+test('data that is copied in is copied out unchanged', async () => {
   const data = Buffer.alloc(32 * 2 ** 20)
   randomFillSync(data)
   const [source, target] = [join(demo.dir, 'in'), join(demo.dir, 'out')]
@@ -47,7 +49,7 @@ nbd('what one client copies in, another copies out', async () => {
   )
 })
 
-nbd('odd offsets and lengths are merged, zeroes and discards read as zeroes', async () => {
+test('unaligned writes are merged, and zeroed or discarded ranges read as zeros', async () => {
   const io = (...commands: string[]) =>
     tool('qemu-io', '-f', 'raw', ...commands.flatMap(one => ['-c', one]), demo.uri)
   await io('write -P 0x11 0 64k', 'write -P 0x22 4097 513', 'flush')
@@ -63,7 +65,7 @@ nbd('odd offsets and lengths are merged, zeroes and discards read as zeroes', as
   assert.not.match(read, /failed|error/i)
 })
 
-nbd('the map calls a hole only what reads as zeros, and finds those that there are', async () => {
+test('block status reports exactly the unallocated ranges as holes', async () => {
   const mib = 2 ** 20
   const commands = ['write 512M 8M', 'write 600M 4k', 'discard 514M 4M']
   await tool('qemu-io', '-f', 'raw', ...commands.flatMap(one => ['-c', one]), demo.uri)
@@ -81,18 +83,18 @@ nbd('the map calls a hole only what reads as zeros, and finds those that there a
   )
 })
 
-nbd('random writes verify, in flight up to 32', async () => {
+test('random writes verify at queue depth 32', async () => {
   const more = ['--size=64M', '--bs=4k', '--iodepth=32', '--io_size=32M']
   await fio({ uri: demo.uri, rw: 'randwrite', more })
 })
 
-nbd('mixed block sizes verify', async () => {
+test('mixed block sizes verify', async () => {
   const more = ['--size=64M', '--bsrange=512-256k', '--bs_unaligned=1', '--iodepth=8']
   await fio({ uri: demo.uri, rw: 'randwrite', more: [...more, '--io_size=24M'] })
 })
 
-nbd('many deep clients stay within the memory of the peer', async () => {
-  // They ask for 1 GiB at once, of a peer that has 128 MiB.
+test('many clients with deep queues do not exceed the memory budget', async () => {
+  // The clients request 1 GiB at once from a peer with a budget of 128 MiB.
   const deep = ['--size=64M', '--bs=1M', '--iodepth=64', '--numjobs=16', '--thread']
   await tool('fio', '--name=deep', '--ioengine=nbd', `--uri=${demo.uri}`, '--rw=read', ...deep)
   const peak = dataMemoryPeak([demo.peer('p1')])
@@ -100,7 +102,7 @@ nbd('many deep clients stay within the memory of the peer', async () => {
   assert.ok(peak < 400 * 2 ** 20, `${peak >> 20} MiB, code and stacks included`)
 })
 
-nbd('bench measures without a client, and writes over nobody', async () => {
+test('bench measures reads and writes, but refuses to write while a client is connected', async () => {
   const bench = (...more: string[]) =>
     demo.json<{ requests: number; p50_us: number; max_us: number }>(
       'p1',
@@ -129,7 +131,7 @@ nbd('bench measures without a client, and writes over nobody', async () => {
   await benchUntil(4, ...write)
 })
 
-nbd('a bench that writes ends when a client comes, or when it is interrupted', async () => {
+test('a write bench stops when a client connects or when it is interrupted', async () => {
   const { uri } = await demo.json<{ uri: string }>('p1', 'export', 'create', 'copy', '--nbd')
   const params = { name: 'copy' }
   const load = { rw: 'randwrite' as const, block_size: 4096, depth: 4 }
@@ -154,8 +156,8 @@ nbd('a bench that writes ends when a client comes, or when it is interrupted', a
   assert.ok(await poll(hangGuardMs, 100, async () => (await bench(1)) === 'measured' || undefined))
 })
 
-nbd('what was done is counted, for each volume and disk', async () => {
-  // A store that answers late is left out.
+test('metrics count operations per volume and commits per disk', async () => {
+  // A store that replies late is left out of the metrics.
   const text = await poll(hangGuardMs, 100, async () => {
     const one = await apiOf(demo.peer('p1').server).text('/metrics')
     return one.includes('shoal_store_commits_total{') ? one : undefined
@@ -171,7 +173,7 @@ nbd('what was done is counted, for each volume and disk', async () => {
   assert.ok(commits![1] > 0)
 })
 
-nbd('space that is discarded comes back', async () => {
+test('discard reduces the used space of a volume', async () => {
   const used = async () => (await demo.json<{ used: number }>('p1', 'volume', 'show', 'copy')).used
   // A store that replies late is left out of the figure.
   const before = await poll(hangGuardMs, 100, async () => {
@@ -184,4 +186,4 @@ nbd('space that is discarded comes back', async () => {
   assert.ok(await poll(hangGuardMs, 100, async () => (await used()) < before! / 4 || undefined))
 })
 
-nbd.run()
+test.run()

@@ -1,5 +1,5 @@
-// A paused peer that wakes up, again and again, each time with requests of its old clients in every
-// stage: whatever they are told must fit one history with what the next head's clients are told.
+// Repeatedly pauses a peer, takes its volumes over and resumes it, with requests of its old clients
+// at every stage. The replies to the old and new clients must form one linearizable history.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ApiClient } from '../../../src/api/client.ts'
@@ -7,9 +7,9 @@ import { seededRandom } from '../../../src/common/random.ts'
 import { before } from '../../helpers/before.ts'
 import { type BlockClient, History } from '../../helpers/clients/history.ts'
 import { NbdSocket } from '../../helpers/clients/nbd-socket.ts'
-import { apiOf, exportAt, retried, untilServed } from '../../helpers/cluster/api.ts'
+import { apiOf, exportAt, retry, waitUntilServed } from '../../helpers/cluster/api.ts'
 import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
-import { pause, wake } from '../../helpers/faults/pause.ts'
+import { pause, resume } from '../../helpers/faults/pause.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
 const rounds = Number(process.env.SHOAL_ROUNDS ?? 60)
@@ -19,14 +19,14 @@ const clientsPerVolume = 3
 const limitMs = 60_000
 const random = seededRandom(7)
 
-const takeover = suite('take-over loop')
+const test = suite('takeover loop')
 const demo = new DemoCluster()
 const history = new History()
-before(takeover, async () => {
+before(test, async () => {
   await demo.up('--no-volume')
-  // Few groups come back soon, so that there are many rounds.
+  // With few PGs, a resync finishes sooner, which allows more rounds.
   await demo.json('p1', 'policy', 'delete', 'default')
-  // Half of the volumes read by the lease, half ask their members.
+  // Half of the volumes use lease reads, and half use reads that the members confirm.
   const policies = ['lease', 'confirmed']
   for (const reads of policies) {
     await demo.json('p1', 'policy', 'create', reads, '--groups', '8')
@@ -37,9 +37,9 @@ before(takeover, async () => {
     await demo.json('p1', 'volume', 'create', name, '--size', '16MiB', '--policy', policy)
   }
 })
-takeover.after(() => demo.down())
+test.after(() => demo.down())
 
-takeover('old clients of a paused peer fit into one history with the new ones', async () => {
+test('the history of old and new clients is linearizable across takeovers', async () => {
   const counts = { late: 0, acknowledged: 0 }
   for (let round = 0; round < rounds; round++) {
     const [from, to] = [`p${1 + (round % 3)}`, `p${1 + ((round + 1) % 3)}`]
@@ -50,13 +50,14 @@ takeover('old clients of a paused peer fit into one history with the new ones', 
       console.log(`      round ${round + 1}:`, JSON.stringify({ ...counts, ...verdict }))
     }
   }
-  assert.is(counts.acknowledged, 0, 'what comes after the take-over is never acknowledged')
+  assert.is(counts.acknowledged, 0, 'no write is acknowledged after the takeover')
 })
 
 for (const seconds of [1, 10, 60]) {
-  takeover(`a peer that stood still for ${seconds} s changes nothing`, async () => {
+  test(`a peer that was paused for ${seconds} s cannot write`, async () => {
     const counts = { late: 0, acknowledged: 0 }
-    // As in round 2, the next peer takes over, is written to, and detaches before the old one wakes up.
+    // As in round 2, the next peer takes over, serves writes and detaches before the old one
+    // resumes.
     await oneRound(2, 'p1', 'p2', counts, seconds * 1_000)
     await demo.waitHealthy(120_000)
     const { operations, unknown } = await history.expectLinearizable()
@@ -66,7 +67,7 @@ for (const seconds of [1, 10, 60]) {
   })
 }
 
-/** Clients of one volume; what they are told of a block is told as volume and block. */
+/** The clients of one volume. Each volume has its own range of block numbers in the history. */
 class Load {
   readonly clients: BlockClient[] = []
   readonly #volume: number
@@ -80,7 +81,7 @@ class Load {
   async open(uri: string): Promise<void> {
     for (let at = 0; at < clientsPerVolume; at++) {
       const socket = await NbdSocket.open(uri)
-      assert.ok(socket, `nobody answers at ${uri}`)
+      assert.ok(socket, `cannot connect to ${uri}`)
       this.clients.push(history.client(socket, this.#volume * blocks))
     }
   }
@@ -97,7 +98,7 @@ class Load {
     }
   }
 
-  /** Nothing new is asked for. */
+  /** Stops issuing new requests. */
   end(): void {
     this.#isOver = true
   }
@@ -111,7 +112,7 @@ class Load {
 
 type Counts = { late: number; acknowledged: number }
 
-/** `restMs`: how much longer the old peer stands still once the next one is asked to serve. */
+/** Runs one takeover. The old peer stays paused for `restMs` after the new one has exported. */
 async function oneRound(
   round: number,
   from: string,
@@ -127,27 +128,27 @@ async function oneRound(
   await pause(pids)
   try {
     for (const load of before) load.end()
-    // Sent while nothing runs there. Until the next head serves, the old one still may.
+    // These writes queue at the paused peer, which may serve them until the new head is active.
     const late = before.flatMap(load => load.clients.map((client, at) => client.write(at % blocks)))
     const after = await serveAll(next, true)
     const isTaken = round % 2 === 0
-    if (isTaken) await Promise.all(volumes.map(name => untilServed(next, name, limitMs)))
+    if (isTaken) await Promise.all(volumes.map(name => waitUntilServed(next, name, limitMs)))
     await sleep(restMs)
     if (round % 4 === 2) await detachAll(next, after)
-    wake(pids)
-    const told = await lateWrites(late, before)
+    resume(pids)
+    const outcomes = await lateWrites(late, before)
     if (isTaken) {
-      counts.late += told.length
-      counts.acknowledged += told.filter(Boolean).length
+      counts.late += outcomes.length
+      counts.acknowledged += outcomes.filter(Boolean).length
     }
     await sleep(300)
     await Promise.all([...before, ...after].map(load => load.close()))
   } finally {
-    wake(pids)
+    resume(pids)
   }
 }
 
-/** Those that waited in the socket, and others sent to the peer that just woke up. */
+/** Returns the outcomes of the queued writes, and of further ones sent to the resumed peer. */
 async function lateWrites(late: Promise<boolean>[], before: Load[]): Promise<boolean[]> {
   const later = before.flatMap(load => load.clients.map((client, at) => client.write(at % blocks)))
   return Promise.all([...late, ...later])
@@ -167,11 +168,11 @@ async function serveAll(at: ApiClient, takeover: boolean): Promise<Load[]> {
 
 async function detachAll(at: ApiClient, loads: Load[]): Promise<void> {
   await Promise.all(loads.map(load => load.close()))
-  const exports = await retried(limitMs, () => at.call('export.list'))
+  const exports = await retry(limitMs, () => at.call('export.list'))
   const mine = exports.filter(one => volumes.includes(one.volume))
   await Promise.all(
     mine.map(({ id }) =>
-      retried(limitMs, () => at.call('export.delete', { params: { id }, query: { force: true } })),
+      retry(limitMs, () => at.call('export.delete', { params: { id }, query: { force: true } })),
     ),
   )
 }
@@ -180,4 +181,4 @@ function api(name: string): ApiClient {
   return apiOf(demo.peer(name).server)
 }
 
-takeover.run()
+test.run()

@@ -1,18 +1,18 @@
-// Two hundred volumes of one peer that is killed (takeover-many.long.test.ts has a thousand).
+// Kills a peer that serves 200 volumes. takeover-many.long.test.ts uses 1,000.
 import { suite } from 'uvu'
 import { before } from '../../helpers/before.ts'
-import { needRoot } from '../../helpers/require-root.ts'
+import { requireRoot } from '../../helpers/require-root.ts'
 import { ManyVolumes } from '../../helpers/scenarios/many-volumes.ts'
 
-needRoot('a network namespace for each peer')
-const takeover = suite('take-over of many volumes')
+requireRoot('a network namespace for each peer')
+const test = suite('takeover of many volumes')
 const many = new ManyVolumes({ count: 200, diskBytes: 2 ** 29 })
-before(takeover, () => many.net.up())
-takeover.after(() => many.net.down())
+before(test, () => many.net.up())
+test.after(() => many.net.down())
 
-takeover('many volumes of a killed peer are taken over together, with what they hold', async () => {
-  await many.takenOver()
-  await many.expectRight()
+test('all volumes of a killed peer are taken over with their data', async () => {
+  await many.killAndTakeOver()
+  await many.verifyData()
 })
 
-takeover.run()
+test.run()

@@ -1,9 +1,10 @@
-// A thousand volumes of one peer: taken over together when it is killed, paused or cut off, served
-// again after a restart of all, and what they cost meanwhile. SHOAL_VOLUMES chooses how many.
+// A peer that serves 1,000 volumes is killed, paused and partitioned, and then the whole cluster is
+// restarted. The test also prints the idle memory and CPU use. SHOAL_VOLUMES sets the number of
+// volumes.
 import { readFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import { before } from '../../helpers/before.ts'
-import { pause, wake } from '../../helpers/faults/pause.ts'
+import { pause, resume } from '../../helpers/faults/pause.ts'
 import { ManyVolumes } from '../../helpers/scenarios/many-volumes.ts'
 import { sleep } from '../../helpers/sleep.ts'
 
@@ -12,45 +13,45 @@ const limitMs = 600_000
 const idleMs = 10_000
 const ticksPerSecond = 100
 
-const takeover = suite('take-over of many volumes')
-// A small disk has room for the tables of some hundred volumes only.
+const test = suite('takeover of many volumes')
+// A smaller disk has metadata space for only a few hundred volumes.
 const many = new ManyVolumes({ count, diskBytes: 2 ** 31 })
 const { net } = many
-before(takeover, () => net.up())
-takeover.after(() => net.down())
+before(test, () => net.up())
+test.after(() => net.down())
 
-takeover('many volumes of a killed peer are taken over together', async () => {
-  await many.takenOver(tellCost)
+test('all volumes of a killed peer are taken over', async () => {
+  await many.killAndTakeOver(printResourceUse)
   await net.start('p1')
   await net.waitHealthy(limitMs)
 })
 
-takeover('and those of a peer that stands still, and of one that is cut off', async () => {
+test('all volumes of a paused or partitioned peer are taken over', async () => {
   const { control, data } = net.pids('p2')
   await pause([data!, control!])
   await many.timed('writable elsewhere after a pause', () => many.use('p3'))
-  wake([data!, control!])
+  resume([data!, control!])
   await net.waitHealthy(limitMs)
   net.split(['p3'], ['p1', 'p2'])
   await many.timed('writable elsewhere after a partition', () => many.use('p1'))
   net.heal()
   await net.waitHealthy(limitMs)
-  await many.expectRight()
+  await many.verifyData()
 })
 
-takeover('they are served again after the death of all', async () => {
+test('all volumes are served again after every peer is killed', async () => {
   await Promise.all(net.names.map(name => net.kill(name)))
   await many.timed('writable after a restart of all', async () => {
     await Promise.all(net.names.map(name => net.start(name)))
     await many.use('p1')
   })
   await net.waitHealthy(limitMs)
-  await many.expectRight()
-  await tellCost()
+  await many.verifyData()
+  await printResourceUse()
 })
 
-/** Memory of each process, and the share of a core that it uses while nothing happens. */
-async function tellCost(): Promise<void> {
+/** Prints the memory use and idle CPU use of each process. */
+async function printResourceUse(): Promise<void> {
   const before = net.names.map(usage)
   await sleep(idleMs)
   for (const [at, name] of net.names.entries()) {
@@ -77,4 +78,4 @@ function usageOf(pid: number): { mib: number; ticks: number } {
   return { mib, ticks: Number(stat[11]) + Number(stat[12]) }
 }
 
-takeover.run()
+test.run()

@@ -1,3 +1,5 @@
+// Moves a volume away from a peer that is paused or dead. The old holder must not get another write
+// acknowledged.
 import { readdirSync, readFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -6,53 +8,57 @@ import { openClient } from '../../helpers/clients/qemu-io.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
-const takeover = suite('take-over')
+const test = suite('takeover')
 const demo = new DemoCluster()
-before(takeover, async () => {
+before(test, async () => {
   await demo.up()
   await untilVoters()
 })
-takeover.after(() => demo.down())
+test.after(() => demo.down())
 
-takeover('a paused peer is refused, fenced, and changes nothing when it wakes up', async () => {
+test('a paused peer is fenced by a takeover and cannot write after it resumes', async () => {
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x11 0 8M', demo.uri)
   const old = await openClient(demo.uri)
   await old.write(0, 0x22)
-  const asked = await demo.shoal('p2', 'export', 'create', 'demo', '--nbd', '--json')
-  assert.is(asked.code, 5, 'its lease is good')
-  const refusal = JSON.parse(asked.stdout).error
+  const attempt = await demo.shoal('p2', 'export', 'create', 'demo', '--nbd', '--json')
+  assert.is(attempt.code, 5, 'the lease of p1 is still valid')
+  const refusal = JSON.parse(attempt.stdout).error
   assert.is(refusal.data.holder, 'p1')
   assert.match(refusal.why, /--takeover/)
-  pause('p1', 'SIGSTOP')
+  signalPeer('p1', 'SIGSTOP')
   await untilStopped(demo.peer('p1').data_pid!)
   try {
     const late = old.write(4096, 0x33)
-    const begun = Date.now()
+    const startedAt = Date.now()
     const { uri } = await createAt('p2', 'demo', '--takeover')
     await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x44 0 8M', uri)
-    console.log(`      writable elsewhere ${Date.now() - begun} ms after the command`)
-    pause('p1', 'SIGCONT')
-    assert.is(await late, false, 'what the old client wrote late is not acknowledged')
+    console.log(`      writable elsewhere ${Date.now() - startedAt} ms after the command`)
+    signalPeer('p1', 'SIGCONT')
+    assert.is(await late, false, 'the late write is not acknowledged')
     assert.is(await old.write(8192, 0x55), false)
     old.close()
     await expectAll(uri, 0x44)
   } finally {
-    pause('p1', 'SIGCONT')
+    signalPeer('p1', 'SIGCONT')
   }
   await demo.waitHealthy()
   const events = await demo.json<{ code: string }[]>('p1', 'event', 'list')
   assert.ok(events.some(event => event.code === 'attachment_fenced'))
-  assert.is((await demo.json<unknown[]>('p1', 'device', 'list')).length, 0, 'p1 let go of it')
+  assert.is(
+    (await demo.json<unknown[]>('p1', 'device', 'list')).length,
+    0,
+    'p1 released the volume',
+  )
 })
 
-takeover('a killed peer need not be fenced by hand once its lease is over', async () => {
+test('the volume of a killed peer can be exported without --takeover once its lease expires', async () => {
   const first = await createAt('p2', 'demo')
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x66 0 8M', first.uri)
   await demo.act('kill', 'p2')
-  const begun = Date.now()
+  const startedAt = Date.now()
   const second = await createAt('p3', 'demo')
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x77 0 4M', second.uri)
-  const ms = Date.now() - begun
+  const ms = Date.now() - startedAt
   console.log(`      writable elsewhere ${ms} ms after the kill`)
   assert.match(
     await tool('qemu-io', '-f', 'raw', '-c', 'read -P 0x66 4M 4M', second.uri),
@@ -63,13 +69,13 @@ takeover('a killed peer need not be fenced by hand once its lease is over', asyn
   await expectAll(second.uri, 0x77, '4M')
 })
 
-/** Repeats while the holder's lease is good. */
+/** Exports a volume at `peer`, retrying while the holder's lease is valid. */
 async function createAt(peer: string, volume: string, ...more: string[]): Promise<{ uri: string }> {
   for (const end = Date.now() + hangGuardMs; Date.now() < end; ) {
-    const ran = await demo.shoal(peer, 'export', 'create', volume, '--nbd', '--json', ...more)
-    if (ran.code === 0) return JSON.parse(ran.stdout)
-    // 5: somebody has it; 7: a leader is being elected.
-    assert.ok([5, 7].includes(ran.code ?? 0), ran.stdout + ran.stderr)
+    const result = await demo.shoal(peer, 'export', 'create', volume, '--nbd', '--json', ...more)
+    if (result.code === 0) return JSON.parse(result.stdout)
+    // Code 5 means that another peer holds the volume, and 7 that an election is in progress.
+    assert.ok([5, 7].includes(result.code ?? 0), result.stdout + result.stderr)
     await new Promise(resolve => setTimeout(resolve, 200))
   }
   throw new Error(`${volume} was never free for ${peer}`)
@@ -80,12 +86,12 @@ async function expectAll(uri: string, byte: number, length = '8M'): Promise<void
   assert.not.match(read, /verification failed/)
 }
 
-function pause(name: string, signal: 'SIGSTOP' | 'SIGCONT'): void {
+function signalPeer(name: string, signal: 'SIGSTOP' | 'SIGCONT'): void {
   const { pid, data_pid } = demo.peer(name)
   for (const one of [data_pid, pid]) process.kill(one!, signal)
 }
 
-/** A stop reaches the other threads only after the first one was scheduled to take it. */
+/** Waits until every thread has stopped. SIGSTOP takes effect only once a thread is scheduled. */
 async function untilStopped(pid: number): Promise<void> {
   const isStopped = (task: string) =>
     / [Tt] /.test(readFileSync(`/proc/${pid}/task/${task}/stat`, 'utf8').replace(/\(.*\)/, ''))
@@ -99,7 +105,7 @@ async function untilVoters(): Promise<void> {
     if (cluster.may_fail === 1) return
     await new Promise(resolve => setTimeout(resolve, 200))
   }
-  throw new Error('three voters never came')
+  throw new Error('timed out waiting for three voters')
 }
 
-takeover.run()
+test.run()

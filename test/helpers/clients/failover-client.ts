@@ -1,6 +1,6 @@
-// Somebody who uses a volume through whichever peer serves it: several NBD connections to one peer,
-// and when that does not answer any more, to the next one, by force. All that was asked and told is
-// in the history.
+// A workload that reads and writes one volume over several NBD connections to one peer. When that
+// peer stops replying, the client fails over to the next peer and takes the volume over. Every
+// request and reply is recorded in a `History` for the linearizability check.
 import type { ApiClient } from '../../../src/api/client.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
 import { seededRandom } from '../../../src/common/random.ts'
@@ -8,49 +8,53 @@ import { sleep, within } from '../sleep.ts'
 import type { BlockClient, History } from './history.ts'
 import { NbdSocket } from './nbd-socket.ts'
 
-export const userBlocks = 24
+/** The client uses only the first blocks of its volume, so that its requests conflict often. */
+const blockCount = 24
 const connections = 3
-const restMs = 4
-const betweenTriesMs = 200
+const thinkTimeMs = 4
+const retryDelayMs = 200
 
-export interface RoamingInit {
+/** Settings of a `FailoverClient`. */
+export interface FailoverClientInit {
   history: History
   volume: string
-  /** What block 0 of the volume is called in the history. */
+  /** The history's block number for block 0 of this volume. */
   base: number
-  /** Where to go, in this order, again and again. */
+  /** The peers to use, in round-robin order. */
   peers: () => readonly ApiClient[]
-  /** So long without an answer, and the user goes elsewhere. */
-  patienceMs?: number | undefined
+  /** Time without a reply after which the client fails over; 6 s by default. */
+  failoverMs?: number | undefined
 }
 
-export class RoamingUser {
-  /** Requests that were answered well. */
-  answered = 0
-  moves = 0
-  /** Longest time without any answer, in ms. */
-  longestMs = 0
-  readonly #init: RoamingInit
+/** Issues random reads and writes between `start` and `stop`. It can be started repeatedly. */
+export class FailoverClient {
+  /** Number of requests that succeeded. */
+  replies = 0
+  failovers = 0
+  /** Longest interval without a successful reply since `start`, in milliseconds. */
+  longestStallMs = 0
+  readonly #init: FailoverClientInit
   readonly #random = seededRandom(7)
-  readonly #patienceMs: number
+  readonly #failoverMs: number
   #at = 0
   #lastMs = Date.now()
   #isOver = false
   #running: Promise<void> | undefined
 
-  constructor(init: RoamingInit) {
+  constructor(init: FailoverClientInit) {
     this.#init = init
-    this.#patienceMs = init.patienceMs ?? 6_000
+    this.#failoverMs = init.failoverMs ?? 6_000
   }
 
   get base(): number {
     return this.#init.base
   }
 
+  /** Starts the workload at the peer with index `at`. */
   start(at: number): void {
     this.#at = at
     this.#isOver = false
-    this.longestMs = 0
+    this.longestStallMs = 0
     this.#lastMs = Date.now()
     this.#running = this.#run()
   }
@@ -60,12 +64,12 @@ export class RoamingUser {
     await this.#running
   }
 
-  /** Until so many more requests were answered. */
-  async untilAnswered(more: number, limitMs: number): Promise<void> {
-    const [goal, end] = [this.answered + more, Date.now() + limitMs]
-    while (this.answered < goal) {
+  /** Waits until `more` further requests have succeeded. Throws after `limitMs`. */
+  async waitForReplies(more: number, limitMs: number): Promise<void> {
+    const [goal, end] = [this.replies + more, Date.now() + limitMs]
+    while (this.replies < goal) {
       if (Date.now() > end)
-        throw new Error(`${this.#init.volume}: not ${more} answers within ${limitMs} ms`)
+        throw new Error(`${this.#init.volume}: fewer than ${more} replies in ${limitMs} ms`)
       await sleep(50)
     }
   }
@@ -74,29 +78,29 @@ export class RoamingUser {
     while (!this.#isOver) {
       const clients = await this.#connect()
       if (clients.length > 0) await this.#use(clients)
-      else await sleep(betweenTriesMs)
+      else await sleep(retryDelayMs)
     }
   }
 
-  get #isImpatient(): boolean {
-    return Date.now() - this.#lastMs > this.#patienceMs
+  get #hasTimedOut(): boolean {
+    return Date.now() - this.#lastMs > this.#failoverMs
   }
 
   async #connect(): Promise<BlockClient[]> {
     const { history, base, peers } = this.#init
     const api = peers()[this.#at % peers().length]!
-    const uri = await within(this.#patienceMs, this.#serveAt(api, this.#isImpatient))
+    const uri = await within(this.#failoverMs, this.#serveAt(api, this.#hasTimedOut))
     const opened = uri
       ? await Promise.all(
-          Array.from({ length: connections }, () => within(this.#patienceMs, NbdSocket.open(uri))),
+          Array.from({ length: connections }, () => within(this.#failoverMs, NbdSocket.open(uri))),
         )
       : []
     const sockets = opened.filter(socket => socket !== null && socket !== undefined)
-    if (sockets.length === 0 && this.#isImpatient) this.#moveOn()
+    if (sockets.length === 0 && this.#hasTimedOut) this.#failOver()
     return sockets.map(socket => history.client(socket, base))
   }
 
-  /** By force only after a while: a lease that is good is waited for first. */
+  /** Exports the volume at this peer, and returns the URI, or null if the peer refuses. */
   async #serveAt(api: ApiClient, takeover: boolean): Promise<string | null> {
     try {
       const body = { volume: this.#init.volume, kind: 'nbd', takeover } as const
@@ -107,47 +111,47 @@ export class RoamingUser {
     }
   }
 
-  #moveOn(): void {
+  #failOver(): void {
     this.#at++
-    this.moves++
-    // A full try at the next peer, by force.
-    this.#lastMs = Date.now() - this.#patienceMs - 1
+    this.failovers++
+    // Treat the timeout as expired, so that the attempt at the next peer is a takeover.
+    this.#lastMs = Date.now() - this.#failoverMs - 1
   }
 
   async #use(clients: BlockClient[]): Promise<void> {
-    const begun = Date.now()
+    const startedAt = Date.now()
     const isDone = () => this.#isOver || clients.every(client => client.socket.isGone)
     const work = clients.map(client => this.#work(client, isDone))
-    while (!isDone() && !(this.#silentSince(begun) > this.#patienceMs)) await sleep(20)
+    while (!isDone() && !(this.#msWithoutReply(startedAt) > this.#failoverMs)) await sleep(20)
     const isStuck = !isDone()
     for (const { socket } of clients) socket.close()
     await Promise.all(work)
-    if (isStuck) this.#moveOn()
+    if (isStuck) this.#failOver()
   }
 
-  #silentSince(begun: number): number {
-    return Date.now() - Math.max(begun, this.#lastMs)
+  #msWithoutReply(startedAt: number): number {
+    return Date.now() - Math.max(startedAt, this.#lastMs)
   }
 
   async #work(client: BlockClient, isDone: () => boolean): Promise<void> {
     while (!isDone()) {
-      const block = this.#below(userBlocks)
+      const block = this.#randomBelow(blockCount)
       const isFine =
-        this.#below(2) === 0 ? await client.write(block) : (await client.read(block)) !== null
-      if (isFine) this.#note()
-      else await sleep(betweenTriesMs)
-      await sleep(this.#below(2 * restMs))
+        this.#randomBelow(2) === 0 ? await client.write(block) : (await client.read(block)) !== null
+      if (isFine) this.#recordReply()
+      else await sleep(retryDelayMs)
+      await sleep(this.#randomBelow(2 * thinkTimeMs))
     }
   }
 
-  #below(bound: number): number {
+  #randomBelow(bound: number): number {
     return Math.floor(this.#random.fraction() * bound)
   }
 
-  #note(): void {
+  #recordReply(): void {
     const now = Date.now()
-    this.longestMs = Math.max(this.longestMs, now - this.#lastMs)
+    this.longestStallMs = Math.max(this.longestStallMs, now - this.#lastMs)
     this.#lastMs = now
-    this.answered++
+    this.replies++
   }
 }

@@ -1,21 +1,22 @@
-// fio at work on a volume through NBD while a test does something to the cluster.
+// Runs fio against a volume over NBD in the background, while a test injects faults or changes the
+// cluster. A load either verifies the data or measures latency.
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import * as assert from 'uvu/assert'
 import type { ApiClient } from '../../../src/api/client.ts'
 import { poll } from '../../../src/common/clock.ts'
-import { retried } from '../cluster/api.ts'
+import { retry } from '../cluster/api.ts'
 import { hangGuardMs } from '../hang-guard.ts'
 import { readExposition } from '../prometheus.ts'
 
-/** What clients waited for their requests, in milliseconds. */
+/** Completion latency of a load's requests, in milliseconds. */
 export interface Latency {
   p50Ms: number
   p99Ms: number
   maxMs: number
 }
 
-/** As fio reports it. */
+/** One direction of a job in fio's JSON output. */
 interface Timed {
   total_ios: number
   clat_ns: { max: number; percentile: Record<string, number> }
@@ -36,6 +37,7 @@ const progressWrites = 600
 /** A duration in seconds for a load that the test ends with `stop`. */
 export const untilStopped = 3_600
 
+/** A running fio process that uses the first 64 MiB of a volume. `more` adds fio options. */
 export class Load {
   readonly #fio: ChildProcess
   readonly #closed: Promise<unknown>
@@ -52,23 +54,23 @@ export class Load {
     this.#closed = once(this.#fio, 'close')
   }
 
-  /** Reads and writes; all that is read is compared with what was written. */
+  /** Starts random reads and writes, with verification of the written data. */
   static verified(uri: string, seconds: number, more: readonly string[] = ['--bs=4k']): Load {
     return new Load(uri, seconds, [...verified, ...more])
   }
 
-  /** Writes of 4 KiB; `latency` tells how long they took. */
+  /** Starts random 4 KiB writes, for `latency` to measure. */
   static writes(uri: string, seconds: number, more: readonly string[] = []): Load {
     return new Load(uri, seconds, ['--rw=randwrite', ...timed, ...more])
   }
 
-  /** The same of reads. */
+  /** Starts random 4 KiB reads, for `latency` to measure. */
   static reads(uri: string, seconds: number, more: readonly string[] = []): Load {
     return new Load(uri, seconds, ['--rw=randread', ...timed, ...more])
   }
 
   assertRunning(): void {
-    assert.is(this.#fio.exitCode, null, 'fio saw an error')
+    assert.is(this.#fio.exitCode, null, 'fio reported an error')
   }
 
   /**
@@ -80,7 +82,7 @@ export class Load {
     let first = Number.POSITIVE_INFINITY
     const hasProgressed = async () => {
       this.assertRunning()
-      const metrics = await retried(hangGuardMs, () => api.text('/metrics'))
+      const metrics = await retry(hangGuardMs, () => api.text('/metrics'))
       const count = readExposition(metrics).get(series)
       if (count === undefined) return undefined
       // The counter starts from zero again if the head is restarted.
@@ -90,28 +92,28 @@ export class Load {
     assert.ok(await poll(hangGuardMs, 200, hasProgressed), `writes to ${volume} have stalled`)
   }
 
-  /** Until its time is over; it must not have seen an error. */
+  /** Waits until the load's duration has elapsed, and asserts that fio reported no error. */
   async end(): Promise<void> {
     await this.#closed
-    assert.is(this.#fio.exitCode, 0, 'fio saw an error')
+    assert.is(this.#fio.exitCode, 0, 'fio reported an error')
   }
 
-  /** Ends it before its time; until now it must not have seen an error. */
+  /** Asserts that fio is still running without an error, and stops it early. */
   async stop(): Promise<void> {
     this.assertRunning()
     this.#fio.kill('SIGINT')
     await this.#closed
   }
 
-  /** Of `writes` or `reads`, at their end. */
+  /** Waits for a `writes` or `reads` load to end, and returns its latency. */
   async latency(): Promise<Latency> {
     await this.end()
     return this.latencySoFar()
   }
 
-  /** Of `writes` or `reads`, after `stop`. */
+  /** Returns the latency of a `writes` or `reads` load after `stop`. */
   latencySoFar(): Latency {
-    // What comes before is for people.
+    // fio may print plain text before the JSON document.
     const { jobs } = JSON.parse(this.#text.slice(this.#text.indexOf('{'))) as {
       jobs: Record<'read' | 'write', Timed>[]
     }

@@ -1,5 +1,6 @@
-// What clients asked of blocks and what they were told, and a judge of it by another author:
-// Porcupine, built from test/tools/linearizability.
+// Records the reads and writes of NBD clients with their start and end times, and checks that the
+// history is linearizable. The checker is Porcupine, an independent implementation, built from
+// test/tools/linearizability.
 import { spawn } from 'node:child_process'
 import { buildChecker } from '../../../scripts/testing/checker.ts'
 import { blockBytes, type NbdSocket, type Outcome } from './nbd-socket.ts'
@@ -10,10 +11,11 @@ interface Operation {
   op: 'read' | 'write'
   value: number
   call: number
-  /** Null: the outcome is not known, it may have taken effect or may do so yet. */
+  /** Null if the outcome is unknown: the write may have taken effect, or may still do so. */
   return: number | null
 }
 
+/** The checker's result. `illegal` and `undecided` list block numbers. */
 export interface Verdict {
   operations: number
   blocks: number
@@ -22,13 +24,16 @@ export interface Verdict {
   undecided: number[]
 }
 
-/** All times are of one clock; every written value is a new one. */
+/** The operations of all clients. Times come from one clock, and each written value is unique. */
 export class History {
   readonly operations: Operation[] = []
   #nextValue = 1
   #nextClient = 1
 
-  /** What it calls block 0 is `base` in the history: several volumes, one history. */
+  /**
+   * Wraps a connection. `base` is added to its block numbers, so that several volumes can share one
+   * history.
+   */
   client(socket: NbdSocket, base = 0): BlockClient {
     return new BlockClient(this, socket, this.#nextClient++, base)
   }
@@ -40,21 +45,23 @@ export class History {
   async check(): Promise<Verdict> {
     const checker = await buildChecker()
     const lines = this.operations.map(one => `${JSON.stringify(one)}\n`).join('')
-    return JSON.parse(await judged(checker, lines)) as Verdict
+    return JSON.parse(await runChecker(checker, lines)) as Verdict
   }
 
-  /** Throws, with the operations of a block that no order explains. */
+  /** Runs the checker. If a block is not linearizable, throws with that block's operations. */
   async expectLinearizable(): Promise<Verdict> {
     const verdict = await this.check()
     const [bad] = [...verdict.illegal, ...verdict.undecided]
     if (bad === undefined) return verdict
-    const told = this.operations.filter(one => one.block === bad).sort((a, b) => a.call - b.call)
-    const lines = told.map(one => JSON.stringify(one)).join('\n')
+    const operations = this.operations
+      .filter(one => one.block === bad)
+      .sort((a, b) => a.call - b.call)
+    const lines = operations.map(one => JSON.stringify(one)).join('\n')
     throw new Error(`not linearizable: ${JSON.stringify(verdict)}\nblock ${bad}:\n${lines}`)
   }
 }
 
-/** Records what one connection is told. */
+/** An NBD connection whose operations are recorded in a `History`. */
 export class BlockClient {
   readonly socket: NbdSocket
   readonly #history: History
@@ -68,26 +75,26 @@ export class BlockClient {
     this.#base = base
   }
 
-  /** True when it was acknowledged. An error says no more than silence: it may have happened. */
+  /** Returns true if the write was acknowledged. After an error, the outcome is unknown. */
   async write(block: number): Promise<boolean> {
     const value = this.#history.newValue()
-    // Recorded before it is sent: one that is never answered counts too.
+    // Record the write before sending it, because it may take effect without a reply.
     const entry: Operation = {
       ...{ client: this.#id, block: this.#base + block, op: 'write', value },
       ...{ call: now(), return: null },
     }
     this.#history.operations.push(entry)
-    const outcome = await this.socket.write(block, filled(value))
-    if (isFine(outcome)) entry.return = now()
+    const outcome = await this.socket.write(block, encodeBlock(value))
+    if (succeeded(outcome)) entry.return = now()
     return entry.return !== null
   }
 
-  /** The value, or null when nothing was told. */
+  /** Returns the block's value, or null if the read failed. */
   async read(block: number): Promise<number | null> {
     const call = now()
     const outcome = await this.socket.read(block)
     if (outcome === 'gone' || outcome.errno !== 0) return null
-    const value = oneValue(outcome.data!)
+    const value = decodeBlock(outcome.data!)
     this.#history.operations.push({
       ...{ client: this.#id, block: this.#base + block, op: 'read', value },
       ...{ call, return: now() },
@@ -96,7 +103,7 @@ export class BlockClient {
   }
 }
 
-function isFine(outcome: Outcome): boolean {
+function succeeded(outcome: Outcome): boolean {
   return outcome !== 'gone' && outcome.errno === 0
 }
 
@@ -104,19 +111,19 @@ function now(): number {
   return Math.round(performance.now() * 1e6)
 }
 
-function filled(value: number): Buffer {
+function encodeBlock(value: number): Buffer {
   return Buffer.from(new Float64Array(blockBytes / 8).fill(value).buffer)
 }
 
-/** A block is written whole or not at all: two values in one are as bad as a wrong one. */
-function oneValue(data: Buffer): number {
+/** Returns the value that fills a block. Block writes are atomic, so a mixture is an error. */
+function decodeBlock(data: Buffer): number {
   const words = new Float64Array(new Uint8Array(data).buffer)
   const torn = words.find(word => word !== words[0])
   if (torn !== undefined) throw new Error(`a block is torn: it holds ${words[0]} and ${torn}`)
   return words[0]!
 }
 
-function judged(checker: string, lines: string): Promise<string> {
+function runChecker(checker: string, lines: string): Promise<string> {
   const child = spawn(checker, [], { stdio: ['pipe', 'pipe', 'inherit'] })
   let out = ''
   child.stdout.on('data', chunk => {
@@ -127,7 +134,7 @@ function judged(checker: string, lines: string): Promise<string> {
     child.on('error', reject)
     child.on('close', code => {
       if (code === 0 || code === 1) resolve(out)
-      else reject(new Error(`the checker ended with ${code}`))
+      else reject(new Error(`the checker exited with code ${code}`))
     })
   })
 }

@@ -1,7 +1,8 @@
-// A small NBD client with many requests in flight, for tests that need to know when each of them
-// was sent and answered. It never connects again by itself.
+// A minimal NBD client that can have many requests in flight. Tests use it when they need to know
+// when each request was sent and when it completed. It never reconnects.
 import { connect, type Socket } from 'node:net'
 
+/** The size of every request, in bytes. */
 export const blockBytes = 4096
 const magicOption = 0x49484156454f5054n
 const optionGo = 7
@@ -14,7 +15,9 @@ const replyBytes = 16
 const commandRead = 0
 const commandWrite = 1
 
-/** What became of a request: an errno of NBD (0: fine), or the connection ended first. */
+/**
+ * The result of a request: an NBD errno (0 on success), or 'gone' if the connection closed first.
+ */
 export type Outcome = { errno: number; data: Buffer | null } | 'gone'
 
 interface Waiting {
@@ -22,12 +25,13 @@ interface Waiting {
   resolve: (outcome: Outcome) => void
 }
 
+/** One NBD connection over a Unix socket, which reads and writes single blocks. */
 export class NbdSocket {
   readonly #socket: Socket
   readonly #waiting = new Map<number, Waiting>()
   #received: Buffer[] = []
   #size = 0
-  #wanted: { bytes: number; give: (bytes: Buffer | null) => void } | null = null
+  #wanted: { bytes: number; resolve: (bytes: Buffer | null) => void } | null = null
   #next = 1
   #isGone = false
 
@@ -42,7 +46,9 @@ export class NbdSocket {
     socket.on('close', () => this.#end())
   }
 
-  /** `nbd+unix:///NAME?socket=PATH`; null when there is nothing to talk to. */
+  /**
+   * Connects to `nbd+unix:///NAME?socket=PATH`. Returns null if the connection or handshake fails.
+   */
   static async open(uri: string): Promise<NbdSocket | null> {
     const { pathname, searchParams } = new URL(uri)
     const socket = connect(searchParams.get('socket')!)
@@ -52,7 +58,7 @@ export class NbdSocket {
       client.close()
       return null
     }
-    void client.#takeReplies()
+    void client.#receiveReplies()
     return client
   }
 
@@ -61,11 +67,11 @@ export class NbdSocket {
   }
 
   read(block: number): Promise<Outcome> {
-    return this.#ask(commandRead, block, null)
+    return this.#send(commandRead, block, null)
   }
 
   write(block: number, data: Buffer): Promise<Outcome> {
-    return this.#ask(commandWrite, block, data)
+    return this.#send(commandWrite, block, data)
   }
 
   close(): void {
@@ -74,7 +80,7 @@ export class NbdSocket {
   }
 
   async #negotiate(name: string): Promise<boolean> {
-    if (!(await this.#take(helloBytes))) return false
+    if (!(await this.#receive(helloBytes))) return false
     const option = Buffer.alloc(4 + 16 + 4 + name.length + 2)
     option.writeUInt32BE(3, 0)
     option.writeBigUInt64BE(magicOption, 4)
@@ -84,53 +90,53 @@ export class NbdSocket {
     option.write(name, 24)
     this.#socket.write(option)
     for (;;) {
-      const head = await this.#take(optionReplyBytes)
-      if (!head) return false
-      const type = head.readUInt32BE(12)
-      const length = head.readUInt32BE(16)
-      if (length > 0 && !(await this.#take(length))) return false
+      const header = await this.#receive(optionReplyBytes)
+      if (!header) return false
+      const type = header.readUInt32BE(12)
+      const length = header.readUInt32BE(16)
+      if (length > 0 && !(await this.#receive(length))) return false
       if (type === replyAck) return true
       if (type >= 2 ** 31) return false
     }
   }
 
-  #ask(command: number, block: number, data: Buffer | null): Promise<Outcome> {
+  #send(command: number, block: number, data: Buffer | null): Promise<Outcome> {
     if (this.#isGone) return Promise.resolve('gone')
     const cookie = this.#next++
-    const head = Buffer.alloc(28)
-    head.writeUInt32BE(requestMagic, 0)
-    head.writeUInt16BE(command, 6)
-    head.writeBigUInt64BE(BigInt(cookie), 8)
-    head.writeBigUInt64BE(BigInt(block * blockBytes), 16)
-    head.writeUInt32BE(blockBytes, 24)
+    const header = Buffer.alloc(28)
+    header.writeUInt32BE(requestMagic, 0)
+    header.writeUInt16BE(command, 6)
+    header.writeBigUInt64BE(BigInt(cookie), 8)
+    header.writeBigUInt64BE(BigInt(block * blockBytes), 16)
+    header.writeUInt32BE(blockBytes, 24)
     return new Promise(resolve => {
       this.#waiting.set(cookie, { length: data ? 0 : blockBytes, resolve })
-      this.#socket.write(data ? Buffer.concat([head, data]) : head)
+      this.#socket.write(data ? Buffer.concat([header, data]) : header)
     })
   }
 
-  async #takeReplies(): Promise<void> {
+  async #receiveReplies(): Promise<void> {
     for (;;) {
-      const head = await this.#take(replyBytes)
-      if (!head) return
-      const cookie = Number(head.readBigUInt64BE(8))
+      const header = await this.#receive(replyBytes)
+      if (!header) return
+      const cookie = Number(header.readBigUInt64BE(8))
       const waiting = this.#waiting.get(cookie)
-      if (head.readUInt32BE(0) !== replyMagic || !waiting) {
+      if (header.readUInt32BE(0) !== replyMagic || !waiting) {
         this.close()
         return
       }
-      const errno = head.readUInt32BE(4)
-      const data = errno === 0 && waiting.length > 0 ? await this.#take(waiting.length) : null
+      const errno = header.readUInt32BE(4)
+      const data = errno === 0 && waiting.length > 0 ? await this.#receive(waiting.length) : null
       if (errno === 0 && waiting.length > 0 && !data) return
       this.#waiting.delete(cookie)
       waiting.resolve({ errno, data })
     }
   }
 
-  /** The next bytes; null once the connection has ended. */
-  #take(bytes: number): Promise<Buffer | null> {
-    return new Promise(give => {
-      this.#wanted = { bytes, give }
+  /** Receives the next `bytes` bytes. Returns null once the connection has closed. */
+  #receive(bytes: number): Promise<Buffer | null> {
+    return new Promise(resolve => {
+      this.#wanted = { bytes, resolve }
       this.#feed()
     })
   }
@@ -141,14 +147,14 @@ export class NbdSocket {
     if (this.#size < wanted.bytes) {
       if (!this.#isGone) return
       this.#wanted = null
-      wanted.give(null)
+      wanted.resolve(null)
       return
     }
     const all = Buffer.concat(this.#received)
     this.#received = [all.subarray(wanted.bytes)]
     this.#size -= wanted.bytes
     this.#wanted = null
-    wanted.give(all.subarray(0, wanted.bytes))
+    wanted.resolve(all.subarray(0, wanted.bytes))
   }
 
   #end(): void {

@@ -1,40 +1,42 @@
-// An NBD client of another author that stays connected: qemu-io, fed line by line. It does not
-// reconnect, so what it says is about the connection it began with.
+// Drives qemu-io line by line, as an independent NBD client that keeps its connection open. It does
+// not reconnect, so every result refers to the original connection.
 import { spawn } from 'node:child_process'
 import { hangGuardMs } from '../hang-guard.ts'
 
 const prompt = 'qemu-io> '
 
+/** A connected qemu-io process. */
 export interface OpenClient {
-  /** 4 KiB of this byte; false: an error was answered, or the connection is gone. */
+  /** Writes 4 KiB filled with `byte`. Returns false on an I/O error or a closed connection. */
   write: (offset: number, byte: number) => Promise<boolean>
   close: () => void
 }
 
+/** Connects to `uri`. Throws if qemu-io prints an error. */
 export async function openClient(uri: string): Promise<OpenClient> {
   const child = spawn('qemu-io', ['-f', 'raw', uri], { stdio: ['pipe', 'pipe', 'pipe'] })
-  let seen = ''
-  let wake: () => void = () => undefined
+  let output = ''
+  let notify: () => void = () => undefined
   const take = (chunk: Buffer) => {
-    seen += chunk
-    wake()
+    output += chunk
+    notify()
   }
   child.stdout.on('data', take)
   child.stderr.on('data', take)
   child.on('exit', () => {
-    seen += prompt
-    wake()
+    output += prompt
+    notify()
   })
   const untilPrompt = async () => {
     const end = setTimeout(() => child.kill('SIGKILL'), hangGuardMs)
-    while (!seen.includes(prompt)) {
+    while (!output.includes(prompt)) {
       await new Promise<void>(resolve => {
-        wake = resolve
+        notify = resolve
       })
     }
     clearTimeout(end)
-    const text = seen.slice(0, seen.lastIndexOf(prompt))
-    seen = ''
+    const text = output.slice(0, output.lastIndexOf(prompt))
+    output = ''
     return text
   }
   const hello = await untilPrompt()

@@ -1,30 +1,35 @@
-// The API of a peer of a test cluster, called without a new process for each command.
+// Calls the REST API of a test cluster's peer directly. This is much faster than starting the CLI
+// for each command.
 import { ApiClient } from '../../../src/api/client.ts'
 import { ShoalError } from '../../../src/common/errors.ts'
 import { sleep } from '../sleep.ts'
 
 const retryMs = 50
 
+/** Returns a client for a server address of the form `unix:PATH`. */
 export function apiOf(server: string): ApiClient {
   return new ApiClient(server.replace(/^unix:/, ''))
 }
 
-/** Repeats while the holder's lease is good, a leader is elected or the peer starts. */
+/**
+ * Exports a volume over NBD. Retries while another peer's lease is valid, an election is in
+ * progress or the peer is starting.
+ */
 export async function exportAt(
   api: ApiClient,
   volume: string,
   options: { takeover?: boolean; limitMs: number },
 ): Promise<{ id: number; uri: string }> {
   const body = { volume, kind: 'nbd', takeover: options.takeover === true } as const
-  return retried(options.limitMs, () => api.call('export.create', { body }))
+  return retry(options.limitMs, () => api.call('export.create', { body }))
 }
 
-/** Until it does not throw what passes by itself. */
-export async function retried<T>(limitMs: number, ask: () => Promise<T>): Promise<T> {
+/** Calls `request` until it no longer throws a `ShoalError`. Rethrows the error after `limitMs`. */
+export async function retry<T>(limitMs: number, request: () => Promise<T>): Promise<T> {
   const end = Date.now() + limitMs
   for (;;) {
     try {
-      return await ask()
+      return await request()
     } catch (thrown) {
       if (!(thrown instanceof ShoalError) || Date.now() > end) throw thrown
     }
@@ -32,11 +37,15 @@ export async function retried<T>(limitMs: number, ask: () => Promise<T>): Promis
   }
 }
 
-/** Until the head of the volume serves at this peer. */
-export async function untilServed(api: ApiClient, volume: string, limitMs: number): Promise<void> {
+/** Waits until the volume's head is active at this peer. Throws after `limitMs`. */
+export async function waitUntilServed(
+  api: ApiClient,
+  volume: string,
+  limitMs: number,
+): Promise<void> {
   const end = Date.now() + limitMs
   for (;;) {
-    const served = await retried(limitMs, () => api.call('device.list'))
+    const served = await retry(limitMs, () => api.call('device.list'))
     if (served.some(one => one.volume === volume && one.state === 'active')) return
     if (Date.now() > end)
       throw new Error(`${volume} was not served within ${limitMs} ms: ${JSON.stringify(served)}`)

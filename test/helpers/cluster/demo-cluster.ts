@@ -1,5 +1,6 @@
-// A demo cluster for end-to-end tests: real peers, real sockets, files as disks. It is taken down when
-// the test file ends, however it ends.
+// Runs a `shoal demo` cluster for end-to-end tests, with real peers, real sockets and files as
+// disks. It also wraps the external tools that the tests use for I/O. A test file calls `down` in
+// its `after` hook.
 
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -14,16 +15,17 @@ import { startPeer, stopPeer } from '../../../src/demo/peer-process.ts'
 import type { DemoPeer } from '../../../src/demo/plan.ts'
 import { unmountBelow } from '../faults/faulty-disk.ts'
 import { hangGuardMs } from '../hang-guard.ts'
-import { type Ran, runShoal } from '../run-shoal.ts'
+import { type CommandResult, runShoal } from '../run-shoal.ts'
 import { apiOf } from './api.ts'
-import { isWell } from './health.ts'
+import { isHealthy } from './health.ts'
 
 const run = promisify(execFile)
 
+/** A peer in the JSON output of `shoal demo`. */
 export interface PeerInfo {
   name: string
   id: number | null
-  /** From the cluster, by a person. */
+  /** Whether an operator has removed the peer from the cluster. */
   removed: boolean
   pid: number | null
   data_pid: number | null
@@ -31,12 +33,14 @@ export interface PeerInfo {
   dir: string
 }
 
+/** The JSON output of `shoal demo up`. */
 export interface UpResult {
   dir: string
   peers: PeerInfo[]
   volume: { name: string; size: number; uri: string; device: string | null } | null
 }
 
+/** The fields of `shoal status --json` that tests use. */
 export interface StatusResult {
   health: 'ok' | 'warn' | 'error'
   reasons: { code: string; message: string; next: string }[]
@@ -46,24 +50,26 @@ export interface StatusResult {
   tasks: { kind: string }[]
 }
 
-/** Small disks keep the preparation short; they are written in full before they are used. */
+/** Disks are written in full before their first use, so small ones keep the setup short. */
 const diskSize = '512MiB'
 const pollMs = 200
 
+/** A demo cluster in a temporary directory. `uri` is the NBD export of its volume "demo". */
 export class DemoCluster {
   readonly dir: string
   peers: PeerInfo[] = []
   uri = ''
-  private readonly strangers: DemoPeer[] = []
+  private readonly nonMembers: DemoPeer[] = []
 
   constructor() {
     this.dir = mkdtempSync(join(tmpdir(), 'shoal-e2e-'))
   }
 
+  /** Runs `shoal demo up` with the additional `args`. */
   async up(...args: string[]): Promise<UpResult> {
     const size = args.includes('--disk-size') ? [] : ['--disk-size', diskSize]
     const all = ['demo', 'up', '--dir', this.dir, ...size, ...args, '--json']
-    const result = ok(await runShoal(all)) as UpResult
+    const result = parseOutput(await runShoal(all)) as UpResult
     this.peers = result.peers
     this.uri = result.volume?.uri ?? ''
     return result
@@ -75,20 +81,20 @@ export class DemoCluster {
     return found
   }
 
-  /** Runs a command against one peer. */
-  shoal(peer: string, ...args: string[]): Promise<Ran> {
+  /** Runs a CLI command against one peer. */
+  shoal(peer: string, ...args: string[]): Promise<CommandResult> {
     return runShoal(args, { env: { SHOAL_SERVER: this.peer(peer).server } })
   }
 
-  /** The same, and it has to succeed; gives what it printed as JSON. */
+  /** Runs a CLI command with `--json` and returns the parsed output. Throws if it fails. */
   async json<T>(peer: string, ...args: string[]): Promise<T> {
-    return ok(await this.shoal(peer, ...args, '--json')) as T
+    return parseOutput(await this.shoal(peer, ...args, '--json')) as T
   }
 
-  /** `start`, `stop` or `kill`. */
+  /** Starts, stops or kills a peer, and refreshes `peers`. */
   async act(action: 'start' | 'stop' | 'kill', peer: string): Promise<void> {
     const args = ['demo', action, peer, '--dir', this.dir, '--json']
-    const result = ok(await runShoal(args)) as UpResult
+    const result = parseOutput(await runShoal(args)) as UpResult
     this.peers = result.peers
   }
 
@@ -108,6 +114,7 @@ export class DemoCluster {
     return this.json(peer, 'status')
   }
 
+  /** Polls the status at `peer` until `isTrue` accepts it. `what` names the condition in errors. */
   async waitFor(
     what: string,
     isTrue: (status: StatusResult) => boolean,
@@ -125,22 +132,25 @@ export class DemoCluster {
       }
       await new Promise(resolve => setTimeout(resolve, pollMs))
     }
-    throw new Error(`${what} did not come true within ${limitMs} ms; last status: ${last}`)
+    throw new Error(`timed out after ${limitMs} ms waiting for ${what}; last status: ${last}`)
   }
 
   waitHealthy(limitMs = hangGuardMs): Promise<StatusResult> {
-    return this.waitFor('health ok', isWell, limitMs)
+    return this.waitFor('health ok', isHealthy, limitMs)
   }
 
-  /** Until the cluster has one of this code: events are told a moment after what they tell of. */
-  async event(code: string, peer = 'p1'): Promise<void> {
+  /** Waits for an event with this code. Events are recorded shortly after what they describe. */
+  async waitForEvent(code: string, peer = 'p1'): Promise<void> {
     const api = apiOf(this.peer(peer).server)
     const find = async () => (await api.call('event.list')).find(event => event.code === code)
-    if (!(await poll(hangGuardMs, pollMs, find))) throw new Error(`no event says ${code}`)
+    if (!(await poll(hangGuardMs, pollMs, find))) throw new Error(`no event with code ${code}`)
   }
 
-  /** Until what was written has left the logs of these peers, two seconds after the last write. */
-  async folded(...peers: string[]): Promise<void> {
+  /**
+   * Waits until these peers (by default, all) have folded their data logs. A store does so two
+   * seconds after the last write.
+   */
+  async waitForFold(...peers: string[]): Promise<void> {
     for (const peer of peers.length > 0 ? peers : this.peers.map(one => one.name)) {
       const isFolded = async () => {
         const all = await apiOf(this.peer(peer).server).call('disk.list')
@@ -152,31 +162,32 @@ export class DemoCluster {
     }
   }
 
-  /** A peer beside the demo's that runs and belongs to no cluster yet. */
-  async stranger(name: string, folder = name): Promise<DemoPeer> {
+  /** Starts an additional peer that does not belong to any cluster yet. */
+  async startNonMember(name: string, folder = name): Promise<DemoPeer> {
     const [data_port, gossip_port] = (await findFreePorts(2, systemRandom)) as [number, number]
     const peer = { name, id: null, dir: join(this.dir, folder), data_port, gossip_port }
-    this.strangers.push(peer)
+    this.nonMembers.push(peer)
     await startPeer(peer)
     return peer
   }
 
+  /** Stops all peers and removes the directory. */
   async down(): Promise<void> {
-    await Promise.all(this.strangers.map(stopPeer))
-    for (const { dir } of this.strangers) rmSync(dir, { recursive: true, force: true })
+    await Promise.all(this.nonMembers.map(stopPeer))
+    for (const { dir } of this.nonMembers) rmSync(dir, { recursive: true, force: true })
     await runShoal(['demo', 'down', '--dir', this.dir])
-    // What tests put there is theirs to remove.
+    // `demo down` leaves the files and mounts that tests have added.
     unmountBelow(this.dir)
     rmSync(this.dir, { recursive: true, force: true })
   }
 }
 
-function ok(ran: Ran): unknown {
+function parseOutput(ran: CommandResult): unknown {
   if (ran.code !== 0) throw new Error(`exit ${ran.code}\n${ran.stdout}\n${ran.stderr}`)
   return JSON.parse(ran.stdout)
 }
 
-/** Runs a tool that has to succeed; gives its output. */
+/** Runs an external program and returns its standard output. Throws if it fails. */
 export async function tool(command: string, ...args: string[]): Promise<string> {
   try {
     const { stdout } = await run(command, args, { maxBuffer: 2 ** 26, timeout: 180_000 })
@@ -191,6 +202,7 @@ export async function tool(command: string, ...args: string[]): Promise<string> 
   }
 }
 
+/** A fio job. `rw` is the I/O pattern, such as `randwrite`. */
 export interface FioJob {
   uri: string
   rw: string
@@ -198,7 +210,7 @@ export interface FioJob {
   more?: string[]
 }
 
-/** fio through its NBD engine, with verification; throws on any error or mismatch. */
+/** Runs fio over NBD with verification. Throws on any I/O error or mismatch. */
 export function fio(job: FioJob): Promise<string> {
   return tool(
     'fio',

@@ -3,7 +3,10 @@ interface Status {
   reasons: readonly { code: string }[]
 }
 
-/** On a loaded machine one disk may have been slower than the others, and that stays to be seen. */
-export function isWell({ health, reasons }: Status): boolean {
+/**
+ * Whether a status counts as healthy in a test. A slow-disk warning is ignored, because load on the
+ * machine can cause one and it persists.
+ */
+export function isHealthy({ health, reasons }: Status): boolean {
   return health === 'ok' || reasons.every(reason => reason.code === 'disk_slower_than_class')
 }

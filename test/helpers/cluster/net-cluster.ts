@@ -1,5 +1,6 @@
-// Peers in network namespaces of their own, joined by a bridge: what a test cuts is cut by the
-// kernel, in one direction or in both. Needs root. It is taken down however the test ends.
+// Runs a cluster whose peers each have a network namespace, connected by a bridge. Tests partition
+// it with iptables rules, in one direction or both. It needs root, and cleans up when the test
+// process exits.
 
 import { execFileSync, spawn } from 'node:child_process'
 import { closeSync, mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync } from 'node:fs'
@@ -20,14 +21,15 @@ import type { DiskClass } from '../../../src/data/state.ts'
 import { hangGuardMs } from '../hang-guard.ts'
 import { shoalPath } from '../run-shoal.ts'
 import { sleep } from '../sleep.ts'
-import { apiOf, retried } from './api.ts'
-import { isWell } from './health.ts'
-import { clearDeadRuns, tagOf } from './stale-runs.ts'
+import { apiOf, retry } from './api.ts'
+import { isHealthy } from './health.ts'
+import { clearStaleRuns, tagOf } from './stale-runs.ts'
 
-const diskBytesUsual = 512 * 2 ** 20
+const defaultDiskBytes = 512 * 2 ** 20
 const dataPort = 7440
 const gossipPort = 7441
 
+/** A peer of a `NetCluster`. */
 export interface NetPeer {
   name: string
   dir: string
@@ -36,24 +38,26 @@ export interface NetPeer {
   api: ApiClient
 }
 
+/** The configuration of a `NetCluster`. Its peers are named p1, p2 and so on. */
 export interface NetOptions {
   peers: number
-  /** Placement groups of the policy "default"; few come back soon. */
+  /** Number of PGs in the policy "default". With few PGs, a resync finishes sooner. */
   groups?: number
   diskBytes?: number
   /** Peers that get no disk. */
   diskless?: string[]
-  /** Of those, who joins as a witness. */
+  /** The diskless peer that joins as a witness. */
   witness?: string
   diskClass?: DiskClass
-  /** Copies that have to take a write; one less than there are when not given. */
+  /** The policy's `min_in_sync`; by default, one less than the number of replicas. */
   minInSync?: number
-  /** False: who is lost again and again is brought up to date at once all the same. */
-  holdsBack?: boolean
-  /** Put before the command of a peer: `faketime` and the like. */
+  /** If false, a peer that fails repeatedly is resynced without a backoff. */
+  resyncBackoff?: boolean
+  /** A wrapper command for each peer, such as `faketime`. */
   prefix?: string[]
 }
 
+/** A cluster whose network a test can partition. */
 export class NetCluster {
   readonly dir = mkdtempSync(join(tmpdir(), `shoal-net-${process.pid}-`))
   readonly peers: NetPeer[] = []
@@ -68,9 +72,9 @@ export class NetCluster {
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => process.exit(1))
   }
 
-  /** A cluster with a disk for each peer and the policy "default", that goes on without one voter. */
+  /** Creates the cluster with its disks and the policy "default", and waits for all voters. */
   async up(): Promise<void> {
-    clearDeadRuns()
+    clearStaleRuns()
     ip('link', 'add', this.#tag, 'type', 'bridge')
     ip('link', 'set', this.#tag, 'up')
     const names = Array.from({ length: this.#options.peers }, (_, at) => `p${at + 1}`)
@@ -81,10 +85,10 @@ export class NetCluster {
     const withDisk = this.peers.filter(({ name }) => !this.diskless.includes(name))
     for (const peer of withDisk) await this.addDisk(peer)
     await this.#createPolicy(withDisk.length)
-    await this.#untilVoting(votersWanted(this.peers.length))
+    await this.#waitForVoters(votersWanted(this.peers.length))
   }
 
-  /** A peer that runs and belongs to no cluster yet. */
+  /** Starts a peer that does not belong to any cluster yet. */
   async addPeer(name: string): Promise<NetPeer> {
     const number = Number(name.slice(1))
     const dir = join(this.dir, name)
@@ -101,7 +105,7 @@ export class NetCluster {
     return peer
   }
 
-  /** Ends a peer and forgets it; what the cluster thinks of it stays as it is. */
+  /** Kills a peer and deletes its namespace and directory, without removing it from the cluster. */
   async dropPeer(name: string): Promise<void> {
     await this.kill(name)
     const peer = this.peer(name)
@@ -110,7 +114,9 @@ export class NetCluster {
     rmSync(peer.dir, { recursive: true, force: true })
   }
 
-  /** To another network, where it is started again. It looks for others at `seek`, too. */
+  /**
+   * Restarts a peer at a new address. `seek` lists further addresses at which to look for peers.
+   */
   async move(name: string, address: string, seek: readonly string[] = []): Promise<void> {
     await this.stop(name)
     const peer = this.peer(name)
@@ -122,33 +128,31 @@ export class NetCluster {
   }
 
   async join(peer: NetPeer, through = this.peers[0]!): Promise<void> {
-    const ask = async () => {
+    const request = async () => {
       const { token } = await through.api.call('cluster.token', { body: { ttl_ms: 600_000 } })
       return peer.api.call('cluster.join', {
         body: { token, witness: peer.name === this.#options.witness },
       })
     }
-    await retried(hangGuardMs, ask)
+    await retry(hangGuardMs, request)
   }
 
   async addDisk({ api, dir }: NetPeer, name = 'disk1'): Promise<void> {
     const path = join(peerPaths(dir).diskDir, name)
-    const size = this.#options.diskBytes ?? diskBytesUsual
+    const size = this.#options.diskBytes ?? defaultDiskBytes
     const body = { path, size, class: this.#options.diskClass ?? null, wipe: false, reserve: true }
-    await retried(hangGuardMs, () => api.call('disk.add', { body }))
+    await retry(hangGuardMs, () => api.call('disk.add', { body }))
   }
 
   async #createPolicy(disks: number): Promise<void> {
     const { api } = this.peers[0]!
-    const listDisks = () => retried(hangGuardMs, () => api.call('disk.list'))
+    const listDisks = () => retry(hangGuardMs, () => api.call('disk.list'))
     await poll(hangGuardMs, 100, async () => (await listDisks()).length >= disks || undefined)
     const copies = Math.min(3, disks)
     const min_in_sync = this.#options.minInSync ?? Math.max(1, copies - 1)
     const shape = { copies, min_in_sync, failure_domain: 'peer' } as const
     const body = { name: 'default', ...shape, class: null, pg_count: this.#options.groups ?? 8 }
-    await retried(hangGuardMs, () =>
-      api.call('policy.create', { body: { ...body, dry_run: false } }),
-    )
+    await retry(hangGuardMs, () => api.call('policy.create', { body: { ...body, dry_run: false } }))
   }
 
   peer(name: string): NetPeer {
@@ -163,33 +167,33 @@ export class NetCluster {
     return this.#options.diskless ?? []
   }
 
-  /** Returns once it answers. */
+  /** Starts a peer and waits until it is ready. */
   async start(name: string, prefix: string[] = this.#prefix): Promise<void> {
     const { dir, namespace, api } = this.peer(name)
     const log = openSync(peerPaths(dir).controlLog, 'a')
     const inside = ['netns', 'exec', namespace, ...prefix, shoalPath, 'daemon', 'run', '--dir', dir]
-    const atOnce = this.#options.holdsBack === false && {
+    const noBackoff = this.#options.resyncBackoff === false && {
       [envName('reconcile.hold_back_max')]: '0s',
     }
-    const env = { ...process.env, ...atOnce }
+    const env = { ...process.env, ...noBackoff }
     spawn('ip', inside, { env, stdio: ['ignore', log, log], detached: true }).unref()
     closeSync(log)
-    await retried(hangGuardMs, () => api.text('/readyz'))
+    await retry(hangGuardMs, () => api.text('/readyz'))
   }
 
-  /** As a power cut would; or one of the processes alone. */
+  /** Sends SIGKILL to both processes of a peer, or only to `part`, and waits for the exit. */
   async kill(name: string, part?: 'data' | 'control'): Promise<void> {
     const running = this.#processes(name)
-    // The control process would start the other one again.
-    const doomed = part ? [running[part]] : [running.control, running.data]
-    for (const one of doomed) if (one) signalProcess(one, 'SIGKILL')
-    await gone(doomed)
+    // Kill the control process first, because it would restart the data process.
+    const targets = part ? [running[part]] : [running.control, running.data]
+    for (const one of targets) if (one) signalProcess(one, 'SIGKILL')
+    await waitForExit(targets)
   }
 
   async stop(name: string): Promise<void> {
     const { control, data } = this.#processes(name)
     if (control) signalProcess(control, 'SIGTERM')
-    await gone([control, data])
+    await waitForExit([control, data])
   }
 
   pids(name: string): { control: number | null; data: number | null } {
@@ -202,7 +206,7 @@ export class NetCluster {
     return { control: readPidFile(controlPid), data: readPidFile(dataPid) }
   }
 
-  /** Nothing of what `from` sends arrives at `to`. */
+  /** Drops all packets that `from` sends to `to`. */
   cut(from: string, to: string): void {
     const rule = ['-s', `${this.peer(from).address}/32`, '-j', 'DROP']
     inside(this.peer(to), 'iptables', '-w', '-A', 'INPUT', ...rule)
@@ -213,53 +217,55 @@ export class NetCluster {
     this.cut(other, one)
   }
 
-  /** Each of the one side from each of the other, both ways. */
+  /** Cuts every link between the two sets of peers, in both directions. */
   split(one: string[], other: string[]): void {
     for (const here of one) for (const there of other) this.cutBoth(here, there)
   }
 
+  /** Restores all links. */
   heal(): void {
     for (const peer of this.peers) inside(peer, 'iptables', '-w', '-F', 'INPUT')
   }
 
-  /** Until some peer says that all is well. */
+  /** Waits until the peer `at` reports that the cluster is healthy. */
   async waitHealthy(limitMs: number, at = this.names[0]!): Promise<void> {
     const { api } = this.peer(at)
     const end = Date.now() + limitMs
     for (;;) {
-      const status = await retried(limitMs, () => api.call('status.show'))
-      if (isWell(status)) return
+      const status = await retry(limitMs, () => api.call('status.show'))
+      if (isHealthy(status)) return
       if (Date.now() > end)
         throw new Error(`not healthy after ${limitMs} ms: ${JSON.stringify(status)}`)
       await sleep(200)
     }
   }
 
-  /** A peer killed before that could be the only voter. */
-  async #untilVoting(count: number): Promise<void> {
+  /** Waits for `count` voters. Until then, killing one peer could remove the only voter. */
+  async #waitForVoters(count: number): Promise<void> {
     const { api } = this.peers[0]!
     for (const end = Date.now() + hangGuardMs; ; await sleep(100)) {
-      const { voters } = await retried(hangGuardMs, () => api.call('cluster.show'))
+      const { voters } = await retry(hangGuardMs, () => api.call('cluster.show'))
       if (voters.length === count) return
       if (Date.now() > end)
         throw new Error(`only ${voters.join(', ')} vote after ${hangGuardMs} ms`)
     }
   }
 
-  /** Peers that have a copy of the volume which is not in sync, as far as `at` knows. */
+  /** Returns the peers with an out-of-sync replica of the volume, according to the peer `at`. */
   async outOfSync(volume: string, at: string): Promise<string[]> {
     const { api } = this.peer(at)
-    const ask = { params: { name: volume } }
-    const { groups } = await retried(hangGuardMs, () => api.call('volume.layout', ask))
-    const disks = await retried(hangGuardMs, () => api.call('disk.list'))
+    const request = { params: { name: volume } }
+    const { groups } = await retry(hangGuardMs, () => api.call('volume.layout', request))
+    const disks = await retry(hangGuardMs, () => api.call('disk.list'))
     const isOut = (id: number) =>
       groups.some(group => group.disks.includes(id) && !group.in_sync.includes(id))
     return disks.filter(disk => isOut(disk.id)).map(disk => disk.peer)
   }
 
+  /** Waits until the peer `at` knows a leader, and returns the leader's name. */
   async leader(at = this.names[0]!): Promise<string> {
     for (;;) {
-      const { leader } = await retried(hangGuardMs, () => this.peer(at).api.call('cluster.show'))
+      const { leader } = await retry(hangGuardMs, () => this.peer(at).api.call('cluster.show'))
       if (leader) return leader
       await sleep(100)
     }
@@ -284,8 +290,9 @@ export class NetCluster {
       const { control, data } = this.#processes(name)
       for (const one of [control, data]) if (one) signalProcess(one, 'SIGKILL')
     }
-    for (const { namespace } of this.peers.splice(0)) ignoring(() => ip('netns', 'del', namespace))
-    ignoring(() => ip('link', 'del', this.#tag))
+    for (const { namespace } of this.peers.splice(0))
+      ignoreErrors(() => ip('netns', 'del', namespace))
+    ignoreErrors(() => ip('link', 'del', this.#tag))
     rmSync(this.dir, { recursive: true, force: true })
   }
 }
@@ -314,12 +321,12 @@ function inside({ namespace }: NetPeer, ...command: string[]): void {
   ip('netns', 'exec', namespace, ...command)
 }
 
-async function gone(processes: (ProcessIdentity | undefined)[]): Promise<void> {
+async function waitForExit(processes: (ProcessIdentity | undefined)[]): Promise<void> {
   while (processes.some(one => one !== undefined && isAlive(one))) await sleep(20)
 }
 
-/** What is gone already needs no end. */
-function ignoring(act: () => void): void {
+/** Ignores errors during cleanup, since the resource may already be gone. */
+function ignoreErrors(act: () => void): void {
   try {
     act()
   } catch {}

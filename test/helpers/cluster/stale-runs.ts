@@ -1,6 +1,6 @@
-// What a test that was killed leaves behind: network namespaces with running peers, bridges,
-// directories. The next test that needs such things clears it away. All of it is named after the
-// process that made it.
+// Removes what a killed test has left behind: network namespaces with running peers, bridges and
+// directories. Their names contain the PID of the test that created them. `NetCluster` calls this
+// before it starts.
 import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -9,11 +9,13 @@ import { join } from 'node:path'
 const namespaceName = /^sh(\d+)-p\d+$/
 const directoryName = /^shoal-net-(\d+)-/
 
+/** Returns the name prefix for the network resources of the test process `pid`. */
 export function tagOf(pid: number): string {
   return `sh${pid}`
 }
 
-export function clearDeadRuns(): void {
+/** Removes the resources of all test processes that no longer exist. */
+export function clearStaleRuns(): void {
   const names = run('ip', 'netns', 'list')
     .split('\n')
     .map(line => line.split(' ')[0]!)
@@ -32,7 +34,7 @@ export function clearDeadRuns(): void {
   }
 }
 
-/** A number alone may be that of another process by now. */
+/** Checks the command line, because the PID may have been reused by an unrelated process. */
 function isTesting(pid: number): boolean {
   try {
     return readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes('test/')
@@ -48,7 +50,7 @@ function kill(pid: number): void {
   } catch {}
 }
 
-/** Two that clear at the same time get in each other's way, which does no harm. */
+/** Ignores failures, which occur harmlessly when two tests clean up at the same time. */
 function run(command: string, ...args: string[]): string {
   try {
     return execFileSync(command, args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] })

@@ -1,9 +1,10 @@
-// Damage to a store's file, as a lying disk does it: bits that flip, behind the daemon's back.
+// Injects silent corruption by flipping bits in a store's backing file, without the daemon's
+// knowledge. The scrub and recovery tests use it.
 import { closeSync, fstatSync, fsyncSync, openSync, readSync, writeSync } from 'node:fs'
 
 const cellBytes = 4096
 const emptyCell = Buffer.alloc(cellBytes)
-/** Of a superblock, where it names the regions (docs/internals/formats/store.md). */
+/** Byte offset of the region table in a superblock (docs/internals/formats/store.md). */
 const regionsAt = 116
 
 interface Region {
@@ -11,7 +12,7 @@ interface Region {
   cells: number
 }
 
-/** Where things lie, in cells, as the first superblock says. */
+/** Reads the store's layout from the first superblock. Positions and lengths are in cells. */
 export function regionsOf(file: number): { roots: Region; dataLog: Region; cells: Region } {
   const superblock = Buffer.alloc(cellBytes)
   readSync(file, superblock, 0, cellBytes, 0)
@@ -22,7 +23,7 @@ export function regionsOf(file: number): { roots: Region; dataLog: Region; cells
   return { roots: region(0), dataLog: region(1), cells: region(3) }
 }
 
-/** Flips one bit in each of `count` cells that hold something; gives where. The seed decides. */
+/** Flips one bit in each of `count` non-zero cells, chosen by `seed`. Returns the cell numbers. */
 export function flipBits(path: string, count: number, seed: number): number[] {
   const file = openSync(path, 'r+')
   try {
@@ -42,7 +43,10 @@ export function flipBits(path: string, count: number, seed: number): number[] {
   }
 }
 
-/** Byte offsets of cells that hold nothing but this byte: a client's data, once they left the log. */
+/**
+ * Returns the byte offsets of the cells that are filled with `byte`. Client data appears there only
+ * after the data log has been folded.
+ */
 export function cellsOf(path: string, byte: number): number[] {
   const file = openSync(path, 'r')
   try {
@@ -66,8 +70,8 @@ export function flipAt(path: string, offsets: readonly number[]): void {
   }
 }
 
-/** Damages every copy of the root: a start finds nothing that it could trust. */
-export function spoilRoots(path: string): void {
+/** Corrupts every checkpoint root, so that the store cannot be opened. */
+export function corruptRoots(path: string): void {
   const file = openSync(path, 'r+')
   try {
     const { first, cells } = regionsOf(file).roots

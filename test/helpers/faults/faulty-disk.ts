@@ -1,8 +1,10 @@
-// A real disk that fails: QEMU's storage daemon shows a file through FUSE, over the file itself, with
-// errors injected at chosen sectors; stopped, it is a disk that answers nothing.
+// Turns a disk file into a faulty disk. QEMU's storage daemon mounts a FUSE export over the file
+// and injects errors at chosen sectors or limits its rate. Stopping that daemon makes the disk
+// hang.
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { readFileSync, statSync } from 'node:fs'
 
+/** A sector at which every read, or every write, fails with EIO. */
 export interface Fault {
   iotype: 'read' | 'write'
   /** Byte offset of a 512-byte sector. */
@@ -10,9 +12,10 @@ export interface Fault {
 }
 
 const mountedMs = 10_000
-/** A slow disk answers within these what has come meanwhile. */
-const movesMs = 5
+/** Time for which a slow disk runs between stalls, to complete its queued requests. */
+const runMs = 5
 
+/** A disk file with injected faults. Call `end` to remove the mount. */
 export class FaultyDisk {
   readonly path: string
   readonly #daemon: ChildProcess
@@ -22,7 +25,7 @@ export class FaultyDisk {
     this.#daemon = daemon
   }
 
-  /** Goes over `path`, which nobody may have open. `iopsMax`: reads and writes in a second. */
+  /** Mounts over `path`, which must not be open. `iopsMax` limits the rate; 0 means unlimited. */
   static async over(path: string, faults: Fault[] = [], iopsMax = 0): Promise<FaultyDisk> {
     const inject = faults.flatMap(({ iotype, offset }, i) => [
       `inject-error.${i}.event=none`,
@@ -41,15 +44,15 @@ export class FaultyDisk {
     ]
     const daemon = spawn('qemu-storage-daemon', args, { stdio: ['pipe', 'ignore', 'pipe'] })
     daemon.stdin.write('{"execute":"qmp_capabilities"}\n')
-    let said = ''
+    let stderr = ''
     daemon.stderr?.on('data', chunk => {
-      said += String(chunk)
+      stderr += String(chunk)
     })
     const end = Date.now() + mountedMs
     while (!isMounted(path)) {
       if (Date.now() > end || daemon.exitCode !== null) {
         daemon.kill('SIGKILL')
-        throw new Error(`${path} is not mounted: ${said}`)
+        throw new Error(`${path} is not mounted: ${stderr}`)
       }
       await new Promise(resolve => setTimeout(resolve, 50))
     }
@@ -57,7 +60,7 @@ export class FaultyDisk {
     return new FaultyDisk(path, daemon)
   }
 
-  /** From now on it answers nothing. */
+  /** Makes all I/O hang until `resume`. */
   stall(): void {
     this.#daemon.kill('SIGSTOP')
   }
@@ -66,13 +69,13 @@ export class FaultyDisk {
     this.#daemon.kill('SIGCONT')
   }
 
-  /** From now on it does so many reads and writes in a second, evenly; 0: all that it can. */
+  /** Limits the disk to `iopsMax` evenly spaced operations per second; 0 removes the limit. */
   limit(iopsMax: number): void {
     const to = { path: '/objects/pace', property: 'limits', value: { 'iops-total': iopsMax } }
     this.#daemon.stdin!.write(`${JSON.stringify({ execute: 'qom-set', arguments: to })}\n`)
   }
 
-  /** From now on every command takes up to `ms`, and nothing stalls. Call what it gives to end it. */
+  /** Delays every request by up to `ms`. Returns a function that ends the delay. */
   slow(ms: number): () => void {
     let on = true
     const pause = (milliseconds: number) =>
@@ -82,7 +85,7 @@ export class FaultyDisk {
         this.stall()
         await pause(ms)
         this.resume()
-        await pause(movesMs)
+        await pause(runMs)
       }
     }
     const cycling = cycle()
@@ -92,11 +95,11 @@ export class FaultyDisk {
     }
   }
 
-  /** The file alone again; nobody may have it open. */
+  /** Removes the mount and exposes the plain file again. The file must not be open. */
   async end(): Promise<void> {
     if (this.#daemon.exitCode === null && this.#daemon.signalCode === null) {
       const ended = new Promise(resolve => this.#daemon.once('exit', resolve))
-      // It may miss a SIGTERM that comes as it wakes up from a stall, and run on for ever.
+      // The daemon can miss a SIGTERM that arrives while it resumes from a stall.
       this.#daemon.kill('SIGKILL')
       await ended
     }
@@ -104,7 +107,7 @@ export class FaultyDisk {
   }
 }
 
-/** Of a directory that is to be removed. */
+/** Unmounts all FUSE mounts below `dir`, so that it can be removed. */
 export function unmountBelow(dir: string): void {
   const points = readFileSync('/proc/self/mounts', 'utf8').match(/ \/\S+ fuse /g) ?? []
   for (const path of points.map(point => point.split(' ')[1]!)) {

@@ -1,32 +1,33 @@
-// Kinds of moments at which a network breaks.
+// The phases of cluster activity during which the partition tests cut the network: steady state, a
+// resync, a join and a takeover.
 import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
-import { exportAt, retried } from '../cluster/api.ts'
+import { exportAt, retry } from '../cluster/api.ts'
 import { tool } from '../cluster/demo-cluster.ts'
 import type { NetCluster } from '../cluster/net-cluster.ts'
-import { type Moment, type PartitionBench, steady } from '../scenarios/partition-harness.ts'
-import { pause, wake } from './pause.ts'
+import { type PartitionHarness, type Phase, steady } from '../scenarios/partition-harness.ts'
+import { pause, resume } from './pause.ts'
 
 const limitMs = 180_000
 const writesWhileAway = 200
-/** A volume of no user, so large that it takes a while to copy. */
+/** A volume without a client, large enough that copying it takes a while. */
 const ballast = { name: 'ballast', size: 96 * 2 ** 20 }
 
 type Name = 'steady' | 'resync' | 'join' | 'takeover'
 
-/** The cluster must hold nobody back who is lost again and again (`holdsBack`). */
-export function momentsOf(bench: PartitionBench): Record<Name, Moment> {
-  const { net } = bench
-  /** Its first disk. */
+/** Returns all phases. The cluster must have been created with `resyncBackoff: false`. */
+export function phasesOf(harness: PartitionHarness): Record<Name, Phase> {
+  const { net } = harness
+  /** Drains or undrains the peer's first disk. */
   const drain = async (name: string, state: 'draining' | 'in') => {
     const { api } = net.peer(name)
-    const disks = await retried(limitMs, () => api.call('disk.list'))
+    const disks = await retry(limitMs, () => api.call('disk.list'))
     const change = {
       type: 'disk_state',
       disk: disks.find(one => one.peer === name)!.id,
       state,
     } as const
-    await retried(limitMs, () => api.call('placement.change', { body: { change } }))
+    await retry(limitMs, () => api.call('placement.change', { body: { change } }))
   }
   return {
     steady,
@@ -35,7 +36,7 @@ export function momentsOf(bench: PartitionBench): Record<Name, Moment> {
       begin: async (head, others) => {
         const away = others.at(-1)!
         await net.kill(away)
-        await bench.untilAnswered(writesWhileAway)
+        await harness.waitForReplies(writesWhileAway)
         await writeBallast(net, head)
         await net.start(away)
         return holdJoiner(net, head)
@@ -51,11 +52,11 @@ export function momentsOf(bench: PartitionBench): Record<Name, Moment> {
       end: others => drain(others.at(-1)!, 'in'),
     },
     takeover: {
-      name: 'take-over',
+      name: 'takeover',
       begin: async (_, others) => {
         const { api } = net.peer(others[0]!)
         const body = { volume: 'v0', kind: 'nbd', takeover: true } as const
-        // Not awaited: the cut falls into it. It may fail by that.
+        // The call is not awaited, so that the partition interrupts it. It may therefore fail.
         void api.call('export.create', { body }).catch(() => undefined)
         return undefined
       },
@@ -65,27 +66,30 @@ export function momentsOf(bench: PartitionBench): Record<Name, Moment> {
 
 async function writeBallast(net: NetCluster, at: string): Promise<void> {
   const { api } = net.peer(at)
-  const volumes = await retried(limitMs, () => api.call('volume.list'))
+  const volumes = await retry(limitMs, () => api.call('volume.list'))
   const body = { ...ballast, policy: 'default', block_size: 4096 } as const
   if (!volumes.some(one => one.name === ballast.name))
-    await retried(limitMs, () => api.call('volume.create', { body }))
+    await retry(limitMs, () => api.call('volume.create', { body }))
   const { id, uri } = await exportAt(api, ballast.name, { limitMs })
   await tool('qemu-io', '-f', 'raw', '-c', `write -P 7 0 ${ballast.size}`, uri)
-  await retried(limitMs, () => api.call('export.delete', { params: { id }, query: {} }))
+  await retry(limitMs, () => api.call('export.delete', { params: { id }, query: {} }))
 }
 
-/** Stops a peer that is being filled until the network is cut: SO THE CUT FALLS INTO THAT. */
+/**
+ * Pauses a peer with a joining member, so that the join is still running when the network is cut.
+ * Returns a function that resumes the peer.
+ */
 async function holdJoiner(net: NetCluster, at: string): Promise<() => void> {
   const { api } = net.peer(at)
-  const disks = await retried(limitMs, () => api.call('disk.list'))
-  const filled = async () => {
-    const ask = { params: { name: ballast.name } }
-    const { groups } = await retried(limitMs, () => api.call('volume.layout', ask))
+  const disks = await retry(limitMs, () => api.call('disk.list'))
+  const findJoiner = async () => {
+    const request = { params: { name: ballast.name } }
+    const { groups } = await retry(limitMs, () => api.call('volume.layout', request))
     return disks.find(disk => groups.some(group => group.joining === disk.id))?.peer
   }
-  const joiner = await poll(limitMs, 10, filled)
-  assert.ok(joiner, 'nobody is being filled')
+  const joiner = await poll(limitMs, 10, findJoiner)
+  assert.ok(joiner, 'no member is joining')
   const pids = [net.pids(joiner).data!]
   await pause(pids)
-  return () => wake(pids)
+  return () => resume(pids)
 }

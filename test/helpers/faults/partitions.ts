@@ -1,77 +1,83 @@
-// Shapes of broken networks, for a head that is used at `head`.
+// The network partitions that the partition tests apply. Each is defined relative to `head`, the
+// peer at which the volume is in use.
 import type { NetCluster } from '../cluster/net-cluster.ts'
 
+/** One way to partition the network. */
 export interface Partition {
   name: string
   cut: (net: NetCluster, head: string, others: string[]) => void
-  /** The head is where the leader is: who leads decides which side of the cut counts. */
+  /** Place the head on the leader, because the outcome depends on which side the leader is on. */
   headLeads?: boolean
-  /** Whose copies go out of sync when nothing else happens, and nobody else's. */
+  /** Returns exactly the peers whose replicas must go out of sync in the steady phase. */
   out?: (head: string, others: string[]) => string[]
 }
 
+/** Symmetric, one-way and partial partitions. */
 export const partitions: Partition[] = [
   {
-    name: "the head's peer is alone",
+    name: 'head isolated',
     cut: (net, head, others) => net.split([head], others),
   },
   {
-    name: 'a member is alone',
+    name: 'member isolated',
     cut: (net, head, [member, ...others]) => net.split([member!], [head, ...others]),
   },
   {
-    name: 'half and half',
+    name: 'two halves',
     cut: (net, head, [near, ...far]) => net.split([head, near!], far),
   },
   {
-    name: 'head does not reach a member',
+    name: 'packets from head to one member dropped',
     cut: (net, head, [member]) => net.cut(head, member!),
   },
   {
-    name: 'head does not hear a member',
+    name: 'packets from one member to head dropped',
     cut: (net, head, [member]) => net.cut(member!, head),
   },
   {
-    name: 'head from one member, both ways',
+    name: 'link between head and one member cut',
     cut: (net, head, [member]) => net.cutBoth(head, member!),
     headLeads: true,
     out: (_, [member]) => [member!],
   },
   {
-    name: 'head hears nobody',
+    name: 'all packets to head dropped',
     cut: (net, head, others) => {
       for (const other of others) net.cut(other, head)
     },
   },
   {
-    name: 'nobody hears the head',
+    name: 'all packets from head dropped',
     cut: (net, head, others) => {
       for (const other of others) net.cut(head, other)
     },
   },
   {
-    name: 'head from all but one',
+    name: 'head cut off from all peers but one',
     cut: (net, head, [, ...others]) => net.split([head], others),
   },
   {
-    name: 'one peer is the bridge between the halves',
+    name: 'one peer bridges the two sides',
     cut: (net, head, [, ...far]) => {
-      // `head` and the bridge see each other, and the bridge sees all.
+      // The first of the other peers is the bridge: it still reaches every peer.
       for (const other of far) net.cutBoth(head, other)
       if (far.length > 2) net.split([far[0]!], far.slice(1))
     },
   },
 ]
 
-/** For a cluster in which most voters have no disk. No copy goes out of sync: no head misses one. */
+/**
+ * Partitions for a cluster in which most voters have no disk. The head still reaches all members,
+ * so no replica goes out of sync.
+ */
 export const fromVoters: Partition[] = [
   {
-    name: 'head from the voters',
+    name: 'head cut off from the voters',
     cut: (net, head) => net.split([head], net.diskless),
     out: () => [],
   },
   {
-    name: 'head and members from the voters',
+    name: 'head and members cut off from the voters',
     cut: (net, head, others) => {
       const members = others.filter(name => !net.diskless.includes(name))
       net.split([head, ...members], net.diskless)

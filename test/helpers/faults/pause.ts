@@ -1,14 +1,15 @@
-// Stops processes for a while as a hypervisor or an operator would.
+// Pauses and resumes processes with SIGSTOP and SIGCONT, to imitate a suspended virtual machine.
 import { readdirSync, readFileSync } from 'node:fs'
 import { sleep } from '../sleep.ts'
 
-/** Returns once every thread stands still: a stop reaches them one after the other. */
+/** Stops the processes and waits for every thread, since threads stop one after another. */
 export async function pause(pids: readonly number[]): Promise<void> {
   for (const pid of pids) process.kill(pid, 'SIGSTOP')
   for (const pid of pids) while (!isStopped(pid)) await sleep(5)
 }
 
-export function wake(pids: readonly number[]): void {
+/** Resumes processes that `pause` has stopped. */
+export function resume(pids: readonly number[]): void {
   for (const pid of pids) process.kill(pid, 'SIGCONT')
 }
 

@@ -1,4 +1,5 @@
-// Peers whose wall clocks jump by days while two users write: each peer has a clock of its own.
+// The scenario of the clock-jump tests. Each peer has its own wall clock, which jumps by days while
+// two clients read and write.
 import { once } from 'node:events'
 import { readFileSync, rmSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
@@ -8,12 +9,12 @@ import { peerPaths } from '../../../src/common/paths.ts'
 import { NetCluster } from '../cluster/net-cluster.ts'
 import { WallClock } from '../faults/wall-clock.ts'
 import { sleep } from '../sleep.ts'
-import { PartitionBench } from './partition-harness.ts'
+import { PartitionHarness } from './partition-harness.ts'
 
 const limitMs = 180_000
 const dayMs = 86_400_000
 
-/** How many days which clock is off from then on; what is not named stays. */
+/** The new clock offset of each named peer, in days. Other peers keep their offset. */
 export type Jump = Record<string, number>
 
 class ClockedCluster extends NetCluster {
@@ -31,7 +32,7 @@ class ClockedCluster extends NetCluster {
     return super.start(name, prefix)
   }
 
-  /** Without what libfaketime leaves in memory when its process is killed. */
+  /** Also removes the shared memory that libfaketime leaves behind when its process is killed. */
   override async down(): Promise<void> {
     const pids = this.names.flatMap(name => Object.values(this.pids(name)))
     await super.down()
@@ -41,47 +42,51 @@ class ClockedCluster extends NetCluster {
   }
 }
 
-export class JumpingClocks {
+/** Three peers with adjustable wall clocks, and two clients. */
+export class ClockJumpScenario {
   readonly net = new ClockedCluster({ peers: 3 })
-  readonly bench = new PartitionBench(this.net)
+  readonly harness = new PartitionHarness(this.net)
 
   async up(): Promise<void> {
-    const { net, bench } = this
+    const { net, harness } = this
     await net.up()
     for (const name of net.names) {
       const maps = readFileSync(`/proc/${net.pids(name).data}/maps`, 'utf8')
-      assert.match(maps, 'libfaketime', 'the data process has it, too')
+      assert.match(maps, 'libfaketime', 'the data process has not loaded libfaketime')
     }
-    for (const volume of ['v0', 'v1']) await bench.addUser(volume, 30_000)
+    for (const volume of ['v0', 'v1']) await harness.addClient(volume, 30_000)
     await net.waitHealthy(limitMs)
   }
 
-  /** One after the other, with a rest after each. No user moves, no copy goes out of sync. */
+  /**
+   * Applies the jumps in order, and waits `restMs` after each. Asserts that no client fails over
+   * and no replica goes out of sync.
+   */
   async jump(jumps: readonly Jump[], restMs: number): Promise<void> {
-    const { net, bench } = this
-    for (const [at, user] of bench.users.entries()) user.start(at)
-    await bench.untilAnswered(100)
-    const moves = bench.users.map(user => user.moves)
+    const { net, harness } = this
+    for (const [at, client] of harness.clients.entries()) client.start(at)
+    await harness.waitForReplies(100)
+    const failovers = harness.clients.map(client => client.failovers)
     for (const jump of jumps) {
       for (const [name, days] of Object.entries(jump)) net.clock(name).set(days)
-      for (const [name, days] of Object.entries(jump)) await this.#untilOffBy(name, days)
+      for (const [name, days] of Object.entries(jump)) await this.#waitForOffset(name, days)
       await sleep(restMs)
-      await bench.untilAnswered(100)
+      await harness.waitForReplies(100)
       assert.equal(await net.outOfSync('v0', 'p1'), [], JSON.stringify(jump))
     }
     await net.waitHealthy(limitMs)
-    await Promise.all(bench.users.map(user => user.stop()))
+    await Promise.all(harness.clients.map(client => client.stop()))
     assert.equal(
-      bench.users.map(user => user.moves),
-      moves,
+      harness.clients.map(client => client.failovers),
+      failovers,
     )
-    const { operations, unknown } = await bench.history.expectLinearizable()
-    const silence = bench.users.map(user => user.longestMs).join(' and ')
-    console.log(`      ${operations} operations, ${unknown} unknown, longest silence ${silence} ms`)
+    const { operations, unknown } = await harness.history.expectLinearizable()
+    const stalls = harness.clients.map(client => client.longestStallMs).join(' and ')
+    console.log(`      ${operations} operations, ${unknown} unknown, longest stall ${stalls} ms`)
   }
 
-  /** By what its control process says; its data process has the same clock. */
-  async #untilOffBy(name: string, days: number): Promise<void> {
+  /** Waits until the control process shows the offset. The data process reads the same clock. */
+  async #waitForOffset(name: string, days: number): Promise<void> {
     const socketPath = peerPaths(this.net.peer(name).dir).apiSocket
     for (const end = Date.now() + limitMs; ; await sleep(200)) {
       const [answer] = (await once(get({ socketPath, path: '/readyz' }), 'response')) as [

@@ -1,22 +1,25 @@
-// A command that is cut short by kill -9 at a random moment, and asked again.
+// Interrupts a command with SIGKILL at a random time and then repeats it, to check that commands
+// are idempotent and leave no partial state.
 import { ShoalError } from '../../../src/common/errors.ts'
 import type { seededRandom } from '../../../src/common/random.ts'
-import { retried } from '../cluster/api.ts'
+import { retry } from '../cluster/api.ts'
 import type { NetCluster } from '../cluster/net-cluster.ts'
 import { sleep, within } from '../sleep.ts'
 
 const limitMs = 120_000
-/** Until it is known how long a command takes. */
-const usualMs = 200
-const betweenMs = 100
+/** The assumed duration of a command that has not been measured yet. */
+const defaultDurationMs = 200
+const retryDelayMs = 100
 
+/** The process or processes to kill. Without `part`, both processes of the peer are killed. */
 export interface Victim {
   name: string
-  /** Otherwise the peer that is asked. */
+  /** Kill the leader, not the peer that receives the command. */
   isLeader: boolean
   part?: 'data' | 'control'
 }
 
+/** Every kind of victim. */
 export const victims: Victim[] = [
   { name: 'data process killed', isLeader: false, part: 'data' },
   { name: 'control process killed', isLeader: false, part: 'control' },
@@ -24,21 +27,23 @@ export const victims: Victim[] = [
   { name: 'leader killed', isLeader: true },
 ]
 
+/** A command under test. */
 export interface Stage {
   name: string
-  /** Peer that is asked. */
+  /** The peer that receives the command. */
   at: string
-  ask: () => Promise<unknown>
-  /** Errors that say that there is nothing left to do. */
+  send: () => Promise<unknown>
+  /** Error codes that mean that the first attempt has already taken effect. */
   done: string[]
-  /** Whether all is as it should be in the end. */
+  /** Returns whether the cluster has reached the expected final state. */
   check: () => Promise<boolean>
 }
 
-export class CommandTrial {
+/** Runs commands against a cluster and kills a process during each. */
+export class CommandInterrupter {
   readonly #net: NetCluster
   readonly #random: ReturnType<typeof seededRandom>
-  /** The longest time of each command so far. */
+  /** The longest duration of each command so far, by name. */
   readonly #tookMs = new Map<string, number>()
 
   constructor(net: NetCluster, random: ReturnType<typeof seededRandom>) {
@@ -46,58 +51,64 @@ export class CommandTrial {
     this.#random = random
   }
 
+  /** Interrupts the command, repeats it, and waits for the expected final state. */
   async run(victim: Victim, stage: Stage): Promise<void> {
-    const afterMs = await this.cut(victim, stage)
-    const begun = Date.now()
-    const said = await this.again(stage.ask, stage.done)
-    const tookMs = Date.now() - begun
-    if (said === 'ok') this.#note(stage.name, Math.min(tookMs, 2_000))
+    const afterMs = await this.interrupt(victim, stage)
+    const startedAt = Date.now()
+    const outcome = await this.repeat(stage.send, stage.done)
+    const tookMs = Date.now() - startedAt
+    if (outcome === 'ok') this.#recordDuration(stage.name, Math.min(tookMs, 2_000))
     await until(`${stage.name}, ${victim.name} after ${afterMs} ms`, stage.check)
-    console.log(`      ${stage.name}: killed after ${afterMs} ms, again: ${said}, ${tookMs} ms`)
+    console.log(`      ${stage.name}: killed after ${afterMs} ms, retry: ${outcome}, ${tookMs} ms`)
   }
 
-  /** Asks, kills, and starts what was killed. Gives when it was killed, in ms. */
-  async cut(victim: Victim, { name, at, ask }: Stage): Promise<number> {
+  /** Sends the command, kills the victim and restarts it. Returns the delay of the kill in ms. */
+  async interrupt(victim: Victim, { name, at, send }: Stage): Promise<number> {
     const target = victim.isLeader ? await this.#net.leader() : at
-    const begun = Date.now()
-    const asked = ask().then(
-      () => this.#note(name, Date.now() - begun),
+    const startedAt = Date.now()
+    const asked = send().then(
+      () => this.#recordDuration(name, Date.now() - startedAt),
       () => undefined,
     )
-    const afterMs = Math.round(this.#random.fraction() * 1.2 * (this.#tookMs.get(name) ?? usualMs))
+    const afterMs = Math.round(
+      this.#random.fraction() * 1.2 * (this.#tookMs.get(name) ?? defaultDurationMs),
+    )
     await sleep(afterMs)
     await this.#net.kill(target, victim.part)
-    // A dead data process is started again by its control process.
+    // The control process restarts a dead data process.
     if (victim.part !== 'data') await this.#net.start(target)
     await within(limitMs, asked)
     return afterMs
   }
 
-  /** Until it works or says that it is done. */
-  async again(ask: () => Promise<unknown>, done: string[]): Promise<string> {
+  /**
+   * Repeats a request until it succeeds or fails with a code in `done`. Returns 'ok' or that code.
+   */
+  async repeat(send: () => Promise<unknown>, done: string[]): Promise<string> {
     const end = Date.now() + limitMs
     for (;;) {
       try {
-        await ask()
+        await send()
         return 'ok'
       } catch (thrown) {
         if (!(thrown instanceof ShoalError)) throw thrown
         if (done.includes(thrown.code)) return thrown.code
         if (Date.now() > end) throw thrown
       }
-      await sleep(betweenMs)
+      await sleep(retryDelayMs)
     }
   }
 
-  #note(name: string, ms: number): void {
+  #recordDuration(name: string, ms: number): void {
     this.#tookMs.set(name, Math.max(this.#tookMs.get(name) ?? 0, ms))
   }
 }
 
+/** Polls until `isTrue` returns true, ignoring API errors. `what` names the condition in errors. */
 export async function until(what: string, isTrue: () => Promise<boolean>): Promise<void> {
   const end = Date.now() + limitMs
-  while (!(await retried(limitMs, isTrue))) {
-    if (Date.now() > end) throw new Error(`not true after ${limitMs} ms: ${what}`)
-    await sleep(betweenMs)
+  while (!(await retry(limitMs, isTrue))) {
+    if (Date.now() > end) throw new Error(`timed out after ${limitMs} ms waiting until ${what}`)
+    await sleep(retryDelayMs)
   }
 }

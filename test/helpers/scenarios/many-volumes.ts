@@ -1,16 +1,18 @@
-// Many volumes of one peer at a time, all of them used through NBD: read, then written. One history
-// says whether each of them has what was written last, wherever it was served.
+// The scenario of the mass takeover tests. One peer at a time serves many volumes, and each volume
+// is read and then written over NBD. A single history shows whether every read returned the last
+// write, whichever peer served it.
 import * as assert from 'uvu/assert'
 import type { ApiClient } from '../../../src/api/client.ts'
 import { History } from '../clients/history.ts'
 import { NbdSocket } from '../clients/nbd-socket.ts'
-import { exportAt, retried } from '../cluster/api.ts'
+import { exportAt, retry } from '../cluster/api.ts'
 import { NetCluster } from '../cluster/net-cluster.ts'
 import { sleep } from '../sleep.ts'
 
-const width = 16
+const concurrency = 16
 const limitMs = 600_000
 
+/** Three peers and `count` small volumes. */
 export class ManyVolumes {
   readonly net: NetCluster
   readonly history = new History()
@@ -21,8 +23,8 @@ export class ManyVolumes {
     this.#names = Array.from({ length: count }, (_, at) => `many${at}`)
   }
 
-  /** p1 serves all, until it is killed, and then p2. */
-  async takenOver(beforeKill?: () => Promise<void>): Promise<void> {
+  /** Creates the volumes and uses them at p1, then kills p1 and uses them at p2. */
+  async killAndTakeOver(beforeKill?: () => Promise<void>): Promise<void> {
     const { net } = this
     await this.#create(net.peer('p1').api)
     await this.timed('exported and written', () => this.use('p1'))
@@ -31,19 +33,21 @@ export class ManyVolumes {
     await this.timed('writable elsewhere after the kill', () => this.use('p2'))
   }
 
-  /** Until each is served there and was read and written. */
+  /** Exports every volume at the peer `at`, and reads and writes it once. */
   async use(at: string): Promise<void> {
     const { api } = this.net.peer(at)
     await this.#eachOf((name, block) => this.#useOne(api, name, block))
   }
 
+  /** Runs `act` and prints its duration. */
   async timed(what: string, act: () => Promise<void>): Promise<void> {
-    const begun = Date.now()
+    const startedAt = Date.now()
     await act()
-    console.log(`      ${this.#names.length} volumes ${what}: ${Date.now() - begun} ms`)
+    console.log(`      ${this.#names.length} volumes ${what}: ${Date.now() - startedAt} ms`)
   }
 
-  async expectRight(): Promise<void> {
+  /** Asserts that the history is linearizable and covers every volume. */
+  async verifyData(): Promise<void> {
     const { blocks } = await this.history.expectLinearizable()
     assert.is(blocks, this.#names.length)
   }
@@ -51,7 +55,7 @@ export class ManyVolumes {
   async #create(api: ApiClient): Promise<void> {
     const shape = { size: 2 ** 22, policy: 'default', block_size: 4096 } as const
     const create = async (name: string) => {
-      await retried(limitMs, () => api.call('volume.create', { body: { name, ...shape } }))
+      await retry(limitMs, () => api.call('volume.create', { body: { name, ...shape } }))
     }
     await this.timed('created', () => this.#eachOf(create))
   }
@@ -67,7 +71,7 @@ export class ManyVolumes {
         socket.close()
         if (isDone) return
       }
-      assert.ok(Date.now() < end, `${volume} did not answer`)
+      assert.ok(Date.now() < end, `${volume} did not respond`)
       await sleep(100)
     }
   }
@@ -80,6 +84,6 @@ export class ManyVolumes {
         await act(this.#names[at]!, at)
       }
     }
-    await Promise.all(Array.from({ length: width }, worker))
+    await Promise.all(Array.from({ length: concurrency }, worker))
   }
 }

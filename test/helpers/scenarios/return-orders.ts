@@ -1,4 +1,4 @@
-/** In which three peers may come back. */
+/** All orders in which three peers can return. */
 export const orders = [
   ['p1', 'p2', 'p3'],
   ['p1', 'p3', 'p2'],

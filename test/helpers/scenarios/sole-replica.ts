@@ -1,42 +1,45 @@
-// Two of three copies go one after the other, and the last one alone acknowledges writes. Then it
-// goes, too, and they come back in some order. Two voters without a disk stay: they put out who went.
+// The scenario of the sole-replica tests. Two of three replicas fail one after the other, and the
+// last one acknowledges writes alone. Then it fails too, and the three return in a given order. Two
+// diskless voters stay up, so that the failed replicas can be evicted.
 import * as assert from 'uvu/assert'
 import type { BlockClient } from '../clients/history.ts'
 import { NbdSocket } from '../clients/nbd-socket.ts'
 import { exportAt } from '../cluster/api.ts'
 import { NetCluster } from '../cluster/net-cluster.ts'
 import { sleep } from '../sleep.ts'
-import { PartitionBench } from './partition-harness.ts'
+import { PartitionHarness } from './partition-harness.ts'
 
 const limitMs = 180_000
 const blocks = Array.from({ length: 16 }, (_, block) => block)
-/** What block 0 of the volume "last" is called in the history: beyond those of the user. */
+/** The history's block number for block 0 of the volume "last", above those of the client. */
 const base = 10_000
 
-export class LoneWriter {
+/** Five peers, three of them with disks, and a policy with `min_in_sync` 1. */
+export class SoleReplicaScenario {
   readonly net = new NetCluster({ peers: 5, diskless: ['p4', 'p5'], minInSync: 1 })
-  readonly bench = new PartitionBench(this.net)
+  readonly harness = new PartitionHarness(this.net)
 
   async up(): Promise<void> {
-    const { net, bench } = this
+    const { net, harness } = this
     await net.up()
-    await bench.addUser('v0', 4_000)
+    await harness.addClient('v0', 4_000)
     const body = { name: 'last', size: 2 ** 24, policy: 'default', block_size: 4096 } as const
     await net.peer('p1').api.call('volume.create', { body })
     await net.waitHealthy(limitMs)
   }
 
+  /** Runs the scenario once. The peers return in `order`. */
   async round(order: readonly string[]): Promise<void> {
-    const { net, bench } = this
-    for (const user of bench.users) user.start(0)
-    await bench.untilAnswered(100)
+    const { net, harness } = this
+    for (const client of harness.clients) client.start(0)
+    await harness.waitForReplies(100)
     await net.kill('p3')
-    await this.#untilOut(['p3'])
-    await bench.untilAnswered(100)
+    await this.#waitForEviction(['p3'])
+    await harness.waitForReplies(100)
     await net.kill('p2')
-    await this.#untilOut(['p2', 'p3'])
-    // From here on nobody but p1 has what is acknowledged.
-    await bench.untilAnswered(100)
+    await this.#waitForEviction(['p2', 'p3'])
+    // From here on, only p1 has the acknowledged writes.
+    await harness.waitForReplies(100)
     const written = await this.#use('p1', async client => {
       for (const block of blocks) assert.ok(await client.write(block), 'p1 acknowledges alone')
     })
@@ -45,22 +48,22 @@ export class LoneWriter {
       await net.start(name)
       await sleep(2_000)
     }
-    await bench.untilAnswered(100)
+    await harness.waitForReplies(100)
     await net.waitHealthy(limitMs)
-    await Promise.all(bench.users.map(user => user.stop()))
-    // The first that came back has its own copy, which it reads first.
-    assert.equal(await this.#use(order[0]!), written, 'what was written last is there')
-    const { operations, unknown } = await bench.history.expectLinearizable()
+    await Promise.all(harness.clients.map(client => client.stop()))
+    // Read at the peer that returned first, which prefers its own replica.
+    assert.equal(await this.#use(order[0]!), written, 'the last writes are intact')
+    const { operations, unknown } = await harness.history.expectLinearizable()
     console.log(`      ${operations} operations, ${unknown} unknown`)
   }
 
-  /** Gives what is read afterwards. */
+  /** Exports the volume at a peer, runs `act`, and returns the values that are read afterwards. */
   async #use(at: string, act?: (client: BlockClient) => Promise<void>): Promise<unknown[]> {
     const { api } = this.net.peer(at)
     const { uri } = await exportAt(api, 'last', { takeover: true, limitMs })
     const socket = await NbdSocket.open(uri)
-    assert.ok(socket, `nobody answers at ${uri}`)
-    const client = this.bench.history.client(socket, base)
+    assert.ok(socket, `cannot connect to ${uri}`)
+    const client = this.harness.history.client(socket, base)
     await act?.(client)
     const read = []
     for (const block of blocks) read.push(await client.read(block))
@@ -68,12 +71,12 @@ export class LoneWriter {
     return read
   }
 
-  async #untilOut(names: string[]): Promise<void> {
+  async #waitForEviction(names: string[]): Promise<void> {
     const end = Date.now() + limitMs
     for (;;) {
       const out = await this.net.outOfSync('last', 'p1')
       if (out.sort().join() === names.join()) return
-      if (Date.now() > end) throw new Error(`out are ${out}, not ${names}`)
+      if (Date.now() > end) throw new Error(`out of sync: ${out}; expected ${names}`)
       await sleep(100)
     }
   }

@@ -1,13 +1,14 @@
-// Judges a history of block reads and writes with Porcupine, a linearizability checker of another
-// author. Each block is a register of its own.
+// Command linearizability checks a history of block reads and writes with Porcupine, an independent
+// linearizability checker. Each block is modelled as a separate register.
 //
 //	linearizability < history.jsonl
 //
-// A line is one operation: {"client", "block", "op": "read"|"write", "value", "call", "return"},
-// times in nanoseconds of one clock; "return": null for a write whose outcome is not known (it may
-// take effect at any time, or never). Reads without an answer are left out by the writer of the
-// file. Prints {"operations", "blocks", "unknown", "illegal": [block], "undecided": [block]}; exit
-// 1 unless every block is linearizable.
+// Each line is one operation: {"client", "block", "op": "read"|"write", "value", "call", "return"}.
+// Times are nanoseconds of a single clock. "return" is null for a write whose outcome is unknown,
+// which may take effect at any later time, or never. The input must omit reads without a reply.
+//
+// The output is {"operations", "blocks", "unknown", "illegal": [block], "undecided": [block]}.
+// The exit code is 1 unless every block is linearizable.
 package main
 
 import (
@@ -22,7 +23,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// One block may take so long; a search is exponential in what is concurrent.
+// Time limit for one block. The search is exponential in the number of concurrent operations.
 const blockLimit = 20 * time.Second
 
 // Longest line of a history, in bytes.
@@ -54,9 +55,9 @@ type verdict struct {
 var register = porcupine.Model{
 	Init: func() interface{} { return int64(0) },
 	Step: func(state, in, out interface{}) (bool, interface{}) {
-		asked := in.(input)
-		if asked.isWrite {
-			return true, asked.value
+		request := in.(input)
+		if request.isWrite {
+			return true, request.value
 		}
 		return out.(int64) == state.(int64), state
 	},
@@ -104,7 +105,7 @@ func read() (map[int64][]porcupine.Operation, verdict, error) {
 		if one.Return != nil {
 			end = *one.Return
 		} else if found.Unknown++; !isWrite {
-			return nil, found, fmt.Errorf("line %d: a read without an answer", found.Operations+1)
+			return nil, found, fmt.Errorf("line %d: a read without a reply", found.Operations+1)
 		}
 		found.Operations++
 		blocks[one.Block] = append(blocks[one.Block], porcupine.Operation{

@@ -1,5 +1,5 @@
-# Proves the harness: what the guest is, what its kernel offers, and that a failure is one.
-# Ends with 4 when SHOAL_VM_SERVER names no program.
+# Tests the harness itself: the guest's root file system, its kernel modules, and the propagation of
+# failures. Exits with 4 if SHOAL_VM_SERVER is not an executable.
 set -eu
 uname -r
 grep -q ' / overlay ' /proc/mounts

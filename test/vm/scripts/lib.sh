@@ -1,6 +1,5 @@
-# Shared by the guest scripts: start and stop the server under test.
-# The server command is a parameter (SHOAL_VM_SERVER), so that the same scripts can drive another
-# program with the command line of native/crates/ublk/examples/ublk-file.
+# Starts and stops the ublk server for the ublk-*.sh scripts. SHOAL_VM_SERVER can select any program
+# that has the command line of native/crates/ublk/examples/ublk-file.
 . "$SHOAL_ROOT/test/vm/scripts/common.sh"
 
 server=${SHOAL_VM_SERVER:-${CARGO_TARGET_DIR:-$SHOAL_ROOT/native/target}/debug/examples/ublk-file}
@@ -17,7 +16,7 @@ show_failure() { cat /run/server.log; }
 serve() {
   wanted=$1; shift
   : >/run/server.out
-  # Never in a pipeline: the server outlives this line.
+  # Do not call this function in a pipeline: the server keeps running in the background.
   "$server" serve --dir "$dir" --back "$back" "$@" </dev/null >>/run/server.out 2>>/run/server.log &
   server_pid=$!
   until_true 60 ready_or_ended "$wanted" || die "server is not ready: $*"
@@ -36,7 +35,7 @@ detach() { "$server" detach --dir "$dir" "$@"; }
 
 server_ended() { ! kill -0 "$server_pid" 2>/dev/null; }
 
-# The server ends by itself when its last device is detached.
+# Asserts that the server exits cleanly, as it must once its last device is detached.
 ended() {
   until_true 10 server_ended || die "server still runs"
   wait "$server_pid" || die "server ended with $?"

@@ -1,5 +1,5 @@
-# The fallback where there is no ublk: a device of the kernel's nbd client, set up over netlink.
-# File system, verified I/O, discard, kill -9 of the server and its return, read-only, detach.
+# Tests a device of the kernel's nbd client, configured over netlink, which is the fallback without
+# ublk. Covers file systems, verified I/O, discard, a server restart, read-only mode and detach.
 . "$SHOAL_ROOT/test/vm/scripts/common.sh"
 
 demo=${SHOAL_VM_NBD_DEMO:-${CARGO_TARGET_DIR:-$SHOAL_ROOT/native/target}/debug/examples/nbd-kernel-demo}
@@ -11,7 +11,7 @@ modprobe nbd nbds_max=2
 
 show_failure() { cat /run/server.log; }
 
-# server ARGS...: starts it; $device is the device.
+# server ARGS...: starts the server and sets $device and $index.
 server() {
   "$demo" "$@" </dev/null >/run/server.out 2>>/run/server.log &
   server_pid=$!
@@ -29,7 +29,7 @@ kill_server() { kill -9 "$server_pid"; wait "$server_pid" 2>/dev/null || true; }
 
 queue() { cat "/sys/block/nbd$index/queue/$1"; }
 
-step "what the kernel makes of the device"
+step "the kernel reports the device's properties"
 server serve $disk $size 512
 [ "$(blockdev --getsize64 "$device")" = $size ] || die "size"
 [ "$(queue logical_block_size)" = 512 ] || die "block size $(queue logical_block_size)"
@@ -38,7 +38,7 @@ server serve $disk $size 512
 [ "$(cat "/sys/block/nbd$index/backend")" = shoal:demo ] || die "backend"
 "$demo" devices | grep -q "^$index connected$" || die "$("$demo" devices)"
 
-step "the disk itself, then a file system"
+step "verified I/O on the raw device, then on a file system"
 fio_verify "$device" --size=32m --iodepth=16 --verify_backlog=512
 mkfs.ext4 -q -F "$device"
 mount "$device" /mnt/v
@@ -48,9 +48,9 @@ sync
 before=$(du -k $disk | cut -f1)
 fstrim /mnt/v
 after=$(du -k $disk | cut -f1)
-[ "$after" -lt $((before - 40000)) ] || die "discard gave nothing back: $before KiB, then $after KiB"
+[ "$after" -lt $((before - 40000)) ] || die "discard freed no space: $before KiB, then $after KiB"
 
-step "kill -9 of the server under verified I/O, and its return"
+step "kill -9 and restart of the server under verified I/O"
 load /mnt/v/file --size=48m --iodepth=16 --verify_backlog=512
 for round in 1 2 3; do
   sleep 2
@@ -58,17 +58,17 @@ for round in 1 2 3; do
   [ $round != 2 ] || sleep 2
   server resume $disk $size "$index"
 done
-calm
+stop_load
 umount /mnt/v
 e2fsck -fn "$device" >/run/fsck.log || die "$(cat /run/fsck.log)"
 
-step "a server that only stands still for a while loses nothing, and its connection stays"
+step "a paused server keeps its connection and loses no write"
 mount "$device" /mnt/v
 kill -STOP "$server_pid"
 dd if=/dev/urandom of=/mnt/v/slow bs=1M count=4 oflag=direct status=none &
 writer=$!
 sleep 5
-kill -0 $writer || die "a write ended while the server stood still"
+kill -0 $writer || die "a write completed while the server was paused"
 kill -CONT "$server_pid"
 wait $writer || die "a slow write failed"
 umount /mnt/v
@@ -87,6 +87,6 @@ refused dd if=/dev/zero of="$device" bs=4096 count=1 oflag=direct
 cmp -n 1048576 $disk "$device" || die "content"
 detach
 
-step "a size that is no multiple of the block is refused"
+step "a size that is not a multiple of the block size is refused"
 refused "$demo" serve $disk 134217000 4096
 grep -q 'Size' /run/refused.log || die "$(cat /run/refused.log)"

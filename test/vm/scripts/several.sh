@@ -1,5 +1,5 @@
-# Several guest scripts in one guest, one after the other: starting a guest costs as much as most of
-# them. The first that fails ends it, by its code.
+# Runs several scripts in one guest, because booting a guest takes as long as most scripts. It stops
+# at the first failure and exits with that script's code.
 #   several.sh SCRIPT...     names in this directory
 set -u
 
@@ -9,7 +9,7 @@ for name in "$@"; do
   sh "$scripts/$name.sh" || { code=$?; echo "several: $name ended with $code"; exit $code; }
   read -r after rest </proc/uptime
   echo "several: $name took $((${after%.*} - ${before%.*})) s"
-  # What one leaves in the guest's memory is no business of the next one.
+  # Isolate the scripts from each other: check for leaked mounts and devices, and remove files.
   ! grep -q ' /mnt/v ' /proc/mounts || { echo "several: $name left /mnt/v mounted"; exit 1; }
   ! ls /dev/ublkc* 2>/dev/null || { echo "several: $name left a device"; exit 1; }
   rm -rf /dev/shm/* /run/shoal /run/server.* /run/enough /run/passes

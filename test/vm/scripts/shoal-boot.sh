@@ -1,8 +1,9 @@
-# A machine goes down and comes up with file systems on volumes, by systemd with the unit and the rule
-# of systemd/: no write is lost, nothing waits for a time-out, and what stands in /etc/fstab is mounted
-# again. systemd is the first process of a process namespace here: the kernel itself goes on, and what
-# a boot would forget, the devices, is taken away in between.
-# SHOAL_VM_PROGRAM: a directory with bin/shoal, as packed; SHOAL_VM_UDEV: Debian's package of udev.
+# Reboots a machine with file systems on volumes, using the unit and the udev rule in systemd/. No
+# write may be lost, shutdown must not hit a timeout, and the entries of /etc/fstab must be mounted
+# again. systemd runs as init of a PID namespace, so the kernel keeps running; the script removes
+# the devices between the boots, as a real reboot would.
+# SHOAL_VM_PROGRAM is a directory with the packaged bin/shoal. SHOAL_VM_UDEV is Debian's udev
+# package.
 . "$SHOAL_ROOT/test/vm/scripts/common.sh"
 
 show_failure() {
@@ -13,16 +14,16 @@ show_failure() {
 install_all() {
   dpkg-deb --fsys-tarfile "$SHOAL_VM_UDEV" | tar -x -C / --keep-directory-symlink
   cp -a "$SHOAL_VM_PROGRAM" /opt/shoal
-  # A boot empties it: file by file of the machine below.
+  # Booting cleans /tmp, which would otherwise delete the host's files one by one in the overlay.
   mount -t tmpfs tmpfs /tmp
   ln -s /opt/shoal/bin/shoal /usr/local/bin/shoal
   cp "$SHOAL_ROOT/systemd/shoal.service" /etc/systemd/system/
   cp "$SHOAL_ROOT/systemd/60-shoal.rules" /etc/udev/rules.d/
-  # Every instruction is emulated: a start takes a minute.
+  # Under emulation, the daemon takes about a minute to start.
   mkdir /etc/systemd/system/shoal.service.d
   printf '[Service]\nTimeoutStartSec=900\n' >/etc/systemd/system/shoal.service.d/slow.conf
   : >/etc/fstab
-  # Not in a process namespace.
+  # binfmt_misc does not work in a PID namespace.
   ln -s /dev/null /etc/systemd/system/proc-sys-fs-binfmt_misc.automount
   ln -s /dev/null /etc/systemd/system/systemd-binfmt.service
   cat >/etc/systemd/system/trial.service <<'END'
@@ -44,7 +45,7 @@ After=basic.target
 END
 }
 
-# boot: from the start of systemd until the machine is down.
+# Runs systemd from boot until shutdown.
 boot() {
   : >/run/trial.log
   tail -f /run/trial.log &
@@ -52,7 +53,7 @@ boot() {
   unshare --pid --fork --mount-proc /lib/systemd/systemd --unit=trial.target \
     --log-target=console >/run/boot.log 2>&1 </dev/null || true
   kill $shown_by
-  grep -q 'all is well' /run/trial.log || die "the trial did not come to its end"
+  grep -q 'trial passed' /run/trial.log || die "the trial did not finish"
 }
 
 modprobe ublk_drv
@@ -76,10 +77,10 @@ echo '/dev/shoal/db /srv/db ext4 _netdev,x-systemd.device-timeout=900 0 0' >/etc
 systemctl daemon-reload
 systemctl start srv-db.mount
 mount /dev/shoal/hand /srv/hand
-# Nothing of it is synced.
+# The data is deliberately not synced.
 for name in db hand; do seq 1000000 >/srv/$name/numbers; done
 cat /proc/uptime >/run/down
-echo all is well
+echo trial passed
 END
 boot
 read -r down rest </run/down
@@ -87,25 +88,25 @@ read -r now rest </proc/uptime
 took=$((${now%.*} - ${down%.*}))
 echo "down in $took s"
 grep -E 'Failed|timed out|Timed out' /run/boot.log && die "something failed"
-# A stop that waits for a device nobody serves ends only by systemd's time-outs, of 90 s each.
-[ $took -lt 90 ] || die "it took $took s"
+# A shutdown that waits for an unserved device ends only after systemd's timeout of 90 s.
+[ $took -lt 90 ] || die "the shutdown took $took s"
 
-step "the devices go, as with the kernel"
-# Their files stay, and nobody has detached anything.
+step "remove the devices, as a reboot would"
+# The device records remain, as if nothing had been detached.
 devices=/var/lib/shoal/run/devices
 cp -a $devices /run/devices
 for device in /dev/ublkb*; do shoal detach "$device" --force; done
 rm -rf $devices /dev/shoal
 cp -a /run/devices $devices
 
-step "the second boot: mounted by itself, and all is there"
+step "the second boot: the file system is mounted automatically and has all data"
 cat >/run/trial <<'END'
 mountpoint /srv/db
 seq 1000000 | cmp - /srv/db/numbers
 until [ -e /dev/shoal/hand ]; do sleep 1; done
 mount /dev/shoal/hand /srv/hand
 seq 1000000 | cmp - /srv/hand/numbers
-echo all is well
+echo trial passed
 END
 boot
 no_io_errors

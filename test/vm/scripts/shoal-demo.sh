@@ -1,8 +1,8 @@
-# The whole program on a real kernel: `shoal demo up` with a device, then attach, detach and device
-# list by the command line; kills of both processes under verified I/O; the kernel's nbd; a detach with
-# no daemon. One peer with three disks, three copies: every process of it is emulated, and the start of
-# Node alone takes many seconds.
-# SHOAL_VM_PROGRAM: a directory with bin/shoal, as packed.
+# Tests the complete program through its CLI: `shoal demo up` with a device, attach, detach, device
+# list, kills of both processes under verified I/O, the kernel's nbd client, and a detach without a
+# daemon. The cluster is one peer with three disks, because each emulated Node process takes many
+# seconds to start.
+# SHOAL_VM_PROGRAM is a directory with the packaged bin/shoal.
 set -eu
 
 program=$SHOAL_VM_PROGRAM
@@ -19,7 +19,7 @@ die() {
   exit 1
 }
 
-# until_true SECONDS COMMAND...: by the guest's clock.
+# until_true SECONDS COMMAND...: polls until COMMAND succeeds, and fails after SECONDS.
 until_true() {
   read -r now rest </proc/uptime
   deadline=$((${now%.*} + $1)); shift
@@ -32,11 +32,11 @@ until_true() {
 
 shoal() { "$program/bin/shoal" "$@" >/run/out 2>/run/err; }
 ok() { shoal "$@" || die "shoal $* ended with $?"; }
-# refused TEXT ARGS...: it must fail, and say so.
+# refused TEXT ARGS...: asserts that the command fails with an error that contains TEXT.
 refused() {
   text=$1; shift
   ! shoal "$@" || die "must be refused: shoal $*"
-  grep -q "$text" /run/err || die "shoal $* does not say: $text"
+  grep -q "$text" /run/err || die "shoal $* did not print: $text"
 }
 fails() { if "$@" >/run/out 2>/run/err; then die "must not succeed: $*"; fi; }
 up() { ok demo up --dir $dir --peers 1 --disks 3 --disk-size 512MiB --patience 10m; }
@@ -48,24 +48,24 @@ fio_verify() {
     --iodepth=8 --rw=randwrite --verify=crc32c --verify_fatal=1 --verify_backlog=64 \
     --verify_state_save=0 --output=/run/fio.log "$@" || { cat /run/fio.log; return 1; }
 }
-# Verified I/O in the background, until `calm`, which fails if any of it did. Slow enough that the
-# emulated CPUs have time for Node beside it.
+# Runs verified I/O in the background until `stop_load`, which fails if any of it failed. The rate
+# is low enough to leave the emulated CPUs time for Node.
 load() {
   rm -f /run/enough
   (while [ ! -e /run/enough ]; do fio_verify "$1" --size=1m --rate_iops=20,20 --iodepth=4 || exit 1; done) >/run/fio.out 2>&1 &
   fio_pid=$!
 }
-calm() {
+stop_load() {
   touch /run/enough
   wait $fio_pid || die "I/O failed: $(cat /run/fio.out)"
 }
-# The device answers again: a read that waits for the next server ends.
-answers() { timeout 240 dd if="$1" of=/dev/null bs=4k count=1 iflag=direct status=none; }
+# Reads from the device. The read blocks until a data process serves the device again.
+probe_read() { timeout 240 dd if="$1" of=/dev/null bs=4k count=1 iflag=direct status=none; }
 
 modprobe xfs
 mkdir -p /mnt/v /run/d
 mount -t tmpfs -o size=80% tmpfs /run/d
-# Seconds pass quickly where instructions are emulated: nobody is to be taken for dead.
+# Emulation is slow, so a long lease prevents false failure detection.
 export SHOAL_DATA_LEASE=15s
 export SHOAL_SERVER=unix:$dir/p1/run/shoal.sock
 
@@ -85,23 +85,23 @@ fio_verify /mnt/v/file --size=4m || die "fio"
 refused 'in use' detach demo
 [ -b "$device" ] || die "a refused detach removed the device"
 
-step "kill -9 of control under verified I/O: data goes on, and the next control finds it"
+step "kill -9 of control under verified I/O: the data process survives and is adopted"
 load /mnt/v/file
 data=$(pid_of data)
 kill -9 "$(pid_of control)"
 sleep 5
 up
 [ "$(pid_of data)" = "$data" ] || die "data was started again"
-calm
+stop_load
 ok device list
 grep -q '/dev/shoal/demo *ublk *active' /run/out || die "not listed by the next control"
 
-step "kill -9 of data under verified I/O: control starts it again, the device is taken back"
+step "kill -9 of data under verified I/O: it is restarted and recovers the device"
 load /mnt/v/file
 sleep 1
 kill -9 "$data"
-answers "$device" || die "the device is not served again"
-calm
+probe_read "$device" || die "the device is not served again"
+stop_load
 [ "$(pid_of data)" != "$data" ] || die "data was not started again"
 umount /mnt/v
 e2fsck -fn "$device" >/run/fsck.log || die "$(cat /run/fsck.log)"
@@ -127,7 +127,7 @@ load /mnt/v/file
 sleep 1
 kill -9 "$(pid_of data)"
 sleep 1
-calm
+stop_load
 refused 'in use' detach demo
 umount /mnt/v
 xfs_repair -n "$device" >/run/fsck.log 2>&1 || die "$(cat /run/fsck.log)"
@@ -135,15 +135,15 @@ ok detach demo
 [ ! -L $links/demo ] || die "a link is left"
 [ "$(blockdev --getsize64 "$device")" = 0 ] || die "the kernel still has $device"
 
-step "an orderly stop and start: the device waits, and is attached by itself again"
+step "a clean stop and start: the device waits and is reattached automatically"
 ok attach demo
 device=$(readlink $links/demo)
 ok demo stop p1 --dir $dir
 up
-answers "$device" || die "the device is not served again"
+probe_read "$device" || die "the device is not served again"
 [ "$(readlink $links/demo)" = "$device" ] || die "the link leads elsewhere"
 
-step "detach --force with no daemon, and attached anew"
+step "detach --force with no daemon, then automatic reattachment"
 ok demo kill p1 --dir $dir
 refused 'cannot connect to the daemon' detach demo
 ok detach demo --force
@@ -151,13 +151,13 @@ until_true 5 test ! -e "$device" || die "$device is still there"
 [ ! -L $links/demo ] || die "a link is left"
 up
 device=$(readlink $links/demo)
-answers $links/demo || die "not attached anew"
+probe_read $links/demo || die "not reattached"
 
 step "demo down leaves nothing behind"
 ok demo down --dir $dir
 ! ls /dev/ublkc* $links/* 2>/dev/null || die "devices left"
 
-step "nor does it when the peer with the device is dead"
+step "demo down also removes the device of a dead peer"
 up
 ok demo kill p1 --dir $dir
 ok demo down --dir $dir

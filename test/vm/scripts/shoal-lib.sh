@@ -1,12 +1,12 @@
-# Shared by the guest scripts that run real data processes: a cluster of any number of peers that was
-# made outside the guest ($SHOAL_VM_CLUSTER: a directory with peers.tar) comes to life in it. No Node
-# runs here: every instruction is emulated, and its start alone would take half a minute.
+# Functions for the guest scripts that run real data processes. The cluster is created on the host
+# and passed in $SHOAL_VM_CLUSTER, a directory that contains peers.tar. No control process runs,
+# because Node would take half a minute to start under emulation.
 . "$SHOAL_ROOT/test/vm/scripts/common.sh"
 
 peer_program=$SHOAL_VM_PEER
 cluster=$SHOAL_VM_CLUSTER
 peers=
-# Seconds pass quickly where instructions are emulated: nobody is to be taken for dead.
+# Emulation is slow, so a long lease prevents false failure detection.
 lease_ms=10000
 
 show_failure() { show_peers; }
@@ -16,7 +16,7 @@ show_peers() {
   dmesg | tail -n 20
 }
 
-# The paths in the cluster's state are absolute: its directory is where it was, in memory.
+# Unpacks the cluster into a tmpfs at its original path, since its state contains absolute paths.
 unpack_cluster() {
   mkdir -p "$cluster.made"
   mount --bind "$cluster" "$cluster.made"
@@ -25,7 +25,7 @@ unpack_cluster() {
   sed -i "s/\"lease_ms\": [0-9]*/\"lease_ms\": $lease_ms/" "$cluster"/p?/run/data.json
 }
 
-# Everything up to the peers that answer.
+# Unpacks the cluster and starts all its peers.
 bring_up() {
   modprobe ublk_drv
   unpack_cluster
@@ -34,49 +34,51 @@ bring_up() {
   keep_joined </dev/null >/run/joined.log 2>&1 &
 }
 
-# start PEER: its data process, which must answer. Never in a pipeline: it outlives this line.
+# start PEER: starts the data process in the background and waits for its socket. Do not call this
+# function in a pipeline.
 start() {
   rm -f "$cluster/$1/run/data.sock"
   "$peer_program" run "$cluster/$1/run/data.json" </dev/null >>"$cluster/$1.log" 2>&1 &
   eval "pid_$1=$!"
-  until_true $hang_guard test -S "$cluster/$1/run/data.sock" || die "$1 does not answer"
+  until_true $hang_guard test -S "$cluster/$1/run/data.sock" || die "$1 did not start"
 }
 
 pid_of() { eval "echo \$pid_$1"; }
 
 kill_peer() { kill -9 "$(pid_of "$1")"; wait "$(pid_of "$1")" 2>/dev/null || true; }
 
-# kill_and_return PEER DEVICE: kill -9 and the next start; from the one to the first answer of the
-# device, in hundredths of a second, goes to /run/returns. I/O that others do is only slower.
-kill_and_return() {
+# kill_and_restart PEER DEVICE: kills and restarts the data process. Appends the time from the kill
+# to the device's first reply to /run/returns, in hundredths of a second.
+kill_and_restart() {
   kill_peer "$1"
   killed=$(ticks)
   start "$1"
-  answers "$2" || die "$2 is not served again"
+  probe_read "$2" || die "$2 is not served again"
   echo $(($(ticks) - killed)) >>/run/returns
 }
 
-# killed_under_load TIMES PEER DEVICE COMMAND...: kill -9 again and again; COMMAND sees that the load goes on.
+# killed_under_load TIMES PEER DEVICE COMMAND...: kills and restarts the data process repeatedly.
+# COMMAND runs before each kill and checks that the load is still running.
 killed_under_load() {
   times=$1 victim=$2 victims_device=$3; shift 3
   rm -f /run/returns
   for round in $(seq "$times"); do
     sleep 2
     "$@"
-    kill_and_return "$victim" "$victims_device"
+    kill_and_restart "$victim" "$victims_device"
     until_true 180 shows "$victim" '"state":"active"' ||
       die "not active again: $(call "$victim" device.list '{}')"
   done
 }
-say_returns() { echo "from kill -9 to the first answer, hundredths of a second: $(spread /run/returns)"; }
+print_recovery_times() { echo "from kill -9 to the first reply, hundredths of a second: $(spread /run/returns)"; }
 
-# A read of the device itself, not of the kernel's memory.
-answers() { timeout 240 dd if="$1" of=/dev/null bs=4k count=1 iflag=direct status=none; }
+# Reads from the device, bypassing the page cache.
+probe_read() { timeout 240 dd if="$1" of=/dev/null bs=4k count=1 iflag=direct status=none; }
 
-# call PEER METHOD JSON: one request of control.
+# call PEER METHOD JSON: sends one control protocol request.
 call() { "$peer_program" call "$cluster/$1/run/data.sock" "$2" "$3" 2>/run/call.err; }
 
-# What the control plane does all the time: members that fell out come back.
+# Stands in for the control process by rejoining members that are out of sync.
 keep_joined() {
   while sleep 5; do
     for peer in $peers; do
@@ -100,19 +102,19 @@ detach() {
 
 shows() { call "$1" device.list '{}' | grep -q "$2"; }
 
-# How many groups have how many copies in sync: "3" alone is all of them.
-copies() {
+# Prints the distinct sizes of the in-sync sets. A lone "3" means that all PGs are fully in sync.
+in_sync_counts() {
   call p1 state.get '{}' | grep -o '"in_sync":\[[^]]*\]' | awk -F, '{ n[NF]++ } END { for (c in n) print c }'
 }
-all_three() { [ "$(copies)" = 3 ]; }
+all_in_sync() { [ "$(in_sync_counts)" = 3 ]; }
 
-# CPU of a peer's process so far, in hundredths of a second: its own and the kernel's.
+# Prints the user and system CPU time of a peer's data process, in hundredths of a second.
 cpu_of() { awk '{ print $14, $15 }' "/proc/$(pid_of "$1")/stat"; }
 
-# Bytes of the volume that hold something, as `shoal volume show` tells them.
+# Prints the number of allocated bytes in a volume, as `shoal volume show` reports it.
 written() { call "$1" volume.usage "{\"volume\":\"$2\"}" | tr -dc '0-9:,' | sed 's/.*://'; }
 
-# Bytes that are free in all stores together.
+# Prints the total number of free bytes in all stores.
 free_in_stores() {
   for peer in $peers; do call "$peer" disk.list '{}'; done |
     grep -o '"free_bytes":[0-9]*' | awk -F: '{ sum += $2 } END { printf "%d\n", sum }'

@@ -1,5 +1,5 @@
-# A database on a volume: pgbench runs while the data process under it is killed again and again. No
-# I/O error, no failed transaction, and every index and table is sound afterwards.
+# Runs pgbench on a volume while its data process is killed repeatedly. There must be no I/O error
+# and no failed transaction, and every table and index must be consistent afterwards.
 . "$SHOAL_ROOT/test/vm/scripts/shoal-lib.sh"
 kills=${SHOAL_VM_KILLS:-20}
 bin=$(ls -d /usr/lib/postgresql/*/bin | sort -V | tail -n 1)
@@ -48,30 +48,30 @@ failed_of() { awk -F: '/number of failed/ { sum += $2 } END { print sum + 0 }' /
 [ "$(failed_of)" = 0 ] || die "$(failed_of) transactions failed"
 [ "$(done_of)" -gt 0 ] || die "no transaction was done"
 echo "$(done_of) transactions"
-say_returns
+print_recovery_times
 
-sound() {
+check_database() {
   pg pg_amcheck --install-missing --heapallindexed -d bench >/run/amcheck.log 2>&1 ||
     die "pg_amcheck: $(cat /run/amcheck.log)"
-  # What pgbench moved: each transaction changes all three, and is written down.
+  # Each pgbench transaction adds the same delta to three tables and records it in the history.
   sums=$(pg psql -At -F ' ' bench -c 'select (select sum(abalance) from pgbench_accounts),
     (select sum(tbalance) from pgbench_tellers), (select sum(bbalance) from pgbench_branches),
     (select coalesce(sum(delta), 0) from pgbench_history), (select count(*) from pgbench_history)')
   set -- $sums
   [ "$1" = "$2" ] && [ "$1" = "$3" ] && [ "$1" = "$4" ] || die "sums differ: $sums"
-  [ "$5" = "$(done_of)" ] || die "$(done_of) transactions were answered, $5 are there"
+  [ "$5" = "$(done_of)" ] || die "$(done_of) transactions were committed, but $5 are recorded"
 }
 
 step "pg_amcheck, and the sums"
-sound
+check_database
 
-step "power loss for the database: killed, recovered from its log, and checked again"
+step "an immediate database shutdown, recovery from the WAL, and another check"
 pg pg_ctl -D $data -m immediate -w stop >/dev/null || die "stop"
 umount /mnt/v
 e2fsck -fn "$device" >/run/fsck.log || die "$(cat /run/fsck.log)"
 mount "$device" /mnt/v
 pg pg_ctl -D $data -l /run/pg/log -w -t 300 start >/run/start.log || die "start: $(cat /run/start.log)"
-sound
+check_database
 pg pg_ctl -D $data -w -t 300 stop >/dev/null || die "stop"
 pg pg_checksums --check -D $data >/run/checksums.log 2>&1 || die "$(cat /run/checksums.log)"
 cd /

@@ -1,19 +1,20 @@
-# How long a ublk device waits when its data process is killed under verified I/O, for a guest started
-# with --icount: three peers, fio and the kernel share one CPU that does an instruction in a nanosecond.
+# Measures how long a ublk device stalls when its data process is killed under verified I/O. Run it
+# with --icount: three peers, fio and the kernel then share one CPU at one instruction per
+# nanosecond.
 . "$SHOAL_ROOT/test/vm/scripts/shoal-lib.sh"
-# The product's own: this guest's clock goes by what it gets done.
+# The default lease suffices, because this guest's clock advances with the instructions executed.
 lease_ms=2000
 
-is_whole_and_loaded() {
-  until_true 300 all_three || die "copies in sync: $(copies)"
-  loaded
+check_in_sync_and_load() {
+  until_true 300 all_in_sync || die "replicas in sync: $(in_sync_counts)"
+  check_load
 }
 
 bring_up
-until_true 300 all_three || die "copies in sync: $(copies)"
+until_true 300 all_in_sync || die "replicas in sync: $(in_sync_counts)"
 attach p1 vol
 load "$device" --size=2m --iodepth=4 --rate_iops=20,20 --verify_backlog=16
-killed_under_load "$1" p1 "$device" is_whole_and_loaded
-calm
+killed_under_load "$1" p1 "$device" check_in_sync_and_load
+stop_load
 no_io_errors
-say_returns
+print_recovery_times

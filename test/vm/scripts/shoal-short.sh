@@ -1,13 +1,13 @@
-# A volume as a ublk device of a real data process, in a few minutes of emulation: two file systems,
-# verified I/O, discard, kill -9 of the data process under it, detach. shoal-ublk and the others do more.
+# A short test of a volume as a ublk device of a real data process: two file systems, verified I/O,
+# discard, kill -9 of the data process, and detach. shoal-ublk.sh and the other scripts cover more.
 . "$SHOAL_ROOT/test/vm/scripts/shoal-lib.sh"
 modprobe xfs
 
 # Waits until the device has completed more writes, so that the next kill interrupts running I/O.
 load_progresses() {
   writes_before=$(completed_writes)
-  until_true $hang_guard has_more_writes || { loaded; die "the load makes no progress"; }
-  loaded
+  until_true $hang_guard has_more_writes || { check_load; die "the load makes no progress"; }
+  check_load
 }
 completed_writes() { awk '{ print $5 }' "/sys/block/$(basename "$device")/stat"; }
 has_more_writes() { [ "$(completed_writes)" -gt $((writes_before + 16)) ]; }
@@ -23,19 +23,19 @@ mount "$device" /mnt/v
 refused detach p1 vol
 load /mnt/v/file --size=1m --iodepth=8 --verify_backlog=64
 killed_under_load 2 p1 "$device" load_progresses
-calm
-say_returns
+stop_load
+print_recovery_times
 
-step "what a removed file took is given back, and the file system is sound"
+step "fstrim frees the space of a removed file, and the file system is consistent"
 dd if=/dev/urandom of=/mnt/v/big bs=1M count=8 oflag=direct status=none
-# A store that answers late says nothing.
+# The figure is empty if a store replies late.
 has_big() { full=$(written p1 vol); [ "${full:-0}" -ge 8388608 ]; }
-gave_back() { now=$(written p1 vol); [ "${now:-$full}" -lt $((full - 8000000)) ]; }
+has_freed() { now=$(written p1 vol); [ "${now:-$full}" -lt $((full - 8000000)) ]; }
 until_true $hang_guard has_big || die "written: $full"
 rm /mnt/v/big
 sync -f /mnt/v
 fstrim /mnt/v
-until_true $hang_guard gave_back || die "of $full: $now after fstrim"
+until_true $hang_guard has_freed || die "of $full: $now after fstrim"
 umount /mnt/v
 e2fsck -fn "$device" >/run/fsck.log || die "$(cat /run/fsck.log)"
 

@@ -1,4 +1,5 @@
-# One device, two file systems: data is right, discard frees space, detach refuses a mounted device.
+# Tests one ublk device with two file systems: data is intact, discard frees space, and a mounted
+# device cannot be detached without force.
 . "$SHOAL_ROOT/test/vm/scripts/lib.sh"
 modprobe xfs
 
@@ -7,7 +8,7 @@ serve 1 --size 402653184 vol
 device=$(device_of vol)
 name=$(basename "$device")
 
-step "what the kernel says about $device"
+step "the kernel's queue limits for $device"
 queue=/sys/block/$name/queue
 for limit in logical_block_size:512 physical_block_size:4096 minimum_io_size:4096 \
   optimal_io_size:131072 discard_granularity:4096 discard_max_bytes:134217728 \
@@ -46,7 +47,7 @@ for type in ext4 xfs; do
   mount "$device" /mnt/v
   fio_verify /mnt/v/file --size=32m
   refused detach vol
-  grep -q 'in use' /run/refused.log || die "no word about the use: $(cat /run/refused.log)"
+  grep -q 'in use' /run/refused.log || die "the error does not mention the use: $(cat /run/refused.log)"
   [ -b "$device" ] || die "a refused detach removed the device"
   cp -r /usr/share/doc/fio /mnt/v/doc
   sync
@@ -76,7 +77,7 @@ until_true 10 server_ended || die "server still runs"
 refused dd if=/dev/urandom of=/mnt/v/new bs=1M count=1 oflag=direct
 umount /mnt/v || umount -l /mnt/v
 until_true 10 test ! -e /dev/ublkc0 || die "the device number was not freed"
-step "a device of 4096-byte blocks refuses less"
+step "a device with 4096-byte blocks rejects smaller requests"
 serve 1 --size 67108864 --block-size 4096 big
 device=$(device_of big)
 [ "$(blockdev --getss "$device")" = 4096 ] || die "block size"

@@ -1,9 +1,9 @@
-# Instructions per I/O (fio + kernel + server), for a guest started with --icount: there one guest
-# nanosecond is one instruction. Prints a line per variant and shape of the load.
+# Measures instructions per I/O (fio, kernel and server together). Run it with --icount, which makes
+# one guest nanosecond equal to one instruction. Prints one line per variant and workload.
 . "$SHOAL_ROOT/test/vm/scripts/lib.sh"
 ios=${1:-2000}
 
-# One job after the other in one fio: its start costs more than the I/O.
+# Runs all jobs in one fio process, because starting fio costs more than the I/O.
 run_jobs() {
   jobs=
   for shape in $2; do
@@ -18,7 +18,7 @@ run_jobs() {
     --output=/run/fio.terse $jobs || die "fio"
 }
 
-# Terse fields: 3 the job; 9 and 50 the run time in ms of its reads and of its writes.
+# In fio's terse format, field 3 is the job name; 9 and 50 are the read and write times in ms.
 report() {
   awk -F';' -v label="$1" -v n="$ios" '{
     printf "%s %s %.1f\n", label, $3, ($9 + $50) * 1000 / n }' /run/fio.terse

@@ -1,4 +1,4 @@
-# Many queues of several devices, all in one ring on one thread.
+# Serves the queues of several devices from one io_uring on one thread.
 . "$SHOAL_ROOT/test/vm/scripts/lib.sh"
 
 check() {
@@ -21,7 +21,7 @@ check() {
   fio --eta=never --thread --size=4m --ioengine=io_uring --direct=1 --bs=8k --iodepth=16 \
     --rw=randwrite --verify=crc32c --verify_fatal=1 --output=/run/fio.log $jobs ||
     { cat /run/fio.log; die "fio"; }
-  step "one is detached, the others go on"
+  step "detaching one device does not affect the others"
   detach b
   fio_verify "$(device_of a)" --size=4m
   detach a
@@ -35,7 +35,7 @@ check
 step "a buffer per tag"
 check --copy buffers
 
-step "more queues than CPUs: the driver makes fewer, and says so"
+step "more queues than CPUs: the driver reduces the count and reports it"
 serve 1 --size 67108864 --queues 64 many
 "$server" list --dir "$dir" >/run/list
 grep -q 'many Live Served queues=2$' /run/list || die "$(cat /run/list)"

@@ -1,4 +1,4 @@
-# A device attached read-only takes no write, not even from one who makes it writable by ioctl.
+# A device that is attached read-only rejects writes, even after an ioctl marks it writable.
 . "$SHOAL_ROOT/test/vm/scripts/lib.sh"
 
 serve 1 --size 67108864 vol

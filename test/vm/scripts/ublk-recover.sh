@@ -1,4 +1,4 @@
-# kill -9 of the server under verifying I/O, again and again: no error, every byte right.
+# Kills the ublk server repeatedly under verified I/O. There must be no I/O error or wrong data.
 . "$SHOAL_ROOT/test/vm/scripts/lib.sh"
 kills=${1:-5}
 queues=2
@@ -13,18 +13,18 @@ load /mnt/v/file --size=32m --iodepth=16 --verify_backlog=512
 round=0
 while [ $round -lt "$kills" ]; do
   sleep 1
-  loaded
+  check_load
   kill_server
   serve 1 vol
   round=$((round + 1))
 done
-calm
+stop_load
 
 step "killed at every step of the recovery, then recovered"
 dd if=/dev/urandom of=/run/data bs=1M count=8 status=none
 for stage in begin open fetch map; do
   kill_server
-  # I/O that waits through both deaths.
+  # This write has to wait through both crashes.
   dd if=/run/data of=/mnt/v/copy bs=1M oflag=direct conv=fsync status=none &
   writer=$!
   "$server" serve --dir "$dir" --back "$back" --die-after $stage vol </dev/null \
@@ -35,7 +35,7 @@ for stage in begin open fetch map; do
   rm /mnt/v/copy
 done
 
-step "the file system is sound"
+step "the file system is consistent"
 umount /mnt/v
 e2fsck -fn "$device" >/run/fsck.log || die "$(cat /run/fsck.log)"
 
@@ -45,7 +45,7 @@ detach vol
 ended_by_kill() { [ -z "$(ls -A "$dir")" ] && ! ls /dev/ublkc* >/dev/null 2>&1; }
 ended_by_kill || die "left: $(ls "$dir" /dev/ublkc*)"
 
-step "a server that died before the start leaves nothing that the next does not sweep"
+step "the next server cleans up after one that crashed before starting its device"
 for stage in add open fetch map; do
   "$server" serve --dir "$dir" --back "$back" --size 134217728 --die-after $stage vol </dev/null \
     >/run/server.out 2>>/run/server.log && die "did not die at $stage"

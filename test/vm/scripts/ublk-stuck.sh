@@ -1,5 +1,5 @@
-# A server that no longer answers: detach --force waits for what it holds, and goes through as soon
-# as the server is killed; waiting I/O then fails, and nothing stays behind.
+# Tests a hung server. `detach --force` waits for the requests that the server holds, and completes
+# once the server is killed. The waiting I/O then fails, and nothing is left behind.
 . "$SHOAL_ROOT/test/vm/scripts/lib.sh"
 
 serve 1 --size 67108864 --queues 2 vol
@@ -17,7 +17,7 @@ kill -0 $writer 2>/dev/null || die "the write was not held: $(cat /run/dd.log)"
 step "the server is killed"
 kill_server
 wait $detacher || die "detach: $(cat /run/detach.log)"
-if wait $writer; then die "the write cannot have been done"; fi
+if wait $writer; then die "the write must not succeed"; fi
 until_true 10 test ! -e "$device" || die "$device is still there"
 [ -z "$(ls -A "$dir")" ] || die "device files left"
 
@@ -30,4 +30,4 @@ reader=$!
 sleep 1
 kill -0 $reader 2>/dev/null || die "the read did not wait: $(cat /run/dd.log)"
 detach vol
-if wait $reader; then die "the read cannot have been done"; fi
+if wait $reader; then die "the read must not succeed"; fi
