@@ -3,6 +3,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { endpointTablePath, renderEndpointTable } from '../scripts/endpoint-table.ts'
 import { manPages } from '../scripts/man-pages/pages.ts'
 import { staticFault } from '../scripts/testing/uvu-file.ts'
 import { forbidden, importsOf } from './tidy/imports.ts'
@@ -183,6 +184,10 @@ tidy('no source file contains a marker of unfinished work', () => {
         ),
       ),
   )
+})
+
+tidy('the committed endpoint table matches the routes', () => {
+  assert.is(readFileSync(endpointTablePath, 'utf8'), renderEndpointTable(), 'run npm run fix')
 })
 
 tidy('the committed man pages match the commands', async () => {

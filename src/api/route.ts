@@ -4,7 +4,7 @@ import type { ServerResponse } from 'node:http'
 import type { FastifyInstance } from 'fastify'
 import type { Static, TSchema } from 'typebox'
 import { coerce } from './coerce.ts'
-import { type EndpointName, endpoint } from './endpoints.ts'
+import { type Endpoint, parseEndpoint } from './endpoints.ts'
 import type { Services } from './services.ts'
 
 /** What a handler receives: the daemon's services and the validated request. */
@@ -19,6 +19,8 @@ export interface RouteInput<P, Q, B> {
 
 /** A route with path parameters `P`, query `Q`, body `B` and reply `R`. */
 export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
+  /** The HTTP method and path. After changing it, run `npm run fix` to update the client. */
+  endpoint: Endpoint
   /** The OpenAPI summary. */
   summary: string
   params?: TSchema
@@ -31,6 +33,7 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
 }
 
 interface Schemas<P, Q, B, R> {
+  endpoint: Endpoint
   summary: string
   params?: P
   query?: Q
@@ -71,12 +74,12 @@ export type ContractOf<T> = {
 }
 
 /** Routes by endpoint name, with their types erased. */
-export type RouteTable = { [K in EndpointName]?: Route<never, never, never, unknown> }
+export type RouteTable = Record<string, Route<never, never, never, unknown>>
 
 /** Registers each route of `table` under its endpoint's method and path. */
 export function register(app: FastifyInstance, table: RouteTable, services: Services): void {
-  for (const [name, route] of Object.entries(table) as [EndpointName, Route][]) {
-    const { method, path } = endpoint(name)
+  for (const [name, route] of Object.entries(table) as [string, Route][]) {
+    const { method, path } = parseEndpoint(route.endpoint)
     app.route({
       method,
       url: path,

@@ -19,6 +19,7 @@ const BenchResultSchema = Type.Object({
 export const benchRoutes = {
   'volume.bench': define(
     {
+      endpoint: 'POST /v1/volumes/:name/bench',
       summary: 'Benchmark a volume that this peer serves; write patterns destroy its data',
       params: Type.Object({ name: Name }),
       body: Type.Object({

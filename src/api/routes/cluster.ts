@@ -88,6 +88,7 @@ const ByName = Type.Object({ name: Name })
 export const clusterRoutes = {
   'cluster.init': define(
     {
+      endpoint: 'POST /v1/cluster/init',
       summary: 'Create a cluster with this peer as its first member',
       body: Type.Object({ name: Type.String() }),
       reply: JoinedSchema,
@@ -97,6 +98,7 @@ export const clusterRoutes = {
   ),
   'cluster.join': define(
     {
+      endpoint: 'POST /v1/cluster/join',
       summary: 'Join a cluster with a token',
       body: Type.Object({
         token: Type.String({ maxLength: 16384 }),
@@ -108,11 +110,16 @@ export const clusterRoutes = {
     ({ services, body }) => services.membership.join(body.token, body.witness === true),
   ),
   'cluster.leave': define(
-    { summary: 'Discard the cluster state on this peer after its removal', reply: LeavingSchema },
+    {
+      endpoint: 'POST /v1/cluster/leave',
+      summary: 'Discard the cluster state on this peer after its removal',
+      reply: LeavingSchema,
+    },
     ({ services }) => services.membership.leave(),
   ),
   'cluster.check_leave': define(
     {
+      endpoint: 'GET /v1/cluster/leave',
       summary: 'Check whether this peer can leave, without changing anything',
       reply: LeavingSchema,
     },
@@ -120,17 +127,20 @@ export const clusterRoutes = {
   ),
   'cluster.token': define(
     {
+      endpoint: 'POST /v1/cluster/token',
       summary: 'Create a single-use join token',
       body: Type.Object({ ttl_ms: Type.Integer({ minimum: 1_000, maximum: 86_400_000 }) }),
       reply: Type.Object({ token: Type.String(), expires_at: Type.String() }),
     },
     ({ services, body }) => services.membership.token(body.ttl_ms),
   ),
-  'cluster.show': define({ summary: 'Show the cluster', reply: ClusterSchema }, ({ services }) =>
-    services.membership.show(),
+  'cluster.show': define(
+    { endpoint: 'GET /v1/cluster', summary: 'Show the cluster', reply: ClusterSchema },
+    ({ services }) => services.membership.show(),
   ),
   'cluster.recover': define(
     {
+      endpoint: 'POST /v1/cluster/recover',
       summary: 'Recover the cluster from this peer after a majority of voters is permanently lost',
       body: Type.Object({ name: Name }),
       reply: Type.Object({ incarnation: Type.Integer() }),
@@ -139,6 +149,7 @@ export const clusterRoutes = {
   ),
   'cluster.recover_from_disks': define(
     {
+      endpoint: 'POST /v1/cluster/recover-from-disks',
       summary: 'Recover the cluster from its disks after all peer directories are lost',
       body: Type.Object({
         disks: Type.Array(Name, { minItems: 1, maxItems: 256 }),
@@ -152,6 +163,7 @@ export const clusterRoutes = {
   ),
   'cluster.set': define(
     {
+      endpoint: 'POST /v1/cluster/settings',
       summary: 'Change cluster-wide settings; null leaves a setting unchanged',
       body: Type.Object({ rebuild_after_ms: TimeoutMs, replace_voter_after_ms: TimeoutMs }),
       reply: SettingsSchema,
@@ -160,31 +172,39 @@ export const clusterRoutes = {
   ),
   'cluster.upgrade': define(
     {
+      endpoint: 'POST /v1/cluster/upgrade',
       summary: 'Raise the cluster level to that of this peer, if every peer supports it',
       reply: Type.Object({ was: Type.Integer(), level: Type.Integer() }),
     },
     ({ services }) => services.membership.upgrade(),
   ),
   'cluster.map': define(
-    { summary: 'Show the topology map', reply: Type.Object({}, { additionalProperties: true }) },
+    {
+      endpoint: 'GET /v1/cluster/map',
+      summary: 'Show the topology map',
+      reply: Type.Object({}, { additionalProperties: true }),
+    },
     ({ services }) => services.map(),
   ),
   'cluster.tree': define(
     {
+      endpoint: 'GET /v1/cluster/tree',
       summary: 'Show the weight, fill level and data share of zones, racks, peers and disks',
       reply: Type.Array(TreeNode),
     },
     ({ services }) => services.placement.tree(),
   ),
-  'peer.list': define({ summary: 'List peers', reply: Type.Array(PeerSchema) }, ({ services }) =>
-    services.peers.list(),
+  'peer.list': define(
+    { endpoint: 'GET /v1/peers', summary: 'List peers', reply: Type.Array(PeerSchema) },
+    ({ services }) => services.peers.list(),
   ),
   'peer.show': define(
-    { summary: 'Show a peer', params: ByName, reply: PeerSchema },
+    { endpoint: 'GET /v1/peers/:name', summary: 'Show a peer', params: ByName, reply: PeerSchema },
     ({ services, params }) => services.peers.show(params.name),
   ),
   'peer.maintenance': define(
     {
+      endpoint: 'POST /v1/peers/:name/maintenance',
       summary: 'Put a peer into maintenance for a duration; 0 ends maintenance',
       params: ByName,
       body: Type.Object({ for_ms: Type.Integer({ minimum: 0, maximum: 2_592_000_000 }) }),
@@ -194,6 +214,7 @@ export const clusterRoutes = {
   ),
   'peer.ok_to_stop': define(
     {
+      endpoint: 'GET /v1/peers/:name/ok-to-stop',
       summary: 'Check whether a peer can be stopped temporarily, and list the consequences',
       params: ByName,
       reply: Type.Object({ ok: Type.Boolean(), reasons: Type.Array(Type.String()) }),
@@ -202,6 +223,7 @@ export const clusterRoutes = {
   ),
   'peer.remove': define(
     {
+      endpoint: 'DELETE /v1/peers/:name',
       summary: 'Remove a peer and its disks; its record is deleted once it holds no replicas',
       params: ByName,
       query: RemovalQuery,
@@ -211,6 +233,7 @@ export const clusterRoutes = {
   ),
   'peer.check_removal': define(
     {
+      endpoint: 'GET /v1/peers/:name/removal',
       summary: 'Check whether a peer can be removed, without changing anything',
       params: ByName,
       query: RemovalQuery,

@@ -21,6 +21,7 @@ const Force = Type.Object({ force: Type.Optional(Type.Boolean()) })
 export const deviceRoutes = {
   'device.list': define(
     {
+      endpoint: 'GET /v1/devices',
       summary: 'List the devices and exports that this peer serves',
       reply: Type.Array(DeviceSchema),
     },
@@ -28,6 +29,7 @@ export const deviceRoutes = {
   ),
   'device.attach': define(
     {
+      endpoint: 'POST /v1/devices',
       summary: 'Attach a volume on this peer',
       body: Type.Object({
         volume: Name,
@@ -42,6 +44,7 @@ export const deviceRoutes = {
   ),
   'device.detach': define(
     {
+      endpoint: 'DELETE /v1/devices/:volume',
       summary: 'Detach a volume from this peer',
       params: Type.Object({ volume: Name }),
       query: Force,
@@ -52,11 +55,12 @@ export const deviceRoutes = {
     },
   ),
   'export.list': define(
-    { summary: 'List exports', reply: Type.Array(ExportSchema) },
+    { endpoint: 'GET /v1/exports', summary: 'List exports', reply: Type.Array(ExportSchema) },
     ({ services }) => services.exports.list(),
   ),
   'export.create': define(
     {
+      endpoint: 'POST /v1/exports',
       summary: 'Export a volume over NBD on a unix socket of this peer',
       body: Type.Object({
         volume: Name,
@@ -68,7 +72,7 @@ export const deviceRoutes = {
     ({ services, body }) => services.exports.create(body.volume, body.takeover === true),
   ),
   'export.delete': define(
-    { summary: 'Delete an export', params: ById, query: Force },
+    { endpoint: 'DELETE /v1/exports/:id', summary: 'Delete an export', params: ById, query: Force },
     async ({ services, params, query }) => {
       await services.exports.delete(params.id, query.force === true)
       return null

@@ -49,21 +49,24 @@ const CandidateSchema = Type.Object({
 export const diskRoutes = {
   'disk.scan': define(
     {
+      endpoint: 'GET /v1/disks/candidates',
       summary: 'List the block devices of this peer',
       reply: Type.Array(CandidateSchema),
       worksWithoutCluster: true,
     },
     ({ services }) => services.disks.scan(),
   ),
-  'disk.list': define({ summary: 'List disks', reply: Type.Array(DiskSchema) }, ({ services }) =>
-    services.disks.list(),
+  'disk.list': define(
+    { endpoint: 'GET /v1/disks', summary: 'List disks', reply: Type.Array(DiskSchema) },
+    ({ services }) => services.disks.list(),
   ),
   'disk.show': define(
-    { summary: 'Show a disk', params: ById, reply: DiskSchema },
+    { endpoint: 'GET /v1/disks/:id', summary: 'Show a disk', params: ById, reply: DiskSchema },
     ({ services, params }) => services.disks.show(params.id),
   ),
   'disk.add': define(
     {
+      endpoint: 'POST /v1/disks',
       summary: 'Add a block device, partition or file on this peer as a disk',
       body: Type.Object({
         path: Name,
@@ -90,6 +93,7 @@ export const diskRoutes = {
   ),
   'disk.safe_to_remove': define(
     {
+      endpoint: 'GET /v1/disks/:id/safe-to-remove',
       summary: 'Check whether a disk can be removed safely, and list what would be lost',
       params: ById,
       reply: Type.Object({ safe: Type.Boolean(), reasons: Type.Array(Type.String()) }),
@@ -98,6 +102,7 @@ export const diskRoutes = {
   ),
   'disk.remove': define(
     {
+      endpoint: 'DELETE /v1/disks/:id',
       summary: 'Remove a disk; its data is rebuilt elsewhere, then its record is deleted',
       params: ById,
       query: RemovalQuery,
@@ -107,6 +112,7 @@ export const diskRoutes = {
   ),
   'disk.check_removal': define(
     {
+      endpoint: 'GET /v1/disks/:id/removal',
       summary: 'Check whether a removal would be accepted, without changing anything',
       params: ById,
       query: RemovalQuery,

@@ -14,6 +14,7 @@ const CheckSchema = Type.Object({
 export const doctorRoutes = {
   'doctor.show': define(
     {
+      endpoint: 'GET /v1/doctor',
       summary: 'Check the machine, this peer and the cluster; the most severe results come first',
       reply: Type.Object({ checks: Type.Array(CheckSchema) }),
       worksWithoutCluster: true,

@@ -112,6 +112,7 @@ const PlanSchema = Type.Object({
 export const placementRoutes = {
   'placement.plan': define(
     {
+      endpoint: 'POST /v1/placement/plan',
       summary: 'Show what data a change would move, without applying it',
       body: Type.Object({
         change: Change,
@@ -123,6 +124,7 @@ export const placementRoutes = {
   ),
   'placement.change': define(
     {
+      endpoint: 'POST /v1/placement/changes',
       summary: 'Apply a change that moves data: a drain, a weight, failure domains or a policy',
       body: Type.Object({
         change: Change,

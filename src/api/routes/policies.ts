@@ -30,15 +30,21 @@ const ByName = Type.Object({ name: Name })
 /** The `policy.*` routes. */
 export const policyRoutes = {
   'policy.list': define(
-    { summary: 'List policies', reply: Type.Array(PolicySchema) },
+    { endpoint: 'GET /v1/policies', summary: 'List policies', reply: Type.Array(PolicySchema) },
     ({ services }) => services.policies.list(),
   ),
   'policy.show': define(
-    { summary: 'Show a policy', params: ByName, reply: PolicySchema },
+    {
+      endpoint: 'GET /v1/policies/:name',
+      summary: 'Show a policy',
+      params: ByName,
+      reply: PolicySchema,
+    },
     ({ services, params }) => services.policies.show(params.name),
   ),
   'policy.create': define(
     {
+      endpoint: 'POST /v1/policies',
       summary: 'Create a policy and assign its placement groups to the available disks',
       body: Type.Object({
         name: Type.String(),
@@ -58,7 +64,7 @@ export const policyRoutes = {
     ({ services, body }) => services.policies.create(body),
   ),
   'policy.delete': define(
-    { summary: 'Delete an unused policy', params: ByName },
+    { endpoint: 'DELETE /v1/policies/:name', summary: 'Delete an unused policy', params: ByName },
     async ({ services, params }) => {
       await services.policies.delete(params.name)
       return null

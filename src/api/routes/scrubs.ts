@@ -72,6 +72,7 @@ const OptionalId = Type.Object({ id: Type.Optional(Type.Integer({ minimum: 1 }))
 export const scrubRoutes = {
   'volume.scrub': define(
     {
+      endpoint: 'POST /v1/volumes/:name/scrub',
       summary: 'Start verifying every replica of a volume and repairing corrupt blocks',
       params: ByName,
       reply: ScrubSchema,
@@ -80,6 +81,7 @@ export const scrubRoutes = {
   ),
   'volume.scrubbed': define(
     {
+      endpoint: 'GET /v1/volumes/:name/scrub',
       summary: 'Show the most recent scrub of a volume, or the scrub with the given ID',
       params: ByName,
       query: OptionalId,
@@ -89,6 +91,7 @@ export const scrubRoutes = {
   ),
   'volume.damage': define(
     {
+      endpoint: 'GET /v1/volumes/:name/damage',
       summary: 'List the ranges of a volume that have no good replica',
       params: ByName,
       reply: DamageSchema,
@@ -97,6 +100,7 @@ export const scrubRoutes = {
   ),
   'disk.check': define(
     {
+      endpoint: 'POST /v1/disks/:id/check',
       summary: 'Start verifying all data and metadata on a disk of this peer',
       params: ById,
       reply: CheckSchema,
@@ -105,6 +109,7 @@ export const scrubRoutes = {
   ),
   'disk.checked': define(
     {
+      endpoint: 'GET /v1/disks/:id/check',
       summary: 'Show the progress or result of a disk check on this peer',
       params: ById,
       query: OptionalId,

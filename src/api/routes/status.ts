@@ -53,11 +53,13 @@ const SlowSchema = Type.Object({
 
 /** The `status`, `event`, `slow` and `version` routes. */
 export const statusRoutes = {
-  'status.show': define({ summary: 'Show cluster health', reply: StatusSchema }, ({ services }) =>
-    services.status(),
+  'status.show': define(
+    { endpoint: 'GET /v1/status', summary: 'Show cluster health', reply: StatusSchema },
+    ({ services }) => services.status(),
   ),
   'event.list': define(
     {
+      endpoint: 'GET /v1/events/recent',
       summary: 'List recent events, oldest first',
       query: Type.Object({
         after: Type.Optional(Type.Integer({ minimum: 0 })),
@@ -70,6 +72,7 @@ export const statusRoutes = {
   ),
   'slow.list': define(
     {
+      endpoint: 'GET /v1/slow',
       summary: 'List the slowest I/O requests of this peer, by stage and member',
       query: Type.Object({ limit: Type.Optional(Type.Integer({ minimum: 1, maximum: 1000 })) }),
       reply: Type.Array(SlowSchema),
@@ -79,6 +82,7 @@ export const statusRoutes = {
   ),
   'version.show': define(
     {
+      endpoint: 'GET /v1/version',
       summary: 'Show the versions of the running processes',
       reply: Type.Object({
         control: Type.String(),

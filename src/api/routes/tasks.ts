@@ -35,6 +35,7 @@ const LimitsSchema = Type.Object({
 export const taskRoutes = {
   'task.list': define(
     {
+      endpoint: 'GET /v1/tasks',
       summary: 'List the background tasks of this peer and of the cluster',
       reply: Type.Array(TaskSchema),
       worksWithoutCluster: true,
@@ -42,19 +43,34 @@ export const taskRoutes = {
     ({ services }) => services.tasks(),
   ),
   'task.show': define(
-    { summary: 'Show a task', params: ByTask, reply: TaskSchema },
+    { endpoint: 'GET /v1/tasks/:id', summary: 'Show a task', params: ByTask, reply: TaskSchema },
     ({ services, params }) => findTask(services, params.id),
   ),
   'task.pause': define(
-    { summary: 'Pause the rebalance', params: ByTask, reply: LimitsSchema },
+    {
+      endpoint: 'POST /v1/tasks/:id/pause',
+      summary: 'Pause the rebalance',
+      params: ByTask,
+      reply: LimitsSchema,
+    },
     ({ services, params }) => pause(services, params.id, true),
   ),
   'task.resume': define(
-    { summary: 'Resume the rebalance', params: ByTask, reply: LimitsSchema },
+    {
+      endpoint: 'POST /v1/tasks/:id/resume',
+      summary: 'Resume the rebalance',
+      params: ByTask,
+      reply: LimitsSchema,
+    },
     ({ services, params }) => pause(services, params.id, false),
   ),
   'task.limits': define(
-    { summary: 'Show the concurrency and rate limits', params: ByTask, reply: LimitsSchema },
+    {
+      endpoint: 'GET /v1/tasks/:id/limits',
+      summary: 'Show the concurrency and rate limits',
+      params: ByTask,
+      reply: LimitsSchema,
+    },
     ({ services, params }) => {
       requireRebalanceTask(params.id)
       return services.movement.limits()
@@ -62,6 +78,7 @@ export const taskRoutes = {
   ),
   'task.set': define(
     {
+      endpoint: 'POST /v1/tasks/:id/limits',
       summary: 'Set the concurrency and rate limits',
       params: ByTask,
       body: Type.Object({

@@ -86,15 +86,21 @@ const RecoverySchema = Type.Object({
 /** The `volume.*` routes, except for scrubs and benchmarks. */
 export const volumeRoutes = {
   'volume.list': define(
-    { summary: 'List volumes', reply: Type.Array(VolumeSchema) },
+    { endpoint: 'GET /v1/volumes', summary: 'List volumes', reply: Type.Array(VolumeSchema) },
     ({ services }) => services.volumes.list(),
   ),
   'volume.show': define(
-    { summary: 'Show a volume', params: ByName, reply: VolumeSchema },
+    {
+      endpoint: 'GET /v1/volumes/:name',
+      summary: 'Show a volume',
+      params: ByName,
+      reply: VolumeSchema,
+    },
     ({ services, params }) => services.volumes.show(params.name),
   ),
   'volume.layout': define(
     {
+      endpoint: 'GET /v1/volumes/:name/layout',
       summary: 'Show which disks hold the data of a volume',
       params: ByName,
       reply: LayoutSchema,
@@ -103,6 +109,7 @@ export const volumeRoutes = {
   ),
   'volume.create': define(
     {
+      endpoint: 'POST /v1/volumes',
       summary: 'Create a thin-provisioned volume',
       body: Type.Object({
         name: Type.String(),
@@ -116,6 +123,7 @@ export const volumeRoutes = {
   ),
   'volume.resize': define(
     {
+      endpoint: 'POST /v1/volumes/:name/resize',
       summary: 'Grow a volume',
       params: ByName,
       body: Type.Object({ size: Type.Integer({ description: 'bytes' }) }),
@@ -125,6 +133,7 @@ export const volumeRoutes = {
   ),
   'volume.rename': define(
     {
+      endpoint: 'POST /v1/volumes/:name/rename',
       summary: 'Rename a volume',
       params: ByName,
       body: Type.Object({
@@ -140,6 +149,7 @@ export const volumeRoutes = {
   ),
   'volume.recover': define(
     {
+      endpoint: 'POST /v1/volumes/:name/recover',
       summary:
         'Plan or perform the recovery of a volume from stale replicas after the newest are lost',
       params: ByName,
@@ -153,7 +163,11 @@ export const volumeRoutes = {
     ({ services, params, body }) => services.volumes.recover(params.name, body.accept),
   ),
   'volume.delete': define(
-    { summary: 'Delete a volume and its data', params: ByName },
+    {
+      endpoint: 'DELETE /v1/volumes/:name',
+      summary: 'Delete a volume and its data',
+      params: ByName,
+    },
     async ({ services, params }) => {
       await services.volumes.delete(params.name)
       return null
