@@ -29,6 +29,8 @@ interface Addon {
   peerCredentials(fd: number): { pid: number; uid: number; gid: number }
   /** Removes a volume's device while no daemon is running, and returns the device's path. */
   forceDetach(deviceDir: string, volume: string): string
+  /** Applies a cluster command to a copy of the state: `DryRun` in, `DryRunResult` out, as JSON. */
+  dryRun(json: string): string
 }
 
 const addonPath = join(import.meta.dirname, '../native/shoal.node')

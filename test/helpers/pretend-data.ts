@@ -1,25 +1,31 @@
-// A test double of the data process, at the process boundary: it speaks the control protocol over a
-// real unix socket and keeps a small cluster state in memory. It carries no data; test/e2e covers
-// the real one.
+// A test double of the data process. It speaks the control protocol over a real unix socket and keeps
+// the cluster state as a plain object that tests may edit. Commands run through the real state machine
+// in the addon. It stores no data and has no consensus; test/e2e covers the real process.
 import { rmSync } from 'node:fs'
 import { createServer, type Server, type Socket } from 'node:net'
-import type { Command, Outcome } from '../../src/data/command.ts'
+import type { Applied, Command, Outcome } from '../../src/data/command.ts'
 import { encodeFrame, FrameDecoder } from '../../src/data/frame.ts'
-import type { DataEvent, LocalDisk, MethodName } from '../../src/data/protocol.ts'
-import type { ClusterState } from '../../src/data/state.ts'
-import {
-  addDisk,
-  addPeer,
-  emptyState,
-  makePg,
-  makePolicy,
-  makeVolume,
-} from './fixtures/cluster-fixture.ts'
-import { applyTopology } from './pretend-topology.ts'
+import type {
+  AttachedDevice,
+  AttachParams,
+  CreatedExport,
+  CreateExportParams,
+  DataEvent,
+  DataMethods,
+  LocalDisk,
+  MethodName,
+} from '../../src/data/protocol.ts'
+import { type ClusterState, isActive, type Via, type VolumeRecord } from '../../src/data/state.ts'
+import { applyCommand } from './fixtures/apply-command.ts'
+import { addDisk, addPeer, emptyState, makeDataStatus } from './fixtures/cluster-fixture.ts'
 
 type Params = Record<string, unknown>
 type Handler = (params: Params) => unknown
+type Handlers = {
+  [M in MethodName]: (params: DataMethods[M]['params']) => DataMethods[M]['result']
+}
 
+/** Thrown by a handler to make the double send an error reply. */
 export class PretendError extends Error {
   readonly code: string
   readonly data: object | null
@@ -31,17 +37,22 @@ export class PretendError extends Error {
   }
 }
 
+/** The double. Tests set its public fields to arrange a scenario, and read them to check requests. */
 export class PretendData {
+  /** Undefined while this peer is in no cluster. */
   state: ClusterState | undefined
   selfId: number | null = null
-  /** How every disk of this peer differs from a sound one. */
+  /** Fields that `disk.list` reports for every local disk instead of those of a healthy one. */
   localDisk: Partial<LocalDisk> = {}
+  /** Every request received so far. */
   readonly calls: { method: string; params: Params }[] = []
+  /** The command of every `propose` request received so far. */
   readonly proposals: Command[] = []
-  /** Answers that a test puts in place of the usual ones. */
+  /** Handlers that replace the default ones, by method. */
   readonly overrides = new Map<string, Handler>()
-  /** Methods that are never answered. */
+  /** Methods that never get a reply. */
   readonly unanswered = new Set<string>()
+  /** Whether `volume.attach` finds a kernel driver. */
   hasKernel = false
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
@@ -55,7 +66,7 @@ export class PretendData {
     await new Promise<void>(resolve => this.#server.listen(path, resolve))
   }
 
-  /** A crash, as far as control can tell. */
+  /** Closes the socket. To the control process, this looks like a crash. */
   async close(): Promise<void> {
     for (const socket of this.#sockets) socket.destroy()
     await new Promise(resolve => this.#server.close(resolve))
@@ -65,13 +76,26 @@ export class PretendData {
     return this.#sockets.size
   }
 
+  /** Sends an event to every client. */
   emit(event: DataEvent): void {
     for (const socket of this.#sockets) socket.write(encodeFrame(event))
   }
 
+  /** Publishes a change that the test made to `state` directly. */
   changed(): void {
     this.state!.index++
     this.state!.map_epoch++
+    this.#publish()
+  }
+
+  /** Applies a command with the real state machine, and notifies the clients. */
+  apply(command: Command): Outcome {
+    const outcome = applyCommand(this.#requireState(), command)
+    this.#publish()
+    return outcome
+  }
+
+  #publish(): void {
     const { index, map_epoch } = this.state!
     this.emit({ event: 'state.changed', data: { index, map_epoch } })
   }
@@ -84,16 +108,17 @@ export class PretendData {
     socket.on('data', chunk => {
       for (const message of decoder.push(chunk)) {
         const { id, method, params } = message as { id: number; method: string; params: Params }
-        const answer = this.#answer(method, params)
-        if (!this.unanswered.has(method)) socket.write(encodeFrame({ id, ...answer }))
+        const reply = this.#reply(method, params)
+        if (!this.unanswered.has(method)) socket.write(encodeFrame({ id, ...reply }))
       }
     })
   }
 
-  #answer(method: string, params: Params): object {
+  #reply(method: string, params: Params): object {
     this.calls.push({ method, params })
     try {
-      const handler = this.overrides.get(method) ?? this.#handlers[method as MethodName]
+      const handler =
+        this.overrides.get(method) ?? (this.#handlers[method as MethodName] as Handler)
       return { result: handler(params) ?? null }
     } catch (thrown) {
       const { code, message, data } = thrown as PretendError
@@ -101,7 +126,7 @@ export class PretendData {
     }
   }
 
-  readonly #handlers: Record<MethodName, Handler> = {
+  readonly #handlers: Handlers = {
     hello: () => ({
       protocol: 1,
       version: '0.1.0',
@@ -110,35 +135,31 @@ export class PretendData {
       peer_id: this.selfId,
       cluster_id: this.state?.cluster_id ?? null,
     }),
-    'cluster.init': params => {
-      this.state = emptyState()
-      this.state.name = params.name as string
-      this.selfId = addPeer(this.state, params.peer_name as string)
+    'cluster.init': ({ name, peer_name }) => {
+      this.state = { ...emptyState(), name }
+      this.selfId = addPeer(this.state, peer_name)
       return { cluster_id: this.state.cluster_id, peer_id: this.selfId }
     },
-    'cluster.token': params => ({
-      token: 'shoal1-x',
-      expires_at_ms: 1 + (params.ttl_ms as number),
-    }),
+    'cluster.token': ({ ttl_ms }) => ({ token: 'shoal1-x', expires_at_ms: 1 + ttl_ms }),
     'cluster.join': () => {
       throw new PretendError('refused', 'the token has expired')
     },
-    'cluster.leave': () => null,
+    'cluster.leave': () => ({}),
     'cluster.recover': () => {
-      throw new PretendError('conflict', 'a majority of the voters answers')
+      throw new PretendError('conflict', 'a majority of the voters is reachable')
     },
     'cluster.recover_from_disks': () => {
-      throw new PretendError('refused', 'none of these disks keeps the state of the cluster')
+      throw new PretendError('refused', 'none of these disks holds a backup of the cluster state')
     },
-    'state.get': () => this.#known(),
-    propose: params => ({
-      outcome: this.#apply(params.command as Command),
-      index: this.state!.index,
-    }),
+    'state.get': () => this.#requireState(),
+    propose: ({ command }) => {
+      this.proposals.push(command)
+      return { outcome: this.apply(command), index: this.state!.index }
+    },
     'disk.probe': () => ({ size: 2 ** 31, kind: 'file', found: null, refusal: null }),
-    'disk.add': params => {
-      const disk_id = addDisk(this.#known(), this.selfId!)
-      this.#known().disks.at(-1)!.path = params.path as string
+    'disk.add': ({ path }) => {
+      const disk_id = addDisk(this.#requireState(), this.selfId!)
+      this.#requireState().disks.at(-1)!.path = path
       this.changed()
       return { disk_id, store_uuid: 'ab'.repeat(16), size: 2 ** 31 }
     },
@@ -149,167 +170,107 @@ export class PretendData {
           disk_id: disk.id,
           path: disk.path,
           state: 'open',
+          reason: null,
           stats: { used_bytes: 4096 },
           scrub: null,
           checks: [],
+          recovery: null,
           ...this.localDisk,
         })),
     'disk.check': () => ({ scrub: 2 ** 48 + 1 }),
-    'disk.remove': () => null,
+    'disk.remove': () => ({}),
     'volume.attach': params => this.#attachDevice(params),
-    'volume.detach': params => {
-      this.#volume(params.volume as string).attachment = null
-      this.changed()
-      return null
+    'volume.detach': ({ volume }) => {
+      const { id, generation } = this.#findVolume(volume)
+      this.#commit({ type: 'detach', volume: id, peer: this.selfId!, generation })
+      return {}
     },
-    'export.create': params => this.#export(params),
-    'export.delete': params => {
-      const state = this.#known()
-      state.exports = state.exports.filter(one => one.id !== params.export_id)
-      this.changed()
-      return null
+    'export.create': params => this.#createExport(params),
+    'export.delete': ({ export_id }) => {
+      this.#commit({ type: 'delete_export', export: export_id })
+      return {}
     },
     'volume.bench': ({ seconds }) => ({
       requests: 2_000,
-      elapsed_us: Number(seconds) * 1e6,
+      elapsed_us: seconds * 1e6,
       p50_us: 400,
       p99_us: 12_000,
       p999_us: 13_000,
       max_us: 13_500,
     }),
-    'volume.scrub': params => ({ scrub: this.#askScrub(params.volume as string) }),
-    'volume.usage': () => ({ written_bytes: { '1': 8192 } }),
+    'volume.scrub': ({ volume }) => {
+      const subject = `volume:${this.#findVolume(volume).id}`
+      this.#commit({
+        type: 'record_event',
+        severity: 'info',
+        code: 'scrub_asked',
+        message: '',
+        subject,
+      })
+      return { scrub: this.state!.events.at(-1)!.id }
+    },
+    'volume.usage': () => ({ written_bytes: { 1: 8192 } }),
     'device.list': () =>
       (this.state?.volumes ?? [])
         .filter(volume => volume.attachment?.peer === this.selfId)
         .map(volume => ({
+          volume_id: volume.id,
           volume: volume.name,
           path: `/dev/ublkb${volume.id}`,
           kind: volume.attachment!.via,
+          exported: volume.attachment!.via === 'export',
           state: 'active',
           reason: null,
           head_epoch: 1,
           generation: volume.generation,
           clients: 0,
         })),
-    'status.get': () => ({ stores: [], heads: [], sessions: null, joins: [], budget: {} }),
+    'status.get': () => makeDataStatus(),
     'metrics.get': () => ({ text: 'shoal_pretend 1\n' }),
     'slow.list': () => [],
-    shutdown: () => null,
+    shutdown: () => ({}),
   }
 
-  #known(): ClusterState {
+  #requireState(): ClusterState {
     if (this.state) return this.state
     throw new PretendError('not_found', 'no cluster')
   }
 
-  #volume(name: string) {
-    const volume = this.#known().volumes.find(one => one.name === name)
+  #findVolume(name: string): VolumeRecord {
+    const volume = this.#requireState().volumes.find(one => isActive(one) && one.name === name)
     if (!volume) throw new PretendError('not_found', `no volume ${name}`)
     return volume
   }
 
-  #attachDevice(params: Params) {
-    this.#refuseElsewhere(params)
-    return this.#attach(params.volume as string, 'ublk')
+  /** Applies a command on behalf of a request, and turns a rejection into an error reply. */
+  #commit(command: Command): Applied {
+    const outcome = this.apply(command)
+    if ('applied' in outcome) return outcome.applied
+    throw new PretendError('conflict', outcome.rejected.message, outcome.rejected)
   }
 
-  #refuseElsewhere(params: Params) {
-    const { attachment } = this.#volume(params.volume as string)
-    if (!attachment || attachment.peer === this.selfId || params.takeover === true) return
-    throw new PretendError('conflict', 'attached', { code: 'attached', ...attachment })
+  #attach({ id, attachment }: VolumeRecord, via: Via, takeover: boolean): void {
+    const fenced = takeover && attachment ? attachment.generation : null
+    const how = { via, read_only: false, queues: 0, takeover: fenced }
+    this.#commit({ type: 'attach', volume: id, peer: this.selfId!, ...how })
   }
 
-  #askScrub(name: string): number {
-    const state = this.#known()
-    const id = (state.events.at(-1)?.id ?? 0) + 1
-    const subject = `volume:${this.#volume(name).id}`
-    const message = `every copy of volume ${name} is to be read and verified`
-    state.events.push({ id, time_ms: id, severity: 'info', code: 'scrub_asked', message, subject })
-    this.changed()
-    return id
-  }
-
-  #attach(name: string, via: 'ublk' | 'export') {
-    if (via === 'ublk' && !this.hasKernel)
+  #attachDevice({ volume: name, takeover }: AttachParams): AttachedDevice {
+    const volume = this.#findVolume(name)
+    const isHeldElsewhere = volume.attachment !== null && volume.attachment.peer !== this.selfId
+    // A conflicting attachment is reported first, so that tests of it need no kernel driver.
+    if (!this.hasKernel && (takeover || !isHeldElsewhere))
       throw new PretendError('unsupported', 'this kernel has neither ublk nor nbd')
-    const volume = this.#volume(name)
-    if (volume.attachment?.peer !== this.selfId) volume.generation++
-    const { generation } = volume
-    volume.attachment = { peer: this.selfId!, generation, via, read_only: false, queues: 0 }
-    this.changed()
-    return { device: `/dev/ublkb${volume.id}`, generation }
+    this.#attach(volume, 'ublk', takeover)
+    const { generation } = this.#findVolume(name)
+    return { device: `/dev/ublkb${volume.id}`, kind: 'ublk', generation }
   }
 
-  #export(params: Params) {
-    this.#refuseElsewhere(params)
-    const name = params.volume as string
-    if (this.#volume(name).attachment?.peer !== this.selfId) this.#attach(name, 'export')
-    const state = this.#known()
-    const [volume, path] = [this.#volume(name).id, params.socket as string]
-    const known = state.exports.find(one => one.volume === volume && one.path === path)
-    if (known) return { export_id: known.id, socket: path }
-    const id = Math.max(0, ...state.exports.map(one => one.id)) + 1
-    state.exports.push({ id, volume, peer: this.selfId!, kind: 'nbd', path })
-    this.changed()
-    return { export_id: id, socket: path }
+  #createExport({ volume: name, kind, socket, takeover }: CreateExportParams): CreatedExport {
+    const [volume, peer, path] = [this.#findVolume(name), this.selfId!, socket!]
+    if (takeover && volume.attachment?.peer !== peer) this.#attach(volume, 'export', true)
+    const applied = this.#commit({ type: 'create_export', volume: volume.id, peer, kind, path })
+    if (applied.type !== 'export') throw new Error(`unexpected outcome ${applied.type}`)
+    return { export_id: applied.export, socket: path }
   }
-
-  #apply(command: Command): Outcome {
-    this.proposals.push(command)
-    const outcome = applyCommand(this.#known(), command)
-    if ('applied' in outcome) this.changed()
-    return outcome
-  }
-}
-
-function applyCommand(state: ClusterState, command: Command): Outcome {
-  switch (command.type) {
-    case 'create_policy': {
-      const id = state.policies.length + 1
-      state.policies.push({ ...makePolicy(id, command.policy.name), ...command.policy, pgs: [] })
-      return { applied: { type: 'policy', policy: id } }
-    }
-    case 'set_cluster_level':
-      state.level = command.level
-      return { applied: { type: 'done' } }
-    case 'set_pg_table': {
-      if (command.expected_map_epoch !== state.map_epoch) return stale('the map changed')
-      const policy = state.policies.find(one => one.id === command.policy)!
-      for (const row of command.changes) {
-        policy.pgs = policy.pgs.filter(pg => pg.index !== row.index)
-        policy.pgs.push(makePg(row.index, row.members))
-      }
-      policy.pgs.sort((a, b) => a.index - b.index)
-      return { applied: { type: 'pgs', results: [] } }
-    }
-    case 'delete_policy':
-      state.policies = state.policies.filter(one => one.id !== command.policy)
-      return { applied: { type: 'done' } }
-    case 'create_volume': {
-      const volume = makeVolume(state.volumes.length + 1, command.name, command.policy)
-      state.volumes.push({ ...volume, size_bytes: command.size_bytes })
-      return {
-        applied: { type: 'volume', volume: volume.id, lineage: volume.id, layer: volume.id },
-      }
-    }
-    case 'resize_volume': {
-      const volume = state.volumes.find(one => one.id === command.volume)!
-      if (volume.size_bytes !== command.expected) return stale('the volume changed')
-      volume.size_bytes = command.size_bytes
-      return { applied: { type: 'done' } }
-    }
-    case 'rename_volume':
-      state.volumes.find(one => one.id === command.volume)!.name = command.name
-      return { applied: { type: 'done' } }
-    case 'delete_volume':
-      state.volumes = state.volumes.filter(one => one.id !== command.volume)
-      return { applied: { type: 'done' } }
-    default:
-      return applyTopology(state, command) ?? { applied: { type: 'done' } }
-  }
-}
-
-function stale(message: string): Outcome {
-  return { rejected: { code: 'stale', what: 'map', expected: 0, current: 1, message } }
 }

@@ -6,16 +6,27 @@ import type {
   ClusterState,
   DiskClass,
   DiskId,
+  DiskRecord,
   Domains,
+  DownDisk,
+  DownPeer,
+  EventRecord,
   ExportKind,
+  ExportRecord,
   HeadEpoch,
   MapEpoch,
+  MovementRecord,
   PeerId,
+  PeerRecord,
   PgEpoch,
   PolicyId,
+  PolicyRecord,
+  SettingsRecord,
   Severity,
+  TokenRecord,
   Via,
   VolumeId,
+  VolumeRecord,
 } from './state.ts'
 
 /** The parameters of `disk.add`. */
@@ -343,6 +354,22 @@ export type DiskProbe = {
   found: DiskContent | null
   /** Why `disk.add` would refuse the disk without `wipe`. */
   refusal: string | null
+}
+
+/** A command, and the state to apply it to. */
+export type DryRun = {
+  /** The state before the command. */
+  state: StateView
+  /** The command to apply. */
+  command: Command
+}
+
+/** The result of a dry run. */
+export type DryRunResult = {
+  /** The state after the command. */
+  state: StateView
+  /** Whether the command was applied or rejected. */
+  outcome: Outcome
 }
 
 /** The parameters, result or event payload that has no fields: `{}`. */
@@ -864,6 +891,67 @@ export type StartupStats = {
 
 /** The result of `state.get`. */
 export type StateReply = ClusterState | UnchangedState
+
+/** A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time. */
+export type StateView = {
+  /** The permanent ID of the cluster. */
+  cluster_id: string
+  /** The name of the cluster. */
+  name: string
+  /** The key whose fingerprint join tokens carry. */
+  authority_key: string
+  /** Incremented by each cluster recovery. */
+  incarnation: number
+  /** The cluster level, which determines the commands that may be committed. */
+  level: number
+  /** The log index of the last applied entry. */
+  index: number
+  /** The cluster time: the latest wall-clock time of any proposal, in ms since the Unix epoch. */
+  time_ms: number
+  /** The epoch of the topology map. */
+  map_epoch: MapEpoch
+  /** The last map epoch that changed a peer, a disk or a policy. */
+  topology_epoch: MapEpoch
+  /** The peers that vote. */
+  voters: Array<PeerId>
+  /** The peers that replicate the log in order to become voters. */
+  learners: Array<PeerId>
+  /** All peers. */
+  peers: Array<PeerRecord>
+  /** All disks. */
+  disks: Array<DiskRecord>
+  /** All policies, with their PG tables. */
+  policies: Array<PolicyRecord>
+  /** The active volumes and the tombstones of deleted ones. */
+  volumes: Array<VolumeRecord>
+  /** All exports. */
+  exports: Array<ExportRecord>
+  /** The join tokens, by hash. */
+  tokens: Array<TokenRecord>
+  /** The limits for rebalancing. */
+  movement: MovementRecord
+  /** The timeouts of automatic maintenance. */
+  settings: SettingsRecord
+  /** The peers that are down. */
+  peers_down: Array<DownPeer>
+  /** The disks that are down although their peer is up. */
+  disks_down: Array<DownDisk>
+  /** The peers that shut down cleanly and have not returned. */
+  left: Array<PeerId>
+  /** The disks that were marked out automatically because they were down too long. */
+  given_up: Array<DiskId>
+  /** The peers that lost their consensus log and must never vote again. */
+  never_vote: Array<PeerId>
+  /** The disks that have not returned since the cluster was restored from its disks. */
+  missing: Array<DiskId>
+  /**
+   * While the inventory after a cluster recovery is open, the disks that have not reported their
+   * replicas.
+   */
+  unheard: Array<DiskId> | null
+  /** The most recent events, oldest first. */
+  events: Array<EventRecord>
+}
 
 /** The payload of `store.changed`. */
 export type StoreChange = {

@@ -15,6 +15,7 @@ import * as assert from 'uvu/assert'
 import { poll } from '../../../src/common/clock.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { PretendError } from '../../helpers/pretend-data.ts'
 
@@ -45,6 +46,11 @@ api('a volume is created, shown, resized, renamed and deleted', async ({ fixture
     ['db2'],
   )
   await fixture.api.call('volume.delete', { params: { name: 'db2' } })
+  const [tombstone] = await fixture.api.call('volume.list')
+  assert.is(tombstone?.state, 'deleting')
+  await fixture.mutate(state => {
+    applyCommand(state, { type: 'purge_done', volume: tombstone!.id, disks: [1, 2, 3] })
+  })
   assert.equal(await fixture.api.call('volume.list'), [])
 })
 

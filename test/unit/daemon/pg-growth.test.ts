@@ -13,6 +13,7 @@ import { stepsOf } from '../../../src/daemon/reconcile/tables.ts'
 import type { ClusterState, PolicyRecord } from '../../../src/data/state.ts'
 import { nextBatch, plan } from '../../../src/placement/index.ts'
 import { absenceTimes } from '../../helpers/fixtures/absence-times.ts'
+import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
 import {
   addDisk,
   addPeer,
@@ -20,7 +21,6 @@ import {
   makePg,
   makePolicy,
 } from '../../helpers/fixtures/cluster-fixture.ts'
-import { applyTopology } from '../../helpers/pretend-topology.ts'
 
 const growth = suite('PG growth')
 
@@ -62,7 +62,7 @@ growth('doubles the PG count once when it is due, and records an event', () => {
   assert.match(event.message, 'policy default grew from 128 to 256 placement groups')
   const membersOf = () => policy.pgs.slice(0, 128).map(pg => [...pg.members].sort())
   const before = membersOf()
-  applyTopology(state, command!)
+  applyCommand(state, command!)
   assert.equal(planGrowth(state), [], 'the new PGs are not placed yet')
   place(state)
   assert.equal(planGrowth(state), [])
@@ -75,7 +75,7 @@ growth('grows in a single step when many disks are added', () => {
 
 growth('never shrinks or oscillates when disks come and go', () => {
   const { state } = cluster(4)
-  applyTopology(state, planGrowth(state)[0]!)
+  applyCommand(state, planGrowth(state)[0]!)
   place(state)
   for (let round = 0; round < 5; round++) {
     state.disks[3]!.state = round % 2 === 0 ? 'out' : 'in'

@@ -99,6 +99,15 @@ pub fn force_detach(device_dir: String, volume: String) -> Result<String> {
     shoal_runtime::force_detach(dir, &volume).map_err(|error| failure(&error))
 }
 
+/// Applies a cluster command to a copy of the state; see [`shoal_control::dry_run`].
+///
+/// # Errors
+/// If `json` is malformed or describes an inconsistent state.
+#[napi(catch_unwind)]
+pub fn dry_run(json: String) -> Result<String> {
+    shoal_control::dry_run(&json).map_err(|error| failure(&error))
+}
+
 fn failure(error: &dyn std::fmt::Display) -> Error {
     Error::from_reason(error.to_string())
 }

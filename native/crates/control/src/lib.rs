@@ -8,6 +8,7 @@
 #![warn(missing_docs)]
 
 mod config;
+mod dry_run;
 mod error;
 pub mod event;
 mod method;
@@ -16,6 +17,7 @@ pub mod reply;
 mod responder;
 
 pub use config::{ConfigError, DataConfig};
+pub use dry_run::{DryRun, DryRunResult, dry_run};
 pub use error::{ControlError, ErrorCode, ErrorData};
 pub use event::Event;
 pub use method::{MethodVisitor, Request, visit_methods};

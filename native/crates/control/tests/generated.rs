@@ -10,7 +10,9 @@ use std::fmt::Write;
 use std::path::Path;
 
 use shoal_control::reply::{LocalState, StoreStats};
-use shoal_control::{ControlError, DataConfig, Event, MethodVisitor, visit_methods};
+use shoal_control::{
+    ControlError, DataConfig, DryRun, DryRunResult, Event, MethodVisitor, visit_methods,
+};
 use shoal_meta::state::{COMMANDS, Command, CommandInfo, OutcomeView};
 use ts_rs::{Config, TS, TypeVisitor};
 
@@ -169,6 +171,8 @@ fn typescript_declarations_are_current() {
         file.add::<Event>();
         file.add::<ControlError>();
         file.add::<DataConfig>();
+        file.add::<DryRun>();
+        file.add::<DryRunResult>();
     });
 }
 

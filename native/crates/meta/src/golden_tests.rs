@@ -186,6 +186,8 @@ fn state_and_map() {
     assert_eq!(ClusterState::decode(&bytes).unwrap().encode(), bytes);
     let json = serde_json::to_string_pretty(&state_json(&cluster.state)).unwrap();
     check("meta-state.json", json.as_bytes());
+    let rebuilt = ClusterState::from_view(serde_json::from_str(&json).unwrap());
+    assert_eq!(state_json(&rebuilt), state_json(&cluster.state));
     check("meta-map.bin", &TopologyMap::of(&cluster.state).encode());
     let since = MapEpoch(cluster.state.map_epoch().0 - 2);
     let delta = map_delta(&cluster.state, since);

@@ -8,6 +8,7 @@ mod change_log;
 mod cluster;
 mod command;
 mod command_table;
+mod from_view;
 pub mod limits;
 mod outcome;
 mod outcome_cache;

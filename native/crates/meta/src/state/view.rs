@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use shoal_types::{DiskId, MapEpoch, PeerId};
 use ts_rs::TS;
 
@@ -15,7 +15,7 @@ use crate::state::{
 };
 
 /// A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time.
-#[derive(Clone, Debug, Serialize, TS)]
+#[derive(Clone, Debug, Serialize, Deserialize, TS)]
 pub struct StateView {
     /// The permanent ID of the cluster.
     pub cluster_id: ClusterId,
@@ -76,7 +76,7 @@ pub struct StateView {
 }
 
 /// A disk with its labels and fill factor.
-#[derive(Clone, Debug, Serialize, TS)]
+#[derive(Clone, Debug, Serialize, Deserialize, TS)]
 #[ts(rename = "DiskRecord")]
 pub struct DiskView {
     /// The disk.
@@ -89,7 +89,7 @@ pub struct DiskView {
 }
 
 /// A policy with its rules and its PG table.
-#[derive(Clone, Debug, Serialize, TS)]
+#[derive(Clone, Debug, Serialize, Deserialize, TS)]
 #[ts(rename = "PolicyRecord")]
 pub struct PolicyView {
     /// The policy.
@@ -105,7 +105,7 @@ pub struct PolicyView {
 }
 
 /// A volume, or the tombstone of a deleted one.
-#[derive(Clone, Debug, Serialize, TS)]
+#[derive(Clone, Debug, Serialize, Deserialize, TS)]
 #[ts(rename = "VolumeRecord")]
 pub struct VolumeView {
     /// The volume.
@@ -116,7 +116,7 @@ pub struct VolumeView {
 }
 
 /// The limits for rebalancing. They do not apply to rebuilds.
-#[derive(Clone, Debug, Serialize, TS)]
+#[derive(Clone, Debug, Serialize, Deserialize, TS)]
 #[ts(rename = "MovementRecord")]
 pub struct MovementView {
     /// The concurrency limits.
@@ -128,7 +128,7 @@ pub struct MovementView {
 }
 
 /// A peer that is down.
-#[derive(Clone, Debug, Serialize, TS)]
+#[derive(Clone, Debug, Serialize, Deserialize, TS)]
 pub struct DownPeer {
     /// The ID of the peer.
     pub peer: PeerId,
@@ -137,7 +137,7 @@ pub struct DownPeer {
 }
 
 /// A disk that is down.
-#[derive(Clone, Debug, Serialize, TS)]
+#[derive(Clone, Debug, Serialize, Deserialize, TS)]
 pub struct DownDisk {
     /// The ID of the disk.
     pub disk: DiskId,

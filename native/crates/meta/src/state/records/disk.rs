@@ -10,7 +10,7 @@ use crate::state::limits::WEIGHT_MAX;
 use crate::state::{Fault, Kind, MemberState, Rejection, check_text};
 
 /// A disk that is registered in the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 pub struct Disk {
     /// Assigned when the disk is added, and never reused.
     pub id: DiskId,

@@ -6,7 +6,7 @@ use ts_rs::TS;
 use crate::codec::{codec_enum, codec_struct};
 
 /// An entry of the event log. The cluster retains the latest 1,000.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[ts(rename = "EventRecord")]
 pub struct Event {
     /// A sequence number, starting at 1.

@@ -10,7 +10,7 @@ use crate::state::limits::{ADDRESSES_PER_PEER_MAX, TEXT_BYTES_MAX};
 use crate::state::{Fault, Kind, Rejection, check_name, check_text};
 
 /// A peer that has been admitted to the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[ts(rename = "PeerRecord")]
 pub struct Peer {
     /// Assigned at admission, and never reused.

@@ -1,6 +1,6 @@
 //! The table of a policy's placement groups (PGs), with its binary and JSON encodings.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use shoal_engine::insync::{JoiningRecord, MemberRecord, PgRecord};
 use shoal_types::{DiskId, PgEpoch, PgId, PolicyId};
 use ts_rs::TS;
@@ -149,7 +149,7 @@ fn get_record(pg: PgId, count: usize, reader: &mut Reader<'_>) -> Result<PgRecor
 }
 
 /// A placement group (PG), as the control plane sees it.
-#[derive(Clone, Debug, Serialize, TS)]
+#[derive(Clone, Debug, Serialize, Deserialize, TS)]
 #[ts(rename = "PgRecord")]
 pub struct PgJson {
     /// The index within the policy.
@@ -167,7 +167,7 @@ pub struct PgJson {
 }
 
 /// A resync in progress.
-#[derive(Clone, Debug, Serialize, TS)]
+#[derive(Clone, Debug, Serialize, Deserialize, TS)]
 #[ts(rename = "JoiningMember")]
 pub struct JoiningJson {
     /// The joining member.
@@ -177,7 +177,7 @@ pub struct JoiningJson {
 }
 
 /// A member whose replica is outdated or invalid.
-#[derive(Clone, Debug, Serialize, TS)]
+#[derive(Clone, Debug, Serialize, Deserialize, TS)]
 #[ts(rename = "OutMember")]
 pub struct OutJson {
     /// The member concerned.

@@ -160,7 +160,7 @@ impl Codec for FillFactors {
 }
 
 /// The bandwidth limits for rebalancing. They do not apply to PGs that lack replicas.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
 pub struct MoveRates {
     /// Bytes per second into one disk; 0 means unlimited.
     pub disk_rate: u64,

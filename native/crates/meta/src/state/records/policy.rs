@@ -9,7 +9,7 @@ use crate::state::limits::{EXTENT_BLOCKS_MAX, PG_COUNT_MAX, REPLICAS_MAX};
 use crate::state::{DiskClass, Fault, Kind, Rejection, check_name};
 
 /// Determines how volumes are protected and where they are placed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 pub struct Policy {
     /// Assigned at creation, and never reused.
     pub id: PolicyId,

@@ -1,6 +1,6 @@
 //! The record of a join token.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use shoal_types::PeerId;
 use ts_rs::TS;
 
@@ -8,7 +8,7 @@ use crate::codec::codec_struct;
 use crate::hex::TokenHash;
 
 /// A join token. Only its hash is stored, so a stolen copy of the state cannot be used to join.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[ts(rename = "TokenRecord")]
 pub struct Token {
     /// The SHA-256 of the token's secret.

@@ -10,7 +10,7 @@ use crate::codec::{codec_enum, codec_struct};
 use crate::hex::ProcessNonce;
 
 /// A volume, or the tombstone of a deleted one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 pub struct Volume {
     /// Assigned at creation, and never reused.
     pub id: VolumeId,
@@ -42,7 +42,7 @@ pub struct Volume {
 }
 
 /// The life cycle state of a volume.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[serde(rename_all = "snake_case")]
 pub enum VolumeState {
     /// The volume can be used.
@@ -55,7 +55,7 @@ pub enum VolumeState {
 }
 
 /// The record of a volume's head, which orders its I/O (`docs/internals/protocol.md`, rule 1).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[ts(rename = "HeadRecord")]
 pub struct Head {
     /// Incremented each time the head is taken. It is kept after a release, so no epoch is used
@@ -66,7 +66,7 @@ pub struct Head {
 }
 
 /// The process that was granted a head.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 pub struct HeadOwner {
     /// The peer that runs the head.
     pub peer: PeerId,
@@ -77,7 +77,7 @@ pub struct HeadOwner {
 }
 
 /// A peer's exclusive use of a volume.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[ts(rename = "AttachmentRecord")]
 pub struct Attachment {
     /// The peer that exposes the volume.
@@ -113,7 +113,7 @@ pub enum Via {
 }
 
 /// An attachment that was taken over and whose device has not been detached yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[ts(rename = "FencedAttachment")]
 pub struct Fenced {
     /// The peer that has the device.
@@ -123,7 +123,7 @@ pub struct Fenced {
 }
 
 /// A socket on which a peer serves a volume to clients.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, TS)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 #[ts(rename = "ExportRecord")]
 pub struct Export {
     /// Assigned at creation, and never reused.

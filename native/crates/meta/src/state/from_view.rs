@@ -1,0 +1,126 @@
+//! Rebuilds a cluster state from its [`StateView`], so that the TypeScript unit tests can run the real
+//! state machine on their fixtures. Peers never do this: they exchange snapshots.
+
+use std::collections::BTreeMap;
+
+use shoal_engine::insync::{JoiningRecord, MemberRecord, PgRecord};
+use shoal_types::{PgEpoch, PgId};
+
+use crate::hex::Hex;
+use crate::state::cluster::Derived;
+use crate::state::view::PolicyView;
+use crate::state::{
+    AutoGrowPolicies, ChangeLog, ClusterState, Counters, FillFactors, Growth, Maintenance, PgTable,
+    PlacementSettings, RecoveryHistory, RecoveryInventory, RestoreProgress, StateView, Voters,
+};
+
+impl ClusterState {
+    /// Returns a state whose [`Self::view`] equals `view`. The view is not validated. What it does not
+    /// contain gets a default: the next IDs follow the highest ones in use, and no outcomes are cached.
+    ///
+    /// # Panics
+    /// If a PG's index is not below its policy's `pg_count`.
+    pub fn from_view(view: StateView) -> Self {
+        let (disks, policies, volumes) = (&view.disks, &view.policies, &view.volumes);
+        let auto_grow = policies.iter().filter(|one| one.follows_disks);
+        let inventory = RecoveryInventory {
+            is_open: view.unreported.is_some(),
+            unreported: view.unreported.clone().unwrap_or_default(),
+            ..RecoveryInventory::default()
+        };
+        Self {
+            counters: counters(&view),
+            maintenance: maintenance(&view),
+            disks: index(disks, |one| (one.disk.id, one.disk.clone())),
+            policies: index(policies, |one| (one.policy.id, one.policy.clone())),
+            tables: index(policies, |one| (one.policy.id, table(one))),
+            volumes: index(volumes, |one| (one.volume.id, one.volume.clone())),
+            peers: index(&view.peers, |peer| (peer.id, peer.clone())),
+            exports: index(&view.exports, |export| (export.id, export.clone())),
+            tokens: index(&view.tokens, |token| (token.hash, token.clone())),
+            placement: PlacementSettings {
+                movement: view.movement.movement,
+                rules: index(policies, |one| (one.policy.id, one.rules.clone())),
+                labels: index(disks, |one| (one.disk.id, one.labels.clone())),
+            },
+            fill: FillFactors(index(disks, |one| (one.disk.id, one.fill_factor))),
+            growth: Growth {
+                rates: view.movement.rates,
+                volume_pg_counts: index(volumes, |one| (one.volume.id, one.pg_count)),
+            },
+            auto_grow: AutoGrowPolicies(auto_grow.map(|one| one.policy.id).collect()),
+            cluster_id: view.cluster_id,
+            name: view.name,
+            authority_key: view.authority_key,
+            incarnation: view.incarnation,
+            level: view.level,
+            index: view.index,
+            time_ms: view.time_ms,
+            map_epoch: view.map_epoch,
+            topology_epoch: view.topology_epoch,
+            voters: Voters { voters: view.voters, learners: view.learners },
+            events: view.events.into(),
+            restored: RestoreProgress { missing: view.missing, ..RestoreProgress::default() },
+            history: RecoveryHistory { inventory, ..RecoveryHistory::default() },
+            outcomes: Default::default(),
+            leases: Default::default(),
+            derived: Derived {
+                changes: ChangeLog::starting_at(view.map_epoch),
+                ..Derived::default()
+            },
+        }
+    }
+}
+
+fn index<T, K: Ord, V>(items: &[T], entry: impl Fn(&T) -> (K, V)) -> BTreeMap<K, V> {
+    items.iter().map(entry).collect()
+}
+
+fn counters(view: &StateView) -> Counters {
+    fn highest<T, N: Ord + Default>(items: &[T], id: impl Fn(&T) -> N) -> N {
+        items.iter().map(id).max().unwrap_or_default()
+    }
+    Counters {
+        peer: highest(&view.peers, |peer| peer.id.0),
+        disk: highest(&view.disks, |one| one.disk.id.0),
+        policy: highest(&view.policies, |one| one.policy.id.0),
+        volume: highest(&view.volumes, |one| one.volume.id.0),
+        lineage: highest(&view.volumes, |one| one.volume.lineage.0),
+        layer: highest(&view.volumes, |one| one.volume.top_layer().0),
+        export: highest(&view.exports, |export| export.id),
+        event: highest(&view.events, |event| event.id),
+    }
+}
+
+fn maintenance(view: &StateView) -> Maintenance {
+    Maintenance {
+        settings: view.settings,
+        peers_down: index(&view.peers_down, |down| (down.peer, down.since_ms)),
+        disks_down: index(&view.disks_down, |down| (down.disk, down.since_ms)),
+        left: index(&view.left, |peer| (*peer, Hex([0; 16]))),
+        given_up: view.given_up.clone(),
+        voted: view.voters.clone(),
+        never_vote: view.never_vote.clone(),
+    }
+}
+
+fn table(view: &PolicyView) -> PgTable {
+    let mut table = PgTable::new(view.policy.id, view.policy.pg_count);
+    for pg in &view.pgs {
+        let member = |&disk| match pg.out.iter().find(|out| out.disk == disk) {
+            Some(out) => MemberRecord { disk, out_at: out.out_at, full: out.full },
+            None => MemberRecord { disk, out_at: PgEpoch::ZERO, full: false },
+        };
+        let joining = pg.joining.as_ref();
+        let record = PgRecord {
+            pg: PgId { policy: view.policy.id, index: pg.index },
+            epoch: pg.epoch,
+            members: pg.members.iter().map(member).collect(),
+            in_sync: pg.in_sync.clone(),
+            joining: joining.map(|join| JoiningRecord { disk: join.disk, join_at: join.join_at }),
+            last_full: PgEpoch::ZERO,
+        };
+        table.set(pg.index, record);
+    }
+    table
+}
