@@ -40,7 +40,7 @@ test('a slow disk is evicted while I/O continues, and rejoins later', async () =
   console.log(`      baseline: p99 ${baseline.p99Ms} ms`)
   await slowDown()
   const backoffs = (await slowEvents()).map(
-    event => /held back for (\d+) s/.exec(event.message)?.[1],
+    event => /suspended for (\d+) s/.exec(event.message)?.[1],
   )
   assert.equal(backoffs.map(Number), [3])
   await assertSameAt(demo, 'p3')

@@ -46,7 +46,7 @@ test('a rolled-back disk is preserved while the newer replica is down', async ()
   await demo.killAtOnce('p3', 'p2')
   restoreImage()
   await demo.act('start', 'p3')
-  await untilReason(/left as it is: disk .* does not serve/)
+  await untilReason(/left unchanged: disk .* is unreachable/)
   await sleep(5_000)
   await tool('cmp', disk.path, saved)
   await demo.act('start', 'p2')
@@ -61,7 +61,7 @@ test('a corrupt store is preserved while the other replica is down', async () =>
   corruptRoots(disk.path)
   copyFileSync(disk.path, saved, constants.COPYFILE_FICLONE)
   await demo.act('start', 'p3')
-  await untilReason(/left as it is: disk .* does not serve/)
+  await untilReason(/left unchanged: disk .* is unreachable/)
   await sleep(5_000)
   await tool('cmp', disk.path, saved)
   await demo.act('start', 'p2')
@@ -79,7 +79,7 @@ test('a corrupt last replica is rebuilt after the operator promotes a stale one'
   await demo.act('kill', 'p3')
   corruptRoots(disk.path)
   for (const peer of ['p2', 'p3']) await demo.act('start', peer)
-  await untilReason(/it is the last copy of/)
+  await untilReason(/it has the last replica of/)
   const args = ['volume', 'recover', 'pair', '--allow-data-loss', '--confirm', 'pair', '--yes']
   const end = Date.now() + limitMs
   // The disk is marked down only after a short delay.

@@ -60,7 +60,7 @@ step "I/O waits during a clean stop and continues after the restart"
 dd if=/dev/urandom of=/run/data bs=1M count=2 status=none
 call p1 shutdown '{"deadline_ms":4000}' >/dev/null
 wait "$(pid_of p1)" || die "p1 ended with $?"
-grep -q 'devices wait for the next start: vol' "$cluster/p1.log" || die "the waiting device was not logged"
+grep -q 'devices wait for the next start volumes=vol' "$cluster/p1.log" || die "the waiting device was not logged"
 dd if=/run/data of=/mnt/v/copy bs=1M oflag=direct conv=fsync status=none &
 writer=$!
 sleep 1

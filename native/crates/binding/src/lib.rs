@@ -31,7 +31,7 @@ pub async fn run_data(config: String) -> Result<i32> {
 /// Exits this process immediately with `code`. Call it after `run_data` has resolved.
 #[napi]
 pub fn leave(code: i32) {
-    process::leave(code)
+    process::exit_immediately(code)
 }
 
 /// Starts a detached data process, marked as an I/O flusher, and returns its PID. `env` is its

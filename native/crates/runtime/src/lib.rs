@@ -6,9 +6,6 @@
 
 #![warn(clippy::print_stderr, missing_docs)]
 
-#[macro_use]
-mod say;
-
 mod config;
 mod control;
 mod devices;

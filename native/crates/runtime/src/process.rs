@@ -1,4 +1,6 @@
-//! Starting the data process, and telling the service manager about it.
+//! Process-level system calls: starting and ending the data process, locking a peer's directory,
+//! and notifying the service manager. The control process calls most of them through the Node-API
+//! binding.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io;
@@ -9,23 +11,29 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
-/// `PR_SET_IO_FLUSHER`: memory the process allocates must not wait for write-back to itself.
+/// With this flag, the process's memory allocations never wait for write-back, which could be
+/// write-back to its own devices. See prctl(2).
 const PR_SET_IO_FLUSHER: libc::c_int = 57;
-/// As little as a root process may be chosen by the out-of-memory killer, short of never.
+/// This makes the process a very unlikely victim of the OOM killer, without exempting it.
 const OOM_SCORE_ADJUST: &[u8] = b"-900";
-/// Of what others have no business with.
+/// The mode of the log and the lock file.
 const FILE_MODE: u32 = 0o600;
-/// Whatever the data process makes, log and cluster state among it, is for its user alone.
+/// Only the owner may access the files that the data process creates.
 const UMASK: libc::mode_t = 0o077;
 
-/// Start the data process: a session of its own, stdio to `log_path` (appended), every thread
-/// marked as an I/O flusher because the mark is set before exec. Returns its pid.
-/// Marks that need privileges we lack are left out: an unprivileged peer serves NBD, no device.
+/// Starts the data process in a new session and returns its PID. `env` is its whole environment,
+/// and its output is appended to `log_path`.
+///
+/// The I/O flusher flag is set before `exec`, so every thread inherits it. Settings that need
+/// privileges are skipped without them. An unprivileged peer serves NBD but no block devices.
+///
+/// # Errors
+/// If `argv` is empty, the log cannot be opened, or the program cannot be started.
 pub fn spawn_data(argv: &[String], env: &[(String, String)], log_path: &str) -> io::Result<u32> {
     let (program, arguments) =
         argv.split_first().ok_or_else(|| io::Error::other("the command line is empty"))?;
     let log = OpenOptions::new().create(true).append(true).mode(FILE_MODE).open(log_path);
-    let log = log.or_else(without_room)?;
+    let log = log.or_else(discard_log_if_unwritable)?;
     let mut command = Command::new(program);
     command
         .args(arguments)
@@ -38,13 +46,13 @@ pub fn spawn_data(argv: &[String], env: &[(String, String)], log_path: &str) -> 
     unsafe { command.pre_exec(prepare_child) };
     let mut child = command.spawn()?;
     let pid = child.id();
-    // Reaped by a thread that does nothing else: a dead child must not look alive as a zombie.
+    // A dedicated thread reaps the child, because a zombie would appear to be alive.
     std::thread::Builder::new().name("reap-data".into()).spawn(move || child.wait())?;
     Ok(pid)
 }
 
-/// A disk that takes nothing any more costs the log, not the disks of this peer.
-fn without_room(error: io::Error) -> io::Result<File> {
+/// Discards the log if its file system is full or read-only, so that the peer still starts.
+fn discard_log_if_unwritable(error: io::Error) -> io::Result<File> {
     use io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     match error.kind() {
         StorageFull | QuotaExceeded | ReadOnlyFilesystem => {
@@ -70,14 +78,19 @@ fn prepare_child() -> io::Result<()> {
     Ok(())
 }
 
-/// Takes CAP_SYS_ADMIN from this thread alone. The kernel trusts no device whose server lacks it, and
-/// reads no partition table in START_DEV then. IT WOULD READ IT THROUGH US, in a thread of ours: if the
-/// process ended meanwhile, that thread would wait for ever for what only this process could
-/// answer, and keep the process, with its disks and locks, from ever being gone.
+/// Drops `CAP_SYS_ADMIN` from the calling thread only.
+///
+/// The kernel does not read the partition table in START_DEV if the ublk server lacks that
+/// capability. Otherwise it would read the table through this process, blocking one of its threads.
+/// If the process exited at that moment, the thread would wait forever, and the process would never
+/// release its disks and locks.
+///
+/// # Errors
+/// If capget(2) or capset(2) fails.
 pub fn drop_admin() -> io::Result<()> {
     let mut header = CapabilityHeader { version: CAPABILITY_VERSION, thread: 0 };
     let mut sets = [CapabilitySet::default(); 2];
-    // SAFETY: both structures are laid out as the kernel's, for this version.
+    // SAFETY: both structures have the kernel's layout for this version.
     let got = unsafe { libc::syscall(libc::SYS_capget, &raw mut header, sets.as_mut_ptr()) };
     if got != 0 {
         return Err(io::Error::last_os_error());
@@ -89,13 +102,13 @@ pub fn drop_admin() -> io::Result<()> {
 }
 
 const CAP_SYS_ADMIN: u32 = 21;
-/// `_LINUX_CAPABILITY_VERSION_3`: two sets, the first of them for the capabilities 0 to 31.
+/// `_LINUX_CAPABILITY_VERSION_3`, which has two sets. The first holds capabilities 0 to 31.
 const CAPABILITY_VERSION: u32 = 0x2008_0522;
 
 #[repr(C)]
 struct CapabilityHeader {
     version: u32,
-    /// 0: the caller.
+    /// 0 selects the calling thread.
     thread: i32,
 }
 
@@ -107,15 +120,18 @@ struct CapabilitySet {
     inheritable: u32,
 }
 
-/// The last call of a data process that stopped in order: everything it had to write is written.
-/// NO DESTRUCTORS: those of the libraries would run while other threads still use them, and abort.
-pub fn leave(code: i32) -> ! {
+/// Ends the process after an orderly shutdown, when all data has been written. It skips the exit
+/// handlers, because library destructors would abort while other threads still use their objects.
+pub fn exit_immediately(code: i32) -> ! {
     // SAFETY: ends the process; nothing of it is used afterwards.
     unsafe { libc::_exit(code) }
 }
 
-/// Send `state` ("READY=1", "STOPPING=1", …) to the service manager named by `socket`
-/// (`NOTIFY_SOCKET`; a leading `@` is the abstract name space). Source: sd_notify(3).
+/// Sends `state`, such as `READY=1`, to the service manager. `socket` is the value of
+/// `NOTIFY_SOCKET`, where a leading `@` selects the abstract namespace. See sd_notify(3).
+///
+/// # Errors
+/// If the address is invalid or the message cannot be sent.
 pub fn notify(socket: &str, state: &str) -> io::Result<()> {
     let address = match socket.strip_prefix('@') {
         Some(name) => SocketAddr::from_abstract_name(name)?,
@@ -125,7 +141,7 @@ pub fn notify(socket: &str, state: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Who is at the other end of a unix socket.
+/// The process at the other end of a Unix socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerCredentials {
     /// The process ID.
@@ -136,11 +152,14 @@ pub struct PeerCredentials {
     pub gid: u32,
 }
 
-/// `SO_PEERCRED` of an open unix socket.
+/// Returns `SO_PEERCRED` of a connected Unix socket.
+///
+/// # Errors
+/// If `fd` is not a socket.
 pub fn peer_credentials(fd: RawFd) -> io::Result<PeerCredentials> {
     let mut credentials = libc::ucred { pid: 0, uid: 0, gid: 0 };
     let mut length = size_of::<libc::ucred>() as libc::socklen_t;
-    // SAFETY: place and length of the result are right.
+    // SAFETY: the pointer and the length describe `credentials`.
     let status = unsafe {
         libc::getsockopt(
             fd,
@@ -156,18 +175,24 @@ pub fn peer_credentials(fd: RawFd) -> io::Result<PeerCredentials> {
     Ok(PeerCredentials { pid: credentials.pid, uid: credentials.uid, gid: credentials.gid })
 }
 
-/// Hold the lock of a peer directory until the returned file is dropped: two data processes must
-/// never open the same stores. `Ok(None)`: another process holds it.
+/// Locks a peer's directory until the returned file is dropped, so that two data processes never
+/// open the same stores. Returns `None` if another process holds the lock.
+///
+/// # Errors
+/// If the lock file cannot be opened or locked.
 pub fn lock_directory(dir: &std::path::Path) -> io::Result<Option<File>> {
     let file =
         OpenOptions::new().create(true).truncate(false).write(true).open(dir.join("data.lock"))?;
-    // WHO MAY READ IT MAY LOCK IT, and keep us from starting: older versions made it for all.
+    // Any user who can read the file could lock it and keep the peer from starting.
     file.set_permissions(Permissions::from_mode(FILE_MODE))?;
     Ok(lock_file(file.as_raw_fd())?.then_some(file))
 }
 
-/// Lock an open file until it is closed, at the latest by the end of this process. False: another
-/// process holds it.
+/// Locks an open file until it is closed or the process ends. Returns `false` if another process
+/// holds the lock.
+///
+/// # Errors
+/// If flock(2) fails for another reason.
 pub fn lock_file(fd: RawFd) -> io::Result<bool> {
     // SAFETY: flock takes no pointers.
     if unsafe { libc::flock(fd, libc::LOCK_EX | libc::LOCK_NB) } == 0 {
@@ -182,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_service_manager_hears_the_state_word_for_word() {
+    fn the_service_manager_receives_the_state_verbatim() {
         let unique = format!("shoal-notify-{}", std::process::id());
         let path = std::env::temp_dir().join(&unique);
         let by_path = UnixDatagram::bind(&path).unwrap();
@@ -192,14 +217,14 @@ mod tests {
         notify(&format!("@{unique}"), "STOPPING=1\nSTATUS=done").unwrap();
         std::fs::remove_file(&path).unwrap();
         let mut bytes = [0; 64];
-        let heard = [by_path, by_name].map(|socket| {
+        let received = [by_path, by_name].map(|socket| {
             let length = socket.recv(&mut bytes).unwrap();
             String::from_utf8_lossy(&bytes[..length]).into_owned()
         });
-        assert_eq!(heard, ["READY=1", "STOPPING=1\nSTATUS=done"]);
+        assert_eq!(received, ["READY=1", "STOPPING=1\nSTATUS=done"]);
     }
     #[test]
-    fn one_process_at_a_time_has_a_directory_and_nobody_else_can_lock_it() {
+    fn the_directory_lock_is_exclusive_and_private() {
         let dir = std::env::temp_dir().join(format!("shoal-lock-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
         let path = dir.join("data.lock");

@@ -1,7 +1,8 @@
-//! The data process, put together.
+//! The composition root of the data process. [`run`] starts the metadata thread, the listener, the
+//! I/O threads and the control server, and then runs the supervisor on the calling thread.
 
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use shoal_types::buffer::BufferPool;
@@ -16,40 +17,46 @@ use crate::os::{clock, machine, random, socket_file};
 use crate::process;
 use crate::ring::{Reactor, Sender, mailbox};
 use crate::supervisor::{
-    Context, Event, Inlet, MEMORY_LEAST, PeerFiles, Reception, StoreDirectory, Supervisor,
-    become_member, inlet,
+    ConnectionRouter, Context, DEFAULT_MEMORY_BYTES, Event, EventSender, PeerFiles, StoreDirectory,
+    Supervisor, event_channel, install_credentials,
 };
 use crate::threads::io::{self as io_thread, ExportDirectory, IoMessage, IoParts, IoThread};
 use crate::threads::meta as meta_thread;
 
-/// Share of the memory budget that payload may keep when it is idle: about what the dirty blocks
-/// of all stores take, whose memory comes back at each fold.
-const POOL_SHARE: u64 = 4;
+/// The buffer pool may keep this fraction of the memory budget idle. That is about what the dirty
+/// blocks of all stores take, whose buffers return to the pool at each fold.
+const POOL_DIVISOR: u64 = 4;
 
-/// The whole life of the data process; gives its exit code. An error: it could not start.
+/// Runs the data process until it shuts down, and returns its exit code. `config` is a JSON object
+/// (docs/internals/formats/data-config.md).
+///
+/// This installs a panic hook that aborts the process.
+///
+/// # Errors
+/// If the process cannot start, for example because the configuration is invalid, another data
+/// process holds the peer's directory, or a socket cannot be bound.
 pub fn run(config: &str) -> io::Result<i32> {
     crate::logging::init();
-    stop_on_panic();
+    abort_on_panic();
     let config = DataConfig::parse(config).map_err(io::Error::other)?;
     shoal_types::checksum::self_test().map_err(io::Error::other)?;
     let _lock = process::lock_directory(&config.dir)?.ok_or_else(|| {
         let dir = config.dir.display();
         io::Error::other(format!("another data process serves {dir}"))
     })?;
-    let (inlet, events) = inlet();
-    let context = compose(config, &inlet)?;
-    let calls = inlet.clone();
+    let (events, queue) = event_channel();
+    let context = start_threads(config, &events)?;
     let server = ControlServer::start(&context.config.control_socket, move |call| {
-        calls.send(Event::Control(call));
+        events.post(Event::Control(call));
     })?;
     assert!(context.server.set(server).is_ok(), "the control server is set once");
-    Ok(Supervisor::new(context).run(&events))
+    Ok(Supervisor::new(context).run(&queue))
 }
 
-/// A BROKEN INVARIANT ENDS THE PROCESS: a thread that is missing would leave requests unanswered,
-/// and a started-again process recovers from what is durable. Consensus alone catches panics of its
-/// library and is built anew (crate meta); what escapes that ends the process, too.
-fn stop_on_panic() {
+/// Makes a panic abort the process. A missing thread would leave requests unanswered, whereas a
+/// restarted process recovers from its durable state. The metadata thread is exempt, because it
+/// catches panics of the Raft library and restarts consensus. It aborts on any other panic itself.
+fn abort_on_panic() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         print(info);
@@ -59,23 +66,23 @@ fn stop_on_panic() {
     }));
 }
 
-fn compose(config: DataConfig, inlet: &Inlet) -> io::Result<Context> {
+fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context> {
     let files = PeerFiles::new(&config.dir);
     let identity = files.identity().map_err(io::Error::other)?;
     let keys = MemberKeys::new([]);
     let endpoint = Endpoint::new(&identity, keys.clone(), StreamLimits::default());
-    let pool =
-        BufferPool::new((config.memory_budget_bytes.unwrap_or(MEMORY_LEAST) / POOL_SHARE) as usize);
+    let memory_bytes = config.memory_budget_bytes.unwrap_or(DEFAULT_MEMORY_BYTES);
+    let pool = BufferPool::new((memory_bytes / POOL_DIVISOR) as usize);
     let trust = Arc::new(TrustRoot::new(endpoint, keys, pool.clone()));
     let process: [u8; 16] = random::bytes();
     let cluster = files.cluster().map_err(io::Error::other)?;
     if let Some(file) = &cluster {
-        become_member(&trust, file, process).map_err(io::Error::other)?;
+        install_credentials(&trust, file, process).map_err(io::Error::other)?;
     }
     let book = Arc::new(AddressBook::default());
     let dialer = Arc::new(Dialer::with_fallback_addresses(trust.clone(), config.seek.clone()));
-    let stores = Arc::new(StoreDirectory::default());
-    let (open_stores, notices) = (stores.clone(), inlet.clone());
+    let open_stores = Arc::new(StoreDirectory::default());
+    let (stores, notices) = (open_stores.clone(), events.clone());
     let meta = meta_thread::start(meta_thread::MetaStart {
         dir: files.meta_dir(),
         cluster,
@@ -83,27 +90,22 @@ fn compose(config: DataConfig, inlet: &Inlet) -> io::Result<Context> {
         lease_ms: config.lease_ms,
         book: book.clone(),
         dialer: dialer.clone(),
-        has_store: Box::new(move |disk| open_stores.get(disk).is_some()),
-        notify: Box::new(move |notice| notices.send(Event::Meta(notice))),
+        has_store: Box::new(move |disk| stores.get(disk).is_some()),
+        notify: Box::new(move |notice| notices.post(Event::Meta(notice))),
     })?;
-    let reception = Reception {
-        stores: stores.clone(),
-        meta: meta.clone(),
-        inlet: inlet.clone(),
-        refused: Mutex::default(),
-    };
-    let listener = Listener::start(&config.listen, trust.clone(), Arc::new(reception))?;
+    let router = ConnectionRouter::new(open_stores.clone(), meta.clone(), events.clone());
+    let listener = Listener::start(&config.listen, trust.clone(), Arc::new(router))?;
     let mut context = Context {
         files,
-        inlet: inlet.clone(),
+        events: events.clone(),
         trust,
         book,
         dialer,
         meta,
         io_threads: Vec::new(),
-        directory: Arc::new(ExportDirectory::default()),
-        stores,
-        slow: Arc::new(SlowLog::default()),
+        exports: Arc::new(ExportDirectory::default()),
+        open_stores,
+        slow_log: Arc::new(SlowLog::default()),
         pool,
         listener,
         process,
@@ -118,22 +120,23 @@ fn compose(config: DataConfig, inlet: &Inlet) -> io::Result<Context> {
 
 fn start_io_threads(context: &Context) -> io::Result<Vec<Sender<IoMessage>>> {
     let count = context.config.io_threads;
-    let boxes = (0..count).map(|_| mailbox()).collect::<io::Result<Vec<_>>>()?;
-    let senders: Vec<Sender<IoMessage>> = boxes.iter().map(|(sender, _)| sender.clone()).collect();
-    for (index, (sender, inbox)) in boxes.into_iter().enumerate() {
+    let mailboxes = (0..count).map(|_| mailbox()).collect::<io::Result<Vec<_>>>()?;
+    let senders: Vec<Sender<IoMessage>> =
+        mailboxes.iter().map(|(sender, _)| sender.clone()).collect();
+    for (index, (sender, inbox)) in mailboxes.into_iter().enumerate() {
         let port: ReplyPort = Arc::new(move |message: LinkMessage| {
             sender.send(IoMessage::Link(message));
         });
         let links = Links::new(port, context.book.clone(), context.dialer.clone());
-        let inlet = context.inlet.clone();
-        let (threads, directory) = (senders.clone(), context.directory.clone());
-        let (pool, slow) = (context.pool.clone(), context.slow.clone());
+        let events = context.events.clone();
+        let (threads, directory) = (senders.clone(), context.exports.clone());
+        let (pool, slow) = (context.pool.clone(), context.slow_log.clone());
         thread::Builder::new().name(format!("io-{index}")).spawn(move || {
-            // A ring belongs to the thread that makes it.
+            // A ring must be created by the thread that uses it.
             let reactor = Reactor::new(io_thread::RING_ENTRIES, inbox.wake_fd())
                 .expect("io_uring is needed: kernel.io_uring_disabled must be 0");
-            process::drop_admin().expect("a thread may always have less");
-            let notices = Arc::new(move |notice| inlet.send(Event::Head(notice)));
+            process::drop_admin().expect("dropping a capability cannot fail");
+            let notices = Arc::new(move |notice| events.post(Event::Head(notice)));
             let parts =
                 IoParts { index, reactor, inbox, threads, directory, pool, links, notices, slow };
             IoThread::new(parts).run();

@@ -1,44 +1,167 @@
-//! What the supervisor was given: threads, trust, cluster state, files.
+//! The handles that all components of the supervisor share: configuration, files, the cluster state
+//! and the other threads. `run` builds the context once, and no component modifies it.
 
 use std::sync::{Arc, OnceLock};
+use std::thread;
 
+use serde_json::{Value, json};
+use shoal_meta::hex::Hex;
+use shoal_meta::state::{Command, Outcome, Severity};
 use shoal_types::buffer::BufferPool;
+use shoal_types::{DiskId, PeerId, VolumeId};
 
-use super::Inlet;
-use super::peer_files::PeerFiles;
+use super::errors::no_cluster;
+use super::{Event, EventSender, Followup, PeerFiles, StoreDirectory};
 use crate::config::DataConfig;
-use crate::control::ControlServer;
+use crate::control::{ControlError, ControlServer};
 use crate::metrics::SlowLog;
-use crate::net::{AddressBook, Dialer, TrustRoot};
+use crate::net::{AddressBook, Dialer, Listener, TrustRoot};
 use crate::ring::Sender;
 use crate::threads::io::{ExportDirectory, IoMessage};
-use crate::threads::meta::MetaHandle;
+use crate::threads::meta::{MetaError, MetaHandle};
 
+/// The result of a proposal. The outer error means that the outcome is unknown, and the inner one
+/// that the state machine rejected the command.
+pub type ProposalResult = Result<Outcome, MetaError>;
+
+/// The shared, read-only environment of the supervisor's components.
 pub struct Context {
     pub config: DataConfig,
     pub files: PeerFiles,
-    pub inlet: Inlet,
+    pub events: EventSender,
     pub trust: Arc<TrustRoot>,
     pub book: Arc<AddressBook>,
     pub dialer: Arc<Dialer>,
     pub meta: MetaHandle,
     pub io_threads: Vec<Sender<IoMessage>>,
-    pub directory: Arc<ExportDirectory>,
-    pub stores: Arc<super::reception::StoreDirectory>,
-    pub slow: Arc<SlowLog>,
+    /// The exports that NBD clients can select.
+    pub exports: Arc<ExportDirectory>,
+    /// The stores that other peers can connect to.
+    pub open_stores: Arc<StoreDirectory>,
+    pub slow_log: Arc<SlowLog>,
     pub pool: BufferPool,
-    /// Where other peers' connections arrive.
-    pub listener: crate::net::Listener,
-    /// Random, new for each process.
+    /// Accepts the connections of other peers.
+    pub listener: Listener,
+    /// A random ID that distinguishes this data process from earlier ones of the same peer.
     pub process: [u8; 16],
+    /// Milliseconds since 1970.
     pub started_at_ms: u64,
+    /// Set before the supervisor runs.
     pub server: OnceLock<ControlServer>,
-    /// Bytes, as far as it is known.
+    /// The machine's memory in bytes, if it is known.
     pub machine_memory: Option<u64>,
 }
 
 impl Context {
-    pub fn control(&self) -> &ControlServer {
-        self.server.get().expect("the control server starts before the supervisor")
+    /// Returns this peer's ID, or `None` if it belongs to no cluster.
+    pub fn peer_id(&self) -> Option<PeerId> {
+        self.trust.membership().map(|membership| membership.greeter.peer)
+    }
+
+    /// Returns whether this peer has a cluster state, current or not.
+    pub fn has_state(&self) -> bool {
+        self.meta.read(|_| ()).is_some()
+    }
+
+    /// Returns whether the cluster has removed this peer.
+    pub fn is_removed(&self) -> bool {
+        self.meta.shared().read_final_state(|_| ()).is_some()
+    }
+
+    /// Looks up a volume by name.
+    ///
+    /// # Errors
+    /// `not_found` if there is no such volume, and `unavailable` if this peer is in no cluster.
+    pub fn find_volume(&self, name: &str) -> Result<VolumeId, ControlError> {
+        let found = self.meta.read(|state| state.volume_by_name(name).map(|v| v.id));
+        found
+            .ok_or_else(no_cluster)?
+            .ok_or_else(|| ControlError::not_found(format!("there is no volume '{name}'")))
+    }
+
+    /// Returns the index of the I/O thread that runs the volume's head and device.
+    pub fn io_thread_of(&self, volume: VolumeId) -> usize {
+        (volume.0 % self.io_threads.len() as u64) as usize
+    }
+
+    /// Sends a message to every I/O thread.
+    pub fn send_to_io_threads(&self, message: impl Fn() -> IoMessage) {
+        self.io_threads.iter().for_each(|thread| thread.send(message()));
+    }
+
+    /// Proposes `command` and posts the result as an event. If the command was committed, it has
+    /// been applied locally by then. `to_event` runs on the metadata thread and must not block.
+    pub fn propose<E: Into<Event>>(
+        &self,
+        command: Command,
+        to_event: impl FnOnce(ProposalResult) -> E + Send + 'static,
+    ) {
+        let events = self.events.clone();
+        self.meta.propose(Hex(crate::os::random::bytes()), command, move |result| {
+            events.post(to_event(result.map(|proposed| proposed.outcome)));
+        });
+    }
+
+    /// Proposes `command` once and ignores the result.
+    pub fn propose_best_effort(&self, command: Command) {
+        self.propose(command, |_| Followup::None);
+    }
+
+    /// Posts an event once this peer has applied everything that was committed before the call.
+    /// `to_event` runs on the metadata thread and must not block.
+    pub fn barrier<E: Into<Event>>(
+        &self,
+        to_event: impl FnOnce(Result<(), MetaError>) -> E + Send + 'static,
+    ) {
+        let events = self.events.clone();
+        self.meta.barrier(move |result| events.post(to_event(result)));
+    }
+
+    /// Runs blocking `work` on a new thread with the given name, and posts its result.
+    ///
+    /// # Panics
+    /// If the thread cannot be started.
+    pub fn spawn<E: Into<Event>>(&self, name: &str, work: impl FnOnce() -> E + Send + 'static) {
+        let events = self.events.clone();
+        let spawned = thread::Builder::new().name(name.into()).spawn(move || events.post(work()));
+        drop(spawned.expect("failed to start a worker thread"));
+    }
+
+    /// Sends an event to every connected control process (docs/internals/formats/control.md).
+    pub fn broadcast(&self, name: &str, data: Value) {
+        let server = self.server.get().expect("the control server starts before the supervisor");
+        server.broadcast(name, data);
+    }
+
+    /// Notifies the control process that a store entered `state`.
+    pub fn broadcast_store_state(&self, disk: DiskId, state: &str) {
+        self.broadcast("store.changed", json!({ "disk_id": disk.0, "state": state }));
+    }
+
+    /// Sends an event for the operator to the control process, and tries once to add it to the
+    /// cluster's event log.
+    pub fn record_event(&self, severity: Severity, code: &str, message: String, subject: String) {
+        self.propose_best_effort(self.publish_event(severity, code, message, subject));
+    }
+
+    /// Like [`Self::record_event`], with a disk as the subject.
+    pub fn record_disk_event(&self, disk: DiskId, severity: Severity, code: &str, message: String) {
+        self.record_event(severity, code, message, format!("disk:{}", disk.0));
+    }
+
+    /// Sends an event for the operator to the control process. Returns the command that adds it to
+    /// the cluster's event log.
+    pub fn publish_event(
+        &self,
+        severity: Severity,
+        code: &str,
+        message: String,
+        subject: String,
+    ) -> Command {
+        let level = json!(severity);
+        let data =
+            json!({ "severity": level, "code": code, "message": message, "subject": subject });
+        self.broadcast("event", data);
+        Command::RecordEvent { severity, code: code.to_owned(), message, subject }
     }
 }

@@ -1,261 +1,370 @@
-//! The data process' own life: opens stores, takes and gives up heads, tells each thread what the
-//! cluster state says, and answers control. It decides nothing that safety rests on: that is the
-//! engine's and the cluster state's.
+//! The main thread of the data process. It opens stores, acquires and releases heads, distributes
+//! the cluster state to the other threads, and answers the control process. The safety rules
+//! themselves are enforced by the engine and by the cluster state machine.
+//!
+//! [`Supervisor`] only routes events and orders the steps that span several components. Each
+//! component owns its state, and receives the collaborators that it needs as arguments:
+//!
+//! | component | owns | uses |
+//! |---|---|---|
+//! | [`disks`] | the local stores: opening, health, adding and removing | |
+//! | [`volumes`] | the local heads and NBD exports | |
+//! | [`devices`] | the local ublk and kernel NBD devices | heads |
+//! | [`integrity`] | scrubs and lost blocks | stores (read-only) |
+//! | [`membership`] | this peer's credentials, and the admission of other peers | |
+//! | [`recovery`] | starting a new incarnation of the cluster | heads, disks |
+//! | [`shutdown`] | the orderly shutdown | heads, devices, disks |
+//! | [`rpc`] | the control protocol and status reports | all |
+//!
+//! Work that blocks or needs consensus runs on another thread, and its result returns as a typed
+//! [`Event`] that is addressed to one component.
 
-mod admission;
-mod announce;
-mod authority;
-mod bad_copies;
-mod bench;
-mod close_stores;
+#![allow(clippy::large_enum_variant, reason = "events are rare and not on the I/O path")]
+
 mod context;
-#[cfg(test)]
-mod control_golden_tests;
 mod devices;
 mod disks;
-mod door;
-mod findings;
-mod first_look;
-mod half_made;
-mod heads;
-mod joining;
-mod kept_map;
-mod leave;
-mod left_groups;
-mod log_marks;
-mod losses;
-mod lost_blocks;
+mod errors;
+mod event;
+mod integrity;
 mod membership;
-mod memory;
-mod methods;
-mod notices;
-mod opening;
-mod pace;
-mod params;
 mod peer_files;
-mod purges;
-mod questions;
-mod rebuild;
-mod reception;
-mod recover;
-mod rejoins;
-mod report;
-mod restore;
-mod scrubs;
-mod session_news;
+mod recovery;
+mod rpc;
 mod shutdown;
-mod stalls;
-mod stores;
-mod sync;
-mod takeover;
-mod twins;
-mod whereabouts;
+mod volumes;
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::rc::Rc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use shoal_meta::local::ResyncBackoff;
-use shoal_types::{DiskId, MapEpoch, VolumeId};
+use serde_json::json;
+use shoal_engine::head::{HeadCommand, ReportReason};
+use shoal_engine::member::JoinFailure;
+use shoal_meta::local;
+use shoal_meta::state::InSyncItem;
+use shoal_types::{DiskId, MapEpoch, StoreError};
+use tracing::warn;
 
 pub use context::Context;
-use heads::HeadEntry;
-pub use membership::become_member;
-pub use memory::MEMORY_LEAST;
-pub use peer_files::{PeerFiles, ScrubLine};
-pub use reception::{Reception, StoreDirectory};
-use stores::StoreEntry;
+use devices::Devices;
+pub use disks::{DEFAULT_MEMORY_BYTES, StoreDirectory};
+use disks::{Disks, Resyncs};
+use event::Followup;
+pub use event::{Event, EventSender, event_channel};
+use integrity::Integrity;
+pub use membership::{ConnectionRouter, install_credentials};
+use membership::{Membership, StartupSync};
+pub use peer_files::PeerFiles;
+use rpc::{LivenessEvents, PeerQueries, Reporter, StateQueries};
+use shutdown::Shutdown;
+use volumes::Heads;
 
-use crate::control::Call;
 use crate::os::clock;
-use crate::threads::io::HeadNotice;
+use crate::threads::io::{HeadNotice, IoMessage};
 use crate::threads::meta::MetaNotice;
 use crate::threads::store::StoreNotice;
 
-/// How often what did not succeed is tried again.
+/// The interval of retries and other periodic work.
 const TICK: Duration = Duration::from_millis(250);
-/// The same after nothing has happened here for `REST_MS`: what still waits then waits for seconds.
-const REST_TICK: Duration = Duration::from_secs(1);
-const REST_MS: u64 = 10_000;
+/// The interval while the supervisor is idle. Whatever is still pending then is not urgent.
+const IDLE_TICK: Duration = Duration::from_secs(1);
+/// The supervisor counts as idle after this long without an event.
+const IDLE_AFTER_MS: u64 = 10_000;
 
-pub enum Event {
-    Control(Call),
-    Meta(MetaNotice),
-    Head(HeadNotice),
-    Store(DiskId, StoreNotice),
-    /// What another thread worked out, for this one to go on with.
-    Continue(Box<dyn FnOnce(&mut Supervisor) + Send>),
-}
-
-/// Sends events to the supervisor, from any thread.
-#[derive(Clone)]
-pub struct Inlet(Sender<Event>);
-
-impl Inlet {
-    pub fn send(&self, event: Event) {
-        // After the end nobody listens, and nothing is owed any more.
-        let _nobody_listens = self.0.send(event);
-    }
-
-    /// Go on with `next` on the supervisor's thread.
-    pub fn go_on(&self, next: impl FnOnce(&mut Supervisor) + Send + 'static) {
-        self.send(Event::Continue(Box::new(next)));
-    }
-}
-
-pub fn inlet() -> (Inlet, Receiver<Event>) {
-    let (sender, receiver) = channel();
-    (Inlet(sender), receiver)
-}
-
+/// The event loop of the data process and the components that it drives.
 pub struct Supervisor {
-    context: Context,
-    stores: HashMap<DiskId, StoreEntry>,
-    adding: half_made::Adding,
-    heads: HashMap<VolumeId, HeadEntry>,
-    /// Heads that are being given back, and that nobody here has.
-    giving_back: u32,
-    /// Disks of which the cluster is being told whether they are down.
-    standings_told: BTreeSet<DiskId>,
-    devices: devices::Devices,
-    next_head_key: u64,
-    /// Map epoch whose views the threads were told.
-    told_epoch: Option<MapEpoch>,
-    lease_until_us: u64,
-    scrubs: scrubs::Scrubs,
-    questions: questions::Questions,
-    bad_copies: bad_copies::BadCopies,
-    /// Set once the process is to end, with its exit code.
-    exit: Option<i32>,
-    closing: Option<shutdown::Closing>,
-    authority: authority::AuthorityKey,
-    /// The cluster is being told that this peer is back.
-    returning: bool,
-    first_look: first_look::FirstLook,
-    pace: pace::PaceBook,
-    purges: purges::Purges,
-    forgotten: shoal_meta::local::DeletedVolumes,
-    log_watch: log_marks::Watch,
-    kept_map: kept_map::KeptMap,
-    rejoins: ResyncBackoff,
-    session_news: session_news::SessionNews,
-    cluster_time: door::ClusterTime,
-    survey: whereabouts::Survey,
-    arrivals: whereabouts::Arrivals,
+    context: Rc<Context>,
+    startup: StartupSync,
+    membership: Membership,
+    disks: Disks,
+    resyncs: Resyncs,
+    heads: Heads,
+    devices: Devices,
+    integrity: Integrity,
+    shutdown: Shutdown,
+    state_queries: StateQueries,
+    peer_queries: PeerQueries,
+    liveness: LivenessEvents,
+    /// The map epoch whose PG views the stores and heads have received.
+    distributed_epoch: Option<MapEpoch>,
+    must_exit: bool,
 }
 
 impl Supervisor {
+    /// Creates the components. No disk or device is opened before [`Self::run`].
     pub fn new(context: Context) -> Self {
+        let context = Rc::new(context);
         Self {
+            startup: StartupSync::new(context.clone()),
+            membership: Membership::new(context.clone()),
+            disks: Disks::new(context.clone()),
+            resyncs: Resyncs::new(context.clone()),
+            heads: Heads::new(context.clone()),
+            devices: Devices::new(context.clone()),
+            integrity: Integrity::new(context.clone()),
+            shutdown: Shutdown::new(context.clone()),
+            state_queries: StateQueries::new(context.clone()),
+            peer_queries: PeerQueries::new(context.clone()),
+            liveness: LivenessEvents::new(context.clone()),
+            distributed_epoch: None,
+            must_exit: false,
             context,
-            stores: HashMap::new(),
-            adding: half_made::Adding::default(),
-            heads: HashMap::new(),
-            giving_back: 0,
-            standings_told: BTreeSet::new(),
-            devices: devices::Devices::default(),
-            next_head_key: 1,
-            told_epoch: None,
-            lease_until_us: 0,
-            scrubs: scrubs::Scrubs::default(),
-            questions: questions::Questions::default(),
-            bad_copies: bad_copies::BadCopies::default(),
-            exit: None,
-            closing: None,
-            authority: authority::AuthorityKey::default(),
-            returning: false,
-            first_look: first_look::FirstLook::default(),
-            pace: pace::PaceBook::default(),
-            purges: purges::Purges::default(),
-            forgotten: Default::default(),
-            log_watch: log_marks::Watch::default(),
-            kept_map: kept_map::KeptMap::default(),
-            rejoins: ResyncBackoff::default(),
-            session_news: session_news::SessionNews::default(),
-            cluster_time: door::ClusterTime::default(),
-            survey: whereabouts::Survey::default(),
-            arrivals: whereabouts::Arrivals::new(),
         }
     }
 
-    /// Work until the process is to end; gives its exit code.
+    /// Handles events until the process has to exit, and returns its exit code.
     pub fn run(mut self, events: &Receiver<Event>) -> i32 {
-        let disks = self.context.files.disks().unwrap_or_default();
-        self.kept_map.begin(disks.iter().map(|line| DiskId(line.disk_id)));
-        self.open_known_disks();
-        self.sweep_devices();
-        self.sync();
-        let (mut ticked_ms, mut busy_ms) = (0, clock::now_ms());
+        self.disks.start();
+        self.devices.scan_leftovers();
+        self.reconcile();
+        let (mut last_tick_ms, mut last_event_ms) = (0, clock::now_ms());
         loop {
-            let rests = clock::now_ms() >= busy_ms + REST_MS;
-            let tick = if rests { REST_TICK } else { TICK };
+            let is_idle = clock::now_ms() >= last_event_ms + IDLE_AFTER_MS;
+            let tick = if is_idle { IDLE_TICK } else { TICK };
             match events.recv_timeout(tick) {
-                // Leases are renewed all the time.
-                Ok(lease @ Event::Meta(MetaNotice::Lease { .. })) => self.on_event(lease),
+                // The lease is renewed continuously, so a renewal does not count as activity.
+                Ok(lease @ Event::Meta(MetaNotice::Lease { .. })) => self.dispatch(lease),
                 Ok(event) => {
-                    busy_ms = clock::now_ms();
-                    self.on_event(event);
+                    last_event_ms = clock::now_ms();
+                    self.dispatch(event);
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return 1,
             }
-            // Also when events never cease.
-            if clock::now_ms() >= ticked_ms + tick.as_millis() as u64 {
-                ticked_ms = clock::now_ms();
+            // A steady stream of events must not starve the tick.
+            if clock::now_ms() >= last_tick_ms + tick.as_millis() as u64 {
+                last_tick_ms = clock::now_ms();
                 self.tick();
             }
-            if self.closing.is_some() {
-                self.tick_closing();
-            }
-            if let Some(code) = self.exit {
-                return code;
+            self.shutdown.advance(&self.heads, &mut self.disks);
+            if self.must_exit || self.shutdown.is_finished() {
+                return 0;
             }
         }
     }
 
-    fn on_event(&mut self, event: Event) {
+    fn dispatch(&mut self, event: Event) {
         match event {
             Event::Control(call) => self.on_call(call),
-            Event::Meta(MetaNotice::StateChanged) => self.sync(),
-            Event::Meta(MetaNotice::Lease { valid_until_us }) => self.on_lease(valid_until_us),
-            Event::Meta(MetaNotice::KeyWanted { from }) => self.on_key_wanted(from),
-            Event::Meta(MetaNotice::Key { seed }) => self.on_key(&seed),
-            Event::Meta(MetaNotice::Yielded) => self.give_way(),
-            Event::Meta(MetaNotice::Removed) => self.on_removed(),
-            Event::Meta(MetaNotice::Query { from, message }) => self.on_letter(from, &message),
+            Event::Meta(notice) => self.on_meta_notice(notice),
             Event::Head(notice) => self.on_head_notice(notice),
             Event::Store(disk, notice) => self.on_store_notice(disk, notice),
-            Event::Continue(next) => next(self),
+            Event::StartupBarrier { succeeded } => self.on_startup_barrier(succeeded),
+            Event::Disk(event) => self.disks.handle(event, &mut self.startup, &mut self.integrity),
+            Event::Resync(event) => self.resyncs.handle(event),
+            Event::Volume(event) => self.heads.handle(event, &mut self.devices),
+            Event::Export(event) => volumes::exports::handle(&self.context, event),
+            Event::Integrity(event) => self.integrity.handle(event, self.disks.stores()),
+            Event::Shutdown(event) => self.shutdown.handle(event, &self.heads, &mut self.disks),
+            Event::Device(event) => {
+                let followup = self.devices.handle(event, &mut self.heads, &mut self.startup);
+                self.follow_up(followup);
+            }
+            Event::Membership(event) => {
+                let followup = self.membership.handle(event);
+                self.follow_up(followup);
+            }
+            Event::Recovery(event) => {
+                let Self { context, heads, devices, disks, .. } = self;
+                let followup = recovery::handle(context, event, heads, devices, disks);
+                self.follow_up(followup);
+            }
+            Event::Reply(responder, reply) => responder.answer(reply),
+            Event::Broadcast(name, data) => self.context.broadcast(name, data),
+            Event::Followup(followup) => self.follow_up(followup),
+        }
+    }
+
+    fn follow_up(&mut self, followup: Followup) {
+        match followup {
+            Followup::None => {}
+            Followup::Reconcile => self.reconcile(),
+            Followup::ReconcileThen(event) => {
+                self.reconcile();
+                self.dispatch(*event);
+            }
+            Followup::MarkCurrentThen(event) => {
+                if !self.startup.is_current() {
+                    self.on_startup_barrier(true);
+                }
+                self.dispatch(*event);
+            }
+            Followup::Dispatch(events) => events.into_iter().for_each(|event| self.dispatch(event)),
+            Followup::Exit => self.must_exit = true,
         }
     }
 
     fn tick(&mut self) {
-        self.retry_heads();
-        self.retry_stores();
-        self.end_adding();
-        self.seek_stores();
-        self.tell_lost_stores();
-        self.drop_left_groups();
-        self.refit_stores();
-        self.tick_devices();
-        self.tick_return();
-        self.schedule_scrubs();
-        self.tell_readable();
-        self.end_questions();
-        self.tell_findings();
-        self.tick_authority();
-        self.hold_slow_disks();
-        self.take_back_stalled();
-        self.tick_first_look();
-        self.mark_logs();
-        self.tick_kept_map();
-        self.tick_rejoins();
-        self.tick_purges();
-        self.tell_sessions();
-        self.tick_door();
+        self.heads.retry_refused();
+        self.disks.tick_stores(&mut self.startup);
+        self.devices.tick(&mut self.heads);
+        if !self.shutdown.has_begun() {
+            self.membership.announce_return(self.disks.stores());
+        }
+        self.integrity.tick(self.disks.stores());
+        let reporter = Reporter::new(&self.context, &self.disks, &self.heads, &self.integrity);
+        self.peer_queries.finish_due(&reporter);
+        self.integrity.flush_reports();
+        self.membership.fetch_authority_key();
+        self.disks.tick_health();
+        self.state_queries.tick(&mut self.startup);
+        self.disks.tick_persistence();
+        self.resyncs.tick();
+        self.disks.report_purges();
+        self.liveness.tick();
+        self.membership.update_join_gate();
     }
 
-    fn broadcast(&self, name: &str, data: serde_json::Value) {
-        self.context.control().broadcast(name, data);
+    /// Brings every component into agreement with the cluster state. Idempotent.
+    fn reconcile(&mut self) {
+        let version = self.context.meta.read(|state| (state.index(), state.map_epoch()));
+        let Some((index, map_epoch)) = version else { return };
+        membership::update_incarnation(&self.context);
+        let is_current = self.startup.poll();
+        // Keys and addresses are applied even from a stale state, because this peer may need them
+        // to fetch the current one.
+        let is_member = self.membership.update_trust(self.disks.stores());
+        if !is_current {
+            return;
+        }
+        if !is_member {
+            return self.on_removed();
+        }
+        self.disks.reconcile_stores();
+        let has_views = self.distribute_views();
+        if self.distributed_epoch != Some(map_epoch) {
+            // This follows the views, so that no thread redials a disk that has left the map.
+            self.disks.stores().notify_disks_changed();
+        }
+        self.heads.reconcile(&self.disks.stores().ids(), &mut self.devices);
+        self.devices.reconcile(&mut self.heads, &mut self.startup);
+        self.disks.reconcile_purges();
+        self.integrity.reconcile(self.disks.stores());
+        self.disks.reconcile_health();
+        self.distributed_epoch = has_views.then_some(map_epoch);
+        let data = json!({ "index": index, "map_epoch": map_epoch.0 });
+        self.context.broadcast("state.changed", data);
+    }
+
+    /// Sends the PG views that changed since the last call to the stores and heads. Returns `false`
+    /// if it is too early to distribute any view.
+    fn distribute_views(&mut self) -> bool {
+        let since = self.distributed_epoch;
+        let views = self.context.meta.read(|state| local::views_to_publish(state, since)).flatten();
+        let Some(views) = views else { return false };
+        if !views.is_empty() {
+            self.disks.send_views(&views);
+            self.heads.send_views(&views);
+        }
+        true
+    }
+
+    fn on_startup_barrier(&mut self, succeeded: bool) {
+        self.startup.on_barrier(succeeded);
+        if succeeded {
+            self.disks.resume_interrupted_changes();
+            self.reconcile();
+            self.state_queries.answer_all();
+        }
+    }
+
+    /// Stops everything that relies on the old cluster state, because the cluster has removed this
+    /// peer. The removal persists over restarts: otherwise enough removed peers could return to
+    /// form a quorum of the old state. The peer's files stay until the operator runs `cluster leave`.
+    fn on_removed(&mut self) {
+        if !self.context.has_state() {
+            return;
+        }
+        warn!("this peer was removed from the cluster and stops serving");
+        self.heads.fence_all(&mut self.devices);
+        self.disks.close_all();
+        self.membership.record_removal();
+    }
+
+    fn on_meta_notice(&mut self, notice: MetaNotice) {
+        match notice {
+            MetaNotice::StateChanged => self.reconcile(),
+            MetaNotice::Lease { valid_until_us } => {
+                self.context.send_to_io_threads(|| IoMessage::Lease { valid_until_us });
+            }
+            MetaNotice::KeyWanted { from } => self.membership.share_authority_key(from),
+            MetaNotice::Key { seed } => self.membership.receive_authority_key(&seed),
+            MetaNotice::Yielded => self.heads.fence_all(&mut self.devices),
+            MetaNotice::Removed => self.on_removed(),
+            MetaNotice::Query { from, message } => {
+                let Self { context, disks, heads, integrity, .. } = self;
+                let reporter = Reporter::new(context, disks, heads, integrity);
+                self.peer_queries.on_message(from, &message, &reporter);
+            }
+        }
+    }
+
+    fn on_head_notice(&mut self, notice: HeadNotice) {
+        let HeadNotice { key, volume, command } = notice;
+        if !self.heads.has_key(volume, key) {
+            return;
+        }
+        match command {
+            // A full disk is not a failed one. In-sync members refuse writes at admission, and a
+            // joining member has to wait for space.
+            HeadCommand::ReportUnreachable { disk, reason: ReportReason::Full { pg } } => {
+                self.resyncs.abandon(disk, pg, JoinFailure::Store(StoreError::NoSpace));
+            }
+            HeadCommand::ReportUnreachable { disk, reason: ReportReason::Behind { pg } } => {
+                self.resyncs.request(disk, pg);
+            }
+            HeadCommand::ReportUnreachable { disk, reason } => {
+                self.context.meta.report(disk, reason);
+            }
+            HeadCommand::RefreshView { pg, refresh_id } => {
+                self.heads.refresh_view(volume, key, pg, refresh_id);
+            }
+            HeadCommand::BadBlock { disk, pg, layer, block } => {
+                self.integrity.on_corrupt_block(disk, pg, layer, block);
+            }
+            HeadCommand::Active { .. } => self.heads.on_active(volume, &mut self.devices),
+            HeadCommand::Released => self.heads.on_drained(volume),
+            HeadCommand::Fenced { .. } => self.heads.on_stopped(volume, &mut self.devices),
+            HeadCommand::Send { .. } | HeadCommand::Complete { .. } => {
+                unreachable!("the I/O thread executes these commands")
+            }
+        }
+    }
+
+    fn on_store_notice(&mut self, disk: DiskId, notice: StoreNotice) {
+        match notice {
+            StoreNotice::JoinDone { pg, join_at, source } => {
+                self.resyncs.complete(InSyncItem { pg, disk, join_at, source });
+            }
+            StoreNotice::JoinFailed { pg, join_at, reason } => {
+                self.resyncs.on_failed(disk, pg, join_at, reason);
+            }
+            StoreNotice::LayerDeleted { layer } => self.disks.on_layer_deleted(disk, layer),
+            StoreNotice::MapRefused(refused) => self.disks.on_backup_refused(disk, refused),
+            StoreNotice::Stalled => self.disks.on_stalled(disk),
+            StoreNotice::Resumed => self.disks.on_responsive(disk),
+            StoreNotice::Slow { limit_ms, is_severe } => {
+                self.disks.on_slow(disk, limit_ms, is_severe)
+            }
+            StoreNotice::Repairs { repaired, postponed, lost } => {
+                self.integrity.on_repairs(disk, repaired, postponed, &lost);
+            }
+            StoreNotice::Readable(block) => self.integrity.on_readable(block),
+            StoreNotice::ScrubDone(result) => self.integrity.on_scrub_done(disk, &result),
+            StoreNotice::ScrubCursor(position) => self.integrity.on_scrub_position(disk, position),
+            StoreNotice::Failing { read_errors, bad_blocks } => {
+                self.integrity.on_disk_failing(disk, read_errors, bad_blocks);
+            }
+            StoreNotice::Fenced => self.on_store_fenced(disk, "a log write or sync failed"),
+            StoreNotice::Lost { error } => {
+                self.on_store_fenced(disk, &format!("the store cannot continue: {error:?}"));
+            }
+        }
+    }
+
+    fn on_store_fenced(&mut self, disk: DiskId, reason: &str) {
+        self.integrity.cancel_checks(disk);
+        self.disks.on_fenced(disk, reason);
     }
 }

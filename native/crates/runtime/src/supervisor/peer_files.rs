@@ -1,4 +1,6 @@
-//! The small files of a peer's directory. Each is replaced whole: written aside, synced, renamed.
+//! The keys and small JSON files in a peer's directory (docs/internals/formats/peer.md).
+//! [`PeerFiles`] caches nothing. It replaces a JSON file atomically, by writing a temporary file,
+//! syncing it and renaming it.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -11,10 +13,19 @@ use shoal_types::DiskId;
 use shoal_wire::identity::SecretKey;
 use shoal_wire::identity::file::{self, KeyFileError, Role};
 
-use super::log_marks::LogMarks;
-pub use crate::threads::meta::{ClusterFile, Contact};
+use super::disks::rollback_detection::LogMarks;
+use crate::threads::meta::ClusterFile;
 
-/// A disk that this peer serves.
+/// The format version of all JSON files.
+const VERSION: u32 = ClusterFile::VERSION;
+
+const CLUSTER: &str = "cluster.json";
+const DISKS: &str = "disks.json";
+const ADDING: &str = "adding.json";
+const SCRUBS: &str = "scrubs.json";
+const AUTHORITY_KEY: &str = "authority.key";
+
+/// An entry of `disks.json`: a disk that this peer serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiskLine {
@@ -22,14 +33,7 @@ pub struct DiskLine {
     pub path: PathBuf,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DiskFileBody {
-    version: u32,
-    disks: Vec<DiskLine>,
-}
-
-/// A disk that is being added, and what its store will be called.
+/// An entry of `adding.json`: the intent to add a disk, with the UUID of its future store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AddingLine {
@@ -37,38 +41,63 @@ pub struct AddingLine {
     pub path: PathBuf,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct AddingFileBody {
-    version: u32,
-    disks: Vec<AddingLine>,
-}
-
-/// Where the scrub of a disk is that runs by itself, and when the next one begins.
+/// An entry of `scrubs.json`: the schedule of a disk's background scrub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScrubLine {
     pub disk_id: u64,
+    /// When the scrub starts or resumes, in milliseconds since 1970.
     pub next_at_ms: u64,
+    /// The position of an unfinished scrub.
     pub at: Option<(u32, u64)>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The layout of the files that have one entry per disk.
+#[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ScrubFileBody {
+struct DiskList<T> {
     version: u32,
-    disks: Vec<ScrubLine>,
+    disks: Vec<T>,
 }
 
-/// Version of all files.
-const VERSION: u32 = 1;
-
-/// What every file has.
+/// The field that every JSON file has.
 #[derive(Deserialize)]
 struct Versioned {
     version: u32,
 }
 
+/// Why a file in the peer's directory could not be read or written.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    #[error("{name} in {}: {error}", .dir.display())]
+    Read { name: &'static str, dir: PathBuf, error: ReadError },
+    #[error("{name}: {error}")]
+    Write { name: &'static str, error: io::Error },
+    #[error("{}: {error}", .path.display())]
+    Key { path: PathBuf, error: KeyFileError },
+    #[error("cluster.json is missing")]
+    NoClusterFile,
+    #[error("the system's random number generator failed")]
+    NoRandomness,
+}
+
+/// Why a JSON file could not be read.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Malformed(#[from] serde_json::Error),
+    #[error("written by a newer version ({0}); upgrade this peer")]
+    NewerVersion(u32),
+}
+
+/// Generates an identity or authority key.
+pub fn generate_key() -> Result<SecretKey, FileError> {
+    SecretKey::generate().map_err(|_| FileError::NoRandomness)
+}
+
+/// Access to the files of one peer. A missing list reads as empty.
 #[derive(Clone, Debug)]
 pub struct PeerFiles {
     dir: PathBuf,
@@ -79,6 +108,7 @@ impl PeerFiles {
         Self { dir: dir.to_owned() }
     }
 
+    /// Returns the directory of the consensus log.
     pub fn meta_dir(&self) -> PathBuf {
         self.dir.join("meta")
     }
@@ -87,160 +117,167 @@ impl PeerFiles {
         LogMarks::new(&self.dir)
     }
 
-    /// The peer's key, made at the first start.
-    pub fn identity(&self) -> Result<SecretKey, String> {
+    /// Returns the peer's identity key, which is created on first use.
+    pub fn identity(&self) -> Result<SecretKey, FileError> {
         let path = self.dir.join("identity.key");
-        match file::load(&path, Role::Peer) {
-            Ok(key) => Ok(key),
-            Err(KeyFileError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
-                let key = SecretKey::generate().map_err(|_| "the system gives no randomness")?;
-                file::create(&path, &key, Role::Peer)
-                    .map_err(|error| format!("{}: {error}", path.display()))?;
-                Ok(key)
-            }
-            Err(error) => Err(format!("{}: {error}", path.display())),
+        if let Some(key) = load_key(&path, Role::Peer)? {
+            return Ok(key);
         }
+        let key = generate_key()?;
+        file::create(&path, &key, Role::Peer).map_err(|error| key_error(&path, error))?;
+        Ok(key)
     }
 
-    /// The cluster's authority key; only some peers have it.
-    pub fn authority(&self) -> Result<Option<SecretKey>, String> {
-        let path = self.dir.join("authority.key");
-        match file::load(&path, Role::Authority) {
-            Ok(key) => Ok(Some(key)),
-            Err(KeyFileError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(format!("{}: {error}", path.display())),
-        }
+    /// Returns the cluster's authority key, if this peer has it.
+    pub fn authority(&self) -> Result<Option<SecretKey>, FileError> {
+        load_key(&self.dir.join(AUTHORITY_KEY), Role::Authority)
     }
 
-    /// In place of one that the cluster does not go by any more.
-    pub fn replace_authority(&self, key: &SecretKey) -> Result<(), String> {
-        let path = self.dir.join("authority.key");
+    /// Stores the authority key in place of any previous one.
+    pub fn replace_authority(&self, key: &SecretKey) -> Result<(), FileError> {
+        let path = self.dir.join(AUTHORITY_KEY);
         ignore_missing(fs::remove_file(&path))
-            .map_err(|error| format!("{}: {error}", path.display()))?;
+            .map_err(|error| FileError::Write { name: AUTHORITY_KEY, error })?;
         self.create_authority(key)
     }
 
-    pub fn create_authority(&self, key: &SecretKey) -> Result<(), String> {
-        let path = self.dir.join("authority.key");
-        file::create(&path, key, Role::Authority)
-            .map_err(|error| format!("{}: {error}", path.display()))
+    /// Stores the authority key of a new cluster.
+    pub fn create_authority(&self, key: &SecretKey) -> Result<(), FileError> {
+        let path = self.dir.join(AUTHORITY_KEY);
+        file::create(&path, key, Role::Authority).map_err(|error| key_error(&path, error))
     }
 
-    pub fn cluster(&self) -> Result<Option<ClusterFile>, String> {
-        self.load("cluster.json")
+    /// Returns `None` if this peer belongs to no cluster.
+    pub fn cluster(&self) -> Result<Option<ClusterFile>, FileError> {
+        self.load(CLUSTER)
     }
 
-    pub fn set_cluster(&self, cluster: &ClusterFile) -> io::Result<()> {
-        self.replace("cluster.json", cluster)
+    /// Like [`Self::cluster`], but a missing file is an error.
+    pub fn require_cluster(&self) -> Result<ClusterFile, FileError> {
+        self.cluster()?.ok_or(FileError::NoClusterFile)
     }
 
-    /// Forget the cluster: after this peer was removed from it.
+    pub fn set_cluster(&self, cluster: &ClusterFile) -> Result<(), FileError> {
+        self.replace(CLUSTER, cluster)
+    }
+
+    /// Deletes everything that belongs to the cluster. The identity key stays.
     pub fn forget_cluster(&self) -> io::Result<()> {
-        for name in ["cluster.json", "adding.json", "disks.json", "scrubs.json", "authority.key"] {
+        for name in [CLUSTER, ADDING, DISKS, SCRUBS, AUTHORITY_KEY] {
             ignore_missing(fs::remove_file(self.dir.join(name)))?;
         }
         ignore_missing(fs::remove_dir_all(self.dir.join("log-marks")))?;
         ignore_missing(fs::remove_dir_all(self.meta_dir()))
     }
 
-    pub fn disks(&self) -> Result<Vec<DiskLine>, String> {
-        let body: Option<DiskFileBody> = self.load("disks.json")?;
-        Ok(body.unwrap_or_default().disks)
+    pub fn disks(&self) -> Result<Vec<DiskLine>, FileError> {
+        self.load_list(DISKS)
     }
 
-    pub fn add_disk(&self, disk: DiskId, path: &Path) -> Result<(), String> {
+    /// Lists a disk, or updates its path.
+    pub fn add_disk(&self, disk: DiskId, path: &Path) -> Result<(), FileError> {
         let mut disks = self.disks()?;
         disks.retain(|line| line.disk_id != disk.0);
         disks.push(DiskLine { disk_id: disk.0, path: path.to_owned() });
-        self.set_disks(disks)
+        self.replace_list(DISKS, disks)
     }
 
-    pub fn remove_disk(&self, disk: DiskId) -> Result<(), String> {
+    pub fn remove_disk(&self, disk: DiskId) -> Result<(), FileError> {
         let mut disks = self.disks()?;
         disks.retain(|line| line.disk_id != disk.0);
-        self.set_disks(disks)
+        self.replace_list(DISKS, disks)
     }
 
-    fn set_disks(&self, disks: Vec<DiskLine>) -> Result<(), String> {
-        let body = DiskFileBody { version: VERSION, disks };
-        self.replace("disks.json", &body).map_err(|error| format!("disks.json: {error}"))
+    /// Returns the unfinished additions of disks.
+    pub fn adding(&self) -> Result<Vec<AddingLine>, FileError> {
+        self.load_list(ADDING)
     }
 
-    pub fn adding(&self) -> AddingFile<'_> {
-        AddingFile(self)
-    }
-
-    pub fn scrubs(&self) -> Result<Vec<ScrubLine>, String> {
-        let body: Option<ScrubFileBody> = self.load("scrubs.json")?;
-        Ok(body.unwrap_or_default().disks)
-    }
-
-    pub fn set_scrubs(&self, disks: Vec<ScrubLine>) -> io::Result<()> {
-        self.replace("scrubs.json", &ScrubFileBody { version: VERSION, disks })
-    }
-
-    fn load<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, String> {
-        match fs::read(self.dir.join(name)) {
-            Ok(bytes) => parse(&bytes)
-                .map(Some)
-                .map_err(|error| format!("{name} in {}: {error}", self.dir.display())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(format!("{name} in {}: {error}", self.dir.display())),
-        }
-    }
-
-    fn replace(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
-        let aside = self.dir.join(format!("{name}.new"));
-        let mut file = File::create(&aside)?;
-        file.write_all(&serde_json::to_vec_pretty(value)?)?;
-        file.sync_all()?;
-        fs::rename(&aside, self.dir.join(name))?;
-        File::open(&self.dir)?.sync_all()
-    }
-}
-
-/// `adding.json`.
-pub struct AddingFile<'a>(&'a PeerFiles);
-
-impl AddingFile<'_> {
-    const NAME: &'static str = "adding.json";
-
-    pub fn lines(&self) -> Result<Vec<AddingLine>, String> {
-        let body: Option<AddingFileBody> = self.0.load(Self::NAME)?;
-        Ok(body.unwrap_or_default().disks)
-    }
-
-    /// DURABLE BEFORE THE CLUSTER HEARS OF IT. The name of an earlier try is kept.
-    pub fn begin(&self, path: &Path) -> Result<[u8; 16], String> {
-        let mut disks = self.lines()?;
+    /// Durably records the intent to add a disk, which must precede its registration. Returns the
+    /// UUID of its store, which stays the same when the addition is repeated.
+    pub fn begin_adding(&self, path: &Path) -> Result<[u8; 16], FileError> {
+        let mut disks = self.adding()?;
         if let Some(line) = disks.iter().find(|line| line.path == path) {
             return Ok(line.store.0);
         }
         let store: [u8; 16] = crate::os::random::bytes();
         disks.push(AddingLine { store: Hex(store), path: path.to_owned() });
-        self.set(disks)?;
+        self.set_adding(disks)?;
         Ok(store)
     }
 
-    pub fn end(&self, path: &Path) -> Result<(), String> {
-        let mut disks = self.lines()?;
+    /// Clears the intent to add a disk.
+    pub fn end_adding(&self, path: &Path) -> Result<(), FileError> {
+        let mut disks = self.adding()?;
         disks.retain(|line| line.path != path);
-        self.set(disks)
+        self.set_adding(disks)
     }
 
-    fn set(&self, disks: Vec<AddingLine>) -> Result<(), String> {
-        let body = AddingFileBody { version: VERSION, disks };
-        self.0.replace(Self::NAME, &body).map_err(|error| format!("{}: {error}", Self::NAME))
+    fn set_adding(&self, disks: Vec<AddingLine>) -> Result<(), FileError> {
+        self.replace_list(ADDING, disks)
+    }
+
+    pub fn scrubs(&self) -> Result<Vec<ScrubLine>, FileError> {
+        self.load_list(SCRUBS)
+    }
+
+    pub fn set_scrubs(&self, disks: Vec<ScrubLine>) -> Result<(), FileError> {
+        self.replace_list(SCRUBS, disks)
+    }
+
+    fn load_list<T: DeserializeOwned>(&self, name: &'static str) -> Result<Vec<T>, FileError> {
+        Ok(self.load::<DiskList<T>>(name)?.map_or_else(Vec::new, |list| list.disks))
+    }
+
+    fn replace_list<T: Serialize>(
+        &self,
+        name: &'static str,
+        disks: Vec<T>,
+    ) -> Result<(), FileError> {
+        self.replace(name, &DiskList { version: VERSION, disks })
+    }
+
+    fn load<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, FileError> {
+        let parsed = match fs::read(self.dir.join(name)) {
+            Ok(bytes) => parse(&bytes).map(Some),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error.into()),
+        };
+        parsed.map_err(|error| FileError::Read { name, dir: self.dir.clone(), error })
+    }
+
+    fn replace(&self, name: &'static str, value: &impl Serialize) -> Result<(), FileError> {
+        let write = || {
+            let temporary = self.dir.join(format!("{name}.new"));
+            let mut file = File::create(&temporary)?;
+            file.write_all(&serde_json::to_vec_pretty(value)?)?;
+            file.sync_all()?;
+            fs::rename(&temporary, self.dir.join(name))?;
+            File::open(&self.dir)?.sync_all()
+        };
+        write().map_err(|error| FileError::Write { name, error })
     }
 }
 
-/// The version first: what a newer one has besides would only be called unknown.
-fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    let Versioned { version } = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
-    if version > VERSION {
-        return Err(format!("written by a newer version ({version}); upgrade this peer"));
+fn load_key(path: &Path, role: Role) -> Result<Option<SecretKey>, FileError> {
+    match file::load(path, role) {
+        Ok(key) => Ok(Some(key)),
+        Err(KeyFileError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(key_error(path, error)),
     }
-    serde_json::from_slice(bytes).map_err(|error| error.to_string())
+}
+
+fn key_error(path: &Path, error: KeyFileError) -> FileError {
+    FileError::Key { path: path.to_owned(), error }
+}
+
+/// The version is checked first. Otherwise a newer file would be reported as having unknown fields.
+fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ReadError> {
+    let Versioned { version } = serde_json::from_slice(bytes)?;
+    if version > VERSION {
+        return Err(ReadError::NewerVersion(version));
+    }
+    Ok(serde_json::from_slice(bytes)?)
 }
 
 fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
@@ -258,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_survive_and_say_what_is_wrong() {
+    fn files_round_trip_and_errors_name_the_file() {
         let dir = std::env::temp_dir().join(format!("shoal-files-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let files = PeerFiles::new(&dir);
@@ -268,21 +305,21 @@ mod tests {
         files.remove_disk(DiskId(3)).unwrap();
         let left = vec![DiskLine { disk_id: 4, path: "/dev/y".into() }];
         assert_eq!(files.disks().unwrap(), left);
-        let store = files.adding().begin(Path::new("/dev/z")).unwrap();
+        let store = files.begin_adding(Path::new("/dev/z")).unwrap();
         assert_eq!(
-            files.adding().begin(Path::new("/dev/z")),
-            Ok(store),
-            "the next try is the same"
+            files.begin_adding(Path::new("/dev/z")).unwrap(),
+            store,
+            "a retry gets the same UUID"
         );
-        files.adding().end(Path::new("/dev/z")).unwrap();
-        assert_eq!(files.adding().lines(), Ok(Vec::new()));
+        files.end_adding(Path::new("/dev/z")).unwrap();
+        assert_eq!(files.adding().unwrap(), Vec::new());
         let line = ScrubLine { disk_id: 4, next_at_ms: 5, at: Some((6, 7)) };
         files.set_scrubs(vec![line]).unwrap();
         assert_eq!(files.scrubs().unwrap(), [line]);
         let key = files.identity().unwrap();
-        assert_eq!(files.identity().unwrap().public(), key.public(), "made once");
+        assert_eq!(files.identity().unwrap().public(), key.public(), "the key is created once");
         fs::write(dir.join("disks.json"), b"{").unwrap();
-        assert!(files.disks().unwrap_err().contains("disks.json"));
+        assert!(files.disks().unwrap_err().to_string().contains("disks.json"));
         assert_eq!(files.cluster().unwrap(), None);
         fs::remove_dir_all(&dir).unwrap();
     }

@@ -1,85 +1,157 @@
-//! The orderly end: heads first (their I/O drains, their epochs are given back), then the place in
-//! the groups, leadership and the lease, then the stores.
+//! The orderly shutdown of the data process, which the control process requests with a deadline.
+//!
+//! 1. The heads drain their I/O and are released.
+//! 2. The peer announces that it is leaving. In PGs that have enough replicas without it, the heads
+//!    of other peers then continue at once instead of timing out. The cluster does not ask the peer
+//!    to join any PG until its next process announces its return.
+//! 3. The peer gives up leadership and its lease.
+//! 4. The stores close.
+//!
+//! Close to the deadline, whatever remains of steps 1 and 2 is skipped.
+
+use std::rc::Rc;
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
 
 use serde_json::json;
-use shoal_types::VolumeId;
+use shoal_meta::hex::Hex;
+use shoal_meta::state::Command;
+use tracing::info;
 
-use super::Supervisor;
-use super::leave::Leaving;
+use super::Context;
+use super::devices::Devices;
+use super::disks::Disks;
+use super::volumes::{Close, Heads};
 use crate::control::Responder;
 use crate::os::clock;
 use crate::threads::io::IoMessage;
 use crate::threads::meta::MetaMessage;
 
-/// Kept back from the deadline for closing the stores.
-const STORES_MS: u64 = 1_000;
+/// The part of the deadline that is reserved for steps 3 and 4.
+const CLOSE_RESERVE_MS: u64 = 1_000;
+/// How long the cluster may take to commit the announcement.
+const LEAVE_TIMEOUT_MS: u64 = 1_500;
+/// How long the stores keep serving after the announcement, while it reaches the other peers' heads.
+const LINGER_MS: u64 = 250;
 
-pub struct Closing {
-    responder: Option<Responder>,
-    deadline_ms: u64,
-    leaving: Leaving,
+/// The results that advance a shutdown.
+pub enum ShutdownEvent {
+    /// A head has drained, and its release has completed.
+    HeadClosed,
+    /// The proposal that announces the departure has completed.
+    LeaveProposed,
 }
 
-impl Supervisor {
-    pub(super) fn shut_down(&mut self, deadline_ms: u64, responder: Responder) {
-        if self.closing.is_some() {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Running,
+    ReleasingHeads,
+    /// Waiting for the announcement to be committed, and then for it to spread.
+    Leaving {
+        until_ms: u64,
+    },
+}
+
+/// The progress of the shutdown.
+pub struct Shutdown {
+    context: Rc<Context>,
+    phase: Phase,
+    /// On the boot clock.
+    deadline_ms: u64,
+    /// The request. It is taken when the shutdown finishes.
+    responder: Option<Responder>,
+}
+
+impl Shutdown {
+    pub fn new(context: Rc<Context>) -> Self {
+        Self { context, phase: Phase::Running, deadline_ms: 0, responder: None }
+    }
+
+    pub fn has_begun(&self) -> bool {
+        self.phase != Phase::Running
+    }
+
+    /// Returns whether the process should exit now.
+    pub fn is_finished(&self) -> bool {
+        self.has_begun() && self.responder.is_none()
+    }
+
+    /// Starts a shutdown that finishes within `timeout_ms`. A repeated request succeeds at once.
+    pub fn begin(
+        &mut self,
+        timeout_ms: u64,
+        responder: Responder,
+        heads: &mut Heads,
+        devices: &mut Devices,
+        disks: &mut Disks,
+    ) {
+        if self.has_begun() {
             return responder.answer(Ok(json!({})));
         }
-        let deadline_ms = clock::now_ms() + deadline_ms;
-        let leaving = Leaving::NotYet;
-        self.closing = Some(Closing { responder: Some(responder), deadline_ms, leaving });
-        let left = self.devices_left();
-        if !left.is_empty() {
-            say!("devices wait for the next start: {}", left.join(", "));
+        self.phase = Phase::ReleasingHeads;
+        self.deadline_ms = clock::now_ms() + timeout_ms;
+        self.responder = Some(responder);
+        heads.begin_shutdown();
+        let remaining = devices.begin_shutdown();
+        if !remaining.is_empty() {
+            info!(volumes = %remaining.join(","), "devices wait for the next start");
         }
-        let left_ms = deadline_ms.saturating_sub(clock::now_ms() + STORES_MS);
-        let volumes: Vec<VolumeId> = self.heads.keys().copied().collect();
-        for volume in volumes {
-            self.close_head(volume, left_ms, Box::new(|supervisor| supervisor.tick_closing()));
+        let drain_ms = self.deadline_ms.saturating_sub(clock::now_ms() + CLOSE_RESERVE_MS);
+        for volume in heads.volumes() {
+            match heads.close(volume, drain_ms) {
+                Close::Done => self.advance(heads, disks),
+                Close::Pending => heads.notify_when_closed(volume, ShutdownEvent::HeadClosed),
+            }
         }
-        self.tick_closing();
+        self.advance(heads, disks);
     }
 
-    /// Go on with the end once the heads are gone, or the time is up.
-    pub(super) fn tick_closing(&mut self) {
-        let Some(closing) = &self.closing else { return };
-        let is_late = clock::now_ms() + STORES_MS >= closing.deadline_ms;
-        if !is_late && !self.heads.is_empty() {
+    pub fn handle(&mut self, event: ShutdownEvent, heads: &Heads, disks: &mut Disks) {
+        match event {
+            ShutdownEvent::HeadClosed => self.advance(heads, disks),
+            ShutdownEvent::LeaveProposed => {
+                self.phase = Phase::Leaving { until_ms: clock::now_ms() + LINGER_MS };
+            }
+        }
+    }
+
+    /// Takes the next step if the current one is complete or the deadline is near.
+    pub fn advance(&mut self, heads: &Heads, disks: &mut Disks) {
+        if !self.has_begun() {
             return;
         }
-        if !is_late && closing.leaving == Leaving::NotYet {
-            let leaving = self.ask_to_leave();
-            return self.set_leaving(leaving);
+        let is_late = clock::now_ms() + CLOSE_RESERVE_MS >= self.deadline_ms;
+        match self.phase {
+            _ if is_late => self.finish(disks),
+            _ if !heads.is_empty() => {}
+            Phase::ReleasingHeads => self.announce_leave(disks),
+            Phase::Leaving { until_ms } if until_ms <= clock::now_ms() => self.finish(disks),
+            Phase::Running | Phase::Leaving { .. } => {}
         }
-        if !is_late && !closing.leaving.is_over(clock::now_ms()) {
+    }
+
+    /// Announces the departure, unless no leader is reachable.
+    fn announce_leave(&mut self, disks: &Disks) {
+        let (context, now_ms) = (&self.context, clock::now_ms());
+        let Some(peer) = context.peer_id().filter(|_| context.meta.shared().is_reachable()) else {
+            self.phase = Phase::Leaving { until_ms: now_ms };
             return;
-        }
-        let responder = self.closing.as_mut().and_then(|closing| closing.responder.take());
-        let Some(responder) = responder else { return };
-        for thread in &self.context.io_threads {
-            thread.send(IoMessage::Stop);
-        }
-        let (answer, ended) = std::sync::mpsc::sync_channel(1);
-        // THE LEASE IS GIVEN BACK AFTER the heads have stopped answering reads.
+        };
+        disks.stores().announce_log_positions();
+        let command = Command::LeavePeer { peer, process: Hex(context.process) };
+        context.propose(command, |_| ShutdownEvent::LeaveProposed);
+        self.phase = Phase::Leaving { until_ms: now_ms + LEAVE_TIMEOUT_MS };
+    }
+
+    fn finish(&mut self, disks: &mut Disks) {
+        let Some(responder) = self.responder.take() else { return };
+        self.context.send_to_io_threads(|| IoMessage::Stop);
+        // The lease may be given up only after the heads have stopped serving reads.
+        let (answer, stopped) = sync_channel(1);
         self.context.meta.send(MetaMessage::Stop { answer });
-        let _the_thread_may_be_gone =
-            ended.recv_timeout(std::time::Duration::from_millis(STORES_MS / 2));
-        self.close_stores();
+        let _ = stopped.recv_timeout(Duration::from_millis(CLOSE_RESERVE_MS / 2));
+        disks.close_all();
         self.context.listener.shutdown();
         responder.answer_and_flush(Ok(json!({})));
-        self.exit = Some(0);
-    }
-
-    pub(super) fn set_leaving(&mut self, leaving: Leaving) {
-        if let Some(closing) = &mut self.closing {
-            closing.leaving = leaving;
-        }
-    }
-
-    pub(super) fn on_lease(&mut self, valid_until_us: u64) {
-        self.lease_until_us = valid_until_us;
-        for thread in &self.context.io_threads {
-            thread.send(IoMessage::Lease { valid_until_us });
-        }
     }
 }

@@ -1,193 +1,197 @@
-//! `volume.attach`: the cluster first, then the head, then the device.
+//! `volume.attach`. The attachment is committed to the cluster state first. Reconciliation then
+//! creates the head and the device, and the request waits until the device is up.
 
 use serde_json::json;
 use shoal_meta::state::{Attachment, Command, Via};
 use shoal_types::VolumeId;
 
 use super::entry::{DeviceEntry, Phase};
+use super::{DeviceEvent, Devices, THREAD_NAME};
 use crate::control::{ControlError, Responder};
-use crate::devices;
+use crate::devices::choose_driver;
 use crate::os::clock;
-use crate::supervisor::membership::{no_cluster, settled};
-use crate::supervisor::{Supervisor, params};
+use crate::supervisor::errors::{applied, no_cluster};
+use crate::supervisor::membership::StartupSync;
+use crate::supervisor::rpc::params;
+use crate::supervisor::volumes::{Heads, generation_to_fence};
+use crate::supervisor::{Event, Followup};
 
-/// How long an attach waits for the device; the device may come later all the same.
-const ATTACH_MS: u64 = 20_000;
-/// What to do about a device of which nobody knows whose it is.
-pub(super) const UNKNOWN_NEXT: &str = "start the version of Shoal that made it; or, if nobody uses \
-    it, remove its file below run/devices: then the device goes, too";
+/// How long a request waits for the device. The device may still appear later.
+const ATTACH_TIMEOUT_MS: u64 = 20_000;
 
-impl Supervisor {
-    /// The same device again when it is attached here already, as it is asked for.
-    pub(in crate::supervisor) fn attach_device(
-        &mut self,
-        attach: params::Attach,
-        via: Option<Via>,
-        responder: Responder,
-    ) {
-        let volume = match self.volume_named(&attach.volume) {
+/// The operator's next step for a device whose volume cannot be identified.
+pub(super) const UNIDENTIFIED_HINT: &str = "start the version of Shoal that created it; or, if it \
+    is not in use, delete its file in run/devices, which also removes the device";
+
+impl Devices {
+    /// Handles `volume.attach`. If the volume is already attached here with the requested options,
+    /// the reply names the existing device.
+    pub fn attach(&mut self, request: params::Attach, responder: Responder) {
+        let via = match request.via.as_str() {
+            "auto" => None,
+            "ublk" => Some(Via::Ublk),
+            "nbd" => Some(Via::Nbd),
+            other => {
+                let message = format!("unknown attach method '{other}'; use auto, ublk or nbd");
+                return responder.answer(Err(ControlError::bad_request(message)));
+            }
+        };
+        let volume = match self.context.find_volume(&request.volume) {
             Ok(volume) => volume,
             Err(error) => return responder.answer(Err(error)),
         };
-        let held = self.device_attachment(volume);
-        if let Some(how) = held.and_then(|held| other_way(&held, via, &attach)) {
-            return responder.answer(Err(is_otherwise(&attach.volume, &how)));
+        let existing = self.device_attachment(volume);
+        if let Some(difference) = existing.and_then(|a| describe_difference(&a, via, &request)) {
+            return responder.answer(Err(attached_differently(&request.volume, &difference)));
         }
-        if let Some(entry) = self.devices.entries.get_mut(&volume) {
-            if matches!(entry.phase, Phase::Leaving { .. }) {
-                return responder.answer(Err(is_leaving(&entry.wanted.name)));
+        if let Some(entry) = self.entries.get(&volume) {
+            if matches!(entry.phase, Phase::Detaching { .. }) {
+                return responder.answer(Err(detach_in_progress(&entry.spec.name)));
             }
             return self.wait_for_device(volume, responder);
         }
-        if let Some(why) = self.devices.unknown.first() {
-            return responder.answer(Err(is_unknown(why)));
+        if let Some(reason) = self.scan.unidentified.first() {
+            return responder.answer(Err(unidentified_device(reason)));
         }
-        let choose = move || devices::choose_driver(via);
-        self.off_thread(choose, move |supervisor, chosen| match chosen {
-            Ok(via) => supervisor.propose_attach(volume, via, &attach, responder),
-            Err(refusal) => responder.answer(Err(refusal)),
+        self.context.spawn(THREAD_NAME, move || {
+            let result = choose_driver(via);
+            DeviceEvent::DriverChosen { volume, request, responder, result }
         });
     }
 
-    /// Of this peer, not by exports alone.
+    /// Returns this peer's attachment of the volume, unless it is only for exports.
     pub(super) fn device_attachment(&self, volume: VolumeId) -> Option<Attachment> {
-        let me = self.peer_id()?;
-        let held = self.context.meta.read(|state| state.volumes().get(&volume)?.attachment);
-        held.flatten().filter(|held| held.peer == me && held.via != Via::Export)
+        let me = self.context.peer_id()?;
+        let attachment = self.context.meta.read(|state| state.volumes().get(&volume)?.attachment);
+        attachment.flatten().filter(|a| a.peer == me && a.via != Via::Export)
     }
 
-    fn propose_attach(
-        &mut self,
+    pub(super) fn propose_attach(
+        &self,
         volume: VolumeId,
         via: Via,
-        attach: &params::Attach,
+        request: &params::Attach,
         responder: Responder,
     ) {
-        let Some(peer) = self.peer_id() else { return responder.answer(Err(no_cluster())) };
-        let (read_only, queues) = (attach.read_only, attach.queues.unwrap_or(0));
-        let takeover = self.generation_to_fence(volume, attach.takeover);
+        let Some(peer) = self.context.peer_id() else { return responder.answer(Err(no_cluster())) };
+        let (read_only, queues) = (request.read_only, request.queues.unwrap_or(0));
+        let takeover = generation_to_fence(&self.context, volume, request.takeover);
         let command = Command::Attach { volume, peer, via, read_only, queues, takeover };
-        self.propose(command, move |supervisor, result| match settled(result) {
-            Ok(_) => {
-                supervisor.sync();
-                supervisor.wait_for_device(volume, responder);
-            }
-            Err(error) => responder.answer(Err(error)),
+        self.context.propose(command, move |result| match applied(result) {
+            Ok(_) => Followup::reconcile_then(DeviceEvent::Attached { volume, responder }).into(),
+            Err(error) => Event::Reply(responder, Err(error)),
         });
     }
 
-    fn wait_for_device(&mut self, volume: VolumeId, responder: Responder) {
-        let Some(entry) = self.devices.entries.get_mut(&volume) else {
-            if !self.devices.followed {
-                // This process has only just begun: no attachment has its device yet.
-                let until_ms = clock::now_ms() + ATTACH_MS;
-                return self.devices.early.push((volume, until_ms, responder));
+    pub(super) fn wait_for_device(&mut self, volume: VolumeId, responder: Responder) {
+        let deadline_ms = clock::now_ms() + ATTACH_TIMEOUT_MS;
+        let Some(entry) = self.entries.get_mut(&volume) else {
+            if !self.is_reconciled {
+                // This process has just started, and no attachment has an entry yet.
+                return self.early_waiters.push((volume, deadline_ms, responder));
             }
-            let detached = || ControlError::new("conflict", "it was detached meanwhile");
-            let error = self.devices.unknown.first().map_or_else(detached, |why| is_unknown(why));
-            return responder.answer(Err(error));
+            return responder.answer(Err(match self.scan.unidentified.first() {
+                Some(reason) => unidentified_device(reason),
+                None => ControlError::new("conflict", "the volume was detached in the meantime"),
+            }));
         };
-        if entry.fenced {
-            return responder.answer(Err(is_fenced(entry)));
+        if entry.is_fenced {
+            return responder.answer(Err(device_fenced(entry)));
         }
-        entry.waiting.push((clock::now_ms() + ATTACH_MS, responder));
+        entry.waiters.push((deadline_ms, responder));
         if matches!(entry.phase, Phase::Active) {
-            self.answer_attached(volume);
+            answer_attached(entry);
         }
     }
 
-    /// The devices follow the attachments now: who asked before that waits as everybody does.
-    pub(super) fn admit_early(&mut self) {
-        if !self.is_current() {
+    /// Moves the requests that arrived before the first reconciliation to their devices.
+    pub(super) fn admit_early_waiters(&mut self, startup: &mut StartupSync) {
+        if !startup.poll() {
             return;
         }
-        self.devices.followed = true;
-        for (volume, _, responder) in std::mem::take(&mut self.devices.early) {
+        self.is_reconciled = true;
+        for (volume, _, responder) in std::mem::take(&mut self.early_waiters) {
             self.wait_for_device(volume, responder);
         }
     }
 
-    pub(super) fn tick_early(&mut self, now_ms: u64) {
-        let early = &mut self.devices.early;
-        for (_, _, responder) in early.extract_if(.., |(_, until_ms, _)| *until_ms <= now_ms) {
-            let message = "attached, but this peer does not know the cluster's newest state yet";
+    pub(super) fn expire_early_waiters(&mut self, now_ms: u64) {
+        let expired = self.early_waiters.extract_if(.., |(_, deadline, _)| *deadline <= now_ms);
+        for (_, _, responder) in expired {
+            let message = "attached, but this peer does not have the current cluster state yet";
             responder.answer(Err(ControlError::new("timeout", message)));
         }
     }
 
-    pub(super) fn answer_attached(&mut self, volume: VolumeId) {
-        let Some(entry) = self.devices.entries.get_mut(&volume) else { return };
-        let answer = match entry.fenced {
-            true => Err(is_fenced(entry)),
-            false => Ok(json!({
-                "device": entry.path(),
-                "kind": entry.kind(),
-                "generation": entry.wanted.generation,
-            })),
-        };
-        for (_, responder) in std::mem::take(&mut entry.waiting) {
-            responder.answer(answer.clone());
-        }
-    }
-
-    /// Whoever has waited long enough is told how it stands.
-    pub(super) fn tick_waiting(&mut self, volume: VolumeId, now_ms: u64) {
-        let head = self.heads.get(&volume).and_then(|head| head.state.reason()).map(str::to_owned);
-        let Some(entry) = self.devices.entries.get_mut(&volume) else { return };
-        let due = entry.waiting.iter().any(|(until_ms, _)| *until_ms <= now_ms);
-        if !due {
+    /// Fails all waiters of the device once one of them has timed out.
+    pub(super) fn expire_waiters(&mut self, volume: VolumeId, now_ms: u64, heads: &Heads) {
+        let Some(entry) = self.entries.get_mut(&volume) else { return };
+        if !entry.waiters.iter().any(|(deadline_ms, _)| *deadline_ms <= now_ms) {
             return;
         }
-        let name = &entry.wanted.name;
-        let why = head.unwrap_or_else(|| "its members do not all answer yet".into());
-        let message = format!("{name} is attached, but its device is not there yet: {why}");
-        let next = format!("it comes by itself; watch: shoal device list; or shoal detach {name}");
+        let name = &entry.spec.name;
+        let reason = heads.get(volume).and_then(|head| head.state.reason());
+        let reason = reason.unwrap_or("some of its disks have not responded yet");
+        let message = format!("{name} is attached, but its device is not ready yet: {reason}");
+        let next = format!(
+            "the device appears automatically; watch with: shoal device list; or cancel with: \
+             shoal detach {name}"
+        );
         let error = ControlError::new("timeout", message).with(json!({ "next": next }));
-        for (_, responder) in std::mem::take(&mut entry.waiting) {
-            responder.answer(Err(error.clone()));
-        }
-    }
-
-    /// The attachment of a device that could not be made ends.
-    pub(super) fn undo_attach(&mut self, volume: VolumeId) {
-        self.leave_device(volume, true, Box::new(|_, _| {}));
+        entry.answer_waiters(&Err(error));
     }
 }
 
-/// How it is attached, where that is not what is asked for: whoever asked would take the device for
-/// something else.
-fn other_way(held: &Attachment, via: Option<Via>, asked: &params::Attach) -> Option<String> {
-    let queues = asked.queues.filter(|queues| *queues != 0);
-    if held.read_only != asked.read_only {
-        return Some(if held.read_only { "read-only" } else { "writable" }.into());
+/// Replies to the requests that wait for a device that is now up.
+pub(super) fn answer_attached(entry: &mut DeviceEntry) {
+    let reply = match entry.is_fenced {
+        true => Err(device_fenced(entry)),
+        false => Ok(json!({
+            "device": entry.path(),
+            "kind": entry.kind(),
+            "generation": entry.spec.generation,
+        })),
+    };
+    entry.answer_waiters(&reply);
+}
+
+/// Describes how the existing attachment differs from the request. Returning its device anyway
+/// would mislead the caller.
+fn describe_difference(
+    existing: &Attachment,
+    via: Option<Via>,
+    request: &params::Attach,
+) -> Option<String> {
+    if existing.read_only != request.read_only {
+        return Some(if existing.read_only { "read-only" } else { "writable" }.into());
     }
-    if via.is_some_and(|via| via != held.via) {
-        return Some(format!("via {}", if held.via == Via::Nbd { "nbd" } else { "ublk" }));
+    if via.is_some_and(|via| via != existing.via) {
+        return Some(format!("via {}", if existing.via == Via::Nbd { "nbd" } else { "ublk" }));
     }
-    let has_others = queues.is_some_and(|queues| queues != held.queues);
-    has_others.then(|| match held.queues {
-        0 => "with as many queues as fit".into(),
+    let differs = request.queues.is_some_and(|queues| queues != 0 && queues != existing.queues);
+    differs.then(|| match existing.queues {
+        0 => "with the default number of queues".into(),
         queues => format!("with {queues} queues"),
     })
 }
 
-fn is_otherwise(name: &str, how: &str) -> ControlError {
-    let next = format!("shoal detach {name}, then attach it as it is to be");
-    let message = format!("{name} is attached here already, {how}");
+fn attached_differently(name: &str, difference: &str) -> ControlError {
+    let next = format!("shoal detach {name}, then attach it with the new options");
+    let message = format!("{name} is already attached here, {difference}");
     ControlError::new("conflict", message).with(json!({ "next": next }))
 }
 
-pub(super) fn is_leaving(name: &str) -> ControlError {
+pub(super) fn detach_in_progress(name: &str) -> ControlError {
     ControlError::new("busy", format!("{name} is being detached; try again in a moment"))
 }
 
-fn is_unknown(why: &str) -> ControlError {
-    let message = format!("no device is made while one of this peer is not known: {why}");
-    ControlError::new("io", message).with(json!({ "next": UNKNOWN_NEXT }))
+fn unidentified_device(reason: &str) -> ControlError {
+    let message = format!("no device is created while an existing one is unidentified: {reason}");
+    ControlError::new("io", message).with(json!({ "next": UNIDENTIFIED_HINT }))
 }
 
-fn is_fenced(entry: &DeviceEntry) -> ControlError {
-    let name = &entry.wanted.name;
+fn device_fenced(entry: &DeviceEntry) -> ControlError {
+    let name = &entry.spec.name;
     let message = format!("the device of {name} is fenced: another attachment took over");
     let next = format!("shoal detach {name}, then attach it again");
     ControlError::new("conflict", message).with(json!({ "next": next }))
@@ -200,14 +204,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_attachment_is_what_is_asked_for_or_says_how_it_differs() {
+    fn an_attachment_matches_the_request_or_the_difference_is_described() {
         let (peer, generation) = (PeerId(1), 1);
-        let held = Attachment { peer, generation, via: Via::Ublk, read_only: false, queues: 2 };
+        let existing = Attachment { peer, generation, via: Via::Ublk, read_only: false, queues: 2 };
         let differs = |via, read_only, queues| {
             let volume = "db".to_owned();
-            let asked =
+            let request =
                 params::Attach { volume, via: String::new(), read_only, queues, takeover: false };
-            other_way(&held, via, &asked)
+            describe_difference(&existing, via, &request)
         };
         assert_eq!(differs(None, false, None), None);
         assert_eq!(differs(Some(Via::Ublk), false, Some(0)), None);

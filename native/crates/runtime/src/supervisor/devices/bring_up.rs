@@ -1,154 +1,212 @@
-//! From an attachment to a device that serves: step by step, each blocking one on its own thread.
+//! Turns an attachment into a device that serves I/O. Each blocking step runs on a worker thread.
 //!
-//! new:        head active → ADD_DEV → fetch and map (I/O thread) → START_DEV
-//! taken back: head granted, or fenced → START_USER_RECOVERY → fetch and map → END_USER_RECOVERY
+//! ```text
+//! new ublk:       head active            -> ADD_DEV             -> serve queues -> START_DEV
+//! existing ublk:  head granted or fenced -> START_USER_RECOVERY -> serve queues -> END_USER_RECOVERY
+//! ```
+//!
+//! For kernel NBD, the kernel gets one end of a socket pair, and an I/O thread serves the other end
+//! like any NBD client.
 
 use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use serde_json::json;
 use shoal_meta::state::Via;
+use shoal_nbd::{Connection, Limits};
 use shoal_types::VolumeId;
 use shoal_ublk::Device;
+use tracing::{info, warn};
 
-use super::RETRY_MS;
-use super::entry::{At, Phase};
-use crate::devices::ublk;
+use super::attach::answer_attached;
+use super::detach::Detach;
+use super::entry::{KernelConnection, KernelDevice, Phase};
+use super::{DeviceEvent, Devices, RETRY_MS, StepError, THREAD_NAME};
+use crate::control::ControlError;
+use crate::devices::{nbd, ublk};
 use crate::os::clock;
-use crate::supervisor::Supervisor;
-use crate::supervisor::heads::HeadState;
-use crate::threads::io::{IoMessage, NewDevice};
+use crate::supervisor::volumes::{HeadState, Heads, exports};
+use crate::threads::io::{IoMessage, MovedClient, NewDevice};
 
-impl Supervisor {
-    /// Take the next step, if it is time for one.
-    pub(in crate::supervisor) fn drive_device(&mut self, volume: VolumeId) {
-        self.notice_lost_nbd(volume);
-        if self.closing.is_some() || !self.is_ready(volume) {
+impl Devices {
+    /// Starts the bring-up if the device is waiting and its head is ready.
+    pub(super) fn advance(&mut self, volume: VolumeId, heads: &mut Heads) {
+        self.detect_lost_nbd_connection(volume, heads);
+        if self.is_shutting_down || !self.is_ready(volume, heads) {
             return;
         }
-        let Some(entry) = self.devices.entries.get_mut(&volume) else { return };
-        entry.phase = Phase::Busy;
+        let Some(entry) = self.entries.get_mut(&volume) else { return };
+        entry.phase = Phase::Starting;
         let dir = self.context.config.device_dir.clone();
-        match (&entry.at, entry.via) {
-            (_, Via::Nbd) => self.bring_up_nbd(volume),
-            (Some(At::Ublk(record)), _) => {
+        match (&entry.kernel, entry.via) {
+            (_, Via::Nbd) => self.connect_nbd(volume, heads),
+            (Some(KernelDevice::Ublk(record)), _) => {
                 let record = record.clone();
-                let step = move || ublk::recover(&dir, &record);
-                self.off_thread(step, move |supervisor, opened| match opened {
-                    Ok(device) => supervisor.serve_device(volume, device, false),
-                    Err(why) => supervisor.on_device_failed(volume, why.to_string()),
+                self.run_step(volume, move || {
+                    let device = ublk::recover(&dir, &record)?;
+                    Ok(DeviceEvent::UblkReclaimed { volume, device })
                 });
             }
             _ => {
-                let wanted = entry.wanted.clone();
-                let step = move || ublk::add(&dir, &wanted);
-                self.off_thread(step, move |supervisor, added| match added {
-                    Ok((device, record)) => {
-                        if let Some(entry) = supervisor.devices.entries.get_mut(&volume) {
-                            entry.at = Some(At::Ublk(record));
-                        }
-                        supervisor.serve_device(volume, device, true);
-                    }
-                    Err(why) => supervisor.on_device_failed(volume, why.to_string()),
+                let spec = entry.spec.clone();
+                self.run_step(volume, move || {
+                    let (device, record) = ublk::add(&dir, &spec)?;
+                    Ok(DeviceEvent::UblkAdded { volume, device, record })
                 });
             }
         }
     }
 
-    /// RULE: the head is held under the device's generation before its I/O goes on. A new device's
-    /// partition table is read at its start, so that its head must be able to serve.
-    fn is_ready(&self, volume: VolumeId) -> bool {
-        let Some(entry) = self.devices.entries.get(&volume) else { return false };
+    /// A device's I/O may proceed only while the head is held under the device's generation. A new
+    /// device also needs an active head, because its partition table is read when it starts.
+    fn is_ready(&self, volume: VolumeId, heads: &Heads) -> bool {
+        let Some(entry) = self.entries.get(&volume) else { return false };
         if !matches!(entry.phase, Phase::Waiting) {
             return false;
         }
-        if entry.fenced {
-            return entry.at.is_some();
+        if entry.is_fenced {
+            return entry.kernel.is_some();
         }
-        let head = self.heads.get(&volume).filter(|h| h.generation == entry.wanted.generation);
+        let head = heads.get(volume).filter(|head| head.generation == entry.spec.generation);
         match head.map(|head| &head.state) {
-            Some(HeadState::Granted { is_active, .. }) => *is_active || entry.at.is_some(),
+            Some(HeadState::Granted { is_active, .. }) => *is_active || entry.kernel.is_some(),
             _ => false,
         }
     }
 
-    fn serve_device(&mut self, volume: VolumeId, device: Arc<Device>, is_new: bool) {
-        let Some(entry) = self.devices.entries.get(&volume) else { return };
-        let (fenced, number) = (entry.fenced, device.info().device);
-        let inlet = self.context.inlet.clone();
-        let done = Box::new(move |served| {
-            inlet.go_on(move |supervisor| supervisor.on_served(volume, number, is_new, served));
+    fn run_step(
+        &self,
+        volume: VolumeId,
+        step: impl FnOnce() -> Result<DeviceEvent, StepError> + Send + 'static,
+    ) {
+        self.context.spawn(THREAD_NAME, move || {
+            step().unwrap_or_else(|error| DeviceEvent::BringUpFailed { volume, error })
         });
-        let new = Box::new(NewDevice { volume, device, fenced, done });
-        let thread = self.io_thread_of(volume);
-        self.context.io_threads[thread].send(IoMessage::AddDevice(new));
     }
 
-    fn on_served(&mut self, volume: VolumeId, number: u32, is_new: bool, served: io::Result<()>) {
-        if let Err(error) = served {
-            return self.on_device_failed(volume, error.to_string());
+    pub(super) fn serve_ublk_queues(&self, volume: VolumeId, device: Arc<Device>, is_new: bool) {
+        let Some(entry) = self.entries.get(&volume) else { return };
+        let (fenced, number) = (entry.is_fenced, device.info().device);
+        let events = self.context.events.clone();
+        let done = Box::new(move |result: io::Result<()>| {
+            events.post(match result {
+                Ok(()) => DeviceEvent::UblkQueuesReady { volume, number, is_new },
+                Err(error) => DeviceEvent::BringUpFailed { volume, error: error.into() },
+            });
+        });
+        let device = Box::new(NewDevice { volume, device, fenced, done });
+        self.send_to_io_thread(volume, IoMessage::AddDevice(device));
+    }
+
+    pub(super) fn start_ublk(&self, volume: VolumeId, number: u32, is_new: bool) {
+        self.run_step(volume, move || {
+            ublk::start(number, is_new)?;
+            Ok(DeviceEvent::UblkStarted { volume })
+        });
+    }
+
+    fn connect_nbd(&mut self, volume: VolumeId, heads: &mut Heads) {
+        let Some(entry) = self.entries.get(&volume) else { return };
+        let head = heads.get(volume).filter(|head| entry.may_connect_to(head.generation));
+        let (Some(head), Some(export)) = (head, exports::describe(&self.context, volume)) else {
+            // The device is fenced, so there is no head to connect it to.
+            self.on_up(volume);
+            return self.disconnect_fenced_nbd(volume);
+        };
+        let (key, thread) = (head.key, head.thread);
+        let (kernel_end, server_end) = match UnixStream::pair() {
+            Ok(pair) => pair,
+            Err(error) => return self.on_bring_up_failed(volume, error.to_string(), heads),
+        };
+        let pool = self.context.pool.clone();
+        let token = Arc::new(());
+        let connection = KernelConnection { head: key, alive: Arc::downgrade(&token) };
+        // The server starts first, because the kernel sends requests as soon as it has its end.
+        let client = MovedClient {
+            head: key,
+            socket: server_end.into(),
+            connection: Connection::for_kernel(export.clone(), Limits::default(), pool),
+            requests: Vec::new(),
+            is_kernel: true,
+            token: Some(token),
+        };
+        self.context.io_threads[thread].send(IoMessage::AdoptNbd(Box::new(client)));
+
+        let (dir, spec) = (self.context.config.device_dir.clone(), entry.spec.clone());
+        let existing = match &entry.kernel {
+            Some(KernelDevice::Nbd { device, .. }) => Some(device.clone()),
+            _ => None,
+        };
+        // The kernel takes its own reference to the socket, so this one is closed after the step.
+        let socket = OwnedFd::from(kernel_end);
+        self.run_step(volume, move || {
+            let device = match existing {
+                Some(device) => nbd::reconnect(&device, &socket).map(|()| device)?,
+                None => nbd::connect(&dir, &spec, &export, &socket)?,
+            };
+            Ok(DeviceEvent::NbdConnected { volume, device, connection })
+        });
+    }
+
+    /// Schedules a reconnect if the kernel's connection is gone. The kernel queues I/O until then.
+    fn detect_lost_nbd_connection(&mut self, volume: VolumeId, heads: &Heads) {
+        let head = heads.get(volume).filter(|head| matches!(head.state, HeadState::Granted { .. }));
+        let (Some(head), Some(entry)) = (head, self.entries.get_mut(&volume)) else { return };
+        if let Some(KernelDevice::Nbd { connection, .. }) = &entry.kernel
+            && matches!(entry.phase, Phase::Active)
+            && !entry.is_fenced
+            && !connection.as_ref().is_some_and(|connection| connection.serves(head.key))
+        {
+            entry.phase = Phase::Waiting;
         }
-        let step = move || ublk::start(number, is_new);
-        self.off_thread(step, move |supervisor, started| match started {
-            Ok(()) => supervisor.on_device_up(volume),
-            Err(why) => supervisor.on_device_failed(volume, why.to_string()),
-        });
     }
 
-    pub(super) fn on_device_up(&mut self, volume: VolumeId) {
-        let Some(entry) = self.devices.entries.get_mut(&volume) else { return };
+    /// Disconnects the device if it is a fenced NBD device. The kernel then fails all of its I/O.
+    pub(super) fn disconnect_fenced_nbd(&self, volume: VolumeId) {
+        let Some(entry) = self.entries.get(&volume) else { return };
+        if let Some(device @ KernelDevice::Nbd { .. }) = &entry.kernel
+            && entry.via == Via::Nbd
+            && entry.is_fenced
+        {
+            self.discard(device.clone(), "it is fenced");
+        }
+    }
+
+    pub(super) fn on_up(&mut self, volume: VolumeId) {
+        let Some(entry) = self.entries.get_mut(&volume) else { return };
         entry.phase = Phase::Active;
-        entry.is_up = true;
-        let path = entry.path();
-        say!("{} is {}", entry.wanted.name, path.unwrap_or_default().display());
-        let data = json!({ "volume": entry.wanted.name, "state": "device" });
-        self.answer_attached(volume);
-        self.broadcast("head.changed", data);
+        entry.was_started = true;
+        let path = entry.path().unwrap_or_default();
+        info!(volume = %entry.spec.name, path = %path.display(), "device is up");
+        answer_attached(entry);
+        let data = json!({ "volume": entry.spec.name, "state": "device" });
+        self.context.broadcast("head.changed", data);
     }
 
-    /// A device that never started is unmade; one that did keeps waiting.
-    pub(super) fn on_device_failed(&mut self, volume: VolumeId, why: String) {
-        let Some(entry) = self.devices.entries.get_mut(&volume) else { return };
-        say!("the device of {} does not come up: {why}", entry.wanted.name);
-        let retry_at_ms = clock::now_ms() + RETRY_MS;
-        entry.phase = Phase::Failed { retry_at_ms, why: why.clone() };
-        let refusal = crate::control::ControlError::new("io", format!("no device: {why}"));
-        let asked = std::mem::take(&mut entry.waiting);
-        let ends = entry.ends_if_it_fails(!asked.is_empty());
-        asked.into_iter().for_each(|(_, responder)| responder.answer(Err(refusal.clone())));
-        if ends {
-            return self.undo_attach(volume);
+    /// Fails the waiting requests, and then either ends the attachment or schedules a retry.
+    pub(super) fn on_bring_up_failed(
+        &mut self,
+        volume: VolumeId,
+        reason: String,
+        heads: &mut Heads,
+    ) {
+        let Some(entry) = self.entries.get_mut(&volume) else { return };
+        warn!(volume = %entry.spec.name, %reason, "failed to bring up a device");
+        let error = ControlError::new("io", format!("no device: {reason}"));
+        entry.phase = Phase::Failed { retry_at_ms: clock::now_ms() + RETRY_MS, reason };
+        let must_detach = entry.detaches_on_failure(!entry.waiters.is_empty());
+        entry.answer_waiters(&Err(error));
+        if must_detach {
+            return self.detach_device(Detach::rollback(volume), heads);
         }
-        self.unmake_device(volume);
-    }
-
-    /// What was made and never started: the next try makes another one.
-    fn unmake_device(&mut self, volume: VolumeId) {
-        let Some(entry) = self.devices.entries.get_mut(&volume) else { return };
-        let Some(At::Ublk(record)) = &entry.at else { return };
-        if entry.is_up {
-            return;
+        // A ublk device that never started is deleted, and the retry creates another one.
+        let is_unused = |device: &mut KernelDevice| {
+            matches!(device, KernelDevice::Ublk(_)) && !entry.was_started
+        };
+        if let Some(device) = entry.kernel.take_if(is_unused) {
+            self.discard(device, "it failed to start");
         }
-        let (dir, number) = (self.context.config.device_dir.clone(), record.device);
-        entry.at = None;
-        self.off_thread(
-            move || ublk::take_down(&dir, number, true),
-            |_, taken| {
-                if let Err(error) = taken {
-                    say!("a device that did not come up is left behind: {error:?}");
-                }
-            },
-        );
-    }
-
-    /// Entry and all: there is no device.
-    pub(super) fn forget_device(&mut self, volume: VolumeId, why: &str) {
-        let Some(entry) = self.devices.entries.remove(&volume) else { return };
-        let refusal = crate::control::ControlError::new("conflict", why);
-        for (_, responder) in entry.waiting {
-            responder.answer(Err(refusal.clone()));
-        }
-        let data = json!({ "volume": entry.wanted.name, "state": "gone" });
-        self.broadcast("head.changed", data);
     }
 }

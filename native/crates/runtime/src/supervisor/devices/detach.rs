@@ -1,5 +1,5 @@
-//! `volume.detach`: the device first, then the head, then the attachment. Without a device it is the
-//! last two.
+//! `volume.detach`. The kernel device is removed first, then the head is closed, and finally the
+//! attachment is ended in the cluster state. A volume without a device takes the last two steps.
 
 use std::path::{Path, PathBuf};
 
@@ -7,179 +7,207 @@ use serde_json::{Value, json};
 use shoal_meta::state::{ClusterState, Command, Rejection};
 use shoal_types::VolumeId;
 
-use super::attach::{UNKNOWN_NEXT, is_leaving};
+use super::attach::{UNIDENTIFIED_HINT, detach_in_progress};
 use super::entry::{DeviceEntry, Phase};
-use super::{Devices, say_unwritten};
+use super::leftovers::ScanState;
+use super::{DeviceEvent, Devices, THREAD_NAME};
 use crate::control::{ControlError, Responder};
 use crate::devices::{TakeDownError, ublk};
-use crate::supervisor::membership::{meta_error, no_cluster, rejected};
-use crate::supervisor::{Supervisor, params};
+use crate::supervisor::Followup;
+use crate::supervisor::context::ProposalResult;
+use crate::supervisor::errors::{meta_error, no_cluster, rejected};
+use crate::supervisor::rpc::params;
+use crate::supervisor::volumes::{Close, Heads};
 use crate::threads::io::IoMessage;
 use crate::threads::meta::MetaError;
 
-/// How long a head may finish its I/O when its volume is detached.
-const DETACH_MS: u64 = 5_000;
-const UNSWEPT_NEXT: &str =
-    "try again in a moment; the log of the data process says what is in the way";
+/// How long the head may drain its I/O, unless the detach is forced.
+const DRAIN_MS: u64 = 5_000;
+const UNSCANNED_HINT: &str = "try again in a moment; the log of the data process has the reason";
 
-pub type Told = Box<dyn FnOnce(&mut Supervisor, Result<Value, ControlError>) + Send>;
+/// A detach in progress.
+pub struct Detach {
+    volume: VolumeId,
+    force: bool,
+    /// `None` if the supervisor started the detach itself.
+    responder: Option<Responder>,
+}
 
-impl Supervisor {
-    pub(in crate::supervisor) fn detach(&mut self, detach: &params::Detach, responder: Responder) {
-        let told: Told = Box::new(|_, outcome| responder.answer(outcome));
-        let named = self.volume_named(&detach.volume);
-        let entries = self.devices.entries.iter();
-        let meant = meant_by(&detach.volume, named.as_ref().ok().copied(), entries);
-        match (&meant[..], named) {
-            ([(volume, _)], _) => self.leave_device(*volume, detach.force, told),
+impl Detach {
+    /// Ends the attachment of a device that could not be created.
+    pub(super) fn rollback(volume: VolumeId) -> Self {
+        Self { volume, force: true, responder: None }
+    }
+
+    fn fail(self, error: ControlError) {
+        if let Some(responder) = self.responder {
+            responder.answer(Err(error));
+        }
+    }
+
+    fn reconcile_and_reply(self, reply: Result<Value, ControlError>) -> Followup {
+        match self.responder {
+            Some(responder) => Followup::reconcile_and_reply(responder, reply),
+            None => Followup::Reconcile,
+        }
+    }
+}
+
+impl Devices {
+    /// Handles `volume.detach`. The request names a volume or a device path.
+    pub fn detach(&mut self, request: &params::Detach, responder: Responder, heads: &mut Heads) {
+        let (name, force) = (&request.volume, request.force);
+        let named = self.context.find_volume(name);
+        let devices = resolve_name(name, named.as_ref().ok().copied(), self.entries.iter());
+        match (&devices[..], named) {
+            (&[(volume, _)], _) => {
+                self.detach_device(Detach { volume, force, responder: Some(responder) }, heads);
+            }
             ([], Ok(volume)) => {
                 let is_device = self.device_attachment(volume).is_some();
-                match may_be_in_use(&detach.volume, &self.devices) {
-                    Some(refusal) if is_device && !detach.force => told(self, Err(refusal)),
-                    _ => self.end_attachment(volume, None, detach.force, told),
+                let detach = Detach { volume, force, responder: Some(responder) };
+                match may_be_in_use(name, &self.scan) {
+                    Some(error) if is_device && !force => detach.fail(error),
+                    _ => self.end_attachment(detach, None, heads),
                 }
             }
-            ([], Err(error)) => told(self, Err(error)),
-            (several, _) => told(self, Err(ambiguous(&detach.volume, several))),
+            ([], Err(error)) => responder.answer(Err(error)),
+            (several, _) => responder.answer(Err(ambiguous(name, several))),
         }
     }
 
-    /// The device, and then the rest.
-    pub(super) fn leave_device(&mut self, volume: VolumeId, force: bool, told: Told) {
-        let Some(entry) = self.devices.entries.get_mut(&volume) else { return };
-        let generation = entry.wanted.generation;
-        let refusal = match entry.phase {
-            Phase::Leaving { .. } => Some(is_leaving(&entry.wanted.name)),
-            Phase::Busy => {
-                let message = format!("{} is being brought up; try again", entry.wanted.name);
-                Some(ControlError::new("busy", message))
+    pub(super) fn detach_device(&mut self, detach: Detach, heads: &mut Heads) {
+        let Some(entry) = self.entries.get_mut(&detach.volume) else { return };
+        match entry.phase {
+            Phase::Detaching { .. } => return detach.fail(detach_in_progress(&entry.spec.name)),
+            Phase::Starting => {
+                let message = format!("{} is being brought up; try again", entry.spec.name);
+                return detach.fail(ControlError::new("busy", message));
             }
-            _ => None,
-        };
-        if let Some(refusal) = refusal {
-            return told(self, Err(refusal));
+            _ => {}
         }
-        entry.phase = Phase::Leaving { was_active: matches!(entry.phase, Phase::Active) };
-        if entry.at.is_none() {
-            return self.end_attachment(volume, Some(generation), force, told);
+        entry.phase = Phase::Detaching { was_active: matches!(entry.phase, Phase::Active) };
+        if entry.kernel.is_none() {
+            let generation = entry.spec.generation;
+            return self.end_attachment(detach, Some(generation), heads);
         }
-        if !force {
-            return self.take_device_down(volume, false, told);
+        if !detach.force {
+            return self.take_down(detach);
         }
-        let (dir, record) = (self.context.config.device_dir.clone(), entry.record_of_cut());
-        let mark = move || record.map_or(Ok(()), |record| ublk::rewrite(&dir, &record));
-        self.off_thread(mark, move |supervisor, marked| {
-            say_unwritten(marked);
-            supervisor.cut_off(volume, told);
+        let (dir, record) = (self.context.config.device_dir.clone(), entry.forced_detach_record());
+        self.context.spawn(THREAD_NAME, move || {
+            let result = record.map_or(Ok(()), |record| ublk::rewrite(&dir, &record));
+            DeviceEvent::RecordFenced { detach, result }
         });
     }
 
-    /// By force: STOP_DEV waits for requests that we owe, so they are answered first.
-    fn cut_off(&self, volume: VolumeId, told: Told) {
-        let (inlet, thread) = (self.context.inlet.clone(), self.io_thread_of(volume));
-        let go_on = move |supervisor: &mut Self| supervisor.take_device_down(volume, true, told);
-        let done = Box::new(move || inlet.go_on(go_on));
-        self.context.io_threads[thread].send(IoMessage::FenceDevice { volume, done });
+    /// Fails the device's outstanding requests, because STOP_DEV would wait for them.
+    pub(super) fn fence_queues(&self, detach: Detach) {
+        let (volume, events) = (detach.volume, self.context.events.clone());
+        let done = Box::new(move || events.post(DeviceEvent::QueuesFenced { detach }));
+        self.send_to_io_thread(volume, IoMessage::FenceDevice { volume, done });
     }
 
-    fn take_device_down(&mut self, volume: VolumeId, force: bool, told: Told) {
-        let Some(entry) = self.devices.entries.get(&volume) else { return };
-        let dir = self.context.config.device_dir.clone();
-        let at = entry.at.clone();
-        let step = move || at.map_or(Ok(()), |at| at.take_down(&dir, force));
-        self.off_thread(step, move |supervisor, taken| {
-            supervisor.on_taken_down(volume, force, taken, told);
+    pub(super) fn take_down(&self, detach: Detach) {
+        let Some(entry) = self.entries.get(&detach.volume) else { return };
+        let (dir, device) = (self.context.config.device_dir.clone(), entry.kernel.clone());
+        self.context.spawn(THREAD_NAME, move || {
+            let result = device.map_or(Ok(()), |device| device.take_down(&dir, detach.force));
+            DeviceEvent::TakenDown { detach, result }
         });
     }
 
-    fn on_taken_down(
+    pub(super) fn on_taken_down(
         &mut self,
-        volume: VolumeId,
-        force: bool,
-        taken: Result<(), TakeDownError>,
-        told: Told,
+        detach: Detach,
+        result: Result<(), TakeDownError>,
+        heads: &mut Heads,
     ) {
-        let Some(entry) = self.devices.entries.get_mut(&volume) else { return };
-        let (name, path) = (entry.wanted.name.clone(), entry.path().unwrap_or_default());
-        let (error, has_begun) = match taken {
+        let Some(entry) = self.entries.get_mut(&detach.volume) else { return };
+        let (name, path) = (entry.spec.name.clone(), entry.path().unwrap_or_default());
+        let (error, is_stopping) = match result {
             Ok(()) => {
-                (entry.at, entry.is_up) = (None, false);
-                let generation = entry.wanted.generation;
-                return self.end_attachment(volume, Some(generation), force, told);
+                (entry.kernel, entry.was_started) = (None, false);
+                let generation = entry.spec.generation;
+                return self.end_attachment(detach, Some(generation), heads);
             }
             Err(TakeDownError::InUse(users)) => (in_use(&name, &path, &users), false),
-            Err(TakeDownError::Failed(why)) => (ControlError::new("io", why.to_string()), false),
-            Err(TakeDownError::Incomplete(why)) => (ControlError::new("io", why.to_string()), true),
+            Err(TakeDownError::Failed(error)) => {
+                (ControlError::new("io", error.to_string()), false)
+            }
+            Err(TakeDownError::Incomplete(error)) => {
+                (ControlError::new("io", error.to_string()), true)
+            }
         };
-        // By force, it answers EIO by now.
-        let was_fenced = entry.fenced;
-        entry.stays(force || has_begun);
-        if entry.fenced != was_fenced {
-            self.rewrite_record(volume);
+        // After a forced attempt, the device already fails I/O.
+        let was_fenced = entry.is_fenced;
+        entry.abort_detach(detach.force || is_stopping);
+        if entry.is_fenced != was_fenced {
+            self.rewrite_record(detach.volume);
         }
-        told(self, Err(error));
+        detach.fail(error);
     }
 
-    /// The head is released first: another peer may attach the moment the cluster knows. Exports
-    /// keep head and attachment. `generation`: of the device that was here.
-    fn end_attachment(
-        &mut self,
-        volume: VolumeId,
-        generation: Option<u64>,
-        force: bool,
-        told: Told,
-    ) {
-        let held = match generation.map_or_else(|| self.held_generation(volume), Ok) {
-            Ok(held) => held,
-            Err(error) => return told(self, Err(error)),
+    /// Closes the head before it ends the attachment, because another peer may attach as soon as
+    /// the detach is committed. Exports keep both the head and the attachment. `generation` is that
+    /// of the removed device, if there was one.
+    fn end_attachment(&self, detach: Detach, generation: Option<u64>, heads: &mut Heads) {
+        let volume = detach.volume;
+        let generation = match generation.map_or_else(|| self.own_generation(volume), Ok) {
+            Ok(generation) => generation,
+            Err(error) => return detach.fail(error),
         };
         let is_current = |state: &ClusterState| {
             let attachment = state.volumes().get(&volume).and_then(|v| v.attachment);
-            attachment.is_some_and(|attachment| attachment.generation == held)
+            attachment.is_some_and(|attachment| attachment.generation == generation)
         };
         let is_exported = |s: &ClusterState| s.exports().values().any(|e| e.volume == volume);
         let keeps_head = self.context.meta.read(|s| is_exported(s) || !is_current(s));
-        let next = move |supervisor: &mut Self| supervisor.propose_detach(volume, held, told);
         if keeps_head == Some(true) {
-            return next(self);
+            return self.propose_detach(detach, generation);
         }
-        let deadline_ms = if force { 0 } else { DETACH_MS };
-        self.close_head(volume, deadline_ms, Box::new(next));
+        match heads.close(volume, if detach.force { 0 } else { DRAIN_MS }) {
+            Close::Done => self.propose_detach(detach, generation),
+            Close::Pending => {
+                heads.notify_when_closed(volume, DeviceEvent::HeadClosed { detach, generation });
+            }
+        }
     }
 
-    /// Of this peer's attachment, running or fenced.
-    fn held_generation(&self, volume: VolumeId) -> Result<u64, ControlError> {
-        let peer = self.peer_id().ok_or_else(no_cluster)?;
+    /// Returns the generation of this peer's attachment, whether it is current or fenced.
+    fn own_generation(&self, volume: VolumeId) -> Result<u64, ControlError> {
+        let peer = self.context.peer_id().ok_or_else(no_cluster)?;
         let found = self.context.meta.read(|state| {
             let record = state.volumes().get(&volume)?;
-            let mine = record.attachment.filter(|a| a.peer == peer).map(|a| a.generation);
-            mine.or_else(|| record.fenced.iter().find(|f| f.peer == peer).map(|f| f.generation))
+            let current = record.attachment.filter(|a| a.peer == peer).map(|a| a.generation);
+            current.or_else(|| record.fenced.iter().find(|f| f.peer == peer).map(|f| f.generation))
         });
         let missing = || ControlError::not_found("the volume is not attached on this peer");
         found.flatten().ok_or_else(missing)
     }
 
-    fn propose_detach(&mut self, volume: VolumeId, generation: u64, told: Told) {
-        let Some(peer) = self.peer_id() else { return told(self, Err(no_cluster())) };
-        let command = Command::Detach { volume, peer, generation };
-        self.propose(command, move |supervisor, result| {
-            let outcome = match result {
-                // Ended before, or with this peer's membership: what was to be is so.
-                Ok(Ok(_) | Err(Rejection::NotAttached { .. } | Rejection::NotFound { .. }))
-                | Err(MetaError::Removed) => {
-                    supervisor.forget_device(volume, "it was detached");
-                    Ok(json!({}))
-                }
-                Ok(Err(rejection)) => Err(rejected(&rejection)),
-                Err(error) => Err(meta_error(&error)),
-            };
-            // Not known to be detached: the device comes back with its attachment.
-            if let Some(entry) = supervisor.devices.entries.get_mut(&volume) {
-                entry.phase = Phase::Waiting;
+    pub(super) fn propose_detach(&self, detach: Detach, generation: u64) {
+        let Some(peer) = self.context.peer_id() else { return detach.fail(no_cluster()) };
+        let command = Command::Detach { volume: detach.volume, peer, generation };
+        self.context.propose(command, move |result| DeviceEvent::Detached { detach, result });
+    }
+
+    pub(super) fn on_detached(&mut self, detach: Detach, result: ProposalResult) -> Followup {
+        let reply = match result {
+            // The detach also succeeds if the attachment, or this peer's membership, had ended.
+            Ok(Ok(_) | Err(Rejection::NotAttached { .. } | Rejection::NotFound { .. }))
+            | Err(MetaError::Removed) => {
+                self.remove(detach.volume, "the volume was detached");
+                Ok(json!({}))
             }
-            supervisor.sync();
-            told(supervisor, outcome);
-        });
+            Ok(Err(rejection)) => Err(rejected(&rejection)),
+            Err(error) => Err(meta_error(&error)),
+        };
+        // If the attachment still exists, reconciliation brings the device back.
+        if let Some(entry) = self.entries.get_mut(&detach.volume) {
+            entry.phase = Phase::Waiting;
+        }
+        detach.reconcile_and_reply(reply)
     }
 }
 
@@ -187,44 +215,46 @@ fn in_use(name: &str, path: &Path, users: &[String]) -> ControlError {
     let by = if users.is_empty() { String::new() } else { format!(" by {}", users.join(", ")) };
     let message = format!("{name} ({}) is in use{by}", path.display());
     let next = match users {
-        [] => format!("unmount it, or by force: shoal detach {name} --force"),
-        _ => format!("end that use first, or by force: shoal detach {name} --force"),
+        [] => format!("unmount it, or force the detach: shoal detach {name} --force"),
+        _ => format!("stop using it, or force the detach: shoal detach {name} --force"),
     };
     ControlError::new("busy", message).with(json!({ "next": next }))
 }
 
-/// A volume without an entry may be a device all the same, and mounted, while there are some of which
-/// nobody knows whose they are: nobody could ask who has it open.
-fn may_be_in_use(name: &str, devices: &Devices) -> Option<ControlError> {
-    let (why, next) = match devices.unknown.first() {
-        Some(why) => (why.as_str(), UNKNOWN_NEXT),
-        None if devices.swept => return None,
-        None => ("what an earlier process left was not found out yet", UNSWEPT_NEXT),
+/// Until every leftover device is identified, a volume without an entry may still have a mounted
+/// device whose users cannot be checked.
+fn may_be_in_use(name: &str, scan: &ScanState) -> Option<ControlError> {
+    let (reason, next) = match scan.unidentified.first() {
+        Some(reason) => (reason.as_str(), UNIDENTIFIED_HINT),
+        None if scan.is_done => return None,
+        None => ("the scan for devices of an earlier process has not finished", UNSCANNED_HINT),
     };
-    let message = format!("{name} may be in use: {why}");
+    let message = format!("{name} may be in use: {reason}");
     Some(ControlError::new("busy", message).with(json!({ "next": next })))
 }
 
-/// Devices that a person may mean, and where they are; an empty path: nowhere any more. `volume`: what
-/// the cluster calls so now. A FENCED DEVICE KEEPS THE NAME THAT ITS VOLUME HAD, and may outlive it.
-fn meant_by<'a>(
+/// Returns the devices that `name` may refer to, with their paths. A path is empty if the device
+/// has none any more. `volume` is the volume that has this name now. A fenced device keeps the name
+/// that its volume had, and may outlive the volume.
+fn resolve_name<'a>(
     name: &str,
     volume: Option<VolumeId>,
     entries: impl Iterator<Item = (&'a VolumeId, &'a DeviceEntry)>,
 ) -> Vec<(VolumeId, PathBuf)> {
     let path = |entry: &DeviceEntry| entry.path().filter(|_| !entry.has_lost_path());
     let devices = entries.map(|(id, entry)| (id, entry, path(entry).unwrap_or_default()));
-    let meant = devices.filter(|(id, entry, path)| {
-        volume == Some(**id) || entry.wanted.name == name || *path == Path::new(name)
+    let matches = devices.filter(|(id, entry, path)| {
+        volume == Some(**id) || entry.spec.name == name || *path == Path::new(name)
     });
-    let mut meant: Vec<_> = meant.map(|(id, _, path)| (*id, path)).collect();
-    meant.sort();
-    // Nobody could name one of them, and none is in use: they are let go one after the other.
-    if meant.len() > 1 && meant.iter().all(|(_, path)| path.as_os_str().is_empty()) {
-        let first = meant.iter().position(|(id, _)| volume == Some(*id)).unwrap_or(0);
-        return vec![meant.swap_remove(first)];
+    let mut matches: Vec<_> = matches.map(|(id, _, path)| (*id, path)).collect();
+    matches.sort();
+    // Devices without a path cannot be named individually and are not in use, so each request
+    // detaches one of them.
+    if matches.len() > 1 && matches.iter().all(|(_, path)| path.as_os_str().is_empty()) {
+        let first = matches.iter().position(|(id, _)| volume == Some(*id)).unwrap_or(0);
+        return vec![matches.swap_remove(first)];
     }
-    meant
+    matches
 }
 
 fn ambiguous(name: &str, devices: &[(VolumeId, PathBuf)]) -> ControlError {
@@ -232,7 +262,7 @@ fn ambiguous(name: &str, devices: &[(VolumeId, PathBuf)]) -> ControlError {
     let (lost, paths): (Vec<String>, Vec<String>) = paths.partition(String::is_empty);
     let lost = lost.iter().map(|_| "a device without a path".to_owned());
     let all: Vec<String> = paths.iter().cloned().chain(lost).collect();
-    let message = format!("{} may both be meant by {name}", all.join(" and "));
+    let message = format!("{} both match {name}", all.join(" and "));
     let next = format!("name the device by its path: shoal detach {}", paths[0]);
     ControlError::new("conflict", message).with(json!({ "next": next }))
 }
@@ -245,13 +275,13 @@ mod tests {
     use super::*;
     use crate::devices::nbd::NbdDevice;
     use crate::devices::{DeviceRequest, fixture};
-    use crate::supervisor::devices::entry::At;
+    use crate::supervisor::devices::entry::KernelDevice;
 
     fn entry(volume: u64, name: &str) -> (VolumeId, DeviceEntry) {
         let (volume, name) = (VolumeId(volume), name.to_owned());
         let (incarnation, generation, size_bytes, logical_block_bytes) = (1, 1, 1 << 20, 4096);
         let (read_only, queues) = (false, 1);
-        let wanted = DeviceRequest {
+        let spec = DeviceRequest {
             volume,
             name,
             incarnation,
@@ -261,59 +291,60 @@ mod tests {
             read_only,
             queues,
         };
-        let at = At::Ublk(DeviceRecord { device: volume.0 as u32, ..fixture::record() });
-        (volume, DeviceEntry { at: Some(at), ..DeviceEntry::new(wanted, Via::Ublk) })
+        let kernel =
+            KernelDevice::Ublk(DeviceRecord { device: volume.0 as u32, ..fixture::record() });
+        (volume, DeviceEntry { kernel: Some(kernel), ..DeviceEntry::new(spec, Via::Ublk) })
     }
 
     #[test]
-    fn a_volume_may_be_in_use_until_every_device_is_known() {
-        let mut devices = Devices::default();
-        let refusal = |devices: &Devices| may_be_in_use("db", devices).map(|e| e.message);
-        assert!(refusal(&devices).unwrap().contains("earlier process"), "not looked for yet");
-        devices.swept = true;
-        assert_eq!(refusal(&devices), None);
-        devices.unknown.push("ublk device 3: its file cannot be read".into());
-        assert!(refusal(&devices).unwrap().contains("ublk device 3"));
+    fn a_volume_may_be_in_use_until_every_device_is_identified() {
+        let mut scan = ScanState::default();
+        let refusal = |scan: &ScanState| may_be_in_use("db", scan).map(|e| e.message);
+        assert!(refusal(&scan).unwrap().contains("earlier process"), "not scanned yet");
+        scan.is_done = true;
+        assert_eq!(refusal(&scan), None);
+        scan.unidentified.push("ublk device 3: its file cannot be read".into());
+        assert!(refusal(&scan).unwrap().contains("ublk device 3"));
     }
 
     #[test]
-    fn a_name_means_the_volume_that_has_it_and_every_device_that_shows_it() {
+    fn a_name_matches_its_volume_and_every_device_that_carries_it() {
         let devices = [entry(1, "db"), entry(2, "db"), entry(3, "old")];
-        let meant = |name, volume: Option<u64>| {
+        let resolve = |name, volume: Option<u64>| {
             let entries = devices.iter().map(|(id, entry)| (id, entry));
-            let meant = meant_by(name, volume.map(VolumeId), entries);
-            meant.iter().map(|(id, _)| id.0).collect::<Vec<_>>()
+            let resolve = resolve_name(name, volume.map(VolumeId), entries);
+            resolve.iter().map(|(id, _)| id.0).collect::<Vec<_>>()
         };
-        assert_eq!(meant("db", Some(2)), [1, 2], "1 is fenced, and its name was given again");
-        assert_eq!(meant("new", Some(3)), [3], "renamed since it was fenced");
-        assert_eq!(meant("old", None), [3], "deleted since it was fenced");
-        assert_eq!(meant("other", Some(4)), [] as [u64; 0]);
+        assert_eq!(resolve("db", Some(2)), [1, 2], "1 is fenced, and its name was reused");
+        assert_eq!(resolve("new", Some(3)), [3], "renamed since it was fenced");
+        assert_eq!(resolve("old", None), [3], "deleted since it was fenced");
+        assert_eq!(resolve("other", Some(4)), [] as [u64; 0]);
     }
 
-    /// All at the same path.
+    /// Returns an NBD device. All of them have the same path.
     fn nbd(volume: u64, fenced: bool) -> (VolumeId, DeviceEntry) {
         let volume = VolumeId(volume);
         let device = NbdDevice { volume, ..fixture::nbd(0) };
-        let found = DeviceEntry::found(At::Nbd { device, connection: None });
-        (volume, DeviceEntry { fenced, ..found })
+        let found = DeviceEntry::leftover(KernelDevice::Nbd { device, connection: None });
+        (volume, DeviceEntry { is_fenced: fenced, ..found })
     }
 
     #[test]
-    fn a_path_means_the_device_that_has_it_now() {
-        let meant = |name, volume, devices: &[(VolumeId, DeviceEntry)]| {
-            meant_by(name, volume, devices.iter().map(|(id, entry)| (id, entry)))
+    fn a_path_matches_the_device_that_has_it_now() {
+        let resolve = |name, volume, devices: &[(VolumeId, DeviceEntry)]| {
+            resolve_name(name, volume, devices.iter().map(|(id, entry)| (id, entry)))
         };
         let devices = [nbd(1, true), nbd(2, false)];
         let live = (VolumeId(2), PathBuf::from("/dev/nbd0"));
-        assert_eq!(meant("/dev/nbd0", None, &devices), [live]);
-        let both = meant("db", None, &devices);
+        assert_eq!(resolve("/dev/nbd0", None, &devices), [live]);
+        let both = resolve("db", None, &devices);
         assert_eq!(both.len(), 2);
         let error = ambiguous("db", &both);
         assert!(error.message.starts_with("/dev/nbd0 and a device without"), "{}", error.message);
         assert_eq!(error.data["next"], "name the device by its path: shoal detach /dev/nbd0");
         let fenced = [nbd(1, true), nbd(2, true)];
-        assert_eq!(meant("db", None, &fenced)[0].0, VolumeId(1), "one after the other");
-        assert_eq!(meant("db", Some(VolumeId(2)), &fenced)[0].0, VolumeId(2));
-        assert_eq!(meant("db", None, &fenced).len(), 1);
+        assert_eq!(resolve("db", None, &fenced)[0].0, VolumeId(1), "one after the other");
+        assert_eq!(resolve("db", Some(VolumeId(2)), &fenced)[0].0, VolumeId(2));
+        assert_eq!(resolve("db", None, &fenced).len(), 1);
     }
 }

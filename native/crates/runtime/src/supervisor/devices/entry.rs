@@ -1,41 +1,45 @@
-//! One volume's device on this peer, as the supervisor knows it.
+//! The state of one volume's device on this peer. Everything here is plain data and decisions on
+//! it; [`super::Devices`] performs the transitions.
 
 use std::path::{Path, PathBuf};
 use std::sync::Weak;
 
+use serde_json::Value;
 use shoal_meta::state::Via;
 use shoal_ublk::DeviceRecord;
 
-use crate::control::Responder;
+use crate::control::{ControlError, Responder};
 use crate::devices::nbd::{self, NbdDevice};
 use crate::devices::{DeviceRequest, TakeDownError, ublk, ublk_path};
 use crate::threads::io::HeadKey;
 
 pub struct DeviceEntry {
-    pub wanted: DeviceRequest,
+    /// The properties that the attachment asks for.
+    pub spec: DeviceRequest,
     pub via: Via,
-    /// What the kernel has; none: not made yet.
-    pub at: Option<At>,
+    /// `None` until the kernel has created the device.
+    pub kernel: Option<KernelDevice>,
     pub phase: Phase,
-    /// It was started, here or by an earlier process.
-    pub is_up: bool,
-    /// Another attachment took over: it answers EIO until it is detached.
-    pub fenced: bool,
-    /// Who asked for it, and until when he waits.
-    pub waiting: Vec<(u64, Responder)>,
+    /// Whether this process or an earlier one has started the device.
+    pub was_started: bool,
+    /// Another attachment took over, so the device fails I/O with EIO until it is detached.
+    pub is_fenced: bool,
+    /// The attach requests that wait for the device, with their deadlines in milliseconds.
+    pub waiters: Vec<(u64, Responder)>,
 }
 
+/// A device that exists in the kernel.
 #[derive(Clone)]
-pub enum At {
+pub enum KernelDevice {
     Ublk(DeviceRecord),
-    /// `connection`: none: of an earlier process.
+    /// `connection` is `None` for a device of an earlier process.
     Nbd {
         device: NbdDevice,
-        connection: Option<Connected>,
+        connection: Option<KernelConnection>,
     },
 }
 
-impl At {
+impl KernelDevice {
     pub fn path(&self) -> PathBuf {
         match self {
             Self::Ublk(record) => ublk_path(record.device),
@@ -43,7 +47,7 @@ impl At {
         }
     }
 
-    /// Blocks. `dir`: of the device files.
+    /// Removes the device from the kernel and its record from `dir`. Blocks.
     pub fn take_down(&self, dir: &Path, force: bool) -> Result<(), TakeDownError> {
         match self {
             Self::Ublk(record) => ublk::take_down(dir, record.device, force),
@@ -52,97 +56,109 @@ impl At {
     }
 }
 
-/// The kernel's client as an I/O thread has it.
+/// The connection between the kernel's NBD client and a head.
 #[derive(Clone)]
-pub struct Connected {
+pub struct KernelConnection {
     pub head: HeadKey,
-    /// Its seat: gone with the connection.
-    pub seat: Weak<()>,
+    /// The I/O thread holds the strong reference for as long as the connection is open.
+    pub alive: Weak<()>,
 }
 
-impl Connected {
-    /// The connection ends with the head it was made for, and it may break.
+impl KernelConnection {
+    /// Returns whether the connection is open and leads to `head`.
     pub fn serves(&self, head: HeadKey) -> bool {
-        self.head == head && self.seat.strong_count() > 0
+        self.head == head && self.alive.strong_count() > 0
     }
 }
 
 pub enum Phase {
-    /// Of an earlier process: whether it is still attached is being asked.
-    Checking,
-    /// Asked for again at that time.
-    Unchecked {
+    /// The device is a leftover, and its attachment is being verified.
+    Verifying,
+    /// The verification failed and will be repeated.
+    Unverified {
         retry_at_ms: u64,
     },
-    /// For its head.
+    /// The device waits for its head.
     Waiting,
-    /// The kernel or the I/O thread is at work.
-    Busy,
+    /// A bring-up step is running in the kernel or on the I/O thread.
+    Starting,
     Active,
     Failed {
         retry_at_ms: u64,
-        why: String,
+        reason: String,
     },
-    /// `was_active`: it goes on so when it cannot be taken down.
-    Leaving {
+    /// If `was_active` is set, the device returns to `Active` when the detach fails.
+    Detaching {
         was_active: bool,
     },
 }
 
 impl DeviceEntry {
-    pub fn new(wanted: DeviceRequest, via: Via) -> Self {
-        let (phase, waiting) = (Phase::Waiting, Vec::new());
-        Self { wanted, via, at: None, phase, is_up: false, fenced: false, waiting }
+    pub fn new(spec: DeviceRequest, via: Via) -> Self {
+        let (phase, waiters) = (Phase::Waiting, Vec::new());
+        Self { spec, via, kernel: None, phase, was_started: false, is_fenced: false, waiters }
     }
 
-    /// A device of an earlier process.
-    pub fn found(at: At) -> Self {
-        let (via, wanted, fenced) = match &at {
-            At::Ublk(record) => (Via::Ublk, wanted_of(record), record.fenced),
-            At::Nbd { device, .. } => (Via::Nbd, wanted_nbd(device), device.is_force_detached),
+    /// Creates the entry for a device of an earlier process.
+    pub fn leftover(kernel: KernelDevice) -> Self {
+        let (via, spec, is_fenced) = match &kernel {
+            KernelDevice::Ublk(record) => (Via::Ublk, ublk_spec(record), record.fenced),
+            KernelDevice::Nbd { device, .. } => {
+                (Via::Nbd, nbd_spec(device), device.is_force_detached)
+            }
         };
-        let (phase, waiting) = (Phase::Checking, Vec::new());
-        Self { wanted, via, at: Some(at), phase, is_up: true, fenced, waiting }
+        let (phase, waiters) = (Phase::Verifying, Vec::new());
+        Self { spec, via, kernel: Some(kernel), phase, was_started: true, is_fenced, waiters }
     }
 
-    /// Whoever asked for it is told that it does not come up, and then nothing is to appear by
-    /// itself. BUT ONE THAT WAS UP MAY BE MOUNTED: IT KEEPS WAITING, whoever asks for it again.
-    pub fn ends_if_it_fails(&self, is_asked_for: bool) -> bool {
-        is_asked_for && !self.is_up
+    pub fn answer_waiters(&mut self, reply: &Result<Value, ControlError>) {
+        for (_, responder) in std::mem::take(&mut self.waiters) {
+            responder.answer(reply.clone());
+        }
     }
 
-    /// What its file says before its users get errors: WHOEVER SERVES IT NEXT MUST NOT GO ON WITH THEM,
-    /// also if this process ends before the device does. None: no file, or nobody is served.
-    pub fn record_of_cut(&self) -> Option<DeviceRecord> {
-        match (&self.phase, &self.at) {
-            (Phase::Leaving { was_active: true }, Some(At::Ublk(record))) => {
+    /// Returns whether a failed bring-up ends the attachment.
+    ///
+    /// After a request has failed, the device must not appear later on its own. But a device that
+    /// was started before may be mounted, so it always keeps retrying.
+    pub fn detaches_on_failure(&self, has_waiters: bool) -> bool {
+        has_waiters && !self.was_started
+    }
+
+    /// Returns the record to write before a forced detach fails the device's I/O. If this process
+    /// exits before the device is gone, the record keeps the next process from resuming it. `None`
+    /// means that the device has no record or was not serving.
+    pub fn forced_detach_record(&self) -> Option<DeviceRecord> {
+        match (&self.phase, &self.kernel) {
+            (Phase::Detaching { was_active: true }, Some(KernelDevice::Ublk(record))) => {
                 Some(DeviceRecord { fenced: true, ..record.clone() })
             }
             _ => None,
         }
     }
 
-    /// It could not be taken down. `is_force_detached`: but nobody is served any more, and nobody is told that
-    /// it goes on.
-    pub fn stays(&mut self, is_force_detached: bool) {
-        let was_active = matches!(self.phase, Phase::Leaving { was_active: true });
-        self.fenced |= is_force_detached && was_active;
+    /// Leaves `Detaching` after the kernel device could not be removed. If the attempt has stopped
+    /// the device's I/O, the device counts as fenced rather than active.
+    pub fn abort_detach(&mut self, io_has_stopped: bool) {
+        let was_active = matches!(self.phase, Phase::Detaching { was_active: true });
+        self.is_fenced |= io_has_stopped && was_active;
         self.phase = if was_active { Phase::Active } else { Phase::Waiting };
     }
 
-    /// The kernel sends what it holds again to whoever it is connected to: A HEAD OF A LATER
-    /// ATTACHMENT MUST NOT GET THAT. `generation`: of the head.
+    /// Returns whether the device may be connected to a head of `generation`. The kernel resends
+    /// its queued requests on a new connection, and they must not reach a later attachment.
     pub fn may_connect_to(&self, generation: u64) -> bool {
-        !self.fenced && self.wanted.generation == generation
+        !self.is_fenced && self.spec.generation == generation
     }
 
     pub fn path(&self) -> Option<PathBuf> {
-        self.at.as_ref().map(At::path)
+        self.kernel.as_ref().map(KernelDevice::path)
     }
 
-    /// THE KERNEL GIVES THE INDEX of a fenced nbd device to the next one: its path may lead to that.
+    /// Returns whether the path may lead to another device by now. The kernel reuses the index of
+    /// a fenced NBD device.
     pub fn has_lost_path(&self) -> bool {
-        self.fenced && self.via == Via::Nbd
+        self.is_fenced && self.via == Via::Nbd
     }
 
     pub fn kind(&self) -> &'static str {
@@ -152,28 +168,29 @@ impl DeviceEntry {
         }
     }
 
-    /// `head`: the name of its head's state.
+    /// Returns the state for `device.list`. `head` is the name of the head's state.
     pub fn state_name<'a>(&self, head: Option<&'a str>) -> &'a str {
         match &self.phase {
-            _ if self.fenced => "fenced",
-            Phase::Checking | Phase::Unchecked { .. } => "recovering",
-            Phase::Waiting | Phase::Busy if self.at.is_some() => "recovering",
-            Phase::Waiting | Phase::Busy => "starting",
+            _ if self.is_fenced => "fenced",
+            Phase::Verifying | Phase::Unverified { .. } => "recovering",
+            Phase::Waiting | Phase::Starting if self.kernel.is_some() => "recovering",
+            Phase::Waiting | Phase::Starting => "starting",
             Phase::Active => head.unwrap_or("waiting"),
             Phase::Failed { .. } => "failed",
-            Phase::Leaving { .. } => "detaching",
+            Phase::Detaching { .. } => "detaching",
         }
     }
 
+    /// Returns why the bring-up failed.
     pub fn reason(&self) -> Option<&str> {
         match &self.phase {
-            Phase::Failed { why, .. } => Some(why),
+            Phase::Failed { reason, .. } => Some(reason),
             _ => None,
         }
     }
 }
 
-fn wanted_of(record: &DeviceRecord) -> DeviceRequest {
+fn ublk_spec(record: &DeviceRecord) -> DeviceRequest {
     DeviceRequest {
         volume: record.volume,
         name: record.name.clone(),
@@ -186,8 +203,8 @@ fn wanted_of(record: &DeviceRecord) -> DeviceRequest {
     }
 }
 
-/// Size and block size come from the cluster when the device is served again.
-fn wanted_nbd(device: &NbdDevice) -> DeviceRequest {
+/// The size and block size are filled in from the cluster state before the device resumes.
+fn nbd_spec(device: &NbdDevice) -> DeviceRequest {
     DeviceRequest {
         volume: device.volume,
         name: device.name.clone(),
@@ -207,7 +224,7 @@ mod tests {
     use super::*;
     use crate::devices::fixture::{self, record};
 
-    fn wanted() -> DeviceRequest {
+    fn spec() -> DeviceRequest {
         let (volume, name) = (VolumeId(1), "db".to_owned());
         DeviceRequest {
             volume,
@@ -221,61 +238,61 @@ mod tests {
         }
     }
 
-    fn nbd() -> At {
-        At::Nbd { device: fixture::nbd(0), connection: None }
+    fn nbd() -> KernelDevice {
+        KernelDevice::Nbd { device: fixture::nbd(0), connection: None }
     }
 
     #[test]
-    fn an_attachment_ends_with_a_device_that_was_asked_for_and_never_came_up() {
-        let entry = DeviceEntry::new(wanted(), Via::Ublk);
-        assert!(entry.ends_if_it_fails(true));
-        assert!(!entry.ends_if_it_fails(false));
+    fn a_requested_device_that_never_started_is_detached_on_failure() {
+        let entry = DeviceEntry::new(spec(), Via::Ublk);
+        assert!(entry.detaches_on_failure(true));
+        assert!(!entry.detaches_on_failure(false));
     }
 
     #[test]
-    fn a_device_that_the_kernel_began_to_stop_is_not_said_to_serve() {
-        for (is_force_detached, state) in [(false, "active"), (true, "fenced")] {
-            let mut entry = DeviceEntry::new(wanted(), Via::Ublk);
-            entry.phase = Phase::Leaving { was_active: true };
-            entry.stays(is_force_detached);
+    fn a_device_that_the_kernel_began_to_stop_is_not_reported_as_active() {
+        for (io_has_stopped, state) in [(false, "active"), (true, "fenced")] {
+            let mut entry = DeviceEntry::new(spec(), Via::Ublk);
+            entry.phase = Phase::Detaching { was_active: true };
+            entry.abort_detach(io_has_stopped);
             assert_eq!(entry.state_name(Some("active")), state);
         }
     }
 
     #[test]
-    fn the_file_of_a_device_that_is_cut_off_says_so_if_it_served() {
+    fn a_forced_detach_marks_the_record_of_an_active_device_as_fenced() {
         let record = record();
-        let mut entry = DeviceEntry::found(At::Ublk(record.clone()));
-        entry.phase = Phase::Leaving { was_active: false };
-        assert_eq!(entry.record_of_cut(), None, "its I/O waits, and none has failed");
-        entry.phase = Phase::Leaving { was_active: true };
-        assert_eq!(entry.record_of_cut(), Some(DeviceRecord { fenced: true, ..record }));
+        let mut entry = DeviceEntry::leftover(KernelDevice::Ublk(record.clone()));
+        entry.phase = Phase::Detaching { was_active: false };
+        assert_eq!(entry.forced_detach_record(), None, "its I/O is queued, and none has failed");
+        entry.phase = Phase::Detaching { was_active: true };
+        assert_eq!(entry.forced_detach_record(), Some(DeviceRecord { fenced: true, ..record }));
     }
 
     #[test]
-    fn a_connection_of_the_kernel_serves_until_it_breaks_or_its_head_ends() {
-        let seat = std::sync::Arc::new(());
-        let connected = Connected { head: 7, seat: std::sync::Arc::downgrade(&seat) };
-        assert!(connected.serves(7) && !connected.serves(8));
-        drop(seat);
-        assert!(!connected.serves(7));
+    fn a_kernel_connection_serves_until_it_breaks_or_its_head_ends() {
+        let alive = std::sync::Arc::new(());
+        let connection = KernelConnection { head: 7, alive: std::sync::Arc::downgrade(&alive) };
+        assert!(connection.serves(7) && !connection.serves(8));
+        drop(alive);
+        assert!(!connection.serves(7));
     }
 
     #[test]
-    fn requests_of_an_attachment_get_to_its_own_head_only() {
-        let mut found = DeviceEntry::found(nbd());
+    fn requests_only_reach_a_head_of_their_own_attachment() {
+        let mut found = DeviceEntry::leftover(nbd());
         assert!(found.may_connect_to(5));
         assert!(!found.may_connect_to(6));
-        found.fenced = true;
+        found.is_fenced = true;
         assert!(!found.may_connect_to(5));
     }
 
     #[test]
-    fn a_device_that_was_up_is_never_taken_away_because_somebody_asked_for_it_again() {
-        let found = DeviceEntry::found(nbd());
-        assert!(!found.ends_if_it_fails(true), "an earlier process had it up");
-        let mut own = DeviceEntry::new(wanted(), Via::Ublk);
-        own.is_up = true;
-        assert!(!own.ends_if_it_fails(true));
+    fn a_failed_attach_never_detaches_a_device_that_was_started() {
+        let found = DeviceEntry::leftover(nbd());
+        assert!(!found.detaches_on_failure(true), "an earlier process started it");
+        let mut own = DeviceEntry::new(spec(), Via::Ublk);
+        own.was_started = true;
+        assert!(!own.detaches_on_failure(true));
     }
 }

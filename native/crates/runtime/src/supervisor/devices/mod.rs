@@ -1,216 +1,411 @@
-//! Devices of this peer: one per attachment that is not by exports alone. They follow the cluster
-//! state; blocking steps run on threads of their own (`kernel_devices`).
+//! The block devices of this peer: one ublk or kernel NBD device for each attachment that is not
+//! only for exports. [`Devices`] keeps them in line with the cluster state, and runs the blocking
+//! calls of `kernel_devices` on worker threads. Its submodules implement one phase each.
 //!
-//! A DEVICE OF AN EARLIER PROCESS IS TAKEN BACK ONLY WITH ITS HEAD HELD UNDER THE SAME ATTACHMENT
-//! GENERATION, or fenced: it never comes back with old dirty pages over somebody else's writes.
+//! A device that an earlier process left behind resumes only once its head is held under the same
+//! attachment generation. Otherwise it is fenced, so that its old dirty pages can never overwrite
+//! another peer's writes.
 
 mod attach;
 mod bring_up;
-mod check;
 mod detach;
 mod entry;
-mod nbd;
-mod report;
+mod leftovers;
 
 use std::collections::{HashMap, HashSet};
 use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
 
-use shoal_meta::state::{ClusterState, Via, Volume};
+use serde_json::{Value, json};
+use shoal_meta::state::{ClusterState, Severity, Via, Volume};
 use shoal_types::{PeerId, VolumeId};
+use shoal_ublk::{Device, DeviceRecord};
+use tracing::warn;
 
-use entry::{At, DeviceEntry, Phase};
+use detach::Detach;
+use entry::{DeviceEntry, KernelConnection, KernelDevice, Phase};
+use leftovers::{Leftovers, ScanState};
 
-use super::Supervisor;
-use crate::control::Responder;
-use crate::devices::{DeviceRequest, ublk};
+use super::context::ProposalResult;
+use super::membership::StartupSync;
+use super::rpc::params;
+use super::volumes::{HeadObserver, Heads};
+use super::{Context, Followup};
+use crate::control::{ControlError, Responder};
+use crate::devices::nbd::NbdDevice;
+use crate::devices::{DeviceRequest, TakeDownError, ublk};
 use crate::os::clock;
 use crate::threads::io::IoMessage;
+use crate::threads::meta::MetaError;
 
-/// Pause before a device that did not come up is tried again, and what could not be looked for.
+/// The delay before a failed bring-up or scan is repeated.
 const RETRY_MS: u64 = 5_000;
+/// The name of the worker threads.
+const THREAD_NAME: &str = "device";
 
-#[derive(Default)]
-pub struct Devices {
-    entries: HashMap<VolumeId, DeviceEntry>,
-    /// What earlier processes left is known.
-    swept: bool,
-    /// Devices of which nobody knows what they are, and why.
-    unknown: Vec<String>,
-    /// It could not be found out, or not of all; it is tried again then.
-    sweep_again_at_ms: Option<u64>,
-    /// The entries are what the attachments ask for.
-    followed: bool,
-    /// Fenced devices that are gone, of which the cluster is being told.
-    forgetting: HashSet<(VolumeId, u64)>,
-    /// Who asked for a device before that, and until when he waits.
-    early: Vec<(VolumeId, u64, Responder)>,
+/// The failure of a bring-up step. All steps are handled alike, so only its message matters.
+type StepError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The results of the steps that [`Devices`] runs on other threads.
+pub enum DeviceEvent {
+    /// Attach: the kernel was checked for a usable driver.
+    DriverChosen {
+        volume: VolumeId,
+        request: params::Attach,
+        responder: Responder,
+        result: Result<Via, ControlError>,
+    },
+    /// Attach: the attachment was committed, and all components have reconciled.
+    Attached { volume: VolumeId, responder: Responder },
+
+    /// Bring-up: the kernel created a ublk device.
+    UblkAdded { volume: VolumeId, device: Arc<Device>, record: DeviceRecord },
+    /// Bring-up: the kernel began the recovery of an existing ublk device.
+    UblkReclaimed { volume: VolumeId, device: Arc<Device> },
+    /// Bring-up: the I/O thread serves the queues of the ublk device.
+    UblkQueuesReady { volume: VolumeId, number: u32, is_new: bool },
+    /// Bring-up: the ublk device is live.
+    UblkStarted { volume: VolumeId },
+    /// Bring-up: the kernel's NBD client is connected.
+    NbdConnected { volume: VolumeId, device: NbdDevice, connection: KernelConnection },
+    /// Bring-up: a step failed.
+    BringUpFailed { volume: VolumeId, error: StepError },
+
+    /// Forced detach: the device record was marked as fenced.
+    RecordFenced { detach: Detach, result: io::Result<()> },
+    /// Forced detach: the I/O thread fails all requests of the device.
+    QueuesFenced { detach: Detach },
+    /// Detach: the attempt to remove the kernel device has completed.
+    TakenDown { detach: Detach, result: Result<(), TakeDownError> },
+    /// Detach: the head was closed.
+    HeadClosed { detach: Detach, generation: u64 },
+    /// Detach: the proposal to end the attachment has completed.
+    Detached { detach: Detach, result: ProposalResult },
+
+    /// Leftovers: the scan has completed.
+    Scanned(Result<Leftovers, StepError>),
+    /// Leftovers: the read barrier before a device's attachment is verified has completed.
+    VerifyBarrier { volume: VolumeId, result: Result<(), MetaError> },
+    /// Leftovers: the proposal to forget a fenced device that no longer exists has completed.
+    VanishedReported { volume: VolumeId, generation: u64, succeeded: bool },
+    /// Leftovers: the proposal for a detach that happened without a daemon has completed.
+    OfflineDetachReported { volume: VolumeId, generation: u64, result: ProposalResult },
 }
 
-impl Supervisor {
-    /// Run a blocking step on a thread of its own, then go on here.
-    fn off_thread<T: Send + 'static>(
-        &self,
-        step: impl FnOnce() -> T + Send + 'static,
-        next: impl FnOnce(&mut Self, T) + Send + 'static,
-    ) {
-        let inlet = self.context.inlet.clone();
-        let work = move || {
-            let outcome = step();
-            inlet.go_on(move |supervisor| next(supervisor, outcome));
-        };
-        let spawned = std::thread::Builder::new().name("device".into()).spawn(work);
-        drop(spawned.expect("a thread for a control command"));
+/// The block devices of this peer.
+pub struct Devices {
+    context: Rc<Context>,
+    entries: HashMap<VolumeId, DeviceEntry>,
+    scan: ScanState,
+    /// Whether the entries have been reconciled with a current cluster state.
+    is_reconciled: bool,
+    /// Attach requests that arrived before that, with their deadlines in milliseconds.
+    early_waiters: Vec<(VolumeId, u64, Responder)>,
+    /// The vanished devices, by volume and generation, whose proposals are in flight.
+    reporting_vanished: HashSet<(VolumeId, u64)>,
+    is_shutting_down: bool,
+}
+
+impl HeadObserver for Devices {
+    fn on_head_ready(&mut self, volume: VolumeId, heads: &mut Heads) {
+        self.advance(volume, heads);
     }
 
-    /// Devices follow the attachments. Idempotent.
-    pub(super) fn sync_devices(&mut self) {
-        let Some(me) = self.peer_id() else { return };
-        if !self.devices.swept {
-            return;
+    /// Fences the head's device, but not the device of a later attachment.
+    fn on_head_fenced(&mut self, volume: VolumeId, generation: u64) {
+        if self.entries.get(&volume).is_some_and(|entry| entry.spec.generation <= generation) {
+            self.fence(volume);
         }
-        let Some(attached) = self.context.meta.read(|state| attached(state, me)) else { return };
-        let is_known = self.devices.unknown.is_empty();
-        for (wanted, via) in attached.values().filter(|_| is_known) {
-            let entries = &mut self.devices.entries;
-            let new = || DeviceEntry::new(wanted.clone(), *via);
-            entries.entry(wanted.volume).or_insert_with(new);
+    }
+}
+
+impl Devices {
+    pub fn new(context: Rc<Context>) -> Self {
+        Self {
+            context,
+            entries: HashMap::new(),
+            scan: ScanState::default(),
+            is_reconciled: false,
+            early_waiters: Vec::new(),
+            reporting_vanished: HashSet::new(),
+            is_shutting_down: false,
         }
-        let volumes: Vec<VolumeId> = self.devices.entries.keys().copied().collect();
-        for volume in volumes {
-            self.follow(volume, attached.get(&volume).map(|(wanted, _)| wanted));
-            self.drive_device(volume);
-        }
-        self.forget_gone();
-        self.admit_early();
     }
 
-    /// What the cluster says of a device's attachment now.
-    fn follow(&mut self, volume: VolumeId, attached: Option<&DeviceRequest>) {
-        let Some(entry) = self.devices.entries.get_mut(&volume) else { return };
-        if matches!(entry.phase, Phase::Checking | Phase::Unchecked { .. } | Phase::Leaving { .. })
-        {
-            return;
-        }
-        match attached {
-            Some(now) if is_same(&entry.wanted, now) => {
-                let is_renamed = entry.wanted.name != now.name;
-                entry.wanted = now.clone();
-                if is_renamed {
-                    self.rewrite_record(volume);
+    pub fn handle(
+        &mut self,
+        event: DeviceEvent,
+        heads: &mut Heads,
+        startup: &mut StartupSync,
+    ) -> Followup {
+        match event {
+            DeviceEvent::DriverChosen { volume, request, responder, result } => match result {
+                Ok(via) => self.propose_attach(volume, via, &request, responder),
+                Err(error) => responder.answer(Err(error)),
+            },
+            DeviceEvent::Attached { volume, responder } => self.wait_for_device(volume, responder),
+
+            DeviceEvent::UblkAdded { volume, device, record } => {
+                self.set_kernel_device(volume, KernelDevice::Ublk(record));
+                self.serve_ublk_queues(volume, device, true);
+            }
+            DeviceEvent::UblkReclaimed { volume, device } => {
+                self.serve_ublk_queues(volume, device, false);
+            }
+            DeviceEvent::UblkQueuesReady { volume, number, is_new } => {
+                self.start_ublk(volume, number, is_new);
+            }
+            DeviceEvent::UblkStarted { volume } => self.on_up(volume),
+            DeviceEvent::NbdConnected { volume, device, connection } => {
+                let connection = Some(connection);
+                self.set_kernel_device(volume, KernelDevice::Nbd { device, connection });
+                self.on_up(volume);
+                self.disconnect_fenced_nbd(volume);
+            }
+            DeviceEvent::BringUpFailed { volume, error } => {
+                self.on_bring_up_failed(volume, error.to_string(), heads);
+            }
+
+            DeviceEvent::RecordFenced { detach, result } => {
+                log_record_failure(result);
+                self.fence_queues(detach);
+            }
+            DeviceEvent::QueuesFenced { detach } => self.take_down(detach),
+            DeviceEvent::TakenDown { detach, result } => self.on_taken_down(detach, result, heads),
+            DeviceEvent::HeadClosed { detach, generation } => {
+                self.propose_detach(detach, generation)
+            }
+            DeviceEvent::Detached { detach, result } => return self.on_detached(detach, result),
+
+            DeviceEvent::Scanned(result) => self.on_scanned(result, heads, startup),
+            DeviceEvent::VerifyBarrier { volume, result } => {
+                self.on_verify_barrier(volume, &result, heads);
+            }
+            DeviceEvent::VanishedReported { volume, generation, succeeded } => {
+                self.reporting_vanished.remove(&(volume, generation));
+                if !succeeded {
+                    self.report_vanished(heads, startup);
                 }
             }
-            _ => self.fence_device(volume),
+            DeviceEvent::OfflineDetachReported { volume, generation, result } => {
+                return self.on_offline_detach_reported(volume, generation, &result);
+            }
         }
+        Followup::None
     }
 
-    /// The head of that generation is fenced: so is its device, but not one of a later attachment.
-    pub(super) fn fence_device_of(&mut self, volume: VolumeId, generation: u64) {
-        let entry = self.devices.entries.get(&volume);
-        if entry.is_some_and(|entry| entry.wanted.generation <= generation) {
-            self.fence_device(volume);
-        }
-    }
-
-    /// It answers EIO from now on, also to whoever serves it next, until it is detached.
-    pub(super) fn fence_device(&mut self, volume: VolumeId) {
-        let Some(entry) = self.devices.entries.get_mut(&volume) else { return };
-        if entry.fenced {
+    /// Creates, updates and fences devices to match the attachments. Idempotent.
+    pub fn reconcile(&mut self, heads: &mut Heads, startup: &mut StartupSync) {
+        let Some(me) = self.context.peer_id() else { return };
+        if !self.scan.is_done {
             return;
         }
-        entry.fenced = true;
-        let name = entry.wanted.name.clone();
-        say!("the device of {name} is fenced: another attachment took over");
-        if entry.at.is_none() && !matches!(entry.phase, Phase::Busy) {
-            self.forget_device(volume, "another attachment took over");
-            return;
+        let Some(attached) = self.context.meta.read(|s| attached_devices(s, me)) else { return };
+        if self.scan.unidentified.is_empty() {
+            for (spec, via) in attached.values() {
+                let new = || DeviceEntry::new(spec.clone(), *via);
+                self.entries.entry(spec.volume).or_insert_with(new);
+            }
         }
-        let thread = self.io_thread_of(volume);
-        let message = IoMessage::FenceDevice { volume, done: Box::new(|| {}) };
-        self.context.io_threads[thread].send(message);
-        self.rewrite_record(volume);
-        self.fence_nbd(volume);
-        let message = format!("device of {name} answers EIO until: shoal detach {name}");
-        let severity = shoal_meta::state::Severity::Warn;
-        self.note(severity, "device_fenced", message, format!("volume {}", volume.0));
+        for volume in self.volumes() {
+            self.follow_attachment(volume, attached.get(&volume).map(|(spec, _)| spec));
+            self.advance(volume, heads);
+        }
+        self.report_vanished(heads, startup);
+        self.admit_early_waiters(startup);
     }
 
-    /// The device file says what the entry says.
-    fn rewrite_record(&mut self, volume: VolumeId) {
-        let Some(entry) = self.devices.entries.get_mut(&volume) else { return };
-        let Some(At::Ublk(record)) = &mut entry.at else { return };
-        record.fenced = entry.fenced;
-        record.name.clone_from(&entry.wanted.name);
-        let (dir, record) = (self.context.config.device_dir.clone(), record.clone());
-        self.off_thread(move || ublk::rewrite(&dir, &record), |_, written| say_unwritten(written));
-    }
-
-    pub(super) fn tick_devices(&mut self) {
+    /// Expires waiting requests and retries failed steps.
+    pub fn tick(&mut self, heads: &mut Heads) {
         let now_ms = clock::now_ms();
-        self.tick_sweep(now_ms);
-        self.tick_early(now_ms);
-        let volumes: Vec<VolumeId> = self.devices.entries.keys().copied().collect();
-        for volume in volumes {
-            self.tick_waiting(volume, now_ms);
-            let Some(entry) = self.devices.entries.get_mut(&volume) else { continue };
+        if self.scan.retry_at_ms.take_if(|at| *at <= now_ms).is_some() {
+            self.scan_leftovers();
+        }
+        self.expire_early_waiters(now_ms);
+        for volume in self.volumes() {
+            self.expire_waiters(volume, now_ms, heads);
+            let Some(entry) = self.entries.get_mut(&volume) else { continue };
             match entry.phase {
                 Phase::Failed { retry_at_ms, .. } if retry_at_ms <= now_ms => {
                     entry.phase = Phase::Waiting;
                 }
-                Phase::Unchecked { retry_at_ms } if retry_at_ms <= now_ms => {
-                    self.check_device(volume);
-                }
+                Phase::Unverified { retry_at_ms } if retry_at_ms <= now_ms => self.verify(volume),
                 _ => {}
             }
-            self.drive_device(volume);
+            self.advance(volume, heads);
         }
     }
 
-    /// Those that wait for the next process now, by name.
-    pub(super) fn devices_left(&self) -> Vec<String> {
-        let entries = self.devices.entries.values();
-        let left = entries.filter(|entry| entry.at.is_some());
-        left.map(|entry| entry.wanted.name.clone()).collect()
+    /// Stops bringing devices up. Returns the names of the volumes whose devices stay in the kernel
+    /// and wait for the next process.
+    pub fn begin_shutdown(&mut self) -> Vec<String> {
+        self.is_shutting_down = true;
+        let remaining = self.entries.values().filter(|entry| entry.kernel.is_some());
+        remaining.map(|entry| entry.spec.name.clone()).collect()
     }
 
-    fn io_thread_of(&self, volume: VolumeId) -> usize {
-        (volume.0 % self.context.io_threads.len() as u64) as usize
+    /// Builds the reply to `device.list` from the status lines of the heads. A volume that is both
+    /// a device and an export appears twice.
+    pub fn list(&self, heads: &[Value]) -> Value {
+        let device = |(volume, entry): (&VolumeId, &DeviceEntry)| {
+            let head = heads.iter().find(|line| line["volume_id"] == volume.0);
+            device_line(*volume, entry, head)
+        };
+        let mut lines: Vec<Value> = self.entries.iter().map(device).collect();
+        let has_own_line = |line: &&Value| {
+            let volume = VolumeId(line["volume_id"].as_u64().unwrap_or(0));
+            line["exported"] == true || !self.entries.contains_key(&volume)
+        };
+        lines.extend(heads.iter().filter(has_own_line).cloned());
+        Value::Array(lines)
+    }
+
+    fn volumes(&self) -> Vec<VolumeId> {
+        self.entries.keys().copied().collect()
+    }
+
+    fn set_kernel_device(&mut self, volume: VolumeId, device: KernelDevice) {
+        if let Some(entry) = self.entries.get_mut(&volume) {
+            entry.kernel = Some(device);
+        }
+    }
+
+    /// Updates the device from its attachment, or fences it if that attachment has ended.
+    fn follow_attachment(&mut self, volume: VolumeId, attached: Option<&DeviceRequest>) {
+        let Some(entry) = self.entries.get(&volume) else { return };
+        if matches!(
+            entry.phase,
+            Phase::Verifying | Phase::Unverified { .. } | Phase::Detaching { .. }
+        ) {
+            return;
+        }
+        match attached {
+            Some(spec) if is_same_attachment(&entry.spec, spec) => self.update_spec(spec.clone()),
+            _ => self.fence(volume),
+        }
+    }
+
+    fn update_spec(&mut self, spec: DeviceRequest) {
+        let volume = spec.volume;
+        let Some(entry) = self.entries.get_mut(&volume) else { return };
+        let is_renamed = entry.spec.name != spec.name;
+        entry.spec = spec;
+        if is_renamed {
+            self.rewrite_record(volume);
+        }
+    }
+
+    /// Makes the device fail all I/O with EIO until it is detached, also under a later process.
+    fn fence(&mut self, volume: VolumeId) {
+        let Some(entry) = self.entries.get_mut(&volume) else { return };
+        if entry.is_fenced {
+            return;
+        }
+        entry.is_fenced = true;
+        let name = entry.spec.name.clone();
+        warn!(volume = %name, "device fenced: another attachment took over");
+        if entry.kernel.is_none() && !matches!(entry.phase, Phase::Starting) {
+            return self.remove(volume, "another attachment took over");
+        }
+        self.send_to_io_thread(volume, IoMessage::FenceDevice { volume, done: Box::new(|| {}) });
+        self.rewrite_record(volume);
+        self.disconnect_fenced_nbd(volume);
+        let message =
+            format!("the device of {name} fails I/O with EIO until you run: shoal detach {name}");
+        let subject = format!("volume {}", volume.0);
+        self.context.record_event(Severity::Warn, "device_fenced", message, subject);
+    }
+
+    /// Removes the entry of a device that does not exist in the kernel, and fails its waiters.
+    fn remove(&mut self, volume: VolumeId, reason: &str) {
+        let Some(mut entry) = self.entries.remove(&volume) else { return };
+        entry.answer_waiters(&Err(ControlError::new("conflict", reason)));
+        let data = json!({ "volume": entry.spec.name, "state": "gone" });
+        self.context.broadcast("head.changed", data);
+    }
+
+    /// Writes the entry's name and fenced flag to the record file of its ublk device.
+    fn rewrite_record(&mut self, volume: VolumeId) {
+        let Some(entry) = self.entries.get_mut(&volume) else { return };
+        let Some(KernelDevice::Ublk(record)) = &mut entry.kernel else { return };
+        record.fenced = entry.is_fenced;
+        record.name.clone_from(&entry.spec.name);
+        let (dir, record) = (self.context.config.device_dir.clone(), record.clone());
+        self.context.spawn(THREAD_NAME, move || {
+            log_record_failure(ublk::rewrite(&dir, &record));
+            Followup::None
+        });
+    }
+
+    /// Removes a kernel device by force in the background. `why` describes it for the log.
+    fn discard(&self, device: KernelDevice, why: &'static str) {
+        let dir = self.context.config.device_dir.clone();
+        self.context.spawn(THREAD_NAME, move || {
+            if let Err(error) = device.take_down(&dir, true) {
+                warn!(path = %device.path().display(), why, ?error, "failed to remove a device");
+            }
+            Followup::None
+        });
+    }
+
+    fn send_to_io_thread(&self, volume: VolumeId, message: IoMessage) {
+        self.context.io_threads[self.context.io_thread_of(volume)].send(message);
     }
 }
 
-fn say_unwritten(written: io::Result<()>) {
-    if let Err(error) = written {
-        say!("a device file could not be written: {error}");
+fn log_record_failure(result: io::Result<()>) {
+    if let Err(error) = result {
+        warn!(%error, "failed to write a device record");
     }
 }
 
-/// The same attachment, so that a device of the one is the other's.
-fn is_same(ours: &DeviceRequest, theirs: &DeviceRequest) -> bool {
+fn is_same_attachment(ours: &DeviceRequest, theirs: &DeviceRequest) -> bool {
     (ours.generation, ours.incarnation) == (theirs.generation, theirs.incarnation)
 }
 
-/// What this peer has attached as devices.
-fn attached(state: &ClusterState, me: PeerId) -> HashMap<VolumeId, (DeviceRequest, Via)> {
+/// Returns the devices that peer `me` should have.
+fn attached_devices(state: &ClusterState, me: PeerId) -> HashMap<VolumeId, (DeviceRequest, Via)> {
     let incarnation = u64::from(state.incarnation());
     let volumes = state.volumes().values();
-    let ours = volumes.filter_map(|volume| Some((volume.id, device_of(volume, me, incarnation)?)));
-    ours.collect()
+    volumes.filter_map(|volume| Some((volume.id, device_of(volume, me, incarnation)?))).collect()
 }
 
-/// EXPORTS KEEP THE GENERATION OF A DEVICE THAT WAS DETACHED BESIDE THEM: by it alone, the device would
-/// still be attached.
+/// The generation alone does not show that a device is attached, because the volume's exports keep
+/// the generation after the device has been detached.
 fn device_of(volume: &Volume, me: PeerId, incarnation: u64) -> Option<(DeviceRequest, Via)> {
-    let held = volume.attachment.filter(|held| held.peer == me && held.via != Via::Export)?;
-    let wanted = DeviceRequest {
+    let attachment = volume.attachment.filter(|a| a.peer == me && a.via != Via::Export)?;
+    let spec = DeviceRequest {
         volume: volume.id,
         name: volume.name.clone(),
         incarnation,
-        generation: held.generation,
+        generation: attachment.generation,
         size_bytes: volume.size_bytes,
         logical_block_bytes: volume.block_size,
-        read_only: held.read_only,
-        queues: held.queues,
+        read_only: attachment.read_only,
+        queues: attachment.queues,
     };
-    volume.is_active().then_some((wanted, held.via))
+    volume.is_active().then_some((spec, attachment.via))
+}
+
+/// `head` is the status line of the device's head, whose counters the device shares.
+fn device_line(volume: VolumeId, entry: &DeviceEntry, head: Option<&Value>) -> Value {
+    let mut line = head.cloned().unwrap_or_else(|| json!({ "exported": false, "clients": 0 }));
+    let state = entry.state_name(head.and_then(|head| head["state"].as_str())).to_owned();
+    let reason = entry.reason().or_else(|| head.and_then(|head| head["reason"].as_str()));
+    let reason = reason.map(str::to_owned);
+    line["volume_id"] = json!(volume.0);
+    line["volume"] = json!(entry.spec.name);
+    line["path"] = json!(entry.path());
+    line["kind"] = json!(entry.kind());
+    line["state"] = json!(state);
+    line["reason"] = json!(reason);
+    line["generation"] = json!(entry.spec.generation);
+    line["read_only"] = json!(entry.spec.read_only);
+    if head.is_none() {
+        line["head_epoch"] = Value::Null;
+    }
+    line
 }
 
 #[cfg(test)]
@@ -220,7 +415,7 @@ mod tests {
 
     use super::*;
 
-    /// Attached by peer 1 under generation 5.
+    /// Returns a volume that peer 1 has attached under generation 5.
     fn volume(via: Via) -> Volume {
         let (peer, generation, read_only, queues) = (PeerId(1), 5, false, 0);
         Volume {
@@ -241,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_a_device_of_the_peer_that_has_it_by_more_than_exports() {
+    fn only_the_attaching_peer_has_a_device_and_exports_have_none() {
         let generation = |via, peer| {
             device_of(&volume(via), PeerId(peer), 1).map(|(wanted, _)| wanted.generation)
         };

@@ -1,15 +1,16 @@
-//! The files of a peer's directory, and what peers tell each other about themselves when one joins
-//! (docs/internals/formats/peer.md, docs/internals/formats/wire.md).
+//! Checks the files of a peer's directory, and the details that peers exchange during a join,
+//! against golden files (docs/internals/formats/peer.md, docs/internals/formats/wire.md).
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use shoal_meta::state::{Address, AddressRole, Domains, NewPeer};
 
-use super::super::admission::Welcome;
-use super::super::log_marks::Watch;
 use super::*;
 use crate::golden;
+use crate::supervisor::disks::rollback_detection::LogMarkWriter;
+use crate::supervisor::membership::Welcome;
+use crate::threads::meta::Contact;
 
 /// A peer's directory for one test.
 struct Dir(PathBuf);
@@ -29,7 +30,7 @@ impl Dir {
         fs::read_to_string(self.0.join(name)).unwrap()
     }
 
-    /// What was written is as it was; what was written once is read.
+    /// Compares the written file with the golden one, and puts the golden one in its place.
     fn check(&self, name: &str, golden: &str) {
         golden::check(golden, &self.text(name));
         fs::write(self.0.join(name), golden::read(golden)).unwrap();
@@ -67,7 +68,7 @@ fn cluster() {
     for (file, golden) in files {
         dir.files().set_cluster(&file).unwrap();
         dir.check("cluster.json", golden);
-        assert_eq!(dir.files().cluster(), Ok(Some(file)));
+        assert_eq!(dir.files().cluster().unwrap(), Some(file));
     }
 }
 
@@ -79,16 +80,16 @@ fn disks() {
     dir.check("disks.json", "peer-disks.json");
     let line = |disk_id, path: &str| DiskLine { disk_id, path: path.into() };
     let lines = vec![line(3, "/dev/disk/by-id/a"), line(4, "/srv/shoal/disk1")];
-    assert_eq!(dir.files().disks(), Ok(lines));
+    assert_eq!(dir.files().disks().unwrap(), lines);
 }
 
 #[test]
 fn adding() {
     let dir = Dir::new("adding");
     let line = AddingLine { store: Hex([5; 16]), path: "/dev/disk/by-id/b".into() };
-    dir.files().adding().set(vec![line.clone()]).unwrap();
+    dir.files().set_adding(vec![line.clone()]).unwrap();
     dir.check("adding.json", "peer-adding.json");
-    assert_eq!(dir.files().adding().lines(), Ok(vec![line]));
+    assert_eq!(dir.files().adding().unwrap(), vec![line]);
 }
 
 #[test]
@@ -98,11 +99,11 @@ fn scrubs() {
     let lines = vec![line(3, Some((6, 1 << 63))), line(4, None)];
     dir.files().set_scrubs(lines.clone()).unwrap();
     dir.check("scrubs.json", "peer-scrubs.json");
-    assert_eq!(dir.files().scrubs(), Ok(lines));
+    assert_eq!(dir.files().scrubs().unwrap(), lines);
 }
 
 #[test]
-fn a_file_of_a_newer_version_is_refused_as_that() {
+fn a_file_of_a_newer_version_is_refused_as_newer() {
     let dir = Dir::new("newer");
     let newer = |name: &str, golden: &str| {
         let text = golden::read(golden);
@@ -118,12 +119,13 @@ fn a_file_of_a_newer_version_is_refused_as_that() {
         ("cluster.json", files.cluster().unwrap_err()),
         ("disks.json", files.disks().unwrap_err()),
         ("disks.json", files.add_disk(DiskId(5), disk).unwrap_err()),
-        ("adding.json", files.adding().begin(disk).unwrap_err()),
+        ("adding.json", files.begin_adding(disk).unwrap_err()),
         ("scrubs.json", files.scrubs().unwrap_err()),
     ];
     for (name, error) in refusals {
-        let why = "written by a newer version (2); upgrade this peer";
-        assert!(error.starts_with(name) && error.ends_with(why), "{error}");
+        let error = error.to_string();
+        let reason = "written by a newer version (2); upgrade this peer";
+        assert!(error.starts_with(name) && error.ends_with(reason), "{error}");
     }
 }
 
@@ -131,17 +133,17 @@ fn a_file_of_a_newer_version_is_refused_as_that() {
 fn log_mark() {
     let dir = Dir::new("mark");
     let (disk, store, marks) = (DiskId(3), [5; 16], dir.files().log_marks());
-    let mut watch = Watch::default();
-    watch.begin(&marks, disk, store, Arc::new(AtomicU64::new(0x0102_0304_0506))).unwrap();
-    watch.end(disk);
+    let mut writer = LogMarkWriter::default();
+    writer.watch(&marks, disk, store, Arc::new(AtomicU64::new(0x0102_0304_0506))).unwrap();
+    writer.finish(disk);
     let file = dir.0.join("log-marks/3");
     let hex: String = fs::read(&file).unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
     golden::check("peer-log-mark.txt", &format!("{hex}\n"));
     assert_eq!(marks.read(disk, &store), Some(0x0102_0304_0506));
-    assert_eq!(marks.read(disk, &[6; 16]), None, "another store's");
+    assert_eq!(marks.read(disk, &[6; 16]), None, "the mark belongs to another store");
 }
 
-/// The details of a join request and of its answer.
+/// The details of a join request and of its reply.
 #[test]
 fn join_details() {
     let peer = NewPeer {
@@ -155,6 +157,6 @@ fn join_details() {
     let json = [serde_json::to_string(&peer).unwrap(), serde_json::to_string(&welcome).unwrap()];
     golden::check("join-details.txt", &format!("request {}\nwelcome {}\n", json[0], json[1]));
     assert_eq!(serde_json::from_str::<NewPeer>(&json[0]).unwrap(), peer);
-    let heard: Welcome = serde_json::from_str(&json[1]).unwrap();
-    assert_eq!((heard.authority_key, heard.contacts), (Hex([3; 32]), vec![contact()]));
+    let decoded: Welcome = serde_json::from_str(&json[1]).unwrap();
+    assert_eq!((decoded.authority_key, decoded.contacts), (Hex([3; 32]), vec![contact()]));
 }

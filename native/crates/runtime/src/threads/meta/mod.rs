@@ -18,7 +18,7 @@ use std::sync::Arc;
 use shoal_types::DiskId;
 
 pub use cluster_file::{ClusterFile, Contact};
-pub use handle::{MetaError, MetaHandle, MetaShared, Proposed};
+pub use handle::{MetaError, MetaHandle, MetaShared};
 pub use message::{MetaMessage, MetaNotice};
 pub use peer_message::PeerMessage;
 use thread::MetaThread;

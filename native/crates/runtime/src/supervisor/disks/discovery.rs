@@ -1,0 +1,349 @@
+//! Finds the block device or file that holds a store. The kernel assigns names such as `/dev/sdb`
+//! afresh at each boot, so a path is only a hint, and the superblock identifies the disk. Store
+//! threads and worker threads run the searches, which block and never write.
+//!
+//! A replaced disk may reappear next to its replacement, with the same identity. The one whose log
+//! reaches the recorded position has the newest data, and the other one is left unchanged.
+
+use std::collections::HashMap;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::channel;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use shoal_meta::state::ClusterState;
+use shoal_store::{Budget, Identity, Probe};
+use shoal_types::DiskId;
+
+use super::DiskEvent;
+use super::store_entry::Retry;
+use super::store_startup::{OpenError, recover};
+use crate::disk::{DiskFile, probe_disk};
+use crate::ring::mailbox;
+
+const BLOCK_DEVICES: &str = "/sys/class/block";
+/// The name prefixes of devices that are never read. Reading one of Shoal's own volumes could wait
+/// for the very store that is being located. The others have stable names or are built on other
+/// devices.
+const SKIPPED: &[&str] = &["ublkb", "nbd", "zram", "ram", "loop", "dm-", "md", "sr", "fd"];
+/// A device that does not respond within this time is assumed to hold no store.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The shortest interval between two checks for added or removed block devices.
+const HOTPLUG_POLL_MS: u64 = 2_000;
+
+/// Why no single disk could be chosen for a store. `unreadable` lists the errors of the candidates
+/// that could not be read.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum DiscoveryError {
+    #[error(
+        "its store is on {}: disconnect the one that is a copy{}",
+        join_paths(.paths),
+        join_errors(.unreadable)
+    )]
+    Ambiguous { paths: Vec<PathBuf>, unreadable: Vec<String> },
+    #[error(
+        "its store is on {}, and none has all of its writes: disconnect the replaced one{}",
+        join_paths(.paths),
+        join_errors(.unreadable)
+    )]
+    AllOutdated { paths: Vec<PathBuf>, unreadable: Vec<String> },
+}
+
+fn join_paths(paths: &[PathBuf]) -> String {
+    paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(" and on ")
+}
+
+fn join_errors(errors: &[String]) -> String {
+    errors.iter().flat_map(|error| ["; ", error]).collect()
+}
+
+/// The search for one store.
+pub(super) struct DiskSearch {
+    pub identity: Identity,
+    /// Where the store was last seen.
+    pub last_path: PathBuf,
+    /// The paths of all of this peer's disks. Disks that are files are found only through these.
+    pub known_paths: Vec<PathBuf>,
+    pub cache: ScanCache,
+}
+
+impl DiskSearch {
+    /// Returns the path of the store. If it is found nowhere, this is the last path, so that the
+    /// attempt to open it reports what is wrong.
+    pub fn locate(&self) -> Result<PathBuf, DiscoveryError> {
+        if holds(&self.last_path, &self.identity) {
+            return Ok(self.last_path.clone());
+        }
+        match &self.find_all()[..] {
+            [] => Ok(self.last_path.clone()),
+            [path] => Ok(path.clone()),
+            paths => {
+                Err(DiscoveryError::Ambiguous { paths: paths[..2].to_vec(), unreadable: vec![] })
+            }
+        }
+    }
+
+    /// Returns the disks that claim to hold the store, if there are several. The newest one must
+    /// have a log that reaches `min_position`.
+    pub fn find_duplicates(&self, min_position: u64) -> Option<Duplicates> {
+        let paths = self.find_all();
+        (paths.len() > 1).then_some(Duplicates { identity: self.identity, paths, min_position })
+    }
+
+    fn find_all(&self) -> Vec<PathBuf> {
+        let mut paths = self.cache.paths_of(&self.identity, &self.known_paths);
+        paths.retain(|path| holds(path, &self.identity));
+        paths
+    }
+}
+
+/// Several disks with the same identity.
+pub struct Duplicates {
+    identity: Identity,
+    paths: Vec<PathBuf>,
+    /// The position that the store's log is known to have reached.
+    min_position: u64,
+}
+
+impl Duplicates {
+    /// Selects the disk with the newest data. This recovers each candidate, so none may be open.
+    pub(super) fn resolve(&self) -> DiskEvent {
+        let disk = self.identity.disk;
+        match self.newest() {
+            Ok(path) => DiskEvent::DuplicatesResolved { disk, path },
+            Err(error) => {
+                DiskEvent::Lost { disk, reason: error.to_string(), retry: Retry::AfterHotplug }
+            }
+        }
+    }
+
+    fn newest(&self) -> Result<PathBuf, DiscoveryError> {
+        let (mut complete, mut unreadable) = (Vec::new(), Vec::new());
+        for path in &self.paths {
+            match log_end(path, &self.identity) {
+                Ok(end) if end >= self.min_position => complete.push(path),
+                Ok(_) => {}
+                Err(error) => unreadable.push(error.to_string()),
+            }
+        }
+        let paths = self.paths.clone();
+        match complete[..] {
+            [path] => Ok(path.clone()),
+            [] => Err(DiscoveryError::AllOutdated { paths, unreadable }),
+            _ => Err(DiscoveryError::Ambiguous { paths, unreadable }),
+        }
+    }
+}
+
+fn log_end(path: &Path, store: &Identity) -> Result<u64, OpenError> {
+    let failed =
+        |error: io::Error| OpenError::Failed { reason: error.to_string(), retry: Retry::Soon };
+    let (_sender, inbox) = mailbox::<()>().map_err(failed)?;
+    let recovered =
+        recover(store.disk, path, store.cluster_id, Budget::default(), inbox.wake_fd())?;
+    Ok(recovered.found.log_position())
+}
+
+/// The superblocks of this machine's disks, shared by all searches.
+#[derive(Clone, Default)]
+pub(super) struct ScanCache(Arc<Mutex<Scan>>);
+
+#[derive(Default)]
+struct Scan {
+    paths: Vec<PathBuf>,
+    found: Vec<(PathBuf, Identity)>,
+}
+
+impl ScanCache {
+    /// The disks are read again only if the set of paths has changed.
+    fn paths_of(&self, store: &Identity, known_paths: &[PathBuf]) -> Vec<PathBuf> {
+        let mut scan = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paths: Vec<PathBuf> = known_paths.iter().cloned().chain(block_devices()).collect();
+        paths.sort();
+        paths.dedup();
+        if scan.paths != paths {
+            *scan = Scan { found: read_identities(&paths), paths };
+        }
+        let matches = scan.found.iter().filter(|(_, found)| is_same_store(found, store));
+        matches.map(|(path, _)| path.clone()).collect()
+    }
+}
+
+/// Reads each disk on its own thread, so that a stalled disk does not delay the others.
+fn read_identities(paths: &[PathBuf]) -> Vec<(PathBuf, Identity)> {
+    let (sender, results) = channel();
+    for path in paths.iter().cloned() {
+        let sender = sender.clone();
+        thread::spawn(move || {
+            if let (Ok(device), Ok(Probe::Shoal(found))) = (device_id(&path), probe(&path)) {
+                // The scan may have timed out.
+                let _ = sender.send((device, path, found.identity));
+            }
+        });
+    }
+    drop(sender);
+    // Several paths may lead to the same disk.
+    let mut found = HashMap::new();
+    while let Ok((device, path, identity)) = results.recv_timeout(PROBE_TIMEOUT) {
+        found.entry(device).or_insert((path, identity));
+    }
+    found.into_values().collect()
+}
+
+fn device_id(path: &Path) -> io::Result<(u64, u64)> {
+    let node = std::fs::metadata(path)?;
+    Ok(if node.rdev() == 0 { (node.dev(), node.ino()) } else { (node.rdev(), 0) })
+}
+
+fn probe(path: &Path) -> io::Result<Probe> {
+    probe_disk(&DiskFile::open_read_only(path)?)
+}
+
+fn holds(path: &Path, store: &Identity) -> bool {
+    matches!(probe(path), Ok(Probe::Shoal(found)) if is_same_store(&found.identity, store))
+}
+
+/// Compares two identities. The incarnation is ignored: it only records when a store was formatted.
+pub(super) fn is_same_store(one: &Identity, other: &Identity) -> bool {
+    let key = |store: &Identity| (store.cluster_id, store.disk, store.store_uuid);
+    key(one) == key(other)
+}
+
+/// Returns the identity that the disk's superblock must have.
+pub(super) fn identity_of(state: &ClusterState, disk: DiskId) -> Option<Identity> {
+    let record = state.disks().get(&disk)?;
+    Some(Identity {
+        cluster_id: state.cluster_id().0,
+        disk,
+        store_uuid: record.store.0,
+        incarnation: u64::from(record.incarnation),
+    })
+}
+
+/// Lists the disks and partitions that no other block device is built on.
+fn block_devices() -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(BLOCK_DEVICES).into_iter().flatten().flatten();
+    let has_no_holders = |device: &Path| {
+        std::fs::read_dir(device.join("holders")).is_ok_and(|mut holders| holders.next().is_none())
+    };
+    let mut devices: Vec<PathBuf> = entries
+        .filter(|entry| has_no_holders(&entry.path()))
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .filter(|name| !SKIPPED.iter().any(|prefix| name.starts_with(prefix)))
+        // sysfs writes a slash in a device name as `!`.
+        .map(|name| Path::new("/dev").join(name.replace('!', "/")))
+        .collect();
+    devices.sort();
+    devices
+}
+
+/// Detects that block devices were added or removed.
+pub(super) struct HotplugWatch {
+    devices: Vec<PathBuf>,
+    polled_ms: u64,
+    changed_ms: u64,
+}
+
+impl HotplugWatch {
+    pub fn new() -> Self {
+        Self { devices: block_devices(), polled_ms: 0, changed_ms: 0 }
+    }
+
+    /// Returns when a change was last seen, in milliseconds on the boot clock, or 0 if never.
+    pub fn poll(&mut self, now_ms: u64) -> u64 {
+        if now_ms >= self.polled_ms + HOTPLUG_POLL_MS {
+            self.polled_ms = now_ms;
+            let before = std::mem::replace(&mut self.devices, block_devices());
+            if before != self.devices {
+                self.changed_ms = now_ms;
+            }
+        }
+        self.changed_ms
+    }
+}
+
+#[cfg(test)]
+pub(super) mod fixture {
+    use super::*;
+
+    const BYTES: u64 = 16 << 20;
+
+    pub fn blank(name: &str) -> PathBuf {
+        let path = std::env::temp_dir().join(format!("shoal-disk-{name}-{}", std::process::id()));
+        std::fs::File::create(&path).unwrap().set_len(BYTES).unwrap();
+        path
+    }
+
+    pub fn store(disk: u64) -> Identity {
+        let store_uuid = [disk as u8; 16];
+        Identity { cluster_id: [1; 16], disk: DiskId(disk), store_uuid, incarnation: 1 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::fixture::{blank, store};
+    use super::*;
+    use crate::supervisor::disks::media::format;
+
+    fn find(disk: u64, path: &Path, listed: &[&PathBuf]) -> Result<PathBuf, DiscoveryError> {
+        let known_paths = listed.iter().map(|path| path.to_path_buf()).collect();
+        let cache = ScanCache::default();
+        DiskSearch { identity: store(disk), last_path: path.to_owned(), known_paths, cache }
+            .locate()
+    }
+
+    #[test]
+    fn disks_are_found_by_their_superblocks() {
+        let (one, two, spare) = (blank("one"), blank("two"), blank("spare"));
+        format(&one, store(1), 0).unwrap();
+        format(&two, store(2), 0).unwrap();
+        let listed = [&one, &two, &spare];
+        assert_eq!(find(1, &one, &listed).as_ref(), Ok(&one));
+
+        // The old path now leads to another store, to a blank disk, or to nothing.
+        assert_eq!(find(1, &two, &listed).as_ref(), Ok(&one));
+        assert_eq!(find(2, &one, &listed).as_ref(), Ok(&two));
+        assert_eq!(find(2, &spare, &listed).as_ref(), Ok(&two));
+        assert_eq!(find(2, Path::new("/dev/none"), &listed).as_ref(), Ok(&two));
+        // A store that is found nowhere resolves to its old path.
+        assert_eq!(find(3, &spare, &listed).as_ref(), Ok(&spare));
+
+        // Two paths of one disk count once, but a copy of the disk is a duplicate.
+        let link = one.with_extension("link");
+        std::os::unix::fs::symlink(&one, &link).unwrap();
+        assert!(find(1, &two, &[&one, &link]).is_ok());
+        std::fs::copy(&one, &spare).unwrap();
+        assert!(find(1, &two, &listed).unwrap_err().to_string().contains("disconnect"));
+        assert_eq!(find(1, &one, &listed).as_ref(), Ok(&one), "the old path takes precedence");
+        [one, two, spare, link].iter().for_each(|path| std::fs::remove_file(path).unwrap());
+    }
+
+    #[test]
+    fn of_two_duplicates_the_one_whose_log_reaches_the_recorded_position_is_chosen() {
+        let (old, new) = (blank("replaced"), blank("replacement"));
+        format(&old, store(1), 0).unwrap();
+        let before = log_end(&old, &store(1)).unwrap();
+        format(&new, store(1), before + 5_000).unwrap();
+        let recorded = log_end(&new, &store(1)).unwrap();
+        assert!(recorded > before);
+
+        let newest = |min_position| {
+            let paths = vec![old.clone(), new.clone()];
+            Duplicates { identity: store(1), paths, min_position }.newest()
+        };
+        let error = |min_position| newest(min_position).unwrap_err().to_string();
+        assert_eq!(newest(recorded).as_ref(), Ok(&new));
+        assert!(error(recorded + 1).contains("none has all"), "a third disk is newer");
+        assert!(error(before).contains("is a copy"), "either may be the newest");
+
+        // An unreadable duplicate does not prevent the use of the complete one.
+        std::fs::write(&old, [7; 1 << 20]).unwrap();
+        assert_eq!(newest(recorded).as_ref(), Ok(&new));
+        assert!(error(recorded + 1).contains(&old.display().to_string()));
+        [old, new].iter().for_each(|path| std::fs::remove_file(path).unwrap());
+    }
+}

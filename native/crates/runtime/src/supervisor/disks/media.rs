@@ -1,0 +1,241 @@
+//! Blocking operations on a disk that has no open store: inspecting, preparing, formatting and
+//! erasing it. Worker threads call them. Each one probes the disk again before it writes, because
+//! the path may lead to another disk by then.
+
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use shoal_meta::hex::Hex;
+use shoal_store::{FormatParams, Identity, PROBE_BYTES, Probe};
+use shoal_types::DiskId;
+use shoal_types::buffer::AlignedBuf;
+
+use super::discovery::is_same_store;
+use crate::control::ControlError;
+use crate::disk::{DiskFile, DiskKind, prepare_file, probe_disk};
+use crate::os::clock;
+use crate::supervisor::rpc::params;
+use crate::supervisor::{Event, EventSender};
+use crate::threads::store as store_thread;
+
+/// The shortest interval between two progress events.
+const PROGRESS_INTERVAL_MS: u64 = 250;
+
+/// The size, kind and contents of a disk.
+pub(super) struct Inspection {
+    size: u64,
+    kind: DiskKind,
+    probe: Probe,
+}
+
+impl Inspection {
+    /// Builds the reply to `disk.probe`.
+    pub fn to_json(&self) -> Value {
+        let kind = match self.kind {
+            DiskKind::Raw => "raw",
+            DiskKind::File => "file",
+        };
+        let found = match &self.probe {
+            Probe::Empty => Value::Null,
+            Probe::Shoal(store) => json!({
+                "type": describe(&self.probe),
+                "cluster_id": Hex(store.identity.cluster_id),
+                "disk_id": store.identity.disk.0,
+                "store_uuid": Hex(store.identity.store_uuid),
+            }),
+            other => json!({ "type": describe(other) }),
+        };
+        let refusal = refusal(&self.probe);
+        json!({ "size": self.size, "kind": kind, "found": found, "refusal": refusal })
+    }
+}
+
+pub(super) fn inspect(path: &Path) -> Result<Inspection, ControlError> {
+    let io = |error: io::Error| ControlError::io(&path.display().to_string(), &error);
+    let disk = DiskFile::open(path).map_err(io)?;
+    let probe = probe_disk(&disk).map_err(io)?;
+    Ok(Inspection { size: disk.size, kind: disk.kind, probe })
+}
+
+/// Describes a disk's contents for the operator, as the object of "it holds".
+pub(super) fn describe(found: &Probe) -> String {
+    match found {
+        Probe::Empty => "nothing".to_owned(),
+        Probe::Unfinished => "a Shoal store that was never finished".to_owned(),
+        Probe::Shoal(_) => "a Shoal store".to_owned(),
+        Probe::Foreign { what } => what.to_string(),
+        Probe::Damaged => "a damaged Shoal store".to_owned(),
+        Probe::Obsolete { major, minor } => {
+            format!("a Shoal store in the unsupported format {major}.{minor}")
+        }
+        Probe::Newer { .. } => "a Shoal store of a newer version".to_owned(),
+    }
+}
+
+/// Returns why the disk cannot be added without `--wipe`.
+fn refusal(found: &Probe) -> Option<String> {
+    let what = match found {
+        Probe::Empty | Probe::Unfinished => return None,
+        other => describe(other),
+    };
+    Some(format!("it holds {what}; '--wipe --confirm PATH' destroys that"))
+}
+
+/// Makes a disk blank, creating and filling it if it is a file. Returns its size in bytes.
+///
+/// # Errors
+/// `refused` if the disk holds data and the request does not ask for a wipe.
+pub(super) fn prepare(
+    request: &params::AddDisk,
+    events: &EventSender,
+) -> Result<u64, ControlError> {
+    let path = &request.path;
+    let io = |error: io::Error| ControlError::io(&path.display().to_string(), &error);
+    let exists = path.try_exists().map_err(io)?;
+    if !exists && request.size.is_none() {
+        let message = format!("{} does not exist; to create a file, give its size", path.display());
+        return Err(ControlError::not_found(message));
+    }
+    if let Some(dir) = path.parent().filter(|dir| !exists && !dir.is_dir()) {
+        let error = ControlError::not_found(format!("there is no directory {}", dir.display()));
+        let hint = format!("create it first, on this peer: mkdir -p {}", dir.display());
+        return Err(error.with(json!({ "next": hint })));
+    }
+    if exists {
+        let disk = DiskFile::open_when_free(path).map_err(io)?;
+        let found = probe_disk(&disk).map_err(io)?;
+        if let (Some(refusal), false) = (refusal(&found), request.wipe) {
+            let found = json!({ "found": describe(&found) });
+            return Err(ControlError::new("refused", refusal).with(found));
+        }
+        erase_signatures(&disk).map_err(io)?;
+        if disk.kind == DiskKind::Raw {
+            return Ok(disk.size);
+        }
+    }
+    fill_file(request, events).map_err(io)?;
+    Ok(DiskFile::open_when_free(path).map_err(io)?.size)
+}
+
+fn fill_file(request: &params::AddDisk, events: &EventSender) -> io::Result<()> {
+    let current_size = std::fs::metadata(&request.path).map_or(0, |meta| meta.len());
+    let size = request.size.unwrap_or(0).max(current_size) & !4095;
+    let id = request.path.display().to_string();
+    let mut next_report_ms = 0;
+    // Even with `reserve`, formatting writes the logs, on which every acknowledgement waits.
+    let filled = if request.reserve { 0 } else { size };
+    prepare_file(&request.path, size, filled, |done, total| {
+        let now_ms = clock::now_ms();
+        if done < total && now_ms < next_report_ms {
+            return;
+        }
+        next_report_ms = now_ms + PROGRESS_INTERVAL_MS;
+        let data = json!({
+            "id": id, "kind": "disk_prepare", "done": done, "total": total, "unit": "bytes",
+            "state": if done < total { "running" } else { "done" }, "message": null,
+        });
+        events.post(Event::Broadcast("task", data));
+    })
+}
+
+/// Makes the disk of a removed store blank.
+///
+/// # Errors
+/// `io` if `path` holds anything other than `store`. That disk is left unchanged.
+pub(super) fn erase_store(path: &Path, store: &Identity) -> Result<(), ControlError> {
+    let io = |error| ControlError::io(&format!("erasing the store at {}", path.display()), &error);
+    let disk = DiskFile::open_when_free(path).map_err(io)?;
+    match probe_disk(&disk).map_err(io)? {
+        Probe::Empty | Probe::Unfinished => Ok(()),
+        Probe::Shoal(found) if is_same_store(&found.identity, store) => {
+            erase_signatures(&disk).map_err(io)
+        }
+        other => Err(holds_other_data(path, store.disk, &other)),
+    }
+}
+
+fn holds_other_data(path: &Path, disk: DiskId, found: &Probe) -> ControlError {
+    let found = match found {
+        Probe::Shoal(store) => format!("the store of {}", store.identity.disk),
+        other => describe(other),
+    };
+    let path = path.display();
+    let message = format!("{disk} is removed; {path} holds {found}, and is left unchanged");
+    let next = "if the removed disk is still connected: shoal disk add PATH --wipe --confirm PATH";
+    ControlError::new("io", message).with(json!({ "next": next }))
+}
+
+/// Zeroes both ends of the disk, which is where all signatures are.
+fn erase_signatures(disk: &DiskFile) -> io::Result<()> {
+    let length = PROBE_BYTES.min(disk.size as usize) & !4095;
+    let zeros = AlignedBuf::zeroed(length);
+    disk.file().write_all_at(&zeros, 0)?;
+    disk.file().write_all_at(&zeros, disk.size - length as u64)?;
+    disk.file().sync_all()
+}
+
+/// Writes an empty store whose data log starts beyond the position `previous_log_position`.
+///
+/// # Errors
+/// `refused` unless the disk is blank or holds this same store.
+pub(super) fn format(
+    path: &Path,
+    identity: Identity,
+    previous_log_position: u64,
+) -> Result<(), ControlError> {
+    let io = |error: io::Error| ControlError::io(&path.display().to_string(), &error);
+    let disk = DiskFile::open_when_free(path).map_err(io)?;
+    match probe_disk(&disk).map_err(io)? {
+        Probe::Empty | Probe::Unfinished => {}
+        Probe::Shoal(found) if is_same_store(&found.identity, &identity) => {}
+        other => {
+            let message = format!("{} holds {}", path.display(), describe(&other));
+            return Err(ControlError::new("refused", message));
+        }
+    }
+    let params = FormatParams { identity, device_bytes: disk.size, previous_log_position };
+    store_thread::format(&disk, params)
+        .map_err(io)?
+        .map_err(|error| ControlError::new("io", format!("{}: {error}", path.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::supervisor::disks::discovery::fixture::{blank, store};
+
+    #[test]
+    fn only_the_removed_store_is_erased() {
+        let path = blank("erase");
+        let erase = |disk: &Identity| erase_store(&path, disk).map_err(|error| error.message);
+        let content = || std::fs::read(&path).unwrap();
+        format(&path, store(2), 0).unwrap();
+        let before = content();
+        // The path of disk 1 now leads to disk 2, or to a store of an earlier cluster.
+        let message = erase(&store(1)).unwrap_err();
+        assert!(message.contains("left unchanged"), "{message}");
+        erase(&Identity { cluster_id: [8; 16], ..store(2) }).unwrap_err();
+        erase(&Identity { store_uuid: [8; 16], ..store(2) }).unwrap_err();
+        assert!(content() == before, "no byte has changed");
+        erase(&store(2)).unwrap();
+        assert!(matches!(inspect(&path).unwrap().probe, Probe::Empty));
+        erase(&store(2)).unwrap();
+        std::fs::write(&path, [7; 1 << 20]).unwrap();
+        erase(&store(2)).unwrap_err();
+        assert!(content() == [7; 1 << 20], "foreign data is kept");
+        std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn a_disk_with_other_contents_is_not_formatted() {
+        let path = blank("format");
+        format(&path, store(2), 0).unwrap();
+        let before = std::fs::read(&path).unwrap();
+        format(&path, store(1), 0).unwrap_err();
+        assert!(std::fs::read(&path).unwrap() == before);
+        format(&path, store(2), 4096).unwrap();
+        std::fs::remove_file(path).unwrap();
+    }
+}

@@ -1,0 +1,108 @@
+//! Divides the peer's memory budget among its stores. These are pure functions on sizes in bytes,
+//! which `Stores` calls whenever a store opens or closes.
+
+use std::collections::BTreeMap;
+
+use shoal_store::Budget;
+use shoal_types::DiskId;
+
+/// The smallest budget that a peer chooses when none is configured.
+pub const DEFAULT_MEMORY_BYTES: u64 = 512 << 20;
+/// A full disk needs one byte of memory for this many bytes, which is 0.75 GiB per TiB.
+const DISK_BYTES_PER_MEMORY_BYTE: u64 = 4096 / 3;
+/// A default budget takes at most this fraction of the machine's memory.
+const MACHINE_DIVISOR: u64 = 2;
+
+/// The fraction of a store's equal share that goes to dirty blocks.
+const DIRTY_DIVISOR: u64 = 4;
+/// The fraction of a store's equal share that goes to the checksum cache.
+const CRC_CACHE_DIVISOR: u64 = 16;
+/// At most this fraction of the remaining share is guaranteed to the store's own index.
+const GUARANTEED_DIVISOR: u64 = 4;
+/// The base size of an index, which gives each PG a few pages.
+const INDEX_BASE_BYTES: u64 = 8 << 20;
+
+pub(super) fn total_bytes(budget: &Budget) -> u64 {
+    budget.dirty_bytes + budget.crc_cache_bytes + budget.index_bytes
+}
+
+/// Returns the memory that full disks need. With less, an index may fill up before its disk does.
+pub(super) fn needed_bytes(disk_bytes: u64) -> u64 {
+    disk_bytes / DISK_BYTES_PER_MEMORY_BYTE
+}
+
+/// Returns the budget of a peer that has none configured.
+pub(super) fn default_budget(disk_bytes: u64, machine_bytes: Option<u64>) -> u64 {
+    let limit = machine_bytes.map_or(u64::MAX, |bytes| bytes / MACHINE_DIVISOR);
+    needed_bytes(disk_bytes).min(limit).max(DEFAULT_MEMORY_BYTES)
+}
+
+/// Divides `memory` among disks of the given sizes.
+///
+/// Dirty blocks and checksum caches depend on the load, so they get equal shares. The indexes get
+/// shares by disk size, on top of a guaranteed part. Without that part, a small disk would start to
+/// refuse writes when a much larger one is added.
+pub(super) fn divide(memory: u64, sizes: &BTreeMap<DiskId, u64>) -> BTreeMap<DiskId, Budget> {
+    let disks = sizes.len().max(1) as u64;
+    let share = memory / disks;
+    let (dirty_bytes, crc_cache_bytes) = (share / DIRTY_DIVISOR, share / CRC_CACHE_DIVISOR);
+    let share = share - dirty_bytes - crc_cache_bytes;
+    let guaranteed =
+        |size: u64| (INDEX_BASE_BYTES + needed_bytes(size)).min(share / GUARANTEED_DIVISOR);
+    let all_guaranteed: u64 = sizes.values().map(|size| guaranteed(*size)).sum();
+    let rest = u128::from(share * disks - all_guaranteed);
+    let total_size: u128 = sizes.values().map(|size| u128::from(*size).max(1)).sum();
+    let by_size = |size: u64| (rest * u128::from(size).max(1) / total_size) as u64;
+    let budget = |size: u64| Budget {
+        dirty_bytes,
+        crc_cache_bytes,
+        index_bytes: guaranteed(size) + by_size(size),
+        ..Budget::default()
+    };
+    sizes.iter().map(|(disk, size)| (*disk, budget(*size))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_stores_together_stay_within_the_peers_memory() {
+        for sizes in [vec![], vec![0], vec![7, 7, 7], vec![1 << 30, 1 << 40, 16 << 40, 0]] {
+            let disks = (1..).map(DiskId).zip(sizes).collect();
+            let budgets = divide(512 << 20, &disks);
+            assert_eq!(budgets.len(), disks.len());
+            let bytes = |b: &Budget| b.dirty_bytes + b.crc_cache_bytes + b.index_bytes;
+            let sum: u64 = budgets.values().map(bytes).sum();
+            assert!(sum <= 512 << 20 && (sum > 511 << 20 || disks.is_empty()), "{sum}");
+        }
+    }
+
+    #[test]
+    fn the_default_budget_depends_on_the_disks_and_the_machine() {
+        let gib = |count: u64| count << 30;
+        assert_eq!(default_budget(gib(100), Some(gib(64))), DEFAULT_MEMORY_BYTES);
+        assert!((gib(3)..gib(3) + gib(1) / 100).contains(&default_budget(4 << 40, Some(gib(64)))));
+        assert_eq!(default_budget(100 << 40, Some(gib(64))), gib(32));
+        assert_eq!(
+            default_budget(gib(100), Some(gib(1) / 4)),
+            DEFAULT_MEMORY_BYTES,
+            "less would not work"
+        );
+    }
+
+    #[test]
+    fn a_larger_disk_has_the_larger_index() {
+        let disks = [(DiskId(1), 1 << 40), (DiskId(2), 3 << 40)].into();
+        let budgets = divide(1 << 30, &disks);
+        let (small, large) = (budgets[&DiskId(1)], budgets[&DiskId(2)]);
+        assert_eq!(small.dirty_bytes, large.dirty_bytes);
+        assert!(small.index_bytes * 2 < large.index_bytes);
+    }
+
+    #[test]
+    fn a_small_disk_has_enough_beside_a_large_one() {
+        let disks = [(DiskId(1), 1 << 30), (DiskId(2), 8 << 40)].into();
+        assert!(divide(512 << 20, &disks)[&DiskId(1)].index_bytes > 8 << 20);
+    }
+}

@@ -1,0 +1,383 @@
+//! The disks of this peer and the stores on them. [`Disks`] composes the parts below and orders the
+//! steps that involve several of them. Other components only get read access to [`Stores`].
+//!
+//! A store opens in four steps, all driven by its own thread (`store_startup`): it locates the disk
+//! (`discovery`), recovers the store, has the cluster verify it (`registration`), and then serves.
+
+mod discovery;
+mod failed_stores;
+mod health;
+mod media;
+mod memory;
+mod provisioning;
+mod purges;
+mod registration;
+mod resyncs;
+pub mod rollback_detection;
+pub mod state_backup;
+mod store_entry;
+mod store_startup;
+mod stores;
+
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use shoal_meta::local;
+use shoal_meta::state::Severity;
+use shoal_store::MapRefused;
+use shoal_types::{DiskId, LayerId, PgView};
+use tracing::{error, info};
+
+use discovery::HotplugWatch;
+use health::HealthMonitor;
+pub use memory::DEFAULT_MEMORY_BYTES;
+use provisioning::{ProvisionEvent, Provisioner};
+use purges::{PurgeResult, Purges};
+use registration::{RegistrationEvent, SourceProbe};
+pub use resyncs::{ResyncEvent, Resyncs};
+use state_backup::StateBackup;
+pub use store_entry::StoreEntry;
+use store_entry::{Retry, StoreState};
+use store_startup::OpenedStore;
+pub use stores::{StoreDirectory, Stores};
+
+use super::Context;
+use super::context::ProposalResult;
+use super::membership::StartupSync;
+use super::rpc::params;
+use crate::control::Responder;
+use crate::os::clock;
+
+/// The messages from store threads, worker threads and consensus to [`Disks`].
+pub enum DiskEvent {
+    /// The store is ready to serve.
+    Opened(Box<OpenedStore>),
+    /// The store could not be opened yet, for example because the cluster did not answer.
+    OpenFailed {
+        disk: DiskId,
+        reason: String,
+    },
+    /// The data on the disk is inaccessible.
+    Lost {
+        disk: DiskId,
+        reason: String,
+        retry: Retry,
+    },
+    /// The disk was found under another path.
+    Moved {
+        disk: DiskId,
+        path: PathBuf,
+    },
+    /// Of several disks with the same identity, the one at `path` has the newest data.
+    DuplicatesResolved {
+        disk: DiskId,
+        path: PathBuf,
+    },
+    /// The other replicas of a lost store have been probed.
+    LostStoreProbed(SourceProbe),
+    /// The proposal of a new disk size has completed.
+    Resized {
+        disk: DiskId,
+        size_bytes: u64,
+        result: ProposalResult,
+    },
+    /// The proposal to mark a disk down or up has completed.
+    DownProposed {
+        disk: DiskId,
+        succeeded: bool,
+    },
+    PurgeReported(PurgeResult),
+    Registration(RegistrationEvent),
+    Provision(ProvisionEvent),
+}
+
+/// Receives changes of stores synchronously.
+pub trait StoreObserver {
+    /// A store was opened. It remembers nothing that was sent to an earlier store of its disk.
+    fn on_store_opened(&mut self, disk: DiskId);
+    /// A newly opened store has received its views and can take work.
+    fn on_store_ready(&mut self, stores: &Stores);
+}
+
+/// The disks of this peer.
+pub struct Disks {
+    context: Rc<Context>,
+    stores: Stores,
+    provisioner: Provisioner,
+    health: HealthMonitor,
+    backup: StateBackup,
+    purges: Purges,
+    hotplug: HotplugWatch,
+}
+
+impl Disks {
+    pub fn new(context: Rc<Context>) -> Self {
+        Self {
+            stores: Stores::new(context.clone()),
+            provisioner: Provisioner::new(context.clone()),
+            health: HealthMonitor::new(context.clone()),
+            backup: StateBackup::new(context.clone()),
+            purges: Purges::new(context.clone()),
+            hotplug: HotplugWatch::new(),
+            context,
+        }
+    }
+
+    pub fn stores(&self) -> &Stores {
+        &self.stores
+    }
+
+    /// Begins to open the listed disks when the process starts.
+    pub fn start(&mut self) {
+        let listed = self.context.files.disks().unwrap_or_default();
+        self.backup.set_unopened(listed.iter().map(|line| DiskId(line.disk_id)));
+        self.open_listed();
+    }
+
+    /// Writes the cluster state to the disks and closes all stores. Blocks for up to a few seconds.
+    pub fn close_all(&mut self) {
+        self.backup.write(&self.stores);
+        self.stores.close(&self.stores.ids());
+    }
+
+    pub fn handle(
+        &mut self,
+        event: DiskEvent,
+        startup: &mut StartupSync,
+        observer: &mut impl StoreObserver,
+    ) {
+        match event {
+            DiskEvent::Opened(opened) => {
+                let (disk, size_bytes) = (opened.disk, opened.size_bytes);
+                self.on_opened(*opened, startup, observer);
+                self.report_size(disk, size_bytes);
+            }
+            DiskEvent::OpenFailed { disk, reason } => self.stores.on_failed(disk, reason),
+            DiskEvent::Lost { disk, reason, retry } => self.stores.on_lost(disk, reason, retry),
+            DiskEvent::Moved { disk, path } => self.stores.on_moved(disk, path),
+            DiskEvent::DuplicatesResolved { disk, path } => {
+                info!(%disk, path = %path.display(), "using the newest of several duplicate disks");
+                self.stores.on_moved(disk, path);
+                self.stores.start(disk);
+            }
+            DiskEvent::LostStoreProbed(probe) => {
+                failed_stores::on_probed(&self.context, &probe, &mut self.stores);
+            }
+            DiskEvent::Resized { disk, size_bytes, result } => {
+                self.on_resized(disk, size_bytes, result);
+            }
+            DiskEvent::DownProposed { disk, succeeded } => {
+                self.health.on_proposed(disk, succeeded, &self.stores);
+            }
+            DiskEvent::PurgeReported(result) => self.purges.on_reported(result),
+            DiskEvent::Registration(event) => {
+                registration::handle(&self.context, event, &mut self.stores, &self.backup);
+            }
+            DiskEvent::Provision(event) => self.provisioner.handle(event, &mut self.stores),
+        }
+    }
+
+    // Opening.
+
+    /// Begins to open every disk in `disks.json` that has no store yet.
+    fn open_listed(&mut self) {
+        if !self.context.has_state() {
+            return;
+        }
+        match self.context.files.disks() {
+            Ok(lines) => lines.iter().for_each(|line| {
+                self.provisioner.open(DiskId(line.disk_id), &line.path, &mut self.stores);
+            }),
+            Err(error) => error!(%error, "failed to read the list of disks"),
+        }
+    }
+
+    /// Reopens the stores that were opened before the cluster was recovered. This cuts off the
+    /// heads of the old incarnation, and each store reports its replicas before it serves again.
+    fn reopen_outdated(&mut self) {
+        if self.stores.close_outdated() {
+            self.open_listed();
+        }
+    }
+
+    /// Makes a store available to the other threads, and sends it the state that it needs.
+    fn on_opened(
+        &mut self,
+        opened: OpenedStore,
+        startup: &mut StartupSync,
+        observer: &mut impl StoreObserver,
+    ) {
+        let disk = opened.disk;
+        self.stores.watch_log(disk, opened.uuid, opened.log_position);
+        if !self.stores.publish(disk, opened.serving) {
+            return;
+        }
+        self.purges.on_store_opened(disk, opened.deleted_layers, opened.contents);
+        observer.on_store_opened(disk);
+        self.backup.on_store_opened(disk);
+        let views = self.context.meta.read(|state| local::views_to_publish(state, None)).flatten();
+        if startup.poll() {
+            self.stores.send_views(disk, &views.unwrap_or_default());
+            self.purges.reconcile(&self.stores);
+            observer.on_store_ready(&self.stores);
+        }
+        self.health.set_down(disk, false);
+        self.stores.report_path(disk);
+        self.context.broadcast_store_state(disk, "open");
+        self.provisioner.complete_additions(&mut self.stores, startup);
+        self.reopen_outdated();
+    }
+
+    /// Proposes the size of a serving store, on which placement depends, until a leader answers.
+    fn report_size(&self, disk: DiskId, size_bytes: u64) {
+        let resize = self.context.meta.read(|state| local::resize(state, disk, size_bytes));
+        let Some(Some(command)) = resize else { return };
+        self.context.propose(command, move |result| DiskEvent::Resized {
+            disk,
+            size_bytes,
+            result,
+        });
+    }
+
+    fn on_resized(&self, disk: DiskId, size_bytes: u64, result: ProposalResult) {
+        match result {
+            Ok(Ok(_)) => {
+                let message = format!("{disk} changed size; its share of the data is adjusted");
+                self.context.record_disk_event(disk, Severity::Info, "disk_resized", message);
+            }
+            Ok(Err(rejection)) => {
+                error!(%disk, size_bytes, ?rejection, "the cluster rejected the disk's new size");
+            }
+            Err(_) => self.report_size(disk, size_bytes),
+        }
+    }
+
+    /// Retries the stores that failed permanently if a block device has appeared or disappeared
+    /// since their last attempt began.
+    fn retry_after_hotplug(&mut self) {
+        if self.stores.iter().all(|(_, entry)| entry.is_open()) {
+            return;
+        }
+        let changed_ms = self.hotplug.poll(clock::now_ms());
+        let is_due = |entry: &StoreEntry| {
+            matches!(entry.state(), StoreState::Failed { retry_at_ms: None, .. })
+                && entry.attempt_started_ms() < changed_ms
+        };
+        self.stores.select(is_due).into_iter().for_each(|disk| self.stores.start(disk));
+    }
+
+    // Reconciliation with the cluster state.
+
+    /// Opens missing stores and updates their resync limits. This must precede
+    /// [`Self::send_views`], because a store needs the limits to judge a PG's redundancy.
+    pub fn reconcile_stores(&mut self) {
+        self.reopen_outdated();
+        self.open_listed();
+        self.stores.update_resync_limits();
+    }
+
+    /// Sends each store the views that concern it.
+    pub fn send_views(&mut self, views: &[PgView]) {
+        self.stores.ids().into_iter().for_each(|disk| self.stores.send_views(disk, views));
+    }
+
+    /// Deletes the layers of deleted volumes from the stores.
+    pub fn reconcile_purges(&mut self) {
+        self.purges.reconcile(&self.stores);
+    }
+
+    /// Marks disks down or up where the cluster state disagrees with their local health.
+    pub fn reconcile_health(&mut self) {
+        self.health.reconcile(&self.stores);
+    }
+
+    /// Completes the additions and removals that an earlier process left unfinished. It is called
+    /// when the cluster state is first known to be current.
+    pub fn resume_interrupted_changes(&mut self) {
+        self.provisioner.unlist_removed(&mut self.stores);
+        self.provisioner.list_registered();
+    }
+
+    // Periodic work.
+
+    /// Retries failed stores and reports the lost ones.
+    pub fn tick_stores(&mut self, startup: &mut StartupSync) {
+        self.stores.retry_failed();
+        self.provisioner.complete_additions(&mut self.stores, startup);
+        self.retry_after_hotplug();
+        if startup.poll() {
+            failed_stores::report(&self.context, &mut self.stores, &mut self.health);
+        }
+        self.stores.drop_departed_pgs();
+        self.stores.mark_rebuilt_as_fit();
+    }
+
+    /// Suspends slow disks and resumes those whose backoff has ended.
+    pub fn tick_health(&mut self) {
+        self.health.tick(&mut self.stores);
+    }
+
+    /// Persists the log positions and the backup of the cluster state when they are due.
+    pub fn tick_persistence(&mut self) {
+        self.stores.write_log_marks();
+        self.backup.tick(&self.stores);
+    }
+
+    /// Reports to the cluster which deleted volumes the stores have purged.
+    pub fn report_purges(&mut self) {
+        self.purges.report();
+    }
+
+    // Requests of the control process.
+
+    /// Handles `disk.probe`.
+    pub fn probe(&self, request: params::Probe, responder: Responder) {
+        std::thread::spawn(move || {
+            responder.answer(media::inspect(&request.path).map(|found| found.to_json()));
+        });
+    }
+
+    /// Handles `disk.add`.
+    pub fn add(&mut self, request: params::AddDisk, responder: Responder) {
+        self.provisioner.add(request, responder, &self.stores);
+    }
+
+    /// Handles `disk.remove`.
+    pub fn remove(&self, disk: DiskId, responder: Responder) {
+        self.provisioner.remove(disk, responder, &self.stores);
+    }
+
+    // Notices of store threads.
+
+    /// The store has durably deleted a layer.
+    pub fn on_layer_deleted(&mut self, disk: DiskId, layer: LayerId) {
+        self.purges.on_layer_deleted(disk, layer);
+    }
+
+    /// The store has no room for the backup of the cluster state.
+    pub fn on_backup_refused(&mut self, disk: DiskId, refused: MapRefused) {
+        self.backup.on_refused(disk, refused);
+    }
+
+    /// The disk has not completed any I/O for too long.
+    pub fn on_stalled(&mut self, disk: DiskId) {
+        self.health.on_stalled(disk, &mut self.stores);
+    }
+
+    /// A stalled disk has completed I/O again.
+    pub fn on_responsive(&mut self, disk: DiskId) {
+        if let Some(entry) = self.stores.get_mut(disk) {
+            entry.on_responsive(clock::now_ms());
+        }
+    }
+
+    /// Most I/O of the disk takes longer than `limit_ms`, or several times longer if `is_severe`.
+    pub fn on_slow(&mut self, disk: DiskId, limit_ms: u64, is_severe: bool) {
+        self.health.on_slow(disk, limit_ms, is_severe, &mut self.stores);
+    }
+
+    /// The store has failed permanently.
+    pub fn on_fenced(&mut self, disk: DiskId, reason: &str) {
+        self.health.on_fenced(disk, reason, &mut self.stores);
+    }
+}

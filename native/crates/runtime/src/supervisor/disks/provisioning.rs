@@ -1,0 +1,448 @@
+//! Adds disks to this peer and removes them, in an order that survives a crash at any point.
+//!
+//! Adding a disk: prepare it, record the intent in `adding.json`, register it with the cluster,
+//! list it in `disks.json`, format it, open its store, give it its share of the data, and clear the
+//! intent. After a crash, a registered store is listed and continues like any blank disk. An
+//! unregistered one keeps its UUID for the next attempt.
+//!
+//! Removing a disk: unregister it, close its store, erase it, and unlist it. After a crash, a
+//! listed disk that the cluster does not know is unlisted, and its contents are left in place.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::mpsc::RecvTimeoutError;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use shoal_meta::hex::{Hex, StoreUuid};
+use shoal_meta::local;
+use shoal_meta::state::{Applied, ClusterState, Command, DiskClass, Kind, Rejection, Severity};
+use shoal_store::Identity;
+use shoal_types::{DiskId, PeerId};
+use tracing::{error, info, warn};
+
+use super::discovery::identity_of;
+use super::state_backup::{self, BackupError, DiskBackup};
+use super::{DiskEvent, StoreEntry, Stores, media};
+use crate::control::{ControlError, Responder};
+use crate::supervisor::context::ProposalResult;
+use crate::supervisor::errors::{applied, internal_error, io_error, no_cluster};
+use crate::supervisor::membership::StartupSync;
+use crate::supervisor::peer_files::AddingLine;
+use crate::supervisor::rpc::params;
+use crate::supervisor::{Context, Event};
+
+/// How long the store of a removed disk may take to complete its I/O.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The name of the worker threads.
+const THREAD_NAME: &str = "provision-disk";
+
+/// A `disk.add` request in progress.
+pub struct Addition {
+    path: PathBuf,
+    responder: Responder,
+}
+
+/// The results of the steps of adding and removing a disk.
+pub enum ProvisionEvent {
+    /// The disk is blank and has the given size in bytes.
+    Prepared {
+        addition: Addition,
+        peer: PeerId,
+        class: DiskClass,
+        result: Result<u64, ControlError>,
+    },
+    /// The proposal to add the disk has completed.
+    Registered { addition: Addition, uuid: [u8; 16], size_bytes: u64, result: ProposalResult },
+    /// The new store has been written.
+    Formatted { addition: Addition, disk: DiskId, reply: Value, result: Result<(), ControlError> },
+    /// The registration of a disk that could not be added has been undone.
+    RolledBack { addition: Addition, error: ControlError },
+    /// The proposal that gives a new disk its share of the data has completed.
+    FirstShareProposed { disk: DiskId, succeeded: bool },
+    /// A disk that is to be added with its existing store has been read.
+    ExistingRead { responder: Responder, result: Result<DiskBackup, BackupError> },
+    /// The proposal to remove the disk has completed.
+    Unregistered {
+        disk: DiskId,
+        identity: Option<Identity>,
+        responder: Responder,
+        result: ProposalResult,
+    },
+    /// The store of a removed disk has been closed and erased.
+    Erased { disk: DiskId, responder: Responder, result: Result<(), ControlError> },
+}
+
+impl From<ProvisionEvent> for Event {
+    fn from(event: ProvisionEvent) -> Self {
+        DiskEvent::Provision(event).into()
+    }
+}
+
+/// The additions and removals of disks that are in progress.
+pub(super) struct Provisioner {
+    context: Rc<Context>,
+    /// The paths that are being added and are not formatted yet.
+    adding: HashSet<PathBuf>,
+    /// Whether this process has begun to add a disk. From then on, a listed disk may be missing
+    /// from the local cluster state without having been removed.
+    has_added: bool,
+    /// The new disks whose first share is being proposed.
+    proposing_share: HashSet<DiskId>,
+}
+
+impl Provisioner {
+    pub fn new(context: Rc<Context>) -> Self {
+        Self { context, adding: HashSet::new(), has_added: false, proposing_share: HashSet::new() }
+    }
+
+    pub fn handle(&mut self, event: ProvisionEvent, stores: &mut Stores) {
+        use ProvisionEvent as E;
+        match event {
+            E::Prepared { addition, peer, class, result } => match result {
+                Ok(size_bytes) => self.register(addition, peer, class, size_bytes),
+                Err(error) => self.fail(addition, error),
+            },
+            E::Registered { addition, uuid, size_bytes, result } => match registered_id(result) {
+                Ok(disk) => self.list_and_format(addition, disk, uuid, size_bytes),
+                Err(error) => self.fail(addition, error),
+            },
+            E::Formatted { addition, disk, reply, result } => match result {
+                Ok(()) => {
+                    self.adding.remove(&addition.path);
+                    self.open_and_reply(addition, disk, reply, stores);
+                }
+                Err(error) => self.roll_back(addition, disk, error),
+            },
+            E::RolledBack { addition, error } => self.fail(addition, error),
+            E::FirstShareProposed { disk, succeeded: true } => self.finish_adding(disk, stores),
+            // The next tick tries again.
+            E::FirstShareProposed { disk, succeeded: false } => {
+                self.proposing_share.remove(&disk);
+            }
+            E::ExistingRead { responder, result } => match result {
+                Ok(found) => self.add_existing(found, responder, stores),
+                Err(error) => {
+                    responder.answer(Err(ControlError::new("refused", error.to_string())))
+                }
+            },
+            E::Unregistered { disk, identity, responder, result } => match applied(result) {
+                Ok(_) => self.close_and_erase(disk, identity, responder, stores),
+                Err(error) => responder.answer(Err(error)),
+            },
+            E::Erased { disk, responder, result } => {
+                responder.answer(self.unlist(disk, result, stores));
+            }
+        }
+    }
+
+    /// Begins to open a listed disk, unless it has a store already, is unknown to the cluster, or
+    /// has yet to be formatted.
+    pub fn open(&self, disk: DiskId, path: &Path, stores: &mut Stores) {
+        let is_registered = self.context.meta.read(|state| state.disks().contains_key(&disk));
+        if stores.get(disk).is_none() && !self.adding.contains(path) && is_registered == Some(true)
+        {
+            stores.insert(disk, path, self.intent_path(disk).is_some());
+        }
+    }
+
+    // Adding.
+
+    pub fn add(&mut self, request: params::AddDisk, responder: Responder, stores: &Stores) {
+        let Some(peer) = self.context.peer_id() else { return responder.answer(Err(no_cluster())) };
+        // A listed disk holds one of this peer's stores, even if that store is not open.
+        let is_listed = match self.context.files.disks() {
+            Ok(lines) => lines.iter().any(|line| line.path == request.path),
+            Err(error) => return responder.answer(Err(io_error(error))),
+        };
+        let is_used = is_listed || stores.iter().any(|(_, entry)| entry.path() == request.path);
+        if !is_used && request.existing {
+            return self.context.spawn(THREAD_NAME, move || ProvisionEvent::ExistingRead {
+                responder,
+                result: state_backup::read(&request.path),
+            });
+        }
+        if is_used || !self.adding.insert(request.path.clone()) {
+            let error = ControlError::new("exists", "this peer already uses this disk");
+            return responder.answer(Err(error));
+        }
+        self.has_added = true;
+        let events = self.context.events.clone();
+        self.context.spawn(THREAD_NAME, move || {
+            let result = media::prepare(&request, &events);
+            let addition = Addition { path: request.path, responder };
+            ProvisionEvent::Prepared { addition, peer, class: request.class, result }
+        });
+    }
+
+    fn register(&mut self, addition: Addition, peer: PeerId, class: DiskClass, size_bytes: u64) {
+        let uuid = match self.context.files.begin_adding(&addition.path) {
+            Ok(uuid) => uuid,
+            Err(error) => return self.fail(addition, io_error(error)),
+        };
+        let path = addition.path.display().to_string();
+        let disk = local::new_disk(peer, Hex(uuid), path, size_bytes, class);
+        self.context.propose(Command::AddDisk { disk }, move |result| ProvisionEvent::Registered {
+            addition,
+            uuid,
+            size_bytes,
+            result,
+        });
+    }
+
+    fn list_and_format(
+        &mut self,
+        addition: Addition,
+        disk: DiskId,
+        store_uuid: [u8; 16],
+        size_bytes: u64,
+    ) {
+        let cluster = self.context.meta.read(|state| (state.cluster_id(), state.incarnation()));
+        let Some((cluster_id, incarnation)) = cluster else {
+            return self.fail(addition, no_cluster());
+        };
+        if let Err(error) = self.context.files.add_disk(disk, &addition.path) {
+            return self.roll_back(addition, disk, io_error(error));
+        }
+        let incarnation = u64::from(incarnation);
+        let identity = Identity { cluster_id: cluster_id.0, disk, store_uuid, incarnation };
+        let reply = json!({ "disk_id": disk.0, "store_uuid": Hex(store_uuid), "size": size_bytes });
+        self.context.spawn(THREAD_NAME, move || {
+            let result = media::format(&addition.path, identity, 0);
+            ProvisionEvent::Formatted { addition, disk, reply, result }
+        });
+    }
+
+    /// Opens the store. The reply is sent once it serves.
+    fn open_and_reply(&self, addition: Addition, disk: DiskId, reply: Value, stores: &mut Stores) {
+        self.open(disk, &addition.path, stores);
+        match stores.get_mut(disk) {
+            Some(entry) => entry.set_add_request(addition.responder, reply),
+            None => addition.responder.answer(Ok(reply)),
+        }
+    }
+
+    /// Unlists and unregisters a disk that could not be added.
+    fn roll_back(&self, addition: Addition, disk: DiskId, error: ControlError) {
+        if let Err(error) = self.context.files.remove_disk(disk) {
+            warn!(%disk, %error, "failed to unlist a disk that could not be added");
+        }
+        let done = move |_| ProvisionEvent::RolledBack { addition, error };
+        self.context.propose(Command::RemoveDisk { disk }, done);
+    }
+
+    fn fail(&mut self, addition: Addition, error: ControlError) {
+        self.adding.remove(&addition.path);
+        addition.responder.answer(Err(error));
+    }
+
+    /// Gives each new disk whose store serves its share of the data, and then replies.
+    pub fn complete_additions(&mut self, stores: &mut Stores, startup: &mut StartupSync) {
+        for disk in stores.select(|entry| entry.is_open() && entry.is_being_added()) {
+            if !stores.get(disk).is_some_and(StoreEntry::is_new) {
+                self.finish_adding(disk, stores);
+            } else if startup.poll() && self.proposing_share.insert(disk) {
+                match self
+                    .context
+                    .meta
+                    .read(|state| local::set_initial_weight(state, disk))
+                    .flatten()
+                {
+                    Some(command) => self.context.propose(command, move |result| {
+                        ProvisionEvent::FirstShareProposed { disk, succeeded: result.is_ok() }
+                    }),
+                    None => self.finish_adding(disk, stores),
+                }
+            }
+        }
+    }
+
+    fn finish_adding(&mut self, disk: DiskId, stores: &mut Stores) {
+        self.proposing_share.remove(&disk);
+        if let Some(path) = self.intent_path(disk)
+            && let Err(error) = self.context.files.end_adding(&path)
+        {
+            warn!(%disk, %error, "failed to clear the intent record of an added disk");
+        }
+        if let Some(entry) = stores.get_mut(disk) {
+            entry.finish_adding();
+        }
+    }
+
+    /// Returns the path in the disk's intent record, if its addition is unfinished.
+    fn intent_path(&self, disk: DiskId) -> Option<PathBuf> {
+        let intents = self.context.files.adding().unwrap_or_default();
+        let is_for_disk = |intent: &AddingLine| {
+            self.context.meta.read(|state| disk_with_store(state, intent.store)) == Some(Some(disk))
+        };
+        intents.into_iter().find(is_for_disk).map(|intent| intent.path)
+    }
+
+    /// Lists the disks that an earlier process registered but did not list.
+    pub fn list_registered(&self) {
+        let intents = match self.context.files.adding() {
+            Ok(intents) => intents,
+            Err(error) => return error!(%error, "failed to read the unfinished disk additions"),
+        };
+        let listed = self.context.files.disks().unwrap_or_default();
+        for AddingLine { store, path } in intents {
+            let disk = self.context.meta.read(|state| disk_with_store(state, store)).flatten();
+            let Some(disk) = disk.filter(|_| !self.adding.contains(&path)) else { continue };
+            if listed.iter().any(|line| line.disk_id == disk.0) {
+                continue;
+            }
+            if let Err(error) = self.context.files.add_disk(disk, &path) {
+                error!(%disk, path = %path.display(), %error, "failed to list a disk");
+            }
+        }
+    }
+
+    // Adding a disk with its existing store.
+
+    /// Accepts a disk that a restored cluster is missing, or a disk of this peer that has moved.
+    fn add_existing(&self, found: DiskBackup, responder: Responder, stores: &mut Stores) {
+        let (identity, me) = (found.identity, self.context.peer_id());
+        let disk = identity.disk;
+        // A copy of a disk cannot replace the original while that serves.
+        let is_absent = stores.get(disk).is_none_or(StoreEntry::has_failed);
+        let checked = self.context.meta.read(|state| {
+            if state.cluster_id().0 != identity.cluster_id {
+                return Err("it holds a store of another cluster");
+            }
+            let record = state.disks().get(&disk).filter(|r| r.store.0 == identity.store_uuid);
+            let record = record.ok_or("the cluster does not know the store on it")?;
+            let has_moved = Some(record.peer) == me && is_absent;
+            match has_moved || state.restored().missing.contains(&disk) {
+                true => Ok(record.size_bytes),
+                false => Err("the cluster is not missing this disk: its peer has it"),
+            }
+        });
+        let size = match checked {
+            None => return responder.answer(Err(no_cluster())),
+            Some(Err(reason)) => {
+                let message = format!("{}: {reason}", found.path.display());
+                return responder.answer(Err(ControlError::new("refused", message)));
+            }
+            Some(Ok(size)) => size,
+        };
+        self.warn_of_newer_state(&found);
+        if let Err(error) = self.context.files.add_disk(disk, &found.path) {
+            return responder.answer(Err(io_error(error)));
+        }
+        if is_absent {
+            stores.close_in_background(disk);
+        }
+        let store = Hex(identity.store_uuid);
+        let reply = json!({ "disk_id": disk.0, "store_uuid": store, "size": size });
+        self.open_and_reply(Addition { path: found.path, responder }, disk, reply, stores);
+    }
+
+    /// Records an event if the disk has a newer backup than the one the cluster was restored from.
+    fn warn_of_newer_state(&self, found: &DiskBackup) {
+        let Ok(backup) = &found.state else { return };
+        let restored = self.context.meta.read(|s| (s.incarnation(), s.restored().index));
+        let Some((incarnation, index)) = restored else { return };
+        if backup.incarnation() + 1 != incarnation || backup.index() <= index {
+            return;
+        }
+        let disk = found.identity.disk;
+        let message = format!(
+            "{disk} has a newer cluster state (index {}) than the one that the cluster was \
+             restored from ({index}): the changes between them are lost",
+            backup.index()
+        );
+        self.context.record_disk_event(disk, Severity::Warn, "newer_state_seen", message);
+    }
+
+    // Removing.
+
+    /// The cluster rejects the removal while the disk is still needed.
+    pub fn remove(&self, disk: DiskId, responder: Responder, stores: &Stores) {
+        if stores.get(disk).is_none() {
+            let error = ControlError::not_found(format!("disk {} is not on this peer", disk.0));
+            return responder.answer(Err(error));
+        }
+        let identity = self.context.meta.read(|state| identity_of(state, disk)).flatten();
+        self.context.propose(Command::RemoveDisk { disk }, move |result| {
+            ProvisionEvent::Unregistered { disk, identity, responder, result }
+        });
+    }
+
+    /// A worker thread does the waiting, because the disk may have stalled and the supervisor must
+    /// keep forwarding leases.
+    fn close_and_erase(
+        &self,
+        disk: DiskId,
+        identity: Option<Identity>,
+        responder: Responder,
+        stores: &mut Stores,
+    ) {
+        let path = stores.get(disk).map(|entry| entry.path().to_owned());
+        let stopped = stores.begin_close(disk);
+        self.context.spawn(THREAD_NAME, move || {
+            let stopped = stopped.map(|stopped| stopped.recv_timeout(CLOSE_TIMEOUT));
+            let result = match (stopped, path.zip(identity)) {
+                (Some(Err(RecvTimeoutError::Timeout)), _) => Err(unresponsive()),
+                (_, Some((path, identity))) => media::erase_store(&path, &identity),
+                (_, None) => Ok(()),
+            };
+            ProvisionEvent::Erased { disk, responder, result }
+        });
+    }
+
+    fn unlist(
+        &self,
+        disk: DiskId,
+        erased: Result<(), ControlError>,
+        stores: &mut Stores,
+    ) -> Result<Value, ControlError> {
+        stores.end_log_mark(disk);
+        self.context.files.remove_disk(disk).map_err(io_error)?;
+        if let Err(error) = &erased {
+            let message = error.message.clone();
+            self.context.record_disk_event(disk, Severity::Warn, "store_not_erased", message);
+        }
+        erased.map(|()| json!({}))
+    }
+
+    /// Closes and unlists the disks that the cluster has removed. The state must be current.
+    pub fn unlist_removed(&self, stores: &mut Stores) {
+        let Some(me) = self.context.peer_id().filter(|_| !self.has_added) else { return };
+        for line in self.context.files.disks().unwrap_or_default() {
+            let disk = DiskId(line.disk_id);
+            let is_removed = self.context.meta.read(|state| {
+                state.peers().contains_key(&me) && !state.disks().contains_key(&disk)
+            });
+            if is_removed != Some(true) {
+                continue;
+            }
+            info!(%disk, path = %line.path.display(), "a disk was removed from the cluster");
+            stores.close(&[disk]);
+            if let Err(error) = self.context.files.remove_disk(disk) {
+                warn!(%disk, %error, "failed to unlist a removed disk");
+            }
+        }
+    }
+}
+
+/// If the store exists already, an earlier attempt registered it: only this peer knows its UUID.
+fn registered_id(result: ProposalResult) -> Result<DiskId, ControlError> {
+    match result {
+        Ok(Err(Rejection::Exists { what: Kind::Disk, id })) => Ok(DiskId(id)),
+        other => match applied(other)? {
+            Applied::Disk { disk } => Ok(disk),
+            other => Err(internal_error(format!("unexpected result {other:?}"))),
+        },
+    }
+}
+
+fn disk_with_store(state: &ClusterState, uuid: StoreUuid) -> Option<DiskId> {
+    state.disks().values().find(|disk| disk.store == uuid).map(|disk| disk.id)
+}
+
+fn unresponsive() -> ControlError {
+    let next = "unplug it; before you reuse it: shoal disk add PATH --wipe --confirm PATH";
+    let message = "the disk is removed, but it does not respond, so its data could not be erased";
+    ControlError::new("io", message).with(json!({ "next": next }))
+}

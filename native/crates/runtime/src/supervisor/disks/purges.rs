@@ -1,0 +1,220 @@
+//! Purges deleted volumes from this peer's stores. A store first deletes each layer and keeps a
+//! tombstone. [`Purges`] reports that to the cluster, which forgets the volume once all disks have
+//! done so. The stores then drop their tombstones.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::rc::Rc;
+
+use shoal_meta::local::{self, DeletedVolumes};
+use shoal_meta::state::{ClusterState, Command};
+use shoal_types::{DiskId, LayerId, VolumeId};
+
+use super::{DiskEvent, Stores};
+use crate::supervisor::Context;
+use crate::threads::store::StoreMessage;
+
+/// The limit on reports in flight. Thousands of volumes may be deleted together, and this peer's
+/// other proposals must not queue behind them.
+const IN_FLIGHT_MAX: usize = 256;
+
+/// A report whose proposal has completed, successfully or not.
+pub struct PurgeResult {
+    volume: VolumeId,
+    disks: BTreeSet<DiskId>,
+}
+
+/// The progress of all purges on this peer.
+pub(super) struct Purges {
+    context: Rc<Context>,
+    /// The state of each running store since it was opened.
+    by_store: HashMap<DiskId, StorePurges>,
+    reports: ReportQueue,
+    /// Finds the volumes and layers that the cluster no longer knows.
+    forgotten: DeletedVolumes,
+}
+
+impl Purges {
+    pub fn new(context: Rc<Context>) -> Self {
+        let (reports, forgotten) = Default::default();
+        Self { context, by_store: HashMap::new(), reports, forgotten }
+    }
+
+    /// `deleted` are the store's tombstones, and `contents` are its volumes and live layers.
+    pub fn on_store_opened(
+        &mut self,
+        disk: DiskId,
+        deleted: HashSet<LayerId>,
+        contents: DeletedVolumes,
+    ) {
+        self.by_store.insert(disk, StorePurges::new(deleted, contents));
+    }
+
+    /// Orders the stores to delete the layers of deleted volumes, and to drop obsolete tombstones.
+    pub fn reconcile(&mut self, stores: &Stores) {
+        self.by_store.retain(|disk, _| stores.get(*disk).is_some_and(|e| e.sender().is_some()));
+        for (&disk, store) in &mut self.by_store {
+            let to_delete = |state: &ClusterState| {
+                let layers = local::layers_to_purge(state, disk);
+                layers.filter(|(_, layer)| store.begin_delete(*layer)).collect::<Vec<_>>()
+            };
+            for (volume, layer) in self.context.meta.read(to_delete).unwrap_or_default() {
+                stores.send(disk, StoreMessage::DeleteLayer(volume, layer));
+            }
+        }
+        self.drop_tombstones(stores);
+    }
+
+    fn drop_tombstones(&mut self, stores: &Stores) {
+        let (mut contents, mut deleted) = (DeletedVolumes::default(), Vec::new());
+        for store in self.by_store.values_mut() {
+            contents.extend(std::mem::take(&mut store.unchecked));
+            deleted.extend(store.layers());
+        }
+        let obsolete =
+            self.context.meta.read(|state| self.forgotten.take_deleted(state, contents, deleted));
+        let (layers, volumes) = obsolete.unwrap_or_default().into_parts();
+        for (&disk, store) in &mut self.by_store {
+            for &layer in &layers {
+                stores.send(disk, StoreMessage::ForgetLayer(layer));
+                store.forget(layer);
+            }
+            volumes
+                .iter()
+                .for_each(|volume| stores.send(disk, StoreMessage::ForgetVolume(*volume)));
+        }
+    }
+
+    pub fn on_layer_deleted(&mut self, disk: DiskId, layer: LayerId) {
+        let owner = self.context.meta.read(|state| local::owner_of_layer(state, layer));
+        if let Some(Some(volume)) = owner {
+            self.reports.push(volume, disk);
+        }
+    }
+
+    /// Proposes the queued reports, up to the limit.
+    pub fn report(&mut self) {
+        for (volume, disks) in self.reports.take() {
+            let command = Command::PurgeDone { volume, disks: disks.iter().copied().collect() };
+            let result = PurgeResult { volume, disks };
+            self.context.propose(command, |_| DiskEvent::PurgeReported(result));
+        }
+    }
+
+    /// The cluster state, rather than the proposal's result, shows which disks were recorded.
+    pub fn on_reported(&mut self, result: PurgeResult) {
+        let PurgeResult { volume, disks } = result;
+        let read = |state: &ClusterState| {
+            let is_awaited = |disk: &DiskId| local::waits_for_purge(state, volume, *disk);
+            let layers = state.volumes().get(&volume).map(|v| v.layers.clone());
+            (disks.iter().copied().filter(is_awaited).collect(), layers.unwrap_or_default())
+        };
+        let (unrecorded, layers): (BTreeSet<DiskId>, Vec<LayerId>) =
+            self.context.meta.read(read).unwrap_or_else(|| (disks.clone(), vec![]));
+        for disk in disks.difference(&unrecorded) {
+            if let Some(store) = self.by_store.get_mut(disk) {
+                layers.iter().for_each(|layer| store.on_recorded(*layer));
+            }
+        }
+        self.reports.complete(volume, unrecorded);
+    }
+}
+
+/// The reports to the cluster. One report covers all disks that have purged the volume by then.
+#[derive(Default)]
+struct ReportQueue {
+    queued: BTreeMap<VolumeId, BTreeSet<DiskId>>,
+    in_flight: usize,
+}
+
+impl ReportQueue {
+    fn push(&mut self, volume: VolumeId, disk: DiskId) {
+        self.queued.entry(volume).or_default().insert(disk);
+    }
+
+    /// Removes as many reports as may be sent now.
+    fn take(&mut self) -> Vec<(VolumeId, BTreeSet<DiskId>)> {
+        let room = IN_FLIGHT_MAX - self.in_flight;
+        let due: Vec<_> = std::iter::from_fn(|| self.queued.pop_first()).take(room).collect();
+        self.in_flight += due.len();
+        due
+    }
+
+    /// Queues the `unrecorded` disks again, because a store reports each deletion only once.
+    fn complete(&mut self, volume: VolumeId, unrecorded: BTreeSet<DiskId>) {
+        self.in_flight -= 1;
+        unrecorded.into_iter().for_each(|disk| self.push(volume, disk));
+    }
+}
+
+/// The layers of deleted volumes on one store.
+struct StorePurges {
+    /// The store was ordered to delete these, and the cluster has not recorded that yet.
+    deleting: HashSet<LayerId>,
+    /// The store keeps a tombstone for these.
+    deleted: HashSet<LayerId>,
+    /// What the store held when it opened, until that has been compared with the cluster state.
+    unchecked: DeletedVolumes,
+}
+
+impl StorePurges {
+    fn new(deleted: HashSet<LayerId>, unchecked: DeletedVolumes) -> Self {
+        Self { deleting: HashSet::new(), deleted, unchecked }
+    }
+
+    /// Returns `false` if the store has already been ordered to delete the layer.
+    fn begin_delete(&mut self, layer: LayerId) -> bool {
+        self.deleting.insert(layer)
+    }
+
+    /// The cluster may wait for the same disk again after a PG of the volume's policy has changed
+    /// its members. The store then gets another order, and reports again.
+    fn on_recorded(&mut self, layer: LayerId) {
+        if self.deleting.remove(&layer) {
+            self.deleted.insert(layer);
+        }
+    }
+
+    fn layers(&self) -> impl Iterator<Item = LayerId> + '_ {
+        self.deleting.union(&self.deleted).copied()
+    }
+
+    fn forget(&mut self, layer: LayerId) {
+        self.deleting.remove(&layer);
+        self.deleted.remove(&layer);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_in_flight_are_bounded_and_unrecorded_ones_are_repeated() {
+        let mut queue = ReportQueue::default();
+        for (volume, disk) in (0..1_000).flat_map(|volume| [(volume, 1), (volume, 2)]) {
+            queue.push(VolumeId(volume), DiskId(disk));
+        }
+        let first = queue.take();
+        assert_eq!((first.len(), queue.take().len()), (IN_FLIGHT_MAX, 0));
+        assert!(first.iter().all(|(_, disks)| disks.len() == 2), "one command covers both disks");
+        queue.complete(VolumeId(0), BTreeSet::new());
+        queue.complete(VolumeId(1), [DiskId(2)].into());
+        let next = queue.take();
+        assert_eq!(next[0], (VolumeId(1), [DiskId(2)].into()));
+        assert_eq!(next.len(), 2);
+    }
+
+    #[test]
+    fn a_disk_that_the_cluster_waits_for_again_gets_another_order() {
+        let (old, layer) = (LayerId(1), LayerId(2));
+        let mut store = StorePurges::new([old].into(), DeletedVolumes::default());
+        assert!(store.begin_delete(layer) && !store.begin_delete(layer), "already ordered");
+        store.on_recorded(layer);
+        assert!(store.begin_delete(layer) && !store.begin_delete(layer));
+        store.on_recorded(layer);
+        let layers: BTreeSet<LayerId> = store.layers().collect();
+        assert_eq!(layers, [old, layer].into(), "until the cluster has forgotten the volume");
+        store.forget(layer);
+        assert_eq!(store.layers().collect::<Vec<_>>(), [old]);
+    }
+}

@@ -1,0 +1,449 @@
+//! The table of this peer's stores. [`Stores`] starts and stops their threads, connects them to the
+//! other threads, and sends them their views, memory budgets and resync limits.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::atomic::AtomicU64;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::thread;
+use std::time::Duration;
+
+use serde_json::json;
+use shoal_meta::hex::Hex;
+use shoal_meta::local::{self, StoreUpdate};
+use shoal_meta::state::{ClusterState, Command, Policy, Severity};
+use shoal_store::Budget;
+use shoal_types::{DiskId, PgView};
+use tracing::{info, warn};
+
+use super::discovery::{DiskSearch, ScanCache, identity_of};
+use super::memory;
+use super::rollback_detection::LogMarkWriter;
+use super::store_entry::{Retry, Serving, StoreEntry, StoreState};
+use super::store_startup::StoreStartup;
+use crate::net::LinkMessage;
+use crate::os::clock;
+use crate::ring::Sender;
+use crate::supervisor::Context;
+use crate::threads::io::IoMessage;
+use crate::threads::store::{PeerThrottle, PolicyWidth, StoreMessage, ThrottleSettings};
+
+/// The longest wait for the threads of closing stores.
+const CLOSE_TIMEOUT_MS: u64 = 3_000;
+/// How old a view must be before a store drops a PG that the view excludes it from. The disks back
+/// up the cluster state every two seconds, and a state that is restored from them must not name a
+/// member that has dropped its replica.
+const DEPARTED_PG_GRACE_MS: u64 = 60_000;
+
+/// The mailboxes of the open stores, for threads other than the supervisor.
+#[derive(Default)]
+pub struct StoreDirectory {
+    stores: RwLock<HashMap<DiskId, Sender<StoreMessage>>>,
+}
+
+impl StoreDirectory {
+    /// Returns the mailbox of the disk's store, if it is open on this peer.
+    pub fn get(&self, disk: DiskId) -> Option<Sender<StoreMessage>> {
+        self.stores.read().unwrap_or_else(PoisonError::into_inner).get(&disk).cloned()
+    }
+
+    fn insert(&self, disk: DiskId, sender: Sender<StoreMessage>) {
+        self.stores.write().unwrap_or_else(PoisonError::into_inner).insert(disk, sender);
+    }
+
+    fn remove(&self, disk: DiskId) {
+        self.stores.write().unwrap_or_else(PoisonError::into_inner).remove(&disk);
+    }
+}
+
+/// The stores of this peer, in any state. Only the `disks` module can modify them.
+pub struct Stores {
+    context: Rc<Context>,
+    entries: HashMap<DiskId, StoreEntry>,
+    log_marks: LogMarkWriter,
+    scan_cache: ScanCache,
+    /// The resync limits that the stores have received.
+    resync_limits: ThrottleSettings,
+    /// The resync throttle that all stores of this peer share.
+    peer_throttle: PeerThrottle,
+}
+
+impl Stores {
+    pub(super) fn new(context: Rc<Context>) -> Self {
+        Self {
+            context,
+            entries: HashMap::new(),
+            log_marks: LogMarkWriter::default(),
+            scan_cache: ScanCache::default(),
+            resync_limits: ThrottleSettings::default(),
+            peer_throttle: PeerThrottle::default(),
+        }
+    }
+
+    pub fn get(&self, disk: DiskId) -> Option<&StoreEntry> {
+        self.entries.get(&disk)
+    }
+
+    pub(super) fn get_mut(&mut self, disk: DiskId) -> Option<&mut StoreEntry> {
+        self.entries.get_mut(&disk)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (DiskId, &StoreEntry)> {
+        self.entries.iter().map(|(disk, entry)| (*disk, entry))
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (DiskId, &mut StoreEntry)> {
+        self.entries.iter_mut().map(|(disk, entry)| (*disk, entry))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub fn ids(&self) -> Vec<DiskId> {
+        self.select(|_| true)
+    }
+
+    /// Returns the disks whose entries match.
+    pub fn select(&self, matches: impl Fn(&StoreEntry) -> bool) -> Vec<DiskId> {
+        self.iter().filter(|(_, entry)| matches(entry)).map(|(disk, _)| disk).collect()
+    }
+
+    /// Returns the mailboxes of the stores whose threads are running.
+    pub fn running(&self) -> impl Iterator<Item = (DiskId, &Sender<StoreMessage>)> {
+        self.iter().filter_map(|(disk, entry)| Some((disk, entry.sender()?)))
+    }
+
+    /// Sends a message to a store. It is dropped if the store is not running.
+    pub fn send(&self, disk: DiskId, message: StoreMessage) {
+        if let Some(sender) = self.get(disk).and_then(StoreEntry::sender) {
+            sender.send(message);
+        }
+    }
+
+    /// Sends a message to every running store.
+    pub fn send_to_all(&self, message: impl Fn() -> StoreMessage) {
+        self.running().for_each(|(_, sender)| sender.send(message()));
+    }
+
+    // Opening.
+
+    /// Adds an entry for the disk and begins to open its store.
+    pub(super) fn insert(&mut self, disk: DiskId, path: &Path, is_new: bool) {
+        self.entries.insert(disk, StoreEntry::new(path, is_new));
+        self.start(disk);
+    }
+
+    /// Starts the thread that opens the store and then runs it.
+    pub(super) fn start(&mut self, disk: DiskId) {
+        let cluster = self.context.meta.read(|state| (state.cluster_id(), state.incarnation()));
+        let Some((cluster_id, incarnation)) = cluster else { return };
+        let Some(search) = self.search_for(disk) else { return };
+        let Some(entry) = self.get_mut(disk) else { return };
+        entry.begin_opening(incarnation);
+        let others = self.running().filter(|(other, _)| *other != disk);
+        let startup = StoreStartup {
+            disk,
+            cluster_id: cluster_id.0,
+            budget: self.budgets()[&disk],
+            log_marks: self.context.files.log_marks(),
+            events: self.context.events.clone(),
+            book: self.context.book.clone(),
+            dialer: self.context.dialer.clone(),
+            local_stores: others.map(|(other, sender)| (other, sender.clone())).collect(),
+            pool: self.context.pool.clone(),
+            peer_throttle: self.peer_throttle.clone(),
+        };
+        let builder = thread::Builder::new().name(format!("store-{disk}"));
+        if let Err(error) = builder.spawn(move || startup.run(&search)) {
+            self.on_failed(disk, format!("failed to start the store's thread: {error}"));
+        }
+    }
+
+    /// Collects what another thread needs to locate the disk.
+    pub(super) fn search_for(&self, disk: DiskId) -> Option<DiskSearch> {
+        let last_path = self.get(disk)?.path().to_owned();
+        let me = self.context.peer_id();
+        let (identity, registered) = self.context.meta.read(|state| {
+            let own = state.disks().values().filter(|record| Some(record.peer) == me);
+            let paths: Vec<PathBuf> = own.map(|record| PathBuf::from(&record.path)).collect();
+            (identity_of(state, disk), paths)
+        })?;
+        // If two files have swapped their names, `disks.json` may contain only one of the paths.
+        let listed = self.context.files.disks().unwrap_or_default();
+        let known_paths = listed.into_iter().map(|line| line.path).chain(registered).collect();
+        let cache = self.scan_cache.clone();
+        Some(DiskSearch { identity: identity?, last_path, known_paths, cache })
+    }
+
+    pub(super) fn on_moved(&mut self, disk: DiskId, path: PathBuf) {
+        let Some(entry) = self.entries.get_mut(&disk) else { return };
+        if let Err(error) = self.context.files.add_disk(disk, &path) {
+            // The next start searches for the disk again.
+            warn!(%disk, path = %path.display(), %error, "failed to record the disk's new path");
+        }
+        entry.set_path(path);
+    }
+
+    /// Records a failure that does not show that the disk's data is lost, and schedules a retry.
+    pub(super) fn on_failed(&mut self, disk: DiskId, reason: String) {
+        self.fail(disk, reason, Retry::Soon);
+    }
+
+    /// Records that the disk's data is inaccessible, which is then reported to the cluster.
+    pub(super) fn on_lost(&mut self, disk: DiskId, reason: String, retry: Retry) {
+        self.fail(disk, reason, retry);
+        if let Some(entry) = self.get_mut(disk) {
+            entry.loss_mut().on_lost();
+        }
+    }
+
+    fn fail(&mut self, disk: DiskId, reason: String, retry: Retry) {
+        let Some(entry) = self.get_mut(disk) else { return };
+        let data = json!({ "disk_id": disk.0, "state": "failed", "reason": reason });
+        entry.set_failed(reason, retry);
+        self.context.broadcast("store.changed", data);
+    }
+
+    pub(super) fn retry_failed(&mut self) {
+        let now_ms = clock::now_ms();
+        let is_due = |entry: &StoreEntry| match entry.state() {
+            StoreState::Failed { retry_at_ms: Some(at_ms), .. } => *at_ms <= now_ms,
+            _ => false,
+        };
+        self.select(is_due).into_iter().for_each(|disk| self.start(disk));
+    }
+
+    /// Makes an opened store reachable for all threads and configures it. Returns `false` if the
+    /// disk's entry was closed in the meantime.
+    pub(super) fn publish(&mut self, disk: DiskId, serving: Serving) -> bool {
+        let Some(entry) = self.get_mut(disk) else { return false };
+        let sender = serving.sender.clone();
+        entry.set_serving(serving);
+        self.context.open_stores.insert(disk, sender.clone());
+        self.send_local_link(disk, Some(&sender));
+        sender.send(StoreMessage::Throttle(self.resync_limits.clone()));
+        let class = self.context.meta.read(|state| Some(state.disks().get(&disk)?.class));
+        if let Some(Some(class)) = class {
+            sender.send(StoreMessage::Class(class));
+        }
+        self.redistribute_memory();
+        true
+    }
+
+    /// Updates the disk's path in the cluster state if it has changed.
+    pub(super) fn report_path(&self, disk: DiskId) {
+        let Some(path) = self.get(disk).map(|e| e.path().display().to_string()) else { return };
+        let registered = self.context.meta.read(|s| Some(s.disks().get(&disk)?.path.clone()));
+        let Some(old_path) = registered.flatten().filter(|old| *old != path) else { return };
+        let message = format!("{disk} moved from {old_path} to {path}");
+        self.context.record_disk_event(disk, Severity::Info, "disk_moved", message);
+        self.context.propose_best_effort(Command::SetDisk {
+            disk,
+            state: None,
+            weight: None,
+            size_bytes: None,
+            reserve_bytes: None,
+            path: Some(path),
+            peer: None,
+        });
+    }
+
+    // Closing.
+
+    /// Removes the store's entry and stops its thread, which first completes the I/O in flight.
+    /// The returned channel signals the end of the thread. The caller ends the log mark.
+    pub(super) fn begin_close(&mut self, disk: DiskId) -> Option<Receiver<()>> {
+        let entry = self.entries.remove(&disk)?;
+        self.context.open_stores.remove(disk);
+        self.send_local_link(disk, None);
+        self.redistribute_memory();
+        let (signal, stopped) = sync_channel(1);
+        entry.sender()?.send(StoreMessage::Stop(signal));
+        Some(stopped)
+    }
+
+    /// Closes a store without waiting. The next attempt to open the disk waits until it is free.
+    pub(super) fn close_in_background(&mut self, disk: DiskId) {
+        let _stopped = self.begin_close(disk);
+        self.end_log_mark(disk);
+    }
+
+    /// Closes the stores and waits until their threads have ended or timed out. Giving up on a
+    /// stalled disk is safe, because whatever it has not written was never acknowledged.
+    pub(super) fn close(&mut self, disks: &[DiskId]) {
+        let closing: Vec<_> =
+            disks.iter().filter_map(|disk| Some((*disk, self.begin_close(*disk)?))).collect();
+        let deadline_ms = clock::now_ms() + CLOSE_TIMEOUT_MS;
+        for (disk, stopped) in closing {
+            let timeout = Duration::from_millis(deadline_ms.saturating_sub(clock::now_ms()));
+            if stopped.recv_timeout(timeout) == Err(RecvTimeoutError::Timeout) {
+                warn!(%disk, "timed out closing a store; it recovers when it is next opened");
+            }
+        }
+        disks.iter().for_each(|disk| self.end_log_mark(*disk));
+    }
+
+    /// Closes the stores that were opened in an earlier incarnation of the cluster, and returns
+    /// whether there were any.
+    pub(super) fn close_outdated(&mut self) -> bool {
+        let incarnation = self.context.meta.read(ClusterState::incarnation).unwrap_or_default();
+        let outdated = self.select(|entry| entry.predates(incarnation));
+        for &disk in &outdated {
+            info!(%disk, "reopening a store because the cluster was recovered");
+            self.close_in_background(disk);
+        }
+        !outdated.is_empty()
+    }
+
+    // Distributing the cluster state.
+
+    /// Notifies the other threads that a store can, or can no longer, be reached in this process.
+    fn send_local_link(&self, disk: DiskId, store: Option<&Sender<StoreMessage>>) {
+        let message =
+            || LinkMessage::Local { disk, store: store.map(|store| Arc::new(store.clone()) as _) };
+        self.context.send_to_io_threads(|| IoMessage::Link(message()));
+        for (_, sender) in self.running().filter(|(other, _)| *other != disk) {
+            sender.send(StoreMessage::Link(message()));
+        }
+    }
+
+    /// Notifies the I/O and store threads that the disks in the topology map may have changed.
+    pub fn notify_disks_changed(&self) {
+        self.context.send_to_io_threads(|| IoMessage::Link(LinkMessage::DisksChanged));
+        self.send_to_all(|| StoreMessage::Link(LinkMessage::DisksChanged));
+    }
+
+    /// Sends a store those of `views` that concern it.
+    pub(super) fn send_views(&mut self, disk: DiskId, views: &[PgView]) {
+        let Some(entry) = self.entries.get_mut(&disk) else { return };
+        let Some(sender) = entry.sender().cloned() else { return };
+        let now_ms = clock::now_ms();
+        let update = self.context.meta.read(|state| entry.diff_views(state, disk, views, now_ms));
+        let Some(StoreUpdate { blocked, views, admitted }) = update else { return };
+        if !blocked.is_empty() {
+            sender.send(StoreMessage::NeedsReformat(blocked));
+        }
+        if !views.is_empty() {
+            sender.send(StoreMessage::Views(views));
+        }
+        if !admitted.is_empty() {
+            sender.send(StoreMessage::Admit(admitted));
+        }
+    }
+
+    /// Sends the stores the rate limits for rebalancing, if they have changed.
+    pub(super) fn update_resync_limits(&mut self) {
+        let Some(limits) = self.context.meta.read(resync_limits) else { return };
+        if limits == self.resync_limits {
+            return;
+        }
+        self.peer_throttle.set(limits.peer_rate);
+        self.send_to_all(|| StoreMessage::Throttle(limits.clone()));
+        self.resync_limits = limits;
+    }
+
+    /// Frees the space of the PGs that have moved away from a store.
+    pub(super) fn drop_departed_pgs(&mut self) {
+        let now_ms = clock::now_ms();
+        for entry in self.entries.values_mut() {
+            let Some(sender) = entry.sender().cloned() else { continue };
+            for (pg, epoch) in entry.take_departed_pgs(now_ms, DEPARTED_PG_GRACE_MS) {
+                sender.send(StoreMessage::PgMovedAway { pg, epoch });
+            }
+        }
+    }
+
+    /// Marks an unfit store as fit once none of its replicas waits for a rebuild.
+    pub(super) fn mark_rebuilt_as_fit(&mut self) {
+        for (&disk, entry) in self.entries.iter_mut().filter(|(_, e)| e.is_open() && !e.is_fit()) {
+            if self.context.meta.read(|state| local::is_rebuilt(state, disk)) == Some(true) {
+                entry.set_fit();
+                self.context.broadcast_store_state(disk, "open");
+            }
+        }
+    }
+
+    // Rollback detection.
+
+    pub(super) fn watch_log(&mut self, disk: DiskId, uuid: [u8; 16], position: Arc<AtomicU64>) {
+        let marks = self.context.files.log_marks();
+        if let Err(error) = self.log_marks.watch(&marks, disk, uuid, position) {
+            warn!(%disk, %error, "failed to open the log mark; a rollback may go undetected");
+        }
+    }
+
+    pub(super) fn write_log_marks(&mut self) {
+        self.log_marks.tick(clock::now_ms());
+    }
+
+    pub(super) fn end_log_mark(&mut self, disk: DiskId) {
+        self.log_marks.finish(disk);
+    }
+
+    /// Reports the log positions to the cluster during a shutdown. A rollback is then detected
+    /// even if the peer's directory is rolled back together with its disks.
+    pub fn announce_log_positions(&self) {
+        let is_trusted = |entry: &StoreEntry| {
+            entry.is_fit() && !matches!(entry.state(), StoreState::Fenced | StoreState::Opening)
+        };
+        for (disk, uuid, position) in self.log_marks.positions() {
+            if self.get(disk).is_some_and(is_trusted) {
+                let command =
+                    Command::AnnounceStore { disk, store: Hex(uuid), log_position: position };
+                self.context.propose_best_effort(command);
+            }
+        }
+    }
+
+    // Memory.
+
+    /// Returns the memory budget of all stores together, in bytes.
+    pub fn memory_bytes(&self) -> u64 {
+        self.budgets().values().map(memory::total_bytes).sum()
+    }
+
+    /// Returns the memory that the indexes need when the disks are full, in bytes.
+    pub fn wanted_memory_bytes(&self) -> u64 {
+        memory::needed_bytes(self.disk_sizes().values().sum())
+    }
+
+    /// Called whenever a store opens or closes, so that their sum stays within the peer's budget.
+    fn redistribute_memory(&self) {
+        for (disk, budget) in self.budgets() {
+            self.send(disk, StoreMessage::Budget(budget));
+        }
+    }
+
+    fn budgets(&self) -> BTreeMap<DiskId, Budget> {
+        let sizes = self.disk_sizes();
+        let default = || memory::default_budget(sizes.values().sum(), self.context.machine_memory);
+        memory::divide(self.context.config.memory_budget_bytes.unwrap_or_else(default), &sizes)
+    }
+
+    /// Returns the size in bytes of every disk that is listed or has an entry, open or not.
+    fn disk_sizes(&self) -> BTreeMap<DiskId, u64> {
+        let listed = self.context.files.disks().unwrap_or_default();
+        let listed = listed.iter().map(|line| DiskId(line.disk_id));
+        let disks: Vec<DiskId> = listed.chain(self.ids()).collect();
+        let sizes = self.context.meta.read(|state| {
+            let size = |disk: &DiskId| state.disks().get(disk).map_or(0, |disk| disk.size_bytes);
+            disks.iter().map(|disk| (*disk, size(disk))).collect()
+        });
+        sizes.unwrap_or_else(|| disks.iter().map(|disk| (*disk, 0)).collect())
+    }
+}
+
+fn resync_limits(state: &ClusterState) -> ThrottleSettings {
+    let rates = state.move_rates();
+    let width = |policy: &Policy| {
+        (
+            policy.id,
+            PolicyWidth { replicas: policy.redundancy.width(), min_in_sync: policy.min_in_sync },
+        )
+    };
+    let widths = state.policies().values().map(width).collect();
+    ThrottleSettings { disk_rate: rates.disk_rate, peer_rate: rates.peer_rate, widths }
+}

@@ -1,0 +1,84 @@
+//! The control errors that several components return, and the conversion of consensus results into
+//! control errors. The codes are listed in docs/internals/formats/control.md.
+
+use std::fmt::Display;
+
+use serde_json::json;
+use shoal_meta::service::Unavailable;
+use shoal_meta::state::{Applied, Rejection};
+
+use super::context::ProposalResult;
+use crate::control::ControlError;
+use crate::threads::meta::MetaError;
+
+/// Wraps `error` with the code `io`.
+pub fn io_error(error: impl Display) -> ControlError {
+    ControlError::new("io", error.to_string())
+}
+
+/// Wraps `error` with the code `internal`.
+pub fn internal_error(error: impl Display) -> ControlError {
+    ControlError::new("internal", error.to_string())
+}
+
+/// The request needs a cluster, but the cluster has removed this peer.
+pub fn removed() -> ControlError {
+    let next = "to rejoin: shoal cluster leave, then shoal cluster join with a new token";
+    ControlError::new("conflict", "this peer was removed from the cluster")
+        .with(json!({ "next": next }))
+}
+
+/// The request is only valid for a peer outside of any cluster.
+pub fn already_member() -> ControlError {
+    let next = "to see which one: shoal cluster show";
+    ControlError::new("exists", "this peer already belongs to a cluster")
+        .with(json!({ "next": next }))
+}
+
+/// The request needs a cluster, but this peer belongs to none.
+pub fn no_cluster() -> ControlError {
+    ControlError::new(
+        "unavailable",
+        "this peer is in no cluster: run 'shoal cluster init' or 'shoal cluster join' first",
+    )
+}
+
+/// Converts a rejection by the cluster state machine.
+pub fn rejected(rejection: &Rejection) -> ControlError {
+    let code = match rejection {
+        Rejection::NotFound { .. } => "not_found",
+        Rejection::Exists { .. } => "exists",
+        Rejection::Invalid { .. } | Rejection::Limit { .. } => "bad_request",
+        _ => "conflict",
+    };
+    ControlError::new(code, rejection.to_string()).with(json!(rejection))
+}
+
+/// Converts a failure to reach consensus.
+pub fn meta_error(error: &MetaError) -> ControlError {
+    match error {
+        MetaError::NoCluster => no_cluster(),
+        MetaError::Removed => removed(),
+        MetaError::Unavailable(Unavailable::NoLeader) => ControlError::unavailable(
+            "no cluster leader answered in time; the request may or may not have taken effect",
+        ),
+        MetaError::Unavailable(Unavailable::TooLarge) => {
+            ControlError::bad_request("the command is too large")
+        }
+        MetaError::Unavailable(Unavailable::LeaderOnly) => {
+            ControlError::bad_request("only the leader may propose this command")
+        }
+    }
+}
+
+/// Returns what a proposal applied.
+///
+/// # Errors
+/// If the command was rejected or its outcome is unknown.
+pub fn applied(result: ProposalResult) -> Result<Applied, ControlError> {
+    match result {
+        Ok(Ok(applied)) => Ok(applied),
+        Ok(Err(rejection)) => Err(rejected(&rejection)),
+        Err(error) => Err(meta_error(&error)),
+    }
+}

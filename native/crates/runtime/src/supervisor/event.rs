@@ -1,0 +1,119 @@
+//! The supervisor's input queue. Other threads post [`Event`]s through an [`EventSender`], and the
+//! supervisor passes each one to the component that it addresses.
+
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use serde_json::Value;
+use shoal_types::DiskId;
+
+use super::devices::DeviceEvent;
+use super::disks::{DiskEvent, ResyncEvent};
+use super::integrity::IntegrityEvent;
+use super::membership::MembershipEvent;
+use super::recovery::RecoveryEvent;
+use super::shutdown::ShutdownEvent;
+use super::volumes::VolumeEvent;
+use super::volumes::exports::ExportEvent;
+use crate::control::{Call, ControlError, Responder};
+use crate::threads::io::HeadNotice;
+use crate::threads::meta::MetaNotice;
+use crate::threads::store::StoreNotice;
+
+/// A request, a notice from another thread, or the result of work that a component started.
+pub enum Event {
+    /// A request of the control process.
+    Control(Call),
+    Meta(MetaNotice),
+    Head(HeadNotice),
+    Store(DiskId, StoreNotice),
+    /// The read barrier of [`super::StartupSync`] completed.
+    StartupBarrier {
+        succeeded: bool,
+    },
+    Disk(DiskEvent),
+    Resync(ResyncEvent),
+    Volume(VolumeEvent),
+    Export(ExportEvent),
+    Device(DeviceEvent),
+    Membership(MembershipEvent),
+    Recovery(RecoveryEvent),
+    Integrity(IntegrityEvent),
+    Shutdown(ShutdownEvent),
+    /// Sends a reply once all earlier events have been handled.
+    Reply(Responder, Result<Value, ControlError>),
+    /// Sends the named event to the control process.
+    Broadcast(&'static str, Value),
+    Followup(Followup),
+}
+
+/// A step that a component leaves to the supervisor because it involves other components.
+///
+/// If a handler returns it, the supervisor runs it before it takes the next event from the queue.
+#[must_use]
+pub enum Followup {
+    None,
+    /// Reconciles all components with the cluster state.
+    Reconcile,
+    /// Reconciles all components, and then handles the event.
+    ReconcileThen(Box<Event>),
+    /// Ends the startup sync, and then handles the event. A proposal of this peer was applied
+    /// locally, which proves as much as a read barrier does.
+    MarkCurrentThen(Box<Event>),
+    /// Handles the events in order.
+    Dispatch(Vec<Event>),
+    /// Ends the process with exit code 0.
+    Exit,
+}
+
+impl Followup {
+    /// Reconciles all components, and then handles `event`.
+    pub fn reconcile_then(event: impl Into<Event>) -> Self {
+        Self::ReconcileThen(Box::new(event.into()))
+    }
+
+    /// Reconciles all components before it replies, so that the caller's next request sees the
+    /// effects of this one.
+    pub fn reconcile_and_reply(responder: Responder, reply: Result<Value, ControlError>) -> Self {
+        Self::reconcile_then(Event::Reply(responder, reply))
+    }
+}
+
+macro_rules! impl_into_event {
+    ($($variant:ident($payload:ty)),* $(,)?) => {$(
+        impl From<$payload> for Event {
+            fn from(payload: $payload) -> Self {
+                Self::$variant(payload)
+            }
+        }
+    )*};
+}
+
+impl_into_event!(
+    Disk(DiskEvent),
+    Resync(ResyncEvent),
+    Volume(VolumeEvent),
+    Export(ExportEvent),
+    Device(DeviceEvent),
+    Membership(MembershipEvent),
+    Recovery(RecoveryEvent),
+    Integrity(IntegrityEvent),
+    Shutdown(ShutdownEvent),
+    Followup(Followup),
+);
+
+/// Posts events to the supervisor from any thread.
+#[derive(Clone)]
+pub struct EventSender(Sender<Event>);
+
+impl EventSender {
+    /// Queues `event` without blocking. The event is dropped if the supervisor has exited.
+    pub fn post(&self, event: impl Into<Event>) {
+        let _ = self.0.send(event.into());
+    }
+}
+
+/// Creates the supervisor's unbounded event queue.
+pub fn event_channel() -> (EventSender, Receiver<Event>) {
+    let (sender, receiver) = channel();
+    (EventSender(sender), receiver)
+}

@@ -1,0 +1,274 @@
+//! Scrubs of this peer's disks, and the corrupt and lost blocks that scrubs and reads find. The
+//! stores do the reading and repairing. [`Integrity`] schedules that work and records the results
+//! as cluster events.
+
+mod lost_blocks;
+mod reports;
+mod scrubs;
+
+use std::collections::{BTreeSet, HashSet};
+use std::rc::Rc;
+
+use serde_json::{Value, json};
+use shoal_meta::hex::ProposalId;
+use shoal_meta::local;
+use shoal_meta::state::{Command, Severity};
+use shoal_store::BadBlock;
+use shoal_types::{DiskId, LayerId, PgId, VolumeId};
+
+use lost_blocks::LostBlocks;
+use reports::Reports;
+use scrubs::Scrubs;
+
+use super::Context;
+use super::context::ProposalResult;
+use super::disks::{StoreObserver, Stores};
+use super::errors::{applied, no_cluster};
+use crate::control::{ControlError, Responder};
+use crate::threads::store::ScrubResult;
+
+/// The limit on remembered corrupt blocks. At the limit all are forgotten and reported again.
+const CORRUPT_BLOCKS_MAX: usize = 4_096;
+
+/// The results of the proposals that [`Integrity`] makes.
+pub enum IntegrityEvent {
+    /// The proposal of a queued report has completed.
+    Reported { id: ProposalId, succeeded: bool },
+    /// The proposal that requests a volume scrub has completed.
+    ScrubRequested { volume: VolumeId, responder: Responder, result: ProposalResult },
+    /// The proposal to drain a failing disk has completed.
+    DrainProposed { disk: DiskId, succeeded: bool },
+}
+
+/// The scrubs of this peer and their findings.
+pub struct Integrity {
+    context: Rc<Context>,
+    scrubs: Scrubs,
+    lost: LostBlocks,
+    reports: Reports,
+    corrupt: CorruptBlocks,
+    /// The failing disks whose drain has to be proposed again.
+    undrained: BTreeSet<DiskId>,
+}
+
+impl StoreObserver for Integrity {
+    fn on_store_opened(&mut self, disk: DiskId) {
+        self.scrubs.on_store_opened(disk);
+        self.lost.on_store_opened(disk);
+    }
+
+    fn on_store_ready(&mut self, stores: &Stores) {
+        self.reconcile(stores);
+    }
+}
+
+impl Integrity {
+    pub fn new(context: Rc<Context>) -> Self {
+        Self {
+            scrubs: Scrubs::new(context.clone()),
+            lost: LostBlocks::new(context.clone()),
+            reports: Reports::new(context.clone()),
+            corrupt: CorruptBlocks::default(),
+            undrained: BTreeSet::new(),
+            context,
+        }
+    }
+
+    pub fn handle(&mut self, event: IntegrityEvent, stores: &Stores) {
+        match event {
+            IntegrityEvent::Reported { id, succeeded } => self.reports.on_result(id, succeeded),
+            IntegrityEvent::ScrubRequested { volume, responder, result } => {
+                self.reconcile(stores);
+                let id = self.context.meta.read(|s| scrubs::newest_request(s, volume)).flatten();
+                let reply = id.map(|id| json!({ "scrub": id })).ok_or_else(no_cluster);
+                responder.answer(applied(result).and(reply));
+            }
+            IntegrityEvent::DrainProposed { disk, succeeded } => {
+                if !succeeded {
+                    self.undrained.insert(disk);
+                }
+            }
+        }
+    }
+
+    /// Sends the stores the lost blocks and the requested scrubs from the cluster state.
+    pub fn reconcile(&mut self, stores: &Stores) {
+        self.lost.reconcile(stores, &mut self.reports);
+        self.scrubs.start_requested(stores);
+    }
+
+    /// Retries drains, starts background scrubs, and reports blocks that are readable again.
+    pub fn tick(&mut self, stores: &Stores) {
+        for disk in std::mem::take(&mut self.undrained) {
+            self.drain(disk);
+        }
+        self.scrubs.start_scheduled(stores);
+        self.lost.report_readable(&mut self.reports);
+    }
+
+    /// Proposes the reports that the cluster has not recorded yet.
+    pub fn flush_reports(&mut self) {
+        self.reports.flush();
+    }
+
+    /// Handles `disk.check`, which verifies everything on one disk of this peer.
+    ///
+    /// # Errors
+    /// `not_found` if the disk has no open store here.
+    pub fn check_disk(&mut self, disk: DiskId, stores: &Stores) -> Result<Value, ControlError> {
+        if !stores.get(disk).is_some_and(|entry| entry.sender().is_some() && !entry.has_failed()) {
+            let message = format!("disk {} has no open store on this peer", disk.0);
+            return Err(ControlError::not_found(message));
+        }
+        Ok(json!({ "scrub": self.scrubs.start_check(disk, stores) }))
+    }
+
+    /// Handles `volume.scrub`. The ID of the request's event becomes the ID of the scrub.
+    pub fn scrub_volume(&self, name: &str, responder: Responder) {
+        let volume = match self.context.find_volume(name) {
+            Ok(volume) => volume,
+            Err(error) => return responder.answer(Err(error)),
+        };
+        let command = Command::RecordEvent {
+            severity: Severity::Info,
+            code: scrubs::REQUESTED.to_owned(),
+            message: format!("a scrub of all replicas of volume {name} was requested"),
+            subject: format!("volume:{}", volume.0),
+        };
+        let done = move |result| IntegrityEvent::ScrubRequested { volume, responder, result };
+        self.context.propose(command, done);
+    }
+
+    /// Returns the IDs of the disk's checks whose results the cluster has not recorded yet.
+    pub fn pending_checks(&self, disk: DiskId) -> Vec<u64> {
+        let unrecorded = self.reports.pending_results(disk).filter(|id| scrubs::is_check(*id));
+        self.scrubs.running_checks(disk).chain(unrecorded).collect()
+    }
+
+    /// Ends the disk's checks without a result. A caller that waits for one requests another check.
+    pub fn cancel_checks(&mut self, disk: DiskId) {
+        self.scrubs.cancel_checks(disk);
+    }
+
+    /// Persists the progress of a scrub of the whole disk. `None` means that it has finished.
+    pub fn on_scrub_position(&mut self, disk: DiskId, position: Option<(u32, u64)>) {
+        self.scrubs.save_position(disk, position);
+    }
+
+    pub fn on_scrub_done(&mut self, disk: DiskId, result: &ScrubResult) {
+        let ScrubResult { request, figures, repaired, postponed, lost, unlisted } = result;
+        let (bad, lost_blocks) =
+            (figures.bad_blocks, lost.len() as u64 + unlisted.values().sum::<u64>());
+        let severity = match () {
+            () if !lost.is_empty() => Severity::Error,
+            () if bad + repaired + postponed + figures.bad_metadata > 0 => Severity::Warn,
+            () => Severity::Info,
+        };
+        let message = format!(
+            "{disk}: {} blocks read, {bad} corrupt, {repaired} repaired, {lost_blocks} lost, \
+             {postponed} to be retried; {} corrupt metadata pages rewritten",
+            figures.blocks_checked, figures.bad_metadata
+        );
+        let subject = format!(
+            "scrub:{} disk:{} blocks:{} bad:{bad} repaired:{repaired} lost:{lost_blocks} \
+             postponed:{postponed} metadata:{}",
+            request.id, disk.0, figures.blocks_checked, figures.bad_metadata
+        );
+        if request.layers.is_none() && *postponed > 0 {
+            self.scrubs.schedule_repeat(disk);
+        }
+        self.lost.report_lost(lost, &mut self.reports);
+        self.lost.report_unlisted(disk, unlisted, &mut self.reports);
+        // A background scrub that found nothing is not reported.
+        if request.id != 0 || severity != Severity::Info {
+            let event = self.context.publish_event(severity, scrubs::DONE, message, subject);
+            self.reports.add_result(event, request.id, disk);
+        }
+        self.scrubs.on_done(request.id);
+        self.reports.flush();
+        self.context.broadcast_store_state(disk, "open");
+    }
+
+    /// Handles a store's report on the corrupt blocks that client reads have hit.
+    pub fn on_repairs(&mut self, disk: DiskId, repaired: u64, postponed: u64, lost: &[BadBlock]) {
+        self.lost.report_lost(lost, &mut self.reports);
+        self.reports.flush();
+        if repaired + postponed > 0 {
+            let message = format!(
+                "{disk} had corrupt blocks: {repaired} repaired from another replica, {postponed} \
+                 to be retried"
+            );
+            self.context.record_disk_event(disk, Severity::Warn, "blocks_repaired", message);
+        }
+    }
+
+    /// Handles a store's report that a lost block was written, discarded or repaired.
+    pub fn on_readable(&mut self, block: BadBlock) {
+        self.lost.on_readable(block);
+    }
+
+    /// Handles a head's report of a corrupt block.
+    pub fn on_corrupt_block(&mut self, disk: DiskId, pg: PgId, layer: LayerId, block: u64) {
+        if self.corrupt.insert(disk, pg, layer, block) {
+            let message = format!("block {block} of {layer} ({pg}) is corrupt on {disk}");
+            self.context.record_disk_event(disk, Severity::Warn, "bad_block", message);
+        }
+    }
+
+    /// Drains a disk with too many errors while its data can still be read.
+    pub fn on_disk_failing(&mut self, disk: DiskId, read_errors: u64, corrupt_blocks: u64) {
+        let message = format!(
+            "{disk} has too many errors ({read_errors} read errors, {corrupt_blocks} corrupt \
+             blocks) and is being drained: replace it"
+        );
+        self.reports.add(Severity::Error, "disk_failing", message, format!("disk:{}", disk.0));
+        self.reports.flush();
+        self.drain(disk);
+    }
+
+    /// The store reports only once, so this is repeated until a leader answers.
+    fn drain(&self, disk: DiskId) {
+        let command = self.context.meta.read(|state| local::drain_failing_disk(state, disk));
+        if let Some(Some(command)) = command {
+            self.context.propose(command, move |result| IntegrityEvent::DrainProposed {
+                disk,
+                succeeded: result.is_ok(),
+            });
+        }
+    }
+}
+
+/// The corrupt blocks that heads have reported. Each event costs a consensus round, so a block is
+/// reported once however often it is read.
+#[derive(Debug, Default)]
+struct CorruptBlocks {
+    reported: HashSet<(DiskId, PgId, LayerId, u64)>,
+}
+
+impl CorruptBlocks {
+    /// Returns `false` if the block has already been reported.
+    fn insert(&mut self, disk: DiskId, pg: PgId, layer: LayerId, block: u64) -> bool {
+        if self.reported.len() >= CORRUPT_BLOCKS_MAX {
+            self.reported.clear();
+        }
+        self.reported.insert((disk, pg, layer, block))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_corrupt_block_is_reported_once_and_memory_is_bounded() {
+        let mut blocks = CorruptBlocks::default();
+        let mut report = |disk, block| {
+            let is_new = blocks.insert(DiskId(disk), PgId::new(1, 2), LayerId(3), block);
+            assert!(blocks.reported.len() <= CORRUPT_BLOCKS_MAX);
+            is_new
+        };
+        assert!(report(1, 7) && report(2, 7), "each replica counts separately");
+        assert!(!report(1, 7) && !report(2, 7));
+        assert!((0..2 * CORRUPT_BLOCKS_MAX as u64).all(|block| report(3, block)));
+    }
+}

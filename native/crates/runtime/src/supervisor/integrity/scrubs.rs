@@ -1,0 +1,259 @@
+//! Starts the scrubs of this peer's disks. There are three kinds: a weekly background scrub of each
+//! disk (ID 0), a check of one disk on request, and a scrub of one volume on request.
+//!
+//! A volume scrub involves many peers, so its request and each disk's result are cluster events,
+//! which every peer sees and which survive restarts (docs/internals/formats/control.md, "Scrubs").
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use shoal_meta::state::{ClusterState, Event};
+use shoal_types::{DiskId, LayerId, VolumeId};
+use tracing::warn;
+
+use crate::os::clock;
+use crate::supervisor::Context;
+use crate::supervisor::disks::{StoreEntry, Stores};
+use crate::supervisor::peer_files::ScrubLine;
+use crate::threads::store::{SCRUB_INTERVAL_MS, ScrubRequest, StoreMessage};
+
+/// An interrupted background scrub resumes this long after the process starts.
+const RESUME_DELAY_MS: u64 = 60_000;
+/// A scrub of a whole disk that could not repair everything is repeated after this delay.
+const REPEAT_DELAY_MS: u64 = 3_600_000;
+/// The first ID of a disk check. It is far above the event IDs, which identify volume scrubs.
+const FIRST_CHECK_ID: u64 = 1 << 48;
+/// The code of the event that requests a volume scrub.
+pub(super) const REQUESTED: &str = "scrub_asked";
+/// The code of the event that holds one disk's result.
+pub(super) const DONE: &str = "scrub_done";
+
+/// The schedule of background scrubs, and the scrubs that the stores are running.
+pub(super) struct Scrubs {
+    context: Rc<Context>,
+    /// The contents of `scrubs.json`, loaded on first use.
+    schedule: Option<BTreeMap<DiskId, ScrubLine>>,
+    background: BackgroundScrubs,
+    /// The volume scrubs, by ID, that each store has received. ID 0 marks a store that has been
+    /// compared with the cluster state since it opened.
+    sent: BTreeSet<(u64, DiskId)>,
+    /// The ID of the newest event that has been examined.
+    newest_event: u64,
+    /// The running disk checks, by ID.
+    checks: BTreeMap<u64, DiskId>,
+}
+
+impl Scrubs {
+    pub fn new(context: Rc<Context>) -> Self {
+        Self {
+            context,
+            schedule: None,
+            background: BackgroundScrubs::default(),
+            sent: BTreeSet::new(),
+            newest_event: 0,
+            checks: BTreeMap::new(),
+        }
+    }
+
+    /// Forgets what an earlier store of the disk had received.
+    pub fn on_store_opened(&mut self, disk: DiskId) {
+        self.sent.retain(|(_, receiver)| *receiver != disk);
+        self.background.running.remove(&disk);
+        self.cancel_checks(disk);
+    }
+
+    /// Starts the background scrubs that are due, and schedules the first one of each new disk.
+    pub fn start_scheduled(&mut self, stores: &Stores) {
+        let now_ms = clock::wall_ms();
+        let mut has_new_disk = false;
+        for disk in stores.select(StoreEntry::is_open) {
+            let line = *self.schedule().entry(disk).or_insert_with(|| {
+                has_new_disk = true;
+                ScrubLine { disk_id: disk.0, next_at_ms: now_ms + SCRUB_INTERVAL_MS, at: None }
+            });
+            if let Some(order) = self.background.start_if_due(disk, line, now_ms) {
+                stores.send(disk, StoreMessage::Scrub(order));
+            }
+        }
+        if has_new_disk {
+            self.save_schedule();
+        }
+    }
+
+    pub fn save_position(&mut self, disk: DiskId, position: Option<(u32, u64)>) {
+        let line = self.background.on_position(disk, position, clock::wall_ms());
+        self.schedule().insert(disk, line);
+        self.save_schedule();
+    }
+
+    /// Schedules the disk's next background scrub early.
+    pub fn schedule_repeat(&mut self, disk: DiskId) {
+        let next_at_ms = clock::wall_ms() + REPEAT_DELAY_MS;
+        self.schedule().insert(disk, ScrubLine { disk_id: disk.0, next_at_ms, at: None });
+        self.save_schedule();
+    }
+
+    fn schedule(&mut self) -> &mut BTreeMap<DiskId, ScrubLine> {
+        self.schedule.get_or_insert_with(|| {
+            // A damaged file only loses the positions of interrupted scrubs.
+            let mut lines = self.context.files.scrubs().unwrap_or_default();
+            for line in lines.iter_mut().filter(|line| line.at.is_some()) {
+                line.next_at_ms = line.next_at_ms.max(clock::wall_ms() + RESUME_DELAY_MS);
+            }
+            lines.into_iter().map(|line| (DiskId(line.disk_id), line)).collect()
+        })
+    }
+
+    fn save_schedule(&mut self) {
+        let lines = self.schedule().values().copied().collect();
+        if let Err(error) = self.context.files.set_scrubs(lines) {
+            warn!(%error, "failed to save the scrub positions");
+        }
+    }
+
+    /// Starts a check of the whole disk and returns its ID.
+    pub fn start_check(&mut self, disk: DiskId, stores: &Stores) -> u64 {
+        let id = new_check_id();
+        self.checks.insert(id, disk);
+        stores.send(disk, StoreMessage::Scrub(ScrubRequest { id, layers: None, resume: None }));
+        id
+    }
+
+    pub fn running_checks(&self, disk: DiskId) -> impl Iterator<Item = u64> + '_ {
+        self.checks.iter().filter(move |(_, of)| **of == disk).map(|(id, _)| *id)
+    }
+
+    pub fn cancel_checks(&mut self, disk: DiskId) {
+        self.checks.retain(|_, checked| *checked != disk);
+    }
+
+    pub fn on_done(&mut self, id: u64) {
+        self.checks.remove(&id);
+    }
+
+    /// Starts the requested volume scrubs for which a local disk has no result yet.
+    pub fn start_requested(&mut self, stores: &Stores) {
+        let newest = self.context.meta.read(|state| state.counters().event).unwrap_or_default();
+        let disks: Vec<DiskId> = stores.running().map(|(disk, _)| disk).collect();
+        if newest == self.newest_event && disks.iter().all(|disk| self.sent.contains(&(0, *disk))) {
+            return;
+        }
+        self.newest_event = newest;
+        let requests = self.context.meta.read(|state| unanswered_requests(state, &disks));
+        for (id, disk, layers) in requests.unwrap_or_default() {
+            if self.sent.insert((id, disk)) {
+                let order = ScrubRequest { id, layers: Some(layers), resume: None };
+                stores.send(disk, StoreMessage::Scrub(order));
+            }
+        }
+        self.sent.extend(disks.into_iter().map(|disk| (0, disk)));
+    }
+}
+
+/// The disks on which a scrub of the whole disk is running.
+#[derive(Default)]
+struct BackgroundScrubs {
+    running: BTreeSet<DiskId>,
+}
+
+impl BackgroundScrubs {
+    /// A time more than one interval ahead counts as due. It was set by a wrong clock, and must not
+    /// postpone the scrub for years.
+    fn start_if_due(&mut self, disk: DiskId, line: ScrubLine, now_ms: u64) -> Option<ScrubRequest> {
+        let is_time = line.next_at_ms <= now_ms || line.next_at_ms > now_ms + SCRUB_INTERVAL_MS;
+        let is_due = is_time && self.running.insert(disk);
+        is_due.then_some(ScrubRequest { id: 0, layers: None, resume: line.at })
+    }
+
+    /// Returns the disk's new schedule. `at` is `None` if the whole disk has been read.
+    fn on_position(&mut self, disk: DiskId, at: Option<(u32, u64)>, now_ms: u64) -> ScrubLine {
+        let next_at_ms = match at {
+            // Any running scrub of the whole disk, also a check, keeps another one from starting.
+            Some(_) => {
+                self.running.insert(disk);
+                now_ms
+            }
+            None => {
+                self.running.remove(&disk);
+                now_ms + SCRUB_INTERVAL_MS
+            }
+        };
+        ScrubLine { disk_id: disk.0, next_at_ms, at }
+    }
+}
+
+/// The ID is random, because the cluster still has the results of earlier processes' checks.
+fn new_check_id() -> u64 {
+    FIRST_CHECK_ID + (crate::os::random::number() >> 16)
+}
+
+pub(super) fn is_check(id: u64) -> bool {
+    id >= FIRST_CHECK_ID
+}
+
+/// Returns the volume if the event requests a scrub.
+fn requested_volume(event: &Event) -> Option<VolumeId> {
+    let id = event.subject.strip_prefix("volume:").filter(|_| event.code == REQUESTED)?;
+    id.parse().ok().map(VolumeId)
+}
+
+/// Returns the scrub ID, disk and layers of each request that one of `disks` has not answered.
+fn unanswered_requests(
+    state: &ClusterState,
+    disks: &[DiskId],
+) -> Vec<(u64, DiskId, BTreeSet<LayerId>)> {
+    let mut unanswered = Vec::new();
+    for event in state.events() {
+        let Some(volume) = requested_volume(event).and_then(|id| state.volumes().get(&id)) else {
+            continue;
+        };
+        for disk in disks {
+            let prefix = format!("scrub:{} disk:{} ", event.id, disk.0);
+            let is_result =
+                |e: &Event| e.id > event.id && e.code == DONE && e.subject.starts_with(&prefix);
+            if volume.is_active() && !state.events().iter().any(is_result) {
+                unanswered.push((event.id, *disk, volume.layers.iter().copied().collect()));
+            }
+        }
+    }
+    unanswered
+}
+
+/// Returns the ID of the newest scrub that was requested for the volume.
+pub(super) fn newest_request(state: &ClusterState, volume: VolumeId) -> Option<u64> {
+    let mut newest_first = state.events().iter().rev();
+    newest_first.find(|event| requested_volume(event) == Some(volume)).map(|event| event.id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_background_scrub_starts_early_or_beside_a_running_one() {
+        let (mut scrubs, disk) = (BackgroundScrubs::default(), DiskId(1));
+        let mut now_ms = SCRUB_INTERVAL_MS;
+        let mut orders = 0;
+        // A requested check finishes first, and the other scrubs continue.
+        for at in [Some((1, 5)), None, Some((1, 2)), Some((1, 7)), None] {
+            now_ms += 30_000;
+            let line = scrubs.on_position(disk, at, now_ms);
+            orders += usize::from(scrubs.start_if_due(disk, line, now_ms).is_some());
+        }
+        assert_eq!(orders, 0);
+        let line = scrubs.on_position(disk, None, now_ms);
+        assert!(scrubs.start_if_due(disk, line, now_ms + SCRUB_INTERVAL_MS).is_some());
+        assert!(
+            scrubs.start_if_due(disk, line, now_ms + SCRUB_INTERVAL_MS).is_none(),
+            "it is already running"
+        );
+        let far_ahead = ScrubLine { next_at_ms: 100 * SCRUB_INTERVAL_MS, ..line };
+        assert!(BackgroundScrubs::default().start_if_due(disk, far_ahead, now_ms).is_some());
+    }
+
+    #[test]
+    fn check_ids_are_not_reused_across_processes() {
+        let (one, other) = (new_check_id(), new_check_id());
+        assert!(one != other && one.min(other) >= FIRST_CHECK_ID && one.max(other) < 1 << 53);
+    }
+}

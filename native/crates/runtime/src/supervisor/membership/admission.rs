@@ -1,0 +1,257 @@
+//! The cluster's side of a join: it creates tokens and admits the peers that present one. Only a
+//! peer that holds the authority key can admit. `join` is the other side.
+
+use std::collections::HashSet;
+use std::sync::mpsc::SyncSender;
+
+use serde_json::{Value, json};
+use shoal_meta::hex::{Hex, PublicKey as MetaKey, TokenHash};
+use shoal_meta::local;
+use shoal_meta::state::{
+    AddressRole, Applied, ClusterState, Command, Kind, NewPeer, Peer, Rejection,
+};
+use shoal_types::PeerId;
+use shoal_wire::identity::join::{DETAILS_BYTES_MAX, JoinRefusal, JoinReply, JoinRequest};
+use shoal_wire::identity::{JoinToken, PublicKey, SecretKey, TOKEN_ADDRESSES_MAX, TokenSecret};
+use tracing::warn;
+
+use super::credentials::record_of;
+use super::{MembershipEvent, data_addresses};
+use crate::control::{ControlError, Responder};
+use crate::os::clock;
+use crate::supervisor::context::ProposalResult;
+use crate::supervisor::errors::{applied, internal_error, no_cluster};
+use crate::supervisor::rpc::params;
+use crate::supervisor::{Context, Event};
+use crate::threads::meta::Contact;
+
+/// What a new peer receives besides its membership record (docs/internals/formats/wire.md).
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Welcome {
+    pub authority_key: MetaKey,
+    pub contacts: Vec<Contact>,
+}
+
+impl Welcome {
+    /// Drops addresses, always from the contact with the longest list, until the message fits.
+    fn encode(mut self) -> Option<Vec<u8>> {
+        loop {
+            let details = serde_json::to_vec(&self).ok()?;
+            if details.len() <= DETAILS_BYTES_MAX {
+                return Some(details);
+            }
+            let bytes = |contact: &&mut Contact| contact.addresses.iter().map(String::len).sum();
+            self.contacts.iter_mut().max_by_key::<usize, _>(bytes)?.addresses.pop()?;
+        }
+    }
+}
+
+/// Lets non-members connect only while the cluster has an unused, unexpired token.
+///
+/// This peer's wall clock may be wrong, so expiry uses the cluster's time: the time in the cluster
+/// state plus what has elapsed on the boot clock since that changed.
+#[derive(Default)]
+pub(super) struct JoinGate {
+    state_time_ms: u64,
+    observed_at_ms: u64,
+}
+
+impl JoinGate {
+    pub fn update(&mut self, context: &Context) {
+        let has_token = |state: &ClusterState| {
+            state.has_open_token(self.cluster_time_ms(state.time_ms(), clock::now_ms()))
+        };
+        context.trust.keys.set_joins_open(context.meta.read(has_token) == Some(true));
+    }
+
+    fn cluster_time_ms(&mut self, state_time_ms: u64, boot_ms: u64) -> u64 {
+        if state_time_ms != self.state_time_ms {
+            *self = Self { state_time_ms, observed_at_ms: boot_ms };
+        }
+        state_time_ms + (boot_ms - self.observed_at_ms)
+    }
+}
+
+pub(super) fn create_token(context: &Context, request: &params::Token, responder: Responder) {
+    match generate_token(context, request) {
+        Err(error) => responder.answer(Err(error)),
+        Ok((reply, command)) => context.propose(command, move |result| {
+            Event::Reply(responder, applied(result).map(|_| reply))
+        }),
+    }
+}
+
+/// Returns the reply, which contains the secret, and the command that registers the token.
+fn generate_token(
+    context: &Context,
+    request: &params::Token,
+) -> Result<(Value, Command), ControlError> {
+    let secret = TokenSecret::generate()
+        .map_err(|_| internal_error("the system's random number generator failed"))?;
+    let hash = token_hash(&secret.key().public());
+    let build = |state: &ClusterState| {
+        let expires_ms = local::token_expiry_ms(state, clock::wall_ms(), request.ttl_ms);
+        let token = JoinToken {
+            cluster: state.cluster_id().0,
+            authority: PublicKey(state.authority_key().0),
+            secret,
+            expires_unix_s: expires_ms.div_ceil(1_000),
+            addresses: token_addresses(state, request),
+        };
+        (token, expires_ms)
+    };
+    let (token, expires_ms) = context.meta.read(build).ok_or_else(no_cluster)?;
+    let text = token.encode().map_err(|_| {
+        ControlError::new("conflict", "no voter has an address that fits into a token")
+    })?;
+    let reply = json!({ "token": *text, "expires_at_ms": token.expires_unix_s * 1_000 });
+    Ok((reply, Command::CreateToken { hash, expires_ms, witness: false }))
+}
+
+/// A join request in progress.
+pub struct Admission {
+    token: TokenHash,
+    peer: NewPeer,
+    joiner: PublicKey,
+    authority: SecretKey,
+    reply: SyncSender<JoinReply>,
+}
+
+/// Validates a join request and starts a read barrier.
+///
+/// Any caller can prove possession of a token that it made up. The token is therefore looked up
+/// before anything is proposed, so that non-members cannot write to the consensus log.
+pub(super) fn begin(
+    context: &Context,
+    request: &JoinRequest,
+    joiner: PublicKey,
+    reply: SyncSender<JoinReply>,
+) {
+    let refuse = |refusal| drop(reply.send(JoinReply::Refused(refusal)));
+    let Ok(Some(authority)) = context.files.authority() else {
+        return refuse(JoinRefusal::Unavailable);
+    };
+    let Some(cluster) = context.meta.read(|state| state.cluster_id()) else {
+        return refuse(JoinRefusal::Unavailable);
+    };
+    let details: Option<NewPeer> = serde_json::from_slice(&request.details).ok();
+    let Some(peer) = details.filter(|peer| peer.public_key.0 == joiner.0) else {
+        return refuse(JoinRefusal::Version);
+    };
+    if !request.is_proven(&cluster.0, &joiner) {
+        return refuse(JoinRefusal::Unknown);
+    }
+    let admission = Admission { token: token_hash(&request.token), peer, joiner, authority, reply };
+    context.barrier(move |result| MembershipEvent::TokenBarrier {
+        admission,
+        succeeded: result.is_ok(),
+    });
+}
+
+impl Admission {
+    /// Proposes to use the token if the cluster state accepts it, and refuses the joiner otherwise.
+    pub(super) fn check_token(self, context: &Context, is_state_current: bool) {
+        let check = |state: &ClusterState| state.check_token(self.token, &self.peer);
+        let refusal = match is_state_current.then(|| context.meta.read(check)).flatten() {
+            Some(Ok(_)) => {
+                let command = Command::UseToken { hash: self.token, peer: self.peer.clone() };
+                let done = move |result| MembershipEvent::TokenUsed { admission: self, result };
+                return context.propose(command, done);
+            }
+            Some(Err(rejection)) => refusal_of(&rejection),
+            None => JoinRefusal::Unavailable,
+        };
+        // The joiner may have timed out.
+        let _ = self.reply.send(JoinReply::Refused(refusal));
+    }
+
+    /// Returns the event that sends the joiner its reply.
+    pub(super) fn finish(self, context: &Context, result: ProposalResult) -> MembershipEvent {
+        let outcome = match result {
+            Ok(Ok(Applied::Peer { peer })) => {
+                self.welcome(context, peer).unwrap_or(JoinReply::Refused(JoinRefusal::Unavailable))
+            }
+            Ok(Ok(_)) | Err(_) => JoinReply::Refused(JoinRefusal::Unavailable),
+            Ok(Err(rejection)) => {
+                warn!(%rejection, "a peer with a valid token was not admitted");
+                JoinReply::Refused(refusal_of(&rejection))
+            }
+        };
+        MembershipEvent::AdmissionDone { reply: self.reply, outcome }
+    }
+
+    fn welcome(&self, context: &Context, peer: PeerId) -> Option<JoinReply> {
+        let (record, contacts) = context.meta.read(|state| {
+            (record_of(state, peer, self.joiner), voters(state).map(contact_of).collect())
+        })?;
+        let details =
+            Welcome { authority_key: Hex(self.authority.public().0), contacts }.encode()?;
+        Some(JoinReply::Welcome { membership: record.sign(&self.authority), details })
+    }
+}
+
+fn voters(state: &ClusterState) -> impl Iterator<Item = &Peer> {
+    state.voters().voters.iter().filter_map(|id| state.peers().get(id))
+}
+
+/// The voters' addresses come first, because only voters can admit a peer.
+fn token_addresses(state: &ClusterState, request: &params::Token) -> Vec<String> {
+    let addresses = voters(state).flat_map(|peer| &peer.addresses).chain(&request.addresses);
+    let mut seen = HashSet::new();
+    addresses
+        .filter(|address| address.role == AddressRole::Data)
+        .map(|address| address.address.clone())
+        .filter(|address| JoinToken::can_hold(address) && seen.insert(address.clone()))
+        .take(TOKEN_ADDRESSES_MAX)
+        .collect()
+}
+
+fn refusal_of(rejection: &Rejection) -> JoinRefusal {
+    match rejection {
+        Rejection::TokenUsed { .. } => JoinRefusal::Used,
+        Rejection::TokenExpired { .. } => JoinRefusal::Expired,
+        Rejection::Exists { what: Kind::Peer, .. } => JoinRefusal::Taken,
+        _ => JoinRefusal::Unknown,
+    }
+}
+
+fn contact_of(peer: &Peer) -> Contact {
+    Contact { peer_id: peer.id.0, public_key: peer.public_key, addresses: data_addresses(peer) }
+}
+
+/// The cluster state identifies a token by its public key, which does not reveal the secret.
+fn token_hash(key: &PublicKey) -> TokenHash {
+    Hex(key.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_welcome_with_long_addresses_leaves_some_out() {
+        let contact = |peer_id| Contact {
+            peer_id,
+            public_key: Hex([7; 32]),
+            addresses: vec![format!("{}:7400", "a".repeat(250)); 16],
+        };
+        for voters in [1, 3, 8] {
+            let contacts = (1..=voters).map(contact).collect();
+            let details = Welcome { authority_key: Hex([9; 32]), contacts }.encode().unwrap();
+            let reply = JoinReply::Welcome { membership: [0; 136], details: details.clone() };
+            assert!(reply.encode().is_ok());
+            let read: Welcome = serde_json::from_slice(&details).unwrap();
+            assert_eq!(read.contacts.len() as u64, voters);
+            assert!(read.contacts.iter().map(|contact| contact.addresses.len()).sum::<usize>() > 6);
+        }
+    }
+
+    #[test]
+    fn the_cluster_time_advances_between_commands() {
+        let mut gate = JoinGate::default();
+        assert_eq!(gate.cluster_time_ms(5_000, 100), 5_000);
+        assert_eq!(gate.cluster_time_ms(5_000, 400), 5_300);
+        assert_eq!(gate.cluster_time_ms(6_000, 500), 6_000);
+    }
+}

@@ -1,0 +1,105 @@
+//! Routes the connections that the listener accepts: replication goes to a store, consensus and
+//! queries go to the metadata thread, and join requests go to the supervisor. It runs on the
+//! listener's threads.
+
+use std::collections::HashSet;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use shoal_wire::hello::Purpose;
+use shoal_wire::identity::PublicKey;
+use shoal_wire::identity::join::{JoinRefusal, JoinReply, JoinRequest};
+use tracing::warn;
+
+use super::MembershipEvent;
+use crate::net::{AcceptHandler, Established, HandshakeError};
+use crate::supervisor::{EventSender, StoreDirectory};
+use crate::threads::meta::{MetaHandle, MetaMessage};
+use crate::threads::store::StoreMessage;
+
+/// How long the cluster may take to admit a peer.
+pub(super) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The limit on distinct refusals that are logged.
+const LOGGED_REFUSALS_MAX: usize = 1024;
+
+/// Passes authenticated connections to the threads that serve them.
+pub struct ConnectionRouter {
+    stores: Arc<StoreDirectory>,
+    meta: MetaHandle,
+    events: EventSender,
+    logged_refusals: Mutex<HashSet<String>>,
+}
+
+impl ConnectionRouter {
+    pub fn new(stores: Arc<StoreDirectory>, meta: MetaHandle, events: EventSender) -> Self {
+        Self { stores, meta, events, logged_refusals: Mutex::default() }
+    }
+
+    /// Logs each caller and reason once, so that a non-member cannot fill the log by redialing.
+    fn log_refusal(&self, caller: &str, reason: impl Display) {
+        let mut logged = self.logged_refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged.len() < LOGGED_REFUSALS_MAX && logged.insert(format!("{caller}: {reason}")) {
+            warn!(%reason, "refused {caller}");
+        }
+    }
+}
+
+impl AcceptHandler for ConnectionRouter {
+    fn serves(&self, purpose: Purpose) -> bool {
+        match purpose {
+            Purpose::Replication(disk) => self.stores.get(disk).is_some(),
+            Purpose::Raft | Purpose::Meta | Purpose::Api => true,
+            Purpose::Join => false,
+        }
+    }
+
+    fn receive(&self, purpose: Purpose, established: Established) {
+        let established = Box::new(established);
+        match purpose {
+            Purpose::Replication(disk) => {
+                // If the store has just closed, dropping the connection notifies the other side.
+                if let Some(store) = self.stores.get(disk) {
+                    store.send(StoreMessage::Accepted(established));
+                }
+            }
+            Purpose::Raft | Purpose::Meta | Purpose::Api => {
+                self.meta.send(MetaMessage::Accepted(established));
+            }
+            Purpose::Join => {}
+        }
+    }
+
+    fn join(&self, request: &JoinRequest, joiner: &PublicKey) -> JoinReply {
+        let (reply, outcome) = sync_channel(1);
+        let (request, joiner) = (request.clone(), *joiner);
+        self.events.post(MembershipEvent::JoinRequested { request, joiner, reply });
+        let timed_out = JoinReply::Refused(JoinRefusal::Unavailable);
+        let outcome = outcome.recv_timeout(ADMISSION_TIMEOUT).unwrap_or(timed_out);
+        if let JoinReply::Refused(refusal) = &outcome {
+            self.log_refusal(&format!("the peer with key {joiner}"), describe(*refusal));
+        }
+        outcome
+    }
+
+    fn refused(&self, from: SocketAddr, error: &HandshakeError) {
+        if !matches!(error, HandshakeError::Ended | HandshakeError::Io(_)) {
+            self.log_refusal(&format!("a connection from {}", from.ip()), error);
+        }
+    }
+}
+
+/// Describes a refusal for this peer's log. The joiner has its own wording.
+fn describe(refusal: JoinRefusal) -> &'static str {
+    match refusal {
+        JoinRefusal::Unknown => "its token does not belong to this cluster",
+        JoinRefusal::Used => "its token was used before",
+        JoinRefusal::Expired => "its token has expired",
+        JoinRefusal::Unavailable => "the cluster could not decide",
+        JoinRefusal::Version => "its version is incompatible",
+        JoinRefusal::Removed => "it was removed from this cluster",
+        JoinRefusal::Taken => "another peer has its name or its key",
+    }
+}

@@ -1,0 +1,226 @@
+//! The new peer's side of a join. A worker thread dials the addresses in the token until one member
+//! admits this peer. `admission` is the other side.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use shoal_meta::hex::Hex;
+use shoal_meta::state::NewPeer;
+use shoal_types::PeerId;
+use shoal_wire::frame::Kind;
+use shoal_wire::hello::{Greeter, Purpose};
+use shoal_wire::identity::join::{JoinRefusal, JoinReply, JoinRequest};
+use shoal_wire::identity::{JoinToken, SecretKey};
+use shoal_wire::trust::Dial;
+
+use super::MembershipEvent;
+use super::admission::Welcome;
+use super::connection_router::ADMISSION_TIMEOUT;
+use super::credentials::{encode_hex, nonce};
+use crate::control::{ControlError, Responder};
+use crate::net::{self, Handshake, TrustRoot};
+use crate::os::clock;
+use crate::supervisor::Context;
+use crate::supervisor::errors::{already_member, internal_error};
+use crate::supervisor::rpc::params;
+use crate::threads::meta::ClusterFile;
+
+/// This exceeds the cluster's own timeout. A peer that gave up first could become a member without
+/// knowing it.
+const REPLY_TIMEOUT: Duration = ADMISSION_TIMEOUT.saturating_add(Duration::from_secs(5));
+
+const NO_TOKEN: &str = "the cluster has no open token: this one was used, or has expired";
+const EXPIRED_LOCALLY: &str =
+    "the cluster has no open token: by this peer's clock, this one has expired";
+const TOO_LONG: &str = "this peer's addresses and domains are too long for a join request";
+
+/// Why one address did not admit this peer.
+enum JoinError {
+    /// The cluster refused, so every other address would refuse too.
+    Refused(&'static str),
+    /// The cluster refused because another peer has this name.
+    NameTaken(String),
+    /// The member knows of no open token. Its state may be stale, and another one may know it.
+    Denied,
+    /// The member is unreachable, or cannot admit a peer at the moment.
+    Unavailable(String),
+}
+
+/// Starts a join. It ends with [`MembershipEvent::Joined`].
+pub(super) fn start(context: &Context, request: params::Join, responder: Responder) {
+    if context.peer_id().is_some() {
+        return responder.answer(Err(already_member()));
+    }
+    let token = match JoinToken::parse(&request.token) {
+        Ok(token) => token,
+        Err(error) => return responder.answer(Err(ControlError::bad_request(error.to_string()))),
+    };
+    let identity = match context.files.identity() {
+        Ok(identity) => identity,
+        Err(error) => return responder.answer(Err(internal_error(error))),
+    };
+    let joiner =
+        Joiner { token, trust: context.trust.clone(), identity, process: context.process, request };
+    context.spawn("join-cluster", move || {
+        let seems_expired = joiner.token.expires_unix_s <= clock::wall_ms() / 1_000;
+        let join_at = |address: &str| joiner.join_at(address);
+        let result = try_addresses(&joiner.token.addresses, seems_expired, join_at);
+        MembershipEvent::Joined { responder, result }
+    });
+}
+
+/// `seems_expired` comes from this peer's clock, which may be wrong. It only selects the message.
+fn try_addresses<T>(
+    addresses: &[String],
+    seems_expired: bool,
+    join_at: impl Fn(&str) -> Result<T, JoinError>,
+) -> Result<T, ControlError> {
+    let mut is_denied = false;
+    let mut unavailable = Vec::new();
+    for address in addresses {
+        match join_at(address) {
+            Ok(welcome) => return Ok(welcome),
+            Err(JoinError::Refused(reason)) => return Err(ControlError::new("refused", reason)),
+            Err(JoinError::NameTaken(name)) => return Err(name_taken(&name)),
+            Err(JoinError::Denied) => is_denied = true,
+            Err(JoinError::Unavailable(reason)) => unavailable.push(format!("{address}: {reason}")),
+        }
+    }
+    if is_denied {
+        let reason = if seems_expired { EXPIRED_LOCALLY } else { NO_TOKEN };
+        return Err(ControlError::new("refused", reason));
+    }
+    let next = "make one of these addresses reachable from here, then try again";
+    Err(ControlError::unavailable(unavailable.join("; ")).with(json!({ "next": next })))
+}
+
+struct Joiner {
+    token: JoinToken,
+    trust: Arc<TrustRoot>,
+    identity: SecretKey,
+    process: [u8; 16],
+    request: params::Join,
+}
+
+impl Joiner {
+    fn join_at(&self, address: &str) -> Result<ClusterFile, JoinError> {
+        let (token, key) = (&self.token, self.identity.public());
+        let socket = net::connect(address).map_err(unavailable)?;
+        let greeter = Greeter::new(token.cluster, 0, PeerId(0), nonce(self.process));
+        let non_member = net::Membership { greeter, credential: Vec::new() };
+        let dialed = Handshake::dial(socket, &self.trust, Dial::Join, &non_member, Purpose::Join);
+        let mut handshake = dialed.map_err(|error| {
+            if error.is_denial() { JoinError::Denied } else { unavailable(error) }
+        })?;
+        // The remote peer is authenticated before the request is sent to it.
+        let remote_key = handshake.link.peer().map(|peer| peer.key);
+        let credential = handshake.link.credential();
+        if remote_key.is_none_or(|remote| token.verify_membership(credential, &remote).is_none()) {
+            return Err(unavailable("it cannot prove that it belongs to the token's cluster"));
+        }
+        let peer = NewPeer {
+            name: self.request.peer_name.clone(),
+            public_key: Hex(key.0),
+            addresses: self.request.addresses.clone(),
+            domains: self.request.domains.clone(),
+            witness: self.request.witness,
+        };
+        let details = serde_json::to_vec(&peer).map_err(unavailable)?;
+        let request = JoinRequest::new(&token.cluster, &token.secret, &key, details);
+        let request = request.encode().map_err(|_| JoinError::Refused(TOO_LONG))?;
+        handshake.send(Kind::Join, &request).map_err(unavailable)?;
+        let reply =
+            handshake.receive_within(Kind::JoinReply, REPLY_TIMEOUT).map_err(unavailable)?;
+        match JoinReply::decode(&reply).map_err(unavailable)? {
+            JoinReply::Refused(refusal) => Err(refusal_error(refusal, peer.name)),
+            JoinReply::Welcome { membership, details } => {
+                let record = token.verify_membership(&membership, &key);
+                let record =
+                    record.ok_or_else(|| unavailable("it sent an invalid membership record"))?;
+                let welcome: Welcome = serde_json::from_slice(&details).map_err(unavailable)?;
+                Ok(ClusterFile {
+                    version: ClusterFile::VERSION,
+                    cluster_id: Hex(token.cluster),
+                    peer_id: record.peer.0,
+                    authority_key: Hex(token.authority.0),
+                    membership: encode_hex(&membership),
+                    contacts: welcome.contacts,
+                    removed: false,
+                })
+            }
+        }
+    }
+}
+
+fn unavailable(reason: impl Display) -> JoinError {
+    JoinError::Unavailable(reason.to_string())
+}
+
+fn refusal_error(refusal: JoinRefusal, peer_name: String) -> JoinError {
+    JoinError::Refused(match refusal {
+        JoinRefusal::Unavailable => return unavailable("it cannot admit a peer now; try again"),
+        JoinRefusal::Taken => return JoinError::NameTaken(peer_name),
+        JoinRefusal::Unknown => "the cluster does not know this token, or rejects this peer",
+        JoinRefusal::Used => "the token was used before: make a new one with 'shoal cluster token'",
+        JoinRefusal::Expired => "the token has expired: make a new one with 'shoal cluster token'",
+        JoinRefusal::Version => "the cluster does not accept peers of this version",
+        JoinRefusal::Removed => "this peer was removed: give it a new identity first",
+    })
+}
+
+/// A new token would not help here. The usual cause is that the same machine was reinstalled.
+fn name_taken(name: &str) -> ControlError {
+    let next = format!(
+        "if that is this machine before a reinstall: on a member, shoal peer remove {name}, then \
+         join again; otherwise give this peer another name: peer.name in shoal.toml. The data of \
+         its old disks is rebuilt from the other replicas: shoal disk add PATH --wipe"
+    );
+    ControlError::new("exists", format!("the cluster has a peer named {name} already"))
+        .with(json!({ "next": next }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the result of a join with a token that lists `a`, `b` and `c`.
+    fn joined(
+        join_at: impl Fn(&str) -> Result<u8, JoinError>,
+    ) -> Result<u8, (&'static str, String)> {
+        let joined = try_addresses(&["a", "b", "c"].map(str::to_owned), true, join_at);
+        joined.map_err(|error| (error.code, error.message))
+    }
+
+    fn down() -> Result<u8, JoinError> {
+        Err(JoinError::Unavailable("down".to_owned()))
+    }
+
+    #[test]
+    fn a_denial_by_a_stale_member_is_not_final() {
+        let behind = |address: &str| match address {
+            "a" => Err(JoinError::Denied),
+            "b" => down(),
+            _ => Ok(3),
+        };
+        assert_eq!(joined(behind), Ok(3));
+    }
+
+    #[test]
+    fn a_denial_is_reported_if_no_member_admits() {
+        let denied = |address: &str| if address == "b" { Err(JoinError::Denied) } else { down() };
+        assert_eq!(joined(denied).unwrap_err(), ("refused", EXPIRED_LOCALLY.to_owned()));
+        let (code, message) = joined(|_| down()).unwrap_err();
+        assert_eq!((code, &*message), ("unavailable", "a: down; b: down; c: down"));
+    }
+
+    #[test]
+    fn a_refusal_by_the_cluster_is_final() {
+        let used = |address: &str| match address {
+            "a" => Err(JoinError::Refused("used")),
+            _ => Ok(3),
+        };
+        assert_eq!(joined(used), Err(("refused", "used".to_owned())));
+    }
+}

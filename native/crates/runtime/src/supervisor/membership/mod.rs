@@ -1,0 +1,310 @@
+//! This peer's membership of a cluster: creating, joining and leaving it, the keys and addresses
+//! that the peer trusts, and the admission of other peers. [`Membership`] handles the requests and
+//! events. Other components use [`StartupSync`] to find out whether the cluster state is current.
+
+mod admission;
+mod authority;
+mod connection_router;
+pub mod credentials;
+mod join;
+mod startup_sync;
+
+use std::rc::Rc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+
+use serde_json::{Value, json};
+use shoal_meta::hex::Hex;
+use shoal_meta::local;
+use shoal_meta::state::{AddressRole, ClusterState, Command, Genesis, NewPeer, Peer};
+use shoal_types::PeerId;
+use shoal_wire::identity::PublicKey;
+use shoal_wire::identity::join::{JoinReply, JoinRequest};
+use tracing::warn;
+
+#[cfg(test)]
+pub use admission::Welcome;
+use admission::{Admission, JoinGate};
+use authority::AuthorityKey;
+pub use connection_router::ConnectionRouter;
+pub use credentials::{install_credentials, update_incarnation};
+pub use startup_sync::StartupSync;
+
+use super::context::ProposalResult;
+use super::disks::{StoreEntry, Stores};
+use super::errors::{already_member, internal_error, io_error, meta_error, no_cluster, rejected};
+use super::peer_files::{FileError, generate_key};
+use super::rpc::params;
+use super::{Context, Followup};
+use crate::control::{ControlError, Responder};
+use crate::net::PeerAddress;
+use crate::os::clock;
+use crate::threads::meta::{ClusterFile, MetaMessage};
+use crate::threads::store::StoreMessage;
+
+/// How long a returning peer waits for a store to open. After that its disk may have stalled, and
+/// the peer's other disks return without it.
+const STORE_OPEN_TIMEOUT_MS: u64 = 20_000;
+
+/// The messages from the listener, worker threads and consensus to [`Membership`].
+pub enum MembershipEvent {
+    /// This peer's attempt to join a cluster has completed.
+    Joined { responder: Responder, result: Result<ClusterFile, ControlError> },
+    /// This peer has entered a cluster, and all components have reconciled.
+    Entered { responder: Responder, reply: Value },
+    /// A non-member has presented a join token.
+    JoinRequested { request: JoinRequest, joiner: PublicKey, reply: SyncSender<JoinReply> },
+    /// The read barrier before a token is checked has completed.
+    TokenBarrier { admission: Admission, succeeded: bool },
+    /// The proposal to use a token has completed.
+    TokenUsed { admission: Admission, result: ProposalResult },
+    /// All components have reconciled with the outcome of an admission, so the joiner's key is
+    /// trusted by the time it gets its reply.
+    AdmissionDone { reply: SyncSender<JoinReply>, outcome: JoinReply },
+    /// The proposal that announces this peer's return has completed.
+    ReturnProposed,
+}
+
+/// This peer's membership.
+pub struct Membership {
+    context: Rc<Context>,
+    authority: AuthorityKey,
+    join_gate: JoinGate,
+    is_announcing_return: bool,
+}
+
+impl Membership {
+    pub fn new(context: Rc<Context>) -> Self {
+        let (authority, join_gate) = Default::default();
+        Self { context, authority, join_gate, is_announcing_return: false }
+    }
+
+    pub fn handle(&mut self, event: MembershipEvent) -> Followup {
+        let context = &*self.context;
+        match event {
+            MembershipEvent::Joined { responder, result } => {
+                return self.on_joined(result, responder);
+            }
+            // The reply waits for the cluster state, so that the caller's next request finds it.
+            MembershipEvent::Entered { responder, reply } => context.barrier(move |result| {
+                let reply = result.map(|()| reply).map_err(|error| meta_error(&error));
+                Followup::reconcile_and_reply(responder, reply)
+            }),
+            MembershipEvent::JoinRequested { request, joiner, reply } => {
+                admission::begin(context, &request, joiner, reply);
+            }
+            MembershipEvent::TokenBarrier { admission, succeeded } => {
+                admission.check_token(context, succeeded);
+            }
+            MembershipEvent::TokenUsed { admission, result } => {
+                return Followup::reconcile_then(admission.finish(context, result));
+            }
+            // The joiner may have timed out.
+            MembershipEvent::AdmissionDone { reply, outcome } => drop(reply.send(outcome)),
+            // After a failure, the next tick proposes again.
+            MembershipEvent::ReturnProposed => self.is_announcing_return = false,
+        }
+        Followup::None
+    }
+
+    // Entering a cluster.
+
+    /// Handles `cluster.init`.
+    pub fn init(&self, request: params::Init, responder: Responder) -> Followup {
+        self.enter(self.create_cluster(request), responder)
+    }
+
+    /// Handles `cluster.join`.
+    pub fn join(&self, request: params::Join, responder: Responder) {
+        join::start(&self.context, request, responder);
+    }
+
+    /// Handles `cluster.token`.
+    pub fn create_token(&self, request: &params::Token, responder: Responder) {
+        admission::create_token(&self.context, request, responder);
+    }
+
+    fn create_cluster(&self, request: params::Init) -> Result<ClusterFile, ControlError> {
+        if self.context.peer_id().is_some() {
+            return Err(already_member());
+        }
+        let files = &self.context.files;
+        let identity = files.identity().map_err(internal_error)?;
+        // An interrupted attempt may have left a key behind.
+        let authority = match files.authority().map_err(internal_error)? {
+            Some(key) => key,
+            None => {
+                let key = generate_key().map_err(internal_error)?;
+                files.create_authority(&key).map_err(internal_error)?;
+                key
+            }
+        };
+        let genesis = Genesis {
+            cluster_id: Hex(crate::os::random::bytes()),
+            name: request.name,
+            authority_key: Hex(authority.public().0),
+            time_ms: clock::wall_ms(),
+            peer: NewPeer {
+                name: request.peer_name,
+                public_key: Hex(identity.public().0),
+                addresses: request.addresses,
+                domains: request.domains,
+                witness: false,
+            },
+        };
+        let state = ClusterState::genesis(genesis).map_err(|rejection| rejected(&rejection))?;
+        let file = credentials::self_signed(&state, PeerId(1), &identity, &authority);
+        // The log is written first. A cluster file without a log would leave the peer stranded.
+        let (answer, created) = sync_channel(1);
+        self.context.meta.send(MetaMessage::CreateCluster { state: Box::new(state), answer });
+        let created = created.recv().map_err(|_| internal_error("the metadata thread has exited"));
+        created?.map_err(io_error)?;
+        Ok(file)
+    }
+
+    fn on_joined(
+        &self,
+        result: Result<ClusterFile, ControlError>,
+        responder: Responder,
+    ) -> Followup {
+        if self.context.peer_id().is_some() {
+            let message = "this peer has entered a cluster in the meantime";
+            responder.answer(Err(ControlError::new("exists", message)));
+            return Followup::None;
+        }
+        // Files from an interrupted `cluster init` belong to another cluster.
+        let clean_up = |file| match self.context.files.forget_cluster() {
+            Ok(()) => Ok(file),
+            Err(error) => Err(ControlError::io("deleting the files of an earlier cluster", &error)),
+        };
+        self.enter(result.and_then(clean_up), responder)
+    }
+
+    fn enter(&self, file: Result<ClusterFile, ControlError>, responder: Responder) -> Followup {
+        let entered = file.and_then(|file| {
+            credentials::enter_cluster(&self.context, &file).map_err(internal_error)?;
+            Ok(json!({ "cluster_id": file.cluster_id, "peer_id": file.peer_id }))
+        });
+        match entered {
+            Ok(reply) => Followup::reconcile_then(MembershipEvent::Entered { responder, reply }),
+            Err(error) => {
+                responder.answer(Err(error));
+                Followup::None
+            }
+        }
+    }
+
+    // Being a member.
+
+    /// Applies the keys and addresses of the cluster state, and has the other threads close the
+    /// connections of former members. Returns `false` if that state does not contain this peer.
+    pub fn update_trust(&mut self, stores: &Stores) -> bool {
+        let (keys, book, me) =
+            (&self.context.trust.keys, &self.context.book, self.context.peer_id());
+        let is_member = self.context.meta.read(|state| {
+            let peers = state.peers().values();
+            keys.replace(peers.clone().map(|p| (PublicKey(p.public_key.0), p.id)));
+            keys.replace_removed(state.removed().iter().map(|(id, key)| (PublicKey(key.0), *id)));
+            let owners = state.disks().values().map(|disk| (disk.id, disk.peer));
+            book.replace(peers.map(address_of), owners);
+            me.is_none_or(|me| state.peers().contains_key(&me))
+        });
+        self.update_join_gate();
+        stores.send_to_all(|| StoreMessage::MembersChanged);
+        self.context.meta.send(MetaMessage::MembersChanged);
+        is_member != Some(false)
+    }
+
+    /// This also runs on every tick, because a token expires without a change of the state.
+    pub fn update_join_gate(&mut self) {
+        self.join_gate.update(&self.context);
+    }
+
+    /// Requests the authority key if this peer is a voter and lacks it.
+    pub fn fetch_authority_key(&mut self) {
+        self.authority.fetch(&self.context);
+    }
+
+    /// Sends the authority key to a voter that has requested it.
+    pub fn share_authority_key(&self, to: PeerId) {
+        authority::share(&self.context, to);
+    }
+
+    /// Stores an authority key that another voter has sent.
+    pub fn receive_authority_key(&mut self, seed: &Hex<32>) {
+        self.authority.receive(&self.context, seed);
+    }
+
+    /// If an earlier process of this peer shut down in order, announces the peer's return once its
+    /// stores are open.
+    pub fn announce_return(&mut self, stores: &Stores) {
+        let Some(peer) = self.context.peer_id().filter(|_| !self.is_announcing_return) else {
+            return;
+        };
+        let (meta, process, now_ms) =
+            (&self.context.meta, Hex(self.context.process), clock::now_ms());
+        let is_awaited = |entry: &StoreEntry| {
+            entry.is_opening() && now_ms < entry.attempt_started_ms() + STORE_OPEN_TIMEOUT_MS
+        };
+        if !stores.iter().any(|(_, entry)| is_awaited(entry))
+            && meta.shared().is_reachable()
+            && meta.read(|state| local::has_left(state, peer, process)) == Some(true)
+        {
+            self.is_announcing_return = true;
+            self.context.propose(Command::ReturnPeer { peer }, |_| MembershipEvent::ReturnProposed);
+        }
+    }
+
+    // Leaving a cluster.
+
+    /// Stops the metadata service and persists that the cluster has removed this peer.
+    pub fn record_removal(&self) {
+        self.context.meta.shared().mark_removed();
+        self.context.meta.send(MetaMessage::Removed);
+        if let Err(error) = self.persist_removal() {
+            warn!(%error, "failed to persist this peer's removal; a restart will detect it again");
+        }
+    }
+
+    fn persist_removal(&self) -> Result<(), FileError> {
+        let files = &self.context.files;
+        files.set_cluster(&ClusterFile { removed: true, ..files.require_cluster()? })
+    }
+
+    /// Checks the precondition of `cluster.leave`.
+    ///
+    /// # Errors
+    /// `conflict` if the cluster still contains this peer, and `unavailable` without a cluster.
+    pub fn check_may_leave(&self) -> Result<(), ControlError> {
+        let me = self.context.peer_id().ok_or_else(no_cluster)?;
+        if self.context.meta.read(|state| state.peers().contains_key(&me)) == Some(true) {
+            let message = "this peer is still a member: remove it with 'shoal peer remove' first";
+            return Err(ControlError::new("conflict", message));
+        }
+        Ok(())
+    }
+
+    /// Deletes this peer's credentials and cluster files. The stores must be closed.
+    ///
+    /// # Errors
+    /// If a file cannot be deleted. The credentials then stay in use.
+    pub fn forget_cluster(&self) -> Result<(), ControlError> {
+        let deleted = self.context.files.forget_cluster();
+        deleted.map_err(|error| ControlError::io("deleting the cluster's files", &error))?;
+        self.context.trust.set_membership(None);
+        self.context.meta.shared().set_final_state(None);
+        Ok(())
+    }
+}
+
+fn address_of(peer: &Peer) -> PeerAddress {
+    PeerAddress {
+        peer: peer.id,
+        key: PublicKey(peer.public_key.0),
+        addresses: data_addresses(peer),
+    }
+}
+
+fn data_addresses(peer: &Peer) -> Vec<String> {
+    let data = peer.addresses.iter().filter(|address| address.role == AddressRole::Data);
+    data.map(|address| address.address.clone()).collect()
+}

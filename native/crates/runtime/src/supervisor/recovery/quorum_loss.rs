@@ -1,0 +1,145 @@
+//! `cluster.recover`: makes this peer the only voter of a new incarnation. Only the operator can
+//! know that the other voters are permanently gone, and the request is refused while they answer.
+//!
+//! The heads are fenced, consensus and the stores stop, and the new state is written. The process
+//! then exits, and its next start belongs to the new incarnation.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::sync_channel;
+
+use serde_json::json;
+use shoal_meta::hex::Hex;
+use shoal_meta::log_store::{DirLog, FsDir};
+use shoal_meta::raft::bootstrap_recovered;
+use shoal_meta::state::ClusterState;
+use shoal_wire::identity::SecretKey;
+use tracing::error;
+
+use super::RecoveryEvent;
+use crate::control::{ControlError, Responder};
+use crate::os::clock;
+use crate::supervisor::Context;
+use crate::supervisor::disks::Disks;
+use crate::supervisor::errors::{io_error, no_cluster, removed};
+use crate::supervisor::membership::credentials;
+use crate::supervisor::peer_files::{FileError, generate_key};
+use crate::supervisor::rpc::params;
+use crate::threads::meta::{MetaError, MetaMessage};
+
+#[derive(Debug, thiserror::Error)]
+enum RecoveryError {
+    #[error("this peer is in no cluster")]
+    NoCluster,
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("{}: no room for the new state: {error}", .dir.display())]
+    NoSpace { dir: PathBuf, error: io::Error },
+    #[error("failed to write the new state: {0}")]
+    Write(Box<dyn std::error::Error>),
+}
+
+/// Validates the request and tests whether the cluster still has a quorum.
+pub fn start(context: &Context, request: &params::Recover, responder: Responder) {
+    if context.is_removed() {
+        return responder.answer(Err(removed()));
+    }
+    let Some(name) = context.meta.read(|state| state.name().to_owned()) else {
+        return responder.answer(Err(no_cluster()));
+    };
+    if name != request.name {
+        let message = format!("this cluster is named {name}");
+        return responder.answer(Err(ControlError::bad_request(message)));
+    }
+    let has_rival = context.meta.shared().rival().is_some();
+    context.barrier(move |result| RecoveryEvent::QuorumTested { responder, has_rival, result });
+}
+
+/// Decides whether the recovery may proceed. With a rival, it proceeds even if there is a quorum:
+/// a further recovery decides between two that were made independently.
+pub(super) fn check(
+    context: &Context,
+    has_rival: bool,
+    barrier: &Result<(), MetaError>,
+) -> Result<(), ControlError> {
+    match barrier {
+        Ok(()) if !has_rival => {
+            let message = "a majority of the voters answers: there is nothing to recover";
+            Err(ControlError::new("conflict", message))
+        }
+        Err(MetaError::Removed) => Err(removed()),
+        _ => preflight(context).map_err(io_error),
+    }
+}
+
+/// Tries the steps that can fail before any head is fenced, because a fenced device fails all I/O
+/// until it is detached.
+fn preflight(context: &Context) -> Result<(), RecoveryError> {
+    let (state, _) = context.meta.shared().recovery_base().ok_or(RecoveryError::NoCluster)?;
+    let files = &context.files;
+    files.identity()?;
+    files.require_cluster()?;
+    obtain_authority_key(context, &state)?;
+    let dir = files.meta_dir();
+    let log_bytes = fs::metadata(dir.join("log")).map_or(0, |file| file.len() as usize);
+    check_free_space(&dir, 2 * state.encode().len() + log_bytes)
+        .map_err(|error| RecoveryError::NoSpace { dir, error })
+}
+
+/// Writes the new state and replies. The heads must be fenced, and the process must exit next.
+pub(super) fn recover(context: &Context, responder: Responder, disks: &mut Disks) {
+    let latest = context.meta.shared().recovery_base();
+    let (answer, stopped) = sync_channel(1);
+    context.meta.send(MetaMessage::Stop { answer });
+    // An error means that the thread has already ended.
+    let _ = stopped.recv();
+    disks.close_all();
+    let incarnation = latest
+        .ok_or_else(no_cluster)
+        .and_then(|(state, term)| begin_incarnation(context, state, term).map_err(io_error));
+    // This waits until the reply is written, which the exit would not.
+    responder
+        .answer_and_flush(incarnation.map(|incarnation| json!({ "incarnation": incarnation })));
+}
+
+fn begin_incarnation(
+    context: &Context,
+    state: ClusterState,
+    term: u64,
+) -> Result<u32, RecoveryError> {
+    let me = context.peer_id().ok_or(RecoveryError::NoCluster)?;
+    let authority = obtain_authority_key(context, &state)?;
+    let state = state.recover_from(me, Hex(authority.public().0), clock::wall_ms());
+    let dir = FsDir::open(context.files.meta_dir()).map_err(|e| RecoveryError::Write(e.into()))?;
+    let mut log = DirLog::open(dir, state.cluster_id(), me.0);
+    bootstrap_recovered(&mut log, &state, term).map_err(|e| RecoveryError::Write(e.into()))?;
+    // The state is durable, so the incarnation has begun even if the next step fails.
+    if let Err(error) = credentials::renew(context, &state, &authority) {
+        error!(%error, "failed to sign this peer's membership record");
+    }
+    Ok(state.incarnation())
+}
+
+/// Returns the authority key, or stores a new one if it was lost with the other voters.
+fn obtain_authority_key(context: &Context, state: &ClusterState) -> Result<SecretKey, FileError> {
+    if let Some(key) = context.files.authority()?
+        && key.public().0 == state.authority_key().0
+    {
+        return Ok(key);
+    }
+    let key = generate_key()?;
+    context.files.replace_authority(&key)?;
+    Ok(key)
+}
+
+/// Checks that `bytes` can be written to `dir`, by writing a temporary file.
+fn check_free_space(dir: &Path, bytes: usize) -> io::Result<()> {
+    let path = dir.join("room");
+    let written = File::create(&path).and_then(|mut file| {
+        file.write_all(&vec![0; bytes])?;
+        file.sync_all()
+    });
+    let removed = fs::remove_file(&path);
+    written.and(removed)
+}

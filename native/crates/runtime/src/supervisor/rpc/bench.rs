@@ -1,0 +1,123 @@
+//! `volume.bench`, which measures a volume through its head on this peer. This module validates the
+//! request. The head's I/O thread generates the load and replies.
+
+use serde_json::{Value, json};
+use shoal_engine::head::ClientError;
+use shoal_meta::state::{ClusterState, Via};
+use shoal_types::BLOCK_BYTES;
+
+use super::params;
+use crate::control::{ControlError, Responder};
+use crate::supervisor::Context;
+use crate::supervisor::volumes::{HeadEntry, HeadState, Heads};
+use crate::threads::io::{IoMessage, Load, LoadError, LoadReport, LoadRequest};
+
+const BLOCK_BYTES_MAX: u32 = 4 << 20;
+const DEPTH_MAX: u32 = 256;
+/// The limit on the bytes of all requests in flight.
+const BYTES_MAX: u64 = 64 << 20;
+const SECONDS_MAX: u32 = 3_600;
+
+pub(super) fn start(
+    context: &Context,
+    request: &params::Bench,
+    responder: Responder,
+    heads: &Heads,
+) {
+    let (head, load) = match prepare(context, request, heads) {
+        Ok(prepared) => prepared,
+        Err(error) => return responder.answer(Err(error)),
+    };
+    let (name, is_disconnected) = (request.volume.clone(), responder.disconnect_flag());
+    let reply = move |result: Result<LoadReport, LoadError>| {
+        responder.answer(result.map(report_json).map_err(|error| load_error(&name, error)));
+    };
+    let order = Box::new(LoadRequest::new(head.key, load, is_disconnected, reply));
+    context.io_threads[head.thread].send(IoMessage::Load(order));
+}
+
+fn prepare<'a>(
+    context: &Context,
+    request: &params::Bench,
+    heads: &'a Heads,
+) -> Result<(&'a HeadEntry, Load), ControlError> {
+    let name = &request.volume;
+    let volume = context.find_volume(name)?;
+    let Some(head) = heads.get(volume) else {
+        let message = format!("{name} is neither attached nor exported on this peer");
+        return Err(ControlError::new("conflict", message));
+    };
+    if !matches!(head.state, HeadState::Granted { is_active: true, .. }) {
+        let message = format!("{name} is not served yet: {}", head.state.name());
+        return Err(ControlError::unavailable(message));
+    }
+    // The I/O thread checks for users, but it cannot see a device that is still being created.
+    let via = |state: &ClusterState| Some(state.volumes().get(&volume)?.attachment?.via);
+    if request.writes && context.meta.read(via).flatten() != Some(Via::Export) {
+        return Err(load_error(name, LoadError::InUse));
+    }
+    Ok((head, validate(request, head.size_bytes)?))
+}
+
+fn validate(request: &params::Bench, size_bytes: u64) -> Result<Load, ControlError> {
+    let &params::Bench { writes, random: is_random, block_bytes, depth, seconds, .. } = request;
+    let is_block = block_bytes % BLOCK_BYTES as u32 == 0 && u64::from(block_bytes) <= size_bytes;
+    let fits = is_block
+        && (1..=BLOCK_BYTES_MAX).contains(&block_bytes)
+        && (1..=DEPTH_MAX).contains(&depth)
+        && u64::from(block_bytes) * u64::from(depth) <= BYTES_MAX
+        && (1..=SECONDS_MAX).contains(&seconds);
+    if !fits {
+        let message = format!(
+            "a request has a multiple of {BLOCK_BYTES} bytes, at most {} MiB and not more than the \
+             volume; 1 to {DEPTH_MAX} are in flight, of {} MiB together, for 1 to {SECONDS_MAX} s",
+            BLOCK_BYTES_MAX >> 20,
+            BYTES_MAX >> 20
+        );
+        return Err(ControlError::bad_request(message));
+    }
+    Ok(Load { writes, is_random, block_bytes, depth, seconds, size_bytes })
+}
+
+fn report_json(report: LoadReport) -> Value {
+    json!({
+        "requests": report.requests,
+        "elapsed_us": report.elapsed_us,
+        "p50_us": report.p50_us,
+        "p99_us": report.p99_us,
+        "p999_us": report.p999_us,
+        "max_us": report.max_us,
+    })
+}
+
+fn load_error(name: &str, error: LoadError) -> ControlError {
+    match error {
+        LoadError::Busy => {
+            let message =
+                format!("{name} or another volume of this peer is already being measured");
+            ControlError::new("busy", message)
+        }
+        // The benchmark would overwrite the data of the volume's users.
+        LoadError::InUse => {
+            let message =
+                format!("{name} cannot be written while it has NBD clients or is a block device");
+            ControlError::new("busy", message)
+        }
+        LoadError::Failed(ClientError::NoSpace) => {
+            ControlError::new("no_space", format!("{name} has no space for the writes"))
+        }
+        LoadError::Failed(ClientError::BadBlock { offset }) => {
+            let message = format!("the block at byte {offset} of {name} has no good replica");
+            ControlError::new("io", message)
+        }
+        LoadError::Failed(error) => {
+            let message = format!("{name} is no longer served here ({error:?})");
+            ControlError::new("conflict", message)
+        }
+        LoadError::Unanswered(count) => {
+            let message =
+                format!("{count} requests to {name} have not completed: see shoal status");
+            ControlError::new("timeout", message)
+        }
+    }
+}

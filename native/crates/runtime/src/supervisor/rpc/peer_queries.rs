@@ -1,0 +1,233 @@
+//! Queries to the data processes of other peers, for `volume.usage` and `status.get`. The replies
+//! are only shown to the operator, and nothing depends on them. A peer that does not reply in time
+//! is left out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use shoal_meta::state::ClusterState;
+use shoal_types::{DiskId, PeerId, PgId, VolumeId};
+
+use super::params;
+use super::status::{Reporter, join_json};
+use crate::control::Responder;
+use crate::os::clock;
+use crate::supervisor::Context;
+use crate::threads::meta::{MetaMessage, PeerMessage};
+
+/// How long a query waits for replies.
+const TIMEOUT_MS: u64 = 1_000;
+/// The limit on peers per query.
+const PEERS_MAX: usize = 64;
+
+/// A query as it is sent on the wire (docs/internals/formats/wire.md).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Query {
+    /// The bytes that each disk stores of the volume with this ID.
+    Usage(u64),
+    /// The progress of the resyncs of returning replicas.
+    Joins,
+}
+
+/// This peer's queries that wait for replies.
+pub struct PeerQueries {
+    context: Rc<Context>,
+    pending: PendingQueries<(Query, Responder)>,
+}
+
+impl PeerQueries {
+    pub fn new(context: Rc<Context>) -> Self {
+        Self { context, pending: PendingQueries::new() }
+    }
+
+    /// Handles `volume.usage`, which covers every in-sync disk whose peer replies.
+    pub fn usage(
+        &mut self,
+        request: &params::VolumeRef,
+        responder: Responder,
+        reporter: &Reporter,
+    ) {
+        let volume = match self.context.find_volume(&request.volume) {
+            Ok(volume) => volume,
+            Err(error) => return responder.answer(Err(error)),
+        };
+        let peers = self.owners(|state| in_sync_disks(state, volume));
+        self.send(peers, Query::Usage(volume.0), responder, reporter);
+    }
+
+    /// Handles `status.get`. With `elsewhere`, it includes the resyncs on other peers. It leaves
+    /// out their full rebuilds, which the cluster's data movement accounts for.
+    pub fn status(
+        &mut self,
+        request: &params::StatusQuery,
+        responder: Responder,
+        reporter: &Reporter,
+    ) {
+        if !request.elsewhere {
+            return responder.answer(Ok(reporter.status()));
+        }
+        let peers = self.owners(|state| resyncing_members(state).map(|(_, disk)| disk).collect());
+        self.send(peers, Query::Joins, responder, reporter);
+    }
+
+    /// Handles another peer's query, or its reply to one.
+    pub fn on_message(&mut self, from: PeerId, message: &PeerMessage, reporter: &Reporter) {
+        let Ok(body) = serde_json::from_slice::<Value>(&message.bytes) else { return };
+        if message.is_reply {
+            self.pending.add_reply(message.id, from, body);
+            return self.finish_due(reporter);
+        }
+        let reply = match serde_json::from_value(body) {
+            Ok(Query::Usage(volume)) => reporter.written_bytes(VolumeId(volume)),
+            Ok(Query::Joins) => self.local_resyncs(reporter),
+            // The query comes from a later version.
+            Err(_) => return,
+        };
+        let reply = PeerMessage::reply(message.id, &reply);
+        self.context.meta.send(MetaMessage::SendToPeer { to: from, message: reply });
+    }
+
+    /// Answers the requests whose queries are complete or have timed out.
+    pub fn finish_due(&mut self, reporter: &Reporter) {
+        for ((query, responder), replies) in self.pending.take_finished(clock::now_ms()) {
+            responder.answer(Ok(match query {
+                Query::Usage(volume) => {
+                    let mut written = reporter.written_bytes(VolumeId(volume));
+                    if let Some(disks) = written.as_object_mut() {
+                        disks.extend(
+                            replies.iter().filter_map(Value::as_object).flat_map(Clone::clone),
+                        );
+                    }
+                    json!({ "written_bytes": written })
+                }
+                Query::Joins => {
+                    let mut status = reporter.status();
+                    if let Some(joins) = status["joins"].as_array_mut() {
+                        joins.extend(replies.iter().filter_map(Value::as_array).flatten().cloned());
+                    }
+                    status
+                }
+            }));
+        }
+    }
+
+    fn send(
+        &mut self,
+        peers: BTreeSet<PeerId>,
+        query: Query,
+        responder: Responder,
+        reporter: &Reporter,
+    ) {
+        let id = self.pending.add(peers.clone(), clock::now_ms() + TIMEOUT_MS, (query, responder));
+        for to in peers {
+            self.context
+                .meta
+                .send(MetaMessage::SendToPeer { to, message: PeerMessage::request(id, &query) });
+        }
+        self.finish_due(reporter);
+    }
+
+    fn local_resyncs(&self, reporter: &Reporter) -> Value {
+        let members = self.context.meta.read(|s| resyncing_members(s).collect::<BTreeSet<_>>());
+        let members = members.unwrap_or_default();
+        let joins = reporter.running_joins().into_iter();
+        let resyncs = joins.filter(|(disk, join)| members.contains(&(join.progress.pg, *disk)));
+        resyncs.map(|(disk, join)| join_json(disk, &join)).collect()
+    }
+
+    /// Returns the other peers that own those of `disks` that are up.
+    fn owners(&self, disks: impl FnOnce(&ClusterState) -> BTreeSet<DiskId>) -> BTreeSet<PeerId> {
+        let me = self.context.peer_id();
+        let owners = self.context.meta.read(|state| {
+            let up = disks(state).into_iter().filter(|disk| state.is_disk_available(*disk));
+            let owners = up.filter_map(|disk| state.disks().get(&disk).map(|disk| disk.peer));
+            let others: BTreeSet<PeerId> = owners.filter(|peer| Some(*peer) != me).collect();
+            others.into_iter().take(PEERS_MAX).collect()
+        });
+        owners.unwrap_or_default()
+    }
+}
+
+/// Collects the replies to queries. `T` is what the caller keeps with each query.
+struct PendingQueries<T> {
+    last_id: u64,
+    queries: BTreeMap<u64, Pending<T>>,
+}
+
+struct Pending<T> {
+    awaited: BTreeSet<PeerId>,
+    replies: Vec<Value>,
+    deadline_ms: u64,
+    request: T,
+}
+
+impl<T> PendingQueries<T> {
+    fn new() -> Self {
+        Self { last_id: 0, queries: BTreeMap::new() }
+    }
+
+    /// Returns the ID of the new query.
+    fn add(&mut self, awaited: BTreeSet<PeerId>, deadline_ms: u64, request: T) -> u64 {
+        self.last_id += 1;
+        let pending = Pending { awaited, replies: Vec::new(), deadline_ms, request };
+        self.queries.insert(self.last_id, pending);
+        self.last_id
+    }
+
+    /// Only the first reply of each queried peer counts.
+    fn add_reply(&mut self, id: u64, from: PeerId, reply: Value) {
+        if let Some(pending) = self.queries.get_mut(&id)
+            && pending.awaited.remove(&from)
+        {
+            pending.replies.push(reply);
+        }
+    }
+
+    /// Removes the queries that have all their replies or have timed out.
+    fn take_finished(&mut self, now_ms: u64) -> Vec<(T, Vec<Value>)> {
+        let is_finished =
+            |_: &u64, p: &mut Pending<T>| p.awaited.is_empty() || p.deadline_ms <= now_ms;
+        self.queries.extract_if(.., is_finished).map(|(_, p)| (p.request, p.replies)).collect()
+    }
+}
+
+fn in_sync_disks(state: &ClusterState, volume: VolumeId) -> BTreeSet<DiskId> {
+    let table = state.volumes().get(&volume).and_then(|volume| state.table(volume.policy));
+    table.into_iter().flat_map(|t| t.records()).flat_map(|pg| pg.in_sync.clone()).collect()
+}
+
+/// Returns the joining members that only lack what changed during their absence.
+fn resyncing_members(state: &ClusterState) -> impl Iterator<Item = (PgId, DiskId)> {
+    let records = state.tables().values().flat_map(|table| table.records());
+    records.filter_map(|record| {
+        let disk = record.joining?.disk;
+        let is_behind = record.members.iter().any(|member| member.disk == disk && !member.full);
+        is_behind.then_some((record.pg, disk))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_query_finishes_with_its_last_reply_or_at_its_deadline() {
+        let mut queries = PendingQueries::new();
+        let peers = || [PeerId(1), PeerId(2)].into();
+        let first = queries.add(peers(), 100, "first");
+        let second = queries.add(peers(), 200, "second");
+
+        queries.add_reply(first, PeerId(1), json!(1));
+        queries.add_reply(first, PeerId(1), json!("again"));
+        queries.add_reply(first, PeerId(7), json!("not queried"));
+        assert!(queries.take_finished(50).is_empty());
+
+        queries.add_reply(second, PeerId(2), json!(2));
+        queries.add_reply(second, PeerId(1), json!(3));
+        assert_eq!(queries.take_finished(50), [("second", vec![json!(2), json!(3)])]);
+        assert_eq!(queries.take_finished(100), [("first", vec![json!(1)])]);
+    }
+}

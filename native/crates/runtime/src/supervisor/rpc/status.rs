@@ -1,0 +1,306 @@
+//! Status reports and metrics of this peer's stores and heads, for the control process.
+//! [`Reporter`] only reads: it borrows the components and queries their threads.
+
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use shoal_meta::service::SessionState;
+use shoal_types::{DiskId, LayerId, PeerId, VolumeId};
+
+use crate::metrics::Exposition;
+use crate::supervisor::Context;
+use crate::supervisor::disks::{Disks, StoreEntry, Stores};
+use crate::supervisor::integrity::Integrity;
+use crate::supervisor::volumes::{HeadEntry, Heads};
+use crate::threads::io::HeadReport;
+use crate::threads::store::{RunningJoin, StoreMessage, StoreReport};
+
+/// A store that does not reply within this time is left out, so that it cannot block the supervisor.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A read-only view of the components.
+pub struct Reporter<'a> {
+    context: &'a Context,
+    stores: &'a Stores,
+    heads: &'a Heads,
+    integrity: &'a Integrity,
+}
+
+impl<'a> Reporter<'a> {
+    pub fn new(
+        context: &'a Context,
+        disks: &'a Disks,
+        heads: &'a Heads,
+        integrity: &'a Integrity,
+    ) -> Self {
+        Self { context, stores: disks.stores(), heads, integrity }
+    }
+
+    /// Builds the reply to `disk.list`.
+    pub fn disk_list(&self) -> Value {
+        let line = |(disk, entry): (DiskId, &StoreEntry)| {
+            let report = query_store(entry, &[]);
+            json!({
+                "disk_id": disk.0,
+                "path": entry.path(),
+                "state": entry.state_name(),
+                "reason": entry.failure_reason(),
+                "stats": report.as_ref().map_or_else(|| json!({}), stats_json),
+                "scrub": report.as_ref().and_then(|r| r.scrub).map(|scrub| json!({
+                    "order": scrub.request_id,
+                    "done": scrub.bytes_done(),
+                    "total": scrub.bytes_total(),
+                    "bad_blocks": scrub.figures.bad_blocks,
+                    "eta_s": scrub.eta_s,
+                })),
+                "checks": self.integrity.pending_checks(disk),
+                "recovery": entry.figures().map(recovery_json),
+            })
+        };
+        Value::Array(self.stores.iter().map(line).collect())
+    }
+
+    /// Returns an object that maps each local disk's ID to the bytes that it stores of the volume.
+    pub fn written_bytes(&self, volume: VolumeId) -> Value {
+        let layers = self.context.meta.read(|s| s.volumes().get(&volume).map(|v| v.layers.clone()));
+        let mut disks = serde_json::Map::new();
+        let Some(Some(layers)) = layers else { return Value::Object(disks) };
+        for (disk, entry) in self.stores.iter() {
+            if let Some(report) = query_store(entry, &layers) {
+                let blocks: u64 = report.usage.iter().map(|(_, blocks)| blocks).sum();
+                disks.insert(disk.0.to_string(), json!(blocks * 4096));
+            }
+        }
+        Value::Object(disks)
+    }
+
+    /// Returns one status line per head.
+    pub fn head_lines(&self) -> Vec<Value> {
+        let reports = self.heads.reports();
+        let socket = &self.context.config.nbd_socket;
+        let line = |(volume, entry): (VolumeId, &HeadEntry)| {
+            let report = reports.get(&volume);
+            let exported = self.context.exports.has(entry.key);
+            json!({
+                "volume_id": volume.0,
+                "volume": entry.name,
+                "path": socket,
+                "exported": exported,
+                "kind": "export",
+                "state": entry.state.name(),
+                "head_epoch": report.map(|r| r.status.head_epoch.0),
+                "generation": entry.generation,
+                "reason": entry.state.reason(),
+                "clients": report.map_or(0, |r| r.nbd_clients),
+                "pgs": report.map(|r| r.status.pgs),
+                "pgs_active": report.map(|r| r.status.pgs_active),
+                "pgs_below_min": report.map(|r| r.status.pgs_below_min),
+                "ops_in_flight": report.map(|r| r.status.ops_in_flight),
+            })
+        };
+        self.heads.iter().map(line).collect()
+    }
+
+    /// Returns the joining members on this peer's disks.
+    pub fn running_joins(&self) -> Vec<(DiskId, RunningJoin)> {
+        let joins_of = |(disk, entry): (DiskId, &StoreEntry)| {
+            let joins = query_store(entry, &[]).map(|report| report.joins);
+            joins.into_iter().flatten().map(move |join| (disk, join))
+        };
+        self.stores.iter().flat_map(joins_of).collect()
+    }
+
+    /// Builds this peer's part of the reply to `status.get`.
+    pub fn status(&self) -> Value {
+        let joins = self.running_joins();
+        let joins: Vec<Value> = joins.iter().map(|(disk, join)| join_json(*disk, join)).collect();
+        let (bytes, wanted_bytes) = (self.stores.memory_bytes(), self.stores.wanted_memory_bytes());
+        json!({
+            "stores": self.disk_list(),
+            "heads": self.head_lines(),
+            "sessions": self.sessions(),
+            "joins": joins,
+            "budget": { "bytes": bytes, "wanted_bytes": wanted_bytes },
+        })
+    }
+
+    /// Returns the metrics of the data process in the Prometheus text format.
+    pub fn metrics_text(&self) -> String {
+        let mut out = Exposition::default();
+        for (_, entry) in self.heads.iter() {
+            entry.metrics.render(&mut out, &entry.name);
+        }
+        for (volume, report) in self.heads.reports() {
+            if let Some(entry) = self.heads.get(volume) {
+                head_metrics(&mut out, &entry.name, &report);
+            }
+        }
+        for (disk, entry) in self.stores.iter() {
+            if let Some(report) = query_store(entry, &[]) {
+                store_metrics(&mut out, disk, &report);
+            }
+        }
+        out.text()
+    }
+
+    /// Returns the lease sessions on the leader, and null on other peers.
+    fn sessions(&self) -> Value {
+        let line = |(peer, state, left_ms): (PeerId, SessionState, u64)| {
+            let state = state.name();
+            json!({ "peer": peer.0, "state": state, "left_ms": left_ms })
+        };
+        let sessions = self.context.meta.sessions();
+        sessions.map_or(Value::Null, |sessions| sessions.into_iter().map(line).collect())
+    }
+}
+
+/// Returns `None` if the store is not running or times out. The report has the usage of `layers`.
+fn query_store(entry: &StoreEntry, layers: &[LayerId]) -> Option<StoreReport> {
+    let (answer, report) = sync_channel(1);
+    entry.sender()?.send(StoreMessage::Report { layers: layers.to_vec(), answer });
+    report.recv_timeout(REPORT_TIMEOUT).ok()
+}
+
+pub(super) fn join_json(disk: DiskId, join: &RunningJoin) -> Value {
+    let RunningJoin { progress: join, running_ms } = join;
+    json!({
+        "policy": join.pg.policy.0,
+        "index": join.pg.index,
+        "disk": disk.0,
+        "done": join.bytes_copied,
+        "total": join.blocks_listed * 4096,
+        "lists_more": join.lists_more,
+        "running_ms": running_ms,
+        "join_at": join.join_at.0,
+        "source": join.source.0,
+        "phase": format!("{:?}", join.phase).to_lowercase(),
+    })
+}
+
+fn stats_json(report: &StoreReport) -> Value {
+    let stats = &report.stats;
+    let memory = &stats.memory;
+    json!({
+        "cells_total": stats.cells_total,
+        "cells_free": stats.cells_free,
+        "free_bytes": report.free_blocks * 4096,
+        "used_bytes": stats.blocks_stored * 4096,
+        "read_us": report.latency.read_us,
+        "write_us": report.latency.write_us,
+        "data_log_bytes": stats.data_log_bytes,
+        "data_log_used": stats.data_log_used,
+        "meta_log_bytes": stats.meta_log_bytes,
+        "meta_log_used": stats.meta_log_used,
+        "queued_ops": stats.queued_ops,
+        "commits": stats.commits,
+        "committed_bytes": stats.committed_bytes,
+        "folds": stats.folds,
+        "fold_bytes": stats.fold_bytes,
+        "checkpoints": stats.checkpoints,
+        "checkpoint_bytes": stats.checkpoint_bytes,
+        "direct_bytes": stats.direct_bytes,
+        "bad_blocks": stats.bad_blocks,
+        "bad_metadata": stats.bad_metadata,
+        "read_errors": stats.read_errors,
+        "repaired_blocks": stats.repaired_blocks,
+        "refused_no_space": stats.refused_no_space,
+        "writable_bytes": stats.blocks_writable * 4096,
+        "kept_free_bytes": stats.cells_kept_free * 4096,
+        "root_bytes": stats.root_bytes,
+        "root_bytes_max": stats.root_bytes_max,
+        "tables_full": u64::from(stats.tables_full),
+        "memory_index": memory.index,
+        "memory_dirty": memory.dirty,
+        "memory_crc_overlay": memory.crc_overlay,
+        "memory_crc_cache": memory.crc_cache,
+        "memory_free_map": memory.free_map,
+        "memory_tables": memory.tables,
+    })
+}
+
+/// Reports what the store's recovery read, which is proportional to its index and its logs.
+fn recovery_json(figures: shoal_store::RecoveryStats) -> Value {
+    json!({
+        "root_bytes": figures.root_bytes,
+        "index_bytes": figures.index_bytes,
+        "meta_log_bytes": figures.meta_log_bytes,
+        "data_log_bytes": figures.data_log_bytes,
+        "index_entries": figures.index_entries,
+        "replayed_batches": figures.replayed_batches,
+        "dirty_blocks": figures.dirty_blocks,
+    })
+}
+
+fn head_metrics(out: &mut Exposition, volume: &str, report: &HeadReport) {
+    let labels = format!("volume=\"{volume}\"");
+    let status = report.status;
+    let gauges = [
+        ("shoal_volume_pgs", "Placement groups that the head has used.", status.pgs),
+        ("shoal_volume_pgs_active", "Used PGs that accept writes.", status.pgs_active),
+        (
+            "shoal_volume_pgs_below_min_in_sync",
+            "Used PGs with too few in-sync replicas to accept writes.",
+            status.pgs_below_min,
+        ),
+        ("shoal_volume_ops_in_flight", "Operations in flight.", status.ops_in_flight),
+        ("shoal_volume_nbd_clients", "NBD connections.", report.nbd_clients),
+    ];
+    for (name, help, value) in gauges {
+        out.add(name, help, &labels, value);
+    }
+}
+
+fn store_metrics(out: &mut Exposition, disk: DiskId, report: &StoreReport) {
+    let stats = &report.stats;
+    let seconds = |us: u64| us as f64 / 1e6;
+    let labels = format!("disk=\"{}\"", disk.0);
+    let (read, write) = (seconds(report.latency.read_us), seconds(report.latency.write_us));
+    out.add("shoal_store_read_median_seconds", "Median small-read latency.", &labels, read);
+    out.add("shoal_store_write_median_seconds", "Median small-write latency.", &labels, write);
+    let figures = [
+        ("shoal_store_free_bytes", "Space for new blocks.", report.free_blocks * 4096),
+        ("shoal_store_used_bytes", "Space used by blocks.", stats.blocks_stored * 4096),
+        ("shoal_store_data_log_bytes", "Size of the data log.", stats.data_log_bytes),
+        ("shoal_store_data_log_used_bytes", "Data log not yet folded.", stats.data_log_used),
+        (
+            "shoal_store_meta_log_used_bytes",
+            "Metadata log not yet checkpointed.",
+            stats.meta_log_used,
+        ),
+        (
+            "shoal_store_queued_ops",
+            "Operations waiting for a commit, log space or a fold.",
+            stats.queued_ops,
+        ),
+        ("shoal_store_commits_total", "Group commits.", stats.commits),
+        ("shoal_store_committed_bytes_total", "Bytes written to the logs.", stats.committed_bytes),
+        ("shoal_store_folds_total", "Times the data log was folded.", stats.folds),
+        ("shoal_store_fold_bytes_total", "Bytes written by folds.", stats.fold_bytes),
+        (
+            "shoal_store_checkpoint_bytes_total",
+            "Bytes written by checkpoints.",
+            stats.checkpoint_bytes,
+        ),
+        ("shoal_store_direct_bytes_total", "Bytes that bypassed the log.", stats.direct_bytes),
+        ("shoal_store_bad_blocks_total", "Blocks that failed their checksum.", stats.bad_blocks),
+        ("shoal_store_bad_metadata_total", "Corrupt metadata pages.", stats.bad_metadata),
+        ("shoal_store_read_errors_total", "Failed disk reads.", stats.read_errors),
+        (
+            "shoal_store_repaired_blocks_total",
+            "Blocks repaired from another replica.",
+            stats.repaired_blocks,
+        ),
+        (
+            "shoal_store_refused_no_space_total",
+            "Writes refused for lack of space.",
+            stats.refused_no_space,
+        ),
+        ("shoal_store_fenced", "1 if a write error fenced the store.", stats.fenced.into()),
+        ("shoal_store_resyncs", "Resyncs in progress.", report.joins.len() as u64),
+        ("shoal_store_connections", "Connections of other peers.", report.connections as u64),
+    ];
+    for (name, help, value) in figures {
+        out.add(name, help, &labels, value);
+    }
+}

@@ -1,0 +1,123 @@
+//! Creates and deletes the NBD exports of this peer on request of the control process. Exports are
+//! part of the cluster state, and [`Heads`] publishes them when it reconciles.
+
+use serde_json::json;
+use shoal_meta::state::{Applied, ClusterState, Command, Via, Volume};
+use shoal_types::VolumeId;
+
+use super::{Heads, generation_to_fence};
+use crate::control::{ControlError, Responder};
+use crate::supervisor::context::ProposalResult;
+use crate::supervisor::errors::{applied, no_cluster};
+use crate::supervisor::rpc::params;
+use crate::supervisor::{Context, Followup};
+
+/// The results of the intermediate steps of an export request.
+pub enum ExportEvent {
+    /// The attempt to take the volume from another peer has completed.
+    Claimed { export: NewExport, result: ProposalResult },
+}
+
+/// An export that is about to be proposed.
+pub struct NewExport {
+    command: Command,
+    socket: String,
+    responder: Responder,
+}
+
+/// Handles `export.create`.
+///
+/// If another peer has the volume attached, this peer attaches it first. With `takeover`, that
+/// fences the other attachment. Without it, the leader accepts only after that peer's lease expired.
+pub fn create(context: &Context, request: &params::CreateExport, responder: Responder) {
+    let Some(peer) = context.peer_id() else { return responder.answer(Err(no_cluster())) };
+    let socket = context.config.nbd_socket.display().to_string();
+    if request.socket.as_ref().is_some_and(|requested| *requested != socket) {
+        let message = format!("NBD exports of this peer are on {socket}");
+        return responder.answer(Err(ControlError::bad_request(message)));
+    }
+    let volume = match context.find_volume(&request.volume) {
+        Ok(volume) => volume,
+        Err(error) => return responder.answer(Err(error)),
+    };
+    let command = Command::CreateExport { volume, peer, kind: request.kind, path: socket.clone() };
+    let export = NewExport { command, socket, responder };
+
+    let is_elsewhere = |v: &Volume| v.attachment.is_some_and(|a| a.peer != peer);
+    if context.meta.read(|s| s.volumes().get(&volume).is_some_and(is_elsewhere)) != Some(true) {
+        return propose_export(context, export);
+    }
+    let takeover = generation_to_fence(context, volume, request.takeover);
+    let (via, read_only, queues) = (Via::Export, false, 0);
+    let attach = Command::Attach { volume, peer, via, read_only, queues, takeover };
+    context.propose(attach, move |result| ExportEvent::Claimed { export, result });
+}
+
+pub fn handle(context: &Context, event: ExportEvent) {
+    let ExportEvent::Claimed { export, result } = event;
+    match applied(result) {
+        Ok(_) => propose_export(context, export),
+        Err(error) => export.responder.answer(Err(error)),
+    }
+}
+
+fn propose_export(context: &Context, export: NewExport) {
+    let NewExport { command, socket, responder } = export;
+    context.propose(command, move |result| {
+        let reply = applied(result).map(|applied| {
+            let export = match applied {
+                Applied::Export { export, .. } => Some(export),
+                _ => None,
+            };
+            json!({ "export_id": export, "socket": socket })
+        });
+        let is_created = reply.is_ok();
+        let finish = Followup::reconcile_and_reply(responder, reply);
+        // The caller may connect right after the reply, even if this process has just started.
+        if is_created { Followup::MarkCurrentThen(Box::new(finish.into())) } else { finish }
+    });
+}
+
+/// Handles `export.delete`. Deleting the last export of a volume that has no device also ends the
+/// attachment.
+pub fn delete(
+    context: &Context,
+    request: &params::DeleteExport,
+    responder: Responder,
+    heads: &Heads,
+) {
+    let export = request.export_id;
+    let volume_of = |state: &ClusterState| state.exports().get(&export).map(|e| e.volume);
+    let Some(Some(volume)) = context.meta.read(volume_of) else {
+        let error = ControlError::not_found(format!("there is no export {export}"));
+        return responder.answer(Err(error));
+    };
+    let clients = if request.force { Some(0) } else { heads.count_nbd_clients(volume) };
+    if clients != Some(0) {
+        let are = if clients.is_some() { "are" } else { "may be" };
+        let message = format!("NBD clients {are} connected; disconnect them, or use --force");
+        return responder.answer(Err(ControlError::new("busy", message)));
+    }
+    context.propose(Command::DeleteExport { export }, move |result| {
+        Followup::reconcile_and_reply(responder, applied(result).map(|_| json!({})))
+    });
+}
+
+/// Returns the volume's properties as NBD clients see them, or `None` if it does not exist.
+pub fn describe(context: &Context, id: VolumeId) -> Option<shoal_nbd::Export> {
+    let export = |state: &ClusterState| {
+        let volume = state.volumes().get(&id)?;
+        let blocks = match volume.block_size {
+            512 => shoal_nbd::BlockSizes::BYTES,
+            _ => shoal_nbd::BlockSizes::BLOCKS,
+        };
+        Some(shoal_nbd::Export {
+            name: volume.name.clone(),
+            description: String::new(),
+            size: volume.size_bytes,
+            blocks,
+            read_only: volume.attachment.is_some_and(|attachment| attachment.is_read_only()),
+        })
+    };
+    context.meta.read(export).flatten()
+}

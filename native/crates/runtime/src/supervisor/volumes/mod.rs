@@ -1,0 +1,22 @@
+//! The volumes that are attached to this peer. [`Heads`] owns their heads from acquisition to
+//! release, and [`exports`] makes them available to NBD clients. The heads themselves run on the
+//! I/O threads.
+
+pub mod exports;
+mod heads;
+
+use shoal_meta::state::Volume;
+use shoal_types::VolumeId;
+
+pub use heads::{Close, HeadEntry, HeadObserver, HeadState, Heads, VolumeEvent};
+
+use super::Context;
+
+/// Returns the attachment generation that an attach has to fence: that of another peer's
+/// attachment, if the operator asked for a `takeover`.
+pub fn generation_to_fence(context: &Context, volume: VolumeId, takeover: bool) -> Option<u64> {
+    let me = context.peer_id()?;
+    let foreign = |v: &Volume| v.attachment.filter(|a| takeover && a.peer != me);
+    let attachment = context.meta.read(|state| state.volumes().get(&volume).and_then(foreign));
+    attachment.flatten().map(|attachment| attachment.generation)
+}
