@@ -151,7 +151,7 @@ function checkReplies([proposed, attached, detached]: unknown[]): void {
   assert.equal(proposed, { outcome: { applied: { type: 'disk', disk: 3 } }, index: 12 })
   const { code, message, data } = attached as ShoalError
   assert.equal([code, message], ['conflict', 'p2 has it attached'])
-  assert.equal(data, { holder: 2, generation: 9 })
+  assert.equal(data, { code: 'attached', volume: 1, peer: 2, generation: 9 })
   assert.is((detached as ShoalError).code, 'not_found')
 }
 

@@ -40,10 +40,10 @@ pub enum ConfigError {
     #[error(transparent)]
     Json(#[from] serde_json::Error),
     /// `io_threads` is out of range.
-    #[error("io_threads is {0}, not 1 to 64")]
+    #[error("io_threads is {0}, but must be between 1 and 64")]
     IoThreads(usize),
     /// `lease_ms` is out of range.
-    #[error("lease_ms is {0}, not {LEASE_MS_MIN} to {LEASE_MS_MAX}")]
+    #[error("lease_ms is {0}, but must be between {LEASE_MS_MIN} and {LEASE_MS_MAX}")]
     Lease(u64),
 }
 

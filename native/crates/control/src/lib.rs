@@ -21,7 +21,7 @@ pub use dry_run::{DryRun, DryRunResult, dry_run};
 pub use error::{ControlError, ErrorCode, ErrorData};
 pub use event::Event;
 pub use method::{MethodVisitor, Request, visit_methods};
-pub use responder::{ReplySink, Responder};
+pub use responder::{PreparedReply, ReplySink, Responder};
 
 /// The version of the control protocol that this build speaks.
 pub const PROTOCOL_VERSION: u32 = 1;

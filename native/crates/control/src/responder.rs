@@ -20,7 +20,7 @@ pub trait ReplySink: Send {
     fn send_and_flush(self: Box<Self>, reply: Result<Value, ControlError>);
 
     /// Returns a flag that is set when the client's connection has closed.
-    fn disconnected(&self) -> Arc<AtomicBool>;
+    fn disconnect_flag(&self) -> Arc<AtomicBool>;
 }
 
 /// Replies once, from any thread, to a request whose result has the type `T`.
@@ -35,18 +35,37 @@ impl<T: Serialize> Responder<T> {
     }
 
     /// Sends the reply without blocking.
-    pub fn reply(self, result: Result<T, ControlError>) {
+    pub fn answer(self, result: Result<T, ControlError>) {
         self.sink.send(serialize(result));
     }
 
     /// Sends the reply and waits until it is written. Use it when the process is about to exit.
-    pub fn reply_and_flush(self, result: Result<T, ControlError>) {
+    pub fn answer_and_flush(self, result: Result<T, ControlError>) {
         self.sink.send_and_flush(serialize(result));
     }
 
+    /// Serializes the reply now, to be sent later.
+    pub fn prepare(self, result: Result<T, ControlError>) -> PreparedReply {
+        PreparedReply { sink: self.sink, reply: serialize(result) }
+    }
+
     /// Returns a flag that is set when the client's connection has closed.
-    pub fn disconnected(&self) -> Arc<AtomicBool> {
-        self.sink.disconnected()
+    pub fn disconnect_flag(&self) -> Arc<AtomicBool> {
+        self.sink.disconnect_flag()
+    }
+}
+
+/// A serialized reply that has not been sent yet. Replies of any type can be queued in this form.
+#[must_use]
+pub struct PreparedReply {
+    sink: Box<dyn ReplySink>,
+    reply: Result<Value, ControlError>,
+}
+
+impl PreparedReply {
+    /// Sends the reply without blocking.
+    pub fn send(self) {
+        self.sink.send(self.reply);
     }
 }
 

@@ -6,7 +6,6 @@
 
 #![warn(clippy::print_stderr, missing_docs)]
 
-mod config;
 mod control;
 mod devices;
 pub mod disk;

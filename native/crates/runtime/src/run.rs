@@ -5,11 +5,11 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::thread;
 
+use shoal_control::DataConfig;
 use shoal_types::buffer::BufferPool;
 use shoal_wire::stream::{Endpoint, StreamLimits};
 use shoal_wire::trust::MemberKeys;
 
-use crate::config::DataConfig;
 use crate::control::ControlServer;
 use crate::metrics::SlowLog;
 use crate::net::{AddressBook, Dialer, LinkMessage, Links, Listener, ReplyPort, TrustRoot};

@@ -162,21 +162,10 @@ pub enum SessionState {
     Live,
     /// A lease from an earlier leader may still be valid. This does not show that the peer is
     /// alive, because it has not renewed with this leader.
+    #[serde(rename = "unheard")]
     Unconfirmed,
     /// Every lease of the peer has expired.
     Lapsed,
     /// The leader's probes found the peer unreachable, although its lease may still be valid.
     Gone,
-}
-
-impl SessionState {
-    /// Returns the name that the control protocol uses.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Live => "live",
-            Self::Unconfirmed => "unheard",
-            Self::Lapsed => "lapsed",
-            Self::Gone => "gone",
-        }
-    }
 }

@@ -25,7 +25,7 @@ pub use command::{COMMANDS, Command, InSyncItem, JoinItem, RemovalReason, TakeBa
 pub use command_table::CommandInfo;
 pub use outcome::{
     Applied, Fault, Kind, Outcome, OutcomeView, PgOutcome, PgRefused, PgResult, Rejection,
-    RejectionView, outcome_json,
+    RejectionView,
 };
 pub use proposal::Proposal;
 pub use records::counters::Counters;

@@ -470,11 +470,6 @@ impl From<Outcome> for OutcomeView {
     }
 }
 
-/// Returns the [`OutcomeView`] of an outcome as a JSON value.
-pub fn outcome_json(outcome: &Outcome) -> serde_json::Value {
-    serde_json::json!(OutcomeView::from(outcome.clone()))
-}
-
 codec_enum!(Applied: u8 {
     1 => Done,
     2 => Peer { peer },

@@ -10,14 +10,15 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::Value;
+use shoal_control::{ControlError, ErrorCode, ReplySink};
 
-use super::frame::{self, ControlError, RequestFrame};
+use super::frame::{self, RequestFrame};
 
 /// The most messages queued for one client. A client that falls further behind is disconnected and
 /// must reconnect and retry, so that a stalled control process cannot affect the data process.
 const QUEUE_MESSAGES_MAX: usize = 4096;
 
-/// How long [`Responder::answer_and_flush`] waits for a client that does not read.
+/// How long [`ReplySink::send_and_flush`] waits for a client that does not read.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A control request, together with the handle that answers it.
@@ -26,11 +27,12 @@ pub struct Call {
     pub method: String,
     /// The parameters; null if the request has none.
     pub params: Value,
-    pub responder: Responder,
+    /// Delivers the reply.
+    pub sink: Box<dyn ReplySink>,
 }
 
 /// Answers one request, once, from any thread. Dropping it unanswered sends an `internal` error.
-pub struct Responder {
+struct RawResponder {
     id: u64,
     link: Option<Arc<Link>>,
 }
@@ -49,21 +51,18 @@ struct Queued {
     written: Option<SyncSender<()>>,
 }
 
-impl Responder {
-    /// Returns a flag that is set when the requesting connection closes.
-    pub fn disconnect_flag(&self) -> Arc<AtomicBool> {
+impl ReplySink for RawResponder {
+    fn disconnect_flag(&self) -> Arc<AtomicBool> {
         self.link.as_ref().map(|link| link.has_ended.clone()).unwrap_or_default()
     }
 
-    /// Queues the reply without blocking.
-    pub fn answer(mut self, outcome: Result<Value, ControlError>) {
+    fn send(mut self: Box<Self>, outcome: Result<Value, ControlError>) {
         if let Some(link) = self.link.take() {
             link.send(frame::answer(self.id, outcome));
         }
     }
 
-    /// Queues the reply and waits up to a second until it is written. Use it before exiting.
-    pub fn answer_and_flush(mut self, outcome: Result<Value, ControlError>) {
+    fn send_and_flush(mut self: Box<Self>, outcome: Result<Value, ControlError>) {
         let Some(link) = self.link.take() else { return };
         let (written, ended) = sync_channel(1);
         if link.queue(frame::answer(self.id, outcome), Some(written)) {
@@ -72,10 +71,10 @@ impl Responder {
     }
 }
 
-impl Drop for Responder {
+impl Drop for RawResponder {
     fn drop(&mut self) {
         if let Some(link) = self.link.take() {
-            let lost = ControlError::new("internal", "the request was dropped; retry it");
+            let lost = ControlError::new(ErrorCode::Internal, "the request was dropped; retry it");
             link.send(frame::answer(self.id, Err(lost)));
         }
     }
@@ -143,7 +142,7 @@ fn read_all(mut stream: UnixStream, link: &Arc<Link>, on_call: impl Fn(Call)) {
             Ok(request) => on_call(Call {
                 method: request.method,
                 params: request.params,
-                responder: Responder { id: request.id, link: Some(link.clone()) },
+                sink: Box::new(RawResponder { id: request.id, link: Some(link.clone()) }),
             }),
             Err(error) => {
                 let bad = ControlError::bad_request(format!("not a control request: {error}"));

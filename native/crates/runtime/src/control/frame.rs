@@ -7,6 +7,7 @@ use std::io::{self, Read, Write};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use shoal_control::{ControlError, ErrorCode};
 
 /// The largest frame in either direction, in bytes.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
@@ -26,56 +27,6 @@ pub struct RequestFrame {
     pub method: String,
     #[serde(default)]
     pub params: Value,
-}
-
-/// The error reply to a control request.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ControlError {
-    /// A stable, machine-readable code (docs/internals/formats/control.md).
-    pub code: &'static str,
-    /// A description for the operator.
-    pub message: String,
-    /// Machine-readable details, or null.
-    pub data: Value,
-}
-
-impl ControlError {
-    /// Creates an error without details.
-    pub fn new(code: &'static str, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), data: Value::Null }
-    }
-
-    /// Attaches machine-readable details.
-    pub fn with(mut self, data: Value) -> Self {
-        self.data = data;
-        self
-    }
-
-    /// Creates an error for a malformed request or invalid parameters.
-    pub fn bad_request(message: impl Into<String>) -> Self {
-        Self::new("bad_request", message)
-    }
-
-    /// Creates an error for an object that does not exist.
-    pub fn not_found(message: impl Into<String>) -> Self {
-        Self::new("not_found", message)
-    }
-
-    /// Creates an error for a temporary condition; the caller may retry.
-    pub fn unavailable(message: impl Into<String>) -> Self {
-        Self::new("unavailable", message)
-    }
-
-    /// Wraps an operating system error, choosing the code by errno. `what` prefixes the message.
-    pub fn io(what: &str, error: &io::Error) -> Self {
-        let code = match error.raw_os_error() {
-            Some(libc::ENOSPC) => "no_space",
-            Some(libc::EBUSY) => "busy",
-            Some(libc::ENOENT) => "not_found",
-            _ => "io",
-        };
-        Self::new(code, format!("{what}: {error}"))
-    }
 }
 
 /// Reads the body of the next frame. Returns `None` if the stream ends between frames.
@@ -136,21 +87,13 @@ fn write_frames(stream: &mut impl Write, body: &[u8]) -> io::Result<()> {
 
 fn too_long(body: &[u8]) -> ControlError {
     let message = format!("the reply is too long to send ({} bytes)", body.len());
-    ControlError::new("unsupported", message)
+    ControlError::new(ErrorCode::Unsupported, message)
 }
 
 /// Builds the reply to request `id`.
 pub fn answer(id: u64, outcome: Result<Value, ControlError>) -> Value {
     match outcome {
         Ok(result) => json!({ "id": id, "result": result }),
-        Err(error) => json!({
-            "id": id,
-            "error": { "code": error.code, "message": error.message, "data": error.data },
-        }),
+        Err(error) => json!({ "id": id, "error": error }),
     }
-}
-
-/// Builds an event message.
-pub fn event(name: &str, data: Value) -> Value {
-    json!({ "event": name, "data": data })
 }

@@ -1,6 +1,6 @@
 //! The control socket, over which the control process sends requests to the data process and
 //! receives events (docs/internals/formats/control.md). This module owns the connections and the
-//! framing; the supervisor handles the requests.
+//! framing; `shoal-control` defines the messages, and the supervisor handles the requests.
 
 mod client;
 mod frame;
@@ -8,6 +8,5 @@ mod server;
 #[cfg(test)]
 mod tests;
 
-pub use client::{Call, Responder};
-pub use frame::ControlError;
+pub use client::Call;
 pub use server::ControlServer;

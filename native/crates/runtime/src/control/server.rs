@@ -8,10 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use serde_json::Value;
+use shoal_control::Event;
 
 use super::client::{self, Call, Link};
-use super::frame;
 use crate::os::socket_file;
 
 type Clients = Arc<Mutex<HashMap<u64, Arc<Link>>>>;
@@ -42,8 +41,8 @@ impl ControlServer {
     }
 
     /// Sends an event to every connected client, without blocking.
-    pub fn broadcast(&self, name: &str, data: Value) {
-        let message = frame::event(name, data);
+    pub fn broadcast(&self, event: &Event) {
+        let message = serde_json::to_value(event).expect("an event serializes to JSON");
         let clients = self.clients.lock().expect("control clients poisoned");
         for link in clients.values() {
             link.send(message.clone());

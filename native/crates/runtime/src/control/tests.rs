@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
+use shoal_control::Event;
+use shoal_types::MapEpoch;
 
 use super::frame::{FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, read_frame, write_message};
 use super::{Call, ControlServer};
@@ -15,7 +17,7 @@ fn start(name: &str) -> (ControlServer, PathBuf) {
     let echo = |call: Call| {
         let answer = json!({ "method": call.method, "params": call.params });
         if call.method != "lost" {
-            call.responder.answer(Ok(answer));
+            call.sink.send(Ok(answer));
         }
     };
     (ControlServer::start(&path, echo).unwrap(), path)
@@ -32,18 +34,18 @@ fn requests_are_answered_and_events_arrive() {
     let mut stream = UnixStream::connect(&path).unwrap();
     let reply = call(&mut stream, &json!({ "id": 3, "method": "hello", "params": { "a": 1 } }));
     assert_eq!(reply, json!({ "id": 3, "result": { "method": "hello", "params": { "a": 1 } } }));
-    server.broadcast("state.changed", json!({ "index": 9 }));
+    server.broadcast(&Event::StateChanged { index: 9, map_epoch: MapEpoch(2) });
     let event: Value = serde_json::from_slice(&read_frame(&mut stream).unwrap().unwrap()).unwrap();
-    assert_eq!(event, json!({ "event": "state.changed", "data": { "index": 9 } }));
+    assert_eq!(event, json!({ "event": "state.changed", "data": { "index": 9, "map_epoch": 2 } }));
 }
 
 /// The process may exit right after the call, so the writer thread must have nothing left to do.
 #[test]
-fn answer_and_flush_returns_after_the_reply_is_written() {
+fn send_and_flush_returns_after_the_reply_is_written() {
     let path = std::env::temp_dir().join(format!("shoal-flush-{}", std::process::id()));
     let (sender, answered) = std::sync::mpsc::channel();
     let last = move |call: Call| {
-        call.responder.answer_and_flush(Ok(json!({ "last": true })));
+        call.sink.send_and_flush(Ok(json!({ "last": true })));
         sender.send(()).unwrap();
     };
     let _server = ControlServer::start(&path, last).unwrap();
@@ -130,7 +132,7 @@ fn an_oversized_reply_becomes_an_error_and_an_oversized_event_is_dropped() {
 #[test]
 fn a_connection_stays_usable_after_a_multi_frame_reply() {
     let path = std::env::temp_dir().join(format!("shoal-long-{}.sock", std::process::id()));
-    let long = |call: Call| call.responder.answer(Ok(json!("x".repeat(40 << 20))));
+    let long = |call: Call| call.sink.send(Ok(json!("x".repeat(40 << 20))));
     let _server = ControlServer::start(&path, long).unwrap();
     let mut stream = UnixStream::connect(&path).unwrap();
     for id in 1..=2 {
@@ -147,7 +149,7 @@ fn the_disconnect_flag_is_set_when_the_connection_closes() {
     let _server = ControlServer::start(&path, move |call| sender.send(call).unwrap()).unwrap();
     let mut stream = UnixStream::connect(&path).unwrap();
     write_message(&mut stream, &json!({ "id": 1, "method": "long" })).unwrap();
-    let is_disconnected = calls.recv().unwrap().responder.disconnect_flag();
+    let is_disconnected = calls.recv().unwrap().sink.disconnect_flag();
     assert!(!is_disconnected.load(Ordering::Relaxed));
     drop(stream);
     while !is_disconnected.load(Ordering::Relaxed) {

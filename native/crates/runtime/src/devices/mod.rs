@@ -20,11 +20,10 @@ pub use force_detach::force_detach;
 
 use std::path::{Path, PathBuf};
 
+use shoal_control::{ControlError, ErrorCode};
 use shoal_meta::state::Via;
 use shoal_types::VolumeId;
 use shoal_ublk::Claim;
-
-use crate::control::ControlError;
 
 const DEV_DIR: &str = "/dev";
 const BLOCK_CLASS_DIR: &str = "/sys/block";
@@ -54,7 +53,7 @@ pub fn choose_driver(wanted: Option<Via>) -> Result<Via, ControlError> {
     let unsupported = |why: &dyn std::fmt::Display| {
         let message = format!("cannot create a device on this peer: {why}");
         let hint = "export the volume instead: shoal export create";
-        ControlError::new("unsupported", message).with(serde_json::json!({ "next": hint }))
+        ControlError::new(ErrorCode::Unsupported, message).with_next(hint)
     };
     match wanted {
         Some(Via::Nbd) => nbd().map_err(|error| unsupported(&error)),

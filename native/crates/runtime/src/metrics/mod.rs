@@ -10,5 +10,5 @@ mod volume;
 pub use exposition::Exposition;
 pub use histogram::Histogram;
 pub use latencies::Latencies;
-pub use slow::{SlowLog, SlowOp};
+pub use slow::{SlowLog, slow_operation};
 pub use volume::VolumeMetrics;

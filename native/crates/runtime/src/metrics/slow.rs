@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
-use serde::Serialize;
+use shoal_control::reply::SlowOperation;
 use shoal_engine::head::OpTrace;
 
 use crate::threads::io::OpKind;
@@ -16,37 +16,10 @@ const ENTRIES_MAX: usize = 256;
 /// Until an entry reaches this age, a full log drops its fastest entry instead of its oldest.
 const RETENTION_MS: u64 = 600_000;
 
-/// One slow operation. `offset` and `length` are in bytes.
-#[derive(Clone, Debug, Serialize)]
-pub struct SlowOp {
-    pub volume: String,
-    pub op: &'static str,
-    pub offset: u64,
-    pub length: u64,
-    /// The completion time, in milliseconds since the Unix epoch.
-    pub at_ms: u64,
-    pub total_us: u64,
-    /// The time spent waiting for overlapping writes, PG views or space, until the last sub-request
-    /// was sent.
-    pub queued_us: u64,
-    /// The time from the last send to the first reply.
-    pub first_ack_us: u64,
-    /// The time from the first reply to the last.
-    pub last_ack_us: u64,
-    /// The disk that replied last; `last_pg` is the PG of that reply.
-    pub last_disk: u64,
-    pub last_pg: String,
-    /// The disk with the longest wait (`waited_us`), even if it never replied and was evicted.
-    /// `None` if no wait reached a millisecond.
-    pub waited_disk: Option<u64>,
-    pub waited_us: u64,
-    pub resends: u32,
-}
-
 /// The slowest recent operations of all volumes.
 #[derive(Debug, Default)]
 pub struct SlowLog {
-    entries: Mutex<VecDeque<SlowOp>>,
+    entries: Mutex<VecDeque<SlowOperation>>,
 }
 
 impl SlowLog {
@@ -56,7 +29,7 @@ impl SlowLog {
     }
 
     /// Adds an operation, dropping another one if the log is full.
-    pub fn record(&self, op: SlowOp) {
+    pub fn record(&self, op: SlowOperation) {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         if entries.len() == ENTRIES_MAX {
             let is_old = entries[0].at_ms.abs_diff(op.at_ms) > RETENTION_MS;
@@ -67,43 +40,41 @@ impl SlowLog {
     }
 
     /// Returns up to `limit` operations, slowest first.
-    pub fn slowest(&self, limit: usize) -> Vec<SlowOp> {
+    pub fn slowest(&self, limit: usize) -> Vec<SlowOperation> {
         let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut list: Vec<SlowOp> = entries.iter().cloned().collect();
+        let mut list: Vec<SlowOperation> = entries.iter().cloned().collect();
         list.sort_by_key(|op| std::cmp::Reverse(op.total_us));
         list.truncate(limit);
         list
     }
 }
 
-impl SlowOp {
-    /// Builds an entry from a head's trace. `now_us` is the completion time on the boot clock, and
-    /// `at_ms` the same instant on the wall clock.
-    pub fn new(
-        volume: &str,
-        kind: OpKind,
-        (offset, length): (u64, u64),
-        trace: &OpTrace,
-        (now_us, at_ms): (u64, u64),
-    ) -> Self {
-        let sent = trace.sent_us.max(trace.arrived_us);
-        let first = trace.first_ack_us.max(sent);
-        Self {
-            volume: volume.to_owned(),
-            op: kind.name(),
-            offset,
-            length,
-            at_ms,
-            total_us: now_us.saturating_sub(trace.arrived_us),
-            queued_us: sent - trace.arrived_us,
-            first_ack_us: first - sent,
-            last_ack_us: trace.last_ack_us.max(first) - first,
-            last_disk: trace.last_disk.0,
-            last_pg: trace.last_pg.to_string(),
-            waited_disk: (trace.waited_us > 0).then_some(trace.waited_disk.0),
-            waited_us: trace.waited_us,
-            resends: trace.resends,
-        }
+/// Builds an entry from a head's trace. `now_us` is the completion time on the boot clock, and
+/// `at_ms` the same instant on the wall clock.
+pub fn slow_operation(
+    volume: &str,
+    kind: OpKind,
+    (offset, length): (u64, u64),
+    trace: &OpTrace,
+    (now_us, at_ms): (u64, u64),
+) -> SlowOperation {
+    let sent = trace.sent_us.max(trace.arrived_us);
+    let first = trace.first_ack_us.max(sent);
+    SlowOperation {
+        volume: volume.to_owned(),
+        op: kind.name(),
+        offset,
+        length,
+        at_ms,
+        total_us: now_us.saturating_sub(trace.arrived_us),
+        queued_us: sent - trace.arrived_us,
+        first_ack_us: first - sent,
+        last_ack_us: trace.last_ack_us.max(first) - first,
+        last_disk: trace.last_disk.0,
+        last_pg: trace.last_pg.to_string(),
+        waited_disk: (trace.waited_us > 0).then_some(trace.waited_disk.0),
+        waited_us: trace.waited_us,
+        resends: trace.resends,
     }
 }
 
@@ -116,7 +87,7 @@ mod tests {
         let log = SlowLog::default();
         let record = |total_us, at_ms| {
             let trace = OpTrace::default();
-            log.record(SlowOp::new("v", OpKind::Write, (0, 4096), &trace, (total_us, at_ms)));
+            log.record(slow_operation("v", OpKind::Write, (0, 4096), &trace, (total_us, at_ms)));
         };
         record(2_000_000, 0);
         (0..2 * ENTRIES_MAX).for_each(|_| record(SLOW_US, RETENTION_MS));

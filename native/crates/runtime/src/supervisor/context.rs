@@ -4,7 +4,9 @@
 use std::sync::{Arc, OnceLock};
 use std::thread;
 
-use serde_json::{Value, json};
+use shoal_control::event::OperatorEvent;
+use shoal_control::reply::StoreStatus;
+use shoal_control::{ControlError, DataConfig, Event as ControlEvent};
 use shoal_meta::hex::Hex;
 use shoal_meta::state::{Command, Outcome, Severity};
 use shoal_types::buffer::BufferPool;
@@ -12,8 +14,7 @@ use shoal_types::{DiskId, PeerId, VolumeId};
 
 use super::errors::no_cluster;
 use super::{Event, EventSender, Followup, PeerFiles, StoreDirectory};
-use crate::config::DataConfig;
-use crate::control::{ControlError, ControlServer};
+use crate::control::ControlServer;
 use crate::metrics::SlowLog;
 use crate::net::{AddressBook, Dialer, Listener, TrustRoot};
 use crate::ring::Sender;
@@ -128,14 +129,14 @@ impl Context {
     }
 
     /// Sends an event to every connected control process (docs/internals/formats/control.md).
-    pub fn broadcast(&self, name: &str, data: Value) {
+    pub fn broadcast(&self, event: &ControlEvent) {
         let server = self.server.get().expect("the control server starts before the supervisor");
-        server.broadcast(name, data);
+        server.broadcast(event);
     }
 
     /// Notifies the control process that a store entered `state`.
-    pub fn broadcast_store_state(&self, disk: DiskId, state: &str) {
-        self.broadcast("store.changed", json!({ "disk_id": disk.0, "state": state }));
+    pub fn broadcast_store_state(&self, disk: DiskId, state: StoreStatus) {
+        self.broadcast(&ControlEvent::store_changed(disk, state));
     }
 
     /// Sends an event for the operator to the control process, and tries once to add it to the
@@ -158,10 +159,13 @@ impl Context {
         message: String,
         subject: String,
     ) -> Command {
-        let level = json!(severity);
-        let data =
-            json!({ "severity": level, "code": code, "message": message, "subject": subject });
-        self.broadcast("event", data);
+        let event = OperatorEvent {
+            severity,
+            code: code.to_owned(),
+            message: message.clone(),
+            subject: subject.clone(),
+        };
+        self.broadcast(&ControlEvent::Operator(event));
         Command::RecordEvent { severity, code: code.to_owned(), message, subject }
     }
 }

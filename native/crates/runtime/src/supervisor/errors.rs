@@ -3,42 +3,44 @@
 
 use std::fmt::Display;
 
-use serde_json::json;
+use shoal_control::{ControlError, ErrorCode, ErrorData};
 use shoal_meta::service::Unavailable;
 use shoal_meta::state::{Applied, Rejection};
 
 use super::context::ProposalResult;
-use crate::control::ControlError;
 use crate::threads::meta::MetaError;
 
 /// Wraps `error` with the code `io`.
 pub fn io_error(error: impl Display) -> ControlError {
-    ControlError::new("io", error.to_string())
+    ControlError::new(ErrorCode::Io, error.to_string())
 }
 
 /// Wraps `error` with the code `internal`.
 pub fn internal_error(error: impl Display) -> ControlError {
-    ControlError::new("internal", error.to_string())
+    ControlError::new(ErrorCode::Internal, error.to_string())
+}
+
+/// The state machine applied a command with an outcome that belongs to another command.
+pub fn unexpected_outcome(applied: &Applied) -> ControlError {
+    internal_error(format!("unexpected outcome of a proposal: {applied:?}"))
 }
 
 /// The request needs a cluster, but the cluster has removed this peer.
 pub fn removed() -> ControlError {
     let next = "to rejoin: shoal cluster leave, then shoal cluster join with a new token";
-    ControlError::new("conflict", "this peer was removed from the cluster")
-        .with(json!({ "next": next }))
+    ControlError::new(ErrorCode::Conflict, "this peer was removed from the cluster").with_next(next)
 }
 
 /// The request is only valid for a peer outside of any cluster.
 pub fn already_member() -> ControlError {
     let next = "to see which one: shoal cluster show";
-    ControlError::new("exists", "this peer already belongs to a cluster")
-        .with(json!({ "next": next }))
+    ControlError::new(ErrorCode::Exists, "this peer already belongs to a cluster").with_next(next)
 }
 
 /// The request needs a cluster, but this peer belongs to none.
 pub fn no_cluster() -> ControlError {
     ControlError::new(
-        "unavailable",
+        ErrorCode::Unavailable,
         "this peer is in no cluster: run 'shoal cluster init' or 'shoal cluster join' first",
     )
 }
@@ -46,12 +48,12 @@ pub fn no_cluster() -> ControlError {
 /// Converts a rejection by the cluster state machine.
 pub fn rejected(rejection: &Rejection) -> ControlError {
     let code = match rejection {
-        Rejection::NotFound { .. } => "not_found",
-        Rejection::Exists { .. } => "exists",
-        Rejection::Invalid { .. } | Rejection::Limit { .. } => "bad_request",
-        _ => "conflict",
+        Rejection::NotFound { .. } => ErrorCode::NotFound,
+        Rejection::Exists { .. } => ErrorCode::Exists,
+        Rejection::Invalid { .. } | Rejection::Limit { .. } => ErrorCode::BadRequest,
+        _ => ErrorCode::Conflict,
     };
-    ControlError::new(code, rejection.to_string()).with(json!(rejection))
+    ControlError::new(code, rejection.to_string()).with_data(ErrorData::Rejected(rejection.clone()))
 }
 
 /// Converts a failure to reach consensus.

@@ -3,7 +3,7 @@
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use serde_json::Value;
+use shoal_control::{ControlError, Event as ControlEvent, PreparedReply, Responder};
 use shoal_types::DiskId;
 
 use super::devices::DeviceEvent;
@@ -14,7 +14,7 @@ use super::recovery::RecoveryEvent;
 use super::shutdown::ShutdownEvent;
 use super::volumes::VolumeEvent;
 use super::volumes::exports::ExportEvent;
-use crate::control::{Call, ControlError, Responder};
+use crate::control::Call;
 use crate::threads::io::HeadNotice;
 use crate::threads::meta::MetaNotice;
 use crate::threads::store::StoreNotice;
@@ -40,9 +40,9 @@ pub enum Event {
     Integrity(IntegrityEvent),
     Shutdown(ShutdownEvent),
     /// Sends a reply once all earlier events have been handled.
-    Reply(Responder, Result<Value, ControlError>),
-    /// Sends the named event to the control process.
-    Broadcast(&'static str, Value),
+    Reply(PreparedReply),
+    /// Sends an event to the control process.
+    Broadcast(ControlEvent),
     Followup(Followup),
 }
 
@@ -73,8 +73,11 @@ impl Followup {
 
     /// Reconciles all components before it replies, so that the caller's next request sees the
     /// effects of this one.
-    pub fn reconcile_and_reply(responder: Responder, reply: Result<Value, ControlError>) -> Self {
-        Self::reconcile_then(Event::Reply(responder, reply))
+    pub fn reconcile_and_reply<T: serde::Serialize>(
+        responder: Responder<T>,
+        reply: Result<T, ControlError>,
+    ) -> Self {
+        Self::reconcile_then(Event::Reply(responder.prepare(reply)))
     }
 }
 

@@ -38,7 +38,7 @@ use std::rc::Rc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use serde_json::json;
+use shoal_control::Event as ControlEvent;
 use shoal_engine::head::{HeadCommand, ReportReason};
 use shoal_engine::member::JoinFailure;
 use shoal_meta::local;
@@ -170,8 +170,8 @@ impl Supervisor {
                 let followup = recovery::handle(context, event, heads, devices, disks);
                 self.follow_up(followup);
             }
-            Event::Reply(responder, reply) => responder.answer(reply),
-            Event::Broadcast(name, data) => self.context.broadcast(name, data),
+            Event::Reply(reply) => reply.send(),
+            Event::Broadcast(event) => self.context.broadcast(&event),
             Event::Followup(followup) => self.follow_up(followup),
         }
     }
@@ -243,8 +243,7 @@ impl Supervisor {
         self.integrity.reconcile(self.disks.stores());
         self.disks.reconcile_health();
         self.distributed_epoch = has_views.then_some(map_epoch);
-        let data = json!({ "index": index, "map_epoch": map_epoch.0 });
-        self.context.broadcast("state.changed", data);
+        self.context.broadcast(&ControlEvent::StateChanged { index, map_epoch });
     }
 
     /// Sends the PG views that changed since the last call to the stores and heads. Returns `false`

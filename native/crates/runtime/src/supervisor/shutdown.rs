@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use serde_json::json;
+use shoal_control::{Empty, Responder};
 use shoal_meta::hex::Hex;
 use shoal_meta::state::Command;
 use tracing::info;
@@ -22,7 +22,6 @@ use super::Context;
 use super::devices::Devices;
 use super::disks::Disks;
 use super::volumes::{Close, Heads};
-use crate::control::Responder;
 use crate::os::clock;
 use crate::threads::io::IoMessage;
 use crate::threads::meta::MetaMessage;
@@ -59,7 +58,7 @@ pub struct Shutdown {
     /// On the boot clock.
     deadline_ms: u64,
     /// The request. It is taken when the shutdown finishes.
-    responder: Option<Responder>,
+    responder: Option<Responder<Empty>>,
 }
 
 impl Shutdown {
@@ -80,13 +79,13 @@ impl Shutdown {
     pub fn begin(
         &mut self,
         timeout_ms: u64,
-        responder: Responder,
+        responder: Responder<Empty>,
         heads: &mut Heads,
         devices: &mut Devices,
         disks: &mut Disks,
     ) {
         if self.has_begun() {
-            return responder.answer(Ok(json!({})));
+            return responder.answer(Ok(Empty {}));
         }
         self.phase = Phase::ReleasingHeads;
         self.deadline_ms = clock::now_ms() + timeout_ms;
@@ -152,6 +151,6 @@ impl Shutdown {
         let _ = stopped.recv_timeout(Duration::from_millis(CLOSE_RESERVE_MS / 2));
         disks.close_all();
         self.context.listener.shutdown();
-        responder.answer_and_flush(Ok(json!({})));
+        responder.answer_and_flush(Ok(Empty {}));
     }
 }

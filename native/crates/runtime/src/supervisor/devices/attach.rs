@@ -1,18 +1,16 @@
 //! `volume.attach`. The attachment is committed to the cluster state first. Reconciliation then
 //! creates the head and the device, and the request waits until the device is up.
 
-use serde_json::json;
+use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::state::{Attachment, Command, Via};
 use shoal_types::VolumeId;
 
 use super::entry::{DeviceEntry, Phase};
 use super::{DeviceEvent, Devices, THREAD_NAME};
-use crate::control::{ControlError, Responder};
 use crate::devices::choose_driver;
 use crate::os::clock;
 use crate::supervisor::errors::{applied, no_cluster};
 use crate::supervisor::membership::StartupSync;
-use crate::supervisor::rpc::params;
 use crate::supervisor::volumes::{Heads, generation_to_fence};
 use crate::supervisor::{Event, Followup};
 
@@ -26,15 +24,15 @@ pub(super) const UNIDENTIFIED_HINT: &str = "start the version of Shoal that crea
 impl Devices {
     /// Handles `volume.attach`. If the volume is already attached here with the requested options,
     /// the reply names the existing device.
-    pub fn attach(&mut self, request: params::Attach, responder: Responder) {
-        let via = match request.via.as_str() {
-            "auto" => None,
-            "ublk" => Some(Via::Ublk),
-            "nbd" => Some(Via::Nbd),
-            other => {
-                let message = format!("unknown attach method '{other}'; use auto, ublk or nbd");
-                return responder.answer(Err(ControlError::bad_request(message)));
-            }
+    pub fn attach(
+        &mut self,
+        request: params::AttachParams,
+        responder: Responder<reply::AttachedDevice>,
+    ) {
+        let via = match request.via {
+            params::AttachVia::Auto => None,
+            params::AttachVia::Ublk => Some(Via::Ublk),
+            params::AttachVia::Nbd => Some(Via::Nbd),
         };
         let volume = match self.context.find_volume(&request.volume) {
             Ok(volume) => volume,
@@ -70,8 +68,8 @@ impl Devices {
         &self,
         volume: VolumeId,
         via: Via,
-        request: &params::Attach,
-        responder: Responder,
+        request: &params::AttachParams,
+        responder: Responder<reply::AttachedDevice>,
     ) {
         let Some(peer) = self.context.peer_id() else { return responder.answer(Err(no_cluster())) };
         let (read_only, queues) = (request.read_only, request.queues.unwrap_or(0));
@@ -79,11 +77,15 @@ impl Devices {
         let command = Command::Attach { volume, peer, via, read_only, queues, takeover };
         self.context.propose(command, move |result| match applied(result) {
             Ok(_) => Followup::reconcile_then(DeviceEvent::Attached { volume, responder }).into(),
-            Err(error) => Event::Reply(responder, Err(error)),
+            Err(error) => Event::Reply(responder.prepare(Err(error))),
         });
     }
 
-    pub(super) fn wait_for_device(&mut self, volume: VolumeId, responder: Responder) {
+    pub(super) fn wait_for_device(
+        &mut self,
+        volume: VolumeId,
+        responder: Responder<reply::AttachedDevice>,
+    ) {
         let deadline_ms = clock::now_ms() + ATTACH_TIMEOUT_MS;
         let Some(entry) = self.entries.get_mut(&volume) else {
             if !self.is_reconciled {
@@ -92,7 +94,10 @@ impl Devices {
             }
             return responder.answer(Err(match self.scan.unidentified.first() {
                 Some(reason) => unidentified_device(reason),
-                None => ControlError::new("conflict", "the volume was detached in the meantime"),
+                None => ControlError::new(
+                    ErrorCode::Conflict,
+                    "the volume was detached in the meantime",
+                ),
             }));
         };
         if entry.is_fenced {
@@ -119,7 +124,7 @@ impl Devices {
         let expired = self.early_waiters.extract_if(.., |(_, deadline, _)| *deadline <= now_ms);
         for (_, _, responder) in expired {
             let message = "attached, but this peer does not have the current cluster state yet";
-            responder.answer(Err(ControlError::new("timeout", message)));
+            responder.answer(Err(ControlError::new(ErrorCode::Timeout, message)));
         }
     }
 
@@ -137,7 +142,7 @@ impl Devices {
             "the device appears automatically; watch with: shoal device list; or cancel with: \
              shoal detach {name}"
         );
-        let error = ControlError::new("timeout", message).with(json!({ "next": next }));
+        let error = ControlError::new(ErrorCode::Timeout, message).with_next(next);
         entry.answer_waiters(&Err(error));
     }
 }
@@ -146,11 +151,11 @@ impl Devices {
 pub(super) fn answer_attached(entry: &mut DeviceEntry) {
     let reply = match entry.is_fenced {
         true => Err(device_fenced(entry)),
-        false => Ok(json!({
-            "device": entry.path(),
-            "kind": entry.kind(),
-            "generation": entry.spec.generation,
-        })),
+        false => Ok(reply::AttachedDevice {
+            device: entry.path(),
+            kind: entry.via,
+            generation: entry.spec.generation,
+        }),
     };
     entry.answer_waiters(&reply);
 }
@@ -160,7 +165,7 @@ pub(super) fn answer_attached(entry: &mut DeviceEntry) {
 fn describe_difference(
     existing: &Attachment,
     via: Option<Via>,
-    request: &params::Attach,
+    request: &params::AttachParams,
 ) -> Option<String> {
     if existing.read_only != request.read_only {
         return Some(if existing.read_only { "read-only" } else { "writable" }.into());
@@ -178,23 +183,23 @@ fn describe_difference(
 fn attached_differently(name: &str, difference: &str) -> ControlError {
     let next = format!("shoal detach {name}, then attach it with the new options");
     let message = format!("{name} is already attached here, {difference}");
-    ControlError::new("conflict", message).with(json!({ "next": next }))
+    ControlError::new(ErrorCode::Conflict, message).with_next(next)
 }
 
 pub(super) fn detach_in_progress(name: &str) -> ControlError {
-    ControlError::new("busy", format!("{name} is being detached; try again in a moment"))
+    ControlError::new(ErrorCode::Busy, format!("{name} is being detached; try again in a moment"))
 }
 
 fn unidentified_device(reason: &str) -> ControlError {
     let message = format!("no device is created while an existing one is unidentified: {reason}");
-    ControlError::new("io", message).with(json!({ "next": UNIDENTIFIED_HINT }))
+    ControlError::new(ErrorCode::Io, message).with_next(UNIDENTIFIED_HINT)
 }
 
 fn device_fenced(entry: &DeviceEntry) -> ControlError {
     let name = &entry.spec.name;
     let message = format!("the device of {name} is fenced: another attachment took over");
     let next = format!("shoal detach {name}, then attach it again");
-    ControlError::new("conflict", message).with(json!({ "next": next }))
+    ControlError::new(ErrorCode::Conflict, message).with_next(next)
 }
 
 #[cfg(test)]
@@ -209,8 +214,13 @@ mod tests {
         let existing = Attachment { peer, generation, via: Via::Ublk, read_only: false, queues: 2 };
         let differs = |via, read_only, queues| {
             let volume = "db".to_owned();
-            let request =
-                params::Attach { volume, via: String::new(), read_only, queues, takeover: false };
+            let request = params::AttachParams {
+                volume,
+                via: params::AttachVia::Auto,
+                read_only,
+                queues,
+                takeover: false,
+            };
             describe_difference(&existing, via, &request)
         };
         assert_eq!(differs(None, false, None), None);

@@ -13,7 +13,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use serde_json::json;
+use shoal_control::reply::ServeState;
+use shoal_control::{ControlError, ErrorCode, Event as ControlEvent};
 use shoal_meta::state::Via;
 use shoal_nbd::{Connection, Limits};
 use shoal_types::VolumeId;
@@ -24,7 +25,6 @@ use super::attach::answer_attached;
 use super::detach::Detach;
 use super::entry::{KernelConnection, KernelDevice, Phase};
 use super::{DeviceEvent, Devices, RETRY_MS, StepError, THREAD_NAME};
-use crate::control::ControlError;
 use crate::devices::{nbd, ublk};
 use crate::os::clock;
 use crate::supervisor::volumes::{HeadState, Heads, exports};
@@ -181,8 +181,11 @@ impl Devices {
         let path = entry.path().unwrap_or_default();
         info!(volume = %entry.spec.name, path = %path.display(), "device is up");
         answer_attached(entry);
-        let data = json!({ "volume": entry.spec.name, "state": "device" });
-        self.context.broadcast("head.changed", data);
+        let event = ControlEvent::HeadChanged {
+            volume: entry.spec.name.clone(),
+            state: ServeState::Device,
+        };
+        self.context.broadcast(&event);
     }
 
     /// Fails the waiting requests, and then either ends the attachment or schedules a retry.
@@ -194,7 +197,7 @@ impl Devices {
     ) {
         let Some(entry) = self.entries.get_mut(&volume) else { return };
         warn!(volume = %entry.spec.name, %reason, "failed to bring up a device");
-        let error = ControlError::new("io", format!("no device: {reason}"));
+        let error = ControlError::new(ErrorCode::Io, format!("no device: {reason}"));
         entry.phase = Phase::Failed { retry_at_ms: clock::now_ms() + RETRY_MS, reason };
         let must_detach = entry.detaches_on_failure(!entry.waiters.is_empty());
         entry.answer_waiters(&Err(error));

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::{Value, json};
+use shoal_control::{ControlError, Empty, ErrorCode, Responder, params};
 use shoal_meta::state::{ClusterState, Command, Rejection};
 use shoal_types::VolumeId;
 
@@ -11,12 +11,10 @@ use super::attach::{UNIDENTIFIED_HINT, detach_in_progress};
 use super::entry::{DeviceEntry, Phase};
 use super::leftovers::ScanState;
 use super::{DeviceEvent, Devices, THREAD_NAME};
-use crate::control::{ControlError, Responder};
 use crate::devices::{TakeDownError, ublk};
 use crate::supervisor::Followup;
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{meta_error, no_cluster, rejected};
-use crate::supervisor::rpc::params;
 use crate::supervisor::volumes::{Close, Heads};
 use crate::threads::io::IoMessage;
 use crate::threads::meta::MetaError;
@@ -30,7 +28,7 @@ pub struct Detach {
     volume: VolumeId,
     force: bool,
     /// `None` if the supervisor started the detach itself.
-    responder: Option<Responder>,
+    responder: Option<Responder<Empty>>,
 }
 
 impl Detach {
@@ -45,7 +43,7 @@ impl Detach {
         }
     }
 
-    fn reconcile_and_reply(self, reply: Result<Value, ControlError>) -> Followup {
+    fn reconcile_and_reply(self, reply: Result<Empty, ControlError>) -> Followup {
         match self.responder {
             Some(responder) => Followup::reconcile_and_reply(responder, reply),
             None => Followup::Reconcile,
@@ -55,7 +53,12 @@ impl Detach {
 
 impl Devices {
     /// Handles `volume.detach`. The request names a volume or a device path.
-    pub fn detach(&mut self, request: &params::Detach, responder: Responder, heads: &mut Heads) {
+    pub fn detach(
+        &mut self,
+        request: &params::DetachParams,
+        responder: Responder<Empty>,
+        heads: &mut Heads,
+    ) {
         let (name, force) = (&request.volume, request.force);
         let named = self.context.find_volume(name);
         let devices = resolve_name(name, named.as_ref().ok().copied(), self.entries.iter());
@@ -82,7 +85,7 @@ impl Devices {
             Phase::Detaching { .. } => return detach.fail(detach_in_progress(&entry.spec.name)),
             Phase::Starting => {
                 let message = format!("{} is being brought up; try again", entry.spec.name);
-                return detach.fail(ControlError::new("busy", message));
+                return detach.fail(ControlError::new(ErrorCode::Busy, message));
             }
             _ => {}
         }
@@ -133,10 +136,10 @@ impl Devices {
             }
             Err(TakeDownError::InUse(users)) => (in_use(&name, &path, &users), false),
             Err(TakeDownError::Failed(error)) => {
-                (ControlError::new("io", error.to_string()), false)
+                (ControlError::new(ErrorCode::Io, error.to_string()), false)
             }
             Err(TakeDownError::Incomplete(error)) => {
-                (ControlError::new("io", error.to_string()), true)
+                (ControlError::new(ErrorCode::Io, error.to_string()), true)
             }
         };
         // After a forced attempt, the device already fails I/O.
@@ -198,7 +201,7 @@ impl Devices {
             Ok(Ok(_) | Err(Rejection::NotAttached { .. } | Rejection::NotFound { .. }))
             | Err(MetaError::Removed) => {
                 self.remove(detach.volume, "the volume was detached");
-                Ok(json!({}))
+                Ok(Empty {})
             }
             Ok(Err(rejection)) => Err(rejected(&rejection)),
             Err(error) => Err(meta_error(&error)),
@@ -218,7 +221,7 @@ fn in_use(name: &str, path: &Path, users: &[String]) -> ControlError {
         [] => format!("unmount it, or force the detach: shoal detach {name} --force"),
         _ => format!("stop using it, or force the detach: shoal detach {name} --force"),
     };
-    ControlError::new("busy", message).with(json!({ "next": next }))
+    ControlError::new(ErrorCode::Busy, message).with_next(next)
 }
 
 /// Until every leftover device is identified, a volume without an entry may still have a mounted
@@ -230,7 +233,7 @@ fn may_be_in_use(name: &str, scan: &ScanState) -> Option<ControlError> {
         None => ("the scan for devices of an earlier process has not finished", UNSCANNED_HINT),
     };
     let message = format!("{name} may be in use: {reason}");
-    Some(ControlError::new("busy", message).with(json!({ "next": next })))
+    Some(ControlError::new(ErrorCode::Busy, message).with_next(next))
 }
 
 /// Returns the devices that `name` may refer to, with their paths. A path is empty if the device
@@ -264,7 +267,7 @@ fn ambiguous(name: &str, devices: &[(VolumeId, PathBuf)]) -> ControlError {
     let all: Vec<String> = paths.iter().cloned().chain(lost).collect();
     let message = format!("{} both match {name}", all.join(" and "));
     let next = format!("name the device by its path: shoal detach {}", paths[0]);
-    ControlError::new("conflict", message).with(json!({ "next": next }))
+    ControlError::new(ErrorCode::Conflict, message).with_next(next)
 }
 
 #[cfg(test)]
@@ -341,7 +344,8 @@ mod tests {
         assert_eq!(both.len(), 2);
         let error = ambiguous("db", &both);
         assert!(error.message.starts_with("/dev/nbd0 and a device without"), "{}", error.message);
-        assert_eq!(error.data["next"], "name the device by its path: shoal detach /dev/nbd0");
+        let next = "name the device by its path: shoal detach /dev/nbd0".to_owned();
+        assert_eq!(error.data, Some(shoal_control::ErrorData::Next { next }));
         let fenced = [nbd(1, true), nbd(2, true)];
         assert_eq!(resolve("db", None, &fenced)[0].0, VolumeId(1), "one after the other");
         assert_eq!(resolve("db", Some(VolumeId(2)), &fenced)[0].0, VolumeId(2));

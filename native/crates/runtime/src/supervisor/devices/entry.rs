@@ -4,11 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Weak;
 
-use serde_json::Value;
+use shoal_control::reply::ServeState;
+use shoal_control::{ControlError, Responder, reply};
 use shoal_meta::state::Via;
 use shoal_ublk::DeviceRecord;
 
-use crate::control::{ControlError, Responder};
 use crate::devices::nbd::{self, NbdDevice};
 use crate::devices::{DeviceRequest, TakeDownError, ublk, ublk_path};
 use crate::threads::io::HeadKey;
@@ -25,7 +25,7 @@ pub struct DeviceEntry {
     /// Another attachment took over, so the device fails I/O with EIO until it is detached.
     pub is_fenced: bool,
     /// The attach requests that wait for the device, with their deadlines in milliseconds.
-    pub waiters: Vec<(u64, Responder)>,
+    pub waiters: Vec<(u64, Responder<reply::AttachedDevice>)>,
 }
 
 /// A device that exists in the kernel.
@@ -111,7 +111,7 @@ impl DeviceEntry {
         Self { spec, via, kernel: Some(kernel), phase, was_started: true, is_fenced, waiters }
     }
 
-    pub fn answer_waiters(&mut self, reply: &Result<Value, ControlError>) {
+    pub fn answer_waiters(&mut self, reply: &Result<reply::AttachedDevice, ControlError>) {
         for (_, responder) in std::mem::take(&mut self.waiters) {
             responder.answer(reply.clone());
         }
@@ -161,23 +161,16 @@ impl DeviceEntry {
         self.is_fenced && self.via == Via::Nbd
     }
 
-    pub fn kind(&self) -> &'static str {
-        match self.via {
-            Via::Nbd => "nbd",
-            _ => "ublk",
-        }
-    }
-
-    /// Returns the state for `device.list`. `head` is the name of the head's state.
-    pub fn state_name<'a>(&self, head: Option<&'a str>) -> &'a str {
+    /// Returns the state for `device.list`. `head` is the state of its head.
+    pub fn serve_state(&self, head: Option<ServeState>) -> ServeState {
         match &self.phase {
-            _ if self.is_fenced => "fenced",
-            Phase::Verifying | Phase::Unverified { .. } => "recovering",
-            Phase::Waiting | Phase::Starting if self.kernel.is_some() => "recovering",
-            Phase::Waiting | Phase::Starting => "starting",
-            Phase::Active => head.unwrap_or("waiting"),
-            Phase::Failed { .. } => "failed",
-            Phase::Detaching { .. } => "detaching",
+            _ if self.is_fenced => ServeState::Fenced,
+            Phase::Verifying | Phase::Unverified { .. } => ServeState::Recovering,
+            Phase::Waiting | Phase::Starting if self.kernel.is_some() => ServeState::Recovering,
+            Phase::Waiting | Phase::Starting => ServeState::Starting,
+            Phase::Active => head.unwrap_or(ServeState::Waiting),
+            Phase::Failed { .. } => ServeState::Failed,
+            Phase::Detaching { .. } => ServeState::Detaching,
         }
     }
 
@@ -251,11 +244,11 @@ mod tests {
 
     #[test]
     fn a_device_that_the_kernel_began_to_stop_is_not_reported_as_active() {
-        for (io_has_stopped, state) in [(false, "active"), (true, "fenced")] {
+        for (io_has_stopped, state) in [(false, ServeState::Active), (true, ServeState::Fenced)] {
             let mut entry = DeviceEntry::new(spec(), Via::Ublk);
             entry.phase = Phase::Detaching { was_active: true };
             entry.abort_detach(io_has_stopped);
-            assert_eq!(entry.state_name(Some("active")), state);
+            assert_eq!(entry.serve_state(Some(ServeState::Active)), state);
         }
     }
 

@@ -234,6 +234,8 @@ fn partition_newest(
 
 #[cfg(test)]
 mod tests {
+    use shoal_control::reply::ServeState;
+
     use super::*;
     use crate::devices::fixture;
 
@@ -263,7 +265,7 @@ mod tests {
         // The process was killed before the detach was committed, so there is no second device.
         let (newest, _) = partition_newest([detached()].into_iter());
         assert!(!newest[0].may_connect_to(5));
-        assert_eq!(newest[0].state_name(Some("active")), "fenced");
+        assert_eq!(newest[0].serve_state(Some(ServeState::Active)), ServeState::Fenced);
     }
 
     #[test]

@@ -17,7 +17,8 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use shoal_control::reply::{ServeState, ServedDevice};
+use shoal_control::{ControlError, ErrorCode, Event as ControlEvent, Responder, params, reply};
 use shoal_meta::state::{ClusterState, Severity, Via, Volume};
 use shoal_types::{PeerId, VolumeId};
 use shoal_ublk::{Device, DeviceRecord};
@@ -29,10 +30,8 @@ use leftovers::{Leftovers, ScanState};
 
 use super::context::ProposalResult;
 use super::membership::StartupSync;
-use super::rpc::params;
 use super::volumes::{HeadObserver, Heads};
 use super::{Context, Followup};
-use crate::control::{ControlError, Responder};
 use crate::devices::nbd::NbdDevice;
 use crate::devices::{DeviceRequest, TakeDownError, ublk};
 use crate::os::clock;
@@ -52,12 +51,12 @@ pub enum DeviceEvent {
     /// Attach: the kernel was checked for a usable driver.
     DriverChosen {
         volume: VolumeId,
-        request: params::Attach,
-        responder: Responder,
+        request: params::AttachParams,
+        responder: Responder<reply::AttachedDevice>,
         result: Result<Via, ControlError>,
     },
     /// Attach: the attachment was committed, and all components have reconciled.
-    Attached { volume: VolumeId, responder: Responder },
+    Attached { volume: VolumeId, responder: Responder<reply::AttachedDevice> },
 
     /// Bring-up: the kernel created a ublk device.
     UblkAdded { volume: VolumeId, device: Arc<Device>, record: DeviceRecord },
@@ -101,7 +100,7 @@ pub struct Devices {
     /// Whether the entries have been reconciled with a current cluster state.
     is_reconciled: bool,
     /// Attach requests that arrived before that, with their deadlines in milliseconds.
-    early_waiters: Vec<(VolumeId, u64, Responder)>,
+    early_waiters: Vec<(VolumeId, u64, Responder<reply::AttachedDevice>)>,
     /// The vanished devices, by volume and generation, whose proposals are in flight.
     reporting_vanished: HashSet<(VolumeId, u64)>,
     is_shutting_down: bool,
@@ -247,18 +246,15 @@ impl Devices {
 
     /// Builds the reply to `device.list` from the status lines of the heads. A volume that is both
     /// a device and an export appears twice.
-    pub fn list(&self, heads: &[Value]) -> Value {
+    pub fn list(&self, heads: Vec<ServedDevice>) -> Vec<ServedDevice> {
         let device = |(volume, entry): (&VolumeId, &DeviceEntry)| {
-            let head = heads.iter().find(|line| line["volume_id"] == volume.0);
-            device_line(*volume, entry, head)
+            device_line(*volume, entry, heads.iter().find(|head| head.volume_id == *volume))
         };
-        let mut lines: Vec<Value> = self.entries.iter().map(device).collect();
-        let has_own_line = |line: &&Value| {
-            let volume = VolumeId(line["volume_id"].as_u64().unwrap_or(0));
-            line["exported"] == true || !self.entries.contains_key(&volume)
-        };
-        lines.extend(heads.iter().filter(has_own_line).cloned());
-        Value::Array(lines)
+        let mut lines: Vec<ServedDevice> = self.entries.iter().map(device).collect();
+        let has_own_line =
+            |head: &ServedDevice| head.exported || !self.entries.contains_key(&head.volume_id);
+        lines.extend(heads.into_iter().filter(has_own_line));
+        lines
     }
 
     fn volumes(&self) -> Vec<VolumeId> {
@@ -320,9 +316,10 @@ impl Devices {
     /// Removes the entry of a device that does not exist in the kernel, and fails its waiters.
     fn remove(&mut self, volume: VolumeId, reason: &str) {
         let Some(mut entry) = self.entries.remove(&volume) else { return };
-        entry.answer_waiters(&Err(ControlError::new("conflict", reason)));
-        let data = json!({ "volume": entry.spec.name, "state": "gone" });
-        self.context.broadcast("head.changed", data);
+        entry.answer_waiters(&Err(ControlError::new(ErrorCode::Conflict, reason)));
+        let event =
+            ControlEvent::HeadChanged { volume: entry.spec.name.clone(), state: ServeState::Gone };
+        self.context.broadcast(&event);
     }
 
     /// Writes the entry's name and fenced flag to the record file of its ublk device.
@@ -389,23 +386,21 @@ fn device_of(volume: &Volume, me: PeerId, incarnation: u64) -> Option<(DeviceReq
 }
 
 /// `head` is the status line of the device's head, whose counters the device shares.
-fn device_line(volume: VolumeId, entry: &DeviceEntry, head: Option<&Value>) -> Value {
-    let mut line = head.cloned().unwrap_or_else(|| json!({ "exported": false, "clients": 0 }));
-    let state = entry.state_name(head.and_then(|head| head["state"].as_str())).to_owned();
-    let reason = entry.reason().or_else(|| head.and_then(|head| head["reason"].as_str()));
-    let reason = reason.map(str::to_owned);
-    line["volume_id"] = json!(volume.0);
-    line["volume"] = json!(entry.spec.name);
-    line["path"] = json!(entry.path());
-    line["kind"] = json!(entry.kind());
-    line["state"] = json!(state);
-    line["reason"] = json!(reason);
-    line["generation"] = json!(entry.spec.generation);
-    line["read_only"] = json!(entry.spec.read_only);
-    if head.is_none() {
-        line["head_epoch"] = Value::Null;
+fn device_line(volume: VolumeId, entry: &DeviceEntry, head: Option<&ServedDevice>) -> ServedDevice {
+    ServedDevice {
+        volume_id: volume,
+        volume: entry.spec.name.clone(),
+        path: entry.path(),
+        kind: entry.via,
+        exported: head.is_some_and(|head| head.exported),
+        state: entry.serve_state(head.map(|head| head.state)),
+        reason: entry.reason().map(str::to_owned).or_else(|| head?.reason.clone()),
+        head_epoch: head.and_then(|head| head.head_epoch),
+        generation: entry.spec.generation,
+        clients: head.map_or(0, |head| head.clients),
+        read_only: Some(entry.spec.read_only),
+        head: head.map(|head| head.head).unwrap_or_default(),
     }
-    line
 }
 
 #[cfg(test)]

@@ -5,7 +5,9 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use serde_json::json;
+use shoal_control::Event as ControlEvent;
+use shoal_control::event::StoreChange;
+use shoal_control::reply::StoreStatus;
 use shoal_engine::head::ReportReason;
 use shoal_meta::local;
 use shoal_meta::state::{ClusterState, Severity};
@@ -37,7 +39,7 @@ impl HealthMonitor {
         let message =
             format!("{disk} has stalled; once it responds, it stays suspended for {seconds} s");
         self.context.record_disk_event(disk, Severity::Warn, "disk_stalled", message);
-        self.context.broadcast_store_state(disk, "stalled");
+        self.context.broadcast_store_state(disk, StoreStatus::Stalled);
     }
 
     /// Forwards a report of high latency, which the store's thread repeats four times a second.
@@ -60,8 +62,12 @@ impl HealthMonitor {
         if let Some(entry) = stores.get_mut(disk) {
             entry.set_fenced();
         }
-        let data = json!({ "disk_id": disk.0, "state": "fenced", "reason": reason });
-        self.context.broadcast("store.changed", data);
+        let change = StoreChange {
+            disk_id: disk,
+            state: StoreStatus::Fenced,
+            reason: Some(reason.to_string()),
+        };
+        self.context.broadcast(&ControlEvent::StoreChanged(change));
         let message =
             format!("{disk} is out: {reason}; replace the disk, other replicas have its data");
         self.context.record_disk_event(disk, Severity::Error, "store_fenced", message);
@@ -85,12 +91,12 @@ impl HealthMonitor {
                  {seconds} s"
             );
             self.context.record_disk_event(disk, Severity::Warn, "disk_slow", message);
-            self.context.broadcast_store_state(disk, "slow");
+            self.context.broadcast_store_state(disk, StoreStatus::Slow);
         }
         for (disk, entry) in stores.iter_mut() {
             if entry.resume_if_due(now_ms) {
                 self.set_down(disk, false);
-                self.context.broadcast_store_state(disk, "open");
+                self.context.broadcast_store_state(disk, StoreStatus::Open);
             }
         }
     }

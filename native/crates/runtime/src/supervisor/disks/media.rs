@@ -6,17 +6,16 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use serde_json::{Value, json};
+use shoal_control::event::{TaskProgress, TaskState, TaskUnit};
+use shoal_control::{ControlError, ErrorCode, ErrorData, Event as ControlEvent, params, reply};
 use shoal_meta::hex::Hex;
 use shoal_store::{FormatParams, Identity, PROBE_BYTES, Probe};
 use shoal_types::DiskId;
 use shoal_types::buffer::AlignedBuf;
 
 use super::discovery::is_same_store;
-use crate::control::ControlError;
 use crate::disk::{DiskFile, DiskKind, prepare_file, probe_disk};
 use crate::os::clock;
-use crate::supervisor::rpc::params;
 use crate::supervisor::{Event, EventSender};
 use crate::threads::store as store_thread;
 
@@ -32,23 +31,22 @@ pub(super) struct Inspection {
 
 impl Inspection {
     /// Builds the reply to `disk.probe`.
-    pub fn to_json(&self) -> Value {
+    pub fn to_reply(&self) -> reply::DiskProbe {
         let kind = match self.kind {
-            DiskKind::Raw => "raw",
-            DiskKind::File => "file",
+            DiskKind::Raw => reply::DiskKind::Raw,
+            DiskKind::File => reply::DiskKind::File,
         };
-        let found = match &self.probe {
-            Probe::Empty => Value::Null,
-            Probe::Shoal(store) => json!({
-                "type": describe(&self.probe),
-                "cluster_id": Hex(store.identity.cluster_id),
-                "disk_id": store.identity.disk.0,
-                "store_uuid": Hex(store.identity.store_uuid),
-            }),
-            other => json!({ "type": describe(other) }),
+        let identity = match &self.probe {
+            Probe::Shoal(store) => Some(&store.identity),
+            _ => None,
         };
-        let refusal = refusal(&self.probe);
-        json!({ "size": self.size, "kind": kind, "found": found, "refusal": refusal })
+        let found = (!matches!(self.probe, Probe::Empty)).then(|| reply::DiskContent {
+            description: describe(&self.probe),
+            cluster_id: identity.map(|identity| Hex(identity.cluster_id)),
+            disk_id: identity.map(|identity| identity.disk),
+            store_uuid: identity.map(|identity| Hex(identity.store_uuid)),
+        });
+        reply::DiskProbe { size: self.size, kind, found, refusal: refusal(&self.probe) }
     }
 }
 
@@ -88,7 +86,7 @@ fn refusal(found: &Probe) -> Option<String> {
 /// # Errors
 /// `refused` if the disk holds data and the request does not ask for a wipe.
 pub(super) fn prepare(
-    request: &params::AddDisk,
+    request: &params::AddDiskParams,
     events: &EventSender,
 ) -> Result<u64, ControlError> {
     let path = &request.path;
@@ -101,14 +99,14 @@ pub(super) fn prepare(
     if let Some(dir) = path.parent().filter(|dir| !exists && !dir.is_dir()) {
         let error = ControlError::not_found(format!("there is no directory {}", dir.display()));
         let hint = format!("create it first, on this peer: mkdir -p {}", dir.display());
-        return Err(error.with(json!({ "next": hint })));
+        return Err(error.with_next(hint));
     }
     if exists {
         let disk = DiskFile::open_when_free(path).map_err(io)?;
         let found = probe_disk(&disk).map_err(io)?;
         if let (Some(refusal), false) = (refusal(&found), request.wipe) {
-            let found = json!({ "found": describe(&found) });
-            return Err(ControlError::new("refused", refusal).with(found));
+            let found = ErrorData::Found { found: describe(&found) };
+            return Err(ControlError::new(ErrorCode::Refused, refusal).with_data(found));
         }
         erase_signatures(&disk).map_err(io)?;
         if disk.kind == DiskKind::Raw {
@@ -119,7 +117,7 @@ pub(super) fn prepare(
     Ok(DiskFile::open_when_free(path).map_err(io)?.size)
 }
 
-fn fill_file(request: &params::AddDisk, events: &EventSender) -> io::Result<()> {
+fn fill_file(request: &params::AddDiskParams, events: &EventSender) -> io::Result<()> {
     let current_size = std::fs::metadata(&request.path).map_or(0, |meta| meta.len());
     let size = request.size.unwrap_or(0).max(current_size) & !4095;
     let id = request.path.display().to_string();
@@ -132,11 +130,16 @@ fn fill_file(request: &params::AddDisk, events: &EventSender) -> io::Result<()> 
             return;
         }
         next_report_ms = now_ms + PROGRESS_INTERVAL_MS;
-        let data = json!({
-            "id": id, "kind": "disk_prepare", "done": done, "total": total, "unit": "bytes",
-            "state": if done < total { "running" } else { "done" }, "message": null,
-        });
-        events.post(Event::Broadcast("task", data));
+        let progress = TaskProgress {
+            id: id.clone(),
+            kind: "disk_prepare".to_owned(),
+            done,
+            total,
+            unit: TaskUnit::Bytes,
+            state: if done < total { TaskState::Running } else { TaskState::Done },
+            message: None,
+        };
+        events.post(Event::Broadcast(ControlEvent::Task(progress)));
     })
 }
 
@@ -164,7 +167,7 @@ fn holds_other_data(path: &Path, disk: DiskId, found: &Probe) -> ControlError {
     let path = path.display();
     let message = format!("{disk} is removed; {path} holds {found}, and is left unchanged");
     let next = "if the removed disk is still connected: shoal disk add PATH --wipe --confirm PATH";
-    ControlError::new("io", message).with(json!({ "next": next }))
+    ControlError::new(ErrorCode::Io, message).with_next(next)
 }
 
 /// Zeroes both ends of the disk, which is where all signatures are.
@@ -192,13 +195,13 @@ pub(super) fn format(
         Probe::Shoal(found) if is_same_store(&found.identity, &identity) => {}
         other => {
             let message = format!("{} holds {}", path.display(), describe(&other));
-            return Err(ControlError::new("refused", message));
+            return Err(ControlError::new(ErrorCode::Refused, message));
         }
     }
     let params = FormatParams { identity, device_bytes: disk.size, previous_log_position };
     store_thread::format(&disk, params)
         .map_err(io)?
-        .map_err(|error| ControlError::new("io", format!("{}: {error}", path.display())))
+        .map_err(|error| ControlError::new(ErrorCode::Io, format!("{}: {error}", path.display())))
 }
 
 #[cfg(test)]

@@ -22,6 +22,8 @@ mod stores;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use shoal_control::reply::StoreStatus;
+use shoal_control::{Empty, Responder, params, reply};
 use shoal_meta::local;
 use shoal_meta::state::Severity;
 use shoal_store::MapRefused;
@@ -44,8 +46,6 @@ pub use stores::{StoreDirectory, Stores};
 use super::Context;
 use super::context::ProposalResult;
 use super::membership::StartupSync;
-use super::rpc::params;
-use crate::control::Responder;
 use crate::os::clock;
 
 /// The messages from store threads, worker threads and consensus to [`Disks`].
@@ -223,7 +223,7 @@ impl Disks {
         }
         self.health.set_down(disk, false);
         self.stores.report_path(disk);
-        self.context.broadcast_store_state(disk, "open");
+        self.context.broadcast_store_state(disk, StoreStatus::Open);
         self.provisioner.complete_additions(&mut self.stores, startup);
         self.reopen_outdated();
     }
@@ -331,19 +331,19 @@ impl Disks {
     // Requests of the control process.
 
     /// Handles `disk.probe`.
-    pub fn probe(&self, request: params::Probe, responder: Responder) {
+    pub fn probe(&self, request: params::ProbeDiskParams, responder: Responder<reply::DiskProbe>) {
         std::thread::spawn(move || {
-            responder.answer(media::inspect(&request.path).map(|found| found.to_json()));
+            responder.answer(media::inspect(&request.path).map(|found| found.to_reply()));
         });
     }
 
     /// Handles `disk.add`.
-    pub fn add(&mut self, request: params::AddDisk, responder: Responder) {
+    pub fn add(&mut self, request: params::AddDiskParams, responder: Responder<reply::AddedDisk>) {
         self.provisioner.add(request, responder, &self.stores);
     }
 
     /// Handles `disk.remove`.
-    pub fn remove(&self, disk: DiskId, responder: Responder) {
+    pub fn remove(&self, disk: DiskId, responder: Responder<Empty>) {
         self.provisioner.remove(disk, responder, &self.stores);
     }
 

@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use shoal_control::{ControlError, Empty, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::{Hex, StoreUuid};
 use shoal_meta::local;
 use shoal_meta::state::{Applied, ClusterState, Command, DiskClass, Kind, Rejection, Severity};
@@ -25,12 +25,10 @@ use tracing::{error, info, warn};
 use super::discovery::identity_of;
 use super::state_backup::{self, BackupError, DiskBackup};
 use super::{DiskEvent, StoreEntry, Stores, media};
-use crate::control::{ControlError, Responder};
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{applied, internal_error, io_error, no_cluster};
 use crate::supervisor::membership::StartupSync;
 use crate::supervisor::peer_files::AddingLine;
-use crate::supervisor::rpc::params;
 use crate::supervisor::{Context, Event};
 
 /// How long the store of a removed disk may take to complete its I/O.
@@ -41,7 +39,7 @@ const THREAD_NAME: &str = "provision-disk";
 /// A `disk.add` request in progress.
 pub struct Addition {
     path: PathBuf,
-    responder: Responder,
+    responder: Responder<reply::AddedDisk>,
 }
 
 /// The results of the steps of adding and removing a disk.
@@ -56,22 +54,27 @@ pub enum ProvisionEvent {
     /// The proposal to add the disk has completed.
     Registered { addition: Addition, uuid: [u8; 16], size_bytes: u64, result: ProposalResult },
     /// The new store has been written.
-    Formatted { addition: Addition, disk: DiskId, reply: Value, result: Result<(), ControlError> },
+    Formatted {
+        addition: Addition,
+        disk: DiskId,
+        reply: reply::AddedDisk,
+        result: Result<(), ControlError>,
+    },
     /// The registration of a disk that could not be added has been undone.
     RolledBack { addition: Addition, error: ControlError },
     /// The proposal that gives a new disk its share of the data has completed.
     FirstShareProposed { disk: DiskId, succeeded: bool },
     /// A disk that is to be added with its existing store has been read.
-    ExistingRead { responder: Responder, result: Result<DiskBackup, BackupError> },
+    ExistingRead { responder: Responder<reply::AddedDisk>, result: Result<DiskBackup, BackupError> },
     /// The proposal to remove the disk has completed.
     Unregistered {
         disk: DiskId,
         identity: Option<Identity>,
-        responder: Responder,
+        responder: Responder<Empty>,
         result: ProposalResult,
     },
     /// The store of a removed disk has been closed and erased.
-    Erased { disk: DiskId, responder: Responder, result: Result<(), ControlError> },
+    Erased { disk: DiskId, responder: Responder<Empty>, result: Result<(), ControlError> },
 }
 
 impl From<ProvisionEvent> for Event {
@@ -124,7 +127,7 @@ impl Provisioner {
             E::ExistingRead { responder, result } => match result {
                 Ok(found) => self.add_existing(found, responder, stores),
                 Err(error) => {
-                    responder.answer(Err(ControlError::new("refused", error.to_string())))
+                    responder.answer(Err(ControlError::new(ErrorCode::Refused, error.to_string())))
                 }
             },
             E::Unregistered { disk, identity, responder, result } => match applied(result) {
@@ -149,7 +152,12 @@ impl Provisioner {
 
     // Adding.
 
-    pub fn add(&mut self, request: params::AddDisk, responder: Responder, stores: &Stores) {
+    pub fn add(
+        &mut self,
+        request: params::AddDiskParams,
+        responder: Responder<reply::AddedDisk>,
+        stores: &Stores,
+    ) {
         let Some(peer) = self.context.peer_id() else { return responder.answer(Err(no_cluster())) };
         // A listed disk holds one of this peer's stores, even if that store is not open.
         let is_listed = match self.context.files.disks() {
@@ -164,7 +172,7 @@ impl Provisioner {
             });
         }
         if is_used || !self.adding.insert(request.path.clone()) {
-            let error = ControlError::new("exists", "this peer already uses this disk");
+            let error = ControlError::new(ErrorCode::Exists, "this peer already uses this disk");
             return responder.answer(Err(error));
         }
         self.has_added = true;
@@ -207,7 +215,8 @@ impl Provisioner {
         }
         let incarnation = u64::from(incarnation);
         let identity = Identity { cluster_id: cluster_id.0, disk, store_uuid, incarnation };
-        let reply = json!({ "disk_id": disk.0, "store_uuid": Hex(store_uuid), "size": size_bytes });
+        let reply =
+            reply::AddedDisk { disk_id: disk, store_uuid: Hex(store_uuid), size: size_bytes };
         self.context.spawn(THREAD_NAME, move || {
             let result = media::format(&addition.path, identity, 0);
             ProvisionEvent::Formatted { addition, disk, reply, result }
@@ -215,7 +224,13 @@ impl Provisioner {
     }
 
     /// Opens the store. The reply is sent once it serves.
-    fn open_and_reply(&self, addition: Addition, disk: DiskId, reply: Value, stores: &mut Stores) {
+    fn open_and_reply(
+        &self,
+        addition: Addition,
+        disk: DiskId,
+        reply: reply::AddedDisk,
+        stores: &mut Stores,
+    ) {
         self.open(disk, &addition.path, stores);
         match stores.get_mut(disk) {
             Some(entry) => entry.set_add_request(addition.responder, reply),
@@ -301,7 +316,12 @@ impl Provisioner {
     // Adding a disk with its existing store.
 
     /// Accepts a disk that a restored cluster is missing, or a disk of this peer that has moved.
-    fn add_existing(&self, found: DiskBackup, responder: Responder, stores: &mut Stores) {
+    fn add_existing(
+        &self,
+        found: DiskBackup,
+        responder: Responder<reply::AddedDisk>,
+        stores: &mut Stores,
+    ) {
         let (identity, me) = (found.identity, self.context.peer_id());
         let disk = identity.disk;
         // A copy of a disk cannot replace the original while that serves.
@@ -322,7 +342,7 @@ impl Provisioner {
             None => return responder.answer(Err(no_cluster())),
             Some(Err(reason)) => {
                 let message = format!("{}: {reason}", found.path.display());
-                return responder.answer(Err(ControlError::new("refused", message)));
+                return responder.answer(Err(ControlError::new(ErrorCode::Refused, message)));
             }
             Some(Ok(size)) => size,
         };
@@ -334,7 +354,7 @@ impl Provisioner {
             stores.close_in_background(disk);
         }
         let store = Hex(identity.store_uuid);
-        let reply = json!({ "disk_id": disk.0, "store_uuid": store, "size": size });
+        let reply = reply::AddedDisk { disk_id: disk, store_uuid: store, size };
         self.open_and_reply(Addition { path: found.path, responder }, disk, reply, stores);
     }
 
@@ -358,7 +378,7 @@ impl Provisioner {
     // Removing.
 
     /// The cluster rejects the removal while the disk is still needed.
-    pub fn remove(&self, disk: DiskId, responder: Responder, stores: &Stores) {
+    pub fn remove(&self, disk: DiskId, responder: Responder<Empty>, stores: &Stores) {
         if stores.get(disk).is_none() {
             let error = ControlError::not_found(format!("disk {} is not on this peer", disk.0));
             return responder.answer(Err(error));
@@ -375,7 +395,7 @@ impl Provisioner {
         &self,
         disk: DiskId,
         identity: Option<Identity>,
-        responder: Responder,
+        responder: Responder<Empty>,
         stores: &mut Stores,
     ) {
         let path = stores.get(disk).map(|entry| entry.path().to_owned());
@@ -396,14 +416,14 @@ impl Provisioner {
         disk: DiskId,
         erased: Result<(), ControlError>,
         stores: &mut Stores,
-    ) -> Result<Value, ControlError> {
+    ) -> Result<Empty, ControlError> {
         stores.end_log_mark(disk);
         self.context.files.remove_disk(disk).map_err(io_error)?;
         if let Err(error) = &erased {
             let message = error.message.clone();
             self.context.record_disk_event(disk, Severity::Warn, "store_not_erased", message);
         }
-        erased.map(|()| json!({}))
+        erased.map(|()| Empty {})
     }
 
     /// Closes and unlists the disks that the cluster has removed. The state must be current.
@@ -444,5 +464,5 @@ fn disk_with_store(state: &ClusterState, uuid: StoreUuid) -> Option<DiskId> {
 fn unresponsive() -> ControlError {
     let next = "unplug it; before you reuse it: shoal disk add PATH --wipe --confirm PATH";
     let message = "the disk is removed, but it does not respond, so its data could not be erased";
-    ControlError::new("io", message).with(json!({ "next": next }))
+    ControlError::new(ErrorCode::Io, message).with_next(next)
 }

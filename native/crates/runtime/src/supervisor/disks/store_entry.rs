@@ -3,14 +3,14 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
+use shoal_control::reply::StoreStatus;
+use shoal_control::{ControlError, ErrorCode, Responder, reply};
 use shoal_meta::local::{StoreUpdate, StoreViewTracker};
 use shoal_meta::state::ClusterState;
 use shoal_store::RecoveryStats;
 use shoal_types::{DiskId, PgEpoch, PgId, PgView};
 
 use super::failed_stores::LossTracker;
-use crate::control::{ControlError, Responder};
 use crate::os::clock;
 use crate::ring::Sender;
 use crate::threads::store::StoreMessage;
@@ -86,7 +86,7 @@ pub struct StoreEntry {
     /// The disk is being added, and no data is placed on it until its store has served.
     is_new: bool,
     /// The `disk.add` request that waits for the store to serve, with its reply.
-    add_request: Option<(Responder, Value)>,
+    add_request: Option<(Responder<reply::AddedDisk>, reply::AddedDisk)>,
 }
 
 impl StoreEntry {
@@ -156,15 +156,15 @@ impl StoreEntry {
     }
 
     /// Returns the state for `disk.list`.
-    pub fn state_name(&self) -> &'static str {
+    pub fn status(&self) -> StoreStatus {
         match self.state {
-            StoreState::Opening => "opening",
-            StoreState::Open if !self.is_fit => "unfit",
-            StoreState::Open => "open",
-            StoreState::Failed { .. } => "failed",
-            StoreState::Stalled { .. } => "stalled",
-            StoreState::Slow { .. } => "slow",
-            StoreState::Fenced => "fenced",
+            StoreState::Opening => StoreStatus::Opening,
+            StoreState::Open if !self.is_fit => StoreStatus::Unfit,
+            StoreState::Open => StoreStatus::Open,
+            StoreState::Failed { .. } => StoreStatus::Failed,
+            StoreState::Stalled { .. } => StoreStatus::Stalled,
+            StoreState::Slow { .. } => StoreStatus::Slow,
+            StoreState::Fenced => StoreStatus::Fenced,
         }
     }
 
@@ -192,7 +192,7 @@ impl StoreEntry {
     pub(super) fn set_failed(&mut self, reason: String, retry: Retry) {
         let retry_at_ms = (retry == Retry::Soon).then(|| clock::now_ms() + RETRY_MS);
         if let Some((responder, _)) = self.add_request.take() {
-            responder.answer(Err(ControlError::new("io", reason.clone())));
+            responder.answer(Err(ControlError::new(ErrorCode::Io, reason.clone())));
         }
         self.state = StoreState::Failed { reason, retry_at_ms };
         self.sender = None;
@@ -221,7 +221,11 @@ impl StoreEntry {
         self.is_new || self.add_request.is_some()
     }
 
-    pub(super) fn set_add_request(&mut self, responder: Responder, reply: Value) {
+    pub(super) fn set_add_request(
+        &mut self,
+        responder: Responder<reply::AddedDisk>,
+        reply: reply::AddedDisk,
+    ) {
         self.add_request = Some((responder, reply));
     }
 

@@ -10,7 +10,9 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::thread;
 use std::time::Duration;
 
-use serde_json::json;
+use shoal_control::Event as ControlEvent;
+use shoal_control::event::StoreChange;
+use shoal_control::reply::StoreStatus;
 use shoal_meta::hex::Hex;
 use shoal_meta::local::{self, StoreUpdate};
 use shoal_meta::state::{ClusterState, Command, Policy, Severity};
@@ -202,9 +204,13 @@ impl Stores {
 
     fn fail(&mut self, disk: DiskId, reason: String, retry: Retry) {
         let Some(entry) = self.get_mut(disk) else { return };
-        let data = json!({ "disk_id": disk.0, "state": "failed", "reason": reason });
+        let change = StoreChange {
+            disk_id: disk,
+            state: StoreStatus::Failed,
+            reason: Some(reason.to_string()),
+        };
         entry.set_failed(reason, retry);
-        self.context.broadcast("store.changed", data);
+        self.context.broadcast(&ControlEvent::StoreChanged(change));
     }
 
     pub(super) fn retry_failed(&mut self) {
@@ -361,7 +367,7 @@ impl Stores {
         for (&disk, entry) in self.entries.iter_mut().filter(|(_, e)| e.is_open() && !e.is_fit()) {
             if self.context.meta.read(|state| local::is_rebuilt(state, disk)) == Some(true) {
                 entry.set_fit();
-                self.context.broadcast_store_state(disk, "open");
+                self.context.broadcast_store_state(disk, StoreStatus::Open);
             }
         }
     }

@@ -9,7 +9,8 @@ mod scrubs;
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
 
-use serde_json::{Value, json};
+use shoal_control::reply::StoreStatus;
+use shoal_control::{ControlError, Responder, reply};
 use shoal_meta::hex::ProposalId;
 use shoal_meta::local;
 use shoal_meta::state::{Command, Severity};
@@ -24,7 +25,6 @@ use super::Context;
 use super::context::ProposalResult;
 use super::disks::{StoreObserver, Stores};
 use super::errors::{applied, no_cluster};
-use crate::control::{ControlError, Responder};
 use crate::threads::store::ScrubResult;
 
 /// The limit on remembered corrupt blocks. At the limit all are forgotten and reported again.
@@ -35,7 +35,11 @@ pub enum IntegrityEvent {
     /// The proposal of a queued report has completed.
     Reported { id: ProposalId, succeeded: bool },
     /// The proposal that requests a volume scrub has completed.
-    ScrubRequested { volume: VolumeId, responder: Responder, result: ProposalResult },
+    ScrubRequested {
+        volume: VolumeId,
+        responder: Responder<reply::StartedScrub>,
+        result: ProposalResult,
+    },
     /// The proposal to drain a failing disk has completed.
     DrainProposed { disk: DiskId, succeeded: bool },
 }
@@ -80,7 +84,7 @@ impl Integrity {
             IntegrityEvent::ScrubRequested { volume, responder, result } => {
                 self.reconcile(stores);
                 let id = self.context.meta.read(|s| scrubs::newest_request(s, volume)).flatten();
-                let reply = id.map(|id| json!({ "scrub": id })).ok_or_else(no_cluster);
+                let reply = id.map(|id| reply::StartedScrub { scrub: id }).ok_or_else(no_cluster);
                 responder.answer(applied(result).and(reply));
             }
             IntegrityEvent::DrainProposed { disk, succeeded } => {
@@ -115,16 +119,20 @@ impl Integrity {
     ///
     /// # Errors
     /// `not_found` if the disk has no open store here.
-    pub fn check_disk(&mut self, disk: DiskId, stores: &Stores) -> Result<Value, ControlError> {
+    pub fn check_disk(
+        &mut self,
+        disk: DiskId,
+        stores: &Stores,
+    ) -> Result<reply::StartedScrub, ControlError> {
         if !stores.get(disk).is_some_and(|entry| entry.sender().is_some() && !entry.has_failed()) {
             let message = format!("disk {} has no open store on this peer", disk.0);
             return Err(ControlError::not_found(message));
         }
-        Ok(json!({ "scrub": self.scrubs.start_check(disk, stores) }))
+        Ok(reply::StartedScrub { scrub: self.scrubs.start_check(disk, stores) })
     }
 
     /// Handles `volume.scrub`. The ID of the request's event becomes the ID of the scrub.
-    pub fn scrub_volume(&self, name: &str, responder: Responder) {
+    pub fn scrub_volume(&self, name: &str, responder: Responder<reply::StartedScrub>) {
         let volume = match self.context.find_volume(name) {
             Ok(volume) => volume,
             Err(error) => return responder.answer(Err(error)),
@@ -186,7 +194,7 @@ impl Integrity {
         }
         self.scrubs.on_done(request.id);
         self.reports.flush();
-        self.context.broadcast_store_state(disk, "open");
+        self.context.broadcast_store_state(disk, StoreStatus::Open);
     }
 
     /// Handles a store's report on the corrupt blocks that client reads have hit.

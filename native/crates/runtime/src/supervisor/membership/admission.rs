@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::sync::mpsc::SyncSender;
 
-use serde_json::{Value, json};
+use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::{Hex, PublicKey as MetaKey, TokenHash};
 use shoal_meta::local;
 use shoal_meta::state::{
@@ -17,11 +17,9 @@ use tracing::warn;
 
 use super::credentials::record_of;
 use super::{MembershipEvent, data_addresses};
-use crate::control::{ControlError, Responder};
 use crate::os::clock;
 use crate::supervisor::context::ProposalResult;
 use crate::supervisor::errors::{applied, internal_error, no_cluster};
-use crate::supervisor::rpc::params;
 use crate::supervisor::{Context, Event};
 use crate::threads::meta::Contact;
 
@@ -73,11 +71,15 @@ impl JoinGate {
     }
 }
 
-pub(super) fn create_token(context: &Context, request: &params::Token, responder: Responder) {
+pub(super) fn create_token(
+    context: &Context,
+    request: &params::CreateTokenParams,
+    responder: Responder<reply::CreatedToken>,
+) {
     match generate_token(context, request) {
         Err(error) => responder.answer(Err(error)),
         Ok((reply, command)) => context.propose(command, move |result| {
-            Event::Reply(responder, applied(result).map(|_| reply))
+            Event::Reply(responder.prepare(applied(result).map(|_| reply)))
         }),
     }
 }
@@ -85,8 +87,8 @@ pub(super) fn create_token(context: &Context, request: &params::Token, responder
 /// Returns the reply, which contains the secret, and the command that registers the token.
 fn generate_token(
     context: &Context,
-    request: &params::Token,
-) -> Result<(Value, Command), ControlError> {
+    request: &params::CreateTokenParams,
+) -> Result<(reply::CreatedToken, Command), ControlError> {
     let secret = TokenSecret::generate()
         .map_err(|_| internal_error("the system's random number generator failed"))?;
     let hash = token_hash(&secret.key().public());
@@ -103,9 +105,10 @@ fn generate_token(
     };
     let (token, expires_ms) = context.meta.read(build).ok_or_else(no_cluster)?;
     let text = token.encode().map_err(|_| {
-        ControlError::new("conflict", "no voter has an address that fits into a token")
+        ControlError::new(ErrorCode::Conflict, "no voter has an address that fits into a token")
     })?;
-    let reply = json!({ "token": *text, "expires_at_ms": token.expires_unix_s * 1_000 });
+    let reply =
+        reply::CreatedToken { token: (*text).clone(), expires_at_ms: token.expires_unix_s * 1_000 };
     Ok((reply, Command::CreateToken { hash, expires_ms, witness: false }))
 }
 
@@ -196,7 +199,7 @@ fn voters(state: &ClusterState) -> impl Iterator<Item = &Peer> {
 }
 
 /// The voters' addresses come first, because only voters can admit a peer.
-fn token_addresses(state: &ClusterState, request: &params::Token) -> Vec<String> {
+fn token_addresses(state: &ClusterState, request: &params::CreateTokenParams) -> Vec<String> {
     let addresses = voters(state).flat_map(|peer| &peer.addresses).chain(&request.addresses);
     let mut seen = HashSet::new();
     addresses

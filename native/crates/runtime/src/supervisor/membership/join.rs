@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::json;
+use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::Hex;
 use shoal_meta::state::NewPeer;
 use shoal_types::PeerId;
@@ -19,12 +19,10 @@ use super::MembershipEvent;
 use super::admission::Welcome;
 use super::connection_router::ADMISSION_TIMEOUT;
 use super::credentials::{encode_hex, nonce};
-use crate::control::{ControlError, Responder};
 use crate::net::{self, Handshake, TrustRoot};
 use crate::os::clock;
 use crate::supervisor::Context;
 use crate::supervisor::errors::{already_member, internal_error};
-use crate::supervisor::rpc::params;
 use crate::threads::meta::ClusterFile;
 
 /// This exceeds the cluster's own timeout. A peer that gave up first could become a member without
@@ -49,7 +47,11 @@ enum JoinError {
 }
 
 /// Starts a join. It ends with [`MembershipEvent::Joined`].
-pub(super) fn start(context: &Context, request: params::Join, responder: Responder) {
+pub(super) fn start(
+    context: &Context,
+    request: params::JoinClusterParams,
+    responder: Responder<reply::Membership>,
+) {
     if context.peer_id().is_some() {
         return responder.answer(Err(already_member()));
     }
@@ -82,7 +84,9 @@ fn try_addresses<T>(
     for address in addresses {
         match join_at(address) {
             Ok(welcome) => return Ok(welcome),
-            Err(JoinError::Refused(reason)) => return Err(ControlError::new("refused", reason)),
+            Err(JoinError::Refused(reason)) => {
+                return Err(ControlError::new(ErrorCode::Refused, reason));
+            }
             Err(JoinError::NameTaken(name)) => return Err(name_taken(&name)),
             Err(JoinError::Denied) => is_denied = true,
             Err(JoinError::Unavailable(reason)) => unavailable.push(format!("{address}: {reason}")),
@@ -90,10 +94,10 @@ fn try_addresses<T>(
     }
     if is_denied {
         let reason = if seems_expired { EXPIRED_LOCALLY } else { NO_TOKEN };
-        return Err(ControlError::new("refused", reason));
+        return Err(ControlError::new(ErrorCode::Refused, reason));
     }
     let next = "make one of these addresses reachable from here, then try again";
-    Err(ControlError::unavailable(unavailable.join("; ")).with(json!({ "next": next })))
+    Err(ControlError::unavailable(unavailable.join("; ")).with_next(next))
 }
 
 struct Joiner {
@@ -101,7 +105,7 @@ struct Joiner {
     trust: Arc<TrustRoot>,
     identity: SecretKey,
     process: [u8; 16],
-    request: params::Join,
+    request: params::JoinClusterParams,
 }
 
 impl Joiner {
@@ -177,8 +181,8 @@ fn name_taken(name: &str) -> ControlError {
          join again; otherwise give this peer another name: peer.name in shoal.toml. The data of \
          its old disks is rebuilt from the other replicas: shoal disk add PATH --wipe"
     );
-    ControlError::new("exists", format!("the cluster has a peer named {name} already"))
-        .with(json!({ "next": next }))
+    ControlError::new(ErrorCode::Exists, format!("the cluster has a peer named {name} already"))
+        .with_next(next)
 }
 
 #[cfg(test)]
@@ -186,9 +190,7 @@ mod tests {
     use super::*;
 
     /// Returns the result of a join with a token that lists `a`, `b` and `c`.
-    fn joined(
-        join_at: impl Fn(&str) -> Result<u8, JoinError>,
-    ) -> Result<u8, (&'static str, String)> {
+    fn joined(join_at: impl Fn(&str) -> Result<u8, JoinError>) -> Result<u8, (ErrorCode, String)> {
         let joined = try_addresses(&["a", "b", "c"].map(str::to_owned), true, join_at);
         joined.map_err(|error| (error.code, error.message))
     }
@@ -210,9 +212,9 @@ mod tests {
     #[test]
     fn a_denial_is_reported_if_no_member_admits() {
         let denied = |address: &str| if address == "b" { Err(JoinError::Denied) } else { down() };
-        assert_eq!(joined(denied).unwrap_err(), ("refused", EXPIRED_LOCALLY.to_owned()));
+        assert_eq!(joined(denied).unwrap_err(), (ErrorCode::Refused, EXPIRED_LOCALLY.to_owned()));
         let (code, message) = joined(|_| down()).unwrap_err();
-        assert_eq!((code, &*message), ("unavailable", "a: down; b: down; c: down"));
+        assert_eq!((code, &*message), (ErrorCode::Unavailable, "a: down; b: down; c: down"));
     }
 
     #[test]
@@ -221,6 +223,6 @@ mod tests {
             "a" => Err(JoinError::Refused("used")),
             _ => Ok(3),
         };
-        assert_eq!(joined(used), Err(("refused", "used".to_owned())));
+        assert_eq!(joined(used), Err((ErrorCode::Refused, "used".to_owned())));
     }
 }

@@ -12,7 +12,7 @@ mod startup_sync;
 use std::rc::Rc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-use serde_json::{Value, json};
+use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::Hex;
 use shoal_meta::local;
 use shoal_meta::state::{AddressRole, ClusterState, Command, Genesis, NewPeer, Peer};
@@ -33,9 +33,7 @@ use super::context::ProposalResult;
 use super::disks::{StoreEntry, Stores};
 use super::errors::{already_member, internal_error, io_error, meta_error, no_cluster, rejected};
 use super::peer_files::{FileError, generate_key};
-use super::rpc::params;
 use super::{Context, Followup};
-use crate::control::{ControlError, Responder};
 use crate::net::PeerAddress;
 use crate::os::clock;
 use crate::threads::meta::{ClusterFile, MetaMessage};
@@ -48,9 +46,9 @@ const STORE_OPEN_TIMEOUT_MS: u64 = 20_000;
 /// The messages from the listener, worker threads and consensus to [`Membership`].
 pub enum MembershipEvent {
     /// This peer's attempt to join a cluster has completed.
-    Joined { responder: Responder, result: Result<ClusterFile, ControlError> },
+    Joined { responder: Responder<reply::Membership>, result: Result<ClusterFile, ControlError> },
     /// This peer has entered a cluster, and all components have reconciled.
-    Entered { responder: Responder, reply: Value },
+    Entered { responder: Responder<reply::Membership>, reply: reply::Membership },
     /// A non-member has presented a join token.
     JoinRequested { request: JoinRequest, joiner: PublicKey, reply: SyncSender<JoinReply> },
     /// The read barrier before a token is checked has completed.
@@ -109,21 +107,36 @@ impl Membership {
     // Entering a cluster.
 
     /// Handles `cluster.init`.
-    pub fn init(&self, request: params::Init, responder: Responder) -> Followup {
+    pub fn init(
+        &self,
+        request: params::InitClusterParams,
+        responder: Responder<reply::Membership>,
+    ) -> Followup {
         self.enter(self.create_cluster(request), responder)
     }
 
     /// Handles `cluster.join`.
-    pub fn join(&self, request: params::Join, responder: Responder) {
+    pub fn join(
+        &self,
+        request: params::JoinClusterParams,
+        responder: Responder<reply::Membership>,
+    ) {
         join::start(&self.context, request, responder);
     }
 
     /// Handles `cluster.token`.
-    pub fn create_token(&self, request: &params::Token, responder: Responder) {
+    pub fn create_token(
+        &self,
+        request: &params::CreateTokenParams,
+        responder: Responder<reply::CreatedToken>,
+    ) {
         admission::create_token(&self.context, request, responder);
     }
 
-    fn create_cluster(&self, request: params::Init) -> Result<ClusterFile, ControlError> {
+    fn create_cluster(
+        &self,
+        request: params::InitClusterParams,
+    ) -> Result<ClusterFile, ControlError> {
         if self.context.peer_id().is_some() {
             return Err(already_member());
         }
@@ -164,11 +177,11 @@ impl Membership {
     fn on_joined(
         &self,
         result: Result<ClusterFile, ControlError>,
-        responder: Responder,
+        responder: Responder<reply::Membership>,
     ) -> Followup {
         if self.context.peer_id().is_some() {
             let message = "this peer has entered a cluster in the meantime";
-            responder.answer(Err(ControlError::new("exists", message)));
+            responder.answer(Err(ControlError::new(ErrorCode::Exists, message)));
             return Followup::None;
         }
         // Files from an interrupted `cluster init` belong to another cluster.
@@ -179,10 +192,14 @@ impl Membership {
         self.enter(result.and_then(clean_up), responder)
     }
 
-    fn enter(&self, file: Result<ClusterFile, ControlError>, responder: Responder) -> Followup {
+    fn enter(
+        &self,
+        file: Result<ClusterFile, ControlError>,
+        responder: Responder<reply::Membership>,
+    ) -> Followup {
         let entered = file.and_then(|file| {
             credentials::enter_cluster(&self.context, &file).map_err(internal_error)?;
-            Ok(json!({ "cluster_id": file.cluster_id, "peer_id": file.peer_id }))
+            Ok(reply::Membership { cluster_id: file.cluster_id, peer_id: PeerId(file.peer_id) })
         });
         match entered {
             Ok(reply) => Followup::reconcile_then(MembershipEvent::Entered { responder, reply }),
@@ -278,7 +295,7 @@ impl Membership {
         let me = self.context.peer_id().ok_or_else(no_cluster)?;
         if self.context.meta.read(|state| state.peers().contains_key(&me)) == Some(true) {
             let message = "this peer is still a member: remove it with 'shoal peer remove' first";
-            return Err(ControlError::new("conflict", message));
+            return Err(ControlError::new(ErrorCode::Conflict, message));
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use shoal_control::reply;
 use shoal_meta::hex::Hex;
 use shoal_meta::state::ClusterState;
 use shoal_types::DiskId;
@@ -84,34 +84,44 @@ pub fn registered<'a>(found: &'a [DiskBackup], state: &ClusterState) -> Vec<&'a 
 
 /// Builds the summary that the operator sees for a dry run and after the restore. `unreadable` has
 /// a message for each named disk that holds no readable store.
-pub fn summarize(found: &[DiskBackup], state: &ClusterState, unreadable: &[String]) -> Value {
+pub fn summarize(
+    found: &[DiskBackup],
+    state: &ClusterState,
+    unreadable: &[String],
+) -> reply::RestoredCluster {
     let registered = registered(found, state);
-    let disks: Vec<Value> = state
+    let disks: Vec<reply::RestoredDisk> = state
         .disks()
         .values()
         .map(|disk| {
             let present = registered.iter().find(|found| found.identity.disk == disk.id);
             let peer = &state.peers()[&disk.peer].name;
             let path = present.copied().map(path_of);
-            json!({ "disk": disk.id.0, "peer": peer, "was_at": disk.path, "found_at": path })
+            reply::RestoredDisk {
+                disk: disk.id,
+                peer: peer.clone(),
+                was_at: disk.path.clone(),
+                found_at: path,
+            }
         })
         .collect();
     let index = |disk: &DiskBackup| disk.state.as_ref().ok().map(|state| state.index());
     let older = found.iter().filter(|disk| index(disk) != Some(state.index()));
     let unknown = found.iter().filter(|disk| !registered.iter().any(|r| r.path == disk.path));
-    json!({
-        "name": state.name(),
-        "cluster_id": state.cluster_id(),
-        "incarnation": state.incarnation(),
-        "map_epoch": state.map_epoch(),
-        "index": state.index(),
-        "time_ms": state.time_ms(),
-        "volumes": state.volumes().values().filter(|v| v.is_active()).count(),
-        "disks": disks,
-        "older": older.map(path_of).collect::<Vec<_>>(),
-        "unknown": unknown.map(path_of).collect::<Vec<_>>(),
-        "unreadable": unreadable,
-    })
+    reply::RestoredCluster {
+        name: state.name().to_owned(),
+        cluster_id: state.cluster_id(),
+        incarnation: state.incarnation(),
+        map_epoch: state.map_epoch(),
+        index: state.index(),
+        time_ms: state.time_ms(),
+        volumes: state.volumes().values().filter(|v| v.is_active()).count(),
+        disks,
+        older: older.map(path_of).collect::<Vec<_>>(),
+        unknown: unknown.map(path_of).collect::<Vec<_>>(),
+        unreadable: unreadable.to_vec(),
+        peer_id: None,
+    }
 }
 
 fn path_of(disk: &DiskBackup) -> String {
@@ -183,8 +193,8 @@ mod tests {
         found.push(disk(4, 1, Ok(next)));
         assert_eq!(choose(&found).unwrap().incarnation(), 2, "a later incarnation is newer");
         let summary = summarize(&found, choose(&found).unwrap(), &[]);
-        assert_eq!(summary["older"].as_array().unwrap().len(), 3);
-        assert_eq!(summary["unknown"].as_array().unwrap().len(), 4, "none is a disk of that state");
+        assert_eq!(summary.older.len(), 3);
+        assert_eq!(summary.unknown.len(), 4, "none is a disk of that state");
     }
 
     #[test]

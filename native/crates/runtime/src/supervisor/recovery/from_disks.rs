@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use serde_json::{Value, json};
+use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::Hex;
 use shoal_meta::log_store::{DirLog, FsDir};
 use shoal_meta::raft::bootstrap_recovered;
@@ -12,13 +12,11 @@ use shoal_meta::state::{ClusterState, NewPeer};
 use shoal_types::PeerId;
 
 use super::{RecoveryEvent, backup_selection};
-use crate::control::{ControlError, Responder};
 use crate::os::clock;
 use crate::supervisor::disks::state_backup::{self, DiskBackup};
 use crate::supervisor::errors::{internal_error, io_error, meta_error, rejected};
 use crate::supervisor::membership::credentials;
 use crate::supervisor::peer_files::generate_key;
-use crate::supervisor::rpc::params;
 use crate::supervisor::{Context, Followup};
 use crate::threads::meta::MetaError;
 
@@ -44,11 +42,15 @@ impl DiskScan {
 }
 
 /// Validates the request and reads the disks on a worker thread.
-pub fn start(context: &Context, request: params::Restore, responder: Responder) {
+pub fn start(
+    context: &Context,
+    request: params::RestoreClusterParams,
+    responder: Responder<reply::RestoredCluster>,
+) {
     if context.peer_id().is_some() {
         let message = "this peer belongs to a cluster and has its state: use 'shoal cluster \
                        recover' without --from-disks";
-        return responder.answer(Err(ControlError::new("exists", message)));
+        return responder.answer(Err(ControlError::new(ErrorCode::Exists, message)));
     }
     context.spawn("read-backups", move || {
         let scan = DiskScan::read(&request.disks);
@@ -58,15 +60,15 @@ pub fn start(context: &Context, request: params::Restore, responder: Responder) 
 
 pub(super) fn on_disks_read(
     context: &Context,
-    request: &params::Restore,
-    responder: Responder,
+    request: &params::RestoreClusterParams,
+    responder: Responder<reply::RestoredCluster>,
     scan: &DiskScan,
 ) -> Followup {
     let state = match backup_selection::choose(&scan.found) {
         Ok(state) => state,
         Err(error) => {
             let message = [&[error.to_string()], &scan.unreadable[..]].concat().join("; ");
-            responder.answer(Err(ControlError::new("refused", message)));
+            responder.answer(Err(ControlError::new(ErrorCode::Refused, message)));
             return Followup::None;
         }
     };
@@ -88,7 +90,7 @@ pub(super) fn on_disks_read(
 /// peer belongs to no cluster, and an interrupted restore can simply be repeated.
 fn restore(
     context: &Context,
-    request: &params::Restore,
+    request: &params::RestoreClusterParams,
     backup: &ClusterState,
     found: &[DiskBackup],
 ) -> Result<PeerId, ControlError> {
@@ -127,12 +129,13 @@ fn restore(
 /// Builds the reply from the summary and the result of the read barrier.
 pub(super) fn reply(
     context: &Context,
-    mut summary: Value,
+    mut summary: reply::RestoredCluster,
     peer: PeerId,
     barrier: &Result<(), MetaError>,
-) -> Result<Value, ControlError> {
+) -> Result<reply::RestoredCluster, ControlError> {
     barrier.as_ref().map_err(meta_error)?;
-    summary["incarnation"] = json!(context.meta.read(ClusterState::incarnation));
-    summary["peer_id"] = json!(peer.0);
+    summary.incarnation =
+        context.meta.read(ClusterState::incarnation).unwrap_or(summary.incarnation);
+    summary.peer_id = Some(peer);
     Ok(summary)
 }

@@ -7,26 +7,41 @@ mod backup_selection;
 pub mod from_disks;
 pub mod quorum_loss;
 
-use serde_json::Value;
+use shoal_control::{Responder, params, reply};
 use shoal_types::PeerId;
 
 use super::disks::Disks;
-use super::rpc::params;
 use super::volumes::{HeadObserver, Heads};
 use super::{Context, Followup};
-use crate::control::Responder;
 use crate::threads::meta::MetaError;
 
 /// The results of the steps of a recovery.
 pub enum RecoveryEvent {
     /// Quorum loss: the read barrier that tests for a quorum has completed.
-    QuorumTested { responder: Responder, has_rival: bool, result: Result<(), MetaError> },
+    QuorumTested {
+        responder: Responder<reply::RecoveredCluster>,
+        has_rival: bool,
+        result: Result<(), MetaError>,
+    },
     /// From disks: the disks have been read.
-    DisksRead { request: params::Restore, responder: Responder, scan: from_disks::DiskScan },
+    DisksRead {
+        request: params::RestoreClusterParams,
+        responder: Responder<reply::RestoredCluster>,
+        scan: from_disks::DiskScan,
+    },
     /// From disks: this peer has entered the restored cluster, and all components have reconciled.
-    Entered { responder: Responder, summary: Value, peer: PeerId },
+    Entered {
+        responder: Responder<reply::RestoredCluster>,
+        summary: reply::RestoredCluster,
+        peer: PeerId,
+    },
     /// From disks: the read barrier on the restored cluster has completed.
-    Started { responder: Responder, summary: Value, peer: PeerId, result: Result<(), MetaError> },
+    Started {
+        responder: Responder<reply::RestoredCluster>,
+        summary: reply::RestoredCluster,
+        peer: PeerId,
+        result: Result<(), MetaError>,
+    },
 }
 
 pub fn handle(

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
 
-use serde_json::json;
+use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::Hex;
 use shoal_meta::log_store::{DirLog, FsDir};
 use shoal_meta::raft::bootstrap_recovered;
@@ -18,14 +18,12 @@ use shoal_wire::identity::SecretKey;
 use tracing::error;
 
 use super::RecoveryEvent;
-use crate::control::{ControlError, Responder};
 use crate::os::clock;
 use crate::supervisor::Context;
 use crate::supervisor::disks::Disks;
 use crate::supervisor::errors::{io_error, no_cluster, removed};
 use crate::supervisor::membership::credentials;
 use crate::supervisor::peer_files::{FileError, generate_key};
-use crate::supervisor::rpc::params;
 use crate::threads::meta::{MetaError, MetaMessage};
 
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +39,11 @@ enum RecoveryError {
 }
 
 /// Validates the request and tests whether the cluster still has a quorum.
-pub fn start(context: &Context, request: &params::Recover, responder: Responder) {
+pub fn start(
+    context: &Context,
+    request: &params::RecoverClusterParams,
+    responder: Responder<reply::RecoveredCluster>,
+) {
     if context.is_removed() {
         return responder.answer(Err(removed()));
     }
@@ -66,7 +68,7 @@ pub(super) fn check(
     match barrier {
         Ok(()) if !has_rival => {
             let message = "a majority of the voters answers: there is nothing to recover";
-            Err(ControlError::new("conflict", message))
+            Err(ControlError::new(ErrorCode::Conflict, message))
         }
         Err(MetaError::Removed) => Err(removed()),
         _ => preflight(context).map_err(io_error),
@@ -88,7 +90,11 @@ fn preflight(context: &Context) -> Result<(), RecoveryError> {
 }
 
 /// Writes the new state and replies. The heads must be fenced, and the process must exit next.
-pub(super) fn recover(context: &Context, responder: Responder, disks: &mut Disks) {
+pub(super) fn recover(
+    context: &Context,
+    responder: Responder<reply::RecoveredCluster>,
+    disks: &mut Disks,
+) {
     let latest = context.meta.shared().recovery_base();
     let (answer, stopped) = sync_channel(1);
     context.meta.send(MetaMessage::Stop { answer });
@@ -100,7 +106,7 @@ pub(super) fn recover(context: &Context, responder: Responder, disks: &mut Disks
         .and_then(|(state, term)| begin_incarnation(context, state, term).map_err(io_error));
     // This waits until the reply is written, which the exit would not.
     responder
-        .answer_and_flush(incarnation.map(|incarnation| json!({ "incarnation": incarnation })));
+        .answer_and_flush(incarnation.map(|incarnation| reply::RecoveredCluster { incarnation }));
 }
 
 fn begin_incarnation(

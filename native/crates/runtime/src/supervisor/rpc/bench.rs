@@ -1,13 +1,11 @@
 //! `volume.bench`, which measures a volume through its head on this peer. This module validates the
 //! request. The head's I/O thread generates the load and replies.
 
-use serde_json::{Value, json};
+use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_engine::head::ClientError;
 use shoal_meta::state::{ClusterState, Via};
 use shoal_types::BLOCK_BYTES;
 
-use super::params;
-use crate::control::{ControlError, Responder};
 use crate::supervisor::Context;
 use crate::supervisor::volumes::{HeadEntry, HeadState, Heads};
 use crate::threads::io::{IoMessage, Load, LoadError, LoadReport, LoadRequest};
@@ -20,8 +18,8 @@ const SECONDS_MAX: u32 = 3_600;
 
 pub(super) fn start(
     context: &Context,
-    request: &params::Bench,
-    responder: Responder,
+    request: &params::BenchParams,
+    responder: Responder<reply::BenchResult>,
     heads: &Heads,
 ) {
     let (head, load) = match prepare(context, request, heads) {
@@ -30,7 +28,7 @@ pub(super) fn start(
     };
     let (name, is_disconnected) = (request.volume.clone(), responder.disconnect_flag());
     let reply = move |result: Result<LoadReport, LoadError>| {
-        responder.answer(result.map(report_json).map_err(|error| load_error(&name, error)));
+        responder.answer(result.map(bench_result).map_err(|error| load_error(&name, error)));
     };
     let order = Box::new(LoadRequest::new(head.key, load, is_disconnected, reply));
     context.io_threads[head.thread].send(IoMessage::Load(order));
@@ -38,17 +36,18 @@ pub(super) fn start(
 
 fn prepare<'a>(
     context: &Context,
-    request: &params::Bench,
+    request: &params::BenchParams,
     heads: &'a Heads,
 ) -> Result<(&'a HeadEntry, Load), ControlError> {
     let name = &request.volume;
     let volume = context.find_volume(name)?;
     let Some(head) = heads.get(volume) else {
         let message = format!("{name} is neither attached nor exported on this peer");
-        return Err(ControlError::new("conflict", message));
+        return Err(ControlError::new(ErrorCode::Conflict, message));
     };
     if !matches!(head.state, HeadState::Granted { is_active: true, .. }) {
-        let message = format!("{name} is not served yet: {}", head.state.name());
+        let state = format!("{:?}", head.state.serve_state()).to_lowercase();
+        let message = format!("{name} is not served yet: {state}");
         return Err(ControlError::unavailable(message));
     }
     // The I/O thread checks for users, but it cannot see a device that is still being created.
@@ -59,8 +58,9 @@ fn prepare<'a>(
     Ok((head, validate(request, head.size_bytes)?))
 }
 
-fn validate(request: &params::Bench, size_bytes: u64) -> Result<Load, ControlError> {
-    let &params::Bench { writes, random: is_random, block_bytes, depth, seconds, .. } = request;
+fn validate(request: &params::BenchParams, size_bytes: u64) -> Result<Load, ControlError> {
+    let &params::BenchParams { writes, random: is_random, block_bytes, depth, seconds, .. } =
+        request;
     let is_block = block_bytes % BLOCK_BYTES as u32 == 0 && u64::from(block_bytes) <= size_bytes;
     let fits = is_block
         && (1..=BLOCK_BYTES_MAX).contains(&block_bytes)
@@ -79,15 +79,15 @@ fn validate(request: &params::Bench, size_bytes: u64) -> Result<Load, ControlErr
     Ok(Load { writes, is_random, block_bytes, depth, seconds, size_bytes })
 }
 
-fn report_json(report: LoadReport) -> Value {
-    json!({
-        "requests": report.requests,
-        "elapsed_us": report.elapsed_us,
-        "p50_us": report.p50_us,
-        "p99_us": report.p99_us,
-        "p999_us": report.p999_us,
-        "max_us": report.max_us,
-    })
+fn bench_result(report: LoadReport) -> reply::BenchResult {
+    reply::BenchResult {
+        requests: report.requests,
+        elapsed_us: report.elapsed_us,
+        p50_us: report.p50_us,
+        p99_us: report.p99_us,
+        p999_us: report.p999_us,
+        max_us: report.max_us,
+    }
 }
 
 fn load_error(name: &str, error: LoadError) -> ControlError {
@@ -95,29 +95,29 @@ fn load_error(name: &str, error: LoadError) -> ControlError {
         LoadError::Busy => {
             let message =
                 format!("{name} or another volume of this peer is already being measured");
-            ControlError::new("busy", message)
+            ControlError::new(ErrorCode::Busy, message)
         }
         // The benchmark would overwrite the data of the volume's users.
         LoadError::InUse => {
             let message =
                 format!("{name} cannot be written while it has NBD clients or is a block device");
-            ControlError::new("busy", message)
+            ControlError::new(ErrorCode::Busy, message)
         }
         LoadError::Failed(ClientError::NoSpace) => {
-            ControlError::new("no_space", format!("{name} has no space for the writes"))
+            ControlError::new(ErrorCode::NoSpace, format!("{name} has no space for the writes"))
         }
         LoadError::Failed(ClientError::BadBlock { offset }) => {
             let message = format!("the block at byte {offset} of {name} has no good replica");
-            ControlError::new("io", message)
+            ControlError::new(ErrorCode::Io, message)
         }
         LoadError::Failed(error) => {
             let message = format!("{name} is no longer served here ({error:?})");
-            ControlError::new("conflict", message)
+            ControlError::new(ErrorCode::Conflict, message)
         }
         LoadError::Unanswered(count) => {
             let message =
                 format!("{count} requests to {name} have not completed: see shoal status");
-            ControlError::new("timeout", message)
+            ControlError::new(ErrorCode::Timeout, message)
         }
     }
 }

@@ -5,13 +5,15 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::channel;
 
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
-use shoal_meta::state::{Applied, outcome_json};
-use shoal_types::DiskId;
+use shoal_control::event::{OperatorEvent, StoreChange, TaskProgress, TaskState, TaskUnit};
+use shoal_control::reply::{ServeState, StoreStatus};
+use shoal_control::{
+    ControlError, Empty, ErrorCode, ErrorData, Event as ControlEvent, Request, reply,
+};
+use shoal_meta::state::{Applied, Rejection, Severity};
+use shoal_types::{DiskId, MapEpoch, PeerId, VolumeId};
 
-use super::params::{self, parse};
-use crate::control::{Call, ControlError, ControlServer};
+use crate::control::{Call, ControlServer};
 use crate::golden;
 
 const REQUESTS: &str = "control-requests.txt";
@@ -32,38 +34,6 @@ fn line_from(stream: &mut UnixStream) -> String {
     format!("{:08x} {}\n", u32::from_be_bytes(header), String::from_utf8(json).unwrap())
 }
 
-fn check<T: DeserializeOwned>(params: Value) -> Result<(), ControlError> {
-    parse::<T>(params).map(drop)
-}
-
-/// Parses the parameters as `Supervisor::on_call` does.
-fn check_params(method: &str, params: Value) -> Result<(), ControlError> {
-    match method {
-        "hello" => check::<params::Hello>(params),
-        "cluster.init" => check::<params::Init>(params),
-        "cluster.token" => check::<params::Token>(params),
-        "cluster.join" => check::<params::Join>(params),
-        "cluster.recover" => check::<params::Recover>(params),
-        "cluster.recover_from_disks" => check::<params::Restore>(params),
-        "state.get" => check::<params::StateQuery>(params),
-        "propose" => check::<params::Propose>(params),
-        "disk.probe" => check::<params::Probe>(params),
-        "disk.add" => check::<params::AddDisk>(params),
-        "disk.remove" | "disk.check" => check::<params::DiskRef>(params),
-        "volume.scrub" | "volume.usage" => check::<params::VolumeRef>(params),
-        "volume.bench" => check::<params::Bench>(params),
-        "volume.attach" => check::<params::Attach>(params),
-        "volume.detach" => check::<params::Detach>(params),
-        "export.create" => check::<params::CreateExport>(params),
-        "export.delete" => check::<params::DeleteExport>(params),
-        "status.get" => check::<params::StatusQuery>(params),
-        "slow.list" => check::<params::Limit>(params),
-        "shutdown" => check::<params::Shutdown>(params),
-        "cluster.leave" | "disk.list" | "device.list" | "metrics.get" => Ok(()),
-        other => Err(ControlError::bad_request(format!("no method {other}"))),
-    }
-}
-
 #[test]
 fn every_golden_request_is_parsed() {
     let path = std::env::temp_dir().join(format!("shoal-golden-requests-{}", std::process::id()));
@@ -72,55 +42,64 @@ fn every_golden_request_is_parsed() {
     let mut stream = UnixStream::connect(&path).unwrap();
     for line in golden::read(REQUESTS).lines() {
         stream.write_all(&frame_of(line)).unwrap();
-        let Call { method, params, responder } = calls.recv().unwrap();
-        check_params(&method, params).unwrap_or_else(|e| panic!("{method}: {}", e.message));
-        responder.answer(Ok(Value::Null));
+        let Call { method, params, sink } = calls.recv().unwrap();
+        let is_parsed = Request::parse(&method, params, sink).is_some();
+        let reply = line_from(&mut stream);
+        assert!(is_parsed, "{method}: {reply}");
     }
 }
 
-fn answer_to(method: &str) -> Result<Value, ControlError> {
-    match method {
-        "hello" => Ok(json!({
-            "protocol": 1,
-            "version": "0.1.0",
-            "pid": 4321,
-            "started_at_ms": 1_800_000_000_000_u64,
-            "peer_id": null,
-            "cluster_id": null,
+fn answer(call: Call) {
+    match Request::parse(&call.method, call.params, call.sink) {
+        Some(Request::Hello(_, responder)) => responder.answer(Ok(reply::Hello {
+            protocol: 1,
+            version: "0.1.0".into(),
+            pid: 4321,
+            started_at_ms: 1_800_000_000_000,
+            peer_id: None,
+            cluster_id: None,
         })),
-        "propose" => {
-            let outcome = outcome_json(&Ok(Applied::Disk { disk: DiskId(3) }));
-            Ok(json!({ "outcome": outcome, "index": 12 }))
+        Some(Request::Propose(_, responder)) => {
+            let outcome = Ok(Applied::Disk { disk: DiskId(3) }).into();
+            responder.answer(Ok(reply::Proposed { outcome, index: 12 }));
         }
-        "volume.attach" => Err(ControlError::new("conflict", "p2 has it attached")
-            .with(json!({ "holder": 2, "generation": 9 }))),
-        _ => Err(ControlError::not_found("there is no volume 'w'")),
+        Some(Request::Attach(_, responder)) => {
+            let held = Rejection::Attached { volume: VolumeId(1), peer: PeerId(2), generation: 9 };
+            let error = ControlError::new(ErrorCode::Conflict, "p2 has it attached");
+            responder.answer(Err(error.with_data(ErrorData::Rejected(held))));
+        }
+        Some(Request::Detach(_, responder)) => {
+            responder.answer(Err(ControlError::not_found("there is no volume 'w'")));
+        }
+        _ => panic!("the golden file has no reply to {}", call.method),
     }
 }
 
-fn events() -> [(&'static str, Value); 6] {
-    let fenced = json!({
-        "severity": "error",
-        "code": "store_fenced",
-        "message": "disk 3 is out: it is read-only",
-        "subject": "disk:3",
-    });
-    let prepared = json!({
-        "id": "/srv/shoal/disk1",
-        "kind": "disk_prepare",
-        "done": 4096,
-        "total": 8192,
-        "unit": "bytes",
-        "state": "running",
-        "message": null,
-    });
+fn events() -> [ControlEvent; 6] {
     [
-        ("state.changed", json!({ "index": 12, "map_epoch": 5 })),
-        ("sessions.changed", json!({})),
-        ("head.changed", json!({ "volume": "v", "state": "active" })),
-        ("store.changed", json!({ "disk_id": 3, "state": "fenced", "reason": "it is read-only" })),
-        ("event", fenced),
-        ("task", prepared),
+        ControlEvent::StateChanged { index: 12, map_epoch: MapEpoch(5) },
+        ControlEvent::SessionsChanged(Empty {}),
+        ControlEvent::HeadChanged { volume: "v".into(), state: ServeState::Active },
+        ControlEvent::StoreChanged(StoreChange {
+            disk_id: DiskId(3),
+            state: StoreStatus::Fenced,
+            reason: Some("it is read-only".into()),
+        }),
+        ControlEvent::Operator(OperatorEvent {
+            severity: Severity::Error,
+            code: "store_fenced".into(),
+            message: "disk 3 is out: it is read-only".into(),
+            subject: "disk:3".into(),
+        }),
+        ControlEvent::Task(TaskProgress {
+            id: "/srv/shoal/disk1".into(),
+            kind: "disk_prepare".into(),
+            done: 4096,
+            total: 8192,
+            unit: TaskUnit::Bytes,
+            state: TaskState::Running,
+            message: None,
+        }),
     ]
 }
 
@@ -128,7 +107,6 @@ fn events() -> [(&'static str, Value); 6] {
 #[test]
 fn answers_and_events() {
     let path = std::env::temp_dir().join(format!("shoal-golden-replies-{}", std::process::id()));
-    let answer = |call: Call| call.responder.answer(answer_to(&call.method));
     let server = ControlServer::start(&path, answer).unwrap();
     let mut stream = UnixStream::connect(&path).unwrap();
     let mut output = String::new();
@@ -136,8 +114,8 @@ fn answers_and_events() {
         stream.write_all(&frame_of(line)).unwrap();
         output += &line_from(&mut stream);
     }
-    for (name, data) in events() {
-        server.broadcast(name, data);
+    for event in events() {
+        server.broadcast(&event);
         output += &line_from(&mut stream);
     }
     golden::check(ANSWERS, &output);

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use serde_json::json;
+use shoal_control::{Empty, Event as ControlEvent};
 use shoal_meta::service::SessionState;
 use shoal_types::PeerId;
 
@@ -27,7 +27,7 @@ impl LivenessEvents {
             sessions.map(|all| all.into_iter().map(|(peer, state, _)| (peer, state)).collect());
         if sessions != self.sessions {
             self.sessions = sessions;
-            self.context.broadcast("sessions.changed", json!({}));
+            self.context.broadcast(&ControlEvent::SessionsChanged(Empty {}));
         }
     }
 }

@@ -6,13 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
+use shoal_control::{Responder, params, reply};
 use shoal_meta::state::ClusterState;
 use shoal_types::{DiskId, PeerId, PgId, VolumeId};
 
-use super::params;
-use super::status::{Reporter, join_json};
-use crate::control::Responder;
+use super::status::{Reporter, join_progress};
 use crate::os::clock;
 use crate::supervisor::Context;
 use crate::threads::meta::{MetaMessage, PeerMessage};
@@ -32,10 +31,16 @@ enum Query {
     Joins,
 }
 
+/// A control request that waits for the replies to a query.
+enum Waiter {
+    Usage(VolumeId, Responder<reply::VolumeUsage>),
+    Status(Responder<reply::DataStatus>),
+}
+
 /// This peer's queries that wait for replies.
 pub struct PeerQueries {
     context: Rc<Context>,
-    pending: PendingQueries<(Query, Responder)>,
+    pending: PendingQueries<Waiter>,
 }
 
 impl PeerQueries {
@@ -46,8 +51,8 @@ impl PeerQueries {
     /// Handles `volume.usage`, which covers every in-sync disk whose peer replies.
     pub fn usage(
         &mut self,
-        request: &params::VolumeRef,
-        responder: Responder,
+        request: &params::VolumeParams,
+        responder: Responder<reply::VolumeUsage>,
         reporter: &Reporter,
     ) {
         let volume = match self.context.find_volume(&request.volume) {
@@ -55,22 +60,22 @@ impl PeerQueries {
             Err(error) => return responder.answer(Err(error)),
         };
         let peers = self.owners(|state| in_sync_disks(state, volume));
-        self.send(peers, Query::Usage(volume.0), responder, reporter);
+        self.send(peers, Query::Usage(volume.0), Waiter::Usage(volume, responder), reporter);
     }
 
     /// Handles `status.get`. With `elsewhere`, it includes the resyncs on other peers. It leaves
     /// out their full rebuilds, which the cluster's data movement accounts for.
     pub fn status(
         &mut self,
-        request: &params::StatusQuery,
-        responder: Responder,
+        request: &params::GetStatusParams,
+        responder: Responder<reply::DataStatus>,
         reporter: &Reporter,
     ) {
         if !request.elsewhere {
             return responder.answer(Ok(reporter.status()));
         }
         let peers = self.owners(|state| resyncing_members(state).map(|(_, disk)| disk).collect());
-        self.send(peers, Query::Joins, responder, reporter);
+        self.send(peers, Query::Joins, Waiter::Status(responder), reporter);
     }
 
     /// Handles another peer's query, or its reply to one.
@@ -81,47 +86,38 @@ impl PeerQueries {
             return self.finish_due(reporter);
         }
         let reply = match serde_json::from_value(body) {
-            Ok(Query::Usage(volume)) => reporter.written_bytes(VolumeId(volume)),
-            Ok(Query::Joins) => self.local_resyncs(reporter),
+            Ok(Query::Usage(volume)) => {
+                PeerMessage::reply(message.id, &reporter.written_bytes(VolumeId(volume)))
+            }
+            Ok(Query::Joins) => PeerMessage::reply(message.id, &self.local_resyncs(reporter)),
             // The query comes from a later version.
             Err(_) => return,
         };
-        let reply = PeerMessage::reply(message.id, &reply);
         self.context.meta.send(MetaMessage::SendToPeer { to: from, message: reply });
     }
 
     /// Answers the requests whose queries are complete or have timed out.
     pub fn finish_due(&mut self, reporter: &Reporter) {
-        for ((query, responder), replies) in self.pending.take_finished(clock::now_ms()) {
-            responder.answer(Ok(match query {
-                Query::Usage(volume) => {
-                    let mut written = reporter.written_bytes(VolumeId(volume));
-                    if let Some(disks) = written.as_object_mut() {
-                        disks.extend(
-                            replies.iter().filter_map(Value::as_object).flat_map(Clone::clone),
-                        );
-                    }
-                    json!({ "written_bytes": written })
+        for (waiter, replies) in self.pending.take_finished(clock::now_ms()) {
+            match waiter {
+                Waiter::Usage(volume, responder) => {
+                    let mut written_bytes = reporter.written_bytes(volume);
+                    written_bytes.extend(parse_replies::<BTreeMap<DiskId, u64>>(replies).flatten());
+                    responder.answer(Ok(reply::VolumeUsage { written_bytes }));
                 }
-                Query::Joins => {
+                Waiter::Status(responder) => {
                     let mut status = reporter.status();
-                    if let Some(joins) = status["joins"].as_array_mut() {
-                        joins.extend(replies.iter().filter_map(Value::as_array).flatten().cloned());
-                    }
                     status
+                        .joins
+                        .extend(parse_replies::<Vec<reply::JoinProgress>>(replies).flatten());
+                    responder.answer(Ok(status));
                 }
-            }));
+            }
         }
     }
 
-    fn send(
-        &mut self,
-        peers: BTreeSet<PeerId>,
-        query: Query,
-        responder: Responder,
-        reporter: &Reporter,
-    ) {
-        let id = self.pending.add(peers.clone(), clock::now_ms() + TIMEOUT_MS, (query, responder));
+    fn send(&mut self, peers: BTreeSet<PeerId>, query: Query, waiter: Waiter, reporter: &Reporter) {
+        let id = self.pending.add(peers.clone(), clock::now_ms() + TIMEOUT_MS, waiter);
         for to in peers {
             self.context
                 .meta
@@ -130,12 +126,12 @@ impl PeerQueries {
         self.finish_due(reporter);
     }
 
-    fn local_resyncs(&self, reporter: &Reporter) -> Value {
+    fn local_resyncs(&self, reporter: &Reporter) -> Vec<reply::JoinProgress> {
         let members = self.context.meta.read(|s| resyncing_members(s).collect::<BTreeSet<_>>());
         let members = members.unwrap_or_default();
         let joins = reporter.running_joins().into_iter();
         let resyncs = joins.filter(|(disk, join)| members.contains(&(join.progress.pg, *disk)));
-        resyncs.map(|(disk, join)| join_json(disk, &join)).collect()
+        resyncs.map(|(disk, join)| join_progress(disk, &join)).collect()
     }
 
     /// Returns the other peers that own those of `disks` that are up.
@@ -194,6 +190,11 @@ impl<T> PendingQueries<T> {
     }
 }
 
+/// Skips the replies that are malformed.
+fn parse_replies<T: serde::de::DeserializeOwned>(replies: Vec<Value>) -> impl Iterator<Item = T> {
+    replies.into_iter().filter_map(|reply| serde_json::from_value(reply).ok())
+}
+
 fn in_sync_disks(state: &ClusterState, volume: VolumeId) -> BTreeSet<DiskId> {
     let table = state.volumes().get(&volume).and_then(|volume| state.table(volume.policy));
     table.into_iter().flat_map(|t| t.records()).flat_map(|pg| pg.in_sync.clone()).collect()
@@ -211,6 +212,8 @@ fn resyncing_members(state: &ClusterState) -> impl Iterator<Item = (PgId, DiskId
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

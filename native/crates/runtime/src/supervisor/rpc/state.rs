@@ -3,12 +3,10 @@
 
 use std::rc::Rc;
 
-use serde_json::{Value, json};
+use shoal_control::{ControlError, Responder, params, reply};
+use shoal_meta::state::ClusterState;
 use shoal_meta::state::limits::LEVEL_NEWEST;
-use shoal_meta::state::{ClusterState, state_json};
 
-use super::params::StateQuery;
-use crate::control::{ControlError, Responder};
 use crate::os::clock;
 use crate::supervisor::Context;
 use crate::supervisor::errors::no_cluster;
@@ -21,7 +19,7 @@ const WAIT_MS: u64 = 4_000;
 pub struct StateQueries {
     context: Rc<Context>,
     /// Each request with its arrival time.
-    waiting: Vec<(u64, StateQuery, Responder)>,
+    waiting: Vec<(u64, params::GetStateParams, Responder<reply::StateReply>)>,
 }
 
 impl StateQueries {
@@ -30,7 +28,12 @@ impl StateQueries {
     }
 
     /// Handles `state.get`.
-    pub fn get(&mut self, query: StateQuery, responder: Responder, startup: &mut StartupSync) {
+    pub fn get(
+        &mut self,
+        query: params::GetStateParams,
+        responder: Responder<reply::StateReply>,
+        startup: &mut StartupSync,
+    ) {
         if self.context.peer_id().is_none() || self.context.is_removed() || startup.poll() {
             return responder.answer(read_state(&self.context, &query));
         }
@@ -62,9 +65,12 @@ impl StateQueries {
 ///
 /// The state is cloned under the lock and serialized outside of it. Leases and consensus wait for
 /// that lock, and serializing takes many times longer than cloning.
-fn read_state(context: &Context, query: &StateQuery) -> Result<Value, ControlError> {
+fn read_state(
+    context: &Context,
+    query: &params::GetStateParams,
+) -> Result<reply::StateReply, ControlError> {
     let shared = context.meta.shared();
-    let leader = shared.leader().map(|peer| peer.0);
+    let leader = shared.leader();
     let (is_leader, reachable) = (shared.is_leader(), shared.is_reachable());
     let (log_fault, rival) = (shared.log_fault(), shared.rival());
     let is_removed = context.is_removed();
@@ -81,19 +87,21 @@ fn read_state(context: &Context, query: &StateQuery) -> Result<Value, ControlErr
     };
     let read = shared.read(snapshot).or_else(|| shared.read_final_state(snapshot));
     let (tag, changed) = read.ok_or_else(no_cluster)?;
-    let Some(state) = changed else { return Ok(json!({ "tag": tag, "unchanged": true })) };
-    let mut view = state_json(&state);
-    if let Some(map) = view.as_object_mut() {
-        map.insert("tag".into(), json!(tag));
-        map.insert("leader".into(), json!(leader));
-        map.insert("is_leader".into(), json!(is_leader));
-        map.insert("reachable".into(), json!(reachable));
-        map.insert("log_fault".into(), json!(log_fault));
-        map.insert("lost_log".into(), json!(lost_log));
-        let rival = rival.map(|r| json!({ "peer": r.peer.0, "gives_way": r.has_stepped_down }));
-        map.insert("rival".into(), json!(rival));
-        map.insert("removed".into(), json!(is_removed));
-        map.insert("level_newest".into(), json!(LEVEL_NEWEST));
-    }
-    Ok(view)
+    let Some(state) = changed else {
+        return Ok(reply::StateReply::Unchanged(reply::UnchangedState { tag, unchanged: true }));
+    };
+    let rival =
+        rival.map(|rival| reply::RivalPeer { peer: rival.peer, yields: rival.has_stepped_down });
+    Ok(reply::StateReply::Changed(Box::new(reply::LocalState {
+        tag,
+        leader,
+        is_leader,
+        reachable,
+        log_fault,
+        lost_log,
+        rival,
+        removed: is_removed,
+        level_newest: LEVEL_NEWEST,
+        state: state.view(),
+    })))
 }

@@ -1,12 +1,15 @@
 //! Status reports and metrics of this peer's stores and heads, for the control process.
 //! [`Reporter`] only reads: it borrows the components and queries their threads.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use shoal_meta::service::SessionState;
-use shoal_types::{DiskId, LayerId, PeerId, VolumeId};
+use shoal_control::reply;
+use shoal_control::reply::ServedDevice;
+use shoal_engine::member::JoinPhase;
+use shoal_meta::state::Via;
+use shoal_types::{DiskId, LayerId, VolumeId};
 
 use crate::metrics::Exposition;
 use crate::supervisor::Context;
@@ -38,66 +41,63 @@ impl<'a> Reporter<'a> {
     }
 
     /// Builds the reply to `disk.list`.
-    pub fn disk_list(&self) -> Value {
+    pub fn disk_list(&self) -> Vec<reply::LocalDisk> {
         let line = |(disk, entry): (DiskId, &StoreEntry)| {
             let report = query_store(entry, &[]);
-            json!({
-                "disk_id": disk.0,
-                "path": entry.path(),
-                "state": entry.state_name(),
-                "reason": entry.failure_reason(),
-                "stats": report.as_ref().map_or_else(|| json!({}), stats_json),
-                "scrub": report.as_ref().and_then(|r| r.scrub).map(|scrub| json!({
-                    "order": scrub.request_id,
-                    "done": scrub.bytes_done(),
-                    "total": scrub.bytes_total(),
-                    "bad_blocks": scrub.figures.bad_blocks,
-                    "eta_s": scrub.eta_s,
-                })),
-                "checks": self.integrity.pending_checks(disk),
-                "recovery": entry.figures().map(recovery_json),
-            })
+            reply::LocalDisk {
+                disk_id: disk,
+                path: entry.path().to_owned(),
+                state: entry.status(),
+                reason: entry.failure_reason().map(str::to_owned),
+                stats: report.as_ref().map(store_stats),
+                scrub: report.as_ref().and_then(scrub_progress),
+                checks: self.integrity.pending_checks(disk),
+                recovery: entry.figures().map(startup_stats),
+            }
         };
-        Value::Array(self.stores.iter().map(line).collect())
+        self.stores.iter().map(line).collect()
     }
 
-    /// Returns an object that maps each local disk's ID to the bytes that it stores of the volume.
-    pub fn written_bytes(&self, volume: VolumeId) -> Value {
+    /// Returns the bytes that each local disk stores of the volume.
+    pub fn written_bytes(&self, volume: VolumeId) -> BTreeMap<DiskId, u64> {
         let layers = self.context.meta.read(|s| s.volumes().get(&volume).map(|v| v.layers.clone()));
-        let mut disks = serde_json::Map::new();
-        let Some(Some(layers)) = layers else { return Value::Object(disks) };
+        let mut disks = BTreeMap::new();
+        let Some(Some(layers)) = layers else { return disks };
         for (disk, entry) in self.stores.iter() {
             if let Some(report) = query_store(entry, &layers) {
                 let blocks: u64 = report.usage.iter().map(|(_, blocks)| blocks).sum();
-                disks.insert(disk.0.to_string(), json!(blocks * 4096));
+                disks.insert(disk, blocks * 4096);
             }
         }
-        Value::Object(disks)
+        disks
     }
 
     /// Returns one status line per head.
-    pub fn head_lines(&self) -> Vec<Value> {
+    pub fn head_lines(&self) -> Vec<ServedDevice> {
         let reports = self.heads.reports();
         let socket = &self.context.config.nbd_socket;
         let line = |(volume, entry): (VolumeId, &HeadEntry)| {
             let report = reports.get(&volume);
             let exported = self.context.exports.has(entry.key);
-            json!({
-                "volume_id": volume.0,
-                "volume": entry.name,
-                "path": socket,
-                "exported": exported,
-                "kind": "export",
-                "state": entry.state.name(),
-                "head_epoch": report.map(|r| r.status.head_epoch.0),
-                "generation": entry.generation,
-                "reason": entry.state.reason(),
-                "clients": report.map_or(0, |r| r.nbd_clients),
-                "pgs": report.map(|r| r.status.pgs),
-                "pgs_active": report.map(|r| r.status.pgs_active),
-                "pgs_below_min": report.map(|r| r.status.pgs_below_min),
-                "ops_in_flight": report.map(|r| r.status.ops_in_flight),
-            })
+            ServedDevice {
+                volume_id: volume,
+                volume: entry.name.clone(),
+                path: Some(socket.clone()),
+                exported,
+                kind: Via::Export,
+                state: entry.state.serve_state(),
+                head_epoch: report.map(|r| r.status.head_epoch),
+                generation: entry.generation,
+                reason: entry.state.reason().map(str::to_owned),
+                clients: report.map_or(0, |r| r.nbd_clients),
+                read_only: None,
+                head: reply::HeadStats {
+                    pgs: Some(report.map(|r| r.status.pgs)),
+                    pgs_active: Some(report.map(|r| r.status.pgs_active)),
+                    pgs_below_min: Some(report.map(|r| r.status.pgs_below_min)),
+                    ops_in_flight: Some(report.map(|r| r.status.ops_in_flight)),
+                },
+            }
         };
         self.heads.iter().map(line).collect()
     }
@@ -112,17 +112,17 @@ impl<'a> Reporter<'a> {
     }
 
     /// Builds this peer's part of the reply to `status.get`.
-    pub fn status(&self) -> Value {
+    pub fn status(&self) -> reply::DataStatus {
         let joins = self.running_joins();
-        let joins: Vec<Value> = joins.iter().map(|(disk, join)| join_json(*disk, join)).collect();
+        let joins = joins.iter().map(|(disk, join)| join_progress(*disk, join)).collect();
         let (bytes, wanted_bytes) = (self.stores.memory_bytes(), self.stores.wanted_memory_bytes());
-        json!({
-            "stores": self.disk_list(),
-            "heads": self.head_lines(),
-            "sessions": self.sessions(),
-            "joins": joins,
-            "budget": { "bytes": bytes, "wanted_bytes": wanted_bytes },
-        })
+        reply::DataStatus {
+            stores: self.disk_list(),
+            heads: self.head_lines(),
+            sessions: self.sessions(),
+            joins,
+            budget: reply::MemoryBudget { bytes, wanted_bytes },
+        }
     }
 
     /// Returns the metrics of the data process in the Prometheus text format.
@@ -144,14 +144,10 @@ impl<'a> Reporter<'a> {
         out.text()
     }
 
-    /// Returns the lease sessions on the leader, and null on other peers.
-    fn sessions(&self) -> Value {
-        let line = |(peer, state, left_ms): (PeerId, SessionState, u64)| {
-            let state = state.name();
-            json!({ "peer": peer.0, "state": state, "left_ms": left_ms })
-        };
-        let sessions = self.context.meta.sessions();
-        sessions.map_or(Value::Null, |sessions| sessions.into_iter().map(line).collect())
+    /// Returns the lease sessions on the leader, and `None` on other peers.
+    fn sessions(&self) -> Option<Vec<reply::PeerSession>> {
+        let session = |(peer, state, left_ms)| reply::PeerSession { peer, state, left_ms };
+        Some(self.context.meta.sessions()?.into_iter().map(session).collect())
     }
 }
 
@@ -162,74 +158,91 @@ fn query_store(entry: &StoreEntry, layers: &[LayerId]) -> Option<StoreReport> {
     report.recv_timeout(REPORT_TIMEOUT).ok()
 }
 
-pub(super) fn join_json(disk: DiskId, join: &RunningJoin) -> Value {
+pub(super) fn join_progress(disk: DiskId, join: &RunningJoin) -> reply::JoinProgress {
     let RunningJoin { progress: join, running_ms } = join;
-    json!({
-        "policy": join.pg.policy.0,
-        "index": join.pg.index,
-        "disk": disk.0,
-        "done": join.bytes_copied,
-        "total": join.blocks_listed * 4096,
-        "lists_more": join.lists_more,
-        "running_ms": running_ms,
-        "join_at": join.join_at.0,
-        "source": join.source.0,
-        "phase": format!("{:?}", join.phase).to_lowercase(),
+    reply::JoinProgress {
+        policy: join.pg.policy,
+        index: join.pg.index,
+        disk,
+        done: join.bytes_copied,
+        total: join.blocks_listed * 4096,
+        lists_more: join.lists_more,
+        running_ms: *running_ms,
+        join_at: join.join_at,
+        source: join.source,
+        phase: match join.phase {
+            JoinPhase::Opening => reply::JoinStage::Opening,
+            JoinPhase::Listing => reply::JoinStage::Listing,
+            JoinPhase::Cleaning => reply::JoinStage::Cleaning,
+            JoinPhase::Copying => reply::JoinStage::Copying,
+            JoinPhase::Done => reply::JoinStage::Done,
+        },
+    }
+}
+
+fn scrub_progress(report: &StoreReport) -> Option<reply::ScrubProgress> {
+    let scrub = report.scrub?;
+    Some(reply::ScrubProgress {
+        order: scrub.request_id,
+        done: scrub.bytes_done(),
+        total: scrub.bytes_total(),
+        bad_blocks: scrub.figures.bad_blocks,
+        eta_s: scrub.eta_s,
     })
 }
 
-fn stats_json(report: &StoreReport) -> Value {
+fn store_stats(report: &StoreReport) -> reply::StoreStats {
     let stats = &report.stats;
     let memory = &stats.memory;
-    json!({
-        "cells_total": stats.cells_total,
-        "cells_free": stats.cells_free,
-        "free_bytes": report.free_blocks * 4096,
-        "used_bytes": stats.blocks_stored * 4096,
-        "read_us": report.latency.read_us,
-        "write_us": report.latency.write_us,
-        "data_log_bytes": stats.data_log_bytes,
-        "data_log_used": stats.data_log_used,
-        "meta_log_bytes": stats.meta_log_bytes,
-        "meta_log_used": stats.meta_log_used,
-        "queued_ops": stats.queued_ops,
-        "commits": stats.commits,
-        "committed_bytes": stats.committed_bytes,
-        "folds": stats.folds,
-        "fold_bytes": stats.fold_bytes,
-        "checkpoints": stats.checkpoints,
-        "checkpoint_bytes": stats.checkpoint_bytes,
-        "direct_bytes": stats.direct_bytes,
-        "bad_blocks": stats.bad_blocks,
-        "bad_metadata": stats.bad_metadata,
-        "read_errors": stats.read_errors,
-        "repaired_blocks": stats.repaired_blocks,
-        "refused_no_space": stats.refused_no_space,
-        "writable_bytes": stats.blocks_writable * 4096,
-        "kept_free_bytes": stats.cells_kept_free * 4096,
-        "root_bytes": stats.root_bytes,
-        "root_bytes_max": stats.root_bytes_max,
-        "tables_full": u64::from(stats.tables_full),
-        "memory_index": memory.index,
-        "memory_dirty": memory.dirty,
-        "memory_crc_overlay": memory.crc_overlay,
-        "memory_crc_cache": memory.crc_cache,
-        "memory_free_map": memory.free_map,
-        "memory_tables": memory.tables,
-    })
+    reply::StoreStats {
+        cells_total: stats.cells_total,
+        cells_free: stats.cells_free,
+        free_bytes: report.free_blocks * 4096,
+        used_bytes: stats.blocks_stored * 4096,
+        read_us: report.latency.read_us,
+        write_us: report.latency.write_us,
+        data_log_bytes: stats.data_log_bytes,
+        data_log_used: stats.data_log_used,
+        meta_log_bytes: stats.meta_log_bytes,
+        meta_log_used: stats.meta_log_used,
+        queued_ops: stats.queued_ops,
+        commits: stats.commits,
+        committed_bytes: stats.committed_bytes,
+        folds: stats.folds,
+        fold_bytes: stats.fold_bytes,
+        checkpoints: stats.checkpoints,
+        checkpoint_bytes: stats.checkpoint_bytes,
+        direct_bytes: stats.direct_bytes,
+        bad_blocks: stats.bad_blocks,
+        bad_metadata: stats.bad_metadata,
+        read_errors: stats.read_errors,
+        repaired_blocks: stats.repaired_blocks,
+        refused_no_space: stats.refused_no_space,
+        writable_bytes: stats.blocks_writable * 4096,
+        kept_free_bytes: stats.cells_kept_free * 4096,
+        root_bytes: stats.root_bytes,
+        root_bytes_max: stats.root_bytes_max,
+        tables_full: u64::from(stats.tables_full),
+        memory_index: memory.index,
+        memory_dirty: memory.dirty,
+        memory_crc_overlay: memory.crc_overlay,
+        memory_crc_cache: memory.crc_cache,
+        memory_free_map: memory.free_map,
+        memory_tables: memory.tables,
+    }
 }
 
 /// Reports what the store's recovery read, which is proportional to its index and its logs.
-fn recovery_json(figures: shoal_store::RecoveryStats) -> Value {
-    json!({
-        "root_bytes": figures.root_bytes,
-        "index_bytes": figures.index_bytes,
-        "meta_log_bytes": figures.meta_log_bytes,
-        "data_log_bytes": figures.data_log_bytes,
-        "index_entries": figures.index_entries,
-        "replayed_batches": figures.replayed_batches,
-        "dirty_blocks": figures.dirty_blocks,
-    })
+fn startup_stats(figures: shoal_store::RecoveryStats) -> reply::StartupStats {
+    reply::StartupStats {
+        root_bytes: figures.root_bytes,
+        index_bytes: figures.index_bytes,
+        meta_log_bytes: figures.meta_log_bytes,
+        data_log_bytes: figures.data_log_bytes,
+        index_entries: figures.index_entries,
+        replayed_batches: figures.replayed_batches,
+        dirty_blocks: figures.dirty_blocks,
+    }
 }
 
 fn head_metrics(out: &mut Exposition, volume: &str, report: &HeadReport) {

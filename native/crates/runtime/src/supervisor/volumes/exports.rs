@@ -1,15 +1,13 @@
 //! Creates and deletes the NBD exports of this peer on request of the control process. Exports are
 //! part of the cluster state, and [`Heads`] publishes them when it reconciles.
 
-use serde_json::json;
+use shoal_control::{ControlError, Empty, ErrorCode, Responder, params, reply};
 use shoal_meta::state::{Applied, ClusterState, Command, Via, Volume};
 use shoal_types::VolumeId;
 
 use super::{Heads, generation_to_fence};
-use crate::control::{ControlError, Responder};
 use crate::supervisor::context::ProposalResult;
-use crate::supervisor::errors::{applied, no_cluster};
-use crate::supervisor::rpc::params;
+use crate::supervisor::errors::{applied, no_cluster, unexpected_outcome};
 use crate::supervisor::{Context, Followup};
 
 /// The results of the intermediate steps of an export request.
@@ -22,14 +20,18 @@ pub enum ExportEvent {
 pub struct NewExport {
     command: Command,
     socket: String,
-    responder: Responder,
+    responder: Responder<reply::CreatedExport>,
 }
 
 /// Handles `export.create`.
 ///
 /// If another peer has the volume attached, this peer attaches it first. With `takeover`, that
 /// fences the other attachment. Without it, the leader accepts only after that peer's lease expired.
-pub fn create(context: &Context, request: &params::CreateExport, responder: Responder) {
+pub fn create(
+    context: &Context,
+    request: &params::CreateExportParams,
+    responder: Responder<reply::CreatedExport>,
+) {
     let Some(peer) = context.peer_id() else { return responder.answer(Err(no_cluster())) };
     let socket = context.config.nbd_socket.display().to_string();
     if request.socket.as_ref().is_some_and(|requested| *requested != socket) {
@@ -64,12 +66,11 @@ pub fn handle(context: &Context, event: ExportEvent) {
 fn propose_export(context: &Context, export: NewExport) {
     let NewExport { command, socket, responder } = export;
     context.propose(command, move |result| {
-        let reply = applied(result).map(|applied| {
-            let export = match applied {
-                Applied::Export { export, .. } => Some(export),
-                _ => None,
-            };
-            json!({ "export_id": export, "socket": socket })
+        let reply = applied(result).and_then(|applied| match applied {
+            Applied::Export { export, .. } => {
+                Ok(reply::CreatedExport { export_id: export, socket })
+            }
+            other => Err(unexpected_outcome(&other)),
         });
         let is_created = reply.is_ok();
         let finish = Followup::reconcile_and_reply(responder, reply);
@@ -82,8 +83,8 @@ fn propose_export(context: &Context, export: NewExport) {
 /// attachment.
 pub fn delete(
     context: &Context,
-    request: &params::DeleteExport,
-    responder: Responder,
+    request: &params::DeleteExportParams,
+    responder: Responder<Empty>,
     heads: &Heads,
 ) {
     let export = request.export_id;
@@ -96,10 +97,10 @@ pub fn delete(
     if clients != Some(0) {
         let are = if clients.is_some() { "are" } else { "may be" };
         let message = format!("NBD clients {are} connected; disconnect them, or use --force");
-        return responder.answer(Err(ControlError::new("busy", message)));
+        return responder.answer(Err(ControlError::new(ErrorCode::Busy, message)));
     }
     context.propose(Command::DeleteExport { export }, move |result| {
-        Followup::reconcile_and_reply(responder, applied(result).map(|_| json!({})))
+        Followup::reconcile_and_reply(responder, applied(result).map(|_| Empty {}))
     });
 }
 

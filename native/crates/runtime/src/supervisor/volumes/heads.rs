@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use serde_json::json;
+use shoal_control::Event as ControlEvent;
+use shoal_control::reply::ServeState;
 use shoal_engine::head::{HeadEvent, HeadTiming, ReadMode};
 use shoal_meta::hex::Hex;
 use shoal_meta::local;
@@ -79,14 +80,14 @@ impl HeadState {
     }
 
     /// Returns the name that `device.list` and `head.changed` use.
-    pub fn name(&self) -> &'static str {
+    pub fn serve_state(&self) -> ServeState {
         match self {
-            Self::Acquiring => "collecting",
-            Self::Refused { .. } => "waiting",
-            Self::Granted { is_active: true, .. } => "active",
-            Self::Granted { is_active: false, .. } => "collecting",
-            Self::Closing { .. } => "closing",
-            Self::Fenced => "fenced",
+            Self::Acquiring => ServeState::Collecting,
+            Self::Refused { .. } => ServeState::Waiting,
+            Self::Granted { is_active: true, .. } => ServeState::Active,
+            Self::Granted { is_active: false, .. } => ServeState::Collecting,
+            Self::Closing { .. } => ServeState::Closing,
+            Self::Fenced => ServeState::Fenced,
         }
     }
 }
@@ -537,7 +538,8 @@ impl Heads {
         // The export goes first, so that a disconnected client cannot find this head again.
         self.context.exports.remove(entry.key);
         self.context.io_threads[entry.thread].send(IoMessage::RemoveHead { key: entry.key });
-        self.context.broadcast("head.changed", json!({ "volume": entry.name, "state": "gone" }));
+        self.context
+            .broadcast(&ControlEvent::HeadChanged { volume: entry.name, state: ServeState::Gone });
     }
 
     // Updating running heads.
@@ -622,8 +624,8 @@ impl Heads {
 
     fn broadcast_state(&self, volume: VolumeId) {
         if let Some(entry) = self.get(volume) {
-            let data = json!({ "volume": entry.name, "state": entry.state.name() });
-            self.context.broadcast("head.changed", data);
+            let (volume, state) = (entry.name.clone(), entry.state.serve_state());
+            self.context.broadcast(&ControlEvent::HeadChanged { volume, state });
         }
     }
 

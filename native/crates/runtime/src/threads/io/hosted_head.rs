@@ -8,7 +8,7 @@ use shoal_types::VolumeId;
 use super::action::Completed;
 use super::message::{HeadReport, NewHead};
 use super::{HeadKey, OpKind};
-use crate::metrics::{SlowLog, SlowOp, VolumeMetrics};
+use crate::metrics::{SlowLog, VolumeMetrics, slow_operation};
 use crate::os::clock;
 
 /// One entry of the [`HeadTable`](super::head_table::HeadTable).
@@ -62,7 +62,7 @@ impl HostedHead {
         if SlowLog::is_slow(total_us) {
             let range = (completed.offset, completed.length);
             let times = (now_us, clock::wall_ms());
-            slow.record(SlowOp::new(&self.name, completed.kind, range, trace, times));
+            slow.record(slow_operation(&self.name, completed.kind, range, trace, times));
         }
     }
 }
