@@ -1,14 +1,14 @@
-// Builds the API's representation of a volume scrub. It combines the results in the cluster's event
-// log with the progress that the peers report. `Scrubs` calls it.
-import {
-  isComplete,
-  isScrubRequestFor,
-  resultsOf,
-  type ScrubResult,
-} from '../cluster/health/scrub-events.ts'
+// Builds the API's representation of a volume scrub. It combines the results in the cluster
+// state with the progress that the peers report. `Scrubs` calls it.
 import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import { downDisks } from '../data/presence.ts'
-import { type ClusterState, peerName, pgsOf, type VolumeRecord } from '../data/state.ts'
+import {
+  type ClusterState,
+  peerName,
+  pgsOf,
+  type ScrubResult,
+  type VolumeRecord,
+} from '../data/state.ts'
 
 /** The state of a scrub on one disk. */
 export interface DiskScrubView {
@@ -36,18 +36,19 @@ interface ScrubSelector {
   running: readonly RunningScrub[]
 }
 
-/** Returns the selected scrub of `volume`, or null if the event log has no request for it. */
+/** Returns the selected scrub of `volume`, or null if the cluster state has no record of it. */
 export function scrubOf(
   state: ClusterState,
   volume: VolumeRecord,
   { id, running }: ScrubSelector,
 ): ScrubView | null {
-  const request = state.events.findLast(
-    event => isScrubRequestFor(event, volume) && (id === null || event.id === id),
+  const request = state.scrubs.findLast(
+    one => one.volume === volume.id && (id === null || one.id === id),
   )
   if (!request) return null
-  const members = new Set(pgsOf(state, volume.policy).flatMap(pg => pg.in_sync))
-  const results = resultsOf(state, request.id)
+  // A disk that joins after the scrub is complete owes no result.
+  const members = request.is_complete ? [] : pgsOf(state, volume.policy).flatMap(pg => pg.in_sync)
+  const results = new Map(request.results.map(({ disk, result }) => [disk, result]))
   const all = [...new Set([...members, ...results.keys()])].sort((a, b) => a - b)
   const away = downDisks(state)
   const disks = all.map(disk => ({
@@ -57,9 +58,8 @@ export function scrubOf(
     running: away.has(disk) ? null : progressOf(running, disk, request.id),
     is_away: away.has(disk),
   }))
-  const asked_at = new Date(request.time_ms).toISOString()
-  const is_done = isComplete(state, volume, request.id)
-  return { id: request.id, asked_at, is_done, disks }
+  const asked_at = new Date(request.requested_ms).toISOString()
+  return { id: request.id, asked_at, is_done: request.is_complete, disks }
 }
 
 function progressOf(running: readonly RunningScrub[], disk: number, order: number) {

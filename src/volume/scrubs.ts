@@ -1,12 +1,11 @@
 // Implements `shoal volume scrub` and `shoal disk check`. The data process performs them; this
-// service starts them and reads the results from the cluster's event log.
+// service starts them and reads the results from the cluster state.
 import { type Damage, damageOf } from '../cluster/health/lost-blocks.ts'
-import { resultsOf, type ScrubResult } from '../cluster/health/scrub-events.ts'
 import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import type { LocalDisk } from '../data/protocol.ts'
-import { type DiskRecord, peerName } from '../data/state.ts'
+import { type DiskRecord, peerName, type ScrubResult } from '../data/state.ts'
 import { type ScrubView, scrubOf } from './scrub-view.ts'
 import { findVolume } from './volumes.ts'
 
@@ -75,7 +74,8 @@ export class Scrubs {
     // the result is in the cluster state.
     this.#cluster.invalidate()
     const state = await this.#cluster.state()
-    const result = id === null ? null : (resultsOf(state, id).get(disk) ?? null)
+    const results = [...state.disk_checks, ...state.scrubs.flatMap(one => one.results)]
+    const result = results.find(one => one.scrub === id && one.disk === disk)?.result ?? null
     if (id !== null && !result && !checks.includes(id)) throw withoutResult(disk, id)
     if (!scrub) return { id, running: null, result }
     const { order, done, total, bad_blocks, eta_s } = scrub
@@ -103,7 +103,7 @@ export class Scrubs {
   }
 }
 
-/** The cluster keeps only recent events, and a disk that is reopened drops its pending checks. */
+/** The cluster keeps only recent results, and a disk that is reopened drops its pending checks. */
 function withoutResult(disk: number, id: number): ShoalError {
   return new ShoalError(
     'not_found',

@@ -199,15 +199,8 @@ export class PretendData {
       max_us: 13_500,
     }),
     'volume.scrub': ({ volume }) => {
-      const subject = `volume:${this.#findVolume(volume).id}`
-      this.#commit({
-        type: 'record_event',
-        severity: 'info',
-        code: 'scrub_asked',
-        message: '',
-        subject,
-      })
-      return { scrub: this.state!.events.at(-1)!.id }
+      this.#commit({ type: 'request_scrub', volume: this.#findVolume(volume).id })
+      return { scrub: this.state!.scrubs.at(-1)!.id }
     },
     'volume.usage': () => ({ written_bytes: { 1: 8192 } }),
     'device.list': () =>

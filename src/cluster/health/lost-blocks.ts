@@ -1,15 +1,9 @@
-// Derives the lost blocks of each volume, those without a good replica, from the cluster's event
-// log. The data processes report them again before their events expire, and report when they become
-// readable. The status and `shoal volume show --damage` use the result.
+// Presents the lost blocks of each volume, those without a good replica, that the cluster state
+// records (docs/internals/formats/control.md, "Scrubs"). The status and `shoal volume show --damage`
+// use the result.
 
 import { formatSize } from '../../common/units.ts'
-import {
-  type ClusterState,
-  type EventRecord,
-  isActive,
-  type VolumeRecord,
-} from '../../data/state.ts'
-import { isComplete, isScrubRequestFor } from './scrub-events.ts'
+import type { ClusterState, LostRange, VolumeRecord } from '../../data/state.ts'
 import type { Finding } from './status.ts'
 
 const blockBytes = 4096
@@ -36,27 +30,15 @@ export interface Damage {
  * not become readable since. The ranges are sorted and merged.
  */
 export function damageOf(state: ClusterState, volume: VolumeRecord): Damage {
-  const reported = state.events.filter(event => event.subject.startsWith(`volume:${volume.id} `))
-  if (!reported.some(isLoss)) return { ranges: [], unnamed_bytes: 0 }
-  const from = lastComplete(state, volume)
-  const lost = new Set<number>()
-  let unnamed = 0
-  for (const { code, subject } of reported.filter(one => one.id > from)) {
-    const value = subject.slice(subject.lastIndexOf(':') + 1)
-    if (code === 'block_lost') for (const range of rangesOf(value)) addAll(lost, range)
-    else if (code === 'block_readable') deleteAll(lost, rangesOf(value))
-    else if (code === 'blocks_unnamed') unnamed = Math.max(unnamed, Number(value))
-  }
-  return {
-    ranges: mergeIntoRanges([...lost].sort((a, b) => a - b)),
-    unnamed_bytes: unnamed * blockBytes,
-  }
+  const damage = state.damage.find(one => one.volume === volume.id)
+  if (!damage) return { ranges: [], unnamed_bytes: 0 }
+  return { ranges: mergeRanges(damage.ranges), unnamed_bytes: damage.unlisted_blocks * blockBytes }
 }
 
 /** Returns one `blocks_lost` warning for each active volume that has lost blocks. */
 export function lostBlockFindings(state: ClusterState): Finding[] {
-  const reported = new Set(state.events.filter(isLoss).map(event => event.subject.split(' ')[0]))
-  const volumes = state.volumes.filter(one => isActive(one) && reported.has(`volume:${one.id}`))
+  const damaged = new Set(state.damage.map(damage => damage.volume))
+  const volumes = state.volumes.filter(one => damaged.has(one.id))
   return volumes.flatMap(volume => findingsOf(volume, damageOf(state, volume)))
 }
 
@@ -79,45 +61,14 @@ function findingsOf({ name }: VolumeRecord, { ranges, unnamed_bytes }: Damage): 
   )
 }
 
-function isLoss({ code }: EventRecord): boolean {
-  return code === 'block_lost' || code === 'blocks_unnamed'
-}
-
-function lastComplete(state: ClusterState, volume: VolumeRecord): number {
-  const requests = state.events.filter(event => isScrubRequestFor(event, volume))
-  return requests.findLast(event => isComplete(state, volume, event.id))?.id ?? 0
-}
-
-interface BlockRange {
-  first: number
-  end: number
-}
-
-/** Parses a list of the form `first+count,...`, in blocks. */
-function rangesOf(list: string): BlockRange[] {
-  return list.split(',').map(range => {
-    const [first = 0, count = 0] = range.split('+').map(Number)
-    return { first, end: first + count }
-  })
-}
-
-function addAll(blocks: Set<number>, { first, end }: BlockRange): void {
-  for (let block = first; block < end; block++) blocks.add(block)
-}
-
-/** Iterates over `blocks`, because the ranges can be far larger than the set. */
-function deleteAll(blocks: Set<number>, ranges: readonly BlockRange[]): void {
-  for (const block of blocks)
-    if (ranges.some(({ first, end }) => first <= block && block < end)) blocks.delete(block)
-}
-
-function mergeIntoRanges(blocks: readonly number[]): DamageRange[] {
+/** Converts blocks to bytes, and joins adjacent ranges that different scrubs reported. */
+function mergeRanges(lost: readonly LostRange[]): DamageRange[] {
   const ranges: DamageRange[] = []
-  for (const block of blocks) {
+  for (const { first, count } of lost) {
     const last = ranges.at(-1)
-    const offset = block * blockBytes
-    if (last && last.offset + last.length === offset) last.length += blockBytes
-    else ranges.push({ offset, length: blockBytes })
+    const [offset, length] = [first * blockBytes, count * blockBytes]
+    if (last && last.offset + last.length === offset) last.length += length
+    else ranges.push({ offset, length })
   }
   return ranges
 }

@@ -58,7 +58,7 @@ function holderName(state: ClusterState, disk: number): string {
 function describeScrub(state: ClusterState, order: number): string {
   if (order === 0) return 'background scrub'
   if (order >= firstCheck) return 'disk check'
-  const subject = state.events.find(event => event.id === order)?.subject
-  const volume = state.volumes.find(one => `volume:${one.id}` === subject)
+  const scrub = state.scrubs.find(one => one.id === order)
+  const volume = state.volumes.find(one => one.id === scrub?.volume)
   return volume ? `replicas of volume ${volume.name}` : `scrub ${order}`
 }

@@ -18,6 +18,7 @@ import type {
   PolicyId,
   ReadMode,
   Redundancy,
+  ScrubResult,
   SettingsRecord,
   Severity,
   Via,
@@ -73,6 +74,19 @@ export type Applied =
       /** One result per PG that was named or affected. */
       results: Array<PgResult>
     }
+  | {
+      type: 'scrub'
+      /** The ID of the scrub. */
+      scrub: number
+    }
+
+/** Consecutive 4 KiB blocks of a volume. */
+export type BlockRange = {
+  /** The first block, counted from the start of the volume. */
+  first: number
+  /** The number of blocks. */
+  count: number
+}
 
 /**
  * A new value for a policy's disk class. A plain optional could not distinguish "any class" from
@@ -613,6 +627,49 @@ export type Command =
        */
       type: 'end_hearing'
     }
+  | {
+      /**
+       * Requests a scrub of every replica of a volume and assigns its ID. The owner of each disk runs
+       * the scrub and reports with `record_scrub_result`.
+       */
+      type: 'request_scrub'
+      /** The volume to scrub. */
+      volume: VolumeId
+    }
+  | {
+      /**
+       * Records what a scrub found on one disk. The result that completes a volume scrub clears the
+       * lost blocks that were not reported again since the request, so a peer reports its losses first.
+       */
+      type: 'record_scrub_result'
+      /** The ID of a volume scrub, 0 for a background scrub, or 2^48 and above for a disk check. */
+      scrub: number
+      /** The disk that was read. */
+      disk: DiskId
+      /** What the scrub found. It replaces an earlier result of the same scrub and disk. */
+      result: ScrubResult
+    }
+  | {
+      /**
+       * Records blocks of a volume that have no good replica. Ranges beyond the limits are only
+       * counted.
+       */
+      type: 'record_lost_blocks'
+      /** The damaged volume. */
+      volume: VolumeId
+      /** The lost blocks, in ascending order and without overlap. */
+      ranges: Array<BlockRange>
+      /** The number of further lost blocks that the disk found but did not list. */
+      unlisted_blocks: number
+    }
+  | {
+      /** Records that blocks are readable again, because they were overwritten, discarded or repaired. */
+      type: 'clear_lost_blocks'
+      /** The damaged volume. */
+      volume: VolumeId
+      /** The readable blocks, in ascending order and without overlap. */
+      ranges: Array<BlockRange>
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
@@ -646,6 +703,7 @@ export type Fault =
   | 'unsupported'
   | 'witness'
   | 'lease'
+  | 'ranges'
 
 /**
  * A store's report on its replica of one PG. After a cluster recovery, each store sends these
@@ -956,6 +1014,7 @@ export type RejectionSubject =
   | 'voter'
   | 'map'
   | 'event'
+  | 'scrub'
 
 /** The reason for an eviction. */
 export type RemovalReason =

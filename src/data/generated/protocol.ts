@@ -4,9 +4,11 @@ import type { Command, Fault, Outcome, PgId, RejectionSubject } from './command.
 import type {
   Address,
   ClusterState,
+  DamageRecord,
   DiskClass,
   DiskId,
   DiskRecord,
+  DiskResult,
   Domains,
   DownDisk,
   DownPeer,
@@ -21,6 +23,7 @@ import type {
   PgEpoch,
   PolicyId,
   PolicyRecord,
+  ScrubRecord,
   SettingsRecord,
   Severity,
   TokenRecord,
@@ -821,8 +824,8 @@ export type ServedDevice = {
   ops_in_flight?: number | null
 }
 
-/** Of a peer, as the leader sees it. */
-export type SessionState = 'live' | 'unheard' | 'lapsed' | 'gone'
+/** The state of a peer's session, as the leader sees it. */
+export type SessionState = 'live' | 'unconfirmed' | 'lapsed' | 'gone'
 
 /** The parameters of `shutdown`. */
 export type ShutdownParams = {
@@ -951,6 +954,12 @@ export type StateView = {
   unheard: Array<DiskId> | null
   /** The most recent events, oldest first. */
   events: Array<EventRecord>
+  /** The most recent scrubs of active volumes, oldest first. */
+  scrubs: Array<ScrubRecord>
+  /** The most recent results of disk checks and of background scrubs that found errors. */
+  disk_checks: Array<DiskResult>
+  /** The active volumes that have lost blocks. */
+  damage: Array<DamageRecord>
 }
 
 /** The payload of `store.changed`. */

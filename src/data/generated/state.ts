@@ -103,6 +103,30 @@ export type ClusterState = {
   unheard: Array<DiskId> | null
   /** The most recent events, oldest first. */
   events: Array<EventRecord>
+  /** The most recent scrubs of active volumes, oldest first. */
+  scrubs: Array<ScrubRecord>
+  /** The most recent results of disk checks and of background scrubs that found errors. */
+  disk_checks: Array<DiskResult>
+  /** The active volumes that have lost blocks. */
+  damage: Array<DamageRecord>
+}
+
+/** The lost blocks of a volume. A volume without any has no record. */
+export type DamageRecord = {
+  /** The damaged volume. */
+  volume: VolumeId
+  /** The lost blocks whose position is known, in ascending order and without overlap. */
+  ranges: Array<LostRange>
+  /**
+   * A lower bound on the number of further lost blocks, which did not fit into a report or into
+   * `ranges`.
+   */
+  unlisted_blocks: number
+  /**
+   * The volume's newest scrub when `unlisted_blocks` was set, or 0. The completion of a later
+   * scrub clears the count.
+   */
+  unlisted_scrub: number
 }
 
 /** The type of storage behind a disk. */
@@ -142,6 +166,16 @@ export type DiskRecord = {
    * position was rolled back and needs a full rebuild (`docs/internals/protocol.md`, rule 30).
    */
   store_session: number
+}
+
+/** The result that one disk reported for a scrub. */
+export type DiskResult = {
+  /** The ID of the scrub. */
+  scrub: number
+  /** The disk that was read. */
+  disk: DiskId
+  /** What the scrub found there. */
+  result: ScrubResult
 }
 
 /**
@@ -264,6 +298,19 @@ export type LineageId = number
 
 /** A location that holds one member of every PG, as far as the topology allows. */
 export type Localize = { peer: PeerId } | { zone: string }
+
+/** Consecutive 4 KiB blocks of a volume that have no good replica. */
+export type LostRange = {
+  /** The first block, counted from the start of the volume. */
+  first: number
+  /** The number of blocks. */
+  count: number
+  /**
+   * The volume's newest scrub when the loss was last reported, or 0. The completion of a later
+   * scrub clears the range.
+   */
+  scrub: number
+}
 
 /** Epoch of the topology map. */
 export type MapEpoch = number
@@ -421,6 +468,38 @@ export type RivalPeer = {
   peer: PeerId
   /** Whether this peer has stopped serving in favor of the other recovery. */
   gives_way: boolean
+}
+
+/** A requested scrub of all replicas of a volume. */
+export type ScrubRecord = {
+  /** The ID of the scrub, which is that of its `scrub_asked` event. */
+  id: number
+  /** The volume to scrub. */
+  volume: VolumeId
+  /** The cluster time of the request. */
+  requested_ms: number
+  /** The highest disk ID at the time of the request. */
+  newest_disk: DiskId
+  /** Set once every in-sync member of the volume's policy has reported, and never cleared. */
+  is_complete: boolean
+  /** The results so far, at most one per disk. */
+  results: Array<DiskResult>
+}
+
+/** What one scrub found on one disk. All counts but `metadata` are in 4 KiB blocks. */
+export type ScrubResult = {
+  /** The blocks that were read and verified. */
+  blocks: number
+  /** The corrupt blocks. */
+  bad: number
+  /** The blocks that were rewritten from another replica. */
+  repaired: number
+  /** The blocks that have no good replica. */
+  lost: number
+  /** The corrupt blocks that could not be repaired yet. The next scrub retries them. */
+  postponed: number
+  /** The corrupt metadata pages, which were rewritten. */
+  metadata: number
 }
 
 /** The cluster-wide timeouts of automatic maintenance. */

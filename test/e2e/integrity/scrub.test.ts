@@ -5,10 +5,11 @@ import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Damage } from '../../../src/cluster/health/lost-blocks.ts'
-import type { ScrubResult } from '../../../src/cluster/health/scrub-events.ts'
-import { poll } from '../../../src/common/clock.ts'
+import { poll, systemClock } from '../../../src/common/clock.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
+import { DataClient } from '../../../src/data/client.ts'
+import type { ScrubResult } from '../../../src/data/state.ts'
 import { before } from '../../helpers/before.ts'
-import { apiOf } from '../../helpers/cluster/api.ts'
 import { DemoCluster, fio, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { cellsOf, corruptRoots, flipAt, flipBits } from '../../helpers/faults/disk-corruption.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
@@ -64,6 +65,18 @@ test('a disk check repairs corruption that occurred while the peer was down', as
   await readBack()
 })
 
+/** Waits until the cluster state on `peer` has the result of a background scrub of `disk`. */
+async function backgroundResult(peer: string, disk: number): Promise<ScrubResult | undefined> {
+  const socketPath = peerPaths(demo.peer(peer).dir).dataSocket
+  const init = { socketPath, clock: systemClock, onEvent: () => {}, onClose: () => {} }
+  const { client } = await DataClient.connect(init)
+  return poll(hangGuardMs, 200, async () => {
+    const state = await client.request('state.get', {})
+    const results = 'unchanged' in state ? [] : state.disk_checks
+    return results.find(one => one.scrub === 0 && one.disk === disk)?.result
+  }).finally(() => client.close())
+}
+
 test('a background scrub runs when it is due', async () => {
   const { id, path } = await diskOf('p2')
   await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x5a 32M 256k', demo.uri)
@@ -73,16 +86,17 @@ test('a background scrub runs when it is due', async () => {
   const plan = join(demo.peer('p2').dir, 'scrubs.json')
   writeFileSync(plan, readFileSync(plan, 'utf8').replace(/("next_at_ms": *)\d+/, '$11'))
   await demo.act('start', 'p2')
-  const api = apiOf(demo.peer('p1').server)
-  const isOwn = ({ subject }: { subject: string }) => subject.startsWith(`scrub:0 disk:${id} `)
-  const done = await poll(hangGuardMs, 200, async () => (await api.call('event.list')).find(isOwn))
+  const done = await backgroundResult('p1', id)
   assert.ok(done, 'no scrub')
-  const count = (what: string) => Number(new RegExp(` ${what}:(\\d+)`).exec(done.subject)![1])
-  assert.equal([count('bad'), count('repaired') + count('postponed')], [64, 64], done.message)
+  assert.equal([done.bad, done.repaired + done.postponed], [64, 64], JSON.stringify(done))
   // Just after a start, other peers may be unreachable. Postponed repairs are retried in an hour.
-  const hours = count('postponed') === 0 ? 7 * 24 : 1
+  const hours = done.postponed === 0 ? 7 * 24 : 1
   const { disks } = JSON.parse(readFileSync(plan, 'utf8')) as { disks: { next_at_ms: number }[] }
-  assert.is(Math.round((disks[0]!.next_at_ms - Date.now()) / 3_600_000), hours, done.message)
+  assert.is(
+    Math.round((disks[0]!.next_at_ms - Date.now()) / 3_600_000),
+    hours,
+    JSON.stringify(done),
+  )
   await demo.waitHealthy()
   await tool('qemu-io', '-f', 'raw', '-c', 'discard 32M 256k', demo.uri)
   await readBack()

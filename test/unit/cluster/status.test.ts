@@ -131,8 +131,8 @@ status('lists the scrubs of all peers as tasks, with their origin', () => {
   const scrubs = [scrub(3, 2 ** 48 + 1), scrub(1, 0), scrub(2, 9)]
   const requested = (state: ClusterState) => {
     state.volumes.push(makeVolume(7, 'db', 1))
-    const event = { id: 9, time_ms: 1, severity: 'info' as const, code: 'scrub_asked' }
-    state.events.push({ ...event, message: '', subject: 'volume:7' })
+    const request = { id: 9, volume: 7, requested_ms: 1, newest_disk: 3 }
+    state.scrubs.push({ ...request, is_complete: false, results: [] })
   }
   const { health, tasks } = of(requested, { scrubs })
   assert.is(health, 'ok')

@@ -6,7 +6,8 @@ import {
   formatWaitingDisks,
   scrubProgress,
 } from '../../../src/cli/format/scrub.ts'
-import type { ClusterState } from '../../../src/data/state.ts'
+import type { BlockRange, Command } from '../../../src/data/command.ts'
+import type { ClusterState, ScrubResult } from '../../../src/data/state.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
 import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
@@ -24,16 +25,27 @@ scrub.after.each(context => context.fixture.close())
 
 const params = { name: 'db' }
 
-function recordEvent(
-  context: { fixture: ApiFixture; state: ClusterState },
-  code: string,
-  subject: string,
-) {
-  const id = (context.state.events.at(-1)?.id ?? 0) + 1
-  const severity = 'info' as const
-  context.state.events.push({ id, time_ms: id, severity, code, message: code, subject })
-  context.fixture.data.changed()
+type Context = { fixture: ApiFixture }
+
+function commit({ fixture }: Context, command: Command): void {
+  const outcome = fixture.data.apply(command)
+  assert.ok('applied' in outcome, JSON.stringify(outcome))
 }
+
+function recordResult(context: Context, scrub: number, disk: number, found: Partial<ScrubResult>) {
+  const clean = { blocks: 1, bad: 0, repaired: 0, lost: 0, postponed: 0, metadata: 0 }
+  commit(context, { type: 'record_scrub_result', scrub, disk, result: { ...clean, ...found } })
+}
+
+function recordLost(context: Context, ranges: BlockRange[], unlisted_blocks = 0): void {
+  commit(context, { type: 'record_lost_blocks', volume: 7, ranges, unlisted_blocks })
+}
+
+function clearLost(context: Context, ranges: BlockRange[]): void {
+  commit(context, { type: 'clear_lost_blocks', volume: 7, ranges })
+}
+
+const range = (first: number, count: number): BlockRange => ({ first, count })
 
 /** Polls until the daemon has received the change and reread the state. */
 async function until<T>(read: () => Promise<T>, isTrue: (value: T) => boolean): Promise<T> {
@@ -52,14 +64,13 @@ scrub('is done when every in-sync disk has reported', async context => {
   assert.is(started.is_done, false)
   const disks = started.disks.map(one => one.disk)
   assert.ok(disks.length >= 3)
-  const numbers = 'blocks:100 bad:3 repaired:2 lost:1 postponed:0 metadata:4'
-  for (const disk of disks.slice(1))
-    recordEvent(context, 'scrub_done', `scrub:${started.id} disk:${disk} ${numbers}`)
+  const numbers = { blocks: 100, bad: 3, repaired: 2, lost: 1, postponed: 0, metadata: 4 }
+  for (const disk of disks.slice(1)) recordResult(context, started.id, disk, numbers)
   const query = { id: started.id }
   const read = () => api.call('volume.scrubbed', { params, query })
   const partial = await until(read, now => now?.disks.at(-1)?.result !== null)
   assert.is(partial?.is_done, false)
-  recordEvent(context, 'scrub_done', `scrub:${started.id} disk:${disks[0]} ${numbers}`)
+  recordResult(context, started.id, disks[0], numbers)
   const done = await until(read, now => now?.is_done === true)
   assert.equal(done?.disks[0]?.result, {
     blocks: 100,
@@ -130,9 +141,15 @@ scrub('shows unlisted lost blocks and the time of the last scrub', () => {
 scrub('lost blocks stay listed until a complete scrub no longer finds them', async context => {
   const { api } = context.fixture
   const first = await api.call('volume.scrub', { params })
-  recordEvent(context, 'block_lost', 'volume:7 blocks:4+2,9+1')
-  recordEvent(context, 'block_lost', 'volume:7 blocks:5+1')
-  recordEvent(context, 'block_lost', 'volume:71 blocks:1+1')
+  recordLost(context, [range(4, 2), range(9, 1)])
+  recordLost(context, [range(5, 1)])
+  context.state.volumes.push(makeVolume(71, 'other', 1))
+  commit(context, {
+    type: 'record_lost_blocks',
+    volume: 71,
+    ranges: [range(1, 1)],
+    unlisted_blocks: 0,
+  })
   const read = async () => (await api.call('volume.damage', { params })).ranges
   const found = await until(read, ranges => ranges.length > 0)
   assert.equal(found, [
@@ -140,12 +157,7 @@ scrub('lost blocks stay listed until a complete scrub no longer finds them', asy
     { offset: 9 * 4096, length: 4096 },
   ])
   const answer = (id: number) => {
-    for (const { disk } of first.disks)
-      recordEvent(
-        context,
-        'scrub_done',
-        `scrub:${id} disk:${disk} blocks:1 bad:0 repaired:0 lost:0`,
-      )
+    for (const { disk } of first.disks) recordResult(context, id, disk, {})
   }
   answer(first.id)
   assert.equal(await read(), found, 'this scrub found them itself')
@@ -162,19 +174,19 @@ scrub('lost blocks stay listed, with a warning, until they are readable again', 
     const { health, reasons } = await api.call('status.show')
     return health === 'ok' ? null : reasons.find(one => one.code === 'blocks_lost')
   }
-  recordEvent(context, 'block_lost', 'volume:7 blocks:4+2,9+1')
+  recordLost(context, [range(4, 2), range(9, 1)])
   assert.equal((await until(read, ranges => ranges.length > 0)).length, 2)
   const { message, next } = (await reason())!
   assert.is(message, 'volume db: no good replica is left of 12KiB; reads of these blocks fail')
   assert.match(next, /^list the ranges: shoal volume show db --damage;/)
-  recordEvent(context, 'block_readable', 'volume:7 blocks:5+100')
+  clearLost(context, [range(5, 100)])
   assert.equal(await until(read, ranges => ranges.length === 1), [
     { offset: 4 * 4096, length: 4096 },
   ])
-  recordEvent(context, 'block_readable', 'volume:7 blocks:0+5')
+  clearLost(context, [range(0, 5)])
   assert.equal(await until(read, ranges => ranges.length === 0), [])
   assert.is((await reason()) ?? undefined, undefined)
-  recordEvent(context, 'block_lost', 'volume:7 blocks:4+1')
+  recordLost(context, [range(4, 1)])
   assert.equal((await until(read, ranges => ranges.length > 0)).length, 1, 'lost again')
 })
 
@@ -183,16 +195,15 @@ scrub('unlisted lost blocks cause a warning until the next complete scrub', asyn
   const read = () => api.call('volume.damage', { params })
   const reason = async () =>
     (await api.call('status.show')).reasons.find(one => one.code === 'blocks_lost')
-  recordEvent(it, 'block_lost', 'volume:7 blocks:4+2')
-  for (const blocks of [5, 3]) recordEvent(it, 'blocks_unnamed', `volume:7 unnamed:${blocks}`)
+  recordLost(it, [range(4, 2)])
+  for (const blocks of [5, 3]) recordLost(it, [], blocks)
   await until(read, damage => damage.unnamed_bytes === 5 * 4096)
   assert.match((await reason())!.message, 'no good replica is left of more than 8KiB')
-  recordEvent(it, 'block_readable', 'volume:7 blocks:4+2')
+  clearLost(it, [range(4, 2)])
   await until(read, damage => damage.ranges.length === 0)
   assert.match((await reason())!.next, /^find the remaining ones: shoal volume scrub db --wait/)
   const { id, disks } = await api.call('volume.scrub', { params })
-  for (const { disk } of disks)
-    recordEvent(it, 'scrub_done', `scrub:${id} disk:${disk} blocks:1 bad:0`)
+  for (const { disk } of disks) recordResult(it, id, disk, {})
   await until(read, damage => damage.unnamed_bytes === 0)
   assert.is(await reason(), undefined)
 })
@@ -218,7 +229,7 @@ scrub('a check without a result is reported as pending only while the disk lists
   data.localDisk = { checks: [], scrub }
   const { next } = await failure(checked(), 'not_found')
   assert.is(next, `start a new check: shoal disk check ${disk} --wait`)
-  recordEvent(it, 'scrub_done', `scrub:${id} disk:${disk} blocks:7 bad:0 repaired:0 lost:0`)
+  recordResult(it, id, disk, { blocks: 7 })
   assert.is((await checked()).result?.blocks, 7)
 })
 

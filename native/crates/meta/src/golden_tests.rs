@@ -19,9 +19,11 @@ use crate::service::{ProposeRefused, ReportKind, ServiceMessage};
 use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
-const LAST_COMMAND: u16 = 51;
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 51;
+const LAST_OF_LEVEL_1: u16 = 55;
+
+const SCRUB_RESULT: ScrubResult =
+    ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
 
 fn check(name: &str, bytes: &[u8]) {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../test/golden");
@@ -44,8 +46,12 @@ fn joined(parts: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
     out
 }
 
-#[rustfmt::skip] // One line per command, so that the list reads as a table.
 fn every_command() -> Vec<Command> {
+    [commands_1_to_33(), commands_from_34()].concat()
+}
+
+#[rustfmt::skip] // One line per command, so that the list reads as a table.
+fn commands_1_to_33() -> Vec<Command> {
     let (peer, disk, volume, policy) = (PeerId(3), DiskId(4), VolumeId(5), PolicyId(6));
     let (pg, process, hash, epoch) = (PgId { policy, index: 7 }, Hex([8; 16]), fixture::key(9), PgEpoch(10));
     vec![
@@ -91,6 +97,14 @@ fn every_command() -> Vec<Command> {
         Command::UseToken { hash, peer: fixture::new_peer(26) },
         Command::RevokeToken { hash },
         Command::RecordEvent { severity: Severity::Error, code: "c".into(), message: "m".into(), subject: "s".into() },
+    ]
+}
+
+#[rustfmt::skip] // One line per command, so that the list reads as a table.
+fn commands_from_34() -> Vec<Command> {
+    let (peer, disk, volume, policy) = (PeerId(3), DiskId(4), VolumeId(5), PolicyId(6));
+    let (pg, process, epoch) = (PgId { policy, index: 7 }, Hex([8; 16]), PgEpoch(10));
+    vec![
         Command::SetMovement { paused: Some(true), per_disk: Some(27), per_peer: None, total: Some(28) },
         Command::SetPolicyPlacement {
             policy, redundancy: Some(Redundancy::Replicas { copies: 2 }), min_in_sync: Some(1),
@@ -113,6 +127,10 @@ fn every_command() -> Vec<Command> {
         Command::SetLongestLease { lease_ms: 4_000, expected: 31 },
         report_replicas(disk, HeldReplica { pg, until: epoch, newest: PgEpoch(9), is_partial: true }),
         Command::CloseInventory {},
+        Command::RequestScrub { volume },
+        Command::RecordScrubResult { scrub: 34, disk, result: SCRUB_RESULT },
+        Command::RecordLostBlocks { volume, ranges: BlockRange::coalesce([35, 36]), unlisted_blocks: 37 },
+        Command::ClearLostBlocks { volume, ranges: BlockRange::coalesce([38]) },
     ]
 }
 
@@ -128,7 +146,7 @@ fn commands() {
     };
     let commands = every_command();
     let tags = commands.iter().map(|c| u16::from_le_bytes([encode(c)[0], encode(c)[1]]));
-    assert!(tags.eq(1..=LAST_COMMAND), "every command, in order");
+    assert!(tags.eq(1..=COMMANDS.len() as u16), "every command, in order");
     for (command, tag) in commands.iter().zip(1..) {
         let is_newer = command.level() > 1;
         assert_eq!(
@@ -174,6 +192,12 @@ fn populated_cluster() -> Cluster {
     cluster.ok(Command::SetMoveRates { disk_rate: None, peer_rate: Some(1 << 20) });
     cluster.ok(Command::SetPolicyGrowth { policy: fixture::POLICY, follows_disks: true });
     cluster.ok(Command::SetLongestLease { lease_ms: 4_000, expected: 0 });
+    cluster.ok(Command::RequestScrub { volume });
+    let ranges = BlockRange::coalesce([4, 5, 9]);
+    cluster.ok(Command::RecordLostBlocks { volume, ranges, unlisted_blocks: 7 });
+    for scrub in [cluster.state.integrity().newest_scrub(volume), DISK_CHECK_ID_MIN] {
+        cluster.ok(Command::RecordScrubResult { scrub, disk: DiskId(2), result: SCRUB_RESULT });
+    }
     cluster.refused(Command::RemovePeer { peer });
     cluster
 }

@@ -4,7 +4,7 @@
 
 mod disks;
 mod heads;
-mod lost;
+mod integrity;
 mod resync_backoff;
 mod store_views;
 mod stores;
@@ -16,9 +16,7 @@ pub use heads::{
     attached_to, detach_missing_devices, head_config, head_reads, is_fenced, is_taken_over,
     orphaned_heads,
 };
-pub use lost::{
-    BLOCK_LOST, BLOCK_READABLE, FADES_AFTER, LostBlocks, fading, lost_blocks, lost_copies,
-};
+pub use integrity::{lost_blocks_on, pending_scrubs, recovered_blocks, unreported_losses};
 pub use resync_backoff::ResyncBackoff;
 pub use store_views::{StoreUpdate, StoreViewTracker};
 pub use stores::{

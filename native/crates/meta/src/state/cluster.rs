@@ -12,10 +12,10 @@ use crate::codec::{
 use crate::hex::{ClusterId, PublicKey, TokenHash};
 use crate::state::limits::LEVEL_NEWEST;
 use crate::state::{
-    AutoGrowPolicies, Branch, ChangeLog, Counters, Disk, Event, Export, FillFactors, Growth, Kind,
-    Leases, Maintenance, MemberState, NewPeer, OutcomeCache, Peer, PgTable, PlacementSettings,
-    Policy, RecoveryHistory, RecoveryInventory, Rejection, RestoreProgress, Token, Touched, Volume,
-    Voters, check_name,
+    AutoGrowPolicies, Branch, ChangeLog, Counters, Disk, Event, Export, FillFactors, Growth,
+    Integrity, Kind, Leases, Maintenance, MemberState, NewPeer, OutcomeCache, Peer, PgTable,
+    PlacementSettings, Policy, RecoveryHistory, RecoveryInventory, Rejection, RestoreProgress,
+    Token, Touched, Volume, Voters, check_name,
 };
 
 /// The initial values of a new cluster, chosen by the founding peer.
@@ -65,6 +65,7 @@ pub struct ClusterState {
     pub(super) auto_grow: AutoGrowPolicies,
     pub(super) leases: Leases,
     pub(super) history: RecoveryHistory,
+    pub(super) integrity: Integrity,
     pub(super) derived: Derived,
 }
 
@@ -118,6 +119,7 @@ impl ClusterState {
             auto_grow: AutoGrowPolicies::default(),
             leases: Leases::default(),
             history: RecoveryHistory::default(),
+            integrity: Integrity::default(),
             derived: Derived { changes: ChangeLog::starting_at(MapEpoch(1)), ..Derived::default() },
         })
     }
@@ -337,7 +339,9 @@ impl ClusterState {
         let heads = self.leases.confirmed.iter().all(|id| self.volumes.contains_key(id));
         let voters = self.voters.voters.iter().chain(&self.voters.learners);
         let known = voters.clone().all(|peer| self.peers.contains_key(peer));
+        let is_active = |id| self.volumes.get(&id).is_some_and(Volume::is_active);
         if tables
+            && self.integrity.is_valid(is_active)
             && volumes
             && pg_counts
             && auto_grow
@@ -356,7 +360,7 @@ impl ClusterState {
 /// The size limit is far above the snapshot of any cluster within [`super::limits`]. After a
 /// release, a new version may be written only from a new cluster level on, because older peers must
 /// be able to read the snapshots until then.
-const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 11, body_max: 1 << 30 };
+const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 12, body_max: 1 << 30 };
 
 /// Occupies no bytes in the snapshot.
 impl Codec for Derived {
@@ -396,5 +400,6 @@ codec_struct!(ClusterState {
     auto_grow,
     leases,
     history,
+    integrity,
     derived,
 });

@@ -19,8 +19,9 @@ use crate::codec::{codec_enum, codec_struct};
 use crate::hex::{ProcessNonce, StoreUuid, TokenHash};
 use crate::state::command_table::commands;
 use crate::state::{
-    Address, ClassRule, Domains, ExportKind, FailureDomain, MemberState, NewDisk, NewPeer,
-    NewPolicy, ReadMode, Redundancy, Rules, Settings, Severity, TableDelta, Via,
+    Address, BlockRange, ClassRule, Domains, ExportKind, FailureDomain, MemberState, NewDisk,
+    NewPeer, NewPolicy, ReadMode, Redundancy, Rules, ScrubResult, Settings, Severity, TableDelta,
+    Via,
 };
 
 commands! {
@@ -516,6 +517,43 @@ commands! {
     /// `pg_join` and `set_pg_table` are rejected with `hearing`.
     #[serde(rename = "end_hearing")]
     51 => CloseInventory {} => cluster.close_inventory();
+
+    /// Requests a scrub of every replica of a volume and assigns its ID. The owner of each disk runs
+    /// the scrub and reports with `record_scrub_result`.
+    52 => RequestScrub {
+        /// The volume to scrub.
+        volume: VolumeId,
+    } => cluster.request_scrub(*volume);
+
+    /// Records what a scrub found on one disk. The result that completes a volume scrub clears the
+    /// lost blocks that were not reported again since the request, so a peer reports its losses first.
+    53 => RecordScrubResult {
+        /// The ID of a volume scrub, 0 for a background scrub, or 2^48 and above for a disk check.
+        scrub: u64,
+        /// The disk that was read.
+        disk: DiskId,
+        /// What the scrub found. It replaces an earlier result of the same scrub and disk.
+        result: ScrubResult,
+    } => cluster.record_scrub_result(*scrub, *disk, *result);
+
+    /// Records blocks of a volume that have no good replica. Ranges beyond the limits are only
+    /// counted.
+    54 => RecordLostBlocks {
+        /// The damaged volume.
+        volume: VolumeId,
+        /// The lost blocks, in ascending order and without overlap.
+        ranges: Vec<BlockRange>,
+        /// The number of further lost blocks that the disk found but did not list.
+        unlisted_blocks: u64,
+    } => cluster.record_lost_blocks(*volume, ranges, *unlisted_blocks);
+
+    /// Records that blocks are readable again, because they were overwritten, discarded or repaired.
+    55 => ClearLostBlocks {
+        /// The damaged volume.
+        volume: VolumeId,
+        /// The readable blocks, in ascending order and without overlap.
+        ranges: Vec<BlockRange>,
+    } => cluster.clear_lost_blocks(*volume, ranges);
 }
 
 /// The subject of an eviction.

@@ -10,8 +10,9 @@ use crate::hex::Hex;
 use crate::state::cluster::Derived;
 use crate::state::view::PolicyView;
 use crate::state::{
-    AutoGrowPolicies, ChangeLog, ClusterState, Counters, FillFactors, Growth, Maintenance, PgTable,
-    PlacementSettings, RecoveryHistory, RecoveryInventory, RestoreProgress, StateView, Voters,
+    AutoGrowPolicies, ChangeLog, ClusterState, Counters, FillFactors, Growth, Integrity,
+    Maintenance, PgTable, PlacementSettings, RecoveryHistory, RecoveryInventory, RestoreProgress,
+    StateView, Voters,
 };
 
 impl ClusterState {
@@ -62,6 +63,11 @@ impl ClusterState {
             events: view.events.into(),
             restored: RestoreProgress { missing: view.missing, ..RestoreProgress::default() },
             history: RecoveryHistory { inventory, ..RecoveryHistory::default() },
+            integrity: Integrity {
+                damage: index(&view.damage, |damage| (damage.volume, damage.clone())),
+                scrubs: view.scrubs,
+                disk_checks: view.disk_checks,
+            },
             outcomes: Default::default(),
             leases: Default::default(),
             derived: Derived {

@@ -40,6 +40,18 @@ pub const VOLUME_ALIGN_BYTES: u64 = 4096;
 pub const EVENTS_MAX: usize = 1_000;
 /// The length of an event's message.
 pub const EVENT_BYTES_MAX: usize = 1_024;
+/// The number of volume scrubs that are retained.
+pub const SCRUBS_MAX: usize = 1_000;
+/// The number of scrubs that are retained for one volume.
+pub const SCRUBS_PER_VOLUME_MAX: usize = 8;
+/// The number of per-disk results of all retained volume scrubs. The newest scrub may exceed it.
+pub const SCRUB_RESULTS_MAX: usize = 4_096;
+/// The number of results of whole-disk scrubs that are retained.
+pub const DISK_CHECKS_MAX: usize = 1_000;
+/// The number of ranges of lost blocks of all volumes. Further lost blocks are only counted.
+pub const LOST_RANGES_MAX: usize = 32_768;
+/// The number of ranges of lost blocks of one volume.
+pub const LOST_RANGES_PER_VOLUME_MAX: usize = 16_384;
 /// The number of outcomes that are cached for retried proposals.
 pub const CACHED_OUTCOMES_MAX: usize = 4_096;
 /// The total encoded size of the cached outcomes.

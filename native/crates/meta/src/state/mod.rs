@@ -31,6 +31,10 @@ pub use proposal::Proposal;
 pub use records::counters::Counters;
 pub use records::disk::{Disk, DiskClass, NewDisk};
 pub use records::event::{Event, Severity};
+pub use records::integrity::{
+    BACKGROUND_SCRUB, BlockRange, DISK_CHECK_ID_MIN, Damage, DiskResult, Integrity, LostRange,
+    Scrub, ScrubResult,
+};
 pub use records::maintenance::{Maintenance, Settings};
 pub use records::peer::{Address, AddressRole, Domains, MemberState, NewPeer, Peer};
 pub use records::pg::PgTable;

@@ -66,6 +66,11 @@ pub enum Applied {
         /// One result per PG that was named or affected.
         results: Vec<PgResult>,
     },
+    /// A scrub was requested.
+    Scrub {
+        /// The ID of the scrub.
+        scrub: u64,
+    },
 }
 
 /// The result of a command for one PG.
@@ -322,6 +327,8 @@ pub enum Kind {
     Map,
     /// An entry of the event log.
     Event,
+    /// A scrub of a volume.
+    Scrub,
 }
 
 /// The validation rule that a command violates.
@@ -382,6 +389,8 @@ pub enum Fault {
     Witness,
     /// The lease length is out of range.
     Lease,
+    /// Block ranges are empty, unsorted, overlapping or beyond the end of the volume.
+    Ranges,
 }
 
 impl Fault {
@@ -414,6 +423,7 @@ impl Fault {
             Self::State => "not allowed in the current state",
             Self::Unsupported => "not supported by this version",
             Self::Witness => "a witness cannot have disks",
+            Self::Ranges => "block ranges must be ascending, disjoint and within the volume",
             Self::Lease => "a lease must last 1 to 60000 ms",
         }
     }
@@ -435,6 +445,7 @@ impl fmt::Display for Kind {
             Self::Voter => "voter",
             Self::Map => "topology map",
             Self::Event => "event",
+            Self::Scrub => "scrub",
         })
     }
 }
@@ -480,6 +491,7 @@ codec_enum!(Applied: u8 {
     7 => Attached { generation },
     8 => Export { export, generation },
     9 => Pgs { results },
+    10 => Scrub { scrub },
 });
 codec_struct!(PgResult { pg, outcome });
 codec_enum!(PgOutcome: u8 { 1 => Changed { epoch }, 2 => Refused { reason } });
@@ -507,14 +519,14 @@ codec_enum!(Rejection: u8 {
 });
 codec_enum!(Kind: u8 {
     1 => Cluster, 2 => Peer, 3 => Disk, 4 => Policy, 5 => Pg, 6 => Volume, 7 => Head,
-    8 => Attachment, 9 => Export, 10 => Token, 11 => Voter, 12 => Map, 13 => Event,
+    8 => Attachment, 9 => Export, 10 => Token, 11 => Voter, 12 => Map, 13 => Event, 14 => Scrub,
 });
 codec_enum!(Fault: u8 {
     1 => Name, 2 => Text, 3 => Address, 4 => Size, 5 => BlockSize, 6 => Shrink, 7 => Weight,
     8 => Redundancy, 9 => MinInSync, 10 => PgCount, 11 => ExtentBlocks, 12 => Count,
     13 => Duplicate, 14 => UnknownDisk, 15 => DiskOut, 16 => WrongClass, 17 => SameDomain,
     18 => LosesInSync, 19 => Algorithm, 20 => Order, 21 => Basis, 22 => Deleting, 23 => State,
-    24 => Unsupported, 25 => WrongLabel, 26 => Witness, 27 => Lease,
+    24 => Unsupported, 25 => WrongLabel, 26 => Witness, 27 => Lease, 28 => Ranges,
 });
 
 impl Codec for Outcome {

@@ -10,8 +10,8 @@ use ts_rs::TS;
 
 use crate::hex::{ClusterId, PublicKey};
 use crate::state::{
-    ClusterState, Disk, Event, Export, MoveRates, Movement, Peer, PgJson, Policy, Rules, Settings,
-    Token, Volume,
+    ClusterState, Damage, Disk, DiskResult, Event, Export, MoveRates, Movement, Peer, PgJson,
+    Policy, Rules, Scrub, Settings, Token, Volume,
 };
 
 /// A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time.
@@ -73,6 +73,12 @@ pub struct StateView {
     pub unreported: Option<BTreeSet<DiskId>>,
     /// The most recent events, oldest first.
     pub events: Vec<Event>,
+    /// The most recent scrubs of active volumes, oldest first.
+    pub scrubs: Vec<Scrub>,
+    /// The most recent results of disk checks and of background scrubs that found errors.
+    pub disk_checks: Vec<DiskResult>,
+    /// The active volumes that have lost blocks.
+    pub damage: Vec<Damage>,
 }
 
 /// A disk with its labels and fill factor.
@@ -179,6 +185,9 @@ impl ClusterState {
             missing: self.restored.missing.clone(),
             unreported: inventory.is_open.then(|| inventory.unreported.clone()),
             events: self.events.iter().cloned().collect(),
+            scrubs: self.integrity.scrubs.clone(),
+            disk_checks: self.integrity.disk_checks.clone(),
+            damage: self.integrity.damage.values().cloned().collect(),
         }
     }
 

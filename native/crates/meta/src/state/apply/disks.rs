@@ -159,6 +159,7 @@ impl ClusterState {
         self.fill.0.remove(&id);
         self.maintenance.forget_disk(id);
         self.restored.forget_disk(id);
+        self.integrity.forget_disk(id);
         self.history.inventory.forget_disk(id);
         for gone in self.forget_lost_peers() {
             self.touch(Touched::Peer(gone));

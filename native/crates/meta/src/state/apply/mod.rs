@@ -6,6 +6,7 @@ mod disks;
 mod events;
 mod heads;
 mod in_sync;
+mod integrity;
 mod maintenance;
 mod peers;
 mod placement;
@@ -135,5 +136,6 @@ impl ClusterState {
             self.topology_epoch = self.map_epoch;
         }
         self.derived.changes.record(self.map_epoch, touched);
+        self.complete_scrubs();
     }
 }

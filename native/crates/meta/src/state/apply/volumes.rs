@@ -111,6 +111,7 @@ impl ClusterState {
         let purge: BTreeSet<DiskId> =
             table.records().flat_map(|r| r.members.iter().map(|m| m.disk)).collect();
         self.growth.volume_pg_counts.remove(&id);
+        self.integrity.forget_volume(id);
         self.clear_read_mode(id);
         if purge.is_empty() {
             self.volumes.remove(&id);

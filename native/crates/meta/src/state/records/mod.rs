@@ -4,6 +4,7 @@
 pub mod counters;
 pub mod disk;
 pub mod event;
+pub mod integrity;
 pub mod leases;
 pub mod maintenance;
 pub mod peer;

@@ -20,6 +20,8 @@ use crate::state::{ClusterState, Kind, MemberState, NewPeer, Peer, Rejection, Se
 const LOST_SUFFIX: &str = ".lost";
 /// The number of events in the copy of the state on a disk.
 const EVENTS_KEPT: usize = 64;
+/// The number of scrubs, scrub results and ranges of lost blocks, each, in the state backup on a disk.
+const INTEGRITY_RECORDS_KEPT: usize = 128;
 
 /// The progress of a restore from disks. It is empty in normal operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,6 +75,7 @@ impl ClusterState {
         kept.outcomes = Default::default();
         let old = kept.events.len().saturating_sub(EVENTS_KEPT);
         kept.events.drain(..old);
+        kept.integrity.trim_for_backup(INTEGRITY_RECORDS_KEPT);
         kept.encode()
     }
 

@@ -2,6 +2,7 @@
 
 mod commands;
 mod growth;
+mod integrity;
 mod inventory;
 mod placement;
 mod properties;

@@ -1,6 +1,6 @@
 //! Scrubs of this peer's disks, and the corrupt and lost blocks that scrubs and reads find. The
 //! stores do the reading and repairing. [`Integrity`] schedules that work and records the results
-//! as cluster events.
+//! in the cluster state, with events for the operator.
 
 mod lost_blocks;
 mod reports;
@@ -13,9 +13,9 @@ use shoal_control::reply::StoreStatus;
 use shoal_control::{ControlError, Responder, reply};
 use shoal_meta::hex::ProposalId;
 use shoal_meta::local;
-use shoal_meta::state::{Command, Severity};
+use shoal_meta::state::{self, Applied, BACKGROUND_SCRUB, Command, Severity};
 use shoal_store::BadBlock;
-use shoal_types::{DiskId, LayerId, PgId, VolumeId};
+use shoal_types::{DiskId, LayerId, PgId};
 
 use lost_blocks::LostBlocks;
 use reports::Reports;
@@ -24,7 +24,7 @@ use scrubs::Scrubs;
 use super::Context;
 use super::context::ProposalResult;
 use super::disks::{StoreObserver, Stores};
-use super::errors::{applied, no_cluster};
+use super::errors::{applied, unexpected_outcome};
 use crate::threads::store::ScrubResult;
 
 /// The limit on remembered corrupt blocks. At the limit all are forgotten and reported again.
@@ -35,11 +35,7 @@ pub enum IntegrityEvent {
     /// The proposal of a queued report has completed.
     Reported { id: ProposalId, succeeded: bool },
     /// The proposal that requests a volume scrub has completed.
-    ScrubRequested {
-        volume: VolumeId,
-        responder: Responder<reply::StartedScrub>,
-        result: ProposalResult,
-    },
+    ScrubRequested { responder: Responder<reply::StartedScrub>, result: ProposalResult },
     /// The proposal to drain a failing disk has completed.
     DrainProposed { disk: DiskId, succeeded: bool },
 }
@@ -81,11 +77,12 @@ impl Integrity {
     pub fn handle(&mut self, event: IntegrityEvent, stores: &Stores) {
         match event {
             IntegrityEvent::Reported { id, succeeded } => self.reports.on_result(id, succeeded),
-            IntegrityEvent::ScrubRequested { volume, responder, result } => {
+            IntegrityEvent::ScrubRequested { responder, result } => {
                 self.reconcile(stores);
-                let id = self.context.meta.read(|s| scrubs::newest_request(s, volume)).flatten();
-                let reply = id.map(|id| reply::StartedScrub { scrub: id }).ok_or_else(no_cluster);
-                responder.answer(applied(result).and(reply));
+                responder.answer(applied(result).and_then(|applied| match applied {
+                    Applied::Scrub { scrub } => Ok(reply::StartedScrub { scrub }),
+                    other => Err(unexpected_outcome(&other)),
+                }));
             }
             IntegrityEvent::DrainProposed { disk, succeeded } => {
                 if !succeeded {
@@ -97,7 +94,7 @@ impl Integrity {
 
     /// Sends the stores the lost blocks and the requested scrubs from the cluster state.
     pub fn reconcile(&mut self, stores: &Stores) {
-        self.lost.reconcile(stores, &mut self.reports);
+        self.lost.reconcile(stores);
         self.scrubs.start_requested(stores);
     }
 
@@ -131,20 +128,14 @@ impl Integrity {
         Ok(reply::StartedScrub { scrub: self.scrubs.start_check(disk, stores) })
     }
 
-    /// Handles `volume.scrub`. The ID of the request's event becomes the ID of the scrub.
+    /// Handles `volume.scrub`. The cluster assigns the ID of the scrub.
     pub fn scrub_volume(&self, name: &str, responder: Responder<reply::StartedScrub>) {
         let volume = match self.context.find_volume(name) {
             Ok(volume) => volume,
             Err(error) => return responder.answer(Err(error)),
         };
-        let command = Command::RecordEvent {
-            severity: Severity::Info,
-            code: scrubs::REQUESTED.to_owned(),
-            message: format!("a scrub of all replicas of volume {name} was requested"),
-            subject: format!("volume:{}", volume.0),
-        };
-        let done = move |result| IntegrityEvent::ScrubRequested { volume, responder, result };
-        self.context.propose(command, done);
+        let done = move |result| IntegrityEvent::ScrubRequested { responder, result };
+        self.context.propose(Command::RequestScrub { volume }, done);
     }
 
     /// Returns the IDs of the disk's checks whose results the cluster has not recorded yet.
@@ -172,25 +163,24 @@ impl Integrity {
             () if bad + repaired + postponed + figures.bad_metadata > 0 => Severity::Warn,
             () => Severity::Info,
         };
-        let message = format!(
-            "{disk}: {} blocks read, {bad} corrupt, {repaired} repaired, {lost_blocks} lost, \
-             {postponed} to be retried; {} corrupt metadata pages rewritten",
-            figures.blocks_checked, figures.bad_metadata
-        );
-        let subject = format!(
-            "scrub:{} disk:{} blocks:{} bad:{bad} repaired:{repaired} lost:{lost_blocks} \
-             postponed:{postponed} metadata:{}",
-            request.id, disk.0, figures.blocks_checked, figures.bad_metadata
-        );
+        let found = state::ScrubResult {
+            blocks: figures.blocks_checked,
+            bad,
+            repaired: *repaired,
+            lost: lost_blocks,
+            postponed: *postponed,
+            metadata: figures.bad_metadata,
+        };
         if request.layers.is_none() && *postponed > 0 {
             self.scrubs.schedule_repeat(disk);
         }
         self.lost.report_lost(lost, &mut self.reports);
         self.lost.report_unlisted(disk, unlisted, &mut self.reports);
         // A background scrub that found nothing is not reported.
-        if request.id != 0 || severity != Severity::Info {
-            let event = self.context.publish_event(severity, scrubs::DONE, message, subject);
-            self.reports.add_result(event, request.id, disk);
+        if request.id != BACKGROUND_SCRUB || severity != Severity::Info {
+            let message = describe_result(request.id, disk, &found);
+            self.reports.add_event(severity, "scrub_done", message, format!("disk:{}", disk.0));
+            self.reports.add_result(request.id, disk, found);
         }
         self.scrubs.on_done(request.id);
         self.reports.flush();
@@ -229,7 +219,12 @@ impl Integrity {
             "{disk} has too many errors ({read_errors} read errors, {corrupt_blocks} corrupt \
              blocks) and is being drained: replace it"
         );
-        self.reports.add(Severity::Error, "disk_failing", message, format!("disk:{}", disk.0));
+        self.reports.add_event(
+            Severity::Error,
+            "disk_failing",
+            message,
+            format!("disk:{}", disk.0),
+        );
         self.reports.flush();
         self.drain(disk);
     }
@@ -244,6 +239,19 @@ impl Integrity {
             });
         }
     }
+}
+
+fn describe_result(scrub: u64, disk: DiskId, result: &state::ScrubResult) -> String {
+    let state::ScrubResult { blocks, bad, repaired, lost, postponed, metadata } = result;
+    let name = match scrub {
+        BACKGROUND_SCRUB => "background scrub".to_owned(),
+        _ if scrubs::is_check(scrub) => format!("check {scrub}"),
+        _ => format!("scrub {scrub}"),
+    };
+    format!(
+        "{disk}, {name}: {blocks} blocks read, {bad} corrupt, {repaired} repaired, {lost} lost, \
+         {postponed} to be retried; {metadata} corrupt metadata pages rewritten"
+    )
 }
 
 /// The corrupt blocks that heads have reported. Each event costs a consensus round, so a block is

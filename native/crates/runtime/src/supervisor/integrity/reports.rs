@@ -1,4 +1,4 @@
-//! Delivers the findings of scrubs and reads to the cluster's event log. A store reports each
+//! Delivers the findings of scrubs and reads to the cluster state. A store reports each
 //! finding only once, and an operator may be waiting for it, so [`Reports`] repeats each proposal
 //! until the cluster has answered.
 
@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use shoal_meta::hex::{Hex, ProposalId};
-use shoal_meta::state::{Command, Severity};
+use shoal_meta::state::{Command, ScrubResult, Severity};
 use shoal_types::DiskId;
 
 use super::IntegrityEvent;
@@ -24,13 +24,18 @@ impl Reports {
     }
 
     /// Sends an event to the control process, and queues it for the cluster.
-    pub fn add(&mut self, severity: Severity, code: &str, message: String, subject: String) {
+    pub fn add_event(&mut self, severity: Severity, code: &str, message: String, subject: String) {
         self.queue.push(self.context.publish_event(severity, code, message, subject), None);
     }
 
-    /// Queues the event that holds the result of a scrub on one disk.
-    pub fn add_result(&mut self, event: Command, scrub: u64, disk: DiskId) {
-        self.queue.push(event, Some((scrub, disk)));
+    /// Queues a command that records or clears lost blocks.
+    pub fn add_command(&mut self, command: Command) {
+        self.queue.push(command, None);
+    }
+
+    /// Queues the result of a scrub on one disk.
+    pub fn add_result(&mut self, scrub: u64, disk: DiskId, result: ScrubResult) {
+        self.queue.push(Command::RecordScrubResult { scrub, disk, result }, Some((scrub, disk)));
     }
 
     /// Returns the IDs of the disk's scrubs whose results are still queued.
@@ -40,9 +45,9 @@ impl Reports {
 
     /// Proposes the reports that are due.
     pub fn flush(&mut self) {
-        for (id, event) in self.queue.take_due() {
+        for (id, command) in self.queue.take_due() {
             let events = self.context.events.clone();
-            self.context.meta.propose(id, event, move |result| {
+            self.context.meta.propose(id, command, move |result| {
                 events.post(IntegrityEvent::Reported { id, succeeded: result.is_ok() });
             });
         }
@@ -61,18 +66,18 @@ impl Reports {
 struct Queue(VecDeque<Report>);
 
 struct Report {
-    /// Every attempt uses the same ID, so the cluster records the event only once.
+    /// Every attempt uses the same ID, so the cluster applies the command only once.
     id: ProposalId,
-    event: Command,
-    /// The scrub and the disk, if the event is the result of a scrub.
+    command: Command,
+    /// The scrub and the disk, if the command is the result of a scrub.
     result_of: Option<(u64, DiskId)>,
     is_in_flight: bool,
 }
 
 impl Queue {
-    fn push(&mut self, event: Command, result_of: Option<(u64, DiskId)>) {
+    fn push(&mut self, command: Command, result_of: Option<(u64, DiskId)>) {
         let id = Hex(crate::os::random::bytes());
-        self.0.push_back(Report { id, event, result_of, is_in_flight: false });
+        self.0.push_back(Report { id, command, result_of, is_in_flight: false });
     }
 
     fn pending_results(&self, disk: DiskId) -> impl Iterator<Item = u64> + '_ {
@@ -88,7 +93,7 @@ impl Queue {
         let due = ready.filter(|(_, report)| !report.is_in_flight);
         due.map(|(_, report)| {
             report.is_in_flight = true;
-            (report.id, report.event.clone())
+            (report.id, report.command.clone())
         })
         .collect()
     }

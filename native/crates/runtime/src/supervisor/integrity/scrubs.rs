@@ -1,14 +1,15 @@
 //! Starts the scrubs of this peer's disks. There are three kinds: a weekly background scrub of each
 //! disk (ID 0), a check of one disk on request, and a scrub of one volume on request.
 //!
-//! A volume scrub involves many peers, so its request and each disk's result are cluster events,
-//! which every peer sees and which survive restarts (docs/internals/formats/control.md, "Scrubs").
+//! A volume scrub involves many peers, so its request and each disk's result are part of the
+//! cluster state, which every peer sees and which survives restarts (docs/internals/formats/control.md, "Scrubs").
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use shoal_meta::state::{ClusterState, Event};
-use shoal_types::{DiskId, LayerId, VolumeId};
+use shoal_meta::local;
+use shoal_meta::state::{BACKGROUND_SCRUB, DISK_CHECK_ID_MIN};
+use shoal_types::DiskId;
 use tracing::warn;
 
 use crate::os::clock;
@@ -21,12 +22,6 @@ use crate::threads::store::{SCRUB_INTERVAL_MS, ScrubRequest, StoreMessage};
 const RESUME_DELAY_MS: u64 = 60_000;
 /// A scrub of a whole disk that could not repair everything is repeated after this delay.
 const REPEAT_DELAY_MS: u64 = 3_600_000;
-/// The first ID of a disk check. It is far above the event IDs, which identify volume scrubs.
-const FIRST_CHECK_ID: u64 = 1 << 48;
-/// The code of the event that requests a volume scrub.
-pub(super) const REQUESTED: &str = "scrub_asked";
-/// The code of the event that holds one disk's result.
-pub(super) const DONE: &str = "scrub_done";
 
 /// The schedule of background scrubs, and the scrubs that the stores are running.
 pub(super) struct Scrubs {
@@ -34,11 +29,8 @@ pub(super) struct Scrubs {
     /// The contents of `scrubs.json`, loaded on first use.
     schedule: Option<BTreeMap<DiskId, ScrubLine>>,
     background: BackgroundScrubs,
-    /// The volume scrubs, by ID, that each store has received. ID 0 marks a store that has been
-    /// compared with the cluster state since it opened.
+    /// The volume scrubs, by ID, that each store has received and whose result is not recorded yet.
     sent: BTreeSet<(u64, DiskId)>,
-    /// The ID of the newest event that has been examined.
-    newest_event: u64,
     /// The running disk checks, by ID.
     checks: BTreeMap<u64, DiskId>,
 }
@@ -50,7 +42,6 @@ impl Scrubs {
             schedule: None,
             background: BackgroundScrubs::default(),
             sent: BTreeSet::new(),
-            newest_event: 0,
             checks: BTreeMap::new(),
         }
     }
@@ -133,20 +124,19 @@ impl Scrubs {
 
     /// Starts the requested volume scrubs for which a local disk has no result yet.
     pub fn start_requested(&mut self, stores: &Stores) {
-        let newest = self.context.meta.read(|state| state.counters().event).unwrap_or_default();
-        let disks: Vec<DiskId> = stores.running().map(|(disk, _)| disk).collect();
-        if newest == self.newest_event && disks.iter().all(|disk| self.sent.contains(&(0, *disk))) {
-            return;
-        }
-        self.newest_event = newest;
-        let requests = self.context.meta.read(|state| unanswered_requests(state, &disks));
-        for (id, disk, layers) in requests.unwrap_or_default() {
-            if self.sent.insert((id, disk)) {
-                let order = ScrubRequest { id, layers: Some(layers), resume: None };
-                stores.send(disk, StoreMessage::Scrub(order));
+        for (disk, _) in stores.running() {
+            let Some(pending) = self.context.meta.read(|s| local::pending_scrubs(s, disk)) else {
+                return;
+            };
+            let is_pending = |id: u64| pending.iter().any(|(scrub, _)| *scrub == id);
+            self.sent.retain(|&(id, receiver)| receiver != disk || is_pending(id));
+            for (id, layers) in pending {
+                if self.sent.insert((id, disk)) {
+                    let request = ScrubRequest { id, layers: Some(layers), resume: None };
+                    stores.send(disk, StoreMessage::Scrub(request));
+                }
             }
         }
-        self.sent.extend(disks.into_iter().map(|disk| (0, disk)));
     }
 }
 
@@ -162,7 +152,7 @@ impl BackgroundScrubs {
     fn start_if_due(&mut self, disk: DiskId, line: ScrubLine, now_ms: u64) -> Option<ScrubRequest> {
         let is_time = line.next_at_ms <= now_ms || line.next_at_ms > now_ms + SCRUB_INTERVAL_MS;
         let is_due = is_time && self.running.insert(disk);
-        is_due.then_some(ScrubRequest { id: 0, layers: None, resume: line.at })
+        is_due.then_some(ScrubRequest { id: BACKGROUND_SCRUB, layers: None, resume: line.at })
     }
 
     /// Returns the disk's new schedule. `at` is `None` if the whole disk has been read.
@@ -184,45 +174,11 @@ impl BackgroundScrubs {
 
 /// The ID is random, because the cluster still has the results of earlier processes' checks.
 fn new_check_id() -> u64 {
-    FIRST_CHECK_ID + (crate::os::random::number() >> 16)
+    DISK_CHECK_ID_MIN + (crate::os::random::number() >> 16)
 }
 
 pub(super) fn is_check(id: u64) -> bool {
-    id >= FIRST_CHECK_ID
-}
-
-/// Returns the volume if the event requests a scrub.
-fn requested_volume(event: &Event) -> Option<VolumeId> {
-    let id = event.subject.strip_prefix("volume:").filter(|_| event.code == REQUESTED)?;
-    id.parse().ok().map(VolumeId)
-}
-
-/// Returns the scrub ID, disk and layers of each request that one of `disks` has not answered.
-fn unanswered_requests(
-    state: &ClusterState,
-    disks: &[DiskId],
-) -> Vec<(u64, DiskId, BTreeSet<LayerId>)> {
-    let mut unanswered = Vec::new();
-    for event in state.events() {
-        let Some(volume) = requested_volume(event).and_then(|id| state.volumes().get(&id)) else {
-            continue;
-        };
-        for disk in disks {
-            let prefix = format!("scrub:{} disk:{} ", event.id, disk.0);
-            let is_result =
-                |e: &Event| e.id > event.id && e.code == DONE && e.subject.starts_with(&prefix);
-            if volume.is_active() && !state.events().iter().any(is_result) {
-                unanswered.push((event.id, *disk, volume.layers.iter().copied().collect()));
-            }
-        }
-    }
-    unanswered
-}
-
-/// Returns the ID of the newest scrub that was requested for the volume.
-pub(super) fn newest_request(state: &ClusterState, volume: VolumeId) -> Option<u64> {
-    let mut newest_first = state.events().iter().rev();
-    newest_first.find(|event| requested_volume(event) == Some(volume)).map(|event| event.id)
+    id >= DISK_CHECK_ID_MIN
 }
 
 #[cfg(test)]
@@ -254,6 +210,6 @@ mod tests {
     #[test]
     fn check_ids_are_not_reused_across_processes() {
         let (one, other) = (new_check_id(), new_check_id());
-        assert!(one != other && one.min(other) >= FIRST_CHECK_ID && one.max(other) < 1 << 53);
+        assert!(one != other && one.min(other) >= DISK_CHECK_ID_MIN && one.max(other) < 1 << 53);
     }
 }

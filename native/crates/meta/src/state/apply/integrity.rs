@@ -1,0 +1,132 @@
+//! Applies the commands that request scrubs and record their results and lost blocks.
+
+use std::collections::BTreeSet;
+
+use shoal_types::{DiskId, VolumeId};
+
+use crate::state::limits::{
+    DISK_CHECKS_MAX, LOST_RANGES_MAX, LOST_RANGES_PER_VOLUME_MAX, SCRUB_RESULTS_MAX, SCRUBS_MAX,
+    SCRUBS_PER_VOLUME_MAX, VOLUME_ALIGN_BYTES,
+};
+use crate::state::{
+    Applied, BACKGROUND_SCRUB, BlockRange, ClusterState, DISK_CHECK_ID_MIN, Damage, DiskResult,
+    Fault, Integrity, Kind, Outcome, Rejection, Scrub, ScrubResult, Severity,
+};
+
+impl ClusterState {
+    /// Returns the scrub results and lost blocks.
+    pub fn integrity(&self) -> &Integrity {
+        &self.integrity
+    }
+
+    pub(in crate::state) fn request_scrub(&mut self, volume: VolumeId) -> Outcome {
+        let name = &self.active(volume)?.name;
+        let message = format!("a scrub of every replica of volume {name} was requested");
+        self.push_event(Severity::Info, "scrub_asked", message, format!("volume:{}", volume.0));
+        let id = self.counters.event;
+        let scrubs = &mut self.integrity.scrubs;
+        let own = scrubs.iter().filter(|scrub| scrub.volume == volume);
+        if let Some(evicted) = own.rev().nth(SCRUBS_PER_VOLUME_MAX - 1).map(|scrub| scrub.id) {
+            scrubs.retain(|scrub| scrub.id != evicted);
+        }
+        scrubs.push(Scrub {
+            id,
+            volume,
+            requested_ms: self.time_ms,
+            newest_disk: DiskId(self.counters.disk),
+            is_complete: false,
+            results: Vec::new(),
+        });
+        self.integrity.trim_scrubs(SCRUBS_MAX, SCRUB_RESULTS_MAX);
+        self.complete_scrubs();
+        Ok(Applied::Scrub { scrub: id })
+    }
+
+    pub(in crate::state) fn record_scrub_result(
+        &mut self,
+        scrub: u64,
+        disk: DiskId,
+        result: ScrubResult,
+    ) -> Outcome {
+        self.disk(disk)?;
+        let Integrity { scrubs, disk_checks, .. } = &mut self.integrity;
+        let results = if scrub == BACKGROUND_SCRUB || scrub >= DISK_CHECK_ID_MIN {
+            &mut *disk_checks
+        } else {
+            let record = scrubs.iter_mut().find(|record| record.id == scrub);
+            &mut record.ok_or(Rejection::NotFound { what: Kind::Scrub, id: scrub })?.results
+        };
+        results.retain(|earlier| (earlier.scrub, earlier.disk) != (scrub, disk));
+        results.push(DiskResult { scrub, disk, result });
+        disk_checks.drain(..disk_checks.len().saturating_sub(DISK_CHECKS_MAX));
+        self.complete_scrubs();
+        self.integrity.trim_scrubs(SCRUBS_MAX, SCRUB_RESULTS_MAX);
+        Ok(Applied::Done)
+    }
+
+    pub(in crate::state) fn record_lost_blocks(
+        &mut self,
+        volume: VolumeId,
+        ranges: &[BlockRange],
+        unlisted_blocks: u64,
+    ) -> Outcome {
+        let scrub = self.integrity.newest_scrub(volume);
+        self.change_damage(volume, ranges, |damage| {
+            damage.insert(ranges, scrub);
+            damage.add_unlisted(unlisted_blocks, scrub);
+        })
+    }
+
+    pub(in crate::state) fn clear_lost_blocks(
+        &mut self,
+        volume: VolumeId,
+        ranges: &[BlockRange],
+    ) -> Outcome {
+        self.change_damage(volume, ranges, |damage| damage.remove(ranges))
+    }
+
+    /// Validates `ranges`, runs `change` on the volume's record and enforces the limits. Clearing
+    /// can exceed them too, because it splits ranges.
+    fn change_damage(
+        &mut self,
+        volume: VolumeId,
+        ranges: &[BlockRange],
+        change: impl FnOnce(&mut Damage),
+    ) -> Outcome {
+        let blocks = self.active(volume)?.size_bytes / VOLUME_ALIGN_BYTES;
+        let is_valid = ranges.iter().all(|range| range.count > 0 && range.end() <= blocks)
+            && ranges.is_sorted_by(|one, next| one.end() <= next.first);
+        if !is_valid {
+            return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Ranges });
+        }
+        let all = &mut self.integrity.damage;
+        let mut damage = all.remove(&volume).unwrap_or_else(|| Damage::new(volume));
+        change(&mut damage);
+        let elsewhere: usize = all.values().map(|other| other.ranges.len()).sum();
+        damage.truncate(LOST_RANGES_MAX.saturating_sub(elsewhere).min(LOST_RANGES_PER_VOLUME_MAX));
+        if !damage.is_empty() {
+            all.insert(volume, damage);
+        }
+        Ok(Applied::Done)
+    }
+
+    /// Completes the scrubs for which every in-sync member has reported, and clears the losses that
+    /// they did not find again. It also runs when PGs change, because evicting the last disk without
+    /// a result completes a scrub.
+    pub(super) fn complete_scrubs(&mut self) {
+        let Integrity { scrubs, damage, .. } = &mut self.integrity;
+        for scrub in scrubs.iter_mut().filter(|scrub| !scrub.is_complete) {
+            let reported: BTreeSet<DiskId> =
+                scrub.results.iter().map(|result| result.disk).collect();
+            let table = &self.tables[&self.volumes[&scrub.volume].policy];
+            let mut in_sync = table.records().flat_map(|record| &record.in_sync);
+            scrub.is_complete = in_sync.all(|disk| reported.contains(disk));
+            if let Some(record) = damage.get_mut(&scrub.volume).filter(|_| scrub.is_complete) {
+                record.clear_before(scrub.id);
+                if record.is_empty() {
+                    damage.remove(&scrub.volume);
+                }
+            }
+        }
+    }
+}
