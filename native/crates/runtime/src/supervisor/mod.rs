@@ -270,7 +270,7 @@ impl Supervisor {
 
     /// Stops everything that relies on the old cluster state, because the cluster has removed this
     /// peer. The removal persists over restarts: otherwise enough removed peers could return to
-    /// form a quorum of the old state. The peer's files stay until the operator runs `cluster leave`.
+    /// form a quorum of the old state. Its files stay until the operator runs `cluster leave`.
     fn on_removed(&mut self) {
         if !self.context.has_state() {
             return;

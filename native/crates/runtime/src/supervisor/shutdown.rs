@@ -30,7 +30,7 @@ use crate::threads::meta::MetaMessage;
 const CLOSE_RESERVE_MS: u64 = 1_000;
 /// How long the cluster may take to commit the announcement.
 const LEAVE_TIMEOUT_MS: u64 = 1_500;
-/// How long the stores keep serving after the announcement, while it reaches the other peers' heads.
+/// How long the stores keep serving after the announcement, while it reaches the other heads.
 const LINGER_MS: u64 = 250;
 
 /// The results that advance a shutdown.

@@ -1,8 +1,8 @@
 //! Turns an attachment into a device that serves I/O. Each blocking step runs on a worker thread.
 //!
 //! ```text
-//! new ublk:       head active            -> ADD_DEV             -> serve queues -> START_DEV
-//! existing ublk:  head granted or fenced -> START_USER_RECOVERY -> serve queues -> END_USER_RECOVERY
+//! new ublk:      head active            -> ADD_DEV             -> serve I/O -> START_DEV
+//! existing ublk: head granted or fenced -> START_USER_RECOVERY -> serve I/O -> END_USER_RECOVERY
 //! ```
 //!
 //! For kernel NBD, the kernel gets one end of a socket pair, and an I/O thread serves the other end

@@ -220,9 +220,8 @@ mod tests {
         let other = state(1).restore_from_disks(peer("b", 4), Hex([8; 32]), 1).unwrap().0;
         let found =
             [disk(1, 1, Ok(one)), disk(2, 1, Ok(newer(other, 3))), disk(3, 1, Ok(state(1)))];
-        assert!(
-            matches!(choose(&found).unwrap_err(), SelectionError::Diverged(paths) if paths.len() == 2)
-        );
+        let error = choose(&found).unwrap_err();
+        assert!(matches!(error, SelectionError::Diverged(paths) if paths.len() == 2));
         assert_eq!(choose(&found[1..]).unwrap().incarnation(), 2);
     }
 }

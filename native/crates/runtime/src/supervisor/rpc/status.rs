@@ -19,7 +19,7 @@ use crate::supervisor::volumes::{HeadEntry, Heads};
 use crate::threads::io::HeadReport;
 use crate::threads::store::{RunningJoin, StoreMessage, StoreReport};
 
-/// A store that does not reply within this time is left out, so that it cannot block the supervisor.
+/// A store that does not reply in this time is left out, so that it cannot block the supervisor.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A read-only view of the components.

@@ -26,7 +26,7 @@ pub struct NewExport {
 /// Handles `export.create`.
 ///
 /// If another peer has the volume attached, this peer attaches it first. With `takeover`, that
-/// fences the other attachment. Without it, the leader accepts only after that peer's lease expired.
+/// fences the other attachment. Without it, the leader accepts only once that peer's lease ends.
 pub fn create(
     context: &Context,
     request: &params::CreateExportParams,
