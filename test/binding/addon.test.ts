@@ -135,7 +135,7 @@ addon('returns the credentials of the other end of a socket', async () => {
 })
 
 addon('notify fails when the socket of the service manager does not exist', () => {
-  assert.throws(() => native().notify(join(dir, 'nobody'), 'READY=1'), /No such file/)
+  assert.throws(() => native().notify(join(dir, 'missing'), 'READY=1'), /No such file/)
 })
 
 addon.run()

@@ -97,7 +97,7 @@ control('other users cannot read state or logs or use the sockets', async () => 
   const dir = join(root, 'private')
   const daemon = createDaemon(
     dir,
-    { 'net.listen': '127.0.0.1:0', 'api.group': 'nobody-has-it' },
+    { 'net.listen': '127.0.0.1:0', 'api.group': 'no-such-group' },
     true,
   )
   await daemon.start()

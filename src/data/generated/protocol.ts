@@ -825,7 +825,7 @@ export type ServedDevice = {
 }
 
 /** The state of a peer's session, as the leader sees it. */
-export type SessionState = 'live' | 'unconfirmed' | 'lapsed' | 'gone'
+export type SessionState = 'live' | 'unheard' | 'lapsed' | 'gone'
 
 /** The parameters of `shutdown`. */
 export type ShutdownParams = {
