@@ -1,7 +1,7 @@
 //! Tracks which PG views a serving store has received, and when it may drop the data of PGs that
 //! moved to other disks.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use shoal_types::{DiskId, PgEpoch, PgId, PgView};
 
@@ -18,7 +18,7 @@ pub struct StoreViewTracker {
     /// PGs that have data on the disk and for which no view has been seen yet.
     unseen: HashSet<PgId>,
     /// PGs that the disk has left: the epoch of the latest view, and when it was seen, in ms.
-    left: HashMap<PgId, (PgEpoch, u64)>,
+    left: BTreeMap<PgId, (PgEpoch, u64)>,
 }
 
 /// An update for one store, which must apply the fields in this order.
@@ -75,7 +75,7 @@ impl StoreViewTracker {
     /// their latest view. Their data only wastes space.
     pub fn take_left(&mut self, now_ms: u64, kept_ms: u64) -> Vec<(PgId, PgEpoch)> {
         let is_due = |_: &PgId, (_, seen_ms): &mut (PgEpoch, u64)| now_ms >= *seen_ms + kept_ms;
-        self.left.extract_if(is_due).map(|(pg, (epoch, _))| (pg, epoch)).collect()
+        self.left.extract_if(.., is_due).map(|(pg, (epoch, _))| (pg, epoch)).collect()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Translates reports of stores and heads into cluster commands, and answers queries about the
 //! replicas of one disk. Rule numbers refer to `docs/internals/protocol.md`.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
 use shoal_engine::head::ReportReason;
 use shoal_engine::insync::PgRecord;
@@ -159,8 +159,8 @@ pub struct DeletedVolumes {
     /// The number of volumes and the highest volume ID. If both are unchanged, no volume was
     /// created or removed.
     seen: (usize, u64),
-    volumes: HashSet<VolumeId>,
-    layers: HashSet<LayerId>,
+    volumes: BTreeSet<VolumeId>,
+    layers: BTreeSet<LayerId>,
 }
 
 impl DeletedVolumes {
