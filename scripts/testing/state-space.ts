@@ -29,7 +29,7 @@ export const crashEnumerations: Subject[] = [
 export const searches: Subject[] = [
   {
     name: 'replication',
-    tests: ['-p', 'shoal-sim', '--test', 'search', '--test', 'mutants'],
+    tests: ['-p', 'shoal-sim', '--tests'],
     unit: 'states in all orders',
     statesMin: 1_000_000,
     limitMs: 120 * 60_000,

@@ -1,6 +1,7 @@
-//! Runs regression seeds, fresh seeds derived from the current commit, and determinism checks. Use
+//! Runs regression seeds, a sample of other seeds, and determinism checks. Use
 //! `scripts/sim --seeds A..B` to run more.
 
+use std::ops::Range;
 use std::process::Command;
 
 use shoal_sim::report::Report;
@@ -158,8 +159,17 @@ const REGRESSION_SEEDS: [u64; 73] = [
     90095222,
 ];
 
-/// Number of fresh seeds per test run.
-const FRESH_SEEDS: u64 = 500;
+/// Returns the seeds of the sampling tests. The range starts at an even seed.
+///
+/// `npm test` must give the same result for every commit that does not change behaviour, so it runs
+/// a fixed range. The long tier runs seeds that no other commit has tested.
+fn sampled_seeds() -> Range<u64> {
+    if std::env::var_os("SHOAL_SIM_LONG").is_none() {
+        return 20_000..20_096;
+    }
+    let first = fresh_seed();
+    first..first + 500
+}
 
 fn run_seeds(seeds: impl Iterator<Item = u64>) -> Report {
     let mut report = Report::default();
@@ -178,18 +188,19 @@ fn regression_seeds_pass() {
 
 /// Wide and narrow plans (see `Plan::from_seed`) are separate tests so that they run in parallel.
 #[test]
-fn fresh_seeds_with_wide_plans_pass() {
-    run_fresh_seeds(0);
+fn sampled_seeds_with_wide_plans_pass() {
+    run_sampled_seeds(0);
 }
 
 #[test]
-fn fresh_seeds_with_narrow_plans_pass() {
-    run_fresh_seeds(1);
+fn sampled_seeds_with_narrow_plans_pass() {
+    run_sampled_seeds(1);
 }
 
-fn run_fresh_seeds(odd: u64) {
-    let first = fresh_seed() + odd;
-    let report = run_seeds((first..first + FRESH_SEEDS).step_by(2));
+fn run_sampled_seeds(odd: u64) {
+    let seeds = sampled_seeds();
+    let first = seeds.start + odd;
+    let report = run_seeds((first..seeds.end).step_by(2));
     // Runs with few requests or faults would prove nothing.
     println!("every second seed from {first}:\n{report}");
     assert!(report.counted * 2 >= report.seeds, "too few seeds were counted:\n{report}");
