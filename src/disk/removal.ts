@@ -29,7 +29,8 @@ export interface RemovalLoss {
 }
 
 /**
- * Assesses the removal of `disks`. `available` is the result of `disksThere`. Both hold disk IDs.
+ * Assesses the removal of `disks`. `available` is the result of `availableDisksWithout`. Both hold
+ * disk IDs.
  */
 export function assessRemoval(
   state: ClusterState,

@@ -10,8 +10,9 @@ const blockBytes = 4096
 
 /** A range of a volume that cannot be read. */
 export interface DamageRange {
-  /** Offset in the volume, in bytes, like `length`. */
+  /** Offset in the volume, in bytes. */
   offset: number
+  /** Length in bytes. */
   length: number
 }
 
@@ -19,8 +20,8 @@ export interface DamageRange {
 export interface Damage {
   ranges: DamageRange[]
   /**
-   * Lost bytes that did not fit into a scrub's report, as the maximum over all disks. If it is 0,
-   * `ranges` is complete as far as is known.
+   * A lower bound on the lost bytes that `ranges` omits, because they did not fit into a scrub's
+   * report or into the cluster state. If it is 0, `ranges` lists every known lost block.
    */
   unnamed_bytes: number
 }

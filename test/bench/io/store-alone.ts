@@ -1,4 +1,4 @@
-// Measures a single store on a real file, by running native/crates/runtime/examples/store_disk.rs.
+// Measures a single store on a real file, by running native/crates/runtime/examples/store_disk.
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

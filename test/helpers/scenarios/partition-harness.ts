@@ -52,7 +52,7 @@ export class PartitionHarness {
     for (const client of this.clients) await client.waitForReplies(more, limitMs)
   }
 
-  /** Applies `partition` during `phase` for `brokenMs`, and checks the recovery. */
+  /** Applies `partition` during `phase` for `partitionMs`, and checks the recovery. */
   async runCase(partition: Partition, phase: Phase, partitionMs: number): Promise<Verdict> {
     const { net, clients } = this
     const head = partition.headLeads ? await net.leader() : net.names[0]!

@@ -1,4 +1,5 @@
 //! Encodes the simple and structured replies of the transmission phase into a connection's outbox.
+//! "Chunk" and "extent" are NBD's terms here, not Shoal's units (`docs/internals/formats/nbd.md`).
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -107,6 +108,7 @@ fn chunk(
     });
 }
 
+/// Queues the empty chunk that ends a structured reply.
 pub fn done(out: &mut Outbox, cookie: u64) {
     chunk(out, cookie, (chunk::NONE, true), 0, |_| {});
 }
@@ -186,7 +188,11 @@ fn push_part(out: &mut Outbox, part: ReadPart) {
 }
 
 /// Queues a block status chunk: `u32 context`, then `u32 length, u32 state` per extent. Adjacent
-/// extents with the same state are merged, and the list is clipped to the request.
+/// extents with the same state are merged, and the list is clipped to the request. With `one`,
+/// which the client's `REQ_ONE` flag requires, only the first extent is sent.
+///
+/// # Panics
+/// Panics if `extents` covers no bytes of the request.
 pub fn block_status(out: &mut Outbox, pending: &InFlight, one: bool, extents: &[Extent]) {
     let count_max = if one { 1 } else { EXTENTS_MAX };
     let list = clip(extents, u64::from(pending.length), count_max);

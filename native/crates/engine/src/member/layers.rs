@@ -1,4 +1,5 @@
-//! The life cycle of layers in a member.
+//! The life cycle of layers in a member. A layer is the ID under which a volume's blocks are
+//! stored.
 //!
 //! A head opens a layer before its first write. The cluster later deletes it, and forgets it once
 //! every member has confirmed the deletion. The state of a volume is dropped with its last layer.
@@ -10,6 +11,8 @@ use super::{Member, ReplyTo};
 use crate::common::FastSet;
 
 impl Member {
+    /// Opens `layer` for the volume's head. It refuses if the store is fenced, the head is stale,
+    /// or the layer was deleted or belongs to another volume.
     pub(super) fn on_open_layer(
         &mut self,
         to: ReplyTo,
@@ -32,6 +35,8 @@ impl Member {
         self.submit(Job::OpenLayer { to, layer }, StoreOp::OpenLayer { volume, layer });
     }
 
+    /// Records `layer` as deleted, so that it cannot be reopened, and has the store free its
+    /// blocks.
     pub(super) fn on_delete_layer(&mut self, volume: VolumeId, layer: LayerId) {
         let is_known = self.layers.remove(&layer).is_some() || self.deleted_layers.contains(layer);
         if !is_known {
@@ -49,6 +54,7 @@ impl Member {
         self.submit(Job::DeleteLayer { layer }, op);
     }
 
+    /// Drops the record of a deleted layer, and the volume's state if this was its last layer.
     pub(super) fn on_forget_layer(&mut self, layer: LayerId) {
         // If the cluster did not wait for this disk, this is its first notice of the deletion.
         if let Some(volume) = self.layers.remove(&layer) {
@@ -82,8 +88,8 @@ impl Member {
         self.layers.values().any(|of| *of == volume)
     }
 
-    /// Refuses a volume of which only deleted layers are known, because nothing would ever remove
-    /// state that is stored for it. A head that receives this refusal reopens its layer, and stops
+    /// Refuses a volume whose known layers are all deleted, because state that is stored for it
+    /// now would never be removed. A head that receives this refusal reopens its layer, and stops
     /// if that was deleted.
     pub(super) fn check_volume(&self, volume: VolumeId) -> Result<(), Refusal> {
         let is_deleted = self.deleted_layers.has_layer_of(volume) && !self.has_layer_of(volume);
@@ -98,7 +104,7 @@ impl Member {
     }
 
     /// Drops the in-memory state of a volume. The store does the same once the layer's blocks are
-    /// freed, or the rows of deleted volumes would fill it.
+    /// freed. Otherwise the records of deleted volumes would fill its metadata tables.
     fn forget_volume(&mut self, volume: VolumeId) {
         self.heads.remove(&volume);
         for pg in self.pgs.keys() {

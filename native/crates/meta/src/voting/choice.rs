@@ -1,4 +1,5 @@
-//! Chooses the set of voters that the cluster should have.
+//! Chooses the set of voters that the cluster should have. The leader's metadata service calls
+//! [`wanted_voters`] and moves the Raft membership toward the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ pub const VOTERS_WANTED_MAX: usize = 5;
 /// The liveness of a peer, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// The peer has a session.
+    /// The peer has a lease session with the leader, or is the leader.
     Present,
     /// The peer is briefly down or in planned maintenance. It keeps its vote, but is not made a
     /// voter.
@@ -30,7 +31,8 @@ struct Candidate<'a> {
 }
 
 /// Returns the target set of voters, which is never empty. It is the current set unless another has
-/// a better size, fewer gone or draining voters, or a better spread over failure domains.
+/// a better size, fewer draining voters or a better spread over failure domains, or replaces every
+/// voter that is [`Liveness::Gone`].
 pub fn wanted_voters(
     state: &ClusterState,
     leader: PeerId,
@@ -52,6 +54,7 @@ pub fn wanted_voters(
     best.iter().map(|candidate| candidate.peer.id).collect()
 }
 
+/// Returns `peer` as a candidate, or `None` if it may neither keep nor gain a vote.
 fn candidate<'a>(
     state: &ClusterState,
     peer: &'a Peer,

@@ -83,8 +83,8 @@ impl ProductionStore {
         fresh
     }
 
-    /// Formats a new store whose log starts beyond `log_beyond`, the old store's last known
-    /// position.
+    /// Formats a new store whose log starts beyond `previous_log_position`, the old store's last
+    /// known position.
     pub fn format(&mut self, disk: DiskId, previous_log_position: u64) {
         self.replace_medium(Medium::default());
         self.armed.clear();

@@ -1,4 +1,5 @@
-//! Reads the cells of a log for `Scan`, with read-ahead.
+//! Reads the cells of a log with read-ahead, for the recovery `Scan` that finds the log's end.
+//! Cells are addressed by log sequence number (LSN), which counts cells and does not wrap.
 //!
 //! If a large read fails, the reader falls back to single cells, so that one unreadable cell does
 //! not hide its neighbors.
@@ -36,6 +37,9 @@ impl<'a> LogReader<'a> {
     }
 
     /// Returns `count` cells from `lsn`, across the ring's wrap, or `None` if any is unreadable.
+    ///
+    /// # Errors
+    /// Returns the read error once more than `UNREADABLE_CELLS_MAX` cells are unreadable.
     pub async fn get(&mut self, lsn: u64, count: u64) -> Result<Option<Bytes>, IoError> {
         let have = self.window.len() as u64 / CELL_BYTES;
         if lsn < self.window_lsn || lsn + count > self.window_lsn + have {

@@ -1,5 +1,5 @@
 //! The mapping from public keys to peers. The runtime updates it, and every TLS handshake consults
-//! it.
+//! it. Here a member is a peer of the cluster, not a disk of a PG.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};

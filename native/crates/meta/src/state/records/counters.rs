@@ -4,7 +4,9 @@ use serde::Serialize;
 
 use crate::codec::codec_struct;
 
-/// The last allocated ID of each kind, or 0 if there is none. IDs are never reused.
+/// The last allocated ID of each kind, or 0 if there is none. IDs are never reused: a disaster
+/// recovery skips ahead, past any that the lost voters allocated. The exception is `event`, which
+/// continues from the recovered state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Counters {
     /// The last peer ID.
@@ -21,7 +23,7 @@ pub struct Counters {
     pub layer: u64,
     /// The last export ID.
     pub export: u64,
-    /// The last event ID.
+    /// The last event ID. A requested scrub takes the ID of the event that records the request.
     pub event: u64,
 }
 

@@ -1,6 +1,6 @@
 //! The block devices of this peer: one ublk or kernel NBD device for each attachment that is not
 //! only for exports. [`Devices`] keeps them in line with the cluster state, and runs the blocking
-//! calls of `kernel_devices` on worker threads. Its submodules implement one phase each.
+//! calls of `crate::devices` on worker threads. Its submodules implement one phase each.
 //!
 //! A device that an earlier process left behind resumes only once its head is held under the same
 //! attachment generation. Otherwise it is fenced, so that its old dirty pages can never overwrite

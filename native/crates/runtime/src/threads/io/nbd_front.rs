@@ -298,8 +298,8 @@ impl NbdFront {
             }
             Ok(ClientReply::Written | ClientReply::Flushed) => connection.reply_ok(op.tag),
             // The head is closing, probably with the process. Send no error, which would reach the
-            // application: `head_gone` disconnects the client, and it resends the request after the
-            // restart.
+            // application: `head_removed` disconnects the client, and it resends the request after
+            // the restart.
             Err(ClientError::Closed) if !connection.is_shut_down() => {}
             Err(error) => connection.reply_error(op.tag, translate::errno(error)),
         }
