@@ -5,13 +5,19 @@
 export const recordBytesMax = 16 * 1024
 /** Size of a record's header plus its signature. */
 export const envelopeBytes = 48 + 64
-// Limits on the lists and strings in record bodies.
+/** Maximum number of disks in a digest. */
 export const disksPerDigestMax = 256
+/** Maximum number of scrubs in a digest. */
 export const scrubsPerDigestMax = 64
+/** Maximum size of a program version in a digest. */
 export const versionBytesMax = 32
+/** Maximum size of a disk's state in a digest. */
 export const stateBytesMax = 32
+/** Maximum size of an event's code. */
 export const codeBytesMax = 64
+/** Maximum size of an event's subject. */
 export const subjectBytesMax = 128
+/** Maximum size of an event's message. */
 export const messageBytesMax = 1024
 /** Number of most recent events that are retained per peer. */
 export const eventsPerPeerMax = 16

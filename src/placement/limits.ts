@@ -3,16 +3,23 @@
 
 /** Marks an empty slot. Disk indexes are 16 bits wide, and this value is reserved. */
 export const HOLE = 0xffff
+/** Maximum number of disks in a topology. Every disk index must be below `HOLE`. */
 export const DISKS_MAX = 65_535
+/** Maximum PG count of a policy. */
 export const PGS_MAX = 262_144
 /** Minimum PG count that is chosen automatically. */
 export const PGS_CHOSEN_MIN = 64
 /** The automatic PG count aims for at least this many slots per disk. */
 export const SLOTS_PER_DISK_TARGET = 100
+/** Maximum number of replicas of a policy. */
 export const COPIES_MAX = 7
+/** Maximum number of data shards (k) of an erasure code. */
 export const EC_DATA_MAX = 12
+/** Maximum number of parity shards (m) of an erasure code. */
 export const EC_PARITY_MAX = 4
+/** Maximum number of policies in the planner's input. A cluster allows fewer. */
 export const POLICIES_MAX = 1_024
+/** Maximum length of a string ID in the planner's input, in characters. */
 export const NAME_LENGTH_MAX = 255
 /** Maximum weight of a disk: 64 PiB when weights are bytes. */
 export const WEIGHT_MAX = 2 ** 56

@@ -1,3 +1,4 @@
+// Lets a test file skip itself when it does not run as root.
 import { skipExitCode } from '../../scripts/testing/uvu-file.ts'
 
 /**

@@ -6,6 +6,7 @@ import { concurrentDialsMax, fullMeshMax, sparseConnections } from '../limits.ts
 
 /** The initial backoff. It doubles with each attempt, up to `retryMsMax`. */
 export const firstRetryMs = 500
+/** The longest backoff between two attempts to dial a peer. */
 export const retryMsMax = 15_000
 /** The peer with the higher ID waits this long, so that the two do not dial each other at once. */
 export const higherIdDelayMs = 1_500

@@ -6,10 +6,15 @@ import type { Localize } from '../types.ts'
 
 /** The levels of the tree, from the top. `ROOT` is also the node index of the root. */
 export const ROOT = 0
+/** The level that separates the local disks of a localized policy from the remote ones. */
 export const GROUP = 1
+/** The level of zones. */
 export const ZONE = 2
+/** The level of racks. */
 export const RACK = 3
+/** The level of peers. */
 export const PEER = 4
+/** The level of disks, which are the leaves. */
 export const DISK = 5
 const LEVELS = 6
 

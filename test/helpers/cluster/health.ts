@@ -1,3 +1,5 @@
+// Decides whether a test may treat a cluster's status as healthy.
+
 interface Status {
   health: string
   reasons: readonly { code: string }[]

@@ -1,3 +1,4 @@
+// Tests the schemas of the REST routes.
 import { test } from 'uvu'
 import { routes } from '../../../src/api/contract.ts'
 import { compileSerializer, compileValidator } from '../../../src/api/lazy-schemas.ts'

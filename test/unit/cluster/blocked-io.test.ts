@@ -1,3 +1,4 @@
+// Tests how the status reports I/O that is blocked without a quorum.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { StatusInput } from '../../../src/cluster/health/status.ts'

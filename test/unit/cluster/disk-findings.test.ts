@@ -1,3 +1,4 @@
+// Tests the health findings about full disks.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { diskFullFindings, type Fullness } from '../../../src/cluster/health/disk-findings.ts'

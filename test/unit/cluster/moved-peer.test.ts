@@ -1,3 +1,4 @@
+// Tests how the status reports a peer whose address changed.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { voterFindings } from '../../../src/cluster/health/voter-findings.ts'

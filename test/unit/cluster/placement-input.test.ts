@@ -1,3 +1,4 @@
+// Tests the translation of the cluster state into the planner's input.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { planInput, planState, topologyOf } from '../../../src/cluster/planning/placement-input.ts'

@@ -1,3 +1,4 @@
+// Tests the measurement of a task's progress and rate.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { ProgressMeter } from '../../../src/cluster/tasks/progress-meter.ts'

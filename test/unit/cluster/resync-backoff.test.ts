@@ -1,3 +1,4 @@
+// Tests the resync backoff of peers and disks that fail repeatedly.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { flapBackoffs, flappingDisks } from '../../../src/cluster/health/resync-backoff.ts'

@@ -1,3 +1,4 @@
+// Tests the health findings of `shoal status` and the next steps that they suggest.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type Fullness, fullnessOf } from '../../../src/cluster/health/disk-findings.ts'

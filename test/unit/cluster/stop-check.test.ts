@@ -1,3 +1,4 @@
+// Tests the checks of whether a peer can be stopped safely.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { okToStop } from '../../../src/cluster/membership/stop-check.ts'

@@ -1,3 +1,4 @@
+// Tests the health findings about voters and cluster membership.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { voterFindings } from '../../../src/cluster/health/voter-findings.ts'

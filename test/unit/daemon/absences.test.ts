@@ -1,3 +1,4 @@
+// Tests how the reconciler handles peers and disks that stay down.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { AbsenceTracker, planAbsences } from '../../../src/daemon/reconcile/absences.ts'

@@ -1,3 +1,4 @@
+// Tests the creation and the permissions of the API socket.
 import { execFileSync } from 'node:child_process'
 import {
   existsSync,

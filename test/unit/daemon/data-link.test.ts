@@ -1,3 +1,4 @@
+// Tests how the control process starts the data process and stays connected to it.
 import { mkdtempSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -1,3 +1,4 @@
+// Tests the weight corrections that even out the fill of disks.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import {

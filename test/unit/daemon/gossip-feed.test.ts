@@ -1,3 +1,4 @@
+// Tests what a peer publishes by gossip, and when.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { createLog } from '../../../src/common/log.ts'

@@ -1,3 +1,4 @@
+// Tests how a peer keeps its registered addresses current.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { loadConfig } from '../../../src/common/config.ts'

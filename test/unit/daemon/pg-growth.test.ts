@@ -1,3 +1,4 @@
+// Tests the automatic growth of a policy's PG count.
 import { readFileSync } from 'node:fs'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'

@@ -1,3 +1,4 @@
+// Tests the scheduling of reconciliation passes and their proposals.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { planInput } from '../../../src/cluster/planning/placement-input.ts'

@@ -1,3 +1,4 @@
+// Tests which commands the reconciler proposes for a given cluster state.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { decide as decideFrom } from '../../../src/daemon/reconcile/decide.ts'

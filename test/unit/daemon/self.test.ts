@@ -1,3 +1,4 @@
+// Tests the addresses that a peer listens on and advertises.
 import type { NetworkInterfaceInfo } from 'node:os'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'

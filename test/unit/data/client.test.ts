@@ -1,3 +1,4 @@
+// Tests the framing and the client of the control protocol.
 import { mkdtempSync } from 'node:fs'
 import { createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'

@@ -1,3 +1,4 @@
+// Tests how the control process reads the cluster state and reports rejected commands.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { seededRandom } from '../../../src/common/random.ts'

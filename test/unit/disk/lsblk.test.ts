@@ -1,3 +1,4 @@
+// Tests the listing of block devices and the assessment of disk removals.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { maxReplicasWithout } from '../../../src/cluster/planning/placement-input.ts'

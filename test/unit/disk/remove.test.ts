@@ -1,3 +1,4 @@
+// Tests the removal of disks through the disk service.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { maxReplicasWithout } from '../../../src/cluster/planning/placement-input.ts'

@@ -1,3 +1,4 @@
+// Tests the order in which a device's file systems are unmounted.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { mountpointsIn } from '../../../src/ublk/unmount.ts'

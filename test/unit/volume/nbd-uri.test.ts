@@ -1,3 +1,4 @@
+// Tests the encoding of NBD URIs.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { nbdUri } from '../../../src/volume/nbd-uri.ts'

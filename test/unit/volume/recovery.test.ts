@@ -1,3 +1,4 @@
+// Tests the choice of stale replicas from which a volume is recovered.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { absentDisks, type Observations } from '../../../src/data/presence.ts'

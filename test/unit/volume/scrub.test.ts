@@ -1,3 +1,4 @@
+// Tests how the progress and the result of a volume scrub are reported.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import {

@@ -1,3 +1,4 @@
+// Tests the computation of the space that a volume uses.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { usedBytes } from '../../../src/volume/volume-view.ts'
