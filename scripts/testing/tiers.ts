@@ -19,15 +19,36 @@ export function includesFile(tier: Tier, path: string): boolean {
 /** Crates that the fast tier builds and lints, but does not test. */
 const slowCrates = ['sim']
 
-/** Rust tests that the fast tier leaves out, as substrings of their paths, by crate. */
-const slowRustTests: Record<string, string[]> = {}
+/**
+ * The Rust tests that are too slow for the fast tier, by crate. Each key is a substring of test
+ * paths, and its value is the shortest tier that runs those tests.
+ */
+const slowRustTests: Record<string, Record<string, Tier>> = {
+  meta: {
+    'raft::tests::chaos': 'standard',
+    'state::tests::properties': 'standard',
+    chaos_never_lets_two_heads_serve_reads: 'standard',
+    random_restarts_and_lost_logs: 'standard',
+    'raft::tests::churn': 'long',
+    in_4_mib: 'long',
+  },
+  nbd: { a_hundred_thousand_hostile_streams: 'long' },
+  runtime: {
+    a_connection_stays_usable_after_a_multi_frame_reply: 'standard',
+    an_oversized_reply_becomes_an_error: 'long',
+    long_messages_are_split_into_frames: 'long',
+    no_hole_zeros_are_written_in_pieces: 'long',
+  },
+  store: { random_crashes: 'standard', near_full: 'standard', random_ops: 'standard' },
+}
 
 /**
  * Returns the arguments that restrict a crate's test programs to `tier`, or null if the tier has
  * none of the crate's tests.
  */
 export function rustTestArgs(tier: Tier, crate: string): string[] | null {
-  if (tier !== 'fast') return []
-  if (slowCrates.includes(crate)) return null
-  return (slowRustTests[crate] ?? []).flatMap(pattern => ['--skip', pattern])
+  if (tier === 'fast' && slowCrates.includes(crate)) return null
+  return Object.entries(slowRustTests[crate] ?? {})
+    .filter(([, shortest]) => !includesTier(tier, shortest))
+    .flatMap(([pattern]) => ['--skip', pattern])
 }

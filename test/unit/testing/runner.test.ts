@@ -117,5 +117,7 @@ runner('each tier contains the shorter ones', () => {
   assert.not(includesFile('standard', 'a.long.test.ts') || includesFile('long', 'helper.ts'))
   assert.is(rustTestArgs('fast', 'sim'), null)
   assert.equal(rustTestArgs('standard', 'sim'), [])
+  assert.ok(rustTestArgs('fast', 'meta')!.length > rustTestArgs('standard', 'meta')!.length)
+  assert.equal(rustTestArgs('long', 'meta'), [])
 })
 runner.run()
