@@ -124,12 +124,10 @@ export class DemoCluster {
     const end = Date.now() + limitMs
     let last = ''
     while (Date.now() < end) {
-      const ran = await this.shoal(peer, 'status', '--json')
-      last = ran.stdout + ran.stderr
-      if (ran.code === 0) {
-        const status = JSON.parse(ran.stdout) as StatusResult
-        if (isTrue(status)) return status
-      }
+      // This uses the API, because starting the CLI for every poll would keep a core busy.
+      const status = await apiOf(this.peer(peer).server).call('status.show').catch(String)
+      if (typeof status !== 'string' && isTrue(status)) return status
+      last = JSON.stringify(status)
       await new Promise(resolve => setTimeout(resolve, pollMs))
     }
     throw new Error(`timed out after ${limitMs} ms waiting for ${what}; last status: ${last}`)

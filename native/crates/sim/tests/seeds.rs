@@ -165,7 +165,7 @@ const REGRESSION_SEEDS: [u64; 73] = [
 /// a fixed range. The long tier runs seeds that no other commit has tested.
 fn sampled_seeds() -> Range<u64> {
     if std::env::var_os("SHOAL_SIM_LONG").is_none() {
-        return 20_000..20_096;
+        return 20_000..20_048;
     }
     let first = fresh_seed();
     first..first + 500

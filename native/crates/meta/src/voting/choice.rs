@@ -36,11 +36,11 @@ struct Candidate<'a> {
 pub fn wanted_voters(
     state: &ClusterState,
     leader: PeerId,
-    attendance: impl Fn(PeerId) -> Liveness,
+    liveness_of: impl Fn(PeerId) -> Liveness,
 ) -> BTreeSet<PeerId> {
     let voters = &state.voters().voters;
     let candidates: Vec<Candidate<'_>> =
-        state.peers().values().filter_map(|peer| candidate(state, peer, &attendance)).collect();
+        state.peers().values().filter_map(|peer| candidate(state, peer, &liveness_of)).collect();
     let count = count_wanted(&candidates, voters.len());
     let best = choose(&candidates, count, leader);
     let kept: Vec<&Candidate<'_>> = candidates.iter().filter(|c| c.votes).collect();
@@ -58,14 +58,14 @@ pub fn wanted_voters(
 fn candidate<'a>(
     state: &ClusterState,
     peer: &'a Peer,
-    attendance: &impl Fn(PeerId) -> Liveness,
+    liveness_of: &impl Fn(PeerId) -> Liveness,
 ) -> Option<Candidate<'a>> {
     if peer.state == MemberState::Out || state.maintenance().never_vote.contains(&peer.id) {
         return None;
     }
     let is_draining = peer.state == MemberState::Draining;
     let votes = state.voters().voters.contains(&peer.id);
-    let seen = attendance(peer.id);
+    let seen = liveness_of(peer.id);
     let takes_part = votes || seen == Liveness::Present && !is_draining;
     let is_gone = seen == Liveness::Gone;
     takes_part.then_some(Candidate { peer, is_gone, is_draining, votes })

@@ -96,7 +96,7 @@ impl<S: LogStore> MetaService<S> {
         }
     }
 
-    fn attendance(&self, state: &ClusterState, peer: PeerId) -> Liveness {
+    fn liveness_of(&self, state: &ClusterState, peer: PeerId) -> Liveness {
         let maintenance = state.maintenance();
         let Some(since) = self.voter_tracker.absent_since.get(&peer) else {
             let left = maintenance.left.contains_key(&peer);
@@ -110,8 +110,8 @@ impl<S: LogStore> MetaService<S> {
     fn voting_step(&self) -> Option<Step> {
         let node = self.node.as_ref()?;
         let state = node.state()?;
-        let wanted = wanted_voters(state, self.config.peer, |peer| self.attendance(state, peer));
-        let reliability = |peer| Reliability::of(state, peer, self.attendance(state, peer));
+        let wanted = wanted_voters(state, self.config.peer, |peer| self.liveness_of(state, peer));
+        let reliability = |peer| Reliability::of(state, peer, self.liveness_of(state, peer));
         let caught_up = |peer| node.has_caught_up(peer);
         next_step(state.voters(), &wanted, self.config.peer, caught_up, reliability)
     }
