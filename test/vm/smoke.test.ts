@@ -1,5 +1,5 @@
-// Tests one volume of a real data process as a ublk device of a real kernel
-// (scripts/shoal-short.sh). shoal.long.test.ts covers more cases.
+// Tests a volume of a real data process as a ublk device of a real kernel (scripts/shoal-smoke.sh).
+// Emulation is slow, so all other guest tests belong to the long tier.
 import { suite } from 'uvu'
 import { makeCluster } from './cluster.ts'
 import { requireGuest, runInGuest, serverOf } from './guest.ts'
@@ -8,10 +8,10 @@ requireGuest()
 const SHOAL_VM_PEER = serverOf('SHOAL_VM_PEER', 'shoal-runtime', 'data-peer')
 const test = suite('device of a volume')
 
-test('a ublk device supports file systems, discard and detach, and survives kill -9', async () => {
+test('a volume is attached as a ublk device, stores data and is detached', async () => {
   const cluster = await makeCluster({ peers: 1, disks: 3 })
   try {
-    runInGuest('shoal-short', { SHOAL_VM_PEER, SHOAL_VM_CLUSTER: cluster.dir })
+    runInGuest('shoal-smoke', { SHOAL_VM_PEER, SHOAL_VM_CLUSTER: cluster.dir })
   } finally {
     cluster.remove()
   }

@@ -1,4 +1,4 @@
-# A short test of a volume as a ublk device of a real data process: two file systems, verified I/O,
+# Tests a volume as a ublk device of a real data process: two file systems, verified I/O,
 # discard, kill -9 of the data process, and detach. shoal-ublk.sh and the other scripts cover more.
 . "$SHOAL_ROOT/test/vm/scripts/shoal-lib.sh"
 modprobe xfs
