@@ -5,7 +5,7 @@ import { makeCluster } from './cluster.ts'
 import { requireGuest, runInGuest, serverOf } from './guest.ts'
 
 requireGuest()
-const SHOAL_VM_PEER = serverOf('SHOAL_VM_PEER', 'shoal-runtime', 'data-peer')
+const SHOAL_VM_PEER = serverOf('SHOAL_VM_PEER', 'shoal-runtime', 'data-peer', 'release')
 const test = suite('device of a volume')
 
 test('a ublk device supports file systems, discard and detach, and survives kill -9', async () => {

@@ -3,7 +3,7 @@ import { suite } from 'uvu'
 import { requireGuest, runInGuest, serverOf } from './guest.ts'
 
 requireGuest()
-const SHOAL_VM_NBD_DEMO = serverOf('SHOAL_VM_NBD_DEMO', 'shoal-nbd', 'nbd-kernel-demo')
+const SHOAL_VM_NBD_DEMO = serverOf('SHOAL_VM_NBD_DEMO', 'shoal-nbd', 'nbd-kernel-demo', 'release')
 const test = suite('kernel nbd')
 
 test('an nbd device carries a file system, survives kill -9 of its server, and detaches', () => {

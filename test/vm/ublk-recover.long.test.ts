@@ -4,7 +4,7 @@ import { suite } from 'uvu'
 import { requireGuest, runInGuest, serverOf } from './guest.ts'
 
 requireGuest()
-const SHOAL_VM_SERVER = serverOf('SHOAL_VM_SERVER', 'shoal-ublk', 'ublk-file')
+const SHOAL_VM_SERVER = serverOf('SHOAL_VM_SERVER', 'shoal-ublk', 'ublk-file', 'release')
 const test = suite('ublk recovery')
 
 test('devices survive kill -9 at every step of recovery, and a hung server can be detached', () => {

@@ -5,7 +5,7 @@ import * as assert from 'uvu/assert'
 import { requireGuest, runInGuest, serverOf } from './guest.ts'
 
 requireGuest()
-const SHOAL_VM_SERVER = serverOf('SHOAL_VM_SERVER', 'shoal-ublk', 'ublk-file')
+const SHOAL_VM_SERVER = serverOf('SHOAL_VM_SERVER', 'shoal-ublk', 'ublk-file', 'release')
 const test = suite('ublk')
 
 test('a script that fails in the guest fails the test', () => {
