@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { Config, type Interfaces, run, settings } from '@oclif/core'
 import { ShoalError } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
-import { nearest } from '../common/text/nearest.ts'
 import { reportError, wantsJson } from './errors/report.ts'
+import { suggestForUnknownCommand } from './errors/unknown-command.ts'
 import { loadCheckout } from './manifest-cache.ts'
 
 /**
@@ -21,7 +21,7 @@ export async function main(root: string, isSource: boolean): Promise<void> {
     rejectUnknownCommand(config, argv)
     await run(argv, config)
   } catch (thrown) {
-    process.exitCode = reportError(thrown, wantsJson(argv))
+    process.exitCode = reportError(thrown, wantsJson(argv), argv.slice(0, 2).join(' '))
   }
 }
 
@@ -57,9 +57,9 @@ function rejectUnknownCommand(config: Config, argv: string[]): void {
   const topic = config.topics.find(one => one.name === words[0])
   if (topic && words.length === 1) return
   const typed = words.slice(0, topic ? 2 : 1).join(' ')
-  const likely = suggestCommand(config, words, topic !== undefined)
+  const visible = config.commands.filter(one => !one.hidden).map(one => one.id.replace(/:/g, ' '))
   throw new ShoalError('usage', `unknown command "${typed}"`, {
-    next: likely ? `did you mean: shoal ${likely}` : 'shoal --help lists all commands',
+    next: suggestForUnknownCommand(words, visible),
   })
 }
 
@@ -81,12 +81,4 @@ function rejectExtraArgument(config: Config, words: string[], length: number): v
     why: `shoal ${words.slice(0, length).join(' ')} takes no arguments`,
     next: 'add --help for usage',
   })
-}
-
-function suggestCommand(config: Config, words: string[], hasTopic: boolean): string | undefined {
-  const visible = config.commands.filter(one => !one.hidden).map(one => one.id.replace(/:/g, ' '))
-  if (hasTopic) return nearest(words.slice(0, 2).join(' '), visible)
-  const first = nearest(words[0]!, [...new Set(visible.map(id => id.split(' ')[0]!))])
-  const whole = `${first} ${words[1]}`
-  return visible.includes(whole) ? whole : first
 }

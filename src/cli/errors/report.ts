@@ -2,7 +2,7 @@
 // --json, an error object also goes to stdout. A stack trace is printed only if SHOAL_DEBUG is set.
 import { describe, ShoalError, toProblem, toShoalError } from '../../common/errors.ts'
 import type { ExitCode } from '../../common/exit-code.ts'
-import { defaultHints } from './default-hints.ts'
+import { defaultHint, usageHint } from './default-hints.ts'
 import { suggestForUnknownFlag } from './unknown-flag.ts'
 
 /**
@@ -20,11 +20,14 @@ export function wantsJson(argv: readonly string[]): boolean {
   )
 }
 
-/** Prints any thrown value as an error and returns the exit code for it. */
-export function reportError(thrown: unknown, isJson: boolean): ExitCode {
+/**
+ * Prints any thrown value as an error and returns the exit code for it. `command` holds the first
+ * two words of the command line, which select the hint if the error has none.
+ */
+export function reportError(thrown: unknown, isJson: boolean, command = ''): ExitCode {
   const exited = thrown as { code?: string; oclif?: { exit?: number } }
   if (exited?.code === 'EEXIT') return (exited.oclif?.exit ?? 0) as ExitCode
-  const error = withDefaultHint(fromParserError(thrown) ?? toShoalError(thrown))
+  const error = withHint(fromParserError(thrown) ?? toShoalError(thrown), command)
   if (isJson)
     process.stdout.write(`${JSON.stringify({ schema_version: 1, error: toProblem(error) })}\n`)
   // Erase an unfinished progress bar.
@@ -34,10 +37,12 @@ export function reportError(thrown: unknown, isJson: boolean): ExitCode {
   return error.exit
 }
 
-function withDefaultHint(error: ShoalError): ShoalError {
+function withHint(error: ShoalError, command: string): ShoalError {
+  const { code, message, why, data } = error
+  // The API's advice about its schema is of no use on the command line.
+  if (data?.invalid_field) return new ShoalError(code, message, { data, next: usageHint })
   if (error.next) return error
-  const { why, data } = error
-  return new ShoalError(error.code, error.message, { why, data, next: defaultHints[error.code] })
+  return new ShoalError(code, message, { why, data, next: defaultHint(code, command) })
 }
 
 /** Converts a multi-line error of oclif's parser to a `usage` error; undefined for other errors. */
@@ -49,7 +54,7 @@ function fromParserError(thrown: unknown): ShoalError | undefined {
   const [what = '', ...rest] = condense(relevant)
   return new ShoalError('usage', what.charAt(0).toLowerCase() + what.slice(1), {
     why: rest.length > 0 ? rest.join('; ') : null,
-    next: suggestForUnknownFlag(thrown) ?? defaultHints.usage,
+    next: suggestForUnknownFlag(thrown) ?? usageHint,
   })
 }
 

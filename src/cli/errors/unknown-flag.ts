@@ -17,6 +17,9 @@ interface UnknownFlags {
   }
 }
 
+/** The flags that override a safety check. They are never suggested. */
+const destructiveFlag = /^(force|wipe|takeover|allow-.*)$/
+
 /** Returns a hint, or undefined if `thrown` is another error or nothing is similar. */
 export function suggestForUnknownFlag(thrown: unknown): string | undefined {
   if ((thrown as Error)?.constructor?.name !== 'NonExistentFlagsError') return undefined
@@ -27,7 +30,7 @@ export function suggestForUnknownFlag(thrown: unknown): string | undefined {
     return `${name} is an argument, not a flag: ${rewriteAsArguments(parse)}`
   const visible = Object.keys(parse.input.flags).filter(one => !parse.input.flags[one]!.hidden)
   const likely = nearest(name, [...visible, 'help'])
-  return likely && `did you mean: --${likely}`
+  return likely && !destructiveFlag.test(likely) ? `did you mean: --${likely}` : undefined
 }
 
 /** Extracts the name from `--name` or `--name=value`. Short flags are too short to compare. */
