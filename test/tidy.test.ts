@@ -6,8 +6,10 @@ import * as assert from 'uvu/assert'
 import { endpointTablePath, renderEndpointTable } from '../scripts/endpoint-table.ts'
 import { manPages } from '../scripts/man-pages/pages.ts'
 import { staticFault } from '../scripts/testing/uvu-file.ts'
+import { loadCommands } from '../src/cli/main.ts'
 import { forbidden, importsOf } from './tidy/imports.ts'
 import { measureFunctions, root, sourceFiles } from './tidy/sources.ts'
+import { invalidCommands } from './tidy/suggested-commands.ts'
 
 const fileLinesMax = 800
 const functionLinesMax = 70
@@ -202,6 +204,15 @@ tidy('the committed man pages match the commands', async () => {
   )
   for (const [name, text] of pages)
     assert.is(readFileSync(join(root, 'man', name), 'utf8'), text, `${name}: run npm run man`)
+})
+
+tidy('every command that a message suggests is valid', async () => {
+  const { commands } = await loadCommands(root, true)
+  const sources = product.filter(file => !/generated|tests/.test(file.path))
+  none(sources.flatMap(file => invalidCommands(file, commands)))
+  const wrong = ['disk grow 1', 'disk drain', 'disk list --all', 'volume create db']
+  const text = wrong.map(command => `'try: shoal ${command}'`).join('\n')
+  assert.is(invalidCommands({ path: 'x.ts', text, lines: [] }, commands).length, wrong.length)
 })
 
 tidy('every package is pinned to one version', () => {

@@ -4,7 +4,7 @@ import { AjvCompiler } from '@fastify/ajv-compiler'
 import { SerializerSelector } from '@fastify/fast-json-stringify-compiler'
 import type { FastifyInstance } from 'fastify'
 
-const customOptions = { coerceTypes: false, removeAdditional: false }
+const customOptions = { coerceTypes: false, removeAdditional: false, discriminator: true }
 
 /** Fastify's validator compiler, with type coercion and property removal disabled. */
 export const compileValidator = AjvCompiler()({}, { customOptions })

@@ -89,10 +89,12 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
         tags: [name.split('.')[0]!],
         ...(route.params ? { params: route.params } : {}),
         ...(route.query ? { querystring: route.query } : {}),
-        ...(route.body ? { body: route.body } : {}),
+        // A misspelled field must be an error, or its default would apply unnoticed.
+        ...(route.body ? { body: { ...route.body, additionalProperties: false } } : {}),
         response: { 200: route.reply ?? { type: 'null' } },
       },
       preValidation: async request => {
+        if (route.body) request.body ??= {}
         coerce(route.params, request.params)
         coerce(route.query, request.query)
       },

@@ -2,7 +2,12 @@
 // document, the event stream, health probes and metrics. All errors are sent as
 // application/problem+json.
 import swagger from '@fastify/swagger'
-import fastify, { type FastifyBaseLogger, type FastifyError, type FastifyInstance } from 'fastify'
+import fastify, {
+  type FastifyBaseLogger,
+  type FastifyError,
+  type FastifyInstance,
+  type FastifySchemaValidationError,
+} from 'fastify'
 import { ShoalError, toProblem, toShoalError } from '../common/errors.ts'
 import { routes } from './contract.ts'
 import { streamEvents } from './event-stream.ts'
@@ -62,12 +67,24 @@ function registerUntypedRoutes(app: FastifyInstance, services: Services): void {
   )
 }
 
+/** Describes the first violation. The later ones only list the other alternatives of a union. */
+function describeViolation({ instancePath, params, message }: FastifySchemaValidationError) {
+  const { additionalProperty: unknown, missingProperty: missing } = params
+  const parts = [...instancePath.split('/').slice(1), unknown ?? missing ?? []].flat()
+  const field = parts.join('.') || 'body'
+  if (unknown !== undefined) return { field, message: `unknown field ${field}` }
+  if (missing !== undefined) return { field, message: `missing field ${field}` }
+  return { field, message: `invalid ${field}: ${message}` }
+}
+
 function fromFastify(error: FastifyError): ShoalError {
   if (error instanceof ShoalError) return error
   if (error.validation || (error.statusCode !== undefined && error.statusCode < 500)) {
-    return new ShoalError('bad_request', error.message, {
+    const invalid = error.validation?.[0] && describeViolation(error.validation[0])
+    return new ShoalError('bad_request', invalid?.message ?? error.message, {
       why: 'the request does not match the schema of this route',
       next: 'GET /v1/openapi.json describes the schema',
+      data: invalid ? { invalid_field: invalid.field } : null,
     })
   }
   const placement = error as unknown as { name: string; hint?: string }

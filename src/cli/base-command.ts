@@ -2,7 +2,7 @@
 // output helpers and the confirmation prompt.
 import { Command, Flags } from '@oclif/core'
 import { ApiClient } from '../api/client.ts'
-import { confirm } from './confirm.ts'
+import { type ConfirmValues, confirm } from './confirm.ts'
 import { type ListOptions, renderJson } from './format/output.ts'
 import { serverSocket } from './server-address.ts'
 
@@ -28,19 +28,16 @@ export const listFlags = {
   parsable: Flags.boolean({ char: 'p', description: 'print exact, parsable numbers' }),
 }
 
-/** The flags of destructive commands. Only `--confirm` suppresses the prompt. */
+/** The flags of destructive commands. Only `--confirm` confirms; `--yes` alone does not. */
 export const confirmFlags = {
-  yes: Flags.boolean({ char: 'y', description: 'do not prompt; requires --confirm' }),
+  yes: Flags.boolean({
+    char: 'y',
+    description: 'never prompt: fail if confirmation is needed and --confirm is missing',
+  }),
   confirm: Flags.string({
     description: 'confirm by naming the affected object, instead of typing it at the prompt',
     helpValue: 'NAME',
   }),
-}
-
-/** The parsed values of `confirmFlags`. */
-export interface ConfirmValues {
-  yes?: boolean
-  confirm?: string | undefined
 }
 
 /** A command that prints results to stdout and notes for the operator to stderr. */
@@ -85,6 +82,6 @@ export abstract class ShoalCommand extends PrintingCommand {
 
   /** Requires the operator to confirm `action` with `name`; see `confirm`. */
   protected confirmDestructive(action: string, name: string, flags: ConfirmValues): Promise<void> {
-    return confirm(action, name, flags.confirm)
+    return confirm(action, name, flags)
   }
 }

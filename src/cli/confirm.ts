@@ -2,28 +2,35 @@
 // at a prompt, or passes it with --confirm.
 import { createInterface } from 'node:readline/promises'
 import { ShoalError } from '../common/errors.ts'
+import { shellQuote } from '../common/text/shell-quote.ts'
+
+/** The parsed values of `confirmFlags`. */
+export interface ConfirmValues {
+  yes: boolean
+  confirm?: string | undefined
+}
 
 /**
- * Resolves once the operator has confirmed. `action` completes the sentence "This will ...", `name`
- * is the expected answer, and `given` is the value of --confirm.
- * @throws ShoalError `confirmation_required` if the answer differs, or if there is neither an
- *   answer nor a terminal.
+ * Resolves once the operator has confirmed. `action` completes the sentence "This will ...", and
+ * `name` is the expected answer.
+ * @throws ShoalError `confirmation_required` if the answer differs, or if --confirm is missing and
+ *   there can be no prompt, because of --yes or for lack of a terminal.
  */
 export async function confirm(
   action: string,
   name: string,
-  given: string | undefined,
+  { yes, confirm: given }: ConfirmValues,
 ): Promise<void> {
   if (given === name) return
   if (given !== undefined) {
     throw new ShoalError('confirmation_required', `--confirm ${given} does not match ${name}`, {
       why: `this would ${action}`,
-      next: `run the command again with --yes --confirm ${name}`,
+      next: `run the command again with --yes --confirm ${shellQuote(name)}`,
     })
   }
-  if (!process.stdin.isTTY || !process.stderr.isTTY) {
+  if (yes || !process.stdin.isTTY || !process.stderr.isTTY) {
     throw new ShoalError('confirmation_required', `this would ${action}`, {
-      next: `run the command again with --yes --confirm ${name}`,
+      next: `run the command again with --yes --confirm ${shellQuote(name)}`,
     })
   }
   const terminal = createInterface({ input: process.stdin, output: process.stderr })

@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
+import { defaults } from '../common/defaults.ts'
 
 export default class Attach extends ShoalCommand {
   static override summary = 'Attach a volume as a block device on this peer'
@@ -12,7 +13,7 @@ export default class Attach extends ShoalCommand {
     via: Flags.string({
       description: 'kernel driver that provides the device',
       options: ['auto', 'ublk', 'nbd'],
-      default: 'auto',
+      default: defaults.via,
     }),
     takeover: Flags.boolean({
       description: 'take the volume over from another peer, whose clients then get I/O errors',
@@ -21,7 +22,7 @@ export default class Attach extends ShoalCommand {
     'read-only': Flags.boolean({ description: 'attach the volume read-only', default: false }),
     queues: Flags.integer({
       description: 'number of device queues; 0 selects automatically',
-      default: 0,
+      default: defaults.queues,
       min: 0,
       max: 64,
     }),

@@ -3,6 +3,7 @@ import type { Reply } from '../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../cli/base-command.ts'
 import { renderFields } from '../cli/format/output.ts'
 import { sleep, systemClock } from '../common/clock.ts'
+import { defaults } from '../common/defaults.ts'
 import { parseDuration } from '../common/duration.ts'
 import { ShoalError } from '../common/errors.ts'
 import { isWriting, type Pattern, patterns } from '../common/io-pattern.ts'
@@ -36,22 +37,22 @@ export default class Bench extends ShoalCommand {
     rw: Flags.string({
       description: 'I/O pattern: random or sequential reads or writes',
       options: [...patterns],
-      default: 'randread',
+      default: defaults.bench.rw,
     }),
     'block-size': Flags.string({
       description: 'size of each request',
-      default: '4KiB',
+      default: defaults.bench.blockSize,
       helpValue: 'SIZE',
     }),
     depth: Flags.integer({
       description: 'number of requests in flight',
-      default: 1,
+      default: defaults.bench.depth,
       min: 1,
       max: 256,
     }),
     runtime: Flags.string({
       description: 'duration of the run',
-      default: '10s',
+      default: defaults.bench.runtime,
       helpValue: 'DURATION',
     }),
   }

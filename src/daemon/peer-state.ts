@@ -138,6 +138,12 @@ export class TaskRegistry {
     if (this.#tasks.size > tasksMax && oldest !== undefined) this.#tasks.delete(oldest)
   }
 
+  /** Ends the task `id`, if it is known, because the request that started it has failed. */
+  fail(id: string, message: string): void {
+    const task = this.#tasks.get(id)?.task
+    if (task) this.update({ ...task, state: 'failed', message })
+  }
+
   /** Drops all tasks. A restarted data process does not continue those of its predecessor. */
   clear(): void {
     this.#tasks.clear()

@@ -61,8 +61,8 @@ export function releaseAdvice(state: ClusterState, volume: VolumeRecord): string
 function formatAdvice(volume: VolumeRecord, { holder, isDown, release }: Holder): string {
   if (!isDown) return `on ${holder}: ${release}`
   return (
-    `${holder} is down: take the volume over with shoal export create ${volume.name} --nbd, ` +
-    'then delete that export'
+    `${holder} is down: take the volume over with shoal export create ${volume.name}, ` +
+    `then release it: shoal export delete ${volume.name}`
   )
 }
 
@@ -80,7 +80,7 @@ function findHolder(state: ClusterState, { id, name, attachment }: VolumeRecord)
   const isDown = state.peers.some(one => one.id === attachment.peer && one.state === 'down')
   const exported = state.exports.find(one => one.volume === id && one.peer === attachment.peer)
   return attachment.via === 'export' && exported !== undefined
-    ? { holder, isDown, how: 'exported', release: `shoal export delete ${exported.id}` }
+    ? { holder, isDown, how: 'exported', release: `shoal export delete ${name}` }
     : { holder, isDown, how: 'attached', release: `shoal detach ${name}` }
 }
 

@@ -1,6 +1,7 @@
 // Computes the desired state of a demo from the request and the existing demo. The functions are
 // pure; up.ts carries out the plan.
 import { join } from 'node:path'
+import { defaultMinInSync } from '../common/defaults.ts'
 import { checkDiskSize } from '../common/disk-size.ts'
 import { ShoalError } from '../common/errors.ts'
 import { peerPaths, socketPathBytesMax } from '../common/paths.ts'
@@ -134,7 +135,7 @@ export function demoPolicy(demo: Demo): {
   const copies = Math.min(replicasMax, domains)
   return {
     copies,
-    min_in_sync: Math.max(1, copies - 1),
+    min_in_sync: defaultMinInSync(copies),
     failure_domain: peers > 1 ? 'peer' : 'disk',
   }
 }

@@ -2,10 +2,11 @@
 // to overwrite existing data, and to remove a disk whose data would be lost. The API routes call
 // it, and the data process does the formatting.
 import type { Stats } from 'node:fs'
-import { stat } from 'node:fs/promises'
+import { realpath, rm, stat, truncate } from 'node:fs/promises'
 import { isAbsolute } from 'node:path'
 import { checkDiskSize } from '../common/disk-size.ts'
-import { ShoalError } from '../common/errors.ts'
+import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
+import { shellQuote } from '../common/text/shell-quote.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { setDisk } from '../data/command.ts'
@@ -23,6 +24,12 @@ import { assessRemoval, type MaxReplicasQuery, type RemoveCheck, safeToRemove } 
 
 /** States of a local store that is not serving. Its disk may have reappeared under another path. */
 const notServingStates = ['opening', 'failed', 'fenced']
+
+/**
+ * The errors after which a disk is certain not to be added. After others it may still be, and after
+ * `exists`, `busy` or `refused` the path may hold another request's data.
+ */
+const definiteFailures: readonly ErrorCode[] = ['no_space', 'io', 'bad_request', 'conflict']
 
 /** Parameters of `shoal disk add`. A null `class` is detected from the device. */
 export interface NewDisk {
@@ -87,6 +94,8 @@ export interface DisksInit {
   selfId: () => number | null
   /** Returns why the local peer cannot read its disk list, or null if it can. */
   listFault: () => string | null
+  /** Marks the local task `id` as failed, if there is one. */
+  failTask: (id: string, message: string) => void
 }
 
 /** The disk service. Methods that take an ID throw `not_found` for an unknown disk. */
@@ -147,7 +156,7 @@ export class Disks {
     else if (wanted.size === null || isExisting) throw noSuchDisk(wanted.path)
     // An existing file may be extended, but is never truncated.
     if (!stats || stats.isFile()) checkDiskSize(Math.max(wanted.size ?? 0, stats?.size ?? 0))
-    const added = await this.#cluster.data.request('disk.add', {
+    const adding = this.#cluster.data.request('disk.add', {
       path: wanted.path,
       size: wanted.size,
       class: wanted.class ?? (await classOfPath(wanted.path)),
@@ -155,8 +164,28 @@ export class Disks {
       existing: false,
       reserve: wanted.reserve === true,
     })
+    const added = await adding.catch(async thrown => {
+      // The caller needs the original error, not that of the cleanup.
+      await this.#undoAdd(wanted.path, stats, toShoalError(thrown)).catch(() => undefined)
+      throw thrown
+    })
     this.#cluster.invalidate()
     return this.show(added.disk_id)
+  }
+
+  /**
+   * Ends the task of a failed `add`, and removes or shortens the file that it created or extended.
+   * `before` describes the path before the attempt.
+   */
+  async #undoAdd(path: string, before: Stats | undefined, error: ShoalError): Promise<void> {
+    if (!definiteFailures.includes(error.code)) return
+    this.#init.failTask(path, error.message)
+    const [state, local] = await Promise.all([this.#cluster.state(0), this.#local()])
+    const registered = state.disks.filter(disk => disk.peer === this.#init.selfId())
+    if ([...registered, ...local].some(disk => disk.path === path)) return
+    if (before === undefined) await rm(await realpath(path))
+    else if (before.isFile() && (await stat(path)).size > before.size)
+      await truncate(path, before.size)
   }
 
   async #refuseExistingData(wanted: NewDisk): Promise<void> {
@@ -339,7 +368,7 @@ function clusterDiskError(
   return new ShoalError('refused', `${path} is disk ${disk.id} of this cluster`, {
     why: `it holds the data of disk ${disk.id}, last seen on ${peer} at ${disk.path}`,
     next: isAwaited
-      ? `add it with its data: shoal disk add ${path} --existing`
+      ? `add it with its data: shoal disk add ${shellQuote(path)} --existing`
       : `put it back into ${peer}; or, to reuse it as a new disk, first run: shoal disk remove ${disk.id}`,
   })
 }
@@ -347,10 +376,14 @@ function clusterDiskError(
 function refuseProbe(wanted: NewDisk, probe: DiskProbe): void {
   if (probe.refusal === null || (wanted.wipe && probe.found !== null)) return
   const isWipeable = probe.found !== null
+  const path = shellQuote(wanted.path)
+  const flags =
+    (wanted.size === null ? '' : ` --size ${wanted.size}`) +
+    (wanted.class === null ? '' : ` --class ${wanted.class}`)
   throw new ShoalError('refused', `${wanted.path} was not added`, {
     why: probe.refusal,
     next: isWipeable
-      ? `to destroy its contents: shoal disk add ${wanted.path} --wipe --confirm ${wanted.path}`
+      ? `to destroy its contents: shoal disk add ${path}${flags} --wipe --confirm ${path}`
       : `choose another disk (this one has ${formatSize(probe.size)}): shoal disk scan`,
     data: { found: probe.found },
   })

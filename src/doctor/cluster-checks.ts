@@ -1,5 +1,6 @@
 // The checks of `shoal doctor` that need the cluster state: policies, memory budget, disks and
 // addresses. They are pure functions of the facts that doctor.ts collects.
+import { defaultMinInSync } from '../common/defaults.ts'
 import { formatSize } from '../common/units.ts'
 import { type ClusterState, type PolicyRecord, width } from '../data/state.ts'
 import { type Check, finding, ok } from './check.ts'
@@ -54,14 +55,17 @@ function checkReadMode(policy: PolicyRecord, hypervisor: string | null): Check {
 function checkRedundancy(policy: PolicyRecord): Check {
   const name = `copies of ${policy.name}`
   const copies = width(policy)
+  const addReplicas = `with disks in three failure domains: shoal policy set ${policy.name} --copies 3`
   if (copies === 1) {
     const message = 'only one replica: a disk failure loses data'
-    return finding('warn', name, message, `shoal policy set ${policy.name} --copies 3`)
+    return finding('warn', name, message, addReplicas)
   }
   if (policy.min_in_sync === 1) {
     const message =
       'writes may be acknowledged by one replica (min_in_sync 1) and are lost if it fails'
-    return finding('note', name, message, 'min_in_sync 2 is recommended for three replicas')
+    if (copies === 2) return finding('note', name, message, addReplicas)
+    const raise = `shoal policy set ${policy.name} --min-in-sync ${defaultMinInSync(copies)}`
+    return finding('warn', name, message, `once all replicas are in sync: ${raise}`)
   }
   return ok(name, `${copies} replicas, at least ${policy.min_in_sync} must acknowledge a write`)
 }

@@ -57,7 +57,7 @@ function checkDeviceDrivers(machine: Machine): Check {
   }
   const why = hasUblk ? `Linux ${kernel} is older than 6.5` : 'the kernel has no ublk driver'
   if (hasNbd) return finding('note', name, `${why}: devices will use nbd`, 'modprobe ublk_drv')
-  const next = 'export volumes instead (shoal export create), or install the module ublk_drv'
+  const next = 'export volumes instead (shoal export create VOLUME), or install the module ublk_drv'
   return finding('note', name, `${why}, and nbd is unavailable: volumes cannot be attached`, next)
 }
 

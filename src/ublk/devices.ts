@@ -210,7 +210,7 @@ export class Devices {
 
 /** Completes the data process's advice to export the volume, which lacks the volume's name. */
 function exportInstead({ code, message, why, next, data }: ShoalError, args: string): ShoalError {
-  const named = next?.replace(/shoal export create$/, `$& ${args}`) ?? null
+  const named = next?.replace(/(shoal export create)( VOLUME)?$/, `$1 ${args}`) ?? null
   return new ShoalError(code, message, { why, data, next: named })
 }
 
@@ -255,6 +255,6 @@ function refuseExported(state: ClusterState, volume: VolumeRecord): void {
   const found = state.exports.find(one => one.volume === volume.id)
   if (volume.attachment?.via !== 'export' || !found) return
   throw new ShoalError('conflict', `${volume.name} is exported, not attached`, {
-    next: `shoal export delete ${found.id}`,
+    next: `shoal export delete ${volume.name}`,
   })
 }

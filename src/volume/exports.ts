@@ -96,12 +96,30 @@ export class Exports {
     if (found.peer !== this.#init.selfId()) {
       const holder = peerName(state, found.peer)
       throw new ShoalError('conflict', `export ${id} is served by ${holder}`, {
-        next: `on ${holder}: shoal export delete ${id}`,
+        next: `on ${holder}: shoal export delete ${exportView(state, found).volume}`,
         data: { holder },
       })
     }
     await this.#cluster.data.request('export.delete', { export_id: id, force })
     this.#cluster.invalidate()
+  }
+
+  /**
+   * Deletes this peer's export of a volume, and returns it.
+   * @throws ShoalError `not_found` if the volume is unknown or not exported; otherwise as `delete`.
+   */
+  async deleteOfVolume(name: string, force: boolean): Promise<ExportView> {
+    const state = await this.#cluster.state()
+    const { id } = findVolume(state, name)
+    const all = state.exports.filter(one => one.volume === id)
+    const found = all.find(one => one.peer === this.#init.selfId()) ?? all[0]
+    if (!found) {
+      throw new ShoalError('not_found', `volume ${name} is not exported`, {
+        next: 'list the exports: shoal export list',
+      })
+    }
+    await this.delete(found.id, force)
+    return exportView(state, found)
   }
 }
 

@@ -2,6 +2,7 @@
 // and turns a refusal into advice for the operator. The API routes call this service.
 
 import type { PresenceOf } from '../cluster/views.ts'
+import { defaults } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
 import { checkName } from '../common/names.ts'
 import { formatSize } from '../common/units.ts'
@@ -199,7 +200,7 @@ function refuseInUse(state: ClusterState, volume: VolumeRecord, to: string): voi
       `its NBD clients would request ${name} when they reconnect, for example after a restart of ` +
       `${holder}, and would fail or get a new volume of that name`,
     next:
-      `stop the clients, then on ${holder}: shoal export delete ${found.id}; or, if you switch them ` +
+      `stop the clients, then on ${holder}: shoal export delete ${name}; or, if you switch them ` +
       `to the new name immediately: ${forceCommand}`,
   })
 }
@@ -217,12 +218,24 @@ function choosePolicy(state: ClusterState, wanted: string | null) {
   const name = wanted ?? 'default'
   const policy = state.policies.find(one => one.name === name)
   if (policy) return policy
+  if (state.disks.length === 0) {
+    throw new ShoalError('not_found', `policy ${name} does not exist`, {
+      why: 'the cluster has no disks yet',
+      next: `add a disk (shoal disk add DEV), then: shoal policy create ${name} --copies COUNT`,
+    })
+  }
   throw new ShoalError('not_found', `policy ${name} does not exist`, {
     next:
       state.policies.length === 0
-        ? `create one: shoal policy create ${name} --copies 3`
-        : `choose from ${state.policies.map(one => one.name).join(', ')}`,
+        ? `create one: shoal policy create ${name} --copies ${feasibleCopies(state)}`
+        : `add --policy with one of: ${state.policies.map(one => one.name).join(', ')}`,
   })
+}
+
+/** Returns the default number of replicas, or fewer if too few peers have disks for that. */
+function feasibleCopies(state: ClusterState): number {
+  const peers = new Set(state.disks.filter(disk => disk.state === 'in').map(disk => disk.peer))
+  return Math.min(defaults.copies, Math.max(1, peers.size))
 }
 
 function planChanged(name: string): ShoalError {

@@ -52,6 +52,7 @@ export const endpoints = {
   'export.list': 'GET /v1/exports',
   'export.create': 'POST /v1/exports',
   'export.delete': 'DELETE /v1/exports/:id',
+  'export.delete_of_volume': 'DELETE /v1/volumes/:name/export',
   'status.show': 'GET /v1/status',
   'event.list': 'GET /v1/events/recent',
   'slow.list': 'GET /v1/slow',

@@ -1,8 +1,11 @@
 // The API route of `shoal bench`.
 import { Type } from 'typebox'
+import { defaults } from '../../common/defaults.ts'
+import { parseDuration } from '../../common/duration.ts'
 import { patterns } from '../../common/io-pattern.ts'
+import { parseSize } from '../../common/units.ts'
 import { define } from '../route.ts'
-import { Name } from './schemas.ts'
+import { Default, Name } from './schemas.ts'
 
 const BenchResultSchema = Type.Object({
   requests: Type.Integer(),
@@ -23,10 +26,19 @@ export const benchRoutes = {
       summary: 'Benchmark a volume that this peer serves; write patterns destroy its data',
       params: Type.Object({ name: Name }),
       body: Type.Object({
-        rw: Type.Enum([...patterns]),
-        block_size: Type.Integer({ minimum: 4096, maximum: 2 ** 22, description: 'bytes' }),
-        depth: Type.Integer({ minimum: 1, maximum: 256, description: 'requests in flight' }),
-        seconds: Type.Integer({ minimum: 1, maximum: 3600 }),
+        rw: Default(Type.Enum([...patterns]), defaults.bench.rw),
+        block_size: Default(
+          Type.Integer({ minimum: 4096, maximum: 2 ** 22, description: 'bytes' }),
+          parseSize(defaults.bench.blockSize),
+        ),
+        depth: Default(
+          Type.Integer({ minimum: 1, maximum: 256, description: 'requests in flight' }),
+          defaults.bench.depth,
+        ),
+        seconds: Default(
+          Type.Integer({ minimum: 1, maximum: 3600 }),
+          parseDuration(defaults.bench.runtime) / 1000,
+        ),
       }),
       reply: BenchResultSchema,
     },

@@ -1,8 +1,10 @@
 // The API routes for cluster membership, cluster settings, disaster recovery and peers. The
 // handlers delegate to the services in src/cluster.
 import { Type } from 'typebox'
+import { defaults } from '../../common/defaults.ts'
+import { parseDuration } from '../../common/duration.ts'
 import { define } from '../route.ts'
-import { Name, Nullable, RemovalQuery, toRemovalOptions } from './schemas.ts'
+import { Default, Flag, Name, Nullable, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
 
 const JoinedSchema = Type.Object({
   cluster_id: Type.String(),
@@ -80,7 +82,7 @@ const SettingsSchema = Type.Object({
 })
 
 /** From one second, below which a failure looks like a restart, to one year. */
-const TimeoutMs = Nullable(Type.Integer({ minimum: 1_000, maximum: 31_536_000_000 }))
+const TimeoutMs = OrNull(Type.Integer({ minimum: 1_000, maximum: 31_536_000_000 }))
 
 const ByName = Type.Object({ name: Name })
 
@@ -90,7 +92,7 @@ export const clusterRoutes = {
     {
       endpoint: 'POST /v1/cluster/init',
       summary: 'Create a cluster with this peer as its first member',
-      body: Type.Object({ name: Type.String() }),
+      body: Type.Object({ name: Default(Type.String(), defaults.clusterName) }),
       reply: JoinedSchema,
       worksWithoutCluster: true,
     },
@@ -129,7 +131,12 @@ export const clusterRoutes = {
     {
       endpoint: 'POST /v1/cluster/token',
       summary: 'Create a single-use join token',
-      body: Type.Object({ ttl_ms: Type.Integer({ minimum: 1_000, maximum: 86_400_000 }) }),
+      body: Type.Object({
+        ttl_ms: Default(
+          Type.Integer({ minimum: 1_000, maximum: 86_400_000 }),
+          parseDuration(defaults.tokenLifetime),
+        ),
+      }),
       reply: Type.Object({ token: Type.String(), expires_at: Type.String() }),
     },
     ({ services, body }) => services.membership.token(body.ttl_ms),
@@ -153,8 +160,8 @@ export const clusterRoutes = {
       summary: 'Recover the cluster from its disks after all peer directories are lost',
       body: Type.Object({
         disks: Type.Array(Name, { minItems: 1, maxItems: 256 }),
-        name: Nullable(Name),
-        dry_run: Type.Boolean({ description: 'only show what would be restored' }),
+        name: OrNull(Name),
+        dry_run: Flag('only show what would be restored'),
       }),
       reply: RestoredSchema,
       worksWithoutCluster: true,
@@ -207,7 +214,12 @@ export const clusterRoutes = {
       endpoint: 'POST /v1/peers/:name/maintenance',
       summary: 'Put a peer into maintenance for a duration; 0 ends maintenance',
       params: ByName,
-      body: Type.Object({ for_ms: Type.Integer({ minimum: 0, maximum: 2_592_000_000 }) }),
+      body: Type.Object({
+        for_ms: Default(
+          Type.Integer({ minimum: 0, maximum: 2_592_000_000 }),
+          parseDuration(defaults.maintenance),
+        ),
+      }),
       reply: PeerSchema,
     },
     ({ services, params, body }) => services.peers.maintenance(params.name, body.for_ms),

@@ -1,7 +1,8 @@
 // The API routes that expose volumes on this peer, as block devices or NBD exports.
 import { Type } from 'typebox'
+import { defaults } from '../../common/defaults.ts'
 import { define } from '../route.ts'
-import { ById, Name } from './schemas.ts'
+import { ById, Default, Flag, Name } from './schemas.ts'
 import { ExportSchema } from './volumes.ts'
 
 const DeviceSchema = Type.Object({
@@ -33,9 +34,9 @@ export const deviceRoutes = {
       summary: 'Attach a volume on this peer',
       body: Type.Object({
         volume: Name,
-        via: Type.Enum(['auto', 'ublk', 'nbd']),
-        read_only: Type.Boolean(),
-        queues: Type.Integer({ minimum: 0, maximum: 64 }),
+        via: Default(Type.Enum(['auto', 'ublk', 'nbd']), defaults.via),
+        read_only: Flag(),
+        queues: Default(Type.Integer({ minimum: 0, maximum: 64 }), defaults.queues),
         takeover: Type.Optional(Type.Boolean()),
       }),
       reply: DeviceSchema,
@@ -64,7 +65,7 @@ export const deviceRoutes = {
       summary: 'Export a volume over NBD on a unix socket of this peer',
       body: Type.Object({
         volume: Name,
-        kind: Type.Literal('nbd'),
+        kind: Default(Type.Literal('nbd'), 'nbd'),
         takeover: Type.Optional(Type.Boolean()),
       }),
       reply: ExportSchema,
@@ -77,5 +78,16 @@ export const deviceRoutes = {
       await services.exports.delete(params.id, query.force === true)
       return null
     },
+  ),
+  'export.delete_of_volume': define(
+    {
+      endpoint: 'DELETE /v1/volumes/:name/export',
+      summary: 'Delete the export of a volume',
+      params: Type.Object({ name: Name }),
+      query: Force,
+      reply: ExportSchema,
+    },
+    ({ services, params, query }) =>
+      services.exports.deleteOfVolume(params.name, query.force === true),
   ),
 }

@@ -2,7 +2,7 @@
 // (placement.ts), and disk checks are in scrubs.ts.
 import { Type } from 'typebox'
 import { define } from '../route.ts'
-import { ById, Name, Nullable, RemovalQuery, toRemovalOptions } from './schemas.ts'
+import { ById, Flag, Name, Nullable, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
 
 const DiskClass = Type.Enum(['nvme', 'ssd', 'hdd'])
 
@@ -70,11 +70,11 @@ export const diskRoutes = {
       summary: 'Add a block device, partition or file on this peer as a disk',
       body: Type.Object({
         path: Name,
-        size: Nullable(
+        size: OrNull(
           Type.Integer({ minimum: 1, description: 'bytes; the size of a file to create' }),
         ),
-        class: Nullable(DiskClass),
-        wipe: Type.Boolean(),
+        class: OrNull(DiskClass),
+        wipe: Flag(),
         existing: Type.Optional(
           Type.Boolean({
             description: 'adopt the store of this cluster that is already on the disk',

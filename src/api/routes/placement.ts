@@ -1,9 +1,9 @@
 // The API routes that preview and apply changes that move data. Both accept the same description of
 // a change and return the resulting placement plan.
-import { Type } from 'typebox'
+import { type Static, Type } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
 import { define } from '../route.ts'
-import { DomainLimits, Labels, Name, Nullable, PgCount } from './schemas.ts'
+import { DomainLimits, Labels, Name, Nullable, OrNull, PgCount, Strict } from './schemas.ts'
 
 const Domain = Type.Enum(['disk', 'peer', 'rack', 'zone'])
 const DiskClass = Type.Enum(['nvme', 'ssd', 'hdd'])
@@ -12,47 +12,55 @@ const DiskId = Type.Integer({ minimum: 1 })
 /** A rack or zone name. If it is empty, the peer forms its own domain at that level. */
 const DomainName = Type.String({ maxLength: 255 })
 
-const BytesPerSecond = Nullable(Type.Number({ exclusiveMinimum: 0 }))
+const BytesPerSecond = OrNull(Type.Number({ exclusiveMinimum: 0 }))
 
-const PolicyChange = Type.Object({
-  name: Nullable(Name),
-  copies: Nullable(Type.Integer({ minimum: 1, maximum: 7 })),
-  min_in_sync: Nullable(Type.Integer({ minimum: 1, maximum: 7 })),
-  failure_domain: Nullable(Domain),
-  class: Nullable(Type.Enum(['nvme', 'ssd', 'hdd', 'any'])),
-  reads: Nullable(Type.Enum(['lease', 'confirmed'])),
-  max_per: Nullable(DomainLimits),
-  labels: Nullable(Labels),
-  localize: Nullable(Name),
+const PolicyChange = Strict({
+  name: OrNull(Name),
+  copies: OrNull(Type.Integer({ minimum: 1, maximum: 7 })),
+  min_in_sync: OrNull(Type.Integer({ minimum: 1, maximum: 7 })),
+  failure_domain: OrNull(Domain),
+  class: OrNull(Type.Enum(['nvme', 'ssd', 'hdd', 'any'])),
+  reads: OrNull(Type.Enum(['lease', 'confirmed'])),
+  max_per: OrNull(DomainLimits),
+  labels: OrNull(Labels),
+  localize: OrNull(Name),
   pg_count: Type.Optional(Nullable(PgCount)),
   follows_disks: Type.Optional(Nullable(Type.Boolean())),
 })
 
-const Change = Type.Union([
-  Type.Object({ type: Type.Literal('none') }),
-  Type.Object({
+const Changes = Type.Union([
+  Strict({ type: Type.Literal('none') }),
+  Strict({
     type: Type.Literal('disk_add'),
-    peer: Nullable(Name),
+    peer: OrNull(Name),
     size: Type.Integer({ minimum: 1, description: 'bytes' }),
     class: DiskClass,
   }),
-  Type.Object({ type: Type.Literal('disk_state'), disk: DiskId, state: AdminState }),
-  Type.Object({
+  Strict({ type: Type.Literal('disk_state'), disk: DiskId, state: AdminState }),
+  Strict({
     type: Type.Literal('disk_set'),
     disk: DiskId,
-    weight: Nullable(Type.Integer({ minimum: 0, maximum: 2 ** 31 })),
-    labels: Nullable(Labels),
+    weight: OrNull(Type.Integer({ minimum: 0, maximum: 2 ** 31 })),
+    labels: OrNull(Labels),
     reserve: Type.Optional(Nullable(Type.Integer({ minimum: 0, description: 'bytes' }))),
   }),
-  Type.Object({ type: Type.Literal('peer_state'), peer: Name, state: AdminState }),
-  Type.Object({
+  Strict({ type: Type.Literal('peer_state'), peer: Name, state: AdminState }),
+  Strict({
     type: Type.Literal('peer_domains'),
     peers: Type.Array(Name, { minItems: 1, maxItems: 10_000 }),
-    rack: Nullable(DomainName),
-    zone: Nullable(DomainName),
+    rack: OrNull(DomainName),
+    zone: OrNull(DomainName),
   }),
-  Type.Object({ type: Type.Literal('policy_set'), policy: Name, change: PolicyChange }),
+  Strict({ type: Type.Literal('policy_set'), policy: Name, change: PolicyChange }),
 ])
+
+/** The validator applies defaults within a union only if a discriminator selects the variant. */
+const Change = Type.Unsafe<Static<typeof Changes>>({
+  type: 'object',
+  required: ['type'],
+  discriminator: { propertyName: 'type' },
+  oneOf: Changes.anyOf,
+})
 
 /**
  * The states that `placement.change` may set. `out` requires the data-loss checks of the removal

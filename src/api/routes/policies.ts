@@ -1,8 +1,9 @@
 // The API routes that list, create and delete policies. Modifying a policy can move data, so it is
 // a placement change (placement.ts).
 import { Type } from 'typebox'
+import { defaults } from '../../common/defaults.ts'
 import { define } from '../route.ts'
-import { DomainLimits, Labels, Name, Nullable, PgCount } from './schemas.ts'
+import { Default, DomainLimits, Flag, Labels, Name, Nullable, OrNull, PgCount } from './schemas.ts'
 
 const PolicySchema = Type.Object({
   name: Type.String(),
@@ -48,16 +49,19 @@ export const policyRoutes = {
       summary: 'Create a policy and assign its placement groups to the available disks',
       body: Type.Object({
         name: Type.String(),
-        copies: Type.Integer({ minimum: 1, maximum: 7 }),
-        min_in_sync: Nullable(Type.Integer({ minimum: 1, maximum: 7 })),
-        failure_domain: Type.Enum(['disk', 'peer', 'rack', 'zone']),
-        class: Nullable(Type.Enum(['nvme', 'ssd', 'hdd'])),
-        pg_count: Nullable(PgCount),
+        copies: Default(Type.Integer({ minimum: 1, maximum: 7 }), defaults.copies),
+        min_in_sync: OrNull(Type.Integer({ minimum: 1, maximum: 7 })),
+        failure_domain: Default(
+          Type.Enum(['disk', 'peer', 'rack', 'zone']),
+          defaults.failureDomain,
+        ),
+        class: OrNull(Type.Enum(['nvme', 'ssd', 'hdd'])),
+        pg_count: OrNull(PgCount),
         max_per: Type.Optional(DomainLimits),
         labels: Type.Optional(Labels),
         localize: Type.Optional(Nullable(Name)),
         allow_short: Type.Optional(Type.Boolean()),
-        dry_run: Type.Boolean(),
+        dry_run: Flag(),
       }),
       reply: PolicySchema,
     },

@@ -1,5 +1,5 @@
 // Request and reply schemas shared by several route modules.
-import { type TSchema, Type } from 'typebox'
+import { type Static, type TProperties, type TSchema, Type } from 'typebox'
 
 /** A reference to an object by name. The naming rule is enforced only when objects are created. */
 export const Name = Type.String({ minLength: 1, maxLength: 255 })
@@ -7,6 +7,29 @@ export const Name = Type.String({ minLength: 1, maxLength: 255 })
 /** Extends `schema` to accept null. */
 export function Nullable<T extends TSchema>(schema: T) {
   return Type.Union([schema, Type.Null()])
+}
+
+/**
+ * Makes a field of a request body optional. The validator fills in `value`, so the field's static
+ * type stays required.
+ */
+export function Default<T extends TSchema>(schema: T, value: Static<T>): T {
+  return Type.Optional({ ...schema, default: value }) as unknown as T
+}
+
+/** A field of a request body that is null unless it is given. */
+export function OrNull<T extends TSchema>(schema: T) {
+  return Default(Nullable(schema), null as never)
+}
+
+/** A field of a request body that is false unless it is given. */
+export function Flag(description?: string) {
+  return Default(Type.Boolean(description === undefined ? {} : { description }), false)
+}
+
+/** An object within a request body. Like the body itself, it rejects unknown fields. */
+export function Strict<T extends TProperties>(properties: T) {
+  return Type.Object(properties, { additionalProperties: false })
 }
 
 const Label = Type.String({ pattern: '^[a-z0-9][a-z0-9._-]{0,62}$' })

@@ -6,7 +6,7 @@ import type { TaskView } from '../../cluster/tasks/task-view.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { define } from '../route.ts'
 import type { Services } from '../services.ts'
-import { Name, Nullable, TaskSchema } from './schemas.ts'
+import { Name, Nullable, OrNull, TaskSchema } from './schemas.ts'
 
 const ByTask = Type.Object({ id: Name })
 
@@ -82,9 +82,9 @@ export const taskRoutes = {
       summary: 'Set the concurrency and rate limits',
       params: ByTask,
       body: Type.Object({
-        per_disk: Nullable(Limit),
-        per_peer: Nullable(Limit),
-        total: Nullable(Limit),
+        per_disk: OrNull(Limit),
+        per_peer: OrNull(Limit),
+        total: OrNull(Limit),
         disk_rate: Type.Optional(Nullable(Rate)),
         peer_rate: Type.Optional(Nullable(Rate)),
       }),

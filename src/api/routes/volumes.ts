@@ -1,7 +1,8 @@
 // The API routes for the life cycle of volumes. The handlers delegate to src/volume.
 import { Type } from 'typebox'
+import { defaults } from '../../common/defaults.ts'
 import { define } from '../route.ts'
-import { Name, Nullable } from './schemas.ts'
+import { Default, Name, Nullable, OrNull } from './schemas.ts'
 
 /** An NBD export. `uri` is the address that clients connect to. */
 export const ExportSchema = Type.Object({
@@ -114,8 +115,8 @@ export const volumeRoutes = {
       body: Type.Object({
         name: Type.String(),
         size: Type.Integer({ description: 'bytes' }),
-        policy: Nullable(Type.String()),
-        block_size: Type.Union([Type.Literal(512), Type.Literal(4096)]),
+        policy: OrNull(Type.String()),
+        block_size: Default(Type.Enum([512, 4096]), defaults.blockSize),
       }),
       reply: VolumeSchema,
     },
@@ -154,9 +155,11 @@ export const volumeRoutes = {
         'Plan or perform the recovery of a volume from stale replicas after the newest are lost',
       params: ByName,
       body: Type.Object({
-        accept: Type.Union([Type.Null(), Type.String()], {
-          description: 'the `plan` of an earlier reply; null only computes the plan',
-        }),
+        accept: OrNull(
+          Type.String({
+            description: 'the `plan` of an earlier reply; without it, only the plan is computed',
+          }),
+        ),
       }),
       reply: RecoverySchema,
     },

@@ -80,7 +80,7 @@ export function formatDamage(damage: Reply<'volume.damage'>, scrub: Scrub | null
 }
 
 function formatLastScrub(scrub: Scrub | null): string {
-  if (!scrub) return 'no scrub on record: shoal volume scrub --wait verifies all replicas'
+  if (!scrub) return 'no scrub on record: shoal volume scrub VOLUME --wait verifies all replicas'
   if (scrub.is_done)
     return `all replicas were verified by scrub ${scrub.id}, started ${scrub.asked_at}`
   return `scrub ${scrub.id}, started ${scrub.asked_at}, is not complete`
@@ -89,7 +89,7 @@ function formatLastScrub(scrub: Scrub | null): string {
 function formatResult(result: Result): string {
   const parts = [`${result.blocks} blocks read, ${result.bad} corrupt`]
   if (result.bad > 0) parts.push(`${result.repaired} repaired`)
-  if (result.lost > 0) parts.push(`${result.lost} lost: see shoal volume show --damage`)
+  if (result.lost > 0) parts.push(`${result.lost} lost: see shoal volume show VOLUME --damage`)
   if (result.postponed > 0) parts.push(`${result.postponed} to be retried`)
   if (result.metadata > 0) parts.push(`${result.metadata} metadata errors repaired`)
   return parts.join(', ')

@@ -1,4 +1,4 @@
-// The positional argument of commands that take the numeric ID of a disk or an export.
+// The positional argument of commands that take the numeric ID of an object, such as a disk.
 import { Args } from '@oclif/core'
 import { ShoalError } from '../../common/errors.ts'
 

@@ -69,7 +69,7 @@ export function nearlyFullFindings(
       health: 'warn',
       code: 'disk_nearly_full',
       message: `disk ${fullest.id} (${fullest.path}) is ${Math.floor(100 * share(fullest))} % full${more}`,
-      next: 'free space before writes fail: delete or discard unneeded data, or add disks: shoal disk add',
+      next: 'free space before writes fail: delete or discard unneeded data, or add disks: shoal disk add DEV',
     },
   ]
 }
@@ -81,7 +81,7 @@ function dataFullFinding({ id, path }: DiskRecord): Finding {
     message:
       `disk ${id} (${path}) is full: writes of new blocks fail with ENOSPC; overwrites, ` +
       'reads, discards and deletes still work',
-    next: 'delete or discard unneeded data, or add a disk: shoal disk add',
+    next: 'delete or discard unneeded data, or add a disk: shoal disk add DEV',
   }
 }
 

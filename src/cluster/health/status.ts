@@ -361,6 +361,6 @@ function movementFindings(movement: readonly TaskView[]): Finding[] {
       next:
         task.kind === 'drain'
           ? 'add disks that the policies can use, or cancel the drain'
-          : 'correct the rack and zone of the peers named above: shoal peer set --domain',
+          : 'correct the rack and zone of the peers named above: shoal peer set PEER --domain rack=RACK,zone=ZONE',
     }))
 }

@@ -1,5 +1,6 @@
 // Previews and commits topology changes, and shows the topology as a tree. Every change is planned
 // before it is proposed, so that an impossible one is refused. The API routes call this service.
+import { ShoalError, toShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { type ClusterState, peerName, policyName, width } from '../../data/state.ts'
 import {
@@ -62,7 +63,11 @@ export class PlacementService {
       const name = change.change.name ?? change.policy
       refuseShortPolicy(plan.warnings, name, name)
     }
-    for (const command of commandsFor(state, change, after)) await this.#cluster.propose(command)
+    for (const [index, command] of commandsFor(state, change, after).entries()) {
+      await this.#cluster.propose(command).catch(thrown => {
+        throw index === 0 ? thrown : partlyApplied(thrown)
+      })
+    }
     return plan
   }
 
@@ -77,6 +82,16 @@ export class PlacementService {
       )
     return treeOf(topology, tables).map(node => namedNode(state, node))
   }
+}
+
+/** Corrects the error of a later command, which would claim that nothing was changed. */
+function partlyApplied(thrown: unknown): ShoalError {
+  const { code, message, data } = toShoalError(thrown)
+  return new ShoalError(code, message, {
+    why: 'the change takes several steps, and only the first ones were applied',
+    next: 'inspect the current settings, then repeat the command for the remaining ones',
+    data,
+  })
 }
 
 /**

@@ -13,6 +13,7 @@ import {
   width,
 } from '../../data/state.ts'
 import { findPeer } from '../membership/peers.ts'
+import { adjustedMinInSync, checkMinInSync } from '../policies/min-in-sync.ts'
 import { findPolicy, parseLocalize } from '../policies/policies.ts'
 import { fillFactorOne, weightOfSize } from './placement-input.ts'
 
@@ -58,7 +59,7 @@ export type TopologyChange =
  * Returns the cluster state as it would be after `change`, without modifying `state`. `self` is the
  * name of the local peer, the default owner of an added disk.
  * @throws ShoalError `not_found` for an unknown disk, peer, policy or zone; `bad_request` for an
- *   invalid reserve, PG count or location.
+ *   invalid reserve, PG count, `min_in_sync` or location.
  */
 export function applyChange(
   state: ClusterState,
@@ -127,7 +128,7 @@ function checkReserve(disk: DiskRecord, bytes: number): number {
   if (bytes < disk.size_bytes) return bytes
   throw new ShoalError('bad_request', `disk ${disk.id} holds only ${formatSize(disk.size_bytes)}`, {
     why: `a reserve of ${formatSize(bytes)} would leave no usable space`,
-    next: 'choose a smaller reserve, or empty the disk: shoal disk drain',
+    next: `choose a smaller reserve, or empty the disk: shoal disk drain ${disk.id}`,
   })
 }
 
@@ -184,7 +185,10 @@ function withPolicy(state: ClusterState, name: string, change: PolicyChange): Cl
     ...found,
     name: change.name ?? found.name,
     redundancy: change.copies === null ? found.redundancy : { replicas: { copies } },
-    min_in_sync: change.min_in_sync ?? Math.min(found.min_in_sync, copies),
+    min_in_sync: checkMinInSync(
+      change.min_in_sync ?? adjustedMinInSync(state, found, copies),
+      copies,
+    ),
     failure_domain: change.failure_domain ?? found.failure_domain,
     class: change.class === null ? found.class : change.class === 'any' ? null : change.class,
     reads: change.reads ?? found.reads,

@@ -1,6 +1,7 @@
 // Implements the `shoal policy` operations. A policy defines how volumes are protected, and owns a
 // table of PGs; this service creates both. Changes to an existing policy go through
 // `PlacementService`.
+import { defaultMinInSync } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -17,6 +18,7 @@ import {
   topologyOf,
 } from '../planning/placement-input.ts'
 import { type PolicyView, type PresenceOf, policyView, volumesOf } from '../views.ts'
+import { checkMinInSync } from './min-in-sync.ts'
 import { allowedPgCount } from './pg-count.ts'
 
 /** 4 MiB of 4 KiB blocks: one extent, the unit of placement. */
@@ -165,16 +167,10 @@ export function findPolicy(state: ClusterState, name: string): PolicyRecord {
 }
 
 function newRecord(state: ClusterState, name: string, wanted: NewPolicy): NewPolicyRecord {
-  const min_in_sync = wanted.min_in_sync ?? Math.max(1, wanted.copies - 1)
-  if (min_in_sync > wanted.copies) {
-    throw new ShoalError(
-      'bad_request',
-      `a policy with ${wanted.copies} replicas cannot require ${min_in_sync} in sync`,
-      {
-        next: `choose --min-in-sync between 1 and ${wanted.copies}`,
-      },
-    )
-  }
+  const min_in_sync = checkMinInSync(
+    wanted.min_in_sync ?? defaultMinInSync(wanted.copies),
+    wanted.copies,
+  )
   const redundancy = { replicas: { copies: wanted.copies } }
   const rules = { redundancy, class: wanted.class, labels: wanted.labels ?? [] }
   return {

@@ -67,7 +67,8 @@ export class Movement {
   /** Returns the rebalance task for an idle cluster, which shows whether movement is paused. */
   async idleTask(): Promise<TaskView> {
     const { movement } = await this.#cluster.state()
-    const paused = 'paused, with no moves pending; new moves will wait for: shoal task resume'
+    const paused =
+      'paused, with no moves pending; new moves will wait for: shoal task resume rebalance'
     return {
       ...emptyTask(movement.paused ? paused : 'all data is in place'),
       state: movement.paused ? 'paused' : 'done',

@@ -1,5 +1,6 @@
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { defaults } from '../../common/defaults.ts'
 
 export default class ClusterInit extends ShoalCommand {
   static override summary = 'Create a cluster with this peer as its first member'
@@ -8,7 +9,11 @@ export default class ClusterInit extends ShoalCommand {
     'voters with 3 or 4 peers, and five with 5 or more.'
   static override examples = ['<%= config.bin %> cluster init --name prod']
   static override flags = {
-    name: Flags.string({ description: 'cluster name', default: 'shoal', helpValue: 'NAME' }),
+    name: Flags.string({
+      description: 'cluster name',
+      default: defaults.clusterName,
+      helpValue: 'NAME',
+    }),
   }
 
   async run(): Promise<void> {

@@ -4,6 +4,7 @@ import { Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
+import type { ConfirmValues } from '../../cli/confirm.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 type Restored = Reply<'cluster.recover_from_disks'>
@@ -80,7 +81,7 @@ export default class ClusterRecover extends ShoalCommand {
   async #fromDisks(
     api: ApiClient,
     disks: string[],
-    flags: { json: boolean; confirm?: string | undefined; 'dry-run': boolean },
+    flags: ConfirmValues & { json: boolean; 'dry-run': boolean },
   ): Promise<void> {
     const dryRun = { disks, name: null, dry_run: true }
     const found = await api.call('cluster.recover_from_disks', { body: dryRun })
@@ -100,7 +101,7 @@ export default class ClusterRecover extends ShoalCommand {
     )
     this.note(
       'next, for each other peer: run shoal cluster token here, then run shoal cluster join on ' +
-        'that peer and shoal disk add PATH --existing for each of its disks',
+        'that peer, and shoal disk add PATH --existing for each of its disks',
     )
   }
 }

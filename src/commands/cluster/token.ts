@@ -1,5 +1,6 @@
 import { Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 
@@ -15,7 +16,7 @@ export default class ClusterToken extends ShoalCommand {
   static override flags = {
     ttl: Flags.string({
       description: 'lifetime of the token',
-      default: '1h',
+      default: defaults.tokenLifetime,
       helpValue: 'DURATION',
     }),
   }

@@ -3,11 +3,11 @@ import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { confirmFlags } from '../../cli/base-command.ts'
 import { type Change, ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { formatDisk } from '../../cli/format/resources.ts'
 import { sleep } from '../../common/clock.ts'
+import { defaults } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { Progress } from '../../common/text/progress.ts'
-import { parseSize } from '../../common/units.ts'
+import { formatSize, parseSize } from '../../common/units.ts'
 
 const progressEveryMs = 500
 
@@ -61,7 +61,10 @@ export default class DiskAdd extends ChangeCommand {
       },
     })
     const disk = await withProgress(api, args.path, adding)
-    this.print(flags.json, disk, () => formatDisk(disk))
+    const what = `${disk.path} on ${disk.peer} (${formatSize(disk.size)}, ${disk.class})`
+    this.print(flags.json, disk, () => `added disk ${disk.id}: ${what}`)
+    // The disk has been added, so a failure to find the next step must not fail the command.
+    if (!flags.json) this.note(`next: ${await nextStep(api).catch(() => 'shoal status')}`)
   }
 
   async #describeChange(path: string, flags: DiskFlags): Promise<Change> {
@@ -75,6 +78,23 @@ export default class DiskAdd extends ChangeCommand {
     const diskClass = (flags.class ?? found?.class ?? 'ssd') as 'nvme' | 'ssd' | 'hdd'
     return { type: 'disk_add', peer: null, size, class: diskClass }
   }
+}
+
+/** Returns the step that follows a new disk, depending on how far the cluster has been set up. */
+async function nextStep(api: ApiClient): Promise<string> {
+  const [disks, policies] = await Promise.all([api.call('disk.list'), api.call('policy.list')])
+  if (policies.some(policy => policy.volumes > 0))
+    return 'follow the data that moves to the disk: shoal task show rebalance'
+  const policy = policies.find(one => one.name === 'default') ?? policies[0]
+  if (policy) {
+    const choice = policy.name === 'default' ? '' : ` --policy ${policy.name}`
+    return `create a volume: shoal volume create NAME --size 10GiB${choice}`
+  }
+  const peers = new Set(disks.filter(disk => disk.state === 'in').map(disk => disk.peer)).size
+  const copies = Math.min(defaults.copies, Math.max(1, peers))
+  const create = `create a policy: shoal policy create default --copies ${copies}`
+  if (copies === defaults.copies) return create
+  return `add disks on more peers to get ${defaults.copies} replicas, or ${create}`
 }
 
 interface DiskFlags {

@@ -1,5 +1,6 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { defaults } from '../../common/defaults.ts'
 import { parseDuration } from '../../common/duration.ts'
 
 export default class PeerMaintenance extends ShoalCommand {
@@ -19,7 +20,7 @@ export default class PeerMaintenance extends ShoalCommand {
   static override flags = {
     for: Flags.string({
       description: 'duration of the maintenance',
-      default: '30m',
+      default: defaults.maintenance,
       helpValue: 'DURATION',
     }),
   }

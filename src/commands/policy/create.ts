@@ -3,6 +3,7 @@ import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatPolicy } from '../../cli/format/resources.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
 import { parseNames } from '../../cli/parse/lists.ts'
+import { defaults } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class PolicyCreate extends ShoalCommand {
@@ -16,7 +17,7 @@ export default class PolicyCreate extends ShoalCommand {
   static override flags = {
     copies: Flags.integer({
       description: 'number of replicas of each block',
-      default: 3,
+      default: defaults.copies,
       min: 1,
       max: 7,
     }),
@@ -29,7 +30,7 @@ export default class PolicyCreate extends ShoalCommand {
     domain: Flags.string({
       description: 'failure domain; each one holds at most one replica of a block',
       options: [...domains],
-      default: 'peer',
+      default: defaults.failureDomain,
     }),
     class: Flags.string({
       description: 'use only disks of this class',

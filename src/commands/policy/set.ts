@@ -1,8 +1,10 @@
 import { Args, Flags } from '@oclif/core'
 import { confirmFlags } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags, type PolicyChange } from '../../cli/change-command.ts'
+import type { ConfirmValues } from '../../cli/confirm.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
 import { parseNames } from '../../cli/parse/lists.ts'
+import { defaultMinInSync } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class PolicySet extends ChangeCommand {
@@ -11,6 +13,9 @@ export default class PolicySet extends ChangeCommand {
     'Data moves as the new rules require. Reducing the number of replicas requires ' +
     'confirmation. A change of --reads applies to each volume from its next attachment; all ' +
     'other changes apply immediately.\n\n' +
+    'Increasing --copies also raises --min-in-sync to one less than the new number. If that ' +
+    'would block writes until the new replicas are built, it is raised only as far as replicas ' +
+    'are in sync, and the command prints how to finish the change later.\n\n' +
     'Increasing --groups moves no data: existing volumes keep using the old placement ' +
     'groups, and new volumes use all of them. An explicit count stays fixed. With auto, the ' +
     'count doubles whenever there are enough disks for twice as many.'
@@ -85,14 +90,26 @@ export default class PolicySet extends ChangeCommand {
       throw new ShoalError('usage', 'nothing to set', { next: 'add --help to list the settings' })
     if (!flags['dry-run']) await this.#confirmFewerReplicas(args.name, flags)
     const policySet = { type: 'policy_set' as const, policy: args.name, change }
-    await this.change(policySet, flags, `updated policy ${flags.rename ?? args.name}`)
+    const name = flags.rename ?? args.name
+    await this.change(policySet, flags, `updated policy ${name}`)
+    if (!flags['dry-run'] && change.copies !== null && change.min_in_sync === null)
+      await this.#reportMinInSync(name, flags)
+  }
+
+  async #reportMinInSync(name: string, flags: { server?: string | undefined }): Promise<void> {
+    const policy = await this.client(flags).call('policy.show', { params: { name } })
+    this.note(`writes need ${policy.min_in_sync} of ${policy.copies} replicas in sync`)
+    const wanted = defaultMinInSync(policy.copies)
+    if (policy.min_in_sync >= wanted) return
+    this.note(
+      `next: once the new replicas are in sync: shoal policy set ${name} --min-in-sync ${wanted}`,
+    )
   }
 
   async #confirmFewerReplicas(
     name: string,
-    flags: {
+    flags: ConfirmValues & {
       copies?: number | undefined
-      confirm?: string | undefined
       server?: string | undefined
     },
   ): Promise<void> {

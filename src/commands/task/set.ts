@@ -63,6 +63,6 @@ function parseRate(text: string | undefined): number | null {
   const rate = parseSize(text)
   if (rate >= rateMin) return rate
   throw new ShoalError('usage', `a rate of ${text} per second is too low`, {
-    next: `use at least ${formatSize(rateMin)}, or none for no limit; to stop moves: shoal task pause`,
+    next: `use at least ${formatSize(rateMin)}, or none for no limit; to stop moves: shoal task pause rebalance`,
   })
 }

@@ -1,6 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
+import { defaults } from '../../common/defaults.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class VolumeCreate extends ShoalCommand {
@@ -26,7 +27,7 @@ export default class VolumeCreate extends ShoalCommand {
     'block-size': Flags.string({
       description: 'logical block size in bytes',
       options: ['512', '4096'],
-      default: '512',
+      default: String(defaults.blockSize),
     }),
   }
 

@@ -92,6 +92,7 @@ export function buildServices(init: ServicesInit): Services {
       seen,
       maxReplicasWithout,
       selfId,
+      failTask: (id, message) => peer.tasks.fail(id, message),
       listFault: () => diskListFault(paths.dir)?.why ?? null,
     }),
     policies: new Policies(cluster, presenceOf),

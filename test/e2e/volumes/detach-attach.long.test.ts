@@ -38,7 +38,7 @@ test('a second peer is refused with the name of the holder, and succeeds after t
   assert.is(refused.code, 5)
   const { error } = JSON.parse(refused.stdout)
   assert.is(error.data.holder, 'p1')
-  assert.match(error.hint, /^on p1: shoal (detach demo|export delete \d+)$/)
+  assert.match(error.hint, /^on p1: shoal (detach demo|export delete demo)$/)
   await runHint(error.hint)
   const { uri } = await demo.json<Exported>('p2', 'export', 'create', 'demo', '--nbd')
   assert.not.match(

@@ -12,6 +12,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { Reply } from '../../../src/api/contract.ts'
+import type { EndpointName } from '../../../src/api/endpoints.ts'
 import { poll } from '../../../src/common/clock.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
@@ -84,6 +86,26 @@ api('requests that violate the schema are rejected before any proposal', async (
   assert.is(fixture.data.proposals.length, 0)
 })
 
+api('omitted fields get the defaults of the command line', async ({ fixture }) => {
+  const call = (name: EndpointName, body?: object) => fixture.api.call(name, { body } as never)
+  const policy = (await call('policy.create', { name: 'p' })) as Reply<'policy.create'>
+  assert.equal([policy.copies, policy.min_in_sync, policy.failure_domain], [3, 2, 'peer'])
+  const volume = (await call('volume.create', { name: 'v', size: 4096 })) as Reply<'volume.create'>
+  assert.equal([volume.policy, volume.block_size], ['default', 512])
+  await call('export.create', { volume: 'v' })
+  await call('cluster.token')
+  assert.is(
+    fixture.data.calls.find(one => one.method === 'cluster.token')?.params.ttl_ms,
+    3_600_000,
+  )
+  const change = { type: 'policy_set', policy: 'p', change: { reads: 'confirmed' } }
+  await call('placement.change', { change })
+  const changed = await fixture.api.call('policy.show', { params: { name: 'p' } })
+  assert.equal([changed.reads, changed.copies, changed.class], ['confirmed', 3, null])
+  const misspelled = await failure(call('policy.create', { name: 'q', copys: 1 }), 'bad_request')
+  assert.is(misspelled.message, 'unknown field copys')
+})
+
 api('creating an export is idempotent', async ({ fixture }) => {
   await fixture.api.call('volume.create', { body: newVolume })
   const body = { volume: 'db', kind: 'nbd' as const }
@@ -91,7 +113,7 @@ api('creating an export is idempotent', async ({ fixture }) => {
   assert.match(first.uri, /^nbd\+unix:\/\/\/db\?socket=\/.*\/run\/nbd\.sock$/)
   assert.equal(await fixture.api.call('export.create', { body }), first)
   const error = await failure(fixture.api.call('volume.delete', { params: { name: 'db' } }), 'busy')
-  assert.is(error.next, `on p1: shoal export delete ${first.id}`)
+  assert.is(error.next, 'on p1: shoal export delete db')
   await fixture.api.call('export.delete', { params: { id: first.id } })
   assert.equal(await fixture.api.call('export.list'), [])
 })
@@ -99,11 +121,11 @@ api('creating an export is idempotent', async ({ fixture }) => {
 api('an exported volume is renamed only with force', async context => {
   const { api, data } = context.fixture
   await api.call('volume.create', { body: newVolume })
-  const { id } = await api.call('export.create', { body: { volume: 'db', kind: 'nbd' } })
+  await api.call('export.create', { body: { volume: 'db', kind: 'nbd' } })
   const rename = (force?: boolean) =>
     api.call('volume.rename', { params: { name: 'db' }, body: { name: 'old', force } })
   const error = await failure(rename(), 'busy')
-  assert.match(error.next ?? '', `on p1: shoal export delete ${id}`)
+  assert.match(error.next ?? '', 'on p1: shoal export delete db')
   assert.match(error.next ?? '', 'shoal volume rename db old --force')
   assert.not(data.proposals.some(one => one.type === 'rename_volume'))
   assert.is((await rename(true)).name, 'old')
@@ -328,11 +350,11 @@ api('the last voter and a peer with an attached volume cannot be removed', async
     volume.attachment!.via = 'export'
     state.exports.push({ id: 7, volume: volume.id, peer: 2, kind: 'nbd', path: '/run/nbd.sock' })
   })
-  assert.is((await failure(remove('p2'), 'busy')).next, 'on p2: shoal export delete 7')
+  assert.is((await failure(remove('p2'), 'busy')).next, 'on p2: shoal export delete db')
   await fixture.mutate(state => {
     state.peers[1]!.state = 'down'
   })
-  const advice = /p2 is down: take the volume over with shoal export create db --nbd/
+  const advice = /p2 is down: take the volume over with shoal export create db, then/
   assert.match((await failure(remove('p2'), 'busy')).next ?? '', advice)
   const deleting = fixture.api.call('volume.delete', { params: { name: 'db' } })
   assert.match((await failure(deleting, 'busy')).next ?? '', advice)

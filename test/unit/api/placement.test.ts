@@ -454,4 +454,20 @@ api('the extent counts of a volume layout add up', async ({ fixture }) => {
   assert.is(sum(large.groups), 2 ** 21)
 })
 
+api('more replicas raise min_in_sync as far as that blocks no writes', async ({ fixture }) => {
+  const grow = async (name: string, from: number, hasVolume: boolean, more = {}) => {
+    await fixture.api.call('policy.create', { body: { name, copies: from } as never })
+    const volume = { name, size: 4096, policy: name, block_size: 512 as const }
+    if (hasVolume) await fixture.api.call('volume.create', { body: volume })
+    const change = { ...unchangedPolicy, copies: 3, ...more }
+    const body = { change: { type: 'policy_set' as const, policy: name, change } }
+    await fixture.api.call('placement.change', { body })
+    return (await fixture.api.call('policy.show', { params: { name } })).min_in_sync
+  }
+  assert.is(await grow('empty', 1, false), 2)
+  assert.is(await grow('pair', 2, true), 2)
+  assert.is(await grow('single', 1, true), 1, 'the second replica is not in sync yet')
+  assert.is(await grow('explicit', 2, true, { min_in_sync: 1 }), 1)
+})
+
 api.run()

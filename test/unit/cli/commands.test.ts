@@ -179,7 +179,13 @@ cli('errors have a message, a hint and an exit code, and no stack trace', async 
       2,
       /invalid disk ID "abc": expected a number\nnext: {2}shoal disk list/,
     ],
-    [['export', 'delete', '1x'], 2, /invalid export ID "1x": expected a number/],
+    [['export', 'delete', 'db'], 3, /volume db is not exported/],
+    [['disk', 'add', '/x', '--wip'], 2, /next: {2}add --help/],
+    [
+      ['disk', 'set', '1', '--labels', 'A'],
+      2,
+      /^error: invalid change.labels.0.*\nnext: {2}add --help/,
+    ],
     [['policy', 'create', 'p', '--copies', '0'], 2, /error: --copies: Expected an integer/],
     [['cluster', 'token', '--ttl', '100d'], 2, /choose a duration from 1s to 24h/],
     [['disk', 'add', '/tmp'], 2, /tmp is a directory/],
@@ -215,6 +221,25 @@ cli('a destructive command requires confirmation with the exact name', async ({ 
   assert.is((await shoal(fixture, 'volume', 'delete', 'gone', '--confirm', 'db')).code, 2)
   const done = await shoal(fixture, 'volume', 'delete', 'gone', '--yes', '--confirm', 'gone')
   assert.is(done.code, 0, done.stderr)
+})
+
+cli('--yes fails instead of prompting on a terminal', async ({ fixture }) => {
+  const command = `${shoalPath} volume delete db --yes --server unix:${fixture.api.socketPath}`
+  const onTerminal = `echo db | script -qc "$0" /dev/null`
+  const { stdout } = await promisify(execFile)('sh', ['-c', onTerminal, command])
+  assert.match(stdout, 'run the command again with --yes --confirm db')
+})
+
+cli('a number that is both a volume name and an export ID is refused', async ({ fixture }) => {
+  const create = async (name: string) => {
+    await fixture.api.call('volume.create', { body: { name, size: 4096 } as never })
+    return (await fixture.api.call('export.create', { body: { volume: name, kind: 'nbd' } })).id
+  }
+  const id = String(await create('first'))
+  await create(id)
+  assert.match((await shoal(fixture, 'export', 'delete', id)).stderr, 'is ambiguous')
+  assert.is((await shoal(fixture, 'export', 'delete', id, '--by', 'name')).code, 0)
+  assert.is((await shoal(fixture, 'export', 'delete', id)).stdout, `deleted export ${id}\n`)
 })
 
 cli('with --json an error is an object on stdout', async ({ fixture }) => {

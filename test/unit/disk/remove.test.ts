@@ -22,6 +22,7 @@ function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks 
     maxReplicasWithout,
     selfId: () => self,
     listFault: () => null,
+    failTask: () => undefined,
   })
 }
 

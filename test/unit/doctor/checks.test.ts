@@ -89,7 +89,7 @@ doctor('reports unsuitable policies, memory budgets, disks and addresses', () =>
   const oneAck = (state: ClusterState) => {
     state.policies[0]!.min_in_sync = 1
   }
-  assert.equal(names(clusterFindings(oneAck)), ['note copies of default'])
+  assert.equal(names(clusterFindings(oneAck)), ['warn copies of default'])
   const [small] = clusterFindings(noChange, { memoryWantedBytes: 3 * 2 ** 30 })
   assert.match(small!.message, /512MiB, but full disks need 3GiB: .* about 16 % full/)
   assert.match(small!.next!, '3GiB')

@@ -1,0 +1,20 @@
+// The defaults that the command line and the REST API share. Flags and request schemas both refer to
+// this table, so that an omitted flag and an omitted field mean the same.
+
+/** Sizes and durations are written as on the command line; `blockSize` is in bytes. */
+export const defaults = {
+  clusterName: 'shoal',
+  tokenLifetime: '1h',
+  maintenance: '30m',
+  copies: 3,
+  failureDomain: 'peer',
+  blockSize: 512,
+  via: 'auto',
+  queues: 0,
+  bench: { rw: 'randread', blockSize: '4KiB', depth: 1, runtime: '10s' },
+} as const
+
+/** Returns the default `min_in_sync` of a policy: writes continue with one replica missing. */
+export function defaultMinInSync(copies: number): number {
+  return Math.max(1, copies - 1)
+}
