@@ -11,6 +11,7 @@ import {
 } from '../data/held-elsewhere.ts'
 import type { ServedDevice } from '../data/protocol.ts'
 import { type ClusterState, isActive, type VolumeRecord } from '../data/state.ts'
+import { findHolders } from './holders.ts'
 import type { DeviceLinks } from './links.ts'
 
 /** Parameters of `shoal attach`. */
@@ -126,7 +127,9 @@ export class Devices {
   async detach(name: string, force: boolean): Promise<void> {
     const served = await this.#served(name)
     if (!served) await this.#refuseUnattached(name)
-    await this.#cluster.data.request('volume.detach', { volume: name, force })
+    await this.#cluster.data
+      .request('volume.detach', { volume: name, force })
+      .catch(thrown => rethrowWithHolders(thrown, served?.path))
     this.#cluster.invalidate()
     if (served?.path && !hasLostPath(served)) await this.#links.removeAll(served.path)
   }
@@ -212,6 +215,16 @@ export class Devices {
 function exportInstead({ code, message, why, next, data }: ShoalError, args: string): ShoalError {
   const named = next?.replace(/(shoal export create)( VOLUME)?$/, `$1 ${args}`) ?? null
   return new ShoalError(code, message, { why, data, next: named })
+}
+
+/** Adds the holders of `device` to a refused detach. */
+async function rethrowWithHolders(thrown: unknown, device?: string | null): Promise<never> {
+  if (!(thrown instanceof ShoalError) || thrown.code !== 'busy' || !device) throw thrown
+  const holders = await findHolders(device)
+  if (holders.length === 0) throw thrown
+  const { code, message, next, data } = thrown
+  const why = `it is held by ${holders.join(', ')}`
+  throw new ShoalError(code, message, { why, next, data: { ...data, holders } })
 }
 
 function isDevice(served: ServedDevice): boolean {
