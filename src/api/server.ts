@@ -34,7 +34,8 @@ export async function createServer(
   compileSchemasLazily(app)
   app.setErrorHandler((error: FastifyError, request, reply) => {
     const converted = fromFastify(error)
-    if (converted.code === 'internal') request.log.error({ err: error, url: request.url })
+    if (converted.code === 'internal' || 'syscall' in error)
+      request.log.error({ err: error, url: request.url })
     return reply.code(converted.status).type('application/problem+json').send(toProblem(converted))
   })
   app.setNotFoundHandler((request, reply) => {

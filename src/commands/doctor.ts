@@ -11,7 +11,8 @@ export default class Doctor extends ShoalCommand {
   static override summary = 'Check the machine, configuration and cluster for potential problems'
   static override description =
     'Checks the kernel, memory, clock, files and settings of this peer, and the policies of ' +
-    'its cluster. It changes nothing. If no daemon is running, only the machine is checked, ' +
+    'its cluster. It tries to start a data process, to write to the peer directory and to connect to ' +
+    'the other peers, and leaves nothing changed. If no daemon is running, only the machine is checked, ' +
     'which is useful before installation. For current failures, see shoal status.'
   static override examples = ['<%= config.bin %> doctor', '<%= config.bin %> doctor --exit-code']
   static override flags = {

@@ -43,14 +43,17 @@ export const configKeys = {
   'net.listen': {
     kind: 'address',
     default: '0.0.0.0:7440',
-    doc: 'Address on which the data process listens for other peers, as HOST:PORT.',
+    doc:
+      'Address on which the data process listens for other peers, as HOST:PORT. `[::]` listens ' +
+      'on IPv6 and IPv4, and is the default on a host that has only IPv6 addresses. A host name ' +
+      'is resolved at startup, so the daemon then does not start while DNS is down.',
   },
   'net.advertise': {
     kind: 'addresses',
     default: [],
     doc:
       'Addresses advertised to other peers. Default: `net.listen`, or the addresses of the ' +
-      'host.',
+      'host. If gossip listens on all addresses, it is advertised at the same hosts.',
   },
   'net.seek': {
     kind: 'addresses',

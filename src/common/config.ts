@@ -6,7 +6,7 @@ import { parse, TomlError } from 'smol-toml'
 import { type ConfigKey, type ConfigKeyName, configKeys } from './config-keys.ts'
 import { parseDuration } from './duration.ts'
 import { ShoalError } from './errors.ts'
-import { parseHostPort } from './host-port.ts'
+import { isWildcard, parseHostPort } from './host-port.ts'
 import { nearest } from './text/nearest.ts'
 import { parseSize } from './units.ts'
 
@@ -41,6 +41,8 @@ export interface ConfigSources {
   file?: string
   /** The operator named the file explicitly, so a missing file is an error. */
   isFileRequired?: boolean
+  /** Defaults that depend on the host. They replace those of `configKeys`. */
+  defaults?: ConfigOverrides
   env?: NodeJS.ProcessEnv
   flags?: ConfigOverrides
 }
@@ -53,6 +55,7 @@ export function loadConfig(sources: ConfigSources): Config {
   const values: Record<string, unknown> = {}
   for (const name of names) values[name] = readDefault(name)
   const layers: [string, Record<string, unknown>][] = [
+    ['the defaults', sources.defaults ?? {}],
     [sources.file ?? 'shoal.toml', readFileLayer(sources.file, sources.isFileRequired ?? false)],
     ['the environment', readEnvLayer(sources.env ?? {})],
     ['the command line', sources.flags ?? {}],
@@ -164,12 +167,14 @@ function readValue(origin: string, name: ConfigKeyName, raw: unknown): unknown {
       if (typeof raw !== 'string') throw fail('expected a quoted string')
       return raw
     case 'address':
-      if (typeof raw !== 'string' || !isListenAddress(raw))
-        throw fail('expected an IP address and a port, such as 0.0.0.0:7440 or [::]:7440')
+      if (typeof raw !== 'string' || !parseHostPort(raw))
+        throw fail('expected HOST:PORT, such as 0.0.0.0:7440, [::]:7440 or p1.example.org:7440')
       return raw
     case 'addresses':
       if (!Array.isArray(raw) || !raw.every(isDialAddress))
-        throw fail('expected a list of HOST:PORT, such as ["10.0.0.1:7440"]')
+        throw fail(
+          'expected a list of HOST:PORT that other hosts can connect to, such as ["10.0.0.1:7440"]',
+        )
       return Object.freeze([...raw])
     case 'flag':
       if (typeof raw !== 'boolean') throw fail('expected true or false')
@@ -199,15 +204,9 @@ function readValue(origin: string, name: ConfigKeyName, raw: unknown): unknown {
   }
 }
 
-/** Host names are not accepted, because a peer must be able to start while DNS is down. */
-function isListenAddress(text: string): boolean {
-  const found = parseHostPort(text)
-  return found !== undefined && found.kind !== 'name'
-}
-
 function isDialAddress(raw: unknown): boolean {
   const found = typeof raw === 'string' ? parseHostPort(raw) : undefined
-  return found !== undefined && found.port > 0
+  return found !== undefined && found.port > 0 && !isWildcard(String(raw))
 }
 
 type Fail = (why: string) => ShoalError

@@ -1,6 +1,7 @@
 // The error type of the control plane and its representation in the API. Every error has a stable
 // code, which determines the exit code and HTTP status, and a message. It may also have a cause
 // (`why`) and a suggested action (`next`).
+import { getSystemErrorMap } from 'node:util'
 import { type ExitCode, exitCode } from './exit-code.ts'
 
 interface Kind {
@@ -85,14 +86,35 @@ export function isErrorCode(code: unknown): code is ErrorCode {
   return typeof code === 'string' && Object.hasOwn(errorKinds, code)
 }
 
-/** Converts any thrown value to a `ShoalError`. Unexpected exceptions become `internal`. */
+/**
+ * Converts any thrown value to a `ShoalError`. A failed system call is described by its operation
+ * and object; other exceptions become `internal`.
+ */
 export function toShoalError(thrown: unknown): ShoalError {
   if (thrown instanceof ShoalError) return thrown
+  if (isSystemError(thrown)) return fromSystemError(thrown)
   const message = thrown instanceof Error ? thrown.message : String(thrown)
   return new ShoalError('internal', message || 'unknown error', {
     why: 'this is a bug in Shoal',
     next: 'check the daemon log and report the bug',
   })
+}
+
+type SystemError = Error & { errno: number; syscall: string; path?: string; address?: string }
+
+function isSystemError(thrown: unknown): thrown is SystemError {
+  return thrown instanceof Error && 'syscall' in thrown && 'errno' in thrown
+}
+
+function fromSystemError({ errno, syscall, path, address, message }: SystemError): ShoalError {
+  const [name = '', why = message] = getSystemErrorMap().get(errno) ?? []
+  const object = path ?? address
+  const what = `${syscall.split(' ')[0]}${object === undefined ? '' : ` of ${object}`} failed: ${why}`
+  if (['ENOSPC', 'EDQUOT'].includes(name))
+    return new ShoalError('no_space', what, { next: 'free space on that file system, then retry' })
+  if (['EACCES', 'EPERM', 'EROFS'].includes(name))
+    return new ShoalError('io', what, { next: 'check its permissions and mount options' })
+  return new ShoalError('io', what)
 }
 
 /** Converts an error to its API representation, in which `next` is named `hint`. */

@@ -21,3 +21,13 @@ export function parseHostPort(text: string): HostPort | undefined {
   if (isIPv4(host)) return { kind: 'ip4', host, port }
   return /^[a-zA-Z0-9._-]{1,253}$/.test(host) ? { kind: 'name', host, port } : undefined
 }
+
+/** Returns true if only this host can reach the HOST:PORT `address`. */
+export function isLoopback(address: string): boolean {
+  return /^(127\.[\d.]+|\[::1\]|localhost):/.test(address)
+}
+
+/** Returns true if the HOST:PORT `address` stands for all addresses of a host. */
+export function isWildcard(address: string): boolean {
+  return /^(0\.0\.0\.0|\[::\]):/.test(address)
+}

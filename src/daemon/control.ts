@@ -82,6 +82,11 @@ export class Control {
     // The lock and the socket come first, so that a second daemon fails before it changes anything.
     this.#lock = lockDirectory(paths.dir)
     const group = await findGroup(config['api.group'])
+    if (group === undefined) {
+      const message =
+        "api.group does not exist; only root and the daemon's user can use the sockets"
+      log.info({ group: config['api.group'] }, message)
+    }
     const link = new DataLink({
       socketPath: paths.dataSocket,
       configPath: paths.dataConfig,

@@ -12,7 +12,8 @@ import { isSystemStopping } from '../ublk/unmount.ts'
 import { Control } from './control.ts'
 import { DataProcess } from './data-process/process.ts'
 import { makeGossip } from './gossip/port.ts'
-import { gossipListen } from './self.ts'
+import { hostDefaults, resolveListenAddresses } from './listen-addresses.ts'
+import { gossipListen, ownHosts } from './self.ts'
 
 /** Command-line options of the daemon. A null `configPath` selects the file in `dir`. */
 export interface DaemonOptions {
@@ -27,12 +28,15 @@ export interface DaemonOptions {
  */
 export async function runDaemon(options: DaemonOptions): Promise<void> {
   const paths = peerPaths(options.dir)
-  const config = loadConfig({
+  const hosts = ownHosts()
+  const loaded = loadConfig({
+    defaults: hostDefaults(hosts),
     file: options.configPath ?? paths.config,
     isFileRequired: options.configPath !== null,
     env: process.env,
     flags: options.overrides,
   })
+  const config = await resolveListenAddresses(loaded, hosts)
   const log = createLog(config['log.level'])
   const control = new Control({
     config,

@@ -6,6 +6,7 @@ import type { Self } from '../cluster/membership/membership.ts'
 import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
 import { ShoalError } from '../common/errors.ts'
+import { isWildcard } from '../common/host-port.ts'
 import { isName } from '../common/names.ts'
 import type { Address } from '../data/state.ts'
 
@@ -22,6 +23,14 @@ export function selfOf(config: Config, hosts = () => ownHosts()): Self {
     get addresses() {
       const current = addressesOf(config, hosts())
       return current.some(one => one.role === 'data') ? current : addressesOf(config, ['127.0.0.1'])
+    },
+    get addressWarning() {
+      if (addressesOf(config, hosts()).some(one => one.role === 'data')) return undefined
+      const remedy =
+        hosts().length > 0
+          ? 'set net.listen to [::]:PORT to use IPv6'
+          : 'bring the network up, or set net.advertise'
+      return `this host has no address for ${config['net.listen']}, so this peer advertises 127.0.0.1, which other hosts cannot reach; ${remedy}`
     },
     domains: { rack: config['peer.rack'], zone: config['peer.zone'] },
   }
@@ -43,11 +52,19 @@ export function peerNameOf(configured: string | null, host: string): string {
 export function addressesOf(config: Config, hosts: readonly string[] = ownHosts()): Address[] {
   const advertised = config['net.advertise']
   const data = advertised.length > 0 ? advertised : reachable(config['net.listen'], hosts)
-  const gossip = config['gossip.enabled'] ? reachable(gossipListen(config), hosts) : []
+  const gossip = config['gossip.enabled'] ? gossipAddresses(config, hosts) : []
   return [
     ...data.map(address => ({ role: 'data' as const, address })),
     ...gossip.map(address => ({ role: 'gossip' as const, address })),
   ]
+}
+
+/** If other peers need `net.advertise` to reach this host, they need it for gossip too. */
+function gossipAddresses(config: Config, hosts: readonly string[]): string[] {
+  const [listen, advertised] = [gossipListen(config), config['net.advertise']]
+  if (advertised.length === 0 || !isWildcard(listen)) return reachable(listen, hosts)
+  const { port } = splitPort(listen)
+  return [...new Set(advertised.map(address => `${splitPort(address).host}:${port}`))]
 }
 
 /**
@@ -70,7 +87,7 @@ function splitPort(listen: string): { host: string; port: number } {
  */
 export function reachable(listen: string, hosts: readonly string[]): string[] {
   const { host, port } = splitPort(listen)
-  if (host !== '0.0.0.0' && host !== '[::]') return [listen]
+  if (!isWildcard(listen)) return [listen]
   return hosts
     .filter(own => host === '[::]' || !own.startsWith('['))
     .slice(0, addressesMax)

@@ -1,8 +1,10 @@
 // The checks of `shoal doctor` that need the cluster state: policies, memory budget, disks and
 // addresses. They are pure functions of the facts that doctor.ts collects.
 import { defaultMinInSync } from '../common/defaults.ts'
+import { isLoopback } from '../common/host-port.ts'
 import { formatSize } from '../common/units.ts'
 import { type ClusterState, type PolicyRecord, width } from '../data/state.ts'
+import type { FailedLink } from './attempts.ts'
 import { type Check, finding, ok } from './check.ts'
 
 /** The inputs of the cluster checks. */
@@ -20,6 +22,7 @@ export interface ClusterFacts {
   files: ReadonlyMap<number, number>
   /** The paths of those files that users other than the owner can access. */
   exposedFiles: readonly string[]
+  failedLinks: readonly FailedLink[]
 }
 
 /** Runs the checks of this peer, followed by those of each policy. */
@@ -29,6 +32,7 @@ export function clusterChecks(facts: ClusterFacts): Check[] {
     checkFileDisks(facts),
     checkFilePermissions(facts),
     checkAddresses(facts),
+    checkLinks(facts),
   ]
   return [...checks, ...facts.state.policies.flatMap(policy => policyChecks(policy, facts))]
 }
@@ -100,13 +104,20 @@ function checkFileDisks({ files }: ClusterFacts): Check {
   return finding('note', 'disks', message, 'use whole disks or partitions for production data')
 }
 
+function checkLinks({ failedLinks }: ClusterFacts): Check {
+  if (failedLinks.length === 0) return ok('links', 'all running peers accept connections')
+  const failures = failedLinks.map(({ peer, role, why }) => `the ${role} port of ${peer} (${why})`)
+  const next = 'check firewalls and name resolution, and net.listen and net.advertise on that peer'
+  return finding('warn', 'links', `cannot connect to ${failures.join(', ')}`, next)
+}
+
 /** Remote peers cannot connect to a peer that advertises only loopback addresses. */
 function checkAddresses({ state, self }: ClusterFacts): Check {
   const addressesOf = (id: number) => state.peers.find(peer => peer.id === id)?.addresses ?? []
-  const isLoopback = (one: { address: string }) => /^(127\.|\[::1\]|localhost:)/.test(one.address)
+  const isLocal = (one: { address: string }) => isLoopback(one.address)
   const others = state.peers.filter(peer => peer.id !== self)
-  const hasRemotePeers = others.some(peer => peer.addresses.some(one => !isLoopback(one)))
-  if (hasRemotePeers && addressesOf(self).length > 0 && addressesOf(self).every(isLoopback)) {
+  const hasRemotePeers = others.some(peer => peer.addresses.some(one => !isLocal(one)))
+  if (hasRemotePeers && addressesOf(self).length > 0 && addressesOf(self).every(isLocal)) {
     const message = 'this peer advertises only loopback addresses, which other peers cannot reach'
     return finding('error', 'addresses', message, 'set net.listen or net.advertise')
   }

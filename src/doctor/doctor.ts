@@ -2,7 +2,9 @@
 // and passes them to the pure check functions. The daemon calls `runDoctor`; the CLI calls
 // `runMachineChecks` if no daemon responds.
 import { statSync } from 'node:fs'
+import { toShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import { tryLinks, tryMachine } from './attempts.ts'
 import { type Check, finding, ok, sortBySeverity } from './check.ts'
 import { clusterChecks } from './cluster-checks.ts'
 import { type Machine, readMachine } from './machine.ts'
@@ -15,6 +17,8 @@ export interface DoctorInit {
   dir: string
   /** Returns this peer's ID, or null if it belongs to no cluster. */
   selfId: () => number | null
+  /** `addressWarning` says why other hosts cannot use this peer's fallback addresses. */
+  self: { addressWarning?: string | undefined }
   versions: () => { control: string; data: string | null }
   status: () => Promise<{ health: Check['result']; reasons: readonly unknown[] }>
 }
@@ -25,7 +29,12 @@ export interface DoctorInit {
  */
 export async function runDoctor(init: DoctorInit): Promise<Check[]> {
   const machine = readMachine(init.dir)
-  const checks = [...machineChecks(machine), checkVersions(init)]
+  const checks = machineChecks(machine, await tryMachine(init.dir))
+  const warning = init.self.addressWarning
+  if (warning) checks.push(finding('warn', 'network', warning, 'see net.listen in shoal.toml(5)'))
+  const dataFailure = await tryDataProcess(init.cluster)
+  if (dataFailure) return sortBySeverity([...checks, dataFailure])
+  checks.push(checkVersions(init))
   const self = init.selfId()
   if (self === null) {
     const next = 'shoal cluster init, or shoal cluster join'
@@ -38,10 +47,27 @@ export async function runDoctor(init: DoctorInit): Promise<Check[]> {
 /**
  * Checks only the machine, and reports the missing daemon as an error. `dir` is the peer directory.
  */
-export function runMachineChecks(dir: string): Check[] {
+export async function runMachineChecks(dir: string): Promise<Check[]> {
   const next = 'start it with shoal daemon run or your service manager'
   const daemon = finding('error', 'daemon', 'no daemon is responding', next)
-  return sortBySeverity([daemon, ...machineChecks(readMachine(dir))])
+  return sortBySeverity([daemon, ...machineChecks(readMachine(dir), await tryMachine(dir))])
+}
+
+/** Returns a finding if the data process does not respond. Its last log line is often the cause. */
+async function tryDataProcess(cluster: ClusterPort): Promise<Check | undefined> {
+  try {
+    await cluster.data.request('device.list', {})
+    return undefined
+  } catch (thrown) {
+    const { message, why, next } = toShoalError(thrown)
+    const text = why === null ? message : `${message}: ${why}`
+    return finding(
+      'error',
+      'data process',
+      text,
+      next ?? 'check log/data.log in the peer directory',
+    )
+  }
 }
 
 async function runClusterChecks(
@@ -49,11 +75,12 @@ async function runClusterChecks(
   machine: Machine,
   self: number,
 ): Promise<Check[]> {
-  const [state, data, disks, status] = await Promise.all([
+  const [state, data, disks, status, failedLinks] = await Promise.all([
     init.cluster.state(),
     init.cluster.data.request('status.get', {}),
     init.cluster.data.request('disk.list', {}),
     init.status(),
+    init.cluster.state().then(tryLinks),
   ])
   const files = new Map<number, number>()
   const exposedFiles: string[] = []
@@ -64,7 +91,7 @@ async function runClusterChecks(
     if ((file.mode & 0o077) !== 0) exposedFiles.push(disk.path)
   }
   const facts = {
-    ...{ state, self, files, exposedFiles },
+    ...{ state, self, files, exposedFiles, failedLinks },
     hypervisor: machine.hypervisor,
     memoryBytes: data.budget.bytes ?? 0,
     memoryWantedBytes: data.budget.wanted_bytes ?? 0,

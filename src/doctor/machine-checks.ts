@@ -1,9 +1,12 @@
 // The checks of `shoal doctor` that determine whether this machine is fit to run a peer. They are
-// pure functions of the facts that machine.ts collects.
+// pure functions of the facts that machine.ts and attempts.ts collect.
 import { formatSize } from '../common/units.ts'
+import type { Attempts } from './attempts.ts'
 import { type Check, finding, ok } from './check.ts'
 import type { Machine } from './machine.ts'
 
+/** The first kernel with `IORING_SETUP_DEFER_TASKRUN`. */
+const ioUringKernel = [6, 1] as const
 /** The first kernel whose ublk driver supports user copy. */
 const ublkKernel = [6, 5] as const
 /** The first kernel without a known ublk bug. */
@@ -23,28 +26,39 @@ const remoteFileSystems = new Map([
 ])
 
 /** Runs all machine checks. */
-export function machineChecks(machine: Machine): Check[] {
+export function machineChecks(machine: Machine, attempts: Attempts): Check[] {
   return [
-    checkIoUring(machine),
-    checkDeviceDrivers(machine),
+    checkIoUring(machine, attempts.ioUring),
+    checkDeviceDrivers(machine, attempts.ublk),
     checkSwap(machine),
     checkOpenFileLimit(machine),
-    checkFileSystem(machine),
+    checkFileSystem(machine, attempts.directory),
     checkFreeSpace(machine),
   ]
 }
 
-function checkIoUring({ ioUringDisabled, isRoot }: Machine): Check {
-  if (ioUringDisabled === 2 || (ioUringDisabled === 1 && !isRoot)) {
-    const message = `kernel.io_uring_disabled is ${ioUringDisabled}: the data process cannot run`
-    return finding('error', 'io_uring', message, 'sysctl -w kernel.io_uring_disabled=0')
-  }
-  return ok('io_uring', 'allowed')
+function checkIoUring({ ioUringDisabled, isRoot, kernel }: Machine, failure: string | null): Check {
+  if (failure === null) return ok('io_uring', 'works')
+  const failed = (next: string) =>
+    finding('error', 'io_uring', `the data process cannot run: ${failure}`, next)
+  if (ioUringDisabled === 2 || (ioUringDisabled === 1 && !isRoot))
+    return failed('sysctl -w kernel.io_uring_disabled=0')
+  if (!isKernelAtLeast(kernel, ioUringKernel)) return failed('use Linux 6.1 or newer')
+  if (!/io_uring|not permitted|not implemented|denied|SIGSYS/.test(failure))
+    return failed('check the installation, and that the temporary directory is writable')
+  return failed(
+    'allow the io_uring system calls in the seccomp profile of the container or service ' +
+      '(SystemCallFilter=), and in any SELinux or AppArmor policy',
+  )
 }
 
-function checkDeviceDrivers(machine: Machine): Check {
+function checkDeviceDrivers(machine: Machine, failure: string | null): Check {
   const { kernel, hasUblk, hasNbd } = machine
   const name = 'devices'
+  if (failure !== null) {
+    const next = 'run the daemon as root; in a container, grant access to the ublk devices'
+    return finding('note', name, `volumes cannot be attached through ublk: ${failure}`, next)
+  }
   if (hasUblk && isKernelAtLeast(kernel, fixedUblkKernel)) return ok(name, `ublk, Linux ${kernel}`)
   if (hasUblk && isKernelAtLeast(kernel, ublkKernel)) {
     return finding(
@@ -83,8 +97,12 @@ function checkOpenFileLimit({ openFilesMax }: Machine): Check {
   )
 }
 
-function checkFileSystem({ dir }: Machine): Check {
+function checkFileSystem({ dir }: Machine, failure: string | null): Check {
   const name = 'directory'
+  if (failure !== null) {
+    const next = "make it writable for the daemon's user, or choose another directory (--dir)"
+    return finding('error', name, `cannot write to ${dir.path}: ${failure}`, next)
+  }
   const volatileName = volatileFileSystems.get(dir.fileSystem)
   if (volatileName) {
     const message = `${dir.path} is on ${volatileName}: a reboot erases the peer identity and cluster state`

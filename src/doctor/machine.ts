@@ -55,10 +55,13 @@ export function readMachine(dir: string): Machine {
 
 /** Describes the file system of the directory, or of its nearest existing ancestor. */
 function statDirectory(wanted: string): Directory {
-  let path = wanted
-  while (!existsSync(path) && dirname(path) !== path) path = dirname(path)
-  const { type, bavail, bsize } = statfsSync(path)
+  const { type, bavail, bsize } = statfsSync(nearestExisting(wanted))
   return { path: wanted, fileSystem: type, freeBytes: bavail * bsize }
+}
+
+/** Returns `path` if it exists, and otherwise its nearest ancestor that does. */
+export function nearestExisting(path: string): string {
+  return existsSync(path) || dirname(path) === path ? path : nearestExisting(dirname(path))
 }
 
 function detectHypervisor(): string | null {

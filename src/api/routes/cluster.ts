@@ -6,10 +6,15 @@ import { parseDuration } from '../../common/duration.ts'
 import { define } from '../route.ts'
 import { Default, Flag, Name, Nullable, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
 
+const AddressWarning = Type.Optional(
+  Type.String({ description: 'present if other hosts cannot reach the addresses of this peer' }),
+)
+
 const JoinedSchema = Type.Object({
   cluster_id: Type.String(),
   peer_id: Type.Integer(),
   peer: Type.String(),
+  warning: AddressWarning,
 })
 
 const LeavingSchema = Type.Object({
@@ -137,7 +142,11 @@ export const clusterRoutes = {
           parseDuration(defaults.tokenLifetime),
         ),
       }),
-      reply: Type.Object({ token: Type.String(), expires_at: Type.String() }),
+      reply: Type.Object({
+        token: Type.String(),
+        expires_at: Type.String(),
+        warning: AddressWarning,
+      }),
     },
     ({ services, body }) => services.membership.token(body.ttl_ms),
   ),

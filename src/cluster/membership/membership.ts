@@ -15,6 +15,8 @@ import { describeFaultTolerance, votersView } from './voters.ts'
 export interface Self {
   peerName: string
   addresses: Address[]
+  /** Set while `addresses` are a fallback that other hosts cannot use. */
+  addressWarning?: string | undefined
   domains: { rack: string; zone: string }
 }
 
@@ -51,6 +53,8 @@ export interface JoinedView {
   cluster_id: string
   peer_id: number
   peer: string
+  /** See `Self.addressWarning`. */
+  warning?: string | undefined
 }
 
 /** Parameters for restoring a cluster from its disks. */
@@ -89,10 +93,16 @@ export class Membership {
   }
 
   /** Issues a single-use join token that is valid for `ttlMs`. */
-  async token(ttlMs: number): Promise<{ token: string; expires_at: string }> {
-    const { addresses } = this.#self
+  async token(
+    ttlMs: number,
+  ): Promise<{ token: string; expires_at: string; warning?: string | undefined }> {
+    const { addresses, addressWarning: warning } = this.#self
     const issued = await this.#cluster.data.request('cluster.token', { ttl_ms: ttlMs, addresses })
-    return { token: issued.token, expires_at: new Date(issued.expires_at_ms).toISOString() }
+    return {
+      token: issued.token,
+      expires_at: new Date(issued.expires_at_ms).toISOString(),
+      warning,
+    }
   }
 
   /** Joins the cluster that issued `token`. A witness votes but stores no data. */
@@ -196,7 +206,7 @@ export class Membership {
   #joined(joined: { cluster_id: string; peer_id: number }): JoinedView {
     this.#cluster.invalidate()
     this.#local.joined(joined.peer_id)
-    return { ...joined, peer: this.#self.peerName }
+    return { ...joined, peer: this.#self.peerName, warning: this.#self.addressWarning }
   }
 }
 

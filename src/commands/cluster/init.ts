@@ -20,6 +20,7 @@ export default class ClusterInit extends ShoalCommand {
     const { flags } = await this.parse(ClusterInit)
     const created = await this.client(flags).call('cluster.init', { body: { name: flags.name } })
     this.print(flags.json, created, () => `created cluster ${flags.name} with peer ${created.peer}`)
+    if (created.warning) this.note(`warning: ${created.warning}`)
     this.note((await this.client(flags).call('cluster.show')).safety)
     this.note('next: add a disk (shoal disk add DEV) and invite other peers (shoal cluster token)')
   }

@@ -33,6 +33,7 @@ export default class ClusterJoin extends ShoalCommand {
     const api = this.client(flags)
     const joined = await api.call('cluster.join', { body: { token, witness } })
     this.print(flags.json, joined, () => `${joined.peer} joined cluster ${joined.cluster_id}`)
+    if (joined.warning) this.note(`warning: ${joined.warning}`)
     this.note((await api.call('cluster.show')).safety)
     if (!witness) this.note('next: add a disk: shoal disk add DEV')
   }

@@ -31,6 +31,7 @@ export default class ClusterToken extends ShoalCommand {
     }
     const created = await this.client(flags).call('cluster.token', { body: { ttl_ms } })
     this.print(flags.json, created, () => created.token)
+    if (created.warning) this.note(`warning: ${created.warning}`)
     if (flags.json) return
     this.note(
       `next: before ${created.expires_at}, run shoal cluster join on the new peer and enter the token`,

@@ -104,7 +104,7 @@ export function buildServices(init: ServicesInit): Services {
     devices,
     exports: new Exports(cluster, { socketPath: paths.nbdSocket, selfId }),
     status,
-    doctor: () => runDoctor({ cluster, dir: paths.dir, selfId, versions, status }),
+    doctor: () => runDoctor({ cluster, dir: paths.dir, self, selfId, versions, status }),
     placement: new PlacementService(cluster, usedBytes, self.peerName),
     movement,
     tasks: () => allTasks(cluster, peer, movement),

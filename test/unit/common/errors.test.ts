@@ -1,4 +1,5 @@
 // Tests error codes, their API representation and spelling suggestions.
+import { readFile } from 'node:fs/promises'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import {
@@ -51,6 +52,14 @@ errors('a similar word is suggested, and a dissimilar one is not', () => {
   assert.is(nearest('volum', ['volume', 'peer', 'disk']), 'volume')
   assert.is(nearest('xyzzy', ['volume', 'peer', 'disk']), undefined)
   assert.is(nearest('', []), undefined)
+})
+
+errors('a failed system call is named with its object, and is not called a bug', async () => {
+  const error = await readFile('/none/file').then(toShoalError, toShoalError)
+  assert.equal(
+    [error.code, error.message],
+    ['io', 'open of /none/file failed: no such file or directory'],
+  )
 })
 
 errors.run()

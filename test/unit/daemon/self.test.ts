@@ -3,6 +3,7 @@ import type { NetworkInterfaceInfo } from 'node:os'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { loadConfig } from '../../../src/common/config.ts'
+import { hostDefaults, resolveListenAddresses } from '../../../src/daemon/listen-addresses.ts'
 import { addressesOf, gossipListen, ownHosts, reachable, selfOf } from '../../../src/daemon/self.ts'
 
 const self = suite('self')
@@ -29,6 +30,33 @@ self('a cluster can be created on a host without a network', () => {
     onLoopback,
   )
   assert.equal(addressesOf(config, []), [])
+  assert.match(selfOf(config, () => []).addressWarning ?? '', 'other hosts cannot reach')
+  assert.match(selfOf(config, () => ['[fd00::2]']).addressWarning ?? '', 'to use IPv6')
+  assert.is(selfOf(config, () => ['10.0.0.1']).addressWarning, undefined)
+})
+
+self('the default address follows the IP families of the host', () => {
+  const advertised = (...hosts: string[]) =>
+    addressesOf(loadConfig({ defaults: hostDefaults(hosts) }), hosts).map(one => one.address)
+  assert.equal(advertised('[fd00::2]'), ['[fd00::2]:7440', '[fd00::2]:7441'])
+  assert.equal(advertised('[fd00::2]', '10.0.0.1'), ['10.0.0.1:7440', '10.0.0.1:7441'])
+})
+
+self('gossip is advertised at the hosts of net.advertise', () => {
+  const config = loadConfig({ flags: { 'net.advertise': ['p1.example.org:7440'] } })
+  const gossip = addressesOf(config, ['172.17.0.2']).filter(one => one.role === 'gossip')
+  assert.equal(gossip, [{ role: 'gossip', address: 'p1.example.org:7441' }])
+})
+
+self('a host name to listen on resolves to an address that other hosts can use', async () => {
+  const listen = (...found: string[]) =>
+    resolveListenAddresses(
+      loadConfig({ flags: { 'net.listen': 'p1:7450' } }),
+      ['[fd00::2]'],
+      async () => found,
+    )
+  assert.is((await listen('127.0.1.1', '10.9.9.9', '[fd00::2]'))['net.listen'], '[fd00::2]:7450')
+  assert.match(await listen('127.0.1.1').then(String, error => error.why), 'only to 127.0.1.1')
 })
 
 self('gossip uses the next port unless it is configured', () => {

@@ -2,6 +2,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { ClusterState } from '../../../src/data/state.ts'
+import type { Attempts } from '../../../src/doctor/attempts.ts'
 import { sortBySeverity } from '../../../src/doctor/check.ts'
 import { type ClusterFacts, clusterChecks } from '../../../src/doctor/cluster-checks.ts'
 import { type Machine, readMachine } from '../../../src/doctor/machine.ts'
@@ -24,17 +25,23 @@ const healthy: Machine = {
   dir: { path: '/var/lib/shoal', fileSystem: 0xef53, freeBytes: 2 ** 33 },
 }
 
-const machineFindings = (machine: Partial<Machine>) =>
-  machineChecks({ ...healthy, ...machine })
+const succeeded: Attempts = { ioUring: null, ublk: null, directory: null }
+
+const machineFindings = (machine: Partial<Machine>, attempts: Partial<Attempts> = {}) =>
+  machineChecks({ ...healthy, ...machine }, { ...succeeded, ...attempts })
     .filter(check => check.result !== 'ok')
     .map(check => `${check.result} ${check.name}`)
 
 doctor('a healthy machine passes, and each problem is reported', () => {
   assert.equal(machineFindings({}), [])
-  assert.equal(machineFindings({ ioUringDisabled: 2 }), ['error io_uring'])
-  assert.equal(machineFindings({ ioUringDisabled: 1 }), [], 'root may use io_uring')
-  assert.equal(machineFindings({ ioUringDisabled: 1, isRoot: false }), ['error io_uring'])
-  assert.equal(machineFindings({ ioUringDisabled: null }), [])
+  assert.equal(machineFindings({}, { ioUring: 'EPERM' }), ['error io_uring'])
+  assert.equal(machineFindings({}, { ublk: 'EPERM' }), ['note devices'])
+  assert.equal(machineFindings({}, { directory: 'EROFS' }), ['error directory'])
+  const [disabled] = machineChecks(
+    { ...healthy, ioUringDisabled: 2 },
+    { ...succeeded, ioUring: 'EPERM' },
+  )
+  assert.match(disabled!.next!, 'kernel.io_uring_disabled=0')
   assert.equal(machineFindings({ kernel: '6.12.1' }), ['note devices'])
   assert.equal(machineFindings({ kernel: '10.0' }), [])
   assert.equal(machineFindings({ hasUblk: false }), ['note devices'])
@@ -62,6 +69,7 @@ const clusterFindings = (
     memoryWantedBytes: 2 ** 29,
     files: new Map(),
     exposedFiles: [],
+    failedLinks: [],
     ...more,
   }
   return clusterChecks(facts).filter(check => check.result !== 'ok')
@@ -111,7 +119,9 @@ doctor('reports unsuitable policies, memory budgets, disks and addresses', () =>
 doctor('this machine can be read, and results are sorted by severity', () => {
   const machine = readMachine('/var/lib/shoal/not/there/yet')
   assert.ok(machine.memoryBytes > 2 ** 20 && machine.dir.freeBytes > 0)
-  const order = sortBySeverity(machineChecks({ ...healthy, swapCount: 1, ioUringDisabled: 2 }))
+  const order = sortBySeverity(
+    machineChecks({ ...healthy, swapCount: 1 }, { ...succeeded, directory: 'EROFS' }),
+  )
   assert.equal(
     order.slice(0, 3).map(check => check.result),
     ['error', 'warn', 'ok'],

@@ -1,0 +1,62 @@
+// Forms a cluster of peers that listen and advertise by host name and by IPv6 address.
+
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { poll } from '../../../src/common/clock.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
+import { systemRandom } from '../../../src/common/random.ts'
+import { findFreePorts } from '../../../src/demo/free-port.ts'
+import { apiOf } from '../../helpers/cluster/api.ts'
+import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { shoalPath } from '../../helpers/run-shoal.ts'
+
+const test = suite('address forms')
+const root = mkdtempSync(join(tmpdir(), 'shoal-addresses-'))
+const daemons: ChildProcess[] = []
+test.after(async () => {
+  await Promise.all(daemons.map(daemon => daemon.kill() && once(daemon, 'exit')))
+  rmSync(root, { recursive: true })
+})
+
+async function start(name: string, host: string, advertised: string) {
+  const [data, gossip] = await findFreePorts(2, systemRandom)
+  const env = {
+    ...process.env,
+    SHOAL_NET_LISTEN: `${host}:${data}`,
+    SHOAL_GOSSIP_LISTEN: `${host}:${gossip}`,
+    SHOAL_NET_ADVERTISE: `${advertised}:${data}`,
+  }
+  const dir = join(root, name)
+  daemons.push(
+    spawn(shoalPath, ['daemon', 'run', '--dir', dir, '--name', name], { env, stdio: 'ignore' }),
+  )
+  const api = apiOf(peerPaths(dir).apiSocket)
+  assert.ok(await poll(hangGuardMs, 100, () => api.text('/readyz').catch(() => undefined)), name)
+  return api
+}
+
+test('peers find each other by host name and by IPv6 address', async () => {
+  const [named, ipv6] = await Promise.all([
+    start('named', 'localhost', 'localhost'),
+    start('ipv6', '[::]', '[::1]'),
+  ])
+  await named.call('cluster.init', { body: { name: 'mixed' } })
+  const { token } = await named.call('cluster.token', { body: { ttl_ms: 3_600_000 } })
+  await ipv6.call('cluster.join', { body: { token } })
+  const { addresses } = await ipv6.call('peer.show', { params: { name: 'ipv6' } })
+  assert.ok(addresses.length > 0 && addresses.every(one => one.includes('[::1]:')), `${addresses}`)
+  for (const api of [named, ipv6]) {
+    const isLinked = async () =>
+      (await api.call('doctor.show')).checks.find(
+        one => one.name === 'links' && one.result === 'ok',
+      )
+    assert.ok(await poll(hangGuardMs, 200, isLinked))
+  }
+})
+
+test.run()
