@@ -27,9 +27,11 @@ stop_load
 print_recovery_times
 
 step "fstrim frees the space of a removed file, and the file system is consistent"
+# The figure is empty if a store replies late, and it lags behind the writes.
+has_baseline() { baseline=$(written p1 vol); [ "${baseline:-0}" -ge 1048576 ]; }
+until_true $hang_guard has_baseline || die "written: $baseline"
 dd if=/dev/urandom of=/mnt/v/big bs=1M count=8 oflag=direct status=none
-# The figure is empty if a store replies late.
-has_big() { full=$(written p1 vol); [ "${full:-0}" -ge 8388608 ]; }
+has_big() { full=$(written p1 vol); [ "${full:-0}" -ge $((baseline + 8388608)) ]; }
 has_freed() { now=$(written p1 vol); [ "${now:-$full}" -lt $((full - 8000000)) ]; }
 until_true $hang_guard has_big || die "written: $full"
 rm /mnt/v/big
