@@ -12,7 +12,7 @@ export const scrubsPerDigestMax = 64
 /** Maximum size of a program version in a digest. */
 export const versionBytesMax = 32
 /** Maximum size of a disk's state in a digest. */
-export const stateBytesMax = 32
+export const stateBytesMax = 24
 /** Maximum size of an event's code. */
 export const codeBytesMax = 64
 /** Maximum size of an event's subject. */

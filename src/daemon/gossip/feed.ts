@@ -26,6 +26,8 @@ export interface GossipFeedInit {
 
 /** Minimum time between two passes, however often the feed is woken. */
 const passGapMsMin = 1_000
+/** Time between two samples of the disks' usage, which changes without any event. */
+const sampleIntervalMs = 2_000
 /** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
 const stateAgeMsMax = 10_000
 /** Used bytes are compared in steps of 1/100 of the disk; smaller changes are not significant. */
@@ -42,6 +44,7 @@ export class GossipFeed {
   #isWoken = false
   #lastPassMs = Number.NEGATIVE_INFINITY
   #publishedMs = Number.NEGATIVE_INFINITY
+  #updatedMs = Number.NEGATIVE_INFINITY
   #publishedKey = ''
 
   constructor(init: GossipFeedInit) {
@@ -69,11 +72,12 @@ export class GossipFeed {
 
   async #runPass(): Promise<void> {
     this.#isRunning = true
+    const wasWoken = this.#isWoken
     this.#isWoken = false
     this.#lastPassMs = this.#init.clock.monotonicMs()
     let nextMs = this.#init.digestMs
     try {
-      nextMs = await this.#feed()
+      nextMs = await this.#feed(wasWoken)
     } catch (thrown) {
       // This is expected while the data process is starting.
       this.#init.log.debug({ err: thrown }, 'failed to update gossip')
@@ -84,20 +88,25 @@ export class GossipFeed {
   }
 
   /** Runs one pass, and returns the delay until the next one if nothing changes. */
-  async #feed(): Promise<number> {
-    const { gossip, cluster, peer, digestMs } = this.#init
+  async #feed(wasWoken: boolean): Promise<number> {
+    const { gossip, cluster, peer, clock, digestMs } = this.#init
     const self = peer.peerId
     if (self === null) {
       if (peer.isConnected) gossip.update(null)
       return digestMs
     }
     const state = await cluster.state(stateAgeMsMax)
-    gossip.update(gossipViewOf(state, self))
-    peer.retainDigests(new Set(state.peers.map(one => one.id)))
-    const disks = await cluster.data.request('disk.list', {})
     const intervalMs = digestIntervalMs(state.peers.length, digestMs)
+    // The other passes only sample the disks, so that their cost does not grow with the cluster.
+    if (wasWoken || clock.monotonicMs() - this.#updatedMs >= intervalMs) {
+      this.#updatedMs = clock.monotonicMs()
+      gossip.update(gossipViewOf(state, self))
+      peer.retainDigests(new Set(state.peers.map(one => one.id)))
+    }
+    const disks = await cluster.data.request('disk.list', {})
     this.#publishIfDue(this.#digestOf(state, disks), intervalMs)
-    return intervalMs
+    // The samples divide the interval evenly, so that one falls on the time of the next digest.
+    return intervalMs / Math.ceil(intervalMs / sampleIntervalMs)
   }
 
   #publishIfDue(digest: Digest, intervalMs: number): void {
@@ -125,6 +134,7 @@ export class GossipFeed {
         id: disk.disk_id,
         size_bytes: sizes.get(disk.disk_id) ?? 0,
         used_bytes: disk.stats.used_bytes ?? 0,
+        free_bytes: disk.stats.writable_bytes ?? 0,
         state: disk.state,
         write_us: Math.min(disk.stats.write_us ?? 0, 2 ** 32 - 1),
         full: fullnessOf(disk),

@@ -78,6 +78,7 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
     out.u64(disk.id).u64(disk.size_bytes).u64(disk.used_bytes).text(disk.state, stateBytesMax)
   for (const disk of disks) out.u32(disk.write_us)
   for (const disk of disks) out.u8(fullnesses.indexOf(disk.full))
+  for (const disk of disks) out.u64(disk.free_bytes)
   writeScrubs(out, body.scrubs)
 }
 
@@ -104,6 +105,7 @@ function readDigest(from: ByteReader): DigestBody {
   for (const disk of disks) disk.write_us = from.u32()
   // A later version may define more kinds of fullness.
   for (const disk of disks) disk.full = fullnesses[from.u8()] ?? 'no'
+  for (const disk of disks) disk.free_bytes = from.u64()
   const scrubs = readScrubs(from)
   const times = { sent_at_ms, map_epoch, load_percent }
   return { kind: 'digest', state, ...times, control_version, data_version, disks, scrubs }
@@ -122,7 +124,7 @@ function readScrubs(from: ByteReader): DigestScrub[] {
 function readDisk(from: ByteReader): DigestDisk {
   const [id, size_bytes, used_bytes] = [from.u64(), from.u64(), from.u64()]
   const state = from.text(stateBytesMax)
-  return { id, size_bytes, used_bytes, state, write_us: 0, full: 'no' }
+  return { id, size_bytes, used_bytes, free_bytes: 0, state, write_us: 0, full: 'no' }
 }
 
 function writeEvent(out: ByteWriter, body: EventBody): void {

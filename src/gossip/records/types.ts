@@ -27,6 +27,8 @@ export interface DigestDisk {
   id: number
   size_bytes: number
   used_bytes: number
+  /** What clients may still write. Both figures are 0 if the store is not open. */
+  free_bytes: number
   /** The store's state, such as `open` or `fenced`. */
   state: string
   /** Median latency of small writes in microseconds; 0 if unknown. */

@@ -17,7 +17,7 @@ const feed = suite('gossip feed')
 function makeFeed(used: { bytes: number; scrub?: LocalDisk['scrub'] }) {
   const clock = new SteppedClock()
   const state = threePeers()
-  const stats = () => ({ used_bytes: used.bytes, write_us: 321, writable_bytes: 0 })
+  const stats = () => ({ used_bytes: used.bytes, write_us: 321, writable_bytes: 512 })
   const answers: Record<string, () => unknown> = {
     'state.get': () => state,
     'disk.list': () => [
@@ -51,7 +51,15 @@ feed('publishes nothing before joining, and a digest per interval afterwards', a
   await clock.pass(1_200)
   assert.is(digests.length, 1)
   assert.equal(digests[0]!.disks, [
-    { id: 1, size_bytes: 2 ** 31, used_bytes: 10, state: 'open', write_us: 321, full: 'data' },
+    {
+      id: 1,
+      size_bytes: 2 ** 31,
+      used_bytes: 10,
+      free_bytes: 512,
+      state: 'open',
+      write_us: 321,
+      full: 'data',
+    },
   ])
   await clock.pass(12_500)
   assert.is(digests.length, 3)
@@ -81,6 +89,18 @@ feed('publishes changes promptly, coalesces bursts, and ignores small changes', 
   await clock.pass(1_200)
   assert.is(digests.length, 2)
   assert.is(digests[1]!.map_epoch, 2)
+  gossipFeed.stop()
+})
+
+feed('publishes a change of usage within two seconds, although no event announces it', async () => {
+  const used = { bytes: 0 }
+  const { clock, peer, digests, views, gossipFeed, hello } = makeFeed(used)
+  peer.connected({ ...hello, peer_id: 1 })
+  await clock.pass(500)
+  used.bytes = 2 ** 30
+  await clock.pass(2_000)
+  assert.is(digests.at(-1)!.disks[0]!.used_bytes, 2 ** 30)
+  assert.is(views.length, 1, 'a sample does not rebuild the member list')
   gossipFeed.stop()
 })
 

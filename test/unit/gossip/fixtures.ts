@@ -38,7 +38,15 @@ export function digestOf(sent_at_ms: number, overrides: Partial<DigestBody> = {}
     control_version: '0.1.0',
     data_version: '0.1.0',
     disks: [
-      { id: 1, size_bytes: 2 ** 31, used_bytes: 4096, state: 'open', write_us: 250, full: 'data' },
+      {
+        id: 1,
+        size_bytes: 2 ** 31,
+        used_bytes: 4096,
+        free_bytes: 8192,
+        state: 'open',
+        write_us: 250,
+        full: 'data',
+      },
     ],
     scrubs: [{ disk: 1, order: 2 ** 48 + 1, done: 4096, total: 2 ** 40, eta_s: 90 }],
     ...overrides,

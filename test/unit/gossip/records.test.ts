@@ -1,6 +1,4 @@
 // Tests the encoding, verification and deduplication of gossip records.
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type Clock, systemClock } from '../../../src/common/clock.ts'
@@ -12,6 +10,7 @@ import { RecordError, type RecordErrorCode } from '../../../src/gossip/records/e
 import { decodeRecord, encodeRecord } from '../../../src/gossip/records/record-codec.ts'
 import { RecordExchange } from '../../../src/gossip/records/record-exchange.ts'
 import type { Body, DigestBody, GossipRecord } from '../../../src/gossip/records/types.ts'
+import { checkGolden } from '../../golden/golden.ts'
 import { clusterId, digestOf, eventOf, identityOf } from './fixtures.ts'
 
 const records = suite('gossip records')
@@ -48,12 +47,11 @@ records('records round-trip, and their encoding is deterministic', () => {
 })
 
 records('the encoding matches the golden file', () => {
-  const golden = readFileSync(join(import.meta.dirname, '../../golden/gossip-records.txt'), 'utf8')
   const lines = bodies.map(body => {
     const bytes = encodeRecord(clusterId, origin, body, sign)
     return `${body.kind} ${Buffer.from(bytes).toString('hex')}\n`
   })
-  assert.is(lines.join(''), golden)
+  checkGolden('gossip-records.txt', lines.join(''))
 })
 
 records('a digest that lacks any of its fields is rejected', () => {
@@ -74,6 +72,7 @@ records('strings are truncated at a character boundary, and lists at their limit
     id: 1,
     size_bytes: 2,
     used_bytes: 1,
+    free_bytes: 1,
     state: 's'.repeat(40),
     write_us: 1,
     full: 'no' as const,
