@@ -3,6 +3,7 @@
 import type { EndpointName } from './endpoints.ts'
 import type { ContractOf } from './route.ts'
 import { benchRoutes } from './routes/bench.ts'
+import { capacityRoutes } from './routes/capacity.ts'
 import { clusterRoutes } from './routes/cluster.ts'
 import { deviceRoutes } from './routes/devices.ts'
 import { diskRoutes } from './routes/disks.ts'
@@ -25,6 +26,7 @@ export const routes = {
   ...benchRoutes,
   ...deviceRoutes,
   ...statusRoutes,
+  ...capacityRoutes,
   ...doctorRoutes,
   ...taskRoutes,
 } satisfies Record<EndpointName, unknown>

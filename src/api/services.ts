@@ -1,6 +1,7 @@
 // The interface between the API routes and the rest of the control process. The daemon implements
 // it; tests build it on a fake data process.
 
+import type { Capacity } from '../cluster/capacity/capacity.ts'
 import type { StatusView } from '../cluster/health/status.ts'
 import type { Membership } from '../cluster/membership/membership.ts'
 import type { Peers } from '../cluster/membership/peers.ts'
@@ -31,6 +32,7 @@ export interface Services {
   peers: Peers
   disks: Disks
   policies: Policies
+  capacity: Capacity
   volumes: Volumes
   scrubs: Scrubs
   bench: Bench

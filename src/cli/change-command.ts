@@ -61,7 +61,7 @@ export abstract class ChangeCommand extends ShoalCommand {
     const time = formatEstimate(plan.seconds)
     this.note(
       `${plan.moved} replicas (${formatSize(plan.moved_bytes)}) will move, taking at least ${time}; ` +
-        'to follow progress: shoal task show rebalance',
+        'to follow progress: shoal task list',
     )
   }
 

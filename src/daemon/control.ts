@@ -21,7 +21,7 @@ import type { DataEvent } from '../data/protocol.ts'
 import type { Devices } from '../ublk/devices.ts'
 import { unmountAll } from '../ublk/unmount.ts'
 import { listen } from './api/listener.ts'
-import { buildServices, readStoreStates, readUsedBytes } from './api/services.ts'
+import { buildServices, readSpaces, readStoreStates } from './api/services.ts'
 import { findGroup, setAccess } from './api/socket-access.ts'
 import { dataConfig, writeDataConfig } from './data-process/config.ts'
 import { DataLink, type DataRunner } from './data-process/link.ts'
@@ -184,7 +184,7 @@ export class Control {
         backoffMsMax: config['reconcile.hold_back_max'],
       },
       intervalMs: config['reconcile.interval'],
-      usedBytes: () => readUsedBytes(cluster, this.peer),
+      spaces: () => readSpaces(cluster, this.peer),
       storeStates: () => readStoreStates(cluster, this.peer),
       local: () => maintenance.run(),
     })

@@ -1,6 +1,7 @@
 // The control process's in-memory knowledge beyond the cluster state: its peer ID, the connection
 // to the data process, local tasks, and the latest gossip from other peers. `Control` updates it;
 // the services read it and subscribe to changes.
+import { type DiskSpace, reportedSpace } from '../cluster/capacity/disk-space.ts'
 import type { Clock } from '../common/clock.ts'
 import type { Hello, TaskProgress } from '../data/protocol.ts'
 import type { Presence } from '../gossip/membership/failure-detector.ts'
@@ -80,6 +81,16 @@ export class PeerState {
   *remoteUsedBytes(): Iterable<[number, number]> {
     for (const digest of this.#digests.values())
       for (const disk of digest.disks) yield [disk.id, disk.used_bytes]
+  }
+
+  /** Yields the ID and space of each remote disk whose store is open, from gossip. */
+  *remoteSpaces(): Iterable<[number, DiskSpace]> {
+    for (const digest of this.#digests.values()) {
+      for (const disk of digest.disks) {
+        const space = reportedSpace(disk.used_bytes, disk.free_bytes)
+        if (space) yield [disk.id, space]
+      }
+    }
   }
 
   /** Yields the ID and median write latency in microseconds of each remote disk that has one. */

@@ -12,6 +12,11 @@ export function width(policy: Pick<PolicyRecord, 'redundancy'>): number {
     : redundancy.erasure.data + redundancy.erasure.parity
 }
 
+/** Returns the number of members over which a PG's data is striped: 1 under replication. */
+export function dataShards({ redundancy }: Pick<PolicyRecord, 'redundancy'>): number {
+  return 'replicas' in redundancy ? 1 : redundancy.erasure.data
+}
+
 /** Whether the record is a volume rather than the tombstone of a deleted one. */
 export function isActive(volume: VolumeRecord): boolean {
   return volume.state === 'active'
@@ -38,6 +43,12 @@ export function pgsOf(state: ClusterState, policy: number): PgRecord[] {
  */
 export function needsFullRebuild(pg: Pick<PgRecord, 'out'>, disk: number): boolean {
   return pg.out.some(one => one.disk === disk && one.full)
+}
+
+/** Whether the disk was added to the PG and has never been in sync, so its copy needs new space. */
+export function isNewMember(pg: Pick<PgRecord, 'out' | 'in_sync'>, disk: number): boolean {
+  const isNew = pg.out.some(one => one.disk === disk && one.full && one.out_at === 0)
+  return isNew && !pg.in_sync.includes(disk)
 }
 
 /** Whether the cluster was restored from its disks and still waits for a disk of this lost peer. */

@@ -13,9 +13,11 @@ export {
   type CurrentPg,
   nextBatch,
   nextBatchAsync,
+  type PendingCopy,
   type PolicyMigration,
   planningBase,
   type RowChange,
+  type SpaceBudget,
 } from './migration/batch.ts'
 export { type PlanInput, plan, planTables } from './plan.ts'
 export { capacityOffLoop, planOffLoop } from './plan-worker.ts'
@@ -30,6 +32,7 @@ export {
 } from './reports/capacity.ts'
 export { slowDisks } from './reports/slow-disks.ts'
 export { type TreeNode, treeOf } from './reports/tree-view.ts'
+export { type DiskShares, diskSharesIn } from './shares/disk-shares.ts'
 export { type FillFactor, nextFillFactors } from './shares/fill-factors.ts'
 export { maxMembersIn } from './tree/max-members.ts'
 export type * from './types.ts'

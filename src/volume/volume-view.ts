@@ -21,7 +21,7 @@ export interface VolumeView {
   name: string
   id: number
   size: number
-  /** Bytes written and not discarded, for one replica; null in lists or if no holder responds. */
+  /** Bytes written and not discarded, for one replica; null if it could not be measured. */
   used: number | null
   /** `used` is approximate, because replicas are unavailable, being rebuilt or being moved. */
   used_is_estimate: boolean
@@ -50,10 +50,17 @@ export interface ExportView {
   uri: string
 }
 
-/** Builds the views of all volumes, without usage. Each policy's PGs are scanned only once. */
-export function volumeViews(state: ClusterState, presenceOf: PresenceOf): VolumeView[] {
+/**
+ * Builds the views of all volumes. `usage` is keyed by volume ID. Each policy's PGs are scanned only
+ * once.
+ */
+export function volumeViews(
+  state: ClusterState,
+  presenceOf: PresenceOf,
+  usage: ReadonlyMap<number, Used> = new Map(),
+): VolumeView[] {
   const stateOf = statesOf(state, state.policies, presenceOf)
-  return state.volumes.map(volume => viewOf(state, volume, null, stateOf))
+  return state.volumes.map(volume => viewOf(state, volume, usage.get(volume.id) ?? null, stateOf))
 }
 
 /** Builds the view of one volume. */

@@ -13,6 +13,7 @@ import { absentDisks, type Observations } from '../data/presence.ts'
 import { type ClusterState, isActive, peerName, type VolumeRecord } from '../data/state.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
+import type { MeasureVolumes } from './usage.ts'
 import { usedBytes, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
 
 /** A volume's size is a whole number of store blocks. */
@@ -39,16 +40,24 @@ export class Volumes {
   readonly #cluster: ClusterPort
   readonly #seen: () => Promise<Observations>
   readonly #presenceOf: PresenceOf
+  readonly #measure: MeasureVolumes
 
-  constructor(cluster: ClusterPort, seen: () => Promise<Observations>, presenceOf: PresenceOf) {
+  constructor(
+    cluster: ClusterPort,
+    seen: () => Promise<Observations>,
+    presenceOf: PresenceOf,
+    measure: MeasureVolumes,
+  ) {
     this.#cluster = cluster
     this.#seen = seen
     this.#presenceOf = presenceOf
+    this.#measure = measure
   }
 
   async list(): Promise<VolumeView[]> {
     const state = await this.#cluster.state()
-    return volumeViews(state, this.#presenceOf)
+    const usage = await this.#measure(state, state.volumes.filter(isActive))
+    return volumeViews(state, this.#presenceOf, usage)
   }
 
   async show(name: string): Promise<VolumeView> {

@@ -171,7 +171,7 @@ export class PretendData {
           path: disk.path,
           state: 'open',
           reason: null,
-          stats: { used_bytes: 4096 },
+          stats: { used_bytes: 4096, writable_bytes: 2 ** 30 },
           scrub: null,
           checks: [],
           recovery: null,

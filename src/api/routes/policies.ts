@@ -3,9 +3,10 @@
 import { Type } from 'typebox'
 import { defaults } from '../../common/defaults.ts'
 import { define } from '../route.ts'
+import { PolicyCapacitySchema } from './capacity.ts'
 import { Default, DomainLimits, Flag, Labels, Name, Nullable, OrNull, PgCount } from './schemas.ts'
 
-const PolicySchema = Type.Object({
+const policyFields = {
   name: Type.String(),
   id: Type.Integer(),
   copies: Type.Integer(),
@@ -24,7 +25,9 @@ const PolicySchema = Type.Object({
   blocks_per_extent: Type.Integer(),
   volumes: Type.Integer(),
   state: Type.Enum(['ok', 'degraded', 'blocked', 'empty']),
-})
+}
+
+const PolicySchema = Type.Object(policyFields)
 
 const ByName = Type.Object({ name: Name })
 
@@ -37,11 +40,14 @@ export const policyRoutes = {
   'policy.show': define(
     {
       endpoint: 'GET /v1/policies/:name',
-      summary: 'Show a policy',
+      summary: 'Show a policy and its usable space',
       params: ByName,
-      reply: PolicySchema,
+      reply: Type.Object({ ...policyFields, capacity: PolicyCapacitySchema }),
     },
-    ({ services, params }) => services.policies.show(params.name),
+    async ({ services, params }) => ({
+      ...(await services.policies.show(params.name)),
+      capacity: await services.capacity.ofPolicy(params.name),
+    }),
   ),
   'policy.create': define(
     {

@@ -1,6 +1,7 @@
 // The read-only monitoring routes: cluster health, recent events, slow I/O requests and versions.
 import { Type } from 'typebox'
 import { define } from '../route.ts'
+import { availableFields } from './capacity.ts'
 import { Nullable, TaskSchema } from './schemas.ts'
 
 const StatusSchema = Type.Object({
@@ -16,7 +17,11 @@ const StatusSchema = Type.Object({
   }),
   peers: Type.Array(Type.Object({ name: Type.String(), state: Type.String() })),
   disks: Type.Object({ total: Type.Integer(), in: Type.Integer() }),
-  capacity: Type.Object({ total: Type.Integer(), used: Type.Integer() }),
+  capacity: Type.Object({
+    total: Type.Integer(),
+    used: Type.Integer(),
+    policies: Type.Array(Type.Object(availableFields)),
+  }),
   volumes: Type.Object({
     total: Type.Integer(),
     degraded: Type.Integer(),

@@ -1,7 +1,7 @@
 // The API routes for background tasks. All tasks can be listed, but only the rebalance can be
 // paused or throttled.
 import { Type } from 'typebox'
-import { rebalanceId, requireRebalanceTask } from '../../cluster/tasks/movement.ts'
+import { rebalanceId, rebuildId, requireRebalanceTask } from '../../cluster/tasks/movement.ts'
 import type { TaskView } from '../../cluster/tasks/task-view.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { define } from '../route.ts'
@@ -106,7 +106,7 @@ async function pause(services: Services, id: string, isPaused: boolean) {
 async function findTask(services: Services, id: string): Promise<TaskView> {
   const found = (await services.tasks()).find(task => task.id === id)
   if (found) return found
-  if (id === rebalanceId) return services.movement.idleTask()
+  if (id === rebalanceId || id === rebuildId) return services.movement.idleTask(id)
   throw new ShoalError('not_found', `no such task: ${id}`, {
     why: 'it has finished or was never started',
     next: 'shoal task list shows the current tasks',

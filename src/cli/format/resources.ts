@@ -2,12 +2,13 @@
 // list commands and the fields of the show commands.
 import type { Reply } from '../../api/contract.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
+import { capacityFields } from './capacity.ts'
 import { formatSizeCell, renderFields } from './output.ts'
 
 type Volume = Reply<'volume.show'>
 type Disk = Reply<'disk.show'>
 type Peer = Reply<'peer.show'>
-type Policy = Reply<'policy.show'>
+type Policy = Reply<'policy.create'>
 type Device = Reply<'device.attach'>
 type Export = Reply<'export.create'>
 
@@ -16,6 +17,7 @@ export function volumeColumns(isExact: boolean): Column<Volume>[] {
   return [
     { header: 'name', value: row => row.name },
     { header: 'size', value: row => formatSizeCell(row.size, isExact), align: 'right' },
+    { header: 'used', value: row => formatSizeCell(row.used, isExact), align: 'right' },
     { header: 'policy', value: row => row.policy },
     { header: 'state', value: row => row.state },
     { header: 'attached', value: row => row.attached?.peer ?? '-' },
@@ -181,8 +183,8 @@ export const policyColumns: Column<Policy>[] = [
   { header: 'pgs', value: row => String(row.pg_count), align: 'right', isWide: true },
 ]
 
-/** Formats the output of `policy show`. */
-export function formatPolicy(policy: Policy): string {
+/** Formats the output of `policy show`, and that of `policy create`, which has no capacity. */
+export function formatPolicy(policy: Policy | Reply<'policy.show'>): string {
   return renderFields([
     ['name', policy.name],
     ['copies', String(policy.copies)],
@@ -197,6 +199,7 @@ export function formatPolicy(policy: Policy): string {
     ['extent', formatSizeCell(policy.blocks_per_extent * 4096, false)],
     ['volumes', String(policy.volumes)],
     ['state', policy.state],
+    ...('capacity' in policy ? capacityFields(policy.capacity) : []),
   ])
 }
 

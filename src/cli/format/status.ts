@@ -1,6 +1,7 @@
 // Formats the cluster status for `shoal status` and `shoal demo up`.
 import type { Reply } from '../../api/contract.ts'
 import { formatSize } from '../../common/units.ts'
+import { formatAvailable } from './capacity.ts'
 import { renderFields } from './output.ts'
 import { formatEstimate } from './placement.ts'
 
@@ -9,7 +10,6 @@ export function formatStatus(status: Reply<'status.show'>): string {
   const { cluster, capacity, volumes, disks } = status
   const notUp = status.peers.filter(peer => peer.state !== 'up')
   const up = status.peers.length - notUp.length
-  const percent = capacity.total > 0 ? Math.round((100 * capacity.used) / capacity.total) : 0
   const fields: [string, string][] = [
     ['cluster', `${cluster.name}  ${status.health.toUpperCase()}`],
     [
@@ -20,10 +20,8 @@ export function formatStatus(status: Reply<'status.show'>): string {
       ].join('  '),
     ],
     ['disks', `${disks.in} of ${disks.total} in`],
-    [
-      'capacity',
-      `${formatSize(capacity.used)} of ${formatSize(capacity.total)} used (${percent} %)`,
-    ],
+    ['raw', `${formatSize(capacity.used)} of ${formatSize(capacity.total)} used`],
+    ...availableFields(capacity.policies),
     ['volumes', `${volumes.total} total, ${volumes.degraded} degraded, ${volumes.blocked} blocked`],
     ...taskFields(status.tasks),
   ]
@@ -33,7 +31,18 @@ export function formatStatus(status: Reply<'status.show'>): string {
   return [renderFields(fields), ...reasons].join('\n')
 }
 
+const policiesShownMax = 5
 const tasksShownMax = 5
+
+function availableFields(
+  policies: Reply<'status.show'>['capacity']['policies'],
+): [string, string][] {
+  const shown = policies
+    .slice(0, policiesShownMax)
+    .map((policy): [string, string] => ['available', `${policy.name}: ${formatAvailable(policy)}`])
+  const hidden = policies.length - shown.length
+  return hidden > 0 ? [...shown, ['', `and ${hidden} more policies: shoal df`]] : shown
+}
 
 function taskFields(tasks: Reply<'status.show'>['tasks']): [string, string][] {
   const running = tasks.filter(task => ['running', 'paused'].includes(task.state))

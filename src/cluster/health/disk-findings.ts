@@ -7,10 +7,9 @@ import { countReplicas } from '../../data/holdings.ts'
 import type { LocalDisk } from '../../data/protocol.ts'
 import { type ClusterState, type DiskRecord, peerName } from '../../data/state.ts'
 import { slowDisks } from '../../placement/index.ts'
+import type { DiskCapacity } from '../capacity/capacity-view.ts'
+import { nearlyFullRatio } from '../capacity/disk-space.ts'
 import type { Finding } from './status.ts'
-
-/** Used fraction at which a disk is nearly full. Logs and the reserve take part of the rest. */
-const nearlyFullRatio = 0.8
 
 /**
  * A disk with less writable space than this is full. A single large write would not fit, and the
@@ -49,14 +48,15 @@ export function diskFullFindings(
 
 /**
  * Warns about the fullest disk that is nearly full but not yet full. The warning comes early
- * because a large write can fail before the last block is used. Both maps are keyed by disk ID.
+ * because a large write can fail before the last block is used. `fullness` is keyed by disk ID.
  */
 export function nearlyFullFindings(
   state: ClusterState,
-  usedBytes: ReadonlyMap<number, number>,
+  capacities: readonly DiskCapacity[],
   fullness: ReadonlyMap<number, Fullness>,
 ): Finding[] {
-  const share = (disk: DiskRecord) => (usedBytes.get(disk.id) ?? 0) / disk.size_bytes
+  const fills = new Map(capacities.map(disk => [disk.id, disk.fill]))
+  const share = (disk: DiskRecord) => fills.get(disk.id) ?? 0
   const [fullest, ...others] = state.disks
     .filter(disk => disk.state === 'in' && (fullness.get(disk.id) ?? 'no') === 'no')
     .filter(disk => share(disk) >= nearlyFullRatio)

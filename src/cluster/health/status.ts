@@ -12,8 +12,10 @@ import {
   peerName,
   width,
 } from '../../data/state.ts'
+import { capacityView, type PolicyCapacity } from '../capacity/capacity-view.ts'
+import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
 import { joinTasks } from '../tasks/join-tasks.ts'
-import { bytesPerMember } from '../tasks/movement.ts'
+import { bytesPerMember, rebuildId } from '../tasks/movement.ts'
 import { type RunningScrub, scrubTasks } from '../tasks/scrub-tasks.ts'
 import type { TaskView } from '../tasks/task-view.ts'
 import {
@@ -39,6 +41,7 @@ import { lostBlockFindings } from './lost-blocks.ts'
 import { lostWritesFinding } from './lost-writes.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
+import { makeRoomAdvice, noSpaceFindings, peerLossFindings } from './space-findings.ts'
 import { voterFindings } from './voter-findings.ts'
 
 /** A problem as the operator sees it: a stable code, a description, and the step to take next. */
@@ -51,14 +54,19 @@ export interface Reason {
 /** Severity of a finding. The cluster's health is that of its worst finding. */
 export type Health = 'ok' | 'warn' | 'error'
 
-/** The output of `shoal status`. Capacity is raw bytes, counting every replica. */
+/** The output of `shoal status`. */
 export interface StatusView {
   health: Health
   reasons: Reason[]
   cluster: { name: string; id: string; map_epoch: number; leader: string | null }
   peers: { name: string; state: string }[]
   disks: { total: number; in: number }
-  capacity: { total: number; used: number }
+  /** `total` and `used` are the raw bytes of the live disks, counting every replica. */
+  capacity: {
+    total: number
+    used: number
+    policies: Pick<PolicyCapacity, 'name' | 'available' | 'limited_by'>[]
+  }
   volumes: { total: number; degraded: number; blocked: number }
   tasks: TaskView[]
 }
@@ -69,8 +77,7 @@ export interface StatusView {
  */
 export interface StatusInput {
   state: ClusterState
-  /** Used bytes. */
-  usedBytes: ReadonlyMap<number, number>
+  spaces: DiskSpaces
   /** Median latency of small writes, in microseconds. */
   writeUs: ReadonlyMap<number, number>
   /** What each disk has run out of space for. */
@@ -89,7 +96,7 @@ export interface StatusInput {
   scrubs: readonly RunningScrub[]
   /** Flapping peers and disks whose resync is delayed. */
   backoffs: readonly FlapBackoff[]
-  /** The cluster-wide rebalance and drain tasks. */
+  /** The cluster-wide rebuild, rebalance and drain tasks. */
   movement: readonly TaskView[]
   data: DataStatus
 }
@@ -101,7 +108,12 @@ export interface Finding extends Reason {
 
 /** Computes the cluster's health, its reasons, summary counts and running tasks. */
 export function clusterStatus(input: StatusInput): StatusView {
-  const { state, usedBytes } = input
+  const { state, spaces } = input
+  const capacity = capacityView(state, spaces, {
+    self: input.self,
+    isPeerUnreachable: id => input.presenceOf(id) === 'down',
+    storeState: id => input.storeStates.get(id),
+  })
   const away = downDisks(state)
   const availabilities = state.policies.map(policy => availabilityOf(policy, away))
   const findings = [
@@ -117,8 +129,10 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...closedStoreFindings(state, input.storeStates, input.self),
     ...slowDiskFindings(state, input.writeUs),
     ...diskFullFindings(state, input.fullness),
-    ...nearlyFullFindings(state, usedBytes, input.fullness),
-    ...policyFindings(state, availabilities, input.presenceOf),
+    ...nearlyFullFindings(state, capacity.disks, input.fullness),
+    ...noSpaceFindings(input.movement),
+    ...peerLossFindings(capacity.policies),
+    ...policyFindings(input, availabilities),
     ...lostBlockFindings(state),
     ...failureDomainFindings(state),
     ...flappingFindings(state, input.backoffs),
@@ -142,14 +156,18 @@ export function clusterStatus(input: StatusInput): StatusView {
       in: state.disks.filter(disk => disk.state === 'in').length,
     },
     capacity: {
-      total: state.disks.reduce((sum, disk) => sum + disk.size_bytes, 0),
-      used: state.disks.reduce((sum, disk) => sum + (usedBytes.get(disk.id) ?? 0), 0),
+      ...capacity.raw,
+      policies: capacity.policies.map(({ name, available, limited_by }) => ({
+        name,
+        available,
+        limited_by,
+      })),
     },
     volumes: volumeCounts(input, availabilities),
     tasks: [
       ...input.movement,
       ...input.tasks.map(taskView),
-      ...joinTasks(input.data, bytesPerMember(state, usedBytes)),
+      ...joinTasks(input.data, bytesPerMember(state, usedBytesOf(spaces))),
       ...scrubTasks(state, input.scrubs),
     ],
   }
@@ -252,10 +270,10 @@ function diskFindings(state: ClusterState): Finding[] {
 }
 
 function policyFindings(
-  state: ClusterState,
+  { state, presenceOf, movement }: StatusInput,
   availabilities: readonly Availability[],
-  presenceOf: PresenceOf,
 ): Finding[] {
+  const lacksSpace = movement.some(task => task.id === rebuildId && task.state === 'no_space')
   return state.policies.flatMap((policy, i) => {
     const availability = availabilities[i]!
     if (availability.state === 'blocked') {
@@ -263,9 +281,10 @@ function policyFindings(
       if (lost) return [lost]
       // The `io_waits` finding covers this case, and adds that reads are blocked too.
       const isReported = blockingPeers(state, policy, presenceOf).length > 0
-      return isReported ? [] : [blockedFinding(state, policy, availability)]
+      return isReported ? [] : [blockedFinding(state, policy, availability, lacksSpace)]
     }
-    if (availability.state === 'degraded') return [degradedFinding(state, policy, availability)]
+    if (availability.state === 'degraded')
+      return [degradedFinding(state, policy, availability, lacksSpace)]
     if (availability.state === 'empty') return [emptyFinding(policy)]
     return []
   })
@@ -275,6 +294,7 @@ function blockedFinding(
   state: ClusterState,
   policy: PolicyRecord,
   { unreadable }: Availability,
+  lacksSpace: boolean,
 ): Finding {
   const reads =
     unreadable === 0
@@ -286,7 +306,7 @@ function blockedFinding(
     message:
       `${volumesText(state, policy)}: writes are blocked, fewer than ${policy.min_in_sync} replicas are ` +
       `available and in sync; ${reads}`,
-    next: adviceFor(state, policy),
+    next: adviceFor(state, policy, lacksSpace),
   }
 }
 
@@ -296,6 +316,7 @@ function degradedFinding(
   state: ClusterState,
   policy: PolicyRecord,
   { short }: Availability,
+  lacksSpace: boolean,
 ): Finding {
   const { pgs } = policy
   const isJoining = pgs.some(pg => pg.joining !== null)
@@ -305,7 +326,7 @@ function degradedFinding(
     message:
       `${volumesText(state, policy)}: ${short} of ${pgs.length} placement groups have ` +
       `fewer than ${width(policy)} replicas available and in sync`,
-    next: isJoining ? waitForResync : adviceFor(state, policy),
+    next: isJoining ? waitForResync : adviceFor(state, policy, lacksSpace),
   }
 }
 
@@ -318,8 +339,11 @@ function emptyFinding(policy: PolicyRecord): Finding {
   }
 }
 
-/** Returns the step that restores the policy's missing replicas, as far as it can be determined. */
-function adviceFor(state: ClusterState, policy: PolicyRecord): string {
+/**
+ * Returns the step that restores the policy's missing replicas, as far as it can be determined.
+ * `lacksSpace` means that the rebuild has stopped, so waiting would not help.
+ */
+function adviceFor(state: ClusterState, policy: PolicyRecord, lacksSpace: boolean): string {
   const away = downDisks(state)
   const missing = new Set<number>()
   for (const { members, in_sync } of policy.pgs) {
@@ -337,6 +361,7 @@ function adviceFor(state: ClusterState, policy: PolicyRecord): string {
   }
   if (names.size > 0) return `start shoal on ${[...names].sort().join(', ')}`
   if (down.length > 0) return `check the disks that are down: ${down.join(', ')}`
+  if (lacksSpace) return makeRoomAdvice
   if (isRebuilding) return 'wait for the replicas to be rebuilt on other disks'
   // Every PG has all its members, and none of them is down.
   if (policy.pgs.every(pg => pg.members.length >= width(policy))) return waitForResync

@@ -4,17 +4,20 @@ import { countReplicas } from '../../data/holdings.ts'
 import type { ClusterState } from '../../data/state.ts'
 import type { TaskView } from './task-view.ts'
 
-/**
- * Returns one task for each draining disk and peer.
- *
- * `isIdle` means that no move is running or queued, so an unfinished drain is blocked. Either no
- * other disk can take its replicas, or they belong to the `stranded` PGs (a count), whose in-sync
- * replicas are all unavailable.
- */
-export function drainTasks(state: ClusterState, isIdle: boolean, stranded: number): TaskView[] {
+/** What the movement of the whole cluster means for a drain that has not finished. */
+export interface DrainOutlook {
+  /** No move is running or queued, so the drain is blocked. */
+  isIdle: boolean
+  /** The number of PGs whose in-sync replicas are all unavailable. */
+  stranded: number
+  /** The remaining moves have stopped because they do not fit. */
+  lacksSpace: boolean
+}
+
+/** Returns one task for each draining disk and peer. */
+export function drainTasks(state: ClusterState, outlook: DrainOutlook): TaskView[] {
   const held = countReplicas(state)
-  const task = (id: string, what: string, left: number) =>
-    drainTask({ id, what, left, isIdle, stranded })
+  const task = (id: string, what: string, left: number) => drainTask({ id, what, left, ...outlook })
   const disks = state.disks
     .filter(disk => disk.state === 'draining')
     .map(disk => task(`drain-disk-${disk.id}`, `disk ${disk.id}`, held(disk.id).pgs))
@@ -28,32 +31,38 @@ export function drainTasks(state: ClusterState, isIdle: boolean, stranded: numbe
   return [...disks, ...peers]
 }
 
-interface Drain {
+interface Drain extends DrainOutlook {
   id: string
   what: string
   left: number
-  isIdle: boolean
-  stranded: number
 }
 
-function drainTask({ id, what, left, isIdle, stranded }: Drain): TaskView {
+function drainTask(drain: Drain): TaskView {
+  const { id, left } = drain
   return {
     id,
     kind: 'drain',
-    state: left === 0 ? 'done' : isIdle ? 'blocked' : 'running',
+    state: stateOf(drain),
     done: 0,
     total: left,
     unit: 'items',
-    message: messageOf(what, left, isIdle, stranded),
+    message: messageOf(drain),
     rate: null,
     eta_seconds: null,
     members_left: left,
   }
 }
 
-function messageOf(what: string, left: number, isIdle: boolean, stranded: number): string {
+function stateOf({ left, isIdle, lacksSpace }: Drain): string {
+  if (left === 0) return 'done'
+  if (lacksSpace) return 'no_space'
+  return isIdle ? 'blocked' : 'running'
+}
+
+function messageOf({ what, left, isIdle, stranded, lacksSpace }: Drain): string {
   if (left === 0) return `${what} is empty and can be removed`
   const remaining = `${left} placement groups remain on ${what}`
+  if (lacksSpace) return `${remaining}, and they do not fit on the other disks: shoal df`
   if (isIdle && stranded > 0)
     return `${remaining}; ${stranded} placement groups are waiting for an in-sync replica to return: shoal status`
   return isIdle ? `${remaining}, and no other disk can take them: add disks` : remaining

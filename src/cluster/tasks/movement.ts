@@ -1,21 +1,32 @@
-// Reports and controls data movement. `Movement` presents all pending moves as the single
-// `rebalance` task, measures its rate, and proposes the operator's pause and throttle settings. The
-// reconciler on the leader performs the moves.
+// Reports and controls data movement. `Movement` presents the pending copies as two tasks, `rebuild`
+// for missing replicas and `rebalance` for healthy ones. It measures their rates, and proposes the
+// operator's pause and throttle settings. The reconciler on the leader performs the moves.
 import type { Clock } from '../../common/clock.ts'
 import { ShoalError } from '../../common/errors.ts'
+import { formatSize } from '../../common/units.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { availableDisks, noObservations } from '../../data/presence.ts'
 import type { ClusterState, MovementRecord } from '../../data/state.ts'
-import { type Batch, nextBatchAsync } from '../../placement/index.ts'
+import { nextBatchAsync, type PendingCopy } from '../../placement/index.ts'
+import {
+  type DiskSpaces,
+  liveSpaces,
+  movementFullRatio,
+  usedBytesOf,
+} from '../capacity/disk-space.ts'
+import { movementBudget } from '../capacity/movement-budget.ts'
 import { retainedDisks, tablesWithTargets, topologyOf } from '../planning/placement-input.ts'
-import type { UsedBytes } from '../planning/placement-service.ts'
 import { byTables, Planner } from '../planning/planner.ts'
 import { drainTasks } from './drain-tasks.ts'
 import { ProgressMeter } from './progress-meter.ts'
 import type { TaskView } from './task-view.ts'
 
-/** ID of the task that stands for all data movement. */
+/** ID of the task that stands for all movement of healthy data. */
 export const rebalanceId = 'rebalance'
+/** ID of the task that stands for the creation of all missing replicas. */
+export const rebuildId = 'rebuild'
+
+type MovementId = typeof rebalanceId | typeof rebuildId
 
 interface ConcurrencyLimits {
   per_disk: number | null
@@ -30,47 +41,58 @@ export interface Throttle extends ConcurrencyLimits {
   peer_rate?: number | null | undefined
 }
 
-/** The service resyncs `shoal task`. It owns a cached placement plan and the progress samples. */
+/** The service behind `shoal task`. It owns a cached placement plan and the progress samples. */
 export class Movement {
   readonly #cluster: ClusterPort
-  readonly #usedBytes: UsedBytes
+  readonly #spaces: () => Promise<DiskSpaces>
   readonly #clock: Clock
   readonly #planner = new Planner(byTables)
-  readonly #meter = new ProgressMeter()
+  readonly #meters = { rebuild: new ProgressMeter(), rebalance: new ProgressMeter() }
 
-  constructor(cluster: ClusterPort, usedBytes: UsedBytes, clock: Clock) {
+  constructor(cluster: ClusterPort, spaces: () => Promise<DiskSpaces>, clock: Clock) {
     this.#cluster = cluster
-    this.#usedBytes = usedBytes
+    this.#spaces = spaces
     this.#clock = clock
   }
 
-  /**
-   * Returns the cluster-wide rebalance task and the drain tasks; none if there is nothing to move.
-   */
+  /** Returns the cluster-wide rebuild, rebalance and drain tasks that have work left. */
   async tasks(): Promise<TaskView[]> {
     const state = await this.#cluster.state()
     const planned = await this.#planner.plan(state)
     if ('fault' in planned) return [blockedTask(planned.fault.message)]
     const now = tablesWithTargets(state, planned.plan)
     const available = availableDisks(state, noObservations)
-    const steps = { ...admitNothing, ...retainedDisks(state), available }
+    const spaces = await this.#spaces()
+    const space = movementBudget(
+      state,
+      liveSpaces(state, spaces, disk => available.has(disk)),
+    )
+    const steps = { ...admitNothing, ...retainedDisks(state), available, space }
     const batch = await nextBatchAsync(now, topologyOf(state), steps)
-    const resyncs = countResyncs(state, available)
-    const moving = this.#rebalance(state, batch, resyncs, await this.#usedBytes())
+    const size = bytesPerMember(state, usedBytesOf(spaces))
+    const copiesOf = (isDegraded: boolean) =>
+      batch.copies.filter(one => one.isDegraded === isDegraded)
+    const moving = [
+      ...this.#task(rebuildId, state.movement, copiesOf(true), size),
+      ...this.#task(rebalanceId, state.movement, copiesOf(false), size),
+    ]
     // Members that only need to be dropped move no data, but a drain is not blocked while such
     // changes are pending.
     const isCopying = batch.running + batch.waiting > 0
     const isIdle = !isCopying && (batch.stuck > 0 || batch.changes.length === 0)
-    return [...moving, ...drainTasks(state, isIdle, batch.stranded)]
+    const lacksSpace = moving.length > 0 && moving.every(task => task.state === 'no_space')
+    return [...moving, ...drainTasks(state, { isIdle, stranded: batch.stranded, lacksSpace })]
   }
 
-  /** Returns the rebalance task for an idle cluster, which shows whether movement is paused. */
-  async idleTask(): Promise<TaskView> {
+  /** Returns a task that has no work. An idle rebalance shows whether movement is paused. */
+  async idleTask(id: MovementId): Promise<TaskView> {
+    if (id === rebuildId)
+      return { ...emptyTask(id, 'no replicas are being rebuilt'), state: 'done', members_left: 0 }
     const { movement } = await this.#cluster.state()
     const paused =
       'paused, with no moves pending; new moves will wait for: shoal task resume rebalance'
     return {
-      ...emptyTask(movement.paused ? paused : 'all data is in place'),
+      ...emptyTask(id, movement.paused ? paused : 'all data is in place'),
       state: movement.paused ? 'paused' : 'done',
       members_left: 0,
     }
@@ -93,7 +115,7 @@ export class Movement {
 
   /** Returns the average size of a replica in bytes. */
   async memberBytes(): Promise<number> {
-    return bytesPerMember(await this.#cluster.state(), await this.#usedBytes())
+    return bytesPerMember(await this.#cluster.state(), usedBytesOf(await this.#spaces()))
   }
 
   async limits(): Promise<MovementRecord> {
@@ -104,30 +126,37 @@ export class Movement {
     await this.#cluster.propose({ type: 'set_movement', paused, ...wanted })
   }
 
-  #rebalance(
-    state: ClusterState,
-    batch: Batch,
-    resyncs: number,
-    used: ReadonlyMap<number, number>,
+  /** Returns the task that covers `copies`, or none if it is empty. `size` is bytes per copy. */
+  #task(
+    id: MovementId,
+    movement: MovementRecord,
+    copies: readonly PendingCopy[],
+    size: number,
   ): TaskView[] {
-    // The batch was computed with limits of zero, so every move that is not running is waiting.
-    const running = Math.max(0, batch.running - resyncs)
-    const members = running + batch.waiting
-    const nowMs = this.#clock.monotonicMs()
-    const { done, total, ...measured } = this.#meter.sample(nowMs, members)
+    const members = copies.length
+    const { done, total, ...measured } = this.#meters[id].sample(this.#clock.monotonicMs(), members)
     if (members === 0) return []
-    const perSecond = state.movement.paused && running === 0 ? null : measured.perSecond
-    const size = bytesPerMember(state, used)
+    const running = copies.filter(copy => copy.state === 'running').length
+    const unfit = copies.filter(copy => copy.state === 'no_space')
+    const isPaused = movement.paused && id === rebalanceId
+    const isStopped = running === 0 && (isPaused || unfit.length > 0)
+    const perSecond = isStopped ? null : measured.perSecond
     const rate = perSecond === null ? null : Math.round(perSecond * size)
+    const state = isPaused ? 'paused' : isStopped ? 'no_space' : 'running'
+    const counts = `${running} replicas being copied, ${members - running - unfit.length} queued`
+    const parts = [
+      ...(state === 'no_space' ? [] : [counts, limitsText(movement, isPaused)]),
+      ...(unfit.length === 0 ? [] : [unfitText(unfit, size)]),
+    ]
     return [
       {
-        id: rebalanceId,
-        kind: 'rebalance',
-        state: state.movement.paused ? 'paused' : 'running',
+        id,
+        kind: id,
+        state,
         done: Math.round(done * size),
         total: Math.round(total * size),
         unit: 'bytes',
-        message: messageOf(state.movement, { ...batch, running }),
+        message: parts.join('; '),
         rate,
         eta_seconds: perSecond ? Math.ceil(members / perSecond) : null,
         members_left: members,
@@ -140,19 +169,6 @@ export class Movement {
 const admitNothing = { perDisk: 0, perPeer: 0, total: 0 }
 
 /**
- * ConcurrencyLimits the returning members that only need a resync of recent changes. They must not be counted
- * as full replicas: each resync is a separate task, with the size that its store listed.
- */
-function countResyncs(state: ClusterState, there: ReadonlySet<number>): number {
-  let count = 0
-  for (const { pgs } of state.policies)
-    for (const { out, in_sync } of pgs)
-      for (const { disk, full } of out)
-        if (!full && there.has(disk) && !in_sync.includes(disk)) count++
-  return count
-}
-
-/**
  * Estimates the size of a replica in bytes, assuming that all PGs hold equally much. `used` maps
  * disk IDs to used bytes.
  */
@@ -163,20 +179,29 @@ export function bytesPerMember(state: ClusterState, used: ReadonlyMap<number, nu
   return members === 0 ? 0 : bytes / members
 }
 
-function messageOf(movement: MovementRecord, batch: Pick<Batch, 'running' | 'waiting'>): string {
-  const counts = `${batch.running} replicas being copied, ${batch.waiting} queued`
-  if (movement.paused) return `${counts}; paused: only degraded placement groups are rebuilt`
-  return `${counts}; at most ${movement.per_disk} per disk, ${movement.per_peer} per peer`
+function limitsText(movement: MovementRecord, isPaused: boolean): string {
+  if (isPaused) return 'paused: only degraded placement groups are rebuilt'
+  return `at most ${movement.per_disk} per disk, ${movement.per_peer} per peer`
+}
+
+const disksNamedMax = 8
+
+function unfitText(unfit: readonly PendingCopy[], size: number): string {
+  const disks = [...new Set(unfit.map(copy => Number(copy.disk)))].sort((a, b) => a - b)
+  const more = disks.length > disksNamedMax ? ` and ${disks.length - disksNamedMax} more` : ''
+  const named = `disk${disks.length === 1 ? '' : 's'} ${disks.slice(0, disksNamedMax).join(', ')}`
+  const replicas = `${unfit.length} replicas (about ${formatSize(Math.round(unfit.length * size))})`
+  return `${replicas} do not fit: they would fill ${named}${more} beyond ${100 * movementFullRatio} %`
 }
 
 function blockedTask(why: string): TaskView {
-  return { ...emptyTask(why), state: 'blocked' }
+  return { ...emptyTask(rebalanceId, why), state: 'blocked' }
 }
 
-function emptyTask(message: string): Omit<TaskView, 'state'> {
+function emptyTask(id: MovementId, message: string): Omit<TaskView, 'state'> {
   return {
-    id: rebalanceId,
-    kind: 'rebalance',
+    id,
+    kind: id,
     done: 0,
     total: 0,
     unit: 'bytes',

@@ -5,10 +5,14 @@ import { formatTask } from '../../cli/format/tasks.ts'
 export default class TaskShow extends ShoalCommand {
   static override summary = 'Show the progress, rate and remaining time of a task'
   static override description =
-    'The task "rebalance" covers all movement of healthy data in the cluster. Its size is ' +
-    'estimated from the usage that the disks report. Its rate is available from the second ' +
-    'query onward.'
-  static override examples = ['<%= config.bin %> task show rebalance']
+    'The task "rebuild" covers the creation of missing replicas, and "rebalance" all movement of ' +
+    'healthy data. Their size is estimated from the usage that the disks report, and their rate ' +
+    'is available from the second query onward. In the state no_space, a task waits because its ' +
+    'next replica would fill a disk beyond 90 %.'
+  static override examples = [
+    '<%= config.bin %> task show rebalance',
+    '<%= config.bin %> task show rebuild',
+  ]
   static override args = { id: Args.string({ required: true, description: 'task ID' }) }
 
   async run(): Promise<void> {

@@ -5,8 +5,8 @@ import { volumeColumns } from '../../cli/format/resources.ts'
 export default class VolumeList extends ShoalCommand {
   static override summary = 'List volumes'
   static override description =
-    'The list omits used space, which is null with --json. Use shoal volume show, which ' +
-    'queries the peers that hold the data.'
+    'USED is the data that was written and not discarded, without redundancy. It is approximate ' +
+    'while replicas are unavailable or being moved, and a dash if it was not measured within 3 s.'
   static override examples = [
     '<%= config.bin %> volume list',
     '<%= config.bin %> volume list -Hp -o wide',

@@ -30,7 +30,7 @@ export async function controlMetrics(
   // Metrics matter most during a failure, so an unreadable source must not fail the request.
   if (peer.isConnected && peer.peerId !== null) {
     const found = await status().catch(() => undefined)
-    if (found) lines.push(...healthLines(found))
+    if (found) lines.push(...healthLines(found), ...capacityLines(found))
     const state = await cluster.state().catch(() => undefined)
     if (state) lines.push(...volumeLines(state, peer))
   }
@@ -48,6 +48,16 @@ function volumeLines(state: ClusterState, peer: PeerState): string[] {
     '# HELP shoal_volume_health Health of a volume: 0 all replicas in sync, 1 degraded, 2 I/O blocked.',
     '# TYPE shoal_volume_health gauge',
     ...views.map(one => `shoal_volume_health{volume="${one.name}"} ${volumeValues[one.state]}`),
+  ]
+}
+
+function capacityLines({ capacity }: StatusView): string[] {
+  return [
+    '# HELP shoal_policy_available_bytes Bytes that clients can write until the first disk is full.',
+    '# TYPE shoal_policy_available_bytes gauge',
+    ...capacity.policies
+      .filter(policy => policy.available !== null)
+      .map(({ name, available }) => `shoal_policy_available_bytes{policy="${name}"} ${available}`),
   ]
 }
 

@@ -3,6 +3,8 @@
 // those of remote disks from gossip digests.
 
 import type { Services } from '../../api/services.ts'
+import { Capacity } from '../../cluster/capacity/capacity.ts'
+import { type DiskSpaces, reportedSpace, usedBytesOf } from '../../cluster/capacity/disk-space.ts'
 import { type Fullness, fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { type FlapBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
 import { clusterStatus, taskView } from '../../cluster/health/status.ts'
@@ -34,6 +36,7 @@ import { DeviceLinks } from '../../ublk/links.ts'
 import { Bench } from '../../volume/bench.ts'
 import { Exports } from '../../volume/exports.ts'
 import { Scrubs } from '../../volume/scrubs.ts'
+import { type MeasureVolumes, measureVolumes } from '../../volume/usage.ts'
 import { Volumes } from '../../volume/volumes.ts'
 import { diskListFault, diskListFindings } from '../directory/disk-list.ts'
 import type { PeerState } from '../peer-state.ts'
@@ -62,19 +65,13 @@ export function buildServices(init: ServicesInit): Services {
     loadDriver,
   })
   const version = programVersion()
-  const usedBytes = () => readUsedBytes(cluster, peer)
-  const movement = new Movement(cluster, usedBytes, clock)
+  const spaces = () => readSpaces(cluster, peer)
+  const usage: MeasureVolumes = (state, volumes) => measureVolumes(cluster, clock, state, volumes)
+  const movement = new Movement(cluster, spaces, clock)
   const backoffs = (state: ClusterState) =>
     flapBackoffs(state, clock.nowMs(), config['reconcile.hold_back_max'])
   const status = () => readStatus(cluster, peer, movement, backoffs, localFacts(config, paths))
-  const seen = async (): Promise<Observations> => {
-    const states = await readStoreStates(cluster, peer)
-    return {
-      self: peer.peerId,
-      isPeerUnreachable: id => peer.presences.get(id) === 'down',
-      storeState: id => states.get(id),
-    }
-  }
+  const seen = () => readObservations(cluster, peer)
   const presenceOf: PresenceOf = id => peer.presenceOf(id)
   const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
   return {
@@ -96,7 +93,8 @@ export function buildServices(init: ServicesInit): Services {
       listFault: () => diskListFault(paths.dir)?.why ?? null,
     }),
     policies: new Policies(cluster, presenceOf),
-    volumes: new Volumes(cluster, seen, presenceOf),
+    capacity: new Capacity(cluster, { spaces, seen, usage }),
+    volumes: new Volumes(cluster, seen, presenceOf, usage),
     scrubs: new Scrubs(cluster, async () => {
       return runningScrubs(peer, await cluster.data.request('disk.list', {}))
     }),
@@ -105,7 +103,7 @@ export function buildServices(init: ServicesInit): Services {
     exports: new Exports(cluster, { socketPath: paths.nbdSocket, selfId }),
     status,
     doctor: () => runDoctor({ cluster, dir: paths.dir, self, selfId, versions, status }),
-    placement: new PlacementService(cluster, usedBytes, self.peerName),
+    placement: new PlacementService(cluster, () => spaces().then(usedBytesOf), self.peerName),
     movement,
     tasks: () => allTasks(cluster, peer, movement),
     map: async () => topologyMap(await cluster.state()),
@@ -158,7 +156,7 @@ async function readStatus(
   return clusterStatus({
     state,
     data,
-    usedBytes: usedBytesOf(peer, local),
+    spaces: spacesOf(peer, local),
     writeUs: writeUsOf(peer, local),
     fullness: new Map([
       ...peer.remoteFullness(),
@@ -175,20 +173,27 @@ async function readStatus(
   })
 }
 
-/**
- * Returns the used bytes by disk ID, for local disks and for the remote ones that were reported.
- */
-export async function readUsedBytes(
-  cluster: ClusterPort,
-  peer: PeerState,
-): Promise<Map<number, number>> {
-  return usedBytesOf(peer, await cluster.data.request('disk.list', {}))
+/** Returns the space of the local disks and of the remote ones that were reported. */
+export async function readSpaces(cluster: ClusterPort, peer: PeerState): Promise<DiskSpaces> {
+  return spacesOf(peer, await cluster.data.request('disk.list', {}))
 }
 
-function usedBytesOf(peer: PeerState, local: readonly LocalDisk[]): Map<number, number> {
-  const used = new Map(peer.remoteUsedBytes())
-  for (const disk of local) used.set(disk.disk_id, disk.stats.used_bytes ?? 0)
-  return used
+function spacesOf(peer: PeerState, local: readonly LocalDisk[]): DiskSpaces {
+  const spaces = new Map(peer.remoteSpaces())
+  for (const { disk_id, stats } of local) {
+    const space = reportedSpace(stats.used_bytes, stats.writable_bytes)
+    if (space) spaces.set(disk_id, space)
+  }
+  return spaces
+}
+
+async function readObservations(cluster: ClusterPort, peer: PeerState): Promise<Observations> {
+  const states = await readStoreStates(cluster, peer)
+  return {
+    self: peer.peerId,
+    isPeerUnreachable: id => peer.presences.get(id) === 'down',
+    storeState: id => states.get(id),
+  }
 }
 
 /**

@@ -31,6 +31,8 @@ export interface ReconcileInput {
   usedBytes: ReadonlyMap<number, number> | null
   /** The last reported store state, by disk ID. */
   storeStates: ReadonlyMap<number, string>
+  /** IDs of the disks that are too full to continue copying new replicas. */
+  suspended: ReadonlySet<number>
 }
 
 /** Limits on the work that the reconciler starts. */
@@ -38,7 +40,7 @@ export type Limits = JoinLimits & TableLimits
 
 /** Returns the commands to propose, in order; none unless this peer is the leader. */
 export function decide(input: ReconcileInput, limits: Limits): Command[] {
-  const { state, sessions, batch, nowMs, usedBytes } = input
+  const { state, sessions, batch, nowMs, usedBytes, suspended } = input
   if (!state.is_leader) return []
   const present = presentDisks(state, sessions, input.storeStates)
   const peerUp = presentDisks(state, sessions, new Map())
@@ -56,10 +58,11 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
   const delayed = {
     withoutRoom: disksInJoinBackoff(state, nowMs, limits.backoffMsMax),
     flapping: flappingDisks(state, flapBackoffs(state, nowMs, limits.backoffMsMax)),
+    suspended,
   }
   const commands = [
     ...planEvictions(state, { present, presentOrOpening, peerUp }, limits),
-    ...planCancels(state, present),
+    ...planCancels(state, present, suspended),
     ...tables,
     ...planJoins(afterTables(state, tables), present, delayed, limits),
     ...planRemovals(state, peerUp),

@@ -1,8 +1,13 @@
 // Chooses which out-of-sync members start joining next, within the concurrency limits, and cancels
-// joins whose disk has failed. PGs with the fewest in-sync replicas go first. `decide` calls this
-// in each pass.
+// joins whose disk has failed or is almost full. PGs with the fewest in-sync replicas go first.
+// `decide` calls this in each pass.
 import type { Command } from '../../data/command.ts'
-import { type ClusterState, needsFullRebuild, type PgRecord } from '../../data/state.ts'
+import {
+  type ClusterState,
+  isNewMember,
+  needsFullRebuild,
+  type PgRecord,
+} from '../../data/state.ts'
 
 /** Maximum number of members that a head writes to: the in-sync set plus the joiner. */
 const targetsMax = 8
@@ -23,12 +28,14 @@ export interface JoinLimits {
   backoffMsMax: number
 }
 
-/** IDs of the disks that are in backoff. */
+/** IDs of the disks whose joins are delayed. */
 export interface DelayedDisks {
   /** A join recently failed on these disks, so another would not help any PG. */
   withoutRoom: ReadonlySet<number>
   /** These disks failed repeatedly. They join only PGs that cannot do without them. */
   flapping: ReadonlySet<number>
+  /** These disks are too full for new replicas. Their existing replicas still resync. */
+  suspended: ReadonlySet<number>
 }
 
 interface Candidate {
@@ -55,6 +62,7 @@ export function planJoins(
         const mayJoin = (disk: number) =>
           presentDisks.has(disk) &&
           !delayed.withoutRoom.has(disk) &&
+          !(delayed.suspended.has(disk) && isNewMember(pg, disk)) &&
           !(hasEnough && delayed.flapping.has(disk))
         return candidate(policy.id, pg, presentDisks, mayJoin)
       }),
@@ -70,11 +78,21 @@ export function planJoins(
   return [{ type: 'pg_join', items }]
 }
 
-/** Cancels joins to absent disks, which would block other joins and all writes to their PGs. */
-export function planCancels(state: ClusterState, presentDisks: ReadonlySet<number>): Command[] {
+/**
+ * Cancels joins to absent disks, which would block other joins and all writes to their PGs, and
+ * copies of new replicas to the `suspended` disks, which would take the last of their space.
+ */
+export function planCancels(
+  state: ClusterState,
+  presentDisks: ReadonlySet<number>,
+  suspended: ReadonlySet<number>,
+): Command[] {
   return state.policies.flatMap(policy =>
-    policy.pgs.flatMap(({ index, epoch, joining }): Command[] => {
-      if (joining === null || presentDisks.has(joining.disk)) return []
+    policy.pgs.flatMap((row): Command[] => {
+      const { index, epoch, joining } = row
+      if (joining === null) return []
+      const isSuspended = suspended.has(joining.disk) && isNewMember(row, joining.disk)
+      if (presentDisks.has(joining.disk) && !isSuspended) return []
       const pg = { policy: policy.id, index }
       return [{ type: 'pg_cancel_join', pg, disk: joining.disk, expected: epoch }]
     }),

@@ -1,6 +1,7 @@
 // Drives the reconciler: each pass reads the cluster state, calls `decide`, and proposes the
 // resulting commands. A pass runs after every change and also on a timer, because absences and
 // backoffs expire without an event. `Control` owns the loop.
+import { type DiskSpaces, liveSpaces, usedBytesOf } from '../../cluster/capacity/disk-space.ts'
 import { disksInJoinBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
 import { byTopology, Planner } from '../../cluster/planning/planner.ts'
 import type { Clock } from '../../common/clock.ts'
@@ -11,11 +12,12 @@ import { type Command, pgResults } from '../../data/command.ts'
 import { closedDisks, downDisks, isDrainingOrOut } from '../../data/presence.ts'
 import type { DataStatus } from '../../data/protocol.ts'
 import type { ClusterState } from '../../data/state.ts'
-import type { Batch } from '../../placement/index.ts'
+import type { Batch, SpaceBudget } from '../../placement/index.ts'
 import { AbsenceTracker, countOverdueDisks } from './absences.ts'
 import { decide, type Limits, presentDisks } from './decide.ts'
 import { fillIntervalMs } from './fill-factors.ts'
 import { LivenessTracker } from './liveness.ts'
+import { RecentCopies } from './recent-copies.ts'
 import { batchOf } from './tables.ts'
 
 /** The interval is this much longer on a follower, and on a leader with nothing pending. */
@@ -33,8 +35,8 @@ export interface ReconcileInit {
   log: Log
   limits: Limits
   intervalMs: number
-  /** Returns the last reported used bytes, by disk ID. */
-  usedBytes: () => Promise<ReadonlyMap<number, number>>
+  /** Returns the last reported space of the disks. */
+  spaces: () => Promise<DiskSpaces>
   storeStates: () => Promise<ReadonlyMap<number, string>>
   /** Runs the local maintenance that follows a change; see `LocalMaintenance`. */
   local: () => Promise<void>
@@ -46,6 +48,7 @@ export class ReconcileLoop {
   readonly #init: ReconcileInit
   readonly #sessions = new LivenessTracker()
   readonly #absences = new AbsenceTracker()
+  readonly #copies = new RecentCopies()
   readonly #planner = new Planner(byTopology)
   #isRunning = false
   #isStopped = false
@@ -110,6 +113,7 @@ export class ReconcileLoop {
     if (!state.is_leader) {
       this.#planner.forget()
       this.#absences.forget()
+      this.#copies.forget()
       this.#fillCheckMs = undefined
       return true
     }
@@ -117,14 +121,14 @@ export class ReconcileLoop {
     const sessions = this.#sessions.update(status.sessions)
     const nowMs = this.#init.clock.nowMs()
     const absences = this.#absences.update(state, this.#init.clock.monotonicMs(), nowMs)
-    const live = sessions.map(one => `${one.peer}:${one.isLive}`)
+    const liveness = sessions.map(one => `${one.peer}:${one.isLive}`)
     const { backoffMsMax } = this.#init.limits
     const withoutRoom = disksInJoinBackoff(state, nowMs, backoffMsMax)
     const backoffs = flapBackoffs(state, nowMs, backoffMsMax).length + withoutRoom.size
     const leaving = await this.#leavingStoreStates(state)
     const summary = [
       state.index,
-      ...live,
+      ...liveness,
       countOverdueDisks(state, absences),
       backoffs,
       ...leaving,
@@ -133,16 +137,23 @@ export class ReconcileLoop {
     if (summary === this.#settled && !isFillCheckDue)
       return backoffs + leaving.length === 0 && isAllUp(state, status)
     const storeStates = await this.#init.storeStates()
-    const batch = await this.#batch(state, presentDisks(state, sessions, storeStates), withoutRoom)
-    const usedBytes = isFillCheckDue ? await this.#init.usedBytes() : null
+    const present = presentDisks(state, sessions, storeStates)
+    const spaces = await this.#init.spaces()
+    const live = liveSpaces(state, spaces, id => present.has(id))
+    const budget = this.#copies.budget(state, live, this.#init.clock.monotonicMs())
+    const batch = await this.#batch(state, present, withoutRoom, budget)
+    const usedBytes = isFillCheckDue ? usedBytesOf(spaces) : null
+    const { suspended } = budget
     const commands = decide(
-      { state, sessions, batch, nowMs, absences, usedBytes, storeStates },
+      { state, sessions, batch, nowMs, absences, usedBytes, storeStates, suspended },
       this.#init.limits,
     )
     // A store opens without any change of the cluster state, so keep polling while one that should
     // be serving is closed.
     const awaitsStore = hasClosedStore(state, storeStates)
-    this.#settled = commands.length === 0 && !awaitsStore ? summary : ''
+    // Usage also changes outside the cluster state, and it can suspend or resume a copy.
+    const watchesSpace = batch?.copies.some(copy => copy.state !== 'queued') === true
+    this.#settled = commands.length === 0 && !awaitsStore && !watchesSpace ? summary : ''
     if (await this.#proposeAll(commands)) this.#pauseMs = this.#busyPauseMs()
     return false
   }
@@ -206,9 +217,10 @@ export class ReconcileLoop {
     state: ClusterState,
     there: ReadonlySet<number>,
     withoutRoom: ReadonlySet<number>,
+    space: SpaceBudget,
   ): Promise<Batch | null> {
     const planned = await this.#planner.plan(state)
-    if ('plan' in planned) return batchOf(state, planned.plan, there, withoutRoom)
+    if ('plan' in planned) return batchOf(state, planned.plan, there, withoutRoom, space)
     // `shoal status` shows this to the operator, with advice.
     this.#init.log.warn({ why: planned.fault.message }, 'placement planning failed')
     return null

@@ -15,6 +15,7 @@ import {
   nextBatchAsync,
   type Plan,
   type RowChange,
+  type SpaceBudget,
 } from '../../placement/index.ts'
 
 /** Limits on the size of a proposal. */
@@ -29,19 +30,21 @@ export const tableLimits: TableLimits = { rowsMax: 4096 }
 type SetPgTable = Extract<Command, { type: 'set_pg_table' }>
 
 /**
- * Computes the next steps toward `plan`, within the operator's concurrency limits. `available` holds
- * the IDs of the available disks, and `withoutRoom` those in join backoff.
+ * Computes the next steps toward `plan`, within the operator's concurrency limits and the `space`
+ * budget. `available` holds the IDs of the available disks, and `withoutRoom` those in join backoff.
  */
 export function batchOf(
   state: ClusterState,
   plan: Plan,
   available: ReadonlySet<number>,
   withoutRoom: ReadonlySet<number>,
+  space: SpaceBudget,
 ): Promise<Batch> {
   return nextBatchAsync(tablesWithTargets(state, plan), topologyOf(state), {
     ...stepsOf(state),
     available,
     withoutRoom,
+    space,
   })
 }
 

@@ -28,6 +28,16 @@ export interface PolicyMigration {
   readonly target: PgTable
 }
 
+/** The space that new members may take. */
+export interface SpaceBudget {
+  /** Bytes that may still be assigned to each disk. A disk without an entry is not limited. */
+  readonly room: ReadonlyMap<Id, number>
+  /** Disks that are too full to continue the copies that were already assigned to them. */
+  readonly suspended: ReadonlySet<Id>
+  /** Returns the size in bytes of one member of a PG. */
+  readonly bytesOf: (policy: Id, index: number) => number
+}
+
 /** Limits on the number of members being filled at once. Fills that have started always finish. */
 export interface BatchLimits {
   readonly perDisk: number
@@ -46,6 +56,8 @@ export interface BatchLimits {
   readonly givenUp?: ReadonlySet<Id>
   /** Disks that are still missing after cluster recovery. They may hold the newest data. */
   readonly awaited?: ReadonlySet<Id>
+  /** Without a budget, every member is assumed to fit. */
+  readonly space?: SpaceBudget
 }
 
 /** A row to commit: the target's members, and the old members that stay until those are in sync. */
@@ -56,6 +68,15 @@ export interface RowChange {
   readonly leaving: readonly Id[]
 }
 
+/** A member that needs a full copy of its PG. */
+export interface PendingCopy {
+  readonly state: 'running' | 'queued' | 'no_space'
+  /** The receiving disk; in state `no_space`, the disk that keeps the row from changing. */
+  readonly disk: Id
+  /** Whether the PG lacks in-sync members, which makes the copy a rebuild rather than a move. */
+  readonly isDegraded: boolean
+}
+
 /** The row changes to commit next, and the progress of the migration. */
 export interface Batch {
   readonly changes: readonly RowChange[]
@@ -63,6 +84,8 @@ export interface Batch {
   readonly running: number
   /** Number of members whose fill has not started yet. */
   readonly waiting: number
+  /** The running and waiting fills, without the resyncs of members that kept their data. */
+  readonly copies: readonly PendingCopy[]
   /** Number of members that should move but have no possible replacement. */
   readonly stuck: number
   /** Number of PGs that cannot change because none of their in-sync replicas is available. */
@@ -76,7 +99,7 @@ export interface Batch {
  * - An in-sync member that the target keeps is never touched.
  * - If the topology cannot hold a full row, outgoing members that are not `out` stay, whether in
  *   sync or not. A drain therefore never reduces redundancy.
- * - No fill starts on a disk that is down or out.
+ * - No fill starts on a disk that is down or out, or that has no room for it in `limits.space`.
  *
  * The result depends only on the arguments. If the targets change midway, the caller plans again
  * from `planningBase` and continues.
@@ -112,7 +135,7 @@ export function* scanRows(
     disksById.get(id)?.state !== 'down' && limits.available?.has(id) !== false
   const mayReturn = (id: Id) => limits.givenUp?.has(id) === true
   const isAwaited = (id: Id) => limits.awaited?.has(id) === true
-  const lists = { changes: [], candidates: [], stuck: 0, stranded: 0 }
+  const lists = { changes: [], candidates: [], copies: [], stuck: 0, stranded: 0 }
   const scan: Scan = { throttle, disksById, isAvailable, mayReturn, isAwaited, ...lists }
   for (const policy of policies) {
     const current: (CurrentPg | undefined)[] = new Array(policy.target.pgs).fill(undefined)
@@ -122,15 +145,31 @@ export function* scanRows(
       if (index % ROWS_PER_SLICE === ROWS_PER_SLICE - 1) yield
     }
   }
-  const { changes, candidates, stuck, stranded } = scan
+  const { changes, copies, stuck, stranded } = scan
+  const waiting = admitCandidates(scan, limits)
+  return { changes, running: throttle.running, waiting, copies, stuck, stranded }
+}
+
+/** Adds the candidates that may start to the changes. Returns the number of fills that must wait. */
+function admitCandidates(scan: Scan, { isPaused = false, space }: BatchLimits): number {
+  const { throttle, candidates, changes, copies } = scan
+  const room = new Map(space?.room)
   candidates.sort((a, b) => a.inSyncCount - b.inSyncCount || a.order - b.order)
   let waiting = 0
-  for (const one of candidates) {
-    const mayStart = one.isDegraded || limits.isPaused !== true
-    if (mayStart && throttle.admit(one.fills, one.drops)) changes.push(one.change)
-    else waiting += one.fills.length
+  for (const { change, fills, drops, isDegraded } of candidates) {
+    const bytes = space?.bytesOf(change.policy, change.index) ?? 0
+    const roomOn = (disk: Id) => room.get(disk) ?? Number.POSITIVE_INFINITY
+    // An empty PG fits even on a disk that is beyond the threshold.
+    const full = fills.find(disk => bytes > Math.max(0, roomOn(disk)))
+    const starts = full === undefined && (isDegraded || !isPaused) && throttle.admit(fills, drops)
+    if (starts) {
+      changes.push(change)
+      for (const disk of fills) room.set(disk, roomOn(disk) - bytes)
+    } else waiting += fills.length
+    const state = full !== undefined ? 'no_space' : starts ? 'running' : 'queued'
+    for (const disk of fills) copies.push({ state, disk: full ?? disk, isDegraded })
   }
-  return { changes, running: throttle.running, waiting, stuck, stranded }
+  return waiting
 }
 
 /** The inputs and accumulated results of one scan over all rows. */
@@ -142,6 +181,7 @@ interface Scan {
   readonly isAwaited: (disk: Id) => boolean
   readonly changes: RowChange[]
   readonly candidates: Candidate[]
+  readonly copies: PendingCopy[]
   stuck: number
   stranded: number
 }
@@ -212,6 +252,12 @@ function scanRow(
   const leaving = leavingOf(policy.target.width, current, members, scan)
   const filling = current.members.filter(id => !inSync.has(id))
   throttle.count(filling, 1)
+  const inSyncCount = current.in_sync.length
+  const isDegraded = inSyncCount < members.length
+  for (const disk of filling) {
+    const state = needsFullRebuild(current, disk) ? throttle.stateOfFill(disk) : null
+    if (state !== null) scan.copies.push({ state, disk, isDegraded })
+  }
   if (isSameRow(current.members, members, leaving)) return
   const change = { policy: policy.name, index, members, leaving }
   const fills = members.filter(id => !currentMembers.has(id))
@@ -222,8 +268,6 @@ function scanRow(
     throttle.count(drops, -1)
     return
   }
-  const inSyncCount = current.in_sync.length
-  const isDegraded = inSyncCount < members.length
   candidates.push({ change, fills, drops, inSyncCount, isDegraded, order: mix32(index) })
 }
 
@@ -332,12 +376,18 @@ class FillThrottle {
     this.#inactive = new Set(topology.disks.filter(isInactive).map(one => one.id))
   }
 
+  /** Returns the state of a fill that has started on `disk`, or null if the disk is inactive. */
+  stateOfFill(disk: Id): PendingCopy['state'] | null {
+    if (this.#isSuspended(disk)) return 'no_space'
+    return this.#inactive.has(disk) ? null : 'running'
+  }
+
   /**
    * Adjusts the counts. Fills on unavailable, out or full disks make no progress and are ignored.
    */
   count(disks: readonly Id[], change: 1 | -1): void {
     for (const disk of disks) {
-      if (this.#inactive.has(disk)) continue
+      if (this.#inactive.has(disk) || this.#isSuspended(disk)) continue
       const peer = this.#peer(disk)
       this.#ofDisk.set(disk, (this.#ofDisk.get(disk) ?? 0) + change)
       this.#ofPeer.set(peer, (this.#ofPeer.get(peer) ?? 0) + change)
@@ -357,6 +407,10 @@ class FillThrottle {
     this.count(fills, -1)
     this.count(drops, 1)
     return false
+  }
+
+  #isSuspended(disk: Id): boolean {
+    return this.#limits.space?.suspended.has(disk) === true
   }
 
   #isWithinLimits(disk: Id): boolean {

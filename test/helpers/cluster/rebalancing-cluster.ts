@@ -58,7 +58,9 @@ export class RebalancingCluster extends DemoCluster {
     while (Date.now() < end) {
       const map = (await api.call('cluster.map')) as unknown as MapView
       this.#assertRedundancy(map, copies)
-      left = (await api.call('task.list')).filter(task => task.kind === 'rebalance' || isOpen(task))
+      left = (await api.call('task.list')).filter(
+        task => ['rebuild', 'rebalance'].includes(task.kind) || isOpen(task),
+      )
       const isComplete = map.policies.every(policy => policy.pgs.every(pg => isSettled(pg, width)))
       idlePolls = left.length === 0 && isComplete ? idlePolls + 1 : 0
       if (idlePolls === idlePollsRequired) return map

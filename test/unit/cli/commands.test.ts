@@ -13,7 +13,13 @@ import { loadCommands } from '../../../src/cli/main.ts'
 import { packageRoot } from '../../../src/common/version.ts'
 import { before } from '../../helpers/before.ts'
 import { type ApiFixture, startApi } from '../../helpers/fixtures/api-fixture.ts'
-import { addPeer, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import {
+  addPeer,
+  makePg,
+  makePolicy,
+  makeVolume,
+  threePeers,
+} from '../../helpers/fixtures/cluster-fixture.ts'
 import { runShoal, shoalPath } from '../../helpers/run-shoal.ts'
 
 /** The number of commands to run in parallel. Most of their time is Node's start-up. */
@@ -94,6 +100,25 @@ cli('lists are arrays, objects carry a schema_version', async ({ fixture }) => {
   const status = JSON.parse((await shoal(fixture, 'status', '--json')).stdout)
   assert.is(status.health, 'ok')
   assert.is(status.schema_version, 1)
+})
+
+cli('df, status and policy show agree on the space, and volume list shows its use', async () => {
+  const fixture = await startApi(data => {
+    data.state = threePeers()
+    data.state.policies = [{ ...makePolicy(1, 'default', 1), pg_count: 1, pgs: [makePg(0, [1])] }]
+    data.state.volumes = [{ ...makeVolume(1, 'db'), pg_count: 1 }]
+    data.selfId = 1
+  })
+  const [df, status, policy, volumes] = await Promise.all(
+    [['df'], ['status'], ['policy', 'show', 'default'], ['volume', 'list']].map(async args => {
+      return (await shoal(fixture, ...args)).stdout
+    }),
+  )
+  await fixture.close()
+  assert.match(df!, /^default +1 replica +1GiB +8KiB +1GiB +0 % +1GiB +disk 1 +loses data$/m)
+  assert.match(status!, 'default: 1GiB, limited by disk 1 on p1 (0 % full)')
+  assert.match(policy!, /^available +1GiB, limited by disk 1 on p1/m)
+  assert.match(volumes!, /^db +1GiB +8KiB +default/m)
 })
 
 cli('doctor reports its checks with and without a daemon', async ({ fixture }) => {

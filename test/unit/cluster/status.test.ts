@@ -23,7 +23,11 @@ status('a healthy cluster has no findings', () => {
   assert.is(found.health, 'ok')
   assert.equal(found.reasons, [])
   assert.equal(found.volumes, { total: 1, degraded: 0, blocked: 0 })
-  assert.equal(found.capacity, { total: 3 * 2 ** 31, used: 100 })
+  assert.equal(found.capacity, {
+    total: 3 * 2 ** 31,
+    used: 100,
+    policies: [{ name: 'default', available: null, limited_by: null }],
+  })
 })
 
 status('reports a last replica that lost writes, and suggests a volume recovery', () => {
@@ -173,8 +177,9 @@ status('lists the scrubs of all peers as tasks, with their origin', () => {
 status('warns about nearly full disks before writes fail', () => {
   const filled = (shares: number[]) =>
     of(() => undefined, {
-      usedBytes: new Map(
-        shares.map((share, i) => [i + 1, share * threePeers().disks[i]!.size_bytes]),
+      // The data capacity is far below the size of the disks, as it is on small ones.
+      spaces: new Map(
+        shares.map((share, i) => [i + 1, { used: share * 100, free: 100 - share * 100 }]),
       ),
     }).reasons
   assert.equal(filled([0.5, 0.79, 0]), [])

@@ -164,9 +164,9 @@ absences('the join of an absent disk is cancelled', () => {
   const state = four(one => {
     one.policies[0]!.pgs[1]!.joining = { disk: 3, join_at: 7 }
   })
-  assert.equal(planCancels(state, new Set([1, 2, 3])), [])
+  assert.equal(planCancels(state, new Set([1, 2, 3]), new Set()), [])
   const pg = { policy: 1, index: 1 }
-  assert.equal(planCancels(state, new Set([1, 2])), [
+  assert.equal(planCancels(state, new Set([1, 2]), new Set()), [
     { type: 'pg_cancel_join', pg, disk: 3, expected: 1 },
   ])
 })

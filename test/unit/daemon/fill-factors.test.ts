@@ -123,6 +123,7 @@ fills('a correction is proposed only when it is due and nothing else is pending'
     nowMs,
     absences,
     storeStates: new Map<number, string>(),
+    suspended: new Set<number>(),
   }
   assert.equal(decide({ ...input, usedBytes: null }, limits), [])
   assert.equal(

@@ -188,6 +188,7 @@ growth('growth is proposed only when nothing else is pending', () => {
       nowMs,
       absences,
       storeStates: new Map<number, string>(),
+      suspended: new Set<number>(),
     }
     return decide(input, limits).map(one => one.type)
   }

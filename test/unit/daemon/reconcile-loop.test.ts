@@ -56,7 +56,7 @@ function lagging(accepts: boolean) {
     log: createLog('error'),
     limits: { joinsMax: groups, backoffMsMax: 0, rowsMax: groups },
     intervalMs: 1_000,
-    usedBytes: async () => new Map(),
+    spaces: async () => new Map(),
     storeStates: async () => new Map(),
     local: async () => undefined,
   })
@@ -106,7 +106,7 @@ async function growing(accepts: boolean): Promise<string[]> {
     log: createLog('error'),
     limits: { joinsMax: groups, backoffMsMax: 0, rowsMax: groups },
     intervalMs: 1_000,
-    usedBytes: async () => new Map(),
+    spaces: async () => new Map(),
     storeStates: async () => new Map(),
     local: async () => undefined,
   })
@@ -141,7 +141,7 @@ function leading() {
     log: createLog('error'),
     limits: { joinsMax: 1, backoffMsMax: 0, rowsMax: 1 },
     intervalMs: 1_000,
-    usedBytes: async () => new Map(),
+    spaces: async () => new Map(),
     storeStates: async () => new Map(),
     local: async () => undefined,
   })

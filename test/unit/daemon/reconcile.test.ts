@@ -300,6 +300,7 @@ reconcile('joins are still proposed when placement planning has failed', () => {
       absences: absenceTimes(state, 0),
       usedBytes: null,
       storeStates: new Map(),
+      suspended: new Set<number>(),
     },
     limits,
   )
@@ -325,6 +326,7 @@ reconcile('no member joins a PG that already has the maximum number of write tar
     absences: absenceTimes(state, 0),
     usedBytes: null,
     storeStates: new Map(),
+    suspended: new Set<number>(),
   }
   assert.equal(decideFrom(input, limits), [])
 })
@@ -355,7 +357,11 @@ reconcile('eight resyncs count as one rebuild', () => {
       policy.pgs[0]!.joining = { disk: 3, join_at: 9 }
       one.movement.per_disk = 2
     })
-    const delayed = { withoutRoom: new Set<number>(), flapping: new Set<number>() }
+    const delayed = {
+      withoutRoom: new Set<number>(),
+      flapping: new Set<number>(),
+      suspended: new Set<number>(),
+    }
     const [join] = planJoins(state, new Set([1, 2, 3]), delayed, { ...limits, joinsMax: 9 })
     assert.ok(join?.type === 'pg_join')
     return join.items.length + 1
@@ -402,7 +408,11 @@ reconcile('a disk without space is retried with backoff, while other members may
   assert.ok(waits.every((wait, at) => at < 4 || wait >= 80))
   // A degraded PG skips the disk without space, even for a flapping member.
   state.policies[0]!.pgs = [makePg(0, [3, 1, 2], [1])]
-  const delayed = { withoutRoom: new Set([3]), flapping: new Set([2]) }
+  const delayed = {
+    withoutRoom: new Set([3]),
+    flapping: new Set([2]),
+    suspended: new Set<number>(),
+  }
   assert.equal(joinsOf(planJoins(state, new Set([1, 2, 3]), delayed, limits)), [[0, 2]])
 })
 
@@ -413,7 +423,11 @@ reconcile('no member joins from a last replica that lost writes', () => {
     { ...makePg(0, [1, 2, 3], [1]), out: [lostWrites] },
     makePg(1, [1, 2, 3], [1]),
   ]
-  const delayed = { withoutRoom: new Set<number>(), flapping: new Set<number>() }
+  const delayed = {
+    withoutRoom: new Set<number>(),
+    flapping: new Set<number>(),
+    suspended: new Set<number>(),
+  }
   assert.equal(joinsOf(planJoins(state, new Set([1, 2, 3]), delayed, limits)), [[1, 2]])
 })
 

@@ -1,0 +1,59 @@
+// The API route of `shoal df`, and the capacity schemas that the status and policy routes share.
+import { Type } from 'typebox'
+import { peerLossOutcomes } from '../../cluster/capacity/peer-loss.ts'
+import { define } from '../route.ts'
+import { Nullable } from './schemas.ts'
+
+const Fill = Type.Number({ description: 'used fraction of the data capacity, from 0 to 1' })
+
+/** The fields that describe how much can still be written under a policy. */
+export const availableFields = {
+  name: Type.String(),
+  available: Nullable(
+    Type.Integer({ description: 'bytes that clients can write until the first disk is full' }),
+  ),
+  limited_by: Nullable(Type.Object({ disk: Type.Integer(), peer: Type.String(), fill: Fill })),
+}
+
+/** The space of one policy. Sizes are bytes as clients see them, without redundancy. */
+export const PolicyCapacitySchema = Type.Object({
+  ...availableFields,
+  redundancy: Type.String(),
+  overhead: Type.Number({ description: 'bytes on disks for each byte that a client writes' }),
+  provisioned: Type.Integer({ description: 'sum of the sizes of its volumes' }),
+  used: Type.Integer(),
+  used_is_estimate: Type.Boolean(),
+  peer_loss: Type.Object({
+    outcome: Type.Enum([...peerLossOutcomes]),
+    peer: Nullable(Type.String()),
+    disk: Nullable(Type.Integer()),
+  }),
+})
+
+const CapacitySchema = Type.Object({
+  raw: Type.Object({ total: Type.Integer(), used: Type.Integer() }),
+  policies: Type.Array(PolicyCapacitySchema),
+  disks: Type.Array(
+    Type.Object({
+      id: Type.Integer(),
+      peer: Type.String(),
+      state: Type.String(),
+      size: Type.Integer(),
+      used: Nullable(Type.Integer()),
+      available: Nullable(Type.Integer()),
+      fill: Nullable(Fill),
+    }),
+  ),
+})
+
+/** The `capacity.*` routes. */
+export const capacityRoutes = {
+  'capacity.show': define(
+    {
+      endpoint: 'GET /v1/capacity',
+      summary: 'Show the used and available space of policies and disks',
+      reply: CapacitySchema,
+    },
+    ({ services }) => services.capacity.show(),
+  ),
+}

@@ -1,0 +1,83 @@
+// Formats usable space for `shoal df`, `shoal status` and `shoal policy show`.
+import type { Reply } from '../../api/contract.ts'
+import { type Column, renderTable } from '../../common/text/table.ts'
+import { formatSize } from '../../common/units.ts'
+import { formatSizeCell } from './output.ts'
+
+type Capacity = Reply<'capacity.show'>
+type Policy = Capacity['policies'][number]
+type Disk = Capacity['disks'][number]
+
+/** Formats the output of `df`: the policies, then the disks. `isExact` prints sizes in bytes. */
+export function formatCapacity({ raw, policies, disks }: Capacity, isExact: boolean): string {
+  const size = (bytes: number) => formatSizeCell(bytes, isExact)
+  return [
+    renderTable(policies, policyColumns(isExact)),
+    renderTable(disks, diskColumns(isExact)),
+    `raw: ${size(raw.used)} of ${size(raw.total)} used on live disks`,
+  ].join('\n\n')
+}
+
+/** Formats the available space of a policy together with the disk that limits it. */
+export function formatAvailable(policy: Pick<Policy, 'available' | 'limited_by'>): string {
+  const { available, limited_by: limit } = policy
+  if (available === null) return 'unknown: a disk has not reported its usage'
+  if (limit === null) return 'none: no live disks'
+  const disk = `disk ${limit.disk} on ${limit.peer} (${formatFill(limit.fill)} full)`
+  return `${formatSize(available)}, limited by ${disk}`
+}
+
+/** Returns the capacity fields of `policy show`. */
+export function capacityFields(policy: Policy): [string, string][] {
+  return [
+    ['provisioned', formatSize(policy.provisioned)],
+    ['used', `${policy.used_is_estimate ? 'about ' : ''}${formatSize(policy.used)}`],
+    ['available', formatAvailable(policy)],
+    ['peer loss', formatPeerLoss(policy)],
+  ]
+}
+
+function policyColumns(isExact: boolean): Column<Policy>[] {
+  const size = (bytes: number | null) => formatSizeCell(bytes, isExact)
+  const usable = ({ used, available }: Policy) => (available === null ? null : used + available)
+  const fill = (row: Policy) => (usable(row) ? row.used / usable(row)! : null)
+  return [
+    { header: 'policy', value: row => row.name },
+    { header: 'redundancy', value: row => row.redundancy },
+    { header: 'usable', value: row => size(usable(row)), align: 'right' },
+    { header: 'used', value: row => size(row.used), align: 'right' },
+    { header: 'avail', value: row => size(row.available), align: 'right' },
+    { header: 'use', value: row => formatFill(fill(row)), align: 'right' },
+    { header: 'provisioned', value: row => size(row.provisioned), align: 'right' },
+    { header: 'limited by', value: row => (row.limited_by ? `disk ${row.limited_by.disk}` : '-') },
+    { header: 'peer loss', value: formatPeerLoss },
+  ]
+}
+
+function diskColumns(isExact: boolean): Column<Disk>[] {
+  const size = (bytes: number | null) => formatSizeCell(bytes, isExact)
+  return [
+    { header: 'disk', value: row => String(row.id), align: 'right' },
+    { header: 'peer', value: row => row.peer },
+    { header: 'state', value: row => row.state },
+    { header: 'size', value: row => size(row.size), align: 'right' },
+    { header: 'used', value: row => size(row.used), align: 'right' },
+    { header: 'avail', value: row => size(row.available), align: 'right' },
+    { header: 'use', value: row => formatFill(row.fill), align: 'right' },
+  ]
+}
+
+function formatPeerLoss({ peer_loss: { outcome, peer } }: Policy): string {
+  const texts = {
+    repairable: 'repairable',
+    unknown: 'unknown',
+    no_spare_domain: 'no spare failure domain',
+    no_space: `no space to rebuild ${peer}`,
+    no_redundancy: 'loses data',
+  }
+  return texts[outcome]
+}
+
+function formatFill(fill: number | null): string {
+  return fill === null ? '-' : `${Math.floor(100 * fill)} %`
+}

@@ -1,0 +1,53 @@
+// Measures the used space of many volumes, for `shoal volume list` and `shoal df`. Each measurement
+// is one request to the data process, which queries the peers that hold the volume.
+import type { Clock } from '../common/clock.ts'
+import { ShoalError } from '../common/errors.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import type { ClusterState, VolumeRecord } from '../data/state.ts'
+import { type Used, usedBytes } from './volume-view.ts'
+
+const concurrency = 16
+/** No measurement starts after this time, so that a list stays fast while a peer is silent. */
+const deadlineMs = 3_000
+
+/** `measureVolumes`, bound to a cluster and a clock. */
+export type MeasureVolumes = (
+  state: ClusterState,
+  volumes: readonly VolumeRecord[],
+) => Promise<ReadonlyMap<number, Used>>
+
+/** Returns the usage by volume ID. A volume that could not be measured in time is absent. */
+export async function measureVolumes(
+  cluster: ClusterPort,
+  clock: Clock,
+  state: ClusterState,
+  volumes: readonly VolumeRecord[],
+): Promise<ReadonlyMap<number, Used>> {
+  const usage = new Map<number, Used>()
+  const endMs = clock.monotonicMs() + deadlineMs
+  let next = 0
+  const work = async () => {
+    while (next < volumes.length && clock.monotonicMs() < endMs) {
+      const volume = volumes[next++]!
+      const used = await measure(cluster, state, volume)
+      if (used) usage.set(volume.id, used)
+    }
+  }
+  await Promise.all(Array.from({ length: concurrency }, work))
+  return usage
+}
+
+async function measure(
+  cluster: ClusterPort,
+  state: ClusterState,
+  volume: VolumeRecord,
+): Promise<Used | null> {
+  try {
+    const { written_bytes } = await cluster.data.request('volume.usage', { volume: volume.name })
+    return usedBytes(state, volume, written_bytes)
+  } catch (thrown) {
+    // The volume may have been renamed or deleted since the state was read.
+    if (thrown instanceof ShoalError) return null
+    throw thrown
+  }
+}
