@@ -10,7 +10,7 @@ import type { ClusterPort } from '../data/cluster-port.ts'
 import { pgResults } from '../data/command.ts'
 import { refuseIfAttached } from '../data/held-elsewhere.ts'
 import { absentDisks, type Observations } from '../data/presence.ts'
-import { type ClusterState, isActive, peerName, type VolumeRecord } from '../data/state.ts'
+import { type ClusterState, isActive, peerName, pgsOf, type VolumeRecord } from '../data/state.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
 import type { MeasureVolumes } from './usage.ts'
@@ -66,6 +66,26 @@ export class Volumes {
     const usage = await this.#cluster.data.request('volume.usage', { volume: name })
     const used = usedBytes(state, volume, usage.written_bytes)
     return volumeView(state, volume, used, this.#presenceOf)
+  }
+
+  /**
+   * Returns whether no block of the volume holds data. The answer stays true only for a caller
+   * that has the volume attached.
+   * @throws ShoalError `unavailable` unless an in-sync member of every PG responds.
+   */
+  async isBlank(name: string): Promise<boolean> {
+    const usage = await this.#cluster.data.request('volume.usage', { volume: name })
+    const written = usage.written_bytes
+    const state = await this.#cluster.state()
+    const pgs = pgsOf(state, findVolume(state, name).policy)
+    // A member that is out of sync may still hold blocks that have since been discarded.
+    const counts = pgs.map(pg => pg.in_sync.flatMap(disk => written[disk] ?? []))
+    if (counts.flat().some(bytes => bytes > 0)) return false
+    if (counts.length > 0 && counts.every(reported => reported.length > 0)) return true
+    throw new ShoalError('unavailable', `cannot determine whether ${name} holds data`, {
+      why: 'some of its disks did not respond',
+      next: 'retry when shoal status shows them up',
+    })
   }
 
   async layout(name: string): Promise<VolumeLayout> {

@@ -16,9 +16,10 @@ const allowedImports: Record<string, readonly string[]> = {
   ublk: ['data', 'native'],
   doctor: ['data'],
   api: ['cluster', 'volume', 'disk', 'ublk', 'data', 'placement', 'doctor'],
+  mount: ['api/client', 'api/contract', 'native'],
   demo: ['api/client', 'api/contract'],
-  cli: ['api/client', 'api/contract', 'demo', 'placement'],
-  commands: ['cli', 'api/client', 'api/contract', 'demo', 'placement'],
+  cli: ['api/client', 'api/contract', 'demo', 'mount', 'placement'],
+  commands: ['cli', 'api/client', 'api/contract', 'demo', 'mount', 'placement'],
   daemon: [
     'api',
     'cluster',

@@ -108,6 +108,15 @@ export const volumeRoutes = {
     },
     ({ services, params }) => services.volumes.layout(params.name),
   ),
+  'volume.blank': define(
+    {
+      endpoint: 'GET /v1/volumes/:name/blank',
+      summary: 'Check whether a volume holds no data, so that formatting it loses nothing',
+      params: ByName,
+      reply: Type.Object({ blank: Type.Boolean() }),
+    },
+    async ({ services, params }) => ({ blank: await services.volumes.isBlank(params.name) }),
+  ),
   'volume.create': define(
     {
       endpoint: 'POST /v1/volumes',
