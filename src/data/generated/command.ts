@@ -1024,6 +1024,7 @@ export type RemovalReason =
   | 'leader_probe'
   | 'ordered'
   | 'leaves'
+  | 'unverified'
 
 /** The changed rows of a PG table, in ascending order of PG index. */
 export type TableDelta = Array<PgMembers>

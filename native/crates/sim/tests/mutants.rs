@@ -62,6 +62,10 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::ReformattedStoreAdmitted, 2),
     // This needs blocks that are swapped in a read reply.
     (Mutant::CrcWithoutAddress, 80),
+    // These need a peer that is restored from a snapshot, which only seeds from 1,000 on have.
+    (Mutant::ReplicaNotVerified, 1003),
+    (Mutant::VersionsNotCompared, 1005),
+    (Mutant::CurrentReplicaIgnored, 1044),
 ];
 
 /// Mutants that `search.rs` detects.
@@ -79,10 +83,16 @@ const DETECTED_BY_WALK: &[Mutant] = &[
     Mutant::TombstonesSkipped,
 ];
 
+/// Mutants that the engine's `tests/member/verification.rs` detects.
+const DETECTED_BY_UNIT_TEST: &[Mutant] =
+    &[Mutant::PartialReplicaTrusted, Mutant::RestoredJoinResumed];
+
 #[test]
 fn every_mutant_has_a_test() {
     let has_test = |mutant: &Mutant| {
-        DETECTED_BY_WALK.contains(mutant) || DETECTED_BY_SEED.iter().any(|(b, _)| b == mutant)
+        DETECTED_BY_WALK.contains(mutant)
+            || DETECTED_BY_UNIT_TEST.contains(mutant)
+            || DETECTED_BY_SEED.iter().any(|(b, _)| b == mutant)
     };
     let untested: Vec<Mutant> =
         Mutant::ALL.into_iter().filter(|mutant| !has_test(mutant)).collect();
@@ -127,17 +137,17 @@ fn a_seed_passes_without_a_mutant_and_fails_with_it() {
     assert!(clean.is_counted(), "the passing run did too little: {:?}", clean.counts);
 }
 
-/// Searches for a detecting seed from 0. It covers two mutants by default, and all of them with
+/// Searches for a detecting seed from 0, or from 1,000 for rule 34. It covers two mutants by default, and all of them with
 /// `SHOAL_SIM_LONG=1 cargo test --release -p shoal-sim`.
 #[test]
 fn each_mutant_is_detected_within_a_thousand_seeds() {
     let is_long = std::env::var_os("SHOAL_SIM_LONG").is_some();
     let mutants = if is_long { DETECTED_BY_SEED } else { &DETECTED_BY_SEED[..2] };
-    for (mutant, _) in mutants {
+    for (mutant, known) in mutants {
         enable(Some(*mutant));
         // Only the cluster recovery scenario can expose this mutant, so try only its seeds.
         let step = if *mutant == Mutant::EpochsNotSkipped { 32 } else { 1 };
-        let mut seeds = (0..1_000).map(|count| 17 % step + count * step);
+        let mut seeds = (0..1_000).map(|count| known / 1_000 * 1_000 + 17 % step + count * step);
         let found = seeds.find(|seed| run(*seed, false).failure.is_some());
         enable(None);
         let seed = found.unwrap_or_else(|| panic!("{mutant:?} is not detected in 1,000 seeds"));

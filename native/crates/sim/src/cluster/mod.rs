@@ -27,6 +27,7 @@ use crate::store::image::BlockKey;
 use crate::trace::Trace;
 use clients::Clients;
 use event::Event;
+use faults::PeerRollback;
 use heads::HeadProcess;
 use members::DiskState;
 use network::Network;
@@ -70,6 +71,7 @@ pub struct SimCluster {
     eio_allowed_until_us: u64,
     /// A block whose last good replica is on a disk that was taken down.
     last_replica_block: Option<BlockKey>,
+    rollback: PeerRollback,
     scrub_at_us: u64,
     /// The time at which the run ends early because more was lost than the system tolerates. Only
     /// the histories are checked then.
@@ -141,6 +143,7 @@ impl SimCluster {
             idling: false,
             eio_allowed_until_us: 0,
             last_replica_block: None,
+            rollback: PeerRollback::default(),
             scrub_at_us: 0,
             early_end_us: u64::MAX,
             failure: None,
@@ -152,12 +155,14 @@ impl SimCluster {
     }
 
     fn start(&mut self) {
+        for disk in (0..self.plan.peers).flat_map(|peer| self.plan.disks_of(peer)) {
+            self.disks.insert(disk, DiskState::new(SimStore::new(&self.plan, disk)));
+        }
         if self.has_services() {
             return self.start_services();
         }
         for peer in 0..self.plan.peers {
             for disk in self.plan.disks_of(peer) {
-                self.disks.insert(disk, DiskState::new(SimStore::new(&self.plan, disk)));
                 self.start_member(disk);
             }
             self.schedule(0, Event::Renew { peer });
@@ -172,9 +177,6 @@ impl SimCluster {
 
     fn start_services(&mut self) {
         self.counts.service_runs = 1;
-        for disk in (0..self.plan.peers).flat_map(|peer| self.plan.disks_of(peer)) {
-            self.disks.insert(disk, DiskState::new(SimStore::new(&self.plan, disk)));
-        }
         self.bootstrap();
         self.schedule(1_000, Event::Reconcile);
         let first = self.rng.below(self.plan.fault_every_us * 2);
@@ -281,6 +283,7 @@ impl SimCluster {
             Event::Bounce { peer, boot_id } => self.bounce_peer(peer, boot_id),
             Event::ClientTimeout { op_id } => self.on_client_timeout(op_id),
             Event::StallCheck { disk, boot_id } => self.check_stall(disk, boot_id),
+            Event::RetryComparisons { disk, boot_id } => self.retry_comparisons(disk, boot_id),
             Event::SwapBack { a, b } => self.swap_back(a, b),
             Event::Heal { from, to } => self.net.unblock(from, to),
             Event::CutOff { peer, for_us } => self.cut_off(peer, for_us),

@@ -9,6 +9,10 @@ use shoal_types::{DiskId, LayerId, VolumeId};
 
 use scenario::Scenario;
 
+/// Lower seeds run without rule 34. The resync that it adds to most restarts would hide the omission
+/// of other rules, so the mutants of those rules are detected below this seed.
+pub const FIRST_VERIFYING_SEED: u64 = 1_000;
+
 /// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -52,6 +56,10 @@ pub struct Plan {
     pub production_store: bool,
     /// Whether disks may corrupt data or fail reads.
     pub corruption: bool,
+    /// Whether members compare their replicas after a start (rule 34), as they do in production.
+    pub verify_replicas: bool,
+    /// Relative weight of the fault that restores a whole peer from a snapshot.
+    pub peer_rollback_weight: u64,
     /// Relative weights of the kinds of faults.
     pub weights: Weights,
     pub scenario: Scenario,
@@ -93,6 +101,7 @@ impl Plan {
             let production_store = seed % 16 == 6;
             return Self { production_store, maps: seed % 8 == 4, ..wide }
                 .with_scenario(seed)
+                .with_peer_rollback(seed)
                 .normalize();
         }
         let is_production = seed % 8 == 7;
@@ -102,7 +111,19 @@ impl Plan {
         let blocks_per_extent = if is_dense { 2 } else { narrow.blocks_per_extent };
         Self { production_store: is_production, maps: is_production, blocks_per_extent, ..narrow }
             .with_scenario(seed)
+            .with_peer_rollback(seed)
             .normalize()
+    }
+
+    /// Enables rule 34, and in half of the runs the fault that needs it. A cluster recovery trusts what
+    /// the stores report, so the two are not combined.
+    fn with_peer_rollback(mut self, seed: u64) -> Self {
+        let mut rng = SeededRng::new(!seed);
+        self.verify_replicas = seed >= FIRST_VERIFYING_SEED;
+        if self.verify_replicas && self.scenario.weights.lost_voters == 0 && rng.percent(50) {
+            self.peer_rollback_weight = rng.range(4, 30);
+        }
+        self
     }
 
     /// Disables the faults that this plan cannot tolerate, and makes sure that crashes are enabled.
@@ -178,6 +199,8 @@ impl Plan {
             reconcile_interval_us: 60_000,
             stride: 1,
             resync_delay_us_max: 1,
+            verify_replicas: false,
+            peer_rollback_weight: 0,
             weights: Weights::wide(rng),
             scenario: Scenario::default(),
         }
