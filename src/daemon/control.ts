@@ -28,6 +28,7 @@ import { DataLink, type DataRunner } from './data-process/link.ts'
 import { DiskListRepair } from './directory/disk-list-repair.ts'
 import { lockDirectory } from './directory/lock.ts'
 import { preserveNewerScrubFile } from './directory/newer-scrubs.ts'
+import { type DockerPlugin, startDockerPlugin } from './docker-plugin.ts'
 import { GossipFeed } from './gossip/feed.ts'
 import type { Gossip } from './gossip/port.ts'
 import { PeerState } from './peer-state.ts'
@@ -60,6 +61,7 @@ export class Control {
   #lock: number | undefined
   #link: DataLink | undefined
   #app: FastifyInstance | undefined
+  #plugin: DockerPlugin | undefined
   #devices: Devices | undefined
   #loop: ReconcileLoop | undefined
   #feed: GossipFeed | undefined
@@ -106,6 +108,8 @@ export class Control {
     this.#app = await createServer(services, programVersion(), log)
     await listen(this.#app, this.#apiSocket, group)
     writePidFile(paths.controlPid, process.pid)
+    // This precedes readiness, so that a container engine that starts next finds the plugin.
+    this.#plugin = await startDockerPlugin({ ...this.#init, cluster, apiSocket: this.#apiSocket })
     await writeDataConfig(paths, dataConfig(config, paths, availableParallelism()))
     this.#feed = this.#feedGossip(cluster)
     link.start()
@@ -135,6 +139,7 @@ export class Control {
     this.#loop?.stop()
     this.#feed?.stop()
     this.#stopAddressWatch()
+    await this.#plugin?.close()
     await this.#app?.close()
     await this.#init.gossip.stop()
     await this.#link?.stop(dataStopMs)
@@ -181,7 +186,10 @@ export class Control {
       intervalMs: config['reconcile.interval'],
       usedBytes: () => readUsedBytes(cluster, this.peer),
       storeStates: () => readStoreStates(cluster, this.peer),
-      local: () => maintenance.run(),
+      local: async () => {
+        await maintenance.run()
+        if (this.peer.peerId !== null) await this.#plugin?.refresh()
+      },
     })
   }
 

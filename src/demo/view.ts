@@ -4,7 +4,7 @@ import type { Reply } from '../api/contract.ts'
 import { poll } from '../common/clock.ts'
 import { isInPath, programPath } from '../common/os/program-path.ts'
 import { apiOf, findProcesses } from './peer-process.ts'
-import { type Demo, members, nextCommands, serverOf, volumeName } from './plan.ts'
+import { type Demo, dockerSocketOf, members, nextCommands, serverOf, volumeName } from './plan.ts'
 
 /** One peer. `pid` (control process) and `data_pid` are null if that process is not running. */
 export interface DemoPeerView {
@@ -15,6 +15,8 @@ export interface DemoPeerView {
   pid: number | null
   data_pid: number | null
   server: string
+  /** The socket of the peer's volume plugin. */
+  docker_socket: string
   dir: string
 }
 
@@ -46,6 +48,7 @@ export function demoView(demo: Demo, volume: VolumeView | null): DemoView {
         pid: control?.pid ?? null,
         data_pid: data?.pid ?? null,
         server: serverOf(peer),
+        docker_socket: dockerSocketOf(peer),
         dir: peer.dir,
       }
     }),

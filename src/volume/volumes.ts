@@ -3,13 +3,14 @@
 
 import type { PresenceOf } from '../cluster/views.ts'
 import { ShoalError } from '../common/errors.ts'
+import { checkLabels, type Labels } from '../common/labels.ts'
 import { checkName } from '../common/names.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { pgResults } from '../data/command.ts'
 import { refuseIfAttached } from '../data/held-elsewhere.ts'
 import { absentDisks, type Observations } from '../data/presence.ts'
-import { type ClusterState, isActive, peerName, type VolumeRecord } from '../data/state.ts'
+import { type ClusterState, isActive, peerName, pgsOf, type VolumeRecord } from '../data/state.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
 import { usedBytes, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
@@ -24,6 +25,7 @@ export interface NewVolume {
   size: number
   policy: string | null
   block_size: 512 | 4096
+  labels?: Labels
 }
 
 /** A recovery plan and its outcome. `refused` counts the promotions that were rejected. */
@@ -56,6 +58,26 @@ export class Volumes {
     const usage = await this.#cluster.data.request('volume.usage', { volume: name })
     const used = usedBytes(state, volume, usage.written_bytes)
     return volumeView(state, volume, used, this.#presenceOf)
+  }
+
+  /**
+   * Returns whether no block of the volume holds data. The answer stays true only for a caller
+   * that has the volume attached.
+   * @throws ShoalError `unavailable` unless an in-sync member of every PG responds.
+   */
+  async isBlank(name: string): Promise<boolean> {
+    const usage = await this.#cluster.data.request('volume.usage', { volume: name })
+    const written = usage.written_bytes
+    const state = await this.#cluster.state()
+    const pgs = pgsOf(state, findVolume(state, name).policy)
+    // A member that is out of sync may still hold blocks that have since been discarded.
+    const counts = pgs.map(pg => pg.in_sync.flatMap(disk => written[disk] ?? []))
+    if (counts.flat().some(bytes => bytes > 0)) return false
+    if (counts.length > 0 && counts.every(reported => reported.length > 0)) return true
+    throw new ShoalError('unavailable', `cannot determine whether ${name} holds data`, {
+      why: 'some of its disks did not respond',
+      next: 'retry when shoal status shows them up',
+    })
   }
 
   async layout(name: string): Promise<VolumeLayout> {
@@ -99,6 +121,7 @@ export class Volumes {
       size_bytes,
       block_size,
       policy: policy.id,
+      labels: checkLabels(wanted.labels ?? {}),
     })
     return this.#find(name)
   }

@@ -40,6 +40,7 @@ export const endpoints = {
   'volume.list': 'GET /v1/volumes',
   'volume.show': 'GET /v1/volumes/:name',
   'volume.layout': 'GET /v1/volumes/:name/layout',
+  'volume.blank': 'GET /v1/volumes/:name/blank',
   'volume.create': 'POST /v1/volumes',
   'volume.resize': 'POST /v1/volumes/:name/resize',
   'volume.rename': 'POST /v1/volumes/:name/rename',

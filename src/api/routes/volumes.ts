@@ -12,6 +12,8 @@ export const ExportSchema = Type.Object({
   uri: Type.String(),
 })
 
+const LabelsSchema = Type.Record(Type.String(), Type.String())
+
 const VolumeSchema = Type.Object({
   name: Type.String(),
   id: Type.Integer(),
@@ -39,6 +41,7 @@ const VolumeSchema = Type.Object({
   ),
   fenced: Type.Array(Type.String()),
   exports: Type.Array(ExportSchema),
+  labels: LabelsSchema,
   created_at: Type.String(),
 })
 
@@ -107,6 +110,15 @@ export const volumeRoutes = {
     },
     ({ services, params }) => services.volumes.layout(params.name),
   ),
+  'volume.blank': define(
+    {
+      endpoint: 'GET /v1/volumes/:name/blank',
+      summary: 'Check whether a volume holds no data, so that formatting it loses nothing',
+      params: ByName,
+      reply: Type.Object({ blank: Type.Boolean() }),
+    },
+    async ({ services, params }) => ({ blank: await services.volumes.isBlank(params.name) }),
+  ),
   'volume.create': define(
     {
       endpoint: 'POST /v1/volumes',
@@ -116,6 +128,7 @@ export const volumeRoutes = {
         size: Type.Integer({ description: 'bytes' }),
         policy: Nullable(Type.String()),
         block_size: Type.Union([Type.Literal(512), Type.Literal(4096)]),
+        labels: Type.Optional(LabelsSchema),
       }),
       reply: VolumeSchema,
     },

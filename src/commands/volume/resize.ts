@@ -5,6 +5,9 @@ import { parseSize } from '../../common/units.ts'
 
 export default class VolumeResize extends ShoalCommand {
   static override summary = 'Grow a volume, even while it is attached'
+  static override description =
+    'An attached device keeps its size until it is attached again. The next shoal mount, or ' +
+    'the next start of a container, also grows the file system.'
   static override examples = [
     '<%= config.bin %> volume resize db0 200GiB',
     '<%= config.bin %> volume resize db0 +10GiB',

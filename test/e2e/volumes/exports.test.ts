@@ -1,7 +1,9 @@
 // Checks that a peer's NBD exports follow their volumes through a rename, and through a takeover
 // and return.
+import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { ApiClient } from '../../../src/api/client.ts'
 import { poll, systemClock } from '../../../src/common/clock.ts'
 import { peerPaths } from '../../../src/common/paths.ts'
 import { DataClient } from '../../../src/data/client.ts'
@@ -47,6 +49,20 @@ test('a volume can be exported again at the peer from which it was taken over', 
   await demo.json('p2', 'export', 'delete', String(there.id))
   const again = await create('p1', 'back')
   await expectByte(again.uri, 0x33)
+})
+
+test('a volume is blank until its first write, and again after a discard', async () => {
+  const { uri } = await exportNew('blank')
+  const api = new ApiClient(peerPaths(join(demo.dir, 'p2')).apiSocket)
+  const isBlank = () =>
+    poll(10_000, pollMs, () =>
+      api.call('volume.blank', { params: { name: 'blank' } }).catch(() => undefined),
+    )
+  assert.equal(await isBlank(), { blank: true })
+  await tool('qemu-io', '-f', 'raw', '-c', 'write -P 0x44 9M 512', uri)
+  assert.equal(await isBlank(), { blank: false })
+  await tool('qemu-io', '-f', 'raw', '-d', 'unmap', '-c', 'discard 0 16M', uri)
+  assert.equal(await isBlank(), { blank: true })
 })
 
 /** Creates a volume and exports it at p1. */

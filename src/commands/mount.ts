@@ -1,0 +1,41 @@
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../cli/base-command.ts'
+import { mountFlags, mountRequest } from '../cli/parse/mount-flags.ts'
+import { Fstab } from '../mount/fstab.ts'
+import { canonicalDir, Mounter } from '../mount/mounter.ts'
+
+export default class Mount extends ShoalCommand {
+  static override summary = 'Attach a volume and mount its file system'
+  static override description =
+    'The command needs root. A volume that holds any data is never formatted. An ext4 or XFS ' +
+    'file system is grown to the size of the volume. If the mount fails, the volume is ' +
+    'detached again.'
+  static override examples = [
+    '<%= config.bin %> mount db0 /srv/db0 --mkfs xfs --persist',
+    '<%= config.bin %> mount db0 /mnt -o ro',
+  ]
+  static override args = {
+    volume: Args.string({ required: true, description: 'volume name' }),
+    dir: Args.string({ required: true, description: 'mount point; created if necessary' }),
+  }
+  static override flags = {
+    ...mountFlags,
+    persist: Flags.boolean({ description: 'add an entry to /etc/fstab to mount it at boot' }),
+    takeover: Flags.boolean({
+      description: 'take the volume over from another peer, whose clients then get I/O errors',
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(Mount)
+    const request = { ...mountRequest(args, flags), takeover: flags.takeover === true }
+    const fstab = new Fstab()
+    if (flags.persist) await fstab.refuseForeignEntry(await canonicalDir(args.dir))
+    const mounter = new Mounter(this.client(flags), message => this.note(`warning: ${message}`))
+    const mounted = await mounter.mount(request)
+    if (flags.persist) await fstab.set({ ...mounted, options: request.options })
+    const { volume, dir, type, formatted } = mounted
+    const text = `mounted ${volume} at ${dir} (${formatted ? 'new ' : ''}${type})`
+    this.print(flags.json, mounted, () => text)
+  }
+}

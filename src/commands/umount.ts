@@ -1,0 +1,30 @@
+import { Args } from '@oclif/core'
+import { ShoalCommand } from '../cli/base-command.ts'
+import { ShoalError } from '../common/errors.ts'
+import { Fstab } from '../mount/fstab.ts'
+import { canonicalDir, Mounter } from '../mount/mounter.ts'
+
+export default class Umount extends ShoalCommand {
+  static override summary = 'Unmount a volume and detach it'
+  static override description =
+    'The command needs root, and is refused while the file system is in use. It removes the ' +
+    'entry that shoal mount --persist added to /etc/fstab. The volume stays attached if it is ' +
+    'also mounted elsewhere on this machine.'
+  static override examples = ['<%= config.bin %> umount /srv/db0']
+  static override args = { dir: Args.string({ required: true, description: 'mount point' }) }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(Umount)
+    const dir = await canonicalDir(args.dir)
+    const fstab = new Fstab()
+    const mounter = new Mounter(this.client(flags), message => this.note(`warning: ${message}`))
+    const volume = (await mounter.volumeAt(dir)) ?? (await fstab.volumeAt(dir))
+    if (volume === null) {
+      throw new ShoalError('not_found', `no volume is mounted at ${dir}`, {
+        next: 'list the attached volumes: shoal device list',
+      })
+    }
+    await mounter.unmount(volume, dir, () => fstab.remove(dir))
+    this.print(flags.json, { volume, dir }, () => `unmounted ${volume} from ${dir}`)
+  }
+}

@@ -1,0 +1,116 @@
+// Runs the system's tools to probe, create, mount and grow file systems, and converts their
+// failures to errors for the operator. It decides nothing; `Mounter` does.
+import { execFile } from 'node:child_process'
+import { promisify } from 'node:util'
+import { ShoalError } from '../common/errors.ts'
+import { isInPath } from '../common/os/program-path.ts'
+import { formatSize } from '../common/units.ts'
+
+/** The file systems that Shoal can create. */
+export const fileSystemTypes = ['ext4', 'xfs'] as const
+/** One of `fileSystemTypes`. */
+export type FileSystemType = (typeof fileSystemTypes)[number]
+
+/** What `blkid` recognizes on a device. `type` is for example `ext4`, `crypto_LUKS` or `gpt`. */
+export interface Signature {
+  type: string
+  isFileSystem: boolean
+}
+
+const requirements = {
+  ext4: { package: 'e2fsprogs', sizeBytesMin: 16 * 2 ** 20 },
+  xfs: { package: 'xfsprogs', sizeBytesMin: 300 * 2 ** 20 },
+} satisfies Record<FileSystemType, object>
+
+const blkidFoundNothing = 2
+
+/**
+ * Checks that this machine can create a file system of `type` and `sizeBytes`.
+ * @throws ShoalError `unsupported` if mkfs is missing; `bad_request` if the size is too small.
+ */
+export function checkFormattable(type: FileSystemType, sizeBytes: number): void {
+  const { package: name, sizeBytesMin } = requirements[type]
+  if (!isInPath(`mkfs.${type}`)) {
+    throw new ShoalError('unsupported', `mkfs.${type} is not installed`, {
+      next: `install the package ${name}`,
+    })
+  }
+  if (sizeBytes >= sizeBytesMin) return
+  throw new ShoalError('bad_request', `${formatSize(sizeBytes)} is too small for ${type}`, {
+    next: `use a volume of at least ${formatSize(sizeBytesMin)}`,
+  })
+}
+
+/** Returns the signature on a device, or null if it has none. That does not mean it is empty. */
+export async function probe(device: string): Promise<Signature | null> {
+  const output = await run('blkid', ['--probe', '--output', 'export', device], blkidFoundNothing)
+  const field = (name: string) => new RegExp(`^${name}=(.*)$`, 'm').exec(output)?.[1]
+  const type = field('TYPE') ?? field('PTTYPE')
+  return type === undefined ? null : { type, isFileSystem: field('USAGE') === 'filesystem' }
+}
+
+/**
+ * Creates a file system on a device that reads as zeros. Its blocks have 4 KiB, like those of the
+ * store, so that no write needs a read-modify-write cycle.
+ */
+export async function format(device: string, type: FileSystemType): Promise<void> {
+  if (type === 'xfs') {
+    await run('mkfs.xfs', ['-q', '-K', '-b', 'size=4096', '-s', 'size=4096', device])
+    return
+  }
+  // Zeroing the journal and the inode tables would only waste time and space.
+  const zeroing = (await knowsPrezeroed()) ? 'assume_storage_prezeroed=1' : 'lazy_journal_init=1'
+  await run('mkfs.ext4', ['-q', '-b', '4096', '-m', '0', '-E', `nodiscard,${zeroing}`, device])
+}
+
+/** The option `assume_storage_prezeroed` was added in e2fsprogs 1.47. */
+async function knowsPrezeroed(): Promise<boolean> {
+  const { stderr } = await promisify(execFile)('mkfs.ext4', ['-V']).catch(() => ({ stderr: '' }))
+  return Number(/ 1\.(\d+)/.exec(stderr)?.[1]) >= 47
+}
+
+/** Discards the whole device. It fails if the device is mounted. */
+export async function discard(device: string): Promise<void> {
+  await run('blkdiscard', [device])
+}
+
+/** Mounts `device` at `dir`, with options as for mount(8). */
+export async function mount(
+  device: string,
+  dir: string,
+  type: string,
+  options: readonly string[],
+): Promise<void> {
+  await run('mount', ['-t', type, '-o', options.join(',') || 'defaults', device, dir])
+}
+
+/** Unmounts `dir`, which writes its dirty data. It fails while a process uses the mount. */
+export async function unmount(dir: string): Promise<void> {
+  await run('umount', [dir])
+}
+
+/** Grows a mounted ext4 or XFS file system to the size of its device. Other types are skipped. */
+export async function grow(device: string, dir: string, type: string): Promise<void> {
+  if (type === 'ext4') await run('resize2fs', [device])
+  if (type === 'xfs') await run('xfs_growfs', ['-d', dir])
+}
+
+/** Returns the tool's stdout. An exit status of `acceptedStatus` counts as success. */
+async function run(tool: string, args: string[], acceptedStatus = 0): Promise<string> {
+  try {
+    const env = { ...process.env, LC_ALL: 'C' }
+    return (await promisify(execFile)(tool, args, { env })).stdout
+  } catch (thrown) {
+    const { code, stderr = '', message } = thrown as Error & { code: unknown; stderr?: string }
+    if (code === acceptedStatus) return ''
+    if (code === 'ENOENT') throw new ShoalError('unsupported', `${tool} is not installed`)
+    const why = stderr.trim().replace(/\s*\n\s*/g, ' ') || message
+    if (why.includes('No space left on device')) {
+      throw new ShoalError('no_space', `${tool} failed because the pool is full`, {
+        why,
+        next: 'delete volumes or add disks; see shoal status',
+      })
+    }
+    throw new ShoalError(why.includes('is busy') ? 'busy' : 'io', `${tool} failed`, { why })
+  }
+}

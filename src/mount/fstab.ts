@@ -1,0 +1,93 @@
+// Maintains the lines that `shoal mount --persist` adds to /etc/fstab. They carry the option
+// `x-shoal`; all other lines are preserved byte for byte. With an fstab entry, systemd orders the
+// mount after the daemon and before the services that need it.
+import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { readFile, realpath } from 'node:fs/promises'
+import { basename } from 'node:path'
+import { promisify } from 'node:util'
+import { ShoalError } from '../common/errors.ts'
+import { replaceFile } from '../common/os/replace-file.ts'
+import { withLock } from './lock.ts'
+import { unescapeField } from './mount-table.ts'
+
+const marker = 'x-shoal'
+const systemPath = '/etc/fstab'
+
+/** A mount to restore at boot. `device` is the volume's link in /dev/shoal. */
+export interface FstabEntry {
+  device: string
+  dir: string
+  type: string
+  options: readonly string[]
+}
+
+/** A file in the format of fstab(5). Directories are absolute and without symbolic links. */
+export class Fstab {
+  readonly #path: string
+
+  constructor(path = systemPath) {
+    this.#path = path
+  }
+
+  /** Returns the volume that Shoal's entry for `dir` mounts, or null if there is no such entry. */
+  async volumeAt(dir: string): Promise<string | null> {
+    const line = (await this.#lines()).find(one => isOursAt(one, dir))
+    return line === undefined ? null : basename(fieldsOf(line)[0]!)
+  }
+
+  /** @throws ShoalError `conflict` if the operator has an entry of their own for `dir`. */
+  async refuseForeignEntry(dir: string): Promise<void> {
+    if (!(await this.#lines()).some(line => isAt(line, dir) && !isOursAt(line, dir))) return
+    throw new ShoalError('conflict', `${this.#path} already has an entry for ${dir}`, {
+      next: 'remove that entry, or mount without --persist',
+    })
+  }
+
+  /** Adds the entry, or replaces Shoal's entry for the same directory. */
+  async set({ device, dir, type, options }: FstabEntry): Promise<void> {
+    const fields = [device, dir, type, [...options, '_netdev', marker].join(','), '0', '0']
+    await this.#replace(dir, [fields.map(escapeField).join(' ')])
+  }
+
+  /** Removes Shoal's entry for `dir`, if there is one. */
+  async remove(dir: string): Promise<void> {
+    if ((await this.volumeAt(dir)) !== null) await this.#replace(dir, [])
+  }
+
+  async #replace(dir: string, added: string[]): Promise<void> {
+    await withLock('_fstab', async () => {
+      const lines = [...(await this.#lines()).filter(line => !isOursAt(line, dir)), ...added]
+      const path = await realpath(this.#path).catch(() => this.#path)
+      await replaceFile(path, Buffer.from(lines.map(line => `${line}\n`).join(''), 'latin1'))
+    })
+    if (this.#path !== systemPath || !existsSync('/run/systemd/system')) return
+    // This only updates the running systemd. The next boot reads the file in any case.
+    await promisify(execFile)('systemctl', ['daemon-reload']).catch(() => undefined)
+  }
+
+  /** Reads one character per byte, so that comments in any encoding survive. */
+  async #lines(): Promise<string[]> {
+    const text = existsSync(this.#path) ? await readFile(this.#path, 'latin1') : ''
+    return text === '' ? [] : text.replace(/\n$/, '').split('\n')
+  }
+}
+
+function fieldsOf(line: string): string[] {
+  if (/^\s*#/.test(line)) return []
+  const fields = line.match(/[^ \t]+/g) ?? []
+  return fields.map(field => Buffer.from(unescapeField(field), 'latin1').toString())
+}
+
+function escapeField(field: string): string {
+  const octal = (found: string) => `\\${found.charCodeAt(0).toString(8).padStart(3, '0')}`
+  return Buffer.from(field.replace(/[ \t\n\\]/g, octal)).toString('latin1')
+}
+
+function isAt(line: string, dir: string): boolean {
+  return fieldsOf(line)[1]?.replace(/(.)\/+$/, '$1') === dir
+}
+
+function isOursAt(line: string, dir: string): boolean {
+  return isAt(line, dir) && fieldsOf(line)[3]?.split(',').includes(marker) === true
+}

@@ -1,0 +1,73 @@
+// Reads the kernel's mount tables (proc_pid_mountinfo(5)), of this process or of all processes. The
+// mounter and the volume plugin treat these tables as the truth about what is mounted and in use.
+import { readdir, readFile, readlink, stat } from 'node:fs/promises'
+
+/** One line of a mount table. */
+export interface MountEntry {
+  /** The device number, as `MAJOR:MINOR`. */
+  device: string
+  /** The directory of the file system that is mounted; `/` except for bind mounts. */
+  root: string
+  dir: string
+  type: string
+  isReadOnly: boolean
+}
+
+/** Parses the text of a `mountinfo` file. Later entries are mounted on top of earlier ones. */
+export function parseMountTable(text: string): MountEntry[] {
+  return text
+    .split('\n')
+    .filter(line => line !== '')
+    .map(line => {
+      const fields = line.split(' ')
+      const [, , device = '', root = '', dir = '', options = ''] = fields
+      return {
+        device,
+        root: unescapeField(root),
+        dir: unescapeField(dir),
+        type: fields[fields.indexOf('-') + 1] ?? '',
+        isReadOnly: options.split(',').includes('ro'),
+      }
+    })
+}
+
+/** Decodes the octal escapes of mount tables and fstab(5), such as `\040` for a space. */
+export function unescapeField(field: string): string {
+  return field.replace(/\\([0-7]{3})/g, (_, code) => String.fromCharCode(Number.parseInt(code, 8)))
+}
+
+/** Returns the mounts in the mount namespace of this process. */
+export async function ownMounts(): Promise<MountEntry[]> {
+  return parseMountTable(await readFile('/proc/self/mountinfo', 'utf8'))
+}
+
+/** Returns the topmost mount at `dir`, which must be a path without symbolic links. */
+export async function mountAt(dir: string): Promise<MountEntry | undefined> {
+  return (await ownMounts()).findLast(one => one.dir === dir)
+}
+
+/** Returns the mounts in all mount namespaces that have a process, such as those of containers. */
+export async function allMounts(): Promise<MountEntry[]> {
+  const seen = new Set<string>()
+  const mounts: MountEntry[] = []
+  for (const pid of (await readdir('/proc')).filter(name => /^\d+$/.test(name))) {
+    // A process may exit at any point, in which case another one represents its namespace.
+    const namespace = await readlink(`/proc/${pid}/ns/mnt`).catch(() => null)
+    if (namespace === null || seen.has(namespace)) continue
+    const text = await readFile(`/proc/${pid}/mountinfo`, 'utf8').catch(() => '')
+    if (text === '') continue
+    seen.add(namespace)
+    mounts.push(...parseMountTable(text))
+  }
+  return mounts
+}
+
+/** Returns the `MAJOR:MINOR` of a block device, or null if `path` is not one. */
+export async function deviceNumber(path: string): Promise<string | null> {
+  const found = await stat(path, { bigint: true }).catch(() => null)
+  if (!found?.isBlockDevice()) return null
+  // Linux has 12 bits of major number, between the low 8 and the high 12 bits of the minor number.
+  const major = (found.rdev >> 8n) & 0xfffn
+  const minor = (found.rdev & 0xffn) | ((found.rdev >> 12n) & 0xfff00n)
+  return `${major}:${minor}`
+}

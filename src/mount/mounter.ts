@@ -1,0 +1,259 @@
+// Attaches, formats and mounts volumes, and reverses that. `shoal mount`, the LXC hook and the
+// volume plugin share this code. It runs in the caller's process and uses only the public API, so
+// that access to the API socket does not grant the right to mount. It keeps no state of its own.
+import { realpath } from 'node:fs/promises'
+import { resolve } from 'node:path'
+import type { ApiClient } from '../api/client.ts'
+import type { Reply } from '../api/contract.ts'
+import { poll } from '../common/clock.ts'
+import { ShoalError } from '../common/errors.ts'
+import { checkName } from '../common/names.ts'
+import { makeDir } from '../common/os/make-dir.ts'
+import * as fileSystems from './file-systems.ts'
+import { withLock } from './lock.ts'
+import { deviceNumber, type MountEntry, mountAt, ownMounts } from './mount-table.ts'
+
+type Device = Reply<'device.attach'>
+type Volume = Reply<'volume.show'>
+
+/** Parameters of `Mounter.mount`. */
+export interface MountRequest {
+  volume: string
+  /** The mount point, which is created if necessary. */
+  dir: string
+  /** The file system to create if the volume holds no data; null never formats. */
+  mkfs: fileSystems.FileSystemType | null
+  /** Options for mount(8). With `ro`, the device is attached read-only as well. */
+  options: readonly string[]
+  /** Fence the attachment of any other peer that holds the volume. */
+  takeover: boolean
+}
+
+/** A mounted volume. `formatted` is true if this call created the file system. */
+export interface MountView {
+  volume: string
+  device: string
+  dir: string
+  type: string
+  formatted: boolean
+}
+
+/** How long to wait for a transient user, such as udev or a container that is exiting. */
+const settleMs = 5_000
+const retryMs = 200
+
+/** Mounts and unmounts the volumes of the local peer. All methods that change anything need root. */
+export class Mounter {
+  readonly #api: ApiClient
+  readonly #warn: (message: string) => void
+
+  /** `warn` receives problems that do not fail the operation. */
+  constructor(api: ApiClient, warn: (message: string) => void) {
+    this.#api = api
+    this.#warn = warn
+  }
+
+  /**
+   * Mounts a volume and grows its file system to the size of the device. Idempotent. After a
+   * failure, the volume is detached again unless it was attached before.
+   *
+   * @throws ShoalError `busy` if another peer holds the volume; `conflict` if something else is
+   *   mounted at the directory or the device is fenced; `refused` if there is no file system and
+   *   none may be created; `no_space`, `unsupported` or `io` if a tool fails.
+   */
+  async mount(request: MountRequest): Promise<MountView> {
+    return withLock(checkName('volume', request.volume), async () => {
+      const volume = await this.#api.call('volume.show', { params: { name: request.volume } })
+      const dir = await canonicalDir(request.dir)
+      const [before, mounted] = [await this.deviceOf(volume.name), await mountAt(dir)]
+      if (before?.state === 'fenced') throw fencedError(volume.name, dir)
+      if (mounted) return describeExisting(request, mounted, before)
+      refuseUnusable(volume)
+      try {
+        return await this.#attachAndMount(request, volume)
+      } catch (thrown) {
+        // An attach that timed out may still have taken effect.
+        if (!before) await this.#detachUnused(volume.name).catch(error => this.#warn(error.message))
+        throw thrown
+      }
+    })
+  }
+
+  /**
+   * Unmounts `dir` if the volume is mounted there, and detaches the volume unless it has other
+   * mounts. Idempotent.
+   *
+   * @param afterUnmount Runs between the two steps.
+   * @throws ShoalError `busy` if the mount or the device is in use.
+   */
+  async unmount(volume: string, dir: string, afterUnmount?: () => Promise<void>): Promise<void> {
+    await withLock(checkName('volume', volume), async () => {
+      const path = await canonicalDir(dir)
+      if ((await this.volumeAt(path)) === volume)
+        await retry('busy', () => fileSystems.unmount(path))
+      await afterUnmount?.()
+      await this.#detachUnused(volume)
+    })
+  }
+
+  /** Returns the name of the volume that is mounted at `dir`, or null if none is. */
+  async volumeAt(dir: string): Promise<string | null> {
+    const mounted = await mountAt(await canonicalDir(dir))
+    if (!mounted) return null
+    for (const device of await this.#devices())
+      if ((await deviceNumber(device.path)) === mounted.device) return device.volume
+    return null
+  }
+
+  /** Returns the volume's device on this peer, if it has one. */
+  async deviceOf(volume: string): Promise<Device | undefined> {
+    return (await this.#devices()).find(one => one.volume === volume)
+  }
+
+  /** Fenced devices come last, because a working one may have taken over their name or path. */
+  async #devices(): Promise<Device[]> {
+    const devices = (await this.#api.call('device.list')).filter(one => one.kind !== 'export')
+    return devices.sort((a, b) => Number(a.state === 'fenced') - Number(b.state === 'fenced'))
+  }
+
+  async #attachAndMount(request: MountRequest, volume: Volume): Promise<MountView> {
+    const { options, takeover } = request
+    const read_only = options.includes('ro')
+    const { device, path } = await this.#api.call('device.attach', {
+      body: { volume: volume.name, via: 'auto', read_only, queues: 0, takeover },
+    })
+    const found = await fileSystems.probe(path)
+    if (found && !found.isFileSystem) throw notFormattedError(volume.name, `${found.type} data`)
+    const type = found?.type ?? (await this.#format(volume, path, request.mkfs))
+    makeMountPoint(request.dir)
+    const dir = await canonicalDir(request.dir)
+    await fileSystems.mount(path, dir, type, options)
+    if (found && !read_only) {
+      await fileSystems.grow(path, dir, type).catch((error: ShoalError) => {
+        this.#warn(`the file system of ${volume.name} was not grown: ${error.why ?? error.message}`)
+      })
+    }
+    return { volume: volume.name, device, dir, type, formatted: !found }
+  }
+
+  /**
+   * The lack of a signature does not prove that a volume is empty: its superblock may be damaged or
+   * unreadable. The stores are asked instead, after the attach has excluded all other peers.
+   */
+  async #format(volume: Volume, path: string, type: MountRequest['mkfs']): Promise<string> {
+    const params = { name: volume.name }
+    const { blank } = await retry('unavailable', () => this.#api.call('volume.blank', { params }))
+    if (!blank) throw notFormattedError(volume.name, 'data')
+    if (type === null) {
+      throw new ShoalError('refused', `${volume.name} has no file system`, {
+        next: 'create one with --mkfs ext4 or --mkfs xfs',
+      })
+    }
+    fileSystems.checkFormattable(type, volume.size)
+    if (volume.exports.length > 0) {
+      throw new ShoalError('busy', `${volume.name} is exported and cannot be formatted`, {
+        next: `shoal export delete ${volume.exports[0]!.id}`,
+      })
+    }
+    try {
+      await fileSystems.format(path, type)
+    } catch (thrown) {
+      // The remains of this attempt would count as data and prevent the next one.
+      await fileSystems.discard(path).catch(error => this.#warn(error.why ?? error.message))
+      throw thrown
+    }
+    return type
+  }
+
+  async #detachUnused(volume: string): Promise<void> {
+    const device = await this.deviceOf(volume)
+    const number = device ? await deviceNumber(device.path) : null
+    const isMounted = (await ownMounts()).some(one => one.device === number)
+    // The number of a fenced nbd device may belong to another volume by now.
+    if (isMounted && device?.state !== 'fenced') return
+    // Even without a device there may be an attachment, whose device is still being restored.
+    await retry('busy', () =>
+      this.#api.call('device.detach', { params: { volume } }).catch(thrown => {
+        if (device || !isNotAttachedHere(thrown)) throw thrown
+      }),
+    )
+  }
+}
+
+/** Returns `dir` as the mount table shows it: absolute, with symbolic links resolved. */
+export function canonicalDir(dir: string): Promise<string> {
+  return realpath(dir).catch(() => resolve(dir))
+}
+
+function makeMountPoint(dir: string): void {
+  try {
+    makeDir(resolve(dir))
+  } catch (thrown) {
+    throw new ShoalError('usage', `cannot create the directory ${dir}`, {
+      why: (thrown as Error).message,
+    })
+  }
+}
+
+/** Accepts an existing mount only if it is the requested one. */
+async function describeExisting(
+  { volume, options }: MountRequest,
+  { device: number, root, dir, type, isReadOnly }: MountEntry,
+  device: Device | undefined,
+): Promise<MountView> {
+  if (!device || root !== '/' || (await deviceNumber(device.path)) !== number) {
+    throw new ShoalError('conflict', `another file system is mounted at ${dir}`, {
+      next: 'unmount it, or choose another directory',
+    })
+  }
+  if (isReadOnly !== options.includes('ro')) {
+    const mode = isReadOnly ? 'read-only' : 'writable'
+    throw new ShoalError('conflict', `${volume} is already mounted ${mode} at ${dir}`, {
+      next: `shoal umount ${dir}, then mount it again`,
+    })
+  }
+  return { volume, device: device.device, dir, type, formatted: false }
+}
+
+/** A mount of a volume that accepts no writes would hang in the kernel instead of failing. */
+function refuseUnusable({ name, state, policy }: Volume): void {
+  if (state !== 'blocked' && state !== 'empty') return
+  throw new ShoalError('unavailable', `${name} cannot serve I/O`, {
+    why: `policy ${policy} has too few working replicas`,
+    next: 'shoal status',
+  })
+}
+
+function isNotAttachedHere({ code, data }: ShoalError): boolean {
+  return code === 'not_found' || code === 'conflict' || data?.holder !== undefined
+}
+
+function fencedError(volume: string, dir: string): ShoalError {
+  return new ShoalError('conflict', `the device of ${volume} is fenced`, {
+    why: 'another peer took the volume over',
+    next: `stop its users, then: shoal umount ${dir}; if it is not mounted: shoal detach ${volume}`,
+  })
+}
+
+function notFormattedError(volume: string, contents: string): ShoalError {
+  return new ShoalError('refused', `${volume} holds ${contents}, but no file system`, {
+    why: 'a volume that holds any data is never formatted',
+    next: `inspect or repair it by hand: shoal attach ${volume}`,
+  })
+}
+
+/** Repeats `call` for up to `settleMs` while it fails with `code`. */
+async function retry<T>(code: ShoalError['code'], call: () => Promise<T>): Promise<T> {
+  let last: unknown
+  const done = await poll(settleMs, retryMs, async () => {
+    try {
+      return { result: await call() }
+    } catch (thrown) {
+      if (!(thrown instanceof ShoalError) || thrown.code !== code) throw thrown
+      last = thrown
+      return undefined
+    }
+  })
+  if (!done) throw last
+  return done.result
+}

@@ -1,0 +1,133 @@
+// Tests mounting with the real tools and the real kernel, on loop devices.
+import {
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  statfsSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { open } from 'node:fs/promises'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { Fstab } from '../../../src/mount/fstab.ts'
+import { Mounter, type MountRequest } from '../../../src/mount/mounter.ts'
+import { before } from '../../helpers/before.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
+import { LoopVolumes, needLoopDevices } from '../../helpers/fixtures/loop-volumes.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
+
+needLoopDevices()
+const mounting = suite('mounter')
+let volumes: LoopVolumes
+let mounter: Mounter
+before(mounting, async () => {
+  volumes = await LoopVolumes.start()
+  mounter = new Mounter(volumes.fixture.api, message => console.log(message))
+})
+mounting.after(() => volumes.close())
+
+async function create(volume: string, size = 2 ** 25): Promise<MountRequest> {
+  const body = { name: volume, size, policy: null, block_size: 512 as const }
+  await volumes.fixture.api.call('volume.create', { body })
+  const dir = join(volumes.fixture.dir, `mount of ${volume}`)
+  return { volume, dir, mkfs: 'ext4', options: [], takeover: false }
+}
+
+async function withPath<T>(path: string, call: () => Promise<T>): Promise<T> {
+  const saved = process.env.PATH
+  process.env.PATH = path
+  return call().finally(() => Object.assign(process.env, { PATH: saved }))
+}
+
+mounting('a volume is formatted once, even by concurrent calls, and keeps its files', async () => {
+  const request = await create('once')
+  const both = await Promise.all([mounter.mount(request), mounter.mount(request)])
+  assert.equal(both.map(one => one.formatted).sort(), [false, true])
+  assert.is(statfsSync(request.dir).bsize, 4096)
+  const file = join(request.dir, 'file')
+  writeFileSync(file, 'kept')
+  await mounter.unmount('once', request.dir)
+  assert.not(existsSync(file))
+  assert.is(volumes.record('once').attachment, null)
+  assert.is((await mounter.mount({ ...request, mkfs: 'xfs' })).type, 'ext4')
+  assert.is(readFileSync(file, 'utf8'), 'kept')
+  await failure(mounter.mount({ ...request, options: ['ro'] }), 'conflict')
+  await failure(mounter.mount({ ...(await create('other')), dir: request.dir }), 'conflict')
+})
+
+mounting('data without a signature is never formatted', async () => {
+  const request = await create('raw')
+  const file = await open(volumes.fileOf('raw'), 'r+')
+  await file.write('precious', 2 ** 24)
+  await file.close()
+  assert.match((await failure(mounter.mount(request), 'refused')).message, 'raw holds data')
+  assert.is(volumes.record('raw').attachment, null)
+})
+
+mounting('a volume is blank only if a member of every PG reports so', async () => {
+  const { volume } = await create('silent')
+  const { overrides } = volumes.fixture.data
+  const usage = overrides.get('volume.usage')!
+  overrides.set('volume.usage', () => ({ written_bytes: {} }))
+  const asked = volumes.fixture.api.call('volume.blank', { params: { name: volume } })
+  await failure(asked, 'unavailable').finally(() => overrides.set('volume.usage', usage))
+})
+
+mounting('a refused or failed mkfs leaves the volume detached and blank', async () => {
+  const request = await create('failing')
+  assert.match(
+    (await failure(mounter.mount({ ...request, mkfs: null }), 'refused')).next!,
+    '--mkfs',
+  )
+  const tools = join(volumes.fixture.dir, 'tools')
+  mkdirSync(tools)
+  symlinkSync('/sbin/blkid', join(tools, 'blkid'))
+  const missing = await withPath(tools, () => failure(mounter.mount(request), 'unsupported'))
+  assert.match(missing.next!, 'e2fsprogs')
+  const script = `for device; do :; done; [ -b "$device" ] || exit 0
+    echo partial | dd of="$device" conv=fsync status=none; echo No space left on device >&2; exit 1`
+  writeFileSync(join(tools, 'mkfs.ext4'), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+  await withPath(`${tools}:${process.env.PATH}`, () => failure(mounter.mount(request), 'no_space'))
+  assert.is(volumes.record('failing').attachment, null)
+  assert.ok((await mounter.mount(request)).formatted)
+})
+
+mounting('a volume that another peer holds is refused with the name of that peer', async () => {
+  const request = await create('held')
+  await volumes.attachElsewhere('held')
+  assert.is((await failure(mounter.mount(request), 'busy')).message, 'held is attached on p2')
+  assert.is(volumes.record('held').attachment?.peer, 2)
+})
+
+mounting('the LXC hook mounts before the start and releases after the stop', async () => {
+  const { dir } = await create('root')
+  const hook = async (args: string[], env: Record<string, string>) => {
+    const server = `--server=${volumes.fixture.api.socketPath}`
+    const ran = await runShoal(['lxc-hook', server, '--mkfs=ext4', 'root', dir, ...args], { env })
+    assert.is(ran.code, 0, ran.stderr)
+    return mounter.volumeAt(dir)
+  }
+  assert.is(await hook(['web', 'lxc', 'pre-start'], {}), 'root')
+  assert.is(await hook([], { LXC_HOOK_TYPE: 'post-stop', LXC_TARGET: 'stop' }), null)
+  assert.is(volumes.record('root').attachment, null)
+})
+
+mounting('fstab entries are added and removed without touching other lines', async () => {
+  const path = join(volumes.fixture.dir, 'fstab')
+  const own = Buffer.from('# caf\xe9\n/dev/sda1\t/srv/own/  ext4 defaults 0 2\n', 'latin1')
+  writeFileSync(path, own)
+  const fstab = new Fstab(path)
+  const entry = { device: '/dev/shoal/db', dir: '/srv/my dät', type: 'xfs', options: ['noatime'] }
+  await fstab.set({ ...entry, options: [] })
+  await fstab.set(entry)
+  const added = readFileSync(path).subarray(own.length).toString()
+  assert.is(added, '/dev/shoal/db /srv/my\\040dät xfs noatime,_netdev,x-shoal 0 0\n')
+  assert.is(await fstab.volumeAt(entry.dir), 'db')
+  await failure(fstab.refuseForeignEntry('/srv/own'), 'conflict')
+  for (const dir of [entry.dir, '/srv/own']) await fstab.remove(dir)
+  assert.equal(readFileSync(path), own)
+})
+
+mounting.run()
