@@ -139,7 +139,7 @@ tight('status warns in advance that the loss of a peer could not be repaired', a
   await demo.waitFor('a warning', hasCode('no_rebuild_headroom'), limitMs)
 })
 
-tight('a rebuild stops before the surviving disks are full, and says so', async () => {
+tight('status reports a rebuild that stops before the disks are full', async () => {
   await demo.json('p1', 'cluster', 'set', '--rebuild-after', '10s')
   await demo.act('kill', 'p3')
   const { reasons, tasks } = await assertStops('rebuild_no_space')
