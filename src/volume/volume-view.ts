@@ -5,6 +5,7 @@
 import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
 import type { PolicyState, PresenceOf } from '../cluster/views.ts'
+import type { Labels } from '../common/labels.ts'
 import {
   type ClusterState,
   type ExportRecord,
@@ -32,6 +33,7 @@ export interface VolumeView {
   /** Peers whose device fails with EIO because another peer took the volume over. */
   fenced: string[]
   exports: ExportView[]
+  labels: Labels
   created_at: string
 }
 
@@ -111,6 +113,7 @@ function viewOf(
     exports: state.exports
       .filter(one => one.volume === volume.id)
       .map(one => exportView(state, one)),
+    labels: volume.labels,
     created_at: new Date(volume.created_ms).toISOString(),
   }
 }

@@ -4,6 +4,7 @@
 import type { PresenceOf } from '../cluster/views.ts'
 import { defaults } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
+import { checkLabels, type Labels } from '../common/labels.ts'
 import { checkName } from '../common/names.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
@@ -26,6 +27,7 @@ export interface NewVolume {
   size: number
   policy: string | null
   block_size: 512 | 4096
+  labels?: Labels
 }
 
 /** A recovery plan and its outcome. `refused` counts the promotions that were rejected. */
@@ -129,6 +131,7 @@ export class Volumes {
       size_bytes,
       block_size,
       policy: policy.id,
+      labels: checkLabels(wanted.labels ?? {}),
     })
     return this.#find(name)
   }

@@ -136,7 +136,7 @@ data('forgets a fenced attachment without a device and keeps the current one', a
       await propose({ type: 'add_peer', peer: other })
       await propose({ type: 'create_policy', policy })
       const volume = { name: 'vol', size_bytes: 2 ** 30, block_size: 4096, policy: 1 }
-      await propose({ type: 'create_volume', ...volume })
+      await propose({ type: 'create_volume', ...volume, labels: {} })
       await attach(1, null)
       await attach(2, 1)
       await attach(1, 2)

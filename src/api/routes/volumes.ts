@@ -13,6 +13,8 @@ export const ExportSchema = Type.Object({
   uri: Type.String(),
 })
 
+const LabelsSchema = Type.Record(Type.String(), Type.String())
+
 const VolumeSchema = Type.Object({
   name: Type.String(),
   id: Type.Integer(),
@@ -40,6 +42,7 @@ const VolumeSchema = Type.Object({
   ),
   fenced: Type.Array(Type.String()),
   exports: Type.Array(ExportSchema),
+  labels: LabelsSchema,
   created_at: Type.String(),
 })
 
@@ -126,6 +129,7 @@ export const volumeRoutes = {
         size: Type.Integer({ description: 'bytes' }),
         policy: OrNull(Type.String()),
         block_size: Default(Type.Enum([512, 4096]), defaults.blockSize),
+        labels: Type.Optional(LabelsSchema),
       }),
       reply: VolumeSchema,
     },

@@ -1,6 +1,7 @@
 // Formats volumes, disks, peers, policies, devices and exports. It defines the table columns of the
 // list commands and the fields of the show commands.
 import type { Reply } from '../../api/contract.ts'
+import { formatLabels } from '../../common/labels.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
 import { capacityFields } from './capacity.ts'
 import { formatSizeCell, renderFields } from './output.ts'
@@ -24,6 +25,7 @@ export function volumeColumns(isExact: boolean): Column<Volume>[] {
     { header: 'exports', value: row => String(row.exports.length), align: 'right' },
     { header: 'block', value: row => String(row.block_size), align: 'right', isWide: true },
     { header: 'created', value: row => row.created_at, isWide: true },
+    { header: 'labels', value: row => formatLabels(row.labels) || '-', isWide: true },
   ]
 }
 
@@ -43,6 +45,7 @@ export function formatVolume(volume: Volume): string {
     ],
     ...(volume.fenced.length > 0 ? [['fenced', formatFenced(volume)] as const] : []),
     ...volume.exports.map(one => [`export ${one.id}`, `${one.peer}  ${one.uri}`] as const),
+    ...Object.entries(volume.labels).map(([key, value]) => ['label', `${key}=${value}`] as const),
     ['created', volume.created_at],
   ])
 }

@@ -2,6 +2,7 @@ import { Args, Flags } from '@oclif/core'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
 import { defaults } from '../../common/defaults.ts'
+import { parseLabels } from '../../common/labels.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class VolumeCreate extends ShoalCommand {
@@ -29,6 +30,12 @@ export default class VolumeCreate extends ShoalCommand {
       options: ['512', '4096'],
       default: String(defaults.blockSize),
     }),
+    label: Flags.string({
+      description: 'metadata to store with the volume; may be repeated',
+      helpValue: 'KEY=VALUE',
+      multiple: true,
+      multipleNonGreedy: true,
+    }),
   }
 
   async run(): Promise<void> {
@@ -39,6 +46,7 @@ export default class VolumeCreate extends ShoalCommand {
         size: parseSize(flags.size),
         policy: flags.policy ?? null,
         block_size: flags['block-size'] === '4096' ? 4096 : 512,
+        labels: parseLabels(flags.label ?? []),
       },
     })
     this.print(flags.json, volume, () => formatVolume(volume))

@@ -285,6 +285,8 @@ export type Command =
       block_size: number
       /** The policy that protects and places the volume. */
       policy: PolicyId
+      /** At most 32 labels. A key is a valid name, and a value has at most 255 bytes. */
+      labels: { [key in string]: string }
     }
   | {
       /** Grows a volume. */

@@ -567,6 +567,8 @@ export type VolumeRecord = {
   attachment: AttachmentRecord | null
   /** Attachments that were taken over. Their devices return EIO until their peers detach them. */
   fenced: Array<FencedAttachment>
+  /** Metadata by key, set at creation by the operator or a volume driver. */
+  labels: { [key in string]: string }
 }
 
 /** The life cycle state of a volume. */

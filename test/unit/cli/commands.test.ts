@@ -50,6 +50,33 @@ cli('a join token is read from stdin', async () => {
   await fixture.close()
 })
 
+cli('volumes are created with labels and selected by them', async () => {
+  const fixture = await startApi(data => {
+    data.state = threePeers()
+    data.selfId = 1
+  })
+  const create = (name: string, ...labels: string[]) =>
+    shoal(
+      fixture,
+      'volume',
+      'create',
+      ...labels.flatMap(one => ['--label', one]),
+      name,
+      '--size=1G',
+    )
+  const [, , badKey, noValue] = await Promise.all([
+    create('a', 'team=Web=1', 'tier='),
+    create('b', 'team=db', 'tier=1'),
+    create('c', 'Team=web'),
+    create('d', 'team'),
+  ])
+  assert.match(badKey.stderr, 'invalid label name "Team"')
+  assert.match(noValue.stderr, 'use KEY=VALUE')
+  const list = ['volume', 'list', '-o', 'name', '--label', 'team=Web=1', '--label', 'tier']
+  assert.is((await shoal(fixture, ...list)).stdout, 'a\n')
+  await fixture.close()
+})
+
 cli('init and join warn that the cluster has a single voter', async () => {
   const [first, second] = await Promise.all([startApi(), startApi()])
   assert.match(

@@ -82,7 +82,7 @@ fn commands_1_to_33() -> Vec<Command> {
         Command::PgJoin { items: vec![JoinItem { pg, disk, expected: epoch }] },
         Command::PgInSync { items: vec![InSyncItem { pg, disk, join_at: epoch, source: DiskId(1) }] },
         Command::PgCancelJoin { pg, disk, expected: epoch },
-        Command::CreateVolume { name: "v".into(), size_bytes: 1 << 30, block_size: 4096, policy },
+        Command::CreateVolume { name: "v".into(), size_bytes: 1 << 30, block_size: 4096, policy, labels: [("k".into(), "V".into())].into() },
         Command::ResizeVolume { volume, size_bytes: 2 << 30, expected: 1 << 30 },
         Command::RenameVolume { volume, name: "w".into() },
         Command::DeleteVolume { volume },

@@ -8,7 +8,7 @@
 //! A command's tag is stored in the log and is permanent. A change of meaning or layout requires a
 //! new variant, gated by a cluster level.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use shoal_types::pg::HeldReplica;
@@ -200,7 +200,9 @@ commands! {
         block_size: u32,
         /// The policy that protects and places the volume.
         policy: PolicyId,
-    } => cluster.create_volume(name, *size_bytes, *block_size, *policy);
+        /// At most 32 labels. A key is a valid name, and a value has at most 255 bytes.
+        labels: BTreeMap<String, String>,
+    } => cluster.create_volume(name, *size_bytes, *block_size, *policy, labels);
 
     /// Grows a volume.
     20 => ResizeVolume {

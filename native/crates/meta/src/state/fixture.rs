@@ -114,6 +114,7 @@ impl Cluster {
             size_bytes: 1 << 30,
             block_size: 512,
             policy: POLICY,
+            labels: [].into(),
         };
         match self.ok(create) {
             Applied::Volume { volume, .. } => volume,

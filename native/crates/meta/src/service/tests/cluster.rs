@@ -121,7 +121,16 @@ impl TestCluster {
         );
         let name = "vol".to_owned();
         let policy = PolicyId(1);
-        self.ok(1, Command::CreateVolume { name, size_bytes: 1 << 30, block_size: 512, policy });
+        self.ok(
+            1,
+            Command::CreateVolume {
+                name,
+                size_bytes: 1 << 30,
+                block_size: 512,
+                policy,
+                labels: [].into(),
+            },
+        );
     }
 
     pub fn now(&self) -> Now {

@@ -91,7 +91,16 @@ fn the_only_voter_with_a_rolled_back_log_waits_for_the_operator() {
     cluster.start(1);
     for n in 0..20 {
         let (name, policy) = (format!("new{n}"), PolicyId(1));
-        cluster.ok(2, Command::CreateVolume { name, size_bytes: 1 << 30, block_size: 512, policy });
+        cluster.ok(
+            2,
+            Command::CreateVolume {
+                name,
+                size_bytes: 1 << 30,
+                block_size: 512,
+                policy,
+                labels: [].into(),
+            },
+        );
     }
     cluster.stop(1);
     cluster.dirs.insert(1, older);
@@ -304,7 +313,16 @@ fn committed_state_takes_precedence_over_a_longer_log() {
     });
     let asks = (1..=5).find(|peer| *peer != old).unwrap();
     let (name, policy) = ("decided".to_owned(), PolicyId(1));
-    cluster.ok(asks, Command::CreateVolume { name, size_bytes: 1 << 30, block_size: 512, policy });
+    cluster.ok(
+        asks,
+        Command::CreateVolume {
+            name,
+            size_bytes: 1 << 30,
+            block_size: 512,
+            policy,
+            labels: [].into(),
+        },
+    );
     cluster.run_ms(1_000);
     let left = (1..=5).rfind(|peer| *peer != old).unwrap();
     assert!(cluster.state(left).volume_by_name("decided").is_some());

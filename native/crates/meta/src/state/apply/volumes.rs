@@ -1,13 +1,14 @@
 //! Applies the commands that create, resize, rename and delete volumes. A deleted volume remains as
 //! a tombstone until every disk has purged it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::{DiskId, LayerId, LineageId, PolicyId, VolumeId};
 
-use crate::state::limits::{VOLUME_ALIGN_BYTES, VOLUME_BYTES_MAX, VOLUMES_MAX};
+use crate::state::limits::{LABELS_MAX, VOLUME_ALIGN_BYTES, VOLUME_BYTES_MAX, VOLUMES_MAX};
 use crate::state::{
     Applied, ClusterState, Fault, Head, Kind, Outcome, Rejection, Volume, VolumeState, check_name,
+    check_text,
 };
 
 impl ClusterState {
@@ -41,8 +42,10 @@ impl ClusterState {
         size_bytes: u64,
         block_size: u32,
         policy: PolicyId,
+        labels: &BTreeMap<String, String>,
     ) -> Outcome {
         self.check_volume_name(name)?;
+        check_volume_labels(labels)?;
         check_size(size_bytes)?;
         if !matches!(block_size, 512 | 4096) {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::BlockSize });
@@ -70,6 +73,7 @@ impl ClusterState {
             generation: 0,
             attachment: None,
             fenced: Vec::new(),
+            labels: labels.clone(),
         };
         self.volumes.insert(id, volume);
         Ok(Applied::Volume { volume: id, lineage, layer })
@@ -133,6 +137,16 @@ impl ClusterState {
         }
         Ok(Applied::Done)
     }
+}
+
+fn check_volume_labels(labels: &BTreeMap<String, String>) -> Result<(), Rejection> {
+    if labels.len() > LABELS_MAX {
+        return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Count });
+    }
+    labels.iter().try_for_each(|(key, value)| {
+        check_name(Kind::Volume, key)?;
+        check_text(Kind::Volume, value)
+    })
 }
 
 fn check_size(size_bytes: u64) -> Result<(), Rejection> {

@@ -1,6 +1,6 @@
 //! The record of a volume, with its attachment, head and exports.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use shoal_types::{DiskId, HeadEpoch, LayerId, LineageId, PeerId, PolicyId, VolumeId};
@@ -39,6 +39,8 @@ pub struct Volume {
     pub attachment: Option<Attachment>,
     /// Attachments that were taken over. Their devices return EIO until their peers detach them.
     pub fenced: Vec<Fenced>,
+    /// Metadata by key, set at creation by the operator or a volume driver.
+    pub labels: BTreeMap<String, String>,
 }
 
 /// The life cycle state of a volume.
@@ -172,6 +174,7 @@ codec_struct!(Volume {
     generation,
     attachment,
     fenced,
+    labels,
 });
 codec_enum!(VolumeState: u8 { 1 => Active, 2 => Deleting { purge } });
 codec_struct!(Head { epoch, owner });

@@ -366,6 +366,7 @@ fn names_and_sizes_have_bounds() {
         size_bytes,
         block_size,
         policy: POLICY,
+        labels: [].into(),
     };
     let long = "x".repeat(64);
     for name in ["", "-x", "A", "a/b", "a@b", "ä", long.as_str()] {
@@ -445,4 +446,24 @@ fn the_last_voter_stays_and_non_members_cannot_vote() {
     assert!(change(ConfChange::AddVoter { peer: PeerId(2) }));
     assert!(change(ConfChange::Remove { peer: PeerId(1) }));
     assert_eq!(cluster.state.voters().voters, [PeerId(2)].into());
+}
+
+#[test]
+fn volume_labels_are_validated_and_kept() {
+    let mut cluster = Cluster::new(3);
+    let create = |labels: Vec<(String, String)>| Command::CreateVolume {
+        name: "labelled".into(),
+        size_bytes: 4096,
+        block_size: 512,
+        policy: POLICY,
+        labels: labels.into_iter().collect(),
+    };
+    let invalid = |fault| Rejection::Invalid { what: Kind::Volume, fault };
+    let one = |key: &str, value: &str| create(vec![(key.into(), value.into())]);
+    assert_eq!(cluster.refused(one("Key", "v")), invalid(Fault::Name));
+    assert_eq!(cluster.refused(one("key", &"v".repeat(256))), invalid(Fault::Text));
+    let many = (0..33).map(|n| (format!("k{n}"), String::new())).collect();
+    assert_eq!(cluster.refused(create(many)), invalid(Fault::Count));
+    cluster.ok(one("docker.name", "My Data"));
+    assert_eq!(cluster.state.volume_by_name("labelled").unwrap().labels["docker.name"], "My Data");
 }

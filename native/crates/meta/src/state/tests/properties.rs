@@ -60,7 +60,7 @@ fn random_command(random: &mut SeededRng, state: &ClusterState) -> Command {
                 pg, disk: joining.map_or(disk, |j| j.disk), join_at: joining.map_or(expected, |j| j.join_at), source,
             }] }
         }
-        21 => Command::CreateVolume { name: format!("v{}", random.below(4)), size_bytes: 4096 << random.below(8), block_size: 512, policy: POLICY },
+        21 => Command::CreateVolume { name: format!("v{}", random.below(4)), size_bytes: 4096 << random.below(8), block_size: 512, policy: POLICY, labels: [].into() },
         22 => Command::DeleteVolume { volume },
         23 => Command::PurgeDone { volume, disks: vec![disk, DiskId(1), DiskId(2)] },
         24 => Command::Attach { volume, peer, via: Via::Ublk, read_only: false, queues: 1, takeover: random.percent(30).then_some(generation) },

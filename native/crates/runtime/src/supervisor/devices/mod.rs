@@ -427,6 +427,7 @@ mod tests {
             generation,
             attachment: Some(Attachment { peer, generation, via, read_only, queues }),
             fenced: vec![],
+            labels: [].into(),
         }
     }
 

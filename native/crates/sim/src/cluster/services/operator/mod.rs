@@ -170,7 +170,8 @@ impl SimCluster {
         let name = format!("{prefix}{}", self.services().names);
         let size_bytes = self.plan.blocks_spanned(self.plan.blocks) * 4096;
         let (block_size, policy) = (512, PolicyId(1));
-        let command = Command::CreateVolume { name, size_bytes, block_size, policy };
+        let command =
+            Command::CreateVolume { name, size_bytes, block_size, policy, labels: [].into() };
         self.propose(peer, command, Continuation::Nothing);
     }
 

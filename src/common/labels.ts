@@ -1,0 +1,65 @@
+// Volume labels: key-value metadata for operators and volume drivers. The CLI parses them here, and
+// the volume service validates them against the limits of the cluster state.
+import { ShoalError } from './errors.ts'
+import { checkName } from './names.ts'
+
+/** Label values by key. */
+export type Labels = Record<string, string>
+
+const labelsMax = 32
+const valueBytesMax = 255
+
+/**
+ * Parses `KEY=VALUE` words. A value may be empty or contain `=`.
+ * @throws ShoalError `usage` for a word without `=` or a repeated key.
+ */
+export function parseLabels(words: readonly string[]): Labels {
+  const labels = new Map<string, string>()
+  for (const word of words) {
+    const [key, value] = splitLabel(word)
+    if (value === null || labels.has(key)) {
+      throw new ShoalError('usage', `invalid label "${word}"`, {
+        next: 'use KEY=VALUE, with each key at most once',
+      })
+    }
+    labels.set(key, value)
+  }
+  return Object.fromEntries(labels)
+}
+
+/**
+ * Returns `labels` if the cluster would accept them.
+ * @throws ShoalError `usage` for an invalid key or value, or too many labels.
+ */
+export function checkLabels(labels: Labels): Labels {
+  const entries = Object.entries(labels)
+  if (entries.length > labelsMax)
+    throw new ShoalError('usage', `a volume can have at most ${labelsMax} labels`)
+  for (const [key, value] of entries) {
+    checkName('label', key)
+    if (Buffer.byteLength(value) <= valueBytesMax && !/[\p{Cc}\p{Cs}]/u.test(value)) continue
+    throw new ShoalError('usage', `invalid value of label ${key}`, {
+      why: `a value has at most ${valueBytesMax} bytes and no control characters`,
+    })
+  }
+  return labels
+}
+
+/** Returns whether `labels` satisfy every selector, which is `KEY` or `KEY=VALUE`. */
+export function matchesLabels(labels: Labels, selectors: readonly string[]): boolean {
+  return selectors
+    .map(splitLabel)
+    .every(([key, value]) => Object.hasOwn(labels, key) && (value ?? labels[key]) === labels[key])
+}
+
+/** Formats labels as `a=1,b=2`. */
+export function formatLabels(labels: Labels): string {
+  return Object.entries(labels)
+    .map(([key, value]) => `${key}=${value}`)
+    .join(',')
+}
+
+function splitLabel(word: string): [key: string, value: string | null] {
+  const split = word.indexOf('=')
+  return split < 0 ? [word, null] : [word.slice(0, split), word.slice(split + 1)]
+}
