@@ -175,6 +175,20 @@ tidy('every document has one title and no broken link', () => {
   )
 })
 
+tidy('every metric is documented, and the alerts and the dashboard use no others', () => {
+  const names = (files: { text: string }[], pattern: RegExp) =>
+    new Set(files.flatMap(file => file.text.match(pattern) ?? []))
+  const runtime = rust.filter(file => file.path.startsWith('native/crates/runtime/src/'))
+  const control = product.filter(file => file.path.startsWith('src/daemon/'))
+  const served = [...names(control, /\bshoal_\w+/g), ...names(runtime, /(?<=")shoal_\w+(?=")/g)]
+  const guide = documents.filter(file => file.path === 'docs/operating/monitoring.md')
+  const documented = names(guide, /(?<=^\|.*`)shoal_\w+/gm)
+  none(served.filter(name => !documented.has(name)).map(name => `${name} is not documented`))
+  const used = names([...guide, ...product, ...sourceFiles(/^monitoring\//)], /\bshoal_\w+/g)
+  const exists = (name: string) => served.includes(name.replace(/_(bucket|count|sum)$/, ''))
+  none([...used].filter(name => !exists(name)).map(name => `there is no metric ${name}`))
+})
+
 tidy('no source file contains a marker of unfinished work', () => {
   const later = /\b(TODO|FIXME|XXX|unimplemented!|todo!)\b/
   none(

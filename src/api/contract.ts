@@ -11,6 +11,7 @@ import { doctorRoutes } from './routes/doctor.ts'
 import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
 import { scrubRoutes } from './routes/scrubs.ts'
+import { statsRoutes } from './routes/stats.ts'
 import { statusRoutes } from './routes/status.ts'
 import { taskRoutes } from './routes/tasks.ts'
 import { volumeRoutes } from './routes/volumes.ts'
@@ -26,6 +27,7 @@ export const routes = {
   ...benchRoutes,
   ...deviceRoutes,
   ...statusRoutes,
+  ...statsRoutes,
   ...capacityRoutes,
   ...doctorRoutes,
   ...taskRoutes,

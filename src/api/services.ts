@@ -7,6 +7,7 @@ import type { Membership } from '../cluster/membership/membership.ts'
 import type { Peers } from '../cluster/membership/peers.ts'
 import type { PlacementService } from '../cluster/planning/placement-service.ts'
 import type { Policies } from '../cluster/policies/policies.ts'
+import type { Stats } from '../cluster/stats/stats.ts'
 import type { Movement } from '../cluster/tasks/movement.ts'
 import type { TaskView } from '../cluster/tasks/task-view.ts'
 import type { DataMethods } from '../data/protocol.ts'
@@ -33,6 +34,7 @@ export interface Services {
   disks: Disks
   policies: Policies
   capacity: Capacity
+  stats: Stats
   volumes: Volumes
   scrubs: Scrubs
   bench: Bench

@@ -77,7 +77,7 @@ export class Control {
    *   either is not writable.
    */
   async start(): Promise<void> {
-    const { config, paths, clock, random, log } = this.#init
+    const { config, paths, clock, random, log, gossip } = this.#init
     makeDirectories(paths)
     // The lock and the socket come first, so that a second daemon fails before it changes anything.
     this.#lock = lockDirectory(paths.dir)
@@ -104,7 +104,8 @@ export class Control {
     })
     const cluster = new ClusterPort(link, { clock, random })
     const self = selfOf(config)
-    const services = buildServices({ cluster, config, paths, self, peer: this.peer, clock })
+    const services = buildServices({ cluster, config, paths, self, peer: this.peer, gossip, clock })
+    gossip.onMeasureIo(windowMs => services.stats.measureLocal(windowMs))
     this.#link = link
     this.#devices = services.devices
     this.#loop = this.#makeLoop(cluster, services)

@@ -11,6 +11,7 @@ import type { Identity } from './membership/identity.ts'
 import { signerOf } from './membership/keys.ts'
 import { type Member, MemberTable } from './membership/member-table.ts'
 import { GossipNode } from './network/node.ts'
+import type { MeasureIo } from './network/stats-stream.ts'
 import { RecordExchange } from './records/record-exchange.ts'
 import type { Body, DigestBody, EventBody, GossipRecord } from './records/types.ts'
 
@@ -38,6 +39,8 @@ export interface ClusterGossipInit {
   onEvent: (peer: number, event: EventBody) => void
   /** Called when the presence of any member changes. */
   onPresence: () => void
+  /** Answers the `measureIo` calls of other peers. */
+  onMeasureIo: MeasureIo
 }
 
 /** The failure detector's view of another member. */
@@ -104,6 +107,7 @@ export class ClusterGossip {
       onConnect: (peerId, isDialler) => this.#onConnect(peerId, isDialler),
       onDisconnect: peerId => this.#onDisconnect(peerId),
       source: this.#records,
+      onMeasureIo: this.#init.onMeasureIo,
       // In a full mesh a forwarded digest would be a duplicate. A peer that missed the original
       // receives it in a sync.
       shouldForward: kind => kind !== 'digest' || this.#members.size > fullMeshMax,
@@ -160,6 +164,17 @@ export class ClusterGossip {
 
   publishEvent(event: EventBody): void {
     this.#publish(event)
+  }
+
+  /**
+   * Has `peer` measure its I/O for `windowMs`, and returns its reply. Rejects at once if the peer is
+   * not up, and otherwise if the reply is late.
+   */
+  async measureIo(peer: number, windowMs: number): Promise<unknown> {
+    const peerId = this.#members.peerIdOf(peer)
+    const isUp = this.peers().some(one => one.peer === peer && one.presence === 'up')
+    if (!this.#node || peerId === undefined || !isUp) throw new Error(`peer ${peer} is not up`)
+    return this.#node.measureIo(peerId, this.#members.multiaddrsOf(peer), windowMs)
   }
 
   /** Returns the presence of every member except this peer. */

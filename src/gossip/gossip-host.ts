@@ -8,6 +8,7 @@ import type { ClusterGossip, GossipTimes, PeerPresence } from './cluster-gossip.
 import { loadIdentity } from './membership/identity.ts'
 import type { Member } from './membership/member-table.ts'
 import { toMultiaddr } from './network/multiaddr.ts'
+import type { MeasureIo } from './network/stats-stream.ts'
 import type { DigestBody, EventBody } from './records/types.ts'
 
 /** The part of the cluster state that gossip needs. `self` is this peer's ID. */
@@ -50,6 +51,7 @@ export class GossipHost {
   #onMapEpoch: (epoch: number) => void = () => undefined
   #onEvent: (peer: number, event: EventBody) => void = () => undefined
   #onPresence: () => void = () => undefined
+  #onMeasureIo: MeasureIo = async () => null
 
   constructor(init: GossipHostInit) {
     this.#init = init
@@ -69,6 +71,10 @@ export class GossipHost {
 
   onPresence(call: () => void): void {
     this.#onPresence = call
+  }
+
+  onMeasureIo(call: MeasureIo): void {
+    this.#onMeasureIo = call
   }
 
   /**
@@ -95,6 +101,12 @@ export class GossipHost {
 
   publishEvent(event: EventBody): void {
     this.#running?.gossip.publishEvent(event)
+  }
+
+  /** See `ClusterGossip.measureIo`. It also rejects while gossip is not running. */
+  async measureIo(peer: number, windowMs: number): Promise<unknown> {
+    if (!this.#running) throw new Error('gossip is not running')
+    return this.#running.gossip.measureIo(peer, windowMs)
   }
 
   /** Returns the presence of every other member, or nothing while gossip is not running. */
@@ -141,6 +153,7 @@ export class GossipHost {
       onMapEpoch: epoch => this.#onMapEpoch(epoch),
       onEvent: (peer, event) => this.#onEvent(peer, event),
       onPresence: () => this.#onPresence(),
+      onMeasureIo: windowMs => this.#onMeasureIo(windowMs),
     })
     gossip.update(view.members, view.mapEpoch, view.isLeader)
     await gossip.start()

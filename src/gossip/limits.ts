@@ -29,6 +29,12 @@ export const syncBytesMax = 1024 * 1024
 export const syncRecordBytesMax = 512 * 1024
 /** Timeout of a whole sync, and of a ping. */
 export const requestTimeoutMs = 5_000
+/** Maximum size of a reply with I/O statistics. */
+export const statsBytesMax = 4 * 1024 * 1024
+/** Time beyond the measuring interval in which a reply with I/O statistics must arrive. */
+export const statsGraceMs = 1_500
+/** Time after which the responder aborts a statistics stream. It exceeds the longest interval. */
+export const statsStreamMsMax = 15_000
 /** Maximum size of a gossipsub message, which holds a few records and control data. */
 export const inboundBytesMax = 256 * 1024
 /** Clusters up to this size are fully connected. */

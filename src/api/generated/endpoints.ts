@@ -58,6 +58,7 @@ export const endpoints = {
   'event.list': 'GET /v1/events/recent',
   'slow.list': 'GET /v1/slow',
   'version.show': 'GET /v1/version',
+  'stats.show': 'GET /v1/stats',
   'capacity.show': 'GET /v1/capacity',
   'doctor.show': 'GET /v1/doctor',
   'task.list': 'GET /v1/tasks',

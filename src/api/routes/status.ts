@@ -4,10 +4,17 @@ import { define } from '../route.ts'
 import { availableFields } from './capacity.ts'
 import { Nullable, TaskSchema } from './schemas.ts'
 
+const Health = Type.Enum(['ok', 'warn', 'error'])
+
 const StatusSchema = Type.Object({
-  health: Type.Enum(['ok', 'warn', 'error']),
+  health: Health,
   reasons: Type.Array(
-    Type.Object({ code: Type.String(), message: Type.String(), next: Type.String() }),
+    Type.Object({
+      code: Type.String(),
+      severity: Health,
+      message: Type.String(),
+      next: Type.String(),
+    }),
   ),
   cluster: Type.Object({
     name: Type.String(),

@@ -4,9 +4,15 @@ import { formatSize } from '../../common/units.ts'
 import { formatAvailable } from './capacity.ts'
 import { renderFields } from './output.ts'
 import { formatEstimate } from './placement.ts'
+import { formatIoLine } from './stats.ts'
 
-/** Formats the summary fields and active tasks, followed by each health reason and its remedy. */
-export function formatStatus(status: Reply<'status.show'>): string {
+type Io = Parameters<typeof formatIoLine>[0]
+
+/**
+ * Formats the summary fields and active tasks, followed by each health reason and its remedy. The
+ * I/O line is omitted if `io` is null.
+ */
+export function formatStatus(status: Reply<'status.show'>, io: Io | null = null): string {
   const { cluster, capacity, volumes, disks } = status
   const notUp = status.peers.filter(peer => peer.state !== 'up')
   const up = status.peers.length - notUp.length
@@ -23,8 +29,9 @@ export function formatStatus(status: Reply<'status.show'>): string {
     ['raw', `${formatSize(capacity.used)} of ${formatSize(capacity.total)} used`],
     ...availableFields(capacity.policies),
     ['volumes', `${volumes.total} total, ${volumes.degraded} degraded, ${volumes.blocked} blocked`],
-    ...taskFields(status.tasks),
   ]
+  if (io) fields.push(['io', formatIoLine(io)])
+  fields.push(...taskFields(status.tasks))
   const reasons = status.reasons.map(
     reason => `${reason.code}: ${reason.message}\n  next: ${reason.next}`,
   )

@@ -57,7 +57,8 @@ export type Health = 'ok' | 'warn' | 'error'
 /** The output of `shoal status`. */
 export interface StatusView {
   health: Health
-  reasons: Reason[]
+  /** A reason with the severity `ok` is only a notice. */
+  reasons: (Reason & { severity: Health })[]
   cluster: { name: string; id: string; map_epoch: number; leader: string | null }
   peers: { name: string; state: string }[]
   disks: { total: number; in: number }
@@ -140,7 +141,12 @@ export function clusterStatus(input: StatusInput): StatusView {
   ]
   return {
     health: worst(findings.map(finding => finding.health)),
-    reasons: findings.map(({ code, message, next }) => ({ code, message, next })),
+    reasons: findings.map(({ health, code, message, next }) => ({
+      code,
+      severity: health,
+      message,
+      next,
+    })),
     cluster: {
       name: state.name,
       id: state.cluster_id,

@@ -68,8 +68,10 @@ function healthLines(status: StatusView): string[] {
     `shoal_health_status ${healthValues[status.health]}`,
     '# HELP shoal_health_detail One for each reason why the cluster is not healthy.',
     '# TYPE shoal_health_detail gauge',
-    ...[...new Set(status.reasons.map(reason => reason.code))].map(
-      code => `shoal_health_detail{code="${code}"} 1`,
+    ...new Set(
+      status.reasons.map(
+        ({ code, severity }) => `shoal_health_detail{code="${code}",severity="${severity}"} 1`,
+      ),
     ),
   ]
 }

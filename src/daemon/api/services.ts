@@ -13,6 +13,7 @@ import { Peers } from '../../cluster/membership/peers.ts'
 import { maxReplicasWithout } from '../../cluster/planning/placement-input.ts'
 import { PlacementService } from '../../cluster/planning/placement-service.ts'
 import { Policies } from '../../cluster/policies/policies.ts'
+import { Stats } from '../../cluster/stats/stats.ts'
 import { joinTasks } from '../../cluster/tasks/join-tasks.ts'
 import { Movement } from '../../cluster/tasks/movement.ts'
 import { type RunningScrub, runningScrubOf, scrubTasks } from '../../cluster/tasks/scrub-tasks.ts'
@@ -39,6 +40,7 @@ import { Scrubs } from '../../volume/scrubs.ts'
 import { type MeasureVolumes, measureVolumes } from '../../volume/usage.ts'
 import { Volumes } from '../../volume/volumes.ts'
 import { diskListFault, diskListFindings } from '../directory/disk-list.ts'
+import type { Gossip } from '../gossip/port.ts'
 import type { PeerState } from '../peer-state.ts'
 import { addressesOf } from '../self.ts'
 import { controlMetrics } from './metrics.ts'
@@ -51,6 +53,7 @@ export interface ServicesInit {
   paths: PeerPaths
   self: Self
   peer: PeerState
+  gossip: Gossip
   clock: Clock
 }
 
@@ -94,6 +97,11 @@ export function buildServices(init: ServicesInit): Services {
     }),
     policies: new Policies(cluster, presenceOf),
     capacity: new Capacity(cluster, { spaces, seen, usage }),
+    stats: new Stats(cluster, {
+      clock,
+      selfId,
+      measureRemote: (id, windowMs) => init.gossip.measureIo(id, windowMs),
+    }),
     volumes: new Volumes(cluster, seen, presenceOf, usage),
     scrubs: new Scrubs(cluster, async () => {
       return runningScrubs(peer, await cluster.data.request('disk.list', {}))

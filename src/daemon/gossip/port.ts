@@ -3,6 +3,7 @@
 // of changes only from its data process.
 import type { PeerPresence } from '../../gossip/cluster-gossip.ts'
 import { GossipHost, type GossipHostInit, type GossipView } from '../../gossip/gossip-host.ts'
+import type { MeasureIo } from '../../gossip/network/stats-stream.ts'
 import type { DigestBody, EventBody } from '../../gossip/records/types.ts'
 
 /** A peer's periodic report of its state, load, disks and scrubs. */
@@ -19,6 +20,10 @@ export interface Gossip {
   onEvent(call: (peer: number, event: EventBody) => void): void
   /** Registers a callback for when a peer appears, leaves or stops responding. */
   onPresence(call: () => void): void
+  /** Sets the function that answers the `measureIo` calls of other peers. */
+  onMeasureIo(call: MeasureIo): void
+  /** Has another peer measure its I/O for `windowMs`. Rejects if it does not reply in time. */
+  measureIo(peer: number, windowMs: number): Promise<unknown>
   peers(): PeerPresence[]
   stop(): Promise<void>
 }
@@ -32,6 +37,8 @@ export const noGossip: Gossip = {
   onMapEpoch: () => undefined,
   onEvent: () => undefined,
   onPresence: () => undefined,
+  onMeasureIo: () => undefined,
+  measureIo: () => Promise.reject(new Error('gossip is disabled')),
   peers: () => [],
   stop: async () => undefined,
 }

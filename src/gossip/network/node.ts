@@ -13,10 +13,11 @@ import {
   type SyncSource,
   syncProtocol,
 } from '../anti-entropy/sync-stream.ts'
-import { recordBytesMax, requestTimeoutMs } from '../limits.ts'
+import { recordBytesMax, requestTimeoutMs, statsGraceMs, statsStreamMsMax } from '../limits.ts'
 import type { Identity } from '../membership/identity.ts'
 import type { Kind } from '../records/types.ts'
 import { type NodeServices, nodeOptions } from './node-options.ts'
+import { type MeasureIo, requestStats, respondWithStats, statsProtocol } from './stats-stream.ts'
 import { kinds, topicOf, topicsOf } from './topics.ts'
 
 /** The outcome of validating a record: forward it, drop it, or drop it and penalize the sender. */
@@ -38,6 +39,7 @@ export interface NodeInit {
   onConnect: (peerId: string, isDialler: boolean) => void
   onDisconnect: (peerId: string) => void
   source: SyncSource
+  onMeasureIo: MeasureIo
   /**
    * Whether to forward records of this kind. It is unnecessary if the origin reaches every peer.
    */
@@ -53,6 +55,8 @@ const results = {
 const stopMsMax = 1_000
 const keepAliveTag = 'keep-alive-shoal'
 const inboundSyncsMax = 2
+/** Each open console and each `shoal top` on the other peer keeps one request open. */
+const inboundStatsMax = 32
 
 /** A running libp2p node that is subscribed to the topics of one cluster. */
 export class GossipNode {
@@ -123,6 +127,20 @@ export class GossipNode {
     })
   }
 
+  /**
+   * Requests a peer's I/O statistics. `multiaddrs` are dialled if there is no connection, as in a
+   * cluster that is not fully connected. Rejects if the request fails or times out.
+   */
+  measureIo(peerId: string, multiaddrs: readonly string[], windowMs: number): Promise<unknown> {
+    const id = peerIdFromString(peerId)
+    const isConnected = this.#libp2p.getConnections(id).length > 0
+    const target = isConnected ? id : multiaddrs.map(one => multiaddr(`${one}/p2p/${peerId}`))
+    return this.#withTimeout(async signal => {
+      const stream = await this.#libp2p.dialProtocol(target, statsProtocol, { signal })
+      return abortOnError(stream, requestStats(stream, windowMs, signal))
+    }, windowMs + statsGraceMs)
+  }
+
   /** Aborts all connections to peers that are no longer members. */
   disconnectNonMembers(): void {
     for (const connection of this.#libp2p.getConnections()) {
@@ -155,6 +173,9 @@ export class GossipNode {
     await this.#libp2p.handle(syncProtocol, stream => this.#handleSync(stream), {
       maxInboundStreams: inboundSyncsMax,
     })
+    await this.#libp2p.handle(statsProtocol, stream => this.#handleStats(stream), {
+      maxInboundStreams: inboundStatsMax,
+    })
     await this.#libp2p.start()
     for (const topic of topicsOf(this.#init.clusterId)) gossip.subscribe(topic)
   }
@@ -182,20 +203,30 @@ export class GossipNode {
     )
   }
 
-  async #withTimeout(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
+  async #handleStats(stream: Stream): Promise<void> {
+    const respond = (signal: AbortSignal) =>
+      abortOnError(stream, respondWithStats(stream, this.#init.onMeasureIo, signal))
+    // The requester sees the stream abort, and lists this peer as unreported.
+    await this.#withTimeout(respond, statsStreamMsMax).catch(() => undefined)
+  }
+
+  async #withTimeout<T>(
+    work: (signal: AbortSignal) => Promise<T>,
+    timeoutMs = requestTimeoutMs,
+  ): Promise<T> {
     const controller = new AbortController()
-    const cancel = this.#init.clock.after(requestTimeoutMs, () => controller.abort())
+    const cancel = this.#init.clock.after(timeoutMs, () => controller.abort())
     try {
-      await work(controller.signal)
+      return await work(controller.signal)
     } finally {
       cancel()
     }
   }
 }
 
-async function abortOnError(stream: Stream, work: Promise<void>): Promise<void> {
+async function abortOnError<T>(stream: Stream, work: Promise<T>): Promise<T> {
   try {
-    await work
+    return await work
   } catch (thrown) {
     stream.abort(thrown instanceof Error ? thrown : new Error(String(thrown)))
     throw thrown

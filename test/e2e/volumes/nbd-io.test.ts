@@ -2,6 +2,7 @@
 // covers `shoal bench`, the I/O metrics and space accounting.
 import { spawn } from 'node:child_process'
 import { createHash, randomFillSync } from 'node:crypto'
+import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { suite } from 'uvu'
@@ -171,6 +172,29 @@ test('metrics count operations per volume and commits per disk', async () => {
   }
   const commits = [...series].find(([name]) => name.startsWith('shoal_store_commits_total{disk='))
   assert.ok(commits![1] > 0)
+})
+
+test('top on another peer shows the I/O of the volume and of every disk', async () => {
+  const args = ['bench', 'copy', '--rw', 'randwrite', '--runtime', '1h', '--confirm', 'copy']
+  const env = { ...process.env, SHOAL_SERVER: demo.peer('p1').server }
+  const load = spawn(shoalPath, args, { env, stdio: 'ignore' })
+  const exited = once(load, 'exit')
+  try {
+    const stats = await poll(hangGuardMs, 0, async () => {
+      const query = { window_ms: 200 }
+      const one = await apiOf(demo.peer('p3').server).call('stats.show', { query })
+      const writing = one.disks.filter(disk => disk.commits_per_second > 0)
+      return one.total.write.iops > 0 && writing.length === 3 ? one : undefined
+    })
+    const { peer, write } = stats!.volumes.find(volume => volume.name === 'copy')!
+    assert.is(peer, 'p1')
+    assert.ok(write.bytes_per_second > 0 && write.p99_us! > 0)
+    const shown = await demo.shoal('p1', 'top', '--count', '1', '--interval', '500ms')
+    assert.match(shown.stdout, /^VOLUME +PEER +R_IOPS[\s\S]*^copy +p1 /m)
+  } finally {
+    load.kill('SIGINT')
+    await exited
+  }
 })
 
 test('discard reduces the used space of a volume', async () => {

@@ -143,6 +143,7 @@ cli('df, status and policy show agree on the space, and volume list shows its us
   )
   await fixture.close()
   assert.match(df!, /^default +1 replica +1GiB +8KiB +1GiB +0 % +1GiB +disk 1 +loses data$/m)
+  assert.match(status!, /^io +idle; no figures from p2, p3$/m)
   assert.match(status!, 'default: 1GiB, limited by disk 1 on p1 (0 % full)')
   assert.match(policy!, /^available +1GiB, limited by disk 1 on p1/m)
   assert.match(volumes!, /^db +1GiB +8KiB +default/m)
@@ -313,6 +314,16 @@ cli('every command accepts --json, including daemon run', async () => {
   const ran = await runShoal(['daemon', 'run', '--json', '--dir', '/dev/null/none'])
   assert.is(JSON.parse(ran.stdout).error.code, 'config_invalid')
 })
+
+cli(
+  'status --watch repeats the report and names the peers without figures',
+  async ({ fixture }) => {
+    const args = ['--watch', '--count', '2', '--interval', '500ms', '--json']
+    const lines = (await shoal(fixture, 'status', ...args)).stdout.trimEnd().split('\n')
+    const unreported = lines.map(line => JSON.parse(line).io.unreported.join())
+    assert.equal(unreported, ['p2,p3', 'p2,p3'])
+  },
+)
 
 cli('status --exit-code exits with 10 when the cluster is unhealthy', async ({ fixture }) => {
   assert.is((await shoal(fixture, 'status', '--exit-code')).code, 0)

@@ -64,6 +64,7 @@ export class TestPeer {
   readonly epochs: number[] = []
   readonly events: string[] = []
   readonly warnings: string[] = []
+  measure = async (windowMs: number): Promise<unknown> => ({ from: this.number, windowMs })
 
   constructor(number: number, port: number, times: Partial<GossipTimes> = {}) {
     this.number = number
@@ -83,6 +84,7 @@ export class TestPeer {
       onMapEpoch: epoch => this.epochs.push(epoch),
       onEvent: (_, event) => this.events.push(event.message),
       onPresence: () => undefined,
+      onMeasureIo: windowMs => this.measure(windowMs),
     })
   }
 

@@ -52,6 +52,23 @@ nodes('a new map epoch reaches all peers and is reported once', async () => {
   await stopAll(peers)
 })
 
+nodes('a peer measures its I/O on request, and a failure or a stall is an error', async () => {
+  const peers = await startPeers(2)
+  const [first, second] = peers as [TestPeer, TestPeer]
+  introduce(peers)
+  await meshed(peers)
+  assert.equal(await first.gossip.measureIo(2, 9_000), { from: 2, windowMs: 9_000 })
+  // This reply spans many frames of the connection.
+  second.measure = async () => 'x'.repeat(2 ** 20)
+  assert.is(((await first.gossip.measureIo(2, 9_000)) as string).length, 2 ** 20)
+  second.measure = () => Promise.reject(new Error('the data process is down'))
+  await assertThrows(() => first.gossip.measureIo(2, 100))
+  second.measure = () => new Promise(() => undefined)
+  await assertThrows(() => first.gossip.measureIo(2, 100))
+  await assertThrows(() => first.gossip.measureIo(3, 100))
+  await stopAll(peers)
+})
+
 nodes('a peer that joins late receives earlier records', async () => {
   const peers = await startPeers(3)
   const [first, second, late] = peers as [TestPeer, TestPeer, TestPeer]

@@ -1,0 +1,116 @@
+# Prometheus alerting rules for Shoal (docs/operating/monitoring.md). They expect a scrape job named
+# "shoal" with every peer as a target. To monitor several clusters, give the targets of each one a
+# label, such as "cluster"; the alerts keep it.
+groups:
+  - name: shoal
+    rules:
+      - alert: ShoalHealthError
+        # All peers report the problems of the cluster. They become one alert per code.
+        expr: max without (instance) (shoal_health_detail{severity="error"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Shoal reports the error {{ $labels.code }}.
+          description: Run "shoal status", which names the cause and the next step.
+
+      - alert: ShoalHealthWarning
+        # The delay covers a reboot and its resync.
+        expr: max without (instance) (shoal_health_detail{severity="warn"})
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Shoal reports the warning {{ $labels.code }}.
+          description: Run "shoal status", which names the cause and the next step.
+
+      - alert: ShoalClientsAffected
+        # These are warnings for the cluster, but clients already receive errors.
+        expr: max without (instance) (shoal_health_detail{code=~"blocks_lost|disk_full|disk_tables_full"})
+        labels:
+          severity: critical
+        annotations:
+          summary: Reads or writes can fail because of {{ $labels.code }}.
+          description: Run "shoal status", which names the volume or the disk.
+
+      - alert: ShoalPeerUnreachable
+        expr: up{job="shoal"} == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Prometheus cannot scrape {{ $labels.instance }}.
+          description: Check the peer and its daemon. I/O does not depend on the control process.
+
+      - alert: ShoalClusterUnreachable
+        # No peer is left that could report a problem.
+        expr: max without (instance) (up{job="shoal"}) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Prometheus cannot scrape any peer.
+          description: Check the peers, the network and the credentials of the scrape job.
+
+      - alert: ShoalDataProcessDown
+        expr: shoal_control_connected == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The data process on {{ $labels.instance }} is not running.
+          description: The peer serves no I/O. Check log/data.log in its peer directory.
+
+      - alert: ShoalVolumeBlocked
+        expr: shoal_volume_health == 2
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: I/O on volume {{ $labels.volume }} is blocked.
+          description: Run "shoal status" on {{ $labels.instance }}.
+
+      - alert: ShoalVolumeErrors
+        expr: sum without (op) (increase(shoal_volume_errors_total[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Operations on volume {{ $labels.volume }} have failed.
+          description: Run "shoal status" to check for full disks and lost blocks.
+
+      - alert: ShoalVolumeSlow
+        expr: histogram_quantile(0.99, rate(shoal_volume_op_seconds_bucket{op=~"read|write"}[5m])) > 0.5
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The p99 {{ $labels.op }} latency of volume {{ $labels.volume }} exceeds 0.5 s.
+          description: Run "shoal top disk --sort latency" to find the disk.
+
+      - alert: ShoalPolicyFillingUp
+        expr: max without (instance) (predict_linear(shoal_policy_available_bytes[6h], 3 * 86400)) < 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Policy {{ $labels.policy }} will be full within three days at the current rate.
+          description: Run "shoal df". Add disks, delete volumes, or run fstrim.
+
+      - alert: ShoalStoreFenced
+        expr: shoal_store_fenced == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: Disk {{ $labels.disk }} failed a write and no longer serves.
+          description: Replace the disk.
+
+      - alert: ShoalDiskErrors
+        expr: >-
+          increase(shoal_store_read_errors_total[1h])
+          + increase(shoal_store_bad_blocks_total[1h])
+          + increase(shoal_store_bad_metadata_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Disk {{ $labels.disk }} returned read errors or corrupt data.
+          description: Run "shoal disk check {{ $labels.disk }}". Replace the disk if this recurs.

@@ -1,0 +1,127 @@
+// Combines the activity that the peers measured into rates and latencies for the cluster and for each
+// volume, peer and disk. It is a pure function; `Stats` collects its input.
+import { type Activity, type Completed, sum, type VolumeActivity } from './activity.ts'
+
+/** The rate and latency of reads or of writes. The latencies are null without operations. */
+export interface Rate {
+  iops: number
+  bytes_per_second: number
+  mean_us: number | null
+  /** Interpolated in buckets whose bounds double, so it can be off by up to a factor of two. */
+  p99_us: number | null
+}
+
+/** Client I/O, as the heads see it. Replication and background work are not included. */
+export interface Io {
+  read: Rate
+  write: Rate
+  errors_per_second: number
+  /** Operations that had not completed at the end of the interval. */
+  in_flight: number
+}
+
+/** The load of one disk. The latencies are medians of small requests, or null if unknown. */
+export interface DiskLoad {
+  id: number
+  peer: string
+  write_bytes_per_second: number
+  commits_per_second: number
+  queued: number
+  read_us: number | null
+  write_us: number | null
+}
+
+/** The output of `shoal top`. Only attached volumes and serving disks are listed. */
+export interface StatsView {
+  total: Io
+  volumes: (Io & { name: string; peer: string })[]
+  peers: (Io & { name: string; volumes: number; disk_write_bytes_per_second: number })[]
+  disks: DiskLoad[]
+  /** The peers that did not reply. Their I/O is missing from all figures. */
+  unreported: string[]
+}
+
+/** The reply of one peer, or null if there was none. */
+export interface PeerReport {
+  peer: string
+  activity: Activity | null
+}
+
+/** A volume's activity with the length of the interval, which differs slightly between peers. */
+type Measured = VolumeActivity & { peer: string; interval: number }
+
+/** The highest finite bound of the latency buckets, in seconds. */
+const boundMax = 2 ** 24 / 1e6
+
+/** Computes the view from the replies of all peers. */
+export function statsView(reports: readonly PeerReport[]): StatsView {
+  const replies = reports.flatMap(({ peer, activity }) => {
+    if (!activity) return []
+    const volumes = activity.volumes.map(one => ({ ...one, peer, interval: activity.seconds }))
+    return [{ peer, volumes, disks: diskLoads(peer, activity) }]
+  })
+  const volumes = replies.flatMap(reply => reply.volumes)
+  return {
+    total: ioOf(volumes),
+    volumes: volumes.map(one => ({ name: one.name, peer: one.peer, ...ioOf([one]) })),
+    peers: replies.map(reply => ({
+      name: reply.peer,
+      volumes: reply.volumes.length,
+      ...ioOf(reply.volumes),
+      disk_write_bytes_per_second: sum(reply.disks.map(disk => disk.write_bytes_per_second)),
+    })),
+    disks: replies.flatMap(reply => reply.disks),
+    unreported: reports.filter(report => !report.activity).map(report => report.peer),
+  }
+}
+
+function diskLoads(peer: string, { disks, seconds }: Activity): DiskLoad[] {
+  return disks.map(disk => ({
+    id: disk.id,
+    peer,
+    write_bytes_per_second: Math.round(disk.written_bytes / seconds),
+    commits_per_second: toTenths(disk.commits / seconds),
+    queued: disk.queued,
+    read_us: disk.read_us || null,
+    write_us: disk.write_us || null,
+  }))
+}
+
+function ioOf(volumes: readonly Measured[]): Io {
+  return {
+    read: rateOf(volumes, 'read'),
+    write: rateOf(volumes, 'write'),
+    errors_per_second: toTenths(sum(volumes.map(one => one.errors / one.interval))),
+    in_flight: sum(volumes.map(one => one.in_flight)),
+  }
+}
+
+function rateOf(volumes: readonly Measured[], kind: 'read' | 'write'): Rate {
+  const all = volumes.map(one => one[kind])
+  const ops = sum(all.map(one => one.ops))
+  return {
+    iops: toTenths(sum(volumes.map(one => one[kind].ops / one.interval))),
+    bytes_per_second: Math.round(sum(volumes.map(one => one[kind].bytes / one.interval))),
+    mean_us: ops > 0 ? Math.round((1e6 * sum(all.map(one => one.seconds))) / ops) : null,
+    p99_us: quantileUs(all, 0.99),
+  }
+}
+
+/** Merges the histograms, because percentiles themselves cannot be averaged. */
+function quantileUs(all: readonly Completed[], share: number): number | null {
+  const counts = new Map<number, number>()
+  for (const [text, count] of all.flatMap(one => Object.entries(one.buckets))) {
+    const bound = text === '+Inf' ? Number.POSITIVE_INFINITY : Number(text)
+    counts.set(bound, (counts.get(bound) ?? 0) + count)
+  }
+  let rank = share * sum([...counts.values()])
+  for (const [bound, count] of [...counts].sort(([a], [b]) => a - b)) {
+    if (rank <= count) return Math.round(1e6 * Math.min(boundMax, (bound / 2) * (1 + rank / count)))
+    rank -= count
+  }
+  return null
+}
+
+function toTenths(value: number): number {
+  return Math.round(10 * value) / 10
+}

@@ -1,0 +1,55 @@
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../cli/base-command.ts'
+import { formatTop, type TopOrder, type TopView, topOrders, topViews } from '../cli/format/stats.ts'
+import { liveFlags, showLive } from '../cli/live-view.ts'
+
+export default class Top extends ShoalCommand {
+  static override summary = 'Show the live I/O of volumes, disks or peers'
+  static override description =
+    'Covers the whole cluster, from any peer. The figures of volumes and peers are the reads (R) ' +
+    'and writes (W) of clients, without replication. QUEUE counts the operations that have not ' +
+    'completed. The W_BW of a disk and the DISK_BW of a peer count everything that is written to ' +
+    'disk, including replicas, logs and rebuilds.\n\n' +
+    'On a terminal, the keys v, d and p select the table, s changes the order, and q quits. ' +
+    'Otherwise, and with --count, the reports follow one another. With --json, each report is one ' +
+    'line and contains all three tables.'
+  static override examples = [
+    '<%= config.bin %> top',
+    '<%= config.bin %> top disk --sort latency',
+    '<%= config.bin %> top --count 1 --json',
+  ]
+  static override args = {
+    view: Args.string({
+      description: 'table to show',
+      options: [...topViews],
+      default: 'volume',
+    }),
+  }
+  static override flags = {
+    ...liveFlags,
+    sort: Flags.string({
+      description: 'order of the rows',
+      options: [...topOrders],
+      default: 'iops',
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(Top)
+    const api = this.client(flags)
+    let view = args.view as TopView
+    let order = flags.sort as TopOrder
+    await showLive(
+      {
+        fetch: window_ms => api.call('stats.show', { query: { window_ms } }),
+        render: stats => formatTop(stats, view, order),
+        keyHelp: () => `v volumes  d disks  p peers  s sort (${order})`,
+        onKey: key => {
+          view = topViews.find(one => one[0] === key) ?? view
+          if (key === 's') order = topOrders[(topOrders.indexOf(order) + 1) % topOrders.length]!
+        },
+      },
+      flags,
+    )
+  }
+}

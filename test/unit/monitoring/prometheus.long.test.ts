@@ -1,0 +1,140 @@
+// Checks the alerting rules and the queries of the Grafana dashboard with Prometheus's own promtool.
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { packageRoot } from '../../../src/common/version.ts'
+import { unpackedProgram } from '../../helpers/debian.ts'
+
+const test = suite('prometheus')
+const dir = mkdtempSync(join(tmpdir(), 'shoal-promtool-'))
+const rulesPath = join(packageRoot, 'monitoring/prometheus-alerts.yaml')
+test.after(() => rmSync(dir, { recursive: true }))
+
+function promtool(...args: string[]): void {
+  const program = unpackedProgram('prometheus', 'usr/bin/promtool')
+  const { status, stdout, stderr } = spawnSync(program, args, { encoding: 'utf8' })
+  assert.is(status, 0, `${stdout}${stderr}`)
+}
+
+/** JSON is valid YAML. */
+function writeYaml(name: string, value: object): string {
+  writeFileSync(join(dir, name), JSON.stringify(value))
+  return join(dir, name)
+}
+
+/** Series with one value per minute, and the alerts that must be firing at each point in time. */
+interface Scenario {
+  series: Record<string, string>
+  firing: Record<string, string[]>
+}
+
+const onPeers = (name: string, labels: string, values: string) => ({
+  [`${name}{job="shoal",instance="p1",${labels}}`]: values,
+  [`${name}{job="shoal",instance="p2",${labels}}`]: values,
+})
+const problem = (code: string, severity: string) =>
+  onPeers('shoal_health_detail', `code="${code}",severity="${severity}"`, '1x60')
+const latencies = (fast: string) => ({
+  'shoal_volume_op_seconds_bucket{volume="db",op="write",le="0.262144"}': fast,
+  'shoal_volume_op_seconds_bucket{volume="db",op="write",le="1.048576"}': '0+100x120',
+  'shoal_volume_op_seconds_bucket{volume="db",op="write",le="+Inf"}': '0+100x120',
+})
+const diskErrors = (badBlocks: string) => ({
+  'shoal_store_read_errors_total{disk="1"}': '0x120',
+  'shoal_store_bad_blocks_total{disk="1"}': badBlocks,
+  'shoal_store_bad_metadata_total{disk="1"}': '0x120',
+})
+
+const scenarios: Record<string, Scenario> = {
+  'a healthy, busy cluster of two peers': {
+    series: {
+      ...onPeers('up', '', '1x120'),
+      ...onPeers('shoal_control_connected', '', '1x120'),
+      ...onPeers('shoal_health_detail', 'code="single_voter",severity="ok"', '1x120'),
+      ...onPeers('shoal_policy_available_bytes', 'policy="default"', '1000000-10x120'),
+      ...latencies('0+100x120'),
+      ...diskErrors('7x120'),
+      'shoal_volume_health{volume="db"}': '0x120',
+      'shoal_volume_errors_total{volume="db",op="write"}': '3x120',
+      'shoal_store_fenced{disk="1"}': '0x120',
+    },
+    firing: { '30m': [], '2h': [] },
+  },
+  'an error': {
+    series: { ...problem('writes_blocked', 'error'), 'shoal_volume_health{volume="db"}': '2x60' },
+    firing: { '0m': [], '2m': ['ShoalHealthError', 'ShoalVolumeBlocked'] },
+  },
+  'a warning': {
+    series: problem('degraded', 'warn'),
+    firing: { '9m': [], '11m': ['ShoalHealthWarning'] },
+  },
+  'a full disk': {
+    series: {
+      ...problem('disk_full', 'warn'),
+      'shoal_volume_errors_total{volume="db",op="write"}': '0+5x60',
+    },
+    firing: { '2m': ['ShoalClientsAffected', 'ShoalVolumeErrors'] },
+  },
+  'one peer is unreachable, and the data process of another is down': {
+    series: {
+      'up{job="shoal",instance="p1"}': '0x60',
+      'up{job="shoal",instance="p2"}': '1x60',
+      'shoal_control_connected{instance="p2"}': '0x60',
+    },
+    firing: { '6m': ['ShoalPeerUnreachable', 'ShoalDataProcessDown'] },
+  },
+  'all peers are unreachable': {
+    series: onPeers('up', '', '0x60'),
+    firing: { '3m': ['ShoalClusterUnreachable'] },
+  },
+  'a tenth of the writes is slow': {
+    series: latencies('0+90x120'),
+    firing: { '10m': [], '20m': ['ShoalVolumeSlow'] },
+  },
+  'a policy fills up within a day': {
+    series: onPeers('shoal_policy_available_bytes', 'policy="default"', '1000000-1000x120'),
+    firing: { '30m': [], '90m': ['ShoalPolicyFillingUp'] },
+  },
+  'a disk fails': {
+    series: { ...diskErrors('0 0 1x60'), 'shoal_store_fenced{disk="1"}': '0 0 1x60' },
+    firing: { '1m': [], '3m': ['ShoalDiskErrors', 'ShoalStoreFenced'] },
+  },
+}
+
+test('the rules are valid, and each one has a scenario', () => {
+  promtool('check', 'rules', '--lint-fatal', rulesPath)
+  const defined = readFileSync(rulesPath, 'utf8').match(/(?<=alert: )\w+/g)!
+  const tested = Object.values(scenarios).flatMap(one => Object.values(one.firing).flat())
+  assert.equal(defined.toSorted(), [...new Set(tested)].sort())
+})
+
+for (const [name, { series, firing }] of Object.entries(scenarios)) {
+  test(`${name}: exactly the expected alerts fire, once each`, () => {
+    const input_series = Object.entries(series).map(([series, values]) => ({ series, values }))
+    const promql_expr_test = Object.entries(firing).map(([eval_time, alerts]) => ({
+      expr: 'count by (alertname) (ALERTS{alertstate="firing"})',
+      eval_time,
+      exp_samples: alerts.map(alert => ({ labels: `{alertname="${alert}"}`, value: 1 })),
+    }))
+    const tests = [{ interval: '1m', input_series, promql_expr_test }]
+    promtool('test', 'rules', writeYaml('test.yaml', { rule_files: [rulesPath], tests }))
+  })
+}
+
+test('every query of the dashboard is valid PromQL', () => {
+  const text = readFileSync(join(packageRoot, 'monitoring/grafana-dashboard.json'), 'utf8')
+  const { panels } = JSON.parse(text) as { panels: { targets?: { expr: string }[] }[] }
+  const rules = panels
+    .flatMap(panel => panel.targets ?? [])
+    .map(({ expr }, index) => ({
+      record: `query_${index}`,
+      expr: expr.replaceAll('$__rate_interval', '1m'),
+    }))
+  assert.ok(rules.length > 0)
+  promtool('check', 'rules', writeYaml('queries.yaml', { groups: [{ name: 'panels', rules }] }))
+})
+
+test.run()

@@ -1,0 +1,95 @@
+// Tests the way from two metrics pages per peer to the figures and tables of `shoal top`.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { formatIoLine, formatTop } from '../../../src/cli/format/stats.ts'
+import { activityBetween } from '../../../src/cluster/stats/activity.ts'
+import { statsView } from '../../../src/cluster/stats/stats-view.ts'
+import { formatCount, formatLatency } from '../../../src/common/text/figures.ts'
+
+const test = suite('stats')
+
+/** The series of a volume after `fast` writes of 4 KiB that took 0.8 ms, and `slow` ones of 30 ms. */
+function volume(name: string, fast: number, slow = 0, inFlight = 0): string {
+  const labels = `volume="${name}",op="write"`
+  const written = `shoal_volume_op_seconds_bucket{${labels},le="0.000512"} 0
+shoal_volume_op_seconds_bucket{${labels},le="0.001024"} ${fast}
+shoal_volume_op_seconds_bucket{${labels},le="0.032768"} ${fast + slow}
+shoal_volume_op_seconds_bucket{${labels},le="+Inf"} ${fast + slow}
+shoal_volume_op_seconds_sum{${labels}} ${fast * 0.0008 + slow * 0.03}
+shoal_volume_op_seconds_count{${labels}} ${fast + slow}
+shoal_volume_bytes_total{${labels}} ${(fast + slow) * 4096}
+shoal_volume_errors_total{${labels}} ${slow}\n`
+  return `${fast + slow > 0 ? written : ''}shoal_volume_ops_in_flight{volume="${name}"} ${inFlight}\n`
+}
+
+function disk(id: number, commits: number): string {
+  return `shoal_store_commits_total{disk="${id}"} ${commits}
+shoal_store_committed_bytes_total{disk="${id}"} ${commits * 8192}
+shoal_store_fold_bytes_total{disk="${id}"} ${commits * 4096}
+shoal_store_write_median_seconds{disk="${id}"} 0.00025\n`
+}
+
+function report(peer: string, before: string, after: string, seconds = 1) {
+  return { peer, activity: activityBetween(before, after, seconds) }
+}
+
+const busy = statsView([
+  report('p1', volume('db', 500, 70) + disk(1, 10), volume('db', 2460, 70) + disk(1, 210), 2),
+  report('p2', volume('log', 0) + disk(2, 0), volume('log', 0, 20, 4) + disk(2, 300)),
+  { peer: 'p3', activity: null },
+])
+
+test('rates cover only the interval, and add up across peers', () => {
+  assert.equal(
+    busy.volumes.map(({ name, write }) => [name, write.iops, write.mean_us]),
+    [
+      ['db', 980, 800],
+      ['log', 20, 30_000],
+    ],
+  )
+  assert.is(busy.total.write.bytes_per_second, 1000 * 4096)
+  assert.equal(busy.total.read, { iops: 0, bytes_per_second: 0, mean_us: null, p99_us: null })
+  assert.is(busy.peers[0]!.disk_write_bytes_per_second, 100 * 12_288)
+})
+
+test('the percentile of the cluster comes from the merged histograms', () => {
+  assert.is(busy.volumes[0]!.write.p99_us, 1019)
+  // Of 1,980 writes, 20 were slow, so the 99th percentile is at the start of the slow bucket.
+  assert.is(busy.total.write.p99_us, 16_548)
+})
+
+test('a reset or a new series causes neither a negative rate nor a spike', () => {
+  const before = volume('db', 9000) + volume('old', 10 ** 6)
+  const after = volume('db', 30) + volume('renamed', 10 ** 6) + disk(1, 10 ** 6)
+  const view = statsView([report('p1', before, after)])
+  assert.equal([view.total.write.iops, view.volumes.length, view.disks], [30, 1, []])
+})
+
+test('the I/O line distinguishes idle from blocked, and names what it lacks', () => {
+  assert.is(
+    formatIoLine(busy),
+    'write 1k IOPS, 3.91MiB/s, p99 16.5ms; 20 errors/s; no figures from p3',
+  )
+  const line = (page: string) => formatIoLine(statsView([report('p1', page, page)]))
+  assert.is(line(volume('db', 5)), 'idle')
+  assert.is(line(volume('db', 5, 0, 32)), 'none completed, 32 in flight')
+})
+
+test('the tables are sorted by the selected figure', () => {
+  const order = (...args: [Parameters<typeof formatTop>[1], Parameters<typeof formatTop>[2]]) =>
+    formatTop(busy, ...args)
+      .split('\n')
+      .slice(3)
+      .map(line => line.trim().split(' ')[0])
+  assert.equal(order('volume', 'iops'), ['db', 'log'])
+  assert.equal(order('peer', 'latency'), ['p2', 'p1'])
+  assert.equal(order('disk', 'throughput'), ['2', '1'])
+  assert.equal(order('disk', 'name'), ['1', '2'])
+})
+
+test('figures have three significant digits, also next to a change of unit', () => {
+  assert.equal([0, 7.5, 999.6, 41_230, 999_999].map(formatCount), ['0', '7.5', '1k', '41.2k', '1M'])
+  assert.equal([null, 850, 1254, 999_900].map(formatLatency), ['-', '850µs', '1.25ms', '1s'])
+})
+
+test.run()
