@@ -36,16 +36,21 @@ pub struct Mailbox<M> {
 /// # Errors
 /// If the eventfd cannot be created.
 pub fn mailbox<M>() -> io::Result<(Sender<M>, Mailbox<M>)> {
+    let eventfd = new_eventfd()?;
+    let queue = Mutex::new(Queue { messages: Vec::new(), asleep: false });
+    let shared = Arc::new(Shared { queue, eventfd });
+    Ok((Sender(shared.clone()), Mailbox { shared, spare: Vec::new() }))
+}
+
+/// Creates a non-blocking eventfd.
+pub(super) fn new_eventfd() -> io::Result<OwnedFd> {
     // SAFETY: eventfd takes no pointers; a negative result is checked.
-    let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC) };
+    let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: `fd` is open and has no other owner.
-    let eventfd = unsafe { OwnedFd::from_raw_fd(fd) };
-    let queue = Mutex::new(Queue { messages: Vec::new(), asleep: false });
-    let shared = Arc::new(Shared { queue, eventfd });
-    Ok((Sender(shared.clone()), Mailbox { shared, spare: Vec::new() }))
+    Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
 impl<M> Clone for Sender<M> {
@@ -69,8 +74,8 @@ impl<M> Sender<M> {
 
     fn wake(&self) {
         let one = 1u64.to_ne_bytes();
-        // SAFETY: `one` is 8 readable bytes. The counter is never reset, but it would take 2^64
-        // wake-ups to overflow.
+        // SAFETY: `one` is 8 readable bytes. The counter may never be reset, but it would take
+        // 2^64 wake-ups to overflow.
         let written =
             unsafe { libc::write(self.0.eventfd.as_raw_fd(), one.as_ptr().cast(), one.len()) };
         assert_eq!(written, 8, "failed to write to the eventfd");

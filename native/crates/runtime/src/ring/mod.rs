@@ -2,6 +2,8 @@
 //! [`Reactor`], which wraps its io_uring, and one [`Mailbox`], through which other threads reach
 //! it.
 
+mod activity;
+mod idle_poll;
 mod mailbox;
 mod reactor;
 mod sends;

@@ -6,10 +6,13 @@ use std::io;
 use std::os::fd::RawFd;
 use std::time::Duration;
 
-use io_uring::{IoUring, cqueue, opcode, squeue, types};
+use io_uring::{EnterFlags, IoUring, cqueue, opcode, squeue, types};
 use slab::Slab;
 
 use super::Mailbox;
+use super::activity::Activity;
+use super::idle_poll::{IdlePoll, SocketWait, Wake};
+use crate::os::clock;
 
 /// The user data of the eventfd poll. Slab keys stay far below it.
 const WAKE: u64 = u64::MAX;
@@ -17,6 +20,9 @@ const WAKE: u64 = u64::MAX;
 const SILENT: u64 = u64::MAX - 1;
 /// The flag in the user data of a quiet operation; see [`Reactor::push_quiet`].
 const QUIET: u64 = 1 << 62;
+/// How long to wait for the completion after `ppoll` has found a socket ready. It normally follows
+/// within microseconds, but a large send may only have made progress.
+const SOCKET_WAIT: Duration = Duration::from_millis(1);
 
 /// A completed operation.
 pub struct Completion<T> {
@@ -26,10 +32,15 @@ pub struct Completion<T> {
     pub result: i32,
 }
 
+struct InFlight<T> {
+    tag: T,
+    socket: Option<SocketWait>,
+}
+
 /// One thread's io_uring, together with the tags of its operations in flight.
 pub struct Reactor<T> {
     ring: IoUring,
-    tags: Slab<T>,
+    tags: Slab<InFlight<T>>,
     /// The quiet operations in flight, each with the result to report if it posts no completion.
     quiet: Vec<(u64, i32)>,
     /// The next `wait` must not sleep.
@@ -38,6 +49,11 @@ pub struct Reactor<T> {
     backlog: VecDeque<squeue::Entry>,
     wake_fd: RawFd,
     wake_armed: bool,
+    activity: Activity,
+    /// Whether the thread's sleep counts as I/O wait while it is busy.
+    serves_io: bool,
+    /// `None` if the kernel has `IORING_ENTER_NO_IOWAIT`.
+    idle_poll: Option<IdlePoll>,
 }
 
 impl<T> Reactor<T> {
@@ -53,7 +69,8 @@ impl<T> Reactor<T> {
             .setup_defer_taskrun()
             .setup_cqsize(entries * 4)
             .build(entries)?;
-        Ok(Self {
+        let has_no_iowait = ring.params().is_feature_no_iowait();
+        let reactor = Self {
             ring,
             tags: Slab::new(),
             quiet: Vec::new(),
@@ -61,7 +78,26 @@ impl<T> Reactor<T> {
             backlog: VecDeque::new(),
             wake_fd,
             wake_armed: false,
-        })
+            activity: Activity::default(),
+            serves_io: true,
+            idle_poll: None,
+        };
+        if has_no_iowait { Ok(reactor) } else { reactor.with_idle_poll() }
+    }
+
+    /// Makes the idle thread sleep in `ppoll`, which works on every kernel.
+    pub(super) fn with_idle_poll(mut self) -> io::Result<Self> {
+        if self.idle_poll.is_none() {
+            self.idle_poll = Some(IdlePoll::new(&mut self.ring)?);
+        }
+        Ok(self)
+    }
+
+    /// Declares that the thread serves no block I/O, so that its sleep does not count as I/O wait
+    /// even while it is busy.
+    pub fn without_iowait(mut self) -> Self {
+        self.serves_io = false;
+        self
     }
 
     /// Returns the number of operations whose completion has not been reported yet.
@@ -75,7 +111,7 @@ impl<T> Reactor<T> {
     /// Every pointer in `entry` must stay valid until the completion is reported, for example
     /// because it points to heap memory that `tag` owns.
     pub unsafe fn push(&mut self, entry: squeue::Entry, tag: T) -> usize {
-        let key = self.tags.insert(tag);
+        let key = self.tags.insert(InFlight { tag, socket: SocketWait::of(&entry) });
         self.push_raw(entry.user_data(key as u64));
         key
     }
@@ -88,7 +124,7 @@ impl<T> Reactor<T> {
     /// # Safety
     /// As for [`Self::push`].
     pub unsafe fn push_quiet(&mut self, entry: squeue::Entry, tag: T, success_result: i32) {
-        let key = self.tags.insert(tag) as u64 | QUIET;
+        let key = self.tags.insert(InFlight { tag, socket: None }) as u64 | QUIET;
         self.quiet.push((key, success_result));
         self.push_raw(entry.flags(squeue::Flags::SKIP_SUCCESS).user_data(key));
     }
@@ -132,7 +168,7 @@ impl<T> Reactor<T> {
             return Ok(false);
         }
         for (entry, tag) in batch {
-            let key = self.tags.insert(tag);
+            let key = self.tags.insert(InFlight { tag, socket: SocketWait::of(&entry) });
             self.push_raw(entry.user_data(key as u64));
         }
         assert!(self.backlog.is_empty(), "the capacity was checked above");
@@ -219,7 +255,7 @@ impl<T> Reactor<T> {
                     if key & QUIET != 0 {
                         self.quiet.retain(|(quiet, _)| *quiet != key);
                     }
-                    let tag = self.tags.remove((key & !QUIET) as usize);
+                    let tag = self.tags.remove((key & !QUIET) as usize).tag;
                     done.push(Completion { tag, result: cqe.result() });
                 }
             }
@@ -241,7 +277,7 @@ impl<T> Reactor<T> {
         }
         drop(submission);
         for (key, success_result) in self.quiet.drain(..) {
-            let tag = self.tags.remove((key & !QUIET) as usize);
+            let tag = self.tags.remove((key & !QUIET) as usize).tag;
             done.push(Completion { tag, result: success_result });
         }
     }
@@ -250,39 +286,105 @@ impl<T> Reactor<T> {
         if self.wake_armed {
             return;
         }
-        // A multishot poll fires once for every write, so the eventfd never has to be read.
+        // A multishot poll fires once for every write, so it does not have to read the eventfd.
         let poll = opcode::PollAdd::new(types::Fd(self.wake_fd), libc::POLLIN as u32).multi(true);
         self.push_raw(poll.build().user_data(WAKE));
         self.wake_armed = true;
     }
 
     /// Submits, and lets the kernel run deferred completion work, without sleeping.
-    fn enter_nonblocking(&mut self) -> io::Result<usize> {
-        /// `IORING_ENTER_GETEVENTS`
-        const GET_EVENTS: u32 = 1;
-        let count = self.ring.submission().len() as u32;
+    fn enter_nonblocking(&mut self) -> io::Result<()> {
+        let (count, flags) = (self.ring.submission().len() as u32, EnterFlags::GETEVENTS);
         // SAFETY: no argument pointer is passed, and the callers of `push` guarantee the entries.
-        unsafe { self.ring.submitter().enter::<()>(count, 0, GET_EVENTS, None) }
+        unsafe { self.ring.submitter().enter::<()>(count, 0, flags.bits(), None) }.map(drop)
+    }
+
+    /// Submits, and sleeps until an operation completes or `timeout` expires.
+    fn enter_blocking(&mut self, timeout: Option<Duration>, flags: EnterFlags) -> io::Result<()> {
+        let count = self.ring.submission().len() as u32;
+        let flags = flags | EnterFlags::GETEVENTS | EnterFlags::EXT_ARG;
+        let spec = timeout.map(types::Timespec::from);
+        let args = match &spec {
+            Some(spec) => types::SubmitArgs::new().timespec(spec),
+            None => types::SubmitArgs::new(),
+        };
+        // SAFETY: `SubmitArgs` is a transparent `io_uring_getevents_arg`, and `spec` outlives the
+        // call. The callers of `push` guarantee the entries.
+        match unsafe { self.ring.submitter().enter(count, 1, flags.bits(), Some(&args)) } {
+            Err(error) if error.raw_os_error() != Some(libc::ETIME) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     fn enter(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         self.submit_backlog()?;
         let skip_sleep = std::mem::take(&mut self.skip_sleep) || !self.backlog.is_empty();
-        let entered = match timeout {
-            _ if skip_sleep => self.enter_nonblocking(),
-            None => self.ring.submit_and_wait(1),
-            Some(limit) => {
-                let spec = types::Timespec::from(limit);
-                let args = types::SubmitArgs::new().timespec(&spec);
-                self.ring.submitter().submit_with_args(1, &args)
-            }
-        };
-        match entered {
-            Ok(_) => Ok(()),
+        match if skip_sleep { self.enter_nonblocking() } else { self.sleep(timeout) } {
             Err(error) if is_transient(&error) => Ok(()),
-            Err(error) => Err(error),
+            entered => entered,
         }
     }
+
+    /// Submits and sleeps. Only the first milliseconds of a busy thread's sleep count as I/O wait.
+    /// A completion within that time costs one system call.
+    fn sleep(&mut self, mut timeout: Option<Duration>) -> io::Result<()> {
+        if let Some(limit) = self.activity.busy_limit().filter(|_| self.serves_io) {
+            let limit = timeout.map_or(limit, |timeout| timeout.min(limit));
+            self.enter_blocking(Some(limit), EnterFlags::empty())?;
+            if self.must_return() {
+                self.activity.record_completion();
+                return Ok(());
+            }
+            self.activity.record_sleep(limit);
+            timeout = timeout.map(|timeout| timeout - limit);
+            if timeout == Some(Duration::ZERO) {
+                return Ok(());
+            }
+        }
+        let start = now();
+        match self.idle_poll {
+            None => self.enter_blocking(timeout, EnterFlags::NO_IOWAIT)?,
+            Some(_) => self.sleep_in_poll(timeout.map(|timeout| start + timeout))?,
+        }
+        self.activity.record_sleep(now().saturating_sub(start));
+        if self.must_return() {
+            self.activity.record_completion();
+        }
+        Ok(())
+    }
+
+    /// Submits and sleeps outside of `io_uring_enter`; see [`IdlePoll`].
+    fn sleep_in_poll(&mut self, deadline: Option<Duration>) -> io::Result<()> {
+        loop {
+            self.enter_nonblocking()?;
+            let left = deadline.map(|at| at.saturating_sub(now()));
+            if self.must_return() || left == Some(Duration::ZERO) {
+                return Ok(());
+            }
+            let poll = self.idle_poll.as_mut().expect("checked by the caller");
+            let sockets = self.tags.iter().filter_map(|(_, op)| op.socket);
+            match poll.sleep(&mut self.ring, self.wake_fd, sockets, left)? {
+                Wake::Mailbox => return self.enter_nonblocking(),
+                Wake::Socket => {
+                    let limit = left.map_or(SOCKET_WAIT, |left| left.min(SOCKET_WAIT));
+                    self.enter_blocking(Some(limit), EnterFlags::empty())?;
+                    if self.must_return() {
+                        return Ok(());
+                    }
+                }
+                Wake::Other => {}
+            }
+        }
+    }
+
+    /// Returns whether a completion is waiting, or the kernel stopped before the last entry.
+    fn must_return(&mut self) -> bool {
+        !self.ring.completion().is_empty() || !self.ring.submission().is_empty()
+    }
+}
+
+fn now() -> Duration {
+    Duration::from_micros(clock::now_us())
 }
 
 /// Returns whether the wait merely ended early (timeout, signal) or completions must be reaped.

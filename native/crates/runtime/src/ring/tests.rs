@@ -1,18 +1,24 @@
 //! Tests of the reactor, the mailbox and quiet sends on a real io_uring.
 
-use std::io::Read;
+use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use io_uring::{opcode, types};
+use io_uring::{EnterFlags, opcode, types};
 
-use super::{Reactor, Sends, mailbox};
+use super::{Mailbox, Reactor, Sends, mailbox};
 
 #[test]
 fn a_message_from_another_thread_wakes_the_reactor() {
+    receive_many_messages(|reactor| reactor);
+    receive_many_messages(|reactor| reactor.with_idle_poll().unwrap().without_iowait());
+}
+
+fn receive_many_messages(configure: fn(Reactor<()>) -> Reactor<()>) {
     let (sender, mut inbox) = mailbox::<u32>().unwrap();
-    let mut reactor = Reactor::<()>::new(8, inbox.wake_fd()).unwrap();
+    let mut reactor = configure(Reactor::new(8, inbox.wake_fd()).unwrap());
     let thread = std::thread::spawn(move || (0..100_000).for_each(|i| sender.send(i)));
     let mut got = Vec::new();
     let mut done = Vec::new();
@@ -135,6 +141,94 @@ fn a_short_send_is_reported_and_the_next_send_blocks() {
     reactor.wait(None, &mut done).unwrap();
     assert_eq!(done.pop().map(|c| c.result), Some(length), "the rest is sent in full");
     reader.join().unwrap();
+}
+
+#[test]
+fn an_idle_thread_sleeps_without_iowait_and_wakes_for_every_event() {
+    sleep_and_wake(|reactor| reactor);
+}
+
+#[test]
+fn an_idle_thread_does_the_same_without_the_no_iowait_flag() {
+    sleep_and_wake(|reactor| reactor.with_idle_poll().unwrap());
+}
+
+/// Triggers each event only after the thread has been seen asleep without iowait.
+fn sleep_and_wake(configure: fn(Reactor<Vec<u8>>) -> Reactor<Vec<u8>>) {
+    let (sender, mut inbox) = mailbox::<()>().unwrap();
+    let (ours, mut theirs) = UnixStream::pair().unwrap();
+    let mut reactor = configure(Reactor::new(8, inbox.wake_fd()).unwrap());
+    let (fd, mut buffer) = (types::Fd(ours.as_raw_fd()), vec![0u8; 16]);
+    // SAFETY: the heap memory of `buffer` moves into the tag.
+    unsafe { reactor.push(opcode::Recv::new(fd, buffer.as_mut_ptr(), 16).build(), buffer) };
+
+    // The thread starts busy, and must become idle by itself.
+    for _ in 0..100 {
+        // SAFETY: a no-op has no pointers.
+        unsafe { reactor.push(opcode::Nop::new().build(), vec![]) };
+        assert_eq!(next_event(&mut reactor, &mut inbox), Some(0));
+    }
+    let message = when_idle(move || sender.send(()));
+    assert_eq!(next_event(&mut reactor, &mut inbox), None);
+    assert!(message.join().unwrap(), "the thread slept in iowait");
+
+    // Like a disk command, a timeout completes without any descriptor becoming ready.
+    let spec = types::Timespec::from(Duration::from_millis(30));
+    // SAFETY: `spec` outlives the operation.
+    unsafe { reactor.push(opcode::Timeout::new(&raw const spec).build(), vec![]) };
+    assert_eq!(next_event(&mut reactor, &mut inbox), Some(-libc::ETIME));
+    reactor.wait(Some(Duration::from_millis(1)), &mut Vec::new()).unwrap();
+
+    let mut writer = theirs.try_clone().unwrap();
+    let data = when_idle(move || writer.write_all(b"abc").unwrap());
+    assert_eq!(next_event(&mut reactor, &mut inbox), Some(3));
+    assert!(data.join().unwrap(), "the thread slept in iowait");
+
+    let mut bytes = vec![0u8; 4_000_000];
+    let send = opcode::Send::new(fd, bytes.as_ptr(), 4_000_000).flags(libc::MSG_WAITALL).build();
+    // SAFETY: the heap memory of `bytes` moves into the tag.
+    unsafe { reactor.push(send, std::mem::replace(&mut bytes, vec![0; 4_000_000])) };
+    let space = when_idle(move || theirs.read_exact(&mut bytes).unwrap());
+    assert_eq!(next_event(&mut reactor, &mut inbox), Some(4_000_000));
+    assert!(space.join().unwrap(), "the thread slept in iowait");
+}
+
+/// Waits without a timeout. Returns the result of a completion, or `None` for a message.
+fn next_event(reactor: &mut Reactor<Vec<u8>>, inbox: &mut Mailbox<()>) -> Option<i32> {
+    let mut done = Vec::new();
+    while done.is_empty() && inbox.take().is_empty() {
+        reactor.wait_with(inbox, None, &mut done).unwrap();
+    }
+    done.pop().map(|completion| completion.result)
+}
+
+/// Runs `trigger` on another thread once the calling thread sleeps without iowait. That thread
+/// returns false if it gave up waiting.
+#[allow(clippy::disallowed_methods)] // The kernel does not signal that a thread is asleep.
+fn when_idle(trigger: impl FnOnce() + Send + 'static) -> std::thread::JoinHandle<bool> {
+    let syscall: PathBuf = std::fs::canonicalize("/proc/thread-self/syscall").unwrap();
+    std::thread::spawn(move || {
+        let is_idle = (0..20_000).any(|_| {
+            std::thread::sleep(Duration::from_millis(1));
+            sleeps_without_iowait(&syscall)
+        });
+        trigger();
+        is_idle
+    })
+}
+
+/// Parses a thread's `syscall` file: the number and arguments of the call in which it is blocked.
+fn sleeps_without_iowait(syscall: &Path) -> bool {
+    let text = std::fs::read_to_string(syscall).unwrap();
+    let words: Vec<&str> = text.split_whitespace().collect();
+    match words[0].parse() {
+        Ok(libc::SYS_ppoll) => true,
+        Ok(libc::SYS_io_uring_enter) => {
+            let flags = u64::from_str_radix(&words[4][2..], 16).unwrap();
+            flags as u32 & EnterFlags::NO_IOWAIT.bits() != 0
+        }
+        _ => false,
+    }
 }
 
 fn start(

@@ -68,7 +68,7 @@ pub fn start(mut start: MetaStart) -> io::Result<MetaHandle> {
     std::thread::Builder::new().name(NAME.into()).spawn(move || {
         let _guard = AbortOnPanic;
         let cluster = start.cluster.take();
-        let made = Reactor::new(RING_ENTRIES, inbox.wake_fd());
+        let made = Reactor::new(RING_ENTRIES, inbox.wake_fd()).map(Reactor::without_iowait);
         let made = made.map(|reactor| MetaThread::new(start, shared, reactor, inbox));
         let opened = made.and_then(|mut thread| {
             if let Some(file) = &cluster {
