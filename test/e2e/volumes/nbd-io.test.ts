@@ -84,6 +84,19 @@ test('block status reports exactly the unallocated ranges as holes', async () =>
   )
 })
 
+test('an unaligned discard frees the whole blocks inside it', async () => {
+  await demo.json('p1', 'volume', 'create', 'blocks', '--size', '1MiB', '--block-size', '4096')
+  const { uri } = await demo.json<{ uri: string }>('p1', 'export', 'create', 'blocks', '--nbd')
+  const commands = [
+    'write -P 0x55 0 32k',
+    'discard 512 16k',
+    'read -P 0x55 0 4k',
+    'read -P 0 4k 12k',
+    'read -P 0x55 16k 16k',
+  ].flatMap(one => ['-c', one])
+  assert.not.match(await tool('qemu-io', '-f', 'raw', '-d', 'unmap', ...commands, uri), /failed/i)
+})
+
 test('random writes verify at queue depth 32', async () => {
   const more = ['--size=64M', '--bs=4k', '--iodepth=32', '--io_size=32M']
   await fio({ uri: demo.uri, rw: 'randwrite', more })

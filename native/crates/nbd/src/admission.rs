@@ -73,7 +73,10 @@ impl Negotiated {
     }
 
     fn check_range(&self, header: &Header) -> Result<(), Errno> {
-        let unit = u64::from(self.export.blocks.minimum);
+        // QEMU does not align discards to the minimum block size. A discard is only a hint, so the
+        // server may skip the partial blocks.
+        let is_trim = header.command == cmd::TRIM;
+        let unit = if is_trim { 1 } else { u64::from(self.export.blocks.minimum) };
         if !header.offset.is_multiple_of(unit) || !u64::from(header.length).is_multiple_of(unit) {
             return Err(Errno::Invalid);
         }

@@ -50,7 +50,8 @@ pub enum Command {
     },
     /// Makes all previously completed writes durable.
     Flush,
-    /// A hint that the range is no longer needed.
+    /// A hint that the range is no longer needed. Unlike other ranges, it need not be aligned to
+    /// the minimum block size.
     Trim {
         /// Whether the client set force unit access.
         fua: bool,

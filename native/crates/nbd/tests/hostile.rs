@@ -167,7 +167,8 @@ impl<'a> Client<'a> {
         if let Command::Flush = command {
             return assert_eq!((*offset, *length), (0, 0));
         }
-        let unit = u64::from(export.blocks.minimum);
+        let is_trim = matches!(command, Command::Trim { .. });
+        let unit = if is_trim { 1 } else { u64::from(export.blocks.minimum) };
         assert!(*length > 0 && offset + u64::from(*length) <= export.size, "{request:?}");
         assert!(offset % unit == 0 && u64::from(*length) % unit == 0, "{request:?}");
         match command {

@@ -171,6 +171,14 @@ fn enotsup_is_sent_only_for_fast_zero() {
 }
 
 #[test]
+fn a_trim_need_not_be_aligned_to_the_minimum_block_size() {
+    let mut connection = open("blocks", true, Limits::default());
+    connection.feed(&request(cmd::TRIM, 0, 1, 512, 16_000));
+    let trim = next_request(&mut connection);
+    assert_eq!((trim.offset, trim.length), (512, 16_000));
+}
+
+#[test]
 fn refusals_by_request() {
     let end = SIZE;
     let cases = [
