@@ -66,8 +66,18 @@ pub const OPS_COUNTED: u64 = 1_000;
 /// A panic, such as a failed assertion in production code, is caught and returned in
 /// [`Outcome::failure`].
 pub fn run(seed: u64, verbose: bool) -> Outcome {
+    run_adjusted(seed, verbose, |_| {})
+}
+
+/// Like [`run`], but the clients also query block status. Every hole must read as zeros.
+pub fn run_with_block_status(seed: u64) -> Outcome {
+    run_adjusted(seed, false, |plan| plan.allocations = true)
+}
+
+fn run_adjusted(seed: u64, verbose: bool, adjust: fn(&mut plan::Plan)) -> Outcome {
     let simulate = || {
         let mut cluster = SimCluster::new(seed, verbose);
+        adjust(&mut cluster.plan);
         cluster.run();
         Outcome {
             seed,

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::process::Command;
 
 use shoal_sim::report::Report;
-use shoal_sim::run;
+use shoal_sim::{run, run_with_block_status};
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself.
 const REGRESSION_SEEDS: [u64; 73] = [
@@ -212,6 +212,17 @@ fn run_sampled_seeds(odd: u64) {
 fn requests_succeed_during_a_metadata_outage() {
     let report = run_seeds([11, 20, 27, 43, 52, 59].into_iter());
     assert!(report.ops_in_meta_outage > 100, "{report}");
+}
+
+#[test]
+fn block_status_reports_only_zeros_as_holes() {
+    let mut queries = 0;
+    for seed in 0..32 {
+        let outcome = run_with_block_status(seed);
+        assert!(outcome.failure.is_none(), "seed {seed}: {}", outcome.failure.unwrap());
+        queries += outcome.counts.op_kinds.get("allocation").unwrap_or(&0);
+    }
+    assert!(queries > 3_000, "only {queries} queries were sent");
 }
 
 /// Returns an even seed derived from the commit hash, so that each commit tests different seeds.

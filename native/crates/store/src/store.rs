@@ -148,6 +148,9 @@ impl Store {
             StoreOp::Describe { pg, layer, block } => {
                 return self.submit_read(token, (pg, layer, block, 1), ReadMode::Description);
             }
+            StoreOp::Allocation { pg, layer, block, blocks } => {
+                return self.submit_read(token, (pg, layer, block, blocks), ReadMode::Allocation);
+            }
             StoreOp::Repair { pg, layer, block, data, crc, in_sync } => {
                 let bytes = Replacement { data, crc, in_sync };
                 return self.submit_repair(token, (pg, layer, block), bytes);

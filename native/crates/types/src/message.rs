@@ -226,6 +226,24 @@ pub enum Request {
         /// Pagination cursor: `after` of the previous reply.
         after: Option<(LayerId, u64)>,
     },
+    /// Asks which blocks of a run hold data, from the index alone. Served under the same conditions
+    /// as a read (rule 33). Answered by [`Reply::Allocation`].
+    Allocation {
+        /// The volume that owns the layer.
+        volume: VolumeId,
+        /// The PG that holds the extent.
+        pg: PgId,
+        /// The layer to look up.
+        layer: LayerId,
+        /// First block of the run.
+        block: u64,
+        /// Length of the run.
+        blocks: u32,
+        /// Must equal the head epoch installed at the member.
+        head_epoch: HeadEpoch,
+        /// Must be at least the newest PG epoch that the member has seen.
+        pg_epoch: PgEpoch,
+    },
     /// The collect round of a takeover: durably installs both epochs, then lists the unsettled
     /// entries (rule 12). Answered by [`Reply::Installed`].
     Install {
@@ -398,6 +416,12 @@ pub enum Reply {
         extents: Vec<u64>,
         /// Cursor for the next page; `None` on the last page.
         after: Option<(LayerId, u64)>,
+    },
+    /// Answers [`Request::Allocation`].
+    Allocation {
+        /// One element per requested block. False only if a read would return
+        /// [`BlockState::Absent`] or [`BlockState::Zero`].
+        has_data: Vec<bool>,
     },
     /// Answers [`Request::Install`]: both epochs are durable.
     Installed {

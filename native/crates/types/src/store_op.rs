@@ -114,6 +114,18 @@ pub enum StoreOp {
         /// Block number within the volume.
         block: u64,
     },
+    /// Looks up which blocks of a run hold data, without disk I/O. Corrupt and lost blocks count as
+    /// data. Returns [`StoreReply::Allocation`].
+    Allocation {
+        /// The PG that holds the run.
+        pg: PgId,
+        /// The layer to look up.
+        layer: LayerId,
+        /// First block of the run.
+        block: u64,
+        /// Length of the run.
+        blocks: u32,
+    },
     /// Lists the entries of (volume, PG) above its watermark, in (layer, block) order.
     Unsettled {
         /// The volume to list.
@@ -219,6 +231,8 @@ pub enum StoreReply {
     Blocks(Vec<BlockState>),
     /// The version, stamp and content of each requested block.
     Versioned(Vec<(Version, PgEpoch, BlockState)>),
+    /// For each requested block, whether it holds data.
+    Allocation(Vec<bool>),
     /// Answers [`StoreOp::Unsettled`].
     Unsettled {
         /// One page of entries.

@@ -133,6 +133,10 @@ fn requests() -> Vec<(&'static str, Request)> {
                 after,
             },
         ),
+        (
+            "allocation",
+            Request::Allocation { volume, pg, layer, block: 5, blocks: 6, head_epoch, pg_epoch },
+        ),
     ]
 }
 
@@ -189,6 +193,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("layer-opened", Reply::LayerOpened),
         ("pong", Reply::Pong { map_epoch: MapEpoch(12) }),
         ("extents", Reply::Extents { extents: vec![5, 9], after: Some((LayerId(4), 9216)) }),
+        ("allocation", Reply::Allocation { has_data: vec![true, false, true] }),
     ];
     replies.extend(refusals.map(|(name, refusal)| (name, Reply::Refused(refusal))));
     replies

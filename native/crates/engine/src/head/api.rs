@@ -96,8 +96,16 @@ pub enum ClientOp {
         /// The length of the range, in bytes.
         len: u64,
     },
-    /// Finds the data and the holes in a range (rule 33). The reply has the form of a read's, but
-    /// covers only a prefix of the range if the range holds much data.
+    /// Finds the data and the holes in a range without reading any data (rule 33). The reply
+    /// consists of [`Segment::Allocated`] and [`Segment::Zeros`], and may cover only a prefix.
+    Allocation {
+        /// The start of the range, in bytes.
+        offset: u64,
+        /// The length of the range, in bytes.
+        len: u64,
+    },
+    /// Reads a range, but skips the extents that were never written (rule 33). The reply covers
+    /// only a prefix of the range if the range holds much data.
     Map {
         /// The start of the range, in bytes.
         offset: u64,
@@ -112,7 +120,7 @@ pub enum ClientOp {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientReply {
     /// The contents of the range, in order. The lengths add up to the requested length; for
-    /// [`ClientOp::Map`] they may add up to less.
+    /// [`ClientOp::Allocation`] and [`ClientOp::Map`] they may add up to less.
     Read(Vec<Segment>),
     /// The write or discard is durable on every in-sync replica.
     Written,
@@ -127,6 +135,8 @@ pub enum Segment {
     Data(Bytes),
     /// A hole of this many bytes.
     Zeros(usize),
+    /// This many bytes of data that were not read. Only [`ClientOp::Allocation`] returns it.
+    Allocated(usize),
 }
 
 impl Segment {
@@ -134,7 +144,7 @@ impl Segment {
     pub fn len(&self) -> usize {
         match self {
             Self::Data(data) => data.len(),
-            Self::Zeros(len) => *len,
+            Self::Zeros(len) | Self::Allocated(len) => *len,
         }
     }
 

@@ -95,7 +95,7 @@ impl Head {
     pub(super) fn recollect(&mut self, pg_ref: PgRef) -> bool {
         let reads = |key: &Key| {
             let work = self.sub_requests.get(*key).map(|sub| &sub.work);
-            matches!(work, Some(Work::Read | Work::List(_) | Work::Merge(_)))
+            matches!(work, Some(Work::Read | Work::Allocation | Work::List(_) | Work::Merge(_)))
         };
         let waiting = self.pgs[pg_ref].active.clone();
         if !self.pgs[pg_ref].is_active() || !waiting.iter().all(reads) {

@@ -1,8 +1,8 @@
 //! Tracks which extents may hold data, so that unwritten ranges need no I/O (rule 33).
 //!
-//! Before a large discard or a `Map` request, the head fetches the list of allocated extents from
-//! each PG in the range. One fetch is enough, because the head is the only writer and keeps the
-//! bitmap current from then on.
+//! Before a large discard or an `Allocation` or `Map` request, the head fetches the list of
+//! allocated extents from each PG in the range. One fetch is enough, because the head is the only
+//! writer and keeps the bitmap current from then on.
 
 use shoal_types::{DiskId, LayerId};
 

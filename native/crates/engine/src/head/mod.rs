@@ -12,6 +12,7 @@
 //!   becomes active.
 //! - `links` tracks each disk and its outstanding requests, and `timers` handles timeouts.
 
+mod allocation;
 mod api;
 mod collect;
 mod confirm;

@@ -25,6 +25,7 @@ pub(super) enum OpKind {
 pub(super) enum Effect {
     Read,
     Map,
+    Allocation,
     Data(Bytes),
     Zero,
 }

@@ -6,10 +6,10 @@
 use shoal_types::message::EntryKind;
 use shoal_types::{BLOCK_BYTES, BlockState, DiskId, Refusal, Reply, Request, checksum, mutant};
 
-use super::Head;
 use super::api::{ClientError, HeadCommand, ReadMode, Segment};
 use super::links::{Purpose, RefusalAction};
 use super::sub_request::{Confirmation, Owner, Stage, SubRequest, Work};
+use super::{Head, allocation};
 use crate::common::Key;
 use crate::cover::cover;
 
@@ -111,6 +111,9 @@ impl Head {
                 after,
             };
         }
+        if matches!(sub.work, Work::Allocation) {
+            return Request::Allocation { volume, pg, layer, block, blocks, head_epoch, pg_epoch };
+        }
         Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch }
     }
 
@@ -119,6 +122,10 @@ impl Head {
         let Some(sub) = self.sub_requests.get_mut(key) else { return };
         sub.fetch.request = None;
         let pg_ref = sub.pg;
+        let is_refused = matches!(&reply, Reply::Refused(why) if *why != Refusal::BadBlock);
+        if matches!(sub.work, Work::Allocation) && !is_refused {
+            return self.on_allocation(key, disk, reply);
+        }
         match reply {
             Reply::Blocks { blocks } => self.on_blocks(key, disk, blocks),
             Reply::Entry { state } => self.on_blocks(key, disk, vec![state]),
@@ -258,7 +265,7 @@ impl Head {
                 let states = std::mem::take(&mut sub.fetch.found);
                 self.write_back(key, states);
             }
-            Work::List(_) | Work::Raw(_) | Work::Write(_) => {
+            Work::Allocation | Work::List(_) | Work::Raw(_) | Work::Write(_) => {
                 unreachable!("this kind of work fetches no blocks")
             }
         }
@@ -284,7 +291,11 @@ impl Head {
         let (block, owner) = (sub.block, sub.owner);
         let Owner::Op { op, .. } = owner else { unreachable!("only clients read") };
         let op = self.ops.get(op).expect("the request outlives its sub-requests");
-        let segments = segments(found, block, op.offset, op.offset + op.len);
+        let (start, end) = (op.offset, op.offset + op.len);
+        let segments = match sub.work {
+            Work::Allocation => allocation::segments(&sub.fetch.has_data, block, start, end),
+            _ => segments(found, block, start, end),
+        };
         self.finish_sub_request(key, Ok(segments));
     }
 

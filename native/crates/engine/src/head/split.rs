@@ -27,6 +27,9 @@ const SMALL_DISCARD_DIVISOR: u32 = 8;
 /// another request for the rest.
 const MAP_SUB_REQUESTS_MAX: u32 = 4;
 
+/// The same limit for an `Allocation` request, whose sub-requests only look up the index.
+const ALLOCATION_SUB_REQUESTS_MAX: u32 = 16;
+
 /// Runs the large discard sub-requests of each PG one at a time.
 ///
 /// A store executes requests in order and has to visit every discarded block. A request queued
@@ -77,6 +80,7 @@ impl Head {
             }
             ClientOp::Zero { offset, len } => (OpKind::Write, Effect::Zero, offset, len),
             ClientOp::Map { offset, len } => (OpKind::Read, Effect::Map, offset, len),
+            ClientOp::Allocation { offset, len } => (OpKind::Read, Effect::Allocation, offset, len),
         };
         if self.phase == HeadPhase::Closing {
             return self.refuse(op_id, ClientError::Closed);
@@ -90,7 +94,7 @@ impl Head {
         }
         let key = self.ops.insert(op);
         let is_listed_first = match effect {
-            Effect::Map => len > 0,
+            Effect::Map | Effect::Allocation => len > 0,
             Effect::Zero => len >= self.extent_bytes(),
             Effect::Read | Effect::Data(_) => false,
         };
@@ -106,12 +110,17 @@ impl Head {
     /// If `is_listed` is set, the allocated extents are known and the unallocated ones are skipped
     /// (rule 33).
     pub(super) fn split(&mut self, op: Key, effect: &Effect, is_listed: bool) {
-        let Op { offset, len, .. } =
+        let Op { kind, offset, len, .. } =
             *self.ops.get(op).expect("the request exists while it is split");
         let end = offset + len;
         let mut at = offset;
         let mut part = 0;
         let (mut held, mut holes) = (Vec::new(), Vec::new());
+        let sub_requests_max = match effect {
+            Effect::Map => MAP_SUB_REQUESTS_MAX,
+            Effect::Allocation => ALLOCATION_SUB_REQUESTS_MAX,
+            Effect::Read | Effect::Data(_) | Effect::Zero => u32::MAX,
+        };
         while at < end {
             let hole_end = if is_listed { self.hole_end(at, end) } else { at };
             if hole_end > at {
@@ -119,17 +128,17 @@ impl Head {
                 (part, at) = (part + 1, hole_end);
                 continue;
             }
-            if matches!(effect, Effect::Map) && part - holes.len() as u32 == MAP_SUB_REQUESTS_MAX {
+            if part - holes.len() as u32 == sub_requests_max {
                 break;
             }
-            let stop = self.sub_request_end(at, end, matches!(effect, Effect::Read | Effect::Map));
+            let stop = self.sub_request_end(at, end, kind == OpKind::Read);
             let (block, blocks) = (at / BLOCK, (stop.div_ceil(BLOCK) - at / BLOCK) as u32);
             let work = work_of(effect, offset, at, stop);
             let pg = self.pg_of_extent(block / u64::from(self.config.blocks_per_extent));
             let owner = Owner::Op { op, part };
             let sub = SubRequest::new(owner, pg, self.config.layer, block, blocks, work);
             let exclusive = !sub.is_read();
-            if !matches!(sub.work, Work::Read | Work::Write(_)) {
+            if !matches!(sub.work, Work::Read | Work::Allocation | Work::Write(_)) {
                 self.extents.add(block / u64::from(self.config.blocks_per_extent));
             }
             let key = self.sub_requests.insert(sub);
@@ -233,6 +242,7 @@ fn work_of(effect: &Effect, offset: u64, at: u64, stop: u64) -> Work {
     let inside = (at % BLOCK) as usize;
     match effect {
         Effect::Read | Effect::Map => Work::Read,
+        Effect::Allocation => Work::Allocation,
         Effect::Data(data) => {
             let range = (at - offset) as usize..(stop - offset) as usize;
             match whole {

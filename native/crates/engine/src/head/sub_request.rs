@@ -49,6 +49,8 @@ pub(super) enum Owner {
 #[derive(Clone, Debug)]
 pub(super) enum Work {
     Read,
+    /// Finds out which of the blocks hold data (rule 33).
+    Allocation,
     /// Lists the allocated extents of the PG, starting after this cursor (rule 33). It covers no
     /// blocks.
     List(Option<(LayerId, u64)>),
@@ -120,6 +122,8 @@ pub(super) struct Fetch {
     /// When the block had first failed on every replica in both passes.
     pub(super) unreadable_since_us: Option<u64>,
     pub(super) found: Vec<BlockState>,
+    /// The result of [`Work::Allocation`], with one element per block.
+    pub(super) has_data: Vec<bool>,
     pub(super) done: bool,
 }
 
@@ -231,7 +235,7 @@ impl SubRequest {
     }
 
     pub(super) fn is_read(&self) -> bool {
-        matches!(self.work, Work::Read | Work::List(_))
+        matches!(self.work, Work::Read | Work::Allocation | Work::List(_))
     }
 
     /// Returns the first block and the body of the write in progress.
@@ -242,7 +246,12 @@ impl SubRequest {
                 let (block, body) = undo.runs.front().expect("an undo writes its first run");
                 (*block, body)
             }
-            Work::Read | Work::List(_) | Work::Raw(_) | Work::Merge(_) | Work::RollForward(_) => {
+            Work::Read
+            | Work::Allocation
+            | Work::List(_)
+            | Work::Raw(_)
+            | Work::Merge(_)
+            | Work::RollForward(_) => {
                 unreachable!("the sub-request is not writing")
             }
         }

@@ -36,7 +36,7 @@ impl Head {
         }
         let Some(sub) = self.sub_requests.get(key) else { return };
         match &sub.work {
-            Work::Read | Work::Merge(_) => self.begin_fetch(key),
+            Work::Read | Work::Allocation | Work::Merge(_) => self.begin_fetch(key),
             Work::List(_) => self.begin_list(key),
             Work::Raw(data) => {
                 let (block, data) = (sub.block, data.clone());

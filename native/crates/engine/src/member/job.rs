@@ -56,6 +56,9 @@ pub(super) enum Job {
         to: ReplyTo,
         within: Extents,
     },
+    Allocation {
+        to: ReplyTo,
+    },
     Install {
         to: ReplyTo,
         round: Round,
@@ -114,6 +117,7 @@ impl Job {
             | Self::Read { to, .. }
             | Self::DescribeCorrupt { to, .. }
             | Self::Extents { to, .. }
+            | Self::Allocation { to }
             | Self::Install { to, .. }
             | Self::List { to, .. }
             | Self::Entry { to, .. }
@@ -190,6 +194,9 @@ impl Member {
             }
             (Job::Extents { to, within }, StoreReply::Changed { entries, more }) => {
                 self.reply(to, within.reply(&entries, more));
+            }
+            (Job::Allocation { to }, StoreReply::Allocation(has_data)) => {
+                self.reply(to, Reply::Allocation { has_data });
             }
             (Job::Install { to, round }, StoreReply::Done) => self.on_installed(to, round),
             (Job::List { to, volume, pg, head_epoch }, StoreReply::Unsettled { entries, more }) => {

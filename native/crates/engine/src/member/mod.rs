@@ -201,6 +201,10 @@ impl Member {
                 let run = read::Run { pg, layer, block, blocks };
                 self.on_read(to, volume, run, head_epoch, pg_epoch);
             }
+            Request::Allocation { volume, pg, layer, block, blocks, head_epoch, pg_epoch } => {
+                let run = read::Run { pg, layer, block, blocks };
+                self.on_allocation(to, volume, run, (head_epoch, pg_epoch));
+            }
             Request::Extents {
                 volume,
                 pg,

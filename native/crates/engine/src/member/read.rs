@@ -1,5 +1,5 @@
-//! The member's handlers for a head's reads: block ranges (rule 27), extent lists (rule 33), and
-//! single entries during a takeover (rule 14).
+//! The member's handlers for a head's reads: block ranges (rule 27), extent lists and block
+//! status (rule 33), and single entries during a takeover (rule 14).
 
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{CopyEntry, EntryInfo};
@@ -66,15 +66,37 @@ impl Member {
         head_epoch: HeadEpoch,
         pg_epoch: PgEpoch,
     ) {
-        let checked = self
-            .check_read((volume, run.pg), run.layer, (head_epoch, pg_epoch))
-            .and_then(|()| if run.is_valid() { Ok(()) } else { Err(Refusal::NotFound) });
-        if let Err(refusal) = checked {
+        if let Err(refusal) = self.check_run(volume, run, (head_epoch, pg_epoch)) {
             return self.refuse(to, refusal);
         }
         let Run { pg, layer, block, blocks } = run;
         let op = StoreOp::Read { pg, layer, block, blocks };
         self.submit(Job::Read { to, pg, layer, pg_epoch, multi_block: blocks > 1 }, op);
+    }
+
+    /// Reports which blocks of a run hold data (rule 33).
+    pub(super) fn on_allocation(
+        &mut self,
+        to: ReplyTo,
+        volume: VolumeId,
+        run: Run,
+        epochs: (HeadEpoch, PgEpoch),
+    ) {
+        if let Err(refusal) = self.check_run(volume, run, epochs) {
+            return self.refuse(to, refusal);
+        }
+        let Run { pg, layer, block, blocks } = run;
+        self.submit(Job::Allocation { to }, StoreOp::Allocation { pg, layer, block, blocks });
+    }
+
+    fn check_run(
+        &self,
+        volume: VolumeId,
+        run: Run,
+        epochs: (HeadEpoch, PgEpoch),
+    ) -> Result<(), Refusal> {
+        self.check_read((volume, run.pg), run.layer, epochs)?;
+        if run.is_valid() { Ok(()) } else { Err(Refusal::NotFound) }
     }
 
     /// Checks that this member may serve a read under these epochs (rule 27).

@@ -47,8 +47,10 @@ struct PendingOp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OpKind {
     Read,
-    /// Queries the allocated ranges. The reply may cover only a prefix of the request.
+    /// A read that skips unwritten extents. The reply may cover only a prefix of the request.
     Map,
+    /// Queries the allocated ranges. Each hole in the reply is checked like a read of zeros.
+    Allocation,
     Write(u64),
     Flush,
 }
@@ -58,6 +60,7 @@ impl OpKind {
         match self {
             Self::Read => "read",
             Self::Map => "map",
+            Self::Allocation => "allocation",
             Self::Write(0) => "zero",
             Self::Write(_) => "write",
             Self::Flush => "flush",
@@ -174,6 +177,7 @@ impl SimCluster {
         let (from, sectors) = (first * SECTORS, count * SECTORS);
         match self.rng.below(100) {
             0..45 => (OpKind::Write(value), from, sectors),
+            45..64 if self.plan.allocations => (OpKind::Allocation, from, sectors),
             78..82 if self.plan.maps => (OpKind::Map, from, sectors),
             45..82 => (OpKind::Read, from, sectors),
             82..90 => (OpKind::Write(0), from, sectors),
@@ -201,6 +205,7 @@ impl SimCluster {
         let op = match kind {
             OpKind::Read => ClientOp::Read { offset, len: len as u32 },
             OpKind::Map => ClientOp::Map { offset, len },
+            OpKind::Allocation => ClientOp::Allocation { offset, len },
             OpKind::Write(0) => ClientOp::Zero { offset, len },
             OpKind::Write(value) => ClientOp::Write { offset, data: fill(value, count) },
             OpKind::Flush => ClientOp::Flush,
@@ -263,6 +268,9 @@ impl SimCluster {
                     self.clients.final_reads.insert(pending.volume, true);
                 }
             }
+            (OpKind::Allocation, Ok(ClientReply::Read(segments))) => {
+                self.add_holes(&pending, end, segments);
+            }
             (OpKind::Map, Ok(ClientReply::Read(segments))) => {
                 let covered: usize = segments.iter().map(Segment::len).sum();
                 let count = pending.count.min((covered / SECTOR_BYTES).max(1) as u64);
@@ -287,7 +295,7 @@ impl SimCluster {
             (_, Err(ClientError::Deleted)) if self.committed.deleted.has(pending.volume) => {
                 self.counts.ops_failed += 1;
             }
-            (OpKind::Read | OpKind::Map, Err(ClientError::OutOfRange))
+            (OpKind::Read | OpKind::Map | OpKind::Allocation, Err(ClientError::OutOfRange))
                 if self.is_beyond_known_size(head, &pending) =>
             {
                 self.on_read_failed(&pending);
@@ -346,12 +354,28 @@ impl SimCluster {
         }
     }
 
+    /// Records each hole of a block status as a read that returned zeros.
+    fn add_holes(&mut self, pending: &PendingOp, end: u64, segments: Vec<Segment>) {
+        let mut from = pending.from;
+        for segment in segments {
+            let count = (segment.len() / SECTOR_BYTES) as u64;
+            if let Segment::Zeros(_) = segment {
+                self.add_read(&PendingOp { from, count, ..pending.clone() }, end, vec![segment]);
+            }
+            from += count;
+        }
+        if from == pending.from || from > pending.from + pending.count {
+            self.fail(format!("the status of {pending:?} ends at sector {from}"));
+        }
+    }
+
     fn add_read(&mut self, pending: &PendingOp, end: u64, segments: Vec<Segment>) {
         let mut bytes = Vec::new();
         for segment in segments {
             match segment {
                 Segment::Data(data) => bytes.extend_from_slice(&data),
                 Segment::Zeros(len) => bytes.resize(bytes.len() + len, 0),
+                Segment::Allocated(_) => return self.fail(format!("{pending:?} returned no data")),
             }
         }
         let values: Vec<Option<u64>> = bytes.chunks(SECTOR_BYTES).map(value_of).collect();

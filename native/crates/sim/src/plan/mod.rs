@@ -23,8 +23,10 @@ pub struct Plan {
     /// Distance between two used blocks. With a large stride, a resync takes many messages.
     pub stride: u64,
     pub blocks_per_extent: u32,
-    /// Whether clients also issue `Map` requests, which query the allocated ranges.
+    /// Whether clients also issue `Map` requests, which skip unwritten extents.
     pub maps: bool,
+    /// Whether half of the clients' reads are `Allocation` requests. No seed enables it by itself.
+    pub allocations: bool,
     /// Clients per volume.
     pub clients: u64,
     pub confirmed_reads: bool,
@@ -173,6 +175,7 @@ impl Plan {
             lease_ms: rng.range(300, 1_500),
             production_store: false,
             maps: false,
+            allocations: false,
             corruption: rng.percent(50),
             capacity: if nearly_full { all * 3 / 4 } else { all * 10 + 100 },
             reconcile_interval_us: 60_000,

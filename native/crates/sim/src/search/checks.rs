@@ -26,6 +26,7 @@ impl SearchState {
                 let value = match first {
                     Segment::Data(data) => value_of(data).unwrap_or(u64::MAX),
                     Segment::Zeros(_) => 0,
+                    Segment::Allocated(_) => unreachable!("a read returns its data"),
                 };
                 Effect::Read(value)
             }

@@ -132,6 +132,10 @@ impl Image {
                 let at = |b| self.versioned(*pg, *layer, b).2;
                 Ok(StoreReply::Blocks((*block..block + u64::from(*blocks)).map(at).collect()))
             }
+            StoreOp::Allocation { pg, layer, block, blocks } => {
+                let at = |b| takes_space(&self.versioned(*pg, *layer, b).2);
+                Ok(StoreReply::Allocation((*block..block + u64::from(*blocks)).map(at).collect()))
+            }
             StoreOp::Describe { pg, layer, block } => {
                 Ok(StoreReply::Versioned(vec![self.versioned(*pg, *layer, *block)]))
             }

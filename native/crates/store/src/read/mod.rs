@@ -50,6 +50,8 @@ pub(crate) enum ReadMode {
     Versioned,
     /// Like `Versioned` for one block, but a corrupt block is returned as lost.
     Description,
+    /// Only whether each block holds data, which needs no disk I/O.
+    Allocation,
     /// Verifies one block and, if it is corrupt, replaces it with this token's entry in
     /// `Reads::repairs`.
     Repair,
@@ -223,6 +225,11 @@ impl Store {
             return self.done(request.token, Err(StoreError::NoLayer));
         };
         let pg = tables.pg_number(request.pg);
+        if request.mode == ReadMode::Allocation {
+            let has_data = |block| pg.is_some_and(|pg| self.has_data(BlockAt { pg, layer, block }));
+            let run = (request.block..request.block + request.blocks).map(has_data).collect();
+            return self.done(request.token, Ok(StoreReply::Allocation(run)));
+        }
         let count = request.blocks as usize;
         let mut read = Read {
             request,
@@ -243,6 +250,15 @@ impl Store {
             }
         }
         self.fetch(read);
+    }
+
+    /// Returns false if [`Self::look_up`] would find the block absent or zero.
+    fn has_data(&self, at: BlockAt) -> bool {
+        match self.state.newest(at) {
+            Newest::Dirty(block) => !matches!(block.content, Content::Zero | Content::Absent),
+            Newest::Indexed(found) => !matches!(found.place, Place::Zero | Place::Absent),
+            Newest::Nothing => false,
+        }
     }
 
     fn look_up(&mut self, at: BlockAt) -> (Stamp, Fetch) {
@@ -361,6 +377,7 @@ impl Store {
                 let reply = build_reply(read);
                 self.done(reply.0, Ok(reply.1));
             }
+            ReadMode::Allocation => unreachable!("an allocation lookup reads no cells"),
             ReadMode::Content | ReadMode::Versioned => {
                 self.count_bad(&read, block);
                 self.done(read.request.token, Err(StoreError::BadBlock { block }));

@@ -181,6 +181,7 @@ pub fn prepare(op: StoreOp) -> Option<Result<Change, StoreError>> {
         StoreOp::Read { .. }
         | StoreOp::ReadVersioned { .. }
         | StoreOp::Describe { .. }
+        | StoreOp::Allocation { .. }
         | StoreOp::Repair { .. }
         | StoreOp::Unsettled { .. }
         | StoreOp::Changed { .. }

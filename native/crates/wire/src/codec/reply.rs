@@ -26,6 +26,7 @@ mod number {
     pub const PONG: u8 = 11;
     pub const REFUSED: u8 = 12;
     pub const EXTENTS: u8 = 13;
+    pub const ALLOCATION: u8 = 14;
 }
 
 mod refusal {
@@ -74,6 +75,11 @@ pub fn encode(out: &mut Vec<u8>, reply: &Reply) {
         Reply::Entry { state } => {
             out.put_u8(number::ENTRY);
             out.put_state(state);
+        }
+        Reply::Allocation { has_data } => {
+            out.put_u8(number::ALLOCATION);
+            out.put_count(has_data.len());
+            has_data.iter().for_each(|flag| out.put_u8((*flag).into()));
         }
         Reply::Confirmed => out.put_u8(number::CONFIRMED),
         Reply::Settled => out.put_u8(number::SETTLED),
@@ -227,6 +233,9 @@ fn decode_plain(number: u8, r: &mut Reader<'_>) -> Result<Reply, CodecError> {
             layers: r.list("layers", 16, |r| Ok((r.volume()?, r.layer()?)))?,
             marks: r.list("marks", 32, |r| Ok((r.volume()?, r.version()?, r.version()?)))?,
         },
+        number::ALLOCATION => {
+            Reply::Allocation { has_data: r.list("blocks", 1, |r| r.flag("has data"))? }
+        }
         number::EXTENTS => {
             let after = r.cursor()?;
             Reply::Extents { extents: r.list("extents", 8, Reader::u64)?, after }

@@ -26,6 +26,7 @@ mod number {
     pub const PING: u8 = 11;
     pub const COPY_RECENT: u8 = 12;
     pub const EXTENTS: u8 = 13;
+    pub const ALLOCATION: u8 = 14;
 }
 
 const PG_EPOCH_BYTES: usize = PG_BYTES + 4;
@@ -43,8 +44,10 @@ pub fn payload(request: &Request) -> Option<&Bytes> {
 pub fn encode(out: &mut Vec<u8>, request: &Request) {
     match request {
         Request::Write(write) => encode_write(out, write),
-        Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch } => {
-            out.put_u8(number::READ);
+        Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch }
+        | Request::Allocation { volume, pg, layer, block, blocks, head_epoch, pg_epoch } => {
+            let is_read = matches!(request, Request::Read { .. });
+            out.put_u8(if is_read { number::READ } else { number::ALLOCATION });
             out.put_u64(volume.0);
             out.put_pg(*pg);
             out.put_u64(layer.0);
@@ -245,6 +248,12 @@ fn decode_plain(number: u8, r: &mut Reader<'_>) -> Result<Request, CodecError> {
             let (block, blocks) = r.run(MESSAGE_BLOCKS_MAX)?;
             let (head_epoch, pg_epoch) = (r.head_epoch()?, r.pg_epoch()?);
             Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch }
+        }
+        number::ALLOCATION => {
+            let (volume, pg, layer) = (r.volume()?, r.pg()?, r.layer()?);
+            let (block, blocks) = r.run(MESSAGE_BLOCKS_MAX)?;
+            let (head_epoch, pg_epoch) = (r.head_epoch()?, r.pg_epoch()?);
+            Request::Allocation { volume, pg, layer, block, blocks, head_epoch, pg_epoch }
         }
         number::EXTENTS => Request::Extents {
             volume: r.volume()?,

@@ -97,7 +97,7 @@ fn write(rng: &mut SeededRng) -> WriteRequest {
     }
 }
 
-pub(crate) const REQUESTS: u64 = 13;
+pub(crate) const REQUESTS: u64 = 14;
 
 /// Returns a request of type `which` (below `REQUESTS`) with random fields.
 pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
@@ -138,6 +138,7 @@ pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
             let (blocks_per_extent, after) = (blocks, cursor(rng));
             Request::Extents { volume, pg, layer, blocks_per_extent, head_epoch, pg_epoch, after }
         }
+        12 => Request::Allocation { volume, pg, layer, block, blocks, head_epoch, pg_epoch },
         _ => Request::Ping,
     }
 }
@@ -169,7 +170,7 @@ fn refusal(which: u64, rng: &mut SeededRng) -> Refusal {
     }
 }
 
-pub(crate) const REPLIES: u64 = 23;
+pub(crate) const REPLIES: u64 = 24;
 
 /// Returns a reply of type `which` (below `REPLIES`) with random fields.
 pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
@@ -203,7 +204,8 @@ pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
         9 => Reply::LayerOpened,
         10 => Reply::Pong { map_epoch: MapEpoch(rng.wide()) },
         11 => Reply::Extents { extents: list(rng, SeededRng::wide), after: cursor(rng) },
-        _ => Reply::Refused(refusal(which - 12, rng)),
+        12 => Reply::Allocation { has_data: list(rng, |rng| rng.one_in(2)) },
+        _ => Reply::Refused(refusal(which - 13, rng)),
     }
 }
 

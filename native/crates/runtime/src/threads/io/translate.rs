@@ -62,7 +62,7 @@ pub fn client_op(request: &Request) -> Result<Option<(OpKind, ClientOp)>, Errno>
             Some((OpKind::Zero, ClientOp::Zero { offset, len: u64::from(len) }))
         }
         Command::BlockStatus => {
-            Some((OpKind::Status, ClientOp::Map { offset, len: u64::from(len) }))
+            Some((OpKind::Status, ClientOp::Allocation { offset, len: u64::from(len) }))
         }
         Command::Cache => None,
     })
@@ -91,11 +91,12 @@ pub fn read_parts(segments: Vec<Segment>) -> Vec<ReadPart> {
     let part = |segment| match segment {
         Segment::Data(data) => ReadPart::Data(data),
         Segment::Zeros(len) => ReadPart::Hole(len as u32),
+        Segment::Allocated(_) => unreachable!("a read returns its data"),
     };
     segments.into_iter().map(part).collect()
 }
 
-/// Converts a map result into `base:allocation` extents. Unallocated ranges read as zeros.
+/// Converts a block status into `base:allocation` extents. Unallocated ranges read as zeros.
 pub fn extents(segments: &[Segment]) -> Vec<Extent> {
     let extent = |segment: &Segment| {
         let zero = matches!(segment, Segment::Zeros(_));

@@ -80,6 +80,12 @@ impl Snapshot {
                 Ok(StoreReply::Versioned(states)) => states,
                 other => panic!("{other:?}"),
             };
+            let has_data = |(.., state): &(_, _, BlockState)| {
+                !matches!(state, BlockState::Absent | BlockState::Zero)
+            };
+            let op = StoreOp::Allocation { pg: pg_of(block), layer, block, blocks };
+            let expected = StoreReply::Allocation(states.iter().map(has_data).collect());
+            assert_eq!(rig.read(op, &mut SeededRng::new(block))?, expected, "block {block}");
             for ((version, epoch, state), block) in states.into_iter().zip(block..) {
                 let value = match state {
                     BlockState::Absent => continue,

@@ -240,8 +240,8 @@ fn block_status_covers_the_whole_range_and_counts_the_reported_length() {
     let Some(FrontAction::Submit { op_id, op, .. }) = fixture.actions.pop() else {
         panic!("no request")
     };
-    assert_eq!(op, ClientOp::Map { offset: 0, len: 3 << 20 });
-    let reply = Ok(ClientReply::Read(vec![Segment::Zeros(1 << 20), Segment::Zeros(4096)]));
+    assert_eq!(op, ClientOp::Allocation { offset: 0, len: 3 << 20 });
+    let reply = Ok(ClientReply::Read(vec![Segment::Zeros(1 << 20), Segment::Allocated(4096)]));
     let completed = fixture.front.complete(op_id, reply, &mut fixture.actions);
     assert_eq!((completed.kind, completed.length), (OpKind::Status, (1 << 20) + 4096));
 }

@@ -77,6 +77,7 @@ fn pieces(segments: &[Segment]) -> Vec<IoSlice<'_>> {
     for segment in segments {
         match segment {
             Segment::Data(data) => pieces.push(IoSlice::new(data)),
+            Segment::Allocated(_) => unreachable!("a read returns its data"),
             Segment::Zeros(len) => {
                 let mut left = *len;
                 while left > 0 {
