@@ -1,8 +1,11 @@
-// Renders src/api/generated/endpoints.ts from the API routes. `npm run fix` writes the result, and
-// test/tidy.test.ts checks that the committed file matches.
+// Renders src/api/generated/endpoints.ts and the OpenAPI document from the API routes. `npm run fix`
+// writes the results, and test/tidy.test.ts checks that the committed files match.
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { routes } from '../src/api/contract.ts'
+import { createServer } from '../src/api/server.ts'
+import type { Services } from '../src/api/services.ts'
+import { programVersion } from '../src/common/version.ts'
 
 /** The absolute path of the generated file. */
 export const endpointTablePath = join(import.meta.dirname, '../src/api/generated/endpoints.ts')
@@ -17,5 +20,18 @@ export function renderEndpointTable(): string {
   )
 }
 
-if (process.argv[1] === import.meta.filename)
+/** The absolute path of the committed OpenAPI document. */
+export const openApiPath = join(import.meta.dirname, '../docs/openapi.json')
+
+/** Returns the document that GET /v1/openapi.json serves. */
+export async function renderOpenApi(): Promise<string> {
+  // No request is handled, so no service is called.
+  const app = await createServer({} as Services, programVersion())
+  await app.ready()
+  return `${JSON.stringify(app.swagger(), null, 2)}\n`
+}
+
+if (process.argv[1] === import.meta.filename) {
   writeFileSync(endpointTablePath, renderEndpointTable())
+  writeFileSync(openApiPath, await renderOpenApi())
+}

@@ -3,7 +3,12 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
-import { endpointTablePath, renderEndpointTable } from '../scripts/endpoint-table.ts'
+import {
+  endpointTablePath,
+  openApiPath,
+  renderEndpointTable,
+  renderOpenApi,
+} from '../scripts/endpoint-table.ts'
 import { manPages } from '../scripts/man-pages/pages.ts'
 import { staticFault } from '../scripts/testing/uvu-file.ts'
 import { loadCommands } from '../src/cli/main.ts'
@@ -94,7 +99,8 @@ tidy('no line is much longer than the 100 columns of the formatter', () => {
 })
 
 tidy('only src/common reads the clock, sets timers or draws random numbers', () => {
-  const banned = /\b(Date\.now|new Date\(\)|Math\.random|setTimeout|setInterval|performance\.now)\b/
+  const banned =
+    /\b(Date\.now|new Date\(\)|Math\.random|(?<!socket\.)setTimeout|setInterval|performance\.now)\b/
   const allowed = ['src/common/clock.ts', 'src/common/random.ts']
   none(
     product
@@ -202,7 +208,8 @@ tidy('no source file contains a marker of unfinished work', () => {
   )
 })
 
-tidy('the committed endpoint table matches the routes', () => {
+tidy('the committed endpoint table and OpenAPI document match the routes', async () => {
+  assert.ok(readFileSync(openApiPath, 'utf8') === (await renderOpenApi()), 'run npm run fix')
   assert.is(readFileSync(endpointTablePath, 'utf8'), renderEndpointTable(), 'run npm run fix')
 })
 

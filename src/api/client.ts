@@ -1,10 +1,20 @@
-// The typed API client used by the CLI, the demo and the tests. It sends HTTP requests over the
-// unix socket of a peer and converts error replies to `ShoalError`.
-import { request } from 'node:http'
+// The typed API client used by the CLI, the demo and the tests. It sends HTTP requests to a peer,
+// over its unix socket or over TLS, and converts error replies to `ShoalError`.
+import type { IncomingMessage } from 'node:http'
 import { fromProblem, type Problem, ShoalError } from '../common/errors.ts'
-import type { Contract } from './contract.ts'
-import { type EndpointName, endpoint, isQuickRead } from './endpoints.ts'
+import type { Contract, Reply } from './contract.ts'
+import {
+  type EndpointName,
+  endpoint,
+  eventHeartbeatMs,
+  eventStreamPath,
+  isQuickRead,
+  peerHeader,
+} from './endpoints.ts'
+import { addressOf, connectionError, openRequest, type Server } from './transport.ts'
 import { explainNoRoute } from './version-mismatch.ts'
+
+export type { Server } from './transport.ts'
 
 const replyBytesMax = 256 * 1024 * 1024
 /**
@@ -20,9 +30,15 @@ export interface CallInput<K extends EndpointName> {
   body?: Contract[K]['body']
 }
 
-/** A client for the daemon that listens on one unix socket. */
+interface RawReply {
+  status: number
+  body: string
+}
+
+/** A client for the API of one daemon. */
 export class ApiClient {
-  readonly socketPath: string
+  readonly #server: Server
+  #peer: string | undefined
   readonly #timeoutMs: number | undefined
   readonly #readTimeoutMs: number
 
@@ -31,19 +47,38 @@ export class ApiClient {
    * indefinitely, and only quick reads time out, after `readTimeoutMs`.
    */
   constructor(
-    socketPath: string,
+    server: Server,
     timeoutMs?: number,
     readTimeoutMs = timeoutMs ?? defaultReadTimeoutMs,
   ) {
-    this.socketPath = socketPath
+    this.#server = server
     this.#timeoutMs = timeoutMs
     this.#readTimeoutMs = readTimeoutMs
+  }
+
+  /** Whether calls are run by the daemon behind a unix socket, and therefore on this machine. */
+  get isLocal(): boolean {
+    return typeof this.#server === 'string' && this.#peer === undefined
+  }
+
+  /** The path of the daemon's socket. Only a client that `isLocal` has one. */
+  get socketPath(): string {
+    if (!this.isLocal) throw new Error('a remote daemon has no socket on this machine')
+    return addressOf(this.#server)
+  }
+
+  /** Returns a client whose calls this daemon forwards to the peer called `name`. */
+  onPeer(name: string): ApiClient {
+    const client = new ApiClient(this.#server, this.#timeoutMs, this.#readTimeoutMs)
+    client.#peer = name
+    return client
   }
 
   /**
    * Calls an endpoint and returns its parsed reply.
    * @throws ShoalError with the daemon's error code; `unreachable` if the connection fails or times
-   *   out; `denied` if the socket is not accessible; `unsupported` if the daemon is too old.
+   *   out; `denied` if the socket is not accessible or the certificate is not trusted;
+   *   `unsupported` if the daemon is too old.
    */
   async call<K extends EndpointName>(
     name: K,
@@ -64,51 +99,71 @@ export class ApiClient {
     return reply.body
   }
 
-  #send(
+  /**
+   * Opens the event stream, which starts after the event with ID `after`. Throws like `call`, and
+   * so does the iteration when the connection is lost.
+   */
+  async events(after: number): Promise<AsyncIterable<Reply<'event.list'>[number]>> {
+    const options = {
+      path: eventStreamPath,
+      headers: { 'last-event-id': after },
+      timeout: 3 * eventHeartbeatMs,
+    }
+    const incoming = await openRequest(this.#server, options)
+    incoming.once('timeout', () => incoming.destroy(new Error('the stream has stalled')))
+    if (incoming.statusCode !== 200) throw readProblem(await this.#readReply(incoming))
+    return this.#readEvents(incoming)
+  }
+
+  async *#readEvents(incoming: IncomingMessage) {
+    let partial = ''
+    try {
+      for await (const chunk of incoming.setEncoding('utf8')) {
+        const lines = `${partial}${chunk}`.split('\n')
+        partial = lines.pop()!
+        for (const line of lines) if (line.startsWith('data: ')) yield JSON.parse(line.slice(6))
+      }
+    } catch (thrown) {
+      throw connectionError(this.#server, thrown as Error)
+    }
+  }
+
+  async #send(
     method: string,
     path: string,
     body: unknown,
     timeoutMs: number | undefined,
-  ): Promise<{ status: number; body: string }> {
+  ): Promise<RawReply> {
     const payload = body === undefined ? undefined : JSON.stringify(body)
     const signal = timeoutMs === undefined ? undefined : AbortSignal.timeout(timeoutMs)
-    return new Promise((resolve, reject) => {
-      const fail = (error: Error) =>
-        reject(
-          signal?.aborted
-            ? timeoutError(this.socketPath, timeoutMs!)
-            : connectionError(this.socketPath, error),
-        )
-      const outgoing = request(
-        {
-          socketPath: this.socketPath,
-          method,
-          path,
-          ...(signal && { signal }),
-          headers: payload
-            ? { 'content-type': 'application/json', 'content-length': Buffer.byteLength(payload) }
-            : {},
-        },
-        incoming => {
-          const chunks: Buffer[] = []
-          let bytes = 0
-          incoming.on('data', (chunk: Buffer) => {
-            chunks.push(chunk)
-            bytes += chunk.length
-            if (bytes > replyBytesMax) incoming.destroy(new Error('the reply is too large'))
-          })
-          incoming.on('error', fail)
-          incoming.on('end', () =>
-            resolve({
-              status: incoming.statusCode ?? 500,
-              body: Buffer.concat(chunks).toString('utf8'),
-            }),
-          )
-        },
-      )
-      outgoing.on('error', fail)
-      outgoing.end(payload)
-    })
+    const headers = {
+      ...(this.#peer !== undefined && { [peerHeader]: this.#peer }),
+      ...(payload && {
+        'content-type': 'application/json',
+        'content-length': Buffer.byteLength(payload),
+      }),
+    }
+    try {
+      const options = { method, path, headers, signal }
+      return await this.#readReply(await openRequest(this.#server, options, payload))
+    } catch (thrown) {
+      throw signal?.aborted ? timeoutError(addressOf(this.#server), timeoutMs!) : thrown
+    }
+  }
+
+  async #readReply(incoming: IncomingMessage): Promise<RawReply> {
+    const chunks: Buffer[] = []
+    let bytes = 0
+    try {
+      for await (const chunk of incoming) {
+        chunks.push(chunk)
+        bytes += chunk.length
+        if (bytes > replyBytesMax) throw new Error('the reply is too large')
+      }
+    } catch (thrown) {
+      throw connectionError(this.#server, thrown as Error)
+    }
+    return { status: incoming.statusCode ?? 500, body: Buffer.concat(chunks).toString('utf8') }
   }
 }
 
@@ -125,7 +180,7 @@ function fillPath(
   return `${filled}?${new URLSearchParams(query.map(([key, value]): [string, string] => [key, String(value)]))}`
 }
 
-function readProblem(reply: { status: number; body: string }): ShoalError {
+function readProblem(reply: RawReply): ShoalError {
   try {
     return fromProblem(JSON.parse(reply.body) as Problem)
   } catch {
@@ -142,21 +197,5 @@ function timeoutError(path: string, timeoutMs: number): ShoalError {
     next:
       'check whether the control process is stopped or hung, and if so restart the daemon; I/O ' +
       'continues without the control process',
-  })
-}
-
-function connectionError(path: string, error: NodeJS.ErrnoException): ShoalError {
-  if (error.code === 'EACCES' || error.code === 'EPERM') {
-    return new ShoalError('denied', `permission denied for socket ${path}`, {
-      next: 'run the command as root, or as a member of the group shoal',
-    })
-  }
-  const why =
-    error.code === 'ENOENT' || error.code === 'ECONNREFUSED'
-      ? `nothing is listening on ${path}`
-      : `${path}: ${error.message}`
-  return new ShoalError('unreachable', 'cannot connect to the daemon', {
-    why,
-    next: 'start it (shoal daemon run), or select another daemon with --server unix:PATH',
   })
 }

@@ -2,6 +2,7 @@
 // the CLI never loads the schemas.
 import type { EndpointName } from './endpoints.ts'
 import type { ContractOf } from './route.ts'
+import { accessRoutes } from './routes/access.ts'
 import { benchRoutes } from './routes/bench.ts'
 import { capacityRoutes } from './routes/capacity.ts'
 import { clusterRoutes } from './routes/cluster.ts'
@@ -31,6 +32,7 @@ export const routes = {
   ...capacityRoutes,
   ...doctorRoutes,
   ...taskRoutes,
+  ...accessRoutes,
 } satisfies Record<EndpointName, unknown>
 
 /** The `params`, `query`, `body` and `reply` types of each endpoint. */

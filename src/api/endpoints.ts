@@ -24,3 +24,12 @@ export function isQuickRead(name: EndpointName): boolean {
   // Scanning the machine's block devices can block on a hung disk.
   return endpoint(name).method === 'GET' && name !== 'disk.scan'
 }
+
+/** The request header that names the peer which should run the request. */
+export const peerHeader = 'shoal-peer'
+
+/** The path of the stream of server-sent events. */
+export const eventStreamPath = '/v1/events/stream'
+
+/** The interval at which the event stream sends a comment, so that clients detect a dead peer. */
+export const eventHeartbeatMs = 15_000

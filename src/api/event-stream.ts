@@ -1,11 +1,17 @@
-// Implements GET /v1/events, which streams cluster events as server-sent events. A client that
-// reconnects with Last-Event-ID receives the events it missed, as far as the event log still holds
-// them.
+// Implements GET /v1/events/stream, which streams cluster events as server-sent events. A client
+// that reconnects with Last-Event-ID receives the events it missed, as far as the event log still
+// holds them. The stream ends when its token is revoked or expires.
+import type { ServerResponse } from 'node:http'
 import type { FastifyReply, FastifyRequest } from 'fastify'
+import { toShoalError } from '../common/errors.ts'
 import type { EventRecord } from '../data/state.ts'
+import { identifyCaller } from './access/guard.ts'
+import { eventHeartbeatMs } from './endpoints.ts'
 import type { Services } from './services.ts'
 
 const batchMax = 1000
+/** A client with more unsent bytes is disconnected. This exceeds a replay of the whole log. */
+const backlogBytesMax = 4 * 1024 * 1024
 
 /**
  * Takes over the response and streams events until the client disconnects.
@@ -27,40 +33,51 @@ export async function streamEvents(
     'cache-control': 'no-store',
   })
   reply.raw.write(': events of this cluster\n\n')
-  follow(
-    services,
-    startId,
-    text => reply.raw.write(text),
-    stop => reply.raw.on('close', stop),
-  )
+  follow(services, request, startId, reply.raw)
 }
 
 /** Sends the events after ID `after` whenever the state changes, with one fetch at a time. */
 function follow(
   services: Services,
+  request: FastifyRequest,
   after: number,
-  write: (text: string) => void,
-  onClose: (stop: () => void) => void,
+  response: ServerResponse,
 ): void {
   let lastSentId = after
   let isFetching = false
   let needsRefetch = false
+  const write = (text: string) => {
+    if (response.writableLength > backlogBytesMax) response.destroy()
+    else response.write(text)
+  }
   const sendNewEvents = async () => {
-    if (isFetching) {
-      needsRefetch = true
-      return
-    }
+    needsRefetch = true
+    if (isFetching) return
     isFetching = true
-    do {
+    while (needsRefetch && !response.destroyed) {
       needsRefetch = false
-      const events = await services.events({ after: lastSentId, limit: batchMax }).catch(() => [])
-      for (const event of events) write(format(event))
-      lastSentId = events.at(-1)?.id ?? lastSentId
-    } while (needsRefetch)
+      try {
+        const events = await services.events({ after: lastSentId, limit: batchMax })
+        await identifyCaller(services, request)
+        for (const event of events) write(format(event))
+        lastSentId = events.at(-1)?.id ?? lastSentId
+      } catch (thrown) {
+        // Other errors pass when the data process has restarted.
+        if (toShoalError(thrown).code === 'unauthorized') response.destroy()
+      }
+    }
     isFetching = false
   }
-  const stop = services.onChange(() => void sendNewEvents())
-  onClose(stop)
+  let cancelHeartbeat = services.clock.after(eventHeartbeatMs, function heartbeat() {
+    cancelHeartbeat = services.clock.after(eventHeartbeatMs, heartbeat)
+    write(':\n\n')
+    void sendNewEvents()
+  })
+  const unsubscribe = services.onChange(() => void sendNewEvents())
+  response.on('close', () => {
+    unsubscribe()
+    cancelHeartbeat()
+  })
   void sendNewEvents()
 }
 

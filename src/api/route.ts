@@ -3,6 +3,8 @@
 import type { ServerResponse } from 'node:http'
 import type { FastifyInstance } from 'fastify'
 import type { Static, TSchema } from 'typebox'
+import type { Caller, Role } from '../common/roles.ts'
+import { audited } from './access/audit.ts'
 import { coerce } from './coerce.ts'
 import { type Endpoint, parseEndpoint } from './endpoints.ts'
 import type { Services } from './services.ts'
@@ -10,6 +12,7 @@ import type { Services } from './services.ts'
 /** What a handler receives: the daemon's services and the validated request. */
 export interface RouteInput<P, Q, B> {
   services: Services
+  caller: Caller
   params: P
   query: Q
   body: B
@@ -23,6 +26,10 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
   endpoint: Endpoint
   /** The OpenAPI summary. */
   summary: string
+  /** The least role that may call the route. Default: `viewer` for GET, and otherwise `admin`. */
+  role?: Role
+  /** The route changes nothing although its method is not GET, so its calls are not audited. */
+  isReadOnly?: boolean
   params?: TSchema
   query?: TSchema
   body?: TSchema
@@ -35,6 +42,8 @@ export interface Route<P = unknown, Q = unknown, B = unknown, R = unknown> {
 interface Schemas<P, Q, B, R> {
   endpoint: Endpoint
   summary: string
+  role?: Role
+  isReadOnly?: boolean
   params?: P
   query?: Q
   body?: B
@@ -80,13 +89,16 @@ export type RouteTable = Record<string, Route<never, never, never, unknown>>
 export function register(app: FastifyInstance, table: RouteTable, services: Services): void {
   for (const [name, route] of Object.entries(table) as [string, Route][]) {
     const { method, path } = parseEndpoint(route.endpoint)
+    const role = route.role ?? (method === 'GET' ? 'viewer' : 'admin')
     app.route({
       method,
       url: path,
+      config: { role },
       schema: {
         operationId: name,
         summary: route.summary,
         tags: [name.split('.')[0]!],
+        ...{ 'x-role': role },
         ...(route.params ? { params: route.params } : {}),
         ...(route.query ? { querystring: route.query } : {}),
         // A misspelled field must be an error, or its default would apply unnoticed.
@@ -100,16 +112,21 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
       },
       handler: async (request, reply) => {
         if (!route.worksWithoutCluster) services.requireCluster()
-        const { params, query, body } = request
+        const { caller, params, query, body } = request
         const signal = abortOnClose(reply.raw)
-        return (await route.run({ services, params, query, body: body ?? {}, signal })) ?? null
+        const run = () => route.run({ services, caller, params, query, body: body ?? {}, signal })
+        const isChange = method !== 'GET' && !route.isReadOnly
+        return (await (isChange ? audited(services, request, name, run) : run())) ?? null
       },
     })
   }
 }
 
-/** The request's own signal is unsuitable, because it aborts as soon as the body has been read. */
-function abortOnClose(response: ServerResponse): AbortSignal {
+/**
+ * Returns a signal that aborts when `response` closes. The request's own signal is unsuitable,
+ * because it aborts as soon as the body has been read.
+ */
+export function abortOnClose(response: ServerResponse): AbortSignal {
   const controller = new AbortController()
   response.once('close', () => controller.abort())
   return controller.signal

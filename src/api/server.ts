@@ -1,17 +1,21 @@
 // Builds the REST API server of the control process. Besides the typed routes it serves the OpenAPI
 // document, the event stream, health probes and metrics. All errors are sent as
 // application/problem+json.
-import swagger from '@fastify/swagger'
 import fastify, {
   type FastifyBaseLogger,
   type FastifyError,
   type FastifyInstance,
+  type FastifyReply,
   type FastifySchemaValidationError,
 } from 'fastify'
 import { ShoalError, toProblem, toShoalError } from '../common/errors.ts'
+import { forwardRequests } from './access/forward.ts'
+import { guardRoutes } from './access/guard.ts'
 import { routes } from './contract.ts'
+import { eventStreamPath } from './endpoints.ts'
 import { streamEvents } from './event-stream.ts'
 import { compileSchemasLazily } from './lazy-schemas.ts'
+import { describeRoutes } from './openapi.ts'
 import { type RouteTable, register } from './route.ts'
 import type { Services } from './services.ts'
 
@@ -29,24 +33,25 @@ export async function createServer(
     // Request logging would account for most of an idle peer's work.
     logController: new fastify.LogController({ disableRequestLogging: true }),
     forceCloseConnections: true,
+    frameworkErrors: (error, _request, reply) => void sendProblem(reply, fromFastify(error)),
     ...(log ? { loggerInstance: log } : {}),
   })
   compileSchemasLazily(app)
+  guardRoutes(app, services)
+  forwardRequests(app, services)
   app.setErrorHandler((error: FastifyError, request, reply) => {
     const converted = fromFastify(error)
     if (converted.code === 'internal' || 'syscall' in error)
-      request.log.error({ err: error, url: request.url })
-    return reply.code(converted.status).type('application/problem+json').send(toProblem(converted))
+      request.log.error({ err: error, route: request.routeOptions.url })
+    return sendProblem(reply, converted)
   })
   app.setNotFoundHandler((request, reply) => {
     const error = new ShoalError('not_found', `no such route: ${request.method} ${request.url}`, {
       next: 'GET /v1/openapi.json lists all routes',
     })
-    return reply.code(error.status).type('application/problem+json').send(toProblem(error))
+    return sendProblem(reply, error)
   })
-  await app.register(swagger, {
-    openapi: { openapi: '3.1.0', info: { title: 'Shoal', version } },
-  })
+  await describeRoutes(app, version)
   await app.register(async scope => {
     register(scope, routes as unknown as RouteTable, services)
     registerUntypedRoutes(scope, services)
@@ -54,12 +59,26 @@ export async function createServer(
   return app
 }
 
+function sendProblem(reply: FastifyReply, error: ShoalError): FastifyReply {
+  return reply.code(error.status).type('application/problem+json').send(toProblem(error))
+}
+
+const eventStreamSchema = {
+  operationId: 'event.watch',
+  summary: 'Stream events as server-sent events; Last-Event-ID resumes after that event',
+  tags: ['event'],
+  'x-role': 'viewer',
+  response: { 200: { content: { 'text/event-stream': { schema: { type: 'string' } } } } },
+}
+
 function registerUntypedRoutes(app: FastifyInstance, services: Services): void {
-  const hidden = { schema: { hide: true } }
+  const hidden = { schema: { hide: true }, config: { role: 'viewer' } } as const
+  const probe = { ...hidden, config: { role: 'public' } } as const
+  const stream = { ...hidden, schema: eventStreamSchema, exposeHeadRoute: false }
   app.get('/v1/openapi.json', hidden, async () => app.swagger())
-  app.get('/v1/events', hidden, (request, reply) => streamEvents(services, request, reply))
-  app.get('/healthz', hidden, async () => ({ status: 'ok' }))
-  app.get('/readyz', hidden, async (_request, reply) => {
+  app.get(eventStreamPath, stream, (request, reply) => streamEvents(services, request, reply))
+  app.get('/healthz', probe, async () => ({ status: 'ok' }))
+  app.get('/readyz', probe, async (_request, reply) => {
     const isReady = services.isReady()
     return reply.code(isReady ? 200 : 503).send({ status: isReady ? 'ok' : 'starting' })
   })
@@ -80,6 +99,8 @@ function describeViolation({ instancePath, params, message }: FastifySchemaValid
 
 function fromFastify(error: FastifyError): ShoalError {
   if (error instanceof ShoalError) return error
+  if (error.code === 'FST_ERR_CTP_BODY_TOO_LARGE')
+    return new ShoalError('too_large', `the request body exceeds ${bodyBytesMax} bytes`)
   if (error.validation || (error.statusCode !== undefined && error.statusCode < 500)) {
     const invalid = error.validation?.[0] && describeViolation(error.validation[0])
     return new ShoalError('bad_request', invalid?.message ?? error.message, {

@@ -10,10 +10,14 @@ import type { Policies } from '../cluster/policies/policies.ts'
 import type { Stats } from '../cluster/stats/stats.ts'
 import type { Movement } from '../cluster/tasks/movement.ts'
 import type { TaskView } from '../cluster/tasks/task-view.ts'
+import type { Clock } from '../common/clock.ts'
 import type { DataMethods } from '../data/protocol.ts'
 import type { EventRecord } from '../data/state.ts'
 import type { Disks } from '../disk/disks.ts'
 import type { Check } from '../doctor/check.ts'
+import type { Forwarder } from '../remote/forwarder.ts'
+import type { RemoteApi } from '../remote/remote-api.ts'
+import type { ApiTokens } from '../remote/tokens.ts'
 import type { Devices } from '../ublk/devices.ts'
 import type { Bench } from '../volume/bench.ts'
 import type { Exports } from '../volume/exports.ts'
@@ -40,6 +44,10 @@ export interface Services {
   bench: Bench
   devices: Devices
   exports: Exports
+  tokens: ApiTokens
+  remote: RemoteApi
+  forwarder: Forwarder
+  clock: Clock
   status: () => Promise<StatusView>
   doctor: () => Promise<Check[]>
   placement: PlacementService
@@ -48,6 +56,7 @@ export interface Services {
   tasks: () => Promise<TaskView[]>
   map: () => Promise<object>
   events: (query: EventQuery) => Promise<EventRecord[]>
+  recordEvent: (event: Omit<EventRecord, 'id' | 'time_ms'>) => Promise<unknown>
   /** Lists this peer's slowest recent I/O requests. */
   slow: (limit: number) => Promise<DataMethods['slow.list']['result']>
   /** Renders the metrics in the Prometheus text format. */

@@ -2,19 +2,44 @@
 // output helpers and the confirmation prompt.
 import { Command, Flags } from '@oclif/core'
 import { ApiClient } from '../api/client.ts'
+import { ShoalError } from '../common/errors.ts'
+import { checkName } from '../common/names.ts'
 import { type ConfirmValues, confirm } from './confirm.ts'
 import { type ListOptions, renderJson } from './format/output.ts'
-import { serverSocket } from './server-address.ts'
+import { resolveServer, type ServerValues } from './server-address.ts'
 
 /** The `--json` flag, which every command accepts. */
 export const jsonFlag = Flags.boolean({ description: 'print output as JSON', helpGroup: 'GLOBAL' })
 
-const serverFlag = Flags.string({
-  description: 'API socket of the daemon to connect to',
-  env: 'SHOAL_SERVER',
-  helpValue: 'unix:PATH',
-  helpGroup: 'GLOBAL',
-})
+const serverFlags = {
+  server: Flags.string({
+    description: 'daemon to connect to: unix:PATH, or https://HOST:PORT with a token',
+    env: 'SHOAL_SERVER',
+    helpValue: 'ADDRESS',
+    helpGroup: 'GLOBAL',
+  }),
+  'token-file': Flags.string({
+    description: 'file with the token for an https server (default: the value of SHOAL_TOKEN)',
+    helpValue: 'PATH',
+    helpGroup: 'GLOBAL',
+  }),
+  'ca-file': Flags.string({
+    description: 'CA certificate with which to verify an https server',
+    env: 'SHOAL_CA_FILE',
+    helpValue: 'PATH',
+    helpGroup: 'GLOBAL',
+  }),
+  peer: Flags.string({
+    description: 'run the command on this peer, through the daemon that --server selects',
+    helpValue: 'NAME',
+    helpGroup: 'GLOBAL',
+  }),
+}
+
+/** The parsed flags that select a daemon. */
+export interface ClientValues extends ServerValues {
+  peer?: string | undefined
+}
 
 /** The flags of all list commands. */
 export const listFlags = {
@@ -61,10 +86,24 @@ export abstract class PrintingCommand extends Command {
 
 /** A command that calls the API of a daemon. */
 export abstract class ShoalCommand extends PrintingCommand {
-  static override baseFlags = { json: jsonFlag, server: serverFlag }
+  static override baseFlags = { json: jsonFlag, ...serverFlags }
 
-  protected client(flags: { server?: string | undefined }): ApiClient {
-    return new ApiClient(serverSocket(flags.server))
+  protected client(flags: ClientValues): ApiClient {
+    const api = new ApiClient(resolveServer(flags, process.env.SHOAL_TOKEN))
+    return flags.peer === undefined ? api : api.onPeer(checkName('peer', flags.peer))
+  }
+
+  /**
+   * Returns the client for a command that also acts on the machine on which it runs.
+   * @throws ShoalError `usage` if the flags select a daemon that may be on another machine.
+   */
+  protected localClient(flags: ClientValues): ApiClient {
+    const api = this.client(flags)
+    if (api.isLocal) return api
+    throw new ShoalError('usage', 'this command cannot run remotely', {
+      why: 'it changes the machine on which it runs',
+      next: 'log in to the peer, and run it without --peer and without an https server',
+    })
   }
 
   protected listOptions(flags: {

@@ -5,7 +5,7 @@ import { Flags } from '@oclif/core'
 import type { CallInput } from '../api/client.ts'
 import { ShoalError } from '../common/errors.ts'
 import { formatSize, parseSize } from '../common/units.ts'
-import { ShoalCommand } from './base-command.ts'
+import { type ClientValues, ShoalCommand } from './base-command.ts'
 import { formatEstimate, formatPlan, formatWarnings } from './format/placement.ts'
 
 /** A change to the topology or to a policy, as the placement API accepts it. */
@@ -28,11 +28,10 @@ export const changeFlags = {
 }
 
 /** The parsed values of `changeFlags` and the global flags. */
-export interface ChangeValues {
+export interface ChangeValues extends ClientValues {
   'dry-run': boolean
   rate: string
   json: boolean
-  server?: string | undefined
 }
 
 function parseRate(text: string): number {

@@ -1,7 +1,9 @@
 // Selects the daemon that a command connects to: the one named by --server or SHOAL_SERVER, or else
 // the local system daemon.
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { dirname } from 'node:path'
+import type { Server } from '../api/client.ts'
+import { defaults } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
 import { peerPaths } from '../common/paths.ts'
 
@@ -9,18 +11,69 @@ import { peerPaths } from '../common/paths.ts'
 export const defaultDir = '/var/lib/shoal'
 const systemSocket = '/run/shoal/shoal.sock'
 
+/** The parsed flags that describe a server. */
+export interface ServerValues {
+  server?: string | undefined
+  'token-file'?: string | undefined
+  'ca-file'?: string | undefined
+}
+
+/**
+ * Returns the server that the flags select. `envToken` is used unless they name a token file.
+ * @throws ShoalError `usage` for an invalid address, token or file.
+ */
+export function resolveServer(flags: ServerValues, envToken: string | undefined): Server {
+  const { server, 'token-file': tokenFile, 'ca-file': caFile } = flags
+  if (!server?.startsWith('https://')) return serverSocket(server)
+  const token = (tokenFile ? readFlagFile('--token-file', tokenFile) : envToken)?.trim()
+  if (token && !/^[!-~]{1,1024}$/.test(token)) {
+    throw new ShoalError('usage', 'the token is malformed', {
+      next: 'pass only the one line that `shoal token create NAME --role ROLE` printed',
+    })
+  }
+  const ca = caFile ? readFlagFile('--ca-file', caFile) : undefined
+  if (ca !== undefined && !ca.includes('-----BEGIN CERTIFICATE-----')) {
+    throw new ShoalError('usage', `${caFile} contains no certificate in PEM format`, {
+      next: 'save the output of `shoal cluster ca` from a peer',
+    })
+  }
+  return { url: serverUrl(server), token, ca }
+}
+
+/** The address is not repeated in the error, because it may contain a secret. */
+function serverUrl(server: string): string {
+  // `URL` cannot tell whether the port 443 was given.
+  const [, host, port = defaults.apiPort] =
+    /^https:\/\/(\[[^\]]+\]|[^:/@?#]+)(?::(\d+))?\/?$/.exec(server) ?? []
+  const url = `https://${host}:${port}`
+  if (host !== undefined && URL.canParse(url)) return url
+  throw new ShoalError('usage', 'invalid daemon address', {
+    next: 'use --server https://HOST:PORT, and pass the token in SHOAL_TOKEN',
+  })
+}
+
+function readFlagFile(flag: string, path: string): string {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch (thrown) {
+    throw new ShoalError('usage', `cannot read the file of ${flag}`, {
+      why: (thrown as Error).message,
+    })
+  }
+}
+
 /**
  * Returns the API socket path for `server`, which is `unix:PATH`, an absolute path or unset.
  * @throws ShoalError `usage` for any other form.
  */
-export function serverSocket(server: string | undefined): string {
+function serverSocket(server: string | undefined): string {
   if (server === undefined || server === '') {
     return existsSync(systemSocket) ? systemSocket : peerPaths(defaultDir).apiSocket
   }
   const path = server.replace(/^unix:/, '')
   if (path !== '' && (path !== server || path.startsWith('/'))) return path
   throw new ShoalError('usage', `invalid daemon address "${server}"`, {
-    next: 'use --server unix:/path/to/shoal.sock',
+    next: 'use --server unix:/path/to/shoal.sock or --server https://HOST:PORT',
   })
 }
 

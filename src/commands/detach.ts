@@ -33,7 +33,7 @@ export default class Detach extends ShoalCommand {
     try {
       await api.call('device.detach', { params: { volume: args.volume }, query })
     } catch (thrown) {
-      if (!flags.force || !isDaemonDown(thrown)) throw thrown
+      if (!flags.force || !api.isLocal || !isDaemonDown(thrown)) throw thrown
       const { detachWithoutDaemon } = await import('../ublk/force-detach.ts')
       await detachWithoutDaemon(findRunDir(api.socketPath, flags.dir), args.volume)
     }

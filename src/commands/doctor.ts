@@ -1,6 +1,6 @@
 import { Flags } from '@oclif/core'
 import type { Reply } from '../api/contract.ts'
-import { ShoalCommand } from '../cli/base-command.ts'
+import { type ClientValues, ShoalCommand } from '../cli/base-command.ts'
 import { ShoalError } from '../common/errors.ts'
 import { exitCode } from '../common/exit-code.ts'
 import { runMachineChecks } from '../doctor/doctor.ts'
@@ -37,12 +37,13 @@ export default class Doctor extends ShoalCommand {
     if (flags['exit-code'] && hasProblem) process.exitCode = exitCode.degraded
   }
 
-  async #checks(flags: { server?: string | undefined; dir: string }): Promise<Checks> {
+  async #checks(flags: ClientValues & { dir: string }): Promise<Checks> {
+    const api = this.client(flags)
     try {
-      return (await this.client(flags).call('doctor.show')).checks
+      return (await api.call('doctor.show')).checks
     } catch (thrown) {
       const isUnreachable = thrown instanceof ShoalError && thrown.exit === exitCode.unreachable
-      if (!isUnreachable) throw thrown
+      if (!isUnreachable || !api.isLocal) throw thrown
       return runMachineChecks(flags.dir)
     }
   }

@@ -31,7 +31,9 @@ export default class Mount extends ShoalCommand {
     const request = { ...mountRequest(args, flags), takeover: flags.takeover === true }
     const fstab = new Fstab()
     if (flags.persist) await fstab.refuseForeignEntry(await canonicalDir(args.dir))
-    const mounter = new Mounter(this.client(flags), message => this.note(`warning: ${message}`))
+    const mounter = new Mounter(this.localClient(flags), message =>
+      this.note(`warning: ${message}`),
+    )
     const mounted = await mounter.mount(request)
     if (flags.persist) await fstab.set({ ...mounted, options: request.options })
     const { volume, dir, type, formatted } = mounted

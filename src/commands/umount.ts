@@ -17,7 +17,9 @@ export default class Umount extends ShoalCommand {
     const { args, flags } = await this.parse(Umount)
     const dir = await canonicalDir(args.dir)
     const fstab = new Fstab()
-    const mounter = new Mounter(this.client(flags), message => this.note(`warning: ${message}`))
+    const mounter = new Mounter(this.localClient(flags), message =>
+      this.note(`warning: ${message}`),
+    )
     const volume = (await mounter.volumeAt(dir)) ?? (await fstab.volumeAt(dir))
     if (volume === null) {
       throw new ShoalError('not_found', `no volume is mounted at ${dir}`, {

@@ -40,6 +40,39 @@ export const configKeys = {
       'Group that may access the API and NBD sockets, and therefore every volume. If the group ' +
       'does not exist, only root and the user that runs the daemon have access.',
   },
+  'api.remote': {
+    kind: 'flag',
+    default: true,
+    doc:
+      'Serve the API over TLS to clients that have a token, and to other peers for --peer. The ' +
+      'port is open only while this peer is a member of a cluster.',
+  },
+  'api.listen': {
+    kind: 'address',
+    default: null,
+    doc:
+      'Address on which to serve the API over TLS, as HOST:PORT. Default: `net.listen` with a ' +
+      'port that is 1000 higher, normally 8440.',
+  },
+  'api.advertise': {
+    kind: 'addresses',
+    default: [],
+    doc:
+      'Additional addresses at which clients reach the API, as HOST:PORT, such as a DNS name or ' +
+      'a load balancer. The certificate that the cluster issues covers their hosts.',
+  },
+  'api.cert_file': {
+    kind: 'text',
+    default: null,
+    doc:
+      'PEM file with a certificate chain to present to clients instead of the certificate that ' +
+      'the cluster issues. A replaced file takes effect within a minute.',
+  },
+  'api.key_file': {
+    kind: 'text',
+    default: null,
+    doc: 'PEM file with the unencrypted private key for `api.cert_file`.',
+  },
   'net.listen': {
     kind: 'address',
     default: '0.0.0.0:7440',

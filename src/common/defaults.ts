@@ -5,6 +5,8 @@
 export const defaults = {
   clusterName: 'shoal',
   tokenLifetime: '1h',
+  apiToken: { lifetime: '30d', lifetimeMax: '3650d' },
+  apiPort: 8440,
   maintenance: '30m',
   copies: 3,
   failureDomain: 'peer',

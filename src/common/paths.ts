@@ -22,6 +22,10 @@ export interface PeerPaths {
   deviceDir: string
   /** The peer's Ed25519 key, mode 0600. */
   identity: string
+  /** The cluster's Ed25519 key, mode 0600, on peers that have voted. */
+  authority: string
+  /** The certificate with which clients verify the remote API. */
+  caCertificate: string
   logDir: string
   controlLog: string
   dataLog: string
@@ -44,6 +48,8 @@ export function peerPaths(dir: string): PeerPaths {
     nbdSocket: join(run, 'nbd.sock'),
     deviceDir: join(run, 'devices'),
     identity: join(dir, 'identity.key'),
+    authority: join(dir, 'authority.key'),
+    caCertificate: join(dir, 'ca.pem'),
     logDir,
     controlLog: join(logDir, 'control.log'),
     dataLog: join(logDir, 'data.log'),

@@ -18,6 +18,7 @@ import type { Random } from '../common/random.ts'
 import { programVersion } from '../common/version.ts'
 import { ClusterPort } from '../data/cluster-port.ts'
 import type { DataEvent } from '../data/protocol.ts'
+import type { RemoteApi } from '../remote/remote-api.ts'
 import type { Devices } from '../ublk/devices.ts'
 import { unmountAll } from '../ublk/unmount.ts'
 import { listen } from './api/listener.ts'
@@ -60,6 +61,7 @@ export class Control {
   #lock: number | undefined
   #link: DataLink | undefined
   #app: FastifyInstance | undefined
+  #remote: RemoteApi | undefined
   #devices: Devices | undefined
   #loop: ReconcileLoop | undefined
   #feed: GossipFeed | undefined
@@ -115,9 +117,12 @@ export class Control {
     await writeDataConfig(paths, dataConfig(config, paths, availableParallelism()))
     this.#feed = this.#feedGossip(cluster)
     link.start()
+    this.#remote = services.remote
+    this.#remote.start(this.#app.routing, log)
     this.peer.onChange(() => {
       this.#loop?.wake()
       this.#feed?.wake()
+      this.#remote?.wake()
     })
     this.#stopAddressWatch = watchAddresses({
       clock,
@@ -141,6 +146,7 @@ export class Control {
     this.#loop?.stop()
     this.#feed?.stop()
     this.#stopAddressWatch()
+    this.#remote?.stop()
     await this.#app?.close()
     await this.#init.gossip.stop()
     await this.#link?.stop(dataStopMs)

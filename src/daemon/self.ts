@@ -6,7 +6,7 @@ import type { Self } from '../cluster/membership/membership.ts'
 import type { Clock } from '../common/clock.ts'
 import type { Config } from '../common/config.ts'
 import { ShoalError } from '../common/errors.ts'
-import { isWildcard } from '../common/host-port.ts'
+import { isWildcard, parseHostPort } from '../common/host-port.ts'
 import { isName } from '../common/names.ts'
 import type { Address } from '../data/state.ts'
 
@@ -52,16 +52,18 @@ export function peerNameOf(configured: string | null, host: string): string {
 export function addressesOf(config: Config, hosts: readonly string[] = ownHosts()): Address[] {
   const advertised = config['net.advertise']
   const data = advertised.length > 0 ? advertised : reachable(config['net.listen'], hosts)
-  const gossip = config['gossip.enabled'] ? gossipAddresses(config, hosts) : []
+  const gossip = config['gossip.enabled']
+    ? serviceAddresses(config, gossipListen(config), hosts)
+    : []
   return [
     ...data.map(address => ({ role: 'data' as const, address })),
     ...gossip.map(address => ({ role: 'gossip' as const, address })),
   ]
 }
 
-/** If other peers need `net.advertise` to reach this host, they need it for gossip too. */
-function gossipAddresses(config: Config, hosts: readonly string[]): string[] {
-  const [listen, advertised] = [gossipListen(config), config['net.advertise']]
+/** If other peers need `net.advertise` to reach this host, they need it for every service. */
+function serviceAddresses(config: Config, listen: string, hosts: readonly string[]): string[] {
+  const advertised = config['net.advertise']
   if (advertised.length === 0 || !isWildcard(listen)) return reachable(listen, hosts)
   const { port } = splitPort(listen)
   return [...new Set(advertised.map(address => `${splitPort(address).host}:${port}`))]
@@ -74,6 +76,38 @@ function gossipAddresses(config: Config, hosts: readonly string[]): string[] {
 export function gossipListen(config: Config): string {
   const { host, port } = splitPort(config['net.listen'])
   return config['gossip.listen'] ?? `${host}:${port && (port < 65_535 ? port + 1 : port - 1)}`
+}
+
+/** Keeps the API's default port clear of the ports of a second peer on the same host. */
+const apiPortOffset = 1_000
+
+/** Returns the address of the remote API, or null if it is disabled. */
+export function apiListen(config: Config): string | null {
+  if (!config['api.remote']) return null
+  const { host, port } = splitPort(config['net.listen'])
+  const offset = port + apiPortOffset <= 65_535 ? apiPortOffset : -apiPortOffset
+  return config['api.listen'] ?? `${host}:${port && port + offset}`
+}
+
+/** Returns the addresses of the remote API, and the hosts that its certificate must cover. */
+export function apiNames(
+  config: Config,
+  hosts: readonly string[] = ownHosts(),
+  machine = hostname(),
+): { addresses: string[]; hosts: string[] } {
+  const listen = apiListen(config)
+  if (listen === null) return { addresses: [], hosts: [] }
+  const own = serviceAddresses(config, listen, hosts)
+  const addresses = [...new Set([...config['api.advertise'], ...own])]
+  const others = [
+    machine,
+    peerNameOf(config['peer.name'], machine),
+    'localhost',
+    '127.0.0.1',
+    '[::1]',
+  ]
+  const names = [...addresses, ...reachable(listen, hosts), ...others.map(host => `${host}:0`)]
+  return { addresses, hosts: [...new Set(names.flatMap(one => parseHostPort(one)?.host ?? []))] }
 }
 
 function splitPort(listen: string): { host: string; port: number } {

@@ -26,6 +26,8 @@ export interface DemoPeer {
   dir: string
   data_port: number
   gossip_port: number
+  /** The port of the remote API. A peer without one does not serve it. */
+  api_port?: number
   /** The number of disks added so far. If one of them is missing, the operator removed it. */
   disks?: number
   /** Set if the operator removed the peer: `leaving` while its data is rebuilt, then `gone`. */
@@ -72,7 +74,7 @@ export function countMissingPeers({ peers }: DemoRequest, present: Demo | undefi
 
 /**
  * Extends the `present` demo, if any, to satisfy the request. A demo only grows. `freePort` is
- * called twice per new peer.
+ * called three times per new peer.
  * @throws ShoalError as `checkRequest` does.
  */
 export function planDemo(
@@ -86,7 +88,8 @@ export function planDemo(
     // The name of a removed peer is not reused, because its directory still exists.
     const name = peerName(peers.length)
     const dir = join(request.dir, name)
-    peers.push({ name, id: null, dir, data_port: freePort(), gossip_port: freePort() })
+    const ports = { data_port: freePort(), gossip_port: freePort(), api_port: freePort() }
+    peers.push({ name, id: null, dir, ...ports })
   }
   return {
     format: 1,
@@ -159,6 +162,11 @@ export function serverOf(peer: DemoPeer): string {
   return `unix:${peerPaths(peer.dir).apiSocket}`
 }
 
+/** Returns the address of the peer's remote API, or null if it has none. */
+export function urlOf({ api_port }: DemoPeer): string | null {
+  return api_port === undefined ? null : `https://127.0.0.1:${api_port}`
+}
+
 /** The memory budget per peer, small enough to run three peers on a small machine. */
 const memory = '128MiB'
 
@@ -168,6 +176,8 @@ export function peerSettings(peer: DemoPeer): string {
     '# Configuration of a demo peer; see shoal.toml(5).',
     '[peer]',
     `name = "${peer.name}"`,
+    '[api]',
+    peer.api_port === undefined ? 'remote = false' : `listen = "127.0.0.1:${peer.api_port}"`,
     '[net]',
     `listen = "127.0.0.1:${peer.data_port}"`,
     '[gossip]',

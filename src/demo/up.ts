@@ -56,6 +56,7 @@ export async function demoUp(request: DemoRequest, report: Report): Promise<Demo
     const volume = demo.has_volume ? await serveVolume(demo, report) : null
     await Promise.all(members(demo).map(peer => awaitExports(demo, peer)))
     await awaitVoters(demo)
+    await Promise.all(members(demo).map(peer => awaitRemoteApi(peer, report)))
     return demoView(demo, volume)
   })
 }
@@ -107,7 +108,7 @@ async function prepare(
   random: Random,
 ): Promise<Demo> {
   if (!present) requireEmpty(request.dir)
-  const ports = await findFreePorts(2 * countMissingPeers(request, present), random)
+  const ports = await findFreePorts(3 * countMissingPeers(request, present), random)
   const demo = planDemo(request, present, () => ports.pop()!)
   writeDemo(demo)
   return demo
@@ -202,6 +203,16 @@ async function awaitVoters(demo: Demo): Promise<void> {
     const { voters } = await api.call('cluster.show')
     return voters.length > 1 ? true : undefined
   })
+}
+
+/** Waits for the peer's certificate. The demo is usable without it, so a failure is only reported. */
+async function awaitRemoteApi(peer: DemoPeer, report: Report): Promise<void> {
+  if (peer.api_port === undefined) return
+  const problem = await poll(settleMs, pollMs, async () => {
+    const remote = await apiOf(peer).call('remote.show')
+    return remote.urls.length > 0 ? null : (remote.problem ?? undefined)
+  })
+  if (problem !== null) report(`${peer.name}: ${problem ?? 'the remote API is not ready yet'}`)
 }
 
 async function serveVolume(demo: Demo, report: Report): Promise<VolumeView> {

@@ -3,8 +3,9 @@
 import type { Reply } from '../api/contract.ts'
 import { poll } from '../common/clock.ts'
 import { isInPath, programPath } from '../common/os/program-path.ts'
+import { peerPaths } from '../common/paths.ts'
 import { apiOf, findProcesses } from './peer-process.ts'
-import { type Demo, members, nextCommands, serverOf, volumeName } from './plan.ts'
+import { type Demo, members, nextCommands, serverOf, urlOf, volumeName } from './plan.ts'
 
 /** One peer. `pid` (control process) and `data_pid` are null if that process is not running. */
 export interface DemoPeerView {
@@ -15,6 +16,9 @@ export interface DemoPeerView {
   pid: number | null
   data_pid: number | null
   server: string
+  /** The address of the remote API, and the certificate that verifies it. */
+  url: string | null
+  ca_file: string
   dir: string
 }
 
@@ -29,6 +33,8 @@ export interface VolumeView {
 /** The state of a whole demo. */
 export interface DemoView {
   dir: string
+  /** The certificate that verifies the `url` of every peer. */
+  ca_file: string
   peers: DemoPeerView[]
   volume: VolumeView | null
 }
@@ -37,6 +43,7 @@ export interface DemoView {
 export function demoView(demo: Demo, volume: VolumeView | null): DemoView {
   return {
     dir: demo.dir,
+    ca_file: peerPaths((members(demo)[0] ?? demo.peers[0]!).dir).caCertificate,
     peers: demo.peers.map(peer => {
       const { control, data } = findProcesses(peer)
       return {
@@ -46,6 +53,8 @@ export function demoView(demo: Demo, volume: VolumeView | null): DemoView {
         pid: control?.pid ?? null,
         data_pid: data?.pid ?? null,
         server: serverOf(peer),
+        url: urlOf(peer),
+        ca_file: peerPaths(peer.dir).caCertificate,
         dir: peer.dir,
       }
     }),

@@ -15,7 +15,8 @@ const allowedImports: Record<string, readonly string[]> = {
   disk: ['data', 'native'],
   ublk: ['data', 'native'],
   doctor: ['data'],
-  api: ['cluster', 'volume', 'disk', 'ublk', 'data', 'placement', 'doctor'],
+  remote: ['data', 'gossip/membership/identity', 'gossip/membership/keys'],
+  api: ['cluster', 'volume', 'disk', 'ublk', 'data', 'placement', 'doctor', 'remote'],
   mount: ['api/client', 'api/contract', 'native'],
   demo: ['api/client', 'api/contract'],
   cli: ['api/client', 'api/contract', 'demo', 'mount', 'placement'],
@@ -31,6 +32,7 @@ const allowedImports: Record<string, readonly string[]> = {
     'ublk',
     'volume',
     'doctor',
+    'remote',
   ],
 }
 

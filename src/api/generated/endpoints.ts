@@ -67,4 +67,9 @@ export const endpoints = {
   'task.resume': 'POST /v1/tasks/:id/resume',
   'task.limits': 'GET /v1/tasks/:id/limits',
   'task.set': 'POST /v1/tasks/:id/limits',
+  'token.create': 'POST /v1/tokens',
+  'token.list': 'GET /v1/tokens',
+  'token.revoke': 'DELETE /v1/tokens/:name',
+  'token.whoami': 'GET /v1/whoami',
+  'remote.show': 'GET /v1/remote',
 } as const

@@ -221,6 +221,7 @@ export const clusterRoutes = {
   'peer.maintenance': define(
     {
       endpoint: 'POST /v1/peers/:name/maintenance',
+      role: 'operator',
       summary: 'Put a peer into maintenance for a duration; 0 ends maintenance',
       params: ByName,
       body: Type.Object({

@@ -31,6 +31,7 @@ export const deviceRoutes = {
   'device.attach': define(
     {
       endpoint: 'POST /v1/devices',
+      role: 'operator',
       summary: 'Attach a volume on this peer',
       body: Type.Object({
         volume: Name,
@@ -46,6 +47,7 @@ export const deviceRoutes = {
   'device.detach': define(
     {
       endpoint: 'DELETE /v1/devices/:volume',
+      role: 'operator',
       summary: 'Detach a volume from this peer',
       params: Type.Object({ volume: Name }),
       query: Force,
@@ -62,6 +64,7 @@ export const deviceRoutes = {
   'export.create': define(
     {
       endpoint: 'POST /v1/exports',
+      role: 'operator',
       summary: 'Export a volume over NBD on a unix socket of this peer',
       body: Type.Object({
         volume: Name,
@@ -73,7 +76,13 @@ export const deviceRoutes = {
     ({ services, body }) => services.exports.create(body.volume, body.takeover === true),
   ),
   'export.delete': define(
-    { endpoint: 'DELETE /v1/exports/:id', summary: 'Delete an export', params: ById, query: Force },
+    {
+      endpoint: 'DELETE /v1/exports/:id',
+      role: 'operator',
+      summary: 'Delete an export',
+      params: ById,
+      query: Force,
+    },
     async ({ services, params, query }) => {
       await services.exports.delete(params.id, query.force === true)
       return null
@@ -82,6 +91,7 @@ export const deviceRoutes = {
   'export.delete_of_volume': define(
     {
       endpoint: 'DELETE /v1/volumes/:name/export',
+      role: 'operator',
       summary: 'Delete the export of a volume',
       params: Type.Object({ name: Name }),
       query: Force,

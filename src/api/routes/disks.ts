@@ -50,6 +50,7 @@ export const diskRoutes = {
   'disk.scan': define(
     {
       endpoint: 'GET /v1/disks/candidates',
+      role: 'admin',
       summary: 'List the block devices of this peer',
       reply: Type.Array(CandidateSchema),
       worksWithoutCluster: true,

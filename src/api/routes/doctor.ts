@@ -15,6 +15,7 @@ export const doctorRoutes = {
   'doctor.show': define(
     {
       endpoint: 'GET /v1/doctor',
+      role: 'operator',
       summary: 'Check the machine, this peer and the cluster; the most severe results come first',
       reply: Type.Object({ checks: Type.Array(CheckSchema) }),
       worksWithoutCluster: true,

@@ -2,6 +2,7 @@
 // a change and return the resulting placement plan.
 import { type Static, Type } from 'typebox'
 import { ShoalError } from '../../common/errors.ts'
+import { requireRole } from '../../common/roles.ts'
 import { define } from '../route.ts'
 import { DomainLimits, Labels, Name, Nullable, OrNull, PgCount, Strict } from './schemas.ts'
 
@@ -121,7 +122,9 @@ export const placementRoutes = {
   'placement.plan': define(
     {
       endpoint: 'POST /v1/placement/plan',
+      role: 'operator',
       summary: 'Show what data a change would move, without applying it',
+      isReadOnly: true,
       body: Type.Object({
         change: Change,
         bytes_per_second: BytesPerSecond,
@@ -133,7 +136,9 @@ export const placementRoutes = {
   'placement.change': define(
     {
       endpoint: 'POST /v1/placement/changes',
-      summary: 'Apply a change that moves data: a drain, a weight, failure domains or a policy',
+      role: 'operator',
+      summary:
+        'Apply a change that moves data: a drain or, as admin, a weight, domains or a policy',
       body: Type.Object({
         change: Change,
         allow_short: Type.Optional(Type.Boolean()),
@@ -141,8 +146,10 @@ export const placementRoutes = {
       }),
       reply: PlanSchema,
     },
-    ({ services, body }) => {
+    ({ services, caller, body }) => {
       const { change } = body
+      // The other changes can reduce redundancy.
+      if (!('state' in change)) requireRole(caller, 'admin', `the change ${change.type}`)
       const isRemoval = 'state' in change && !settableStates.includes(change.state)
       if (isRemoval || change.type === 'disk_add' || change.type === 'none') throw planOnlyError()
       const { allow_short: mayBeShort, bytes_per_second: bytesPerSecond } = body

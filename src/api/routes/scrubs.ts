@@ -73,6 +73,7 @@ export const scrubRoutes = {
   'volume.scrub': define(
     {
       endpoint: 'POST /v1/volumes/:name/scrub',
+      role: 'operator',
       summary: 'Start verifying every replica of a volume and repairing corrupt blocks',
       params: ByName,
       reply: ScrubSchema,
@@ -101,6 +102,7 @@ export const scrubRoutes = {
   'disk.check': define(
     {
       endpoint: 'POST /v1/disks/:id/check',
+      role: 'operator',
       summary: 'Start verifying all data and metadata on a disk of this peer',
       params: ById,
       reply: CheckSchema,

@@ -49,6 +49,7 @@ export const taskRoutes = {
   'task.pause': define(
     {
       endpoint: 'POST /v1/tasks/:id/pause',
+      role: 'operator',
       summary: 'Pause the rebalance',
       params: ByTask,
       reply: LimitsSchema,
@@ -58,6 +59,7 @@ export const taskRoutes = {
   'task.resume': define(
     {
       endpoint: 'POST /v1/tasks/:id/resume',
+      role: 'operator',
       summary: 'Resume the rebalance',
       params: ByTask,
       reply: LimitsSchema,
@@ -79,6 +81,7 @@ export const taskRoutes = {
   'task.set': define(
     {
       endpoint: 'POST /v1/tasks/:id/limits',
+      role: 'operator',
       summary: 'Set the concurrency and rate limits',
       params: ByTask,
       body: Type.Object({

@@ -123,6 +123,7 @@ export const volumeRoutes = {
   'volume.create': define(
     {
       endpoint: 'POST /v1/volumes',
+      role: 'operator',
       summary: 'Create a thin-provisioned volume',
       body: Type.Object({
         name: Type.String(),
@@ -138,6 +139,7 @@ export const volumeRoutes = {
   'volume.resize': define(
     {
       endpoint: 'POST /v1/volumes/:name/resize',
+      role: 'operator',
       summary: 'Grow a volume',
       params: ByName,
       body: Type.Object({ size: Type.Integer({ description: 'bytes' }) }),
@@ -148,6 +150,7 @@ export const volumeRoutes = {
   'volume.rename': define(
     {
       endpoint: 'POST /v1/volumes/:name/rename',
+      role: 'operator',
       summary: 'Rename a volume',
       params: ByName,
       body: Type.Object({
@@ -181,6 +184,7 @@ export const volumeRoutes = {
   'volume.delete': define(
     {
       endpoint: 'DELETE /v1/volumes/:name',
+      role: 'operator',
       summary: 'Delete a volume and its data',
       params: ByName,
     },

@@ -1,7 +1,7 @@
 import { Args, Flags } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
-import { confirmFlags } from '../../cli/base-command.ts'
+import { type ClientValues, confirmFlags } from '../../cli/base-command.ts'
 import { type Change, ChangeCommand, changeFlags } from '../../cli/change-command.ts'
 import { sleep } from '../../common/clock.ts'
 import { defaults } from '../../common/defaults.ts'
@@ -97,10 +97,9 @@ async function nextStep(api: ApiClient): Promise<string> {
   return `add disks on more peers to get ${defaults.copies} replicas, or ${create}`
 }
 
-interface DiskFlags {
+interface DiskFlags extends ClientValues {
   size?: string | undefined
   class?: string | undefined
-  server?: string | undefined
 }
 
 /**

@@ -1,5 +1,5 @@
 import { Args, Flags } from '@oclif/core'
-import { confirmFlags } from '../../cli/base-command.ts'
+import { type ClientValues, confirmFlags } from '../../cli/base-command.ts'
 import { ChangeCommand, changeFlags, type PolicyChange } from '../../cli/change-command.ts'
 import type { ConfirmValues } from '../../cli/confirm.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
@@ -96,7 +96,7 @@ export default class PolicySet extends ChangeCommand {
       await this.#reportMinInSync(name, flags)
   }
 
-  async #reportMinInSync(name: string, flags: { server?: string | undefined }): Promise<void> {
+  async #reportMinInSync(name: string, flags: ClientValues): Promise<void> {
     const policy = await this.client(flags).call('policy.show', { params: { name } })
     this.note(`writes need ${policy.min_in_sync} of ${policy.copies} replicas in sync`)
     const wanted = defaultMinInSync(policy.copies)
@@ -108,10 +108,10 @@ export default class PolicySet extends ChangeCommand {
 
   async #confirmFewerReplicas(
     name: string,
-    flags: ConfirmValues & {
-      copies?: number | undefined
-      server?: string | undefined
-    },
+    flags: ConfirmValues &
+      ClientValues & {
+        copies?: number | undefined
+      },
   ): Promise<void> {
     if (flags.copies === undefined) return
     const policy = await this.client(flags).call('policy.show', { params: { name } })

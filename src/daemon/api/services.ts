@@ -7,7 +7,7 @@ import { Capacity } from '../../cluster/capacity/capacity.ts'
 import { type DiskSpaces, reportedSpace, usedBytesOf } from '../../cluster/capacity/disk-space.ts'
 import { type Fullness, fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { type FlapBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
-import { clusterStatus, taskView } from '../../cluster/health/status.ts'
+import { clusterStatus, type Finding, taskView } from '../../cluster/health/status.ts'
 import { Membership, noCluster, type Self } from '../../cluster/membership/membership.ts'
 import { Peers } from '../../cluster/membership/peers.ts'
 import { maxReplicasWithout } from '../../cluster/planning/placement-input.ts'
@@ -31,6 +31,9 @@ import type { Address, ClusterState } from '../../data/state.ts'
 import { Disks } from '../../disk/disks.ts'
 import { assessRemoval } from '../../disk/removal.ts'
 import { runDoctor } from '../../doctor/doctor.ts'
+import { Forwarder } from '../../remote/forwarder.ts'
+import { RemoteApi } from '../../remote/remote-api.ts'
+import { ApiTokens } from '../../remote/tokens.ts'
 import { Devices } from '../../ublk/devices.ts'
 import { loadDriver } from '../../ublk/drivers.ts'
 import { DeviceLinks } from '../../ublk/links.ts'
@@ -42,7 +45,7 @@ import { Volumes } from '../../volume/volumes.ts'
 import { diskListFault, diskListFindings } from '../directory/disk-list.ts'
 import type { Gossip } from '../gossip/port.ts'
 import type { PeerState } from '../peer-state.ts'
-import { addressesOf } from '../self.ts'
+import { addressesOf, apiListen, apiNames } from '../self.ts'
 import { controlMetrics } from './metrics.ts'
 import { topologyMap } from './topology-map.ts'
 
@@ -73,11 +76,14 @@ export function buildServices(init: ServicesInit): Services {
   const movement = new Movement(cluster, spaces, clock)
   const backoffs = (state: ClusterState) =>
     flapBackoffs(state, clock.nowMs(), config['reconcile.hold_back_max'])
-  const status = () => readStatus(cluster, peer, movement, backoffs, localFacts(config, paths))
+  const access = accessServices(init)
+  const status = () =>
+    readStatus(cluster, peer, movement, backoffs, localFacts(config, paths, access.remote))
   const seen = () => readObservations(cluster, peer)
   const presenceOf: PresenceOf = id => peer.presenceOf(id)
   const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
   return {
+    ...access,
     membership: new Membership(cluster, self, presenceOf, peer),
     peers: new Peers(cluster, {
       assessRemoval: (state, disks, there) =>
@@ -86,15 +92,7 @@ export function buildServices(init: ServicesInit): Services {
       seen,
       nowMs: () => clock.nowMs(),
     }),
-    disks: new Disks(cluster, {
-      used: () => peer.remoteUsedBytes(),
-      writes: () => peer.remoteWriteLatencies(),
-      seen,
-      maxReplicasWithout,
-      selfId,
-      failTask: (id, message) => peer.tasks.fail(id, message),
-      listFault: () => diskListFault(paths.dir)?.why ?? null,
-    }),
+    disks: diskService(init),
     policies: new Policies(cluster, presenceOf),
     capacity: new Capacity(cluster, { spaces, seen, usage }),
     stats: new Stats(cluster, {
@@ -128,8 +126,48 @@ export function buildServices(init: ServicesInit): Services {
   }
 }
 
-function localFacts(config: Config, paths: PeerPaths) {
-  return { addresses: addressesNow(config), ownFindings: diskListFindings(paths.dir) }
+function diskService({ cluster, paths, peer }: ServicesInit): Disks {
+  return new Disks(cluster, {
+    used: () => peer.remoteUsedBytes(),
+    writes: () => peer.remoteWriteLatencies(),
+    seen: () => readObservations(cluster, peer),
+    maxReplicasWithout,
+    selfId: () => peer.peerId,
+    failTask: (id, message) => peer.tasks.fail(id, message),
+    listFault: () => diskListFault(paths.dir)?.why ?? null,
+  })
+}
+
+/** Creates the services behind the remote API. */
+function accessServices({ cluster, config, paths, peer, clock }: ServicesInit) {
+  const selfId = () => peer.peerId
+  const recordEvent: Services['recordEvent'] = event =>
+    cluster.propose({ type: 'record_event', ...event })
+  return {
+    clock,
+    recordEvent,
+    tokens: new ApiTokens(cluster, clock),
+    forwarder: new Forwarder(cluster, { id: selfId, identityPath: paths.identity }),
+    remote: new RemoteApi({
+      ...{ cluster, paths, clock, selfId },
+      listen: apiListen(config),
+      names: () => apiNames(config),
+      certFile: config['api.cert_file'],
+      keyFile: config['api.key_file'],
+    }),
+  }
+}
+
+function localFacts(config: Config, paths: PeerPaths, remote: RemoteApi) {
+  const ownFindings = [...diskListFindings(paths.dir), ...remoteApiFindings(remote)]
+  return { addresses: addressesNow(config), ownFindings }
+}
+
+function remoteApiFindings({ fault }: RemoteApi): Finding[] {
+  if (!fault) return []
+  const message = [fault.message, fault.why ?? []].flat().join(': ')
+  const next = fault.next ?? 'check the daemon log'
+  return [{ health: 'warn', code: 'remote_api_failed', message, next }]
 }
 
 /** Returns no addresses if they cannot be read, for example without a free file descriptor. */

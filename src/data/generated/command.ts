@@ -2,6 +2,7 @@
 // Generated from Rust by native/crates/control/tests/generated.rs. Do not edit: run `npm run fix`.
 import type {
   Address,
+  CertificateRequest,
   DiskClass,
   DiskId,
   Domains,
@@ -18,6 +19,7 @@ import type {
   PolicyId,
   ReadMode,
   Redundancy,
+  Role,
   ScrubResult,
   SettingsRecord,
   Severity,
@@ -671,6 +673,54 @@ export type Command =
       volume: VolumeId
       /** The readable blocks, in ascending order and without overlap. */
       ranges: Array<BlockRange>
+    }
+  | {
+      /** Registers a token for the remote API. */
+      type: 'create_api_token'
+      /** The name of the token, which must be unused. */
+      name: string
+      /** The SHA-256 of the token. */
+      hash: string
+      /** What the token's holder may do. */
+      role: Role
+      /** The lifetime in ms, counted from the current cluster time. */
+      ttl_ms: number
+    }
+  | {
+      /** Deletes a token of the remote API. */
+      type: 'revoke_api_token'
+      /** The name of the token. */
+      name: string
+    }
+  | {
+      /** Registers where a peer serves the remote API. A changed request drops the peer's certificate. */
+      type: 'set_api_endpoint'
+      /** The serving peer. */
+      peer: PeerId
+      /** Absent if the peer no longer serves the remote API. */
+      request: CertificateRequest | null
+    }
+  | {
+      /** Publishes the certificate authority of the remote API. Rejected if there already is one. */
+      type: 'set_api_ca'
+      /** The self-signed certificate, in PEM format. */
+      certificate: string
+    }
+  | {
+      /** Publishes a peer's certificate for the remote API. */
+      type: 'set_api_certificate'
+      /** The serving peer. */
+      peer: PeerId
+      /** The peer's current request, for compare-and-set. */
+      request: CertificateRequest
+      /** The certificate, in PEM format. */
+      certificate: string
+    }
+  | {
+      /** Selects the policy whose number of replicas the leader raises as peers are added. */
+      type: 'set_automatic_policy'
+      /** Absent if no policy is adjusted. */
+      policy: PolicyId | null
     }
 
 /** The subject of an eviction. */

@@ -3,6 +3,8 @@
 import type { Command, Fault, Outcome, PgId, RejectionSubject } from './command.ts'
 import type {
   Address,
+  ApiEndpointRecord,
+  ApiTokenRecord,
   ClusterState,
   DamageRecord,
   DiskClass,
@@ -931,6 +933,17 @@ export type StateView = {
   exports: Array<ExportRecord>
   /** The join tokens, by hash. */
   tokens: Array<TokenRecord>
+  /** The tokens of the remote API, by name. */
+  api_tokens: Array<ApiTokenRecord>
+  /**
+   * The certificate of the authority that signs the certificates of the remote API, in PEM
+   * format.
+   */
+  api_ca: string | null
+  /** The peers that serve the remote API. */
+  api_endpoints: Array<ApiEndpointRecord>
+  /** The policy whose number of replicas the leader raises as peers are added. */
+  automatic_policy: PolicyId | null
   /** The limits for rebalancing. */
   movement: MovementRecord
   /** The timeouts of automatic maintenance. */

@@ -12,6 +12,30 @@ export type Address = {
 /** The service behind an address. */
 export type AddressRole = 'data' | 'control' | 'gossip'
 
+/** Where a peer serves the remote API, and with which certificate. */
+export type ApiEndpointRecord = {
+  /** The peer that serves it. */
+  peer: PeerId
+  /** What the peer registered. */
+  request: CertificateRequest
+  /** The certificate for `request` in PEM format, once the leader has issued it. */
+  certificate: string | null
+}
+
+/** A bearer token for the remote API. Only its hash is stored. */
+export type ApiTokenRecord = {
+  /** Unique within the cluster. */
+  name: string
+  /** The SHA-256 of the token. */
+  hash: string
+  /** What the token's holder may do. */
+  role: Role
+  /** When the token was created, in ms of cluster time. */
+  created_ms: number
+  /** The expiry, in ms of cluster time. */
+  expires_ms: number
+}
+
 /** A peer's exclusive use of a volume. */
 export type AttachmentRecord = {
   /** The peer that exposes the volume. */
@@ -24,6 +48,16 @@ export type AttachmentRecord = {
   read_only: boolean
   /** The number of device queues; 0 lets the peer choose. */
   queues: number
+}
+
+/** The key and the names for which a peer needs a certificate. */
+export type CertificateRequest = {
+  /** The addresses at which other peers reach the API, as `host:port`. */
+  addresses: Array<string>
+  /** The host names and IP addresses that the certificate covers. */
+  hosts: Array<string>
+  /** The public key, as a base64-encoded SubjectPublicKeyInfo. */
+  public_key: string
 }
 
 /** The cluster state as this peer has applied it, and this peer's view of the consensus group. */
@@ -80,6 +114,17 @@ export type ClusterState = {
   exports: Array<ExportRecord>
   /** The join tokens, by hash. */
   tokens: Array<TokenRecord>
+  /** The tokens of the remote API, by name. */
+  api_tokens: Array<ApiTokenRecord>
+  /**
+   * The certificate of the authority that signs the certificates of the remote API, in PEM
+   * format.
+   */
+  api_ca: string | null
+  /** The peers that serve the remote API. */
+  api_endpoints: Array<ApiEndpointRecord>
+  /** The policy whose number of replicas the leader raises as peers are added. */
+  automatic_policy: PolicyId | null
   /** The limits for rebalancing. */
   movement: MovementRecord
   /** The timeouts of automatic maintenance. */
@@ -469,6 +514,9 @@ export type RivalPeer = {
   /** Whether this peer has stopped serving in favor of the other recovery. */
   gives_way: boolean
 }
+
+/** A set of permitted API operations. Each role includes the ones before it. */
+export type Role = 'viewer' | 'operator' | 'admin'
 
 /** A requested scrub of all replicas of a volume. */
 export type ScrubRecord = {

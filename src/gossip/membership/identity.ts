@@ -1,5 +1,6 @@
 // Reads this peer's key file, which the data process writes (docs/internals/formats/wire.md,
-// section 5). Gossip uses the key for libp2p connections and to sign records.
+// section 5). Gossip uses the key for libp2p connections and to sign records. The remote
+// API derives its TLS keys from it, and from the authority's key file, which has the same format.
 import { createHash } from 'node:crypto'
 import { open } from 'node:fs/promises'
 import { ShoalError } from '../../common/errors.ts'
@@ -17,14 +18,19 @@ const keyBytes = 32
 const sumBytes = 8
 const fileBytesMax = 256
 const readableByOthers = 0o077
-const linePattern = /^shoal-key-1 peer ([A-Za-z0-9_-]+)\n$/
+
+/** Whose key a file holds. */
+export type KeyRole = 'peer' | 'authority'
 
 /**
  * Loads the key file. Returns undefined if it does not exist, as before the peer joins a cluster.
  * @throws ShoalError `io` if it cannot be opened, or `refused` if it is damaged or accessible to
  *   other users.
  */
-export async function loadIdentity(path: string): Promise<Identity | undefined> {
+export async function loadIdentity(
+  path: string,
+  role: KeyRole = 'peer',
+): Promise<Identity | undefined> {
   const file = await open(path, 'r').catch((thrown: NodeJS.ErrnoException) => {
     if (thrown.code === 'ENOENT') return undefined
     throw new ShoalError('io', `${path} cannot be read`, { why: thrown.message })
@@ -34,7 +40,7 @@ export async function loadIdentity(path: string): Promise<Identity | undefined> 
     const { mode, size } = await file.stat()
     if ((mode & readableByOthers) !== 0) throw exposed(path, mode)
     if (size > fileBytesMax) throw damaged(path, `the file is too large: ${size} bytes`)
-    return parseIdentity(await file.readFile('utf8'), path)
+    return parseIdentity(await file.readFile('utf8'), path, role)
   } finally {
     await file.close()
   }
@@ -44,14 +50,15 @@ export async function loadIdentity(path: string): Promise<Identity | undefined> 
  * Parses the contents of a key file. `path` is used only in errors.
  * @throws ShoalError `refused` if the contents are damaged.
  */
-export function parseIdentity(text: string, path: string): Identity {
-  const match = linePattern.exec(text)
-  if (!match) throw damaged(path, 'the file does not contain a peer key')
+export function parseIdentity(text: string, path: string, role: KeyRole = 'peer'): Identity {
+  const match = new RegExp(`^shoal-key-1 ${role} ([A-Za-z0-9_-]+)\n$`).exec(text)
+  if (!match)
+    throw damaged(path, `the file does not contain ${role === 'peer' ? 'a' : 'an'} ${role} key`)
   const bytes = Buffer.from(match[1]!, 'base64url')
   if (bytes.length !== seedBytes + keyBytes + sumBytes || bytes.toString('base64url') !== match[1])
     throw damaged(path, `the key is malformed (${bytes.length} bytes)`)
   const keys = bytes.subarray(0, seedBytes + keyBytes)
-  const sum = createHash('sha256').update('shoal-key-1 peer').update(keys).digest()
+  const sum = createHash('sha256').update(`shoal-key-1 ${role}`).update(keys).digest()
   if (!sum.subarray(0, sumBytes).equals(bytes.subarray(seedBytes + keyBytes)))
     throw damaged(path, 'the checksum does not match')
   const seed = Uint8Array.from(keys.subarray(0, seedBytes))

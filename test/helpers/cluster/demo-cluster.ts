@@ -30,6 +30,8 @@ export interface PeerInfo {
   pid: number | null
   data_pid: number | null
   server: string
+  url: string
+  ca_file: string
   dir: string
 }
 

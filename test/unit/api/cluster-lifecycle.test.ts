@@ -239,7 +239,7 @@ function follow(fixture: ApiFixture, lastId: string | undefined, onText: (text: 
   const outgoing = request(
     {
       socketPath: fixture.api.socketPath,
-      path: '/v1/events',
+      path: '/v1/events/stream',
       headers: lastId === undefined ? {} : { 'last-event-id': lastId },
     },
     incoming => {

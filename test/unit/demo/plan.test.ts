@@ -41,11 +41,17 @@ function ports(): () => number {
 demo('names peers p1, p2, … each with its own directory and ports', () => {
   const planned = planDemo(request, undefined, ports())
   assert.equal(
-    planned.peers.map(peer => [peer.name, peer.dir, peer.data_port, peer.gossip_port]),
+    planned.peers.map(peer => [
+      peer.name,
+      peer.dir,
+      peer.data_port,
+      peer.gossip_port,
+      peer.api_port,
+    ]),
     [
-      ['p1', '/d/p1', 20_000, 20_001],
-      ['p2', '/d/p2', 20_002, 20_003],
-      ['p3', '/d/p3', 20_004, 20_005],
+      ['p1', '/d/p1', 20_000, 20_001, 20_002],
+      ['p2', '/d/p2', 20_003, 20_004, 20_005],
+      ['p3', '/d/p3', 20_006, 20_007, 20_008],
     ],
   )
 })
@@ -109,7 +115,7 @@ demo('writes a configuration that the daemon accepts', () => {
   writeFileSync(path, peerSettings(peer))
   const config = loadConfig({ file: path })
   assert.is(config['peer.name'], 'p2')
-  assert.is(config['net.listen'], '127.0.0.1:20002')
+  assert.is(config['net.listen'], '127.0.0.1:20003')
 })
 
 demo('reads back demo.json and rejects invalid contents', () => {

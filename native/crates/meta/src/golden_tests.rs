@@ -20,7 +20,7 @@ use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 55;
+const LAST_OF_LEVEL_1: u16 = 61;
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -131,6 +131,12 @@ fn commands_from_34() -> Vec<Command> {
         Command::RecordScrubResult { scrub: 34, disk, result: SCRUB_RESULT },
         Command::RecordLostBlocks { volume, ranges: BlockRange::coalesce([35, 36]), unlisted_blocks: 37 },
         Command::ClearLostBlocks { volume, ranges: BlockRange::coalesce([38]) },
+        Command::CreateApiToken { name: "ci".into(), hash: Hex([39; 32]), role: Role::Operator, ttl_ms: 40 },
+        Command::RevokeApiToken { name: "ci".into() },
+        Command::SetApiEndpoint { peer, request: Some(fixture::certificate_request("p3")) },
+        Command::SetApiCa { certificate: "ca".into() },
+        Command::SetApiCertificate { peer, request: fixture::certificate_request("p3"), certificate: "pem".into() },
+        Command::SetAutomaticPolicy { policy: Some(policy) },
     ]
 }
 
@@ -198,6 +204,11 @@ fn populated_cluster() -> Cluster {
     for scrub in [cluster.state.integrity().newest_scrub(volume), DISK_CHECK_ID_MIN] {
         cluster.ok(Command::RecordScrubResult { scrub, disk: DiskId(2), result: SCRUB_RESULT });
     }
+    let (hash, role) = (fixture::key(8), Role::Admin);
+    cluster.ok(Command::CreateApiToken { name: "ci".into(), hash, role, ttl_ms: 9 });
+    cluster.ok(Command::SetApiCa { certificate: "ca".into() });
+    cluster.ok(Command::SetApiEndpoint { peer, request: Some(fixture::certificate_request("p2")) });
+    cluster.ok(Command::SetAutomaticPolicy { policy: Some(fixture::POLICY) });
     cluster.refused(Command::RemovePeer { peer });
     cluster
 }

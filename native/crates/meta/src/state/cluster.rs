@@ -12,10 +12,10 @@ use crate::codec::{
 use crate::hex::{ClusterId, PublicKey, TokenHash};
 use crate::state::limits::LEVEL_NEWEST;
 use crate::state::{
-    AutoGrowPolicies, Branch, ChangeLog, Counters, Disk, Event, Export, FillFactors, Growth,
-    Integrity, Kind, Leases, Maintenance, MemberState, NewPeer, OutcomeCache, Peer, PgTable,
-    PlacementSettings, Policy, RecoveryHistory, RecoveryInventory, Rejection, RestoreProgress,
-    Token, Touched, Volume, Voters, check_name,
+    ApiAccess, AutoGrowPolicies, Branch, ChangeLog, Counters, Disk, Event, Export, FillFactors,
+    Growth, Integrity, Kind, Leases, Maintenance, MemberState, NewPeer, OutcomeCache, Peer,
+    PgTable, PlacementSettings, Policy, RecoveryHistory, RecoveryInventory, Rejection,
+    RestoreProgress, Token, Touched, Volume, Voters, check_name,
 };
 
 /// The initial values of a new cluster, chosen by the founding peer.
@@ -55,6 +55,8 @@ pub struct ClusterState {
     pub(super) volumes: BTreeMap<VolumeId, Volume>,
     pub(super) exports: BTreeMap<u64, Export>,
     pub(super) tokens: BTreeMap<TokenHash, Token>,
+    pub(super) api: ApiAccess,
+    pub(super) automatic_policy: Option<PolicyId>,
     pub(super) events: VecDeque<Event>,
     pub(super) outcomes: OutcomeCache,
     pub(super) placement: PlacementSettings,
@@ -109,6 +111,8 @@ impl ClusterState {
             volumes: BTreeMap::new(),
             exports: BTreeMap::new(),
             tokens: BTreeMap::new(),
+            api: ApiAccess::default(),
+            automatic_policy: None,
             events: VecDeque::new(),
             outcomes: OutcomeCache::default(),
             placement: PlacementSettings::default(),
@@ -360,7 +364,7 @@ impl ClusterState {
 /// The size limit is far above the snapshot of any cluster within [`super::limits`]. After a
 /// release, a new version may be written only from a new cluster level on, because older peers must
 /// be able to read the snapshots until then.
-const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 13, body_max: 1 << 30 };
+const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 14, body_max: 1 << 30 };
 
 /// Occupies no bytes in the snapshot.
 impl Codec for Derived {
@@ -390,6 +394,8 @@ codec_struct!(ClusterState {
     volumes,
     exports,
     tokens,
+    api,
+    automatic_policy,
     events,
     outcomes,
     placement,

@@ -19,9 +19,9 @@ use crate::codec::{codec_enum, codec_struct};
 use crate::hex::{ProcessNonce, StoreUuid, TokenHash};
 use crate::state::command_table::commands;
 use crate::state::{
-    Address, BlockRange, ClassRule, Domains, ExportKind, FailureDomain, MemberState, NewDisk,
-    NewPeer, NewPolicy, ReadMode, Redundancy, Rules, ScrubResult, Settings, Severity, TableDelta,
-    Via,
+    Address, BlockRange, CertificateRequest, ClassRule, Domains, ExportKind, FailureDomain,
+    MemberState, NewDisk, NewPeer, NewPolicy, ReadMode, Redundancy, Role, Rules, ScrubResult,
+    Settings, Severity, TableDelta, Via,
 };
 
 commands! {
@@ -556,6 +556,54 @@ commands! {
         /// The readable blocks, in ascending order and without overlap.
         ranges: Vec<BlockRange>,
     } => cluster.clear_lost_blocks(*volume, ranges);
+
+    /// Registers a token for the remote API.
+    56 => CreateApiToken {
+        /// The name of the token, which must be unused.
+        name: String,
+        /// The SHA-256 of the token.
+        hash: TokenHash,
+        /// What the token's holder may do.
+        role: Role,
+        /// The lifetime in ms, counted from the current cluster time.
+        ttl_ms: u64,
+    } => cluster.create_api_token(name, *hash, *role, *ttl_ms);
+
+    /// Deletes a token of the remote API.
+    57 => RevokeApiToken {
+        /// The name of the token.
+        name: String,
+    } => cluster.revoke_api_token(name);
+
+    /// Registers where a peer serves the remote API. A changed request drops the peer's certificate.
+    58 => SetApiEndpoint {
+        /// The serving peer.
+        peer: PeerId,
+        /// Absent if the peer no longer serves the remote API.
+        request: Option<CertificateRequest>,
+    } => cluster.set_api_endpoint(*peer, request.as_ref());
+
+    /// Publishes the certificate authority of the remote API. Rejected if there already is one.
+    59 => SetApiCa {
+        /// The self-signed certificate, in PEM format.
+        certificate: String,
+    } => cluster.set_api_ca(certificate);
+
+    /// Publishes a peer's certificate for the remote API.
+    60 => SetApiCertificate {
+        /// The serving peer.
+        peer: PeerId,
+        /// The peer's current request, for compare-and-set.
+        request: CertificateRequest,
+        /// The certificate, in PEM format.
+        certificate: String,
+    } => cluster.set_api_certificate(*peer, request, certificate);
+
+    /// Selects the policy whose number of replicas the leader raises as peers are added.
+    61 => SetAutomaticPolicy {
+        /// Absent if no policy is adjusted.
+        policy: Option<PolicyId>,
+    } => cluster.set_automatic_policy(*policy);
 }
 
 /// The subject of an eviction.

@@ -32,6 +32,11 @@ pub fn new_peer(n: u64) -> NewPeer {
     }
 }
 
+pub fn certificate_request(host: &str) -> CertificateRequest {
+    let (addresses, hosts) = (vec![format!("{host}:7442")], vec![host.into()]);
+    CertificateRequest { addresses, hosts, public_key: "a2V5".into() }
+}
+
 pub fn genesis() -> Genesis {
     Genesis {
         cluster_id: Hex([7; 16]),

@@ -10,7 +10,7 @@ use crate::hex::Hex;
 use crate::state::cluster::Derived;
 use crate::state::view::PolicyView;
 use crate::state::{
-    AutoGrowPolicies, ChangeLog, ClusterState, Counters, FillFactors, Growth, Integrity,
+    ApiAccess, AutoGrowPolicies, ChangeLog, ClusterState, Counters, FillFactors, Growth, Integrity,
     Maintenance, PgTable, PlacementSettings, RecoveryHistory, RecoveryInventory, RestoreProgress,
     StateView, Voters,
 };
@@ -39,6 +39,12 @@ impl ClusterState {
             peers: index(&view.peers, |peer| (peer.id, peer.clone())),
             exports: index(&view.exports, |export| (export.id, export.clone())),
             tokens: index(&view.tokens, |token| (token.hash, token.clone())),
+            api: ApiAccess {
+                tokens: index(&view.api_tokens, |token| (token.name.clone(), token.clone())),
+                ca: view.api_ca.clone(),
+                endpoints: index(&view.api_endpoints, |one| (one.peer, one.clone())),
+            },
+            automatic_policy: view.automatic_policy,
             placement: PlacementSettings {
                 movement: view.movement.movement,
                 rules: index(policies, |one| (one.policy.id, one.rules.clone())),

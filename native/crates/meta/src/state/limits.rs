@@ -19,8 +19,12 @@ pub const POLICIES_MAX: usize = 256;
 pub const VOLUMES_MAX: usize = 100_000;
 /// The number of exports.
 pub const EXPORTS_MAX: usize = 100_000;
-/// The number of unexpired join tokens.
+/// The number of unexpired join tokens, and the number of API tokens.
 pub const TOKENS_MAX: usize = 1_024;
+/// The number of addresses of one peer's remote API, and of the hosts in its certificate.
+pub const API_HOSTS_MAX: usize = 64;
+/// The length of a certificate in PEM format.
+pub const CERTIFICATE_BYTES_MAX: usize = 32_768;
 /// The number of PGs of one policy.
 pub const PG_COUNT_MAX: u32 = 262_144;
 /// The number of PGs of all policies. The metadata thread serializes all of them into one message

@@ -28,6 +28,7 @@ pub use outcome::{
     RejectionView,
 };
 pub use proposal::Proposal;
+pub use records::api_access::{ApiEndpoint, ApiToken, CertificateRequest, Role};
 pub use records::counters::Counters;
 pub use records::disk::{Disk, DiskClass, NewDisk};
 pub use records::event::{Event, Severity};
@@ -54,6 +55,7 @@ pub use view::{StateView, state_json};
 // Shared by the submodules, but not exported.
 use change_log::ChangeLog;
 use outcome_cache::OutcomeCache;
+use records::api_access::ApiAccess;
 use records::disk::check_weight;
 use records::leases::Leases;
 use records::peer::check_addresses;

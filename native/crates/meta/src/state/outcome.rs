@@ -319,7 +319,7 @@ pub enum Kind {
     Attachment,
     /// An export of a volume.
     Export,
-    /// A join token.
+    /// A join token or an API token.
     Token,
     /// A Raft voter or learner.
     Voter,

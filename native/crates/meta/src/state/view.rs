@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use shoal_types::{DiskId, MapEpoch, PeerId};
+use shoal_types::{DiskId, MapEpoch, PeerId, PolicyId};
 use ts_rs::TS;
 
 use crate::hex::{ClusterId, PublicKey};
 use crate::state::{
-    ClusterState, Damage, Disk, DiskResult, Event, Export, MoveRates, Movement, Peer, PgJson,
-    Policy, Rules, Scrub, Settings, Token, Volume,
+    ApiEndpoint, ApiToken, ClusterState, Damage, Disk, DiskResult, Event, Export, MoveRates,
+    Movement, Peer, PgJson, Policy, Rules, Scrub, Settings, Token, Volume,
 };
 
 /// A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time.
@@ -51,6 +51,15 @@ pub struct StateView {
     pub exports: Vec<Export>,
     /// The join tokens, by hash.
     pub tokens: Vec<Token>,
+    /// The tokens of the remote API, by name.
+    pub api_tokens: Vec<ApiToken>,
+    /// The certificate of the authority that signs the certificates of the remote API, in PEM
+    /// format.
+    pub api_ca: Option<String>,
+    /// The peers that serve the remote API.
+    pub api_endpoints: Vec<ApiEndpoint>,
+    /// The policy whose number of replicas the leader raises as peers are added.
+    pub automatic_policy: Option<PolicyId>,
     /// The limits for rebalancing.
     pub movement: MovementView,
     /// The timeouts of automatic maintenance.
@@ -175,6 +184,10 @@ impl ClusterState {
             volumes: self.volumes.values().map(|volume| self.volume_view(volume)).collect(),
             exports: self.exports.values().cloned().collect(),
             tokens: self.tokens.values().cloned().collect(),
+            api_tokens: self.api.tokens.values().cloned().collect(),
+            api_ca: self.api.ca.clone(),
+            api_endpoints: self.api.endpoints.values().cloned().collect(),
+            automatic_policy: self.automatic_policy,
             movement: MovementView { movement: self.movement(), rates: self.move_rates() },
             settings: maintenance.settings,
             peers_down: maintenance.peers_down.iter().map(down_peer).collect(),

@@ -75,6 +75,7 @@ impl ClusterState {
             return Err(Rejection::InUse { what: Kind::Peer, id: id.0, by, by_id });
         }
         self.peers.remove(&id);
+        self.api.endpoints.remove(&id);
         self.history.remove(id, key);
         self.maintenance.forget_peer(id);
         self.restored.lost_peers.remove(&id);

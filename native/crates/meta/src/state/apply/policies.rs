@@ -63,6 +63,14 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
+    pub(in crate::state) fn set_automatic_policy(&mut self, id: Option<PolicyId>) -> Outcome {
+        if let Some(id) = id {
+            self.policy(id)?;
+        }
+        self.automatic_policy = id;
+        Ok(Applied::Done)
+    }
+
     pub(in crate::state) fn delete_policy(&mut self, id: PolicyId) -> Outcome {
         self.policy(id)?;
         if let Some(volume) = self.volumes.values().find(|v| v.policy == id) {
@@ -73,6 +81,7 @@ impl ClusterState {
         self.tables.remove(&id);
         self.placement.rules.remove(&id);
         self.auto_grow.0.remove(&id);
+        self.automatic_policy.take_if(|automatic| *automatic == id);
         self.touch(Touched::Policy(id));
         Ok(Applied::Done)
     }

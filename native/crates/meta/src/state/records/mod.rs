@@ -1,6 +1,7 @@
 //! The records that make up the cluster state, with their validation and encodings. Only the
 //! `apply` and `recovery` modules change them.
 
+pub mod api_access;
 pub mod counters;
 pub mod disk;
 pub mod event;

@@ -39,6 +39,8 @@ impl ClusterState {
         assert!(self.peers.contains_key(&survivor), "the survivor is a member");
         self.incarnation = self.incarnation.checked_add(1).expect("incarnations exhausted");
         self.authority_key = authority_key;
+        // The certificates depend on the old authority, and the lost voters may have revoked tokens.
+        self.api = Default::default();
         self.index += JUMP;
         self.time_ms = self.time_ms.max(time_ms);
         self.history.branch = Branch::new(self.time_ms, survivor);

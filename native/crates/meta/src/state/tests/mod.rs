@@ -1,5 +1,6 @@
 //! Tests of the state machine, by subject.
 
+mod api_access;
 mod commands;
 mod growth;
 mod integrity;

@@ -1,0 +1,33 @@
+// Counts failed authentication attempts per client address, for the rate limit of the remote API.
+import type { Clock } from '../../common/clock.ts'
+
+/** The number of failures that one address may cause per window. */
+export const attemptsMax = 10
+/** The length of a window. */
+export const windowMs = 60_000
+/** Further addresses count as over the limit, which bounds the memory and the log. */
+const addressesMax = 1_024
+
+/** The failures of the current window. */
+export class FailedAttempts {
+  readonly #clock: Clock
+  readonly #counts = new Map<string, number>()
+  #windowEndMs = Number.NEGATIVE_INFINITY
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Records a failure. Returns the seconds that `address` must wait, or 0 if it is within the limit. */
+  record(address: string): number {
+    const nowMs = this.#clock.monotonicMs()
+    if (nowMs >= this.#windowEndMs) {
+      this.#counts.clear()
+      this.#windowEndMs = nowMs + windowMs
+    }
+    const count = this.#counts.get(address) ?? (this.#counts.size < addressesMax ? 0 : attemptsMax)
+    if (count >= attemptsMax) return Math.ceil((this.#windowEndMs - nowMs) / 1000)
+    this.#counts.set(address, count + 1)
+    return 0
+  }
+}

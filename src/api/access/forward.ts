@@ -1,0 +1,25 @@
+// Passes an authorized request with the header `Shoal-Peer: NAME` on to that peer, and relays the
+// response. The other peer authorizes, validates and records the request again for the same caller.
+import type { FastifyInstance } from 'fastify'
+import { eventStreamPath, peerHeader } from '../endpoints.ts'
+import { abortOnClose } from '../route.ts'
+import type { Services } from '../services.ts'
+
+/** Installs the forwarding. Call it after `guardRoutes` and before registering routes. */
+export function forwardRequests(app: FastifyInstance, services: Services): void {
+  app.addHook('preValidation', async (request, reply) => {
+    const { headers, routeOptions, method, url, caller } = request
+    const peer = headers[peerHeader]
+    // All peers stream the same events, and only this one would notice a revoked token.
+    const isServedHere =
+      routeOptions.config.role === 'public' || routeOptions.url === eventStreamPath
+    if (typeof peer !== 'string' || isServedHere) return
+    services.requireCluster()
+    const body = request.body === undefined ? undefined : JSON.stringify(request.body)
+    const signal = abortOnClose(reply.raw)
+    const response = await services.forwarder.send(peer, { method, url, body, caller, signal })
+    if (response === null) return
+    const type = response.headers['content-type'] ?? 'application/json'
+    return reply.code(response.statusCode!).type(type).send(response)
+  })
+}

@@ -1,0 +1,81 @@
+// The API routes for remote access: tokens, the caller's identity and the TLS listener.
+import { Type } from 'typebox'
+import { defaults } from '../../common/defaults.ts'
+import { parseDuration } from '../../common/duration.ts'
+import { roles } from '../../common/roles.ts'
+import { define } from '../route.ts'
+import { Default, Name, Nullable } from './schemas.ts'
+
+const Role = Type.Enum([...roles])
+
+const tokenFields = {
+  name: Type.String(),
+  role: Role,
+  state: Type.Enum(['active', 'expired']),
+  created_at: Type.String(),
+  expires_at: Type.String(),
+}
+
+/** The `token.*` and `remote.*` routes. */
+export const accessRoutes = {
+  'token.create': define(
+    {
+      endpoint: 'POST /v1/tokens',
+      summary: 'Create a token for the remote API; only this reply contains its secret',
+      body: Type.Object({
+        name: Name,
+        role: Role,
+        ttl_ms: Default(
+          Type.Integer({ minimum: 1_000, maximum: parseDuration(defaults.apiToken.lifetimeMax) }),
+          parseDuration(defaults.apiToken.lifetime),
+        ),
+      }),
+      reply: Type.Object({ ...tokenFields, token: Type.String() }),
+    },
+    ({ services, body }) => services.tokens.create(body.name, body.role, body.ttl_ms),
+  ),
+  'token.list': define(
+    {
+      endpoint: 'GET /v1/tokens',
+      summary: 'List the tokens of the remote API',
+      role: 'admin',
+      reply: Type.Array(Type.Object(tokenFields)),
+    },
+    ({ services }) => services.tokens.list(),
+  ),
+  'token.revoke': define(
+    {
+      endpoint: 'DELETE /v1/tokens/:name',
+      summary: 'Revoke a token',
+      params: Type.Object({ name: Name }),
+    },
+    async ({ services, params }) => {
+      await services.tokens.revoke(params.name)
+      return null
+    },
+  ),
+  'token.whoami': define(
+    {
+      endpoint: 'GET /v1/whoami',
+      summary: 'Show the name and role of the caller',
+      reply: Type.Object({
+        name: Type.String({ description: 'the name of the token; "(local)" on the unix socket' }),
+        role: Role,
+      }),
+      worksWithoutCluster: true,
+    },
+    async ({ caller }) => ({ name: caller.token ?? '(local)', role: caller.role }),
+  ),
+  'remote.show': define(
+    {
+      endpoint: 'GET /v1/remote',
+      summary: 'Show where this peer serves the remote API, and the certificate of the authority',
+      reply: Type.Object({
+        urls: Type.Array(Type.String(), { description: 'empty unless the API is being served' }),
+        ca: Nullable(Type.String({ description: 'PEM; null until it has been created' })),
+        problem: Nullable(Type.String({ description: 'why the API is not served as configured' })),
+      }),
+    },
+    ({ services }) => services.remote.view(),
+  ),
+}

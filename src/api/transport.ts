@@ -1,0 +1,115 @@
+// Opens the HTTP requests of `ApiClient`, over a unix socket or over TLS, and explains why a
+// connection failed.
+import { request as httpRequest, type IncomingMessage, type RequestOptions } from 'node:http'
+import type { TLSSocket } from 'node:tls'
+import { systemClock } from '../common/clock.ts'
+import { ShoalError } from '../common/errors.ts'
+
+/** The remote API of a peer. */
+export interface RemoteServer {
+  /** `https://HOST:PORT`. */
+  url: string
+  token?: string | undefined
+  /** The trusted certificates in PEM format. Default: those that Node.js trusts. */
+  ca?: string | undefined
+}
+
+/** The path of a unix socket, or a remote API. */
+export type Server = string | RemoteServer
+
+const connectMs = 10_000
+
+/** Returns the address of `server` for messages. */
+export function addressOf(server: Server): string {
+  return typeof server === 'string' ? server : server.url
+}
+
+/**
+ * Sends a request and resolves when the headers of the response have arrived.
+ * @throws ShoalError `unreachable` if the connection fails; `denied` if the socket is not
+ *   accessible or the certificate is not trusted.
+ */
+export async function openRequest(
+  server: Server,
+  options: RequestOptions,
+  payload?: string,
+): Promise<IncomingMessage> {
+  if (typeof server !== 'string') return openRemote(server, options, payload)
+  return new Promise((resolve, reject) => {
+    httpRequest({ ...options, socketPath: server }, resolve)
+      .on('error', error => reject(connectionError(server, error)))
+      .end(payload)
+  })
+}
+
+async function openRemote(
+  { url, token, ca }: RemoteServer,
+  options: RequestOptions,
+  payload: string | undefined,
+): Promise<IncomingMessage> {
+  // Imported lazily, so that local commands do not load TLS.
+  const { request } = await import('node:https')
+  const headers = { ...options.headers, ...(token && { authorization: `Bearer ${token}` }) }
+  const outgoing = request(url, { ...options, headers, agent: false, ca })
+  let isConnected = false
+  const cancel = systemClock.after(connectMs, () =>
+    outgoing.destroy(new Error(`no response within ${connectMs / 1000} s`)),
+  )
+  outgoing.once('socket', socket =>
+    socket.once('secureConnect', () => {
+      isConnected = true
+      cancel()
+      socket.setKeepAlive(true, connectMs)
+    }),
+  )
+  return new Promise((resolve, reject) => {
+    outgoing.once('response', resolve).on('error', error => {
+      cancel()
+      const isUntrusted = Boolean((outgoing.socket as TLSSocket | null)?.authorizationError)
+      if (isConnected) reject(connectionError({ url }, error))
+      else reject(isUntrusted ? untrustedError(url, error) : dialError(url, error))
+    })
+    outgoing.end(payload)
+  })
+}
+
+/** Explains the failure of a unix socket, or of an established connection to a remote API. */
+export function connectionError(server: Server, error: NodeJS.ErrnoException): ShoalError {
+  if (typeof server !== 'string') {
+    return new ShoalError('unreachable', `the connection to ${server.url} was lost`, {
+      why: error.message,
+      next: 'the outcome is unknown; check it before you retry: shoal status, shoal event list',
+    })
+  }
+  if (error.code === 'EACCES' || error.code === 'EPERM') {
+    return new ShoalError('denied', `permission denied for socket ${server}`, {
+      next: 'run the command as root, or as a member of the group shoal',
+    })
+  }
+  const why =
+    error.code === 'ENOENT' || error.code === 'ECONNREFUSED'
+      ? `nothing is listening on ${server}`
+      : `${server}: ${error.message}`
+  return new ShoalError('unreachable', 'cannot connect to the daemon', {
+    why,
+    next: 'start it (shoal daemon run), or select another daemon with --server unix:PATH',
+  })
+}
+
+function dialError(url: string, error: NodeJS.ErrnoException): ShoalError {
+  return new ShoalError('unreachable', `cannot connect to ${url}`, {
+    why: error.message.trim() || (error.code ?? null),
+    next: 'check the address, api.listen on that peer and the firewall, or use another peer',
+  })
+}
+
+function untrustedError(url: string, error: NodeJS.ErrnoException): ShoalError {
+  const next =
+    error.code === 'ERR_TLS_CERT_ALTNAME_INVALID'
+      ? 'use one of the names in the certificate, or add this one to api.advertise on that peer'
+      : 'save the output of `shoal cluster ca` from a peer, and pass the file with --ca-file'
+  return new ShoalError('denied', `the certificate of ${url} is not trusted`, {
+    why: `${error.message.split(';')[0]}; the token was not sent`,
+    next,
+  })
+}

@@ -1,0 +1,51 @@
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+import { defaults } from '../../common/defaults.ts'
+import { parseDuration } from '../../common/duration.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { roles } from '../../common/roles.ts'
+
+export default class TokenCreate extends ShoalCommand {
+  static override summary = 'Create a token for the remote API'
+  static override description =
+    'The token is printed once and is valid on every peer. The cluster stores only its hash. A ' +
+    'client passes it in SHOAL_TOKEN or with --token-file.\n\n' +
+    'A viewer can read the state of the cluster. An operator can also manage volumes, devices ' +
+    'and exports, drain disks and peers, and throttle tasks. An admin can do everything, ' +
+    'including overwriting any disk or file of a peer: treat that token like a root password.'
+  static override examples = [
+    '<%= config.bin %> token create alice --role operator',
+    '<%= config.bin %> token create prometheus --role viewer --ttl 365d > prometheus.token',
+  ]
+  static override args = {
+    name: Args.string({
+      required: true,
+      description: 'token name, which appears in the event log',
+    }),
+  }
+  static override flags = {
+    role: Flags.option({ description: 'what the token permits', options: roles, required: true })(),
+    ttl: Flags.string({
+      description: 'lifetime of the token',
+      default: defaults.apiToken.lifetime,
+      helpValue: 'DURATION',
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(TokenCreate)
+    const { lifetimeMax } = defaults.apiToken
+    const ttl_ms = parseDuration(flags.ttl)
+    if (ttl_ms < 1_000 || ttl_ms > parseDuration(lifetimeMax)) {
+      throw new ShoalError('usage', `invalid token lifetime ${flags.ttl}`, {
+        next: `choose a duration from 1s to ${lifetimeMax}`,
+      })
+    }
+    const body = { name: args.name, role: flags.role, ttl_ms }
+    const created = await this.client(flags).call('token.create', { body })
+    this.print(flags.json, created, () => created.token)
+    if (flags.json) return
+    this.note(`this token is not shown again; it expires at ${created.expires_at}`)
+    this.note('next: give the client the token and the output of: shoal cluster ca')
+  }
+}

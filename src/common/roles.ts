@@ -1,0 +1,29 @@
+// The roles of API tokens, and the identity of the caller of an API request.
+import { ShoalError } from './errors.ts'
+
+/** The roles in rising order of privilege. Each includes the ones before it. */
+export const roles = ['viewer', 'operator', 'admin'] as const
+
+/** One of `roles`. */
+export type Role = (typeof roles)[number]
+
+/** The authenticated sender of a request. */
+export interface Caller {
+  /** The name of the token, or null if the request entered through a unix socket. */
+  token: string | null
+  role: Role
+  /** The name of the peer that forwarded the request, or null if it arrived directly. */
+  via: string | null
+}
+
+/**
+ * Checks that the caller has at least the role `required`. `action` names what it attempts.
+ * @throws ShoalError `denied`.
+ */
+export function requireRole(caller: Caller, required: Role, action: string): void {
+  if (roles.indexOf(caller.role) >= roles.indexOf(required)) return
+  throw new ShoalError('denied', `${action} requires the role ${required}`, {
+    why: `token ${caller.token} has the role ${caller.role}`,
+    next: `ask an administrator for another token: shoal token create NAME --role ${required}`,
+  })
+}

@@ -1,0 +1,204 @@
+// Tests the remote API over real TLS: roles, tokens, auditing, forwarding and bad input.
+import { X509Certificate } from 'node:crypto'
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { attemptsMax, FailedAttempts, windowMs } from '../../../src/api/access/failed-attempts.ts'
+import { ApiClient } from '../../../src/api/client.ts'
+import { routes } from '../../../src/api/contract.ts'
+import { resolveServer } from '../../../src/cli/server-address.ts'
+import { peerPaths } from '../../../src/common/paths.ts'
+import { type Role, roles } from '../../../src/common/roles.ts'
+import { issueCertificates } from '../../../src/remote/issuance.ts'
+import { defaultLimits, TlsListener } from '../../../src/remote/listener.ts'
+import { before } from '../../helpers/before.ts'
+import { failure } from '../../helpers/fixtures/api-fixture.ts'
+import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { type RemoteFixture, startRemoteApi } from '../../helpers/fixtures/remote-fixture.ts'
+import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
+
+const test = suite('remote API')
+const json = { 'content-type': 'application/json' }
+const bearer = (token: string) => ({ authorization: `Bearer ${token}` })
+const state = threePeers()
+const tokens = {} as Record<Role, string>
+let p1: RemoteFixture
+
+before(test, async () => {
+  p1 = await startRemoteApi(state, 1)
+  for (const role of roles) tokens[role] = await p1.createToken(role, role)
+})
+test.after(() => p1.close())
+
+/** These reach the host, hand out credentials, or can destroy data beyond one named volume. */
+const adminOnly = [
+  /^cluster\.(init|join|leave|token|recover.*|set|upgrade)$/,
+  /^token\.(create|list|revoke)$/,
+  /^(disk\.(add|scan|remove)|peer\.remove|policy\.(create|delete)|volume\.(bench|recover))$/,
+]
+
+test('every route admits its role and the higher ones, and nothing else', async () => {
+  const table = Object.entries(routes).map(([name, { endpoint, role }]) => {
+    const required = role ?? (endpoint.startsWith('GET') ? 'viewer' : 'admin')
+    if (adminOnly.some(pattern => pattern.test(name))) assert.is(required, 'admin', name)
+    if (!endpoint.startsWith('GET')) assert.is.not(required, 'viewer', name)
+    return [endpoint.replace(/:\w+/g, '0'), required] as const
+  })
+  const untyped = ['/metrics', '/v1/openapi.json', '/v1/events/stream', '/v1/nothing']
+  for (const path of untyped) assert.is((await p1.send(`GET ${path}`)).status, 401, path)
+  for (const [line, required] of table) {
+    assert.is((await p1.send(line)).status, 401, line)
+    for (const role of roles) {
+      // Forwarding follows the authorization, so the unknown peer keeps the request from running.
+      const { status } = await p1.send(line, { ...bearer(tokens[role]), 'shoal-peer': 'none' })
+      const isAllowed = roles.indexOf(role) >= roles.indexOf(required)
+      assert.is(status, isAllowed ? 404 : 403, `${line} as ${role}`)
+    }
+  }
+  assert.is((await p1.send('GET /healthz')).status, 200)
+  assert.is((await p1.send('GET /metrics', bearer(tokens.viewer))).status, 200)
+})
+
+test('an operator can drain a disk, but cannot weaken a policy', async () => {
+  const send = (change: object) =>
+    p1.send(
+      'POST /v1/placement/changes',
+      { ...bearer(tokens.operator), ...json },
+      JSON.stringify({ change }),
+    )
+  const weaken = await send({ type: 'policy_set', policy: 'default', change: { copies: 1 } })
+  assert.is(weaken.status, 403)
+  const drain = await send({ type: 'disk_state', disk: 9, state: 'draining' })
+  assert.match(drain.body, 'disk 9')
+})
+
+test('a change is recorded with the name of its token, and secrets are not', async () => {
+  const api = p1.clientWith(tokens.operator)
+  assert.equal(await api.call('token.whoami'), { name: 'operator', role: 'operator' })
+  const body = { name: 'db', size: 2 ** 20, policy: null, block_size: 512 } as const
+  await api.call('volume.create', { body })
+  const { code, subject, message } = state.events.at(-1)!
+  assert.equal([code, subject], ['api_change', 'token operator'])
+  assert.match(message, 'token operator ran volume.create {"name":"db","size":1048576')
+  const admin = p1.clientWith(tokens.admin)
+  await failure(admin.call('cluster.join', { body: { token: 'join-secret' } }), 'refused')
+  assert.is(state.events.at(-1)!.message, 'token admin ran cluster.join; error: refused')
+  await failure(admin.call('token.revoke', { params: { name: tokens.viewer } }), 'not_found')
+  const markup = { ...body, name: `<b>\n${'é'.repeat(2_000)}` }
+  await failure(api.call('volume.create', { body: markup }), 'usage')
+  assert.match(state.events.at(-1)!.message, /^[ -~]+; error: usage$/)
+  const kept = JSON.stringify([state, p1.logged])
+  for (const secret of [...Object.values(tokens), 'join-secret']) assert.not.match(kept, secret)
+})
+
+test('malformed and oversized requests get a problem description', async () => {
+  const headers = { ...bearer(tokens.admin), ...json }
+  const oversized = { ...headers, 'content-length': String(2 ** 21) }
+  const responses = [
+    await p1.send('POST /v1/volumes', headers, '{"name":'),
+    await p1.send('GET /v1/volumes/%zz', headers),
+    await p1.send('POST /v1/volumes', oversized, '{'),
+  ]
+  assert.equal(
+    responses.map(({ status, body }) => `${status} ${JSON.parse(body).code}`),
+    ['400 bad_request', '400 bad_request', '413 too_large'],
+  )
+})
+
+test('a revoked token loses its event stream, and an expired one is rejected', async () => {
+  const api = p1.clientWith(await p1.createToken('watcher', 'viewer'))
+  const events = (await api.events(state.events.at(-1)!.id))[Symbol.asyncIterator]()
+  const brief = p1.clientWith(await p1.createToken('brief', 'viewer'))
+  assert.is((await events.next()).value.subject, 'token brief')
+  await p1.api.call('token.revoke', { params: { name: 'watcher' } })
+  await failure(events.next(), 'unreachable')
+  await failure(api.events(0), 'unauthorized')
+  await p1.mutate(() => {
+    state.api_tokens.find(one => one.name === 'brief')!.expires_ms = state.time_ms + 1
+  })
+  assert.match((await failure(brief.call('status.show'), 'unauthorized')).message, 'expired')
+})
+
+test('a request is forwarded with its caller, and only members can forward', async () => {
+  const p2 = await startRemoteApi(state, 2)
+  try {
+    await p1.mutate(() => undefined)
+    const api = p1.clientWith(tokens.operator).onPeer('p2')
+    const created = await api.call('export.create', { body: { volume: 'db', kind: 'nbd' } })
+    assert.is(created.peer, 'p2')
+    assert.match(state.events.at(-1)!.message, 'token operator ran export.create')
+    await p1.api.onPeer('p2').call('export.delete', { params: { id: created.id } })
+    assert.is(state.events.at(-1)!.subject, 'peer p1')
+    const change = { type: 'peer_domains' as const, peers: ['p1'], rack: 'r', zone: null }
+    await failure(api.call('placement.change', { body: { change } }), 'denied')
+    await failure(p1.api.onPeer('p3').call('device.list'), 'conflict')
+
+    const [first, second] = [state.peers[0]!, state.api_endpoints[1]!.request]
+    const [identity, tlsKey] = [first.public_key, second.public_key]
+    await p2.mutate(() => Object.assign(first, { public_key: state.authority_key }))
+    await failure(api.call('device.list'), 'unauthorized')
+    first.public_key = identity
+    p2.services.remote.stop()
+    await p1.mutate(() => Object.assign(second, { addresses: [p1.url.slice('https://'.length)] }))
+    state.api_endpoints[1]!.request.public_key = tlsKey
+    assert.match((await failure(api.call('device.list'), 'unavailable')).why!, 'another server')
+  } finally {
+    await p2.close()
+  }
+})
+
+test('an untrusted certificate is an error, and a port in use is a warning', async () => {
+  const untrusting = new ApiClient({ url: p1.url, token: tokens.admin })
+  assert.match((await failure(untrusting.call('status.show'), 'denied')).next!, '--ca-file')
+  const taken = { 'api.listen': p1.url.slice('https://'.length) }
+  const p3 = await startRemoteApi(state, 3, taken)
+  const { reasons } = await p3.api.call('status.show').finally(p3.close)
+  assert.match(reasons.find(one => one.code === 'remote_api_failed')!.message, 'EADDRINUSE')
+})
+
+test('certificates are renewed before they expire', async () => {
+  const { authority } = peerPaths(p1.dir)
+  const inDays = (days: number) => issueCertificates(state, authority, Date.now() + days * 864e5)
+  assert.equal(await inDays(200), [])
+  const [renewal] = await inDays(300)
+  if (renewal?.type !== 'set_api_certificate') throw new Error('nothing was renewed')
+  assert.ok(new X509Certificate(renewal.certificate).verify(new X509Certificate(p1.ca).publicKey))
+})
+
+test('failed attempts are limited, but a valid token from the same address is not', async () => {
+  const guess = () => p1.send('GET /v1/status', bearer('shoal_wrong'))
+  let response = await guess()
+  // A window can end once during the loop.
+  for (let count = 0; response.status === 401 && count < 2 * attemptsMax; count++)
+    response = await guess()
+  assert.is(response.status, 429)
+  assert.ok(Number(response.headers['retry-after']) > 0)
+  await p1.clientWith(tokens.viewer).call('status.show')
+  const clock = new SteppedClock(windowMs)
+  const failures = new FailedAttempts(clock)
+  for (let count = 0; count < attemptsMax; count++) assert.is(failures.record('a'), 0)
+  assert.equal([failures.record('a'), failures.record('b')], [60, 0])
+  await clock.pass(windowMs)
+  assert.is(failures.record('a'), 0)
+})
+
+test('silent connections are limited in number and in time', async () => {
+  for (const limit of [{ connectionsPerAddress: 0 }, { headersMs: 20 }]) {
+    const hour = { headersMs: 3.6e6, requestMs: 3.6e6, idleMs: 3.6e6 }
+    const listener = new TlsListener(() => undefined, { ...defaultLimits, ...hour, ...limit })
+    await listener.listen({ kind: 'ip4', host: '127.0.0.1', port: 0 })
+    await once(connect(listener.port!, '127.0.0.1').resume(), 'close')
+    listener.close()
+  }
+})
+
+test('the command line accepts only https addresses without credentials', () => {
+  const urlOf = (server: string) => (resolveServer({ server }, 't') as { url: string }).url
+  assert.is(urlOf('https://p1'), 'https://p1:8440')
+  assert.is(urlOf('https://[::1]:443/'), 'https://[::1]:443')
+  for (const server of ['http://p1', 'https://u:secret@p1', 'https://p1:99999', 'https://p1/v1'])
+    assert.throws(() => urlOf(server), /invalid daemon address/)
+})
+
+test.run()
