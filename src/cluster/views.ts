@@ -59,6 +59,8 @@ export interface PolicyView {
   pg_count_wanted: number
   /** Whether the leader increases `pg_count` as disks are added. */
   follows_disks: boolean
+  /** Whether the leader raises the number of replicas as peers are added. */
+  follows_peers: boolean
   blocks_per_extent: number
   volumes: number
   state: PolicyState
@@ -131,6 +133,7 @@ export function policyView(
     pg_count: policy.pg_count,
     pg_count_wanted: recommendedPgCount(state, policy),
     follows_disks: policy.follows_disks,
+    follows_peers: policy.id === state.automatic_policy,
     blocks_per_extent: policy.blocks_per_extent,
     volumes: volumesOf(state, policy.id).length,
     state: currentState,

@@ -8,6 +8,7 @@ export const defaults = {
   apiToken: { lifetime: '30d', lifetimeMax: '3650d' },
   apiPort: 8440,
   maintenance: '30m',
+  policyName: 'default',
   copies: 3,
   failureDomain: 'peer',
   blockSize: 512,

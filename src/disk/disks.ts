@@ -131,16 +131,26 @@ export class Disks {
   }
 
   /**
+   * Checks that `add` would accept an empty disk at `path`. It works before this peer is a member.
+   * @throws ShoalError as `add` does.
+   */
+  async checkNew(path: string, size: number | null): Promise<null> {
+    requireAbsolute(path)
+    const stats = await stat(path).catch(() => undefined)
+    if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(path, stats)
+    if (!stats && size === null) throw noSuchDisk(path)
+    if (stats) refuseProbe({ path, size, class: null, wipe: false }, await this.#probe(path))
+    if (!stats || stats.isFile()) checkDiskSize(Math.max(size ?? 0, stats?.size ?? 0))
+    return null
+  }
+
+  /**
    * Formats a local block device or file and adds it to the cluster.
    * @throws ShoalError `bad_request` or `not_found` for an unusable path or size; `exists` if it is
    *   already a disk of this peer; `refused` if it holds data; `busy` if it is in use.
    */
   async add(wanted: NewDisk): Promise<DiskView> {
-    if (!isAbsolute(wanted.path)) {
-      throw new ShoalError('bad_request', `${wanted.path} is not an absolute path`, {
-        next: 'give the path as the daemon sees it, for example /dev/nvme1n1',
-      })
-    }
+    requireAbsolute(wanted.path)
     const own = (await this.#local()).find(disk => disk.path === wanted.path)
     if (own) {
       throw new ShoalError('exists', `${wanted.path} is already a disk of this peer`, {
@@ -386,6 +396,13 @@ function refuseProbe(wanted: NewDisk, probe: DiskProbe): void {
       ? `to destroy its contents: shoal disk add ${path}${flags} --wipe --confirm ${path}`
       : `choose another disk (this one has ${formatSize(probe.size)}): shoal disk scan`,
     data: { found: probe.found },
+  })
+}
+
+function requireAbsolute(path: string): void {
+  if (isAbsolute(path)) return
+  throw new ShoalError('bad_request', `${path} is not an absolute path`, {
+    next: 'give the path as the daemon sees it, for example /dev/nvme1n1',
   })
 }
 

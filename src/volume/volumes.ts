@@ -1,6 +1,7 @@
 // Implements the `shoal volume` operations. Each validates the request, proposes a cluster command,
 // and turns a refusal into advice for the operator. The API routes call this service.
 
+import { feasibleCopies } from '../cluster/policies/default-policy.ts'
 import type { PresenceOf } from '../cluster/views.ts'
 import { defaults } from '../common/defaults.ts'
 import { ShoalError } from '../common/errors.ts'
@@ -247,13 +248,13 @@ function checkSize(size: number): number {
 }
 
 function choosePolicy(state: ClusterState, wanted: string | null) {
-  const name = wanted ?? 'default'
+  const name = wanted ?? defaults.policyName
   const policy = state.policies.find(one => one.name === name)
   if (policy) return policy
-  if (state.disks.length === 0) {
+  if (feasibleCopies(state) === 0) {
     throw new ShoalError('not_found', `policy ${name} does not exist`, {
-      why: 'the cluster has no disks yet',
-      next: `add a disk (shoal disk add DEV), then: shoal policy create ${name} --copies COUNT`,
+      why: 'the cluster has no disks in service yet',
+      next: 'add a disk: shoal disk add DEV',
     })
   }
   throw new ShoalError('not_found', `policy ${name} does not exist`, {
@@ -262,12 +263,6 @@ function choosePolicy(state: ClusterState, wanted: string | null) {
         ? `create one: shoal policy create ${name} --copies ${feasibleCopies(state)}`
         : `add --policy with one of: ${state.policies.map(one => one.name).join(', ')}`,
   })
-}
-
-/** Returns the default number of replicas, or fewer if too few peers have disks for that. */
-function feasibleCopies(state: ClusterState): number {
-  const peers = new Set(state.disks.filter(disk => disk.state === 'in').map(disk => disk.peer))
-  return Math.min(defaults.copies, Math.max(1, peers.size))
 }
 
 function planChanged(name: string): ShoalError {

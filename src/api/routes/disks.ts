@@ -92,6 +92,17 @@ export const diskRoutes = {
     },
     ({ services, body }) => services.disks.add(body),
   ),
+  'disk.check_add': define(
+    {
+      endpoint: 'POST /v1/disks/candidates/check',
+      summary:
+        'Check whether a path on this peer can be added as a disk, without changing anything',
+      isReadOnly: true,
+      body: Type.Object({ path: Name, size: OrNull(Type.Integer({ minimum: 1 })) }),
+      worksWithoutCluster: true,
+    },
+    ({ services, body }) => services.disks.checkNew(body.path, body.size),
+  ),
   'disk.safe_to_remove': define(
     {
       endpoint: 'GET /v1/disks/:id/safe-to-remove',

@@ -22,6 +22,7 @@ const policyFields = {
     description: 'the PG count that a new policy on these disks would get',
   }),
   follows_disks: Type.Boolean({ description: 'pg_count grows automatically as disks are added' }),
+  follows_peers: Type.Boolean({ description: 'copies grows to 3 as peers with disks are added' }),
   blocks_per_extent: Type.Integer(),
   volumes: Type.Integer(),
   state: Type.Enum(['ok', 'degraded', 'blocked', 'empty']),
@@ -72,6 +73,14 @@ export const policyRoutes = {
       reply: PolicySchema,
     },
     ({ services, body }) => services.policies.create(body),
+  ),
+  'policy.create_default': define(
+    {
+      endpoint: 'POST /v1/default-policy',
+      summary: 'Create the default policy; null if the cluster has a policy already, or no disk',
+      reply: Nullable(PolicySchema),
+    },
+    ({ services }) => services.policies.createDefault(),
   ),
   'policy.delete': define(
     { endpoint: 'DELETE /v1/policies/:name', summary: 'Delete an unused policy', params: ByName },

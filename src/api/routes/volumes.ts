@@ -134,7 +134,11 @@ export const volumeRoutes = {
       }),
       reply: VolumeSchema,
     },
-    ({ services, body }) => services.volumes.create(body),
+    async ({ services, body }) => {
+      if ((body.policy ?? defaults.policyName) === defaults.policyName)
+        await services.policies.createDefault()
+      return services.volumes.create(body)
+    },
   ),
   'volume.resize': define(
     {

@@ -190,7 +190,10 @@ export const policyColumns: Column<Policy>[] = [
 export function formatPolicy(policy: Policy | Reply<'policy.show'>): string {
   return renderFields([
     ['name', policy.name],
-    ['copies', String(policy.copies)],
+    [
+      'copies',
+      `${policy.copies}${policy.follows_peers ? ' (one per peer with disks, up to 3)' : ''}`,
+    ],
     ['min in sync', String(policy.min_in_sync)],
     ['reads', policy.reads],
     ['domain', policy.failure_domain],

@@ -10,7 +10,8 @@ import type {
   PolicyRecord,
 } from '../../data/state.ts'
 import { findPeer } from '../membership/peers.ts'
-import { findDisk, type TopologyChange } from './topology-change.ts'
+import { findPolicy } from '../policies/policies.ts'
+import { findDisk, type PolicyChange, type TopologyChange } from './topology-change.ts'
 
 /**
  * Returns the commands that turn `state` into `after`, in the order in which to propose them.
@@ -39,7 +40,10 @@ export function commandsFor(
         return updatePeer(id, { domains })
       })
     case 'policy_set':
-      return policyCommands(state, after)
+      return [
+        ...endAutomation(state, change.policy, change.change),
+        ...policyCommands(state, after),
+      ]
   }
 }
 
@@ -80,6 +84,15 @@ function diskSettings(before: DiskRecord, updated: DiskRecord): Command[] {
   if (labels.join(' ') !== before.labels.join(' '))
     commands.push({ type: 'set_disk_labels', disk: id, labels: [...new Set(labels)].sort() })
   return commands
+}
+
+/** The operator's choice of a redundancy or of eligible disks is final, even if nothing changes. */
+function endAutomation(state: ClusterState, name: string, change: PolicyChange): Command[] {
+  const { copies, min_in_sync, failure_domain, max_per, labels } = change
+  const choices = [copies, min_in_sync, failure_domain, change.class, max_per, labels]
+  const isAutomatic = findPolicy(state, name).id === state.automatic_policy
+  if (!isAutomatic || choices.every(one => one === null)) return []
+  return [{ type: 'set_automatic_policy', policy: null }]
 }
 
 function policyCommands(state: ClusterState, after: ClusterState): Command[] {

@@ -1,7 +1,7 @@
 // Implements the `shoal policy` operations. A policy defines how volumes are protected, and owns a
 // table of PGs; this service creates both. Changes to an existing policy go through
 // `PlacementService`.
-import { defaultMinInSync } from '../../common/defaults.ts'
+import { defaultMinInSync, defaults } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -18,6 +18,7 @@ import {
   topologyOf,
 } from '../planning/placement-input.ts'
 import { type PolicyView, type PresenceOf, policyView, volumesOf } from '../views.ts'
+import { feasibleCopies } from './default-policy.ts'
 import { checkMinInSync } from './min-in-sync.ts'
 import { allowedPgCount } from './pg-count.ts'
 
@@ -69,18 +70,48 @@ export class Policies {
   }
 
   /**
-   * Creates a policy and its first PG table. With `dry_run`, only returns what would be created.
+   * Creates a policy and its first PG table. With `dry_run`, only returns what would be created. A
+   * policy of that name is replaced if the cluster created it for itself and no volume uses it.
    * @throws ShoalError `exists` if the name is taken; `bad_request` if the parameters are invalid
    *   or the policy cannot be placed.
    */
   async create(wanted: NewPolicy): Promise<PolicyView> {
     const name = checkName('policy', wanted.name)
     const state = await this.#cluster.state()
-    if (state.policies.some(policy => policy.name === name)) {
+    const taken = state.policies.find(policy => policy.name === name)
+    const isUsed = state.volumes.some(volume => volume.policy === taken?.id)
+    if (taken && (taken.id !== state.automatic_policy || isUsed)) {
       throw new ShoalError('exists', `policy ${name} already exists`, {
         next: `inspect it: shoal policy show ${name}`,
       })
     }
+    const others = state.policies.filter(policy => policy !== taken)
+    return this.#create({ ...state, policies: others }, wanted, { replaces: taken?.id })
+  }
+
+  /**
+   * Creates the default policy (default-policy.ts). Returns null if the cluster has a policy
+   * already, or no disk in service.
+   */
+  async createDefault(): Promise<PolicyView | null> {
+    const state = await this.#cluster.state()
+    const copies = feasibleCopies(state)
+    if (state.policies.length > 0 || copies === 0) return null
+    const unset = { min_in_sync: null, class: null, pg_count: null, dry_run: false }
+    const wanted = { name: defaults.policyName, copies, failure_domain: defaults.failureDomain }
+    return this.#create(state, { ...wanted, ...unset }, { isAutomatic: true }).catch(thrown => {
+      // Another request has just created it.
+      if (thrown instanceof ShoalError && thrown.code === 'exists') return null
+      throw thrown
+    })
+  }
+
+  async #create(
+    state: ClusterState,
+    wanted: NewPolicy,
+    { replaces, isAutomatic = false }: { replaces?: number | undefined; isAutomatic?: boolean },
+  ): Promise<PolicyView> {
+    const { name } = wanted
     const record = newRecord(state, name, wanted)
     // Plan before proposing, so that a policy that cannot be placed is never created.
     const rules = rulesOf(state, wanted)
@@ -89,9 +120,11 @@ export class Policies {
     const plan = await planState(draft).catch(rethrowPlacementError)
     if (!wanted.allow_short) refuseShortPolicy(plan.warnings, draftId, name)
     if (wanted.dry_run) return policyView(draft, findPolicy(draft, name))
+    if (replaces !== undefined)
+      await this.#cluster.propose({ type: 'delete_policy', policy: replaces })
     const created = await this.#cluster.propose({ type: 'create_policy', policy: record })
     if (created.type !== 'policy') throw new ShoalError('internal', 'the new policy has no ID')
-    await this.#complete(created.policy, rules, follows_disks)
+    await this.#complete(created.policy, rules, follows_disks, isAutomatic)
     await this.#place(name)
     return this.show(name)
   }
@@ -114,12 +147,18 @@ export class Policies {
   }
 
   /**
-   * Sets the rules and the automatic PG growth, which `create_policy` does not carry. If that
+   * Sets the rules and the automatic adjustments, which `create_policy` does not carry. If that
    * fails, the incomplete policy is deleted.
    */
-  async #complete(policy: number, rules: Rules, follows_disks: boolean): Promise<void> {
+  async #complete(
+    policy: number,
+    rules: Rules,
+    follows_disks: boolean,
+    isAutomatic: boolean,
+  ): Promise<void> {
     const unchanged = { redundancy: null, min_in_sync: null, failure_domain: null, class: null }
     try {
+      if (isAutomatic) await this.#cluster.propose({ type: 'set_automatic_policy', policy })
       if (hasRules(rules))
         await this.#cluster.propose({ type: 'set_policy_placement', policy, ...unchanged, rules })
       if (follows_disks)

@@ -1,4 +1,10 @@
 import { Args, Flags } from '@oclif/core'
+import {
+  addFirstDisks,
+  checkFirstDisks,
+  firstDiskFlags,
+  stepAfterDisk,
+} from '../../cli/add-disks.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { readSecret } from '../../cli/secret.ts'
 import { ShoalError } from '../../common/errors.ts'
@@ -12,11 +18,15 @@ export default class ClusterJoin extends ShoalCommand {
     'with 3 or 4, and five with 5 or more. A witness votes but stores no data; adding one ' +
     'lets a cluster of two peers survive the loss of either.'
   static override examples = [
-    '<%= config.bin %> cluster join',
+    '<%= config.bin %> cluster join --disk /dev/nvme1n1 --disk /dev/nvme2n1',
     'ssh p1 shoal cluster token | <%= config.bin %> cluster join --witness',
   ]
   static override flags = {
-    witness: Flags.boolean({ description: 'join as a witness, which votes but stores no data' }),
+    ...firstDiskFlags,
+    witness: Flags.boolean({
+      description: 'join as a witness, which votes but stores no data',
+      exclusive: ['disk'],
+    }),
   }
   static override args = {
     token: Args.string({
@@ -29,13 +39,17 @@ export default class ClusterJoin extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(ClusterJoin)
     const { witness } = flags
-    const token = await readToken(args.token)
     const api = this.client(flags)
+    const wanted = await checkFirstDisks(api, flags)
+    const token = await readToken(args.token)
     const joined = await api.call('cluster.join', { body: { token, witness } })
-    this.print(flags.json, joined, () => `${joined.peer} joined cluster ${joined.cluster_id}`)
+    if (!flags.json) this.log(`${joined.peer} joined cluster ${joined.cluster_id}`)
     if (joined.warning) this.note(`warning: ${joined.warning}`)
+    const disks = await addFirstDisks(api, wanted, text => this.note(text))
+    this.print(flags.json, { ...joined, disks }, () => '')
     this.note((await api.call('cluster.show')).safety)
-    if (!witness) this.note('next: add a disk: shoal disk add DEV')
+    if (disks.length > 0) this.note(`next: ${await stepAfterDisk(api)}`)
+    else if (!witness) this.note('next: add a disk: shoal disk add DEV')
   }
 }
 

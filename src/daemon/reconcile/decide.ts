@@ -6,6 +6,7 @@ import {
   flapBackoffs,
   flappingDisks,
 } from '../../cluster/health/resync-backoff.ts'
+import { planAutomaticPolicy } from '../../cluster/policies/default-policy.ts'
 import type { Command } from '../../data/command.ts'
 import { availableDisks } from '../../data/presence.ts'
 import type { ClusterState } from '../../data/state.ts'
@@ -54,7 +55,10 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
   if (state.unheard) return []
   const absences = planAbsences(state, input.absences)
   if (absences.length > 0) return absences
-  const tables = batch === null ? [] : planTableChanges(state, batch, limits)
+  const redundancy = planAutomaticPolicy(state)
+  // A change of redundancy makes the batch obsolete.
+  const isPlanned = batch !== null && redundancy.length === 0
+  const tables = isPlanned ? planTableChanges(state, batch, limits) : []
   const delayed = {
     withoutRoom: disksInJoinBackoff(state, nowMs, limits.backoffMsMax),
     flapping: flappingDisks(state, flapBackoffs(state, nowMs, limits.backoffMsMax)),
@@ -63,6 +67,7 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
   const commands = [
     ...planEvictions(state, { present, presentOrOpening, peerUp }, limits),
     ...planCancels(state, present, suspended),
+    ...redundancy,
     ...tables,
     ...planJoins(afterTables(state, tables), present, delayed, limits),
     ...planRemovals(state, peerUp),

@@ -35,7 +35,7 @@ test.after(() => p1.close())
 const adminOnly = [
   /^cluster\.(init|join|leave|token|recover.*|set|upgrade)$/,
   /^token\.(create|list|revoke)$/,
-  /^(disk\.(add|scan|remove)|peer\.remove|policy\.(create|delete)|volume\.(bench|recover))$/,
+  /^(disk\.(add|check_add|scan|remove)|peer\.remove|policy\.(create|delete)|volume\.(bench|recover))$/,
 ]
 
 test('every route admits its role and the higher ones, and nothing else', async () => {

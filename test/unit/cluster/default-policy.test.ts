@@ -1,0 +1,70 @@
+// Tests the policy that a cluster creates for itself, and how it follows the number of peers.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { planAutomaticPolicy } from '../../../src/cluster/policies/default-policy.ts'
+import { type ClusterState, width } from '../../../src/data/state.ts'
+import { failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { applyCommand } from '../../helpers/fixtures/apply-command.ts'
+import {
+  addDisk,
+  addPeer,
+  emptyState,
+  makePg,
+  makeVolume,
+  threePeers,
+} from '../../helpers/fixtures/cluster-fixture.ts'
+
+const test = suite('default policy')
+
+function step(state: ClusterState): number[] {
+  for (const command of planAutomaticPolicy(state)) applyCommand(state, command)
+  return [width(state.policies[0]!), state.policies[0]!.min_in_sync]
+}
+
+test('it gains replicas with the peers, and requires them only once they are in sync', () => {
+  const state = threePeers()
+  const policy = state.policies[0]!
+  const place = (members: number[], inSync: number[]) => {
+    policy.pgs = policy.pgs.map(pg => makePg(pg.index, members, inSync))
+  }
+  Object.assign(policy, { redundancy: { replicas: { copies: 1 } }, min_in_sync: 1 })
+  place([1], [1])
+  state.volumes.push(makeVolume(1, 'db'))
+  assert.equal(step(state), [1, 1], "the operator's policies are left alone")
+  state.automatic_policy = policy.id
+  assert.equal(step(state), [3, 1])
+  place([1, 2, 3], [1])
+  assert.equal(step(state), [3, 1])
+  place([1, 2, 3], [1, 2, 3])
+  assert.equal(step(state), [3, 2])
+  state.disks[2]!.state = 'out'
+  assert.equal(planAutomaticPolicy(state), [], 'it never loses replicas')
+})
+
+test("the first volume creates it, and the operator's choice overrides it", async () => {
+  const state = emptyState()
+  const { api, mutate, close } = await startApi(data => {
+    Object.assign(data, { state, selfId: addPeer(state, 'p1') })
+  })
+  const body = { name: 'db', size: 2 ** 20, policy: null, block_size: 512 } as const
+  const show = () => api.call('policy.show', { params: { name: 'default' } })
+  const own = { name: 'default', copies: 1, pg_count: 4 }
+  try {
+    assert.match((await failure(api.call('volume.create', { body }), 'not_found')).why!, 'no disks')
+    await mutate(() => addDisk(state, 1))
+    await api.call('policy.create_default')
+    await api.call('policy.create', { body: own as never })
+    assert.is((await show()).follows_peers, false, 'an unused one is replaced')
+    await api.call('policy.delete', { params: own })
+    await api.call('volume.create', { body })
+    assert.is((await show()).follows_peers, true)
+    await failure(api.call('policy.create', { body: own as never }), 'exists')
+    const change = { type: 'policy_set', policy: 'default', change: { copies: 1 } }
+    await api.call('placement.change', { body: { change } as never })
+    assert.is((await show()).follows_peers, false)
+  } finally {
+    await close()
+  }
+})
+
+test.run()
