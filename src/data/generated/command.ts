@@ -241,7 +241,7 @@ export type Command =
   | {
       /**
        * Evicts a disk or peer from in-sync sets (rule 18). Only the leader may propose it, unless
-       * the reason is `ordered`.
+       * the reason is `ordered` or `unverified` (rule 34).
        */
       type: 'pg_remove'
       /** The disk or peer to evict. */
@@ -1076,6 +1076,7 @@ export type RemovalReason =
   | 'leader_probe'
   | 'ordered'
   | 'leaves'
+  | 'unverified'
 
 /** The changed rows of a PG table, in ascending order of PG index. */
 export type TableDelta = Array<PgMembers>

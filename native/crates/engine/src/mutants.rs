@@ -127,11 +127,21 @@ pub enum Mutant {
     ReformattedStoreAdmitted,
     /// A block's checksum covers its data but not its address.
     CrcWithoutAddress,
+    /// A store serves after a start without comparing its replicas.
+    ReplicaNotVerified,
+    /// A restarted replica stays in sync if its versions match those of a member that kept running.
+    CurrentReplicaIgnored,
+    /// Members that restart together stay in sync whatever their versions are.
+    VersionsNotCompared,
+    /// A resync trusts `out_at` although the store is an image of an unfinished resync.
+    PartialReplicaTrusted,
+    /// A restored store runs a resync again under an epoch that it has forgotten.
+    RestoredJoinResumed,
 }
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 59] = [
+    pub const ALL: [Self; 64] = [
         Self::H1AckWithoutJoiner,
         Self::AckWithoutAll,
         Self::DuplicateCounted,
@@ -191,6 +201,11 @@ impl Mutant {
         Self::EvictionWithoutProbe,
         Self::ReformattedStoreAdmitted,
         Self::CrcWithoutAddress,
+        Self::ReplicaNotVerified,
+        Self::CurrentReplicaIgnored,
+        Self::VersionsNotCompared,
+        Self::PartialReplicaTrusted,
+        Self::RestoredJoinResumed,
     ];
 }
 

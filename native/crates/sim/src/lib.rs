@@ -21,6 +21,7 @@ mod trace;
 use std::collections::BTreeMap;
 
 use cluster::SimCluster;
+use plan::Plan;
 use shoal_engine::{cover, mutants};
 
 pub use cluster::Counts;
@@ -66,18 +67,25 @@ pub const OPS_COUNTED: u64 = 1_000;
 /// A panic, such as a failed assertion in production code, is caught and returned in
 /// [`Outcome::failure`].
 pub fn run(seed: u64, verbose: bool) -> Outcome {
-    run_adjusted(seed, verbose, |_| {})
+    run_plan(seed, Plan::from_seed(seed), verbose)
+}
+
+/// Like [`run`], but members do not verify their replicas after a start (rule 34).
+///
+/// This is not what production does, and serves only to detect mutants. The resync that rule 34
+/// adds to most restarts repairs much of what the omission of other rules leaves behind.
+pub fn run_without_verification(seed: u64, verbose: bool) -> Outcome {
+    run_plan(seed, Plan::from_seed(seed).without_verification(), verbose)
 }
 
 /// Like [`run`], but the clients also query block status. Every hole must read as zeros.
 pub fn run_with_block_status(seed: u64) -> Outcome {
-    run_adjusted(seed, false, |plan| plan.allocations = true)
+    run_plan(seed, Plan { allocations: true, ..Plan::from_seed(seed) }, false)
 }
 
-fn run_adjusted(seed: u64, verbose: bool, adjust: fn(&mut plan::Plan)) -> Outcome {
+fn run_plan(seed: u64, plan: Plan, verbose: bool) -> Outcome {
     let simulate = || {
-        let mut cluster = SimCluster::new(seed, verbose);
-        adjust(&mut cluster.plan);
+        let mut cluster = SimCluster::new(seed, plan, verbose);
         cluster.run();
         Outcome {
             seed,

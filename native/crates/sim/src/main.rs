@@ -12,11 +12,11 @@ use std::time::Instant;
 
 use mimalloc::MiMalloc;
 use options::{Options, Task, USAGE};
+use shoal_sim::Outcome;
 use shoal_sim::report::Report;
 use shoal_sim::search::{
     PREPARED, STARTS, explore, large_configurations, small_configurations, walk, walk_from,
 };
-use shoal_sim::{Outcome, run};
 
 /// The simulator allocates mostly small objects, for which mimalloc is fast.
 #[global_allocator]
@@ -49,7 +49,7 @@ fn print_line(text: &str) {
 
 fn run_seed(seed: u64, options: &Options) -> ExitCode {
     options.enable_mutant();
-    let outcome = run(seed, true);
+    let outcome = (options.run)(seed, true);
     print_line(&format!("{outcome:#?}"));
     if outcome.failure.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
@@ -70,7 +70,7 @@ fn run_seeds(from: u64, to: u64, options: &Options) -> ExitCode {
                 options.enable_mutant();
                 while !stop.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(options.every, Ordering::Relaxed);
-                    if seed >= to || send.send(run(seed, false)).is_err() {
+                    if seed >= to || send.send((options.run)(seed, false)).is_err() {
                         return;
                     }
                 }

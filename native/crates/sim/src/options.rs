@@ -4,6 +4,7 @@ use std::time::Duration;
 
 #[cfg(feature = "mutants")]
 use shoal_engine::mutants::Mutant;
+use shoal_sim::Outcome;
 
 pub const USAGE: &str = "\
 usage: shoal-sim --seed N                              replay one seed and print its trace
@@ -17,7 +18,9 @@ usage: shoal-sim --seed N                              replay one seed and print
   --every   run every Kth seed; with 32, all seeds have the same scenario
   --from    start state of the walks (default: each basic start in turn)
   --states  maximum number of states per search (default: 2000000)
-  --mutant  enable the named mutant (requires the `mutants` feature)";
+  --mutant  enable the named mutant (requires the `mutants` feature)
+  --no-verification
+            omit rule 34 of the protocol, which hides some mutants of other rules";
 
 /// An invalid command line.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +56,8 @@ pub struct Options {
     pub every: u64,
     pub start: Option<u64>,
     pub states_max: usize,
+    /// The function that simulates one seed.
+    pub run: fn(u64, bool) -> Outcome,
     #[cfg(feature = "mutants")]
     mutant: Option<Mutant>,
 }
@@ -78,6 +83,7 @@ impl Options {
             every: 1,
             start: None,
             states_max: 2_000_000,
+            run: shoal_sim::run,
             #[cfg(feature = "mutants")]
             mutant: None,
         };
@@ -99,6 +105,7 @@ impl Options {
                 "--from" => options.start = Some(parse_number(&value()?)?),
                 "--states" => options.states_max = parse_number(&value()?)? as usize,
                 "--for" => options.limit = Some(parse_duration(&value()?)?),
+                "--no-verification" => options.run = shoal_sim::run_without_verification,
                 #[cfg(feature = "mutants")]
                 "--mutant" => options.mutant = Some(parse_mutant(&value()?)?),
                 other => return Err(UsageError::UnknownOption(other.to_owned())),

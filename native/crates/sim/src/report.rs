@@ -22,6 +22,7 @@ pub struct Report {
     takeovers: u64,
     removals: u64,
     joins: u64,
+    restored_disks: u64,
     service_runs: u64,
     commands: u64,
     service_messages: u64,
@@ -46,6 +47,7 @@ impl Report {
         self.takeovers += counts.takeovers;
         self.removals += counts.removals;
         self.joins += counts.joins;
+        self.restored_disks += counts.restored_disks;
         self.service_runs += counts.service_runs;
         self.commands += counts.commands;
         self.service_messages += counts.service_messages;
@@ -97,6 +99,7 @@ impl fmt::Display for Report {
             "{} failed requests, {} recoveries, {} takeovers, {} removals, {} joins",
             self.ops_failed, self.recoveries, self.takeovers, self.removals, self.joins
         )?;
+        writeln!(f, "{} disks restored with their peer", self.restored_disks)?;
         writeln!(
             f,
             "metadata service: {} commands, {} messages, {} heads blamed, {} requests completed \

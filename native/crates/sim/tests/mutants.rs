@@ -4,65 +4,83 @@
 //! finds others. Mutants that full cluster runs rarely expose are covered by walks in `search.rs`.
 
 use shoal_engine::mutants::{Mutant, enable};
-use shoal_sim::run;
+use shoal_sim::{Outcome, run, run_without_verification};
 
 /// Each mutant with a seed that detects it.
 const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
-    (Mutant::H1AckWithoutJoiner, 5),
+    (Mutant::H1AckWithoutJoiner, 37),
     (Mutant::AckWithoutAll, 0),
     (Mutant::DuplicateCounted, 1),
     (Mutant::H8WatermarkInRollForward, 5),
-    (Mutant::H6AcksAcrossEpochs, 494),
     (Mutant::H12CopyOverwritesLiveWrite, 16),
-    (Mutant::ResyncSkipsAnEpoch, 6),
+    (Mutant::ResyncSkipsAnEpoch, 102),
     (Mutant::H14RollKeepsVersion, 0),
-    (Mutant::H15OutAtOfJoiner, 58),
-    (Mutant::H18WipeUnnoticed, 2),
+    (Mutant::H18WipeUnnoticed, 194),
     (Mutant::LeaseIgnored, 33),
     (Mutant::ReadPassesWrite, 1),
     (Mutant::AckBeforeDurable, 0),
     (Mutant::StalePgAccepted, 18),
     (Mutant::StaleHeadAccepted, 18),
-    (Mutant::NoRollForward, 10),
+    (Mutant::NoRollForward, 202),
     (Mutant::RollbackUnnoticed, 5),
     (Mutant::RemovalWithoutEpoch, 10),
     (Mutant::SourceNotInSync, 5),
-    (Mutant::DiscardsMissed, 4),
+    (Mutant::DiscardsMissed, 164),
     (Mutant::SameHeadEpoch, 0),
-    (Mutant::ChecksumIgnored, 0),
+    (Mutant::ChecksumIgnored, 32),
     (Mutant::WriteErrorIgnored, 3),
-    (Mutant::WatermarkTooHigh, 0),
-    (Mutant::CorruptionUnderStaleView, 376),
-    (Mutant::H2RepliesOutliveEpoch, 26),
+    (Mutant::WatermarkTooHigh, 64),
+    (Mutant::CorruptionUnderStaleView, 56),
+    (Mutant::H2RepliesOutliveEpoch, 725),
     (Mutant::NoSpaceNotUndone, 26),
-    (Mutant::RefusedWriteAccepted, 956),
-    (Mutant::LeaseFromReply, 556),
+    (Mutant::LeaseFromReply, 242),
     (Mutant::LeaseExpiryNotAwaited, 213),
     // These need the production metadata service.
     (Mutant::HealthyVoterRemovedFirst, 123),
     (Mutant::OrphanedHeadsKept, 182),
     (Mutant::DeletedLayerKept, 9),
     // These need faults that target the leader, the head or a running resync.
-    (Mutant::FencedDeviceReattached, 1),
-    (Mutant::LeaseUnconfirmed, 289),
-    (Mutant::FencedHeadNotReleased, 78),
-    (Mutant::GenerationUnchecked, 493),
+    (Mutant::FencedDeviceReattached, 65),
+    (Mutant::LeaseUnconfirmed, 705),
+    (Mutant::FencedHeadNotReleased, 14),
+    (Mutant::GenerationUnchecked, 109),
     (Mutant::OlderLeasesForgotten, 33),
-    (Mutant::GrantBeforeState, 302),
     (Mutant::LostLogVotes, 36),
-    (Mutant::JoinRestartedOnce, 93),
+    (Mutant::JoinRestartedOnce, 189),
     // This needs the last good replica of a block to be down.
-    (Mutant::LostBlockOverwritesData, 766),
+    (Mutant::LostBlockOverwritesData, 126),
     // These need a cluster recovery after the voters were lost.
     (Mutant::EpochsNotSkipped, 4),
     (Mutant::IdsNotSkipped, 4),
-    (Mutant::StaleReplicaTrusted, 17),
-    // These concern eviction and disks that were wiped or died.
-    (Mutant::EvictionWithoutProbe, 374),
-    (Mutant::ReformattedStoreAdmitted, 2),
     // This needs blocks that are swapped in a read reply.
     (Mutant::CrcWithoutAddress, 80),
+    // These need a peer that is restored from a snapshot.
+    (Mutant::ReplicaNotVerified, 43),
+    (Mutant::VersionsNotCompared, 1005),
+    (Mutant::CurrentReplicaIgnored, 1044),
 ];
+
+/// Mutants for which no seed is known that detects them with rule 34, each with a seed that does
+/// without it (`scripts/sim --no-verification`).
+const DETECTED_WITHOUT_VERIFICATION: &[(Mutant, u64)] = &[
+    (Mutant::H6AcksAcrossEpochs, 494),
+    (Mutant::H15OutAtOfJoiner, 58),
+    (Mutant::RefusedWriteAccepted, 956),
+    (Mutant::GrantBeforeState, 302),
+    (Mutant::StaleReplicaTrusted, 17),
+    (Mutant::EvictionWithoutProbe, 374),
+    (Mutant::ReformattedStoreAdmitted, 2),
+];
+
+/// Simulates one seed, optionally with its trace.
+type Run = fn(u64, bool) -> Outcome;
+
+/// Returns each mutant that a seed detects, with that seed and the way to run it.
+fn recorded_seeds() -> impl Iterator<Item = (Mutant, u64, Run)> {
+    let lists: [(_, Run); 2] =
+        [(DETECTED_BY_SEED, run), (DETECTED_WITHOUT_VERIFICATION, run_without_verification)];
+    lists.into_iter().flat_map(|(list, run)| list.iter().map(move |(m, seed)| (*m, *seed, run)))
+}
 
 /// Mutants that `search.rs` detects.
 const DETECTED_BY_WALK: &[Mutant] = &[
@@ -79,10 +97,16 @@ const DETECTED_BY_WALK: &[Mutant] = &[
     Mutant::TombstonesSkipped,
 ];
 
+/// Mutants that the engine's `tests/member/verification.rs` detects.
+const DETECTED_BY_UNIT_TEST: &[Mutant] =
+    &[Mutant::PartialReplicaTrusted, Mutant::RestoredJoinResumed];
+
 #[test]
 fn every_mutant_has_a_test() {
     let has_test = |mutant: &Mutant| {
-        DETECTED_BY_WALK.contains(mutant) || DETECTED_BY_SEED.iter().any(|(b, _)| b == mutant)
+        DETECTED_BY_WALK.contains(mutant)
+            || DETECTED_BY_UNIT_TEST.contains(mutant)
+            || recorded_seeds().any(|(recorded, ..)| recorded == *mutant)
     };
     let untested: Vec<Mutant> =
         Mutant::ALL.into_iter().filter(|mutant| !has_test(mutant)).collect();
@@ -91,15 +115,14 @@ fn every_mutant_has_a_test() {
 
 #[test]
 fn each_mutant_is_detected() {
-    let undetected: Vec<String> = DETECTED_BY_SEED
-        .iter()
-        .filter(|(mutant, seed)| {
+    let undetected: Vec<String> = recorded_seeds()
+        .filter(|(mutant, seed, run)| {
             enable(Some(*mutant));
             let mutated = run(*seed, false);
             enable(None);
             mutated.failure.is_none()
         })
-        .map(|(mutant, seed)| format!("{mutant:?} in seed {seed}"))
+        .map(|(mutant, seed, _)| format!("{mutant:?} in seed {seed}"))
         .collect();
     assert!(undetected.is_empty(), "undetected mutants: {undetected:?}");
 }
@@ -112,6 +135,9 @@ fn the_same_seeds_pass_without_mutants() {
     for seed in seeds {
         let clean = run(seed, false);
         assert_eq!(clean.failure, None, "seed {seed}");
+    }
+    for (_, seed) in DETECTED_WITHOUT_VERIFICATION {
+        assert_eq!(run_without_verification(*seed, false).failure, None, "seed {seed}");
     }
 }
 
@@ -127,17 +153,17 @@ fn a_seed_passes_without_a_mutant_and_fails_with_it() {
     assert!(clean.is_counted(), "the passing run did too little: {:?}", clean.counts);
 }
 
-/// Searches for a detecting seed from 0. It covers two mutants by default, and all of them with
-/// `SHOAL_SIM_LONG=1 cargo test --release -p shoal-sim`.
+/// Searches for a detecting seed among the thousand that include the recorded one. It covers two
+/// mutants by default, and all of them with `SHOAL_SIM_LONG=1 cargo test --release -p shoal-sim`.
 #[test]
 fn each_mutant_is_detected_within_a_thousand_seeds() {
     let is_long = std::env::var_os("SHOAL_SIM_LONG").is_some();
-    let mutants = if is_long { DETECTED_BY_SEED } else { &DETECTED_BY_SEED[..2] };
-    for (mutant, _) in mutants {
-        enable(Some(*mutant));
+    for (mutant, recorded, run) in recorded_seeds().take(if is_long { usize::MAX } else { 2 }) {
+        enable(Some(mutant));
         // Only the cluster recovery scenario can expose this mutant, so try only its seeds.
-        let step = if *mutant == Mutant::EpochsNotSkipped { 32 } else { 1 };
-        let mut seeds = (0..1_000).map(|count| 17 % step + count * step);
+        let step = if mutant == Mutant::EpochsNotSkipped { 32 } else { 1 };
+        let first = recorded / 1_000 * 1_000 + 17 % step;
+        let mut seeds = (0..1_000).map(|count| first + count * step);
         let found = seeds.find(|seed| run(*seed, false).failure.is_some());
         enable(None);
         let seed = found.unwrap_or_else(|| panic!("{mutant:?} is not detected in 1,000 seeds"));

@@ -8,7 +8,7 @@ use shoal_sim::report::Report;
 use shoal_sim::{run, run_with_block_status};
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself.
-const REGRESSION_SEEDS: [u64; 73] = [
+const REGRESSION_SEEDS: [u64; 74] = [
     0,
     2,
     10,
@@ -108,6 +108,8 @@ const REGRESSION_SEEDS: [u64; 73] = [
     58003990,
     // The run ended while a store that had failed late was being reopened.
     60036948,
+    // A peer was restored to before its first resync, and was never admitted to that PG again.
+    1288,
     // A fenced head wrote to an evicted replica, and a recovery counted that replica as in sync
     // again.
     60045572,

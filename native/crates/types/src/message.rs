@@ -341,6 +341,16 @@ pub enum Request {
         /// Length of the run.
         blocks: u32,
     },
+    /// Requests the marks of another in-sync member, to verify a replica after a start (rule 34).
+    /// Answered by [`Reply::Compared`].
+    Compare {
+        /// The PG of the replica.
+        pg: PgId,
+        /// The epoch of the sender's view.
+        pg_epoch: PgEpoch,
+        /// Pagination cursor: only volumes with a greater ID are reported.
+        after: Option<VolumeId>,
+    },
     /// Creates a layer at the member. Idempotent; must precede the first write to the layer.
     OpenLayer {
         /// The volume that owns the layer.
@@ -376,7 +386,8 @@ pub enum Refusal {
     },
     /// No resync with this `join_at` is running (rules 4 and 25).
     NoResync,
-    /// The store was wiped, rolled back or damaged, and serves nothing in this PG (rule 30).
+    /// The store was wiped, rolled back or damaged, or is not verified yet. It serves nothing in
+    /// this PG (rules 30, 34).
     Unfit,
     /// The member does not hold this PG.
     NotMember,
@@ -466,6 +477,17 @@ pub enum Reply {
     CopyBlocks {
         /// One element per requested block.
         blocks: Vec<CopyBlock>,
+    },
+    /// Answers [`Request::Compare`] with one page of volumes.
+    Compared {
+        /// Whether the member has accepted a write or a resync in this PG since its own start.
+        is_current: bool,
+        /// The head epoch that the member has installed for each volume.
+        heads: Vec<(VolumeId, HeadEpoch)>,
+        /// The member's watermark and newest version of each volume in this PG.
+        marks: Vec<(VolumeId, Version, Version)>,
+        /// Whether another page follows.
+        more: bool,
     },
     /// Answers [`Request::OpenLayer`].
     LayerOpened,

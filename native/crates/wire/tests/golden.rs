@@ -107,6 +107,7 @@ fn requests() -> Vec<(&'static str, Request)> {
             "join-open",
             Request::JoinOpen { pg, join_at, joiner: DiskId(10), after: Some(VolumeId(11)) },
         ),
+        ("compare", Request::Compare { pg, pg_epoch, after: Some(VolumeId(11)) }),
         ("copy-list", Request::CopyList { pg, join_at, since: PgEpoch(7), after: None }),
         (
             "copy-recent",
@@ -190,6 +191,15 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ),
         ("copy-list", Reply::CopyList { entries: vec![copy_entry], more: false }),
         ("copy-blocks", Reply::CopyBlocks { blocks: vec![copy] }),
+        (
+            "compared",
+            Reply::Compared {
+                is_current: true,
+                more: false,
+                heads: vec![(VolumeId(1), HeadEpoch(6))],
+                marks: vec![(VolumeId(1), Version::new(6, 5), Version::new(6, 8))],
+            },
+        ),
         ("layer-opened", Reply::LayerOpened),
         ("pong", Reply::Pong { map_epoch: MapEpoch(12) }),
         ("extents", Reply::Extents { extents: vec![5, 9], after: Some((LayerId(4), 9216)) }),

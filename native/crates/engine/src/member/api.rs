@@ -44,6 +44,10 @@ pub struct MemberConfig {
     /// (rule 30). `true` is safe only if stores are never reformatted. A durable epoch alone does
     /// not prove that the data is valid; see [`Recovered::unfit_pgs`].
     pub admit_all_pgs: bool,
+    /// Whether each replica is compared with the other in-sync members before it serves (rule 34).
+    /// The first view of each PG must then be no older than the start of the store. `false` is safe
+    /// only if a store is never restored to an earlier state of the same run.
+    pub verify_replicas: bool,
     /// The limit, per PG, on resync data that has been requested and not yet stored, in bytes.
     pub copy_window_bytes: u32,
 }
@@ -137,6 +141,9 @@ pub enum MemberEvent {
         /// The PG that the member must refuse.
         pg: PgId,
     },
+    /// A timer that the caller sends every [`COMPARISON_RETRY_US`](super::COMPARISON_RETRY_US) while
+    /// [`Member::is_comparing`](super::Member::is_comparing) holds.
+    RetryComparisons,
     /// The store has failed or was found unfit. The member refuses all further I/O.
     StoreFenced,
 }
@@ -188,6 +195,9 @@ pub enum MemberOutput {
         /// The cause of the failure.
         reason: JoinFailure,
     },
+    /// A replica must leave the in-sync set and be resynced (rule 34). The member repeats this until
+    /// a newer view arrives, so the caller does not retry.
+    ResyncNeeded(ResyncNeeded),
     /// The repair of a corrupt block has ended.
     RepairEnded {
         /// The PG of the block.
@@ -209,6 +219,17 @@ pub enum MemberOutput {
         /// The error that the store returned.
         error: StoreError,
     },
+}
+
+/// A replica that could not be verified after a start (rule 34).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResyncNeeded {
+    /// The PG of the replica.
+    pub pg: PgId,
+    /// The epoch of the view under which it was compared. The request applies to no other.
+    pub epoch: PgEpoch,
+    /// Whether it provably lacks complete writes. Otherwise the resync is a precaution.
+    pub has_lost_writes: bool,
 }
 
 /// The result of repairing one block (`docs/internals/protocol.md`, "Bad blocks").

@@ -276,7 +276,7 @@ impl Member {
     fn request_recent(&mut self, pg: PgId, after: Option<(LayerId, u64)>) {
         let resync = &self.resyncs[&pg];
         let Some(above) = resync.recent.last().cloned() else { return };
-        let (join_at, until) = (resync.join_at, resync.out_at);
+        let (join_at, until) = (resync.join_at, resync.complete_until);
         let request = Request::CopyRecent { pg, join_at, until, above, after };
         self.send_to_source(pg, request, CallPurpose::Recent { after });
     }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use shoal_types::pg::HeldReplica;
-use shoal_types::{PgEpoch, PgId, Raise, StoreOp, Version, VolumeId};
+use shoal_types::{PgEpoch, PgId, Raise, StoreOp, Version, VolumeId, mutant};
 
 use super::job::Job;
 use super::resync::JoinStep;
@@ -27,8 +27,17 @@ pub(super) struct History {
 }
 
 impl History {
-    fn is_partial(&self) -> bool {
+    pub(super) fn is_partial(&self) -> bool {
         self.resync_started_at > self.in_sync_at
+    }
+
+    /// Returns the last epoch whose writes need no copy in a resync (rule 23).
+    ///
+    /// That is the record's `out_at`, unless a resync is unfinished here. The store may then be an
+    /// image from the middle of a resync that the record saw complete (rule 34).
+    pub(super) fn complete_until(&self, out_at: PgEpoch) -> PgEpoch {
+        mutant!(PartialReplicaTrusted => return out_at);
+        if self.is_partial() { out_at.min(self.in_sync_at) } else { out_at }
     }
 }
 

@@ -14,6 +14,7 @@ use super::api::{JoinFailure, JoinPhase};
 use super::job::Job;
 use super::repair::state_for_lost_block;
 use super::resync::{CallPurpose, CopyRun, GROUP_BLOCKS, JoinStep, RemoteCall, Resync};
+use super::verify::Trust;
 use super::{Member, MemberOutput};
 use crate::common::Key;
 use crate::cover::cover;
@@ -22,7 +23,7 @@ use crate::cover::cover;
 const PAGE_ENTRIES: u32 = 1024;
 /// The maximum number of epochs or marks in one store operation. Each takes at most 112 bytes, and
 /// the operation must fit in 512 KiB.
-const RAISE_ITEMS: usize = 4096;
+pub(super) const RAISE_ITEMS: usize = 4096;
 
 impl Member {
     pub(super) fn open_resync(&mut self, pg: PgId) {
@@ -52,6 +53,10 @@ impl Member {
     pub(super) fn admit(&mut self, pg: PgId, epoch: PgEpoch) {
         let was_unfit = self.unfit_pgs.remove(&pg);
         let is_new = !self.config.admit_all_pgs && self.admitted.insert(pg);
+        if was_unfit {
+            // The replica is being rebuilt, or the operator has accepted its loss.
+            self.set_verified(pg, epoch, Trust::Current);
+        }
         if was_unfit || is_new {
             self.raise_pg(pg, epoch);
         }
@@ -73,6 +78,9 @@ impl Member {
         let call = self.remote_calls.remove(key).expect("checked above");
         if let CallPurpose::Repair(at) = call.purpose {
             return self.on_repair_reply(at, disk, call.join_at == PgEpoch::ZERO, reply);
+        }
+        if let CallPurpose::Compare { after } = call.purpose {
+            return self.on_compare_reply(call.pg, disk, after, reply);
         }
         if !self.is_current(call.pg, call.join_at) {
             return;

@@ -84,7 +84,7 @@ impl Member {
         self.on_forget_layer(layer);
     }
 
-    fn has_layer_of(&self, volume: VolumeId) -> bool {
+    pub(super) fn has_layer_of(&self, volume: VolumeId) -> bool {
         self.layers.values().any(|of| *of == volume)
     }
 

@@ -12,6 +12,7 @@
 //! - `write`, `read`, `install` and `layers` serve heads, and `job` handles the store's results.
 //! - `views` starts a resync, `resync` holds its state, and `join` and `copy` run it. `source`
 //!   serves the other side.
+//! - `verify` compares each replica with the others after a start.
 //! - `repair` restores corrupt blocks from other replicas.
 
 mod api;
@@ -27,8 +28,11 @@ mod refused;
 mod repair;
 mod resync;
 mod source;
+mod verify;
 mod views;
 mod write;
+
+use std::collections::BTreeMap;
 
 use shoal_types::{
     DiskId, HeadEpoch, LayerId, MapEpoch, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreOp,
@@ -37,8 +41,9 @@ use shoal_types::{
 
 pub use api::{
     JoinFailure, JoinPhase, JoinProgress, MemberConfig, MemberEvent, MemberOutput, Recovered,
-    RepairOutcome, ReplyTo,
+    RepairOutcome, ReplyTo, ResyncNeeded,
 };
+pub use verify::COMPARISON_RETRY_US;
 
 use crate::common::{FastMap, FastSet, Key, Slab};
 use deleted_layers::DeletedLayers;
@@ -48,6 +53,7 @@ use refused::RefusedVersions;
 use repair::{BlockAt, Repair};
 use resync::{RemoteCall, Resync};
 use source::PAGE_CHUNKS;
+use verify::{Comparison, Trust};
 
 /// The state machine that enforces the replication protocol for one store.
 #[derive(Clone, Debug)]
@@ -70,6 +76,7 @@ pub struct Member {
     refused: FastMap<(PgId, VolumeId), RefusedVersions>,
     layers: FastMap<LayerId, VolumeId>,
     deleted_layers: DeletedLayers,
+    comparisons: BTreeMap<PgId, Comparison>,
     resyncs: FastMap<PgId, Resync>,
     repairs: FastMap<BlockAt, Repair>,
     jobs: Slab<Job>,
@@ -91,6 +98,7 @@ struct PgState {
     /// The number of failed resyncs. It rotates the choice of the source.
     failures: u32,
     history: History,
+    trust: Trust,
 }
 
 /// The watermark and the newest version of one volume in one PG.
@@ -98,6 +106,13 @@ struct PgState {
 struct Marks {
     watermark: Version,
     newest: Version,
+}
+
+impl Marks {
+    /// Returns the highest version that the replica has stored or knows to be complete.
+    fn latest(&self) -> Version {
+        self.newest.max(self.watermark)
+    }
 }
 
 impl Member {
@@ -117,6 +132,7 @@ impl Member {
             refused: FastMap::default(),
             layers: recovered.layers.into_iter().map(|(volume, layer)| (layer, volume)).collect(),
             deleted_layers: DeletedLayers::new(recovered.deleted_layers),
+            comparisons: BTreeMap::new(),
             resyncs: FastMap::default(),
             repairs: FastMap::default(),
             jobs: Slab::default(),
@@ -153,6 +169,7 @@ impl Member {
                 self.start_repair(BlockAt { pg, layer, block }, None);
             }
             MemberEvent::Admit { pg, epoch } => self.admit(pg, epoch),
+            MemberEvent::RetryComparisons => self.retry_comparisons(),
             MemberEvent::MarkUnfit { pg } => {
                 self.unfit_pgs.insert(pg);
             }
@@ -248,6 +265,7 @@ impl Member {
             Request::OpenLayer { volume, layer, head_epoch } => {
                 self.on_open_layer(to, volume, layer, head_epoch);
             }
+            Request::Compare { pg, pg_epoch, after } => self.on_compare(to, pg, pg_epoch, after),
             Request::Ping => self.reply(to, Reply::Pong { map_epoch: self.map_epoch }),
         }
     }
@@ -266,14 +284,14 @@ impl Member {
         key
     }
 
-    /// Checks that the store may take part in this PG at all (rule 30).
+    /// Checks that the store may take part in this PG at all (rules 30, 34).
     fn check_fit(&self, pg: PgId) -> Result<(), Refusal> {
         if self.fenced {
             return Err(Refusal::Fenced);
         }
         let is_admitted = self.config.admit_all_pgs || self.admitted.contains(&pg);
         mutant!(ReformattedStoreAdmitted => let is_admitted = true);
-        let is_fit = is_admitted && !self.unfit_pgs.contains(&pg);
+        let is_fit = is_admitted && !self.unfit_pgs.contains(&pg) && self.is_verified(pg);
         if is_fit { Ok(()) } else { Err(Refusal::Unfit) }
     }
 

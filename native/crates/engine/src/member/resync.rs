@@ -54,6 +54,10 @@ pub(super) enum CallPurpose {
         after: Option<(LayerId, u64)>,
     },
     Read(CopyRun),
+    /// A page of a comparison (rule 34). It does not belong to a resync.
+    Compare {
+        after: Option<VolumeId>,
+    },
     /// A read that repairs a local block. It does not belong to a resync.
     Repair(BlockAt),
 }
@@ -94,6 +98,8 @@ pub(super) struct Resync {
     pub(super) pg: PgId,
     pub(super) join_at: PgEpoch,
     pub(super) out_at: PgEpoch,
+    /// Every block with a later stamp is copied. It is at most `out_at`.
+    pub(super) complete_until: PgEpoch,
     pub(super) full: bool,
     pub(super) source: DiskId,
     /// The sources that were skipped because they are behind this store, each with its newest
@@ -147,6 +153,7 @@ impl Resync {
             pg,
             join_at: joining.join_at,
             out_at: joining.out_at,
+            complete_until: joining.out_at,
             full: joining.full,
             source,
             skipped_sources: Vec::new(),
@@ -242,8 +249,8 @@ impl Resync {
 
     /// Returns the first epoch from which this member may lack writes (rule 23).
     pub(super) fn changed_since(&self) -> PgEpoch {
-        mutant!(ResyncSkipsAnEpoch => return self.out_at.next().next());
-        self.out_at.next()
+        mutant!(ResyncSkipsAnEpoch => return self.complete_until.next().next());
+        self.complete_until.next()
     }
 
     /// Returns whether the cluster was recovered after this member was last in sync.

@@ -63,18 +63,27 @@ impl Member {
     ///
     /// Deleted volumes are left out, because the joiner may already have forgotten them.
     pub(super) fn on_join_epoch_durable(&mut self, to: ReplyTo, pg: PgId, after: Option<VolumeId>) {
-        let page = {
-            let is_deleted = self.is_deleted();
-            let due = |volume: &VolumeId| Some(*volume) > after && !is_deleted(*volume);
-            let of_pg = self.marks.iter().filter(|((p, v), _)| *p == pg && due(v));
-            let mark = |((_, volume), marks): (&(PgId, VolumeId), &Marks)| {
-                (*volume, marks.watermark, marks.newest)
-            };
-            let heads = self.heads.iter().filter(|(v, _)| due(v)).map(|(v, h)| (*v, *h));
-            let layers = self.layers.iter().filter(|(_, v)| due(v)).map(|(l, v)| (*v, *l));
-            opened_page(heads.collect(), layers.collect(), of_pg.map(mark).collect())
+        let VolumePage { heads, layers, marks, more } = self.volume_page(pg, after, true);
+        self.reply(to, Reply::JoinOpened { heads, layers, marks, more });
+    }
+
+    /// Describes the volumes after the cursor `after`, except deleted ones.
+    pub(super) fn volume_page(
+        &self,
+        pg: PgId,
+        after: Option<VolumeId>,
+        with_layers: bool,
+    ) -> VolumePage {
+        let is_deleted = self.is_deleted();
+        let due = |volume: &VolumeId| Some(*volume) > after && !is_deleted(*volume);
+        let of_pg = self.marks.iter().filter(|((p, v), _)| *p == pg && due(v));
+        let mark = |((_, volume), marks): (&(PgId, VolumeId), &Marks)| {
+            (*volume, marks.watermark, marks.newest)
         };
-        self.reply(to, page);
+        let heads = self.heads.iter().filter(|(v, _)| due(v)).map(|(v, h)| (*v, *h));
+        let layers = self.layers.iter().filter(|(_, v)| with_layers && due(v));
+        let layers = layers.map(|(l, v)| (*v, *l));
+        first_page(heads.collect(), layers.collect(), of_pg.map(mark).collect())
     }
 
     pub(super) fn on_copy_list(&mut self, to: ReplyTo, pg: PgId, join_at: PgEpoch, list: StoreOp) {
@@ -123,13 +132,21 @@ impl Member {
     }
 }
 
-/// Builds a `JoinOpened` page from as many volumes as fit in one message, lowest ID first. A volume
+/// One page of a member's volumes, in the form of [`Reply::JoinOpened`].
+pub(super) struct VolumePage {
+    pub(super) heads: Vec<(VolumeId, HeadEpoch)>,
+    pub(super) layers: Vec<(VolumeId, LayerId)>,
+    pub(super) marks: Vec<(VolumeId, Version, Version)>,
+    pub(super) more: bool,
+}
+
+/// Builds a page from as many volumes as fit in one message, lowest ID first. A volume
 /// is never split across pages.
-fn opened_page(
+fn first_page(
     mut heads: Vec<(VolumeId, HeadEpoch)>,
     mut layers: Vec<(VolumeId, LayerId)>,
     mut marks: Vec<(VolumeId, Version, Version)>,
-) -> Reply {
+) -> VolumePage {
     let mut rows: BTreeMap<VolumeId, usize> = BTreeMap::new();
     let volumes = heads.iter().map(|(v, _)| v).chain(layers.iter().map(|(v, _)| v));
     for volume in volumes.chain(marks.iter().map(|(v, ..)| v)) {
@@ -149,5 +166,5 @@ fn opened_page(
     heads.sort_unstable();
     layers.sort_unstable();
     marks.sort_unstable();
-    Reply::JoinOpened { heads, layers, marks, more }
+    VolumePage { heads, layers, marks, more }
 }

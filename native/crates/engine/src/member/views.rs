@@ -10,6 +10,7 @@ use super::api::JoinFailure;
 use super::history::History;
 use super::job::Job;
 use super::resync::Resync;
+use super::verify::Trust;
 use super::{Member, MemberOutput};
 use crate::cover::cover;
 
@@ -26,14 +27,23 @@ impl Member {
             state.failures = 0;
         }
         let targets: Vec<DiskId> = view.targets().collect();
+        if state.view.is_none() && self.config.verify_replicas {
+            // A restored store has forgotten its last run: the epochs that it saw, and possibly
+            // that it had any data in this PG (rule 34).
+            let known = epoch;
+            mutant!(RestoredJoinResumed => let known = PgEpoch::ZERO);
+            state.seen_at_start = state.seen_at_start.max(known);
+            self.reopened.insert(pg);
+        }
         state.view = Some(view);
         match joining {
             Some(joining) => self.start_or_continue_join(pg, joining),
             None => self.end_resync(pg),
         }
-        if is_in_sync {
+        if is_in_sync && self.is_verified(pg) {
             self.record_resync_end(pg, epoch);
         }
+        self.start_comparison(pg);
         // An evicted member may never reply.
         self.redirect_repairs(|call| call.pg == pg && !targets.contains(&call.disk));
     }
@@ -56,7 +66,14 @@ impl Member {
             let (join_at, reason) = (joining.join_at, JoinFailure::NoSource);
             return self.out.push(MemberOutput::JoinFailed { pg, join_at, reason });
         };
-        self.resyncs.insert(pg, Resync::new(pg, joining, source));
+        let mut resync = Resync::new(pg, joining, source);
+        if self.config.verify_replicas {
+            resync.complete_until = self.pgs[&pg].history.complete_until(joining.out_at);
+            // The store may be an image from before its first resync, and then copies everything.
+            self.admit(pg, joining.join_at);
+        }
+        self.resyncs.insert(pg, resync);
+        self.set_verified(pg, joining.join_at, Trust::Current);
         self.open_resync(pg);
     }
 

@@ -10,6 +10,7 @@ use shoal_types::{
 };
 
 use super::job::Job;
+use super::verify::Trust;
 use super::{Member, ReplyTo};
 use crate::cover::cover;
 
@@ -66,7 +67,8 @@ impl Member {
         let WriteRequest { volume, pg, layer, block, version, pg_epoch: stamp, role, body, .. } =
             write;
         self.raise_head(volume, version.head_epoch);
-        self.raise_pg(pg, stamp);
+        let state = self.pgs.entry(pg).or_default();
+        (state.seen, state.trust) = (state.seen.max(stamp), Trust::Current);
         let marks = self.marks.entry((pg, volume)).or_default();
         marks.newest = marks.newest.max(version);
         marks.watermark = marks.watermark.max(watermark.unwrap_or(Version::ZERO));

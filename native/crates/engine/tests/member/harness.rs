@@ -26,7 +26,12 @@ pub struct Harness {
 
 impl Harness {
     pub fn new(admit_all_pgs: bool) -> Self {
-        let config = MemberConfig { disk: ME, admit_all_pgs, copy_window_bytes: 1 << 20 };
+        let config = MemberConfig {
+            disk: ME,
+            admit_all_pgs,
+            verify_replicas: false,
+            copy_window_bytes: 1 << 20,
+        };
         let recovered = Recovered {
             heads: vec![(V, HeadEpoch(3))],
             pgs: if admit_all_pgs { vec![(PG, PgEpoch(5))] } else { vec![] },

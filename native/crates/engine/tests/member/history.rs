@@ -14,7 +14,12 @@ fn a_replica_is_partial_from_the_start_of_a_resync_until_it_is_in_sync() {
     harness.answer(Reply::JoinOpened { heads: vec![], layers: vec![], marks: vec![], more: false });
     assert!(is_partial(&harness), "though nothing else is durable yet: {:?}", harness.ops);
     // The history survives a restart.
-    let config = MemberConfig { disk: ME, admit_all_pgs: true, copy_window_bytes: 4096 };
+    let config = MemberConfig {
+        disk: ME,
+        admit_all_pgs: true,
+        verify_replicas: false,
+        copy_window_bytes: 4096,
+    };
     harness.member = Member::new(config, on_disk(&harness));
     harness.ops.clear();
     // The head learns that the replica is in sync before the store's own peer does.

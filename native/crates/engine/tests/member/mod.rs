@@ -10,3 +10,4 @@ mod repair;
 mod requests;
 mod resync;
 mod unfit;
+mod verification;

@@ -21,7 +21,12 @@ struct Harness {
 
 impl Harness {
     fn new(in_sync: &[DiskId]) -> Self {
-        let config = MemberConfig { disk: ME, admit_all_pgs: true, copy_window_bytes: 1 << 20 };
+        let config = MemberConfig {
+            disk: ME,
+            admit_all_pgs: true,
+            verify_replicas: false,
+            copy_window_bytes: 1 << 20,
+        };
         let recovered = Recovered {
             heads: vec![(VolumeId(1), HeadEpoch(3))],
             pgs: vec![(PG, PgEpoch(5))],

@@ -345,7 +345,12 @@ fn the_source_metadata_is_paged() {
         watermarks: vec![(V, PG, Version::new(3, 7), Version::new(3, 9))],
         ..Recovered::default()
     };
-    let config = MemberConfig { disk: S, admit_all_pgs: true, copy_window_bytes: 1 << 20 };
+    let config = MemberConfig {
+        disk: S,
+        admit_all_pgs: true,
+        verify_replicas: false,
+        copy_window_bytes: 1 << 20,
+    };
     let mut source = Harness::new(true);
     source.member = Member::new(config, recovered);
     let mut joiner = Harness::new(true);

@@ -22,7 +22,12 @@ fn submit(member: &mut Member, request: Request) -> Vec<MemberOutput> {
 }
 
 fn unfit() -> Member {
-    let config = MemberConfig { disk: ME, admit_all_pgs: false, copy_window_bytes: 4096 };
+    let config = MemberConfig {
+        disk: ME,
+        admit_all_pgs: false,
+        verify_replicas: false,
+        copy_window_bytes: 4096,
+    };
     Member::new(config, Recovered::default())
 }
 
@@ -64,7 +69,12 @@ fn an_admitted_pg_is_served_from_that_epoch_on() {
 
 /// Returns a member on an old image of the last in-sync disk. Its state is durable but stale.
 fn rolled_back(unfit_pgs: Vec<PgId>) -> Member {
-    let config = MemberConfig { disk: ME, admit_all_pgs: false, copy_window_bytes: 4096 };
+    let config = MemberConfig {
+        disk: ME,
+        admit_all_pgs: false,
+        verify_replicas: false,
+        copy_window_bytes: 4096,
+    };
     let recovered = Recovered {
         heads: vec![(VolumeId(1), HeadEpoch(9))],
         pgs: vec![(PG, PgEpoch(4)), (OTHER, PgEpoch(4))],
@@ -120,7 +130,12 @@ fn an_old_image_of_the_last_replica_serves_nothing_until_it_is_promoted() {
 
 #[test]
 fn a_running_store_that_is_marked_unfit_stops_serving_at_once() {
-    let config = MemberConfig { disk: ME, admit_all_pgs: true, copy_window_bytes: 4096 };
+    let config = MemberConfig {
+        disk: ME,
+        admit_all_pgs: true,
+        verify_replicas: false,
+        copy_window_bytes: 4096,
+    };
     let mut member = Member::new(config, Recovered::default());
     assert!(!is_unfit(&submit(&mut member, install(4, Role::InSync))));
     member.handle(MemberEvent::MarkUnfit { pg: PG }, &mut Vec::new());

@@ -21,10 +21,10 @@ pub use resync_backoff::ResyncBackoff;
 pub use store_views::{StoreUpdate, StoreViewTracker};
 pub use stores::{
     DeletedVolumes, admitted_pgs, alternative_sources, blocked_by, cancel_join, drain_failing_disk,
-    evict_for_resync, has_changed, has_invalid_last_replica, has_left, invalid_replicas,
-    is_announced, is_fully_evicted, is_joining, is_rebuilt, join_epoch, last_in_sync,
-    layers_to_purge, must_purge_layer, owner_of_layer, report_kind, restart_join, set_disk_state,
-    set_down, set_peer_state, waits_for_purge,
+    evict_for_resync, evict_unverified, has_changed, has_invalid_last_replica, has_left,
+    invalid_replicas, is_announced, is_fully_evicted, is_joining, is_rebuilt, join_epoch,
+    last_in_sync, layers_to_purge, must_purge_layer, owner_of_layer, report_kind, restart_join,
+    set_disk_state, set_down, set_peer_state, waits_for_purge,
 };
 pub use tokens::token_expiry_ms;
 pub use views::{changed_views, views_of, views_to_publish};

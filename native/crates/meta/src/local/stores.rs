@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use shoal_engine::head::ReportReason;
 use shoal_engine::insync::PgRecord;
+use shoal_engine::member::ResyncNeeded;
 use shoal_types::{DiskId, LayerId, PeerId, PgEpoch, PgId, VolumeId};
 
 use crate::hex::ProcessNonce;
@@ -74,6 +75,32 @@ pub fn evict_for_resync(state: &ClusterState, disk: DiskId, pg: PgId) -> Option<
     let epoch = state.pg(pg)?.epoch;
     let (target, only) = (Target::Disk(disk), Some(vec![(pg, epoch)]));
     Some(Command::PgRemove { target, reason: RemovalReason::Ordered, only })
+}
+
+/// Returns the command that takes the unverified `replicas` of `disk` out of their in-sync sets (rule
+/// 34), or `None` if all of their PGs have changed since.
+///
+/// The last in-sync member cannot leave. If it lost writes, the store is marked unfit instead, and the
+/// PG blocks until the operator recovers it (rule 30).
+pub fn evict_unverified(
+    state: &ClusterState,
+    disk: DiskId,
+    replicas: &[ResyncNeeded],
+) -> Option<Command> {
+    let mut pgs = Vec::new();
+    for replica in replicas {
+        let Some(record) = state.pg(replica.pg).filter(|r| r.epoch == replica.epoch) else {
+            continue;
+        };
+        if record.in_sync != [disk] {
+            pgs.push((replica.pg, replica.epoch));
+        } else if replica.has_lost_writes && record.has_valid_data(disk) {
+            return Some(Command::MarkStoreUnfit { disk });
+        }
+    }
+    // This reason is refused where no other in-sync member is available when the command commits.
+    let (target, reason) = (Target::Disk(disk), RemovalReason::Unverified);
+    (!pgs.is_empty()).then_some(Command::PgRemove { target, reason, only: Some(pgs) })
 }
 
 /// Returns the command that marks `disk` down or in, or `None` if no change is needed. A disk that

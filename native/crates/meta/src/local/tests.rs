@@ -295,3 +295,24 @@ fn a_replacement_disk_is_weighted_by_its_own_size() {
     cluster.ok(resized);
     assert_eq!(cluster.state.disks()[&disk].weight, 0, "the operator's weight of 0 is kept");
 }
+
+#[test]
+fn an_unverified_replica_leaves_and_the_last_one_blocks_if_it_lost_writes() {
+    let mut cluster = Cluster::new(3);
+    let pg = PgId::new(1, 0);
+    let evict = |cluster: &Cluster, disk, epoch, has_lost_writes| {
+        let replica = shoal_engine::member::ResyncNeeded { pg, epoch, has_lost_writes };
+        evict_unverified(&cluster.state, disk, &[replica])
+    };
+    let record = |cluster: &Cluster| cluster.state.pg(pg).unwrap().clone();
+    while let (epoch, [disk, _, ..]) = (record(&cluster).epoch, &record(&cluster).in_sync[..]) {
+        let command = evict(&cluster, *disk, epoch, true).unwrap();
+        assert!(!command.is_leader_only());
+        cluster.ok(command);
+        assert!(!record(&cluster).is_in_sync(*disk) && record(&cluster).has_valid_data(*disk));
+        assert_eq!(evict(&cluster, *disk, epoch, true), None, "the view has changed");
+    }
+    let (epoch, disk) = (record(&cluster).epoch, record(&cluster).in_sync[0]);
+    assert_eq!(evict(&cluster, disk, epoch, false), None);
+    assert_eq!(evict(&cluster, disk, epoch, true), Some(Command::MarkStoreUnfit { disk }));
+}

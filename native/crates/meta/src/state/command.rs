@@ -157,7 +157,7 @@ commands! {
     } => cluster.set_pg_table(*policy, *expected_map_epoch, *algorithm_version, changes);
 
     /// Evicts a disk or peer from in-sync sets (rule 18). Only the leader may propose it, unless
-    /// the reason is `ordered`.
+    /// the reason is `ordered` or `unverified` (rule 34).
     15 => PgRemove {
         /// The disk or peer to evict.
         target: Target,
@@ -633,6 +633,8 @@ pub enum RemovalReason {
     Ordered,
     /// The disk's peer is shutting down cleanly.
     Leaves,
+    /// The store has restarted, and could not verify its replicas against the others.
+    Unverified,
 }
 
 /// The leader's reason to conclude that the previous head can no longer serve reads.
@@ -695,7 +697,10 @@ impl Command {
                 | Self::NeverVote { .. }
                 | Self::SetLongestLease { .. }
                 | Self::CloseInventory {}
-        ) && !matches!(self, Self::PgRemove { reason: RemovalReason::Ordered, .. })
+        ) && !matches!(
+            self,
+            Self::PgRemove { reason: RemovalReason::Ordered | RemovalReason::Unverified, .. }
+        )
     }
 }
 
@@ -714,7 +719,7 @@ impl From<shoal_engine::insync::RemovalReason> for RemovalReason {
 codec_enum!(Target: u8 { 1 => Disk(disk), 2 => Peer(peer) });
 codec_enum!(RemovalReason: u8 {
     1 => SessionLapsed, 2 => StoreOut, 3 => IndependentReports, 4 => LeaderProbe, 5 => Ordered,
-    6 => Leaves,
+    6 => Leaves, 7 => Unverified,
 });
 codec_enum!(TakeBasis: u8 { 1 => Free, 2 => Own, 3 => LeaseOver, 4 => Confirmed });
 codec_struct!(JoinItem { pg, disk, expected });

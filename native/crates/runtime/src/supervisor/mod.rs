@@ -339,6 +339,7 @@ impl Supervisor {
             StoreNotice::JoinFailed { pg, join_at, reason } => {
                 self.resyncs.on_failed(disk, pg, join_at, reason);
             }
+            StoreNotice::ResyncNeeded(replicas) => self.resyncs.evict_unverified(disk, &replicas),
             StoreNotice::LayerDeleted { layer } => self.disks.on_layer_deleted(disk, layer),
             StoreNotice::MapRefused(refused) => self.disks.on_backup_refused(disk, refused),
             StoreNotice::Stalled => self.disks.on_stalled(disk),

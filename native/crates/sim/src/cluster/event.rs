@@ -4,7 +4,7 @@
 use std::mem::{Discriminant, discriminant};
 
 use shoal_engine::head::{HeadEvent, ReportReason};
-use shoal_engine::member::{JoinFailure, MemberEvent};
+use shoal_engine::member::{JoinFailure, MemberEvent, ResyncNeeded};
 use shoal_types::{DiskId, HeadEpoch, PgEpoch, PgId, PgView, Reply, Request, VolumeId};
 
 use super::services::ServiceEvent;
@@ -117,6 +117,11 @@ pub enum Event {
         boot_id: u64,
         event: ServiceEvent,
     },
+    /// The timer of a member that is comparing its replicas.
+    RetryComparisons {
+        disk: DiskId,
+        boot_id: u64,
+    },
 }
 
 /// A request from a peer to the oracle or to its own metadata service.
@@ -149,6 +154,10 @@ pub enum ToCluster {
         pg: PgId,
         join_at: PgEpoch,
         reason: JoinFailure,
+    },
+    ResyncNeeded {
+        disk: DiskId,
+        replica: ResyncNeeded,
     },
     /// The disk has durably dropped the layer of a deleted volume.
     LayerPurged {
@@ -216,6 +225,7 @@ impl Event {
             }
             Self::Connection { requester, disk } => (disk.0, requester.number(), 0),
             Self::Commit { disk, boot_id }
+            | Self::RetryComparisons { disk, boot_id }
             | Self::StallCheck { disk, boot_id }
             | Self::MemberInput { disk, boot_id, .. } => (disk.0, *boot_id, 0),
             Self::HeadTick { head } | Self::HeadInput { head, .. } => (*head, 0, 0),

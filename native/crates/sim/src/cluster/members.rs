@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_engine::member::{Member, MemberConfig, MemberEvent, MemberOutput, Recovered, ReplyTo};
+use shoal_engine::member::{
+    COMPARISON_RETRY_US, Member, MemberConfig, MemberEvent, MemberOutput, Recovered, ReplyTo,
+};
 use shoal_meta::local::{DeletedVolumes, StoreViewTracker};
-use shoal_types::{DiskId, LayerId, PgId, PgView, Request};
+use shoal_types::{DiskId, LayerId, PgId, PgView, Request, StoreOp};
 
 use super::SimCluster;
 use super::event::{Event, Requester, ToCluster};
@@ -36,6 +38,7 @@ pub struct DiskState {
     replies: BTreeMap<u64, (Requester, u64, u64)>,
     next_reply: u64,
     commit_due: bool,
+    retry_due: bool,
     /// The recovered state of a store that is open but not yet accepted by the cluster.
     pub opened: Option<Recovered>,
     /// The cluster incarnation in which the store was opened.
@@ -70,6 +73,7 @@ impl DiskState {
             replies: BTreeMap::new(),
             next_reply: 1,
             commit_due: false,
+            retry_due: false,
             opened: None,
             opened_in: 0,
             dropped: BTreeSet::new(),
@@ -102,9 +106,14 @@ impl SimCluster {
         }
         let Some(recovered) = self.open_store(id) else { return };
         self.reset_disk(id);
+        let verify_replicas = self.plan.verify_replicas;
         let disk = self.disk(id);
-        let config =
-            MemberConfig { disk: id, admit_all_pgs: !disk.replaced, copy_window_bytes: 4096 };
+        let config = MemberConfig {
+            disk: id,
+            admit_all_pgs: !disk.replaced,
+            verify_replicas,
+            copy_window_bytes: 4096,
+        };
         let mut member = Member::new(config, recovered);
         member.set_free_blocks(disk.store.free_blocks());
         disk.member = Some(member);
@@ -119,7 +128,7 @@ impl SimCluster {
         self.net.begin(id);
         let disk = self.disk(id);
         disk.boot_id += 1;
-        disk.commit_due = false;
+        (disk.commit_due, disk.retry_due) = (false, false);
         disk.failed = false;
         disk.replies.clear();
         disk.join_messages.clear();
@@ -131,6 +140,7 @@ impl SimCluster {
         disk.opened = None;
         disk.boot_id += 1;
         disk.store.crash(&mut self.rng);
+        self.forget_writes_of(id);
         self.net.forget(Requester::Member(id));
         for (requester, disk) in self.net.connections_where(|_, d| d == id) {
             // Some requesters notice the crash immediately, others after a timeout.
@@ -158,8 +168,19 @@ impl SimCluster {
         let mut outputs = Vec::new();
         let Some(member) = &mut self.disk(id).member else { return };
         member.handle(event, &mut outputs);
+        if member.is_comparing() && !std::mem::replace(&mut self.disk(id).retry_due, true) {
+            let boot_id = self.disk(id).boot_id;
+            self.schedule(COMPARISON_RETRY_US, Event::RetryComparisons { disk: id, boot_id });
+        }
         for output in outputs {
             self.member_output(id, output);
+        }
+    }
+
+    pub fn retry_comparisons(&mut self, id: DiskId, boot_id: u64) {
+        if self.disk(id).boot_id == boot_id {
+            self.disk(id).retry_due = false;
+            self.deliver_member_event(id, boot_id, MemberEvent::RetryComparisons);
         }
     }
 
@@ -193,6 +214,9 @@ impl SimCluster {
     fn member_output(&mut self, id: DiskId, output: MemberOutput) {
         match output {
             MemberOutput::Store { token, op } => {
+                if let StoreOp::Write { pg, .. } = &op {
+                    self.rollback.record_write(id, *pg);
+                }
                 self.disk(id).store.submit(token, op);
                 self.schedule_commit(id);
             }
@@ -213,6 +237,11 @@ impl SimCluster {
                 let boot_id = self.disk(id).boot_id;
                 let message = ToCluster::JoinFailed { disk: id, boot_id, pg, join_at, reason };
                 self.report_join(id, pg, message);
+            }
+            MemberOutput::ResyncNeeded(replica) => {
+                self.check_loss_report(id, replica);
+                let message = ToCluster::ResyncNeeded { disk: id, replica };
+                self.send_to_cluster(self.plan.peer_of(id), message);
             }
             MemberOutput::LayerDeleted { layer } => self.layer_deleted(id, layer),
             MemberOutput::RepairEnded { .. } => {}

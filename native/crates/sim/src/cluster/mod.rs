@@ -27,6 +27,7 @@ use crate::store::image::BlockKey;
 use crate::trace::Trace;
 use clients::Clients;
 use event::Event;
+use faults::PeerRollback;
 use heads::HeadProcess;
 use members::DiskState;
 use network::Network;
@@ -70,6 +71,7 @@ pub struct SimCluster {
     eio_allowed_until_us: u64,
     /// A block whose last good replica is on a disk that was taken down.
     last_replica_block: Option<BlockKey>,
+    rollback: PeerRollback,
     scrub_at_us: u64,
     /// The time at which the run ends early because more was lost than the system tolerates. Only
     /// the histories are checked then.
@@ -98,6 +100,8 @@ pub struct Counts {
     pub removals: u64,
     /// Head grants, including the first of each volume.
     pub takeovers: u64,
+    /// Disks that were restored together with their peer.
+    pub restored_disks: u64,
     /// Writes that failed for lack of space.
     pub no_space: u64,
     /// Commands that the metadata services committed.
@@ -115,8 +119,7 @@ pub struct Counts {
 impl SimCluster {
     /// Builds the cluster of `seed` and schedules its first events. With metadata services, this
     /// also simulates the cluster's creation.
-    pub fn new(seed: u64, verbose: bool) -> Self {
-        let plan = Plan::from_seed(seed);
+    pub fn new(seed: u64, plan: Plan, verbose: bool) -> Self {
         let mut rng = SeededRng::new(seed.wrapping_mul(0x1234_5677).wrapping_add(99));
         let peers: Vec<Peer> =
             (0..plan.peers).map(|_| Peer::new(&mut rng, plan.confirmed_reads)).collect();
@@ -141,6 +144,7 @@ impl SimCluster {
             idling: false,
             eio_allowed_until_us: 0,
             last_replica_block: None,
+            rollback: PeerRollback::default(),
             scrub_at_us: 0,
             early_end_us: u64::MAX,
             failure: None,
@@ -152,12 +156,14 @@ impl SimCluster {
     }
 
     fn start(&mut self) {
+        for disk in (0..self.plan.peers).flat_map(|peer| self.plan.disks_of(peer)) {
+            self.disks.insert(disk, DiskState::new(SimStore::new(&self.plan, disk)));
+        }
         if self.has_services() {
             return self.start_services();
         }
         for peer in 0..self.plan.peers {
             for disk in self.plan.disks_of(peer) {
-                self.disks.insert(disk, DiskState::new(SimStore::new(&self.plan, disk)));
                 self.start_member(disk);
             }
             self.schedule(0, Event::Renew { peer });
@@ -172,9 +178,6 @@ impl SimCluster {
 
     fn start_services(&mut self) {
         self.counts.service_runs = 1;
-        for disk in (0..self.plan.peers).flat_map(|peer| self.plan.disks_of(peer)) {
-            self.disks.insert(disk, DiskState::new(SimStore::new(&self.plan, disk)));
-        }
         self.bootstrap();
         self.schedule(1_000, Event::Reconcile);
         let first = self.rng.below(self.plan.fault_every_us * 2);
@@ -281,6 +284,7 @@ impl SimCluster {
             Event::Bounce { peer, boot_id } => self.bounce_peer(peer, boot_id),
             Event::ClientTimeout { op_id } => self.on_client_timeout(op_id),
             Event::StallCheck { disk, boot_id } => self.check_stall(disk, boot_id),
+            Event::RetryComparisons { disk, boot_id } => self.retry_comparisons(disk, boot_id),
             Event::SwapBack { a, b } => self.swap_back(a, b),
             Event::Heal { from, to } => self.net.unblock(from, to),
             Event::CutOff { peer, for_us } => self.cut_off(peer, for_us),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use shoal_engine::head::ReportReason;
 use shoal_engine::insync::{Evidence, PgRecord, Probe, Report, Verdict, decide_removal};
 use shoal_engine::lease::Granter;
-use shoal_engine::member::JoinFailure;
+use shoal_engine::member::{JoinFailure, ResyncNeeded};
 use shoal_types::{DiskId, HeadEpoch, PeerId, PgId, PgView, VolumeId, mutant};
 
 use super::SimCluster;
@@ -140,6 +140,7 @@ impl SimCluster {
                     self.on_join_failed(disk, pg, join_at, &reason);
                 }
             }
+            ToCluster::ResyncNeeded { disk, replica } => self.evict_unverified(disk, replica),
             ToCluster::LayerPurged { disk, volume } => self.on_layer_purged(disk, volume),
             ToCluster::Released { volume, head_epoch } => {
                 let Some(record) = self.committed.volumes.get_mut(&volume) else { return };
@@ -229,6 +230,14 @@ impl SimCluster {
                     self.send_to_peer(peer, ToPeer::Revoked { head });
                 }
             }
+        }
+    }
+
+    fn evict_unverified(&mut self, disk: DiskId, replica: ResyncNeeded) {
+        let record = self.committed.records.get_mut(&replica.pg).expect("a known PG");
+        if record.remove(disk, Some(replica.epoch)).is_ok() {
+            self.counts.removals += 1;
+            self.publish_view(replica.pg);
         }
     }
 

@@ -175,6 +175,7 @@ impl SimCluster {
         }
         p.alive = true;
         p.boot_id += 1;
+        self.restore_peer_snapshot(peer);
         if self.has_services() {
             self.start_service(peer);
         }

@@ -54,6 +54,11 @@ pub struct Plan {
     pub production_store: bool,
     /// Whether disks may corrupt data or fail reads.
     pub corruption: bool,
+    /// Whether members compare their replicas after a start (rule 34). Only
+    /// [`Plan::without_verification`] clears it.
+    pub verify_replicas: bool,
+    /// Relative weight of the fault that restores a whole peer from a snapshot.
+    pub peer_rollback_weight: u64,
     /// Relative weights of the kinds of faults.
     pub weights: Weights,
     pub scenario: Scenario,
@@ -95,6 +100,7 @@ impl Plan {
             let production_store = seed % 16 == 6;
             return Self { production_store, maps: seed % 8 == 4, ..wide }
                 .with_scenario(seed)
+                .with_peer_rollback(seed)
                 .normalize();
         }
         let is_production = seed % 8 == 7;
@@ -104,7 +110,23 @@ impl Plan {
         let blocks_per_extent = if is_dense { 2 } else { narrow.blocks_per_extent };
         Self { production_store: is_production, maps: is_production, blocks_per_extent, ..narrow }
             .with_scenario(seed)
+            .with_peer_rollback(seed)
             .normalize()
+    }
+
+    /// Disables rule 34 and the fault that needs it. See [`crate::run_without_verification`].
+    pub fn without_verification(self) -> Self {
+        Self { verify_replicas: false, peer_rollback_weight: 0, ..self }
+    }
+
+    /// Enables the restore of whole peers in a third of the runs. A cluster recovery trusts what
+    /// the stores report, so the two are not combined.
+    fn with_peer_rollback(mut self, seed: u64) -> Self {
+        let mut rng = SeededRng::new(!seed);
+        if self.scenario.weights.lost_voters == 0 && rng.percent(33) {
+            self.peer_rollback_weight = rng.range(4, 30);
+        }
+        self
     }
 
     /// Disables the faults that this plan cannot tolerate, and makes sure that crashes are enabled.
@@ -181,6 +203,8 @@ impl Plan {
             reconcile_interval_us: 60_000,
             stride: 1,
             resync_delay_us_max: 1,
+            verify_replicas: true,
+            peer_rollback_weight: 0,
             weights: Weights::wide(rng),
             scenario: Scenario::default(),
         }

@@ -499,7 +499,12 @@ impl SearchState {
 impl MemberSlot {
     fn open(disk: DiskId, mut store: ModelStore, fit: bool) -> Self {
         let recovered = store.open(disk).expect("the store is healthy");
-        let config = MemberConfig { disk, admit_all_pgs: fit, copy_window_bytes: 4096 };
+        let config = MemberConfig {
+            disk,
+            admit_all_pgs: fit,
+            verify_replicas: false,
+            copy_window_bytes: 4096,
+        };
         let member = Member::new(config, recovered);
         let (view_epoch, replies, next_reply) = (PgEpoch::ZERO, Vec::new(), 1);
         Self { disk, member, store, fit, view_epoch, replies, next_reply }

@@ -56,6 +56,16 @@ pub enum Snapshot {
     Production(Medium),
 }
 
+impl Snapshot {
+    /// Returns the durable state of the model, or `None` for the production store.
+    pub fn durable(&self) -> Option<&Image> {
+        match self {
+            Self::Model(model) => Some(model.durable()),
+            Self::Production(_) => None,
+        }
+    }
+}
+
 impl SimStore {
     pub fn new(plan: &Plan, disk: DiskId) -> Self {
         match plan.production_store {

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::CopyBlock;
-use shoal_types::{BlockState, HeadEpoch, MapEpoch, PgEpoch, Refusal, Reply};
+use shoal_types::{BlockState, HeadEpoch, MapEpoch, PgEpoch, Refusal, Reply, Version, VolumeId};
 
 use super::fields::{COPY_ENTRY_BYTES, ENTRY_BYTES, PutFields, VERSION_BYTES};
 use super::{Blocks, CodecError};
@@ -27,6 +27,7 @@ mod number {
     pub const REFUSED: u8 = 12;
     pub const EXTENTS: u8 = 13;
     pub const ALLOCATION: u8 = 14;
+    pub const COMPARED: u8 = 15;
 }
 
 mod refusal {
@@ -109,22 +110,20 @@ fn encode_lists(out: &mut Vec<u8>, reply: &Reply) {
         Reply::JoinOpened { heads, layers, marks, more } => {
             out.put_u8(number::JOIN_OPENED);
             out.put_u8((*more).into());
-            out.put_count(heads.len());
-            for (volume, epoch) in heads {
-                out.put_u64(volume.0);
-                out.put_u32(epoch.0);
-            }
+            encode_heads(out, heads);
             out.put_count(layers.len());
             for (volume, layer) in layers {
                 out.put_u64(volume.0);
                 out.put_u64(layer.0);
             }
-            out.put_count(marks.len());
-            for (volume, watermark, newest) in marks {
-                out.put_u64(volume.0);
-                out.put_version(*watermark);
-                out.put_version(*newest);
-            }
+            encode_marks(out, marks);
+        }
+        Reply::Compared { is_current, heads, marks, more } => {
+            out.put_u8(number::COMPARED);
+            out.put_u8((*is_current).into());
+            out.put_u8((*more).into());
+            encode_heads(out, heads);
+            encode_marks(out, marks);
         }
         Reply::Extents { extents, after } => {
             out.put_u8(number::EXTENTS);
@@ -148,6 +147,23 @@ fn encode_lists(out: &mut Vec<u8>, reply: &Reply) {
             }
         }
         _ => unreachable!("not a reply with a list"),
+    }
+}
+
+fn encode_heads(out: &mut Vec<u8>, heads: &[(VolumeId, HeadEpoch)]) {
+    out.put_count(heads.len());
+    for (volume, epoch) in heads {
+        out.put_u64(volume.0);
+        out.put_u32(epoch.0);
+    }
+}
+
+fn encode_marks(out: &mut Vec<u8>, marks: &[(VolumeId, Version, Version)]) {
+    out.put_count(marks.len());
+    for (volume, watermark, newest) in marks {
+        out.put_u64(volume.0);
+        out.put_version(*watermark);
+        out.put_version(*newest);
     }
 }
 
@@ -236,6 +252,12 @@ fn decode_plain(number: u8, r: &mut Reader<'_>) -> Result<Reply, CodecError> {
         number::ALLOCATION => {
             Reply::Allocation { has_data: r.list("blocks", 1, |r| r.flag("has data"))? }
         }
+        number::COMPARED => Reply::Compared {
+            is_current: r.flag("is_current")?,
+            more: r.flag("more")?,
+            heads: r.list("heads", 12, |r| Ok((r.volume()?, r.head_epoch()?)))?,
+            marks: r.list("marks", 32, |r| Ok((r.volume()?, r.version()?, r.version()?)))?,
+        },
         number::EXTENTS => {
             let after = r.cursor()?;
             Reply::Extents { extents: r.list("extents", 8, Reader::u64)?, after }

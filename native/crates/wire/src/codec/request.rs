@@ -27,6 +27,7 @@ mod number {
     pub const COPY_RECENT: u8 = 12;
     pub const EXTENTS: u8 = 13;
     pub const ALLOCATION: u8 = 14;
+    pub const COMPARE: u8 = 15;
 }
 
 const PG_EPOCH_BYTES: usize = PG_BYTES + 4;
@@ -157,6 +158,13 @@ fn encode_resync(out: &mut Vec<u8>, request: &Request) {
             out.put_pg(*pg);
             out.put_u32(join_at.0);
             out.put_u64(joiner.0);
+            out.put_u8(after.is_some().into());
+            after.iter().for_each(|volume| out.put_u64(volume.0));
+        }
+        Request::Compare { pg, pg_epoch, after } => {
+            out.put_u8(number::COMPARE);
+            out.put_pg(*pg);
+            out.put_u32(pg_epoch.0);
             out.put_u8(after.is_some().into());
             after.iter().for_each(|volume| out.put_u64(volume.0));
         }
@@ -304,6 +312,11 @@ fn decode_resync(number: u8, r: &mut Reader<'_>) -> Result<Request, CodecError> 
             let (pg, join_at, joiner) = (r.pg()?, r.pg_epoch()?, r.disk()?);
             let after = if r.flag("after")? { Some(r.volume()?) } else { None };
             Request::JoinOpen { pg, join_at, joiner, after }
+        }
+        number::COMPARE => {
+            let (pg, pg_epoch) = (r.pg()?, r.pg_epoch()?);
+            let after = if r.flag("after")? { Some(r.volume()?) } else { None };
+            Request::Compare { pg, pg_epoch, after }
         }
         number::COPY_LIST => Request::CopyList {
             pg: r.pg()?,

@@ -97,7 +97,7 @@ fn write(rng: &mut SeededRng) -> WriteRequest {
     }
 }
 
-pub(crate) const REQUESTS: u64 = 14;
+pub(crate) const REQUESTS: u64 = 15;
 
 /// Returns a request of type `which` (below `REQUESTS`) with random fields.
 pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
@@ -139,6 +139,7 @@ pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
             Request::Extents { volume, pg, layer, blocks_per_extent, head_epoch, pg_epoch, after }
         }
         12 => Request::Allocation { volume, pg, layer, block, blocks, head_epoch, pg_epoch },
+        13 => Request::Compare { pg, pg_epoch, after: rng.one_in(2).then_some(volume) },
         _ => Request::Ping,
     }
 }
@@ -170,7 +171,7 @@ fn refusal(which: u64, rng: &mut SeededRng) -> Refusal {
     }
 }
 
-pub(crate) const REPLIES: u64 = 24;
+pub(crate) const REPLIES: u64 = 25;
 
 /// Returns a reply of type `which` (below `REPLIES`) with random fields.
 pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
@@ -205,7 +206,13 @@ pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
         10 => Reply::Pong { map_epoch: MapEpoch(rng.wide()) },
         11 => Reply::Extents { extents: list(rng, SeededRng::wide), after: cursor(rng) },
         12 => Reply::Allocation { has_data: list(rng, |rng| rng.one_in(2)) },
-        _ => Reply::Refused(refusal(which - 13, rng)),
+        13 => Reply::Compared {
+            is_current: rng.one_in(2),
+            more: rng.one_in(2),
+            heads: list(rng, |rng| (VolumeId(rng.wide()), HeadEpoch(rng.wide() as u32))),
+            marks: list(rng, |rng| (VolumeId(rng.wide()), version(rng), version(rng))),
+        },
+        _ => Reply::Refused(refusal(which - 14, rng)),
     }
 }
 

@@ -132,6 +132,7 @@ impl ClusterState {
             RemovalReason::IndependentReports => "two peers cannot reach it",
             RemovalReason::LeaderProbe => "the leader cannot reach it",
             RemovalReason::Ordered => "on request",
+            RemovalReason::Unverified => "it restarted, and is resynced as a precaution",
             // The `peer_left` event covers this case.
             RemovalReason::Leaves => return,
         };
@@ -140,7 +141,12 @@ impl ClusterState {
             Target::Peer(peer) => format!("peer {}", peer.0),
         };
         let message = format!("evicted from the in-sync sets of {count} placement groups: {why}");
-        self.push_event(Severity::Warn, "member_removed", message, subject);
+        // A restart is no new failure, and must not count toward the backoff of a flapping disk.
+        let (severity, code) = match reason {
+            RemovalReason::Unverified => (Severity::Info, "member_restarted"),
+            _ => (Severity::Warn, "member_removed"),
+        };
+        self.push_event(severity, code, message, subject);
     }
 
     pub(in crate::state) fn pg_join(&mut self, items: &[JoinItem]) -> Outcome {

@@ -2,9 +2,10 @@
 //! is cancelled. The stores run the resyncs and report each result only once, so [`Resyncs`]
 //! repeats a proposal until the cluster state reflects it. It also owns the backoff of restarts.
 
+use std::collections::HashSet;
 use std::rc::Rc;
 
-use shoal_engine::member::JoinFailure;
+use shoal_engine::member::{JoinFailure, ResyncNeeded};
 use shoal_meta::local::{self, ResyncBackoff};
 use shoal_meta::state::{Command, InSyncItem, Severity};
 use shoal_types::{DiskId, PgEpoch, PgId};
@@ -33,11 +34,13 @@ pub enum ResyncEvent {
 pub struct Resyncs {
     context: Rc<Context>,
     backoff: ResyncBackoff,
+    /// The disks whose rollback this process has reported to the operator.
+    rolled_back: HashSet<DiskId>,
 }
 
 impl Resyncs {
     pub fn new(context: Rc<Context>) -> Self {
-        Self { context, backoff: ResyncBackoff::default() }
+        Self { context, backoff: ResyncBackoff::default(), rolled_back: HashSet::new() }
     }
 
     pub fn handle(&mut self, event: ResyncEvent) {
@@ -65,6 +68,20 @@ impl Resyncs {
         let command = self.context.meta.read(|state| local::evict_for_resync(state, disk, pg));
         if let Some(Some(command)) = command {
             self.context.propose_best_effort(command);
+        }
+    }
+
+    /// Evicts the replicas that a store could not verify after its start, so that they are resynced
+    /// (docs/internals/protocol.md, rule 34). The store repeats its request until they have left.
+    pub fn evict_unverified(&mut self, disk: DiskId, replicas: &[ResyncNeeded]) {
+        let command = self.context.meta.read(|s| local::evict_unverified(s, disk, replicas));
+        let Some(Some(command)) = command else { return };
+        self.context.propose_best_effort(command);
+        if replicas.iter().any(|replica| replica.has_lost_writes) && self.rolled_back.insert(disk) {
+            let message = format!(
+                "{disk} lacks writes that it had acknowledged, as after a restore from a snapshot"
+            );
+            self.context.record_disk_event(disk, Severity::Warn, "replica_rolled_back", message);
         }
     }
 

@@ -237,8 +237,12 @@ impl StoreStartup {
             ),
         };
         // Beyond the PGs whose epochs it has, the member serves only where the cluster admits it.
-        let config =
-            MemberConfig { disk, admit_all_pgs: false, copy_window_bytes: RESYNC_WINDOW_BYTES };
+        let config = MemberConfig {
+            disk,
+            admit_all_pgs: false,
+            verify_replicas: true,
+            copy_window_bytes: RESYNC_WINDOW_BYTES,
+        };
         for (other, store) in self.local_stores {
             let link = LinkMessage::Local { disk: other, store: Some(Arc::new(store)) };
             sender.send(StoreMessage::Link(link));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
-use shoal_engine::member::JoinFailure;
+use shoal_engine::member::{JoinFailure, ResyncNeeded};
 use shoal_meta::state::DiskClass;
 use shoal_store::{BadBlock, Budget, MapOrder, MapRefused, Stats};
 use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, Request, StoreError, VolumeId};
@@ -94,6 +94,8 @@ pub enum StoreNotice {
     JoinDone { pg: PgId, join_at: PgEpoch, source: DiskId },
     /// The join that started at epoch `join_at` has failed.
     JoinFailed { pg: PgId, join_at: PgEpoch, reason: JoinFailure },
+    /// These replicas could not be verified after the start, and must be resynced.
+    ResyncNeeded(Vec<ResyncNeeded>),
     /// The outcomes of repairs of corrupt blocks since the previous notice.
     Repairs { repaired: u64, postponed: u64, lost: Vec<BadBlock> },
     /// A lost block was written, discarded or repaired.

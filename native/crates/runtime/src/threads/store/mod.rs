@@ -16,6 +16,7 @@ mod scrubs;
 mod slow_disk_detector;
 mod slow_ssd_detector;
 mod stall_detector;
+mod verification;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,6 +43,7 @@ pub(crate) use scrubs::{SCRUB_INTERVAL_MS, ScrubRequest, ScrubResult};
 use slow_disk_detector::SlowDiskDetector;
 use slow_ssd_detector::SlowSsdDetector;
 use stall_detector::StallDetector;
+use verification::VerificationTimers;
 
 use crate::disk::{DiskFile, port};
 use crate::net::{ConnEvent, LinkEvent, Links, PeerConns};
@@ -76,6 +78,7 @@ pub(crate) struct StoreThread {
     slow_disk: SlowDiskDetector,
     slow_ssd: Option<SlowSsdDetector>,
     join_clock: JoinClock,
+    verification: VerificationTimers,
     stopping: Option<std::sync::mpsc::SyncSender<()>>,
     /// The start of the current event-loop iteration.
     now_us: u64,
@@ -128,6 +131,7 @@ impl StoreThread {
             slow_disk: SlowDiskDetector::default(),
             slow_ssd: None,
             join_clock: JoinClock::default(),
+            verification: VerificationTimers::default(),
             stopping: None,
             now_us: clock::now_us(),
             conn_events: Vec::new(),
@@ -148,6 +152,7 @@ impl StoreThread {
             if self.is_finished() {
                 return;
             }
+            self.verification.set_comparing(self.member.is_comparing(), self.now_us);
             let timeout = self.timeout();
             self.reactor.wait_with(&self.inbox, timeout, &mut done).expect("io_uring failed");
             self.now_us = clock::now_us();
@@ -183,6 +188,7 @@ impl StoreThread {
             .into_iter()
             .chain(self.scrubs.wake_us())
             .chain(self.stall.due_us())
+            .chain(self.verification.due_us())
             .chain(self.throttle.due_us(self.member.copying_bytes()))
             .chain(self.source_throttle.due_us())
             .chain(self.slow_disk.due_us());
@@ -194,6 +200,20 @@ impl StoreThread {
         self.store.tick(self.now_us / 1_000);
         self.links.tick(self.now_us);
         self.check_disk();
+        self.tick_verification();
+    }
+
+    fn tick_verification(&mut self) {
+        if let Some(replicas) = self.verification.take_report(self.now_us) {
+            self.notify(StoreNotice::ResyncNeeded(replicas));
+        }
+        if self.verification.take_retry(self.now_us) {
+            // I/O waits for these disks, so it must not sit out the backoff of a late starter.
+            for disk in self.member.awaited_disks() {
+                self.links.reset_backoff(self.now_us, disk);
+            }
+            self.member_events.push(MemberEvent::RetryComparisons);
+        }
     }
 
     fn on_completion(&mut self, tag: Tag, result: i32) {
@@ -384,6 +404,7 @@ impl StoreThread {
             MemberOutput::JoinFailed { pg, join_at, reason } => {
                 self.notify(StoreNotice::JoinFailed { pg, join_at, reason });
             }
+            MemberOutput::ResyncNeeded(replica) => self.verification.push(replica, self.now_us),
             MemberOutput::RepairEnded { pg, layer, block, outcome } => {
                 self.scrubs.repair_ended(BadBlock { pg, layer, block }, outcome);
             }

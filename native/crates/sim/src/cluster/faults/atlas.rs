@@ -54,7 +54,8 @@ impl SimCluster {
                 let state = &self.disks[&disk];
                 // A fault replaced the disk's content after it acknowledged. Opening it detects
                 // that.
-                let image = state.store.durable().filter(|_| !state.is_content_replaced());
+                let is_replaced = state.is_content_replaced() || self.rollback.is_stale(disk);
+                let image = state.store.durable().filter(|_| !is_replaced);
                 let Some(image) = image else { continue };
                 let entry = image.blocks.get(&(pg, layer, block));
                 let held = entry.map(|e| (e.version.head_epoch, held_value(&e.state, sector)));
@@ -94,14 +95,16 @@ impl SimCluster {
         self.committed.records.values().all(|r| r.member(disk).is_none() || other(r))
     }
 
-    fn is_healthy(&self, disk: DiskId) -> bool {
+    pub fn is_healthy(&self, disk: DiskId) -> bool {
         let state = &self.disks[&disk];
-        let is_lost = state.is_content_replaced() || state.unfit_proposed;
+        let is_lost =
+            state.is_content_replaced() || state.unfit_proposed || self.rollback.is_stale(disk);
         !state.store.is_damaged() && !state.store.has_lost_blocks() && !is_lost
     }
 
     /// Reverts injected corruption if the PG has no healthy in-sync member left.
     pub fn keep_a_good_replica(&mut self, pg: PgId) {
+        self.review_rollback();
         let in_sync = self.committed.records[&pg].in_sync.clone();
         if self.last_replica_block.is_some() || in_sync.iter().any(|d| self.is_healthy(*d)) {
             return;

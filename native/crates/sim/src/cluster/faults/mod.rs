@@ -6,6 +6,7 @@ mod atlas;
 mod disk;
 mod last_replica;
 mod link;
+mod peer_rollback;
 
 use shoal_engine::head::HeadEvent;
 use shoal_types::DiskId;
@@ -14,11 +15,12 @@ use super::SimCluster;
 use super::event::Event;
 use crate::plan::Plan;
 use crate::store::DiskFault;
+pub use peer_rollback::PeerRollback;
 
 /// Injects one fault. Returns `false` if there was no suitable target.
 type Apply = fn(&mut SimCluster) -> bool;
 
-fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 44] {
+fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 45] {
     let (w, extra) = (&plan.weights, &plan.scenario.weights);
     [
         (w.crash, "crash", SimCluster::fault_crash),
@@ -67,6 +69,7 @@ fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 44] {
         (extra.add_peer, "added peer", SimCluster::fault_add_peer),
         (extra.decommission, "decommissioned peer", SimCluster::fault_decommission),
         (extra.swapped_blocks, "swapped blocks", SimCluster::fault_swapped_blocks),
+        (plan.peer_rollback_weight, "peer rolled back", SimCluster::fault_peer_rollback),
     ]
 }
 

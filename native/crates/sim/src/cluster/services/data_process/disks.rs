@@ -246,6 +246,7 @@ impl SimCluster {
         let peer = self.plan.peer_of(disk);
         let unfit_pgs =
             self.read(peer, |state| local::invalid_replicas(state, disk)).unwrap_or_default();
+        let verify_replicas = self.plan.verify_replicas;
         let state = self.disk(disk);
         let Some(mut recovered) = state.opened.take() else { return };
         recovered.unfit_pgs = unfit_pgs;
@@ -257,7 +258,8 @@ impl SimCluster {
             recovered.heads.iter().map(|(volume, _)| *volume),
             recovered.layers.iter().map(|(_, layer)| *layer),
         );
-        let config = MemberConfig { disk, admit_all_pgs: false, copy_window_bytes: 4096 };
+        let config =
+            MemberConfig { disk, admit_all_pgs: false, verify_replicas, copy_window_bytes: 4096 };
         let mut member = Member::new(config, recovered);
         member.set_free_blocks(state.store.free_blocks());
         state.member = Some(member);

@@ -41,6 +41,12 @@ impl SimCluster {
                     self.restart_join(peer, disk, pg, join_at);
                 }
             }
+            ToCluster::ResyncNeeded { disk, replica } => {
+                let command = self.read(peer, |s| local::evict_unverified(s, disk, &[replica]));
+                if let Some(Some(command)) = command {
+                    self.propose(peer, command, Continuation::Nothing);
+                }
+            }
             ToCluster::LayerPurged { disk, volume } => self.purged(peer, disk, volume),
             ToCluster::Released { volume, head_epoch } => {
                 let process = self.process(peer).nonce;
