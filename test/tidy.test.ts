@@ -23,7 +23,7 @@ const functionLinesUsual = 40
 const longFunctionShareMax = 0.05
 const tidy = suite('tidy')
 
-const typescript = sourceFiles(/^(src|scripts|test)\/.*\.ts$/)
+const typescript = sourceFiles(/^(src|scripts|test)\/.*\.tsx?$/)
 const product = typescript.filter(file => file.path.startsWith('src/'))
 const rust = sourceFiles(/^native\/crates\/.*\.rs$/)
 const documents = sourceFiles(/\.md$/)
@@ -143,8 +143,8 @@ tidy('type names avoid the terms that the glossary excludes', () => {
 
 tidy('every source file is used', () => {
   const used = new Set(typescript.flatMap(importsOf).map(one => one.to))
-  // The entry points that bin/ starts.
-  const entries = ['src/cli/main.ts', 'src/daemon/data-main.ts']
+  // The entry points that bin/ and the console's page start.
+  const entries = ['src/cli/main.ts', 'src/daemon/data-main.ts', 'src/web/main.tsx']
   none(
     product
       .filter(file => !used.has(file.path) && !file.path.startsWith('src/commands/'))

@@ -8,6 +8,7 @@ import {
   endpoint,
   eventHeartbeatMs,
   eventStreamPath,
+  fillPath,
   isQuickRead,
   peerHeader,
 } from './endpoints.ts'
@@ -165,19 +166,6 @@ export class ApiClient {
     }
     return { status: incoming.statusCode ?? 500, body: Buffer.concat(chunks).toString('utf8') }
   }
-}
-
-function fillPath(
-  path: string,
-  input: { params?: unknown; query?: Record<string, unknown> },
-): string {
-  const params = (input.params ?? {}) as Record<string, unknown>
-  const filled = path.replace(/:(\w+)/g, (_, key: string) =>
-    encodeURIComponent(String(params[key])),
-  )
-  const query = Object.entries(input.query ?? {}).filter(([, value]) => value !== undefined)
-  if (query.length === 0) return filled
-  return `${filled}?${new URLSearchParams(query.map(([key, value]): [string, string] => [key, String(value)]))}`
 }
 
 function readProblem(reply: RawReply): ShoalError {

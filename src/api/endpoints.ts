@@ -19,6 +19,20 @@ export function endpoint(name: EndpointName): ReturnType<typeof parseEndpoint> {
   return parseEndpoint(endpoints[name])
 }
 
+/** Fills in the placeholders of `path` and appends the query. */
+export function fillPath(
+  path: string,
+  input: { params?: unknown; query?: Record<string, unknown> },
+): string {
+  const params = (input.params ?? {}) as Record<string, unknown>
+  const filled = path.replace(/:(\w+)/g, (_, key: string) =>
+    encodeURIComponent(String(params[key])),
+  )
+  const query = Object.entries(input.query ?? {}).filter(([, value]) => value !== undefined)
+  if (query.length === 0) return filled
+  return `${filled}?${new URLSearchParams(query.map(([key, value]): [string, string] => [key, String(value)]))}`
+}
+
 /** Returns true if the endpoint is read-only and waits for nothing but the data process. */
 export function isQuickRead(name: EndpointName): boolean {
   // Scanning the machine's block devices can block on a hung disk.

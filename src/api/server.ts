@@ -1,5 +1,5 @@
 // Builds the REST API server of the control process. Besides the typed routes it serves the OpenAPI
-// document, the event stream, health probes and metrics. All errors are sent as
+// document, the event stream, health probes, metrics and the web console. All errors are sent as
 // application/problem+json.
 import fastify, {
   type FastifyBaseLogger,
@@ -11,6 +11,7 @@ import fastify, {
 import { ShoalError, toProblem, toShoalError } from '../common/errors.ts'
 import { forwardRequests } from './access/forward.ts'
 import { guardRoutes } from './access/guard.ts'
+import { serveConsole } from './console-files.ts'
 import { routes } from './contract.ts'
 import { eventStreamPath } from './endpoints.ts'
 import { streamEvents } from './event-stream.ts'
@@ -55,6 +56,7 @@ export async function createServer(
   await app.register(async scope => {
     register(scope, routes as unknown as RouteTable, services)
     registerUntypedRoutes(scope, services)
+    serveConsole(scope)
   })
   return app
 }

@@ -1,7 +1,6 @@
 // The error type of the control plane and its representation in the API. Every error has a stable
 // code, which determines the exit code and HTTP status, and a message. It may also have a cause
 // (`why`) and a suggested action (`next`).
-import { getSystemErrorMap } from 'node:util'
 import { type ExitCode, exitCode } from './exit-code.ts'
 
 interface Kind {
@@ -110,6 +109,8 @@ function isSystemError(thrown: unknown): thrown is SystemError {
 }
 
 function fromSystemError({ errno, syscall, path, address, message }: SystemError): ShoalError {
+  // This is not an import, because the web console loads this module too.
+  const { getSystemErrorMap } = process.getBuiltinModule('node:util')
   const [name = '', why = message] = getSystemErrorMap().get(errno) ?? []
   const object = path ?? address
   const what = `${syscall.split(' ')[0]}${object === undefined ? '' : ` of ${object}`} failed: ${why}`

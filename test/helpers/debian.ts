@@ -24,6 +24,12 @@ export function unpackedProgram(debianPackage: string, path: string): string {
   return join(tree, path)
 }
 
+/** Returns `path` after installing its package if the file is missing, which needs root. */
+export function installedProgram(debianPackage: string, path: string): string {
+  if (!existsSync(path)) aptGet(['install', '-y', '--no-install-recommends', debianPackage])
+  return path
+}
+
 /** Runs apt-get. After a failure it updates the package lists, which needs root, and retries. */
 function aptGet(args: string[], cwd = packageRoot): void {
   const env = { ...process.env, DEBIAN_FRONTEND: 'noninteractive' }

@@ -18,6 +18,7 @@ const allowedImports: Record<string, readonly string[]> = {
   remote: ['data', 'gossip/membership/identity', 'gossip/membership/keys'],
   api: ['cluster', 'volume', 'disk', 'ublk', 'data', 'placement', 'doctor', 'remote'],
   mount: ['api/client', 'api/contract', 'native'],
+  web: ['api/client', 'api/contract', 'api/endpoints'],
   demo: ['api/client', 'api/contract'],
   cli: ['api/client', 'api/contract', 'demo', 'mount', 'placement'],
   commands: ['cli', 'api/client', 'api/contract', 'demo', 'mount', 'placement'],

@@ -1,0 +1,31 @@
+// The console's icons, as strokes on a grid of 24 by 24.
+const circle = 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18z'
+
+const paths = {
+  overview: 'M3 12h4l3-8 4 16 3-8h4',
+  topology: 'M4 4h16v7H4zM4 13h16v7H4zM7.5 7.5h.01M7.5 16.5h.01',
+  volumes:
+    'M5 6c0-1.7 3.1-3 7-3s7 1.3 7 3-3.1 3-7 3-7-1.3-7-3zv12c0 1.7 3.1 3 7 3s7-1.3 7-3V6M5 12c0 1.7 3.1 3 7 3s7-1.3 7-3',
+  tasks: 'M20 11a8 8 0 0 0-14.5-3.5M5 3.5V8h4.5M4 13a8 8 0 0 0 14.5 3.5M19 20.5V16h-4.5',
+  events: 'M9 6h11M9 12h11M9 18h11M4.5 6h.01M4.5 12h.01M4.5 18h.01',
+  ok: `${circle}M8 12.5l2.8 2.8L16 9.5`,
+  info: `${circle}M12 11v5M12 8h.01`,
+  warn: 'M12 4l9 16H3zM12 10v4.5M12 17.2h.01',
+  error: `${circle}M9 9l6 6M15 9l-6 6`,
+  plus: 'M12 5v14M5 12h14',
+  search: 'M10.5 4a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13zM15.5 15.5L20 20',
+  theme: 'M20 14.5A8.5 8.5 0 0 1 9.5 4 8.5 8.5 0 1 0 20 14.5z',
+  signOut: 'M10 4H5v16h5M15 8l4 4-4 4M19 12H9',
+}
+
+/** The name of an icon. */
+export type IconName = keyof typeof paths
+
+/** A decorative icon in the colour of the surrounding text. */
+export function Icon({ name }: { name: IconName }) {
+  return (
+    <svg class="icon" viewBox="0 0 24 24" aria-hidden="true">
+      <path d={paths[name]} />
+    </svg>
+  )
+}

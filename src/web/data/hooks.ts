@@ -1,0 +1,81 @@
+// The hooks through which components read the cluster and change it.
+import { createContext } from 'preact'
+import { useContext, useEffect, useState } from 'preact/hooks'
+import type { CallInput } from '../../api/client.ts'
+import type { Reply } from '../../api/contract.ts'
+import type { EndpointName } from '../../api/endpoints.ts'
+import { refreshMs, type Session } from './session.ts'
+
+/** Provides the session to all pages. */
+export const SessionContext = createContext<Session | null>(null)
+
+/** The interval for queries that make the peer measure volumes on other peers. */
+export const slowRefreshMs = 10_000
+
+/** Returns the session, and renders the component again whenever its data changes. */
+export function useSession(): Session {
+  const session = useContext(SessionContext)!
+  const [, setVersion] = useState(0)
+  useEffect(() => {
+    const unmounted = new AbortController()
+    session.onChange(() => setVersion(version => version + 1), unmounted.signal)
+    return () => unmounted.abort()
+  }, [session])
+  return session
+}
+
+/** The latest reply to a query, and the error of its latest attempt. Both can be set. */
+export interface Query<T> {
+  data: T | undefined
+  error: unknown
+}
+
+/** Keeps the reply of a GET endpoint current. `input` must not change while it is mounted. */
+export function useQuery<K extends EndpointName>(
+  name: K,
+  input: CallInput<K> = {},
+  intervalMs = refreshMs,
+): Query<Reply<K>> {
+  const session = useContext(SessionContext)!
+  const key = JSON.stringify([name, input])
+  const [query, setQuery] = useState<Query<Reply<K>>>({
+    data: session.cache.get(key) as Reply<K> | undefined,
+    error: null,
+  })
+  useEffect(() => {
+    const unmounted = new AbortController()
+    const refresh = () =>
+      session.client.call(name, input).then(
+        data => {
+          session.cache.set(key, data)
+          setQuery({ data, error: null })
+        },
+        error => setQuery(({ data }) => ({ data, error })),
+      )
+    void session.repeat(refresh, intervalMs, unmounted.signal)
+    return () => unmounted.abort()
+  }, [session, key])
+  return query
+}
+
+/** Provides the cluster's status, which the shell keeps current, to all pages. */
+export const StatusContext = createContext<Reply<'status.show'> | null>(null)
+
+/** Returns the cluster's status. The shell renders no page before it has one. */
+export function useStatus(): Reply<'status.show'> {
+  return useContext(StatusContext)!
+}
+
+/** Tracks an action that the operator starts. `run` ignores a second start while one is pending. */
+export function useAction(initialError: unknown = null) {
+  const [isBusy, setBusy] = useState(false)
+  const [error, setError] = useState(initialError)
+  const run = async (action: () => Promise<unknown>) => {
+    if (isBusy) return
+    setBusy(true)
+    setError(null)
+    await action().catch(setError)
+    setBusy(false)
+  }
+  return { isBusy, error, run }
+}
