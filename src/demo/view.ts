@@ -4,6 +4,7 @@ import type { Reply } from '../api/contract.ts'
 import { poll } from '../common/clock.ts'
 import { isInPath, programPath } from '../common/os/program-path.ts'
 import { peerPaths } from '../common/paths.ts'
+import { shellQuote } from '../common/text/shell-quote.ts'
 import { apiOf, findProcesses } from './peer-process.ts'
 import { type Demo, members, nextCommands, serverOf, urlOf, volumeName } from './plan.ts'
 
@@ -125,4 +126,23 @@ export function formatNextCommands(demo: Demo, view: DemoView): string {
   const uri = isInPath('nbdinfo') ? (view.volume?.uri ?? null) : null
   const commands = nextCommands(demo, uri, programPath())
   return ['try next:', ...commands.map(command => `  ${command}`)].join('\n')
+}
+
+/** Formats the address of the web console and how to sign in, or returns null if there is none. */
+export async function formatConsole(demo: Demo): Promise<string | null> {
+  const peer = members(demo).find(one => urlOf(one) !== null)
+  if (!peer) return null
+  // A token is shown only once, so a repeated `demo up` must suggest a new name.
+  const tokens = await apiOf(peer)
+    .call('token.list')
+    .catch(() => [])
+  let name = 'demo'
+  for (let count = 2; tokens.some(token => token.name === name); count++) name = `demo-${count}`
+  const server = shellQuote(serverOf(peer))
+  return [
+    `web console: ${urlOf(peer)}/`,
+    '  sign in with the token that this command prints:',
+    `    ${programPath()} token create ${name} --role operator --server ${server}`,
+    "  the browser warns about the demo's own certificate; accept it for this address",
+  ].join('\n')
 }

@@ -4,15 +4,23 @@ import { formatStatus } from '../../cli/format/status.ts'
 import { parseDuration } from '../../common/duration.ts'
 import { parseSize } from '../../common/units.ts'
 import { requireDemo } from '../../demo/demo-file.ts'
+import type { Demo } from '../../demo/plan.ts'
 import { demoUp } from '../../demo/up.ts'
-import { demoHealth, formatDemo, formatNextCommands } from '../../demo/view.ts'
+import {
+  type DemoView,
+  demoHealth,
+  formatConsole,
+  formatDemo,
+  formatNextCommands,
+} from '../../demo/view.ts'
 
 export default class DemoUp extends DemoCommand {
   static override summary = 'Start a demo cluster on this machine'
   static override description =
     'Starts real peers, each with its own directory and file-backed disks, and forms a ' +
     'cluster. It then creates the policy "default" and the volume "demo", and exports the ' +
-    'volume. Running the command again starts any stopped peers and shows their status. ' +
+    'volume. It prints the address of the web console and how to sign in. ' +
+    'Running the command again starts any stopped peers and shows their status. ' +
     'Peers and disks that were removed from the cluster are not added back.'
   static override examples = [
     '<%= config.bin %> demo up',
@@ -51,12 +59,18 @@ export default class DemoUp extends DemoCommand {
       ...(flags.patience && { ready_ms: parseDuration(flags.patience) }),
     }
     const view = await demoUp(request, text => this.note(text))
-    const demo = requireDemo(dir)
-    const status = flags.json ? null : await demoHealth(demo)
-    this.print(flags.json, view, () =>
-      [formatDemo(view), status && formatStatus(status), formatNextCommands(demo, view)].join(
-        '\n\n',
-      ),
-    )
+    const text = flags.json ? '' : await formatUp(requireDemo(dir), view)
+    this.print(flags.json, view, () => text)
   }
+}
+
+async function formatUp(demo: Demo, view: DemoView): Promise<string> {
+  const status = formatStatus(await demoHealth(demo))
+  const parts = [
+    formatDemo(view),
+    status,
+    formatNextCommands(demo, view),
+    await formatConsole(demo),
+  ]
+  return parts.filter(part => part !== null).join('\n\n')
 }

@@ -8,9 +8,10 @@ import * as assert from 'uvu/assert'
 import { packageRoot } from '../../../src/common/version.ts'
 import { before } from '../../helpers/before.ts'
 import { apiOf } from '../../helpers/cluster/api.ts'
-import { DemoCluster } from '../../helpers/cluster/demo-cluster.ts'
+import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { installedProgram } from '../../helpers/debian.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
 
 const test = suite('web console')
 const demo = new DemoCluster()
@@ -167,6 +168,21 @@ test('a session survives a reload, and ends when its token is revoked', async ()
   await api().call('token.revoke', { params: { name: 'alice' } })
   await see('The token is not valid')
   assert.is(await page.evaluate('sessionStorage.length'), 0)
+})
+
+test('the instructions that demo up prints lead into the console, also a second time', async () => {
+  const tab = await browser.newPage({ ignoreHTTPSErrors: true })
+  tab.setDefaultTimeout(hangGuardMs)
+  for (const name of ['demo', 'demo-2']) {
+    const { stdout } = await runShoal(['demo', 'up', '--dir', demo.dir, '--disks', '2'])
+    const [, url, command] = /^web console: (https:\/\/127\.0\.0\.1\S+)\n.*\n(.*)/m.exec(stdout)!
+    await tab.goto(url!)
+    await tab.getByLabel('Token').fill((await tool('sh', '-c', command!)).trim())
+    await tab.keyboard.press('Enter')
+    await tab.locator('.user').getByText(name, { exact: true }).waitFor()
+    await tab.getByRole('button', { name: 'Sign out' }).click()
+  }
+  await tab.close()
 })
 
 test('a viewer has no actions, and every page fits a phone', async () => {
