@@ -168,6 +168,30 @@ export const configKeys = {
     default: '/dev/shoal',
     doc: 'Directory for the symbolic links to the devices of attached volumes.',
   },
+  'docker.enabled': {
+    kind: 'flag',
+    default: true,
+    doc: 'Serve the volume plugin for Docker and Podman.',
+  },
+  'docker.socket': {
+    kind: 'text',
+    default: '/run/docker/plugins/shoal.sock',
+    doc:
+      'Path of the socket of the volume plugin. Docker derives the name of the driver from the ' +
+      'name of the file. If the socket cannot be created, the daemon runs without the plugin.',
+  },
+  'docker.mount_dir': {
+    kind: 'text',
+    default: '/run/shoal/docker',
+    doc: 'Directory below which the volume plugin mounts volumes.',
+  },
+  'docker.default_size': {
+    kind: 'size',
+    default: '10GiB',
+    min: '16MiB',
+    max: '64TiB',
+    doc: 'Size of a container volume that is created without the option `size`.',
+  },
   'reconcile.joins_max': {
     kind: 'count',
     default: 64,

@@ -37,12 +37,17 @@ export function checkLabels(labels: Labels): Labels {
     throw new ShoalError('usage', `a volume can have at most ${labelsMax} labels`)
   for (const [key, value] of entries) {
     checkName('label', key)
-    if (Buffer.byteLength(value) <= valueBytesMax && !/[\p{Cc}\p{Cs}]/u.test(value)) continue
+    if (isLabelValue(value)) continue
     throw new ShoalError('usage', `invalid value of label ${key}`, {
       why: `a value has at most ${valueBytesMax} bytes and no control characters`,
     })
   }
   return labels
+}
+
+/** Returns whether the cluster would accept `text` as the value of a label. */
+export function isLabelValue(text: string): boolean {
+  return Buffer.byteLength(text) <= valueBytesMax && !/[\p{Cc}\p{Cs}]/u.test(text)
 }
 
 /** Returns whether `labels` satisfy every selector, which is `KEY` or `KEY=VALUE`. */

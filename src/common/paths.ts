@@ -30,6 +30,8 @@ export interface PeerPaths {
   controlLog: string
   dataLog: string
   diskDir: string
+  /** The state of the volume plugin. */
+  dockerFile: string
 }
 
 /** Returns the paths below the peer directory `dir`, without accessing the file system. */
@@ -54,5 +56,6 @@ export function peerPaths(dir: string): PeerPaths {
     controlLog: join(logDir, 'control.log'),
     dataLog: join(logDir, 'data.log'),
     diskDir: join(dir, 'disks'),
+    dockerFile: join(dir, 'docker.json'),
   }
 }

@@ -29,6 +29,7 @@ import { DataLink, type DataRunner } from './data-process/link.ts'
 import { DiskListRepair } from './directory/disk-list-repair.ts'
 import { lockDirectory } from './directory/lock.ts'
 import { preserveNewerScrubFile } from './directory/newer-scrubs.ts'
+import { type DockerPlugin, startDockerPlugin } from './docker-plugin.ts'
 import { GossipFeed } from './gossip/feed.ts'
 import type { Gossip } from './gossip/port.ts'
 import { PeerState } from './peer-state.ts'
@@ -62,6 +63,7 @@ export class Control {
   #link: DataLink | undefined
   #app: FastifyInstance | undefined
   #remote: RemoteApi | undefined
+  #plugin: DockerPlugin | undefined
   #devices: Devices | undefined
   #loop: ReconcileLoop | undefined
   #feed: GossipFeed | undefined
@@ -114,6 +116,8 @@ export class Control {
     this.#app = await createServer(services, programVersion(), log)
     await listen(this.#app, this.#apiSocket, group)
     writePidFile(paths.controlPid, process.pid)
+    // This precedes readiness, so that a container engine that starts next finds the plugin.
+    this.#plugin = await startDockerPlugin({ ...this.#init, cluster, apiSocket: this.#apiSocket })
     await writeDataConfig(paths, dataConfig(config, paths, availableParallelism()))
     this.#feed = this.#feedGossip(cluster)
     link.start()
@@ -147,6 +151,7 @@ export class Control {
     this.#feed?.stop()
     this.#stopAddressWatch()
     this.#remote?.stop()
+    await this.#plugin?.close()
     await this.#app?.close()
     await this.#init.gossip.stop()
     await this.#link?.stop(dataStopMs)
@@ -193,7 +198,10 @@ export class Control {
       intervalMs: config['reconcile.interval'],
       spaces: () => readSpaces(cluster, this.peer),
       storeStates: () => readStoreStates(cluster, this.peer),
-      local: () => maintenance.run(),
+      local: async () => {
+        await this.#plugin?.refresh()
+        await maintenance.run()
+      },
     })
   }
 

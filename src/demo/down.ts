@@ -2,14 +2,20 @@
 // `stop` and `kill`. They signal only processes that the demo started.
 import { rm, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
+import { sleep } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import { peerPaths } from '../common/paths.ts'
+import { unmount } from '../mount/file-systems.ts'
+import { ownMounts } from '../mount/mount-table.ts'
+import { canonicalDir } from '../mount/mounter.ts'
 import { awaitExports } from './await-exports.ts'
 import { demoFiles, requireDemo, withDemoLock } from './demo-file.ts'
 import { queryMembers } from './members.ts'
 import { apiOf, killPeer, startPeer, stopPeer } from './peer-process.ts'
-import type { Demo, DemoPeer } from './plan.ts'
+import { type Demo, type DemoPeer, dockerMountDirOf } from './plan.ts'
 import { type DemoView, demoView, findVolume } from './view.ts'
+
+const unmountTimeoutMs = 5_000
 
 /**
  * Detaches all devices and stops all peers, then deletes the demo unless `keepFiles` is set.
@@ -18,6 +24,7 @@ import { type DemoView, demoView, findVolume } from './view.ts'
 export async function demoDown(dir: string, keepFiles: boolean): Promise<void> {
   const demo = requireDemo(dir)
   await withDemoLock(dir, async () => {
+    await Promise.all(demo.peers.map(unmountContainerVolumes))
     await Promise.all(demo.peers.map(detachAll))
     await Promise.all(demo.peers.map(stopPeer))
   })
@@ -29,6 +36,17 @@ async function removeDemo(dir: string, demo: Demo): Promise<void> {
   for (const { name } of demo.peers) await rm(join(dir, name), { recursive: true, force: true })
   for (const name of demoFiles) await rm(join(dir, name), { force: true })
   await rmdir(dir).catch(() => undefined)
+}
+
+/** The plugin's mounts lie in the peer directory, which could not be deleted otherwise. */
+async function unmountContainerVolumes(peer: DemoPeer): Promise<void> {
+  const prefix = `${await canonicalDir(dockerMountDirOf(peer))}/`
+  const mounts = (await ownMounts()).filter(one => one.dir.startsWith(prefix))
+  // An unmount waits for a daemon that may be down. It finishes after the forced detach.
+  const unmounted = Promise.allSettled(mounts.map(one => unmount(one.dir)))
+  const waited = new AbortController()
+  await Promise.race([unmounted, sleep(unmountTimeoutMs, waited.signal)])
+  waited.abort()
 }
 
 /** Kernel devices outlive their processes and would otherwise wait forever for a daemon. */

@@ -170,6 +170,16 @@ export function urlOf({ api_port }: DemoPeer): string | null {
 /** The memory budget per peer, small enough to run three peers on a small machine. */
 const memory = '128MiB'
 
+/** Returns the socket of the peer's volume plugin. Its path is no longer than the API socket's. */
+export function dockerSocketOf(peer: DemoPeer): string {
+  return join(peer.dir, 'docker.sock')
+}
+
+/** Returns the directory below which the peer's volume plugin mounts volumes. */
+export function dockerMountDirOf(peer: DemoPeer): string {
+  return join(peer.dir, 'mounts')
+}
+
 /** Renders the peer's shoal.toml. */
 export function peerSettings(peer: DemoPeer): string {
   return [
@@ -185,6 +195,9 @@ export function peerSettings(peer: DemoPeer): string {
     '[data]',
     'io_threads = 1',
     `memory = "${memory}"`,
+    '[docker]',
+    `socket = ${JSON.stringify(dockerSocketOf(peer))}`,
+    `mount_dir = ${JSON.stringify(dockerMountDirOf(peer))}`,
     '',
   ].join('\n')
 }

@@ -6,7 +6,15 @@ import { isInPath, programPath } from '../common/os/program-path.ts'
 import { peerPaths } from '../common/paths.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 import { apiOf, findProcesses } from './peer-process.ts'
-import { type Demo, members, nextCommands, serverOf, urlOf, volumeName } from './plan.ts'
+import {
+  type Demo,
+  dockerSocketOf,
+  members,
+  nextCommands,
+  serverOf,
+  urlOf,
+  volumeName,
+} from './plan.ts'
 
 /** One peer. `pid` (control process) and `data_pid` are null if that process is not running. */
 export interface DemoPeerView {
@@ -20,6 +28,8 @@ export interface DemoPeerView {
   /** The address of the remote API, and the certificate that verifies it. */
   url: string | null
   ca_file: string
+  /** The socket of the peer's volume plugin. */
+  docker_socket: string
   dir: string
 }
 
@@ -56,6 +66,7 @@ export function demoView(demo: Demo, volume: VolumeView | null): DemoView {
         server: serverOf(peer),
         url: urlOf(peer),
         ca_file: peerPaths(peer.dir).caCertificate,
+        docker_socket: dockerSocketOf(peer),
         dir: peer.dir,
       }
     }),

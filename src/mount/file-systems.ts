@@ -89,6 +89,14 @@ export async function unmount(dir: string): Promise<void> {
   await run('umount', [dir])
 }
 
+/**
+ * Creates a directory on a mounted volume unless it exists. A child process does so, because the
+ * call blocks while the volume's I/O does, and the daemon must remain able to restore that I/O.
+ */
+export async function ensureDir(path: string): Promise<void> {
+  await run('mkdir', ['-p', '-m', '755', path])
+}
+
 /** Grows a mounted ext4 or XFS file system to the size of its device. Other types are skipped. */
 export async function grow(device: string, dir: string, type: string): Promise<void> {
   if (type === 'ext4') await run('resize2fs', [device])

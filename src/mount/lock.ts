@@ -1,5 +1,5 @@
-// Serializes work on one volume across the processes of a machine. The kernel releases a lock when
-// its holder exits.
+// Serializes work on one volume across the processes of a machine: commands, LXC hooks and the
+// volume plugin. The kernel releases a lock when its holder exits.
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { poll } from '../common/clock.ts'

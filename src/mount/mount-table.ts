@@ -1,6 +1,6 @@
-// Reads the kernel's mount table (proc_pid_mountinfo(5)). The mounter treats it as the truth about
-// what is mounted.
-import { readFile, stat } from 'node:fs/promises'
+// Reads the kernel's mount tables (proc_pid_mountinfo(5)), of this process or of all processes. The
+// mounter and the volume plugin treat these tables as the truth about what is mounted and in use.
+import { readdir, readFile, readlink, stat } from 'node:fs/promises'
 
 /** One line of a mount table. */
 export interface MountEntry {
@@ -44,6 +44,22 @@ export async function ownMounts(): Promise<MountEntry[]> {
 /** Returns the topmost mount at `dir`, which must be a path without symbolic links. */
 export async function mountAt(dir: string): Promise<MountEntry | undefined> {
   return (await ownMounts()).findLast(one => one.dir === dir)
+}
+
+/** Returns the mounts in all mount namespaces that have a process, such as those of containers. */
+export async function allMounts(): Promise<MountEntry[]> {
+  const seen = new Set<string>()
+  const mounts: MountEntry[] = []
+  for (const pid of (await readdir('/proc')).filter(name => /^\d+$/.test(name))) {
+    // A process may exit at any point, in which case another one represents its namespace.
+    const namespace = await readlink(`/proc/${pid}/ns/mnt`).catch(() => null)
+    if (namespace === null || seen.has(namespace)) continue
+    const text = await readFile(`/proc/${pid}/mountinfo`, 'utf8').catch(() => '')
+    if (text === '') continue
+    seen.add(namespace)
+    mounts.push(...parseMountTable(text))
+  }
+  return mounts
 }
 
 /** Returns the `MAJOR:MINOR` of a block device, or null if `path` is not one. */

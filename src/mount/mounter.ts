@@ -1,8 +1,8 @@
-// Attaches, formats and mounts volumes for `shoal mount`, and reverses that. It runs in the
-// caller's process and uses only the public API, so that access to the API socket does not grant
-// the right to mount. It keeps no state of its own.
+// Attaches, formats and mounts volumes, and reverses that. `shoal mount`, the LXC hook and the
+// volume plugin share this code. It runs in the caller's process and uses only the public API, so
+// that access to the API socket does not grant the right to mount. It keeps no state of its own.
 import { realpath } from 'node:fs/promises'
-import { resolve } from 'node:path'
+import { basename, dirname, join, resolve } from 'node:path'
 import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
 import { poll } from '../common/clock.ts'
@@ -182,7 +182,9 @@ export class Mounter {
 
 /** Returns `dir` as the mount table shows it: absolute, with symbolic links resolved. */
 export function canonicalDir(dir: string): Promise<string> {
-  return realpath(dir).catch(() => resolve(dir))
+  const path = resolve(dir)
+  // The root of an XFS file system that has shut down cannot be inspected, but its parent can.
+  return realpath(dir).catch(async () => join(await canonicalDir(dirname(path)), basename(path)))
 }
 
 function makeMountPoint(dir: string): void {

@@ -42,7 +42,9 @@ const noData: DataRunner = {
 function createDaemon(dir: string, flags: Record<string, string> = {}, hasData = false): Control {
   const paths = peerPaths(dir)
   return new Control({
-    config: loadConfig({ flags: { 'peer.name': 'p1', ...flags } }),
+    config: loadConfig({
+      flags: { 'peer.name': 'p1', 'docker.socket': join(dir, 'docker.sock'), ...flags },
+    }),
     paths,
     clock: systemClock,
     random: seededRandom(1),

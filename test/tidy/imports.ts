@@ -19,7 +19,8 @@ const allowedImports: Record<string, readonly string[]> = {
   api: ['cluster', 'volume', 'disk', 'ublk', 'data', 'placement', 'doctor', 'remote'],
   mount: ['api/client', 'api/contract', 'native'],
   web: ['api/client', 'api/contract', 'api/endpoints'],
-  demo: ['api/client', 'api/contract'],
+  docker: ['api/client', 'data', 'mount'],
+  demo: ['api/client', 'api/contract', 'mount'],
   cli: ['api/client', 'api/contract', 'demo', 'mount', 'placement'],
   commands: ['cli', 'api/client', 'api/contract', 'demo', 'mount', 'placement'],
   daemon: [
@@ -27,6 +28,7 @@ const allowedImports: Record<string, readonly string[]> = {
     'cluster',
     'data',
     'disk',
+    'docker',
     'gossip',
     'native',
     'placement',

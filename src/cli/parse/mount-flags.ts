@@ -1,4 +1,4 @@
-// The file system flags of `shoal mount`, and their conversion to a request.
+// The flags that `shoal mount` and `shoal lxc-hook` share, and their conversion to a request.
 import { Flags } from '@oclif/core'
 import { type FileSystemType, fileSystemTypes } from '../../mount/file-systems.ts'
 import type { MountRequest } from '../../mount/mounter.ts'

@@ -27,6 +27,7 @@ async function start(name: string, host: string, advertised: string) {
   const [data, gossip] = await findFreePorts(2, systemRandom)
   const env = {
     ...process.env,
+    SHOAL_DOCKER_ENABLED: 'false',
     SHOAL_NET_LISTEN: `${host}:${data}`,
     SHOAL_GOSSIP_LISTEN: `${host}:${gossip}`,
     SHOAL_NET_ADVERTISE: `${advertised}:${data}`,

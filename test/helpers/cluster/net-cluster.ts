@@ -175,7 +175,7 @@ export class NetCluster {
     const noBackoff = this.#options.resyncBackoff === false && {
       [envName('reconcile.hold_back_max')]: '0s',
     }
-    const env = { ...process.env, ...noBackoff }
+    const env = { ...process.env, ...noBackoff, [envName('docker.enabled')]: 'false' }
     spawn('ip', inside, { env, stdio: ['ignore', log, log], detached: true }).unref()
     closeSync(log)
     await retry(hangGuardMs, () => api.text('/readyz'))

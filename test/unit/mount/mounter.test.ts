@@ -111,6 +111,19 @@ mounting('shoal mount and shoal umount attach and detach the volume', async () =
   assert.is(volumes.record('cli').attachment, null)
 })
 
+mounting('the LXC hook mounts before the start and releases after the stop', async () => {
+  const { dir } = await create('root')
+  const hook = async (args: string[], env: Record<string, string>) => {
+    const server = `--server=${volumes.fixture.api.socketPath}`
+    const ran = await runShoal(['lxc-hook', server, '--mkfs=ext4', 'root', dir, ...args], { env })
+    assert.is(ran.code, 0, ran.stderr)
+    return mounter.volumeAt(dir)
+  }
+  assert.is(await hook(['web', 'lxc', 'pre-start'], {}), 'root')
+  assert.is(await hook([], { LXC_HOOK_TYPE: 'post-stop', LXC_TARGET: 'stop' }), null)
+  assert.is(volumes.record('root').attachment, null)
+})
+
 mounting('fstab entries are added and removed without touching other lines', async () => {
   const path = join(volumes.fixture.dir, 'fstab')
   const own = Buffer.from('# caf\xe9\n/dev/sda1\t/srv/own/  ext4 defaults 0 2\n', 'latin1')

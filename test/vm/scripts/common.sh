@@ -6,6 +6,7 @@ mkdir -p /mnt/v
 fio_pid=
 # Seconds to wait for a condition before reporting a hang. It is not a performance requirement.
 hang_guard=120
+poll_seconds=0.1
 
 # Prints the guest's uptime in hundredths of a second.
 ticks() { read -r ticks rest </proc/uptime; ticks=${ticks%.*}${ticks#*.}; echo "${ticks#0}"; }
@@ -20,7 +21,7 @@ until_true() {
   deadline=$(($(ticks) + $1 * 100)); shift
   until "$@" >/dev/null 2>&1; do
     [ "$(ticks)" -lt $deadline ] || return 1
-    sleep 0.1
+    sleep $poll_seconds
   done
 }
 

@@ -1,0 +1,62 @@
+// Starts the volume plugin for Docker and Podman inside the control process. The plugin is a client
+// of the peer's own API, and reads the cluster state directly only to list its volumes.
+import { resolve } from 'node:path'
+import { ApiClient } from '../api/client.ts'
+import type { Clock } from '../common/clock.ts'
+import type { Config } from '../common/config.ts'
+import { toShoalError } from '../common/errors.ts'
+import type { Log } from '../common/log.ts'
+import type { PeerPaths } from '../common/paths.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import { VolumeDriver } from '../docker/driver.ts'
+import { createPluginServer } from '../docker/server.ts'
+import { listen } from './api/listener.ts'
+
+/** Dependencies of the plugin. */
+export interface DockerPluginInit {
+  config: Config
+  paths: PeerPaths
+  cluster: ClusterPort
+  apiSocket: string
+  clock: Clock
+  log: Log
+}
+
+/** A running plugin. */
+export interface DockerPlugin {
+  /** Updates its cached list of volumes after a change of the cluster state. */
+  refresh(): Promise<unknown>
+  close(): Promise<unknown>
+}
+
+/**
+ * Returns undefined if the plugin is disabled or its socket cannot be created, for example without
+ * root. The socket is accessible only to the daemon's user.
+ */
+export async function startDockerPlugin(init: DockerPluginInit): Promise<DockerPlugin | undefined> {
+  const { config, paths, cluster, clock, log } = init
+  if (!config['docker.enabled']) return undefined
+  const driver = new VolumeDriver({
+    api: new ApiClient(init.apiSocket),
+    readState: () => cluster.state(),
+    filePath: paths.dockerFile,
+    mountDir: resolve(config['docker.mount_dir']),
+    defaultSize: config['docker.default_size'],
+    clock,
+    log,
+  })
+  const app = createPluginServer(driver, log)
+  const socket = config['docker.socket']
+  try {
+    await listen(app, socket, undefined)
+  } catch (thrown) {
+    const { message, why } = toShoalError(thrown)
+    const next = 'set docker.socket to another path, or docker.enabled to false'
+    // Other users cannot mount volumes, so they do not miss the plugin.
+    const level = process.getuid?.() === 0 ? 'warn' : 'info'
+    log[level]({ socket, why: why ?? message, next }, 'failed to start the volume plugin')
+    await app.close()
+    return undefined
+  }
+  return { refresh: () => driver.refresh(), close: () => app.close() }
+}

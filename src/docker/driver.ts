@@ -1,0 +1,150 @@
+// The operations of the Docker volume plugin, independent of HTTP. The plugin's volumes are those
+// with the label `docker.name`; it neither lists nor removes any other. `server.ts` calls this.
+import type { ApiClient } from '../api/client.ts'
+import type { Clock } from '../common/clock.ts'
+import { ShoalError } from '../common/errors.ts'
+import type { Log } from '../common/log.ts'
+import { formatSize } from '../common/units.ts'
+import type { ClusterState } from '../data/state.ts'
+import { checkFormattable } from '../mount/file-systems.ts'
+import { Mounter } from '../mount/mounter.ts'
+import { ContainerMounts } from './container-mounts.ts'
+import {
+  checkEngineName,
+  chooseVolumeName,
+  type DockerVolume,
+  defaultFs,
+  fsLabel,
+  nameLabel,
+  parseOptions,
+  type VolumeOptions,
+} from './options.ts'
+import { PluginFile } from './plugin-file.ts'
+
+/** Settings and dependencies of `VolumeDriver`. */
+export interface VolumeDriverInit {
+  /** The API of the local peer. */
+  api: ApiClient
+  readState: () => Promise<ClusterState>
+  filePath: string
+  mountDir: string
+  /** The size in bytes of a volume that is created without the option `size`. */
+  defaultSize: number
+  clock: Clock
+  log: Log
+}
+
+/** How long a lookup waits for the cluster state. Podman gives up on a request after 5 s. */
+const stateTimeoutMs = 2_000
+
+/** The volume driver. Every `name` is the engine's name of a volume. */
+export class VolumeDriver {
+  readonly mounts: ContainerMounts
+  readonly #init: VolumeDriverInit
+  readonly #file: PluginFile
+
+  constructor(init: VolumeDriverInit) {
+    const { api, filePath, mountDir, clock, log } = init
+    this.#init = init
+    this.#file = new PluginFile(filePath, log)
+    const mounter = new Mounter(api, message => log.warn(message))
+    this.mounts = new ContainerMounts({ mountDir, mounter, file: this.#file, clock, log })
+  }
+
+  /**
+   * Updates the cached list of volumes. Call it after each change of the cluster state.
+   * @throws ShoalError `unavailable` if the state cannot be read.
+   */
+  async refresh(): Promise<ClusterState> {
+    const state = await this.#init.readState()
+    this.#file.update(state)
+    await this.#file.save()
+    return state
+  }
+
+  /**
+   * Lists the volumes, from the cache if the cluster state is unavailable. This must not fail:
+   * Docker takes any error for "no such volume" and creates an empty local one that hides ours.
+   */
+  async list(): Promise<readonly DockerVolume[]> {
+    await new Promise<void>(resolve => {
+      const cancel = this.#init.clock.after(stateTimeoutMs, resolve)
+      const done = () => {
+        cancel()
+        resolve()
+      }
+      this.refresh().then(done, done)
+    })
+    return this.#file.volumes
+  }
+
+  /** @throws ShoalError `not_found`. */
+  async get(name: string): Promise<DockerVolume> {
+    const found = (await this.list()).find(one => one.name === name)
+    if (found) return found
+    // Podman recognizes a missing volume by this wording.
+    throw new ShoalError('not_found', `no such volume: ${name}`)
+  }
+
+  /**
+   * Creates a volume, which is formatted at its first mount. It succeeds if the volume exists and
+   * matches the options.
+   * @throws ShoalError for bad options, a missing mkfs tool, or an unreachable cluster.
+   */
+  async create(name: string, given: Readonly<Record<string, string>>): Promise<void> {
+    checkEngineName(name)
+    const options = parseOptions(given)
+    if (options.from !== null) return this.#clone(options.from)
+    const state = await this.refresh()
+    const existing = this.#cached(name)
+    if (existing) return refuseMismatch(existing, options)
+    const [size, fs] = [options.size ?? this.#init.defaultSize, options.fs ?? defaultFs]
+    checkFormattable(fs, size)
+    const labels = { [nameLabel]: name, [fsLabel]: fs }
+    const volume = { name: chooseVolumeName(state, name), size, policy: options.policy, labels }
+    try {
+      await this.#init.api.call('volume.create', { body: { ...volume, block_size: 512 } })
+      await this.list()
+    } catch (thrown) {
+      // Another peer may have created it at the same time.
+      const created = (await this.list()).find(one => one.name === name)
+      if (!created) throw thrown
+      refuseMismatch(created, options)
+    }
+  }
+
+  /**
+   * Deletes a volume and its data. It succeeds if the volume does not exist.
+   * @throws ShoalError `busy` if a local container uses it or another peer has it attached.
+   */
+  async remove(name: string): Promise<void> {
+    await this.refresh()
+    const found = this.#cached(name)
+    if (!found) return
+    await this.mounts.release(found)
+    await this.#init.api.call('volume.delete', { params: { name: found.volume } })
+    await this.list()
+  }
+
+  /** Handles the option `from=VOLUME@SNAPSHOT`. */
+  #clone(from: string): never {
+    throw new ShoalError('unsupported', `cannot create a volume from ${from}`, {
+      why: 'this version of Shoal has no snapshots',
+      next: 'create an empty volume and copy the files',
+    })
+  }
+
+  #cached(name: string): DockerVolume | undefined {
+    return this.#file.volumes.find(one => one.name === name)
+  }
+}
+
+/** A volume that has been grown since its creation still matches its original size. */
+function refuseMismatch(found: DockerVolume, { size, fs, policy }: VolumeOptions): void {
+  const isSame = (fs ?? found.fs) === found.fs && (policy ?? found.policy) === found.policy
+  if (isSame && (size ?? 0) <= found.size) return
+  throw new ShoalError('exists', `volume ${found.name} already exists with other options`, {
+    why: `it has size=${formatSize(found.size)}, fs=${found.fs} and policy=${found.policy}`,
+    next: 'omit the options, or choose another name',
+  })
+}

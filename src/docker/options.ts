@@ -1,0 +1,118 @@
+// Translates between Docker's view of a volume and Shoal's: names, `-o` options and labels. These
+// are pure functions, called by `VolumeDriver`.
+import { createHash } from 'node:crypto'
+import { ShoalError } from '../common/errors.ts'
+import { isLabelValue } from '../common/labels.ts'
+import { isName } from '../common/names.ts'
+import { nearest } from '../common/text/nearest.ts'
+import { parseSize } from '../common/units.ts'
+import { type ClusterState, isActive, peerName, policyName } from '../data/state.ts'
+import { type FileSystemType, fileSystemTypes } from '../mount/file-systems.ts'
+
+/** Holds the name that the engine uses. It also marks a volume as belonging to the plugin. */
+export const nameLabel = 'docker.name'
+/** Holds the file system to create at the first mount. */
+export const fsLabel = 'docker.fs'
+/** The file system of a volume that was created without the option `fs`. */
+export const defaultFs: FileSystemType = 'ext4'
+
+const optionNames = ['size', 'fs', 'policy', 'from']
+const hashLength = 16
+const prefixLengthMax = 40
+
+/** The options of `docker volume create`; null if not given. `size` is in bytes. */
+export interface VolumeOptions {
+  size: number | null
+  fs: FileSystemType | null
+  policy: string | null
+  /** The snapshot to clone, as `VOLUME@SNAPSHOT`. */
+  from: string | null
+}
+
+/** A volume of the plugin. `name` is the engine's name for it, and `volume` is Shoal's. */
+export interface DockerVolume {
+  name: string
+  volume: string
+  size: number
+  fs: FileSystemType
+  policy: string
+  /** The peer that has the volume attached. */
+  peer: string | null
+  created_ms: number
+}
+
+/** @throws ShoalError `usage` unless `name` can be stored in the label `docker.name`. */
+export function checkEngineName(name: string): void {
+  if (name !== '' && isLabelValue(name)) return
+  throw new ShoalError('usage', 'invalid volume name', {
+    why: 'a name has 1 to 255 bytes and no control characters',
+  })
+}
+
+/**
+ * Validates the options of a Create request.
+ * @throws ShoalError `usage` for an unknown option or a bad value.
+ */
+export function parseOptions(options: Readonly<Record<string, string>>): VolumeOptions {
+  const unknown = Object.keys(options).find(key => !optionNames.includes(key))
+  if (unknown !== undefined) {
+    const near = nearest(unknown, optionNames)
+    throw new ShoalError('usage', `unknown option "${unknown}"`, {
+      next: near ? `did you mean ${near}?` : `the options are ${optionNames.join(', ')}`,
+    })
+  }
+  const { size, fs, policy, from } = options
+  if (fs !== undefined && !isFileSystemType(fs)) {
+    throw new ShoalError('usage', `unknown file system "${fs}"`, {
+      next: `choose from ${fileSystemTypes.join(', ')}`,
+    })
+  }
+  return {
+    size: size === undefined ? null : parseSize(size),
+    fs: fs ?? null,
+    policy: policy ?? null,
+    from: from ?? null,
+  }
+}
+
+/**
+ * Returns a valid volume name that stands for any engine name, such as `my-data-1a2b...` for
+ * `My Data`. Every peer derives the same one, so concurrent creates cannot make two volumes.
+ */
+export function hashedName(name: string): string {
+  const prefix = name
+    .toLowerCase()
+    .replace(/[^a-z0-9._-]+/g, '-')
+    .replace(/^[^a-z0-9]+/, '')
+  const hash = createHash('sha256').update(name).digest('hex').slice(0, hashLength)
+  return `${prefix.slice(0, prefixLengthMax) || 'docker'}-${hash}`
+}
+
+/** Returns the engine's name if it is valid and no other kind of volume has it, or else its hash. */
+export function chooseVolumeName(state: ClusterState, name: string): string {
+  const isTaken = state.volumes.some(one => isActive(one) && one.name === name)
+  return isName(name) && !isTaken ? name : hashedName(name)
+}
+
+/** Returns the plugin's volumes. If two carry the same name label, the older one counts. */
+export function dockerVolumes(state: ClusterState): DockerVolume[] {
+  const found = new Map<string, DockerVolume>()
+  for (const record of state.volumes.filter(isActive)) {
+    const { [nameLabel]: name, [fsLabel]: fs = '' } = record.labels
+    if (!name || found.has(name)) continue
+    found.set(name, {
+      name,
+      volume: record.name,
+      size: record.size_bytes,
+      fs: isFileSystemType(fs) ? fs : defaultFs,
+      policy: policyName(state, record.policy),
+      peer: record.attachment && peerName(state, record.attachment.peer),
+      created_ms: record.created_ms,
+    })
+  }
+  return [...found.values()]
+}
+
+function isFileSystemType(text: string): text is FileSystemType {
+  return (fileSystemTypes as readonly string[]).includes(text)
+}

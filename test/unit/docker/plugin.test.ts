@@ -1,0 +1,248 @@
+// Replays the request sequences of Docker and Podman against the volume plugin. Volumes are loop
+// devices with real file systems, and a container is a process with a bind mount in its own mount
+// namespace.
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { FastifyInstance } from 'fastify'
+import { pino } from 'pino'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { ShoalError } from '../../../src/common/errors.ts'
+import type { ClusterState } from '../../../src/data/state.ts'
+import { startGraceMs } from '../../../src/docker/container-mounts.ts'
+import { VolumeDriver } from '../../../src/docker/driver.ts'
+import { createPluginServer } from '../../../src/docker/server.ts'
+import { LoopVolumes, needLoopDevices } from '../../helpers/fixtures/loop-volumes.ts'
+import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
+
+needLoopDevices()
+const plugin = suite('volume plugin')
+const log = pino({ level: 'silent' })
+const containers = new Set<() => Promise<unknown>>()
+let volumes: LoopVolumes
+let driver: VolumeDriver
+let app: FastifyInstance
+let clock: SteppedClock
+let readState: () => Promise<ClusterState>
+
+plugin.before.each(async () => {
+  volumes = await LoopVolumes.start()
+  clock = new SteppedClock()
+  readState = async () => volumes.fixture.data.state!
+  startPlugin()
+})
+plugin.after.each(async () => {
+  for (const stop of containers) await stop()
+  await app.close()
+  await volumes.close()
+})
+
+/** Starts the plugin as a new control process would, with only its file and the real mounts. */
+function startPlugin(): void {
+  const { api, dir } = volumes.fixture
+  const paths = { filePath: join(dir, 'docker.json'), mountDir: join(dir, 'mounts') }
+  const init = { api, readState: () => readState(), defaultSize: 2 ** 25, clock, log }
+  driver = new VolumeDriver({ ...init, ...paths })
+  app = createPluginServer(driver, log)
+}
+
+function post(method: string, body: unknown) {
+  const headers = { 'content-type': 'application/vnd.docker.plugins.v1.2+json' }
+  const url = method.includes('.') ? `/${method}` : `/VolumeDriver.${method}`
+  return app.inject({ method: 'POST', url, headers, payload: JSON.stringify(body) ?? '' })
+}
+
+async function ok(method: string, body?: unknown) {
+  const reply = await post(method, body)
+  assert.is(reply.statusCode, 200, reply.body)
+  return reply.json()
+}
+
+/** Returns the message of a request that must fail with the status that Podman requires. */
+async function refused(method: string, body: unknown): Promise<string> {
+  const reply = await post(method, body)
+  assert.is(reply.statusCode, 500, reply.body)
+  return reply.json().Err
+}
+
+const create = (Name = 'db') => ok('Create', { Name, Opts: null })
+const mount = async (ID: string) => (await ok('Mount', { Name: 'db', ID })).Mountpoint as string
+const unmount = (ID: string) => ok('Unmount', { Name: 'db', ID })
+const holder = () => volumes.record('db').attachment?.peer ?? null
+
+/** Starts a process that binds `path` privately, and returns a function that ends it. */
+async function startContainer(path: string): Promise<() => Promise<unknown>> {
+  const script = 'mount --bind "$0" /mnt && echo started && exec cat'
+  const child = spawn('unshare', ['--mount', 'sh', '-c', script, path])
+  const exited = once(child, 'exit')
+  const stop = () => {
+    containers.delete(stop)
+    child.stdin.end()
+    return exited
+  }
+  containers.add(stop)
+  await Promise.race([once(child.stdout, 'data'), exited])
+  assert.is(child.exitCode, null)
+  return stop
+}
+
+async function sweepTwice(): Promise<void> {
+  await driver.mounts.sweep()
+  await driver.mounts.sweep()
+  await driver.mounts.settled()
+}
+
+function expireRequests(): void {
+  const laterMs = clock.nowMs() + startGraceMs + 1
+  clock.nowMs = () => laterMs
+}
+
+plugin('a container gets an empty directory, and the next one finds its files', async () => {
+  assert.equal(await ok('Plugin.Activate'), { Implements: ['VolumeDriver'] })
+  assert.equal(await ok('Capabilities', null), { Capabilities: { Scope: 'global' } })
+  assert.match(await refused('Get', { Name: 'db' }), 'no such volume')
+  await create()
+  const path = await mount('a')
+  assert.equal(readdirSync(path), [])
+  assert.is((await ok('Path', { Name: 'db' })).Mountpoint, path)
+  writeFileSync(join(path, 'file'), 'kept')
+  await unmount('a')
+  assert.is(holder(), null)
+  assert.not(existsSync(path))
+  assert.is(readFileSync(join(await mount('b'), 'file'), 'utf8'), 'kept')
+  await ok('Remove', { Name: 'db' })
+  assert.equal(await ok('List', {}), { Volumes: [] })
+})
+
+plugin('docker cp, which reuses the ID of a running container, releases nothing', async () => {
+  await create()
+  const stop = await startContainer(await mount('a'))
+  const path = await mount('a')
+  await unmount('a')
+  assert.ok(existsSync(path))
+  assert.match(await refused('Remove', { Name: 'db' }), 'in use by a container')
+  await stop()
+  await unmount('a')
+  assert.is(holder(), null)
+})
+
+plugin('one Unmount releases a volume whose Mount a restarted engine repeated', async () => {
+  await create()
+  await mount('a')
+  await mount('a')
+  await unmount('a')
+  assert.is(holder(), null)
+})
+
+plugin('a container that is still starting keeps the volume when another stops', async () => {
+  await create()
+  await mount('a')
+  const path = await mount('b')
+  await unmount('a')
+  await sweepTwice()
+  assert.ok(existsSync(path))
+})
+
+plugin('a restarted plugin keeps a used volume, and releases it without an Unmount', async () => {
+  await create()
+  const path = await mount('a')
+  const stop = await startContainer(path)
+  await app.close()
+  startPlugin()
+  expireRequests()
+  await sweepTwice()
+  assert.ok(existsSync(path))
+  await stop()
+  await sweepTwice()
+  assert.is(holder(), null)
+})
+
+plugin('Get answers from the cache while the cluster state fails or hangs', async () => {
+  const labels = { 'docker.name': 'From p2' }
+  const body = { name: 'remote', size: 2 ** 25, policy: null, block_size: 512 as const, labels }
+  await volumes.fixture.api.call('volume.create', { body })
+  await driver.refresh()
+  await app.close()
+  startPlugin()
+  readState = () => Promise.reject(new ShoalError('unavailable', 'the data process is down'))
+  assert.is((await ok('Get', { Name: 'From p2' })).Volume.Status.volume, 'remote')
+  assert.match(await refused('Remove', { Name: 'From p2' }), 'the data process is down')
+  readState = () => {
+    void clock.pass(2_000)
+    return new Promise(() => undefined)
+  }
+  assert.is((await ok('Get', { Name: 'From p2' })).Volume.Name, 'From p2')
+})
+
+plugin('a state that is older than the cache hides no volume', async () => {
+  const older = structuredClone(await readState())
+  await create()
+  await app.close()
+  readState = async () => older
+  startPlugin()
+  await ok('Get', { Name: 'db' })
+})
+
+plugin('a volume that the operator has attached is not released', async () => {
+  await create()
+  writeFileSync(volumes.fileOf('db'), 'precious', { flag: 'r+' })
+  assert.match(await refused('Mount', { Name: 'db', ID: 'a' }), 'db holds data')
+  const body = { volume: 'db', via: 'auto' as const, read_only: false, queues: 0 }
+  await volumes.fixture.api.call('device.attach', { body })
+  await unmount('a')
+  await sweepTwice()
+  assert.match(await refused('Remove', { Name: 'db' }), 'db is attached on p1')
+})
+
+plugin('a volume on another peer is neither mounted nor removed, but can return', async () => {
+  await create()
+  const stop = await startContainer(await mount('a'))
+  await volumes.attachElsewhere('db')
+  assert.match(await refused('Mount', { Name: 'db', ID: 'b' }), 'another peer took db over')
+  await stop()
+  assert.match(await refused('Mount', { Name: 'db', ID: 'b' }), 'db is attached on p2')
+  assert.match(await refused('Remove', { Name: 'db' }), 'db is attached on p2')
+  await volumes.detachElsewhere('db')
+  await mount('b')
+  assert.is(holder(), 1)
+})
+
+plugin('any name works, and other volumes are neither listed nor removed', async () => {
+  const body = { name: 'db', size: 2 ** 25, policy: null, block_size: 512 as const }
+  await volumes.fixture.api.call('volume.create', { body })
+  await ok('Remove', { Name: 'db' })
+  assert.equal(await ok('List', {}), { Volumes: [] })
+  const names = ['db', 'DB', 'Db', 'f'.repeat(64), '../x y']
+  for (const name of [...names, 'DB']) await create(name)
+  const { Volumes } = await ok('List', {})
+  assert.equal(
+    Volumes.map((one: { Name: string }) => one.Name),
+    names,
+  )
+  const { Mountpoint } = await ok('Mount', { Name: '../x y', ID: 'a' })
+  assert.match(Mountpoint, /\/mounts\/[^/]+\/data$/)
+  for (const Name of names) await ok('Remove', { Name })
+  assert.is(volumes.record('db').state, 'active')
+})
+
+plugin('bad options get a clear message and create nothing', async () => {
+  const cases: [object, string][] = [
+    [{ szie: '1G' }, 'unknown option "szie"; did you mean size?'],
+    [{ size: '1GB' }, 'use 1GiB'],
+    [{ size: '1M' }, 'too small for ext4'],
+    [{ size: 5 }, 'does not follow the volume plugin protocol'],
+    [{ fs: 'ntfs' }, 'choose from ext4, xfs'],
+    [{ policy: 'gold' }, 'policy gold does not exist'],
+    [{ from: 'a@b' }, 'has no snapshots'],
+  ]
+  for (const [Opts, text] of cases)
+    assert.match(await refused('Create', { Name: 'db', Opts }), text)
+  assert.match(await refused('Create', { Name: 'x'.repeat(256) }), '1 to 255 bytes')
+  assert.equal(volumes.fixture.data.state!.volumes, [])
+  await create()
+  assert.match(await refused('Create', { Name: 'db', Opts: { fs: 'xfs' } }), 'other options')
+})
+
+plugin.run()

@@ -1,0 +1,73 @@
+# Debian's Docker engine with the volume plugin. Each peer has an engine of its own, one at a time.
+# all.sh runs this.
+. "$SHOAL_ROOT/test/vm/scripts/containers/lib.sh"
+
+docker() { /usr/bin/docker "$@"; }
+run() { docker run --network none -v PgData:/d "$@"; }
+
+# start_engine PEER
+start_engine() {
+  mkdir -p /run/docker
+  # Docker would overlook a link to the socket itself when it searches all plugins for a volume.
+  ln -sfn "$(dirname "$(plugin_of "$1")")" /run/docker/plugins
+  rm -f /run/docker.pid
+  dockerd --data-root "/var/lib/docker/$1" --iptables=false --ip-forward=false --ip-masq=false \
+    --bridge=none --storage-driver vfs --containerd /run/containerd/containerd.sock \
+    </dev/null >>/run/dockerd.log 2>&1 &
+  engine=$!
+  until_true 600 curl -sf --unix-socket /run/docker.sock http://docker/_ping || die "no engine"
+}
+stop_engine() { kill "-$1" $engine; wait $engine 2>/dev/null || true; }
+
+# The container appends to a file, and exits if a write fails.
+has_more_lines() { [ "$(wc -l <"$data/log")" -gt "$1" ]; }
+expect_writing() {
+  lines=$(cat "$data/log" 2>/dev/null | wc -l)
+  until_true 300 has_more_lines $((lines + 1)) || die "the container does not write"
+}
+
+mkdir -p /var/lib/docker
+mount -t tmpfs tmpfs /var/lib/docker
+containerd --root /var/lib/docker/containerd </dev/null >/run/containerd.log 2>&1 &
+containerd=$! engine=
+trap 'kill $engine $containerd' EXIT
+until_true 300 test -S /run/containerd/containerd.sock || die "no containerd"
+
+step "a new volume receives the image's files and owner"
+start_engine p2
+docker import /run/image.tar bb
+refused_with 'did you mean size' docker volume create -d shoal -o szie=64MiB PgData
+docker volume create -d shoal -o size=64MiB PgData
+run -d --name db --restart always bb sh -c 'while echo x >>/d/log && sync /d/log; do sleep 1; done'
+data=$(docker volume inspect -f '{{.Mountpoint}}' PgData)
+volume=$(docker volume inspect -f '{{.Status.volume}}' PgData)
+expect seed cat "$data/seed"
+expect 70 stat -c %u "$data"
+echo copied >/run/copied
+docker cp /run/copied db:/d/
+expect_writing
+
+step "the container is not disturbed by kill -9 of either Shoal process"
+kill_process p2 data
+expect_writing
+kill_process p2 control
+expect_writing
+start_control p2
+await_peer p2
+expect_writing
+expect 0 docker inspect -f '{{.RestartCount}}' db
+
+step "the container returns after kill -9 of the engine, and a stop releases the volume"
+stop_engine KILL
+start_engine p2
+expect_writing
+docker stop -t 0 db
+expect_released "$volume"
+stop_engine TERM
+
+step "the engine of the other peer finds the data"
+start_engine p1
+docker import /run/image.tar bb
+expect copied run --rm bb cat /d/copied
+expect_released "$volume"
+no_io_errors
