@@ -158,11 +158,23 @@ export class Mounter {
     try {
       await fileSystems.format(path, type)
     } catch (thrown) {
+      const noSpace = await this.#noSpaceError(volume.name)
       // The remains of this attempt would count as data and prevent the next one.
       await fileSystems.discard(path).catch(error => this.#warn(error.why ?? error.message))
-      throw thrown
+      throw noSpace ?? thrown
     }
     return type
+  }
+
+  /** Returns null unless a disk is full. By the time ENOSPC reaches mkfs, it may have become EIO. */
+  async #noSpaceError(volume: string): Promise<ShoalError | null> {
+    const status = await this.#api.call('status.show').catch(() => null)
+    const full = status?.reasons.find(one => ['disk_full', 'disk_tables_full'].includes(one.code))
+    if (!full) return null
+    return new ShoalError('no_space', `cannot format ${volume} because the pool is full`, {
+      why: full.message,
+      next: full.next,
+    })
   }
 
   async #detachUnused(volume: string): Promise<void> {

@@ -11,6 +11,7 @@ import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import type { LocalDisk } from '../../../src/data/protocol.ts'
 import { Fstab } from '../../../src/mount/fstab.ts'
 import { Mounter, type MountRequest } from '../../../src/mount/mounter.ts'
 import { before } from '../../helpers/before.ts'
@@ -87,9 +88,12 @@ mounting('a refused or failed mkfs leaves the volume detached and blank', async 
   const missing = await withPath(tools, () => failure(mounter.mount(request), 'unsupported'))
   assert.match(missing.next!, 'e2fsprogs')
   const script = `for device; do :; done; [ -b "$device" ] || exit 0
-    echo partial | dd of="$device" conv=fsync status=none; echo No space left on device >&2; exit 1`
+    echo partial | dd of="$device" conv=fsync status=none; echo Input/output error >&2; exit 1`
   writeFileSync(join(tools, 'mkfs.ext4'), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+  const { data } = volumes.fixture
+  data.localDisk = { stats: { used_bytes: 2 ** 30, writable_bytes: 0 } as LocalDisk['stats'] }
   await withPath(`${tools}:${process.env.PATH}`, () => failure(mounter.mount(request), 'no_space'))
+  data.localDisk = {}
   assert.is(volumes.record('failing').attachment, null)
   assert.ok((await mounter.mount(request)).formatted)
 })
