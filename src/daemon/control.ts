@@ -18,6 +18,7 @@ import type { Random } from '../common/random.ts'
 import { programVersion } from '../common/version.ts'
 import { ClusterPort } from '../data/cluster-port.ts'
 import type { DataEvent } from '../data/protocol.ts'
+import { Grower } from '../mount/grower.ts'
 import type { RemoteApi } from '../remote/remote-api.ts'
 import type { Devices } from '../ublk/devices.ts'
 import { unmountAll } from '../ublk/unmount.ts'
@@ -64,6 +65,7 @@ export class Control {
   #app: FastifyInstance | undefined
   #remote: RemoteApi | undefined
   #plugin: DockerPlugin | undefined
+  #grower: Grower | undefined
   #devices: Devices | undefined
   #loop: ReconcileLoop | undefined
   #feed: GossipFeed | undefined
@@ -112,6 +114,7 @@ export class Control {
     gossip.onMeasureIo(windowMs => services.stats.measureLocal(windowMs))
     this.#link = link
     this.#devices = services.devices
+    this.#grower = new Grower({ listDevices: () => services.devices.list(), clock, log })
     this.#loop = this.#makeLoop(cluster, services)
     this.#app = await createServer(services, programVersion(), log)
     await listen(this.#app, this.#apiSocket, group)
@@ -149,6 +152,7 @@ export class Control {
   async stop(): Promise<void> {
     this.#loop?.stop()
     this.#feed?.stop()
+    this.#grower?.stop()
     this.#stopAddressWatch()
     this.#remote?.stop()
     await this.#plugin?.close()
@@ -199,6 +203,7 @@ export class Control {
       spaces: () => readSpaces(cluster, this.peer),
       storeStates: () => readStoreStates(cluster, this.peer),
       local: async () => {
+        this.#grower?.wake()
         await this.#plugin?.refresh()
         await maintenance.run()
       },

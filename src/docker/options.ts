@@ -7,7 +7,7 @@ import { isName } from '../common/names.ts'
 import { nearest } from '../common/text/nearest.ts'
 import { parseSize } from '../common/units.ts'
 import { type ClusterState, isActive, peerName, policyName } from '../data/state.ts'
-import { type FileSystemType, fileSystemTypes } from '../mount/file-systems.ts'
+import { type FileSystemType, fileSystemTypes, isFileSystemType } from '../mount/file-systems.ts'
 
 /** Holds the name that the engine uses. It also marks a volume as belonging to the plugin. */
 export const nameLabel = 'docker.name'
@@ -111,8 +111,4 @@ export function dockerVolumes(state: ClusterState): DockerVolume[] {
     })
   }
   return [...found.values()]
-}
-
-function isFileSystemType(text: string): text is FileSystemType {
-  return (fileSystemTypes as readonly string[]).includes(text)
 }

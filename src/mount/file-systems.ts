@@ -11,6 +11,14 @@ export const fileSystemTypes = ['ext4', 'xfs'] as const
 /** One of `fileSystemTypes`. */
 export type FileSystemType = (typeof fileSystemTypes)[number]
 
+/** Returns whether `text` is one of `fileSystemTypes`. */
+export function isFileSystemType(text: string): text is FileSystemType {
+  return (fileSystemTypes as readonly string[]).includes(text)
+}
+
+/** The mount option that marks Shoal's mounts and fstab entries. mount(8) keeps it in user space. */
+export const markerOption = 'x-shoal'
+
 /** What `blkid` recognizes on a device. `type` is for example `ext4`, `crypto_LUKS` or `gpt`. */
 export interface Signature {
   type: string
@@ -23,6 +31,7 @@ const requirements = {
 } satisfies Record<FileSystemType, object>
 
 const blkidFoundNothing = 2
+const findmntFoundNothing = 1
 
 /**
  * Checks that this machine can create a file system of `type` and `sizeBytes`.
@@ -81,7 +90,15 @@ export async function mount(
   type: string,
   options: readonly string[],
 ): Promise<void> {
-  await run('mount', ['-t', type, '-o', options.join(',') || 'defaults', device, dir])
+  await run('mount', ['-t', type, '-o', [...options, markerOption].join(','), device, dir])
+}
+
+/** Returns the mount points that have the `markerOption`. */
+export async function markedDirs(): Promise<string[]> {
+  const args = ['--mtab', '--json', '--list', '--options', markerOption, '--output', 'TARGET']
+  const output = await run('findmnt', args, findmntFoundNothing)
+  const found: { target: string }[] = JSON.parse(output || '{}').filesystems ?? []
+  return found.map(one => one.target)
 }
 
 /** Unmounts `dir`, which writes its dirty data. It fails while a process uses the mount. */

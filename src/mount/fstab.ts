@@ -8,10 +8,10 @@ import { basename } from 'node:path'
 import { promisify } from 'node:util'
 import { ShoalError } from '../common/errors.ts'
 import { replaceFile } from '../common/os/replace-file.ts'
+import { markerOption } from './file-systems.ts'
 import { withLock } from './lock.ts'
 import { unescapeField } from './mount-table.ts'
 
-const marker = 'x-shoal'
 const systemPath = '/etc/fstab'
 
 /** A mount to restore at boot. `device` is the volume's link in /dev/shoal. */
@@ -46,7 +46,7 @@ export class Fstab {
 
   /** Adds the entry, or replaces Shoal's entry for the same directory. */
   async set({ device, dir, type, options }: FstabEntry): Promise<void> {
-    const fields = [device, dir, type, [...options, '_netdev', marker].join(','), '0', '0']
+    const fields = [device, dir, type, [...options, '_netdev', markerOption].join(','), '0', '0']
     await this.#replace(dir, [fields.map(escapeField).join(' ')])
   }
 
@@ -89,5 +89,5 @@ function isAt(line: string, dir: string): boolean {
 }
 
 function isOursAt(line: string, dir: string): boolean {
-  return isAt(line, dir) && fieldsOf(line)[3]?.split(',').includes(marker) === true
+  return isAt(line, dir) && fieldsOf(line)[3]?.split(',').includes(markerOption) === true
 }

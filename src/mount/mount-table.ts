@@ -71,3 +71,10 @@ export async function deviceNumber(path: string): Promise<string | null> {
   const minor = (found.rdev & 0xffn) | ((found.rdev >> 12n) & 0xfff00n)
   return `${major}:${minor}`
 }
+
+/** Returns the size of a block device in bytes without opening it, or null if `path` is not one. */
+export async function deviceBytes(path: string): Promise<number | null> {
+  const sizePath = `/sys/dev/block/${await deviceNumber(path)}/size`
+  const sectors = await readFile(sizePath, 'utf8').catch(() => null)
+  return sectors === null ? null : Number(sectors) * 512
+}

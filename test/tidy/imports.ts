@@ -30,6 +30,7 @@ const allowedImports: Record<string, readonly string[]> = {
     'disk',
     'docker',
     'gossip',
+    'mount',
     'native',
     'placement',
     'ublk',

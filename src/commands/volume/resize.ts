@@ -1,13 +1,23 @@
 import { Args } from '@oclif/core'
+import type { ApiClient } from '../../api/client.ts'
+import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
+import { poll } from '../../common/clock.ts'
+import type { ShoalError } from '../../common/errors.ts'
 import { parseSize } from '../../common/units.ts'
+import { growableMount, growMounted } from '../../mount/grower.ts'
+import { deviceBytes } from '../../mount/mount-table.ts'
+
+const deviceTimeoutMs = 5_000
+const pollMs = 100
 
 export default class VolumeResize extends ShoalCommand {
   static override summary = 'Grow a volume, even while it is attached'
   static override description =
-    'An attached device keeps its size until it is attached again. The next shoal mount ' +
-    'then also grows the file system.'
+    'An ext4 or XFS file system that Shoal has mounted, also for a container, grows with its ' +
+    'device. If the device cannot grow while it is attached, the file system grows at its next ' +
+    'mount.'
   static override examples = [
     '<%= config.bin %> volume resize db0 200GiB',
     '<%= config.bin %> volume resize db0 +10GiB',
@@ -25,6 +35,21 @@ export default class VolumeResize extends ShoalCommand {
     const bytes = parseSize(isIncrement ? args.size.slice(1) : args.size)
     const size = isIncrement ? (await api.call('volume.show', { params })).size + bytes : bytes
     const volume = await api.call('volume.resize', { params, body: { size } })
+    await this.#growFileSystem(api, volume).catch(({ message, why }: ShoalError) => {
+      this.note(`warning: the file system of ${volume.name} was not grown: ${why ?? message}`)
+    })
     this.print(flags.json, volume, () => formatVolume(volume))
+  }
+
+  /** The daemon would grow it too, but the next command of a script may already need the space. */
+  async #growFileSystem(api: ApiClient, volume: Reply<'volume.resize'>): Promise<void> {
+    if (!volume.attached || !api.isLocal || process.getuid?.() !== 0) return
+    const devices = await api.call('device.list')
+    const device = devices.find(one => one.volume === volume.name && one.state !== 'fenced')
+    const mounted = device && (await growableMount(device))
+    if (!mounted) return
+    const hasGrown = async () => ((await deviceBytes(device.path)) ?? 0) >= volume.size || undefined
+    if (await poll(deviceTimeoutMs, pollMs, hasGrown)) await growMounted(device)
+    else this.note(`warning: the device has not grown; ${mounted.dir} grows at its next mount`)
   }
 }

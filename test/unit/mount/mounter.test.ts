@@ -1,4 +1,5 @@
 // Tests mounting with the real tools and the real kernel, on loop devices.
+import { execFileSync } from 'node:child_process'
 import {
   existsSync,
   mkdirSync,
@@ -11,8 +12,11 @@ import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { systemClock } from '../../../src/common/clock.ts'
+import { createLog } from '../../../src/common/log.ts'
 import type { LocalDisk } from '../../../src/data/protocol.ts'
 import { Fstab } from '../../../src/mount/fstab.ts'
+import { Grower } from '../../../src/mount/grower.ts'
 import { Mounter, type MountRequest } from '../../../src/mount/mounter.ts'
 import { before } from '../../helpers/before.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
@@ -126,6 +130,27 @@ mounting('the LXC hook mounts before the start and releases after the stop', asy
   assert.is(await hook(['web', 'lxc', 'pre-start'], {}), 'root')
   assert.is(await hook([], { LXC_HOOK_TYPE: 'post-stop', LXC_TARGET: 'stop' }), null)
   assert.is(volumes.record('root').attachment, null)
+})
+
+mounting('a file system that Shoal mounted grows with its device, and no other does', async () => {
+  const request = { ...(await create('growing', 300 * 2 ** 20)), mkfs: 'xfs' as const }
+  const { api } = volumes.fixture
+  const listDevices = async () =>
+    (await api.call('device.list')).filter(one => one.volume === 'growing')
+  const grower = new Grower({ listDevices, clock: systemClock, log: createLog('warn') })
+  const { path } = await mounter.mount(request).then(() => volumes.devices.get('growing')!)
+  const addedBlocks = async (size: number) => {
+    const { blocks } = statfsSync(request.dir)
+    await api.call('volume.resize', { params: { name: 'growing' }, body: { size } })
+    await grower.check()
+    volumes.growDevice('growing')
+    await grower.check()
+    return statfsSync(request.dir).blocks - blocks
+  }
+  assert.ok((await addedBlocks(2 ** 29)) > 0)
+  execFileSync('umount', [request.dir])
+  execFileSync('mount', [path, request.dir])
+  assert.is(await addedBlocks(2 ** 30), 0)
 })
 
 mounting('fstab entries are added and removed without touching other lines', async () => {
