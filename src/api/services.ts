@@ -14,6 +14,7 @@ import type { Clock } from '../common/clock.ts'
 import type { DataMethods } from '../data/protocol.ts'
 import type { EventRecord } from '../data/state.ts'
 import type { Disks } from '../disk/disks.ts'
+import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import type { Check } from '../doctor/check.ts'
 import type { Forwarder } from '../remote/forwarder.ts'
 import type { RemoteApi } from '../remote/remote-api.ts'
@@ -36,6 +37,7 @@ export interface Services {
   membership: Membership
   peers: Peers
   disks: Disks
+  diskHealth: DiskHealthMonitor
   policies: Policies
   capacity: Capacity
   stats: Stats

@@ -163,6 +163,20 @@ export const configKeys = {
       'Duration of the lease under which a peer serves volumes. A longer lease delays takeover ' +
       'after the peer fails.',
   },
+  'disk.health_interval': {
+    kind: 'duration',
+    default: '10m',
+    min: '0s',
+    max: '1d',
+    doc:
+      'Interval at which the SMART data of each disk is read with smartctl. A drive in standby ' +
+      'is not woken. 0s disables the readings.',
+  },
+  'disk.drain_failing': {
+    kind: 'flag',
+    default: true,
+    doc: 'Drain a disk of this peer when its drive reports through SMART that it is failing.',
+  },
   'device.link_dir': {
     kind: 'text',
     default: '/dev/shoal',

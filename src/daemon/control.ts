@@ -18,6 +18,7 @@ import type { Random } from '../common/random.ts'
 import { programVersion } from '../common/version.ts'
 import { ClusterPort } from '../data/cluster-port.ts'
 import type { DataEvent } from '../data/protocol.ts'
+import type { DiskHealthMonitor } from '../disk/health-monitor.ts'
 import { Grower } from '../mount/grower.ts'
 import type { RemoteApi } from '../remote/remote-api.ts'
 import type { Devices } from '../ublk/devices.ts'
@@ -66,6 +67,7 @@ export class Control {
   #remote: RemoteApi | undefined
   #plugin: DockerPlugin | undefined
   #grower: Grower | undefined
+  #diskHealth: DiskHealthMonitor | undefined
   #devices: Devices | undefined
   #loop: ReconcileLoop | undefined
   #feed: GossipFeed | undefined
@@ -126,6 +128,8 @@ export class Control {
     link.start()
     this.#remote = services.remote
     this.#remote.start(this.#app.routing, log)
+    this.#diskHealth = services.diskHealth
+    this.#diskHealth.start(log)
     this.peer.onChange(() => {
       this.#loop?.wake()
       this.#feed?.wake()
@@ -156,6 +160,7 @@ export class Control {
     this.#stopAddressWatch()
     this.#remote?.stop()
     await this.#plugin?.close()
+    this.#diskHealth?.stop()
     await this.#app?.close()
     await this.#init.gossip.stop()
     await this.#link?.stop(dataStopMs)
@@ -221,7 +226,8 @@ export class Control {
       this.peer.changed()
     })
     const digestMs = config['gossip.digest_interval']
-    return new GossipFeed({ gossip, cluster, peer: this.peer, clock, log, digestMs })
+    const health = () => this.#diskHealth?.readings() ?? []
+    return new GossipFeed({ gossip, cluster, peer: this.peer, clock, log, digestMs, health })
   }
 
   #onEvent(cluster: ClusterPort, event: DataEvent): void {

@@ -3,6 +3,7 @@
 // the services read it and subscribe to changes.
 import { type DiskSpace, reportedSpace } from '../cluster/capacity/disk-space.ts'
 import type { Clock } from '../common/clock.ts'
+import type { DiskHealth } from '../common/disk-health.ts'
 import type { Hello, TaskProgress } from '../data/protocol.ts'
 import type { Presence } from '../gossip/membership/failure-detector.ts'
 import type { DigestScrub, Fullness } from '../gossip/records/types.ts'
@@ -103,6 +104,11 @@ export class PeerState {
   *remoteFullness(): Iterable<[number, Fullness]> {
     for (const digest of this.#digests.values())
       for (const disk of digest.disks) yield [disk.id, disk.full]
+  }
+
+  /** Yields the ID and SMART data of each remote disk that has any, from gossip. */
+  *remoteDiskHealth(): Iterable<[number, DiskHealth]> {
+    for (const digest of this.#digests.values()) yield* digest.health ?? []
   }
 
   /** Yields the scrubs that run on other peers, from gossip. */

@@ -4,6 +4,7 @@
 import type { Stats } from 'node:fs'
 import { realpath, rm, stat, truncate } from 'node:fs/promises'
 import { isAbsolute } from 'node:path'
+import { type DiskHealth, unknownHealth, wearOutDate } from '../common/disk-health.ts'
 import { checkDiskSize } from '../common/disk-size.ts'
 import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
@@ -79,6 +80,12 @@ export interface DiskView {
   /** Number of those PGs that have no other in-sync replica. */
   only_copies: number
   stats: Record<string, number> | null
+  health: DiskHealth & {
+    /** When the wear will reach 100 %, as YYYY-MM-DD. */
+    wear_out_date: string | null
+    /** It is known only for local disks. */
+    why_unknown: string | null
+  }
 }
 
 /**
@@ -88,6 +95,9 @@ export interface DiskView {
 export interface DisksInit {
   used: () => Iterable<[number, number]>
   writes: () => Iterable<[number, number]>
+  /** Returns the SMART data of all disks that have any, and the wall-clock time. */
+  smart: () => { disks: ReadonlyMap<number, DiskHealth>; nowMs: number }
+  whyHealthUnknown: (disk: number) => string | null
   seen: () => Promise<Observations>
   maxReplicasWithout: MaxReplicasQuery
   /** Returns the ID of the local peer. */
@@ -282,7 +292,13 @@ export class Disks {
     const writes = new Map(this.#init.writes())
     const { selfId, listFault } = this.#init
     const whyUnlisted = (peer: number) => (peer === selfId() ? listFault() : null)
-    return { state, local, used, writes, held: countReplicas(state), whyUnlisted }
+    const smart = this.#init.smart()
+    const healthOf = (disk: number) => {
+      const health = smart.disks.get(disk) ?? unknownHealth
+      const wear_out_date = wearOutDate(health, smart.nowMs)
+      return { ...health, wear_out_date, why_unknown: this.#init.whyHealthUnknown(disk) }
+    }
+    return { state, local, used, writes, held: countReplicas(state), whyUnlisted, healthOf }
   }
 
   /** Inspects a disk. If it cannot be opened, the error names what is using it where possible. */
@@ -324,6 +340,7 @@ interface ViewContext {
   writes: ReadonlyMap<number, number>
   held: (disk: number) => ReplicaCounts
   whyUnlisted: (peer: number) => string | null
+  healthOf: (disk: number) => DiskView['health']
 }
 
 function diskView(known: ViewContext, disk: DiskRecord): DiskView {
@@ -347,6 +364,7 @@ function diskView(known: ViewContext, disk: DiskRecord): DiskView {
     groups,
     only_copies: soleReplicas,
     stats: here?.stats ?? null,
+    health: known.healthOf(disk.id),
   }
 }
 

@@ -61,6 +61,8 @@ export interface GuestOptions {
   memoryMib?: number
   /** Use one CPU whose clock advances by a nanosecond per instruction. */
   countsInstructions?: boolean
+  /** Options for QEMU that add devices. */
+  devices?: string[]
   /** Arguments for the script. */
   args?: string[]
 }
@@ -75,7 +77,8 @@ export function runInGuest(
   const pairs = Object.entries(env).flatMap(([name, value]) => ['--env', `${name}=${value}`])
   const sizes = ['--limit', String(limitSeconds), '--memory', String(memoryMib)]
   const clock = options.countsInstructions ? ['--icount'] : []
-  const command = [script, ...sizes, ...clock, ...pairs, '--', ...args]
+  const devices = (options.devices ?? []).flatMap(device => ['--qemu', device])
+  const command = [script, ...sizes, ...clock, ...devices, ...pairs, '--', ...args]
   const result = spawnSync(join(root, 'test', 'vm', 'run'), command, { encoding: 'utf8' })
   const output = `${result.stdout}${result.stderr}`
   if (result.status !== 0) throw new Error(`${script} ended with ${result.status}\n${output}`)

@@ -1,10 +1,25 @@
 // The API routes that list, add and remove disks. Draining and reweighting are placement changes
 // (placement.ts), and disk checks are in scrubs.ts.
 import { Type } from 'typebox'
+import { verdicts } from '../../common/disk-health.ts'
 import { define } from '../route.ts'
 import { ById, Flag, Name, Nullable, OrNull, RemovalQuery, toRemovalOptions } from './schemas.ts'
 
 const DiskClass = Type.Enum(['nvme', 'ssd', 'hdd'])
+
+const HealthSchema = Type.Object(
+  {
+    verdict: Type.Enum([...verdicts]),
+    wear_percent: Nullable(Type.Integer({ description: 'used part of the rated endurance' })),
+    spare_percent: Nullable(Type.Integer({ description: 'remaining part of the spare blocks' })),
+    temperature_celsius: Nullable(Type.Integer()),
+    media_errors: Nullable(Type.Integer()),
+    power_on_hours: Nullable(Type.Integer()),
+    wear_out_date: Nullable(Type.String({ description: 'when the wear will reach 100 %' })),
+    why_unknown: Nullable(Type.String({ description: 'null on peers other than the owner' })),
+  },
+  { description: 'the SMART data of the drive; what it does not report is null' },
+)
 
 const DiskSchema = Type.Object({
   id: Type.Integer(),
@@ -31,6 +46,7 @@ const DiskSchema = Type.Object({
   groups: Type.Integer(),
   only_copies: Type.Integer({ description: 'PGs whose only in-sync replica is here' }),
   stats: Nullable(Type.Record(Type.String(), Type.Number())),
+  health: HealthSchema,
 })
 
 const CandidateSchema = Type.Object({

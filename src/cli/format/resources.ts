@@ -131,11 +131,26 @@ export function formatDisk(disk: Disk): string {
     ['fill factor', disk.fill_factor.toFixed(2)],
     ['state', disk.state],
     ...(disk.reason ? [['reason', disk.reason] as const] : []),
+    ...healthFields(disk.health),
     ['write latency', disk.write_us === null ? null : `${disk.write_us} us`],
     ['pgs', String(disk.groups)],
     ['sole replicas', String(disk.only_copies)],
     ...Object.entries(disk.stats ?? {}).map(([key, value]) => [key, String(value)] as const),
   ])
+}
+
+function healthFields(health: Disk['health']): [string, string][] {
+  const { verdict, why_unknown, wear_out_date } = health
+  const figure = (value: number | null, unit = '') =>
+    value === null ? 'unknown' : `${value}${unit}`
+  const projection = wear_out_date ? ` (100 % around ${wear_out_date})` : ''
+  return [
+    ['health', `${verdict.replace('_', ' ')}${why_unknown ? ` (${why_unknown})` : ''}`],
+    ['wear', figure(health.wear_percent, ` %${projection}`)],
+    ['spare', figure(health.spare_percent, ' %')],
+    ['temperature', figure(health.temperature_celsius, ' °C')],
+    ['media errors', figure(health.media_errors)],
+  ]
 }
 
 /** The columns of `peer list`. */

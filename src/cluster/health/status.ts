@@ -41,6 +41,7 @@ import { lostBlockFindings } from './lost-blocks.ts'
 import { lostWritesFinding } from './lost-writes.ts'
 import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
+import { type SmartData, smartFindings } from './smart-findings.ts'
 import { makeRoomAdvice, noSpaceFindings, peerLossFindings } from './space-findings.ts'
 import { voterFindings } from './voter-findings.ts'
 
@@ -83,6 +84,7 @@ export interface StatusInput {
   writeUs: ReadonlyMap<number, number>
   /** What each disk has run out of space for. */
   fullness: ReadonlyMap<number, Fullness>
+  smart?: SmartData
   /** State of each disk's store. */
   storeStates: ReadonlyMap<number, string>
   /** ID of the local peer. */
@@ -107,6 +109,16 @@ export interface Finding extends Reason {
   health: Health
 }
 
+/** Returns the findings that derive from what each peer reports about its disks. */
+function reportedDiskFindings({ state, ...input }: StatusInput): Finding[] {
+  return [
+    ...closedStoreFindings(state, input.storeStates, input.self),
+    ...smartFindings(state, input.smart),
+    ...slowDiskFindings(state, input.writeUs),
+    ...diskFullFindings(state, input.fullness),
+  ]
+}
+
 /** Computes the cluster's health, its reasons, summary counts and running tasks. */
 export function clusterStatus(input: StatusInput): StatusView {
   const { state, spaces } = input
@@ -127,9 +139,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...missingDiskFindings(state),
     ...unreportedDiskFindings(state),
     ...diskFindings(state),
-    ...closedStoreFindings(state, input.storeStates, input.self),
-    ...slowDiskFindings(state, input.writeUs),
-    ...diskFullFindings(state, input.fullness),
+    ...reportedDiskFindings(input),
     ...nearlyFullFindings(state, capacity.disks, input.fullness),
     ...noSpaceFindings(input.movement),
     ...peerLossFindings(capacity.policies),

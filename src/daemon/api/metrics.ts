@@ -1,8 +1,10 @@
 // Renders the metrics endpoint in the Prometheus text format. It emits the control process's
 // metrics and appends those of the data process.
 import type { StatusView } from '../../cluster/health/status.ts'
+import type { DiskHealth } from '../../common/disk-health.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import type { ClusterState } from '../../data/state.ts'
+import type { DiskHealthMonitor } from '../../disk/health-monitor.ts'
 import { volumeViews } from '../../volume/volume-view.ts'
 import type { PeerState } from '../peer-state.ts'
 
@@ -15,6 +17,7 @@ export async function controlMetrics(
   peer: PeerState,
   version: string,
   status: () => Promise<StatusView>,
+  diskHealth: DiskHealthMonitor,
 ): Promise<string> {
   const lines = [
     '# HELP shoal_build_info Version of the control process.',
@@ -26,6 +29,7 @@ export async function controlMetrics(
     '# HELP shoal_control_resident_bytes Resident memory of the control process.',
     '# TYPE shoal_control_resident_bytes gauge',
     `shoal_control_resident_bytes ${process.memoryUsage.rss()}`,
+    ...smartLines([...diskHealth.readings()]),
   ]
   // Metrics matter most during a failure, so an unreadable source must not fail the request.
   if (peer.isConnected && peer.peerId !== null) {
@@ -49,6 +53,33 @@ function volumeLines(state: ClusterState, peer: PeerState): string[] {
     '# TYPE shoal_volume_health gauge',
     ...views.map(one => `shoal_volume_health{volume="${one.name}"} ${volumeValues[one.state]}`),
   ]
+}
+
+const ratio = (percent: number | null) => (percent === null ? null : percent / 100)
+
+const smartGauges: [name: string, help: string, value: (health: DiskHealth) => number | null][] = [
+  [
+    'shoal_disk_failing',
+    'Whether the drive reports that it is failing.',
+    ({ verdict }) => (verdict === 'unknown' ? null : Number(verdict === 'failing')),
+  ],
+  ['shoal_disk_wear_ratio', 'Used part of the rated endurance.', one => ratio(one.wear_percent)],
+  [
+    'shoal_disk_spare_ratio',
+    'Remaining part of the spare blocks.',
+    one => ratio(one.spare_percent),
+  ],
+  ['shoal_disk_temperature_celsius', 'Temperature of the drive.', one => one.temperature_celsius],
+  ['shoal_disk_media_errors', 'Media errors that the drive has counted.', one => one.media_errors],
+]
+
+/** Covers the local disks, and omits what a drive does not report. */
+function smartLines(disks: readonly [number, DiskHealth][]): string[] {
+  return smartGauges.flatMap(([name, help, valueIn]) => {
+    const known = disks.filter(([, health]) => valueIn(health) !== null)
+    const samples = known.map(([disk, health]) => `${name}{disk="${disk}"} ${valueIn(health)}`)
+    return known.length > 0 ? [`# HELP ${name} ${help}`, `# TYPE ${name} gauge`, ...samples] : []
+  })
 }
 
 function capacityLines({ capacity }: StatusView): string[] {

@@ -7,6 +7,7 @@ import { Capacity } from '../../cluster/capacity/capacity.ts'
 import { type DiskSpaces, reportedSpace, usedBytesOf } from '../../cluster/capacity/disk-space.ts'
 import { type Fullness, fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { type FlapBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
+import type { SmartData } from '../../cluster/health/smart-findings.ts'
 import { clusterStatus, type Finding, taskView } from '../../cluster/health/status.ts'
 import { Membership, noCluster, type Self } from '../../cluster/membership/membership.ts'
 import { Peers } from '../../cluster/membership/peers.ts'
@@ -29,7 +30,9 @@ import type { Observations } from '../../data/presence.ts'
 import { type LocalDisk, protocolMax } from '../../data/protocol.ts'
 import type { Address, ClusterState } from '../../data/state.ts'
 import { Disks } from '../../disk/disks.ts'
+import { DiskHealthMonitor } from '../../disk/health-monitor.ts'
 import { assessRemoval } from '../../disk/removal.ts'
+import { readSmart } from '../../disk/smartctl.ts'
 import { runDoctor } from '../../doctor/doctor.ts'
 import { Forwarder } from '../../remote/forwarder.ts'
 import { RemoteApi } from '../../remote/remote-api.ts'
@@ -77,8 +80,10 @@ export function buildServices(init: ServicesInit): Services {
   const backoffs = (state: ClusterState) =>
     flapBackoffs(state, clock.nowMs(), config['reconcile.hold_back_max'])
   const access = accessServices(init)
+  const placement = new PlacementService(cluster, () => spaces().then(usedBytesOf), self.peerName)
+  const diskHealth = healthMonitor(init, placement)
   const status = () =>
-    readStatus(cluster, peer, movement, backoffs, localFacts(config, paths, access.remote))
+    readStatus(cluster, peer, movement, backoffs, localFacts(init, access.remote, diskHealth))
   const seen = () => readObservations(cluster, peer)
   const presenceOf: PresenceOf = id => peer.presenceOf(id)
   const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
@@ -92,7 +97,8 @@ export function buildServices(init: ServicesInit): Services {
       seen,
       nowMs: () => clock.nowMs(),
     }),
-    disks: diskService(init),
+    disks: diskService(init, diskHealth),
+    diskHealth,
     policies: new Policies(cluster, presenceOf),
     capacity: new Capacity(cluster, { spaces, seen, usage }),
     stats: new Stats(cluster, {
@@ -109,14 +115,14 @@ export function buildServices(init: ServicesInit): Services {
     exports: new Exports(cluster, { socketPath: paths.nbdSocket, selfId }),
     status,
     doctor: () => runDoctor({ cluster, dir: paths.dir, self, selfId, versions, status }),
-    placement: new PlacementService(cluster, () => spaces().then(usedBytesOf), self.peerName),
+    placement,
     movement,
     tasks: () => allTasks(cluster, peer, movement),
     map: async () => topologyMap(await cluster.state()),
     events: async ({ after, limit }) =>
       (await cluster.state()).events.filter(event => event.id > after).slice(-limit),
     slow: limit => cluster.data.request('slow.list', { limit }),
-    metrics: () => controlMetrics(cluster, peer, version, status),
+    metrics: () => controlMetrics(cluster, peer, version, status, diskHealth),
     versions,
     requireCluster: () => {
       if (peer.isConnected && peer.peerId === null) throw noCluster()
@@ -126,8 +132,26 @@ export function buildServices(init: ServicesInit): Services {
   }
 }
 
-function diskService({ cluster, paths, peer }: ServicesInit): Disks {
+function healthMonitor({ cluster, config, clock }: ServicesInit, placement: PlacementService) {
+  const drain = (disk: number) => placement.change({ type: 'disk_state', disk, state: 'draining' })
+  return new DiskHealthMonitor({
+    cluster,
+    clock,
+    intervalMs: config['disk.health_interval'],
+    read: readSmart,
+    drain: config['disk.drain_failing'] ? drain : null,
+  })
+}
+
+function smartData({ peer, clock }: ServicesInit, local: DiskHealthMonitor): SmartData {
+  return { disks: new Map([...peer.remoteDiskHealth(), ...local.readings()]), nowMs: clock.nowMs() }
+}
+
+function diskService(init: ServicesInit, health: DiskHealthMonitor): Disks {
+  const { cluster, paths, peer } = init
   return new Disks(cluster, {
+    smart: () => smartData(init, health),
+    whyHealthUnknown: disk => health.whyUnknown(disk),
     used: () => peer.remoteUsedBytes(),
     writes: () => peer.remoteWriteLatencies(),
     seen: () => readObservations(cluster, peer),
@@ -158,9 +182,10 @@ function accessServices({ cluster, config, paths, peer, clock }: ServicesInit) {
   }
 }
 
-function localFacts(config: Config, paths: PeerPaths, remote: RemoteApi) {
+function localFacts(init: ServicesInit, remote: RemoteApi, health: DiskHealthMonitor) {
+  const { config, paths } = init
   const ownFindings = [...diskListFindings(paths.dir), ...remoteApiFindings(remote)]
-  return { addresses: addressesNow(config), ownFindings }
+  return { addresses: addressesNow(config), ownFindings, smart: smartData(init, health) }
 }
 
 function remoteApiFindings({ fault }: RemoteApi): Finding[] {

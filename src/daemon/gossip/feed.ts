@@ -5,6 +5,7 @@ import { loadavg } from 'node:os'
 import { fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { runningScrubOf } from '../../cluster/tasks/scrub-tasks.ts'
 import type { Clock } from '../../common/clock.ts'
+import type { DiskHealth } from '../../common/disk-health.ts'
 import type { Log } from '../../common/log.ts'
 import { programVersion } from '../../common/version.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -22,6 +23,8 @@ export interface GossipFeedInit {
   clock: Clock
   log: Log
   digestMs: number
+  /** Yields the SMART data of the local disks. */
+  health?: () => Iterable<[number, DiskHealth]>
 }
 
 /** Minimum time between two passes, however often the feed is woken. */
@@ -122,6 +125,7 @@ export class GossipFeed {
   #digestOf(state: ClusterState, disks: readonly LocalDisk[]): Digest {
     const { clock, peer } = this.#init
     const sizes = new Map(state.disks.map(disk => [disk.id, disk.size_bytes]))
+    const health = [...(this.#init.health?.() ?? [])].filter(([, one]) => one.verdict !== 'unknown')
     return {
       kind: 'digest',
       state: 'up',
@@ -140,6 +144,7 @@ export class GossipFeed {
         full: fullnessOf(disk),
       })),
       scrubs: disks.flatMap(runningScrubOf),
+      ...(health.length > 0 && { health }),
     }
   }
 }
@@ -171,5 +176,6 @@ function changeKeyOf(digest: Digest): string {
   const scrubs = digest.scrubs.map(({ disk, order, done, total }) => {
     return `${disk} ${order} ${Math.floor((scrubSteps * done) / Math.max(1, total))}`
   })
-  return [digest.data_version, ...disks, 'scrubs', ...scrubs].join('|')
+  const verdicts = (digest.health ?? []).map(([disk, { verdict }]) => `${disk} ${verdict}`)
+  return [digest.data_version, ...disks, ...verdicts, 'scrubs', ...scrubs].join('|')
 }

@@ -2,6 +2,7 @@
 // Decoding ignores bytes after the last known field, so that a later version can append fields.
 // `record-codec.ts` adds the envelope and the signature.
 
+import { type DiskHealth, verdicts } from '../../common/disk-health.ts'
 import {
   codeBytesMax,
   disksPerDigestMax,
@@ -32,6 +33,17 @@ const fullnesses = ['no', 'data', 'tables'] as const satisfies readonly Fullness
 const scrubBytes = 36
 /** Encodes an unknown number of seconds left. */
 const noEta = 2 ** 32 - 1
+/** The figures of a disk's health, each a u32, in the order of their encoding. */
+const healthFigures = [
+  'wear_percent',
+  'spare_percent',
+  'temperature_celsius',
+  'media_errors',
+  'power_on_hours',
+] as const
+/** Encoded size of a disk's health: its ID, the verdict and the figures. */
+const healthBytes = 8 + 1 + 4 * healthFigures.length
+const noFigure = 2 ** 32 - 1
 const severities = ['info', 'warn', 'error'] as const
 
 /** Returns the wire number of a record kind. */
@@ -80,6 +92,7 @@ function writeDigest(out: ByteWriter, body: DigestBody): void {
   for (const disk of disks) out.u8(fullnesses.indexOf(disk.full))
   for (const disk of disks) out.u64(disk.free_bytes)
   writeScrubs(out, body.scrubs)
+  writeHealth(out, body.health ?? [])
 }
 
 /** Writes as many scrubs as fit in the record. */
@@ -91,6 +104,32 @@ function writeScrubs(out: ByteWriter, all: readonly DigestScrub[]): void {
     out.u64(disk).u64(order).u64(done).u64(total)
     out.u32(Math.min(eta_s ?? noEta, noEta))
   }
+}
+
+/** Writes the health of as many disks as fit, the worst first, or nothing if there is none. */
+function writeHealth(out: ByteWriter, all: readonly [number, DiskHealth][]): void {
+  const room = Math.floor((recordBytesMax - envelopeBytes - out.length - 2) / healthBytes)
+  if (room <= 0 || all.length === 0) return
+  const rank = ([, health]: [number, DiskHealth]) => verdicts.indexOf(health.verdict)
+  const disks = all.toSorted((a, b) => rank(b) - rank(a)).slice(0, room)
+  out.u16(disks.length)
+  for (const [disk, health] of disks) {
+    out.u64(disk).u8(verdicts.indexOf(health.verdict))
+    for (const name of healthFigures)
+      out.u32(health[name] === null ? noFigure : Math.min(health[name], noFigure - 1))
+  }
+}
+
+function readHealth(from: ByteReader): [number, DiskHealth][] {
+  return Array.from({ length: from.u16() }, () => {
+    const disk = from.u64()
+    const health = { verdict: verdicts[from.u8()] ?? 'unknown' } as DiskHealth
+    for (const name of healthFigures) {
+      const figure = from.u32()
+      health[name] = figure === noFigure ? null : figure
+    }
+    return [disk, health]
+  })
 }
 
 function readDigest(from: ByteReader): DigestBody {
@@ -107,8 +146,18 @@ function readDigest(from: ByteReader): DigestBody {
   for (const disk of disks) disk.full = fullnesses[from.u8()] ?? 'no'
   for (const disk of disks) disk.free_bytes = from.u64()
   const scrubs = readScrubs(from)
+  const health = from.left > 0 ? { health: readHealth(from) } : {}
   const times = { sent_at_ms, map_epoch, load_percent }
-  return { kind: 'digest', state, ...times, control_version, data_version, disks, scrubs }
+  return {
+    kind: 'digest',
+    state,
+    ...times,
+    control_version,
+    data_version,
+    disks,
+    scrubs,
+    ...health,
+  }
 }
 
 function readScrubs(from: ByteReader): DigestScrub[] {

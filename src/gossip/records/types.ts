@@ -1,5 +1,6 @@
 // The decoded form of gossip records. The daemon publishes and consumes these types; their encoding
 // is specified in docs/internals/formats/gossip.md, section 2.
+import type { DiskHealth } from '../../common/disk-health.ts'
 
 /** The publisher of a record, and the record's version. */
 export interface Origin {
@@ -65,6 +66,8 @@ export interface DigestBody {
   disks: DigestDisk[]
   /** The scrubs in progress. */
   scrubs: DigestScrub[]
+  /** The SMART data by disk ID; absent if no disk has any. */
+  health?: [number, DiskHealth][]
 }
 
 /** A cluster event. `time_ms` is Unix time. */

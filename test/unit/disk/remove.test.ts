@@ -16,6 +16,8 @@ function disksOf(state: ClusterState, self: number, ...failed: number[]): Disks 
   const cluster = { state: async () => state, propose: async () => ({}), data }
   const storeState = (id: number) => (failed.includes(id) ? 'failed' : 'open')
   return new Disks(cluster as unknown as ClusterPort, {
+    smart: () => ({ disks: new Map(), nowMs: 0 }),
+    whyHealthUnknown: () => null,
     used: () => [],
     writes: () => [],
     seen: async () => ({ self, isPeerUnreachable: () => false, storeState }),

@@ -2,6 +2,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { type Clock, systemClock } from '../../../src/common/clock.ts'
+import { type DiskHealth, unknownHealth } from '../../../src/common/disk-health.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { recordBytesMax } from '../../../src/gossip/limits.ts'
 import { signerOf, verifierOf } from '../../../src/gossip/membership/keys.ts'
@@ -94,6 +95,15 @@ records('strings are truncated at a character boundary, and lists at their limit
   )
   const open = disks.map(one => ({ ...one, state: 'open' }))
   assert.equal(decodedCounts(digestOf(1, { disks: open, scrubs })), [256, 64])
+})
+
+records('a digest carries the health of its disks, the worst first', () => {
+  const health: [number, DiskHealth][] = [
+    [1, { ...unknownHealth, verdict: 'ok', wear_percent: 0, temperature_celsius: 41 }],
+    [2, { ...unknownHealth, verdict: 'failing', spare_percent: 3, media_errors: 7 }],
+  ]
+  const { body } = decode(encodeRecord(clusterId, origin, digestOf(1, { health }), sign))
+  assert.equal(body, digestOf(1, { health: health.toReversed() }))
 })
 
 records('any flipped bit, missing byte or added byte is rejected', () => {

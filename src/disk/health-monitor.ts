@@ -1,0 +1,125 @@
+// Polls the SMART data of this peer's disks, and drains a disk whose drive predicts its own failure.
+// It owns the latest readings, which `disk show`, `status`, the metrics and gossip report.
+import type { Clock } from '../common/clock.ts'
+import type { DiskHealth } from '../common/disk-health.ts'
+import type { Log } from '../common/log.ts'
+import type { ClusterPort } from '../data/cluster-port.ts'
+import type { LocalDisk } from '../data/protocol.ts'
+import { peerName } from '../data/state.ts'
+import type { SmartReading } from './smartctl.ts'
+
+/** Configuration and dependencies of `DiskHealthMonitor`. */
+export interface DiskHealthMonitorInit {
+  cluster: ClusterPort
+  clock: Clock
+  /** The time between two readings of one drive; 0 disables the monitor. */
+  intervalMs: number
+  read: (path: string) => Promise<SmartReading>
+  /** Starts draining a disk. Null if failing disks are only reported. */
+  drain: ((disk: number) => Promise<unknown>) | null
+}
+
+interface Watched {
+  path: string
+  reading: Exclude<SmartReading, 'asleep'> | undefined
+  dueMs: number
+  isBusy: boolean
+  /** The failure has been acted on, so a later `disk undrain` stays in effect. */
+  isHandled: boolean
+}
+
+/** How soon a new disk is read, and a drain that failed is retried. */
+const tickMs = 10_000
+const failingCode = 'disk_failing'
+
+/** The health of the local disks, by disk ID. */
+export class DiskHealthMonitor {
+  readonly #init: DiskHealthMonitorInit
+  readonly #disks = new Map<number, Watched>()
+  #cancel: () => void = () => undefined
+
+  constructor(init: DiskHealthMonitorInit) {
+    this.#init = init
+  }
+
+  start(log: Log): void {
+    if (this.#init.intervalMs === 0) return
+    this.#cancel = this.#init.clock.after(tickMs, () => {
+      this.start(log)
+      // This fails while the data process is down.
+      this.check(log).catch(err => log.debug({ err }, 'failed to check the health of the disks'))
+    })
+  }
+
+  stop(): void {
+    this.#cancel()
+  }
+
+  /** Yields the ID and health of each disk that has been read. */
+  *readings(): Iterable<[number, DiskHealth]> {
+    for (const [id, { reading }] of this.#disks) if (reading) yield [id, reading.health]
+  }
+
+  /** Returns why the health of a local disk is unknown, if it has been read. */
+  whyUnknown(disk: number): string | null {
+    return this.#disks.get(disk)?.reading?.whyUnknown ?? null
+  }
+
+  /** Reads the drives that are due. Calls may overlap, so a hung drive delays no other. */
+  async check(log: Log): Promise<void> {
+    const local = await this.#init.cluster.data.request('disk.list', {})
+    for (const [id, { path }] of this.#disks)
+      if (!local.some(disk => disk.disk_id === id && disk.path === path)) this.#disks.delete(id)
+    await Promise.all(local.map(disk => this.#checkDisk(disk, log)))
+  }
+
+  async #checkDisk({ disk_id: id, path, state }: LocalDisk, log: Log): Promise<void> {
+    const { clock, intervalMs, read } = this.#init
+    const unread = { path, reading: undefined, dueMs: 0, isBusy: false, isHandled: false }
+    const disk: Watched = this.#disks.get(id) ?? unread
+    this.#disks.set(id, disk)
+    if (disk.isBusy) return
+    disk.isBusy = true
+    try {
+      // Unless the store is open, its path may lead to another drive.
+      if (state === 'open' && clock.monotonicMs() >= disk.dueMs) {
+        disk.dueMs = clock.monotonicMs() + intervalMs
+        disk.reading = latest(disk.reading, await read(path))
+      }
+      if (disk.reading?.health.verdict === 'failing' && !disk.isHandled)
+        disk.isHandled = await this.#handleFailure(id, log)
+    } finally {
+      disk.isBusy = false
+    }
+  }
+
+  /** Returns false if it has to be repeated. */
+  async #handleFailure(id: number, log: Log): Promise<boolean> {
+    const { cluster, drain } = this.#init
+    const state = await cluster.state(0)
+    const disk = state.disks.find(one => one.id === id)
+    const subject = `disk ${id}`
+    // The event shows that the failure was handled before the daemon restarted.
+    if (state.events.some(one => one.code === failingCode && one.subject === subject)) return true
+    if (!disk || disk.state === 'down') return false
+    const drains = drain !== null && disk.state === 'in'
+    if (drains) await drain(id)
+    const what = `disk ${id} (${disk.path}) on ${peerName(state, disk.peer)}`
+    const message = `the drive of ${what} reports that it is failing${drains ? '; the disk is being drained' : ''}`
+    log.warn({ disk: id }, message)
+    await cluster.propose({
+      type: 'record_event',
+      severity: 'warn',
+      code: failingCode,
+      message,
+      subject,
+    })
+    return true
+  }
+}
+
+/** A failing drive that stops answering is still failing. */
+function latest(known: Watched['reading'], next: SmartReading): Watched['reading'] {
+  if (next === 'asleep') return known
+  return known?.health.verdict === 'failing' && next.health.verdict === 'unknown' ? known : next
+}

@@ -1,0 +1,139 @@
+// Reads the SMART data of a drive by running `smartctl --json` (smartmontools 7.0 or later), and
+// reduces the NVMe, ATA and SCSI forms to one. `DiskHealthMonitor` calls it.
+import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { realpath, stat } from 'node:fs/promises'
+import { basename, dirname } from 'node:path'
+import { type DiskHealth, unknownHealth } from '../common/disk-health.ts'
+
+/** The result of one attempt. `asleep` means that the drive was left in standby and not read. */
+export type SmartReading = { health: DiskHealth; whyUnknown: string | null } | 'asleep'
+
+interface Attribute {
+  name?: string
+  value?: number
+  raw?: { string?: string }
+}
+
+/** The parts of the output that are used. Every one of them may be missing. */
+interface Report {
+  smartctl?: { exit_status?: number; messages?: { string?: string }[] }
+  smart_status?: { passed?: boolean }
+  temperature?: { current?: number }
+  power_on_time?: { hours?: number }
+  endurance_used?: { current_percent?: number }
+  spare_available?: { current_percent?: number }
+  nvme_smart_health_information_log?: Record<string, number>
+  ata_smart_attributes?: { table?: Attribute[] }
+  scsi_percentage_used_endurance_indicator?: number
+  scsi_grown_defect_list?: number
+  scsi_error_counter_log?: Record<string, { total_uncorrected_errors?: number }>
+}
+
+/** No other failure sets both of the lowest bits of the exit status. */
+const asleepStatus = 3
+const options = [
+  '--json=c',
+  `--nocheck=standby,${asleepStatus}`,
+  '--info',
+  '--health',
+  '--attributes',
+  '--log=error',
+]
+const timeoutMs = 60_000
+/** The bit of the NVMe critical warning for a temperature outside the limits. */
+const nvmeTemperatureWarning = 0x02
+/** ATA attributes are matched by name, because vendors use the same ID for different things. */
+const ataLifeLeft =
+  /^(Wear_Leveling_Count|Media_Wearout_Indicator|SSD_Life_Left|Percent_Lifetime_Remain)$/
+const ataSpare = /^Available_Reservd_Space$/
+const ataErrors = /^(Reallocated_Sector_Ct|Current_Pending_Sector|Reported_Uncorrect)$/
+
+/**
+ * Reads the drive that holds the disk at `path`. It never fails: without data the health is
+ * unknown. It does not settle while smartctl is stuck in the kernel on a hung drive.
+ */
+export async function readSmart(path: string): Promise<SmartReading> {
+  const drive = await findDrive(path).catch(() => null)
+  if (drive === null) return unknown('it is not a block device')
+  // Debian installs smartctl in a directory that is not in the PATH of all users.
+  const env = { ...process.env, PATH: `${process.env.PATH}:/usr/sbin`, LC_ALL: 'C' }
+  const limits = { env, timeout: timeoutMs, killSignal: 'SIGKILL' } as const
+  return new Promise(resolve => {
+    // The exit status is a bit mask that is also nonzero for a drive that has logged an error.
+    execFile('smartctl', [...options, drive], limits, (error, stdout) => {
+      if (error?.code === 'ENOENT') resolve(unknown('smartctl is not installed (smartmontools)'))
+      else resolve(error?.killed ? unknown('smartctl timed out') : parseSmart(stdout))
+    })
+  })
+}
+
+/** Returns the device node of the whole drive, or null if `path` is not a block device. */
+async function findDrive(path: string): Promise<string | null> {
+  if (!(await stat(path)).isBlockDevice()) return null
+  const device = await realpath(path)
+  const entry = `/sys/class/block/${basename(device)}`
+  if (!existsSync(`${entry}/partition`)) return device
+  return `/dev/${basename(dirname(await realpath(entry)))}`
+}
+
+/** Interprets the output of smartctl. */
+export function parseSmart(text: string): SmartReading {
+  try {
+    const report = JSON.parse(text) as Report
+    if (report.smartctl?.exit_status === asleepStatus) return 'asleep'
+    const health = healthOf(report)
+    const why = report.smartctl?.messages?.[0]?.string ?? 'the drive reports no SMART status'
+    return { health, whyUnknown: health.verdict === 'unknown' ? why : null }
+  } catch {
+    return unknown('the output of smartctl is not understood; version 7.0 or later is required')
+  }
+}
+
+function unknown(whyUnknown: string): SmartReading {
+  return { health: unknownHealth, whyUnknown }
+}
+
+function healthOf(report: Report): DiskHealth {
+  const nvme = report.nvme_smart_health_information_log
+  const attributes = (names: RegExp) =>
+    (report.ata_smart_attributes?.table ?? []).filter(one => names.test(one.name ?? ''))
+  // These attributes count down from 100.
+  const [lifeLeft, spare] = [ataLifeLeft, ataSpare].map(names => {
+    const value = count(attributes(names)[0]?.value)
+    return value !== null && value <= 100 ? value : null
+  }) as [number | null, number | null]
+  const errors = [
+    nvme?.media_errors,
+    // The numeric raw value can pack several counters; its text starts with the relevant one.
+    ...attributes(ataErrors).map(one => Number.parseInt(one.raw?.string ?? '', 10)),
+    report.scsi_grown_defect_list,
+    ...Object.values(report.scsi_error_counter_log ?? {}).map(one => one.total_uncorrected_errors),
+  ].flatMap(value => count(value) ?? [])
+  // Emulated drives report zero for both the spare and its threshold, and for the temperature.
+  const hasNvmeSpare = nvme?.available_spare || nvme?.available_spare_threshold
+  const nvmeSpare = hasNvmeSpare ? count(nvme?.available_spare) : null
+  const wear =
+    nvme?.percentage_used ??
+    report.endurance_used?.current_percent ??
+    report.scsi_percentage_used_endurance_indicator
+  return {
+    verdict: verdictOf(report),
+    wear_percent: count(wear) ?? (lifeLeft === null ? null : 100 - lifeLeft),
+    spare_percent: nvme ? nvmeSpare : (count(report.spare_available?.current_percent) ?? spare),
+    temperature_celsius: count(report.temperature?.current) || null,
+    media_errors: errors.length > 0 ? errors.reduce((sum, one) => sum + one) : null,
+    power_on_hours: count(report.power_on_time?.hours),
+  }
+}
+
+function verdictOf(report: Report): DiskHealth['verdict'] {
+  const passed = report.smart_status?.passed
+  if (passed !== false) return passed === true ? 'ok' : 'unknown'
+  const warning = report.nvme_smart_health_information_log?.critical_warning
+  return warning === nvmeTemperatureWarning ? 'too_hot' : 'failing'
+}
+
+function count(value: unknown): number | null {
+  return Number.isSafeInteger(value) && (value as number) >= 0 ? (value as number) : null
+}
