@@ -195,6 +195,21 @@ tidy('every metric is documented, and the alerts and the dashboard use no others
   none([...used].filter(name => !exists(name)).map(name => `there is no metric ${name}`))
 })
 
+tidy("the operator's guide has one entry for each health code, and no others", () => {
+  // Outside the folder of the findings, only a code that follows a severity is a health code.
+  const patternFor = (path: string) =>
+    path.startsWith('src/cluster/health/')
+      ? /(?<=(?:code: |\bwarn\(\s*)['`])[^'`]+/g
+      : /(?<=health: '\w+'(?: as const)?,\s+code: ')\w+/g
+  const raised = product
+    .flatMap(file => file.text.match(patternFor(file.path)) ?? [])
+    .flatMap(code => ['rebuild', 'rebalance'].map(kind => code.replace(/\$\{task\.kind\}/, kind)))
+  const guide = documents.find(file => file.path === 'docs/operating/monitoring.md')!.text
+  const table = guide.slice(guide.indexOf('## Health codes')).split(/^## /m)[1]!
+  const listed = table.match(/(?<=^\| (?:`\w+`, )*`)\w+/gm)!
+  assert.equal(listed.toSorted(), [...new Set(raised)].sort())
+})
+
 tidy('no source file contains a marker of unfinished work', () => {
   const later = /\b(TODO|FIXME|XXX|unimplemented!|todo!)\b/
   none(

@@ -1,10 +1,11 @@
-// Generates all manual pages: one per command, the shoal(1) overview and shoal.toml(5).
+// Generates all manual pages: one per command, shoal(1), shoal.toml(5) and shoal-concepts(7).
 // scripts/man.ts writes them, and test/tidy.test.ts checks that the committed pages are current.
 import type { Command } from '@oclif/core'
 import { loadCommands } from '../../src/cli/main.ts'
 import { type ConfigKey, configKeys } from '../../src/common/config-keys.ts'
 import { exitCodeMeanings } from '../../src/common/exit-code.ts'
 import { commandPage, nameLine, pageName } from './command-page.ts'
+import { conceptsPage } from './concepts.ts'
 import { argument, display, list, renderPage, section, sentences } from './mdoc.ts'
 
 /** Returns the mdoc source of every page of the checkout at `root`, by file name. */
@@ -14,6 +15,7 @@ export async function manPages(root: string): Promise<Map<string, string>> {
   const pages = new Map<string, string>()
   pages.set('shoal.1', overview(visible, config.version))
   pages.set('shoal.toml.5', settings(config.version))
+  pages.set('shoal-concepts.7', conceptsPage(config.version))
   for (const command of visible)
     pages.set(`${pageName(command.id)}.1`, commandPage(command, config.version))
   return pages
@@ -61,7 +63,7 @@ function overview(commands: Command.Loadable[], version: string): string {
       ]),
       ...section('EXIT STATUS', list(codes)),
       ...section('EXAMPLES', display(['shoal demo up', 'shoal status'])),
-      ...section('SEE ALSO', ['.Xr shoal.toml 5']),
+      ...section('SEE ALSO', ['.Xr shoal.toml 5 ,', '.Xr shoal\\-concepts 7']),
     ],
   })
 }
