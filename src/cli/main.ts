@@ -18,11 +18,21 @@ export async function main(root: string, isSource: boolean): Promise<void> {
   process.once('SIGINT', exitUnlessHandled)
   try {
     const config = await loadCommands(root, isSource)
+    if (argv[0] === '__complete') return await printCompletions(config, argv.slice(1))
     rejectUnknownCommand(config, argv)
     await run(argv, config)
   } catch (thrown) {
     process.exitCode = reportError(thrown, wantsJson(argv), argv.slice(0, 2).join(' '))
   }
+}
+
+/** Prints one candidate per line, with its description after a tab. */
+async function printCompletions(config: Config, words: string[]): Promise<void> {
+  const { complete } = await import('./completion.ts')
+  const lines = (await complete(config, words)).map(
+    parts => `${parts.filter(Boolean).join('\t')}\n`,
+  )
+  process.stdout.write(lines.join(''))
 }
 
 /** Exits on Ctrl-C unless another handler exists; the daemon installs one to shut down cleanly. */

@@ -9,7 +9,7 @@ import { packageRoot } from '../version.ts'
  * PATH, and the path of bin/shoal for a checkout.
  */
 export function programPath(root = packageRoot, cwd = process.cwd()): string {
-  if (root.split(sep).includes('node_modules')) return 'shoal'
+  if (root.split(sep).includes('node_modules') || root === '/usr/lib/shoal') return 'shoal'
   return root === cwd ? 'bin/shoal' : join(root, 'bin/shoal')
 }
 
