@@ -1,0 +1,66 @@
+// Sends requests that schemathesis generates from the committed OpenAPI document to a real peer.
+// None may cause a server error, and every reply must match the document.
+import { spawnSync } from 'node:child_process'
+import { existsSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { openApiPath } from '../../../scripts/endpoint-table.ts'
+import { packageRoot } from '../../../src/common/version.ts'
+import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
+import { preparePackages } from '../../vm/guest.ts'
+
+const test = suite('OpenAPI document')
+const demo = new DemoCluster()
+test.after(() => demo.down())
+
+const version = '4.32.5'
+const excluded = [
+  // It would create or overwrite files anywhere on this machine.
+  'disk.add',
+  // These would lock the remaining requests out.
+  ...['token.revoke', 'cluster.recover'],
+  // These run for up to an hour, or forever.
+  ...['volume.bench', 'event.watch'],
+]
+/** 501 is the correct reply to an attach on a kernel that has no driver. */
+const settings = '[checks.not_a_server_error]\nexpected-statuses = ["2xx", "4xx", "501"]\n'
+
+async function installSchemathesis(): Promise<string> {
+  const venv = join(packageRoot, '.cache', `schemathesis-${version}`)
+  const program = join(venv, 'bin/schemathesis')
+  if (existsSync(program)) return program
+  preparePackages('python3-venv')
+  await tool('python3', '-m', 'venv', venv)
+  await tool(
+    join(venv, 'bin/pip'),
+    'install',
+    '--quiet',
+    '--no-compile',
+    `schemathesis==${version}`,
+  )
+  return program
+}
+
+test('schemathesis finds no server error and no undocumented reply', async () => {
+  const program = await installSchemathesis()
+  await demo.up('--peers', '1', '--disks', '3', '--disk-size', '64MiB')
+  const { url, ca_file, dir } = demo.peer('p1')
+  const create = ['token', 'create', 'fuzzer', '--role', 'admin']
+  const { token } = await demo.json<{ token: string }>('p1', ...create)
+  writeFileSync(join(dir, 'schemathesis.toml'), settings)
+  const args = [
+    ...['run', openApiPath, '--url', url, '--tls-verify', ca_file],
+    // A generated peer name would end nearly every request before it reaches its route.
+    ...['--header', `Authorization: Bearer ${token}`, '--header', 'Shoal-Peer: p1'],
+    ...['--checks', 'not_a_server_error,content_type_conformance,response_schema_conformance'],
+    ...['--phases', 'coverage,fuzzing', '--max-examples', '20', '--seed', '1'],
+    ...['--request-timeout', '120', '--suppress-health-check', 'all', '--warnings', 'off'],
+    ...excluded.flatMap(name => ['--exclude-operation-id', name]),
+  ]
+  const { status, stdout, stderr } = spawnSync(program, args, { cwd: dir, encoding: 'utf8' })
+  console.log(stdout + stderr)
+  assert.is(status, 0)
+})
+
+test.run()
