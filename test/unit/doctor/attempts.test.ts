@@ -29,7 +29,10 @@ exec @ARGV`
 test('a seccomp filter that forbids io_uring is an error', () => {
   const doctor = [shoalPath, 'doctor', '--server', 'unix:/none', '--dir', tmpdir()]
   const { stdout, stderr } = spawnSync('perl', ['-e', withoutIoUring, ...doctor])
-  assert.match(`${stdout}${stderr}`, /^error +io_uring +.*not permitted.*\n.*seccomp/m)
+  assert.match(
+    `${stdout}${stderr}`,
+    /^error +io_uring +.*io_uring_setup.*not permitted.*\n.*seccomp/m,
+  )
 })
 
 test('io_uring works here, and a directory that rejects writes is noticed', async () => {

@@ -11,6 +11,8 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use crate::os::error::cannot;
+
 /// With this flag, the process's memory allocations never wait for write-back, which could be
 /// write-back to its own devices. See prctl(2).
 const PR_SET_IO_FLUSHER: libc::c_int = 57;
@@ -33,7 +35,7 @@ pub fn spawn_data(argv: &[String], env: &[(String, String)], log_path: &str) -> 
     let (program, arguments) =
         argv.split_first().ok_or_else(|| io::Error::other("the command line is empty"))?;
     let log = OpenOptions::new().create(true).append(true).mode(FILE_MODE).open(log_path);
-    let log = log.or_else(discard_log_if_unwritable)?;
+    let log = log.or_else(discard_log_if_unwritable).map_err(cannot("open", log_path))?;
     let mut command = Command::new(program);
     command
         .args(arguments)
@@ -44,7 +46,7 @@ pub fn spawn_data(argv: &[String], env: &[(String, String)], log_path: &str) -> 
         .stderr(log);
     // SAFETY: only async-signal-safe calls between fork and exec.
     unsafe { command.pre_exec(prepare_child) };
-    let mut child = command.spawn()?;
+    let mut child = command.spawn().map_err(cannot("execute", program))?;
     let pid = child.id();
     // A dedicated thread reaps the child, because a zombie would appear to be alive.
     std::thread::Builder::new().name("reap-data".into()).spawn(move || child.wait())?;

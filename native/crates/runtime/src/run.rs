@@ -13,9 +13,10 @@ use shoal_wire::trust::MemberKeys;
 use crate::control::ControlServer;
 use crate::metrics::SlowLog;
 use crate::net::{AddressBook, Dialer, LinkMessage, Links, Listener, ReplyPort, TrustRoot};
+use crate::os::error::cannot;
 use crate::os::{clock, machine, random, socket_file};
 use crate::process;
-use crate::ring::{Reactor, Sender, mailbox};
+use crate::ring::{self, Reactor, Sender, mailbox};
 use crate::supervisor::{
     ConnectionRouter, Context, DEFAULT_MEMORY_BYTES, Event, EventSender, PeerFiles, StoreDirectory,
     Supervisor, event_channel, install_credentials,
@@ -40,7 +41,10 @@ pub fn run(config: &str) -> io::Result<i32> {
     abort_on_panic();
     let config = DataConfig::parse(config).map_err(io::Error::other)?;
     shoal_types::checksum::self_test().map_err(io::Error::other)?;
-    let _lock = process::lock_directory(&config.dir)?.ok_or_else(|| {
+    ring::probe()?;
+    let lock =
+        process::lock_directory(&config.dir).map_err(cannot("lock", config.dir.display()))?;
+    let _lock = lock.ok_or_else(|| {
         let dir = config.dir.display();
         io::Error::other(format!("another data process serves {dir}"))
     })?;
@@ -134,7 +138,7 @@ fn start_io_threads(context: &Context) -> io::Result<Vec<Sender<IoMessage>>> {
         thread::Builder::new().name(format!("io-{index}")).spawn(move || {
             // A ring must be created by the thread that uses it.
             let reactor = Reactor::new(io_thread::RING_ENTRIES, inbox.wake_fd())
-                .expect("io_uring is needed: kernel.io_uring_disabled must be 0");
+                .expect("an I/O thread cannot run without its ring");
             process::drop_admin().expect("dropping a capability cannot fail");
             let notices = Arc::new(move |notice| events.post(Event::Head(notice)));
             let parts =

@@ -20,6 +20,7 @@ use super::Established;
 use super::handshake::{Handshake, HandshakeError};
 use super::handshake_slots::{HandshakeSlot, HandshakeSlots};
 use super::trust_root::TrustRoot;
+use crate::os::error::cannot;
 
 /// Routes accepted connections. Its methods run on handshake threads.
 pub trait AcceptHandler: Send + Sync + 'static {
@@ -48,7 +49,7 @@ impl Listener {
         trust: Arc<TrustRoot>,
         handler: Arc<dyn AcceptHandler>,
     ) -> io::Result<Self> {
-        let socket = Arc::new(TcpListener::bind(address)?);
+        let socket = Arc::new(TcpListener::bind(address).map_err(cannot("listen on", address))?);
         let listener = socket.clone();
         thread::Builder::new()
             .name("peer-accept".into())

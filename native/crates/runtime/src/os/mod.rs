@@ -1,6 +1,7 @@
 //! Thin wrappers around operating system services that several threads use. They hold no state.
 
 pub mod clock;
+pub mod error;
 pub mod machine;
 pub mod random;
 pub mod socket_file;

@@ -7,6 +7,8 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
+use super::error::cannot;
+
 /// Listens at `path` with the permission bits `mode`.
 ///
 /// A stale socket left by a killed process is replaced. Nothing else is removed, because the path
@@ -23,12 +25,13 @@ pub fn listen(path: &Path, mode: u32) -> io::Result<UnixListener> {
         Ok(_) if UnixStream::connect(path).is_ok() => {
             return Err(refusal(io::ErrorKind::AddrInUse, path, "is in use by another process"));
         }
-        Ok(_) => fs::remove_file(path)?,
+        Ok(_) => fs::remove_file(path).map_err(cannot("remove", path.display()))?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
+        Err(error) => return Err(cannot("inspect", path.display())(error)),
     }
-    let listener = UnixListener::bind(path)?;
-    fs::set_permissions(path, Permissions::from_mode(mode))?;
+    let listener = UnixListener::bind(path).map_err(cannot("listen on", path.display()))?;
+    fs::set_permissions(path, Permissions::from_mode(mode))
+        .map_err(cannot("set the mode of", path.display()))?;
     Ok(listener)
 }
 

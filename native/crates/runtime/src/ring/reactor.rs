@@ -13,6 +13,7 @@ use super::Mailbox;
 use super::activity::Activity;
 use super::idle_poll::{IdlePoll, SocketWait, Wake};
 use crate::os::clock;
+use crate::os::error::cannot;
 
 /// The user data of the eventfd poll. Slab keys stay far below it.
 const WAKE: u64 = u64::MAX;
@@ -68,7 +69,8 @@ impl<T> Reactor<T> {
             .setup_single_issuer()
             .setup_defer_taskrun()
             .setup_cqsize(entries * 4)
-            .build(entries)?;
+            .build(entries)
+            .map_err(cannot("create", "an io_uring (io_uring_setup)"))?;
         let has_no_iowait = ring.params().is_feature_no_iowait();
         let reactor = Self {
             ring,

@@ -95,7 +95,7 @@ impl ClusterState {
             "continue from other replicas than the survivor had recorded; the rest are stale";
         record(Severity::Warn, changed, "copies_compared", better);
         let missing = "have no complete replica on the available disks; reconnect the other disks, \
-                       or see: shoal volume recover";
+                       or see: shoal volume recover VOLUME";
         record(Severity::Error, waiting, "copies_missing", missing);
     }
 

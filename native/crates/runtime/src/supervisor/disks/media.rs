@@ -50,10 +50,14 @@ impl Inspection {
     }
 }
 
+/// Returns a function for `map_err` that names the failed operation and the disk.
+fn cannot(operation: &str, path: &Path) -> impl FnOnce(io::Error) -> ControlError {
+    move |error| ControlError::io(&format!("cannot {operation} {}", path.display()), &error)
+}
+
 pub(super) fn inspect(path: &Path) -> Result<Inspection, ControlError> {
-    let io = |error: io::Error| ControlError::io(&path.display().to_string(), &error);
-    let disk = DiskFile::open(path).map_err(io)?;
-    let probe = probe_disk(&disk).map_err(io)?;
+    let disk = DiskFile::open(path).map_err(cannot("open", path))?;
+    let probe = probe_disk(&disk).map_err(cannot("read", path))?;
     Ok(Inspection { size: disk.size, kind: disk.kind, probe })
 }
 
@@ -90,8 +94,7 @@ pub(super) fn prepare(
     events: &EventSender,
 ) -> Result<u64, ControlError> {
     let path = &request.path;
-    let io = |error: io::Error| ControlError::io(&path.display().to_string(), &error);
-    let exists = path.try_exists().map_err(io)?;
+    let exists = path.try_exists().map_err(cannot("inspect", path))?;
     if !exists && request.size.is_none() {
         let message = format!("{} does not exist; to create a file, give its size", path.display());
         return Err(ControlError::not_found(message));
@@ -102,19 +105,19 @@ pub(super) fn prepare(
         return Err(error.with_next(hint));
     }
     if exists {
-        let disk = DiskFile::open_when_free(path).map_err(io)?;
-        let found = probe_disk(&disk).map_err(io)?;
+        let disk = DiskFile::open_when_free(path).map_err(cannot("open", path))?;
+        let found = probe_disk(&disk).map_err(cannot("read", path))?;
         if let (Some(refusal), false) = (refusal(&found), request.wipe) {
             let found = ErrorData::Found { found: describe(&found) };
             return Err(ControlError::new(ErrorCode::Refused, refusal).with_data(found));
         }
-        erase_signatures(&disk).map_err(io)?;
+        erase_signatures(&disk).map_err(cannot("wipe", path))?;
         if disk.kind == DiskKind::Raw {
             return Ok(disk.size);
         }
     }
-    fill_file(request, events).map_err(io)?;
-    Ok(DiskFile::open_when_free(path).map_err(io)?.size)
+    fill_file(request, events).map_err(cannot(if exists { "extend" } else { "create" }, path))?;
+    Ok(DiskFile::open_when_free(path).map_err(cannot("open", path))?.size)
 }
 
 fn fill_file(request: &params::AddDiskParams, events: &EventSender) -> io::Result<()> {
@@ -188,9 +191,8 @@ pub(super) fn format(
     identity: Identity,
     previous_log_position: u64,
 ) -> Result<(), ControlError> {
-    let io = |error: io::Error| ControlError::io(&path.display().to_string(), &error);
-    let disk = DiskFile::open_when_free(path).map_err(io)?;
-    match probe_disk(&disk).map_err(io)? {
+    let disk = DiskFile::open_when_free(path).map_err(cannot("open", path))?;
+    match probe_disk(&disk).map_err(cannot("read", path))? {
         Probe::Empty | Probe::Unfinished => {}
         Probe::Shoal(found) if is_same_store(&found.identity, &identity) => {}
         other => {
@@ -199,9 +201,9 @@ pub(super) fn format(
         }
     }
     let params = FormatParams { identity, device_bytes: disk.size, previous_log_position };
-    store_thread::format(&disk, params)
-        .map_err(io)?
-        .map_err(|error| ControlError::new(ErrorCode::Io, format!("{}: {error}", path.display())))
+    store_thread::format(&disk, params).map_err(cannot("format", path))?.map_err(|error| {
+        ControlError::new(ErrorCode::Io, format!("cannot format {}: {error}", path.display()))
+    })
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ pub enum SourceError {
     /// Holds the other in-sync members of a PG, none of which is reachable.
     #[error(
         "{}; bring back whatever can be brought back; if it is permanently gone, remove it with \
-         --force, then run: shoal volume recover",
+         --force, then run: shoal volume recover VOLUME",
         describe_unreachable(.0)
     )]
     Unreachable(BTreeSet<DiskId>),
