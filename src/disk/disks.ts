@@ -7,6 +7,7 @@ import { isAbsolute } from 'node:path'
 import { type DiskHealth, unknownHealth, wearOutDate } from '../common/disk-health.ts'
 import { checkDiskSize } from '../common/disk-size.ts'
 import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
+import { layersOf } from '../common/os/device-stack.ts'
 import { shellQuote } from '../common/text/shell-quote.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
@@ -20,6 +21,7 @@ import {
 } from '../data/presence.ts'
 import type { DiskProbe, LocalDisk } from '../data/protocol.ts'
 import { type ClusterState, type DiskClass, type DiskRecord, peerName } from '../data/state.ts'
+import { checkBacking } from './backing.ts'
 import { type BlockDevice, listBlockDevices } from './lsblk.ts'
 import { assessRemoval, type MaxReplicasQuery, type RemoveCheck, safeToRemove } from './removal.ts'
 
@@ -157,7 +159,8 @@ export class Disks {
   /**
    * Formats a local block device or file and adds it to the cluster.
    * @throws ShoalError `bad_request` or `not_found` for an unusable path or size; `exists` if it is
-   *   already a disk of this peer; `refused` if it holds data; `busy` if it is in use.
+   *   already a disk of this peer; `refused` if it holds data, overlaps a disk or lies on a
+   *   volume; `busy` if it is in use.
    */
   async add(wanted: NewDisk): Promise<DiskView> {
     requireAbsolute(wanted.path)
@@ -169,6 +172,7 @@ export class Disks {
     }
     const stats = await stat(wanted.path).catch(() => undefined)
     if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(wanted.path, stats)
+    await this.#checkBacking(wanted.path)
     const exists = stats !== undefined
     const isExisting = wanted.existing === true
     if (exists && isExisting) return this.#adopt(wanted.path)
@@ -208,11 +212,22 @@ export class Disks {
       await truncate(path, before.size)
   }
 
+  /** The path of a disk that does not serve may hang, or may lead to its replacement by now. */
+  async #checkBacking(path: string): Promise<void> {
+    const skipped = [...notServingStates, 'stalled']
+    const serving = (await this.#local()).filter(disk => !skipped.includes(disk.state))
+    const disks = serving.map(async one => {
+      return { id: one.disk_id, path: one.path, layers: await layersOf(one.path) }
+    })
+    checkBacking(path, await layersOf(path), await Promise.all(disks))
+  }
+
   async #refuseExistingData(wanted: NewDisk): Promise<void> {
     const probe = await this.#probe(wanted.path)
     const state = await this.#cluster.state()
     const known = probe.found && diskOfStore(state, probe.found)
     const here = (await this.#local()).find(one => one.disk_id === known?.id)
+    // The probe has failed unless this is a different medium than the one that serves.
     const isDuplicate = here && !notServingStates.includes(here.state)
     if (!known || isDuplicate) return refuseProbe(wanted, probe)
     throw clusterDiskError(wanted.path, state, known, known.peer === this.#init.selfId())

@@ -26,7 +26,17 @@ export class FaultyDisk {
   }
 
   /** Mounts over `path`, which must not be open. `iopsMax` limits the rate; 0 means unlimited. */
-  static async over(path: string, faults: Fault[] = [], iopsMax = 0): Promise<FaultyDisk> {
+  static over(path: string, faults: Fault[] = [], iopsMax = 0): Promise<FaultyDisk> {
+    return FaultyDisk.#mount(`driver=file,filename=${path}`, path, faults, iopsMax)
+  }
+
+  /** Makes the block device `device` accessible through the existing file `path`, without faults. */
+  static alias(device: string, path: string): Promise<FaultyDisk> {
+    const source = `driver=host_device,cache.direct=on,filename=${device}`
+    return FaultyDisk.#mount(source, path, [], 0)
+  }
+
+  static async #mount(source: string, path: string, faults: Fault[], iopsMax: number) {
     const inject = faults.flatMap(({ iotype, offset }, i) => [
       `inject-error.${i}.event=none`,
       `inject-error.${i}.iotype=${iotype}`,
@@ -34,7 +44,7 @@ export class FaultyDisk {
       `inject-error.${i}.errno=5`,
     ])
     const args = [
-      `--blockdev=driver=file,node-name=file,filename=${path},locking=off`,
+      `--blockdev=${source},node-name=file,locking=off`,
       `--blockdev=${['driver=blkdebug', 'node-name=faulty', 'image=file', ...inject].join(',')}`,
       `--object=throttle-group,id=pace,x-iops-total=${iopsMax}`,
       '--blockdev=driver=throttle,node-name=disk,throttle-group=pace,file=faulty',

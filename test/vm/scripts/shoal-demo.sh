@@ -82,6 +82,8 @@ step "ext4, verified I/O, a detach that is refused while it is mounted"
 mkfs.ext4 -q -F -E nodiscard $links/demo
 mount $links/demo /mnt/v
 fio_verify /mnt/v/file --size=4m || die "fio"
+refused 'cannot be a disk' disk add /mnt/v/disk --size 64MiB
+refused 'cannot be a disk' disk add $links/demo --wipe --confirm $links/demo
 refused 'in use' detach demo
 [ -b "$device" ] || die "a refused detach removed the device"
 

@@ -3,10 +3,13 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
+
+use shoal_store::layout::CELL_BYTES;
+use shoal_types::buffer::AlignedBuf;
 
 /// How long to wait for a busy disk. The kernel releases a ring's last request, and with it the
 /// file, shortly after its completion, and possibly after the owning process has exited.
@@ -97,6 +100,16 @@ impl DiskFile {
     /// Returns the descriptor for io_uring submissions. It is valid as long as `self`.
     pub fn fd(&self) -> RawFd {
         self.file.as_raw_fd()
+    }
+
+    /// Reads the 4 KiB at the aligned byte `offset`. Blocks.
+    ///
+    /// # Errors
+    /// The error of the read.
+    pub fn read_cell(&self, offset: u64) -> io::Result<Vec<u8>> {
+        let mut buffer = AlignedBuf::zeroed(CELL_BYTES as usize);
+        self.file.read_exact_at(&mut buffer, offset)?;
+        Ok(buffer.to_vec())
     }
 
     /// Returns the file for blocking I/O. Buffers must be block-aligned if `direct` is set.

@@ -13,6 +13,7 @@ use crate::index::Page;
 use crate::io::{IoError, IoKind};
 use crate::ondisk::layout::CELL_BYTES;
 use crate::ondisk::root::{Root, RootHeader};
+use crate::ondisk::superblock::{Parsed, Superblock};
 use crate::state_backup::MapOrder;
 use crate::store::{IoUse, Store};
 
@@ -145,11 +146,21 @@ impl Store {
             (MetadataPart::SuperblockRewrite, Ok(_)) => return self.advance_check(),
             (_, result) => result.ok().flatten(),
         };
+        if image.as_ref().is_some_and(|image| self.is_foreign_superblock(part, image)) {
+            return self.fence();
+        }
         if !image.is_some_and(|image| self.is_intact(part, &image)) && self.is_current(part) {
             self.check.as_mut().expect("a check is running").bad += 1;
             self.rewrite_part(part);
         }
         self.advance_check();
+    }
+
+    /// Returns whether another store was formatted on this disk. A repair would then destroy that
+    /// store, and hide that this one is being overwritten.
+    fn is_foreign_superblock(&self, part: MetadataPart, image: &[u8]) -> bool {
+        let Parsed::Valid(found) = Superblock::parse(image) else { return false };
+        part == MetadataPart::Superblock { copy: 0 } && found.identity != self.identity
     }
 
     fn is_intact(&self, part: MetadataPart, image: &[u8]) -> bool {

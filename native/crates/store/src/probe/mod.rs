@@ -122,7 +122,7 @@ pub fn probe(first: &[u8], last: &[u8]) -> Probe {
 }
 
 /// Returns an unsupported version if either copy has one, otherwise the valid copy with the higher
-/// generation.
+/// generation, or the first. The end of an enlarged disk may hold another store's superblock.
 fn classify_superblocks(copies: &[Parsed; 2]) -> Option<Probe> {
     let unsupported = copies.iter().find_map(|copy| match copy {
         Parsed::Newer { major, incompat } => {
@@ -131,7 +131,7 @@ fn classify_superblocks(copies: &[Parsed; 2]) -> Option<Probe> {
         Parsed::Obsolete { major, minor } => Some(Probe::Obsolete { major: *major, minor: *minor }),
         _ => None,
     });
-    let valid = copies.iter().filter_map(|copy| match copy {
+    let valid = copies.iter().rev().filter_map(|copy| match copy {
         Parsed::Valid(superblock) => Some(*superblock),
         _ => None,
     });

@@ -9,11 +9,13 @@ use std::path::Path;
 use shoal_control::event::{TaskProgress, TaskState, TaskUnit};
 use shoal_control::{ControlError, ErrorCode, ErrorData, Event as ControlEvent, params, reply};
 use shoal_meta::hex::Hex;
+use shoal_store::layout::{CELL_BYTES, Layout, MAP_SLOTS, ROOT_COPIES};
 use shoal_store::{FormatParams, Identity, PROBE_BYTES, Probe};
 use shoal_types::DiskId;
 use shoal_types::buffer::AlignedBuf;
 
 use super::discovery::is_same_store;
+use super::store_entry::Medium;
 use crate::disk::{DiskFile, DiskKind, prepare_file, probe_disk};
 use crate::os::clock;
 use crate::supervisor::{Event, EventSender};
@@ -55,10 +57,52 @@ fn cannot(operation: &str, path: &Path) -> impl FnOnce(io::Error) -> ControlErro
     move |error| ControlError::io(&format!("cannot {operation} {}", path.display()), &error)
 }
 
-pub(super) fn inspect(path: &Path) -> Result<Inspection, ControlError> {
+/// Reads what the disk at `path` holds.
+///
+/// # Errors
+/// `refused` if it may be one of the media that are `in_service`.
+pub(super) fn inspect(path: &Path, in_service: &[Medium]) -> Result<Inspection, ControlError> {
     let disk = DiskFile::open(path).map_err(cannot("open", path))?;
     let probe = probe_disk(&disk).map_err(cannot("read", path))?;
+    refuse_alias(path, &disk, &probe, in_service)?;
     Ok(Inspection { size: disk.size, kind: disk.kind, probe })
+}
+
+/// Refuses a disk that holds a running store, unless its contents prove that it is only a copy.
+fn refuse_alias(
+    path: &Path,
+    disk: &DiskFile,
+    found: &Probe,
+    in_service: &[Medium],
+) -> Result<(), ControlError> {
+    let Probe::Shoal(store) = found else { return Ok(()) };
+    let same = in_service.iter().find(|medium| is_same_store(&medium.identity, &store.identity));
+    let Some(running) = same.and_then(|medium| medium.file.upgrade()) else { return Ok(()) };
+    if differs(disk, &running, &store.layout).map_err(cannot("read", path))? {
+        return Ok(());
+    }
+    let (path, id) = (path.display(), store.identity.disk.0);
+    let message = format!(
+        "{path} has the same contents as disk {id}, which is in service: it is another path to \
+         that disk, or an exact copy of it"
+    );
+    let next = "choose another disk: shoal disk scan";
+    Err(ControlError::new(ErrorCode::Refused, message).with_next(next))
+}
+
+/// Compares the headers of the roots and of the state backups, which a running store keeps
+/// rewriting. A difference counts only if the running store did not write the cell meanwhile.
+fn differs(candidate: &DiskFile, running: &DiskFile, layout: &Layout) -> io::Result<bool> {
+    let roots = (0..ROOT_COPIES).map(|copy| layout.root_copy(copy / 2, copy % 2));
+    let backups = (0..MAP_SLOTS).map(|slot| layout.map_slot(slot));
+    let within = |offset: &u64| offset + CELL_BYTES <= running.size.min(candidate.size);
+    for offset in roots.chain(backups).map(|region| region.offset()).filter(within) {
+        let before = running.read_cell(offset)?;
+        if candidate.read_cell(offset)? != before && running.read_cell(offset)? == before {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Describes a disk's contents for the operator, as the object of "it holds".
@@ -88,9 +132,11 @@ fn refusal(found: &Probe) -> Option<String> {
 /// Makes a disk blank, creating and filling it if it is a file. Returns its size in bytes.
 ///
 /// # Errors
-/// `refused` if the disk holds data and the request does not ask for a wipe.
+/// `refused` if the disk holds data and the request does not ask for a wipe, or if it may be one of
+/// the media that are `in_service`.
 pub(super) fn prepare(
     request: &params::AddDiskParams,
+    in_service: &[Medium],
     events: &EventSender,
 ) -> Result<u64, ControlError> {
     let path = &request.path;
@@ -107,6 +153,7 @@ pub(super) fn prepare(
     if exists {
         let disk = DiskFile::open_when_free(path).map_err(cannot("open", path))?;
         let found = probe_disk(&disk).map_err(cannot("read", path))?;
+        refuse_alias(path, &disk, &found, in_service)?;
         if let (Some(refusal), false) = (refusal(&found), request.wipe) {
             let found = ErrorData::Found { found: describe(&found) };
             return Err(ControlError::new(ErrorCode::Refused, refusal).with_data(found));
@@ -225,12 +272,27 @@ mod tests {
         erase(&Identity { store_uuid: [8; 16], ..store(2) }).unwrap_err();
         assert!(content() == before, "no byte has changed");
         erase(&store(2)).unwrap();
-        assert!(matches!(inspect(&path).unwrap().probe, Probe::Empty));
+        assert!(matches!(inspect(&path, &[]).unwrap().probe, Probe::Empty));
         erase(&store(2)).unwrap();
         std::fs::write(&path, [7; 1 << 20]).unwrap();
         erase(&store(2)).unwrap_err();
         assert!(content() == [7; 1 << 20], "foreign data is kept");
         std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn a_running_store_is_recognized_by_its_contents_and_an_older_copy_is_not() {
+        let (path, copy) = (blank("running"), blank("running-copy"));
+        format(&path, store(1), 0).unwrap();
+        std::fs::copy(&path, &copy).unwrap();
+        // Without a lock, like a store that was opened through another device.
+        let file = std::sync::Arc::new(DiskFile::open_read_only(&path).unwrap());
+        let running = [Medium { identity: store(1), file: std::sync::Arc::downgrade(&file) }];
+        let refusal = |path| inspect(path, &running).err().map(|error| error.code);
+        assert_eq!(refusal(&copy), Some(ErrorCode::Refused), "it cannot be distinguished yet");
+        format(&path, store(1), 5_000).unwrap();
+        assert_eq!((refusal(&path), refusal(&copy)), (Some(ErrorCode::Refused), None));
+        [&path, &copy].iter().for_each(|path| std::fs::remove_file(path).unwrap());
     }
 
     #[test]

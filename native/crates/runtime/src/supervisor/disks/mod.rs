@@ -8,6 +8,7 @@ mod discovery;
 mod failed_stores;
 mod health;
 mod media;
+mod medium_watch;
 mod memory;
 mod provisioning;
 mod purges;
@@ -32,6 +33,7 @@ use tracing::{error, info};
 
 use discovery::HotplugWatch;
 use health::HealthMonitor;
+use medium_watch::{MediumCheck, MediumWatch};
 pub use memory::DEFAULT_MEMORY_BYTES;
 use provisioning::{ProvisionEvent, Provisioner};
 use purges::{PurgeResult, Purges};
@@ -47,6 +49,7 @@ use super::Context;
 use super::context::ProposalResult;
 use super::membership::StartupSync;
 use crate::os::clock;
+use crate::threads::store::StoreMessage;
 
 /// The messages from store threads, worker threads and consensus to [`Disks`].
 pub enum DiskEvent {
@@ -86,6 +89,7 @@ pub enum DiskEvent {
         disk: DiskId,
         succeeded: bool,
     },
+    MediumChecked(MediumCheck),
     PurgeReported(PurgeResult),
     Registration(RegistrationEvent),
     Provision(ProvisionEvent),
@@ -108,6 +112,7 @@ pub struct Disks {
     backup: StateBackup,
     purges: Purges,
     hotplug: HotplugWatch,
+    watch: MediumWatch,
 }
 
 impl Disks {
@@ -119,6 +124,7 @@ impl Disks {
             backup: StateBackup::new(context.clone()),
             purges: Purges::new(context.clone()),
             hotplug: HotplugWatch::new(),
+            watch: MediumWatch::default(),
             context,
         }
     }
@@ -169,6 +175,7 @@ impl Disks {
             DiskEvent::DownProposed { disk, succeeded } => {
                 self.health.on_proposed(disk, succeeded, &self.stores);
             }
+            DiskEvent::MediumChecked(check) => self.on_medium_checked(&check),
             DiskEvent::PurgeReported(result) => self.purges.on_reported(result),
             DiskEvent::Registration(event) => {
                 registration::handle(&self.context, event, &mut self.stores, &self.backup);
@@ -252,6 +259,16 @@ impl Disks {
         }
     }
 
+    fn on_medium_checked(&mut self, check: &MediumCheck) {
+        if !self.watch.finish(check, &self.stores) {
+            return;
+        }
+        if check.is_reformatted {
+            self.stores.send(check.disk, StoreMessage::Fence);
+            self.on_fenced(check.disk, "it was formatted through another path or by another host");
+        }
+    }
+
     /// Retries the stores that failed permanently if a block device has appeared or disappeared
     /// since their last attempt began.
     fn retry_after_hotplug(&mut self) {
@@ -312,9 +329,10 @@ impl Disks {
         self.stores.mark_rebuilt_as_fit();
     }
 
-    /// Suspends slow disks and resumes those whose backoff has ended.
+    /// Suspends slow disks, resumes those whose backoff has ended, and checks the media.
     pub fn tick_health(&mut self) {
         self.health.tick(&mut self.stores);
+        self.watch.tick(&self.context, &self.stores);
     }
 
     /// Persists the log positions and the backup of the cluster state when they are due.
@@ -332,8 +350,10 @@ impl Disks {
 
     /// Handles `disk.probe`.
     pub fn probe(&self, request: params::ProbeDiskParams, responder: Responder<reply::DiskProbe>) {
+        let in_service = self.stores.media();
         std::thread::spawn(move || {
-            responder.answer(media::inspect(&request.path).map(|found| found.to_reply()));
+            let found = media::inspect(&request.path, &in_service);
+            responder.answer(found.map(|found| found.to_reply()));
         });
     }
 

@@ -176,9 +176,9 @@ impl Provisioner {
             return responder.answer(Err(error));
         }
         self.has_added = true;
-        let events = self.context.events.clone();
+        let (events, in_service) = (self.context.events.clone(), stores.media());
         self.context.spawn(THREAD_NAME, move || {
-            let result = media::prepare(&request, &events);
+            let result = media::prepare(&request, &in_service, &events);
             let addition = Addition { path: request.path, responder };
             ProvisionEvent::Prepared { addition, peer, class: request.class, result }
         });

@@ -2,15 +2,17 @@
 //! milliseconds on the boot clock. `Stores` owns the records.
 
 use std::path::{Path, PathBuf};
+use std::sync::Weak;
 
 use shoal_control::reply::StoreStatus;
 use shoal_control::{ControlError, ErrorCode, Responder, reply};
 use shoal_meta::local::{StoreUpdate, StoreViewTracker};
 use shoal_meta::state::ClusterState;
-use shoal_store::RecoveryStats;
+use shoal_store::{Identity, RecoveryStats};
 use shoal_types::{DiskId, PgEpoch, PgId, PgView};
 
 use super::failed_stores::LossTracker;
+use crate::disk::DiskFile;
 use crate::os::clock;
 use crate::ring::Sender;
 use crate::threads::store::StoreMessage;
@@ -54,9 +56,18 @@ pub enum Retry {
     AfterHotplug,
 }
 
+/// The open disk of a running store, for worker threads. Its path may lead elsewhere by now.
+#[derive(Clone)]
+pub struct Medium {
+    pub identity: Identity,
+    /// Only the store's thread keeps the disk open and locked.
+    pub file: Weak<DiskFile>,
+}
+
 /// What the supervisor learns about a store when it starts to serve.
 pub struct Serving {
     pub sender: Sender<StoreMessage>,
+    pub medium: Medium,
     /// What its recovery had to read.
     pub figures: RecoveryStats,
     pub is_fit: bool,
@@ -73,6 +84,7 @@ pub struct StoreEntry {
     /// The cluster's incarnation at that time.
     incarnation: u32,
     sender: Option<Sender<StoreMessage>>,
+    medium: Option<Medium>,
     /// `false` if the store has lost writes and its replicas have not been rebuilt yet.
     is_fit: bool,
     figures: Option<RecoveryStats>,
@@ -97,6 +109,7 @@ impl StoreEntry {
             attempt_started_ms: clock::now_ms(),
             incarnation: 0,
             sender: None,
+            medium: None,
             is_fit: true,
             figures: None,
             sent_views: StoreViewTracker::default(),
@@ -120,6 +133,11 @@ impl StoreEntry {
     /// Returns the mailbox of the store's thread, if that thread is running.
     pub fn sender(&self) -> Option<&Sender<StoreMessage>> {
         self.sender.as_ref()
+    }
+
+    /// Returns the disk of a store that is running and not fenced.
+    pub(super) fn medium(&self) -> Option<&Medium> {
+        self.medium.as_ref().filter(|_| self.sender.is_some() && !self.has_failed())
     }
 
     /// Returns what the store's recovery had to read.
@@ -182,6 +200,7 @@ impl StoreEntry {
     pub(super) fn set_serving(&mut self, serving: Serving) {
         self.state = StoreState::Open;
         self.sender = Some(serving.sender);
+        self.medium = Some(serving.medium);
         self.figures = Some(serving.figures);
         self.is_fit = serving.is_fit;
         self.loss.on_opened();

@@ -25,7 +25,7 @@ use super::discovery::DiskSearch;
 use super::registration::{Candidate, Reformat, RegistrationEvent, Reply, Verdict};
 use super::rollback_detection::LogMarks;
 use super::state_backup;
-use super::store_entry::{Retry, Serving};
+use super::store_entry::{Medium, Retry, Serving};
 use crate::disk::{DiskFile, probe_disk};
 use crate::net::{AddressBook, Dialer, LinkMessage, Links, ReplyPort};
 use crate::os::clock;
@@ -224,12 +224,14 @@ impl StoreStartup {
         let (disk, state) = (self.disk, member_state(&store, unfit_pgs));
         let position = Arc::new(AtomicU64::new(store.log_position()));
         let pgs = state.pgs.iter().map(|(pg, _)| *pg).collect();
+        let file = Arc::new(file);
+        let medium = Medium { identity: *store.identity(), file: Arc::downgrade(&file) };
         let opened = OpenedStore {
             disk,
             uuid: store.identity().store_uuid,
             size_bytes: store.device_bytes(),
             log_position: position.clone(),
-            serving: Serving { sender: sender.clone(), figures, is_fit, pgs },
+            serving: Serving { sender: sender.clone(), medium, figures, is_fit, pgs },
             deleted_layers: state.deleted_layers.iter().map(|(_, layer)| *layer).collect(),
             contents: DeletedVolumes::on_disk(
                 state.heads.iter().map(|(volume, _)| *volume),

@@ -23,7 +23,7 @@ use tracing::{info, warn};
 use super::discovery::{DiskSearch, ScanCache, identity_of};
 use super::memory;
 use super::rollback_detection::LogMarkWriter;
-use super::store_entry::{Retry, Serving, StoreEntry, StoreState};
+use super::store_entry::{Medium, Retry, Serving, StoreEntry, StoreState};
 use super::store_startup::StoreStartup;
 use crate::net::LinkMessage;
 use crate::os::clock;
@@ -116,6 +116,11 @@ impl Stores {
     /// Returns the mailboxes of the stores whose threads are running.
     pub fn running(&self) -> impl Iterator<Item = (DiskId, &Sender<StoreMessage>)> {
         self.iter().filter_map(|(disk, entry)| Some((disk, entry.sender()?)))
+    }
+
+    /// Returns the disks of the stores that are running and not fenced.
+    pub(super) fn media(&self) -> Vec<Medium> {
+        self.entries.values().filter_map(StoreEntry::medium).cloned().collect()
     }
 
     /// Sends a message to a store. It is dropped if the store is not running.

@@ -51,6 +51,8 @@ pub enum StoreMessage {
     ForgetVolume(VolumeId),
     /// A message for the links through which this store reads from other stores.
     Link(LinkMessage),
+    /// Stops all writes permanently, because the disk now belongs to another store.
+    Fence,
     /// Closes the connections to peers that have left the cluster.
     MembersChanged,
     /// Requests a [`StoreReport`] that includes the usage of `layers`.

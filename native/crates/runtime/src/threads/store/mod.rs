@@ -57,7 +57,7 @@ pub(crate) type NoticeSink = Arc<dyn Fn(DiskId, StoreNotice) + Send + Sync>;
 /// The state of one store thread.
 pub(crate) struct StoreThread {
     disk: DiskId,
-    file: DiskFile,
+    file: Arc<DiskFile>,
     pool: BufferPool,
     store: Box<Store>,
     member: Member,
@@ -91,7 +91,7 @@ pub(crate) struct StoreThread {
 /// The components from which a [`StoreThread`] is built.
 pub(crate) struct StoreParts {
     pub disk: DiskId,
-    pub file: DiskFile,
+    pub file: Arc<DiskFile>,
     /// The buffers for disk reads.
     pub pool: BufferPool,
     pub store: Box<Store>,
@@ -297,6 +297,12 @@ impl StoreThread {
                 &mut self.reactor,
                 &mut self.link_events,
             ),
+            StoreMessage::Fence => {
+                // The supervisor knows the reason, so no notice follows.
+                self.fence_reported = true;
+                self.member_events.push(MemberEvent::StoreFenced);
+                self.store.fence();
+            }
             StoreMessage::MembersChanged => self.conns.close_revoked(),
             StoreMessage::Report { layers, answer } => {
                 let _ = answer.send(self.report(&layers));

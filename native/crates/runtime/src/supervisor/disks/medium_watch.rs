@@ -1,0 +1,69 @@
+//! Notices changes that others make to the disk of a running store. Locks keep out only this host's
+//! programs, and only on the same path: another host that sees the disk can still format it.
+//!
+//! Worker threads do the reading, because a disk may hang.
+
+use std::collections::HashSet;
+
+use shoal_store::{Probe, probe};
+use shoal_types::DiskId;
+
+use super::discovery::is_same_store;
+use super::store_entry::Medium;
+use super::{DiskEvent, Stores};
+use crate::os::clock;
+use crate::supervisor::Context;
+
+/// The interval between two checks of a disk.
+const CHECK_INTERVAL_MS: u64 = 10_000;
+
+/// The result of one check.
+pub struct MediumCheck {
+    pub disk: DiskId,
+    /// The disk that was read.
+    pub medium: Medium,
+    /// Another store has been formatted on the disk, or is being formatted.
+    pub is_reformatted: bool,
+}
+
+/// Schedules the checks, at most one at a time for each disk.
+#[derive(Default)]
+pub(super) struct MediumWatch {
+    running: HashSet<DiskId>,
+    next_ms: u64,
+}
+
+impl MediumWatch {
+    /// Starts the checks that are due.
+    pub fn tick(&mut self, context: &Context, stores: &Stores) {
+        let now_ms = clock::now_ms();
+        if now_ms < self.next_ms {
+            return;
+        }
+        self.next_ms = now_ms + CHECK_INTERVAL_MS;
+        for medium in stores.media() {
+            if self.running.insert(medium.identity.disk) {
+                context.spawn("check-disk", move || DiskEvent::MediumChecked(check(medium)));
+            }
+        }
+    }
+
+    /// Ends a check. Returns `false` if its store has been closed meanwhile.
+    pub fn finish(&mut self, check: &MediumCheck, stores: &Stores) -> bool {
+        self.running.remove(&check.disk);
+        let current = stores.get(check.disk).and_then(|entry| entry.medium());
+        current.is_some_and(|current| current.file.ptr_eq(&check.medium.file))
+    }
+}
+
+/// A superblock that is merely corrupt or unreadable is left to the scrub, which rewrites it.
+fn check(medium: Medium) -> MediumCheck {
+    let file = medium.file.upgrade();
+    let first_cell = file.as_ref().and_then(|file| file.read_cell(0).ok());
+    let is_reformatted = match first_cell.map(|cell| probe(&cell, &[])) {
+        Some(Probe::Shoal(found)) => !is_same_store(&found.identity, &medium.identity),
+        Some(Probe::Unfinished) => true,
+        _ => false,
+    };
+    MediumCheck { disk: medium.identity.disk, medium, is_reformatted }
+}

@@ -1,0 +1,42 @@
+// Refuses a new disk whose storage is already in use, judging by the devices and files beneath its
+// path. `Disks` calls it first. The data process then compares the contents, which also reveals the
+// paths whose relation the kernel does not know, such as two sessions with one iSCSI target.
+import { ShoalError } from '../common/errors.ts'
+import { findOverlap, type Layer } from '../common/os/device-stack.ts'
+
+/** A serving disk of this peer, with the layers beneath it. */
+export interface StackedDisk {
+  id: number
+  path: string
+  layers: readonly Layer[]
+}
+
+/** The devices through which volumes are attached, or their exports are connected. */
+const volumeDevice = /^\/dev\/(ublkb|nbd)\d/
+
+/**
+ * Checks the `layers` of a new disk at `path`.
+ * @throws ShoalError `refused` if it may be stored on a volume, or overlaps one of `disks`.
+ */
+export function checkBacking(
+  path: string,
+  layers: readonly Layer[],
+  disks: readonly StackedDisk[],
+): void {
+  const next = 'choose another disk: shoal disk scan'
+  const volume = layers.find(layer => volumeDevice.test(layer.path))
+  if (volume) {
+    const why =
+      `it is stored on ${volume.path}, and ublk and nbd devices may be Shoal volumes; ` +
+      'a disk on a volume would wait for its own writes'
+    throw new ShoalError('refused', `${path} cannot be a disk`, { why, next })
+  }
+  for (const disk of disks) {
+    const shared = findOverlap(layers, disk.layers)
+    if (!shared) continue
+    throw new ShoalError('refused', `${path} overlaps disk ${disk.id} (${disk.path})`, {
+      why: `both are stored on ${shared.path}, so they would overwrite each other`,
+      next,
+    })
+  }
+}
