@@ -43,6 +43,7 @@ import type { FlapBackoff } from './resync-backoff.ts'
 import { flappingFindings } from './resync-backoff.ts'
 import { type SmartData, smartFindings } from './smart-findings.ts'
 import { makeRoomAdvice, noSpaceFindings, peerLossFindings } from './space-findings.ts'
+import { unrepairedBlockFindings } from './unrepaired-blocks.ts'
 import { voterFindings } from './voter-findings.ts'
 
 /** A problem as the operator sees it: a stable code, a description, and the step to take next. */
@@ -145,6 +146,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...peerLossFindings(capacity.policies),
     ...policyFindings(input, availabilities),
     ...lostBlockFindings(state),
+    ...unrepairedBlockFindings(state),
     ...failureDomainFindings(state),
     ...flappingFindings(state, input.backoffs),
     ...movementFindings(input.movement),

@@ -97,6 +97,11 @@ test('a background scrub runs when it is due', async () => {
     hours,
     JSON.stringify(done),
   )
+  if (done.postponed > 0) {
+    const { reasons } = await demo.status()
+    assert.ok(reasons.some(reason => reason.code === 'blocks_unrepaired'))
+    await poll(hangGuardMs, 200, async () => (await checkDisk('p2')).postponed === 0 || undefined)
+  }
   await demo.waitHealthy()
   await tool('qemu-io', '-f', 'raw', '-c', 'discard 32M 256k', demo.uri)
   await readBack()

@@ -176,8 +176,9 @@ impl Integrity {
         }
         self.lost.report_lost(lost, &mut self.reports);
         self.lost.report_unlisted(disk, unlisted, &mut self.reports);
-        // A background scrub that found nothing is not reported.
-        if request.id != BACKGROUND_SCRUB || severity != Severity::Info {
+        // A background scrub that found nothing is reported only to supersede an earlier finding.
+        if request.id != BACKGROUND_SCRUB || severity != Severity::Info || self.is_unrepaired(disk)
+        {
             let message = describe_result(request.id, disk, &found);
             self.reports.add_event(severity, "scrub_done", message, format!("disk:{}", disk.0));
             self.reports.add_result(request.id, disk, found);
@@ -190,6 +191,13 @@ impl Integrity {
     /// Handles a store's report on the corrupt blocks that client reads have hit.
     pub fn on_repairs(&mut self, disk: DiskId, repaired: u64, postponed: u64, lost: &[BadBlock]) {
         self.lost.report_lost(lost, &mut self.reports);
+        let is_queued = self.reports.pending_results(disk).any(|id| id == BACKGROUND_SCRUB);
+        if postponed > 0 && !is_queued && !self.is_unrepaired(disk) {
+            // Record the blocks as a scrub would, and let one retry them and clear the record.
+            let found = state::ScrubResult { bad: postponed, postponed, ..Default::default() };
+            self.reports.add_result(BACKGROUND_SCRUB, disk, found);
+            self.scrubs.schedule_repeat(disk);
+        }
         self.reports.flush();
         if repaired + postponed > 0 {
             let message = format!(
@@ -198,6 +206,14 @@ impl Integrity {
             );
             self.context.record_disk_event(disk, Severity::Warn, "blocks_repaired", message);
         }
+    }
+
+    /// Returns whether the newest result for the whole disk has corrupt blocks left.
+    fn is_unrepaired(&self, disk: DiskId) -> bool {
+        let newest = self.context.meta.read(|state| {
+            state.integrity().disk_checks.iter().rfind(|check| check.disk == disk).copied()
+        });
+        newest.flatten().is_some_and(|check| check.result.postponed > 0)
     }
 
     /// Handles a store's report that a lost block was written, discarded or repaired.
