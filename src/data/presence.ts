@@ -28,8 +28,11 @@ export const lastReplicaAdvice =
   'shoal volume recover VOLUME shows what the stale replicas hold'
 
 const brokenStates: readonly (string | undefined)[] = ['failed', 'fenced']
-/** States of a store that serves no I/O. A store that waits for other disks stays `opening`. */
-const closedStates: readonly (string | undefined)[] = [...brokenStates, 'opening']
+/**
+ * States of a store that serves no I/O, or only reads. A store that waits for other disks stays
+ * `opening`.
+ */
+const closedStates: readonly (string | undefined)[] = [...brokenStates, 'opening', 'no_space']
 /**
  * States in which the owning peer keeps a store out of service: it is neither filled nor relied on.
  */

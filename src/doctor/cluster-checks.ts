@@ -2,6 +2,7 @@
 // addresses. They are pure functions of the facts that doctor.ts collects.
 import { defaultMinInSync } from '../common/defaults.ts'
 import { isLoopback } from '../common/host-port.ts'
+import type { Layer } from '../common/os/device-stack.ts'
 import { formatSize } from '../common/units.ts'
 import { type ClusterState, type PolicyRecord, width } from '../data/state.ts'
 import type { FailedLink } from './attempts.ts'
@@ -22,6 +23,8 @@ export interface ClusterFacts {
   files: ReadonlyMap<number, number>
   /** The paths of those files that users other than the owner can access. */
   exposedFiles: readonly string[]
+  /** The local disks, and the devices and files beneath them. */
+  layers: readonly Layer[]
   failedLinks: readonly FailedLink[]
 }
 
@@ -31,6 +34,7 @@ export function clusterChecks(facts: ClusterFacts): Check[] {
     checkMemory(facts),
     checkFileDisks(facts),
     checkFilePermissions(facts),
+    checkAllocation(facts),
     checkAddresses(facts),
     checkLinks(facts),
   ]
@@ -80,6 +84,17 @@ function checkFilePermissions({ exposedFiles }: ClusterFacts): Check {
   if (exposedFiles.length === 0) return ok(name, 'accessible only by their owner')
   const message = `other users can open ${exposedFiles.join(', ')} and read volume data`
   return finding('warn', name, message, `chmod 600 ${exposedFiles.join(' ')}`)
+}
+
+/** A file can become sparse after it was added, for example when it is restored from a backup. */
+function checkAllocation({ layers }: ClusterFacts): Check {
+  const name = 'allocation'
+  // The other layers hold a file system or a volume manager, which may not need all their space.
+  const sparse = layers.filter(layer => layer.holeBytes > 0 && !layer.isShared)
+  if (sparse.length === 0) return ok(name, 'no disk is backed by a sparse file')
+  const listed = sparse.map(({ path, holeBytes }) => `${formatSize(holeBytes)} of ${path}`)
+  const message = `${listed.join(', ')} is not allocated: writes wait if the file system fills up`
+  return finding('warn', name, message, 'allocate each file in full: fallocate -l SIZE FILE')
 }
 
 function checkMemory({ memoryBytes, memoryWantedBytes: wanted }: ClusterFacts): Check {

@@ -3,6 +3,7 @@
 // `runMachineChecks` if no daemon responds.
 import { statSync } from 'node:fs'
 import { toShoalError } from '../common/errors.ts'
+import { layersOf } from '../common/os/device-stack.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { tryLinks, tryMachine } from './attempts.ts'
 import { type Check, finding, ok, sortBySeverity } from './check.ts'
@@ -92,6 +93,7 @@ async function runClusterChecks(
   }
   const facts = {
     ...{ state, self, files, exposedFiles, failedLinks },
+    layers: (await Promise.all(disks.map(disk => layersOf(disk.path)))).flat(),
     hypervisor: machine.hypervisor,
     memoryBytes: data.budget.bytes ?? 0,
     memoryWantedBytes: data.budget.wanted_bytes ?? 0,

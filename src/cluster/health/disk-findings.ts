@@ -103,7 +103,8 @@ function tablesFullFinding({ id, path }: DiskRecord): Finding {
 const serving: ReadonlySet<string> = new Set(['open', 'unfit'])
 
 /**
- * Reports disks that are `in` or `draining` although their store is not serving I/O.
+ * Reports disks that are `in` or `draining` although their store is not serving I/O, and disks in
+ * any state whose backing storage is full.
  *
  * `storeStates` maps disk IDs to the last reported store state. It is complete only for the local
  * peer `self`, so a disk without an entry counts as missing there and as open elsewhere.
@@ -113,9 +114,10 @@ export function closedStoreFindings(
   storeStates: ReadonlyMap<number, string>,
   self: number | null,
 ): Finding[] {
-  return state.disks.flatMap(disk => {
+  return state.disks.flatMap((disk): Finding[] => {
     const isExpected = disk.state === 'in' || disk.state === 'draining'
     const storeState = storeStates.get(disk.id) ?? (disk.peer === self ? 'missing' : 'open')
+    if (storeState === 'no_space') return [backingFullFinding(state, disk)]
     if (!isExpected || serving.has(storeState)) return []
     return [
       {
@@ -125,6 +127,19 @@ export function closedStoreFindings(
       },
     ]
   })
+}
+
+function backingFullFinding(state: ClusterState, { id, path, peer }: DiskRecord): Finding {
+  return {
+    health: 'error',
+    code: 'disk_backing_full',
+    message:
+      `the storage beneath disk ${id} (${path}) on ${peerName(state, peer)} has no space left ` +
+      '(ENOSPC): reads work, but writes wait unless enough other replicas take them',
+    next:
+      'free space in the file system or thin pool that holds the disk, or enlarge it; writes ' +
+      'resume by themselves',
+  }
 }
 
 function describeClosedStore(state: ClusterState, disk: DiskRecord, storeState: string) {

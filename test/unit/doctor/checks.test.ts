@@ -69,6 +69,7 @@ const clusterFindings = (
     memoryWantedBytes: 2 ** 29,
     files: new Map(),
     exposedFiles: [],
+    layers: [],
     failedLinks: [],
     ...more,
   }

@@ -100,6 +100,8 @@ pub enum StoreStatus {
     Stalled,
     /// The store is out of service because of its latency.
     Slow,
+    /// The storage beneath the disk is full. Reads are served, and writes wait for space.
+    NoSpace,
     /// A write failed, and the store serves no more I/O.
     Fenced,
 }

@@ -6,4 +6,4 @@ pub mod port;
 mod prepare;
 
 pub use file::{DiskFile, DiskKind};
-pub use prepare::{prepare_file, probe_disk};
+pub use prepare::{allocate_file, missing_space, prepare_file, probe_disk};

@@ -8,7 +8,7 @@ use io_uring::{opcode, squeue, types};
 use shoal_store::{DiskIo, IoError, IoId, IoKind};
 use shoal_types::buffer::{AlignedBuf, BufferPool, is_aligned};
 
-use super::DiskFile;
+use super::{DiskFile, DiskKind};
 
 /// A write with more buffers than this is copied into one. The kernel's limit is 1024.
 const WRITE_PARTS_MAX: usize = 512;
@@ -18,8 +18,15 @@ const WRITE_PARTS_MAX: usize = 512;
 pub enum DiskOp {
     /// A read of `length` bytes into `buffer`.
     Read { id: IoId, buffer: AlignedBuf, length: usize },
-    /// A write of `bufs`, `length` bytes in total. `parts` points into `bufs`.
-    Write { id: IoId, bufs: Vec<Bytes>, parts: Box<[libc::iovec]>, length: usize, durable: bool },
+    /// A write of `bufs`, `length` bytes in total, at byte `offset`. `parts` points into `bufs`.
+    Write {
+        id: IoId,
+        offset: u64,
+        bufs: Vec<Bytes>,
+        parts: Box<[libc::iovec]>,
+        length: usize,
+        durable: bool,
+    },
     /// An fdatasync.
     Sync { id: IoId },
 }
@@ -86,7 +93,7 @@ fn write(
         .offset(offset)
         .rw_flags(flags)
         .build();
-    (entry, DiskOp::Write { id, bufs, parts, length, durable })
+    (entry, DiskOp::Write { id, offset, bufs, parts, length, durable })
 }
 
 /// Copies the buffers that do not meet the alignment that `O_DIRECT` requires.
@@ -99,6 +106,21 @@ fn aligned(bufs: Vec<Bytes>) -> Vec<Bytes> {
     bufs.into_iter()
         .map(|buf| if is_aligned(&buf) { buf } else { AlignedBuf::from_slice(&buf).freeze() })
         .collect()
+}
+
+/// Returns the command to repeat if `op` is a write for which the storage beneath the disk had no
+/// space. A file reports that as a short write if it had space for a part.
+///
+/// Only a direct write can be repeated. The error of a buffered write or a sync may concern earlier
+/// writes, whose data the kernel has dropped.
+pub fn write_to_repeat(disk: &DiskFile, op: &DiskOp, result: i32) -> Option<DiskIo> {
+    let DiskOp::Write { id, offset, bufs, length, durable, .. } = op else { return None };
+    let is_short = disk.kind == DiskKind::File && (0..*length as i64).contains(&result.into());
+    if !(disk.direct && (is_short || matches!(-result, libc::ENOSPC | libc::EDQUOT))) {
+        return None;
+    }
+    let kind = IoKind::Write { offset: *offset, bufs: bufs.clone(), durable: *durable };
+    Some(DiskIo { id: *id, kind })
 }
 
 /// Converts a completion's `result` for the store. A short transfer becomes `EIO`, because the

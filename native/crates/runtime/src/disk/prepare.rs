@@ -3,8 +3,9 @@
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use shoal_store::{PROBE_BYTES, Probe, probe};
@@ -18,11 +19,8 @@ const FILE_MODE: u32 = 0o600;
 
 /// Creates `path` or extends it to `size` bytes, preserving its contents.
 ///
-/// The whole file is allocated, so that the file system cannot run out of space after a write was
-/// acknowledged. The first `filled` bytes are also zero-filled, because the first write to an
-/// unwritten extent costs a journal commit (measured: 1.4 to 3.8 times slower). The mode becomes
-/// 0600 regardless of the umask or the previous mode, since the file holds volume data.
-/// `progress(done, total)` reports the zero-filling in bytes.
+/// The whole file is allocated as by [`allocate_file`]. The mode becomes 0600 regardless of the
+/// umask or the previous mode, since the file holds volume data.
 ///
 /// # Errors
 /// The error of a system call, such as `ENOSPC`.
@@ -30,7 +28,7 @@ pub fn prepare_file(
     path: &Path,
     size: u64,
     filled: u64,
-    mut progress: impl FnMut(u64, u64),
+    progress: impl FnMut(u64, u64),
 ) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.create(true).truncate(false).write(true).mode(FILE_MODE);
@@ -41,16 +39,78 @@ pub fn prepare_file(
         Err(error) => return Err(error),
     };
     file.set_permissions(Permissions::from_mode(FILE_MODE))?;
-    let zeros = AlignedBuf::zeroed(FILL_BYTES);
-    let mut at = file.metadata()?.len().next_multiple_of(4096);
-    let filled = if filled < size && allocate(&file, size)? { filled } else { size };
-    while at < filled {
-        let length = (filled - at).min(FILL_BYTES as u64) as usize;
-        file.write_all_at(&zeros[..length], at)?;
-        at += length as u64;
-        progress(at, filled);
+    allocate_file(&file, 0..size, filled, progress)
+}
+
+/// Allocates the aligned byte `range` of a file, including its holes, and preserves its contents.
+/// Nothing else may write to the range meanwhile.
+///
+/// The file system then cannot run out of space after a write was acknowledged. The holes before
+/// the offset `filled` are also zero-filled, because the first write to an unwritten extent costs a
+/// journal commit (measured: 1.4 to 3.8 times slower). `progress(offset, end)` reports the filling.
+///
+/// # Errors
+/// The error of a system call, such as `ENOSPC`.
+pub fn allocate_file(
+    file: &File,
+    range: Range<u64>,
+    filled: u64,
+    mut progress: impl FnMut(u64, u64),
+) -> io::Result<()> {
+    fill_holes(file, range.start..filled.min(range.end), &mut progress)?;
+    if !allocate(file, range.end)? {
+        fill_holes(file, range, &mut progress)?;
     }
     file.sync_all()
+}
+
+fn fill_holes(
+    file: &File,
+    range: Range<u64>,
+    progress: &mut impl FnMut(u64, u64),
+) -> io::Result<()> {
+    let zeros = AlignedBuf::zeroed(FILL_BYTES);
+    let mut at = range.start;
+    while at < range.end {
+        at = seek(file, at, libc::SEEK_HOLE)?.unwrap_or(at).next_multiple_of(4096).min(range.end);
+        let data = seek(file, at, libc::SEEK_DATA)?.unwrap_or(range.end);
+        let length = ((data.min(range.end) - at) & !4095).min(FILL_BYTES as u64);
+        file.write_all_at(&zeros[..length as usize], at)?;
+        // A hole can be smaller than a cell.
+        at = (at + length.max(4096)).min(range.end);
+        progress(at, range.end);
+    }
+    Ok(())
+}
+
+/// Returns the start of the next hole or data from `offset`, or `None` at the end of the file.
+fn seek(file: &File, offset: u64, whence: libc::c_int) -> io::Result<Option<u64>> {
+    // SAFETY: the descriptor is open, and lseek takes no pointers.
+    match unsafe { libc::lseek(file.as_raw_fd(), offset as libc::off_t, whence) } {
+        found @ 0.. => Ok(Some(found as u64)),
+        _ => match io::Error::last_os_error() {
+            error if error.raw_os_error() == Some(libc::ENXIO) => Ok(None),
+            error => Err(error),
+        },
+    }
+}
+
+/// Returns how many bytes the file system lacks to allocate `file` up to `size` bytes. For a new
+/// file, pass its directory. An attempt that fails would leave the file system full.
+///
+/// # Errors
+/// The error of a system call.
+pub fn missing_space(file: &File, size: u64) -> io::Result<u64> {
+    let mut found = std::mem::MaybeUninit::<libc::statvfs>::uninit();
+    // SAFETY: `found` is read only after a successful call has initialized it.
+    let found = match unsafe { libc::fstatvfs(file.as_raw_fd(), found.as_mut_ptr()) } {
+        // SAFETY: as above.
+        0 => unsafe { found.assume_init() },
+        _ => return Err(io::Error::last_os_error()),
+    };
+    let room = file.metadata()?.blocks() * 512 + found.f_bavail.saturating_mul(found.f_frsize);
+    // A file system without a size limit reports no blocks.
+    Ok(if found.f_blocks == 0 { 0 } else { size.saturating_sub(room) })
 }
 
 /// Allocates the first `size` bytes. Returns false if the file system does not support that.
@@ -81,7 +141,6 @@ pub fn probe_disk(disk: &DiskFile) -> io::Result<Probe> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::MetadataExt;
     use std::path::PathBuf;
 
     use super::*;
@@ -103,6 +162,21 @@ mod tests {
             assert_eq!(found.len(), 8 << 20);
             assert!(found.blocks() * 512 >= 8 << 20, "{} blocks", found.blocks());
             assert_eq!(reported.last().copied().unwrap_or(0), filled);
+            std::fs::remove_file(path).unwrap();
+        }
+    }
+
+    #[test]
+    fn allocates_the_holes_of_a_sparse_file() {
+        for filled in [0, 8 << 20] {
+            let path = fresh(&format!("sparse-{filled}"));
+            let file = File::create(&path).unwrap();
+            file.set_len(8 << 20).unwrap();
+            file.write_all_at(&[7; 100], 5 << 20).unwrap();
+            let before = std::fs::read(&path).unwrap();
+            prepare_file(&path, 8 << 20, filled, |_, _| {}).unwrap();
+            assert!(file.metadata().unwrap().blocks() * 512 >= 8 << 20);
+            assert!(std::fs::read(&path).unwrap() == before);
             std::fs::remove_file(path).unwrap();
         }
     }

@@ -343,6 +343,7 @@ impl Supervisor {
             StoreNotice::LayerDeleted { layer } => self.disks.on_layer_deleted(disk, layer),
             StoreNotice::MapRefused(refused) => self.disks.on_backup_refused(disk, refused),
             StoreNotice::Stalled => self.disks.on_stalled(disk),
+            StoreNotice::BackingFull(is_full) => self.disks.on_backing_full(disk, is_full),
             StoreNotice::Resumed => self.disks.on_responsive(disk),
             StoreNotice::Slow { limit_ms, is_severe } => {
                 self.disks.on_slow(disk, limit_ms, is_severe)

@@ -58,6 +58,19 @@ impl HealthMonitor {
         }
     }
 
+    /// The disk is evicted wherever other replicas serve. It keeps serving reads of the rest.
+    pub fn on_backing_full(&mut self, disk: DiskId, is_full: bool, stores: &mut Stores) {
+        let Some(entry) = stores.get_mut(disk) else { return };
+        entry.set_backing_full(is_full);
+        self.context.broadcast_store_state(disk, entry.status());
+        if is_full {
+            self.context.meta.report(disk, ReportReason::StoreFenced);
+            let message = format!("the storage beneath {disk} has no space left (ENOSPC)");
+            self.context.record_disk_event(disk, Severity::Error, "disk_backing_full", message);
+        }
+        self.reconcile(stores);
+    }
+
     pub fn on_fenced(&mut self, disk: DiskId, reason: &str, stores: &mut Stores) {
         if let Some(entry) = stores.get_mut(disk) {
             entry.set_fenced();
@@ -94,6 +107,9 @@ impl HealthMonitor {
             self.context.broadcast_store_state(disk, StoreStatus::Slow);
         }
         for (disk, entry) in stores.iter_mut() {
+            if entry.status() == StoreStatus::NoSpace {
+                self.context.meta.report(disk, ReportReason::StoreFenced);
+            }
             if entry.resume_if_due(now_ms) {
                 self.set_down(disk, false);
                 self.context.broadcast_store_state(disk, StoreStatus::Open);
@@ -105,8 +121,11 @@ impl HealthMonitor {
     /// earlier proposal may have been lost, or committed after a later one.
     pub fn reconcile(&mut self, stores: &Stores) {
         for (disk, entry) in stores.iter() {
+            // A disk that cannot write is still needed for reads while it has a last replica.
+            let is_dispensable = entry.status() == StoreStatus::NoSpace
+                && self.context.meta.read(|state| local::last_in_sync(state, disk)) == Some(0);
             if let Some(is_down) = entry.should_be_down() {
-                self.set_down(disk, is_down);
+                self.set_down(disk, is_down || is_dispensable);
             }
         }
     }

@@ -2,6 +2,7 @@
 //! erasing it. Worker threads call them. Each one probes the disk again before it writes, because
 //! the path may lead to another disk by then.
 
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -16,7 +17,7 @@ use shoal_types::buffer::AlignedBuf;
 
 use super::discovery::is_same_store;
 use super::store_entry::Medium;
-use crate::disk::{DiskFile, DiskKind, prepare_file, probe_disk};
+use crate::disk::{DiskFile, DiskKind, missing_space, prepare_file, probe_disk};
 use crate::os::clock;
 use crate::supervisor::{Event, EventSender};
 use crate::threads::store as store_thread;
@@ -150,6 +151,7 @@ pub(super) fn prepare(
         let hint = format!("create it first, on this peer: mkdir -p {}", dir.display());
         return Err(error.with_next(hint));
     }
+    let size = request.size.unwrap_or(0);
     if exists {
         let disk = DiskFile::open_when_free(path).map_err(cannot("open", path))?;
         let found = probe_disk(&disk).map_err(cannot("read", path))?;
@@ -158,13 +160,34 @@ pub(super) fn prepare(
             let found = ErrorData::Found { found: describe(&found) };
             return Err(ControlError::new(ErrorCode::Refused, refusal).with_data(found));
         }
+        if disk.kind == DiskKind::File {
+            check_space(path, disk.file(), size.max(disk.size))?;
+        }
         erase_signatures(&disk).map_err(cannot("wipe", path))?;
         if disk.kind == DiskKind::Raw {
             return Ok(disk.size);
         }
+    } else if let Some(dir) = path.parent() {
+        check_space(path, &File::open(dir).map_err(cannot("open", dir))?, size)?;
     }
     fill_file(request, events).map_err(cannot(if exists { "extend" } else { "create" }, path))?;
     Ok(DiskFile::open_when_free(path).map_err(cannot("open", path))?.size)
+}
+
+/// Refuses a file of `size` bytes that its file system cannot hold in full. `file` is that file, or
+/// its directory if it does not exist yet.
+pub(super) fn check_space(path: &Path, file: &File, size: u64) -> Result<(), ControlError> {
+    let missing = missing_space(file, size).map_err(cannot("inspect", path))?;
+    if missing == 0 {
+        return Ok(());
+    }
+    let (path, size, missing) = (path.display(), size >> 20, missing.div_ceil(1 << 20));
+    let message = format!(
+        "{path} does not fit in its file system: allocating all of its {size}MiB needs \
+         {missing}MiB more than is free"
+    );
+    let next = "choose a smaller size, or free space in that file system";
+    Err(ControlError::new(ErrorCode::NoSpace, message).with_next(next))
 }
 
 fn fill_file(request: &params::AddDiskParams, events: &EventSender) -> io::Result<()> {

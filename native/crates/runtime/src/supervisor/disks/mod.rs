@@ -384,6 +384,11 @@ impl Disks {
         self.health.on_stalled(disk, &mut self.stores);
     }
 
+    /// Writes have begun, or ceased, to wait for space in the storage beneath the disk.
+    pub fn on_backing_full(&mut self, disk: DiskId, is_full: bool) {
+        self.health.on_backing_full(disk, is_full, &mut self.stores);
+    }
+
     /// A stalled disk has completed I/O again.
     pub fn on_responsive(&mut self, disk: DiskId) {
         if let Some(entry) = self.stores.get_mut(disk) {

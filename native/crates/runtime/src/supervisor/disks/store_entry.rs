@@ -94,6 +94,8 @@ pub struct StoreEntry {
     last_stall_ms: u64,
     /// The time of the last report of high latency, and the limit that was exceeded.
     slow_report: Option<(u64, u64)>,
+    /// Writes wait for space in the storage beneath the disk.
+    is_backing_full: bool,
     loss: LossTracker,
     /// The disk is being added, and no data is placed on it until its store has served.
     is_new: bool,
@@ -116,6 +118,7 @@ impl StoreEntry {
             stalls: 0,
             last_stall_ms: 0,
             slow_report: None,
+            is_backing_full: false,
             loss: LossTracker::default(),
             is_new,
             add_request: None,
@@ -177,6 +180,7 @@ impl StoreEntry {
     pub fn status(&self) -> StoreStatus {
         match self.state {
             StoreState::Opening => StoreStatus::Opening,
+            StoreState::Open if self.is_backing_full => StoreStatus::NoSpace,
             StoreState::Open if !self.is_fit => StoreStatus::Unfit,
             StoreState::Open => StoreStatus::Open,
             StoreState::Failed { .. } => StoreStatus::Failed,
@@ -293,6 +297,10 @@ impl StoreEntry {
             StoreState::Open => Some(false),
             StoreState::Stalled { .. } | StoreState::Slow { .. } | StoreState::Fenced => Some(true),
         }
+    }
+
+    pub(super) fn set_backing_full(&mut self, is_full: bool) {
+        self.is_backing_full = is_full;
     }
 
     pub(super) fn set_fenced(&mut self) {

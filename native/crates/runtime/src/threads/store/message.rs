@@ -121,6 +121,8 @@ pub enum StoreNotice {
         /// The disk is too slow for resync load to explain it.
         is_severe: bool,
     },
+    /// Writes have begun, or ceased, to wait for space in the storage beneath the disk.
+    BackingFull(bool),
     /// A log write or sync failed, so the store is permanently fenced.
     Fenced,
     /// The member found that the store can no longer be trusted.

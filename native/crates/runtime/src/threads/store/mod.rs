@@ -4,6 +4,7 @@
 
 mod disk_health;
 mod duty_cycle;
+mod held_writes;
 mod join_clock;
 mod latency;
 mod lost_blocks;
@@ -28,6 +29,7 @@ use shoal_store::{BadBlock, DiskIo, Output, Store};
 use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, Reply, Request};
 
+use held_writes::HeldWrites;
 use join_clock::JoinClock;
 pub(crate) use join_clock::RunningJoin;
 use latency::Latency;
@@ -72,6 +74,7 @@ pub(crate) struct StoreThread {
     scrubs: Scrubs,
     lost: LostBlockWatcher,
     stall: StallDetector,
+    held: HeldWrites,
     latency: Latency,
     throttle: ResyncThrottle,
     source_throttle: SourceThrottle,
@@ -125,6 +128,7 @@ impl StoreThread {
             scrubs: Scrubs::default(),
             lost: LostBlockWatcher::default(),
             stall: StallDetector::default(),
+            held: HeldWrites::default(),
             latency: Latency::default(),
             throttle: ResyncThrottle::new(parts.disk, parts.peer_throttle),
             source_throttle: SourceThrottle::default(),
@@ -169,7 +173,8 @@ impl StoreThread {
     /// and their last operations are awaited.
     fn is_finished(&mut self) -> bool {
         let Some(answer) = &self.stopping else { return false };
-        if !(self.store.is_idle() || self.store.is_fenced()) {
+        // Held writes are abandoned, as in a crash.
+        if !(self.store.is_idle() || self.store.is_fenced() || !self.held.is_empty()) {
             return false;
         }
         if self.reactor.in_flight() > 0 {
@@ -189,6 +194,7 @@ impl StoreThread {
             .chain(self.scrubs.wake_us())
             .chain(self.stall.due_us())
             .chain(self.verification.due_us())
+            .chain(self.held.due_us())
             .chain(self.throttle.due_us(self.member.copying_bytes()))
             .chain(self.source_throttle.due_us())
             .chain(self.slow_disk.due_us());
@@ -201,6 +207,11 @@ impl StoreThread {
         self.links.tick(self.now_us);
         self.check_disk();
         self.tick_verification();
+        for write in self.held.take_due(self.now_us) {
+            if self.stopping.is_none() && !self.store.is_fenced() {
+                self.submit_io(write, self.now_us);
+            }
+        }
     }
 
     fn tick_verification(&mut self) {
@@ -218,12 +229,7 @@ impl StoreThread {
 
     fn on_completion(&mut self, tag: Tag, result: i32) {
         match tag {
-            Tag::Timed(op, issued_us) => {
-                self.record_completion(&op, issued_us);
-                let (id, result) = port::finish(op, result);
-                self.slow_disk.on_completed(id.0, self.now_us);
-                self.store.on_io(id, result);
-            }
+            Tag::Timed(op, issued_us) => self.on_disk_completion(op, issued_us, result),
             Tag::PeerRecv(conn) => self.conns.on_recv(conn, result, &mut self.conn_events),
             Tag::PeerSend(conn) => self.conns.on_send(conn, result),
             Tag::Disk(_)
@@ -234,6 +240,23 @@ impl StoreThread {
                 unreachable!("a store thread has only timed disk commands and peer connections")
             }
         }
+    }
+
+    fn on_disk_completion(&mut self, op: port::DiskOp, issued_us: u64, result: i32) {
+        self.record_completion(&op, issued_us);
+        if let Some(write) = port::write_to_repeat(&self.file, &op, result) {
+            self.slow_disk.on_completed(write.id.0, self.now_us);
+            if self.held.hold(write, self.now_us) {
+                self.notify(StoreNotice::BackingFull(true));
+            }
+            return;
+        }
+        let (id, result) = port::finish(op, result);
+        self.slow_disk.on_completed(id.0, self.now_us);
+        if self.held.on_completed(id) {
+            self.notify(StoreNotice::BackingFull(false));
+        }
+        self.store.on_io(id, result);
     }
 
     fn take_messages(&mut self) {
@@ -480,6 +503,10 @@ impl StoreThread {
     fn start_io(&mut self, io: DiskIo) {
         let now_us = clock::now_us();
         self.slow_disk.on_submitted(&io, now_us);
+        self.submit_io(io, now_us);
+    }
+
+    fn submit_io(&mut self, io: DiskIo, now_us: u64) {
         match port::prepare(&self.file, &self.pool, io) {
             Ok((entry, op)) => {
                 self.stall.on_submitted(now_us);

@@ -180,7 +180,14 @@ mod tests {
     }
 
     fn write(length: usize) -> DiskOp {
-        DiskOp::Write { id: IoId(0), bufs: Vec::new(), parts: [].into(), length, durable: true }
+        DiskOp::Write {
+            id: IoId(0),
+            offset: 0,
+            bufs: Vec::new(),
+            parts: [].into(),
+            length,
+            durable: true,
+        }
     }
 
     #[test]
