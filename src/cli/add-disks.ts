@@ -3,16 +3,13 @@
 import { Flags } from '@oclif/core'
 import type { ApiClient, CallInput } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
-import { sleep } from '../common/clock.ts'
 import { defaults } from '../common/defaults.ts'
 import { ShoalError, toShoalError } from '../common/errors.ts'
-import { Progress } from '../common/text/progress.ts'
 import { formatSize, parseSize } from '../common/units.ts'
+import { withFileProgress } from './file-progress.ts'
 
 type NewDisk = NonNullable<CallInput<'disk.add'>['body']>
 type Disk = Reply<'disk.add'>
-
-const progressEveryMs = 500
 
 /** The flags with which a new member is given its disks. */
 export const firstDiskFlags = {
@@ -72,20 +69,8 @@ export async function addFirstDisks(
 }
 
 /** Adds a disk and shows its progress. A new file is written in full, which can take a long time. */
-export async function addDisk(api: ApiClient, body: NewDisk): Promise<Disk> {
-  const adding = api.call('disk.add', { body })
-  const ended = new AbortController()
-  const progress = new Progress(body.path, 'bytes')
-  const end = () => ended.abort()
-  adding.then(end, end)
-  while (!ended.signal.aborted) {
-    await sleep(progressEveryMs, ended.signal)
-    if (ended.signal.aborted) break
-    const tasks = await api.call('task.list').catch(() => [])
-    const task = tasks.find(one => one.id === body.path && one.state === 'running')
-    if (task) progress.update(task.done, task.total)
-  }
-  return adding
+export function addDisk(api: ApiClient, body: NewDisk): Promise<Disk> {
+  return withFileProgress(api, body.path, api.call('disk.add', { body }))
 }
 
 /** Formats the line that reports a new disk. */

@@ -84,6 +84,12 @@ export class PeerState {
       for (const disk of digest.disks) yield [disk.id, disk.used_bytes]
   }
 
+  /** Yields the ID of each remote disk and the size that it has or could grow to, from gossip. */
+  *remoteSizes(): Iterable<[number, number]> {
+    for (const digest of this.#digests.values())
+      for (const disk of digest.disks) yield [disk.id, disk.size_bytes]
+  }
+
   /** Yields the ID and space of each remote disk whose store is open, from gossip. */
   *remoteSpaces(): Iterable<[number, DiskSpace]> {
     for (const digest of this.#digests.values()) {

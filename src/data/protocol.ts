@@ -21,6 +21,7 @@ const longTimeoutMs = 65 * 60_000
 /** The methods that write a whole disk, wait for a disk, or run for a requested duration. */
 const longMethods: ReadonlySet<MethodName> = new Set([
   'disk.add',
+  'disk.resize',
   'shutdown',
   'cluster.join',
   'cluster.recover',

@@ -4,6 +4,7 @@
 import type { Stats } from 'node:fs'
 import { realpath, rm, stat, truncate } from 'node:fs/promises'
 import { isAbsolute } from 'node:path'
+import { poll } from '../common/clock.ts'
 import { type DiskHealth, unknownHealth, wearOutDate } from '../common/disk-health.ts'
 import { checkDiskSize } from '../common/disk-size.ts'
 import { type ErrorCode, ShoalError, toShoalError } from '../common/errors.ts'
@@ -33,6 +34,10 @@ const notServingStates = ['opening', 'failed', 'fenced']
  * `exists`, `busy` or `refused` the path may hold another request's data.
  */
 const definiteFailures: readonly ErrorCode[] = ['no_space', 'io', 'bad_request', 'conflict']
+
+/** How long `resize` waits for the cluster to record the new size. */
+const resizeRecordedMs = 10_000
+const pollMs = 50
 
 /** Parameters of `shoal disk add`. A null `class` is detected from the device. */
 export interface NewDisk {
@@ -151,6 +156,7 @@ export class Disks {
     const stats = await stat(path).catch(() => undefined)
     if (stats && !stats.isFile() && !stats.isBlockDevice()) throw notADisk(path, stats)
     if (!stats && size === null) throw noSuchDisk(path)
+    await this.#checkBacking(path)
     if (stats) refuseProbe({ path, size, class: null, wipe: false }, await this.#probe(path))
     if (!stats || stats.isFile()) checkDiskSize(Math.max(size ?? 0, stats?.size ?? 0))
     return null
@@ -239,6 +245,33 @@ export class Disks {
     const added = await this.#cluster.data.request('disk.add', { ...request, existing: true })
     this.#cluster.invalidate()
     return this.show(added.disk_id)
+  }
+
+  /**
+   * Grows a local disk into its enlarged device or file. `size` first extends a file to that many
+   * bytes. The result has `previous_size` equal to `size` if there was nothing to grow into.
+   * @throws ShoalError `bad_request` for a remote disk or an unusable size; `no_space` if the file
+   *   does not fit; `refused` beyond the limit of the store; `conflict` if it is not in service.
+   */
+  async resize(id: number, size: number | null): Promise<DiskView & { previous_size: number }> {
+    const state = await this.#cluster.state()
+    const { peer, path } = findDisk(state, id)
+    if (peer !== this.#init.selfId()) {
+      throw new ShoalError('bad_request', `disk ${id} is not on this peer`, {
+        next: `on ${peerName(state, peer)}: shoal disk resize ${id}`,
+      })
+    }
+    const resizing = this.#cluster.data.request('disk.resize', { disk_id: id, size })
+    const resized = await resizing.catch(thrown => {
+      const { code, message } = toShoalError(thrown)
+      if (code === 'io' || code === 'no_space') this.#init.failTask(path, message)
+      throw thrown
+    })
+    // Without a leader this times out, and the data process keeps proposing the size.
+    await poll(resizeRecordedMs, pollMs, async () => {
+      return findDisk(await this.#cluster.state(0), id).size_bytes === resized.size || undefined
+    })
+    return { ...(await this.show(id)), ...resized }
   }
 
   /** Checks whether the disk can be removed permanently without reducing redundancy. */

@@ -178,6 +178,7 @@ export class PretendData {
           ...this.localDisk,
         })),
     'disk.check': () => ({ scrub: 2 ** 48 + 1 }),
+    'disk.resize': () => ({ previous_size: 2 ** 31, size: 2 ** 31 }),
     'disk.remove': () => ({}),
     'volume.attach': params => this.#attachDevice(params),
     'volume.detach': ({ volume }) => {

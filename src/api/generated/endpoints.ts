@@ -24,6 +24,7 @@ export const endpoints = {
   'disk.show': 'GET /v1/disks/:id',
   'disk.add': 'POST /v1/disks',
   'disk.check_add': 'POST /v1/disks/candidates/check',
+  'disk.resize': 'POST /v1/disks/:id/resize',
   'disk.safe_to_remove': 'GET /v1/disks/:id/safe-to-remove',
   'disk.remove': 'DELETE /v1/disks/:id',
   'disk.check_removal': 'GET /v1/disks/:id/removal',

@@ -119,6 +119,23 @@ export const diskRoutes = {
     },
     ({ services, body }) => services.disks.checkNew(body.path, body.size),
   ),
+  'disk.resize': define(
+    {
+      endpoint: 'POST /v1/disks/:id/resize',
+      summary: 'Grow a disk of this peer into its enlarged device or file',
+      params: ById,
+      body: Type.Object({
+        size: OrNull(
+          Type.Integer({ minimum: 1, description: 'bytes; the size to extend a file to first' }),
+        ),
+      }),
+      reply: Type.Object({
+        ...DiskSchema.properties,
+        previous_size: Type.Integer({ description: 'bytes' }),
+      }),
+    },
+    ({ services, params, body }) => services.disks.resize(params.id, body.size),
+  ),
   'disk.safe_to_remove': define(
     {
       endpoint: 'GET /v1/disks/:id/safe-to-remove',

@@ -1,8 +1,9 @@
-// Health findings about individual disks: full, nearly full, not open, or slow. They combine the
-// cluster state with the statistics that each peer reports for its own disks. `clusterStatus`
-// collects them.
+// Health findings about individual disks: full, nearly full, enlarged, not open, or slow. They
+// combine the cluster state with the statistics that each peer reports for its own disks.
+// `clusterStatus` collects them.
 
 import { shellQuote } from '../../common/text/shell-quote.ts'
+import { formatSize } from '../../common/units.ts'
 import { countReplicas } from '../../data/holdings.ts'
 import type { LocalDisk } from '../../data/protocol.ts'
 import { type ClusterState, type DiskRecord, peerName } from '../../data/state.ts'
@@ -72,6 +73,23 @@ export function nearlyFullFindings(
       next: 'free space before writes fail: delete or discard unneeded data, or add disks: shoal disk add DEV',
     },
   ]
+}
+
+/** Returns a notice for each disk that has space to grow into. `sizes` are bytes by disk ID. */
+export function enlargedDiskFindings(
+  state: ClusterState,
+  sizes: ReadonlyMap<number, number>,
+): Finding[] {
+  return state.disks
+    .filter(disk => disk.state === 'in' && (sizes.get(disk.id) ?? 0) > disk.size_bytes)
+    .map(({ id, path, peer, size_bytes }) => ({
+      health: 'ok',
+      code: 'disk_enlarged',
+      message:
+        `disk ${id} (${path}) was enlarged: it uses ${formatSize(size_bytes)} of ` +
+        formatSize(sizes.get(id)!),
+      next: `on ${peerName(state, peer)}: shoal disk resize ${id}`,
+    }))
 }
 
 function dataFullFinding({ id, path }: DiskRecord): Finding {

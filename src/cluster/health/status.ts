@@ -32,6 +32,7 @@ import { cutOffFindings, cutOffVolumes } from './cut-off-peers.ts'
 import {
   closedStoreFindings,
   diskFullFindings,
+  enlargedDiskFindings,
   type Fullness,
   nearlyFullFindings,
   slowDiskFindings,
@@ -88,6 +89,8 @@ export interface StatusInput {
   smart?: SmartData
   /** State of each disk's store. */
   storeStates: ReadonlyMap<number, string>
+  /** The bytes to which each disk could be resized; at most its size if it was not enlarged. */
+  possibleSizes?: ReadonlyMap<number, number>
   /** ID of the local peer. */
   self: number | null
   /** Current addresses of the local peer, if they could be determined. */
@@ -142,6 +145,7 @@ export function clusterStatus(input: StatusInput): StatusView {
     ...diskFindings(state),
     ...reportedDiskFindings(input),
     ...nearlyFullFindings(state, capacity.disks, input.fullness),
+    ...enlargedDiskFindings(state, input.possibleSizes ?? new Map()),
     ...noSpaceFindings(input.movement),
     ...peerLossFindings(capacity.policies),
     ...policyFindings(input, availabilities),

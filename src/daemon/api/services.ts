@@ -234,6 +234,10 @@ async function readStatus(
       ...local.map((disk): [number, Fullness] => [disk.disk_id, fullnessOf(disk)]),
     ]),
     storeStates: storeStatesOf(peer, local),
+    possibleSizes: new Map([
+      ...peer.remoteSizes(),
+      ...local.map((disk): [number, number] => [disk.disk_id, disk.enlarged_size ?? 0]),
+    ]),
     self: peer.peerId,
     ...own,
     presenceOf: id => peer.presenceOf(id),

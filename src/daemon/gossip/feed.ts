@@ -136,7 +136,7 @@ export class GossipFeed {
       data_version: peer.dataVersion ?? '',
       disks: disks.map(disk => ({
         id: disk.disk_id,
-        size_bytes: sizes.get(disk.disk_id) ?? 0,
+        size_bytes: disk.enlarged_size ?? sizes.get(disk.disk_id) ?? 0,
         used_bytes: disk.stats.used_bytes ?? 0,
         free_bytes: disk.stats.writable_bytes ?? 0,
         state: disk.state,

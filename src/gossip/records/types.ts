@@ -26,6 +26,7 @@ export type Fullness = 'no' | 'data' | 'tables'
 /** The status of one of the publisher's disks. */
 export interface DigestDisk {
   id: number
+  /** More than the size in the cluster state if the disk was enlarged and can be resized. */
   size_bytes: number
   used_bytes: number
   /** What clients may still write. Both figures are 0 if the store is not open. */

@@ -18,7 +18,7 @@ test('a typo suggests the nearest harmless command', () => {
 })
 
 test('a typo never suggests a destructive command', () => {
-  for (const line of ['disk resize', 'disk move', 'dsk remove', 'disk train'])
+  for (const line of ['disk rename', 'disk move', 'dsk remove', 'disk train'])
     assert.is(suggest(line), 'shoal disk --help lists the disk commands')
   assert.is(suggest('volume select'), 'shoal volume --help lists the volume commands')
   assert.is(suggest('detatch db'), 'shoal --help lists all commands')

@@ -78,6 +78,8 @@ methods! {
     "disk.list" => ListDisks(Empty) -> Vec<LocalDisk>;
     /// Starts a scrub of everything on one disk of this peer.
     "disk.check" => CheckDisk(DiskParams) -> StartedScrub;
+    /// Grows a running store into its enlarged disk. Sends `task` events while it extends a file.
+    "disk.resize" => ResizeDisk(ResizeDiskParams) -> ResizedDisk;
     /// Closes a store and erases its superblock.
     "disk.remove" => RemoveDisk(DiskParams) -> Empty;
     /// Attaches a volume as a block device, and replies when the device serves I/O.

@@ -143,6 +143,16 @@ pub struct DiskParams {
     pub disk_id: DiskId,
 }
 
+/// The parameters of `disk.resize`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct ResizeDiskParams {
+    /// A disk of this peer.
+    pub disk_id: DiskId,
+    /// For a file only: the size in bytes to extend it to first.
+    pub size: Option<u64>,
+}
+
 /// The parameters of the methods that take only a volume.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]

@@ -27,6 +27,26 @@ pub enum FormatError {
     Io(IoError),
 }
 
+/// Why a store could not grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum GrowError {
+    /// The root could not hold the page references of such a disk.
+    #[error("its store can grow to at most {}MiB", .max_bytes >> 20)]
+    TooLarge {
+        /// The limit of this store.
+        max_bytes: u64,
+    },
+    /// The root is too full for the references of more checksum pages.
+    #[error("its metadata tables are too full")]
+    TablesFull,
+    /// Another growth or a scrub is accessing the superblocks.
+    #[error("its superblocks are being checked or written")]
+    Busy,
+    /// The store is fenced.
+    #[error("its store is fenced")]
+    Fenced,
+}
+
 /// Why a store could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RecoveryError {

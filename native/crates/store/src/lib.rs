@@ -16,6 +16,7 @@
 mod background;
 mod error;
 mod format;
+mod growth;
 mod index;
 mod integrity;
 mod io;
@@ -35,7 +36,7 @@ mod task;
 mod tests;
 mod write;
 
-pub use error::{Damage, FormatError, RecoveryError};
+pub use error::{Damage, FormatError, GrowError, RecoveryError};
 pub use format::Format;
 pub use integrity::scrub::{BadBlock, Scrub, ScrubStats, ScrubStep};
 pub use io::{DiskIo, IoError, IoId, IoKind, Output};

@@ -12,6 +12,7 @@ use shoal_types::{
 };
 
 use crate::background::Background;
+use crate::growth::Growth;
 use crate::integrity::metadata_check::{MetadataCheck, MetadataPart};
 use crate::integrity::repair::Replacement;
 use crate::io::{DiskIo, IoError, IoId, IoKind, Output};
@@ -44,6 +45,8 @@ pub(crate) enum IoUse {
     Check(MetadataPart),
     /// Part of the cluster state.
     Map,
+    /// A superblock copy of a growth.
+    Growth,
     /// One part of a read.
     Data { read: u64, part: usize },
     /// A checksum page that reads are waiting for.
@@ -76,6 +79,7 @@ pub struct Store {
     pub(crate) reads: Reads,
     pub(crate) background: Background,
     pub(crate) check: Option<MetadataCheck>,
+    pub(crate) growth: Option<Growth>,
     pub(crate) map: StateBackup,
     pub(crate) counters: Stats,
     fenced: bool,
@@ -120,6 +124,7 @@ impl Store {
             reads: Reads::default(),
             background: Background::default(),
             check: None,
+            growth: None,
             map: parts.map,
             counters: Stats::default(),
             fenced: false,
@@ -201,6 +206,7 @@ impl Store {
             (IoUse::Meta, Ok(_)) => self.on_meta_io(),
             (IoUse::Job, Ok(_)) => self.on_job_io(),
             (IoUse::Map, Ok(_)) => self.on_map_io(),
+            (IoUse::Growth, Ok(_)) => self.on_growth_io(),
         }
     }
 
@@ -337,7 +343,7 @@ impl Store {
         self.data_log.head.lsn
     }
 
-    /// Returns the disk size for which the store was formatted.
+    /// Returns the disk size for which the store was formatted, or to which it has grown.
     pub fn device_bytes(&self) -> u64 {
         self.layout.device_cells * CELL_BYTES
     }
@@ -387,6 +393,14 @@ impl Store {
         self.next_io += 1;
         self.ios.insert(id, usage);
         self.out.push_back(Output::Io(DiskIo { id: IoId(id), kind }));
+    }
+
+    /// Returns whether the metadata check has a read or repair of a superblock in flight.
+    pub(crate) fn is_checking_superblocks(&self) -> bool {
+        use MetadataPart::{Superblock, SuperblockRewrite};
+        self.ios
+            .values()
+            .any(|io| matches!(io, IoUse::Check(Superblock { .. } | SuperblockRewrite)))
     }
 
     pub(crate) fn now_ms(&self) -> u64 {

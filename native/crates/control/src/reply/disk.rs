@@ -61,6 +61,15 @@ pub struct AddedDisk {
     pub size: u64,
 }
 
+/// The result of `disk.resize`. Both sizes are equal if there was no space to grow into.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct ResizedDisk {
+    /// The previous size of the store in bytes.
+    pub previous_size: u64,
+    /// Its size now.
+    pub size: u64,
+}
+
 /// A disk of this peer and the status of its store.
 #[derive(Clone, Debug, Serialize, TS)]
 pub struct LocalDisk {
@@ -72,6 +81,10 @@ pub struct LocalDisk {
     pub state: StoreStatus,
     /// Why the store failed to open.
     pub reason: Option<String>,
+    /// The size in bytes to which `disk.resize` would grow the store, if its disk was enlarged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub enlarged_size: Option<u64>,
     /// The store's counters. The JSON is `{}` if its thread did not report in time.
     #[serde(serialize_with = "serialize_or_empty")]
     #[ts(type = "Partial<StoreStats>")]

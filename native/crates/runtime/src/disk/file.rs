@@ -31,7 +31,7 @@ pub struct DiskFile {
     file: File,
     /// Whether it is a block device or a file.
     pub kind: DiskKind,
-    /// The size in bytes, rounded down to whole blocks.
+    /// The size in bytes when it was opened, rounded down to whole blocks.
     pub size: u64,
     /// False if the file system lacks `O_DIRECT` (tmpfs). I/O then goes through the page cache, and
     /// `RWF_DSYNC` still makes writes durable.
@@ -100,6 +100,14 @@ impl DiskFile {
     /// Returns the descriptor for io_uring submissions. It is valid as long as `self`.
     pub fn fd(&self) -> RawFd {
         self.file.as_raw_fd()
+    }
+
+    /// Returns the size in bytes that the disk has now, rounded down to whole blocks. Blocks.
+    ///
+    /// # Errors
+    /// The error of the system call.
+    pub fn current_size(&self) -> io::Result<u64> {
+        Ok(size_of_disk(&self.file, self.kind)? & !4095)
     }
 
     /// Reads the 4 KiB at the aligned byte `offset`. Blocks.

@@ -189,7 +189,10 @@ impl Store {
     /// Returns whether the part is still in use. A checkpoint may have replaced it during the read.
     fn is_current(&self, part: MetadataPart) -> bool {
         match part {
-            MetadataPart::Superblock { .. } | MetadataPart::SuperblockRewrite => true,
+            // A repair could overwrite the superblock of a growth with the old one.
+            MetadataPart::Superblock { .. } | MetadataPart::SuperblockRewrite => {
+                self.growth.is_none()
+            }
             MetadataPart::Root { generation, .. } => generation == self.root_generation,
             MetadataPart::IndexPage { id, stored } => self.state.index.image_of(id) == Some(stored),
             MetadataPart::CrcPage { number, stored } => {

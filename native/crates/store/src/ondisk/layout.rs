@@ -30,6 +30,10 @@ pub const MAP_DEVICE_BYTES_MIN: u64 = 64 << 20;
 const MAP_SLOT_CELLS_MIN: u64 = 16;
 const MAP_SLOT_CELLS_MAX: u64 = 16 << 10;
 
+/// A root copy has room for the page references of a disk this many times its size. This is the
+/// ratio on the largest supported disk.
+const DEVICE_BYTES_PER_ROOT_BYTE: u64 = 128 << 10;
+
 /// A contiguous range of cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Region {
@@ -95,6 +99,18 @@ impl Layout {
         let first = meta_log.end().max(map.end()).next_multiple_of(SLOT_CELLS);
         let cells = Region { first, cells: device_cells - 1 - first };
         Ok(Self { device_cells, roots, data_log, meta_log, map, cells })
+    }
+
+    /// Returns the size in bytes to which the disk can grow. The roots keep their size, which allows
+    /// at least 16 times the size at format time.
+    pub fn device_bytes_max(&self) -> u64 {
+        self.root_bytes().saturating_mul(DEVICE_BYTES_PER_ROOT_BYTE).min(DEVICE_BYTES_MAX)
+    }
+
+    /// Returns the layout of this store on a larger disk. Only the allocator's region grows.
+    pub(crate) fn grown(&self, device_cells: u64) -> Self {
+        let cells = Region { cells: device_cells - 1 - self.cells.first, ..self.cells };
+        Self { device_cells, cells, ..*self }
     }
 
     /// Returns the region of copy 0 or 1 of the root with this generation.
@@ -186,6 +202,9 @@ mod tests {
                 let layout = Layout::choose(bytes).unwrap();
                 assert!(layout.is_valid(), "{bytes}: {layout:?}");
                 assert!(layout.cells.cells * 2 > layout.device_cells, "{bytes}: mostly overhead");
+                let limit = layout.device_bytes_max();
+                assert!(limit >= (bytes / 17 * 256).min(DEVICE_BYTES_MAX), "{bytes}: {limit}");
+                assert!(layout.grown(limit / CELL_BYTES).is_valid());
             }
         }
         assert!(Layout::choose(DEVICE_BYTES_MIN - 1).is_err());

@@ -1,7 +1,7 @@
 //! The format of the superblock, which occupies the first and the last cell of the disk
 //! (docs/internals/formats/store.md, "Superblock").
 //!
-//! Only formatting writes it, apart from the repair of a corrupt copy.
+//! Only formatting and growth write it, apart from the repair of a corrupt copy.
 
 use bytes::{BufMut, Bytes};
 use shoal_types::{DiskId, checksum::crc32c};
@@ -30,13 +30,16 @@ const READ_ONLY_KNOWN: u64 = 0;
 /// Compatible feature: the disk has slots for the cluster state.
 const COMPAT_MAP: u64 = 1;
 const CRC_AT: usize = 8;
+/// The offsets of the disk's size and of the length of the allocator's region.
+const DEVICE_CELLS_AT: usize = 96;
+const CELLS_LENGTH_AT: usize = 172;
 
 /// The decoded superblock of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Superblock {
     /// The store's identity.
     pub identity: Identity,
-    /// Of two valid copies, the one with the higher generation applies.
+    /// Of two valid copies, the one with the higher generation applies, and otherwise copy 0.
     pub generation: u64,
     /// Feature bits that a version may ignore if it does not know them.
     pub compat_features: u64,
@@ -99,6 +102,18 @@ impl Superblock {
         out.put_u64_le(self.layout.map.first);
         out.put_u64_le(self.layout.map.cells);
         out.resize(CELL_BYTES as usize, 0);
+        let crc = crc32c(&out);
+        out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
+        Bytes::from(out)
+    }
+
+    /// Returns the valid superblock `image` with the sizes of the grown `layout`. It preserves the
+    /// fields that only a newer version understands.
+    pub(crate) fn resized(image: &[u8], layout: &Layout) -> Bytes {
+        let mut out = image.to_vec();
+        out[DEVICE_CELLS_AT..][..8].copy_from_slice(&layout.device_cells.to_le_bytes());
+        out[CELLS_LENGTH_AT..][..8].copy_from_slice(&layout.cells.cells.to_le_bytes());
+        out[CRC_AT..CRC_AT + 4].fill(0);
         let crc = crc32c(&out);
         out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
         Bytes::from(out)

@@ -54,6 +54,22 @@ impl FreeMap {
         map
     }
 
+    /// Extends the region from `old` to `new`, which starts at the same cell. The new cells are free.
+    pub fn grow(&mut self, old: Region, new: Region) {
+        let slots = new.cells.div_ceil(SLOT_CELLS) as usize;
+        // Cells beyond the end of a region count as used.
+        self.used.resize(slots, u32::MAX);
+        self.any_free.resize(slots.div_ceil(64), 0);
+        self.all_free.resize(slots.div_ceil(64), 0);
+        for slot in (old.cells / SLOT_CELLS) as usize..slots {
+            let cells_before = |end: u64| end.saturating_sub(slot as u64 * SLOT_CELLS);
+            let mask = |end: u64| ((1u64 << cells_before(end).min(SLOT_CELLS)) - 1) as u32;
+            self.used[slot] &= !(mask(new.cells) & !mask(old.cells));
+            self.summarize(slot);
+        }
+        self.free += new.cells - old.cells;
+    }
+
     pub fn free(&self) -> u64 {
         self.free
     }

@@ -24,6 +24,11 @@ impl Space {
         Self { map: FreeMap::new(cells), pinned: PinnedCells::default() }
     }
 
+    /// Adds the cells by which the region has grown.
+    pub fn grow(&mut self, old: Region, new: Region) {
+        self.map.grow(old, new);
+    }
+
     pub fn free(&self) -> u64 {
         self.map.free()
     }

@@ -54,7 +54,7 @@ impl Inspection {
 }
 
 /// Returns a function for `map_err` that names the failed operation and the disk.
-fn cannot(operation: &str, path: &Path) -> impl FnOnce(io::Error) -> ControlError {
+pub(super) fn cannot(operation: &str, path: &Path) -> impl FnOnce(io::Error) -> ControlError {
     move |error| ControlError::io(&format!("cannot {operation} {}", path.display()), &error)
 }
 
@@ -193,11 +193,16 @@ pub(super) fn check_space(path: &Path, file: &File, size: u64) -> Result<(), Con
 fn fill_file(request: &params::AddDiskParams, events: &EventSender) -> io::Result<()> {
     let current_size = std::fs::metadata(&request.path).map_or(0, |meta| meta.len());
     let size = request.size.unwrap_or(0).max(current_size) & !4095;
-    let id = request.path.display().to_string();
-    let mut next_report_ms = 0;
     // Even with `reserve`, formatting writes the logs, on which every acknowledgement waits.
     let filled = if request.reserve { 0 } else { size };
-    prepare_file(&request.path, size, filled, |done, total| {
+    prepare_file(&request.path, size, filled, progress_events(&request.path, events))
+}
+
+/// Returns a function that reports the filling of a file as a task, given its bytes done and total.
+pub(super) fn progress_events(path: &Path, events: &EventSender) -> impl FnMut(u64, u64) {
+    let id = path.display().to_string();
+    let mut next_report_ms = 0;
+    move |done, total| {
         let now_ms = clock::now_ms();
         if done < total && now_ms < next_report_ms {
             return;
@@ -213,7 +218,7 @@ fn fill_file(request: &params::AddDiskParams, events: &EventSender) -> io::Resul
             message: None,
         };
         events.post(Event::Broadcast(ControlEvent::Task(progress)));
-    })
+    }
 }
 
 /// Makes the disk of a removed store blank.
@@ -310,7 +315,8 @@ mod tests {
         std::fs::copy(&path, &copy).unwrap();
         // Without a lock, like a store that was opened through another device.
         let file = std::sync::Arc::new(DiskFile::open_read_only(&path).unwrap());
-        let running = [Medium { identity: store(1), file: std::sync::Arc::downgrade(&file) }];
+        let (weak, sizes) = (std::sync::Arc::downgrade(&file), Default::default());
+        let running = [Medium { identity: store(1), file: weak, sizes }];
         let refusal = |path| inspect(path, &running).err().map(|error| error.code);
         assert_eq!(refusal(&copy), Some(ErrorCode::Refused), "it cannot be distinguished yet");
         format(&path, store(1), 5_000).unwrap();

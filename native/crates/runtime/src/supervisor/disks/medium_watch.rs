@@ -1,5 +1,5 @@
-//! Notices changes that others make to the disk of a running store. Locks keep out only this host's
-//! programs, and only on the same path: another host that sees the disk can still format it.
+//! Notices that the disk of a running store was enlarged or formatted. Locks keep out only this
+//! host's programs, and only on the same path: another host that sees the disk can still format it.
 //!
 //! Worker threads do the reading, because a disk may hang.
 
@@ -24,6 +24,8 @@ pub struct MediumCheck {
     pub medium: Medium,
     /// Another store has been formatted on the disk, or is being formatted.
     pub is_reformatted: bool,
+    /// The disk's size in bytes, if it could be determined.
+    pub device_bytes: Option<u64>,
 }
 
 /// Schedules the checks, at most one at a time for each disk.
@@ -48,11 +50,12 @@ impl MediumWatch {
         }
     }
 
-    /// Ends a check. Returns `false` if its store has been closed meanwhile.
-    pub fn finish(&mut self, check: &MediumCheck, stores: &Stores) -> bool {
+    /// Records the size that a check found. Returns whether its store must be fenced.
+    pub fn finish(&mut self, check: &MediumCheck, stores: &mut Stores) -> bool {
         self.running.remove(&check.disk);
-        let current = stores.get(check.disk).and_then(|entry| entry.medium());
-        current.is_some_and(|current| current.file.ptr_eq(&check.medium.file))
+        let Some(sizes) = stores.sizes_of(&check.medium) else { return false };
+        sizes.device = check.device_bytes.unwrap_or(sizes.device);
+        check.is_reformatted
     }
 }
 
@@ -65,5 +68,6 @@ fn check(medium: Medium) -> MediumCheck {
         Some(Probe::Unfinished) => true,
         _ => false,
     };
-    MediumCheck { disk: medium.identity.disk, medium, is_reformatted }
+    let device_bytes = file.and_then(|file| file.current_size().ok());
+    MediumCheck { disk: medium.identity.disk, medium, is_reformatted, device_bytes }
 }

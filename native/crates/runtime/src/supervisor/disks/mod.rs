@@ -13,6 +13,7 @@ mod memory;
 mod provisioning;
 mod purges;
 mod registration;
+mod resizing;
 mod resyncs;
 pub mod rollback_detection;
 pub mod state_backup;
@@ -38,6 +39,7 @@ pub use memory::DEFAULT_MEMORY_BYTES;
 use provisioning::{ProvisionEvent, Provisioner};
 use purges::{PurgeResult, Purges};
 use registration::{RegistrationEvent, SourceProbe};
+use resizing::{Resize, Resizes};
 pub use resyncs::{ResyncEvent, Resyncs};
 use state_backup::StateBackup;
 pub use store_entry::StoreEntry;
@@ -90,6 +92,7 @@ pub enum DiskEvent {
         succeeded: bool,
     },
     MediumChecked(MediumCheck),
+    ResizeEnded(Box<Resize>),
     PurgeReported(PurgeResult),
     Registration(RegistrationEvent),
     Provision(ProvisionEvent),
@@ -113,6 +116,7 @@ pub struct Disks {
     purges: Purges,
     hotplug: HotplugWatch,
     watch: MediumWatch,
+    resizes: Resizes,
 }
 
 impl Disks {
@@ -125,6 +129,7 @@ impl Disks {
             purges: Purges::new(context.clone()),
             hotplug: HotplugWatch::new(),
             watch: MediumWatch::default(),
+            resizes: Resizes::default(),
             context,
         }
     }
@@ -176,6 +181,11 @@ impl Disks {
                 self.health.on_proposed(disk, succeeded, &self.stores);
             }
             DiskEvent::MediumChecked(check) => self.on_medium_checked(&check),
+            DiskEvent::ResizeEnded(resize) => {
+                if let Some((disk, size_bytes)) = self.resizes.finish(*resize, &mut self.stores) {
+                    self.report_size(disk, size_bytes);
+                }
+            }
             DiskEvent::PurgeReported(result) => self.purges.on_reported(result),
             DiskEvent::Registration(event) => {
                 registration::handle(&self.context, event, &mut self.stores, &self.backup);
@@ -249,6 +259,7 @@ impl Disks {
     fn on_resized(&self, disk: DiskId, size_bytes: u64, result: ProposalResult) {
         match result {
             Ok(Ok(_)) => {
+                self.stores.redistribute_memory();
                 let message = format!("{disk} changed size; its share of the data is adjusted");
                 self.context.record_disk_event(disk, Severity::Info, "disk_resized", message);
             }
@@ -260,10 +271,7 @@ impl Disks {
     }
 
     fn on_medium_checked(&mut self, check: &MediumCheck) {
-        if !self.watch.finish(check, &self.stores) {
-            return;
-        }
-        if check.is_reformatted {
+        if self.watch.finish(check, &mut self.stores) {
             self.stores.send(check.disk, StoreMessage::Fence);
             self.on_fenced(check.disk, "it was formatted through another path or by another host");
         }
@@ -360,6 +368,15 @@ impl Disks {
     /// Handles `disk.add`.
     pub fn add(&mut self, request: params::AddDiskParams, responder: Responder<reply::AddedDisk>) {
         self.provisioner.add(request, responder, &self.stores);
+    }
+
+    /// Handles `disk.resize`.
+    pub fn resize(
+        &mut self,
+        request: &params::ResizeDiskParams,
+        responder: Responder<reply::ResizedDisk>,
+    ) {
+        self.resizes.start(request, responder, &self.context, &self.stores);
     }
 
     /// Handles `disk.remove`.

@@ -62,6 +62,17 @@ pub struct Medium {
     pub identity: Identity,
     /// Only the store's thread keeps the disk open and locked.
     pub file: Weak<DiskFile>,
+    pub sizes: MediumSizes,
+}
+
+/// The sizes of a store and its disk, in bytes.
+#[derive(Clone, Copy, Default)]
+pub struct MediumSizes {
+    pub store: u64,
+    /// The size to which the store can grow.
+    pub store_max: u64,
+    /// The size of the disk at the last check.
+    pub device: u64,
 }
 
 /// What the supervisor learns about a store when it starts to serve.
@@ -141,6 +152,16 @@ impl StoreEntry {
     /// Returns the disk of a store that is running and not fenced.
     pub(super) fn medium(&self) -> Option<&Medium> {
         self.medium.as_ref().filter(|_| self.sender.is_some() && !self.has_failed())
+    }
+
+    pub(super) fn sizes_mut(&mut self) -> Option<&mut MediumSizes> {
+        self.medium.as_mut().map(|medium| &mut medium.sizes)
+    }
+
+    /// Returns the size to which the store can grow now, if its disk was enlarged.
+    pub fn enlarged_bytes(&self) -> Option<u64> {
+        let MediumSizes { store, store_max, device } = self.medium()?.sizes;
+        Some(device.min(store_max)).filter(|usable| *usable > store)
     }
 
     /// Returns what the store's recovery had to read.

@@ -25,7 +25,7 @@ use super::discovery::DiskSearch;
 use super::registration::{Candidate, Reformat, RegistrationEvent, Reply, Verdict};
 use super::rollback_detection::LogMarks;
 use super::state_backup;
-use super::store_entry::{Medium, Retry, Serving};
+use super::store_entry::{Medium, MediumSizes, Retry, Serving};
 use crate::disk::{DiskFile, probe_disk};
 use crate::net::{AddressBook, Dialer, LinkMessage, Links, ReplyPort};
 use crate::os::clock;
@@ -225,11 +225,13 @@ impl StoreStartup {
         let position = Arc::new(AtomicU64::new(store.log_position()));
         let pgs = state.pgs.iter().map(|(pg, _)| *pg).collect();
         let file = Arc::new(file);
-        let medium = Medium { identity: *store.identity(), file: Arc::downgrade(&file) };
+        let (size_bytes, store_max) = (store.device_bytes(), store.device_bytes_max());
+        let sizes = MediumSizes { store: size_bytes, store_max, device: file.size };
+        let medium = Medium { identity: *store.identity(), file: Arc::downgrade(&file), sizes };
         let opened = OpenedStore {
             disk,
             uuid: store.identity().store_uuid,
-            size_bytes: store.device_bytes(),
+            size_bytes,
             log_position: position.clone(),
             serving: Serving { sender: sender.clone(), medium, figures, is_fit, pgs },
             deleted_layers: state.deleted_layers.iter().map(|(_, layer)| *layer).collect(),

@@ -23,7 +23,7 @@ use tracing::{info, warn};
 use super::discovery::{DiskSearch, ScanCache, identity_of};
 use super::memory;
 use super::rollback_detection::LogMarkWriter;
-use super::store_entry::{Medium, Retry, Serving, StoreEntry, StoreState};
+use super::store_entry::{Medium, MediumSizes, Retry, Serving, StoreEntry, StoreState};
 use super::store_startup::StoreStartup;
 use crate::net::LinkMessage;
 use crate::os::clock;
@@ -121,6 +121,13 @@ impl Stores {
     /// Returns the disks of the stores that are running and not fenced.
     pub(super) fn media(&self) -> Vec<Medium> {
         self.entries.values().filter_map(StoreEntry::medium).cloned().collect()
+    }
+
+    /// Returns the recorded sizes of `medium`, unless its store has been closed or fenced.
+    pub(super) fn sizes_of(&mut self, medium: &Medium) -> Option<&mut MediumSizes> {
+        let entry = self.get_mut(medium.identity.disk)?;
+        entry.medium().filter(|current| current.file.ptr_eq(&medium.file))?;
+        entry.sizes_mut()
     }
 
     /// Sends a message to a store. It is dropped if the store is not running.
@@ -421,8 +428,8 @@ impl Stores {
         memory::needed_bytes(self.disk_sizes().values().sum())
     }
 
-    /// Called whenever a store opens or closes, so that their sum stays within the peer's budget.
-    fn redistribute_memory(&self) {
+    /// Called whenever a store opens, grows or closes, to keep their sum within the peer's budget.
+    pub(super) fn redistribute_memory(&self) {
         for (disk, budget) in self.budgets() {
             self.send(disk, StoreMessage::Budget(budget));
         }

@@ -54,6 +54,7 @@ impl Supervisor {
             Request::CheckDisk(params, to) => {
                 to.answer(integrity.check_disk(params.disk_id, disks.stores()))
             }
+            Request::ResizeDisk(params, to) => disks.resize(&params, to),
             Request::RemoveDisk(params, to) => disks.remove(params.disk_id, to),
             Request::Attach(params, to) => devices.attach(params, to),
             Request::Detach(params, to) => devices.detach(&params, to, heads),

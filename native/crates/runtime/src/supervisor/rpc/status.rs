@@ -49,6 +49,7 @@ impl<'a> Reporter<'a> {
                 path: entry.path().to_owned(),
                 state: entry.status(),
                 reason: entry.failure_reason().map(str::to_owned),
+                enlarged_size: entry.enlarged_bytes(),
                 stats: report.as_ref().map(store_stats),
                 scrub: report.as_ref().and_then(scrub_progress),
                 checks: self.integrity.pending_checks(disk),

@@ -7,7 +7,7 @@ use std::sync::mpsc::SyncSender;
 use bytes::Bytes;
 use shoal_engine::member::{JoinFailure, ResyncNeeded};
 use shoal_meta::state::DiskClass;
-use shoal_store::{BadBlock, Budget, MapOrder, MapRefused, Stats};
+use shoal_store::{BadBlock, Budget, GrowError, MapOrder, MapRefused, Stats};
 use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, Request, StoreError, VolumeId};
 
 use super::join_clock::RunningJoin;
@@ -35,6 +35,8 @@ pub enum StoreMessage {
     Class(DiskClass),
     /// The store's new memory budget.
     Budget(Budget),
+    /// Grows the store into its enlarged disk. The answer follows once that is durable.
+    Grow { device_bytes: u64, answer: SyncSender<Result<(), GrowError>> },
     /// Queues a scrub.
     Scrub(ScrubRequest),
     /// Replaces the set of lost blocks for which this store holds a current replica.

@@ -21,11 +21,12 @@ mod verification;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use bytes::Bytes;
 use shoal_engine::member::{Member, MemberEvent, MemberOutput, ReplyTo};
-use shoal_store::{BadBlock, DiskIo, Output, Store};
+use shoal_store::{BadBlock, DiskIo, GrowError, Output, Store};
 use shoal_types::buffer::BufferPool;
 use shoal_types::{DiskId, Reply, Request};
 
@@ -82,7 +83,9 @@ pub(crate) struct StoreThread {
     slow_ssd: Option<SlowSsdDetector>,
     join_clock: JoinClock,
     verification: VerificationTimers,
-    stopping: Option<std::sync::mpsc::SyncSender<()>>,
+    /// Receives the result of the growth in progress.
+    growing: Option<SyncSender<Result<(), GrowError>>>,
+    stopping: Option<SyncSender<()>>,
     /// The start of the current event-loop iteration.
     now_us: u64,
     conn_events: Vec<ConnEvent>,
@@ -136,6 +139,7 @@ impl StoreThread {
             slow_ssd: None,
             join_clock: JoinClock::default(),
             verification: VerificationTimers::default(),
+            growing: None,
             stopping: None,
             now_us: clock::now_us(),
             conn_events: Vec::new(),
@@ -294,6 +298,10 @@ impl StoreThread {
                 self.throttle.note(&views);
                 self.member_events.extend(views.into_iter().map(MemberEvent::View));
             }
+            StoreMessage::Grow { device_bytes, answer } => match self.store.grow(device_bytes) {
+                Ok(()) => self.growing = Some(answer),
+                Err(error) => drop(answer.send(Err(error))),
+            },
             StoreMessage::Scrub(request) => self.scrubs.add(request),
             StoreMessage::WatchLost(blocks) => self.lost.watch(blocks),
             StoreMessage::SaveMap { order, body } => {
@@ -491,6 +499,9 @@ impl StoreThread {
                     self.member_events.push(MemberEvent::Store { token, result });
                 }
             }
+        }
+        if let Some(answer) = self.growing.take_if(|_| !self.store.is_growing()) {
+            let _ = answer.send(if self.store.is_fenced() { Err(GrowError::Fenced) } else { Ok(()) });
         }
         if self.store.is_fenced() && !self.fence_reported {
             self.fence_reported = true;
