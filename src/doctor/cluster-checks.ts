@@ -4,7 +4,8 @@ import { defaultMinInSync } from '../common/defaults.ts'
 import { isLoopback } from '../common/host-port.ts'
 import type { Layer } from '../common/os/device-stack.ts'
 import { formatSize } from '../common/units.ts'
-import { type ClusterState, type PolicyRecord, width } from '../data/state.ts'
+import type { NarrowPath } from '../data/protocol.ts'
+import { type ClusterState, type PolicyRecord, peerName, width } from '../data/state.ts'
 import type { FailedLink } from './attempts.ts'
 import { type Check, finding, ok } from './check.ts'
 
@@ -26,6 +27,7 @@ export interface ClusterFacts {
   /** The local disks, and the devices and files beneath them. */
   layers: readonly Layer[]
   failedLinks: readonly FailedLink[]
+  narrowPaths: readonly NarrowPath[]
 }
 
 /** Runs the checks of this peer, followed by those of each policy. */
@@ -37,6 +39,7 @@ export function clusterChecks(facts: ClusterFacts): Check[] {
     checkAllocation(facts),
     checkAddresses(facts),
     checkLinks(facts),
+    checkMtu(facts),
   ]
   return [...checks, ...facts.state.policies.flatMap(policy => policyChecks(policy, facts))]
 }
@@ -124,6 +127,18 @@ function checkLinks({ failedLinks }: ClusterFacts): Check {
   const failures = failedLinks.map(({ peer, role, why }) => `the ${role} port of ${peer} (${why})`)
   const next = 'check firewalls and name resolution, and net.listen and net.advertise on that peer'
   return finding('warn', 'links', `cannot connect to ${failures.join(', ')}`, next)
+}
+
+function checkMtu({ state, narrowPaths }: ClusterFacts): Check {
+  if (narrowPaths.length === 0) return ok('path MTU', 'no path to a peer drops large packets')
+  const names = narrowPaths.map(({ peer }) => peerName(state, peer)).join(', ')
+  const mtu = Math.min(...narrowPaths.map(path => path.mtu))
+  return finding(
+    'error',
+    'path MTU',
+    `large packets to or from ${names} are dropped, but packets of ${mtu} bytes pass`,
+    `set the same MTU on all interfaces and switch ports of the path, or lower that of the hosts to ${mtu}`,
+  )
 }
 
 /** Remote peers cannot connect to a peer that advertises only loopback addresses. */

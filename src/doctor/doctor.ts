@@ -76,12 +76,13 @@ async function runClusterChecks(
   machine: Machine,
   self: number,
 ): Promise<Check[]> {
-  const [state, data, disks, status, failedLinks] = await Promise.all([
+  const [state, data, disks, status, failedLinks, narrowPaths] = await Promise.all([
     init.cluster.state(),
     init.cluster.data.request('status.get', {}),
     init.cluster.data.request('disk.list', {}),
     init.status(),
     init.cluster.state().then(tryLinks),
+    init.cluster.data.request('net.check_mtu', {}),
   ])
   const files = new Map<number, number>()
   const exposedFiles: string[] = []
@@ -92,7 +93,7 @@ async function runClusterChecks(
     if ((file.mode & 0o077) !== 0) exposedFiles.push(disk.path)
   }
   const facts = {
-    ...{ state, self, files, exposedFiles, failedLinks },
+    ...{ state, self, files, exposedFiles, failedLinks, narrowPaths },
     layers: (await Promise.all(disks.map(disk => layersOf(disk.path)))).flat(),
     hypervisor: machine.hypervisor,
     memoryBytes: data.budget.bytes ?? 0,

@@ -70,6 +70,8 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'status.get': { elsewhere: true },
   'metrics.get': {},
   'slow.list': { limit: 20 },
+  'disk.resize': { disk_id: 3, size: 2 ** 32 },
+  'net.check_mtu': {},
   shutdown: { deadline_ms: 30_000 },
 }
 

@@ -179,6 +179,7 @@ export class PretendData {
         })),
     'disk.check': () => ({ scrub: 2 ** 48 + 1 }),
     'disk.resize': () => ({ previous_size: 2 ** 31, size: 2 ** 31 }),
+    'net.check_mtu': () => [],
     'disk.remove': () => ({}),
     'volume.attach': params => this.#attachDevice(params),
     'volume.detach': ({ volume }) => {

@@ -12,7 +12,7 @@ import {
   peerName,
   width,
 } from '../../data/state.ts'
-import { capacityView, type PolicyCapacity } from '../capacity/capacity-view.ts'
+import { capacityView, type DiskCapacity, type PolicyCapacity } from '../capacity/capacity-view.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
 import { joinTasks } from '../tasks/join-tasks.ts'
 import { bytesPerMember, rebuildId } from '../tasks/movement.ts'
@@ -136,16 +136,11 @@ export function clusterStatus(input: StatusInput): StatusView {
   const findings = [
     ...voterFindings(state, input.self, input.presenceOf, input.addresses),
     ...(input.ownFindings ?? []),
-    ...peerFindings(state),
+    ...peerFindings(state, input.self),
     ...blockedIoFindings(state, input.presenceOf),
     ...cutOffFindings(state),
     ...silentPeerFindings(input),
-    ...missingDiskFindings(state),
-    ...unreportedDiskFindings(state),
-    ...diskFindings(state),
-    ...reportedDiskFindings(input),
-    ...nearlyFullFindings(state, capacity.disks, input.fullness),
-    ...enlargedDiskFindings(state, input.possibleSizes ?? new Map()),
+    ...allDiskFindings(input, capacity.disks),
     ...noSpaceFindings(input.movement),
     ...peerLossFindings(capacity.policies),
     ...policyFindings(input, availabilities),
@@ -195,6 +190,18 @@ export function clusterStatus(input: StatusInput): StatusView {
   }
 }
 
+function allDiskFindings(input: StatusInput, capacities: readonly DiskCapacity[]): Finding[] {
+  const { state } = input
+  return [
+    ...missingDiskFindings(state),
+    ...unreportedDiskFindings(state),
+    ...diskFindings(state),
+    ...reportedDiskFindings(input),
+    ...nearlyFullFindings(state, capacities, input.fullness),
+    ...enlargedDiskFindings(state, input.possibleSizes ?? new Map()),
+  ]
+}
+
 function volumeCounts(
   { state, presenceOf }: StatusInput,
   availabilities: Availability[],
@@ -213,11 +220,19 @@ function worst(healths: Health[]): Health {
   return healths.includes('warn') ? 'warn' : 'ok'
 }
 
-function peerFindings(state: ClusterState): Finding[] {
+function peerFindings(state: ClusterState, self: number | null): Finding[] {
   return state.peers
     .filter(peer => peer.state === 'down')
     .filter(peer => !hasMissingDisks(state, peer.id))
-    .map(peer => downFinding(state, peer))
+    .map(peer => (peer.id === self ? ownDownFinding(peer) : downFinding(state, peer)))
+}
+
+/** The local peer is evidently running, so starting it is not the advice. */
+const checkOwnNetwork = "if this persists, check this peer's network: shoal doctor"
+
+function ownDownFinding({ name }: PeerRecord): Finding {
+  const message = `peer ${name} is running, but the cluster considers it down`
+  return { health: 'warn', code: 'peer_down', message, next: checkOwnNetwork }
 }
 
 /** Once a peer's replicas are being rebuilt elsewhere, starting it is no longer the advice. */
@@ -292,21 +307,22 @@ function diskFindings(state: ClusterState): Finding[] {
 }
 
 function policyFindings(
-  { state, presenceOf, movement }: StatusInput,
+  { state, presenceOf, movement, self }: StatusInput,
   availabilities: readonly Availability[],
 ): Finding[] {
   const lacksSpace = movement.some(task => task.id === rebuildId && task.state === 'no_space')
   return state.policies.flatMap((policy, i) => {
     const availability = availabilities[i]!
+    const advice = () => adviceFor(state, policy, lacksSpace, self)
     if (availability.state === 'blocked') {
       const lost = lostWritesFinding(state, policy)
       if (lost) return [lost]
       // The `io_waits` finding covers this case, and adds that reads are blocked too.
       const isReported = blockingPeers(state, policy, presenceOf).length > 0
-      return isReported ? [] : [blockedFinding(state, policy, availability, lacksSpace)]
+      return isReported ? [] : [blockedFinding(state, policy, availability, advice())]
     }
     if (availability.state === 'degraded')
-      return [degradedFinding(state, policy, availability, lacksSpace)]
+      return [degradedFinding(state, policy, availability, advice())]
     if (availability.state === 'empty') return [emptyFinding(policy)]
     return []
   })
@@ -316,7 +332,7 @@ function blockedFinding(
   state: ClusterState,
   policy: PolicyRecord,
   { unreadable }: Availability,
-  lacksSpace: boolean,
+  advice: string,
 ): Finding {
   const reads =
     unreadable === 0
@@ -328,7 +344,7 @@ function blockedFinding(
     message:
       `${volumesText(state, policy)}: writes are blocked, fewer than ${policy.min_in_sync} replicas are ` +
       `available and in sync; ${reads}`,
-    next: adviceFor(state, policy, lacksSpace),
+    next: advice,
   }
 }
 
@@ -338,7 +354,7 @@ function degradedFinding(
   state: ClusterState,
   policy: PolicyRecord,
   { short }: Availability,
-  lacksSpace: boolean,
+  advice: string,
 ): Finding {
   const { pgs } = policy
   const isJoining = pgs.some(pg => pg.joining !== null)
@@ -348,7 +364,7 @@ function degradedFinding(
     message:
       `${volumesText(state, policy)}: ${short} of ${pgs.length} placement groups have ` +
       `fewer than ${width(policy)} replicas available and in sync`,
-    next: isJoining ? waitForResync : adviceFor(state, policy, lacksSpace),
+    next: isJoining ? waitForResync : advice,
   }
 }
 
@@ -365,7 +381,7 @@ function emptyFinding(policy: PolicyRecord): Finding {
  * Returns the step that restores the policy's missing replicas, as far as it can be determined.
  * `lacksSpace` means that the rebuild has stopped, so waiting would not help.
  */
-function adviceFor(state: ClusterState, policy: PolicyRecord, lacksSpace: boolean): string {
+function adviceFor(state: ClusterState, policy: PolicyRecord, lacksSpace: boolean, self: number | null): string {
   const away = downDisks(state)
   const missing = new Set<number>()
   for (const { members, in_sync } of policy.pgs) {
@@ -381,7 +397,9 @@ function adviceFor(state: ClusterState, policy: PolicyRecord, lacksSpace: boolea
     else if (peer && peer.state !== 'in') names.add(peer.name)
     else if (disk.state === 'down') down.push(disk.id)
   }
+  const isSelfDown = names.delete(peerName(state, self))
   if (names.size > 0) return `start shoal on ${[...names].sort().join(', ')}`
+  if (isSelfDown) return checkOwnNetwork
   if (down.length > 0) return `check the disks that are down: ${down.join(', ')}`
   if (lacksSpace) return makeRoomAdvice
   if (isRebuilding) return 'wait for the replicas to be rebuilt on other disks'

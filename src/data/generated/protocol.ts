@@ -264,6 +264,8 @@ export type DataMethods = {
   'disk.list': { params: Empty; result: Array<LocalDisk> }
   /** Starts a scrub of everything on one disk of this peer. */
   'disk.check': { params: DiskParams; result: StartedScrub }
+  /** Grows a running store into its enlarged disk. Sends `task` events while it extends a file. */
+  'disk.resize': { params: ResizeDiskParams; result: ResizedDisk }
   /** Closes a store and erases its superblock. */
   'disk.remove': { params: DiskParams; result: Empty }
   /** Attaches a volume as a block device, and replies when the device serves I/O. */
@@ -287,6 +289,8 @@ export type DataMethods = {
   'device.list': { params: Empty; result: Array<ServedDevice> }
   /** Returns the status of this peer's stores, heads and joining members. */
   'status.get': { params: GetStatusParams; result: DataStatus }
+  /** Exchanges frames of data size with the other peers, and lists the paths that drop them. */
+  'net.check_mtu': { params: Empty; result: Array<NarrowPath> }
   /** Returns the metrics of the data process. */
   'metrics.get': { params: Empty; result: Metrics }
   /** Lists the slowest recent operations, slowest first. */
@@ -499,6 +503,8 @@ export type LocalDisk = {
   state: StoreStatus
   /** Why the store failed to open. */
   reason: string | null
+  /** The size in bytes to which `disk.resize` would grow the store, if its disk was enlarged. */
+  enlarged_size?: number
   /** The store's counters. The JSON is `{}` if its thread did not report in time. */
   stats: Partial<StoreStats>
   /** The scrub that is running. */
@@ -529,6 +535,14 @@ export type MemoryBudget = {
 export type Metrics = {
   /** The metrics in the Prometheus text format. */
   text: string
+}
+
+/** A network path that drops the packets that TCP sends on it, but passes smaller ones. */
+export type NarrowPath = {
+  /** The peer at the other end. */
+  peer: PeerId
+  /** A packet size that passes, in bytes. */
+  mtu: number
 }
 
 /** A message for the operator. Programs must not parse `message` or `subject`. */
@@ -707,6 +721,22 @@ export type RejectionReason =
       /** The peers that block the upgrade. */
       peers: Array<PeerId>
     }
+
+/** The parameters of `disk.resize`. */
+export type ResizeDiskParams = {
+  /** A disk of this peer. */
+  disk_id: DiskId
+  /** For a file only: the size in bytes to extend it to first. */
+  size: number | null
+}
+
+/** The result of `disk.resize`. Both sizes are equal if there was no space to grow into. */
+export type ResizedDisk = {
+  /** The previous size of the store in bytes. */
+  previous_size: number
+  /** Its size now. */
+  size: number
+}
 
 /** The parameters of `cluster.recover_from_disks`. */
 export type RestoreClusterParams = {
@@ -1058,7 +1088,15 @@ export type StoreStats = {
 }
 
 /** The state of a store. Only an `open` store is fully in service. */
-export type StoreStatus = 'opening' | 'open' | 'unfit' | 'failed' | 'stalled' | 'slow' | 'fenced'
+export type StoreStatus =
+  | 'opening'
+  | 'open'
+  | 'unfit'
+  | 'failed'
+  | 'stalled'
+  | 'slow'
+  | 'no_space'
+  | 'fenced'
 
 /** The progress of a long operation. */
 export type TaskProgress = {

@@ -222,6 +222,14 @@ export class NetCluster {
     for (const here of one) for (const there of other) this.cutBoth(here, there)
   }
 
+  /** Sets the MTU of a peer's interface and of its bridge port, which silently drops larger frames. */
+  setMtu(name: string, own: number, port = own): void {
+    const { namespace } = this.peer(name)
+    // Segmentation offload would let oversized frames pass.
+    ip('-n', namespace, 'link', 'set', 'eth0', 'mtu', `${own}`, 'gso_max_segs', '1')
+    ip('link', 'set', `${this.#tag}v${name.slice(1)}`, 'mtu', `${port}`)
+  }
+
   /** Restores all links. */
   heal(): void {
     for (const peer of this.peers) inside(peer, 'iptables', '-w', '-F', 'INPUT')

@@ -71,6 +71,7 @@ const clusterFindings = (
     exposedFiles: [],
     layers: [],
     failedLinks: [],
+    narrowPaths: [],
     ...more,
   }
   return clusterChecks(facts).filter(check => check.result !== 'ok')

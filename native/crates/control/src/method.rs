@@ -101,6 +101,8 @@ methods! {
     "device.list" => ListDevices(Empty) -> Vec<ServedDevice>;
     /// Returns the status of this peer's stores, heads and joining members.
     "status.get" => GetStatus(GetStatusParams) -> DataStatus;
+    /// Exchanges frames of data size with the other peers, and lists the paths that drop them.
+    "net.check_mtu" => CheckMtu(Empty) -> Vec<NarrowPath>;
     /// Returns the metrics of the data process.
     "metrics.get" => GetMetrics(Empty) -> Metrics;
     /// Lists the slowest recent operations, slowest first.

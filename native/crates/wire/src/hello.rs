@@ -68,6 +68,8 @@ pub enum Purpose {
     Api,
     /// A non-member presents a join token.
     Join,
+    /// Pings that test the network path.
+    Probe,
 }
 
 impl Purpose {
@@ -79,6 +81,7 @@ impl Purpose {
             Self::Meta => Gate::META,
             Self::Api => Gate::API,
             Self::Join => Gate::JOIN,
+            Self::Probe => Gate::PROBE,
         }
     }
 
@@ -98,6 +101,7 @@ impl Purpose {
             Self::Meta => (3, DiskId(0)),
             Self::Api => (4, DiskId(0)),
             Self::Join => (5, DiskId(0)),
+            Self::Probe => (6, DiskId(0)),
         }
     }
 
@@ -108,6 +112,7 @@ impl Purpose {
             3 => Self::Meta,
             4 => Self::Api,
             5 => Self::Join,
+            6 => Self::Probe,
             value => return Err(Malformed::Value { field: "purpose", value: value.into() }),
         };
         if disk != DiskId(0) {

@@ -305,7 +305,7 @@ impl Receiver {
                 let reason = GoawayReason::decode(frame.meta).map_err(LinkError::Hello)?;
                 self.goaway = Some(reason);
             }
-            (Some(_), Kind::Ping) => service::pong(pending, frame.header.request_id),
+            (Some(_), Kind::Ping) => service::pong(pending, frame.header.request_id, frame.meta),
             (Some(greeting), kind) => {
                 handler.frame(greeting, frame).map_err(LinkError::Message)?;
                 if matches!(kind, Kind::Join | Kind::JoinReply) {

@@ -63,10 +63,10 @@ pub fn ping(out: &mut Outgoing, request_id: u64) {
     out.push(Header::new(Kind::Ping, request_id), &[]).expect("an empty frame fits");
 }
 
-/// Appends the reply to the ping with `request_id`.
-pub fn pong(out: &mut Outgoing, request_id: u64) {
+/// Appends the reply to the ping with `request_id` and `padding`.
+pub fn pong(out: &mut Outgoing, request_id: u64, padding: &[u8]) {
     let header = Header { flags: flags::REPLY, ..Header::new(Kind::Pong, request_id) };
-    out.push(header, &[]).expect("an empty frame fits");
+    out.push(header, padding).expect("a pong has the limit of a ping");
 }
 
 /// Appends an opaque message of kind `Raft`, `Meta` or `Api`. A message longer than
@@ -205,7 +205,7 @@ mod tests {
     fn ping_and_pong_have_no_meta() {
         let mut out = Outgoing::new();
         ping(&mut out, 5);
-        pong(&mut out, 5);
+        pong(&mut out, 5, &[]);
         goaway(&mut out, GoawayReason::Idle);
         let bytes = out.to_vec();
         let mut decoder = FrameDecoder::new(Gate::META, BufferPool::new(0));

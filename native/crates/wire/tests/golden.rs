@@ -226,7 +226,7 @@ fn frames() {
         header_and_meta(|out| out.push(Header::new(Kind::Raft, 3), b"opaque").expect("fits"));
     lines.push(("raft".into(), raft));
     lines.push(("ping".into(), header_and_meta(|out| service::ping(out, 4))));
-    lines.push(("pong".into(), header_and_meta(|out| service::pong(out, 4))));
+    lines.push(("pong".into(), header_and_meta(|out| service::pong(out, 4, &[]))));
     let goaway = header_and_meta(|out| service::goaway(out, GoawayReason::Removed));
     lines.push(("goaway-removed".into(), goaway));
     let lines: Vec<_> = lines.iter().map(|(name, hex)| (name.as_str(), hex.clone())).collect();

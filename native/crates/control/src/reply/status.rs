@@ -7,6 +7,15 @@ use ts_rs::TS;
 
 use super::{LocalDisk, ServedDevice};
 
+/// A network path that drops the packets that TCP sends on it, but passes smaller ones.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct NarrowPath {
+    /// The peer at the other end.
+    pub peer: PeerId,
+    /// A packet size that passes, in bytes.
+    pub mtu: u16,
+}
+
 /// The status of the data process.
 #[derive(Clone, Debug, Serialize, TS)]
 pub struct DataStatus {

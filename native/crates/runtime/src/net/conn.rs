@@ -256,7 +256,7 @@ impl FrameDecoder<'_> {
                 ConnEvent::Reply { conn, owner, request_id, reply }
             }
             Kind::Ping => {
-                service::pong(self.outgoing, wire_id);
+                service::pong(self.outgoing, wire_id, frame.meta);
                 return Ok(());
             }
             kind => {

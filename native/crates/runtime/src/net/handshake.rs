@@ -24,6 +24,8 @@ const IO_TIMEOUT: Duration = Duration::from_secs(3);
 /// The total time allowed for the frame that follows the hello. Without it, a client could hold a
 /// handshake slot indefinitely by trickling bytes.
 const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(5);
+/// The padding of a probe. It needs several packets of the largest size on a jumbo frame network.
+const PROBE_BYTES: usize = 24 << 10;
 
 /// The reason why a handshake failed.
 #[derive(Debug, thiserror::Error)]
@@ -150,13 +152,13 @@ impl Handshake {
         }
     }
 
-    /// Sends one small frame. Blocks.
+    /// Sends one frame without a payload. Blocks.
     ///
     /// # Errors
     /// If encryption or the write fails.
     pub fn send(&mut self, kind: Kind, meta: &[u8]) -> Result<(), HandshakeError> {
         let mut frames = Outgoing::new();
-        frames.push(Header::new(kind, 0), meta).expect("greetings are short");
+        frames.push(Header::new(kind, 0), meta).expect("greetings and pings are short");
         self.link.seal(&frames, &mut self.out)?;
         self.flush()
     }
@@ -189,6 +191,22 @@ impl Handshake {
                 }
             }
         }
+    }
+
+    /// Exchanges a ping and a pong of the size of block data. A path that passes only small packets
+    /// may carry a handshake and consensus, but no I/O. Blocks.
+    ///
+    /// # Errors
+    /// [`HandshakeError::TooSlow`] after three seconds, or the connection's error.
+    pub fn ping(mut self) -> Result<(), HandshakeError> {
+        self.send(Kind::Ping, &[0; PROBE_BYTES])?;
+        self.receive_within(Kind::Pong, IO_TIMEOUT).map(drop)
+    }
+
+    /// Answers pings until the remote side closes the connection, for at most five seconds. Blocks.
+    pub fn answer_pings(mut self) {
+        // The link itself answers them. Only the remote side needs to know the outcome.
+        let _ = self.receive(Kind::Pong);
     }
 
     fn read(&mut self) -> Result<(), HandshakeError> {

@@ -1,8 +1,9 @@
 //! The TCP options that both ends set on a peer connection.
 
 use std::io;
-use std::net::TcpStream;
-use std::os::fd::AsRawFd;
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::{AsRawFd, FromRawFd};
+use std::time::Duration;
 
 /// Data that stays unacknowledged for this long closes the connection. Otherwise the retransmission
 /// backoff would grow to two minutes, and leave a recovered network unused.
@@ -26,6 +27,36 @@ pub fn set_options(socket: &TcpStream) -> io::Result<()> {
     tcp(libc::TCP_USER_TIMEOUT, UNACKNOWLEDGED_MAX_MS)
 }
 
+/// Opens a connection on which neither side sends packets of more than `mtu` bytes. The segment size
+/// must be set before connecting, which the standard library does not allow. Blocks.
+///
+/// # Errors
+/// The error of a system call; `EINPROGRESS` after `timeout`.
+pub fn connect_with_mtu(to: SocketAddr, mtu: u16, timeout: Duration) -> io::Result<TcpStream> {
+    let (family, header_bytes) =
+        if to.is_ipv4() { (libc::AF_INET, 40) } else { (libc::AF_INET6, 60) };
+    // SAFETY: the call takes no pointers.
+    let fd = unsafe { libc::socket(family, libc::SOCK_STREAM | libc::SOCK_CLOEXEC, 0) };
+    if fd < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the descriptor is new, and has no other owner.
+    let socket = unsafe { TcpStream::from_raw_fd(fd) };
+    set(&socket, libc::IPPROTO_TCP, libc::TCP_MAXSEG, libc::c_int::from(mtu) - header_bytes)?;
+    socket.set_write_timeout(Some(timeout))?;
+    // The layouts of `sockaddr_in` and `sockaddr_in6`, from ip(7) and ipv6(7).
+    let mut raw = [(family as u16).to_ne_bytes(), to.port().to_be_bytes()].concat();
+    match to {
+        SocketAddr::V4(to) => raw.extend([&to.ip().octets()[..], &[0; 8]].concat()),
+        SocketAddr::V6(to) => {
+            raw.extend([&[0; 4][..], &to.ip().octets(), &to.scope_id().to_ne_bytes()].concat());
+        }
+    }
+    // SAFETY: the kernel copies `raw.len()` bytes, and needs no alignment.
+    let status = unsafe { libc::connect(fd, raw.as_ptr().cast(), raw.len() as libc::socklen_t) };
+    if status == 0 { Ok(socket) } else { Err(io::Error::last_os_error()) }
+}
+
 fn set(
     socket: &TcpStream,
     level: libc::c_int,
@@ -38,4 +69,21 @@ fn set(
         libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const value).cast(), length)
     };
     if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_connection_with_a_limited_mtu_reaches_its_address() {
+        // A machine may lack IPv6.
+        for listener in ["127.0.0.1:0", "[::1]:0"].into_iter().flat_map(TcpListener::bind) {
+            let to = listener.local_addr().unwrap();
+            let socket = connect_with_mtu(to, 1280, Duration::from_secs(60)).unwrap();
+            assert_eq!(socket.peer_addr().unwrap(), to);
+        }
+    }
 }

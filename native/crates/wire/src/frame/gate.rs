@@ -34,6 +34,8 @@ impl Gate {
     pub const META: Self = Self::service(&[Kind::Meta]);
     /// Either side of an API connection.
     pub const API: Self = Self::service(&[Kind::Api]);
+    /// Either side of a connection that only tests the network path.
+    pub const PROBE: Self = Self::service(&[]);
 
     pub(crate) const fn of(kinds: &[Kind]) -> Self {
         let mut bits = 0;

@@ -1,5 +1,8 @@
 //! The frame types and their size limits, which apply to both sending and receiving.
 
+/// The limit on the padding of a ping or pong.
+const PADDING_BYTES_MAX: u32 = 64 << 10;
+
 /// The type of a frame. The numbers are part of the wire format and are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
@@ -12,9 +15,9 @@ pub enum Kind {
     Join = 3,
     /// A `join::JoinReply`.
     JoinReply = 4,
-    /// A liveness probe without a meta section.
+    /// A probe of the connection. Its meta section is padding.
     Ping = 5,
-    /// The reply to a ping, with the same request ID.
+    /// The reply to a ping, with the same request ID and padding.
     Pong = 6,
     /// The sender is about to close the connection: `service::GoawayReason`.
     Goaway = 7,
@@ -61,7 +64,7 @@ impl Kind {
             Self::Hello | Self::HelloReply | Self::Join | Self::JoinReply | Self::Goaway => {
                 GREETING_BYTES_MAX
             }
-            Self::Ping | Self::Pong => 0,
+            Self::Ping | Self::Pong => PADDING_BYTES_MAX,
             Self::Request => REQUEST_META_BYTES_MAX,
             Self::Reply => REPLY_META_BYTES_MAX,
             Self::Raft | Self::Meta | Self::Api => SERVICE_BYTES_MAX,

@@ -51,7 +51,7 @@ impl AcceptHandler for ConnectionRouter {
     fn serves(&self, purpose: Purpose) -> bool {
         match purpose {
             Purpose::Replication(disk) => self.stores.get(disk).is_some(),
-            Purpose::Raft | Purpose::Meta | Purpose::Api => true,
+            Purpose::Raft | Purpose::Meta | Purpose::Api | Purpose::Probe => true,
             Purpose::Join => false,
         }
     }
@@ -68,7 +68,7 @@ impl AcceptHandler for ConnectionRouter {
             Purpose::Raft | Purpose::Meta | Purpose::Api => {
                 self.meta.send(MetaMessage::Accepted(established));
             }
-            Purpose::Join => {}
+            Purpose::Join | Purpose::Probe => {}
         }
     }
 

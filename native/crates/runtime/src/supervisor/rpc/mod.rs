@@ -6,6 +6,7 @@ mod bench;
 #[cfg(test)]
 mod golden_tests;
 mod liveness_events;
+mod path_mtu;
 mod peer_queries;
 mod state;
 mod status;
@@ -65,6 +66,7 @@ impl Supervisor {
             Request::DeleteExport(params, to) => exports::delete(context, &params, to, heads),
             Request::ListDevices(_, to) => to.answer(Ok(devices.list(reporter.head_lines()))),
             Request::GetStatus(params, to) => self.peer_queries.status(&params, to, &reporter),
+            Request::CheckMtu(_, to) => path_mtu::check(context, to),
             Request::GetMetrics(_, to) => {
                 to.answer(Ok(reply::Metrics { text: reporter.metrics_text() }))
             }

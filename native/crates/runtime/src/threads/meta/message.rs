@@ -3,7 +3,6 @@
 
 use std::sync::mpsc::SyncSender;
 
-use shoal_engine::insync::Probe;
 use shoal_meta::hex::{Hex, ProposalId};
 use shoal_meta::service::ReportKind;
 use shoal_meta::state::{ClusterState, Command};
@@ -39,7 +38,9 @@ pub enum MetaMessage {
     /// A dial by this thread has finished.
     Dialled { peer: PeerId, purpose: Purpose, result: Result<Box<Established>, DialError> },
     /// The leader's probe of a disk has finished.
-    Probed { disk: DiskId, probe: Probe },
+    Probed { disk: DiskId, started_ms: u64, result: Result<(), DialError> },
+    /// The leader's probe of another voter has finished.
+    VoterProbed { round: u64, is_timeout: bool },
     /// Closes the connections to peers that have left the cluster.
     MembersChanged,
     /// Closes all connections, because the identity that this peer presents has changed.

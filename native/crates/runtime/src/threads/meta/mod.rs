@@ -4,6 +4,7 @@
 
 mod cluster_file;
 mod handle;
+mod link_check;
 mod message;
 mod peer_message;
 mod peers;

@@ -11,12 +11,13 @@ use shoal_meta::hex::{Hex, ProposalId};
 use shoal_meta::log_store::{DirLog, FsDir, LogError, LogStore};
 use shoal_meta::raft::{self, Fatal};
 use shoal_meta::service::{MetaService, Now, Output, ServiceConfig, ServiceInit, TickSchedule};
-use shoal_meta::state::{Branch, ClusterState};
+use shoal_meta::state::{Branch, ClusterState, Command, Severity};
 use shoal_types::{DiskId, PeerId};
 use shoal_wire::hello::Purpose;
 use shoal_wire::identity::PublicKey;
 
 use super::handle::{Done, MetaError, MetaShared, Proposed, Service};
+use super::link_check::LinkCheck;
 use super::peer_message::PeerMessage;
 use super::peers::{Incoming, MetaPeers};
 use super::state_cache::{StateCache, load_cached};
@@ -54,6 +55,7 @@ pub struct MetaThread {
     events: Vec<ConnEvent>,
     cache: StateCache,
     unreachable: UnreachableDisks,
+    link_check: LinkCheck,
     contact_at_ms: u64,
     stop_request: Option<SyncSender<()>>,
     stopping: Option<SyncSender<()>>,
@@ -87,6 +89,7 @@ impl MetaThread {
             events: Vec::new(),
             cache,
             unreachable: UnreachableDisks::default(),
+            link_check: LinkCheck::default(),
             contact_at_ms: 0,
             stop_request: None,
             stopping: None,
@@ -242,8 +245,11 @@ impl MetaThread {
             MetaMessage::Report { disk, kind } => {
                 self.drive(|service| service.report(disk, kind, now()));
             }
-            MetaMessage::Probed { disk, probe } => {
-                self.drive(|service| service.record_probe(disk, probe, now()));
+            MetaMessage::Probed { disk, started_ms, result } => {
+                self.on_probed(disk, started_ms, result);
+            }
+            MetaMessage::VoterProbed { round, is_timeout } => {
+                self.on_voter_probed(round, is_timeout)
             }
             MetaMessage::SendToPeer { to, message } => {
                 self.queries.send(clock::now_us(), to, message, &mut self.conns);
@@ -511,26 +517,80 @@ impl MetaThread {
         }
     }
 
-    /// Probes a disk for the leader by connecting to its store.
-    fn probe(&self, disk: DiskId, peer: PeerId) {
-        let inbox: Sender<MetaMessage> = self.inbox.sender();
-        let done = move |probe| inbox.send(MetaMessage::Probed { disk, probe });
+    /// Probes a disk for the leader by exchanging frames of data size with its store.
+    fn probe(&mut self, disk: DiskId, peer: PeerId) {
+        let (inbox, started_ms): (Sender<MetaMessage>, _) = (self.inbox.sender(), clock::now_ms());
+        let done = move |result| inbox.send(MetaMessage::Probed { disk, started_ms, result });
         if (self.start.has_store)(disk) {
-            return done(Probe::Reached);
+            done(Ok(()));
+        } else {
+            self.probe_peer(peer, Purpose::Replication(disk), done);
         }
+        self.probe_voters(started_ms);
+    }
+
+    fn probe_peer(
+        &self,
+        peer: PeerId,
+        purpose: Purpose,
+        done: impl FnOnce(Result<(), DialError>) + Send + 'static,
+    ) {
         match self.start.book.peer(peer) {
-            Some(address) => {
-                let target = DialTarget { address, purpose: Purpose::Replication(disk) };
-                self.start.dialer.dial(target, move |result| {
-                    done(match result {
-                        Ok(_) => Probe::Reached,
-                        Err(error) if error.is_refused => Probe::Refused,
-                        Err(_) => Probe::Failed,
-                    });
-                });
-            }
-            None => done(Probe::Failed),
+            Some(address) => self.start.dialer.probe(DialTarget { address, purpose }, done),
+            None => done(Err(DialError::other("no address is known"))),
         }
+    }
+
+    fn on_probed(&mut self, disk: DiskId, started_ms: u64, result: Result<(), DialError>) {
+        let probe = match result {
+            Ok(()) => Probe::Reached,
+            Err(error) if error.is_refused => Probe::Refused,
+            Err(error) if error.is_timeout && !self.link_check.confirms_timeout(started_ms) => {
+                Probe::Unknown
+            }
+            Err(_) => Probe::Failed,
+        };
+        self.drive(|service| service.record_probe(disk, probe, now()));
+    }
+
+    fn probe_voters(&mut self, round: u64) {
+        let others = self.shared.update(|slot| {
+            let service = slot.as_deref()?;
+            let voters = service.state()?.voters().voters.iter().copied();
+            Some(voters.filter(|voter| *voter != service.peer()).collect::<Vec<_>>())
+        });
+        let others = others.unwrap_or_default();
+        if !self.link_check.begin_round(others.len(), round) {
+            return;
+        }
+        for voter in others {
+            let inbox: Sender<MetaMessage> = self.inbox.sender();
+            self.probe_peer(voter, Purpose::Probe, move |result| {
+                let is_timeout = result.is_err_and(|error| error.is_timeout);
+                inbox.send(MetaMessage::VoterProbed { round, is_timeout });
+            });
+        }
+    }
+
+    fn on_voter_probed(&mut self, round: u64, is_timeout: bool) {
+        if !self.link_check.record(round, is_timeout, clock::now_ms()) {
+            return;
+        }
+        self.drive(|service| {
+            let own = service.state().and_then(|state| state.peers().get(&service.peer()));
+            let Some(name) = own.map(|peer| peer.name.clone()) else { return Ok(()) };
+            if !service.hand_over_leadership(now())? {
+                return Ok(());
+            }
+            let message = format!(
+                "{name} cannot exchange data with any other voter and gives up the leadership; \
+                 check its network link and MTU there: shoal doctor"
+            );
+            tracing::warn!("{message}");
+            let (code, subject) = ("leader_link_failed".to_owned(), format!("peer {name}"));
+            let event = Command::RecordEvent { severity: Severity::Error, code, message, subject };
+            service.propose(Hex(random::bytes()), event, now())
+        });
     }
 }
 

@@ -1,0 +1,31 @@
+//! Serves `net.check_mtu` for `shoal doctor`. Worker threads probe the network path to each other
+//! peer, which takes several seconds if it is faulty.
+
+use std::thread;
+
+use shoal_control::{Responder, reply};
+use shoal_meta::state::MemberState;
+
+use crate::supervisor::Context;
+
+/// The limit on peers per request. A fault at this peer's own link shows on any of them.
+const PEERS_MAX: usize = 64;
+
+pub(super) fn check(context: &Context, responder: Responder<Vec<reply::NarrowPath>>) {
+    let me = context.peer_id();
+    let addresses: Option<Vec<_>> = context.meta.read(|state| {
+        let members = state.peers().values().filter(|peer| peer.state != MemberState::Out);
+        let others = members.filter(|peer| Some(peer.id) != me);
+        others.filter_map(|peer| context.book.peer(peer.id)).take(PEERS_MAX).collect()
+    });
+    let start = |address: crate::net::PeerAddress| {
+        let (dialer, peer) = (context.dialer.clone(), address.peer);
+        thread::spawn(move || {
+            dialer.find_smaller_mtu(address).map(|mtu| reply::NarrowPath { peer, mtu })
+        })
+    };
+    let probes: Vec<_> = addresses.into_iter().flatten().map(start).collect();
+    thread::spawn(move || {
+        responder.answer(Ok(probes.into_iter().filter_map(|probe| probe.join().ok()?).collect()));
+    });
+}
