@@ -18,8 +18,11 @@ export type DiskSpaces = ReadonlyMap<number, DiskSpace>
 export const nearlyFullRatio = 0.8
 /** No replica is assigned to a disk that it would fill beyond this. The rest is left to clients. */
 export const movementFullRatio = 0.9
-/** The fill at which even the copies that were already assigned to a disk are suspended. */
-export const suspendRatio = 0.95
+/**
+ * The fill at which even the copies that were already assigned to a disk are suspended. Reports lag,
+ * so the store itself stops them at 95 %. This is lower, so that such a copy is not started again.
+ */
+export const suspendRatio = 0.94
 
 /** Returns the space that a store reported, or null if it is not open and has reported none. */
 export function reportedSpace(used = 0, free = 0): DiskSpace | null {

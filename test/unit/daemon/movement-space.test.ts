@@ -201,8 +201,8 @@ space('copies that were assigned are suspended when clients fill the disk, but n
       return command.type === 'pg_cancel_join' ? `cancel ${command.pg.index}` : command.type
     })
   }
-  assert.equal(steps(0.94), ['join 1,2'])
-  assert.equal(steps(0.96), ['cancel 0', 'join 2'])
+  assert.equal(steps(0.93), ['join 1,2'])
+  assert.equal(steps(0.945), ['cancel 0', 'join 2'])
   const { room } = movementBudget(state, filledTo(0.5, 0.5, 0.5))
   assert.ok(room.get(1)! - room.get(3)! > capacityBytes / 64, 'both new replicas reserve space')
 })

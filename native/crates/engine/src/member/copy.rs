@@ -7,8 +7,8 @@
 use shoal_types::buffer::AlignedBuf;
 use shoal_types::message::{CopyBlock, CopyEntry};
 use shoal_types::{
-    BLOCK_BYTES, BlockState, CopyItem, LayerId, PgEpoch, PgId, Refusal, Request, StoreOp, Version,
-    VolumeId, checksum, mutant,
+    BLOCK_BYTES, BlockState, CopyItem, LayerId, PgEpoch, PgId, Refusal, Request, StoreError,
+    StoreOp, Version, VolumeId, checksum, mutant,
 };
 
 use super::api::{JoinFailure, JoinPhase};
@@ -131,6 +131,10 @@ impl Member {
     pub(super) fn store_copy(&mut self, pg: PgId, run: CopyRun, blocks: Vec<CopyBlock>) {
         let first = run.span().0;
         let resync = self.resyncs.get_mut(&pg).expect("resync exists");
+        // The leader assigns new replicas by an estimate of their size.
+        if self.is_nearly_full && resync.full && resync.out_at == PgEpoch::ZERO {
+            return self.fail_join(pg, JoinFailure::Store(StoreError::NoSpace));
+        }
         let mut items = Vec::with_capacity(blocks.len());
         let is_sparse = run.mask.count_ones() as usize * 2 < blocks.len();
         for (i, copied) in blocks.into_iter().enumerate() {

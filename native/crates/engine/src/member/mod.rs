@@ -84,6 +84,8 @@ pub struct Member {
     disconnected: FastSet<DiskId>,
     free_blocks: u32,
     map_epoch: MapEpoch,
+    /// The remaining space is left to clients and to the replicas that the store already holds.
+    is_nearly_full: bool,
     out: Vec<MemberOutput>,
 }
 
@@ -139,6 +141,7 @@ impl Member {
             remote_calls: Slab::default(),
             disconnected: FastSet::default(),
             free_blocks: 0,
+            is_nearly_full: false,
             map_epoch: MapEpoch::ZERO,
             out: Vec::new(),
         };
@@ -182,6 +185,11 @@ impl Member {
     /// acknowledgement reports it to the head.
     pub fn set_free_blocks(&mut self, free_blocks: u32) {
         self.free_blocks = free_blocks;
+    }
+
+    /// Sets whether the store is too full for new replicas, whose joins then fail with `NoSpace`.
+    pub fn set_nearly_full(&mut self, is_nearly_full: bool) {
+        self.is_nearly_full = is_nearly_full;
     }
 
     /// Sets the topology map epoch that the member returns in reply to a ping.

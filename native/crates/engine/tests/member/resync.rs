@@ -56,6 +56,36 @@ fn a_resync_starts_with_leftovers_and_preserves_live_writes() {
     assert!(matches!(done, MemberOutput::JoinDone { source: S, .. }), "{done:?}");
 }
 
+#[test]
+fn a_nearly_full_store_stops_a_new_replica_but_not_one_that_it_held() {
+    for (out_at, is_stopped) in [(0, true), (4, false)] {
+        let mut harness = Harness::new(true);
+        harness.member.set_nearly_full(true);
+        let (epoch, out_at) = (PgEpoch(8), PgEpoch(out_at));
+        let joining = Some(pg::Joining { disk: ME, join_at: epoch, out_at, full: true });
+        let view = PgView { pg: PG, epoch, in_sync: vec![S], joining, members: vec![ME, S] };
+        harness.event(MemberEvent::View(view));
+        let (heads, layers) = (vec![(V, HeadEpoch(5))], vec![(V, LAYER)]);
+        harness.answer(Reply::JoinOpened { heads, layers, marks: vec![], more: false });
+        while let Some((_, op)) = harness.ops.first() {
+            harness.store(Ok(match op {
+                StoreOp::Unsettled { .. } => StoreReply::Unsettled { entries: vec![], more: false },
+                StoreOp::Changed { .. } => StoreReply::Changed { entries: vec![], more: false },
+                _ => StoreReply::Done,
+            }));
+        }
+        let (version, stamp) = (Version::new(2, 2), PgEpoch(2));
+        let entry = message::CopyEntry { volume: V, layer: LAYER, block: 0, mask: 1, stamp };
+        harness.answer(Reply::CopyList { entries: vec![entry], more: false });
+        let block = message::CopyBlock { version, stamp, state: BlockState::Zero };
+        harness.answer(Reply::CopyBlocks { blocks: vec![block] });
+        let no_space = JoinFailure::Store(StoreError::NoSpace);
+        let is_failure = |output: &MemberOutput| matches!(output, MemberOutput::JoinFailed { reason, .. } if *reason == no_space);
+        assert_eq!(harness.other.iter().any(is_failure), is_stopped);
+        assert_eq!(harness.ops.is_empty(), is_stopped);
+    }
+}
+
 /// The cluster has forgotten the volume. A source listed its layer earlier, and its last head is
 /// still finishing a write.
 #[test]

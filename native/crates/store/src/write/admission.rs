@@ -64,6 +64,11 @@ impl Store {
         (self.state.space.free() + reclaimable).saturating_sub(taken)
     }
 
+    /// Returns an upper bound of [`Self::free_blocks_soft`] on an empty store.
+    pub fn capacity_blocks(&self) -> u64 {
+        self.layout.cells.cells - self.soft_reserve()
+    }
+
     pub(crate) fn soft_reserve(&self) -> u64 {
         self.layout.cells.cells / SOFT_RESERVE_SHARE
     }

@@ -54,6 +54,9 @@ use crate::os::clock;
 use crate::ring::Tag;
 use crate::ring::{Completion, Mailbox, Reactor};
 
+/// New replicas leave this fraction of a disk free (docs/operating/capacity.md, "Thresholds").
+const NEARLY_FULL_DIVISOR: u64 = 20;
+
 /// Delivers a store's notices to the supervisor. It must not block.
 pub(crate) type NoticeSink = Arc<dyn Fn(DiskId, StoreNotice) + Send + Sync>;
 
@@ -298,10 +301,7 @@ impl StoreThread {
                 self.throttle.note(&views);
                 self.member_events.extend(views.into_iter().map(MemberEvent::View));
             }
-            StoreMessage::Grow { device_bytes, answer } => match self.store.grow(device_bytes) {
-                Ok(()) => self.growing = Some(answer),
-                Err(error) => drop(answer.send(Err(error))),
-            },
+            StoreMessage::Grow { device_bytes, answer } => self.grow(device_bytes, answer),
             StoreMessage::Scrub(request) => self.scrubs.add(request),
             StoreMessage::WatchLost(blocks) => self.lost.watch(blocks),
             StoreMessage::SaveMap { order, body } => {
@@ -328,12 +328,7 @@ impl StoreThread {
                 &mut self.reactor,
                 &mut self.link_events,
             ),
-            StoreMessage::Fence => {
-                // The supervisor knows the reason, so no notice follows.
-                self.fence_reported = true;
-                self.member_events.push(MemberEvent::StoreFenced);
-                self.store.fence();
-            }
+            StoreMessage::Fence => self.fence(),
             StoreMessage::MembersChanged => self.conns.close_revoked(),
             StoreMessage::Report { layers, answer } => {
                 let _ = answer.send(self.report(&layers));
@@ -342,6 +337,20 @@ impl StoreThread {
                 self.store.close();
                 self.stopping = Some(answer);
             }
+        }
+    }
+
+    fn fence(&mut self) {
+        // The supervisor knows the reason, so no notice follows.
+        self.fence_reported = true;
+        self.member_events.push(MemberEvent::StoreFenced);
+        self.store.fence();
+    }
+
+    fn grow(&mut self, device_bytes: u64, answer: SyncSender<Result<(), GrowError>>) {
+        match self.store.grow(device_bytes) {
+            Ok(()) => self.growing = Some(answer),
+            Err(error) => drop(answer.send(Err(error))),
         }
     }
 
@@ -415,6 +424,8 @@ impl StoreThread {
     fn run_member(&mut self) {
         let free_blocks = self.store.free_blocks_soft().min(u64::from(u32::MAX));
         self.member.set_free_blocks(free_blocks as u32);
+        self.member
+            .set_nearly_full(free_blocks * NEARLY_FULL_DIVISOR <= self.store.capacity_blocks());
         let mut events = std::mem::take(&mut self.member_events);
         let mut outputs = std::mem::take(&mut self.member_outputs);
         for event in events.drain(..) {
@@ -501,7 +512,8 @@ impl StoreThread {
             }
         }
         if let Some(answer) = self.growing.take_if(|_| !self.store.is_growing()) {
-            let _ = answer.send(if self.store.is_fenced() { Err(GrowError::Fenced) } else { Ok(()) });
+            let _ =
+                answer.send(if self.store.is_fenced() { Err(GrowError::Fenced) } else { Ok(()) });
         }
         if self.store.is_fenced() && !self.fence_reported {
             self.fence_reported = true;
