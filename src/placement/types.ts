@@ -87,6 +87,7 @@ export type WarningCode =
   | 'holes'
   | 'slow_disk'
   | 'no_eligible_disk'
+  | 'no_space'
 
 /** A problem that does not prevent planning. `subject` is a policy, or a disk for `slow_disk`. */
 export interface PlanWarning {

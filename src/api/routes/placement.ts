@@ -85,6 +85,7 @@ const WarningCode = Type.Enum([
   'holes',
   'slow_disk',
   'no_eligible_disk',
+  'no_space',
 ])
 
 const PlanSchema = Type.Object({

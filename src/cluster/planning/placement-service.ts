@@ -12,13 +12,15 @@ import {
   type TreeNode,
   treeOf,
 } from '../../placement/index.ts'
+import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
+import { noSpaceWarnings } from '../capacity/plan-fit.ts'
 import { commandsFor } from './change-commands.ts'
 import { refuseShortPolicy, rethrowPlacementError } from './placement-errors.ts'
 import { planInput, topologyOf } from './placement-input.ts'
 import { applyChange, type PolicyChange, type TopologyChange } from './topology-change.ts'
 
-/** Returns the last reported used bytes per disk ID. Disks without a report are absent. */
-export type UsedBytes = () => Promise<ReadonlyMap<number, number>>
+/** Returns the last reported space of the disks. */
+export type ReadSpaces = () => Promise<DiskSpaces>
 
 /** Options for `PlacementService.change`. */
 export interface ChangeOptions {
@@ -31,20 +33,20 @@ export interface ChangeOptions {
 /** Plans and commits topology changes. `self` is the name of the local peer. */
 export class PlacementService {
   readonly #cluster: ClusterPort
-  readonly #usedBytes: UsedBytes
+  readonly #spaces: ReadSpaces
   readonly #self: string
 
-  constructor(cluster: ClusterPort, usedBytes: UsedBytes, self: string) {
+  constructor(cluster: ClusterPort, spaces: ReadSpaces, self: string) {
     this.#cluster = cluster
     this.#self = self
-    this.#usedBytes = usedBytes
+    this.#spaces = spaces
   }
 
   /** Returns the movement and capacity that `change` would result in, without committing it. */
   async preview(change: TopologyChange, bytesPerSecond: number | null): Promise<CapacityOutput> {
     const state = await this.#cluster.state()
-    const used = await this.#usedBytes()
-    return planCapacity(applyChange(state, change, this.#self), used, bytesPerSecond)
+    const spaces = await this.#spaces()
+    return planCapacity(applyChange(state, change, this.#self), spaces, bytesPerSecond)
   }
 
   /**
@@ -58,7 +60,7 @@ export class PlacementService {
   ): Promise<CapacityOutput> {
     const state = await this.#cluster.state()
     const after = applyChange(state, change, this.#self)
-    const plan = await planCapacity(after, await this.#usedBytes(), bytesPerSecond)
+    const plan = await planCapacity(after, await this.#spaces(), bytesPerSecond)
     if (change.type === 'policy_set' && affectsMembers(change.change) && !mayBeShort) {
       const name = change.change.name ?? change.policy
       refuseShortPolicy(plan.warnings, name, name)
@@ -74,7 +76,7 @@ export class PlacementService {
   /** Returns the tree of zones, racks, peers and disks, with names instead of peer IDs. */
   async tree(): Promise<TreeNode[]> {
     const state = await this.#cluster.state()
-    const topology = topologyOf(state, await this.#usedBytes())
+    const topology = topologyOf(state, usedBytesOf(await this.#spaces()))
     const tables = state.policies
       .filter(policy => policy.pgs.length > 0)
       .map(policy =>
@@ -105,16 +107,18 @@ function affectsMembers(change: PolicyChange): boolean {
 
 async function planCapacity(
   state: ClusterState,
-  used: ReadonlyMap<number, number>,
+  spaces: DiskSpaces,
   bytesPerSecond: number | null,
 ): Promise<CapacityOutput> {
-  const usedBytes = state.disks.reduce((sum, disk) => sum + (used.get(disk.id) ?? 0), 0)
+  const usedBytes = state.disks.reduce((sum, disk) => sum + (spaces.get(disk.id)?.used ?? 0), 0)
   const options = {
     bytesPerSecond: bytesPerSecond ?? CAPACITY_DEFAULTS.bytesPerSecond,
     usedBytes,
   }
   const input = planInput(state)
-  return withNames(state, await capacityOffLoop(input, options).catch(rethrowPlacementError))
+  const plan = await capacityOffLoop(input, options).catch(rethrowPlacementError)
+  const warnings = [...plan.warnings, ...noSpaceWarnings(state, plan.policies, spaces)]
+  return withNames(state, { ...plan, warnings })
 }
 
 /** Replaces the policy and peer IDs in the output of placement by names. */

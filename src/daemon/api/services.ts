@@ -4,7 +4,7 @@
 
 import type { Services } from '../../api/services.ts'
 import { Capacity } from '../../cluster/capacity/capacity.ts'
-import { type DiskSpaces, reportedSpace, usedBytesOf } from '../../cluster/capacity/disk-space.ts'
+import { type DiskSpaces, reportedSpace } from '../../cluster/capacity/disk-space.ts'
 import { type Fullness, fullnessOf } from '../../cluster/health/disk-findings.ts'
 import { type FlapBackoff, flapBackoffs } from '../../cluster/health/resync-backoff.ts'
 import type { SmartData } from '../../cluster/health/smart-findings.ts'
@@ -80,7 +80,7 @@ export function buildServices(init: ServicesInit): Services {
   const backoffs = (state: ClusterState) =>
     flapBackoffs(state, clock.nowMs(), config['reconcile.hold_back_max'])
   const access = accessServices(init)
-  const placement = new PlacementService(cluster, () => spaces().then(usedBytesOf), self.peerName)
+  const placement = new PlacementService(cluster, spaces, self.peerName)
   const diskHealth = healthMonitor(init, placement)
   const status = () =>
     readStatus(cluster, peer, movement, backoffs, localFacts(init, access.remote, diskHealth))
