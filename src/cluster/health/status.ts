@@ -249,7 +249,7 @@ function downFinding(state: ClusterState, peer: PeerRecord): Finding {
     health: 'warn',
     code: 'peer_down',
     message: `peer ${name} is down${detail}`,
-    next: `${start}; if it is permanently lost: shoal peer remove ${name}`,
+    next: `${start}; if it is permanently lost: shoal peer remove ${name} --force`,
   }
 }
 
@@ -381,7 +381,12 @@ function emptyFinding(policy: PolicyRecord): Finding {
  * Returns the step that restores the policy's missing replicas, as far as it can be determined.
  * `lacksSpace` means that the rebuild has stopped, so waiting would not help.
  */
-function adviceFor(state: ClusterState, policy: PolicyRecord, lacksSpace: boolean, self: number | null): string {
+function adviceFor(
+  state: ClusterState,
+  policy: PolicyRecord,
+  lacksSpace: boolean,
+  self: number | null,
+): string {
   const away = downDisks(state)
   const missing = new Set<number>()
   for (const { members, in_sync } of policy.pgs) {

@@ -5,6 +5,8 @@ import { formatDamage } from '../../cli/format/scrub.ts'
 
 export default class VolumeShow extends ShoalCommand {
   static override summary = 'Show a volume'
+  static override description =
+    'With both --layout and --damage, the JSON output has the keys layout and damage.'
   static override examples = [
     '<%= config.bin %> volume show db0',
     '<%= config.bin %> volume show db0 --layout',
@@ -22,18 +24,16 @@ export default class VolumeShow extends ShoalCommand {
   async run(): Promise<void> {
     const { args, flags } = await this.parse(VolumeShow)
     const params = { name: args.name }
-    if (flags.layout) {
-      const layout = await this.client(flags).call('volume.layout', { params })
-      this.print(flags.json, layout, () => formatLayout(layout))
-      return
+    const api = this.client(flags)
+    const layout = flags.layout ? await api.call('volume.layout', { params }) : null
+    const damage = flags.damage ? await api.call('volume.damage', { params }) : null
+    if (layout || damage) {
+      const scrub = damage && (await api.call('volume.scrubbed', { params, query: {} }))
+      const parts = () => [layout && formatLayout(layout), damage && formatDamage(damage, scrub)]
+      const value = layout && damage ? { layout, damage } : (layout ?? damage)
+      return this.print(flags.json, value, () => parts().filter(Boolean).join('\n\n'))
     }
-    if (flags.damage) {
-      const damage = await this.client(flags).call('volume.damage', { params })
-      const scrub = await this.client(flags).call('volume.scrubbed', { params, query: {} })
-      this.print(flags.json, damage, () => formatDamage(damage, scrub))
-      return
-    }
-    const volume = await this.client(flags).call('volume.show', { params })
+    const volume = await api.call('volume.show', { params })
     this.print(flags.json, volume, () => formatVolume(volume))
   }
 }

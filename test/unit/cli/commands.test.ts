@@ -129,6 +129,11 @@ cli('lists are arrays, objects carry a schema_version', async ({ fixture }) => {
   assert.is(status.schema_version, 1)
 })
 
+cli('volume show accepts --layout together with --damage', async ({ fixture }) => {
+  const { stdout } = await shoal(fixture, 'volume', 'show', 'db', '--layout', '--damage', '--json')
+  assert.equal(Object.keys(JSON.parse(stdout)).sort(), ['damage', 'layout', 'schema_version'])
+})
+
 cli('df, status and policy show agree on the space, and volume list shows its use', async () => {
   const fixture = await startApi(data => {
     data.state = threePeers()

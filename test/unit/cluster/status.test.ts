@@ -277,6 +277,7 @@ status('shows the end of the maintenance window of a down peer', () => {
   })
   const down = found.reasons.find(reason => reason.code === 'peer_down')
   assert.is(down?.message, 'peer p3 is down: maintenance until 2026-01-02T00:00:00.000Z')
+  assert.match(down!.next, /shoal peer remove p3 --force$/)
 })
 
 status('does not advise starting a peer whose disks were given up', () => {
