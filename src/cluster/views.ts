@@ -61,6 +61,8 @@ export interface PolicyView {
   follows_disks: boolean
   /** Whether the leader raises the number of replicas as peers are added. */
   follows_peers: boolean
+  /** The value to which `min_in_sync` rises once enough replicas are in sync, if any. */
+  deferred_min_in_sync: number | null
   blocks_per_extent: number
   volumes: number
   state: PolicyState
@@ -134,6 +136,7 @@ export function policyView(
     pg_count_wanted: recommendedPgCount(state, policy),
     follows_disks: policy.follows_disks,
     follows_peers: policy.id === state.automatic_policy,
+    deferred_min_in_sync: policy.deferred_min_in_sync ?? null,
     blocks_per_extent: policy.blocks_per_extent,
     volumes: volumesOf(state, policy.id).length,
     state: currentState,

@@ -21,6 +21,9 @@ const policyFields = {
   pg_count_wanted: Type.Integer({
     description: 'the PG count that a new policy on these disks would get',
   }),
+  deferred_min_in_sync: Nullable(
+    Type.Integer({ description: 'min_in_sync rises to this once enough replicas are in sync' }),
+  ),
   follows_disks: Type.Boolean({ description: 'pg_count grows automatically as disks are added' }),
   follows_peers: Type.Boolean({ description: 'copies grows to 3 as peers with disks are added' }),
   blocks_per_extent: Type.Integer(),

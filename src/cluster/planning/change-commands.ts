@@ -114,6 +114,10 @@ function policyCommands(state: ClusterState, after: ClusterState): Command[] {
     commands.push({ type: 'grow_policy', policy, expected: before.pg_count, pg_count })
   }
   if (placementOf(updated) !== placementOf(before)) commands.push(placementCommand(updated))
+  if (updated.deferred_min_in_sync !== before.deferred_min_in_sync) {
+    const min_in_sync = updated.deferred_min_in_sync ?? null
+    commands.push({ type: 'defer_min_in_sync', policy: updated.id, min_in_sync })
+  }
   return commands
 }
 

@@ -181,14 +181,14 @@ function withPolicy(state: ClusterState, name: string, change: PolicyChange): Cl
   const found = findPolicy(state, name)
   const copies = change.copies ?? width(found)
   checkPgCount(found, change.pg_count ?? found.pg_count)
+  const { deferred_min_in_sync: _, ...kept } = found
   const changed: PolicyRecord = {
-    ...found,
+    ...kept,
     name: change.name ?? found.name,
     redundancy: change.copies === null ? found.redundancy : { replicas: { copies } },
-    min_in_sync: checkMinInSync(
-      change.min_in_sync ?? adjustedMinInSync(state, found, copies),
-      copies,
-    ),
+    ...(change.min_in_sync === null
+      ? adjustedMinInSync(state, found, copies)
+      : { min_in_sync: checkMinInSync(change.min_in_sync, copies) }),
     failure_domain: change.failure_domain ?? found.failure_domain,
     class: change.class === null ? found.class : change.class === 'any' ? null : change.class,
     reads: change.reads ?? found.reads,

@@ -25,7 +25,7 @@ export function planAutomaticPolicy(state: ClusterState): Command[] {
   const isComplete = policy.pgs.every(pg => pg.in_sync.length >= copies)
   const min_in_sync = isComplete
     ? defaultMinInSync(copies)
-    : adjustedMinInSync(state, policy, copies)
+    : adjustedMinInSync(state, policy, copies).min_in_sync
   if (copies === width(policy) && min_in_sync <= policy.min_in_sync) return []
   const redundancy = { replicas: { copies } }
   const unchanged = { failure_domain: null, class: null, rules: null }

@@ -2,6 +2,7 @@
 // writes.
 import { defaultMinInSync } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
+import type { Command } from '../../data/command.ts'
 import { downDisks } from '../../data/presence.ts'
 import { type ClusterState, type PolicyRecord, width } from '../../data/state.ts'
 import { availabilityOf, volumesOf } from '../views.ts'
@@ -18,23 +19,45 @@ export function checkMinInSync(minInSync: number, copies: number): number {
   })
 }
 
+/** A policy's `min_in_sync`, and the higher value that it gets later, if any. */
+export type MinInSync = Pick<PolicyRecord, 'min_in_sync' | 'deferred_min_in_sync'>
+
 /**
- * Returns the `min_in_sync` that `policy` gets when its number of replicas changes to `copies`.
+ * Returns the minimum of `policy` when its number of replicas becomes `copies`.
  *
  * More replicas raise it to the default of a new policy. If the policy has volumes, it rises only as
- * far as replicas are in sync now; otherwise writes would block until the new replicas are built.
+ * far as replicas are in sync now, and the rest is deferred; otherwise writes would block until the
+ * new replicas are built.
  */
 export function adjustedMinInSync(
   state: ClusterState,
   policy: PolicyRecord,
   copies: number,
-): number {
+): MinInSync {
   const current = Math.min(policy.min_in_sync, copies)
-  if (copies <= width(policy)) return current
+  const isRaising = copies > width(policy) || policy.deferred_min_in_sync !== undefined
+  const wanted = isRaising ? defaultMinInSync(copies) : current
+  const min_in_sync = Math.max(current, highestUnblocked(state, policy, wanted))
+  return min_in_sync < wanted ? { min_in_sync, deferred_min_in_sync: wanted } : { min_in_sync }
+}
+
+/** Returns the commands that raise each deferred minimum as far as that blocks no writes now. */
+export function planMinInSync(state: ClusterState): Command[] {
+  return state.policies.flatMap((policy): Command[] => {
+    const wanted = Math.min(policy.deferred_min_in_sync ?? 0, width(policy))
+    if (wanted <= policy.min_in_sync) return []
+    const min_in_sync = highestUnblocked(state, policy, wanted)
+    if (min_in_sync <= policy.min_in_sync) return []
+    return [{ type: 'set_policy', policy: policy.id, name: null, min_in_sync, reads: null }]
+  })
+}
+
+/** Returns the highest minimum up to `wanted` that blocks no more writes than the current one. */
+function highestUnblocked(state: ClusterState, policy: PolicyRecord, wanted: number): number {
   const [hasVolumes, down] = [volumesOf(state, policy.id).length > 0, downDisks(state)]
   const wouldBlock = (min_in_sync: number) =>
     hasVolumes && availabilityOf({ ...policy, min_in_sync }, down).state === 'blocked'
-  let raised = defaultMinInSync(copies)
-  while (raised > current && wouldBlock(raised)) raised--
-  return Math.max(current, raised)
+  let count = wanted
+  while (count > policy.min_in_sync && wouldBlock(count)) count--
+  return count
 }

@@ -4,7 +4,6 @@ import { ChangeCommand, changeFlags, type PolicyChange } from '../../cli/change-
 import type { ConfirmValues } from '../../cli/confirm.ts'
 import { domains, parseDomainLimits } from '../../cli/parse/domain-limits.ts'
 import { parseNames } from '../../cli/parse/lists.ts'
-import { defaultMinInSync } from '../../common/defaults.ts'
 import { ShoalError } from '../../common/errors.ts'
 
 export default class PolicySet extends ChangeCommand {
@@ -14,8 +13,8 @@ export default class PolicySet extends ChangeCommand {
     'confirmation. A change of --reads applies to each volume from its next attachment; all ' +
     'other changes apply immediately.\n\n' +
     'Increasing --copies also raises --min-in-sync to one less than the new number. If that ' +
-    'would block writes until the new replicas are built, it is raised only as far as replicas ' +
-    'are in sync, and the command prints how to finish the change later.\n\n' +
+    'would block writes until the new replicas are built, the cluster raises it as soon as ' +
+    'enough replicas are in sync.\n\n' +
     'Increasing --groups moves no data: existing volumes keep using the old placement ' +
     'groups, and new volumes use all of them. An explicit count stays fixed. With auto, the ' +
     'count doubles whenever there are enough disks for twice as many.'
@@ -99,11 +98,8 @@ export default class PolicySet extends ChangeCommand {
   async #reportMinInSync(name: string, flags: ClientValues): Promise<void> {
     const policy = await this.client(flags).call('policy.show', { params: { name } })
     this.note(`writes need ${policy.min_in_sync} of ${policy.copies} replicas in sync`)
-    const wanted = defaultMinInSync(policy.copies)
-    if (policy.min_in_sync >= wanted) return
-    this.note(
-      `next: once the new replicas are in sync: shoal policy set ${name} --min-in-sync ${wanted}`,
-    )
+    const deferred = policy.deferred_min_in_sync
+    if (deferred !== null) this.note(`this rises to ${deferred} once enough replicas are in sync`)
   }
 
   async #confirmFewerReplicas(

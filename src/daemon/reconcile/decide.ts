@@ -7,6 +7,7 @@ import {
   flappingDisks,
 } from '../../cluster/health/resync-backoff.ts'
 import { planAutomaticPolicy } from '../../cluster/policies/default-policy.ts'
+import { planMinInSync } from '../../cluster/policies/min-in-sync.ts'
 import type { Command } from '../../data/command.ts'
 import { availableDisks } from '../../data/presence.ts'
 import type { ClusterState } from '../../data/state.ts'
@@ -71,6 +72,7 @@ export function decide(input: ReconcileInput, limits: Limits): Command[] {
     ...tables,
     ...planJoins(afterTables(state, tables), present, delayed, limits),
     ...planRemovals(state, peerUp),
+    ...planMinInSync(state),
   ]
   if (commands.length > 0) return commands
   // New PGs are empty, so fill factors can be corrected in the same pass.

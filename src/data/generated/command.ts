@@ -722,6 +722,17 @@ export type Command =
       /** Absent if no policy is adjusted. */
       policy: PolicyId | null
     }
+  | {
+      /**
+       * Records a `min_in_sync` that the leader sets once that blocks no writes. It is forgotten when
+       * `set_policy` reaches it.
+       */
+      type: 'defer_min_in_sync'
+      /** The policy to change. */
+      policy: PolicyId
+      /** From 1 to the number of replicas. An absent value cancels the earlier one. */
+      min_in_sync: number | null
+    }
 
 /** The subject of an eviction. */
 export type EvictionTarget = { disk: DiskId } | { peer: PeerId }

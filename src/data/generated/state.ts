@@ -446,6 +446,8 @@ export type PolicyId = number
 export type PolicyRecord = {
   /** Whether the leader grows `pg_count` with the number of disks. */
   follows_disks: boolean
+  /** The value to which the leader raises `min_in_sync` once enough replicas are in sync. */
+  deferred_min_in_sync?: number
   /** The PGs that have members, in order of their index. */
   pgs: Array<PgRecord>
   /** Assigned at creation, and never reused. */

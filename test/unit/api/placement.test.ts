@@ -2,6 +2,7 @@
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import type { Change } from '../../../src/cli/change-command.ts'
+import { planMinInSync } from '../../../src/cluster/policies/min-in-sync.ts'
 import type { ClusterState } from '../../../src/data/state.ts'
 import type { TreeNode } from '../../../src/placement/index.ts'
 import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
@@ -454,7 +455,7 @@ api('the extent counts of a volume layout add up', async ({ fixture }) => {
   assert.is(sum(large.groups), 2 ** 21)
 })
 
-api('more replicas raise min_in_sync as far as that blocks no writes', async ({ fixture }) => {
+api('more replicas raise min_in_sync as soon as that blocks no writes', async ({ fixture }) => {
   const grow = async (name: string, from: number, hasVolume: boolean, more = {}) => {
     await fixture.api.call('policy.create', { body: { name, copies: from } as never })
     const volume = { name, size: 4096, policy: name, block_size: 512 as const }
@@ -468,6 +469,14 @@ api('more replicas raise min_in_sync as far as that blocks no writes', async ({ 
   assert.is(await grow('pair', 2, true), 2)
   assert.is(await grow('single', 1, true), 1, 'the second replica is not in sync yet')
   assert.is(await grow('explicit', 2, true, { min_in_sync: 1 }), 1)
+
+  const { data } = fixture
+  const single = () => data.state!.policies.find(policy => policy.name === 'single')!
+  assert.equal(planMinInSync(data.state!), [])
+  for (const pg of single().pgs) Object.assign(pg, { members: [1, 2, 3], in_sync: [1, 2] })
+  const [raise, ...others] = planMinInSync(data.state!)
+  data.apply(raise!)
+  assert.equal([single().min_in_sync, single().deferred_min_in_sync, others], [2, undefined, []])
 })
 
 api.run()

@@ -20,7 +20,7 @@ use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 61;
+const LAST_OF_LEVEL_1: u16 = 62;
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -137,6 +137,7 @@ fn commands_from_34() -> Vec<Command> {
         Command::SetApiCa { certificate: "ca".into() },
         Command::SetApiCertificate { peer, request: fixture::certificate_request("p3"), certificate: "pem".into() },
         Command::SetAutomaticPolicy { policy: Some(policy) },
+        Command::DeferMinInSync { policy, min_in_sync: Some(2) },
     ]
 }
 

@@ -65,6 +65,8 @@ pub struct ClusterState {
     pub(super) growth: Growth,
     pub(super) restored: RestoreProgress,
     pub(super) auto_grow: AutoGrowPolicies,
+    /// The `min_in_sync` that each policy gets once it blocks no writes.
+    pub(super) deferred_min_in_sync: BTreeMap<PolicyId, u8>,
     pub(super) leases: Leases,
     pub(super) history: RecoveryHistory,
     pub(super) integrity: Integrity,
@@ -121,6 +123,7 @@ impl ClusterState {
             growth: Growth::default(),
             restored: RestoreProgress::default(),
             auto_grow: AutoGrowPolicies::default(),
+            deferred_min_in_sync: BTreeMap::new(),
             leases: Leases::default(),
             history: RecoveryHistory::default(),
             integrity: Integrity::default(),
@@ -339,7 +342,8 @@ impl ClusterState {
             count.is_power_of_two() && policy.is_some_and(|policy| *count < policy.pg_count)
         });
         let disks = self.disks.values().all(|disk| self.peers.contains_key(&disk.peer));
-        let auto_grow = self.auto_grow.0.iter().all(|id| self.policies.contains_key(id));
+        let mut with_settings = self.auto_grow.0.iter().chain(self.deferred_min_in_sync.keys());
+        let settings = with_settings.all(|id| self.policies.contains_key(id));
         let heads = self.leases.confirmed.iter().all(|id| self.volumes.contains_key(id));
         let voters = self.voters.voters.iter().chain(&self.voters.learners);
         let known = voters.clone().all(|peer| self.peers.contains_key(peer));
@@ -348,7 +352,7 @@ impl ClusterState {
             && self.integrity.is_valid(is_active)
             && volumes
             && pg_counts
-            && auto_grow
+            && settings
             && heads
             && disks
             && known
@@ -364,7 +368,7 @@ impl ClusterState {
 /// The size limit is far above the snapshot of any cluster within [`super::limits`]. After a
 /// release, a new version may be written only from a new cluster level on, because older peers must
 /// be able to read the snapshots until then.
-const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 14, body_max: 1 << 30 };
+const SNAPSHOT: Envelope = Envelope { magic: *b"SHST", version: 15, body_max: 1 << 30 };
 
 /// Occupies no bytes in the snapshot.
 impl Codec for Derived {
@@ -404,6 +408,7 @@ codec_struct!(ClusterState {
     growth,
     restored,
     auto_grow,
+    deferred_min_in_sync,
     leases,
     history,
     integrity,

@@ -604,6 +604,15 @@ commands! {
         /// Absent if no policy is adjusted.
         policy: Option<PolicyId>,
     } => cluster.set_automatic_policy(*policy);
+
+    /// Records a `min_in_sync` that the leader sets once that blocks no writes. It is forgotten when
+    /// `set_policy` reaches it.
+    62 => DeferMinInSync {
+        /// The policy to change.
+        policy: PolicyId,
+        /// From 1 to the number of replicas. An absent value cancels the earlier one.
+        min_in_sync: Option<u8>,
+    } => cluster.defer_min_in_sync(*policy, *min_in_sync);
 }
 
 /// The subject of an eviction.

@@ -24,6 +24,7 @@ impl ClusterState {
     pub fn from_view(view: StateView) -> Self {
         let (disks, policies, volumes) = (&view.disks, &view.policies, &view.volumes);
         let auto_grow = policies.iter().filter(|one| one.follows_disks);
+        let deferred = |one: &PolicyView| Some((one.policy.id, one.deferred_min_in_sync?));
         let inventory = RecoveryInventory {
             is_open: view.unreported.is_some(),
             unreported: view.unreported.clone().unwrap_or_default(),
@@ -56,6 +57,7 @@ impl ClusterState {
                 volume_pg_counts: index(volumes, |one| (one.volume.id, one.pg_count)),
             },
             auto_grow: AutoGrowPolicies(auto_grow.map(|one| one.policy.id).collect()),
+            deferred_min_in_sync: policies.iter().filter_map(deferred).collect(),
             cluster_id: view.cluster_id,
             name: view.name,
             authority_key: view.authority_key,

@@ -115,6 +115,10 @@ pub struct PolicyView {
     pub rules: Rules,
     /// Whether the leader grows `pg_count` with the number of disks.
     pub follows_disks: bool,
+    /// The value to which the leader raises `min_in_sync` once enough replicas are in sync.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub deferred_min_in_sync: Option<u8>,
     /// The PGs that have members, in order of their index.
     pub pgs: Vec<PgJson>,
 }
@@ -215,6 +219,7 @@ impl ClusterState {
             policy: policy.clone(),
             rules: self.rules(policy.id),
             follows_disks: self.follows_disks(policy.id),
+            deferred_min_in_sync: self.deferred_min_in_sync.get(&policy.id).copied(),
             pgs: records.map(PgJson::from).collect(),
         }
     }

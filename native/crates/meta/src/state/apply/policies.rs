@@ -56,6 +56,7 @@ impl ClusterState {
         check_min_in_sync(policy.min_in_sync, policy.redundancy)
             .map_err(|fault| Rejection::Invalid { what: Kind::Policy, fault })?;
         policy.reads = reads.unwrap_or(policy.reads);
+        self.deferred_min_in_sync.retain(|of, count| *of != id || *count > policy.min_in_sync);
         if self.policies[&id] != policy {
             self.policies.insert(id, policy);
             self.touch(Touched::Policy(id));
@@ -71,6 +72,22 @@ impl ClusterState {
         Ok(Applied::Done)
     }
 
+    pub(in crate::state) fn defer_min_in_sync(
+        &mut self,
+        id: PolicyId,
+        count: Option<u8>,
+    ) -> Outcome {
+        let redundancy = self.policy(id)?.redundancy;
+        let Some(count) = count else {
+            self.deferred_min_in_sync.remove(&id);
+            return Ok(Applied::Done);
+        };
+        check_min_in_sync(count, redundancy)
+            .map_err(|fault| Rejection::Invalid { what: Kind::Policy, fault })?;
+        self.deferred_min_in_sync.insert(id, count);
+        Ok(Applied::Done)
+    }
+
     pub(in crate::state) fn delete_policy(&mut self, id: PolicyId) -> Outcome {
         self.policy(id)?;
         if let Some(volume) = self.volumes.values().find(|v| v.policy == id) {
@@ -82,6 +99,7 @@ impl ClusterState {
         self.placement.rules.remove(&id);
         self.auto_grow.0.remove(&id);
         self.automatic_policy.take_if(|automatic| *automatic == id);
+        self.deferred_min_in_sync.remove(&id);
         self.touch(Touched::Policy(id));
         Ok(Applied::Done)
     }
