@@ -84,12 +84,14 @@ export class ClusterPort {
   }
 
   /**
-   * Replaces a misleading error on a removed peer. Depending on the method, its data process
+   * Replaces a misleading error on a removed or cloned peer. Depending on the method, its data process
    * reports either that the peer is in no cluster or that it is already in one.
    */
   #rethrow(thrown: unknown): never {
     const isMembershipError =
       thrown instanceof ShoalError && ['unavailable', 'exists'].includes(thrown.code)
+    if (isMembershipError && this.#last?.duplicate)
+      throw clonedPeerError(this.#last.duplicate.running)
     throw isMembershipError && this.#last?.removed ? removedPeerError() : thrown
   }
 
@@ -111,6 +113,11 @@ export class ClusterPort {
     this.#last = state
     return state
   }
+}
+
+function clonedPeerError(running: string): ShoalError {
+  const message = `this peer is a clone of the one that is running at ${running}, and was refused`
+  return new ShoalError('conflict', message, { next: 'to see how to resolve this: shoal status' })
 }
 
 function removedPeerError(): ShoalError {

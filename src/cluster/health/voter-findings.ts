@@ -17,6 +17,7 @@ export function voterFindings(
   presenceOf: PresenceOf,
   addresses: readonly Address[] = [],
 ): Finding[] {
+  if (state.duplicate) return [cloneFinding(state, self, addresses)]
   if (isRemoved(state, self)) return [removedFinding(state)]
   // This side stopped deliberately. The only open question is which side to recover.
   if (state.rival?.gives_way) return doubleRecoveryFindings(state)
@@ -30,6 +31,23 @@ export function voterFindings(
     ...lostLogFindings(state),
     ...singleVoterFindings(state),
   ]
+}
+
+/** The advice must not be to remove the peer, because that would remove the original. */
+function cloneFinding(state: ClusterState, self: number | null, own: readonly Address[]): Finding {
+  const { running, refused } = state.duplicate!
+  const name = self === null ? 'a peer' : peerName(state, self)
+  const here = dataAddresses(own).join(', ') || refused
+  return {
+    health: 'error',
+    code: 'peer_cloned',
+    message:
+      `this peer at ${here} is a clone of ${name}, which is running at ${running}; it was ` +
+      'refused and serves nothing, and the state that it shows is stale',
+    next:
+      'to make this machine a new peer, stop shoal here, delete its peer directory, and join ' +
+      `with a new token; to move ${name} here, stop shoal at ${running} and restart it here`,
+  }
 }
 
 /** Other peers refuse connections from a removed peer, so it may never learn of its removal. */

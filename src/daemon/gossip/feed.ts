@@ -159,7 +159,8 @@ export function gossipViewOf(state: ClusterState, self: number) {
       addresses: peer.addresses.filter(one => one.role === 'gossip').map(one => one.address),
     }))
   const isMember = members.some(member => member.peer === self)
-  if (!isMember) return null
+  // The digests of a clone would replace those of the original.
+  if (!isMember || state.duplicate) return null
   const { cluster_id: clusterId, map_epoch: mapEpoch, is_leader: isLeader } = state
   return { clusterId, self, mapEpoch, isLeader, members }
 }

@@ -45,7 +45,8 @@ export class LocalMaintenance {
   async run(): Promise<void> {
     if (this.#peer.peerId === null) return
     await this.#devices.syncLinks()
-    if ((await this.#cluster.state()).removed) return
+    const { removed, duplicate } = await this.#cluster.state()
+    if (removed || duplicate) return
     await this.#updateAddresses()
     // The list comes first: without it, the data process has no disks that it could release.
     await this.#diskList.run(this.#peer.peerId)

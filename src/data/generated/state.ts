@@ -78,6 +78,8 @@ export type ClusterState = {
   rival: RivalPeer | null
   /** Whether the cluster has removed this peer. The state is then the last one that it received. */
   removed: boolean
+  /** Set if this process was refused as a clone of a running peer. It then serves nothing. */
+  duplicate: DuplicatePeer | null
   /** The highest cluster level that this peer supports. */
   level_newest: number
   /** The permanent ID of the cluster. */
@@ -248,6 +250,14 @@ export type DownPeer = {
   peer: PeerId
   /** The cluster time at which it went down. */
   since_ms: number
+}
+
+/** The addresses of two processes with this peer's identity, as the refusing peer saw them. */
+export type DuplicatePeer = {
+  /** The `HOST:PORT` of the process that keeps the identity. */
+  running: string
+  /** The IP address of this process. */
+  refused: string
 }
 
 /** An entry of the event log. The cluster retains the latest 1,000. */

@@ -40,7 +40,10 @@ test('the hints lead from a disk with a file system to a volume', async () => {
   truncateSync(path, 32 * 2 ** 20)
   await tool('mkfs.ext4', '-q', path)
   const added = await follow(await refusal('disk', 'add', path, '--size', '64MiB'))
-  assert.match(added, /^added disk 2: .* on p1 \(64MiB, ssd\)\ncreated policy default .*\nnext: .*\n$/m)
+  assert.match(
+    added,
+    /^added disk 2: .* on p1 \(64MiB, ssd\)\ncreated policy default .*\nnext: .*\n$/m,
+  )
   assert.match(await follow(await refusal('disk', 'add', path)), /^id +2$/m)
   await follow(added)
   await follow((await shoal('disk', 'add', join(demo.dir, 'third'), '--size', '64MiB')).stderr)

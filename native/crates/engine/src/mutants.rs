@@ -137,11 +137,15 @@ pub enum Mutant {
     PartialReplicaTrusted,
     /// A restored store runs a resync again under an epoch that it has forgotten.
     RestoredJoinResumed,
+    /// A process is accepted for a peer although another one answers at the peer's address.
+    CloneAccepted,
+    /// A process at another address replaces an unreachable one that may still hold a lease.
+    SilenceNotAwaited,
 }
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 64] = [
+    pub const ALL: [Self; 66] = [
         Self::H1AckWithoutJoiner,
         Self::AckWithoutAll,
         Self::DuplicateCounted,
@@ -206,6 +210,8 @@ impl Mutant {
         Self::VersionsNotCompared,
         Self::PartialReplicaTrusted,
         Self::RestoredJoinResumed,
+        Self::CloneAccepted,
+        Self::SilenceNotAwaited,
     ];
 }
 

@@ -12,7 +12,9 @@ use shoal_wire::trust::MemberKeys;
 
 use crate::control::ControlServer;
 use crate::metrics::SlowLog;
-use crate::net::{AddressBook, Dialer, LinkMessage, Links, Listener, ReplyPort, TrustRoot};
+use crate::net::{
+    AddressBook, Dialer, KnownProcesses, LinkMessage, Links, Listener, ReplyPort, TrustRoot,
+};
 use crate::os::error::cannot;
 use crate::os::{clock, machine, random, socket_file};
 use crate::process;
@@ -85,6 +87,7 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
     }
     let book = Arc::new(AddressBook::default());
     let dialer = Arc::new(Dialer::with_fallback_addresses(trust.clone(), config.seek.clone()));
+    let processes = Arc::new(KnownProcesses::new(trust.clone(), book.clone(), config.lease_ms));
     let open_stores = Arc::new(StoreDirectory::default());
     let (stores, notices) = (open_stores.clone(), events.clone());
     let meta = meta_thread::start(meta_thread::MetaStart {
@@ -94,10 +97,12 @@ fn start_threads(config: DataConfig, events: &EventSender) -> io::Result<Context
         lease_ms: config.lease_ms,
         book: book.clone(),
         dialer: dialer.clone(),
+        processes: processes.clone(),
         has_store: Box::new(move |disk| stores.get(disk).is_some()),
         notify: Box::new(move |notice| notices.post(Event::Meta(notice))),
     })?;
-    let router = ConnectionRouter::new(open_stores.clone(), meta.clone(), events.clone());
+    let router =
+        ConnectionRouter::new(open_stores.clone(), meta.clone(), processes, events.clone());
     let listener = Listener::start(&config.listen, trust.clone(), Arc::new(router))?;
     let mut context = Context {
         files,

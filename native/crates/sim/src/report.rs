@@ -23,6 +23,7 @@ pub struct Report {
     removals: u64,
     joins: u64,
     restored_disks: u64,
+    refused_clones: u64,
     service_runs: u64,
     commands: u64,
     service_messages: u64,
@@ -47,6 +48,7 @@ impl Report {
         self.takeovers += counts.takeovers;
         self.removals += counts.removals;
         self.joins += counts.joins;
+        self.refused_clones += counts.refused_clones;
         self.restored_disks += counts.restored_disks;
         self.service_runs += counts.service_runs;
         self.commands += counts.commands;
@@ -99,7 +101,11 @@ impl fmt::Display for Report {
             "{} failed requests, {} recoveries, {} takeovers, {} removals, {} joins",
             self.ops_failed, self.recoveries, self.takeovers, self.removals, self.joins
         )?;
-        writeln!(f, "{} disks restored with their peer", self.restored_disks)?;
+        writeln!(
+            f,
+            "{} disks restored with their peer, {} clones refused",
+            self.restored_disks, self.refused_clones
+        )?;
         writeln!(
             f,
             "metadata service: {} commands, {} messages, {} heads blamed, {} requests completed \

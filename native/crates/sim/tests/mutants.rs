@@ -58,6 +58,9 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::ReplicaNotVerified, 43),
     (Mutant::VersionsNotCompared, 1005),
     (Mutant::CurrentReplicaIgnored, 1044),
+    // These need a clone of a running peer.
+    (Mutant::CloneAccepted, 1),
+    (Mutant::SilenceNotAwaited, 1),
 ];
 
 /// Mutants for which no seed is known that detects them with rule 34, each with a seed that does

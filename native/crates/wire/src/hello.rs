@@ -32,7 +32,7 @@ mod tests;
 use shoal_types::{DiskId, PeerId};
 
 pub use negotiate::{Greeter, Greeting, check_reply, negotiate};
-pub use reply::{HelloRefusal, HelloReply};
+pub use reply::{Duplicate, HelloRefusal, HelloReply};
 
 use crate::Malformed;
 use crate::cursor::{Put, Reader};
@@ -70,6 +70,8 @@ pub enum Purpose {
     Join,
     /// Pings that test the network path.
     Probe,
+    /// Finds out which process of a peer runs at an address. It ends after the hello.
+    Identify,
 }
 
 impl Purpose {
@@ -82,6 +84,7 @@ impl Purpose {
             Self::Api => Gate::API,
             Self::Join => Gate::JOIN,
             Self::Probe => Gate::PROBE,
+            Self::Identify => Gate::GOODBYE,
         }
     }
 
@@ -102,6 +105,7 @@ impl Purpose {
             Self::Api => (4, DiskId(0)),
             Self::Join => (5, DiskId(0)),
             Self::Probe => (6, DiskId(0)),
+            Self::Identify => (7, DiskId(0)),
         }
     }
 
@@ -113,6 +117,7 @@ impl Purpose {
             4 => Self::Api,
             5 => Self::Join,
             6 => Self::Probe,
+            7 => Self::Identify,
             value => return Err(Malformed::Value { field: "purpose", value: value.into() }),
         };
         if disk != DiskId(0) {

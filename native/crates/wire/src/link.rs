@@ -23,9 +23,11 @@ use crate::{Malformed, service};
 
 /// The callbacks through which a link delivers what it receives.
 pub trait LinkHandler {
-    /// Returns whether this peer currently serves the purpose of an incoming connection, for
-    /// example whether it has the store or is a voter.
-    fn serves(&mut self, greeting: &Greeting) -> bool;
+    /// Decides whether to accept an incoming connection whose hello is valid.
+    ///
+    /// # Errors
+    /// The refusal to send, for example because this peer does not have the store.
+    fn admit(&mut self, greeting: &Greeting) -> Result<(), HelloRefusal>;
 
     /// Handles a frame of the connection's purpose, or a pong. The link answers pings itself.
     ///
@@ -333,9 +335,8 @@ impl Receiver {
         pending: &mut Outgoing,
         handler: &mut impl LinkHandler,
     ) {
-        let outcome = negotiate(&self.greeter, hello, &peer.class).and_then(|greeting| {
-            if handler.serves(&greeting) { Ok(greeting) } else { Err(HelloRefusal::NotServed) }
-        });
+        let outcome = negotiate(&self.greeter, hello, &peer.class)
+            .and_then(|greeting| handler.admit(&greeting).map(|()| greeting));
         // Only a peer that asks to join needs this peer's credential.
         let joins = hello.purpose == Purpose::Join;
         let credential = if joins { self.credential.clone() } else { Vec::new() };

@@ -122,11 +122,22 @@ pub struct LocalState {
     pub rival: Option<RivalPeer>,
     /// Whether the cluster has removed this peer. The state is then the last one that it received.
     pub removed: bool,
+    /// Set if this process was refused as a clone of a running peer. It then serves nothing.
+    pub duplicate: Option<DuplicatePeer>,
     /// The highest cluster level that this peer supports.
     pub level_newest: u32,
     /// The replicated state.
     #[serde(flatten)]
     pub state: StateView,
+}
+
+/// The addresses of two processes with this peer's identity, as the refusing peer saw them.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct DuplicatePeer {
+    /// The `HOST:PORT` of the process that keeps the identity.
+    pub running: String,
+    /// The IP address of this process.
+    pub refused: String,
 }
 
 /// A peer that continues from a different recovery of the cluster than this one.

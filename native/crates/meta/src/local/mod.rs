@@ -5,6 +5,7 @@
 mod disks;
 mod heads;
 mod integrity;
+mod process_gate;
 mod resync_backoff;
 mod store_views;
 mod stores;
@@ -17,6 +18,7 @@ pub use heads::{
     orphaned_heads,
 };
 pub use integrity::{lost_blocks_on, pending_scrubs, recovered_blocks, unreported_losses};
+pub use process_gate::{Admission, ProcessGate};
 pub use resync_backoff::ResyncBackoff;
 pub use store_views::{StoreUpdate, StoreViewTracker};
 pub use stores::{

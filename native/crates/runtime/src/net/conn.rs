@@ -9,7 +9,7 @@ use io_uring::{opcode, types};
 use shoal_types::{DiskId, Reply, Request};
 use shoal_wire::codec::{self, CodecError, Malformed};
 use shoal_wire::frame::{Frame, Header, Kind, Outgoing};
-use shoal_wire::hello::Greeting;
+use shoal_wire::hello::{Greeting, HelloRefusal};
 use shoal_wire::link::{Link, LinkHandler, LinkStatus};
 use shoal_wire::service;
 use shoal_wire::stream::SendBuf;
@@ -233,8 +233,8 @@ struct FrameDecoder<'a> {
 }
 
 impl LinkHandler for FrameDecoder<'_> {
-    fn serves(&mut self, _: &Greeting) -> bool {
-        false
+    fn admit(&mut self, _: &Greeting) -> Result<(), HelloRefusal> {
+        Err(HelloRefusal::NotServed)
     }
 
     fn frame(&mut self, _: &Greeting, frame: Frame<'_>) -> Result<(), CodecError> {

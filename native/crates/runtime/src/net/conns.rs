@@ -193,7 +193,7 @@ mod tests {
         });
         let (trust, own) = member(1);
         let (socket, _) = listener.accept().unwrap();
-        let accepted = Handshake::accept(socket, &trust, &own, |_| true).unwrap();
+        let accepted = Handshake::accept(socket, &trust, &own, |_| Ok(())).unwrap();
         (accepted.finish().unwrap(), dialling.join().unwrap())
     }
 

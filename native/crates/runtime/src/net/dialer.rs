@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use shoal_wire::hello::Purpose;
+use shoal_wire::hello::{Duplicate, Purpose};
 use shoal_wire::trust::Dial;
 
 use super::handshake::{Handshake, HandshakeError};
@@ -130,13 +130,21 @@ pub struct DialError {
     pub branch: Option<u64>,
     /// A member reported that this peer has been removed from the cluster.
     pub is_removal: bool,
+    /// A member reported that this process is a clone of a running peer.
+    pub duplicate: Option<Box<Duplicate>>,
 }
 
 impl DialError {
     /// Creates an error for a dial that could not be attempted.
     pub fn other(message: impl Into<String>) -> Self {
-        let message = message.into();
-        Self { message, is_refused: false, is_timeout: false, branch: None, is_removal: false }
+        Self {
+            message: message.into(),
+            is_refused: false,
+            is_timeout: false,
+            branch: None,
+            is_removal: false,
+            duplicate: None,
+        }
     }
 }
 
@@ -164,6 +172,7 @@ fn try_addresses<T>(
         trust.membership().ok_or_else(|| DialError::other("this peer is not in a cluster"))?;
     let mut last = "the peer has no address".to_owned();
     let (mut refusals, mut branch, mut is_removal, mut is_timeout) = (0, None, false, false);
+    let mut duplicate = None;
     let own = &target.address.addresses;
     let others = fallbacks.iter().filter(|address| !own.contains(address));
     for (at, address) in own.iter().chain(others).enumerate() {
@@ -180,12 +189,13 @@ fn try_addresses<T>(
                 branch = error.other_branch().or(branch);
                 is_removal |= error.is_removal();
                 is_timeout |= matches!(error, HandshakeError::TooSlow);
+                duplicate = error.duplicate().map(Box::new).or(duplicate);
                 last = format!("{address}: {error}");
             }
         }
     }
     let is_refused = refusals > 0 && refusals == own.len();
-    Err(DialError { message: last, is_refused, is_timeout, branch, is_removal })
+    Err(DialError { message: last, is_refused, is_timeout, branch, is_removal, duplicate })
 }
 
 /// Connects to `host:port`, trying each resolved address with a timeout. Blocks.

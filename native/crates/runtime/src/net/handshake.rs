@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use shoal_wire::codec::CodecError;
 use shoal_wire::frame::{Frame, Header, Kind, Outgoing};
-use shoal_wire::hello::{Greeting, HelloRefusal, Purpose};
+use shoal_wire::hello::{Duplicate, Greeting, HelloRefusal, Purpose};
 use shoal_wire::link::{Link, LinkError, LinkHandler, LinkStatus};
 use shoal_wire::stream::SendBuf;
 use shoal_wire::trust::Dial;
@@ -55,6 +55,14 @@ impl HandshakeError {
         matches!(self, Self::Link(LinkError::Refused(HelloRefusal::Removed)))
     }
 
+    /// Returns both addresses if the remote side reported that this process is a clone.
+    pub fn duplicate(&self) -> Option<Duplicate> {
+        match self {
+            Self::Link(LinkError::Refused(HelloRefusal::Duplicate(both))) => Some(*both),
+            _ => None,
+        }
+    }
+
     /// Returns the remote side's branch if it descends from a different recovery of the cluster.
     pub fn other_branch(&self) -> Option<u64> {
         match self {
@@ -72,15 +80,18 @@ pub struct Handshake {
     frames: VecDeque<EarlyFrame>,
 }
 
-/// Accepts or rejects a purpose through `serves`, and collects frames that follow the hello.
+/// Decides on a valid hello.
+type Admit<'a> = &'a mut dyn FnMut(&Greeting) -> Result<(), HelloRefusal>;
+
+/// Accepts or rejects a hello through `admit`, and collects frames that follow the hello.
 struct HelloHandler<'a> {
-    serves: &'a mut dyn FnMut(Purpose) -> bool,
+    admit: Admit<'a>,
     frames: &'a mut VecDeque<EarlyFrame>,
 }
 
 impl LinkHandler for HelloHandler<'_> {
-    fn serves(&mut self, greeting: &Greeting) -> bool {
-        (self.serves)(greeting.purpose)
+    fn admit(&mut self, greeting: &Greeting) -> Result<(), HelloRefusal> {
+        (self.admit)(greeting)
     }
 
     fn frame(&mut self, _: &Greeting, frame: Frame<'_>) -> Result<(), CodecError> {
@@ -104,10 +115,10 @@ impl Handshake {
         let pool = trust.pool.clone();
         let greeter = membership.greeter;
         let link = Link::dial(&trust.endpoint, dial, greeter, purpose, pool, now_ns());
-        Self::new(socket, link)?.open(&mut |_| false)
+        Self::new(socket, link)?.open(&mut |_| Err(HelloRefusal::NotServed))
     }
 
-    /// Performs the server side of the handshake. `serves` decides whether a purpose is currently
+    /// Performs the server side of the handshake. `admit` decides whether a valid hello is
     /// accepted. Blocks.
     ///
     /// # Errors
@@ -116,12 +127,12 @@ impl Handshake {
         socket: TcpStream,
         trust: &TrustRoot,
         membership: &Membership,
-        mut serves: impl FnMut(Purpose) -> bool,
+        mut admit: impl FnMut(&Greeting) -> Result<(), HelloRefusal>,
     ) -> Result<Self, HandshakeError> {
         let pool = trust.pool.clone();
         let (greeter, credential) = (membership.greeter, membership.credential.clone());
         let link = Link::accept(&trust.endpoint, greeter, credential, pool, now_ns());
-        Self::new(socket, link)?.open(&mut serves)
+        Self::new(socket, link)?.open(&mut admit)
     }
 
     fn new(socket: TcpStream, link: Link) -> io::Result<Self> {
@@ -131,18 +142,15 @@ impl Handshake {
         Ok(Self { socket, link, out: SendBuf::new(), frames: VecDeque::new() })
     }
 
-    fn open(mut self, serves: &mut dyn FnMut(Purpose) -> bool) -> Result<Self, HandshakeError> {
-        while self.advance(serves)? != LinkStatus::Open {
+    fn open(mut self, admit: Admit<'_>) -> Result<Self, HandshakeError> {
+        while self.advance(admit)? != LinkStatus::Open {
             self.read()?;
         }
         Ok(self)
     }
 
-    fn advance(
-        &mut self,
-        serves: &mut dyn FnMut(Purpose) -> bool,
-    ) -> Result<LinkStatus, HandshakeError> {
-        let mut handler = HelloHandler { serves, frames: &mut self.frames };
+    fn advance(&mut self, admit: Admit<'_>) -> Result<LinkStatus, HandshakeError> {
+        let mut handler = HelloHandler { admit, frames: &mut self.frames };
         let advanced = self.link.advance(&mut self.out, &mut handler);
         // Flush even after an error, because the output carries the reason to the remote side.
         self.flush()?;
@@ -187,7 +195,7 @@ impl Handshake {
                 None => {
                     self.socket.set_read_timeout(Some(left))?;
                     self.read()?;
-                    self.advance(&mut |_| false)?;
+                    self.advance(&mut |_| Err(HelloRefusal::NotServed))?;
                 }
             }
         }

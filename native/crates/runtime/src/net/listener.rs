@@ -5,13 +5,13 @@
 mod tests;
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::thread;
 
 use shoal_wire::frame::Kind;
-use shoal_wire::hello::Purpose;
+use shoal_wire::hello::{Greeting, HelloRefusal, Purpose};
 use shoal_wire::identity::PublicKey;
 use shoal_wire::identity::join::{JoinRefusal, JoinReply, JoinRequest};
 use shoal_wire::link::LinkError;
@@ -24,8 +24,11 @@ use crate::os::error::cannot;
 
 /// Routes accepted connections. Its methods run on handshake threads.
 pub trait AcceptHandler: Send + Sync + 'static {
-    /// Returns whether connections for this purpose are currently accepted.
-    fn serves(&self, purpose: Purpose) -> bool;
+    /// Decides whether to accept a member's connection from the host `from`. May block.
+    ///
+    /// # Errors
+    /// The refusal to send.
+    fn admit(&self, greeting: &Greeting, from: IpAddr) -> Result<(), HelloRefusal>;
     /// Takes ownership of a member's established connection.
     fn receive(&self, purpose: Purpose, established: Established);
     /// Handles a join request, which presents a token. Blocks until the cluster has decided.
@@ -78,7 +81,7 @@ fn accept_all(listener: &TcpListener, trust: &Arc<TrustRoot>, handler: &Arc<dyn 
         let Ok(slot) = slots.acquire(&socket, from.ip()) else { continue };
         let (trust, handler) = (trust.clone(), handler.clone());
         let _dropped = thread::Builder::new().name("handshake".into()).spawn(move || {
-            if let Err(error) = serve(socket, &trust, &*handler, &slot) {
+            if let Err(error) = serve(socket, from.ip(), &trust, &*handler, &slot) {
                 handler.refused(from, &error);
             }
         });
@@ -93,13 +96,14 @@ fn pause() {
 
 fn serve(
     socket: TcpStream,
+    from: IpAddr,
     trust: &TrustRoot,
     handler: &dyn AcceptHandler,
     slot: &HandshakeSlot,
 ) -> Result<(), HandshakeError> {
     let Some(membership) = trust.membership() else { return Ok(()) };
-    let handshake = Handshake::accept(socket, trust, &membership, |purpose| {
-        purpose == Purpose::Join || handler.serves(purpose)
+    let handshake = Handshake::accept(socket, trust, &membership, |greeting| {
+        if greeting.purpose == Purpose::Join { Ok(()) } else { handler.admit(greeting, from) }
     })?;
     let peer = handshake.link.peer().ok_or(HandshakeError::Ended)?;
     match handshake.greeting().purpose {

@@ -66,7 +66,13 @@ impl Context {
 
     /// Returns whether the cluster has removed this peer.
     pub fn is_removed(&self) -> bool {
-        self.meta.shared().read_final_state(|_| ()).is_some()
+        self.meta.shared().absence_error() == MetaError::Removed
+    }
+
+    /// Returns whether this process takes no part in its cluster, because the peer was removed or
+    /// the process is a clone.
+    pub fn is_excluded(&self) -> bool {
+        self.meta.shared().absence_error() != MetaError::NoCluster
     }
 
     /// Looks up a volume by name.

@@ -61,6 +61,8 @@ pub fn meta_error(error: &MetaError) -> ControlError {
     match error {
         MetaError::NoCluster => no_cluster(),
         MetaError::Removed => removed(),
+        MetaError::Duplicate(_) => ControlError::new(ErrorCode::Conflict, error.to_string())
+            .with_next("to see how to resolve this: shoal status"),
         MetaError::Unavailable(Unavailable::NoLeader) => ControlError::unavailable(
             "no cluster leader answered in time; the request may or may not have taken effect",
         ),

@@ -44,6 +44,7 @@ use shoal_engine::member::JoinFailure;
 use shoal_meta::local;
 use shoal_meta::state::InSyncItem;
 use shoal_types::{DiskId, MapEpoch, StoreError};
+use shoal_wire::hello::Duplicate;
 use tracing::warn;
 
 pub use context::Context;
@@ -281,6 +282,22 @@ impl Supervisor {
         self.membership.record_removal();
     }
 
+    /// Stops everything until the next start, because another process is running under this peer's
+    /// identity (docs/internals/protocol.md, rule 35).
+    fn on_duplicate(&mut self, addresses: Duplicate) {
+        let version = self.context.meta.read(|state| (state.index(), state.map_epoch()));
+        if self.context.meta.shared().duplicate().is_some() {
+            return;
+        }
+        self.heads.fence_all(&mut self.devices);
+        self.disks.close_all();
+        self.membership.stop_as_clone(addresses);
+        self.state_queries.answer_all();
+        if let Some((index, map_epoch)) = version {
+            self.context.broadcast(&ControlEvent::StateChanged { index, map_epoch });
+        }
+    }
+
     fn on_meta_notice(&mut self, notice: MetaNotice) {
         match notice {
             MetaNotice::StateChanged => self.reconcile(),
@@ -291,6 +308,7 @@ impl Supervisor {
             MetaNotice::Key { seed } => self.membership.receive_authority_key(&seed),
             MetaNotice::Yielded => self.heads.fence_all(&mut self.devices),
             MetaNotice::Removed => self.on_removed(),
+            MetaNotice::Duplicate(addresses) => self.on_duplicate(addresses),
             MetaNotice::Query { from, message } => {
                 let Self { context, disks, heads, integrity, .. } = self;
                 let reporter = Reporter::new(context, disks, heads, integrity);

@@ -117,6 +117,8 @@ pub enum Event {
         boot_id: u64,
         event: ServiceEvent,
     },
+    /// The timer of the running clone of a peer.
+    CloneTick,
     /// The timer of a member that is comparing its replicas.
     RetryComparisons {
         disk: DiskId,
@@ -239,7 +241,7 @@ impl Event {
             Self::SwapBack { a, b } => (a.0, b.0, 0),
             Self::Heal { from: a, to: b } | Self::CutOff { peer: a, for_us: b } => (*a, *b, 0),
             Self::Service { peer, boot_id, event } => (*peer, *boot_id, event.number()),
-            Self::Reconcile | Self::Fault | Self::Create => (0, 0, 0),
+            Self::Reconcile | Self::CloneTick | Self::Fault | Self::Create => (0, 0, 0),
         };
         (discriminant(self), a, b, c)
     }

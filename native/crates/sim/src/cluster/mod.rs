@@ -34,7 +34,7 @@ use network::Network;
 use oracle::CommittedState;
 use peer::Peer;
 use queue::Queue;
-use services::{MetaBackend, Services};
+use services::{Clones, MetaBackend, Services};
 
 /// A longer event queue indicates unbounded growth.
 const EVENTS_MAX: usize = 100_000;
@@ -72,6 +72,7 @@ pub struct SimCluster {
     /// A block whose last good replica is on a disk that was taken down.
     last_replica_block: Option<BlockKey>,
     rollback: PeerRollback,
+    clones: Clones,
     scrub_at_us: u64,
     /// The time at which the run ends early because more was lost than the system tolerates. Only
     /// the histories are checked then.
@@ -102,6 +103,8 @@ pub struct Counts {
     pub takeovers: u64,
     /// Disks that were restored together with their peer.
     pub restored_disks: u64,
+    /// Clones of a peer that were refused because the original answered.
+    pub refused_clones: u64,
     /// Writes that failed for lack of space.
     pub no_space: u64,
     /// Commands that the metadata services committed.
@@ -145,6 +148,7 @@ impl SimCluster {
             eio_allowed_until_us: 0,
             last_replica_block: None,
             rollback: PeerRollback::default(),
+            clones: Clones::new(seed),
             scrub_at_us: 0,
             early_end_us: u64::MAX,
             failure: None,
@@ -288,6 +292,7 @@ impl SimCluster {
             Event::SwapBack { a, b } => self.swap_back(a, b),
             Event::Heal { from, to } => self.net.unblock(from, to),
             Event::CutOff { peer, for_us } => self.cut_off(peer, for_us),
+            Event::CloneTick => self.tick_clone(),
             Event::Create => self.create_volume(),
             Event::Service { peer, boot_id, event } => self.on_service_event(peer, boot_id, event),
         }

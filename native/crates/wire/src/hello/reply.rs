@@ -1,5 +1,7 @@
 //! The reply to a hello and the reasons for refusing one. The parent module shows the layout.
 
+use std::net::{IpAddr, SocketAddr};
+
 use shoal_types::PeerId;
 
 use super::{LAYOUT, MAGIC, VARIABLE_BYTES_MAX, read_preamble, read_variable};
@@ -53,6 +55,25 @@ pub enum HelloRefusal {
     /// The dialing side was removed from the cluster, in this or an earlier incarnation.
     #[error("the peer was removed from the cluster")]
     Removed,
+    /// Another process with the identity of the dialing side is running.
+    #[error("the peer is already running at {}; the process at {} is a clone", .0.running, .0.refused)]
+    Duplicate(Duplicate),
+}
+
+/// The addresses of two processes that have the same identity, as the refusing side sees them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Duplicate {
+    /// The registered address of the peer, at which the other process answered.
+    pub running: SocketAddr,
+    /// The host from which the refused process connected.
+    pub refused: IpAddr,
+}
+
+impl Duplicate {
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (running, refused) = std::str::from_utf8(bytes).ok()?.split_once(' ')?;
+        Some(Self { running: running.parse().ok()?, refused: refused.parse().ok()? })
+    }
 }
 
 /// The accepting side's first message.
@@ -94,7 +115,12 @@ impl HelloReply {
             Self::Refused(refusal) => {
                 let (number, protocols, features) = refusal.fields();
                 put_fields(&mut out, number, protocols, features, (PeerId(0), 0));
-                out.put_u16(0);
+                let detail = match refusal {
+                    HelloRefusal::Duplicate(both) => format!("{} {}", both.running, both.refused),
+                    _ => String::new(),
+                };
+                out.put_u16(detail.len() as u16);
+                out.put(detail.as_bytes());
             }
         }
         out
@@ -119,7 +145,8 @@ impl HelloReply {
             return Err(Malformed::Trailing);
         }
         if number != 0 {
-            let refusal = HelloRefusal::from_fields(number, lowest, highest, features)?;
+            let refusal =
+                HelloRefusal::from_fields(number, (lowest, highest), features, credential)?;
             return Ok(Self::Refused(refusal));
         }
         if lowest != highest {
@@ -160,10 +187,16 @@ impl HelloRefusal {
             Self::NotServed => (8, (0, 0), 0),
             Self::OtherBranch { branch } => (9, (0, 0), branch),
             Self::Removed => (10, (0, 0), 0),
+            Self::Duplicate(_) => (11, (0, 0), 0),
         }
     }
 
-    fn from_fields(number: u8, lowest: u16, highest: u16, bits: u64) -> Result<Self, Malformed> {
+    fn from_fields(
+        number: u8,
+        (lowest, highest): (u16, u16),
+        bits: u64,
+        detail: &[u8],
+    ) -> Result<Self, Malformed> {
         Ok(match number {
             1 => Self::NoCommonProtocol { lowest, highest },
             2 => Self::FeaturesUnknown { bits },
@@ -175,6 +208,10 @@ impl HelloRefusal {
             8 => Self::NotServed,
             9 => Self::OtherBranch { branch: bits },
             10 => Self::Removed,
+            11 => Self::Duplicate(
+                Duplicate::decode(detail)
+                    .ok_or(Malformed::Value { field: "addresses", value: 0 })?,
+            ),
             value => return Err(Malformed::Value { field: "refusal", value: value.into() }),
         })
     }

@@ -23,7 +23,7 @@ fn hello(rng: &mut SeededRng) -> Hello {
     }
 }
 
-fn refusals() -> [HelloRefusal; 10] {
+fn refusals() -> [HelloRefusal; 11] {
     [
         HelloRefusal::NoCommonProtocol { lowest: 3, highest: 9 },
         HelloRefusal::FeaturesUnknown { bits: 5 },
@@ -35,6 +35,10 @@ fn refusals() -> [HelloRefusal; 10] {
         HelloRefusal::NotServed,
         HelloRefusal::OtherBranch { branch: 7 },
         HelloRefusal::Removed,
+        HelloRefusal::Duplicate(Duplicate {
+            running: "[2001:db8::3]:7440".parse().unwrap(),
+            refused: [10, 0, 0, 9].into(),
+        }),
     ]
 }
 

@@ -24,8 +24,8 @@ struct Handler {
 }
 
 impl LinkHandler for Handler {
-    fn serves(&mut self, _greeting: &Greeting) -> bool {
-        self.serves
+    fn admit(&mut self, _greeting: &Greeting) -> Result<(), HelloRefusal> {
+        if self.serves { Ok(()) } else { Err(HelloRefusal::NotServed) }
     }
 
     fn frame(&mut self, _greeting: &Greeting, frame: Frame<'_>) -> Result<(), CodecError> {

@@ -26,8 +26,8 @@ struct TestHandler {
 }
 
 impl AcceptHandler for TestHandler {
-    fn serves(&self, _: Purpose) -> bool {
-        true
+    fn admit(&self, _: &Greeting, _: IpAddr) -> Result<(), HelloRefusal> {
+        Ok(())
     }
 
     fn receive(&self, _: Purpose, established: Established) {

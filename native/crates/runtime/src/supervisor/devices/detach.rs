@@ -205,7 +205,7 @@ impl Devices {
         let reply = match result {
             // The detach also succeeds if the attachment, or this peer's membership, had ended.
             Ok(Ok(_) | Err(Rejection::NotAttached { .. } | Rejection::NotFound { .. }))
-            | Err(MetaError::Removed) => {
+            | Err(MetaError::Removed | MetaError::Duplicate(_)) => {
                 self.remove(detach.volume, "the volume was detached");
                 Ok(Empty {})
             }

@@ -211,7 +211,7 @@ impl Devices {
                 return Followup::Reconcile;
             }
             Err(MetaError::Unavailable(_)) => self.report_offline_detach(volume, generation),
-            Err(MetaError::NoCluster | MetaError::Removed) => {}
+            Err(MetaError::NoCluster | MetaError::Removed | MetaError::Duplicate(_)) => {}
         }
         Followup::None
     }

@@ -4,18 +4,18 @@
 
 use std::collections::HashSet;
 use std::fmt::Display;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use shoal_wire::hello::Purpose;
+use shoal_wire::hello::{Greeting, HelloRefusal, Purpose};
 use shoal_wire::identity::PublicKey;
 use shoal_wire::identity::join::{JoinRefusal, JoinReply, JoinRequest};
 use tracing::warn;
 
 use super::MembershipEvent;
-use crate::net::{AcceptHandler, Established, HandshakeError};
+use crate::net::{AcceptHandler, Established, HandshakeError, KnownProcesses};
 use crate::supervisor::{EventSender, StoreDirectory};
 use crate::threads::meta::{MetaHandle, MetaMessage};
 use crate::threads::store::StoreMessage;
@@ -29,13 +29,19 @@ const LOGGED_REFUSALS_MAX: usize = 1024;
 pub struct ConnectionRouter {
     stores: Arc<StoreDirectory>,
     meta: MetaHandle,
+    processes: Arc<KnownProcesses>,
     events: EventSender,
     logged_refusals: Mutex<HashSet<String>>,
 }
 
 impl ConnectionRouter {
-    pub fn new(stores: Arc<StoreDirectory>, meta: MetaHandle, events: EventSender) -> Self {
-        Self { stores, meta, events, logged_refusals: Mutex::default() }
+    pub fn new(
+        stores: Arc<StoreDirectory>,
+        meta: MetaHandle,
+        processes: Arc<KnownProcesses>,
+        events: EventSender,
+    ) -> Self {
+        Self { stores, meta, processes, events, logged_refusals: Mutex::default() }
     }
 
     /// Logs each caller and reason once, so that a non-member cannot fill the log by redialing.
@@ -48,12 +54,25 @@ impl ConnectionRouter {
 }
 
 impl AcceptHandler for ConnectionRouter {
-    fn serves(&self, purpose: Purpose) -> bool {
-        match purpose {
+    fn admit(&self, greeting: &Greeting, from: IpAddr) -> Result<(), HelloRefusal> {
+        let is_served = match greeting.purpose {
             Purpose::Replication(disk) => self.stores.get(disk).is_some(),
-            Purpose::Raft | Purpose::Meta | Purpose::Api | Purpose::Probe => true,
+            Purpose::Raft | Purpose::Meta | Purpose::Api | Purpose::Probe | Purpose::Identify => true,
             Purpose::Join => false,
+        };
+        if !is_served || self.meta.shared().duplicate().is_some() {
+            return Err(HelloRefusal::NotServed);
         }
+        // This is the other side's own check. Checking it in turn would never end.
+        if greeting.purpose == Purpose::Identify {
+            return Ok(());
+        }
+        let admitted = self.processes.admit(greeting, from);
+        if let Err(HelloRefusal::Duplicate(addresses)) = admitted {
+            let Greeting { peer, nonce, .. } = *greeting;
+            self.events.post(MembershipEvent::CloneRefused { peer, nonce, addresses });
+        }
+        admitted
     }
 
     fn receive(&self, purpose: Purpose, established: Established) {
@@ -68,7 +87,7 @@ impl AcceptHandler for ConnectionRouter {
             Purpose::Raft | Purpose::Meta | Purpose::Api => {
                 self.meta.send(MetaMessage::Accepted(established));
             }
-            Purpose::Join | Purpose::Probe => {}
+            Purpose::Join | Purpose::Probe | Purpose::Identify => {}
         }
     }
 

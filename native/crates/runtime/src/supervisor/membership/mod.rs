@@ -9,14 +9,16 @@ pub mod credentials;
 mod join;
 mod startup_sync;
 
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use shoal_control::{ControlError, ErrorCode, Responder, params, reply};
 use shoal_meta::hex::Hex;
 use shoal_meta::local;
-use shoal_meta::state::{AddressRole, ClusterState, Command, Genesis, NewPeer, Peer};
+use shoal_meta::state::{AddressRole, ClusterState, Command, Genesis, NewPeer, Peer, Severity};
 use shoal_types::PeerId;
+use shoal_wire::hello::Duplicate;
 use shoal_wire::identity::PublicKey;
 use shoal_wire::identity::join::{JoinReply, JoinRequest};
 use tracing::warn;
@@ -60,6 +62,8 @@ pub enum MembershipEvent {
     AdmissionDone { reply: SyncSender<JoinReply>, outcome: JoinReply },
     /// The proposal that announces this peer's return has completed.
     ReturnProposed,
+    /// The listener has refused the process `nonce`, because `peer` is already running elsewhere.
+    CloneRefused { peer: PeerId, nonce: u64, addresses: Duplicate },
 }
 
 /// This peer's membership.
@@ -68,12 +72,20 @@ pub struct Membership {
     authority: AuthorityKey,
     join_gate: JoinGate,
     is_announcing_return: bool,
+    /// The nonce of the last clone of each peer that was reported.
+    reported_clones: HashMap<PeerId, u64>,
 }
 
 impl Membership {
     pub fn new(context: Rc<Context>) -> Self {
         let (authority, join_gate) = Default::default();
-        Self { context, authority, join_gate, is_announcing_return: false }
+        Self {
+            context,
+            authority,
+            join_gate,
+            is_announcing_return: false,
+            reported_clones: HashMap::new(),
+        }
     }
 
     pub fn handle(&mut self, event: MembershipEvent) -> Followup {
@@ -100,6 +112,9 @@ impl Membership {
             MembershipEvent::AdmissionDone { reply, outcome } => drop(reply.send(outcome)),
             // After a failure, the next tick proposes again.
             MembershipEvent::ReturnProposed => self.is_announcing_return = false,
+            MembershipEvent::CloneRefused { peer, nonce, addresses } => {
+                self.report_clone(peer, nonce, addresses);
+            }
         }
         Followup::None
     }
@@ -269,6 +284,32 @@ impl Membership {
             self.is_announcing_return = true;
             self.context.propose(Command::ReturnPeer { peer }, |_| MembershipEvent::ReturnProposed);
         }
+    }
+
+    fn report_clone(&mut self, peer: PeerId, nonce: u64, addresses: Duplicate) {
+        let name = self.context.meta.read(|state| Some(state.peers().get(&peer)?.name.clone()));
+        let Some(Some(name)) = name else { return };
+        if self.reported_clones.insert(peer, nonce) != Some(nonce) {
+            let Duplicate { running, refused } = addresses;
+            let message = format!(
+                "a clone of {name} at {refused} was refused; {name} is running at {running}"
+            );
+            self.context.record_event(
+                Severity::Warn,
+                "peer_cloned",
+                message,
+                format!("peer {name}"),
+            );
+        }
+    }
+
+    /// Stops the metadata service, because this process is a clone of a running peer. Nothing is
+    /// persisted, so that the operator can stop the other process and restart this one.
+    pub fn stop_as_clone(&self, addresses: Duplicate) {
+        let Duplicate { running, refused } = addresses;
+        tracing::error!(%running, %refused, "this process is a clone of a running peer, and stops serving");
+        self.context.meta.shared().mark_duplicate(addresses);
+        self.context.meta.send(MetaMessage::Removed);
     }
 
     // Leaving a cluster.

@@ -25,7 +25,7 @@ impl StartupSync {
 
     /// Like [`Self::is_current`], but also starts a barrier if one is needed.
     pub fn poll(&mut self) -> bool {
-        let is_member = || self.context.peer_id().is_some() && !self.context.is_removed();
+        let is_member = || self.context.peer_id().is_some() && !self.context.is_excluded();
         if !self.is_current && !self.is_barrier_in_flight && is_member() {
             self.is_barrier_in_flight = true;
             self.context.barrier(|result| Event::StartupBarrier { succeeded: result.is_ok() });

@@ -21,7 +21,7 @@ use super::RecoveryEvent;
 use crate::os::clock;
 use crate::supervisor::Context;
 use crate::supervisor::disks::Disks;
-use crate::supervisor::errors::{io_error, no_cluster, removed};
+use crate::supervisor::errors::{io_error, meta_error, no_cluster};
 use crate::supervisor::membership::credentials;
 use crate::supervisor::peer_files::{FileError, generate_key};
 use crate::threads::meta::{MetaError, MetaMessage};
@@ -44,8 +44,8 @@ pub fn start(
     request: &params::RecoverClusterParams,
     responder: Responder<reply::RecoveredCluster>,
 ) {
-    if context.is_removed() {
-        return responder.answer(Err(removed()));
+    if context.is_excluded() {
+        return responder.answer(Err(meta_error(&context.meta.shared().absence_error())));
     }
     let Some(name) = context.meta.read(|state| state.name().to_owned()) else {
         return responder.answer(Err(no_cluster()));
@@ -70,7 +70,7 @@ pub(super) fn check(
             let message = "a majority of the voters answers: there is nothing to recover";
             Err(ControlError::new(ErrorCode::Conflict, message))
         }
-        Err(MetaError::Removed) => Err(removed()),
+        Err(error @ (MetaError::Removed | MetaError::Duplicate(_))) => Err(meta_error(error)),
         _ => preflight(context).map_err(io_error),
     }
 }

@@ -34,7 +34,7 @@ impl StateQueries {
         responder: Responder<reply::StateReply>,
         startup: &mut StartupSync,
     ) {
-        if self.context.peer_id().is_none() || self.context.is_removed() || startup.poll() {
+        if self.context.peer_id().is_none() || self.context.is_excluded() || startup.poll() {
             return responder.answer(read_state(&self.context, &query));
         }
         self.waiting.push((clock::now_ms(), query, responder));
@@ -73,14 +73,14 @@ fn read_state(
     let leader = shared.leader();
     let (is_leader, reachable) = (shared.is_leader(), shared.is_reachable());
     let (log_fault, rival) = (shared.log_fault(), shared.rival());
-    let is_removed = context.is_removed();
+    let (is_removed, duplicate) = (context.is_removed(), shared.duplicate());
     let lost_log = shared.lost_log();
     let snapshot = |state: &ClusterState| {
         let (cluster, incarnation) = (state.cluster_id(), state.incarnation());
         let index = state.index();
         let tag = format!(
             "{cluster}.{incarnation}.{index}.{leader:?}.{is_leader}.{reachable}.{log_fault:?}.\
-             {lost_log}.{rival:?}.{is_removed}"
+             {lost_log}.{rival:?}.{is_removed}.{duplicate:?}"
         );
         let has_changed = query.known.as_ref() != Some(&tag);
         (tag, has_changed.then(|| state.clone()))
@@ -101,6 +101,10 @@ fn read_state(
         lost_log,
         rival,
         removed: is_removed,
+        duplicate: duplicate.map(|both| reply::DuplicatePeer {
+            running: both.running.to_string(),
+            refused: both.refused.to_string(),
+        }),
         level_newest: LEVEL_NEWEST,
         state: state.view(),
     })))

@@ -1,7 +1,7 @@
 //! The interface through which other threads use the cluster state. [`MetaShared`] gives read
 //! access under a mutex, and [`MetaHandle`] sends requests to the meta thread.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use shoal_engine::head::ReportReason;
 use shoal_meta::hex::ProposalId;
@@ -11,6 +11,7 @@ use shoal_meta::service::{MetaService, ReportKind, RivalRecovery, SessionState, 
 use shoal_meta::state::{ClusterState, Command, Outcome};
 use shoal_store::MapOrder;
 use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
+use shoal_wire::hello::Duplicate;
 
 use super::MetaMessage;
 use crate::os::clock;
@@ -28,6 +29,9 @@ pub enum MetaError {
     /// This peer was removed from its cluster.
     #[error("this peer was removed from the cluster")]
     Removed,
+    /// This process is a clone of a running peer.
+    #[error("this peer is a clone of the one that is running at {0}, and was refused")]
+    Duplicate(std::net::SocketAddr),
     /// The request may or may not have taken effect. Retrying with the same proposal ID is safe.
     #[error("the cluster state is unavailable: {0:?}")]
     Unavailable(Unavailable),
@@ -50,6 +54,8 @@ pub struct MetaShared {
     service: Mutex<Option<Box<Service>>>,
     /// The last state known before this peer was removed. It is displayed, but never acted on.
     final_state: Mutex<Option<Box<ClusterState>>>,
+    /// Set once another peer has refused this process as a clone.
+    duplicate: OnceLock<Duplicate>,
 }
 
 impl MetaShared {
@@ -75,13 +81,27 @@ impl MetaShared {
         }
     }
 
+    /// Stops the service as after a removal, because this process is a clone.
+    pub fn mark_duplicate(&self, addresses: Duplicate) {
+        self.duplicate.get_or_init(|| addresses);
+        self.mark_removed();
+    }
+
+    /// Returns both addresses if this process was refused as a clone.
+    pub fn duplicate(&self) -> Option<Duplicate> {
+        self.duplicate.get().copied()
+    }
+
     /// Sets or clears the state that is displayed after a removal.
     pub fn set_final_state(&self, state: Option<ClusterState>) {
         *self.final_state.lock().unwrap_or_else(PoisonError::into_inner) = state.map(Box::new);
     }
 
     /// Returns the error that explains why there is no service.
-    pub(super) fn absence_error(&self) -> MetaError {
+    pub fn absence_error(&self) -> MetaError {
+        if let Some(addresses) = self.duplicate() {
+            return MetaError::Duplicate(addresses.running);
+        }
         self.read_final_state(|_| MetaError::Removed).unwrap_or(MetaError::NoCluster)
     }
 

@@ -7,7 +7,7 @@ use shoal_meta::hex::{Hex, ProposalId};
 use shoal_meta::service::ReportKind;
 use shoal_meta::state::{ClusterState, Command};
 use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
-use shoal_wire::hello::Purpose;
+use shoal_wire::hello::{Duplicate, Purpose};
 
 use super::handle::{Done, Proposed};
 use super::peer_message::PeerMessage;
@@ -45,7 +45,7 @@ pub enum MetaMessage {
     MembersChanged,
     /// Closes all connections, because the identity that this peer presents has changed.
     Reconnect,
-    /// This peer was removed from the cluster. All pending requests fail.
+    /// This peer was removed from the cluster or refused as a clone. All pending requests fail.
     Removed,
     /// Asks the other voters for the authority key, which this voter needs to admit peers.
     RequestKey,
@@ -80,6 +80,8 @@ pub enum MetaNotice {
     Yielded,
     /// Another peer reported that the cluster has removed this peer.
     Removed,
+    /// Another peer refused this process as a clone of a running peer.
+    Duplicate(Duplicate),
     /// Another data process sent a query, or replied to one.
     Query {
         /// The sending peer.

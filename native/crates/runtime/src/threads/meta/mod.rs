@@ -24,7 +24,7 @@ pub use message::{MetaMessage, MetaNotice};
 pub use peer_message::PeerMessage;
 use thread::MetaThread;
 
-use crate::net::{AddressBook, Dialer};
+use crate::net::{AddressBook, Dialer, KnownProcesses};
 use crate::ring::{Reactor, mailbox};
 
 /// The name of the thread, by which the panic hook recognizes it.
@@ -51,6 +51,7 @@ pub struct MetaStart {
     pub lease_ms: u64,
     pub book: Arc<AddressBook>,
     pub dialer: Arc<Dialer>,
+    pub processes: Arc<KnownProcesses>,
     /// Returns whether this peer has an open store on the disk.
     pub has_store: Box<dyn Fn(DiskId) -> bool + Send>,
     /// Delivers a notice to the supervisor. It must not block.

@@ -9,9 +9,11 @@ use shoal_types::PeerId;
 use shoal_wire::frame::{Header, Kind, SERVICE_BYTES_MAX, flags};
 use shoal_wire::hello::Purpose;
 
-use super::MetaMessage;
 use super::peer_message::PeerMessage;
-use crate::net::{AddressBook, ConnEvent, DialError, DialTarget, Dialer, Established, PeerConns};
+use super::{MetaMessage, MetaStart};
+use crate::net::{
+    AddressBook, ConnEvent, DialError, DialTarget, Dialer, Established, KnownProcesses, PeerConns,
+};
 use crate::ring::Tag;
 use crate::ring::{Reactor, Sender};
 
@@ -34,6 +36,7 @@ pub struct MetaPeers {
     inbox: Sender<MetaMessage>,
     book: Arc<AddressBook>,
     dialer: Arc<Dialer>,
+    processes: Arc<KnownProcesses>,
     links: HashMap<PeerId, LinkState>,
     by_conn: HashMap<usize, ConnState>,
 }
@@ -41,6 +44,8 @@ pub struct MetaPeers {
 /// The receive state of one connection.
 struct ConnState {
     peer: PeerId,
+    /// The nonce of the remote process.
+    nonce: u64,
     /// The frames received so far of an incomplete message.
     partial: Vec<u8>,
     /// The incarnation in the remote side's hello.
@@ -58,13 +63,18 @@ pub enum Incoming {
 }
 
 impl MetaPeers {
-    pub fn new(
-        purpose: Purpose,
-        inbox: Sender<MetaMessage>,
-        book: Arc<AddressBook>,
-        dialer: Arc<Dialer>,
-    ) -> Self {
-        Self { purpose, inbox, book, dialer, links: HashMap::new(), by_conn: HashMap::new() }
+    pub fn new(purpose: Purpose, inbox: Sender<MetaMessage>, start: &MetaStart) -> Self {
+        let (book, dialer) = (start.book.clone(), start.dialer.clone());
+        let processes = start.processes.clone();
+        Self {
+            purpose,
+            inbox,
+            book,
+            dialer,
+            processes,
+            links: HashMap::new(),
+            by_conn: HashMap::new(),
+        }
     }
 
     /// Returns whether the event belongs to one of these connections.
@@ -116,7 +126,10 @@ impl MetaPeers {
         events: &mut Vec<ConnEvent>,
     ) {
         match result.ok().filter(|established| !self.dialer.is_outdated(established)) {
-            Some(established) => self.up(peer, *established, conns, reactor, events),
+            Some(established) => {
+                self.processes.record_answer(peer, established.greeting.nonce);
+                self.up(peer, *established, conns, reactor, events);
+            }
             None => {
                 if let Some(LinkState::Dialling { .. }) = self.links.get(&peer) {
                     self.links
@@ -146,9 +159,9 @@ impl MetaPeers {
         reactor: &mut Reactor<Tag>,
         events: &mut Vec<ConnEvent>,
     ) {
-        let incarnation = established.greeting.incarnation;
+        let (incarnation, nonce) = (established.greeting.incarnation, established.greeting.nonce);
         let conn = conns.adopt(established, reactor, events);
-        self.by_conn.insert(conn, ConnState { peer, partial: Vec::new(), incarnation });
+        self.by_conn.insert(conn, ConnState { peer, nonce, partial: Vec::new(), incarnation });
         if let Some(LinkState::Dialling { waiting }) =
             self.links.insert(peer, LinkState::Up { conn })
         {
@@ -164,7 +177,8 @@ impl MetaPeers {
             {
                 let conn_state = self.by_conn.get_mut(&conn)?;
                 conn_state.partial.extend_from_slice(&bytes);
-                if conn_state.partial.len() > MESSAGE_BYTES_MAX {
+                let is_current = self.processes.record_contact(conn_state.peer, conn_state.nonce);
+                if !is_current || conn_state.partial.len() > MESSAGE_BYTES_MAX {
                     conns.close(conn);
                     return None;
                 }

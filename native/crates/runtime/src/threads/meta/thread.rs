@@ -69,9 +69,7 @@ impl MetaThread {
         inbox: Mailbox<MetaMessage>,
     ) -> Self {
         let cache = StateCache::start(start.dir.clone());
-        let links = |purpose| {
-            MetaPeers::new(purpose, inbox.sender(), start.book.clone(), start.dialer.clone())
-        };
+        let links = |purpose| MetaPeers::new(purpose, inbox.sender(), &start);
         let (peers, queries) = (links(Purpose::Meta), links(Purpose::Api));
         Self {
             start,
@@ -276,10 +274,11 @@ impl MetaThread {
 
     fn on_removed(&mut self) {
         self.conns.close_all();
+        let error = self.shared.absence_error();
         self.proposals.drain().flat_map(|(_, waiting)| waiting).for_each(|done| {
-            done(Err(MetaError::Removed));
+            done(Err(error.clone()));
         });
-        self.barriers.drain().for_each(|(_, done)| done(Err(MetaError::Removed)));
+        self.barriers.drain().for_each(|(_, done)| done(Err(error.clone())));
         let cache = &mut self.cache;
         if let Some(Err(error)) = self.shared.read_final_state(|state| cache.save_final(state)) {
             tracing::warn!(%error, "failed to cache the cluster state");
@@ -438,6 +437,9 @@ impl MetaThread {
         }
         if result.as_ref().is_err_and(|error| error.is_removal) {
             (self.start.notify)(MetaNotice::Removed);
+        }
+        if let Some(addresses) = result.as_ref().err().and_then(|e| e.duplicate.as_deref()) {
+            (self.start.notify)(MetaNotice::Duplicate(*addresses));
         }
         let (conns, events) = (&mut self.conns, &mut self.events);
         let links = match purpose {

@@ -6,6 +6,7 @@
 //! reconciler, and `operator` issues the commands that a user would.
 
 mod bootstrap;
+mod clones;
 mod committed_state;
 mod control_plane;
 mod data_process;
@@ -31,6 +32,7 @@ use operator::forced_takeover::ForcedTakeover;
 use recovery::Recovery;
 use recovery::guarantees::Guarantees;
 
+pub use clones::Clones;
 pub use event::ServiceEvent;
 pub use sim_peer::SimPeer;
 

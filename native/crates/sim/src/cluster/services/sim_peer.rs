@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use shoal_meta::hex::{Hex, ProcessNonce, ProposalId};
-use shoal_meta::local::{DeletedVolumes, ResyncBackoff};
+use shoal_meta::local::{DeletedVolumes, ProcessGate, ResyncBackoff};
 use shoal_meta::log_store::{DirLog, MemDir};
 use shoal_meta::service::{MetaService, Unavailable};
 use shoal_meta::state::{ClusterState, InSyncItem, Outcome, Voters};
@@ -36,6 +36,7 @@ pub struct Process {
     pub service: Option<Service>,
     pub nonce: ProcessNonce,
     pub handshake: Handshake,
+    pub gate: ProcessGate,
     /// The local time at which the leader next contacts absent peers.
     pub call_at_ms: u64,
     /// The voters in the state that was cached last.
@@ -145,6 +146,7 @@ impl Process {
             service: None,
             nonce: Hex::from_u128(nonce),
             handshake: Handshake::from_config(1),
+            gate: ProcessGate::default(),
             call_at_ms: 0,
             cached_voters: Voters::default(),
             lease_until_ms: 0,

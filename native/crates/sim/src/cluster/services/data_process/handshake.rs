@@ -61,6 +61,9 @@ impl SimCluster {
     /// allows it.
     pub fn receive_message(&mut self, peer: u64, from: PeerId, bytes: &[u8]) {
         let Some(incarnation) = self.connection_from(number_of(from), peer) else { return };
+        if !self.admits_process(peer, number_of(from)) {
+            return;
+        }
         self.drive(peer, |service, now| {
             let own = service.state().map_or(0, ClusterState::incarnation);
             match incarnation < own {

@@ -11,7 +11,8 @@ pub mod shutdown;
 mod state_sync;
 
 use shoal_engine::insync::Probe;
-use shoal_meta::log_store::DirLog;
+use shoal_meta::hex::ProcessNonce;
+use shoal_meta::log_store::{DirLog, MemDir};
 use shoal_meta::raft::Fatal;
 use shoal_meta::service::{MetaService, Now, Output, ServiceConfig, ServiceInit};
 use shoal_meta::state::{ClusterState, Command};
@@ -57,9 +58,8 @@ impl SimCluster {
         Now { boot_ms, wall_ms }
     }
 
-    fn service_config(&mut self, peer: u64) -> ServiceConfig {
-        let (seed, lease_ms) = (self.rng.next_u64(), self.plan.lease_ms);
-        let nonce = self.process(peer).nonce;
+    fn service_config(&self, peer: u64, nonce: ProcessNonce, seed: u64) -> ServiceConfig {
+        let lease_ms = self.plan.lease_ms;
         let mut config = ServiceConfig::new(id_of(peer), nonce, seed);
         // The timeouts keep their production ratios to the lease duration.
         config.lease_ms = lease_ms;
@@ -74,21 +74,33 @@ impl SimCluster {
 
     /// Starts the peer's metadata service from its log and its cached state.
     pub fn start_service(&mut self, peer: u64) {
-        let config = self.service_config(peer);
-        let contacts = (0..self.plan.peers).map(id_of).filter(|p| *p != config.peer).collect();
-        let (now, now_us) = (self.now_of(peer), self.now_us);
+        let (seed, now_us) = (self.rng.next_u64(), self.now_us);
         self.close_connections(peer);
         let sim_peer = self.sim_peer(peer);
         sim_peer.process.started_us = now_us;
-        let mut log = DirLog::open(sim_peer.dir.clone(), CLUSTER, config.peer.0);
-        let state = sim_peer.cached_state.as_ref().map(|bytes| ClusterState::decode(bytes));
-        let state = state.map(|state| state.expect("the cached state is written atomically"));
-        let has_log = log.exists();
-        match MetaService::open(config, ServiceInit { log, has_log, state, contacts }, now) {
-            Ok(service) => sim_peer.process.service = Some(service),
+        let (dir, nonce) = (sim_peer.dir.clone(), sim_peer.process.nonce);
+        match self.open_service(peer, dir, nonce, seed) {
+            Ok(service) => self.process(peer).service = Some(service),
             Err(fatal) => return self.fail(format!("metadata service of peer {peer}: {fatal}")),
         }
         self.drive(peer, |_, _| Ok(()));
+    }
+
+    /// Opens a service of `peer` from the log in `dir`. `seed` determines its election timeouts.
+    pub fn open_service(
+        &mut self,
+        peer: u64,
+        dir: MemDir,
+        nonce: ProcessNonce,
+        seed: u64,
+    ) -> Result<Service, Fatal> {
+        let (config, now) = (self.service_config(peer, nonce, seed), self.now_of(peer));
+        let contacts = (0..self.plan.peers).map(id_of).filter(|p| *p != config.peer).collect();
+        let mut log = DirLog::open(dir, CLUSTER, config.peer.0);
+        let state = self.sim_peer(peer).cached_state.as_deref().map(ClusterState::decode);
+        let state = state.map(|state| state.expect("the cached state is written atomically"));
+        let has_log = log.exists();
+        MetaService::open(config, ServiceInit { log, has_log, state, contacts }, now)
     }
 
     /// Crashes the peer's metadata service. Unsynced writes may be lost, as in a power failure.
