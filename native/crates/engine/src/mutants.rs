@@ -141,11 +141,15 @@ pub enum Mutant {
     CloneAccepted,
     /// A process at another address replaces an unreachable one that may still hold a lease.
     SilenceNotAwaited,
+    /// A scrub repairs a chunk that was written after it was compared.
+    AuditOverwritesWrite,
+    /// A scrub repairs a chunk from a write that may not be complete.
+    AuditOfUnsettledChunk,
 }
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 66] = [
+    pub const ALL: [Self; 68] = [
         Self::H1AckWithoutJoiner,
         Self::AckWithoutAll,
         Self::DuplicateCounted,
@@ -212,6 +216,8 @@ impl Mutant {
         Self::RestoredJoinResumed,
         Self::CloneAccepted,
         Self::SilenceNotAwaited,
+        Self::AuditOverwritesWrite,
+        Self::AuditOfUnsettledChunk,
     ];
 }
 

@@ -83,6 +83,12 @@ pub fn run_with_block_status(seed: u64) -> Outcome {
     run_plan(seed, Plan { allocations: true, ..Plan::from_seed(seed) }, false)
 }
 
+/// Like [`run`], but the members also compare chunks as a scrub does, and finally have to restore one
+/// that a replica has silently lost.
+pub fn run_with_audits(seed: u64, verbose: bool) -> Outcome {
+    run_plan(seed, Plan { audits: true, ..Plan::from_seed(seed) }, verbose)
+}
+
 fn run_plan(seed: u64, plan: Plan, verbose: bool) -> Outcome {
     let simulate = || {
         let mut cluster = SimCluster::new(seed, plan, verbose);

@@ -19,6 +19,7 @@ usage: shoal-sim --seed N                              replay one seed and print
   --from    start state of the walks (default: each basic start in turn)
   --states  maximum number of states per search (default: 2000000)
   --mutant  enable the named mutant (requires the `mutants` feature)
+  --audits  also compare the replicas as a scrub does, and erase a chunk for it to repair
   --no-verification
             omit rule 34 of the protocol, which hides some mutants of other rules";
 
@@ -105,6 +106,7 @@ impl Options {
                 "--from" => options.start = Some(parse_number(&value()?)?),
                 "--states" => options.states_max = parse_number(&value()?)? as usize,
                 "--for" => options.limit = Some(parse_duration(&value()?)?),
+                "--audits" => options.run = shoal_sim::run_with_audits,
                 "--no-verification" => options.run = shoal_sim::run_without_verification,
                 #[cfg(feature = "mutants")]
                 "--mutant" => options.mutant = Some(parse_mutant(&value()?)?),

@@ -24,6 +24,7 @@ pub struct Report {
     joins: u64,
     restored_disks: u64,
     refused_clones: u64,
+    repaired_chunks: u64,
     service_runs: u64,
     commands: u64,
     service_messages: u64,
@@ -49,6 +50,7 @@ impl Report {
         self.removals += counts.removals;
         self.joins += counts.joins;
         self.refused_clones += counts.refused_clones;
+        self.repaired_chunks += counts.repaired_chunks;
         self.restored_disks += counts.restored_disks;
         self.service_runs += counts.service_runs;
         self.commands += counts.commands;
@@ -103,8 +105,8 @@ impl fmt::Display for Report {
         )?;
         writeln!(
             f,
-            "{} disks restored with their peer, {} clones refused",
-            self.restored_disks, self.refused_clones
+            "{} disks restored with their peer, {} clones refused, {} erased chunks repaired",
+            self.restored_disks, self.refused_clones, self.repaired_chunks
         )?;
         writeln!(
             f,

@@ -60,13 +60,12 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     (Mutant::CurrentReplicaIgnored, 1044),
     // These need a clone of a running peer.
     (Mutant::CloneAccepted, 1),
-    (Mutant::SilenceNotAwaited, 1),
+    (Mutant::SilenceNotAwaited, 417),
 ];
 
 /// Mutants for which no seed is known that detects them with rule 34, each with a seed that does
 /// without it (`scripts/sim --no-verification`).
 const DETECTED_WITHOUT_VERIFICATION: &[(Mutant, u64)] = &[
-    (Mutant::H6AcksAcrossEpochs, 494),
     (Mutant::H15OutAtOfJoiner, 58),
     (Mutant::RefusedWriteAccepted, 956),
     (Mutant::GrantBeforeState, 302),
@@ -100,9 +99,14 @@ const DETECTED_BY_WALK: &[Mutant] = &[
     Mutant::TombstonesSkipped,
 ];
 
-/// Mutants that the engine's `tests/member/verification.rs` detects.
-const DETECTED_BY_UNIT_TEST: &[Mutant] =
-    &[Mutant::PartialReplicaTrusted, Mutant::RestoredJoinResumed];
+/// Mutants that tests of the engine detect.
+const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
+    Mutant::H6AcksAcrossEpochs,
+    Mutant::PartialReplicaTrusted,
+    Mutant::RestoredJoinResumed,
+    Mutant::AuditOverwritesWrite,
+    Mutant::AuditOfUnsettledChunk,
+];
 
 #[test]
 fn every_mutant_has_a_test() {

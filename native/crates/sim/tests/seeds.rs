@@ -209,6 +209,16 @@ fn run_sampled_seeds(odd: u64) {
     assert!(report.faults() > 10 * report.seeds, "{report}");
 }
 
+/// Seed 5 uses the model store, and seed 6 the production store.
+#[test]
+fn audits_find_no_difference_under_faults_and_restore_an_erased_chunk() {
+    for seed in [5, 6] {
+        let outcome = shoal_sim::run_with_audits(seed, false);
+        assert_eq!(outcome.failure, None, "seed {seed}");
+        assert!(outcome.counts.repaired_chunks > 0, "seed {seed}");
+    }
+}
+
 /// With the production metadata service, I/O continues while consensus is unavailable.
 #[test]
 fn requests_succeed_during_a_metadata_outage() {

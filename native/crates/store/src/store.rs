@@ -150,6 +150,9 @@ impl Store {
             StoreOp::ReadVersioned { pg, layer, block, blocks } => {
                 return self.submit_read(token, (pg, layer, block, blocks), ReadMode::Versioned);
             }
+            StoreOp::Checksums { pg, layer, block, blocks } => {
+                return self.submit_read(token, (pg, layer, block, blocks), ReadMode::Checksums);
+            }
             StoreOp::Describe { pg, layer, block } => {
                 return self.submit_read(token, (pg, layer, block, 1), ReadMode::Description);
             }

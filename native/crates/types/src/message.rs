@@ -351,6 +351,20 @@ pub enum Request {
         /// Pagination cursor: only volumes with a greater ID are reported.
         after: Option<VolumeId>,
     },
+    /// Exchanges the digests of one chunk with another in-sync member, for a scrub (rule 36).
+    /// Answered by [`Reply::Digest`].
+    Digest {
+        /// The PG that holds the chunk.
+        pg: PgId,
+        /// The layer that holds the chunk.
+        layer: LayerId,
+        /// First block of the chunk.
+        block: u64,
+        /// The sending member.
+        from: DiskId,
+        /// The sender's digest of the chunk.
+        digest: ChunkDigest,
+    },
     /// Creates a layer at the member. Idempotent; must precede the first write to the layer.
     OpenLayer {
         /// The volume that owns the layer.
@@ -489,6 +503,8 @@ pub enum Reply {
         /// Whether another page follows.
         more: bool,
     },
+    /// Answers [`Request::Digest`].
+    Digest(ChunkDigest),
     /// Answers [`Request::OpenLayer`].
     LayerOpened,
     /// Answers [`Request::Ping`].
@@ -513,6 +529,15 @@ pub struct CopyEntry {
     pub mask: u32,
     /// Newest stamp among the blocks in `mask`.
     pub stamp: PgEpoch,
+}
+
+/// A summary of one replica's content of a chunk (rule 36).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChunkDigest {
+    /// The newest version of any of its blocks.
+    pub newest: Version,
+    /// A hash of the positions and checksums of the blocks that hold data.
+    pub content: u64,
 }
 
 /// One block transferred by a resync. It keeps the source's version and stamp (rule 23).

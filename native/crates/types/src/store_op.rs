@@ -114,6 +114,19 @@ pub enum StoreOp {
         /// Block number within the volume.
         block: u64,
     },
+    /// Like `ReadVersioned`, but reads no data from the disk. A block with data may be returned as
+    /// [`BlockState::Lost`], with its recorded checksum. The result is only a hint for a block that is
+    /// overwritten meanwhile.
+    Checksums {
+        /// The PG that holds the run.
+        pg: PgId,
+        /// The layer to look up.
+        layer: LayerId,
+        /// First block of the run.
+        block: u64,
+        /// Length of the run.
+        blocks: u32,
+    },
     /// Looks up which blocks of a run hold data, without disk I/O. Corrupt and lost blocks count as
     /// data. Returns [`StoreReply::Allocation`].
     Allocation {

@@ -6,7 +6,9 @@ use std::fmt::Write;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use shoal_types::message::{CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, WriteRequest};
+use shoal_types::message::{
+    ChunkDigest, CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, WriteRequest,
+};
 use shoal_types::*;
 use shoal_wire::codec::{encode_reply, encode_request};
 use shoal_wire::frame::{Header, Kind, Outgoing};
@@ -78,6 +80,8 @@ fn write(body: Body, role: Role) -> Request {
     })
 }
 
+const DIGEST: ChunkDigest = ChunkDigest { newest: Version::new(6, 7), content: 0x1122_3344 };
+
 fn requests() -> Vec<(&'static str, Request)> {
     let (volume, pg, layer) = (VolumeId(1), PgId::new(2, 3), LayerId(4));
     let (head_epoch, pg_epoch, join_at) = (HeadEpoch(6), PgEpoch(8), PgEpoch(9));
@@ -107,6 +111,7 @@ fn requests() -> Vec<(&'static str, Request)> {
             "join-open",
             Request::JoinOpen { pg, join_at, joiner: DiskId(10), after: Some(VolumeId(11)) },
         ),
+        ("digest", Request::Digest { pg, layer, block: 32, from: DiskId(10), digest: DIGEST }),
         ("compare", Request::Compare { pg, pg_epoch, after: Some(VolumeId(11)) }),
         ("copy-list", Request::CopyList { pg, join_at, since: PgEpoch(7), after: None }),
         (
@@ -200,6 +205,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
                 marks: vec![(VolumeId(1), Version::new(6, 5), Version::new(6, 8))],
             },
         ),
+        ("digest", Reply::Digest(DIGEST)),
         ("layer-opened", Reply::LayerOpened),
         ("pong", Reply::Pong { map_epoch: MapEpoch(12) }),
         ("extents", Reply::Extents { extents: vec![5, 9], after: Some((LayerId(4), 9216)) }),

@@ -127,6 +127,16 @@ pub enum MemberEvent {
         /// The block number within the volume.
         block: u64,
     },
+    /// Compares a chunk with another in-sync replica, and repairs the older one (rule 36). Only a
+    /// difference produces an output.
+    Audit {
+        /// The PG of the chunk.
+        pg: PgId,
+        /// The layer of the chunk.
+        layer: LayerId,
+        /// Its first block, a multiple of [`AUDIT_BLOCKS`](super::AUDIT_BLOCKS).
+        block: u64,
+    },
     /// The cluster record counts this disk as in sync and does not mark it `full`. The PG was
     /// created with this disk, or the replica has been rebuilt since (rule 30).
     Admit {
@@ -209,6 +219,21 @@ pub enum MemberOutput {
         /// Whether the block is readable again.
         outcome: RepairOutcome,
     },
+    /// An audit found that a chunk differs from another in-sync replica, and is not the newer one.
+    ChunkDiffered {
+        /// The PG of the chunk.
+        pg: PgId,
+        /// The layer of the chunk.
+        layer: LayerId,
+        /// The first block of the chunk.
+        block: u64,
+        /// The member with the other replica.
+        other: DiskId,
+        /// The number of blocks that differed.
+        blocks: u32,
+        /// Whether they are equal now.
+        outcome: AuditOutcome,
+    },
     /// The deletion of a layer is durable.
     LayerDeleted {
         /// The deleted layer.
@@ -230,6 +255,15 @@ pub struct ResyncNeeded {
     pub epoch: PgEpoch,
     /// Whether it provably lacks complete writes. Otherwise the resync is a precaution.
     pub has_lost_writes: bool,
+}
+
+/// What an audit did about a chunk that differed (rule 36).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuditOutcome {
+    /// The other replica was newer, and its blocks have durably replaced the local ones.
+    Repaired,
+    /// Nothing was changed, because the versions are equal or the store refused the repair.
+    Unresolved,
 }
 
 /// The result of repairing one block (`docs/internals/protocol.md`, "Bad blocks").

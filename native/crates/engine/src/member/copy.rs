@@ -240,7 +240,7 @@ pub(super) fn runs_of(entry: &CopyEntry) -> [Option<CopyRun>; 2] {
     [run(group, shifted as u32), run(group.wrapping_add(1), (shifted >> 32) as u32)]
 }
 
-fn is_valid(layer: LayerId, block: u64, state: &BlockState) -> bool {
+pub(super) fn is_valid(layer: LayerId, block: u64, state: &BlockState) -> bool {
     match state {
         BlockState::Data { data, crc } => {
             data.len() == BLOCK_BYTES && checksum::block_crc(layer, block, data) == *crc

@@ -3,12 +3,13 @@
 //! Each operation is paired with a [`Job`], which records how to continue. The job's key is the
 //! token that the store returns.
 
-use shoal_types::message::{EntryInfo, WriteRequest};
+use shoal_types::message::{ChunkDigest, EntryInfo, WriteRequest};
 use shoal_types::{
-    HeadEpoch, LayerId, PgEpoch, PgId, Raise, Refusal, Reply, StoreError, StoreOp, StoreReply,
-    Version, VolumeId, mutant,
+    DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Raise, Refusal, Reply, StoreError, StoreOp,
+    StoreReply, Version, VolumeId, mutant,
 };
 
+use super::audit::ChunkAt;
 use super::install::Round;
 use super::read::Extents;
 use super::repair::BlockAt;
@@ -92,6 +93,14 @@ pub(super) enum Job {
         for_repair: bool,
     },
     Repair(BlockAt),
+    Audit(Key),
+    /// Computes the digest for the audit of the member `from`.
+    Digest {
+        to: ReplyTo,
+        at: ChunkAt,
+        from: DiskId,
+        theirs: ChunkDigest,
+    },
     OpenLayer {
         to: ReplyTo,
         layer: LayerId,
@@ -122,12 +131,15 @@ impl Job {
             | Self::List { to, .. }
             | Self::Entry { to, .. }
             | Self::JoinOpen { to, .. }
+            | Self::Digest { to, .. }
             | Self::CopyList { to }
             | Self::CopyRead { to, .. }
             | Self::OpenLayer { to, .. } => Some(*to),
-            Self::DeleteLayer { .. } | Self::Join { .. } | Self::Repair(_) | Self::Background => {
-                None
-            }
+            Self::DeleteLayer { .. }
+            | Self::Join { .. }
+            | Self::Repair(_)
+            | Self::Audit(_)
+            | Self::Background => None,
         }
     }
 
@@ -222,6 +234,10 @@ impl Member {
             (Job::Join { pg, join_at, step }, reply) => {
                 self.on_join_step_done(pg, join_at, step, reply)
             }
+            (Job::Audit(key), reply) => self.on_audit_step(key, Ok(reply)),
+            (Job::Digest { to, at, from, theirs }, StoreReply::Versioned(own)) => {
+                self.on_digest_read(to, at, (from, theirs), &own)
+            }
             (Job::Background, _) => {}
             (job, reply) => panic!("unexpected store reply to {job:?}: {reply:?}"),
         }
@@ -242,6 +258,7 @@ impl Member {
         }
         match job {
             Job::Repair(at) => self.on_repair_rejected(at, error),
+            Job::Audit(key) => self.on_audit_step(key, Err(error)),
             Job::Join { pg, join_at, step } => self.on_join_step_failed(pg, join_at, step, error),
             Job::Write { to, volume, pg, version, stamp, data } => {
                 // A resync has marked these blocks as written live, which is now false.

@@ -79,6 +79,9 @@ impl Member {
         if let CallPurpose::Repair(at) = call.purpose {
             return self.on_repair_reply(at, disk, call.join_at == PgEpoch::ZERO, reply);
         }
+        if let CallPurpose::Audit(audit) = call.purpose {
+            return self.on_audit_reply(audit, reply);
+        }
         if let CallPurpose::Compare { after } = call.purpose {
             return self.on_compare_reply(call.pg, disk, after, reply);
         }

@@ -13,9 +13,10 @@
 //! - `views` starts a resync, `resync` holds its state, and `join` and `copy` run it. `source`
 //!   serves the other side.
 //! - `verify` compares each replica with the others after a start.
-//! - `repair` restores corrupt blocks from other replicas.
+//! - `repair` restores corrupt blocks from other replicas, and `audit` compares chunks with them.
 
 mod api;
+mod audit;
 mod copy;
 mod deleted_layers;
 mod history;
@@ -40,12 +41,14 @@ use shoal_types::{
 };
 
 pub use api::{
-    JoinFailure, JoinPhase, JoinProgress, MemberConfig, MemberEvent, MemberOutput, Recovered,
-    RepairOutcome, ReplyTo, ResyncNeeded,
+    AuditOutcome, JoinFailure, JoinPhase, JoinProgress, MemberConfig, MemberEvent, MemberOutput,
+    Recovered, RepairOutcome, ReplyTo, ResyncNeeded,
 };
+pub use audit::AUDIT_BLOCKS;
 pub use verify::COMPARISON_RETRY_US;
 
 use crate::common::{FastMap, FastSet, Key, Slab};
+use audit::{Audit, ChunkAt};
 use deleted_layers::DeletedLayers;
 use history::History;
 use job::Job;
@@ -79,6 +82,7 @@ pub struct Member {
     comparisons: BTreeMap<PgId, Comparison>,
     resyncs: FastMap<PgId, Resync>,
     repairs: FastMap<BlockAt, Repair>,
+    audits: Slab<Audit>,
     jobs: Slab<Job>,
     remote_calls: Slab<RemoteCall>,
     disconnected: FastSet<DiskId>,
@@ -137,6 +141,7 @@ impl Member {
             comparisons: BTreeMap::new(),
             resyncs: FastMap::default(),
             repairs: FastMap::default(),
+            audits: Slab::default(),
             jobs: Slab::default(),
             remote_calls: Slab::default(),
             disconnected: FastSet::default(),
@@ -170,6 +175,9 @@ impl Member {
             MemberEvent::ForgetVolume { volume } => self.on_forget_volume(volume),
             MemberEvent::Repair { pg, layer, block } => {
                 self.start_repair(BlockAt { pg, layer, block }, None);
+            }
+            MemberEvent::Audit { pg, layer, block } => {
+                self.start_audit(ChunkAt { pg, layer, block })
             }
             MemberEvent::Admit { pg, epoch } => self.admit(pg, epoch),
             MemberEvent::RetryComparisons => self.retry_comparisons(),
@@ -274,6 +282,9 @@ impl Member {
                 self.on_open_layer(to, volume, layer, head_epoch);
             }
             Request::Compare { pg, pg_epoch, after } => self.on_compare(to, pg, pg_epoch, after),
+            Request::Digest { pg, layer, block, from, digest } => {
+                self.on_digest(to, ChunkAt { pg, layer, block }, from, digest)
+            }
             Request::Ping => self.reply(to, Reply::Pong { map_epoch: self.map_epoch }),
         }
     }

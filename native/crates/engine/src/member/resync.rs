@@ -60,6 +60,8 @@ pub(super) enum CallPurpose {
     },
     /// A read that repairs a local block. It does not belong to a resync.
     Repair(BlockAt),
+    /// A request of the audit with this key. It does not belong to a resync.
+    Audit(Key),
 }
 
 /// The purpose of a store operation in a resync.

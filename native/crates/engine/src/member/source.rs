@@ -44,7 +44,7 @@ impl Member {
     }
 
     /// Checks that this member may act as a source: it must be in sync, and its store must be fit.
-    fn check_source(&self, pg: PgId, join_at: PgEpoch) -> Result<(), Refusal> {
+    pub(super) fn check_source(&self, pg: PgId, join_at: PgEpoch) -> Result<(), Refusal> {
         self.check_fit(pg)?;
         if self.resyncs.contains_key(&pg) {
             return Err(Refusal::NoResync);

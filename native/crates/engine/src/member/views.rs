@@ -44,6 +44,7 @@ impl Member {
             self.record_resync_end(pg, epoch);
         }
         self.start_comparison(pg);
+        self.cancel_audits(|at, _| at.pg == pg);
         // An evicted member may never reply.
         self.redirect_repairs(|call| call.pg == pg && !targets.contains(&call.disk));
     }
@@ -135,6 +136,7 @@ impl Member {
     pub(super) fn on_disconnected(&mut self, disk: DiskId) {
         self.disconnected.insert(disk);
         self.redirect_repairs(|call| call.disk == disk);
+        self.cancel_audits(|_, other| other == disk);
         let mut affected: Vec<PgId> =
             self.resyncs.values().filter(|s| s.source == disk).map(|s| s.pg).collect();
         affected.sort_unstable();

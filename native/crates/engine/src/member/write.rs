@@ -67,6 +67,7 @@ impl Member {
         let WriteRequest { volume, pg, layer, block, version, pg_epoch: stamp, role, body, .. } =
             write;
         self.raise_head(volume, version.head_epoch);
+        self.cancel_audits_of_write(layer, block, body.blocks());
         let state = self.pgs.entry(pg).or_default();
         (state.seen, state.trust) = (state.seen.max(stamp), Trust::Current);
         let marks = self.marks.entry((pg, volume)).or_default();

@@ -38,6 +38,28 @@ fn new_view_restamps_and_forgets_acknowledgements() {
 }
 
 #[test]
+fn every_target_acknowledges_under_the_new_stamp() {
+    let mut harness = Harness::active(ReadMode::Lease);
+    harness.write(7, 3, 9);
+    harness.answer_by_disk(|disk, r| if disk == A { written(r) } else { None });
+    harness.sent.clear();
+    harness.event(HeadEvent::View(view(2, &[A, B], None)));
+    harness.answer_by_disk(|disk, r| if disk == B { written(r) } else { None });
+    assert!(harness.done.is_empty());
+    harness.answer_all(written);
+    assert_eq!(harness.done.len(), 1);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn acknowledgements_that_outlive_their_epoch_are_detected() {
+    use shoal_engine::mutants::{Mutant, enable};
+    enable(Some(Mutant::H6AcksAcrossEpochs));
+    assert!(std::panic::catch_unwind(every_target_acknowledges_under_the_new_stamp).is_err());
+    enable(None);
+}
+
+#[test]
 fn writes_wait_below_the_minimum_and_reads_continue() {
     let mut harness = Harness::active(ReadMode::Lease);
     harness.event(HeadEvent::View(view(2, &[A], None)));

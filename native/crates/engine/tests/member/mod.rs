@@ -1,5 +1,6 @@
 //! Tests of a member, driven event by event.
 
+mod audit;
 mod cluster_recovery;
 mod dropped_replicas;
 mod harness;

@@ -369,6 +369,9 @@ impl Supervisor {
             StoreNotice::Repairs { repaired, postponed, lost } => {
                 self.integrity.on_repairs(disk, repaired, postponed, &lost);
             }
+            StoreNotice::ReplicasDiffer { other, is_repaired } => {
+                self.integrity.on_replicas_differ(disk, other, is_repaired)
+            }
             StoreNotice::Readable(block) => self.integrity.on_readable(block),
             StoreNotice::ScrubDone(result) => self.integrity.on_scrub_done(disk, &result),
             StoreNotice::ScrubCursor(position) => self.integrity.on_scrub_position(disk, position),

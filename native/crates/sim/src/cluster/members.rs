@@ -245,6 +245,9 @@ impl SimCluster {
             }
             MemberOutput::LayerDeleted { layer } => self.layer_deleted(id, layer),
             MemberOutput::RepairEnded { .. } => {}
+            MemberOutput::ChunkDiffered { pg, outcome, .. } => {
+                self.check_difference(id, pg, outcome)
+            }
             MemberOutput::StoreLost { .. } => self.store_lost(id),
         }
     }

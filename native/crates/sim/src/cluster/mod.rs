@@ -73,6 +73,8 @@ pub struct SimCluster {
     last_replica_block: Option<BlockKey>,
     rollback: PeerRollback,
     clones: Clones,
+    /// A replica was made to lose a chunk, so that audits may find a difference.
+    has_erased_chunk: bool,
     scrub_at_us: u64,
     /// The time at which the run ends early because more was lost than the system tolerates. Only
     /// the histories are checked then.
@@ -105,6 +107,8 @@ pub struct Counts {
     pub restored_disks: u64,
     /// Clones of a peer that were refused because the original answered.
     pub refused_clones: u64,
+    /// Erased chunks that an audit restored.
+    pub repaired_chunks: u64,
     /// Writes that failed for lack of space.
     pub no_space: u64,
     /// Commands that the metadata services committed.
@@ -149,6 +153,7 @@ impl SimCluster {
             last_replica_block: None,
             rollback: PeerRollback::default(),
             clones: Clones::new(seed),
+            has_erased_chunk: false,
             scrub_at_us: 0,
             early_end_us: u64::MAX,
             failure: None,
@@ -218,6 +223,10 @@ impl SimCluster {
             self.send_all_views();
         }
         self.idle();
+        if self.plan.audits && self.is_running() {
+            self.erase_and_audit_chunk();
+            self.idle();
+        }
         match self.has_ended_early() {
             true => self.check_histories(),
             false if self.failure.is_none() => self.check_end(),

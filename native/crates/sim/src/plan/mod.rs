@@ -57,6 +57,8 @@ pub struct Plan {
     /// Whether members compare their replicas after a start (rule 34). Only
     /// [`Plan::without_verification`] clears it.
     pub verify_replicas: bool,
+    /// Whether members compare chunks as a scrub does. Only [`crate::run_with_audits`] sets it.
+    pub audits: bool,
     /// Relative weight of the fault that restores a whole peer from a snapshot.
     pub peer_rollback_weight: u64,
     /// Relative weights of the kinds of faults.
@@ -204,6 +206,7 @@ impl Plan {
             stride: 1,
             resync_delay_us_max: 1,
             verify_replicas: true,
+            audits: false,
             peer_rollback_weight: 0,
             weights: Weights::wide(rng),
             scenario: Scenario::default(),

@@ -139,7 +139,8 @@ impl Image {
             StoreOp::Describe { pg, layer, block } => {
                 Ok(StoreReply::Versioned(vec![self.versioned(*pg, *layer, *block)]))
             }
-            StoreOp::ReadVersioned { pg, layer, block, blocks } => {
+            StoreOp::ReadVersioned { pg, layer, block, blocks }
+            | StoreOp::Checksums { pg, layer, block, blocks } => {
                 let at = |b| self.versioned(*pg, *layer, b);
                 Ok(StoreReply::Versioned((*block..block + u64::from(*blocks)).map(at).collect()))
             }

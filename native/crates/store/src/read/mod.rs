@@ -50,6 +50,8 @@ pub(crate) enum ReadMode {
     Versioned,
     /// Like `Versioned` for one block, but a corrupt block is returned as lost.
     Description,
+    /// Like `Versioned`, but no cell is read, and such blocks are returned as lost.
+    Checksums,
     /// Only whether each block holds data, which needs no disk I/O.
     Allocation,
     /// Verifies one block and, if it is corrupt, replaces it with this token's entry in
@@ -304,6 +306,9 @@ impl Store {
                 pages.push(page);
             }
         }
+        if read.request.mode == ReadMode::Checksums {
+            read.parts.clear();
+        }
         read.left = (read.parts.len() + pages.len()) as u32;
         for (part, Part { first, blocks, .. }) in read.parts.iter().enumerate() {
             let Fetch::Cell { cell, .. } = read.blocks[*first] else {
@@ -373,6 +378,9 @@ impl Store {
         }
         match read.request.mode {
             ReadMode::Repair => self.repair_corrupt_block(read.request.token, corrupt_block(&read)),
+            ReadMode::Checksums => {
+                self.done(read.request.token, Err(StoreError::BadBlock { block }))
+            }
             ReadMode::Description => {
                 let reply = build_reply(read);
                 self.done(reply.0, Ok(reply.1));

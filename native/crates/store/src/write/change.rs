@@ -181,6 +181,7 @@ pub fn prepare(op: StoreOp) -> Option<Result<Change, StoreError>> {
         StoreOp::Read { .. }
         | StoreOp::ReadVersioned { .. }
         | StoreOp::Describe { .. }
+        | StoreOp::Checksums { .. }
         | StoreOp::Allocation { .. }
         | StoreOp::Repair { .. }
         | StoreOp::Unsettled { .. }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
-use shoal_types::message::CopyBlock;
+use shoal_types::message::{ChunkDigest, CopyBlock};
 use shoal_types::{BlockState, HeadEpoch, MapEpoch, PgEpoch, Refusal, Reply, Version, VolumeId};
 
 use super::fields::{COPY_ENTRY_BYTES, ENTRY_BYTES, PutFields, VERSION_BYTES};
@@ -28,6 +28,7 @@ mod number {
     pub const EXTENTS: u8 = 13;
     pub const ALLOCATION: u8 = 14;
     pub const COMPARED: u8 = 15;
+    pub const DIGEST: u8 = 16;
 }
 
 mod refusal {
@@ -117,6 +118,11 @@ fn encode_lists(out: &mut Vec<u8>, reply: &Reply) {
                 out.put_u64(layer.0);
             }
             encode_marks(out, marks);
+        }
+        Reply::Digest(digest) => {
+            out.put_u8(number::DIGEST);
+            out.put_version(digest.newest);
+            out.put_u64(digest.content);
         }
         Reply::Compared { is_current, heads, marks, more } => {
             out.put_u8(number::COMPARED);
@@ -252,6 +258,7 @@ fn decode_plain(number: u8, r: &mut Reader<'_>) -> Result<Reply, CodecError> {
         number::ALLOCATION => {
             Reply::Allocation { has_data: r.list("blocks", 1, |r| r.flag("has data"))? }
         }
+        number::DIGEST => Reply::Digest(ChunkDigest { newest: r.version()?, content: r.u64()? }),
         number::COMPARED => Reply::Compared {
             is_current: r.flag("is_current")?,
             more: r.flag("more")?,

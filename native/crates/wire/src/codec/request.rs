@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
-use shoal_types::message::WriteRequest;
-use shoal_types::{BLOCK_BYTES, Body, Request};
+use shoal_types::message::{ChunkDigest, WriteRequest};
+use shoal_types::{BLOCK_BYTES, Body, DiskId, Request};
 
 use super::fields::{CLEAR, DATA, LOST, PG_BYTES, PutFields, VERSION_BYTES, ZERO};
 use super::{Blocks, CodecError};
@@ -28,6 +28,7 @@ mod number {
     pub const EXTENTS: u8 = 13;
     pub const ALLOCATION: u8 = 14;
     pub const COMPARE: u8 = 15;
+    pub const DIGEST: u8 = 16;
 }
 
 const PG_EPOCH_BYTES: usize = PG_BYTES + 4;
@@ -160,6 +161,15 @@ fn encode_resync(out: &mut Vec<u8>, request: &Request) {
             out.put_u64(joiner.0);
             out.put_u8(after.is_some().into());
             after.iter().for_each(|volume| out.put_u64(volume.0));
+        }
+        Request::Digest { pg, layer, block, from, digest } => {
+            out.put_u8(number::DIGEST);
+            out.put_pg(*pg);
+            out.put_u64(layer.0);
+            out.put_u64(*block);
+            out.put_u64(from.0);
+            out.put_version(digest.newest);
+            out.put_u64(digest.content);
         }
         Request::Compare { pg, pg_epoch, after } => {
             out.put_u8(number::COMPARE);
@@ -313,6 +323,13 @@ fn decode_resync(number: u8, r: &mut Reader<'_>) -> Result<Request, CodecError> 
             let after = if r.flag("after")? { Some(r.volume()?) } else { None };
             Request::JoinOpen { pg, join_at, joiner, after }
         }
+        number::DIGEST => Request::Digest {
+            pg: r.pg()?,
+            layer: r.layer()?,
+            block: r.u64()?,
+            from: DiskId(r.u64()?),
+            digest: ChunkDigest { newest: r.version()?, content: r.u64()? },
+        },
         number::COMPARE => {
             let (pg, pg_epoch) = (r.pg()?, r.pg_epoch()?);
             let after = if r.flag("after")? { Some(r.volume()?) } else { None };

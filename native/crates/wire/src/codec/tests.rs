@@ -1,7 +1,9 @@
 //! Round-trip and fuzz tests of the message codec, and the random messages that other tests share.
 
 use bytes::Bytes;
-use shoal_types::message::{CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, WriteRequest};
+use shoal_types::message::{
+    ChunkDigest, CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, WriteRequest,
+};
 use shoal_types::*;
 
 use super::*;
@@ -97,7 +99,7 @@ fn write(rng: &mut SeededRng) -> WriteRequest {
     }
 }
 
-pub(crate) const REQUESTS: u64 = 15;
+pub(crate) const REQUESTS: u64 = 16;
 
 /// Returns a request of type `which` (below `REQUESTS`) with random fields.
 pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
@@ -140,6 +142,13 @@ pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
         }
         12 => Request::Allocation { volume, pg, layer, block, blocks, head_epoch, pg_epoch },
         13 => Request::Compare { pg, pg_epoch, after: rng.one_in(2).then_some(volume) },
+        14 => Request::Digest {
+            pg,
+            layer,
+            block,
+            from: DiskId(rng.wide()),
+            digest: ChunkDigest { newest: version(rng), content: rng.wide() },
+        },
         _ => Request::Ping,
     }
 }
@@ -171,7 +180,7 @@ fn refusal(which: u64, rng: &mut SeededRng) -> Refusal {
     }
 }
 
-pub(crate) const REPLIES: u64 = 25;
+pub(crate) const REPLIES: u64 = 26;
 
 /// Returns a reply of type `which` (below `REPLIES`) with random fields.
 pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
@@ -212,7 +221,8 @@ pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
             heads: list(rng, |rng| (VolumeId(rng.wide()), HeadEpoch(rng.wide() as u32))),
             marks: list(rng, |rng| (VolumeId(rng.wide()), version(rng), version(rng))),
         },
-        _ => Reply::Refused(refusal(which - 14, rng)),
+        14 => Reply::Digest(ChunkDigest { newest: version(rng), content: rng.wide() }),
+        _ => Reply::Refused(refusal(which - 15, rng)),
     }
 }
 

@@ -188,6 +188,22 @@ impl Integrity {
         self.context.broadcast_store_state(disk, StoreStatus::Open);
     }
 
+    /// Reports that a scrub found a difference between the replicas on `disk` and `other`.
+    pub fn on_replicas_differ(&mut self, disk: DiskId, other: DiskId, is_repaired: bool) {
+        let (severity, code, message) = if is_repaired {
+            let message =
+                format!("{disk} had lost acknowledged writes, which a scrub restored from {other}");
+            (Severity::Warn, "replica_outdated", message)
+        } else {
+            let message = format!(
+                "{disk} and {other} hold different data, which a scrub could not repair; one of them has lost writes and must be replaced"
+            );
+            (Severity::Error, "replicas_differ", message)
+        };
+        self.reports.add_event(severity, code, message, format!("disk:{}", disk.0));
+        self.reports.flush();
+    }
+
     /// Handles a store's report on the corrupt blocks that client reads have hit.
     pub fn on_repairs(&mut self, disk: DiskId, repaired: u64, postponed: u64, lost: &[BadBlock]) {
         self.lost.report_lost(lost, &mut self.reports);

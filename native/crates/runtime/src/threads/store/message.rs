@@ -102,6 +102,8 @@ pub enum StoreNotice {
     ResyncNeeded(Vec<ResyncNeeded>),
     /// The outcomes of repairs of corrupt blocks since the previous notice.
     Repairs { repaired: u64, postponed: u64, lost: Vec<BadBlock> },
+    /// A scrub found data that differs from the replica on `other`, and repaired it if it was older.
+    ReplicasDiffer { other: DiskId, is_repaired: bool },
     /// A lost block was written, discarded or repaired.
     Readable(BadBlock),
     /// A scrub and all of its repairs have finished.

@@ -456,6 +456,10 @@ impl StoreThread {
             MemberOutput::RepairEnded { pg, layer, block, outcome } => {
                 self.scrubs.repair_ended(BadBlock { pg, layer, block }, outcome);
             }
+            MemberOutput::ChunkDiffered { other, blocks, outcome, .. } => {
+                let notice = self.scrubs.chunk_differed(other, blocks, outcome, self.now_us);
+                notice.into_iter().for_each(|notice| self.notify(notice));
+            }
             MemberOutput::LayerDeleted { layer } => {
                 self.notify(StoreNotice::LayerDeleted { layer })
             }

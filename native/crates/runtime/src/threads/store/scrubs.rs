@@ -1,12 +1,13 @@
 //! Runs the scrubs of one store, one at a time. It submits their reads to the store, passes corrupt
 //! blocks to the member for repair, and reports the outcomes to the supervisor. It also aggregates
-//! the outcomes of repairs that client reads trigger.
+//! the outcomes of repairs that client reads trigger. The member compares each chunk that a scrub
+//! reads with another replica (docs/internals/protocol.md, rule 36).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use shoal_engine::member::{MemberEvent, RepairOutcome};
+use shoal_engine::member::{AUDIT_BLOCKS, AuditOutcome, MemberEvent, RepairOutcome};
 use shoal_store::{BadBlock, Scrub, ScrubStats, ScrubStep};
-use shoal_types::{BLOCK_BYTES, LayerId, StoreError, StoreReply};
+use shoal_types::{BLOCK_BYTES, DiskId, LayerId, StoreError, StoreOp, StoreReply};
 
 use super::{StoreNotice, StoreThread};
 
@@ -26,6 +27,10 @@ const REPORT_INTERVAL_US: u64 = 10_000_000;
 const LOST_MAX: usize = 4096;
 /// The most blocks remembered as reported. Beyond that, some are reported again.
 const REPORTED_MAX: usize = 1 << 14;
+/// A scrub pauses while this many chunks wait for their comparison.
+const UNAUDITED_MAX: usize = 64;
+/// The minimum interval between two notices of the same kind of difference from the same disk.
+const DIFFERENCE_INTERVAL_US: u64 = 3_600_000_000;
 /// The error counts above which a disk is failing, and is drained while it is still readable.
 const READ_ERRORS_MAX: u64 = 200;
 const BAD_BLOCKS_MAX: u64 = 20_000;
@@ -71,6 +76,8 @@ struct Tally {
     postponed: u64,
     lost: Vec<BadBlock>,
     unlisted: BTreeMap<LayerId, u64>,
+    /// Blocks that differed from another replica. They also count as repaired or postponed.
+    differing: u64,
 }
 
 struct Running {
@@ -102,6 +109,12 @@ pub(super) struct Scrubs {
     suspended: Findings,
     /// Corrupt blocks that have not been passed to the member yet.
     found: VecDeque<BadBlock>,
+    /// The first blocks of the chunks that were read and not yet passed to the member.
+    unaudited: VecDeque<BadBlock>,
+    /// The chunk of the running scrub's last read. One chunk may take several reads.
+    last_chunk: Option<BadBlock>,
+    /// When a difference from each disk was last reported, by whether it was repaired.
+    differences_us: BTreeMap<(DiskId, bool), u64>,
     wake_us: Option<u64>,
     next_token: u64,
     /// The outcomes to report as soon as no repair is in progress.
@@ -177,6 +190,37 @@ impl Scrubs {
         }
     }
 
+    /// Counts the `blocks` of a chunk that differed from the replica on `other`. Returns the notice
+    /// for the operator, if one is due.
+    pub fn chunk_differed(
+        &mut self,
+        other: DiskId,
+        blocks: u32,
+        outcome: AuditOutcome,
+        now_us: u64,
+    ) -> Option<StoreNotice> {
+        let is_repaired = outcome == AuditOutcome::Repaired;
+        let tally = self.running.as_mut().map_or(&mut self.tally, |r| &mut r.findings.tally);
+        tally.differing += u64::from(blocks);
+        *(if is_repaired { &mut tally.repaired } else { &mut tally.postponed }) +=
+            u64::from(blocks);
+        let last_us = self.differences_us.get(&(other, is_repaired));
+        if last_us.is_some_and(|last_us| now_us < last_us + DIFFERENCE_INTERVAL_US) {
+            return None;
+        }
+        self.differences_us.insert((other, is_repaired), now_us);
+        Some(StoreNotice::ReplicasDiffer { other, is_repaired })
+    }
+
+    /// Queues the comparison of the chunk that a scrub reads with `op`.
+    fn note_read(&mut self, op: &StoreOp) {
+        let StoreOp::Read { pg, layer, block, .. } = *op else { return };
+        let chunk = BadBlock { pg, layer, block: block - block % u64::from(AUDIT_BLOCKS) };
+        if self.last_chunk.replace(chunk) != Some(chunk) {
+            self.unaudited.push_back(chunk);
+        }
+    }
+
     fn note_bad(&mut self, bad: BadBlock) {
         let Some(running) = &mut self.running else { return };
         running.findings.open.insert(bad);
@@ -225,6 +269,7 @@ impl Scrubs {
 
     fn start_next(&mut self, now_us: u64) {
         let Some(request) = self.queue.pop_front() else { return };
+        self.last_chunk = None;
         let rate = if request.id == 0 { BACKGROUND_RATE } else { REQUESTED_RATE };
         // Use a new token range, so that completions of a suspended scrub do not reach this one.
         self.next_token = self.next_token.max(SCRUB_TOKENS) + (1 << 40);
@@ -262,15 +307,24 @@ impl StoreThread {
             self.scrubs.wake_us = None;
             self.scrubs.start_next(self.now_us);
         }
-        self.step_scrub(self.now_us) || has_read_lost
+        let has_moved = self.step_scrub(self.now_us);
+        self.submit_audit();
+        has_moved || has_read_lost
     }
 
     fn step_scrub(&mut self, now_us: u64) -> bool {
         let mut moved = false;
         while let Some(running) = self.scrubs.running.as_mut().filter(|r| !r.all_read) {
+            if self.scrubs.unaudited.len() >= UNAUDITED_MAX {
+                self.scrubs.wake_us = None;
+                break;
+            }
             match running.scrub.step(now_us, &mut self.store) {
                 ScrubStep::CheckMetadata { token } => self.store.check_metadata(token),
-                ScrubStep::Read { token, op } => self.store.submit(token, op),
+                ScrubStep::Read { token, op } => {
+                    self.scrubs.note_read(&op);
+                    self.store.submit(token, op);
+                }
                 ScrubStep::Wait { until_us } => {
                     self.scrubs.wake_us = until_us;
                     break;
@@ -309,6 +363,23 @@ impl StoreThread {
         }
     }
 
+    /// Passes a chunk to the member if it has capacity for another audit.
+    fn submit_audit(&mut self) {
+        if self.member.can_audit()
+            && self.member_events.is_empty()
+            && let Some(BadBlock { pg, layer, block }) = self.scrubs.unaudited.pop_front()
+        {
+            self.member_events.push(MemberEvent::Audit { pg, layer, block });
+        }
+    }
+
+    fn is_auditing(&self) -> bool {
+        let handed = |e: &MemberEvent| matches!(e, MemberEvent::Audit { .. });
+        self.member.is_auditing()
+            || !self.scrubs.unaudited.is_empty()
+            || self.member_events.iter().any(handed)
+    }
+
     fn is_repairing(&self) -> bool {
         let handed = |e: &MemberEvent| matches!(e, MemberEvent::Repair { .. });
         self.member.is_repairing()
@@ -318,15 +389,19 @@ impl StoreThread {
 
     /// Finishes the running scrub once everything is read and all its repairs have ended.
     fn end_scrub(&mut self) -> bool {
-        if self.is_repairing() || self.scrubs.running.as_ref().is_none_or(|r| !r.all_read) {
+        if self.is_repairing()
+            || self.is_auditing()
+            || self.scrubs.running.as_ref().is_none_or(|r| !r.all_read)
+        {
             return false;
         }
         let Running { request, scrub, findings, .. } =
             self.scrubs.running.take().expect("just seen");
         // Fold now, so that the repaired blocks overwrite the corrupt cells without delay.
         self.store.fold();
-        let Tally { repaired, postponed, lost, unlisted } = findings.tally;
-        let figures = scrub.stats();
+        let Tally { repaired, postponed, lost, unlisted, differing } = findings.tally;
+        let mut figures = scrub.stats();
+        figures.bad_blocks += differing;
         if request.layers.is_none() {
             // The whole store was read, which also satisfies any queued background scrub.
             self.scrubs.queue.retain(|waiting| waiting.id != 0);
@@ -345,7 +420,8 @@ impl StoreThread {
         if failing && !std::mem::replace(&mut self.scrubs.failing_reported, true) {
             self.notify(StoreNotice::Failing { read_errors, bad_blocks });
         }
-        let is_early = self.scrubs.running.is_some() && self.now_us < self.scrubs.next_report_us;
+        let is_busy = self.scrubs.running.is_some() || self.scrubs.tally.differing > 0;
+        let is_early = is_busy && self.now_us < self.scrubs.next_report_us;
         if !(self.scrubs.tally.is_empty() || is_early || self.is_repairing()) {
             self.report_tally();
         }

@@ -82,6 +82,9 @@ impl SimCluster {
         let wait = self.rng.below(self.plan.fault_every_us * 2) + 1;
         self.schedule(wait, Event::Fault);
         self.maybe_clone_peer();
+        if self.plan.audits {
+            self.audit_random_chunk();
+        }
         let kinds = kinds(&self.plan);
         let total: u64 = kinds.iter().map(|(weight, ..)| weight).sum();
         if total == 0 {

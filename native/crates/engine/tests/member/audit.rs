@@ -1,0 +1,121 @@
+//! Tests the comparison of chunks between replicas, and their repair by version (rule 36).
+
+use bytes::Bytes;
+use shoal_engine::member::*;
+use shoal_types::message::CopyBlock;
+use shoal_types::*;
+
+use super::harness::*;
+
+type Chunk = Vec<(Version, PgEpoch, BlockState)>;
+
+/// Returns a chunk in which only block 8 has data. The watermark of the harness is 3.7.
+fn chunk(byte: u8, seq: u64) -> Chunk {
+    let data = Bytes::from(vec![byte; 4096]);
+    let crc = checksum::block_crc(LAYER, 8, &data);
+    let mut blocks = vec![(Version::ZERO, PgEpoch::ZERO, BlockState::Absent); 32];
+    blocks[8] = (Version::new(3, seq), PgEpoch(5), BlockState::Data { data, crc });
+    blocks
+}
+
+fn in_sync() -> Harness {
+    let mut harness = Harness::new(true);
+    let (in_sync, members) = (vec![ME, S], vec![ME, S]);
+    let view = PgView { pg: PG, epoch: PgEpoch(5), in_sync, joining: None, members };
+    harness.event(MemberEvent::View(view));
+    harness
+}
+
+/// Starts an audit, and returns the member together with its digest of `own`.
+fn audit(own: &Chunk) -> (Harness, message::ChunkDigest) {
+    let mut harness = in_sync();
+    harness.event(MemberEvent::Audit { pg: PG, layer: LAYER, block: 0 });
+    let op = harness.store(Ok(StoreReply::Versioned(own.clone())));
+    assert!(matches!(op, StoreOp::Checksums { .. }), "{op:?}");
+    let MemberOutput::RemoteRequest { request: Request::Digest { digest, .. }, .. } =
+        harness.other[0]
+    else {
+        panic!("no digest was sent")
+    };
+    (harness, digest)
+}
+
+/// Runs an audit until the member has requested the blocks of a replica that is at version 3.6.
+fn differing(own: Chunk) -> Harness {
+    let (mut harness, _) = audit(&own);
+    harness.answer(Reply::Digest(audit(&chunk(2, 6)).1));
+    harness.store(Ok(StoreReply::Versioned(own)));
+    harness
+}
+
+fn send_blocks(harness: &mut Harness, chunk: Chunk) {
+    let block = |(version, stamp, state)| CopyBlock { version, stamp, state };
+    harness.answer(Reply::CopyBlocks { blocks: chunk.into_iter().map(block).collect() });
+}
+
+fn outcome(harness: &mut Harness) -> Option<AuditOutcome> {
+    assert!(!harness.member.is_auditing() && harness.ops.is_empty());
+    match harness.other.pop()? {
+        MemberOutput::ChunkDiffered { other: S, blocks: 1, outcome, .. } => Some(outcome),
+        other => panic!("unexpected output: {other:?}"),
+    }
+}
+
+#[test]
+fn no_data_moves_if_the_other_chunk_is_equal_older_or_unsettled() {
+    for other in [chunk(1, 6), chunk(2, 4), chunk(2, 8)] {
+        let (mut harness, _) = audit(&chunk(1, 5));
+        harness.answer(Reply::Digest(audit(&other).1));
+        assert_eq!(outcome(&mut harness), None);
+    }
+}
+
+#[test]
+fn an_older_chunk_is_repaired() {
+    let mut harness = differing(chunk(1, 5));
+    send_blocks(&mut harness, chunk(2, 6));
+    let StoreOp::Copy { items, .. } = harness.store(Ok(StoreReply::Done)) else {
+        panic!("no copy")
+    };
+    let (version, stamp, state) = chunk(2, 6).remove(8);
+    assert_eq!(items, [CopyItem { block: 8, version, stamp, state }]);
+    assert_eq!(outcome(&mut harness), Some(AuditOutcome::Repaired));
+}
+
+#[test]
+fn a_difference_under_equal_versions_is_only_reported() {
+    let mut harness = differing(chunk(1, 6));
+    send_blocks(&mut harness, chunk(2, 6));
+    assert_eq!(outcome(&mut harness), Some(AuditOutcome::Unresolved));
+}
+
+#[test]
+fn a_write_during_the_audit_is_not_overwritten() {
+    let mut harness = differing(chunk(1, 5));
+    harness.request(Request::Write(write(3, 5, Role::InSync)));
+    harness.store(Ok(StoreReply::Done));
+    send_blocks(&mut harness, chunk(2, 6));
+    assert_eq!(outcome(&mut harness), None);
+}
+
+#[test]
+fn a_write_that_only_the_other_replica_has_yet_is_not_copied() {
+    let mut harness = differing(chunk(1, 5));
+    send_blocks(&mut harness, chunk(3, 8));
+    assert_eq!(outcome(&mut harness), None);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn the_mutants_are_detected() {
+    use shoal_engine::mutants::{Mutant, enable};
+    let cases: [(Mutant, fn()); 2] = [
+        (Mutant::AuditOverwritesWrite, a_write_during_the_audit_is_not_overwritten),
+        (Mutant::AuditOfUnsettledChunk, a_write_that_only_the_other_replica_has_yet_is_not_copied),
+    ];
+    for (mutant, test) in cases {
+        enable(Some(mutant));
+        assert!(std::panic::catch_unwind(test).is_err(), "{mutant:?}");
+        enable(None);
+    }
+}
