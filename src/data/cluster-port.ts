@@ -6,7 +6,7 @@ import type { Clock } from '../common/clock.ts'
 import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import type { Random } from '../common/random.ts'
 import type { DataPort } from './client.ts'
-import type { Applied, Command, Rejection } from './command.ts'
+import type { Applied, Command, Rejection, RejectionSubject } from './command.ts'
 import type { ClusterState } from './state.ts'
 
 /** Default lifetime of the cached state. An older one is fetched again even without an event. */
@@ -143,6 +143,7 @@ const errorCodes: Record<Rejection['code'], ErrorCode> = {
   served: 'would_lose_data',
   hearing: 'busy',
   behind: 'conflict',
+  locked: 'refused',
 }
 
 const rejectionHints: Partial<Record<Rejection['code'], string>> = {
@@ -153,6 +154,13 @@ const rejectionHints: Partial<Record<Rejection['code'], string>> = {
   behind: 'upgrade these peers, or remove those that are permanently gone: shoal peer remove PEER',
   token_used: 'create a new token: shoal cluster token',
   token_expired: 'create a new token: shoal cluster token',
+  locked: 'wait until the lock ends, which shoal snapshot list shows; it cannot be overridden',
+}
+
+const limitHints: Partial<Record<RejectionSubject, string>> = {
+  snapshot: 'delete snapshots that are no longer needed: shoal snapshot list',
+  layer: 'wait until the layers of deleted snapshots are merged and purged: shoal task list',
+  ancestor: 'make the source volume independent first: shoal volume flatten VOLUME',
 }
 
 /** Converts a rejected command into an error with a next step. `data` holds the rejection. */
@@ -160,12 +168,14 @@ export function rejectionError(rejection: Rejection): ShoalError {
   const code = errorCodes[rejection.code] ?? 'conflict'
   return new ShoalError(code, rejection.message, {
     why: 'the cluster rejected the command; nothing was changed',
-    next:
-      rejection.code === 'served'
-        ? servedHint(rejection.disk)
-        : (rejectionHints[rejection.code] ?? null),
+    next: hintOf(rejection) ?? null,
     data: { ...rejection },
   })
+}
+
+function hintOf(rejection: Rejection): string | undefined {
+  if (rejection.code === 'served') return servedHint(rejection.disk)
+  return rejection.code === 'limit' ? limitHints[rejection.what] : rejectionHints[rejection.code]
 }
 
 function servedHint(disk: number): string {

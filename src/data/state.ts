@@ -1,6 +1,12 @@
 // The cluster state as the data process reports it (docs/internals/formats/meta.md, section 6). The
 // types are generated from Rust; this module re-exports them and adds lookups.
-import type { ClusterState, PgRecord, PolicyRecord, VolumeRecord } from './generated/state.ts'
+import type {
+  ClusterState,
+  PgRecord,
+  PolicyRecord,
+  SnapshotRecord,
+  VolumeRecord,
+} from './generated/state.ts'
 
 export type * from './generated/state.ts'
 
@@ -17,9 +23,19 @@ export function dataShards({ redundancy }: Pick<PolicyRecord, 'redundancy'>): nu
   return 'replicas' in redundancy ? 1 : redundancy.erasure.data
 }
 
-/** Whether the record is a volume rather than the tombstone of a deleted one. */
+/** Whether the volume has not been deleted. */
 export function isActive(volume: VolumeRecord): boolean {
   return volume.state === 'active'
+}
+
+/** Returns the volumes and the snapshot readers that are attached or exported on a peer. */
+export function attachedOn(state: ClusterState, peer: number | null): VolumeRecord[] {
+  return [...state.volumes, ...state.readers].filter(one => one.attachment?.peer === peer)
+}
+
+/** Returns the snapshots of a volume that can be used, oldest first. */
+export function snapshotsOf(volume: VolumeRecord): SnapshotRecord[] {
+  return volume.tree.snapshots.filter(one => one.state === 'sealed')
 }
 
 /** Returns the name of a peer for messages, or a placeholder if the ID is null or unknown. */

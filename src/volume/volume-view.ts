@@ -9,6 +9,7 @@ import type { Labels } from '../common/labels.ts'
 import {
   type ClusterState,
   type ExportRecord,
+  isActive,
   type PolicyRecord,
   peerName,
   pgsOf,
@@ -28,7 +29,8 @@ export interface VolumeView {
   used_is_estimate: boolean
   block_size: number
   policy: string
-  state: PolicyState | 'deleting'
+  /** A `retained` volume was deleted, and keeps only the snapshots that clones depend on. */
+  state: PolicyState | 'deleting' | 'retained'
   attached: { peer: string; via: string; read_only: boolean; generation: number } | null
   /** Peers whose device fails with EIO because another peer took the volume over. */
   fenced: string[]
@@ -101,7 +103,11 @@ function viewOf(
     used_is_estimate: used?.isEstimate ?? false,
     block_size: volume.block_size,
     policy: policyName(state, volume.policy),
-    state: volume.state === 'active' ? stateOf(volume) : 'deleting',
+    state: isActive(volume)
+      ? stateOf(volume)
+      : volume.state === 'retained'
+        ? 'retained'
+        : 'deleting',
     attached: attachment && {
       peer: peerName(state, attachment.peer),
       via: attachment.via,
@@ -120,7 +126,8 @@ function viewOf(
 
 /** Builds the view of one export. */
 export function exportView(state: ClusterState, record: ExportRecord): ExportView {
-  const volume = state.volumes.find(one => one.id === record.volume)
+  const isExported = (one: VolumeRecord) => one.id === record.volume
+  const volume = state.volumes.find(isExported) ?? state.readers.find(isExported)
   const name = volume?.name ?? `volume ${record.volume}`
   return {
     id: record.id,

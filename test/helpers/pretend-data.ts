@@ -15,7 +15,13 @@ import type {
   LocalDisk,
   MethodName,
 } from '../../src/data/protocol.ts'
-import { type ClusterState, isActive, type Via, type VolumeRecord } from '../../src/data/state.ts'
+import {
+  attachedOn,
+  type ClusterState,
+  isActive,
+  type Via,
+  type VolumeRecord,
+} from '../../src/data/state.ts'
 import { applyCommand } from './fixtures/apply-command.ts'
 import { addDisk, addPeer, emptyState, makeDataStatus } from './fixtures/cluster-fixture.ts'
 
@@ -206,20 +212,18 @@ export class PretendData {
     },
     'volume.usage': () => ({ written_bytes: { 1: 8192 } }),
     'device.list': () =>
-      (this.state?.volumes ?? [])
-        .filter(volume => volume.attachment?.peer === this.selfId)
-        .map(volume => ({
-          volume_id: volume.id,
-          volume: volume.name,
-          path: `/dev/ublkb${volume.id}`,
-          kind: volume.attachment!.via,
-          exported: volume.attachment!.via === 'export',
-          state: 'active',
-          reason: null,
-          head_epoch: 1,
-          generation: volume.generation,
-          clients: 0,
-        })),
+      (this.state ? attachedOn(this.state, this.selfId) : []).map(volume => ({
+        volume_id: volume.id,
+        volume: volume.name,
+        path: `/dev/ublkb${volume.id}`,
+        kind: volume.attachment!.via,
+        exported: volume.attachment!.via === 'export',
+        state: 'active',
+        reason: null,
+        head_epoch: 1,
+        generation: volume.generation,
+        clients: 0,
+      })),
     'status.get': () => makeDataStatus(),
     'metrics.get': () => ({ text: 'shoal_pretend 1\n' }),
     'slow.list': () => [],
@@ -232,7 +236,12 @@ export class PretendData {
   }
 
   #findVolume(name: string): VolumeRecord {
-    const volume = this.#requireState().volumes.find(one => isActive(one) && one.name === name)
+    const { volumes, readers } = this.#requireState()
+    const usable = [
+      ...volumes.filter(isActive),
+      ...readers.filter(one => one.reader === this.selfId),
+    ]
+    const volume = usable.find(one => one.name === name)
     if (!volume) throw new PretendError('not_found', `no volume ${name}`)
     return volume
   }

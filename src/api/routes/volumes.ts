@@ -31,7 +31,9 @@ const VolumeSchema = Type.Object({
   }),
   block_size: Type.Integer(),
   policy: Type.String(),
-  state: Type.Enum(['ok', 'degraded', 'blocked', 'empty', 'deleting']),
+  state: Type.Enum(['ok', 'degraded', 'blocked', 'empty', 'deleting', 'retained'], {
+    description: 'a retained volume was deleted, but clones depend on its snapshots',
+  }),
   attached: Nullable(
     Type.Object({
       peer: Type.String(),

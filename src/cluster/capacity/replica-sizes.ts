@@ -66,7 +66,8 @@ function provisionedBytes(state: ClusterState): Map<number, Float64Array> {
   const sizesByPgCount = new Map(state.policies.map(({ id }) => [id, new Map<number, number>()]))
   for (const volume of state.volumes) {
     const sizes = sizesByPgCount.get(volume.policy)
-    if (sizes && isActive(volume)) addTo(sizes, volume.pg_count, volume.size_bytes)
+    const holdsData = isActive(volume) || volume.state === 'retained'
+    if (sizes && holdsData) addTo(sizes, volume.pg_count, volume.size_bytes)
   }
   return new Map(
     state.policies.map(policy => {

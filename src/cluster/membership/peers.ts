@@ -11,7 +11,7 @@ import {
   lastReplicaAdvice,
   type Observations,
 } from '../../data/presence.ts'
-import type { ClusterState, PeerRecord } from '../../data/state.ts'
+import { attachedOn, type ClusterState, type PeerRecord } from '../../data/state.ts'
 import { type PeerView, type PresenceOf, peerView } from '../views.ts'
 import { okToStop, type StopCheck } from './stop-check.ts'
 import { canVote } from './voters.ts'
@@ -184,7 +184,7 @@ function refuseLastVoter(state: ClusterState, peer: PeerRecord): void {
 }
 
 function refuseAttachedVolumes(state: ClusterState, peer: PeerRecord): void {
-  const held = state.volumes.filter(volume => volume.attachment?.peer === peer.id)
+  const held = attachedOn(state, peer.id)
   if (held.length === 0) return
   throw new ShoalError('busy', `${peer.name} has volumes attached`, {
     why: held.map(volume => volume.name).join(', '),

@@ -1,7 +1,13 @@
 // Determines whether a peer can be stopped temporarily without harm to the quorum, to I/O or to
 // attached volumes. It is a pure function of the cluster state, called by `Peers.okToStop`.
 import { availableDisks, type Observations } from '../../data/presence.ts'
-import { type ClusterState, type PeerRecord, peerName, pgsOf } from '../../data/state.ts'
+import {
+  attachedOn,
+  type ClusterState,
+  type PeerRecord,
+  peerName,
+  pgsOf,
+} from '../../data/state.ts'
 
 /** The verdict on stopping a peer. */
 export interface StopCheck {
@@ -62,7 +68,7 @@ function replicaReasons(
 
 /** A volume that is attached on the peer is not served by any other peer. */
 function headReasons(state: ClusterState, peer: PeerRecord): string[] {
-  const held = state.volumes.filter(volume => volume.attachment?.peer === peer.id)
+  const held = attachedOn(state, peer.id)
   if (held.length === 0) return []
   const names = held.slice(0, 5).map(volume => volume.name)
   const more = held.length > names.length ? ` and ${held.length - names.length} more` : ''

@@ -143,6 +143,14 @@ export class Policies {
         next: `delete them first: shoal volume delete ${used[0]!.name}`,
       })
     }
+    const retained = state.volumes.find(one => one.policy === policy.id && one.state === 'retained')
+    if (retained) {
+      const clone = state.volumes.find(one => one.parent?.volume === retained.id)!
+      throw new ShoalError('busy', `policy ${name} holds snapshots that clones depend on`, {
+        why: `${clone.name} was cloned from the deleted volume ${retained.name}`,
+        next: `shoal volume flatten ${clone.name}`,
+      })
+    }
     await this.#cluster.propose({ type: 'delete_policy', policy: policy.id })
   }
 

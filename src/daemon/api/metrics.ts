@@ -9,7 +9,7 @@ import { volumeViews } from '../../volume/volume-view.ts'
 import type { PeerState } from '../peer-state.ts'
 
 const healthValues = { ok: 0, warn: 1, error: 2 } as const
-const volumeValues = { ok: 0, deleting: 0, degraded: 1, blocked: 2, empty: 2 } as const
+const volumeValues = { ok: 0, deleting: 0, retained: 0, degraded: 1, blocked: 2, empty: 2 } as const
 
 /** Returns the metrics text. Metrics whose source is unavailable are omitted. */
 export async function controlMetrics(

@@ -3,6 +3,7 @@
 // pass.
 import type { Command, PgId } from '../../data/command.ts'
 import {
+  attachedOn,
   type ClusterState,
   type DiskRecord,
   needsFullRebuild,
@@ -20,7 +21,7 @@ export function planRemovals(state: ClusterState, presentDisks: ReadonlySet<numb
   return state.peers
     .filter(peer => peer.state === 'out' && !state.disks.some(disk => disk.peer === peer.id))
     .filter(peer => !state.voters.includes(peer.id))
-    .filter(peer => !state.volumes.some(volume => volume.attachment?.peer === peer.id))
+    .filter(peer => attachedOn(state, peer.id).length === 0)
     .map(peer => ({ type: 'remove_peer', peer: peer.id }))
 }
 

@@ -8,6 +8,36 @@
 /// "What goes wrong".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mutant {
+    /// A takeover or an undo writes zeros where a layer held nothing, which hides the layers below.
+    AbsentRolledAsZero,
+    /// Zeros leave no tombstone in a layer that lies above another.
+    ClearOverBase,
+    /// A clone's extent list omits its ancestors.
+    ExtentsOfTopOnly,
+    /// A corrupt block of a layer reads as absent.
+    BadFallsThrough,
+    /// A snapshot is sealed while writes to its layer are in flight.
+    SealBeforeDrain,
+    /// A new head does not abort a pending snapshot.
+    SealAcrossHeads,
+    /// A head cuts before its takeover is complete.
+    CutBeforeTakeover,
+    /// The heads of a group do not hold their writes for each other.
+    GroupResumesEarly,
+    /// The snapshot of a detached volume is sealed without a takeover.
+    UncleanCountsClean,
+    /// A member serves snapshot readers of any chain epoch.
+    DeletedSnapshotServed,
+    /// A merge frees a block in the upper layer before the lower one has it.
+    PassBeforeCopy,
+    /// A merge or a flatten does not lock the blocks that it copies.
+    SweepWithoutLock,
+    /// Writes go to the top layer even after a merge has emptied their unit.
+    MergeWithoutRedirect,
+    /// A live volume's head epoch and watermarks go with its last layer on a disk.
+    RowsGoWithLayer,
+    /// A cluster recovery ignores the layers that the survivor does not know.
+    RecoveryForgetsLayer,
     /// A write is acknowledged without the joiner.
     H1AckWithoutJoiner,
     /// A write is acknowledged although one of its targets has not replied.
@@ -149,7 +179,22 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, for tests that iterate over them.
-    pub const ALL: [Self; 68] = [
+    pub const ALL: [Self; 83] = [
+        Self::AbsentRolledAsZero,
+        Self::ClearOverBase,
+        Self::ExtentsOfTopOnly,
+        Self::BadFallsThrough,
+        Self::SealBeforeDrain,
+        Self::SealAcrossHeads,
+        Self::CutBeforeTakeover,
+        Self::GroupResumesEarly,
+        Self::UncleanCountsClean,
+        Self::DeletedSnapshotServed,
+        Self::PassBeforeCopy,
+        Self::SweepWithoutLock,
+        Self::MergeWithoutRedirect,
+        Self::RowsGoWithLayer,
+        Self::RecoveryForgetsLayer,
         Self::H1AckWithoutJoiner,
         Self::AckWithoutAll,
         Self::DuplicateCounted,

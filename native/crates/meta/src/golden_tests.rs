@@ -5,7 +5,9 @@
 use std::path::PathBuf;
 
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
+use shoal_types::{
+    DiskId, HeadEpoch, LayerId, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, SnapshotId, VolumeId,
+};
 
 use crate::codec::{Codec, encode};
 use crate::follow::{FollowReply, FollowRequest};
@@ -20,7 +22,7 @@ use crate::state::fixture::{self, Cluster};
 use crate::state::*;
 
 /// The highest command tag that belongs to cluster level 1.
-const LAST_OF_LEVEL_1: u16 = 62;
+const LAST_OF_LEVEL_1: u16 = 72;
 
 const SCRUB_RESULT: ScrubResult =
     ScrubResult { blocks: 9, bad: 6, repaired: 1, lost: 2, postponed: 3, metadata: 4 };
@@ -47,7 +49,7 @@ fn joined(parts: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
 }
 
 fn every_command() -> Vec<Command> {
-    [commands_1_to_33(), commands_from_34()].concat()
+    [commands_1_to_33(), commands_from_34(), snapshot_commands()].concat()
 }
 
 #[rustfmt::skip] // One line per command, so that the list reads as a table.
@@ -122,7 +124,7 @@ fn commands_from_34() -> Vec<Command> {
         Command::SetFillFactors { factors: vec![(disk, 1100)] },
         Command::SetMoveRates { disk_rate: Some(29), peer_rate: None },
         Command::GrowPolicy { policy, expected: 64, pg_count: 128 },
-        Command::ReturnDisk { disk, store: Hex([30; 16]), peer, path: "/dev/sdc".into(), epochs: vec![(pg, epoch)] },
+        Command::ReturnDisk { disk, store: Hex([30; 16]), peer, path: "/dev/sdc".into(), epochs: vec![(pg, epoch)], layers: HeldLayers::default() },
         Command::SetPolicyGrowth { policy, follows_disks: true },
         Command::SetLongestLease { lease_ms: 4_000, expected: 31 },
         report_replicas(disk, HeldReplica { pg, until: epoch, newest: PgEpoch(9), is_partial: true }),
@@ -141,9 +143,29 @@ fn commands_from_34() -> Vec<Command> {
     ]
 }
 
+#[rustfmt::skip] // One line per command, so that the list reads as a table.
+fn snapshot_commands() -> Vec<Command> {
+    let (volume, snapshot, layer) = (VolumeId(5), SnapshotId(6), LayerId(7));
+    let snapshots = vec![NewSnapshot { volume, name: "daily".into() }];
+    let progress = SweepProgress { percent: 9, stall: Some(SweepStall::NoSpace) };
+    vec![
+        Command::BeginSnapshots { snapshots, keep_ms: Some(1), lock_ms: Some(2), schedule_ms: None },
+        Command::AbortSnapshots { group: snapshot },
+        Command::ReportLayers { volume, head_epoch: HeadEpoch(8), report: LayerReport::Progress { progress } },
+        Command::DeleteSnapshots { snapshots: vec![(volume, snapshot)] },
+        Command::RollbackVolume { volume, snapshot },
+        Command::CloneSnapshot { volume, snapshot, names: vec!["copy".into()], policy: Some(PolicyId(3)), labels: [].into() },
+        Command::FlattenVolume { volume },
+        Command::OpenSnapshot { volume, snapshot, peer: PeerId(4) },
+        Command::LayerPurged { volume, layer, disks: vec![DiskId(4)] },
+        Command::SetSchedules { volume, schedules: vec![Schedule { every_ms: 1_000, keep: vec![(2_000, 3)] }] },
+    ]
+}
+
 fn report_replicas(disk: DiskId, copy: HeldReplica) -> Command {
     let (store, log_position, lost_writes) = (Hex([32; 16]), 33, false);
-    Command::ReportReplicas { disk, store, log_position, lost_writes, replicas: vec![copy] }
+    let layers = HeldLayers { live: vec![(VolumeId(5), LayerId(6))], deleted: vec![] };
+    Command::ReportReplicas { disk, store, log_position, lost_writes, replicas: vec![copy], layers }
 }
 
 #[test]
@@ -210,6 +232,11 @@ fn populated_cluster() -> Cluster {
     cluster.ok(Command::SetApiCa { certificate: "ca".into() });
     cluster.ok(Command::SetApiEndpoint { peer, request: Some(fixture::certificate_request("p2")) });
     cluster.ok(Command::SetAutomaticPolicy { policy: Some(fixture::POLICY) });
+    let image = cluster.create_volume("image");
+    let snapshot = cluster.begin_snapshot(&[image], "base");
+    cluster.ok(fixture::clone(image, snapshot, "copy"));
+    cluster.ok(Command::OpenSnapshot { volume: image, snapshot, peer });
+    cluster.begin_snapshot(&[volume], "pending");
     cluster.refused(Command::RemovePeer { peer });
     cluster
 }
@@ -243,7 +270,14 @@ fn states_after_a_recovery() {
         };
         let (store, replicas) = (Hex::from_u128(disk.into()), (0..8).map(copy).collect());
         let (disk, log_position, lost_writes) = (DiskId(disk), 33, false);
-        cluster.ok(Command::ReportReplicas { disk, store, log_position, lost_writes, replicas });
+        cluster.ok(Command::ReportReplicas {
+            disk,
+            store,
+            log_position,
+            lost_writes,
+            replicas,
+            layers: Default::default(),
+        });
     };
     report(&mut cluster, 1);
     check_state(&cluster, "inventory");

@@ -4,7 +4,7 @@
 //! finds others. Mutants that full cluster runs rarely expose are covered by walks in `search.rs`.
 
 use shoal_engine::mutants::{Mutant, enable};
-use shoal_sim::{Outcome, run, run_without_verification};
+use shoal_sim::{FIRST_SNAPSHOT_SEED, Outcome, run, run_without_verification};
 
 /// Each mutant with a seed that detects it.
 const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
@@ -61,6 +61,20 @@ const DETECTED_BY_SEED: &[(Mutant, u64)] = &[
     // These need a clone of a running peer.
     (Mutant::CloneAccepted, 1),
     (Mutant::SilenceNotAwaited, 417),
+    // These need snapshots.
+    (Mutant::AbsentRolledAsZero, FIRST_SNAPSHOT_SEED + 1),
+    (Mutant::ClearOverBase, FIRST_SNAPSHOT_SEED + 1),
+    (Mutant::ExtentsOfTopOnly, FIRST_SNAPSHOT_SEED + 4),
+    (Mutant::BadFallsThrough, FIRST_SNAPSHOT_SEED + 22),
+    (Mutant::SealBeforeDrain, FIRST_SNAPSHOT_SEED + 20),
+    (Mutant::SealAcrossHeads, FIRST_SNAPSHOT_SEED + 5),
+    (Mutant::GroupResumesEarly, FIRST_SNAPSHOT_SEED + 26),
+    (Mutant::UncleanCountsClean, FIRST_SNAPSHOT_SEED + 4),
+    (Mutant::DeletedSnapshotServed, FIRST_SNAPSHOT_SEED + 2),
+    (Mutant::PassBeforeCopy, FIRST_SNAPSHOT_SEED + 1),
+    (Mutant::SweepWithoutLock, FIRST_SNAPSHOT_SEED),
+    (Mutant::MergeWithoutRedirect, FIRST_SNAPSHOT_SEED + 2),
+    (Mutant::RecoveryForgetsLayer, FIRST_SNAPSHOT_SEED + 18),
 ];
 
 /// Mutants for which no seed is known that detects them with rule 34, each with a seed that does
@@ -106,6 +120,8 @@ const DETECTED_BY_UNIT_TEST: &[Mutant] = &[
     Mutant::RestoredJoinResumed,
     Mutant::AuditOverwritesWrite,
     Mutant::AuditOfUnsettledChunk,
+    Mutant::CutBeforeTakeover,
+    Mutant::RowsGoWithLayer,
 ];
 
 #[test]

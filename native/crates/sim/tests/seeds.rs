@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::process::Command;
 
 use shoal_sim::report::Report;
-use shoal_sim::{run, run_with_block_status};
+use shoal_sim::{FIRST_SNAPSHOT_SEED, run, run_with_block_status};
 
 /// Seeds that once exposed a bug, in the product or in the simulator itself.
 const REGRESSION_SEEDS: [u64; 74] = [
@@ -217,6 +217,16 @@ fn audits_find_no_difference_under_faults_and_restore_an_erased_chunk() {
         assert_eq!(outcome.failure, None, "seed {seed}");
         assert!(outcome.counts.repaired_chunks > 0, "seed {seed}");
     }
+}
+
+/// The long tier adds fresh seeds to those that `mutants.rs` runs.
+#[test]
+fn seeds_with_snapshots_pass() {
+    let is_long = std::env::var_os("SHOAL_SIM_LONG").is_some();
+    let (first, count) =
+        if is_long { (fresh_seed() % (FIRST_SNAPSHOT_SEED / 2), 200) } else { (3, 1) };
+    let report = run_seeds((first..first + count).map(|seed| FIRST_SNAPSHOT_SEED + seed));
+    assert!(report.to_string().contains("snapshot read"), "{report}");
 }
 
 /// With the production metadata service, I/O continues while consensus is unavailable.

@@ -25,7 +25,7 @@ use crate::state::tables::{LayerState, WatermarkRow};
 use crate::state::{BlockAt, State};
 use crate::state_backup::StateBackup;
 use crate::stats::{Memory, Stats};
-use crate::write::change::prepare;
+use crate::write::change::{check_range, prepare};
 use crate::write::commit::Commits;
 
 /// The purpose of a disk command, which determines the handler of its completion.
@@ -133,6 +133,7 @@ impl Store {
             next_io: parts.next_io,
             now_ms: 0,
         };
+        store.state.rebuild_overlays();
         store.schedule_unfinished_jobs();
         store
     }
@@ -156,8 +157,12 @@ impl Store {
             StoreOp::Describe { pg, layer, block } => {
                 return self.submit_read(token, (pg, layer, block, 1), ReadMode::Description);
             }
-            StoreOp::Allocation { pg, layer, block, blocks } => {
-                return self.submit_read(token, (pg, layer, block, blocks), ReadMode::Allocation);
+            StoreOp::Resolve { volume, pg, layers, block, blocks } => {
+                let resolve = |()| {
+                    self.state.resolve((volume, pg), &layers, block..block + u64::from(blocks))
+                };
+                let found = check_range(block, blocks.into()).map(resolve);
+                return self.done(token, found.map(StoreReply::Resolved));
             }
             StoreOp::Repair { pg, layer, block, data, crc, in_sync } => {
                 let bytes = Replacement { data, crc, in_sync };
@@ -376,7 +381,7 @@ impl Store {
             tables_full: self.metadata_full(),
             fenced: self.fenced,
             memory: Memory {
-                index: state.index.page_count() * 4096,
+                index: state.index.page_count() * 4096 + state.overlays.bytes(),
                 dirty: state.dirty.bytes(),
                 crc_overlay: state.crcs.overlay_bytes(),
                 crc_cache: state.crcs.cache_bytes(),

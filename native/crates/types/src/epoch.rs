@@ -49,6 +49,11 @@ counter!(
     PgEpoch, u32, "pe"
 );
 counter!(
+    /// Epoch of a volume's layers (`ce`). It increases whenever a snapshot is removed or a layer is
+    /// dropped (docs/internals/snapshots.md, rule S8).
+    ChainEpoch, u32, "ce"
+);
+counter!(
     /// Sequence number of a write within one head epoch, counted across all PGs of the volume.
     Seq, u64, "s"
 );

@@ -49,6 +49,10 @@ id!(
     LayerId, u64, "l"
 );
 id!(
+    /// Identifies a snapshot.
+    SnapshotId, u64, "t"
+);
+id!(
     /// Identifies a policy, which defines the redundancy and placement of volumes.
     PolicyId, u32, "y"
 );

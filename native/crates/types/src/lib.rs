@@ -6,6 +6,7 @@
 #![warn(missing_docs)]
 
 pub mod buffer;
+pub mod chain;
 pub mod checksum;
 pub mod epoch;
 pub mod geometry;
@@ -20,9 +21,10 @@ pub mod rng;
 pub mod store_op;
 
 pub use buffer::AlignedBuf;
-pub use epoch::{HeadEpoch, MapEpoch, PgEpoch, Seq, Version};
+pub use chain::{LayerSet, Presence};
+pub use epoch::{ChainEpoch, HeadEpoch, MapEpoch, PgEpoch, Seq, Version};
 pub use geometry::BLOCK_BYTES;
-pub use id::{DiskId, LayerId, LineageId, PeerId, PgId, PolicyId, VolumeId};
+pub use id::{DiskId, LayerId, LineageId, PeerId, PgId, PolicyId, SnapshotId, VolumeId};
 pub use message::{BlockState, Body, Refusal, Reply, Request, Role};
 pub use pg::PgView;
 pub use store_op::{CopyItem, Raise, StoreError, StoreOp, StoreReply};

@@ -7,7 +7,10 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::{DiskId, HeadEpoch, LayerId, MapEpoch, PgEpoch, PgId, Version, VolumeId};
+use crate::chain::{ChainQuery, ChainRequest};
+use crate::{
+    ChainEpoch, DiskId, HeadEpoch, LayerId, MapEpoch, PgEpoch, PgId, Presence, Version, VolumeId,
+};
 
 /// The receiver's role in the PG, according to the sender's view (rules 4 and 5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -62,6 +65,12 @@ pub enum Body {
         /// Length of the run.
         blocks: u32,
     },
+    /// The blocks read as they do in the layer below. Unlike an absent block, such a block keeps a
+    /// version, so a late duplicate of an undone write cannot return (rule S2).
+    Pass {
+        /// Length of the run.
+        blocks: u32,
+    },
     /// One block that no replica can read. Reads of it fail until it is overwritten, or repaired
     /// with bytes that match `crc`.
     Lost {
@@ -75,7 +84,7 @@ impl Body {
     pub fn blocks(&self) -> u32 {
         match self {
             Self::Data { crcs, .. } => crcs.len() as u32,
-            Self::Zero { blocks } | Self::Clear { blocks } => *blocks,
+            Self::Zero { blocks } | Self::Clear { blocks } | Self::Pass { blocks } => *blocks,
             Self::Lost { .. } => 1,
         }
     }
@@ -84,7 +93,7 @@ impl Body {
     pub fn data_blocks(&self) -> u32 {
         match self {
             Self::Data { .. } | Self::Lost { .. } => self.blocks(),
-            Self::Zero { .. } | Self::Clear { .. } => 0,
+            Self::Zero { .. } | Self::Clear { .. } | Self::Pass { .. } => 0,
         }
     }
 }
@@ -97,6 +106,8 @@ pub enum BlockState {
     Absent,
     /// Discarded in this layer; reads as zeros.
     Zero,
+    /// Reads like `Absent`, but has a version ([`Body::Pass`]). Only versioned reads return it.
+    Pass,
     /// The block holds data.
     Data {
         /// The stored bytes.
@@ -121,6 +132,7 @@ impl fmt::Debug for Body {
             }
             Self::Zero { blocks } => write!(f, "Zero({blocks} blocks)"),
             Self::Clear { blocks } => write!(f, "Clear({blocks} blocks)"),
+            Self::Pass { blocks } => write!(f, "Pass({blocks} blocks)"),
             Self::Lost { crc } => write!(f, "Lost(crc {crc:x})"),
         }
     }
@@ -131,6 +143,7 @@ impl fmt::Debug for BlockState {
         match self {
             Self::Absent => write!(f, "Absent"),
             Self::Zero => write!(f, "Zero"),
+            Self::Pass => write!(f, "Pass"),
             Self::Data { data, crc } => write!(f, "Data({} bytes, crc {crc:x})", data.len()),
             Self::Lost { crc } => write!(f, "Lost(crc {crc:x})"),
         }
@@ -159,6 +172,8 @@ pub enum EntryKind {
     Data,
     /// A tombstone, which reads as zeros.
     Zero,
+    /// A marker that reads as the layer below.
+    Pass,
     /// Nothing. Occurs only in resync lists, because absence at the source is copied too.
     Absent,
 }
@@ -180,6 +195,8 @@ pub struct WriteRequest {
     pub pg_epoch: PgEpoch,
     /// All of the head's writes in this PG up to this version are complete (rule 10).
     pub watermark: Version,
+    /// The volume's chain epoch. From now on the receiver refuses older snapshot readers (rule S8).
+    pub chain_epoch: ChainEpoch,
     /// The receiver's role in that view.
     pub role: Role,
     /// The new content.
@@ -226,24 +243,8 @@ pub enum Request {
         /// Pagination cursor: `after` of the previous reply.
         after: Option<(LayerId, u64)>,
     },
-    /// Asks which blocks of a run hold data, from the index alone. Served under the same conditions
-    /// as a read (rule 33). Answered by [`Reply::Allocation`].
-    Allocation {
-        /// The volume that owns the layer.
-        volume: VolumeId,
-        /// The PG that holds the extent.
-        pg: PgId,
-        /// The layer to look up.
-        layer: LayerId,
-        /// First block of the run.
-        block: u64,
-        /// Length of the run.
-        blocks: u32,
-        /// Must equal the head epoch installed at the member.
-        head_epoch: HeadEpoch,
-        /// Must be at least the newest PG epoch that the member has seen.
-        pg_epoch: PgEpoch,
-    },
+    /// Reads or lists several layers at once, for a head or for the reader of a snapshot.
+    Chain(ChainRequest),
     /// The collect round of a takeover: durably installs both epochs, then lists the unsettled
     /// entries (rule 12). Answered by [`Reply::Installed`].
     Install {
@@ -378,6 +379,16 @@ pub enum Request {
     Ping,
 }
 
+impl Request {
+    /// Returns whether the request reads blocks for a client.
+    pub fn is_read(&self) -> bool {
+        matches!(
+            self,
+            Self::Read { .. } | Self::Chain(ChainRequest { query: ChainQuery::Read { .. }, .. })
+        )
+    }
+}
+
 /// Why a member rejected a request. Where an epoch is the cause, the sender receives the member's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
@@ -413,8 +424,11 @@ pub enum Refusal {
     Fenced,
     /// The block fails its checksum or cannot be read. The sender should try another replica.
     BadBlock,
-    /// The version that [`Request::ReadEntry`] asked for is no longer stored.
+    /// The version that [`Request::ReadEntry`] asked for is no longer stored, or a block moved to
+    /// another layer while it was being read.
     NotFound,
+    /// The volume has a newer chain epoch, or was deleted. The sender's snapshot may no longer exist.
+    StaleChain,
 }
 
 /// The answer to a [`Request`]. The frame's request ID associates the two.
@@ -442,11 +456,15 @@ pub enum Reply {
         /// Cursor for the next page; `None` on the last page.
         after: Option<(LayerId, u64)>,
     },
-    /// Answers [`Request::Allocation`].
+    /// Answers [`ChainQuery::Read`].
+    ChainBlocks {
+        /// Each requested block with the layer that holds it, which its checksum covers.
+        blocks: Vec<(LayerId, BlockState)>,
+    },
+    /// Answers [`ChainQuery::Allocation`].
     Allocation {
-        /// One element per requested block. False only if a read would return
-        /// [`BlockState::Absent`] or [`BlockState::Zero`].
-        has_data: Vec<bool>,
+        /// One element per requested block.
+        blocks: Vec<Presence>,
     },
     /// Answers [`Request::Install`]: both epochs are durable.
     Installed {

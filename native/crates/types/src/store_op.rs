@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::message::{BlockState, Body, CopyEntry, EntryInfo};
-use crate::{HeadEpoch, LayerId, PgEpoch, PgId, Version, VolumeId};
+use crate::{HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence, Version, VolumeId};
 
 /// A set of epochs and versions to raise. A value below the stored one has no effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -127,13 +127,15 @@ pub enum StoreOp {
         /// Length of the run.
         blocks: u32,
     },
-    /// Looks up which blocks of a run hold data, without disk I/O. Corrupt and lost blocks count as
-    /// data. Returns [`StoreReply::Allocation`].
-    Allocation {
+    /// Finds the highest of `layers` that holds each block of a run, without disk I/O. Unlike a read,
+    /// it does not wait for earlier operations. Returns [`StoreReply::Resolved`].
+    Resolve {
+        /// The volume that owns the layers.
+        volume: VolumeId,
         /// The PG that holds the run.
         pg: PgId,
-        /// The layer to look up.
-        layer: LayerId,
+        /// The layers to consult. An unknown or deleted one is empty.
+        layers: LayerSet,
         /// First block of the run.
         block: u64,
         /// Length of the run.
@@ -244,8 +246,8 @@ pub enum StoreReply {
     Blocks(Vec<BlockState>),
     /// The version, stamp and content of each requested block.
     Versioned(Vec<(Version, PgEpoch, BlockState)>),
-    /// For each requested block, whether it holds data.
-    Allocation(Vec<bool>),
+    /// The layer and the presence of each requested block. The layer of an absent block is 0.
+    Resolved(Vec<(LayerId, Presence)>),
     /// Answers [`StoreOp::Unsettled`].
     Unsettled {
         /// One page of entries.

@@ -79,6 +79,7 @@ fn write_of(blocks: usize) -> Request {
         version: Version::new(1, 1),
         pg_epoch: PgEpoch(1),
         watermark: Version::ZERO,
+        chain_epoch: shoal_types::ChainEpoch::ZERO,
         role: Role::InSync,
         body: Body::Data { data, crcs: vec![0; blocks], encoding: Encoding::PLAIN },
     })

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use shoal_types::chain::{Access, ChainQuery, ChainRequest};
 use shoal_types::message::{
     ChunkDigest, CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, WriteRequest,
 };
@@ -75,6 +76,7 @@ fn write(body: Body, role: Role) -> Request {
         version: Version::new(6, 7),
         pg_epoch: PgEpoch(8),
         watermark: Version::new(6, 5),
+        chain_epoch: ChainEpoch(10),
         role,
         body,
     })
@@ -91,9 +93,15 @@ fn requests() -> Vec<(&'static str, Request)> {
         encoding: Encoding::PLAIN,
     };
     let after = Some((LayerId(4), 77));
+    let layers = LayerSet::from_ranges(vec![(LayerId(1), LayerId(2)), (layer, layer)]).unwrap();
+    let chain = |access, query| {
+        Request::Chain(ChainRequest { volume, pg, pg_epoch, access, layers: layers.clone(), query })
+    };
+    let (head, reader) = (Access::Head(head_epoch), Access::Snapshot(ChainEpoch(10)));
     vec![
         ("write-data", write(data, Role::InSync)),
         ("write-clear", write(Body::Clear { blocks: 9 }, Role::InSync)),
+        ("write-pass", write(Body::Pass { blocks: 9 }, Role::InSync)),
         ("write-lost", write(Body::Lost { crc: 0xdddd_dddd }, Role::InSync)),
         ("write-zero", write(Body::Zero { blocks: 9 }, Role::Joining { join_at })),
         ("read", Request::Read { volume, pg, layer, block: 5, blocks: 6, head_epoch, pg_epoch }),
@@ -139,10 +147,9 @@ fn requests() -> Vec<(&'static str, Request)> {
                 after,
             },
         ),
-        (
-            "allocation",
-            Request::Allocation { volume, pg, layer, block: 5, blocks: 6, head_epoch, pg_epoch },
-        ),
+        ("chain-read", chain(reader, ChainQuery::Read { block: 5, blocks: 6 })),
+        ("chain-allocation", chain(head, ChainQuery::Allocation { block: 5, blocks: 6 })),
+        ("chain-extents", chain(head, ChainQuery::Extents { blocks_per_extent: 1024, after })),
     ]
 }
 
@@ -168,6 +175,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("refused-fenced", Refusal::Fenced),
         ("refused-bad-block", Refusal::BadBlock),
         ("refused-not-found", Refusal::NotFound),
+        ("refused-stale-chain", Refusal::StaleChain),
     ];
     let mut replies = vec![
         ("written", Reply::Written { version, pg_epoch, free_blocks: 1000 }),
@@ -209,7 +217,17 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("layer-opened", Reply::LayerOpened),
         ("pong", Reply::Pong { map_epoch: MapEpoch(12) }),
         ("extents", Reply::Extents { extents: vec![5, 9], after: Some((LayerId(4), 9216)) }),
-        ("allocation", Reply::Allocation { has_data: vec![true, false, true] }),
+        (
+            "allocation",
+            Reply::Allocation { blocks: vec![Presence::Data, Presence::Zero, Presence::Absent] },
+        ),
+        (
+            "chain-blocks",
+            Reply::ChainBlocks {
+                blocks: vec![(LayerId(0), BlockState::Absent), (LayerId(4), state())],
+            },
+        ),
+        ("entry-pass", Reply::Entry { state: BlockState::Pass }),
     ];
     replies.extend(refusals.map(|(name, refusal)| (name, Reply::Refused(refusal))));
     replies

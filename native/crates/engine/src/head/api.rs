@@ -6,21 +6,24 @@
 
 use bytes::Bytes;
 use shoal_types::{
-    DiskId, HeadEpoch, LayerId, LineageId, PgId, PgView, PolicyId, Reply, Request, VolumeId,
+    DiskId, HeadEpoch, LayerId, LineageId, PgId, PgView, PolicyId, Reply, Request, SnapshotId,
+    VolumeId,
 };
+
+use super::{Chain, ChainReport};
 
 /// Describes the volume that a head serves.
 ///
-/// Only the size and `min_in_sync` can change later, through [`HeadEvent::Resize`] and
-/// [`HeadEvent::MinInSync`].
+/// Only the chain, the size and `min_in_sync` can change later, through [`HeadEvent::Chain`],
+/// [`HeadEvent::Resize`] and [`HeadEvent::MinInSync`].
 #[derive(Clone, Debug)]
 pub struct HeadConfig {
     /// The volume whose I/O the head orders.
     pub volume: VolumeId,
     /// The volume's lineage. It is hashed with an extent's index to find the extent's PG.
     pub lineage: LineageId,
-    /// The layer that receives the writes.
-    pub layer: LayerId,
+    /// The layers to serve.
+    pub chain: Chain,
     /// The size of the volume in bytes.
     pub size_bytes: u64,
     /// The policy whose PGs store the volume.
@@ -112,6 +115,18 @@ pub enum ClientOp {
         /// The length of the range, in bytes.
         len: u64,
     },
+    /// Finds the blocks of a range that were written since a snapshot, without reading any data. The
+    /// reply consists of [`Segment::Allocated`], [`Segment::Zeros`] and [`Segment::Unchanged`], and may
+    /// cover only a prefix. It fails with [`ClientError::Deleted`] unless the snapshot is one of
+    /// [`Chain::bases`].
+    Changes {
+        /// The snapshot to compare with.
+        since: SnapshotId,
+        /// The start of the range, in bytes.
+        offset: u64,
+        /// The length of the range, in bytes.
+        len: u64,
+    },
     /// Completes when all writes that arrived before it have completed.
     Flush,
 }
@@ -135,8 +150,10 @@ pub enum Segment {
     Data(Bytes),
     /// A hole of this many bytes.
     Zeros(usize),
-    /// This many bytes of data that were not read. Only [`ClientOp::Allocation`] returns it.
+    /// This many bytes of data that were not read. Only a block status has it.
     Allocated(usize),
+    /// This many bytes that are the same as in the snapshot of a [`ClientOp::Changes`].
+    Unchanged(usize),
 }
 
 impl Segment {
@@ -144,7 +161,7 @@ impl Segment {
     pub fn len(&self) -> usize {
         match self {
             Self::Data(data) => data.len(),
-            Self::Zeros(len) | Self::Allocated(len) => *len,
+            Self::Zeros(len) | Self::Allocated(len) | Self::Unchanged(len) => *len,
         }
     }
 
@@ -174,8 +191,10 @@ pub enum ClientError {
     Fenced,
     /// The head is being released or has been released.
     Closed,
-    /// The volume or its layer was deleted.
+    /// The volume, its layer or the snapshot to compare with was deleted.
     Deleted,
+    /// The head serves a snapshot, which cannot be written.
+    ReadOnly,
 }
 
 /// An input to [`Head::handle`](super::Head::handle).
@@ -198,6 +217,14 @@ pub enum HeadEvent {
     /// A view of a PG. The head ignores views that are not newer than its own, so this may come
     /// from any source.
     View(PgView),
+    /// The volume's layers, or the work on them, have changed. This must precede every view that was
+    /// read from the same cluster state or a later one.
+    Chain {
+        /// The new chain.
+        chain: Box<Chain>,
+        /// The views of the same cluster state. They are required if the ancestors have changed.
+        views: Vec<PgView>,
+    },
     /// The response to a [`HeadCommand::RefreshView`].
     ViewRefreshed {
         /// The result of the linearizable read.
@@ -307,6 +334,13 @@ pub enum HeadCommand {
         layer: LayerId,
         /// The block number within the volume.
         block: u64,
+    },
+    /// Asks the caller to propose a result to the cluster, once.
+    Report {
+        /// The epoch of this head.
+        head_epoch: HeadEpoch,
+        /// What the head has done.
+        report: ChainReport,
     },
     /// The takeover is complete in every PG, so all in-doubt writes of earlier heads are resolved.
     Active {

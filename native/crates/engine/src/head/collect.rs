@@ -10,7 +10,7 @@ use shoal_types::{DiskId, LayerId, Reply, Request, Role, Version, mutant};
 
 use super::Head;
 use super::api::ReportReason;
-use super::extents::ExtentListing;
+
 use super::links::{Purpose, RefusalAction};
 use super::pg::{PgPhase, PgRef};
 use super::sub_request::{Confirmation, Fetch, Owner, Stage, Work};
@@ -61,9 +61,9 @@ impl Head {
     /// (H2). Every target refuses their outstanding requests once it has installed the new epoch.
     pub(super) fn start_collect(&mut self, pg_ref: PgRef) {
         let previous = self.discard_round(pg_ref);
+        self.extents.invalidate(pg_ref);
         let pg = &mut self.pgs[pg_ref];
         pg.seqs.clear();
-        pg.extent_listing = ExtentListing::Missing;
         let target = |disk: &DiskId| Target {
             disk: *disk,
             role: pg.role(*disk),
@@ -78,7 +78,7 @@ impl Head {
         mutant!(H2RepliesOutliveEpoch => collect.reuse_replies(previous));
         pg.phase = PgPhase::Collecting(Box::new(collect));
         for disk in self.pgs[pg_ref].targets.clone() {
-            self.open_layer(disk);
+            self.open_layer(disk, self.layers.written());
             if self.collect_target(pg_ref, disk).is_some_and(|target| target.done.is_none()) {
                 self.send_install(pg_ref, disk);
             }
@@ -95,7 +95,16 @@ impl Head {
     pub(super) fn recollect(&mut self, pg_ref: PgRef) -> bool {
         let reads = |key: &Key| {
             let work = self.sub_requests.get(*key).map(|sub| &sub.work);
-            matches!(work, Some(Work::Read | Work::Allocation | Work::List(_) | Work::Merge(_)))
+            matches!(
+                work,
+                Some(
+                    Work::Read
+                        | Work::Allocation
+                        | Work::List(_)
+                        | Work::Merge(_)
+                        | Work::Sweep { .. }
+                )
+            )
         };
         let waiting = self.pgs[pg_ref].active.clone();
         if !self.pgs[pg_ref].is_active() || !waiting.iter().all(reads) {
@@ -179,7 +188,9 @@ impl Head {
                 self.on_install_page(pg_ref, disk, entries, (newest, watermark), more);
             }
             Reply::Refused(refusal) => {
-                if self.handle_refusal(pg_ref, disk, &refusal) == RefusalAction::Retry {
+                if self.handle_refusal(pg_ref, disk, &refusal, self.layers.written())
+                    == RefusalAction::Retry
+                {
                     let target =
                         self.collect_target(pg_ref, disk).expect("the round is in progress");
                     target.retry_at_us = retry_at_us;

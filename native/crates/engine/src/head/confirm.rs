@@ -110,7 +110,7 @@ impl Head {
                     }
                     // The remaining refusals concern the whole disk, so the PG does not matter.
                     _ => {
-                        self.handle_refusal(0, disk, &refusal);
+                        self.handle_refusal(0, disk, &refusal, self.layers.written());
                     }
                 }
                 if !self.is_stopped() {

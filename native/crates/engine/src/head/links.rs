@@ -3,6 +3,8 @@
 //! Every message to a member goes through [`Head::send`]. The request stays in the `sent` table
 //! until it is answered or cancelled, so that it can be resent after a reconnection.
 
+use std::collections::BTreeMap;
+
 use shoal_types::{DiskId, LayerId, Refusal, Reply, Request};
 
 use super::Head;
@@ -19,7 +21,8 @@ pub(super) struct Link {
     pub(super) connected: bool,
     /// The number of requests without a reply, including those that wait for a connection.
     pub(super) outstanding: u32,
-    pub(super) layer: LayerState,
+    /// The layers that the head has opened on the disk, or tried to.
+    layers: BTreeMap<LayerId, LayerState>,
     /// The free space that the disk last reported, in blocks.
     pub(super) free_blocks: Option<u32>,
     /// When the disk last refused a write for lack of space.
@@ -33,10 +36,9 @@ pub(super) struct Link {
     pub(super) slow_until_us: u64,
 }
 
-/// Whether the volume's layer exists in a disk's store.
+/// Whether a layer exists in a disk's store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LayerState {
-    Unknown,
+enum LayerState {
     Requested,
     Open,
     /// At time `at_us` the store had no space for another layer, so it holds no data of this one.
@@ -50,7 +52,7 @@ impl Default for Link {
         Self {
             connected: true,
             outstanding: 0,
-            layer: LayerState::Unknown,
+            layers: BTreeMap::new(),
             free_blocks: None,
             refused_at_us: 0,
             reserved_blocks: 0,
@@ -58,6 +60,12 @@ impl Default for Link {
             last_reply_us: 0,
             slow_until_us: 0,
         }
+    }
+}
+
+impl Link {
+    pub(super) fn forget_requested_layers(&mut self) {
+        self.layers.retain(|_, state| *state != LayerState::Requested);
     }
 }
 
@@ -77,7 +85,7 @@ pub(super) enum Purpose {
     Write { sub: Key, target: u8 },
     Fetch { sub: Key },
     Install { pg: PgRef, after: Option<(LayerId, u64)> },
-    OpenLayer,
+    OpenLayer { layer: LayerId },
     Confirm { index: u32 },
     Settle,
 }
@@ -131,7 +139,7 @@ impl Head {
                 }
             }
             Purpose::Confirm { index } => self.record_confirm_wait(index, sent.disk, waited_us),
-            Purpose::Install { .. } | Purpose::OpenLayer | Purpose::Settle => {}
+            Purpose::Install { .. } | Purpose::OpenLayer { .. } | Purpose::Settle => {}
         }
     }
 
@@ -152,7 +160,7 @@ impl Head {
         let lost: Vec<(Key, Purpose)> = self.sent_to(disk);
         for (key, purpose) in lost {
             match purpose {
-                Purpose::Write { .. } | Purpose::Install { .. } | Purpose::OpenLayer => {}
+                Purpose::Write { .. } | Purpose::Install { .. } | Purpose::OpenLayer { .. } => {}
                 Purpose::Fetch { sub } => {
                     self.forget_sent(key);
                     self.refetch(sub, disk);
@@ -184,7 +192,7 @@ impl Head {
                     self.write_request(sub, target)
                 }
                 Purpose::Install { pg, after } => Some(self.install_request(pg, disk, after)),
-                Purpose::OpenLayer => Some(self.layer_request()),
+                Purpose::OpenLayer { layer } => Some(self.layer_request(layer)),
                 Purpose::Fetch { .. } | Purpose::Confirm { .. } | Purpose::Settle => None,
             };
             match request {
@@ -225,38 +233,50 @@ impl Head {
         }
     }
 
-    fn layer_request(&self) -> Request {
-        Request::OpenLayer {
-            volume: self.config.volume,
-            layer: self.config.layer,
-            head_epoch: self.head_epoch,
-        }
+    fn layer_request(&self, layer: LayerId) -> Request {
+        Request::OpenLayer { volume: self.config.volume, layer, head_epoch: self.head_epoch }
     }
 
-    pub(super) fn has_no_layer(&self, disk: DiskId) -> bool {
-        let layer = self.links.get(&disk).map(|d| d.layer);
-        matches!(layer, Some(LayerState::NoSpace { .. }))
+    pub(super) fn has_no_layer(&self, disk: DiskId, layer: LayerId) -> bool {
+        let state = self.links.get(&disk).and_then(|link| link.layers.get(&layer));
+        matches!(state, Some(LayerState::NoSpace { .. }))
     }
 
-    /// Retries opening the layer on a disk that had no space for it, at most once per
-    /// `report_after_us`.
-    pub(super) fn reopen_layer(&mut self, disk: DiskId) {
+    /// Retries opening a layer on a disk that had no space for it, at most once per `report_after_us`.
+    pub(super) fn reopen_layer(&mut self, disk: DiskId, layer: LayerId) {
         let (now, timeout_us) = (self.now_us, self.config.timing.report_after_us);
-        let link = self.link(disk);
-        if matches!(link.layer, LayerState::NoSpace { at_us } if now >= at_us + timeout_us) {
-            link.layer = LayerState::Unknown;
-            self.open_layer(disk);
+        let layers = &mut self.link(disk).layers;
+        if matches!(layers.get(&layer), Some(LayerState::NoSpace { at_us }) if now >= at_us + timeout_us)
+        {
+            layers.remove(&layer);
+            self.open_layer(disk, layer);
         }
     }
 
-    /// Creates the layer on a disk before the first write. Idempotent.
-    pub(super) fn open_layer(&mut self, disk: DiskId) {
-        if self.link(disk).layer != LayerState::Unknown {
+    /// Creates a layer on a disk before the first write. Idempotent.
+    pub(super) fn open_layer(&mut self, disk: DiskId, layer: LayerId) {
+        if !self.layers.is_live(layer) || self.link(disk).layers.contains_key(&layer) {
             return;
         }
-        self.link(disk).layer = LayerState::Requested;
-        let request = self.layer_request();
-        self.send(disk, Purpose::OpenLayer, request);
+        self.link(disk).layers.insert(layer, LayerState::Requested);
+        let request = self.layer_request(layer);
+        self.send(disk, Purpose::OpenLayer { layer }, request);
+    }
+
+    /// Creates a layer on every target, so that the first writes to it are not refused.
+    pub(super) fn open_everywhere(&mut self, layer: LayerId) {
+        let targets: Vec<DiskId> = self.pgs.own().flat_map(|pg| pg.targets.clone()).collect();
+        targets.into_iter().for_each(|disk| self.open_layer(disk, layer));
+    }
+
+    /// Forgets the requests and the state of the layers that the volume no longer has.
+    pub(super) fn forget_layer_requests(&mut self) {
+        let live = self.layers.chain().live.clone();
+        let is_live = |layer: &LayerId| live.binary_search(layer).is_ok();
+        self.forget_sent_where(
+            |sent| matches!(sent.purpose, Purpose::OpenLayer { layer } if !is_live(&layer)),
+        );
+        self.links.values_mut().for_each(|link| link.layers.retain(|layer, _| is_live(layer)));
     }
 }
 
@@ -272,12 +292,14 @@ pub(super) enum RefusalAction {
 }
 
 impl Head {
-    /// Applies the effects of a refusal that are common to all kinds of request.
+    /// Applies the effects of a refusal that are common to all kinds of request. `layer` is the one
+    /// that the request needed.
     pub(super) fn handle_refusal(
         &mut self,
         pg_ref: PgRef,
         disk: DiskId,
         refusal: &Refusal,
+        layer: LayerId,
     ) -> RefusalAction {
         match refusal {
             Refusal::StaleHead { installed } | Refusal::NotInstalled { installed }
@@ -298,32 +320,38 @@ impl Head {
             Refusal::Fenced => self.report(disk, ReportReason::StoreFenced),
             Refusal::NoSpace => self.report_full(disk, pg_ref),
             Refusal::Deleted => {
-                let link = self.link(disk);
-                if link.layer == LayerState::Open {
-                    link.layer = LayerState::Unknown;
+                let layers = &mut self.link(disk).layers;
+                if layers.get(&layer) == Some(&LayerState::Open) {
+                    layers.remove(&layer);
                 }
-                self.open_layer(disk);
-                self.reopen_layer(disk);
+                self.open_layer(disk, layer);
+                self.reopen_layer(disk, layer);
             }
             Refusal::StaleHead { .. }
             | Refusal::NotInstalled { .. }
             | Refusal::StalePg { .. }
             | Refusal::NoResync
             | Refusal::BadBlock
-            | Refusal::NotFound => {}
+            | Refusal::NotFound
+            | Refusal::StaleChain => {}
         }
         RefusalAction::Retry
     }
 
-    pub(super) fn on_layer_reply(&mut self, disk: DiskId, reply: Reply) {
-        self.link(disk).layer = match reply {
-            Reply::LayerOpened => LayerState::Open,
-            Reply::Refused(Refusal::NoSpace) => LayerState::NoSpace { at_us: self.now_us },
-            _ => LayerState::Unknown,
-        };
-        self.any_layer_refused = self.links.keys().any(|disk| self.has_no_layer(*disk));
+    pub(super) fn on_layer_reply(&mut self, disk: DiskId, layer: LayerId, reply: Reply) {
+        let (at_us, layers) = (self.now_us, &mut self.link(disk).layers);
         match reply {
-            Reply::Refused(Refusal::Deleted) => self.stop_deleted(),
+            Reply::LayerOpened => layers.insert(layer, LayerState::Open),
+            Reply::Refused(Refusal::NoSpace) => layers.insert(layer, LayerState::NoSpace { at_us }),
+            _ => layers.remove(&layer),
+        };
+        let mut states = self.links.values().flat_map(|link| link.layers.values());
+        self.any_layer_refused = states.any(|state| matches!(state, LayerState::NoSpace { .. }));
+        match reply {
+            // Any other layer may have been dropped from a volume that continues.
+            Reply::Refused(Refusal::Deleted) if layer == self.layers.written() => {
+                self.stop_deleted()
+            }
             Reply::Refused(Refusal::StaleHead { installed }) if installed > self.head_epoch => {
                 self.fence(installed);
             }

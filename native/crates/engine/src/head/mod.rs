@@ -10,6 +10,7 @@
 //!   lease, `extents` skips unwritten ranges, and `space` handles full members.
 //! - A PG (`pg`) receives a view (`views`), is taken over (`collect`, `roll_forward`), and then
 //!   becomes active.
+//! - `layers` holds the chain of layers, cuts snapshots, and merges layers in the background.
 //! - `links` tracks each disk and its outstanding requests, and `timers` handles timeouts.
 
 mod allocation;
@@ -17,6 +18,7 @@ mod api;
 mod collect;
 mod confirm;
 mod extents;
+mod layers;
 mod links;
 mod op;
 mod pg;
@@ -37,6 +39,7 @@ use crate::common::{Key, RangeLocks, Slab};
 use crate::cover::cover;
 use confirm::Confirm;
 use extents::Extents;
+use layers::Layers;
 use links::{Link, Purpose, Sent};
 use op::{FlushOrder, Op};
 use pg::{PgPhase, PgTable};
@@ -47,6 +50,7 @@ pub use api::{
     ClientError, ClientOp, ClientReply, HeadCommand, HeadConfig, HeadEvent, HeadPhase, HeadStatus,
     HeadTiming, OpTrace, ReadMode, ReportReason, Segment,
 };
+pub use layers::{Ancestor, Chain, ChainReport, CutOrder, CutPhase, Placement, Stall, SweepTask};
 
 /// The state machine that orders and replicates the I/O of one volume.
 ///
@@ -64,6 +68,7 @@ pub struct Head {
     /// Whether `HeadCommand::Active` has been emitted.
     announced: bool,
     close_deadline_us: u64,
+    layers: Layers,
     pgs: PgTable,
     links: BTreeMap<DiskId, Link>,
     /// Whether any disk has no space for the volume's layer.
@@ -102,6 +107,8 @@ impl Head {
             "blocks_per_extent and min_in_sync must not be 0"
         );
         let mut head = Self {
+            layers: Layers::new(config.chain.clone()),
+            pgs: PgTable::new(&config),
             config,
             phase: HeadPhase::Waiting,
             head_epoch: HeadEpoch::ZERO,
@@ -111,7 +118,7 @@ impl Head {
             next_seq: 1,
             announced: false,
             close_deadline_us: u64::MAX,
-            pgs: PgTable::default(),
+
             links: BTreeMap::new(),
             any_layer_refused: false,
             ops: Slab::default(),
@@ -168,6 +175,7 @@ impl Head {
             }
             HeadEvent::Revoked => self.fence(HeadEpoch::ZERO),
             HeadEvent::View(view) => self.on_view(view),
+            HeadEvent::Chain { chain, views } => self.on_chain(*chain, views),
             HeadEvent::ViewRefreshed { view, refresh_id } => {
                 self.on_view_refreshed(view, refresh_id)
             }
@@ -184,16 +192,22 @@ impl Head {
     }
 
     /// Runs the work that an event made possible: it starts sub-requests that acquired their locks,
-    /// starts a confirmation round, and completes a takeover or a release.
+    /// starts a confirmation round, advances a cut or a sweep, and completes a takeover or a release.
     pub(super) fn pump(&mut self) {
-        while let Some(key) = self.ready.pop_front() {
-            self.start_sub_request(key);
+        loop {
+            while let Some(key) = self.ready.pop_front() {
+                self.start_sub_request(key);
+            }
+            if self.is_stopped() {
+                return;
+            }
+            self.start_confirm_round();
+            self.announce_active();
+            self.advance_layers();
+            if self.ready.is_empty() {
+                break;
+            }
         }
-        if self.is_stopped() {
-            return;
-        }
-        self.start_confirm_round();
-        self.announce_active();
         self.finish_closing();
     }
 
@@ -205,6 +219,7 @@ impl Head {
         if self.phase == HeadPhase::Waiting {
             self.phase = HeadPhase::TakingOver;
         }
+        self.update_cut();
         for view in views {
             self.on_view(view);
         }
@@ -213,7 +228,7 @@ impl Head {
             match pg.phase {
                 _ if pg.view.is_none() => self.refresh_view(pg_ref),
                 // The view arrived before the grant and is still current, so `on_view` ignored it.
-                PgPhase::Waiting => self.start_collect(pg_ref),
+                PgPhase::Waiting => self.take_over(pg_ref),
                 PgPhase::Collecting(_) | PgPhase::RollingForward(_) | PgPhase::Active => {}
             }
         }
@@ -231,7 +246,7 @@ impl Head {
             Purpose::Write { sub, target } => self.on_write_reply(sub, target, disk, reply),
             Purpose::Fetch { sub } => self.on_fetch_reply(sub, disk, reply),
             Purpose::Install { pg, .. } => self.on_install_reply(pg, disk, reply),
-            Purpose::OpenLayer => self.on_layer_reply(disk, reply),
+            Purpose::OpenLayer { layer } => self.on_layer_reply(disk, layer, reply),
             Purpose::Confirm { index } => self.on_confirm_reply(index, disk, reply),
             Purpose::Settle => self.on_settle_reply(reply),
         }
@@ -250,8 +265,13 @@ impl Head {
         }
     }
 
+    /// Returns whether the takeover is complete in all PGs of the volume itself.
+    fn is_active_everywhere(&self) -> bool {
+        self.pgs.own().all(|pg| pg.is_active())
+    }
+
     fn announce_active(&mut self) {
-        if self.announced || !self.is_granted() || !self.pgs.iter().all(|pg| pg.is_active()) {
+        if self.announced || !self.is_granted() || !self.is_active_everywhere() {
             return;
         }
         self.announced = true;
@@ -294,9 +314,9 @@ impl Head {
         HeadStatus {
             phase: self.phase,
             head_epoch: self.head_epoch,
-            pgs: self.pgs.len() as u32,
-            pgs_active: self.pgs.iter().filter(|pg| pg.is_active()).count() as u32,
-            pgs_below_min: self.pgs.iter().filter(below).count() as u32,
+            pgs: self.pgs.own().count() as u32,
+            pgs_active: self.pgs.own().filter(|pg| pg.is_active()).count() as u32,
+            pgs_below_min: self.pgs.own().filter(below).count() as u32,
             ops_in_flight: self.ops.len() as u32,
             sub_requests_in_flight: self.sub_requests.len() as u32,
             oldest_arrived_us: self

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::Head;
 use super::api::{ClientError, ClientReply, HeadCommand, HeadPhase, OpTrace, Segment};
+use super::layers::Scope;
 use super::sub_request::{Owner, SubRequest, Times};
 use crate::common::Key;
 use crate::cover::cover;
@@ -25,9 +26,19 @@ pub(super) enum OpKind {
 pub(super) enum Effect {
     Read,
     Map,
-    Allocation,
+    Allocation(Scope),
     Data(Bytes),
     Zero,
+}
+
+impl Effect {
+    /// Returns the layers that the request concerns.
+    pub(super) fn scope(&self) -> Scope {
+        match self {
+            Self::Allocation(scope) => *scope,
+            _ => Scope::All,
+        }
+    }
 }
 
 /// A client request in flight.
@@ -42,6 +53,8 @@ pub(super) struct Op {
     /// Set while the request waits for extent lists. It is split with this effect once they have
     /// arrived.
     pub(super) deferred_effect: Option<Effect>,
+    /// `Layers::ancestor_changes` when those lists were requested.
+    pub(super) listed_under: u32,
     pub(super) error: Option<ClientError>,
     /// For a read, the result of each part.
     pub(super) parts: Vec<Vec<Segment>>,
@@ -54,19 +67,29 @@ impl Op {
     pub(super) fn new(id: u64, kind: OpKind, offset: u64, len: u64, now_us: u64) -> Self {
         let trace = OpTrace { arrived_us: now_us, ..OpTrace::default() };
         let (open, deferred_effect, error, parts, generation) = (0, None, None, vec![], 0);
-        Self { id, kind, offset, len, open, deferred_effect, error, parts, trace, generation }
+        Self {
+            id,
+            kind,
+            offset,
+            len,
+            open,
+            deferred_effect,
+            listed_under: 0,
+            error,
+            parts,
+            trace,
+            generation,
+        }
     }
 
-    /// Prepares for `parts` results. `holes` lists the parts that are known to be zeros and need no
-    /// sub-request, as (part number, length in bytes).
-    pub(super) fn expect_parts(&mut self, parts: u32, holes: &[(u32, usize)]) {
+    /// Prepares for `parts` results. `holes` lists the parts that need no sub-request, each
+    /// with its part number.
+    pub(super) fn expect_parts(&mut self, parts: u32, holes: Vec<(u32, Segment)>) {
         self.open = parts - holes.len() as u32;
         self.trace.sub_requests += self.open;
         if self.kind == OpKind::Read {
             self.parts.resize_with(parts as usize, Vec::new);
-            holes
-                .iter()
-                .for_each(|(part, len)| self.parts[*part as usize].push(Segment::Zeros(*len)));
+            holes.into_iter().for_each(|(part, hole)| self.parts[part as usize].push(hole));
         }
     }
 
@@ -127,8 +150,10 @@ impl Head {
     ) {
         self.leave_active(key);
         let sub = self.sub_requests.remove(key).expect("a sub-request completes once");
-        let Owner::Op { op, part } = sub.owner else {
-            return self.on_block_rolled(sub.pg);
+        let (op, part) = match sub.owner {
+            Owner::Op { op, part } => (op, part),
+            Owner::RollForward => return self.on_block_rolled(sub.pg),
+            Owner::Sweep(part) => return self.on_sweep_part_done(key, &sub, part, result.err()),
         };
         self.unlock(key, &sub);
         self.ready.extend(self.discards.end(sub.pg, key));
@@ -145,12 +170,15 @@ impl Head {
             return;
         }
         match entry.deferred_effect.take().filter(|_| entry.error.is_none()) {
+            Some(effect) if entry.listed_under != self.layers.ancestor_changes() => {
+                self.list_extents(op, effect)
+            }
             Some(effect) => self.split(op, &effect, true),
             None => self.finish_op(op),
         }
     }
 
-    fn unlock(&mut self, key: Key, sub: &SubRequest) {
+    pub(super) fn unlock(&mut self, key: Key, sub: &SubRequest) {
         let mut freed = std::mem::take(&mut self.freed);
         self.locks.release(key, sub.block, sub.blocks, &mut freed);
         self.ready.extend(freed.drain(..));
@@ -190,6 +218,7 @@ impl Head {
         self.starved.clear();
         self.to_settle.clear();
         self.confirm.clear();
+        self.layers.stop();
     }
 
     /// Stops the head because a newer one exists. No request in flight can complete any more.

@@ -5,10 +5,12 @@
 
 use std::collections::VecDeque;
 
-use shoal_types::{DiskId, PgEpoch, PgId, PgView, Role, Seq, Version};
+use shoal_types::{DiskId, PgEpoch, PgId, PgView, Role, Seq, Version, placement_hash};
 
+use super::api::HeadConfig;
 use super::collect::Collect;
-use super::extents::ExtentListing;
+use super::layers::Placement;
+
 use super::roll_forward::RollForward;
 use crate::common::{FastMap, Key};
 
@@ -18,6 +20,8 @@ pub(super) type PgRef = u32;
 #[derive(Clone, Debug)]
 pub(super) struct Pg {
     pub(super) id: PgId,
+    /// 0 for a PG of the volume itself, and n for one of its n-th ancestor, which is only read.
+    pub(super) level: u8,
     pub(super) view: Option<PgView>,
     /// The in-sync members, followed by the joiner. The bits of a write's `pending` mask use this
     /// order.
@@ -37,7 +41,7 @@ pub(super) struct Pg {
     pub(super) parked: Vec<Key>,
     /// The sub-requests that are fetching, confirming or writing.
     pub(super) active: Vec<Key>,
-    pub(super) extent_listing: ExtentListing,
+
     pub(super) seqs: SeqWindow,
     /// The watermark that was last sent in a `Settle` message.
     pub(super) settle_sent: Version,
@@ -55,9 +59,10 @@ pub(super) enum PgPhase {
 }
 
 impl Pg {
-    fn new(id: PgId) -> Self {
+    fn new(id: PgId, level: u8) -> Self {
         Self {
             id,
+            level,
             view: None,
             targets: Vec::new(),
             phase: PgPhase::Waiting,
@@ -67,7 +72,7 @@ impl Pg {
             answered_refresh_id: 0,
             parked: Vec::new(),
             active: Vec::new(),
-            extent_listing: ExtentListing::Missing,
+
             seqs: SeqWindow::default(),
             settle_sent: Version::ZERO,
             settle_queued: false,
@@ -109,38 +114,69 @@ impl Pg {
     }
 }
 
-/// The PGs to which the volume's extents map.
-#[derive(Clone, Debug, Default)]
+/// The PGs to which the extents of the volume and of its ancestors map.
+#[derive(Clone, Debug)]
 pub(super) struct PgTable {
+    /// The placement of each level. A level stays here when a flatten has removed its ancestor.
+    placements: Vec<Placement>,
     pgs: Vec<Pg>,
-    by_index: FastMap<u32, PgRef>,
+    by_index: FastMap<(u8, u32), PgRef>,
 }
 
 impl PgTable {
-    /// Adds the PG unless it is already present. Returns whether it was added.
-    pub(super) fn add(&mut self, id: PgId) -> bool {
-        if self.by_index.contains_key(&id.index) {
-            return false;
+    pub(super) fn new(config: &HeadConfig) -> Self {
+        let HeadConfig { lineage, policy, pg_count, blocks_per_extent, .. } = *config;
+        let own = Placement { lineage, policy, pg_count, blocks_per_extent };
+        let inherited = config.chain.ancestors.iter().map(|ancestor| ancestor.placement);
+        let placements = std::iter::once(own).chain(inherited).collect();
+        Self { placements, pgs: Vec::new(), by_index: FastMap::default() }
+    }
+
+    /// Adds the PGs that the first `blocks` blocks need at `level`, and returns the new ones.
+    pub(super) fn cover(&mut self, level: u8, blocks: u64) -> std::ops::Range<PgRef> {
+        let Placement { lineage, policy, pg_count, blocks_per_extent } =
+            self.placements[usize::from(level)];
+        let first = self.pgs.len();
+        let known = self.pgs.iter().filter(|pg| pg.level == level).count();
+        for extent in 0..blocks.div_ceil(blocks_per_extent.into()) {
+            if known + self.pgs.len() - first == pg_count as usize {
+                break;
+            }
+            let index = placement_hash::pg_index(lineage, extent, pg_count);
+            self.by_index.entry((level, index)).or_insert_with(|| {
+                self.pgs.push(Pg::new(PgId { policy, index }, level));
+                self.pgs.len() as PgRef - 1
+            });
         }
-        self.by_index.insert(id.index, self.pgs.len() as PgRef);
-        self.pgs.push(Pg::new(id));
-        true
+        first as PgRef..self.pgs.len() as PgRef
     }
 
-    pub(super) fn lookup(&self, pg_index: u32) -> Option<PgRef> {
-        self.by_index.get(&pg_index).copied()
+    /// Returns the entry of a PG at `level`, if that level uses the PG.
+    pub(super) fn lookup(&self, level: u8, id: PgId) -> Option<PgRef> {
+        self.by_index.get(&(level, id.index)).copied().filter(|pg_ref| self[*pg_ref].id == id)
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.pgs.len()
+    /// Returns the PG that stores `block` at `level`.
+    pub(super) fn of_block(&self, level: u8, block: u64) -> PgRef {
+        let Placement { lineage, pg_count, blocks_per_extent, .. } =
+            self.placements[usize::from(level)];
+        let index =
+            placement_hash::pg_index(lineage, block / u64::from(blocks_per_extent), pg_count);
+        *self.by_index.get(&(level, index)).expect("every extent of the volume has its PG")
+    }
+
+    /// Iterates over the extent size of each level, in blocks.
+    pub(super) fn extent_sizes(&self) -> impl Iterator<Item = u64> + '_ {
+        self.placements.iter().map(|placement| placement.blocks_per_extent.into())
+    }
+
+    /// Iterates over the PGs of the volume itself.
+    pub(super) fn own(&self) -> impl Iterator<Item = &Pg> {
+        self.pgs.iter().filter(|pg| pg.level == 0)
     }
 
     pub(super) fn refs(&self) -> std::ops::Range<PgRef> {
         0..self.pgs.len() as PgRef
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Pg> {
-        self.pgs.iter()
     }
 }
 

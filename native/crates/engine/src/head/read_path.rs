@@ -3,10 +3,14 @@
 //! The head reads from one in-sync member, and prefers a local one unless it was slow recently. It
 //! verifies the checksum of every block, and fails over to another replica if one is corrupt.
 
+use shoal_types::chain::{Access, ChainQuery, ChainRequest};
 use shoal_types::message::EntryKind;
-use shoal_types::{BLOCK_BYTES, BlockState, DiskId, Refusal, Reply, Request, checksum, mutant};
+use shoal_types::{
+    BLOCK_BYTES, BlockState, DiskId, LayerId, Refusal, Reply, Request, checksum, mutant,
+};
 
 use super::api::{ClientError, HeadCommand, ReadMode, Segment};
+use super::layers::Scope;
 use super::links::{Purpose, RefusalAction};
 use super::sub_request::{Confirmation, Owner, Stage, SubRequest, Work};
 use super::{Head, allocation};
@@ -19,7 +23,7 @@ impl Head {
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
         sub.stage = Stage::Fetching;
         sub.times.sent_us = self.now_us;
-        if confirm && sub.is_read() {
+        if confirm && sub.is_read() && self.pgs[sub.pg].level == 0 {
             // The confirmation round may run concurrently with the fetch (rule 29).
             sub.confirm = Confirmation::Waiting;
             self.confirm.waiting.push(key);
@@ -41,6 +45,12 @@ impl Head {
             && !self.pgs[sub.pg].in_sync().contains(&undo.holder)
         {
             return self.resume_write(key);
+        }
+        if sub.fetch.block_by_block
+            && sub.above.as_ref().is_some_and(|above| above.covers(sub.fetch.found.len()))
+        {
+            // The clone has its own block, so corruption in the ancestor does not matter.
+            return self.append_blocks(key, vec![BlockState::Absent]);
         }
         let replicas = self.replicas(sub);
         let usable = |d: &&DiskId| {
@@ -81,12 +91,50 @@ impl Head {
     }
 
     fn send_fetch(&mut self, key: Key, disk: DiskId) {
-        let sub = self.sub_requests.get(key).expect("sub-request exists");
-        let request = self.fetch_request(sub, disk);
+        let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
+        let has_fixed_layer = matches!(sub.work, Work::RollForward(_) | Work::Undo(_));
+        let is_plain = sub.scope == Scope::All && !matches!(sub.work, Work::Allocation);
+        let flat = self.layers.flat().filter(|_| is_plain && !has_fixed_layer);
+        sub.layer = flat.unwrap_or(sub.layer);
+        let sub = self.sub_requests.get(key).expect("checked above");
+        let request = match has_fixed_layer || flat.is_some() {
+            true => Some(self.fetch_request(sub, disk)),
+            false => self.chain_request(sub),
+        };
+        let Some(request) = request else { return self.fail_fetch(key, ClientError::Deleted) };
         let sent = self.send(disk, Purpose::Fetch { sub: key }, request);
         self.sub_requests.get_mut(key).expect("checked above").fetch.request = Some(sent);
     }
 
+    /// Fails a fetch, and starts the listings that may have waited for it.
+    pub(super) fn fail_fetch(&mut self, key: Key, error: ClientError) {
+        let pg_ref = self.sub_requests.get(key).expect("sub-request exists").pg;
+        self.ready.extend(std::mem::take(&mut self.pgs[pg_ref].parked));
+        self.finish_sub_request(key, Err(error));
+    }
+
+    /// Builds a request through several layers. Returns `None` if the snapshot of its scope is gone.
+    fn chain_request(&self, sub: &SubRequest) -> Option<Request> {
+        let pg = &self.pgs[sub.pg];
+        let (volume, access) = match usize::from(pg.level).checked_sub(1) {
+            None => (self.config.volume, Access::Head(self.head_epoch)),
+            Some(index) => {
+                let ancestor = &self.layers.chain().ancestors[index];
+                (ancestor.volume, Access::Snapshot(ancestor.epoch))
+            }
+        };
+        let ((block, blocks), blocks_per_extent) =
+            (sub.fetch_range(), self.config.blocks_per_extent);
+        let query = match sub.work {
+            Work::List(after) => ChainQuery::Extents { blocks_per_extent, after },
+            Work::Allocation => ChainQuery::Allocation { block, blocks },
+            _ => ChainQuery::Read { block, blocks },
+        };
+        let (layers, pg_epoch) = (self.layers.set(sub.scope, pg.level)?, pg.epoch());
+        Some(Request::Chain(ChainRequest { volume, pg: pg.id, pg_epoch, access, layers, query }))
+    }
+
+    /// Builds a request for the one layer `sub.layer`.
     fn fetch_request(&self, sub: &SubRequest, disk: DiskId) -> Request {
         let (volume, head_epoch) = (self.config.volume, self.head_epoch);
         let pg = &self.pgs[sub.pg];
@@ -111,9 +159,7 @@ impl Head {
                 after,
             };
         }
-        if matches!(sub.work, Work::Allocation) {
-            return Request::Allocation { volume, pg, layer, block, blocks, head_epoch, pg_epoch };
-        }
+
         Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch }
     }
 
@@ -121,20 +167,26 @@ impl Head {
         let now = self.now_us;
         let Some(sub) = self.sub_requests.get_mut(key) else { return };
         sub.fetch.request = None;
-        let pg_ref = sub.pg;
+        let (pg_ref, layer) = (sub.pg, sub.layer);
         let is_refused = matches!(&reply, Reply::Refused(why) if *why != Refusal::BadBlock);
         if matches!(sub.work, Work::Allocation) && !is_refused {
             return self.on_allocation(key, disk, reply);
         }
         match reply {
-            Reply::Blocks { blocks } => self.on_blocks(key, disk, blocks),
-            Reply::Entry { state } => self.on_blocks(key, disk, vec![state]),
+            Reply::Blocks { blocks } => self.on_blocks(key, disk, blocks, |_| layer),
+            Reply::Entry { state } => self.on_blocks(key, disk, vec![state], |_| layer),
+            Reply::ChainBlocks { blocks } => {
+                let (layers, blocks): (Vec<_>, _) = blocks.into_iter().unzip();
+                self.on_blocks(key, disk, blocks, |index| layers[index]);
+            }
             Reply::Extents { extents, after } => self.on_extents(key, disk, extents, after),
             Reply::Refused(Refusal::BadBlock) => self.on_corrupt_replica(key, disk, None),
             Reply::Refused(refusal) => {
                 sub.record_reply(disk, now);
                 let is_not_installed = matches!(refusal, Refusal::NotInstalled { .. });
-                match self.handle_refusal(pg_ref, disk, &refusal) {
+                let is_fixed = matches!(sub.work, Work::RollForward(_) | Work::Undo(_));
+                let layer = if is_fixed { layer } else { self.layers.written() };
+                match self.handle_refusal(pg_ref, disk, &refusal, layer) {
                     RefusalAction::Stop => {}
                     _ if is_not_installed && self.recollect(pg_ref) => {}
                     _ => self.refetch(key, disk),
@@ -144,7 +196,13 @@ impl Head {
         }
     }
 
-    fn on_blocks(&mut self, key: Key, disk: DiskId, blocks: Vec<BlockState>) {
+    fn on_blocks(
+        &mut self,
+        key: Key,
+        disk: DiskId,
+        blocks: Vec<BlockState>,
+        layer_of: impl Fn(usize) -> LayerId,
+    ) {
         let now = self.now_us;
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
         sub.record_reply(disk, now);
@@ -152,16 +210,16 @@ impl Head {
         if blocks.is_empty() || blocks.len() != count as usize {
             return self.refetch(key, disk);
         }
-        let layer = sub.layer;
         if let [BlockState::Lost { crc }] = blocks[..]
             && crc != 0
         {
             sub.fetch.lost_crc = crc;
         }
-        let is_corrupt =
-            |(i, state): (usize, &BlockState)| !passes_checksum(layer, first + i as u64, state);
+        let is_corrupt = |(i, state): (usize, &BlockState)| {
+            !passes_checksum(layer_of(i), first + i as u64, state)
+        };
         if let Some(at) = blocks.iter().enumerate().position(is_corrupt) {
-            return self.on_corrupt_replica(key, disk, Some(first + at as u64));
+            return self.on_corrupt_replica(key, disk, Some((layer_of(at), first + at as u64)));
         }
         self.append_blocks(key, blocks);
     }
@@ -181,17 +239,18 @@ impl Head {
         self.on_fetched(key);
     }
 
-    fn on_corrupt_replica(&mut self, key: Key, disk: DiskId, block: Option<u64>) {
+    fn on_corrupt_replica(&mut self, key: Key, disk: DiskId, block: Option<(LayerId, u64)>) {
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
         cover!("read fails over from a corrupt replica");
         sub.fetch.corrupt.push(disk);
         sub.times.resends += 1;
-        let block = match block {
-            Some(block) => Some(block),
-            None => (sub.fetch_range().1 == 1).then_some(sub.fetch_range().0),
-        };
-        let (pg, layer) = (self.pgs[sub.pg].id, sub.layer);
-        if let Some(block) = block {
+        // A refusal names neither the block nor its layer. The member has started the repair itself.
+        let is_one_layer = self.layers.flat().is_some()
+            || matches!(sub.work, Work::RollForward(_) | Work::Undo(_));
+        let (first, count) = sub.fetch_range();
+        let block = block.or((is_one_layer && count == 1).then_some((sub.layer, first)));
+        let pg = self.pgs[sub.pg].id;
+        if let Some((layer, block)) = block {
             self.out.push(HeadCommand::BadBlock { disk, pg, layer, block });
         }
         self.try_fetch(key);
@@ -222,7 +281,7 @@ impl Head {
             sub.fetch.corrupt.clear();
             return self.try_fetch(key);
         }
-        if matches!(sub.work, Work::Read | Work::Merge(_)) {
+        if matches!(sub.work, Work::Read | Work::Merge(_) | Work::Sweep { .. }) {
             let has_joiner = self.pgs[sub.pg].view.as_ref().is_some_and(|v| v.joining.is_some());
             mutant!(CorruptionUnderStaleView => let has_joiner = false);
             if has_joiner && !self.is_view_confirmed(key) {
@@ -256,7 +315,12 @@ impl Head {
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
         match &sub.work {
             Work::Read => self.try_finish_read(key),
-            Work::Merge(_) => self.merge(key),
+            Work::Merge(_) => {
+                if !self.descend(key) {
+                    self.merge(key);
+                }
+            }
+            Work::Sweep { .. } => self.on_unit_fetched(key),
             Work::RollForward(_) => {
                 let state = std::mem::take(&mut sub.fetch.found).remove(0);
                 self.roll_value(key, state);
@@ -279,7 +343,7 @@ impl Head {
         if !sub.fetch.done {
             return;
         }
-        if !lease && sub.confirm != Confirmation::Done {
+        if !lease && sub.confirm != Confirmation::Done && self.pgs[sub.pg].level == 0 {
             sub.stage = Stage::Confirming;
             if sub.confirm == Confirmation::None {
                 sub.confirm = Confirmation::Waiting;
@@ -287,13 +351,20 @@ impl Head {
             }
             return;
         }
-        let found = std::mem::take(&mut sub.fetch.found);
-        let (block, owner) = (sub.block, sub.owner);
-        let Owner::Op { op, .. } = owner else { unreachable!("only clients read") };
+        if self.descend(key) {
+            return;
+        }
+        let sub = self.sub_requests.get_mut(key).expect("checked above");
+        let (found, block) = (std::mem::take(&mut sub.fetch.found), sub.block);
+        let Owner::Op { op, .. } = sub.owner else {
+            return self.finish_sub_request(key, Ok(Vec::new()));
+        };
         let op = self.ops.get(op).expect("the request outlives its sub-requests");
         let (start, end) = (op.offset, op.offset + op.len);
         let segments = match sub.work {
-            Work::Allocation => allocation::segments(&sub.fetch.has_data, block, start, end),
+            Work::Allocation => {
+                allocation::segments(&sub.fetch.presence, sub.scope, block, (start, end))
+            }
             _ => segments(found, block, start, end),
         };
         self.finish_sub_request(key, Ok(segments));
@@ -323,13 +394,13 @@ impl SubRequest {
 }
 
 /// Verifies a block's checksum. This detects lost, torn and misdirected writes, and bit flips.
-fn passes_checksum(layer: shoal_types::LayerId, block: u64, state: &BlockState) -> bool {
+fn passes_checksum(layer: LayerId, block: u64, state: &BlockState) -> bool {
     match state {
         BlockState::Data { data, crc } => {
             mutant!(ChecksumIgnored => return true);
             data.len() == BLOCK_BYTES && checksum::block_crc(layer, block, data) == *crc
         }
-        BlockState::Absent | BlockState::Zero => true,
+        BlockState::Absent | BlockState::Pass | BlockState::Zero => true,
         BlockState::Lost { .. } => false,
     }
 }

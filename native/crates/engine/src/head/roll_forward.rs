@@ -44,7 +44,10 @@ impl Head {
         items: BTreeMap<(LayerId, u64), Holders>,
         watermarks: Vec<(DiskId, Version)>,
     ) {
-        let mut roll = RollForward { queue: items.into_iter().collect(), in_flight: 0, watermarks };
+        // A member may not have dropped a layer yet that the volume no longer has.
+        let queue =
+            items.into_iter().filter(|((layer, _), _)| self.layers.is_live(*layer)).collect();
+        let mut roll = RollForward { queue, in_flight: 0, watermarks };
         mutant!(NoRollForward => roll.queue.clear());
         self.pgs[pg_ref].phase = PgPhase::RollingForward(Box::new(roll));
         self.continue_roll_forward(pg_ref);
@@ -78,7 +81,7 @@ impl Head {
             1,
             Work::RollForward(holders),
         );
-        sub.stage = Stage::Fetching;
+        (sub.stage, sub.is_bottom) = (Stage::Fetching, self.layers.is_bottom(layer));
         let key = self.sub_requests.insert(sub);
         self.enter_active(key);
         self.fetch_newest(key);
@@ -90,11 +93,13 @@ impl Head {
             unreachable!("the sub-request belongs to a roll-forward")
         };
         let newest = holders.iter().map(|(_, e)| e).max_by_key(|e| e.version);
-        if newest.is_some_and(|e| e.kind != EntryKind::Data) {
-            cover!("roll-forward of zeros");
-            self.roll_value(key, BlockState::Zero);
-        } else {
-            self.try_fetch(key);
+        match newest.map(|entry| entry.kind) {
+            Some(EntryKind::Zero) => {
+                cover!("roll-forward of zeros");
+                self.roll_value(key, BlockState::Zero);
+            }
+            Some(EntryKind::Pass | EntryKind::Absent) => self.roll_value(key, BlockState::Pass),
+            Some(EntryKind::Data) | None => self.try_fetch(key),
         }
     }
 
@@ -175,7 +180,8 @@ impl Head {
     /// Writes the chosen value to all targets under a new version.
     pub(super) fn roll_value(&mut self, key: Key, state: BlockState) {
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
-        let rolled = std::mem::replace(&mut sub.work, Work::Write(body_of(state)));
+        let body = body_of(state, sub.is_bottom);
+        let rolled = std::mem::replace(&mut sub.work, Work::Write(body));
         self.assign_version(key);
         mutant!(H14RollKeepsVersion => self.keep_old_head_epoch(key, &rolled));
         self.send_to_all(key);
@@ -209,14 +215,16 @@ fn newest_of(holders: &Holders) -> Option<Version> {
     holders.iter().map(|(_, e)| e.version).max()
 }
 
-/// Converts one block to the body of a write. `Absent` becomes zeros, which read the same but carry
-/// a version that can be compared.
-pub(super) fn body_of(state: BlockState) -> Body {
+/// Converts one block to the body of a write. `Absent` becomes a body that reads the same but
+/// carries a version: zeros in the bottom layer, and `Pass` above it (rule S2).
+pub(super) fn body_of(state: BlockState, is_bottom: bool) -> Body {
+    mutant!(AbsentRolledAsZero => let is_bottom = true);
     match state {
         BlockState::Data { data, crc } => {
             Body::Data { data, crcs: vec![crc], encoding: shoal_types::message::Encoding::PLAIN }
         }
-        BlockState::Zero | BlockState::Absent => Body::Zero { blocks: 1 },
+        BlockState::Absent | BlockState::Pass if !is_bottom => Body::Pass { blocks: 1 },
+        BlockState::Zero | BlockState::Absent | BlockState::Pass => Body::Zero { blocks: 1 },
         BlockState::Lost { crc } => Body::Lost { crc },
     }
 }

@@ -41,7 +41,9 @@ impl Head {
     /// has a free block would cause every new block to be written and then undone.
     fn probe_target(&self, key: Key) -> Option<u8> {
         let sub = self.sub_requests.get(key).expect("sub-request exists");
-        let need = sub.body().1.data_blocks();
+        // Zeros above another layer need room in the index, and cannot be sent as `Clear`.
+        let needs_entry = !sub.is_bottom && matches!(sub.body().1, Body::Zero { .. });
+        let need = sub.body().1.data_blocks().max(needs_entry.into());
         if need == 0 {
             return None;
         }
@@ -64,9 +66,12 @@ impl Head {
             return false;
         }
         let sub = self.sub_requests.get(key).expect("sub-request exists");
+        let writes = matches!(sub.work, Work::Raw(_) | Work::Write(_));
+        // A read through several layers treats a missing one as empty.
+        let Some(layer) = writes.then_some(sub.layer).or(self.layers.flat()) else { return false };
         let (is_read, in_sync) = (sub.is_read(), self.pgs[sub.pg].in_sync().to_vec());
-        let without = in_sync.iter().filter(|disk| self.has_no_layer(**disk)).count();
-        in_sync.iter().for_each(|disk| self.reopen_layer(*disk));
+        let without = in_sync.iter().filter(|disk| self.has_no_layer(**disk, layer)).count();
+        in_sync.iter().for_each(|disk| self.reopen_layer(*disk, layer));
         if is_read { without == in_sync.len() } else { without > 0 }
     }
 
@@ -81,7 +86,10 @@ impl Head {
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
         let role = self.pgs[sub.pg].role(disk);
         mutant!(NoSpaceNotUndone => if sub.is_client() { return self.fail_no_space(key) });
-        if role == Role::InSync && matches!(sub.work, Work::Write(Body::Zero { .. })) {
+        if role == Role::InSync
+            && sub.is_bottom
+            && matches!(sub.work, Work::Write(Body::Zero { .. }))
+        {
             return match as_clear(&self.pgs[sub.pg], role, sub) {
                 Some(_) => self.accept_refused_zeros(key, target),
                 None => self.resend_as_clear(key),
@@ -93,13 +101,14 @@ impl Head {
             return self.fail_no_space(key);
         }
         // A block is written as lost because no replica can read it, so there is nothing to
-        // restore.
-        let is_lost = matches!(sub.work, Work::Write(Body::Lost { .. }));
-        if role == Role::InSync && matches!(sub.work, Work::Write(_)) && !is_lost {
+        // restore. `Pass` is refused only where the member has no entry, which reads the same.
+        let is_final = matches!(sub.work, Work::Write(Body::Lost { .. } | Body::Pass { .. }));
+        if role == Role::InSync && matches!(sub.work, Work::Write(_)) && !is_final {
             return self.start_undo(key, disk);
         }
-        // The member remembers the versions of refused data, so a retry needs a new version.
-        sub.write.needs_new_version |= sub.body().1.data_blocks() > 0 && role == Role::InSync;
+        // The member remembers the versions of refused writes, so a retry needs a new version.
+        sub.write.needs_new_version |=
+            !matches!(sub.body().1, Body::Pass { .. }) && role == Role::InSync;
         let pg_ref = sub.pg;
         self.report_full(disk, pg_ref);
         self.retry_write(key, target);
@@ -125,10 +134,10 @@ impl Head {
 
     /// Handles a write that a member refused because its store has no space for the volume's layer.
     pub(super) fn on_no_layer(&mut self, key: Key, target: u8, disk: DiskId) {
-        self.reopen_layer(disk);
-        let sub = self.sub_requests.get(key).expect("sub-request exists");
+        self.reopen_layer(disk, self.sub_requests.get(key).expect("sub-request exists").layer);
+        let sub = self.sub_requests.get(key).expect("checked above");
         let in_sync = self.pgs[sub.pg].role(disk) == Role::InSync;
-        if in_sync && matches!(sub.body().1, Body::Zero { .. }) {
+        if in_sync && reads_as_absent(sub.body().1, sub.is_bottom) {
             return self.accept_refused_zeros(key, target);
         }
         if in_sync && matches!(sub.work, Work::Write(_)) {
@@ -244,15 +253,16 @@ impl Head {
     /// Starts writing the old data back, one run at a time.
     pub(super) fn write_back(&mut self, key: Key, states: Vec<BlockState>) {
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
-        let first = sub.block;
+        let (first, is_bottom) = (sub.block, sub.is_bottom);
         let Work::Undo(undo) = &mut sub.work else { unreachable!("fetched for an undo") };
-        if holds_new_data(&undo.new_body, &states) {
+        if holds_new_data(&undo.new_body, &states, is_bottom) {
             return self.resume_write(key);
         }
         for (i, state) in states.into_iter().enumerate() {
             let block = first + i as u64;
-            match (undo.runs.back_mut(), body_of(state)) {
-                (Some((_, Body::Zero { blocks })), Body::Zero { .. }) => *blocks += 1,
+            match (undo.runs.back_mut(), body_of(state, is_bottom)) {
+                (Some((_, Body::Zero { blocks })), Body::Zero { .. })
+                | (Some((_, Body::Pass { blocks })), Body::Pass { .. }) => *blocks += 1,
                 (_, body) => undo.runs.push_back((block, body)),
             }
         }
@@ -270,16 +280,21 @@ impl Head {
     }
 }
 
+fn reads_as_absent(body: &Body, is_bottom: bool) -> bool {
+    matches!(body, Body::Pass { .. }) || (is_bottom && matches!(body, Body::Zero { .. }))
+}
+
 /// Returns whether the holder already has the data that it refused, because a resent or duplicated
 /// request found space. The old data is then gone, and resuming the write needs no more space.
-fn holds_new_data(new_body: &Body, states: &[BlockState]) -> bool {
+fn holds_new_data(new_body: &Body, states: &[BlockState], is_bottom: bool) -> bool {
     let bytes = |i: usize| match new_body {
         Body::Data { data, .. } => data.get(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES),
-        Body::Zero { .. } | Body::Clear { .. } | Body::Lost { .. } => None,
+        Body::Zero { .. } | Body::Clear { .. } | Body::Pass { .. } | Body::Lost { .. } => None,
     };
     let same = |(i, state): (usize, &BlockState)| match state {
         BlockState::Data { data, .. } => bytes(i) == Some(&data[..]),
-        BlockState::Zero | BlockState::Absent => matches!(new_body, Body::Zero { .. }),
+        BlockState::Zero => matches!(new_body, Body::Zero { .. }),
+        BlockState::Absent | BlockState::Pass => reads_as_absent(new_body, is_bottom),
         BlockState::Lost { crc } => matches!(new_body, Body::Lost { crc: same } if same == crc),
     };
     states.iter().enumerate().all(same)

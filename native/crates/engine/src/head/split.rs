@@ -7,13 +7,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
-use shoal_types::{BLOCK_BYTES, Body, PgId, buffer, checksum, mutant, placement_hash};
+use shoal_types::{BLOCK_BYTES, Body, LayerId, Presence, buffer, checksum, mutant};
 
-use super::Head;
 use super::api::{ClientError, ClientOp, HeadPhase};
+use super::layers::Scope;
 use super::op::{Effect, Op, OpKind};
 use super::pg::PgRef;
 use super::sub_request::{Owner, Patch, SubRequest, Work};
+use super::{Head, allocation};
 use crate::common::{FastMap, Key};
 use crate::cover::cover;
 
@@ -80,7 +81,12 @@ impl Head {
             }
             ClientOp::Zero { offset, len } => (OpKind::Write, Effect::Zero, offset, len),
             ClientOp::Map { offset, len } => (OpKind::Read, Effect::Map, offset, len),
-            ClientOp::Allocation { offset, len } => (OpKind::Read, Effect::Allocation, offset, len),
+            ClientOp::Allocation { offset, len } => {
+                (OpKind::Read, Effect::Allocation(Scope::All), offset, len)
+            }
+            ClientOp::Changes { since, offset, len } => {
+                (OpKind::Read, Effect::Allocation(Scope::Since(since)), offset, len)
+            }
         };
         if self.phase == HeadPhase::Closing {
             return self.refuse(op_id, ClientError::Closed);
@@ -88,13 +94,19 @@ impl Head {
         if offset.checked_add(len).is_none_or(|end| end > self.config.size_bytes) {
             return self.refuse(op_id, ClientError::OutOfRange);
         }
+        if kind == OpKind::Write && self.layers.is_read_only() {
+            return self.refuse(op_id, ClientError::ReadOnly);
+        }
+        if self.layers.set(effect.scope(), self.layers.first_level()).is_none() {
+            return self.refuse(op_id, ClientError::Deleted);
+        }
         let mut op = Op::new(op_id, kind, offset, len, self.now_us);
         if kind == OpKind::Write {
             op.generation = self.flushes.write_arrived();
         }
         let key = self.ops.insert(op);
         let is_listed_first = match effect {
-            Effect::Map | Effect::Allocation => len > 0,
+            Effect::Map | Effect::Allocation(_) => len > 0,
             Effect::Zero => len >= self.extent_bytes(),
             Effect::Read | Effect::Data(_) => false,
         };
@@ -116,15 +128,17 @@ impl Head {
         let mut at = offset;
         let mut part = 0;
         let (mut held, mut holes) = (Vec::new(), Vec::new());
+        let scope = effect.scope();
         let sub_requests_max = match effect {
             Effect::Map => MAP_SUB_REQUESTS_MAX,
-            Effect::Allocation => ALLOCATION_SUB_REQUESTS_MAX,
+            Effect::Allocation(_) => ALLOCATION_SUB_REQUESTS_MAX,
             Effect::Read | Effect::Data(_) | Effect::Zero => u32::MAX,
         };
         while at < end {
-            let hole_end = if is_listed { self.hole_end(at, end) } else { at };
+            let hole_end = if is_listed { self.hole_end(scope, at, end) } else { at };
             if hole_end > at {
-                holes.push((part, (hole_end - at) as usize));
+                let len = (hole_end - at) as usize;
+                holes.push((part, allocation::segment(Presence::Absent, scope, len)));
                 (part, at) = (part + 1, hole_end);
                 continue;
             }
@@ -134,12 +148,13 @@ impl Head {
             let stop = self.sub_request_end(at, end, kind == OpKind::Read);
             let (block, blocks) = (at / BLOCK, (stop.div_ceil(BLOCK) - at / BLOCK) as u32);
             let work = work_of(effect, offset, at, stop);
-            let pg = self.pg_of_extent(block / u64::from(self.config.blocks_per_extent));
+            let pg = self.pgs.of_block(self.layers.first_level(), block);
             let owner = Owner::Op { op, part };
-            let sub = SubRequest::new(owner, pg, self.config.layer, block, blocks, work);
+            let mut sub = SubRequest::new(owner, pg, self.layers.written(), block, blocks, work);
+            sub.scope = scope;
             let exclusive = !sub.is_read();
-            if !matches!(sub.work, Work::Read | Work::Allocation | Work::Write(_)) {
-                self.extents.add(block / u64::from(self.config.blocks_per_extent));
+            if exclusive {
+                self.record_extent(block, !matches!(sub.work, Work::Write(_)));
             }
             let key = self.sub_requests.insert(sub);
             let granted = self.locks.acquire(key, block, blocks, exclusive);
@@ -151,9 +166,10 @@ impl Head {
             at = stop;
         }
         let entry = self.ops.get_mut(op).expect("checked above");
-        entry.expect_parts(part, &holes);
+        let has_holes = !holes.is_empty();
+        entry.expect_parts(part, holes);
         if entry.open == 0 {
-            if !holes.is_empty() {
+            if has_holes {
                 cover!("unwritten range served by the head");
             }
             self.finish_op(op);
@@ -166,7 +182,10 @@ impl Head {
         let extent = u64::from(self.config.blocks_per_extent) * BLOCK;
         let extent_end = (at / extent + 1) * extent;
         let message_end = (at / BLOCK + u64::from(MESSAGE_BLOCKS_MAX)) * BLOCK;
-        let stop = end.min(extent_end).min(message_end);
+        let stop = match self.layers.flat() {
+            Some(_) => end.min(extent_end).min(message_end),
+            None => end.min(self.unit_end(at / BLOCK) * BLOCK),
+        };
         if read {
             return stop;
         }
@@ -180,12 +199,30 @@ impl Head {
         }
     }
 
+    /// Returns the end of the *unit* that holds `block`. A unit fits in one message and lies in one PG at
+    /// every level. With several layers, no sub-request spans two units.
+    pub(super) fn unit_end(&self, block: u64) -> u64 {
+        self.unit_sizes().map(|size| (block / size + 1) * size).min().expect("there is a size")
+    }
+
+    pub(super) fn unit_start(&self, block: u64) -> u64 {
+        self.unit_sizes().map(|size| block / size * size).max().expect("there is a size")
+    }
+
+    fn unit_sizes(&self) -> impl Iterator<Item = u64> + '_ {
+        self.pgs.extent_sizes().chain([MESSAGE_BLOCKS_MAX.into()])
+    }
+
+    pub(super) fn volume_blocks(&self) -> u64 {
+        self.config.size_bytes / BLOCK
+    }
+
     /// Starts a sub-request that writes zeros, or queues it behind another large one.
     pub(super) fn begin_zeros(&mut self, key: Key) {
         let Some(sub) = self.sub_requests.get(key) else { return };
         let large =
             (self.config.blocks_per_extent / SMALL_DISCARD_DIVISOR).min(MESSAGE_BLOCKS_MAX / 2);
-        let is_small = sub.blocks < large;
+        let is_small = sub.blocks < large || matches!(sub.owner, Owner::Sweep(_));
         if is_small || self.discards.begin(sub.pg, key) {
             self.begin_write(key);
         }
@@ -195,27 +232,14 @@ impl Head {
         u64::from(self.config.blocks_per_extent) * BLOCK
     }
 
-    pub(super) fn pg_of_extent(&self, extent: u64) -> PgRef {
-        let index = placement_hash::pg_index(self.config.lineage, extent, self.config.pg_count);
-        self.pgs.lookup(index).expect("every extent of the volume has its PG")
-    }
-
-    /// Adds every PG to which an extent of the volume maps.
+    /// Adds every PG to which an extent of the volume or of an ancestor maps.
     pub(super) fn add_pgs(&mut self) {
-        self.grow_extent_bitmap();
-        let config = &self.config;
-        let extent_bytes = u64::from(config.blocks_per_extent) * BLOCK;
-        let mut added = Vec::new();
-        for extent in 0..config.size_bytes.div_ceil(extent_bytes) {
-            if self.pgs.len() as u32 == config.pg_count {
-                break;
-            }
-            let index = placement_hash::pg_index(config.lineage, extent, config.pg_count);
-            let id = PgId { policy: config.policy, index };
-            if self.pgs.add(id) {
-                added.push(self.pgs.lookup(index).expect("inserted above"));
-            }
-        }
+        self.grow_extent_bitmaps();
+        let (levels, blocks) = (
+            self.layers.first_level()..=self.layers.last_level(),
+            self.config.size_bytes.div_ceil(BLOCK),
+        );
+        let added: Vec<PgRef> = levels.flat_map(|level| self.pgs.cover(level, blocks)).collect();
         if self.is_granted() {
             added.into_iter().for_each(|pg_ref| self.refresh_view(pg_ref));
         }
@@ -225,15 +249,13 @@ impl Head {
         self.config.size_bytes = size_bytes;
         self.add_pgs();
     }
+}
 
-    /// Builds the body of a write. This is the only place on the write path where checksums
-    /// originate.
-    pub(super) fn data_body(&self, block: u64, data: Bytes) -> Body {
-        let layer = self.config.layer;
-        let sum = |(i, bytes)| checksum::block_crc(layer, block + i as u64, bytes);
-        let crcs = data.chunks_exact(BLOCK_BYTES).enumerate().map(sum).collect();
-        Body::Data { data, crcs, encoding: shoal_types::message::Encoding::PLAIN }
-    }
+/// Builds the body of a write. This is the only place on the write path where checksums originate.
+pub(super) fn data_body(layer: LayerId, block: u64, data: Bytes) -> Body {
+    let sum = |(i, bytes)| checksum::block_crc(layer, block + i as u64, bytes);
+    let crcs = data.chunks_exact(BLOCK_BYTES).enumerate().map(sum).collect();
+    Body::Data { data, crcs, encoding: shoal_types::message::Encoding::PLAIN }
 }
 
 /// Returns the work for the bytes `at..stop` of a request that starts at byte `offset`.
@@ -242,7 +264,7 @@ fn work_of(effect: &Effect, offset: u64, at: u64, stop: u64) -> Work {
     let inside = (at % BLOCK) as usize;
     match effect {
         Effect::Read | Effect::Map => Work::Read,
-        Effect::Allocation => Work::Allocation,
+        Effect::Allocation(_) => Work::Allocation,
         Effect::Data(data) => {
             let range = (at - offset) as usize..(stop - offset) as usize;
             match whole {

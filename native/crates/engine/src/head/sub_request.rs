@@ -7,8 +7,9 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use shoal_types::message::EntryInfo;
-use shoal_types::{BlockState, Body, DiskId, LayerId, PgEpoch, Seq, Version};
+use shoal_types::{BlockState, Body, DiskId, LayerId, PgEpoch, Presence, Seq, Version};
 
+use super::layers::{Above, Scope, SweepPart};
 use super::pg::PgRef;
 use crate::common::Key;
 
@@ -23,7 +24,14 @@ pub(super) const TARGETS_MAX: usize = 8;
 pub(super) struct SubRequest {
     pub(super) owner: Owner,
     pub(super) pg: PgRef,
+    /// The layer of the write, or of a fetch that reads only one.
     pub(super) layer: LayerId,
+    /// Whether nothing lies beneath `layer`, so that zeros need no tombstone.
+    pub(super) is_bottom: bool,
+    /// The layers that a read covers.
+    pub(super) scope: Scope,
+    /// What the higher levels hold, while the fetch is in an ancestor.
+    pub(super) above: Option<Box<Above>>,
     pub(super) block: u64,
     pub(super) blocks: u32,
     pub(super) work: Work,
@@ -43,6 +51,8 @@ pub(super) enum Owner {
     Op { op: Key, part: u32 },
     /// The roll-forward of a takeover.
     RollForward,
+    /// A merge or a flatten.
+    Sweep(SweepPart),
 }
 
 /// What a sub-request does. Most kinds turn into `Write` once the data to write is known.
@@ -59,6 +69,10 @@ pub(super) enum Work {
     Write(Body),
     /// Writes part of one block by read-modify-write.
     Merge(Patch),
+    /// Reads one unit of a merge or a flatten, and then holds its lock.
+    Sweep {
+        is_flatten: bool,
+    },
     /// Reads the newest value of a block during a takeover, and rewrites it under a new version.
     /// The list holds the in-sync members that reported the block as unsettled. If it is empty, the
     /// current value of the in-sync members is used (rule 14).
@@ -123,7 +137,7 @@ pub(super) struct Fetch {
     pub(super) unreadable_since_us: Option<u64>,
     pub(super) found: Vec<BlockState>,
     /// The result of [`Work::Allocation`], with one element per block.
-    pub(super) has_data: Vec<bool>,
+    pub(super) presence: Vec<Presence>,
     pub(super) done: bool,
 }
 
@@ -216,6 +230,9 @@ impl SubRequest {
             owner,
             pg,
             layer,
+            is_bottom: false,
+            scope: Scope::All,
+            above: None,
             block,
             blocks,
             work,
@@ -229,9 +246,20 @@ impl SubRequest {
         }
     }
 
-    /// Returns whether the sub-request belongs to a client request rather than a roll-forward.
+    /// Returns whether the sub-request belongs to a client request or a sweep rather than a
+    /// roll-forward.
     pub(super) fn is_client(&self) -> bool {
         self.owner != Owner::RollForward
+    }
+
+    /// Returns whether the sub-request has a sequence number that is not complete.
+    pub(super) fn has_version(&self) -> bool {
+        self.stage == Stage::Writing || matches!(self.work, Work::Undo(_))
+    }
+
+    /// Returns whether this is a client's write that has chosen its layer.
+    pub(super) fn is_started_client_write(&self) -> bool {
+        matches!(self.owner, Owner::Op { .. }) && self.has_version()
     }
 
     pub(super) fn is_read(&self) -> bool {
@@ -251,6 +279,7 @@ impl SubRequest {
             | Work::List(_)
             | Work::Raw(_)
             | Work::Merge(_)
+            | Work::Sweep { .. }
             | Work::RollForward(_) => {
                 unreachable!("the sub-request is not writing")
             }

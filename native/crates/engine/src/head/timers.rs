@@ -61,7 +61,8 @@ impl Head {
         let waits = outstanding
             || !self.confirm.waiting.is_empty()
             || (self.is_granted() && !self.announced)
-            || self.phase == HeadPhase::Closing;
+            || self.phase == HeadPhase::Closing
+            || self.layers.is_busy();
         waits && !self.is_stopped()
     }
 
@@ -104,7 +105,8 @@ impl Head {
         let timeout_us = self.config.timing.retry_us * REFRESH_TIMEOUT_RETRIES;
         for pg_ref in self.pgs.refs() {
             let pg = &self.pgs[pg_ref];
-            let behind = pg.wanted_epoch > pg.epoch() || pg.view.is_none();
+            let is_used = pg.level <= self.layers.last_level();
+            let behind = is_used && (pg.wanted_epoch > pg.epoch() || pg.view.is_none());
             if self.is_granted() && behind && self.now_us >= pg.refresh_at_us + timeout_us {
                 self.refresh_view(pg_ref);
             }

@@ -7,8 +7,8 @@ use shoal_types::{DiskId, PgEpoch, PgView, mutant};
 
 use super::Head;
 use super::api::HeadCommand;
-use super::extents::ExtentListing;
-use super::links::{LayerState, Purpose};
+
+use super::links::Purpose;
 use super::pg::{PgPhase, PgRef};
 use super::sub_request::{Confirmation, Stage, TARGETS_MAX, Work};
 use crate::common::Key;
@@ -19,41 +19,56 @@ pub(super) const REFRESH_TIMEOUT_RETRIES: u64 = 10;
 
 impl Head {
     pub(super) fn on_view(&mut self, view: PgView) {
-        let Some(pg_ref) = self.pgs.lookup(view.pg.index) else { return };
+        for level in 0..=self.layers.last_level() {
+            if let Some(pg_ref) = self.pgs.lookup(level, view.pg) {
+                self.apply_view(pg_ref, &view);
+            }
+        }
+    }
+
+    fn apply_view(&mut self, pg_ref: PgRef, view: &PgView) {
         let pg = &mut self.pgs[pg_ref];
-        if pg.id != view.pg || view.epoch <= pg.epoch() {
+        if view.epoch <= pg.epoch() {
             return;
         }
         assert!(!view.in_sync.is_empty(), "{}: empty in-sync set", view.pg);
         assert!(view.targets().count() <= TARGETS_MAX, "{}: too many members", view.pg);
         let before = std::mem::take(&mut pg.targets);
-        pg.set_view(view);
+        pg.set_view(view.clone());
         if !self.is_granted() {
             return;
         }
         // An in-sync member that was not a target before may be a promoted stale replica, and may
         // hold extents that no other member has.
         if !self.pgs[pg_ref].in_sync().iter().all(|disk| before.contains(disk)) {
-            self.pgs[pg_ref].extent_listing = ExtentListing::Missing;
+            self.extents.invalidate(pg_ref);
         }
         match self.pgs[pg_ref].phase {
             PgPhase::Active => self.restamp(pg_ref, &before),
-            _ => self.start_collect(pg_ref),
+            _ => self.take_over(pg_ref),
         }
         before.into_iter().for_each(|disk| self.cancel_open_layer(disk));
+    }
+
+    /// Starts using a PG under its view. An ancestor's PG is only read, and needs no collect round.
+    pub(super) fn take_over(&mut self, pg_ref: PgRef) {
+        if self.pgs[pg_ref].level == 0 {
+            return self.start_collect(pg_ref);
+        }
+        self.pgs[pg_ref].phase = PgPhase::Active;
+        self.unpark(pg_ref);
     }
 
     /// Cancels the `OpenLayer` request to a disk that is no longer a target of any PG. The disk may
     /// never return, and an outstanding request would keep it being reported.
     fn cancel_open_layer(&mut self, disk: DiskId) {
-        if self.pgs.iter().any(|pg| pg.targets.contains(&disk)) {
+        if self.pgs.own().any(|pg| pg.targets.contains(&disk)) {
             return;
         }
-        self.forget_sent_where(|sent| sent.disk == disk && sent.purpose == Purpose::OpenLayer);
-        let link = self.link(disk);
-        if link.layer == LayerState::Requested {
-            link.layer = LayerState::Unknown;
-        }
+        self.forget_sent_where(|sent| {
+            sent.disk == disk && matches!(sent.purpose, Purpose::OpenLayer { .. })
+        });
+        self.link(disk).forget_requested_layers();
     }
 
     /// Requests a view, because a refusal named an epoch newer than the current one.
@@ -66,11 +81,15 @@ impl Head {
     }
 
     pub(super) fn refresh_view(&mut self, pg_ref: PgRef) {
-        let now = self.now_us;
-        let pg = &mut self.pgs[pg_ref];
-        pg.refresh_at_us = now;
-        pg.last_refresh_id += 1;
-        let (pg, refresh_id) = (pg.id, pg.last_refresh_id);
+        let (pg, refresh_id) = (self.pgs[pg_ref].id, self.pgs[pg_ref].last_refresh_id + 1);
+        self.pgs[pg_ref].last_refresh_id = refresh_id;
+        self.pgs[pg_ref].refresh_at_us = self.now_us;
+        // The levels that share a PG also share its refresh IDs.
+        for level in 0..=self.layers.last_level() {
+            if let Some(shared) = self.pgs.lookup(level, pg) {
+                self.pgs[shared].last_refresh_id = refresh_id;
+            }
+        }
         self.out.push(HeadCommand::RefreshView { pg, refresh_id });
     }
 
@@ -88,14 +107,16 @@ impl Head {
     }
 
     pub(super) fn on_view_refreshed(&mut self, view: PgView, refresh_id: u64) {
-        let (index, epoch) = (view.pg.index, view.epoch);
+        let (id, epoch) = (view.pg, view.epoch);
         self.on_view(view);
-        let Some(pg_ref) = self.pgs.lookup(index) else { return };
-        let pg = &mut self.pgs[pg_ref];
-        // If the epochs differ, a newer view arrived first and has restarted the waiting reads.
-        if pg.epoch() == epoch && refresh_id > pg.answered_refresh_id {
-            pg.answered_refresh_id = refresh_id;
-            self.wake_starved();
+        for level in 0..=self.layers.last_level() {
+            let Some(pg_ref) = self.pgs.lookup(level, id) else { continue };
+            let pg = &mut self.pgs[pg_ref];
+            // If the epochs differ, a newer view arrived first and has restarted the waiting reads.
+            if pg.epoch() == epoch && refresh_id > pg.answered_refresh_id {
+                pg.answered_refresh_id = refresh_id;
+                self.wake_starved();
+            }
         }
     }
 
@@ -161,7 +182,8 @@ impl Head {
     /// be gone.
     fn restart_read(&mut self, key: Key) {
         if matches!(self.sub_requests.get(key).expect("sub-request exists").work, Work::List(_)) {
-            return self.restart_listing(key);
+            self.reset_listing(key);
+            return self.ready.push_back(key);
         }
         let sub = self.sub_requests.get_mut(key).expect("checked above");
         if sub.confirm != Confirmation::None {

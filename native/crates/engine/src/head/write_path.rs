@@ -15,20 +15,31 @@ use super::Head;
 use super::api::ClientError;
 use super::links::{Purpose, RefusalAction};
 use super::pg::{Pg, PgRef};
-use super::sub_request::{Patch, Stage, SubRequest, Work};
+use super::split::data_body;
+use super::sub_request::{Owner, Patch, Stage, SubRequest, Work};
 use crate::common::Key;
 use crate::cover::cover;
 
 impl Head {
     /// Starts a sub-request that holds its lock, or parks it until its PG can serve it.
     pub(super) fn start_sub_request(&mut self, key: Key) {
-        let Some(sub) = self.sub_requests.get_mut(key) else { return };
-        let pg = &mut self.pgs[sub.pg];
-        let has_min_in_sync = pg.in_sync().len() >= self.config.min_in_sync as usize;
-        if !pg.is_active() || (!sub.is_read() && !has_min_in_sync) {
-            sub.stage = Stage::Parked;
-            pg.parked.push(key);
+        let Some(sub) = self.sub_requests.get(key) else { return };
+        let (pg_ref, writes) = (sub.pg, matches!(sub.work, Work::Raw(_) | Work::Write(_)));
+        let (level, is_by_client) = (self.pgs[pg_ref].level, matches!(sub.owner, Owner::Op { .. }));
+        if level > self.layers.last_level() {
+            // A flatten has removed the ancestor whose extents this sub-request was to list.
+            return self.finish_sub_request(key, Ok(Vec::new()));
+        }
+        let only_reads = sub.is_read() || level > 0;
+        if !(if only_reads { self.pgs[pg_ref].is_active() } else { self.accepts_writes(pg_ref) }) {
+            self.sub_requests.get_mut(key).expect("checked above").stage = Stage::Parked;
+            return self.pgs[pg_ref].parked.push(key);
+        }
+        if writes && is_by_client && self.hold_write(key) {
             return;
+        }
+        if writes {
+            self.choose_layer(key);
         }
         if self.lacks_layer(key) {
             cover!("no space: layer cannot be created");
@@ -36,11 +47,12 @@ impl Head {
         }
         let Some(sub) = self.sub_requests.get(key) else { return };
         match &sub.work {
-            Work::Read | Work::Allocation | Work::Merge(_) => self.begin_fetch(key),
+            Work::Read | Work::Allocation | Work::Merge(_) | Work::Sweep { .. } => {
+                self.begin_fetch(key)
+            }
             Work::List(_) => self.begin_list(key),
             Work::Raw(data) => {
-                let (block, data) = (sub.block, data.clone());
-                let body = self.data_body(block, data);
+                let body = data_body(sub.layer, sub.block, data.clone());
                 self.sub_requests.get_mut(key).expect("checked above").work = Work::Write(body);
                 self.begin_write(key);
             }
@@ -49,6 +61,23 @@ impl Head {
                 unreachable!("roll-forwards and undos do not start here")
             }
         }
+    }
+
+    pub(super) fn accepts_writes(&self, pg_ref: PgRef) -> bool {
+        let pg = &self.pgs[pg_ref];
+        pg.is_active() && pg.in_sync().len() >= self.config.min_in_sync as usize
+    }
+
+    /// Chooses the layer of a write that holds its lock and is about to start. It keeps that layer for
+    /// its checksums, resends and undo (rule S4).
+    fn choose_layer(&mut self, key: Key) {
+        let sub = self.sub_requests.get(key).expect("sub-request exists");
+        let layer = match sub.owner {
+            Owner::Op { .. } => self.layers.target(|| self.unit_start(sub.block)),
+            Owner::RollForward | Owner::Sweep(_) => sub.layer,
+        };
+        let sub = self.sub_requests.get_mut(key).expect("checked above");
+        (sub.layer, sub.is_bottom) = (layer, self.layers.is_bottom(layer));
     }
 
     /// Applies a new `min_in_sync`. A lower value releases waiting writes. A higher value also
@@ -84,7 +113,7 @@ impl Head {
         self.next_seq += 1;
         let version = Version { head_epoch: self.head_epoch, seq };
         let sub = self.sub_requests.get_mut(key).expect("sub-request exists");
-        if sub.stage == Stage::Writing || matches!(sub.work, Work::Undo(_)) {
+        if sub.has_version() {
             sub.write.earlier.push(sub.write.version.seq);
         }
         sub.stage = Stage::Writing;
@@ -151,6 +180,7 @@ impl Head {
             version: sub.write.version,
             pg_epoch: sub.write.stamp,
             watermark: self.watermark(sub.pg),
+            chain_epoch: self.layers.chain().epoch,
             role,
             body: as_clear(pg, role, sub).unwrap_or_else(|| body.clone()),
         }))
@@ -175,8 +205,9 @@ impl Head {
     }
 
     pub(super) fn on_write_reply(&mut self, key: Key, target: u8, disk: DiskId, reply: Reply) {
-        let (now, no_layer) = (self.now_us, self.has_no_layer(disk));
-        let Some(sub) = self.sub_requests.get_mut(key) else { return };
+        let Some(layer) = self.sub_requests.get(key).map(|sub| sub.layer) else { return };
+        let (now, no_layer) = (self.now_us, self.has_no_layer(disk, layer));
+        let sub = self.sub_requests.get_mut(key).expect("checked above");
         sub.write.requests[target as usize] = None;
         let write = &mut sub.write;
         match reply {
@@ -203,7 +234,7 @@ impl Head {
             Reply::Refused(Refusal::Deleted) if no_layer => self.on_no_layer(key, target, disk),
             Reply::Refused(refusal) => {
                 let pg_ref = sub.pg;
-                if self.handle_refusal(pg_ref, disk, &refusal) == RefusalAction::Retry {
+                if self.handle_refusal(pg_ref, disk, &refusal, layer) == RefusalAction::Retry {
                     self.retry_write(key, target);
                 }
             }
@@ -313,12 +344,12 @@ fn without_one_target(pending: u8, pg: &Pg) -> u8 {
 ///
 /// That is allowed while all members are in sync, and for in-sync members after one had no space
 /// for a tombstone. The zeros of an undo always leave tombstones, so that they supersede a late
-/// duplicate of the undone write.
+/// duplicate of the undone write. So do zeros above another layer (rule S3).
 pub(super) fn as_clear(pg: &Pg, role: Role, sub: &SubRequest) -> Option<Body> {
     let Work::Write(Body::Zero { blocks }) = sub.work else { return None };
     let allowed = pg.is_fully_in_sync() || (sub.write.skip_tombstones && role == Role::InSync);
     mutant!(TombstonesSkipped => let allowed = true);
-    allowed.then_some(Body::Clear { blocks })
+    (allowed && sub.is_bottom).then_some(Body::Clear { blocks })
 }
 
 impl Head {
@@ -329,8 +360,14 @@ impl Head {
         let old = std::mem::take(&mut sub.fetch.found).remove(0);
         let Work::Merge(patch) = &sub.work else { unreachable!("fetched for a merge") };
         let (block, data) = (sub.block, patched(&old, patch));
-        let body = self.data_body(block, data);
-        self.sub_requests.get_mut(key).expect("checked above").work = Work::Write(body);
+        let Some(layer) = self.layers.flat().filter(|_| self.pgs[sub.pg].level == 0) else {
+            // The block may come from an ancestor, and a cut may be holding writes.
+            sub.work = Work::Raw(data);
+            self.move_to_level(key, 0);
+            return self.ready.push_back(key);
+        };
+        (sub.layer, sub.is_bottom) = (layer, true);
+        sub.work = Work::Write(data_body(layer, block, data));
         self.send_first_version(key);
     }
 }
@@ -338,7 +375,7 @@ impl Head {
 fn patched(old: &BlockState, patch: &Patch) -> Bytes {
     let mut block = match old {
         BlockState::Data { data, .. } => AlignedBuf::from_slice(data),
-        BlockState::Absent | BlockState::Zero => AlignedBuf::zeroed(BLOCK_BYTES),
+        BlockState::Absent | BlockState::Pass | BlockState::Zero => AlignedBuf::zeroed(BLOCK_BYTES),
         BlockState::Lost { .. } => unreachable!("a read never returns a lost block"),
     };
     match patch {

@@ -3,10 +3,14 @@
 //! The store threads of the runtime and the simulator use these types to drive a member. Rule
 //! numbers refer to `docs/internals/protocol.md`.
 
+use std::sync::Arc;
+
 use shoal_types::{
     DiskId, HeadEpoch, LayerId, PgEpoch, PgId, PgView, Refusal, Reply, Request, StoreError,
     StoreOp, StoreReply, Version, VolumeId,
 };
+
+use super::VolumeChains;
 
 /// The caller's opaque handle for a connection and request ID. The member returns it with the
 /// reply.
@@ -91,6 +95,9 @@ pub enum MemberEvent {
         /// The disk that is reachable.
         disk: DiskId,
     },
+    /// The chain epochs of a current cluster state. They must arrive before any `DeleteLayer` or
+    /// `ForgetLayer` that the same state orders.
+    Chains(Arc<VolumeChains>),
     /// A layer was deleted in the cluster state.
     DeleteLayer {
         /// The volume that owned the layer.

@@ -255,7 +255,7 @@ impl Member {
 fn checksum_of(state: &BlockState) -> Option<u32> {
     match state {
         BlockState::Data { crc, .. } | BlockState::Lost { crc } => Some(*crc),
-        BlockState::Absent | BlockState::Zero => None,
+        BlockState::Absent | BlockState::Zero | BlockState::Pass => None,
     }
 }
 

@@ -167,6 +167,8 @@ impl Member {
         let newest = items.iter().map(|i| i.version).max().unwrap_or(Version::ZERO);
         let marks = self.marks.entry((pg, run.volume)).or_default();
         marks.newest = marks.newest.max(newest);
+        // A snapshot may have added the layer since the resync began.
+        self.open_for_resync(pg, run.volume, run.layer);
         let step = JoinStep::Copy { run, blocks: items.len() as u32 };
         let op = StoreOp::Copy { volume: run.volume, pg, layer: run.layer, items };
         self.submit_step(pg, step, op);
@@ -245,7 +247,7 @@ pub(super) fn is_valid(layer: LayerId, block: u64, state: &BlockState) -> bool {
         BlockState::Data { data, crc } => {
             data.len() == BLOCK_BYTES && checksum::block_crc(layer, block, data) == *crc
         }
-        BlockState::Absent | BlockState::Zero | BlockState::Lost { .. } => true,
+        BlockState::Absent | BlockState::Zero | BlockState::Pass | BlockState::Lost { .. } => true,
     }
 }
 

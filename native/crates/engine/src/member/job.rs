@@ -3,6 +3,7 @@
 //! Each operation is paired with a [`Job`], which records how to continue. The job's key is the
 //! token that the store returns.
 
+use shoal_types::chain::ChainRequest;
 use shoal_types::message::{ChunkDigest, EntryInfo, WriteRequest};
 use shoal_types::{
     DiskId, HeadEpoch, LayerId, PgEpoch, PgId, Raise, Refusal, Reply, StoreError, StoreOp,
@@ -26,8 +27,8 @@ pub(super) enum Job {
         pg: PgId,
         version: Version,
         stamp: PgEpoch,
-        /// Whether the write carries data rather than zeros.
-        data: bool,
+        /// Whether a refusal for lack of space must be remembered.
+        stays_refused: bool,
     },
     /// Reads the local block before a write marks it as lost.
     CheckOwnBlock {
@@ -57,8 +58,16 @@ pub(super) enum Job {
         to: ReplyTo,
         within: Extents,
     },
-    Allocation {
+    /// Resolves the blocks, or lists the chunks, of a chain of layers.
+    Chain {
         to: ReplyTo,
+        request: Box<ChainRequest>,
+    },
+    /// Reads one run of a chain read from its layer.
+    ChainRun {
+        read: Key,
+        layer: LayerId,
+        block: u64,
     },
     Install {
         to: ReplyTo,
@@ -126,7 +135,7 @@ impl Job {
             | Self::Read { to, .. }
             | Self::DescribeCorrupt { to, .. }
             | Self::Extents { to, .. }
-            | Self::Allocation { to }
+            | Self::Chain { to, .. }
             | Self::Install { to, .. }
             | Self::List { to, .. }
             | Self::Entry { to, .. }
@@ -135,7 +144,8 @@ impl Job {
             | Self::CopyList { to }
             | Self::CopyRead { to, .. }
             | Self::OpenLayer { to, .. } => Some(*to),
-            Self::DeleteLayer { .. }
+            Self::ChainRun { .. }
+            | Self::DeleteLayer { .. }
             | Self::Join { .. }
             | Self::Repair(_)
             | Self::Audit(_)
@@ -207,8 +217,14 @@ impl Member {
             (Job::Extents { to, within }, StoreReply::Changed { entries, more }) => {
                 self.reply(to, within.reply(&entries, more));
             }
-            (Job::Allocation { to }, StoreReply::Allocation(has_data)) => {
-                self.reply(to, Reply::Allocation { has_data });
+            (Job::Chain { to, request }, StoreReply::Resolved(found)) => {
+                self.on_chain_resolved(to, *request, found)
+            }
+            (Job::Chain { to, request }, StoreReply::Changed { entries, more }) => {
+                self.on_chain_listed(to, &request, &entries, more)
+            }
+            (Job::ChainRun { read, layer, block }, StoreReply::Blocks(blocks)) => {
+                self.on_chain_run_read(read, (layer, block), Ok(blocks))
             }
             (Job::Install { to, round }, StoreReply::Done) => self.on_installed(to, round),
             (Job::List { to, volume, pg, head_epoch }, StoreReply::Unsettled { entries, more }) => {
@@ -257,17 +273,20 @@ impl Member {
             self.start_repair(at, None);
         }
         match job {
+            Job::ChainRun { read, layer, block } => {
+                self.on_chain_run_read(read, (layer, block), Err(error))
+            }
             Job::Repair(at) => self.on_repair_rejected(at, error),
             Job::Audit(key) => self.on_audit_step(key, Err(error)),
             Job::Join { pg, join_at, step } => self.on_join_step_failed(pg, join_at, step, error),
-            Job::Write { to, volume, pg, version, stamp, data } => {
+            Job::Write { to, volume, pg, version, stamp, stays_refused } => {
                 // A resync has marked these blocks as written live, which is now false.
                 self.fail_live_write(pg, error);
                 if error == StoreError::NoSpace {
                     if self.has_duplicate_in_flight(volume, pg, version, stamp) {
                         return self.refuse(to, Refusal::NoResync);
                     }
-                    if data {
+                    if stays_refused {
                         self.remember_refusal(volume, pg, version, stamp);
                     }
                     return self.refuse_no_space(to, volume, pg, version, stamp);
@@ -295,8 +314,7 @@ impl Member {
         }
     }
 
-    /// Remembers that a data write was refused for lack of space. Zeros need no such record: the
-    /// blocks that had no space for them were empty, so a late duplicate is harmless.
+    /// Remembers that a write was refused for lack of space, so that a late duplicate is refused too.
     fn remember_refusal(&mut self, volume: VolumeId, pg: PgId, version: Version, stamp: PgEpoch) {
         let watermark = self.marks.get(&(pg, volume)).map_or(Version::ZERO, |m| m.watermark);
         self.refused.entry((pg, volume)).or_default().add(version, stamp, watermark);

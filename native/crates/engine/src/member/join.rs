@@ -204,13 +204,7 @@ impl Member {
             self.submit_step(pg, JoinStep::Begin, StoreOp::DropPg { pg });
         }
         self.record_resync_start(pg, self.resyncs[&pg].join_at);
-        for (volume, layer) in layers {
-            if !self.layers.contains_key(&layer) && !self.deleted_layers.contains(layer) {
-                self.layers.insert(layer, volume);
-                let op = StoreOp::OpenLayer { volume, layer };
-                self.submit_step(pg, JoinStep::OpenLayer { layer }, op);
-            }
-        }
+        layers.into_iter().for_each(|(volume, layer)| self.open_for_resync(pg, volume, layer));
         let resync = self.resyncs.get_mut(&pg).expect("resync exists");
         let (mut volumes, join_at) = (std::mem::take(&mut resync.heads), resync.join_at);
         {
@@ -223,6 +217,18 @@ impl Member {
         let pgs = vec![(pg, self.pg_epoch(pg))];
         let raise = Raise { volumes, pgs, ..Raise::default() };
         self.submit_raise(pg, JoinStep::Begin, raise);
+    }
+
+    /// Opens a layer of the source, unless this store has it or knows that it was deleted.
+    pub(super) fn open_for_resync(&mut self, pg: PgId, volume: VolumeId, layer: LayerId) {
+        if !self.layers.contains_key(&layer) && !self.deleted_layers.contains(layer) {
+            self.layers.insert(layer, volume);
+            self.submit_step(
+                pg,
+                JoinStep::OpenLayer { layer },
+                StoreOp::OpenLayer { volume, layer },
+            );
+        }
     }
 
     /// Submits a `Raise` in parts, because a store accepts no operation larger than half a log
@@ -252,6 +258,9 @@ impl Member {
         }
         self.resyncs.get_mut(&pg).expect("resync exists").open_steps -= 1;
         match (step, reply) {
+            (JoinStep::OpenLayer { .. }, _) if self.resyncs[&pg].phase != JoinPhase::Listing => {
+                self.continue_copy(pg)
+            }
             (JoinStep::Begin | JoinStep::OpenLayer { .. }, _) => {
                 if self.resyncs[&pg].open_steps == 0 {
                     self.list_leftovers(pg);

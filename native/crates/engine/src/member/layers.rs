@@ -38,6 +38,7 @@ impl Member {
     /// Records `layer` as deleted, so that it cannot be reopened, and has the store free its
     /// blocks.
     pub(super) fn on_delete_layer(&mut self, volume: VolumeId, layer: LayerId) {
+        self.keep_volume(volume, layer);
         let is_known = self.layers.remove(&layer).is_some() || self.deleted_layers.contains(layer);
         if !is_known {
             // The deletion arrives only once, so the store must record it even for an unknown
@@ -54,10 +55,24 @@ impl Member {
         self.submit(Job::DeleteLayer { layer }, op);
     }
 
+    /// Opens the root layer of a live volume before another of its layers goes. The volume's head epoch
+    /// and watermarks would otherwise go with its last layer on this disk (rule S13).
+    fn keep_volume(&mut self, volume: VolumeId, leaving: LayerId) {
+        mutant!(RowsGoWithLayer => return);
+        let Some(root) = self.chain_epochs.root(volume).filter(|root| *root != leaving) else {
+            return;
+        };
+        if !self.layers.contains_key(&root) && !self.deleted_layers.contains(root) {
+            self.layers.insert(root, volume);
+            self.submit(Job::Background, StoreOp::OpenLayer { volume, layer: root });
+        }
+    }
+
     /// Drops the record of a deleted layer, and the volume's state if this was its last layer.
     pub(super) fn on_forget_layer(&mut self, layer: LayerId) {
         // If the cluster did not wait for this disk, this is its first notice of the deletion.
         if let Some(volume) = self.layers.remove(&layer) {
+            self.keep_volume(volume, layer);
             self.deleted_layers.delete(volume, layer);
         }
         if let Some(volume) = self.deleted_layers.forget(layer).filter(|v| !self.has_layer_of(*v)) {

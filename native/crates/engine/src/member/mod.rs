@@ -13,10 +13,12 @@
 //! - `views` starts a resync, `resync` holds its state, and `join` and `copy` run it. `source`
 //!   serves the other side.
 //! - `verify` compares each replica with the others after a start.
+//! - `chain` serves reads through several layers, for heads and snapshot readers.
 //! - `repair` restores corrupt blocks from other replicas, and `audit` compares chunks with them.
 
 mod api;
 mod audit;
+mod chain;
 mod copy;
 mod deleted_layers;
 mod history;
@@ -47,8 +49,11 @@ pub use api::{
 pub use audit::AUDIT_BLOCKS;
 pub use verify::COMPARISON_RETRY_US;
 
+pub use chain::VolumeChains;
+
 use crate::common::{FastMap, FastSet, Key, Slab};
 use audit::{Audit, ChunkAt};
+use chain::{ChainEpochs, ChainRead};
 use deleted_layers::DeletedLayers;
 use history::History;
 use job::Job;
@@ -80,6 +85,8 @@ pub struct Member {
     layers: FastMap<LayerId, VolumeId>,
     deleted_layers: DeletedLayers,
     comparisons: BTreeMap<PgId, Comparison>,
+    chain_epochs: ChainEpochs,
+    chain_reads: Slab<ChainRead>,
     resyncs: FastMap<PgId, Resync>,
     repairs: FastMap<BlockAt, Repair>,
     audits: Slab<Audit>,
@@ -142,6 +149,8 @@ impl Member {
             resyncs: FastMap::default(),
             repairs: FastMap::default(),
             audits: Slab::default(),
+            chain_epochs: ChainEpochs::default(),
+            chain_reads: Slab::default(),
             jobs: Slab::default(),
             remote_calls: Slab::default(),
             disconnected: FastSet::default(),
@@ -169,6 +178,7 @@ impl Member {
             }
             MemberEvent::Disconnected { disk } => self.on_disconnected(disk),
             MemberEvent::Connected { disk } => self.on_connected(disk),
+            MemberEvent::Chains(chains) => self.chain_epochs.update(chains),
             MemberEvent::DeleteLayer { volume, layer } => self.on_delete_layer(volume, layer),
             MemberEvent::RemovedFromPg { pg, epoch } => self.on_removed_from_pg(pg, epoch),
             MemberEvent::ForgetLayer { layer } => self.on_forget_layer(layer),
@@ -234,10 +244,7 @@ impl Member {
                 let run = read::Run { pg, layer, block, blocks };
                 self.on_read(to, volume, run, head_epoch, pg_epoch);
             }
-            Request::Allocation { volume, pg, layer, block, blocks, head_epoch, pg_epoch } => {
-                let run = read::Run { pg, layer, block, blocks };
-                self.on_allocation(to, volume, run, (head_epoch, pg_epoch));
-            }
+            Request::Chain(request) => self.on_chain_request(to, request),
             Request::Extents {
                 volume,
                 pg,

@@ -1,5 +1,5 @@
-//! The member's handlers for a head's reads: block ranges (rule 27), extent lists and block
-//! status (rule 33), and single entries during a takeover (rule 14).
+//! The member's handlers for a head's reads: block ranges (rule 27), extent lists (rule
+//! 33), and single entries during a takeover (rule 14).
 
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{CopyEntry, EntryInfo};
@@ -30,7 +30,7 @@ impl Run {
 }
 
 /// The number of chunks that are scanned for one page of extents.
-const PAGE_CHUNKS: u32 = 16_384;
+pub(super) const PAGE_CHUNKS: u32 = 16_384;
 
 /// The layer and the extent size of an `Extents` request.
 #[derive(Clone, Copy, Debug)]
@@ -43,18 +43,25 @@ impl Extents {
     /// Builds the reply from a page of chunks. The list is complete once the page reaches another
     /// layer.
     pub(super) fn reply(&self, chunks: &[CopyEntry], more: bool) -> Reply {
-        let size = u64::from(self.blocks_per_extent.max(1));
-        let own = || chunks.iter().take_while(|chunk| chunk.layer == self.layer);
-        let bits = |mask: u32| (0..u64::from(u32::BITS)).filter(move |bit| mask >> bit & 1 == 1);
-        let extents = |chunk: &CopyEntry| {
-            let first = chunk.block;
-            bits(chunk.mask).map(move |bit| (first + bit) / size)
-        };
-        let mut extents: Vec<u64> = own().flat_map(extents).collect();
-        extents.dedup();
+        let own = chunks.iter().take_while(|chunk| chunk.layer == self.layer);
+        let extents = extents_of(own, self.blocks_per_extent);
         let last = chunks.last().filter(|chunk| more && chunk.layer == self.layer);
         Reply::Extents { extents, after: last.map(|chunk| (chunk.layer, chunk.block)) }
     }
+}
+
+/// Returns the extents of the blocks in `chunks`, without consecutive repetitions.
+pub(super) fn extents_of<'a>(
+    chunks: impl Iterator<Item = &'a CopyEntry>,
+    blocks_per_extent: u32,
+) -> Vec<u64> {
+    let size = u64::from(blocks_per_extent.max(1));
+    let bits = |mask: u32| (0..u64::from(u32::BITS)).filter(move |bit| mask >> bit & 1 == 1);
+    let extents =
+        |chunk: &'a CopyEntry| bits(chunk.mask).map(move |bit| (chunk.block + bit) / size);
+    let mut extents: Vec<u64> = chunks.flat_map(extents).collect();
+    extents.dedup();
+    extents
 }
 
 impl Member {
@@ -72,21 +79,6 @@ impl Member {
         let Run { pg, layer, block, blocks } = run;
         let op = StoreOp::Read { pg, layer, block, blocks };
         self.submit(Job::Read { to, pg, layer, pg_epoch, multi_block: blocks > 1 }, op);
-    }
-
-    /// Reports which blocks of a run hold data (rule 33).
-    pub(super) fn on_allocation(
-        &mut self,
-        to: ReplyTo,
-        volume: VolumeId,
-        run: Run,
-        epochs: (HeadEpoch, PgEpoch),
-    ) {
-        if let Err(refusal) = self.check_run(volume, run, epochs) {
-            return self.refuse(to, refusal);
-        }
-        let Run { pg, layer, block, blocks } = run;
-        self.submit(Job::Allocation { to }, StoreOp::Allocation { pg, layer, block, blocks });
     }
 
     fn check_run(
@@ -193,7 +185,7 @@ impl Member {
     }
 
     /// Refuses a read if this member is a joiner, or knows that it has left the in-sync set.
-    fn check_in_sync(&self, pg: PgId, pg_epoch: PgEpoch) -> Result<(), Refusal> {
+    pub(super) fn check_in_sync(&self, pg: PgId, pg_epoch: PgEpoch) -> Result<(), Refusal> {
         let Some(view) = self.pgs.get(&pg).and_then(|p| p.view.as_ref()) else { return Ok(()) };
         mutant!(JoinerServesReads => return Ok(()));
         if view.epoch < pg_epoch || view.is_in_sync(self.config.disk) {

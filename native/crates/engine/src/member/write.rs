@@ -64,6 +64,7 @@ impl Member {
     }
 
     fn submit_write(&mut self, to: ReplyTo, write: WriteRequest, watermark: Option<Version>) {
+        self.chain_epochs.raise(write.volume, write.chain_epoch);
         let WriteRequest { volume, pg, layer, block, version, pg_epoch: stamp, role, body, .. } =
             write;
         self.raise_head(volume, version.head_epoch);
@@ -73,8 +74,8 @@ impl Member {
         let marks = self.marks.entry((pg, volume)).or_default();
         marks.newest = marks.newest.max(version);
         marks.watermark = marks.watermark.max(watermark.unwrap_or(Version::ZERO));
-        let data = body.data_blocks() > 0;
-        let job = Job::Write { to, volume, pg, version, stamp, data };
+        let stays_refused = stays_refused(&body);
+        let job = Job::Write { to, volume, pg, version, stamp, stays_refused };
         let op = StoreOp::Write { volume, pg, layer, block, version, stamp, watermark, body };
         mutant!(AckBeforeDurable => return self.ack_early(to, version, stamp, op));
         let key = self.submit(job, op);
@@ -89,15 +90,15 @@ impl Member {
         self.submit(Job::Background, op);
     }
 
-    /// Returns whether this data write was already refused for lack of space under the same stamp.
+    /// Returns whether this write was already refused for lack of space under the same stamp.
     fn was_refused(&self, write: &WriteRequest) -> bool {
         mutant!(RefusedWriteAccepted => return false);
         if self.refused.is_empty() {
             return false;
         }
         let refused = self.refused.get(&(write.pg, write.volume));
-        let data = write.body.data_blocks() > 0;
-        data && refused.is_some_and(|refused| refused.contains(write.version, write.pg_epoch))
+        stays_refused(&write.body)
+            && refused.is_some_and(|refused| refused.contains(write.version, write.pg_epoch))
     }
 
     fn check_write(&self, write: &WriteRequest) -> Result<(), Refusal> {
@@ -115,6 +116,12 @@ impl Member {
             self.marks.get(&(write.pg, write.volume)).map_or(Version::ZERO, |m| m.watermark);
         (write.watermark > current).then_some(write.watermark)
     }
+}
+
+/// Returns whether a client may be told that this body was not written. Zeros count, because they can
+/// hide the data of a lower layer.
+fn stays_refused(body: &Body) -> bool {
+    !matches!(body, Body::Clear { .. } | Body::Pass { .. })
 }
 
 /// Validates the sizes and checksums of a write, which is untrusted input from the network.

@@ -2,6 +2,7 @@
 //! of 32 blocks.
 
 use shoal_engine::head::*;
+use shoal_types::chain::ChainQuery;
 use shoal_types::*;
 
 use super::harness::*;
@@ -163,12 +164,12 @@ fn block_status_reads_no_data() {
     let mut harness = Harness::active(ReadMode::Lease);
     harness.request(1, ClientOp::Allocation { offset: 512, len: 2 * EXTENT - 1024 });
     harness.answer_all(|r| extents(r, &[1]));
-    let asks = |r: &Request| matches!(r, Request::Allocation { block: 32, blocks: 32, .. });
+    let asks = |r: &Request| matches!(r, Request::Chain(r) if r.query == ChainQuery::Allocation { block: 32, blocks: 32 });
     assert!(harness.sent.len() == 1 && asks(&harness.sent[0].2), "{:?}", harness.sent);
-    harness.answer_all(|_| Some(Reply::Allocation { has_data: vec![false; 31] }));
+    harness.answer_all(|_| Some(Reply::Allocation { blocks: vec![Presence::Absent; 31] }));
     assert!(harness.done.is_empty(), "a reply of the wrong length is not used");
-    let has_data: Vec<bool> = (0..32).map(|block| block >= 30).collect();
-    harness.answer_all(|_| Some(Reply::Allocation { has_data: has_data.clone() }));
+    let blocks = [&[Presence::Absent; 29][..], &[Presence::Zero], &[Presence::Data; 2]].concat();
+    harness.answer_all(|_| Some(Reply::Allocation { blocks: blocks.clone() }));
     let zeros = [EXTENT as usize - 512, 30 * 4096].map(Segment::Zeros);
     let segments = [&zeros[..], &[Segment::Allocated(8192 - 512)]].concat();
     assert_eq!(harness.done, [(1, Ok(ClientReply::Read(segments)))]);
@@ -181,9 +182,9 @@ fn block_status_waits_for_an_overlapping_write() {
     harness.write(1, 3, 7);
     harness.request(2, ClientOp::Allocation { offset: 3 * 4096, len: 4096 });
     harness.answer_all(|r| extents(r, &[]));
-    let asks = |(.., r): &(DiskId, u64, Request)| matches!(r, Request::Allocation { .. });
+    let asks = |(.., r): &(DiskId, u64, Request)| matches!(r, Request::Chain(_));
     assert!(harness.done.is_empty() && !harness.sent.iter().any(asks), "{:?}", harness.sent);
     harness.answer_all(written);
-    harness.answer_all(|_| Some(Reply::Allocation { has_data: vec![true] }));
+    harness.answer_all(|_| Some(Reply::Allocation { blocks: vec![Presence::Data] }));
     assert_eq!(harness.done[1], (2, Ok(ClientReply::Read(vec![Segment::Allocated(4096)]))));
 }

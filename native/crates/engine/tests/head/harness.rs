@@ -33,7 +33,7 @@ pub fn config() -> HeadConfig {
     HeadConfig {
         volume: VolumeId(1),
         lineage: LineageId(1),
-        layer: LAYER,
+        chain: Chain::flat(LAYER),
         size_bytes: 64 * 4096,
         policy: PolicyId(1),
         pg_count: 1,

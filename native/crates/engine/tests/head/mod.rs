@@ -1,5 +1,6 @@
 //! Tests of a head, driven event by event.
 
+mod cut;
 mod extents;
 pub mod harness;
 mod io;

@@ -117,7 +117,7 @@ fn undone_at_the_second_try(old: BlockState) -> (Vec<DiskId>, Version) {
 #[test]
 fn a_write_that_another_member_refuses_is_undone() {
     let zeros = undone_at_the_second_try(BlockState::Absent);
-    assert_eq!(zeros, (vec![A], Version::new(4, 3)), "zeros are retried under the same version");
+    assert_eq!(zeros, (vec![A, B, C], Version::new(4, 4)), "zeros need a new version");
     let data = bytes::Bytes::from(vec![7; 4096]);
     let crc = checksum::block_crc(LAYER, 1, &data);
     let data = undone_at_the_second_try(BlockState::Data { data, crc });

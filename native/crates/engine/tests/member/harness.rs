@@ -120,6 +120,7 @@ pub fn write(he: u32, pe: u32, role: Role) -> WriteRequest {
         version: Version::new(he, 20),
         pg_epoch: PgEpoch(pe),
         watermark: Version::new(he, 19),
+        chain_epoch: ChainEpoch::ZERO,
         role,
         body: Body::Data { data, crcs, encoding: Encoding::PLAIN },
     }

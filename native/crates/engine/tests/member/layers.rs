@@ -51,3 +51,25 @@ fn a_volume_with_only_a_head_epoch_is_forgotten_too() {
     harness.event(MemberEvent::ForgetVolume { volume });
     assert!(harness.ops.is_empty(), "the event is idempotent");
 }
+
+/// The disk joined the volume's PG after the root layer was written last, and never opened it.
+#[test]
+fn a_live_volume_keeps_its_head_epoch_when_its_only_local_layer_is_dropped() {
+    let mut harness = Harness::new(true);
+    let volumes = [(V, (ChainEpoch(1), LayerId(1)))].into();
+    harness.event(MemberEvent::Chains(VolumeChains { newest: V, volumes }.into()));
+    for layer in [LAYER, LayerId(99)] {
+        harness.event(MemberEvent::ForgetLayer { layer });
+    }
+    harness.ops.clear();
+    let deposed = Request::OpenLayer { volume: V, layer: LayerId(1), head_epoch: HeadEpoch(2) };
+    assert_eq!(harness.refused(deposed), Refusal::StaleHead { installed: HeadEpoch(3) });
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+#[should_panic]
+fn a_head_epoch_that_goes_with_a_layer_is_detected() {
+    shoal_engine::mutants::enable(Some(shoal_engine::mutants::Mutant::RowsGoWithLayer));
+    a_live_volume_keeps_its_head_epoch_when_its_only_local_layer_is_dropped();
+}

@@ -112,14 +112,14 @@ fn a_refused_version_stays_refused_below_the_watermark_of_another_refused_write(
     assert!(matches!(op, StoreOp::Raise(_)), "{op:?}");
 }
 
-/// The blocks were empty anyway, and a head retries the zeros of an undo until they are accepted.
+/// The blocks were absent anyway, and a head retries such an undo until it is accepted.
 #[test]
-fn refused_zeros_may_be_accepted_later() {
+fn a_refused_pass_may_be_accepted_later() {
     let mut harness = Harness::new(true);
-    let mut zeros = write(6, 8, Role::InSync);
-    zeros.body = Body::Zero { blocks: zeros.body.blocks() };
+    let mut pass = write(6, 8, Role::InSync);
+    pass.body = Body::Pass { blocks: 1 };
     for result in [Err(StoreError::NoSpace), Ok(StoreReply::Done)] {
-        harness.request(Request::Write(zeros.clone()));
+        harness.request(Request::Write(pass.clone()));
         let refused = result.is_err();
         let op = harness.store(result);
         assert!(matches!(op, StoreOp::Write { .. }), "{op:?}");

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use shoal_types::{
-    DiskId, HeadEpoch, LayerId, LineageId, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, VolumeId,
+    ChainEpoch, DiskId, HeadEpoch, LayerId, LineageId, MapEpoch, PeerId, PgEpoch, PgId, PolicyId,
+    SnapshotId, VolumeId,
 };
 
 use super::{Codec, DecodeError, Reader};
@@ -41,6 +42,7 @@ macro_rules! newtype {
 }
 
 newtype!(PeerId, DiskId, VolumeId, LineageId, LayerId, PolicyId, MapEpoch, HeadEpoch, PgEpoch);
+newtype!(SnapshotId, ChainEpoch);
 
 impl Codec for PgId {
     fn put(&self, out: &mut Vec<u8>) {

@@ -6,12 +6,12 @@ use shoal_types::{DiskId, HeadEpoch, PeerId, VolumeId};
 use crate::hex::ProcessNonce;
 use crate::state::{self, ClusterState, Command, Volume};
 
-/// Returns the active volumes that are attached to `me`, each with its attachment generation.
+/// Returns the active volumes whose head `me` has to run, for an attachment or a job, each with its
+/// attachment generation.
 pub fn attached_to(state: &ClusterState, me: PeerId) -> Vec<(VolumeId, u64)> {
     let active = state.volumes().values().filter(|volume| volume.is_active());
-    let attached = active.filter_map(|volume| Some((volume.id, volume.attachment?)));
-    let mine = attached.filter(|(_, attachment)| attachment.peer == me);
-    mine.map(|(volume, attachment)| (volume, attachment.generation)).collect()
+    let mine = active.filter(|volume| volume.holder() == Some(me));
+    mine.map(|volume| (volume.id, volume.generation)).collect()
 }
 
 /// Returns whether another attachment has superseded the one that `me` had under `generation`.
@@ -41,7 +41,7 @@ pub fn orphaned_heads(
 ) -> Vec<Command> {
     let orphaned = state.volumes().values().filter_map(|volume| {
         let owner = volume.head.owner?;
-        let elsewhere = volume.attachment.is_none_or(|a| a.peer != me);
+        let elsewhere = volume.holder() != Some(me);
         let had = owner.process == process && has(volume.id, volume.head.epoch);
         let is_orphan = elsewhere && owner.peer == me && !had;
         is_orphan.then_some(Command::ReleaseHead {
@@ -96,7 +96,7 @@ pub fn head_config(
     Some(HeadConfig {
         volume: volume.id,
         lineage: volume.lineage,
-        layer: volume.top_layer(),
+        chain: super::chain_of(state, volume)?,
         size_bytes: volume.size_bytes,
         policy: policy.id,
         pg_count: state.volume_pg_count(volume.id)?,

@@ -10,7 +10,7 @@ use crate::state::{BlockRange, ClusterState};
 /// Returns the ID and the layers of each volume scrub that `disk` has yet to run, oldest first.
 pub fn pending_scrubs(state: &ClusterState, disk: DiskId) -> Vec<(u64, BTreeSet<LayerId>)> {
     let pending = state.integrity().scrubs.iter().filter(|scrub| scrub.is_pending_on(disk));
-    let layers = |volume| state.volumes()[volume].layers.iter().copied().collect();
+    let layers = |volume| state.volumes()[volume].tree.live().collect();
     pending.map(|scrub| (scrub.id, layers(&scrub.volume))).collect()
 }
 
@@ -44,6 +44,10 @@ pub fn lost_blocks_on(state: &ClusterState, disk: DiskId) -> BTreeSet<(PgId, Lay
     let mut held = BTreeSet::new();
     for (id, damage) in &state.integrity().damage {
         let volume = &state.volumes()[id];
+        // A record does not name its layer, so only the next scrub can clear it among several.
+        if volume.tree.layers.len() > 1 {
+            continue;
+        }
         let policy = &state.policies()[&volume.policy];
         let Some(pg_count) = state.volume_pg_count(*id) else { continue };
         let pg_of = |block: u64| {
@@ -52,7 +56,7 @@ pub fn lost_blocks_on(state: &ClusterState, disk: DiskId) -> BTreeSet<(PgId, Lay
             PgId { policy: policy.id, index }
         };
         let blocks = damage.ranges.iter().flat_map(|range| range.first..range.end());
-        let all = blocks.map(|block| (pg_of(block), volume.top_layer(), block));
+        let all = blocks.map(|block| (pg_of(block), volume.tree.top, block));
         held.extend(all.filter(|(pg, ..)| has_valid_replica(state, *pg, disk)));
     }
     held

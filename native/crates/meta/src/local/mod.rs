@@ -2,6 +2,7 @@
 //! go with them. Nothing here performs I/O, so the data process and the simulator share these
 //! decisions.
 
+mod chains;
 mod disks;
 mod heads;
 mod integrity;
@@ -12,6 +13,7 @@ mod stores;
 mod tokens;
 mod views;
 
+pub use chains::{ChainTracker, chain_of, volume_chains};
 pub use disks::{new_disk, resize, set_initial_weight};
 pub use heads::{
     attached_to, detach_missing_devices, head_config, head_reads, is_fenced, is_taken_over,
@@ -25,8 +27,8 @@ pub use stores::{
     DeletedVolumes, admitted_pgs, alternative_sources, blocked_by, cancel_join, drain_failing_disk,
     evict_for_resync, evict_unverified, has_changed, has_invalid_last_replica, has_left,
     invalid_replicas, is_announced, is_fully_evicted, is_joining, is_rebuilt, join_epoch,
-    last_in_sync, layers_to_purge, must_purge_layer, owner_of_layer, report_kind, restart_join,
-    set_disk_state, set_down, set_peer_state, waits_for_purge,
+    last_in_sync, layers_to_purge, must_purge_layer, purge_report, report_kind, restart_join,
+    set_disk_state, set_down, set_peer_state,
 };
 pub use tokens::token_expiry_ms;
 pub use views::{changed_views, views_of, views_to_publish};

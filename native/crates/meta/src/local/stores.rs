@@ -153,13 +153,23 @@ pub fn set_peer_state(peer: PeerId, state: MemberState) -> Command {
     }
 }
 
-/// Iterates over the layers of deleted volumes that `disk` has yet to purge.
+/// Iterates over the dropped layers, and the layers of deleted volumes, that `disk` has yet to purge.
+///
+/// The root of a deleted volume comes last. A store deletes in order, so one report covers them all.
 pub fn layers_to_purge(
     state: &ClusterState,
     disk: DiskId,
 ) -> impl Iterator<Item = (VolumeId, LayerId)> + '_ {
-    let purging = state.volumes().values().filter(move |volume| awaits_purge_on(volume, disk));
-    purging.flat_map(|volume| volume.layers.iter().map(|layer| (volume.id, *layer)))
+    state.volumes().values().flat_map(move |volume| {
+        let whole = awaits_purge_on(volume, disk).then(|| volume.tree.stored().rev());
+        let dropped = volume
+            .tree
+            .dropped
+            .iter()
+            .filter(move |layer| !volume.is_tombstone() && layer.purge.contains(&disk));
+        let layers = dropped.map(|layer| layer.id).chain(whole.into_iter().flatten());
+        layers.map(|layer| (volume.id, layer))
+    })
 }
 
 /// Returns whether the cluster is waiting for `disk` to purge `layer`.
@@ -167,9 +177,18 @@ pub fn must_purge_layer(state: &ClusterState, disk: DiskId, layer: LayerId) -> b
     layers_to_purge(state, disk).any(|(_, purging)| purging == layer)
 }
 
-/// Returns whether the cluster is waiting for `disk` to purge `volume`.
-pub fn waits_for_purge(state: &ClusterState, volume: VolumeId, disk: DiskId) -> bool {
-    state.volumes().get(&volume).is_some_and(|volume| awaits_purge_on(volume, disk))
+/// Returns the command which reports that `disks` have purged `layer`, or `None` if the cluster
+/// expects no report about that layer.
+pub fn purge_report(state: &ClusterState, layer: LayerId, disks: Vec<DiskId>) -> Option<Command> {
+    state.volumes().values().find_map(|volume| match volume.is_tombstone() {
+        true if volume.tree.root() == Some(layer) => {
+            Some(Command::PurgeDone { volume: volume.id, disks: disks.clone() })
+        }
+        false if volume.tree.dropped.iter().any(|dropped| dropped.id == layer) => {
+            Some(Command::LayerPurged { volume: volume.id, layer, disks: disks.clone() })
+        }
+        _ => None,
+    })
 }
 
 fn awaits_purge_on(volume: &Volume, disk: DiskId) -> bool {
@@ -183,7 +202,7 @@ fn awaits_purge_on(volume: &Volume, disk: DiskId) -> bool {
 #[derive(Debug, Default)]
 pub struct DeletedVolumes {
     incarnation: u32,
-    /// The number of volumes and the highest volume ID. If both are unchanged, no volume was
+    /// The number of layers and the highest layer ID. If both are unchanged, no volume or layer was
     /// created or removed.
     seen: (usize, u64),
     volumes: BTreeSet<VolumeId>,
@@ -205,7 +224,8 @@ impl DeletedVolumes {
         dropped: impl IntoIterator<Item = LayerId>,
     ) -> Self {
         let (incarnation, newest) = (state.incarnation(), state.counters().volume);
-        let seen = (state.volumes().len(), newest);
+        let count = |volume: &Volume| volume.tree.layers.len() + volume.tree.dropped.len();
+        let seen = (state.volumes().values().map(count).sum(), state.counters().layer);
         let mut dropped = dropped.into_iter().peekable();
         let is_same = self.incarnation == incarnation && self.seen == seen;
         if is_same && found.is_empty() && dropped.peek().is_none() {
@@ -219,7 +239,7 @@ impl DeletedVolumes {
             found.extend(std::mem::take(self));
         }
         found.layers.extend(dropped);
-        let layers = state.volumes().values().flat_map(|volume| volume.layers.iter().copied());
+        let layers = state.volumes().values().flat_map(|volume| volume.tree.stored());
         let volumes = state.volumes().keys().copied().collect();
         *self = Self { incarnation, seen, volumes, layers: layers.collect() };
         found.volumes.retain(|volume| !self.volumes.contains(volume));
@@ -250,12 +270,6 @@ impl DeletedVolumes {
     pub fn into_parts(self) -> (Vec<LayerId>, Vec<VolumeId>) {
         (self.layers.into_iter().collect(), self.volumes.into_iter().collect())
     }
-}
-
-/// Returns the volume that `layer` belongs to, which may be a tombstone.
-pub fn owner_of_layer(state: &ClusterState, layer: LayerId) -> Option<VolumeId> {
-    let mut volumes = state.volumes().values();
-    volumes.find(|volume| volume.layers.contains(&layer)).map(|volume| volume.id)
 }
 
 /// Returns whether an earlier process of `peer` shut down cleanly and [`Command::ReturnPeer`] has

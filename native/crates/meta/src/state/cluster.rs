@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use shoal_engine::insync::PgRecord;
-use shoal_types::{DiskId, MapEpoch, PeerId, PgId, PolicyId, VolumeId};
+use shoal_types::{DiskId, MapEpoch, PeerId, PgId, PolicyId, SnapshotId, VolumeId};
 
 use crate::codec::{
     Codec, DecodeError, Envelope, Reader, codec_struct, decode, encode, open, seal,
@@ -15,7 +15,7 @@ use crate::state::{
     ApiAccess, AutoGrowPolicies, Branch, ChangeLog, Counters, Disk, Event, Export, FillFactors,
     Growth, Integrity, Kind, Leases, Maintenance, MemberState, NewPeer, OutcomeCache, Peer,
     PgTable, PlacementSettings, Policy, RecoveryHistory, RecoveryInventory, Rejection,
-    RestoreProgress, Token, Touched, Volume, Voters, check_name,
+    RestoreProgress, SnapshotGroup, Token, Touched, Volume, Voters, check_name,
 };
 
 /// The initial values of a new cluster, chosen by the founding peer.
@@ -53,6 +53,7 @@ pub struct ClusterState {
     pub(super) policies: BTreeMap<PolicyId, Policy>,
     pub(super) tables: BTreeMap<PolicyId, PgTable>,
     pub(super) volumes: BTreeMap<VolumeId, Volume>,
+    pub(super) snapshot_groups: BTreeMap<SnapshotId, SnapshotGroup>,
     pub(super) exports: BTreeMap<u64, Export>,
     pub(super) tokens: BTreeMap<TokenHash, Token>,
     pub(super) api: ApiAccess,
@@ -111,6 +112,7 @@ impl ClusterState {
             policies: BTreeMap::new(),
             tables: BTreeMap::new(),
             volumes: BTreeMap::new(),
+            snapshot_groups: BTreeMap::new(),
             exports: BTreeMap::new(),
             tokens: BTreeMap::new(),
             api: ApiAccess::default(),
@@ -274,7 +276,13 @@ impl ClusterState {
 
     /// Finds an active volume. The name of a deleted volume can be reused immediately.
     pub fn volume_by_name(&self, name: &str) -> Option<&Volume> {
-        self.volumes.values().find(|v| v.is_active() && v.name == name)
+        self.volumes.values().find(|v| v.is_active() && v.reader.is_none() && v.name == name)
+    }
+
+    /// Finds what `peer` attaches under this name: an active volume, or its reader of a snapshot.
+    pub fn volume_at(&self, name: &str, peer: PeerId) -> Option<&Volume> {
+        let is_usable = |v: &&Volume| v.is_active() && v.reader.is_none_or(|reader| reader == peer);
+        self.volumes.values().filter(is_usable).find(|volume| volume.name == name)
     }
 
     /// Returns all exports by ID.
@@ -326,6 +334,18 @@ impl ClusterState {
         Ok(state)
     }
 
+    fn is_valid_volume(&self, volume: &Volume) -> bool {
+        // A parent is older than its clone, which rules out a cycle.
+        let has_parent = volume.parent.is_none_or(|parent| {
+            let source = self.volumes.get(&parent.volume).filter(|source| source.id < volume.id);
+            source.is_some_and(|source| source.tree.snapshot(parent.snapshot).is_some())
+        });
+        let has_group =
+            volume.tree.pending().is_none_or(|one| self.snapshot_groups.contains_key(&one.group));
+        let has_layers = volume.reader.is_some() || volume.tree.is_valid();
+        has_parent && has_group && has_layers && self.policies.contains_key(&volume.policy)
+    }
+
     /// Checks the references that `apply` relies on. A valid checksum does not rule out a faulty
     /// writer.
     fn check_references(&self) -> Result<(), DecodeError> {
@@ -333,10 +353,12 @@ impl ClusterState {
             && self.policies.values().all(|policy| {
                 self.tables.get(&policy.id).is_some_and(|t| t.len() == policy.pg_count as usize)
             });
-        let volumes = self
-            .volumes
-            .values()
-            .all(|volume| !volume.layers.is_empty() && self.policies.contains_key(&volume.policy));
+        let volumes = self.volumes.values().all(|volume| self.is_valid_volume(volume))
+            && self
+                .snapshot_groups
+                .values()
+                .flat_map(|group| &group.members)
+                .all(|member| self.volumes.contains_key(&member.volume));
         let pg_counts = self.growth.volume_pg_counts.iter().all(|(volume, count)| {
             let policy = self.volumes.get(volume).and_then(|v| self.policies.get(&v.policy));
             count.is_power_of_two() && policy.is_some_and(|policy| *count < policy.pg_count)
@@ -396,6 +418,7 @@ codec_struct!(ClusterState {
     policies,
     tables,
     volumes,
+    snapshot_groups,
     exports,
     tokens,
     api,

@@ -10,18 +10,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
-use ts_rs::TS;
+use shoal_types::{
+    DiskId, HeadEpoch, LayerId, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, SnapshotId, VolumeId,
+};
 
-use crate::codec::{codec_enum, codec_struct};
 use crate::hex::{ProcessNonce, StoreUuid, TokenHash};
 use crate::state::command_table::commands;
 use crate::state::{
     Address, BlockRange, CertificateRequest, ClassRule, Domains, ExportKind, FailureDomain,
-    MemberState, NewDisk, NewPeer, NewPolicy, ReadMode, Redundancy, Role, Rules, ScrubResult,
-    Settings, Severity, TableDelta, Via,
+    HeldLayers, InSyncItem, JoinItem, LayerReport, MemberState, NewDisk, NewPeer, NewPolicy,
+    NewSnapshot, ReadMode, Redundancy, RemovalReason, Role, Rules, Schedule, ScrubResult, Settings,
+    Severity, TableDelta, TakeBasis, Target, Via,
 };
 
 commands! {
@@ -222,8 +222,9 @@ commands! {
         name: String,
     } => cluster.rename_volume(*volume, name);
 
-    /// Deletes a detached volume. A tombstone remains until every member has purged its data. The
-    /// name is free immediately.
+    /// Deletes a detached volume with its snapshots. Rejected if one of those is locked or attached.
+    /// The name is free immediately. The record stays while clones depend on it, and then as a
+    /// tombstone until every member has purged its data.
     22 => DeleteVolume {
         /// The volume to delete.
         volume: VolumeId,
@@ -478,7 +479,9 @@ commands! {
         path: String,
         /// The newest epoch that the store has installed for each PG.
         epochs: Vec<(PgId, PgEpoch)>,
-    } => cluster.return_disk(*disk, *store, *peer, path, epochs);
+        /// The layers that the store holds.
+        layers: HeldLayers,
+    } => cluster.return_disk((*disk, *store), *peer, path, epochs, layers);
 
     /// Turns automatic growth of a policy's PG count on or off.
     48 => SetPolicyGrowth {
@@ -512,7 +515,9 @@ commands! {
         /// The replicas that the store holds.
         #[serde(rename = "copies")]
         replicas: Vec<HeldReplica>,
-    } => cluster.report_replicas(*disk, *store, *log_position, *lost_writes, replicas);
+        /// The layers that the store holds.
+        layers: HeldLayers,
+    } => cluster.report_replicas((*disk, *store), *log_position, *lost_writes, replicas, layers);
 
     /// Closes the recovery inventory once every available disk has reported. Only the leader may
     /// propose it. Each PG then continues from its best replicas. Until then, `take_head`,
@@ -613,77 +618,100 @@ commands! {
         /// From 1 to the number of replicas. An absent value cancels the earlier one.
         min_in_sync: Option<u8>,
     } => cluster.defer_min_in_sync(*policy, *min_in_sync);
-}
 
-/// The subject of an eviction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
-#[serde(rename_all = "snake_case")]
-#[ts(rename = "EvictionTarget")]
-pub enum Target {
-    /// One disk.
-    Disk(DiskId),
-    /// All disks of a peer.
-    Peer(PeerId),
-}
+    /// Begins snapshots at one instant (`docs/internals/snapshots.md`, rule S5). They stay `pending`
+    /// until their heads have cut, and vanish if the group is aborted. Rejected with `in_use` while
+    /// one of the volumes has a pending snapshot.
+    63 => BeginSnapshots {
+        /// The snapshots to take. A volume may appear several times.
+        snapshots: Vec<NewSnapshot>,
+        /// The time after which they are deleted automatically.
+        keep_ms: Option<u64>,
+        /// The time for which they cannot be deleted.
+        lock_ms: Option<u64>,
+        /// The interval of the schedule that takes them.
+        schedule_ms: Option<u64>,
+    } => cluster.begin_snapshots(command);
 
-/// The reason for an eviction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
-#[serde(rename_all = "snake_case")]
-pub enum RemovalReason {
-    /// The session of the disk's peer expired.
-    SessionLapsed,
-    /// The store was reported as fenced, stalled or otherwise unable to serve.
-    StoreOut,
-    /// Two peers independently reported the disk as unreachable.
-    IndependentReports,
-    /// The leader's own probe failed.
-    LeaderProbe,
-    /// The operator requested the eviction, directly or through the control plane.
-    Ordered,
-    /// The disk's peer is shutting down cleanly.
-    Leaves,
-    /// The store has restarted, and could not verify its replicas against the others.
-    Unverified,
-}
+    /// Aborts a group of snapshots. It changes nothing if the group is already sealed or aborted.
+    64 => AbortSnapshots {
+        /// The ID of the group.
+        group: SnapshotId,
+    } => cluster.abort_snapshots(*group);
 
-/// The leader's reason to conclude that the previous head can no longer serve reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
-#[serde(rename_all = "snake_case")]
-pub enum TakeBasis {
-    /// The head has no owner.
-    Free,
-    /// The requesting peer already owns the head.
-    Own,
-    /// The owner's lease has expired by the leader's clock.
-    LeaseOver,
-    /// The previous head confirms each read with the members, so there is no lease to wait for.
-    Confirmed,
-}
+    /// Records a head's progress with a snapshot, a merge or a flatten.
+    65 => ReportLayers {
+        /// The volume of the head.
+        volume: VolumeId,
+        /// The epoch of the head, which must be the newest.
+        head_epoch: HeadEpoch,
+        /// What the head has done.
+        report: LayerReport,
+    } => cluster.report_layers(*volume, *head_epoch, *report);
 
-/// A request to start one resync.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
-#[serde(deny_unknown_fields)]
-pub struct JoinItem {
-    /// The PG to join.
-    pub pg: PgId,
-    /// A member of the PG that is not in sync.
-    pub disk: DiskId,
-    /// The current PG epoch, for compare-and-set.
-    pub expected: PgEpoch,
-}
+    /// Deletes snapshots, all or none. Rejected if one is locked or attached. Their names are free
+    /// immediately, and their space once their layers have been merged.
+    66 => DeleteSnapshots {
+        /// Each snapshot with its volume.
+        snapshots: Vec<(VolumeId, SnapshotId)>,
+    } => cluster.delete_snapshots(snapshots);
 
-/// A report that one resync has finished.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
-#[serde(deny_unknown_fields)]
-pub struct InSyncItem {
-    /// The PG that was joined.
-    pub pg: PgId,
-    /// The joining member.
-    pub disk: DiskId,
-    /// The joining epoch of the resync.
-    pub join_at: PgEpoch,
-    /// The member that the data was copied from, which must still be in sync.
-    pub source: DiskId,
+    /// Discards the changes of a detached volume since its last snapshot, and continues from the
+    /// given one. Later snapshots stay.
+    67 => RollbackVolume {
+        /// The volume to roll back.
+        volume: VolumeId,
+        /// One of its snapshots.
+        snapshot: SnapshotId,
+    } => cluster.rollback(*volume, *snapshot);
+
+    /// Creates writable volumes from a snapshot, all or none.
+    68 => CloneSnapshot {
+        /// The volume that owns the snapshot.
+        volume: VolumeId,
+        /// The snapshot to clone.
+        snapshot: SnapshotId,
+        /// The name of each clone, which no active volume has.
+        names: Vec<String>,
+        /// The policy of the clones; by default that of `volume`.
+        policy: Option<PolicyId>,
+        /// The labels of each clone.
+        labels: BTreeMap<String, String>,
+    } => cluster.clone_snapshot((*volume, *snapshot), names, *policy, labels);
+
+    /// Starts copying the parent's blocks into a clone, which then has no parent. Idempotent.
+    69 => FlattenVolume {
+        /// The clone.
+        volume: VolumeId,
+    } => cluster.flatten(*volume);
+
+    /// Creates the reader through which a peer attaches or exports a snapshot. Idempotent.
+    70 => OpenSnapshot {
+        /// The volume that owns the snapshot.
+        volume: VolumeId,
+        /// The snapshot to read.
+        snapshot: SnapshotId,
+        /// The peer that will attach it.
+        peer: PeerId,
+    } => cluster.open_snapshot((*volume, *snapshot), *peer);
+
+    /// Reports that disks have purged a dropped layer. Idempotent.
+    71 => LayerPurged {
+        /// The volume that dropped the layer.
+        volume: VolumeId,
+        /// The dropped layer.
+        layer: LayerId,
+        /// The disks that no longer hold any of its blocks.
+        disks: Vec<DiskId>,
+    } => cluster.layer_purged(*volume, *layer, disks);
+
+    /// Replaces the snapshot schedules of a volume.
+    72 => SetSchedules {
+        /// The volume to take snapshots of.
+        volume: VolumeId,
+        /// At most 8 schedules, by ascending interval.
+        schedules: Vec<Schedule>,
+    } => cluster.set_schedules(*volume, schedules);
 }
 
 impl Command {
@@ -712,25 +740,3 @@ impl Command {
         )
     }
 }
-
-impl From<shoal_engine::insync::RemovalReason> for RemovalReason {
-    fn from(reason: shoal_engine::insync::RemovalReason) -> Self {
-        use shoal_engine::insync::RemovalReason as Engine;
-        match reason {
-            Engine::SessionLapsed => Self::SessionLapsed,
-            Engine::StoreOut => Self::StoreOut,
-            Engine::IndependentReports => Self::IndependentReports,
-            Engine::LeaderProbe => Self::LeaderProbe,
-        }
-    }
-}
-
-codec_enum!(Target: u8 { 1 => Disk(disk), 2 => Peer(peer) });
-codec_enum!(RemovalReason: u8 {
-    1 => SessionLapsed, 2 => StoreOut, 3 => IndependentReports, 4 => LeaderProbe, 5 => Ordered,
-    6 => Leaves, 7 => Unverified,
-});
-codec_enum!(TakeBasis: u8 { 1 => Free, 2 => Own, 3 => LeaseOver, 4 => Confirmed });
-codec_struct!(JoinItem { pg, disk, expected });
-codec_struct!(HeldReplica { pg, until, newest, is_partial });
-codec_struct!(InSyncItem { pg, disk, join_at, source });

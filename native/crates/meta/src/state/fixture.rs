@@ -113,6 +113,14 @@ impl Cluster {
         });
     }
 
+    /// Begins one snapshot of each volume, and returns the ID of the first.
+    pub fn begin_snapshot(&mut self, volumes: &[VolumeId], name: &str) -> shoal_types::SnapshotId {
+        match self.ok(begin_snapshots(volumes, name, None)) {
+            Applied::Snapshots { group } => group,
+            other => panic!("{other:?}"),
+        }
+    }
+
     pub fn create_volume(&mut self, name: &str) -> VolumeId {
         let create = Command::CreateVolume {
             name: name.into(),
@@ -184,4 +192,22 @@ pub fn placed(rules: Option<Rules>) -> Command {
 pub fn attach(volume: VolumeId, peer: u64, takeover: Option<u64>) -> Command {
     let (via, read_only, queues) = (Via::Ublk, false, 2);
     Command::Attach { volume, peer: PeerId(peer), via, read_only, queues, takeover }
+}
+
+/// Returns the command that begins one snapshot of each volume.
+pub fn begin_snapshots(volumes: &[VolumeId], name: &str, lock_ms: Option<u64>) -> Command {
+    let new = |volume: &VolumeId| super::NewSnapshot { volume: *volume, name: name.into() };
+    let snapshots = volumes.iter().map(new).collect();
+    Command::BeginSnapshots { snapshots, keep_ms: None, lock_ms, schedule_ms: None }
+}
+
+/// Returns the command that creates one clone.
+pub fn clone(volume: VolumeId, snapshot: shoal_types::SnapshotId, name: &str) -> Command {
+    Command::CloneSnapshot {
+        volume,
+        snapshot,
+        names: vec![name.into()],
+        policy: None,
+        labels: [].into(),
+    }
 }

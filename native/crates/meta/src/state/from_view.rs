@@ -22,7 +22,8 @@ impl ClusterState {
     /// # Panics
     /// If a PG's index is not below its policy's `pg_count`.
     pub fn from_view(view: StateView) -> Self {
-        let (disks, policies, volumes) = (&view.disks, &view.policies, &view.volumes);
+        let (disks, policies) = (&view.disks, &view.policies);
+        let volumes = &[&view.volumes[..], &view.readers].concat();
         let auto_grow = policies.iter().filter(|one| one.follows_disks);
         let deferred = |one: &PolicyView| Some((one.policy.id, one.deferred_min_in_sync?));
         let inventory = RecoveryInventory {
@@ -38,6 +39,7 @@ impl ClusterState {
             tables: index(policies, |one| (one.policy.id, table(one))),
             volumes: index(volumes, |one| (one.volume.id, one.volume.clone())),
             peers: index(&view.peers, |peer| (peer.id, peer.clone())),
+            snapshot_groups: index(&view.snapshot_groups, |group| (group.id, group.clone())),
             exports: index(&view.exports, |export| (export.id, export.clone())),
             tokens: index(&view.tokens, |token| (token.hash, token.clone())),
             api: ApiAccess {
@@ -98,9 +100,10 @@ fn counters(view: &StateView) -> Counters {
         peer: highest(&view.peers, |peer| peer.id.0),
         disk: highest(&view.disks, |one| one.disk.id.0),
         policy: highest(&view.policies, |one| one.policy.id.0),
-        volume: highest(&view.volumes, |one| one.volume.id.0),
+        volume: highest(&[&view.volumes[..], &view.readers].concat(), |one| one.volume.id.0),
         lineage: highest(&view.volumes, |one| one.volume.lineage.0),
-        layer: highest(&view.volumes, |one| one.volume.top_layer().0),
+        layer: highest(&view.volumes, |one| one.volume.tree.stored().max()).unwrap_or_default().0,
+        snapshot: highest(&view.volumes, |one| highest(&one.volume.tree.snapshots, |s| s.id.0)),
         export: highest(&view.exports, |export| export.id),
         event: highest(&view.events, |event| event.id),
     }

@@ -17,6 +17,21 @@ pub const DISKS_MAX: usize = 65_535;
 pub const POLICIES_MAX: usize = 256;
 /// The number of volumes, including tombstones.
 pub const VOLUMES_MAX: usize = 100_000;
+/// The number of snapshots of all volumes.
+pub const SNAPSHOTS_MAX: usize = 100_000;
+/// The number of snapshots of one volume.
+pub const SNAPSHOTS_PER_VOLUME_MAX: usize = 4_096;
+/// The number of layers of one volume, including those that wait for a merge or a purge. One more
+/// is added when the volume is deleted.
+pub const LAYERS_MAX: usize = shoal_types::chain::LAYER_RANGES_MAX - 1;
+/// The number of snapshots that a clone descends from. Each can cost a read one round trip.
+pub const ANCESTORS_MAX: usize = 8;
+/// The age at which an unsealed group of snapshots yields to a new one.
+pub const GROUP_TIMEOUT_MS: u64 = 30_000;
+/// The number of snapshot schedules of one volume, and of retention tiers of one schedule.
+pub const SCHEDULES_MAX: usize = 8;
+/// The shortest interval of a snapshot schedule.
+pub const SCHEDULE_MS_MIN: u64 = 1_000;
 /// The number of exports.
 pub const EXPORTS_MAX: usize = 100_000;
 /// The number of unexpired join tokens, and the number of API tokens.

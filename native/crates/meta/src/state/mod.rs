@@ -7,6 +7,7 @@ mod apply;
 mod change_log;
 mod cluster;
 mod command;
+mod command_arguments;
 mod command_table;
 mod from_view;
 pub mod limits;
@@ -21,7 +22,8 @@ mod view;
 
 pub use change_log::Touched;
 pub use cluster::{ClusterState, Genesis};
-pub use command::{COMMANDS, Command, InSyncItem, JoinItem, RemovalReason, TakeBasis, Target};
+pub use command::{COMMANDS, Command};
+pub use command_arguments::{InSyncItem, JoinItem, RemovalReason, TakeBasis, Target};
 pub use command_table::CommandInfo;
 pub use outcome::{
     Applied, Fault, Kind, Outcome, OutcomeView, PgOutcome, PgRefused, PgResult, Rejection,
@@ -36,11 +38,16 @@ pub use records::integrity::{
     BACKGROUND_SCRUB, BlockRange, DISK_CHECK_ID_MIN, Damage, DiskResult, Integrity, LostRange,
     Scrub, ScrubResult,
 };
+pub use records::layers::{DroppedLayer, Layer, LayerTree, Parent, Snapshot, SnapshotState};
 pub use records::maintenance::{Maintenance, Settings};
 pub use records::peer::{Address, AddressRole, Domains, MemberState, NewPeer, Peer};
 pub use records::pg::PgTable;
 pub use records::placement::{ClassRule, FACTOR_ONE, Localize, MoveRates, Movement, Rules};
 pub use records::policy::{FailureDomain, NewPolicy, Policy, ReadMode, Redundancy};
+pub use records::snapshot_work::{
+    CutStep, GroupMember, HeldLayers, LayerReport, NewSnapshot, Schedule, SnapshotGroup,
+    SweepProgress, SweepStall,
+};
 pub use records::token::Token;
 pub use records::volume::{
     Attachment, Export, ExportKind, Fenced, Head, HeadOwner, Via, Volume, VolumeState,

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 use shoal_engine::insync::InsyncError;
 use shoal_types::{
-    DiskId, HeadEpoch, LayerId, LineageId, PeerId, PgEpoch, PgId, PolicyId, VolumeId,
+    DiskId, HeadEpoch, LayerId, LineageId, PeerId, PgEpoch, PgId, PolicyId, SnapshotId, VolumeId,
 };
 use ts_rs::TS;
 
@@ -70,6 +70,16 @@ pub enum Applied {
     Scrub {
         /// The ID of the scrub.
         scrub: u64,
+    },
+    /// Snapshots were begun.
+    Snapshots {
+        /// The ID of the first one, which identifies their group. The others follow consecutively.
+        group: SnapshotId,
+    },
+    /// Clones were created, or a snapshot was opened.
+    Volumes {
+        /// Their IDs, in the order of the request.
+        volumes: Vec<VolumeId>,
     },
 }
 
@@ -290,6 +300,14 @@ pub enum Rejection {
         /// The peers that block the upgrade.
         peers: Vec<PeerId>,
     },
+    /// The snapshot cannot be deleted yet, and neither can its volume.
+    #[error("snapshot {} is locked", .snapshot.0)]
+    Locked {
+        /// The locked snapshot.
+        snapshot: SnapshotId,
+        /// When the lock ends, in ms of cluster time.
+        until_ms: u64,
+    },
 }
 
 fn join_ids(peers: &[PeerId]) -> String {
@@ -329,6 +347,12 @@ pub enum Kind {
     Event,
     /// A scrub of a volume.
     Scrub,
+    /// A snapshot of a volume.
+    Snapshot,
+    /// A layer of a volume.
+    Layer,
+    /// A snapshot that a clone descends from.
+    Ancestor,
 }
 
 /// The validation rule that a command violates.
@@ -391,6 +415,12 @@ pub enum Fault {
     Lease,
     /// Block ranges are empty, unsorted, overlapping or beyond the end of the volume.
     Ranges,
+    /// The record is the reader of a snapshot.
+    ReadOnly,
+    /// The volume is not a clone.
+    NoParent,
+    /// A snapshot schedule is out of range.
+    Schedule,
 }
 
 impl Fault {
@@ -424,6 +454,11 @@ impl Fault {
             Self::Unsupported => "not supported by this version",
             Self::Witness => "a witness cannot have disks",
             Self::Ranges => "block ranges must be ascending, disjoint and within the volume",
+            Self::ReadOnly => "a snapshot is read-only",
+            Self::NoParent => "the volume is not a clone",
+            Self::Schedule => {
+                "a schedule needs an interval of at least 1 s, and 1 to 8 retention tiers that are no shorter"
+            }
             Self::Lease => "a lease must last 1 to 60000 ms",
         }
     }
@@ -446,6 +481,9 @@ impl fmt::Display for Kind {
             Self::Map => "topology map",
             Self::Event => "event",
             Self::Scrub => "scrub",
+            Self::Snapshot => "snapshot",
+            Self::Layer => "layer",
+            Self::Ancestor => "clone depth",
         })
     }
 }
@@ -492,6 +530,8 @@ codec_enum!(Applied: u8 {
     8 => Export { export, generation },
     9 => Pgs { results },
     10 => Scrub { scrub },
+    11 => Snapshots { group },
+    12 => Volumes { volumes },
 });
 codec_struct!(PgResult { pg, outcome });
 codec_enum!(PgOutcome: u8 { 1 => Changed { epoch }, 2 => Refused { reason } });
@@ -516,10 +556,14 @@ codec_enum!(Rejection: u8 {
     14 => Served { pg, disk, peer },
     15 => Behind { level, peers },
     16 => InventoryPending { disks },
+    17 => Locked { snapshot, until_ms },
 });
 codec_enum!(Kind: u8 {
     1 => Cluster, 2 => Peer, 3 => Disk, 4 => Policy, 5 => Pg, 6 => Volume, 7 => Head,
     8 => Attachment, 9 => Export, 10 => Token, 11 => Voter, 12 => Map, 13 => Event, 14 => Scrub,
+    15 => Snapshot,
+    16 => Layer,
+    17 => Ancestor,
 });
 codec_enum!(Fault: u8 {
     1 => Name, 2 => Text, 3 => Address, 4 => Size, 5 => BlockSize, 6 => Shrink, 7 => Weight,
@@ -527,6 +571,9 @@ codec_enum!(Fault: u8 {
     13 => Duplicate, 14 => UnknownDisk, 15 => DiskOut, 16 => WrongClass, 17 => SameDomain,
     18 => LosesInSync, 19 => Algorithm, 20 => Order, 21 => Basis, 22 => Deleting, 23 => State,
     24 => Unsupported, 25 => WrongLabel, 26 => Witness, 27 => Lease, 28 => Ranges,
+    29 => ReadOnly,
+    30 => NoParent,
+    31 => Schedule,
 });
 
 impl Codec for Outcome {

@@ -11,7 +11,7 @@ use ts_rs::TS;
 use crate::hex::{ClusterId, PublicKey};
 use crate::state::{
     ApiEndpoint, ApiToken, ClusterState, Damage, Disk, DiskResult, Event, Export, MoveRates,
-    Movement, Peer, PgJson, Policy, Rules, Scrub, Settings, Token, Volume,
+    Movement, Peer, PgJson, Policy, Rules, Scrub, Settings, SnapshotGroup, Token, Volume,
 };
 
 /// A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time.
@@ -47,6 +47,10 @@ pub struct StateView {
     pub policies: Vec<PolicyView>,
     /// The active volumes and the tombstones of deleted ones.
     pub volumes: Vec<VolumeView>,
+    /// The records through which peers attach snapshots.
+    pub readers: Vec<VolumeView>,
+    /// The groups of snapshots that are being taken.
+    pub snapshot_groups: Vec<SnapshotGroup>,
     /// All exports.
     pub exports: Vec<Export>,
     /// The join tokens, by hash.
@@ -170,6 +174,8 @@ impl ClusterState {
         let (maintenance, inventory) = (&self.maintenance, self.inventory());
         let down_peer = |(&peer, &since_ms)| DownPeer { peer, since_ms };
         let down_disk = |(&disk, &since_ms)| DownDisk { disk, since_ms };
+        let volumes = self.volumes.values().map(|volume| self.volume_view(volume));
+        let (volumes, readers) = volumes.partition(|view| view.volume.reader.is_none());
         StateView {
             cluster_id: self.cluster_id,
             name: self.name.clone(),
@@ -185,7 +191,9 @@ impl ClusterState {
             peers: self.peers.values().cloned().collect(),
             disks: self.disks.values().map(|disk| self.disk_view(disk)).collect(),
             policies: self.policies.values().map(|policy| self.policy_view(policy)).collect(),
-            volumes: self.volumes.values().map(|volume| self.volume_view(volume)).collect(),
+            volumes,
+            readers,
+            snapshot_groups: self.snapshot_groups.values().cloned().collect(),
             exports: self.exports.values().cloned().collect(),
             tokens: self.tokens.values().cloned().collect(),
             api_tokens: self.api.tokens.values().cloned().collect(),

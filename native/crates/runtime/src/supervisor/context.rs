@@ -75,12 +75,13 @@ impl Context {
         self.meta.shared().absence_error() != MetaError::NoCluster
     }
 
-    /// Looks up a volume by name.
+    /// Looks up a volume by name, or this peer's reader of `VOLUME@SNAPSHOT`.
     ///
     /// # Errors
     /// `not_found` if there is no such volume, and `unavailable` if this peer is in no cluster.
     pub fn find_volume(&self, name: &str) -> Result<VolumeId, ControlError> {
-        let found = self.meta.read(|state| state.volume_by_name(name).map(|v| v.id));
+        let peer = self.peer_id().unwrap_or_default();
+        let found = self.meta.read(|state| state.volume_at(name, peer).map(|v| v.id));
         found
             .ok_or_else(no_cluster)?
             .ok_or_else(|| ControlError::not_found(format!("there is no volume '{name}'")))

@@ -42,7 +42,7 @@ use shoal_control::Event as ControlEvent;
 use shoal_engine::head::{HeadCommand, ReportReason};
 use shoal_engine::member::JoinFailure;
 use shoal_meta::local;
-use shoal_meta::state::InSyncItem;
+use shoal_meta::state::{Command, InSyncItem};
 use shoal_types::{DiskId, MapEpoch, StoreError};
 use shoal_wire::hello::Duplicate;
 use tracing::warn;
@@ -253,6 +253,8 @@ impl Supervisor {
         let since = self.distributed_epoch;
         let views = self.context.meta.read(|state| local::views_to_publish(state, since)).flatten();
         let Some(views) = views else { return false };
+        // The chains are read after the views, so they are at least as new.
+        self.heads.send_chains();
         if !views.is_empty() {
             self.disks.send_views(&views);
             self.heads.send_views(&views);
@@ -339,6 +341,14 @@ impl Supervisor {
             }
             HeadCommand::BadBlock { disk, pg, layer, block } => {
                 self.integrity.on_corrupt_block(disk, pg, layer, block);
+            }
+            HeadCommand::Report { head_epoch, report } => {
+                let report = report.into();
+                self.context.propose_best_effort(Command::ReportLayers {
+                    volume,
+                    head_epoch,
+                    report,
+                });
             }
             HeadCommand::Active { .. } => self.heads.on_active(volume, &mut self.devices),
             HeadCommand::Released => self.heads.on_drained(volume),

@@ -20,7 +20,7 @@ struct Op {
     action: Action,
 }
 
-/// The history of one register, whose initial value is 0.
+/// The history of one register, whose initial value is 0 unless it is given.
 #[derive(Clone, Debug, Default)]
 pub struct Register {
     ops: Vec<Op>,
@@ -36,6 +36,13 @@ struct Refused {
 }
 
 impl Register {
+    /// Returns a register that holds `value` before any operation.
+    pub fn starting_with(value: u64) -> Self {
+        let mut register = Self::default();
+        register.add(0, Some(0), Action::Write(value));
+        register
+    }
+
     /// Records an operation. Times are logical, and `end` is `None` if the outcome is unknown.
     pub fn add(&mut self, start: u64, end: Option<u64>, action: Action) {
         self.ops.push(Op { start, end: end.unwrap_or(u64::MAX), action });

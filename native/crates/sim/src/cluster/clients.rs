@@ -12,14 +12,21 @@ use super::event::Event;
 use crate::check::value::{SECTOR_BYTES, SECTORS, fill, value_of};
 use crate::check::{Action, Register};
 
+/// A volume between two rollbacks: its ID, and the number of earlier rollbacks.
+pub type Timeline = (VolumeId, usize);
+
 pub struct Clients {
     in_flight: BTreeMap<u64, PendingOp>,
     next_op: u64,
     next_value: u64,
     /// A logical clock that gives each start and end of a request a distinct time.
     clock: u64,
-    /// The history of each sampled sector, by volume and sector number.
-    pub histories: BTreeMap<(VolumeId, u64), Register>,
+    /// The history of each sampled sector, by timeline and sector number.
+    pub histories: BTreeMap<(Timeline, u64), Register>,
+    /// For each rollback of a volume, the newest head epoch before it.
+    rollbacks: BTreeMap<VolumeId, Vec<HeadEpoch>>,
+    /// The logical time at which each value was submitted.
+    write_starts: BTreeMap<u64, u64>,
     /// Clients issue no more requests, because the final checks are about to run.
     pub stopped: bool,
     /// For each volume whose final read was issued, whether it has succeeded.
@@ -79,15 +86,53 @@ impl Clients {
             next_value: 1,
             clock: 1,
             histories: BTreeMap::new(),
+            rollbacks: BTreeMap::new(),
+            write_starts: BTreeMap::new(),
             stopped: false,
             final_reads: BTreeMap::new(),
             served: BTreeMap::new(),
         }
     }
 
-    fn tick(&mut self) -> u64 {
+    pub fn tick(&mut self) -> u64 {
         self.clock += 1;
         self.clock
+    }
+
+    /// Returns the current timeline of the volume.
+    pub fn timeline(&self, volume: VolumeId) -> Timeline {
+        (volume, self.rollbacks.get(&volume).map_or(0, Vec::len))
+    }
+
+    /// Ends the volume's timeline. The heads up to `head_epoch` remain in the old one.
+    pub fn roll_back(&mut self, volume: VolumeId, head_epoch: HeadEpoch) {
+        self.rollbacks.entry(volume).or_default().push(head_epoch);
+        self.final_reads.remove(&volume);
+    }
+
+    /// Sets the initial value of each sector in the volume's current timeline.
+    pub fn start_from(&mut self, volume: VolumeId, content: &BTreeMap<u64, u64>) {
+        let timeline = self.timeline(volume);
+        let registers = content
+            .iter()
+            .map(|(sector, value)| ((timeline, *sector), Register::starting_with(*value)));
+        self.histories.extend(registers);
+    }
+
+    /// Returns the logical time at which the write of `value` was submitted; 0 for zeros.
+    pub fn write_start(&self, value: u64) -> u64 {
+        self.write_starts.get(&value).copied().unwrap_or(0)
+    }
+
+    fn timeline_of(&self, pending: &PendingOp) -> Timeline {
+        let epochs = self.rollbacks.get(&pending.volume).into_iter().flatten();
+        (pending.volume, epochs.filter(|epoch| **epoch < pending.head_epoch).count())
+    }
+
+    /// Returns whether the volume was rolled back after the request's head was granted. The head's
+    /// device was then detached by force, and its results have no meaning.
+    fn is_rolled_back(&self, pending: &PendingOp) -> bool {
+        self.timeline_of(pending) != self.timeline(pending.volume)
     }
 
     /// Records that every in-sync member has installed this head epoch, which fences all older
@@ -125,22 +170,39 @@ impl Clients {
 
     fn refuse(&mut self, pending: &PendingOp, value: u64) {
         for sector in (pending.from..pending.from + pending.count).filter(|s| is_sampled(*s)) {
-            let register = self.histories.entry((pending.volume, sector)).or_default();
+            let register = self.histories.entry((self.timeline_of(pending), sector)).or_default();
             register.refuse(pending.start, value, pending.head_epoch);
         }
     }
 
     fn add(&mut self, pending: &PendingOp, end: Option<u64>, action: impl Fn(u64) -> Action) {
         for sector in (pending.from..pending.from + pending.count).filter(|s| is_sampled(*s)) {
-            let register = self.histories.entry((pending.volume, sector)).or_default();
+            let register = self.histories.entry((self.timeline_of(pending), sector)).or_default();
             register.add(pending.start, end, action(sector));
         }
     }
 }
 
 /// Histories are kept for the first, a middle and the last sector of each block.
-fn is_sampled(sector: u64) -> bool {
+pub fn is_sampled(sector: u64) -> bool {
     matches!(sector % SECTORS, 0 | 3 | 7)
+}
+
+/// Returns the value of each sector of a read, or `None` if the reply is not valid data.
+pub fn sector_values(segments: &[Segment]) -> Option<Vec<u64>> {
+    let mut values = Vec::new();
+    for segment in segments {
+        match segment {
+            Segment::Data(data) => {
+                for sector in data.chunks(SECTOR_BYTES) {
+                    values.push(value_of(sector)?);
+                }
+            }
+            Segment::Zeros(len) => values.resize(values.len() + len / SECTOR_BYTES, 0),
+            Segment::Allocated(_) | Segment::Unchanged(_) => return None,
+        }
+    }
+    Some(values)
 }
 
 impl SimCluster {
@@ -148,8 +210,12 @@ impl SimCluster {
         if self.clients.stopped || !self.committed.volumes.contains_key(&volume) {
             return;
         }
-        let heads: Vec<u64> =
-            self.heads.iter().filter(|(_, h)| h.volume == volume).map(|(id, _)| *id).collect();
+        let heads: Vec<u64> = self
+            .heads
+            .iter()
+            .filter(|(_, h)| h.volume == volume && !h.is_job)
+            .map(|(id, _)| *id)
+            .collect();
         // Clients usually pick the newest head, and sometimes one that may already be deposed.
         let newest = self.rng.percent(70);
         let chosen = if newest { heads.last().copied() } else { self.rng.pick(&heads).copied() };
@@ -212,6 +278,9 @@ impl SimCluster {
         };
         let (op_id, start) = (self.clients.next_op, self.clients.tick());
         self.clients.next_op += 1;
+        if let (OpKind::Write(value @ 1..), Some(_)) = (kind, self.plan.snapshots) {
+            self.clients.write_starts.insert(value, start);
+        }
         let abandoned = false;
         let head_epoch = self.heads[&head].head_epoch;
         let pending =
@@ -255,6 +324,10 @@ impl SimCluster {
         self.note(|| format!("op {op_id} ends: {:?}", result.as_ref().map(|_| ())));
         match (pending.kind, result) {
             (OpKind::Flush, Ok(ClientReply::Flushed)) => {}
+            (kind, _) if self.clients.is_rolled_back(&pending) => match kind {
+                OpKind::Write(value) => self.end_unknown(&pending, value, false),
+                _ => self.on_read_failed(&pending),
+            },
             (OpKind::Write(_), Ok(_)) if self.is_fenced(&pending) => {
                 self.fail(format!("{pending:?} was accepted after a newer head became active"));
             }
@@ -292,7 +365,7 @@ impl SimCluster {
                 self.end_unknown(&pending, value, error == ClientError::NoSpace);
             }
             (_, Err(ClientError::Fenced | ClientError::Closed)) => self.counts.ops_failed += 1,
-            (_, Err(ClientError::Deleted)) if self.committed.deleted.has(pending.volume) => {
+            (_, Err(ClientError::Deleted)) if self.may_lack_its_layer(&pending) => {
                 self.counts.ops_failed += 1;
             }
             (OpKind::Read | OpKind::Map | OpKind::Allocation, Err(ClientError::OutOfRange))
@@ -308,6 +381,17 @@ impl SimCluster {
             (kind, result) => self.fail(format!("{kind:?} was answered with {result:?}")),
         }
         self.schedule_next_request(&pending);
+    }
+
+    /// Returns whether the volume was deleted, or a newer head may have merged the layer that the
+    /// request's head writes to.
+    fn may_lack_its_layer(&self, pending: &PendingOp) -> bool {
+        let is_deposed = self
+            .committed
+            .volumes
+            .get(&pending.volume)
+            .is_some_and(|record| record.head_epoch > pending.head_epoch);
+        self.committed.deleted.has(pending.volume) || (is_deposed && self.plan.snapshots.is_some())
     }
 
     /// Counts a read that failed with a permitted error. A final read is issued again.
@@ -370,19 +454,11 @@ impl SimCluster {
     }
 
     fn add_read(&mut self, pending: &PendingOp, end: u64, segments: Vec<Segment>) {
-        let mut bytes = Vec::new();
-        for segment in segments {
-            match segment {
-                Segment::Data(data) => bytes.extend_from_slice(&data),
-                Segment::Zeros(len) => bytes.resize(bytes.len() + len, 0),
-                Segment::Allocated(_) => return self.fail(format!("{pending:?} returned no data")),
-            }
-        }
-        let values: Vec<Option<u64>> = bytes.chunks(SECTOR_BYTES).map(value_of).collect();
-        if values.len() as u64 != pending.count || values.contains(&None) {
-            return self.fail(format!("{pending:?} returned wrong bytes: {values:?}"));
-        }
-        let value = |sector: u64| values[(sector - pending.from) as usize].expect("checked");
+        let Some(values) = sector_values(&segments).filter(|all| all.len() as u64 == pending.count)
+        else {
+            return self.fail(format!("{pending:?} returned wrong bytes"));
+        };
+        let value = |sector: u64| values[(sector - pending.from) as usize];
         self.clients.add(pending, Some(end), |sector| Action::Read(value(sector)));
     }
 
@@ -404,7 +480,8 @@ impl SimCluster {
     /// Issues the final read of the whole volume to its newest head.
     pub fn read_all(&mut self, volume: VolumeId) {
         let heads = self.heads.iter().rev();
-        let newest = heads.filter(|(_, h)| h.volume == volume).map(|(id, _)| *id).next();
+        let newest =
+            heads.filter(|(_, h)| h.volume == volume && !h.is_job).map(|(id, _)| *id).next();
         if let Some(head) = newest {
             self.clients.final_reads.insert(volume, false);
             let sectors = self.volume_blocks(volume) * SECTORS;

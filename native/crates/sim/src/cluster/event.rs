@@ -3,9 +3,9 @@
 
 use std::mem::{Discriminant, discriminant};
 
-use shoal_engine::head::{HeadEvent, ReportReason};
+use shoal_engine::head::{ChainReport, HeadEvent, ReportReason};
 use shoal_engine::member::{JoinFailure, MemberEvent, ResyncNeeded};
-use shoal_types::{DiskId, HeadEpoch, PgEpoch, PgId, PgView, Reply, Request, VolumeId};
+use shoal_types::{DiskId, HeadEpoch, LayerId, PgEpoch, PgId, PgView, Reply, Request, VolumeId};
 
 use super::services::ServiceEvent;
 
@@ -161,10 +161,16 @@ pub enum ToCluster {
         disk: DiskId,
         replica: ResyncNeeded,
     },
-    /// The disk has durably dropped the layer of a deleted volume.
+    /// The disk has durably deleted the layer.
     LayerPurged {
         disk: DiskId,
+        layer: LayerId,
+    },
+    /// A head's progress with a snapshot, a merge or a flatten.
+    Chain {
         volume: VolumeId,
+        head_epoch: HeadEpoch,
+        report: ChainReport,
     },
     Released {
         volume: VolumeId,

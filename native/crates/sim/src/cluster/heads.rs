@@ -2,7 +2,7 @@
 //! timers, and executes their commands against the simulated network and cluster state.
 
 use shoal_engine::head::{
-    Head, HeadCommand, HeadConfig, HeadEvent, HeadTiming, ReadMode, ReportReason,
+    Chain, Head, HeadCommand, HeadConfig, HeadEvent, HeadTiming, ReadMode, ReportReason,
 };
 use shoal_types::{HeadEpoch, LineageId, PgView, PolicyId, VolumeId};
 
@@ -21,6 +21,8 @@ pub struct HeadProcess {
     pub used: u64,
     /// The attachment generation under which the head was taken; 0 with the oracle.
     pub generation: u64,
+    /// The head only cuts snapshots and sweeps layers, and has no clients.
+    pub is_job: bool,
     tick_due: bool,
 }
 
@@ -28,6 +30,7 @@ pub struct HeadProcess {
 pub struct Launch {
     pub peer: u64,
     pub generation: u64,
+    pub is_job: bool,
     pub head_epoch: HeadEpoch,
     pub reads: ReadMode,
     pub views: Vec<PgView>,
@@ -49,7 +52,7 @@ impl SimCluster {
         let config = HeadConfig {
             volume,
             lineage: LineageId(volume.0),
-            layer: plan.layer_of(volume),
+            chain: Chain::flat(plan.layer_of(volume)),
             size_bytes: plan.blocks_spanned(used) * 4096,
             policy: PolicyId(1),
             pg_count: plan.pg_count,
@@ -66,12 +69,22 @@ impl SimCluster {
         let generation = 0;
         self.launch_head(
             config,
-            Launch { peer, generation, head_epoch, reads, views, used, valid_until_us },
+            Launch {
+                peer,
+                generation,
+                is_job: false,
+                head_epoch,
+                reads,
+                views,
+                used,
+                valid_until_us,
+            },
         );
     }
 
     pub fn launch_head(&mut self, config: HeadConfig, launch: Launch) -> u64 {
-        let Launch { peer, generation, head_epoch, reads, views, used, valid_until_us } = launch;
+        let Launch { peer, generation, is_job, head_epoch, reads, views, used, valid_until_us } =
+            launch;
         let (id, volume) = (self.next_head, config.volume);
         self.next_head += 1;
         let process = HeadProcess {
@@ -82,6 +95,7 @@ impl SimCluster {
             active: false,
             used,
             generation,
+            is_job,
             tick_due: false,
         };
         self.heads.insert(id, process);
@@ -133,6 +147,9 @@ impl SimCluster {
             HeadCommand::Send { disk, request_id, request } => {
                 self.send_request(Requester::Head(id), disk, request_id, request);
             }
+            HeadCommand::Complete { op_id, result, .. } if self.is_snapshot_read(op_id) => {
+                self.on_snapshot_read(op_id, result)
+            }
             HeadCommand::Complete { op_id, result, .. } => self.on_completed(id, op_id, result),
             HeadCommand::ReportUnreachable { disk, reason } => {
                 if reason == ReportReason::LostWrites {
@@ -148,6 +165,11 @@ impl SimCluster {
                     let reason =
                         format!("{disk} returned corrupt block {block} without a disk fault");
                     self.fail(reason);
+                }
+            }
+            HeadCommand::Report { head_epoch, report } => {
+                if let Some(volume) = self.heads.get(&id).map(|process| process.volume) {
+                    self.send_to_cluster(peer, ToCluster::Chain { volume, head_epoch, report });
                 }
             }
             HeadCommand::Active { .. } => {
@@ -186,6 +208,7 @@ impl SimCluster {
         let process = self.heads.remove(&id)?;
         self.net.forget(Requester::Head(id));
         self.abort_requests_of(id);
+        self.abort_snapshot_reads_of(id);
         Some(process)
     }
 

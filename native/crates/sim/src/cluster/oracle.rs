@@ -8,7 +8,7 @@ use shoal_engine::head::ReportReason;
 use shoal_engine::insync::{Evidence, PgRecord, Probe, Report, Verdict, decide_removal};
 use shoal_engine::lease::Granter;
 use shoal_engine::member::{JoinFailure, ResyncNeeded};
-use shoal_types::{DiskId, HeadEpoch, PeerId, PgId, PgView, VolumeId, mutant};
+use shoal_types::{DiskId, HeadEpoch, LayerId, PeerId, PgId, PgView, VolumeId, mutant};
 
 use super::SimCluster;
 use super::event::{Event, ToCluster, ToPeer};
@@ -27,6 +27,9 @@ pub struct CommittedState {
     /// The log position of each disk when its store last started.
     pub positions: BTreeMap<DiskId, u64>,
     pub deleted: Deleted,
+    /// In runs with snapshots, the layers of every volume whose data is still needed. That includes
+    /// deleted volumes with clones.
+    pub layers: BTreeMap<VolumeId, Vec<LayerId>>,
 }
 
 #[derive(Debug)]
@@ -73,6 +76,7 @@ impl CommittedState {
             join_not_before_us: BTreeMap::new(),
             positions: BTreeMap::new(),
             deleted: Deleted::default(),
+            layers: BTreeMap::new(),
         }
     }
 
@@ -141,7 +145,10 @@ impl SimCluster {
                 }
             }
             ToCluster::ResyncNeeded { disk, replica } => self.evict_unverified(disk, replica),
-            ToCluster::LayerPurged { disk, volume } => self.on_layer_purged(disk, volume),
+            ToCluster::LayerPurged { disk, layer } => {
+                self.on_layer_purged(disk, self.plan.volume_of(layer))
+            }
+            ToCluster::Chain { .. } => unreachable!("snapshots need metadata services"),
             ToCluster::Released { volume, head_epoch } => {
                 let Some(record) = self.committed.volumes.get_mut(&volume) else { return };
                 if record.head_epoch == head_epoch {

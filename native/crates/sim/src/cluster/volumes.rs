@@ -71,6 +71,20 @@ impl SimCluster {
         }
     }
 
+    /// Returns the layers whose data the disks must keep, each with its volume.
+    pub fn live_layers(&self) -> Vec<(VolumeId, LayerId)> {
+        if self.plan.snapshots.is_none() {
+            return self.committed.volumes.keys().map(|v| (*v, self.plan.layer_of(*v))).collect();
+        }
+        let volumes = self.committed.layers.iter();
+        volumes.flat_map(|(volume, layers)| layers.iter().map(|layer| (*volume, *layer))).collect()
+    }
+
+    /// Returns whether the disks must keep some data of the volume.
+    pub fn is_stored(&self, volume: VolumeId) -> bool {
+        self.committed.volumes.contains_key(&volume) || self.committed.layers.contains_key(&volume)
+    }
+
     pub fn volume_blocks(&self, volume: VolumeId) -> u64 {
         let used = self.committed.volumes.get(&volume).map_or(self.plan.blocks, |r| r.used);
         self.plan.blocks_spanned(used)
@@ -183,8 +197,7 @@ impl SimCluster {
     }
 
     pub fn layer_deleted(&mut self, disk: DiskId, layer: LayerId) {
-        let volume = self.plan.volume_of(layer);
-        self.send_to_cluster(self.plan.peer_of(disk), ToCluster::LayerPurged { disk, volume });
+        self.send_to_cluster(self.plan.peer_of(disk), ToCluster::LayerPurged { disk, layer });
     }
 
     /// Records a disk's purge. The volume is forgotten once all disks have confirmed and no head is

@@ -3,11 +3,13 @@
 //! calls [`Plan::from_seed`].
 
 mod scenario;
+mod snapshots;
 
 use shoal_types::rng::SeededRng;
 use shoal_types::{DiskId, LayerId, VolumeId};
 
 use scenario::Scenario;
+pub use snapshots::{FIRST_SNAPSHOT_SEED, SnapshotPlan};
 
 /// The parameters of one run.
 #[derive(Clone, Debug)]
@@ -64,6 +66,8 @@ pub struct Plan {
     /// Relative weights of the kinds of faults.
     pub weights: Weights,
     pub scenario: Scenario,
+    /// Set if the operator takes snapshots.
+    pub snapshots: Option<SnapshotPlan>,
 }
 
 /// Relative weights of the faults that every scenario can use. A weight of 0 disables the fault.
@@ -96,6 +100,13 @@ impl Plan {
     /// Derives the plan of `seed`. Even seeds start from a wide plan with many blocks and PGs. Odd
     /// seeds start from a narrow plan, in which requests and faults concentrate on a few blocks.
     pub fn from_seed(seed: u64) -> Self {
+        if (FIRST_SNAPSHOT_SEED..2 * FIRST_SNAPSHOT_SEED).contains(&seed) {
+            return Self::with_snapshots(seed);
+        }
+        Self::without_snapshots(seed)
+    }
+
+    fn without_snapshots(seed: u64) -> Self {
         let mut rng = SeededRng::new(seed);
         let wide = Self::wide(&mut rng);
         if seed.is_multiple_of(2) {
@@ -210,6 +221,7 @@ impl Plan {
             peer_rollback_weight: 0,
             weights: Weights::wide(rng),
             scenario: Scenario::default(),
+            snapshots: None,
         }
     }
 }
@@ -220,7 +232,8 @@ impl Plan {
         (used - 1) * self.stride + 1
     }
 
-    /// Returns the only layer of `volume`. The metadata service gives both the same number.
+    /// Returns the only layer of `volume` in a run without snapshots. The metadata service gives
+    /// both the same number.
     pub fn layer_of(&self, volume: VolumeId) -> LayerId {
         LayerId(volume.0 * self.layer_id_stride())
     }

@@ -26,7 +26,9 @@ impl SearchState {
                 let value = match first {
                     Segment::Data(data) => value_of(data).unwrap_or(u64::MAX),
                     Segment::Zeros(_) => 0,
-                    Segment::Allocated(_) => unreachable!("a read returns its data"),
+                    Segment::Allocated(_) | Segment::Unchanged(_) => {
+                        unreachable!("a read returns its data")
+                    }
                 };
                 Effect::Read(value)
             }

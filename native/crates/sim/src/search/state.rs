@@ -515,7 +515,7 @@ fn config(blocks: u64) -> HeadConfig {
     HeadConfig {
         volume: VOLUME,
         lineage: LineageId(1),
-        layer: LAYER,
+        chain: shoal_engine::head::Chain::flat(LAYER),
         size_bytes: blocks * BLOCK,
         policy: PolicyId(1),
         pg_count: 1,

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::message::{CopyEntry, EntryInfo, EntryKind};
 use shoal_types::{
-    BLOCK_BYTES, BlockState, Body, CopyItem, HeadEpoch, LayerId, PgEpoch, PgId, Raise, StoreError,
-    StoreOp, StoreReply, Version, VolumeId, mutant,
+    BLOCK_BYTES, BlockState, Body, CopyItem, HeadEpoch, LayerId, LayerSet, PgEpoch, PgId, Presence,
+    Raise, StoreError, StoreOp, StoreReply, Version, VolumeId, mutant,
 };
 
 /// The address of a block: PG, layer and block number.
@@ -129,12 +129,15 @@ impl Image {
     fn read(&self, op: &StoreOp) -> Result<StoreReply, StoreError> {
         match op {
             StoreOp::Read { pg, layer, block, blocks } => {
-                let at = |b| self.versioned(*pg, *layer, b).2;
+                let at = |b| match self.versioned(*pg, *layer, b).2 {
+                    BlockState::Pass => BlockState::Absent,
+                    state => state,
+                };
                 Ok(StoreReply::Blocks((*block..block + u64::from(*blocks)).map(at).collect()))
             }
-            StoreOp::Allocation { pg, layer, block, blocks } => {
-                let at = |b| takes_space(&self.versioned(*pg, *layer, b).2);
-                Ok(StoreReply::Allocation((*block..block + u64::from(*blocks)).map(at).collect()))
+            StoreOp::Resolve { volume, pg, layers, block, blocks } => {
+                let at = |b| self.resolve(*volume, *pg, layers, b);
+                Ok(StoreReply::Resolved((*block..block + u64::from(*blocks)).map(at).collect()))
             }
             StoreOp::Describe { pg, layer, block } => {
                 Ok(StoreReply::Versioned(vec![self.versioned(*pg, *layer, *block)]))
@@ -164,6 +167,27 @@ impl Image {
             }
             other => unreachable!("not a read: {other:?}"),
         }
+    }
+
+    fn resolve(
+        &self,
+        volume: VolumeId,
+        pg: PgId,
+        layers: &LayerSet,
+        block: u64,
+    ) -> (LayerId, Presence) {
+        let chain = self
+            .layers
+            .iter()
+            .rev()
+            .filter(|(layer, of)| **of == volume && layers.contains(**layer));
+        let mut held =
+            chain.filter_map(|(layer, _)| match self.blocks.get(&(pg, *layer, block))?.state {
+                BlockState::Absent | BlockState::Pass => None,
+                BlockState::Zero => Some((*layer, Presence::Zero)),
+                BlockState::Data { .. } | BlockState::Lost { .. } => Some((*layer, Presence::Data)),
+            });
+        held.next().unwrap_or((LayerId::default(), Presence::Absent))
     }
 
     pub fn volumes(&self) -> BTreeSet<VolumeId> {
@@ -257,6 +281,7 @@ impl Image {
                 let data = data.slice(i * BLOCK_BYTES..(i + 1) * BLOCK_BYTES);
                 BlockState::Data { data, crc: crcs[i] }
             }
+            Body::Pass { .. } => BlockState::Pass,
             Body::Lost { crc } => BlockState::Lost { crc: *crc },
         }
     }
@@ -342,6 +367,7 @@ fn info((_, layer, block): &(PgId, LayerId, u64), e: &Entry) -> EntryInfo {
     let kind = match e.state {
         BlockState::Data { .. } | BlockState::Lost { .. } => EntryKind::Data,
         BlockState::Zero | BlockState::Absent => EntryKind::Zero,
+        BlockState::Pass => EntryKind::Pass,
     };
     EntryInfo { layer: *layer, block: *block, version: e.version, stamp: e.stamp, kind }
 }

@@ -139,6 +139,7 @@ impl Store {
         let entry = self.state.index.entry(pg, key).expect("listed by this purge");
         entry.cells().for_each(|cell| self.state.space.release(cell));
         self.state.remove_entry(pg, key);
+        self.state.forget_overlay(DirtyKey { pg, chunk: key });
     }
 
     /// Removes the table rows of what was purged. The next fold logs the removals.
@@ -148,6 +149,8 @@ impl Store {
         }
         self.state.tables.remove_watermarks(&purge.layers);
         self.state.tables.remove_layers(&purge.forgotten);
+        let volumes: BTreeSet<_> = self.state.tables.layers().map(|(_, row)| row.volume).collect();
+        self.state.overlays.retain_volumes(|volume| volumes.contains(&volume));
         for layer in &purge.layers {
             self.state.layer_blocks.remove(layer);
         }

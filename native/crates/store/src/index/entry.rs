@@ -24,6 +24,8 @@ const ENC_PLAIN: u8 = 0;
 const ENC_SPACED: u8 = 254;
 /// Piece encoding: the blocks have no cells and read as zeros.
 const ENC_ZERO: u8 = 255;
+/// Piece encoding: the blocks have no cells and read as the layer below.
+const ENC_PASS: u8 = 253;
 const FLAG_EXACT: u8 = 1;
 
 /// Identifies a chunk, by the layer's local number.
@@ -53,6 +55,7 @@ pub enum Place {
     #[default]
     Absent,
     Zero,
+    Pass,
     Cell(u64),
 }
 
@@ -187,6 +190,7 @@ impl Entry {
                 ENC_PLAIN => Place::Cell(cell + rank as u64),
                 ENC_SPACED => Place::Cell(cell + (bit - first) as u64),
                 ENC_ZERO if cell == 0 => Place::Zero,
+                ENC_PASS if cell == 0 => Place::Pass,
                 _ => return None,
             };
         }
@@ -197,18 +201,22 @@ impl Entry {
 /// (block mask, cell of the first block) for each piece that has cells.
 type Pieces = Vec<(u32, u64)>;
 
-/// Appends one piece for the zero blocks, then the pieces with cells. Returns their number.
+/// Appends one piece for each kind of block without a cell, then the pieces with cells. Returns their number.
 fn encode_pieces(places: &[Place; BLOCKS], is_spaced: bool, out: &mut Vec<u8>) -> u8 {
-    let zeros = mask_of(places, |p| p == Place::Zero);
-    if zeros != 0 {
-        put_piece(out, zeros, 0, ENC_ZERO);
+    let mut count = 0;
+    for (place, encoding) in [(Place::Zero, ENC_ZERO), (Place::Pass, ENC_PASS)] {
+        let mask = mask_of(places, |p| p == place);
+        if mask != 0 {
+            put_piece(out, mask, 0, encoding);
+            count += 1;
+        }
     }
     let (pieces, encoding) =
         if is_spaced { (spaced(places), ENC_SPACED) } else { (contiguous(places), ENC_PLAIN) };
     for (mask, cell) in &pieces {
         put_piece(out, *mask, *cell, encoding);
     }
-    pieces.len() as u8 + u8::from(zeros != 0)
+    pieces.len() as u8 + count
 }
 
 /// Returns the maximal runs of consecutive cells, regardless of gaps between the blocks.
@@ -305,6 +313,7 @@ fn find_place(pieces: &[u8], bit: usize) -> Place {
         if mask >> bit & 1 == 1 {
             let cells_before = match piece[9] {
                 ENC_ZERO => return Place::Zero,
+                ENC_PASS => return Place::Pass,
                 ENC_SPACED => bit as u64 - first_bit(mask),
                 _ => (mask & ((1 << bit) - 1)).count_ones().into(),
             };

@@ -34,6 +34,8 @@ pub enum RunBody {
     Direct { cell: u64, crcs: Vec<u32> },
     /// The blocks read as zeros.
     Zero,
+    /// The blocks read as the layer below.
+    Pass,
     /// The blocks have no entry in this layer.
     Absent,
 }
@@ -92,6 +94,7 @@ mod tag {
     pub const FORGET_LAYER: u8 = 10;
     pub const OPEN: u8 = 11;
     pub const NEWEST: u8 = 12;
+    pub const PASS: u8 = 13;
 }
 
 impl DataRecord {
@@ -145,7 +148,7 @@ impl DataRecord {
 
     pub fn decode(r: &mut Reader<'_>) -> Option<Self> {
         Some(match r.u8()? {
-            kind @ tag::INLINE..=tag::ABSENT => Self::Run(Run::decode(kind, r)?),
+            kind @ (tag::INLINE..=tag::ABSENT | tag::PASS) => Self::Run(Run::decode(kind, r)?),
             tag::VOLUME => Self::Volume { volume: VolumeId(r.u64()?), epoch: HeadEpoch(r.u32()?) },
             tag::PG => Self::Pg {
                 local: r.u32()?,
@@ -179,6 +182,7 @@ impl Run {
             RunBody::Inline { .. } => tag::INLINE,
             RunBody::Direct { .. } => tag::DIRECT,
             RunBody::Zero => tag::ZERO,
+            RunBody::Pass => tag::PASS,
             RunBody::Absent => tag::ABSENT,
         });
         out.put_u64_le(self.layer.0);
@@ -210,6 +214,7 @@ impl Run {
             tag::INLINE => RunBody::Inline { crcs: decode_crcs(r, count)? },
             tag::DIRECT => RunBody::Direct { cell: r.u40()?, crcs: decode_crcs(r, count)? },
             tag::ZERO => RunBody::Zero,
+            tag::PASS => RunBody::Pass,
             _ => RunBody::Absent,
         };
         Some(Self { layer, pg, block, count, stamp, body })

@@ -94,6 +94,7 @@ impl Store {
             let kind = match dirty.content {
                 Content::Inline { .. } | Content::Direct { .. } => EntryKind::Data,
                 Content::Zero => EntryKind::Zero,
+                Content::Pass => EntryKind::Pass,
                 Content::Absent => continue,
             };
             let info = info(row.layer, block, dirty.stamp, kind);
@@ -115,8 +116,11 @@ impl Store {
                     continue;
                 }
                 let found = entry.found(bit);
-                let kind =
-                    if found.place == Place::Zero { EntryKind::Zero } else { EntryKind::Data };
+                let kind = match found.place {
+                    Place::Zero => EntryKind::Zero,
+                    Place::Pass => EntryKind::Pass,
+                    Place::Cell(_) | Place::Absent => EntryKind::Data,
+                };
                 let info = info(row.layer, block, found.stamp, kind);
                 list.insert((row.layer, block), info, |_, _| {});
             }

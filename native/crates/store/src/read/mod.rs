@@ -9,6 +9,7 @@
 
 mod failed_cells;
 mod list;
+mod resolve;
 
 use std::collections::BTreeMap;
 
@@ -52,8 +53,6 @@ pub(crate) enum ReadMode {
     Description,
     /// Like `Versioned`, but no cell is read, and such blocks are returned as lost.
     Checksums,
-    /// Only whether each block holds data, which needs no disk I/O.
-    Allocation,
     /// Verifies one block and, if it is corrupt, replaces it with this token's entry in
     /// `Reads::repairs`.
     Repair,
@@ -227,11 +226,7 @@ impl Store {
             return self.done(request.token, Err(StoreError::NoLayer));
         };
         let pg = tables.pg_number(request.pg);
-        if request.mode == ReadMode::Allocation {
-            let has_data = |block| pg.is_some_and(|pg| self.has_data(BlockAt { pg, layer, block }));
-            let run = (request.block..request.block + request.blocks).map(has_data).collect();
-            return self.done(request.token, Ok(StoreReply::Allocation(run)));
-        }
+
         let count = request.blocks as usize;
         let mut read = Read {
             request,
@@ -254,15 +249,6 @@ impl Store {
         self.fetch(read);
     }
 
-    /// Returns false if [`Self::look_up`] would find the block absent or zero.
-    fn has_data(&self, at: BlockAt) -> bool {
-        match self.state.newest(at) {
-            Newest::Dirty(block) => !matches!(block.content, Content::Zero | Content::Absent),
-            Newest::Indexed(found) => !matches!(found.place, Place::Zero | Place::Absent),
-            Newest::Nothing => false,
-        }
-    }
-
     fn look_up(&mut self, at: BlockAt) -> (Stamp, Fetch) {
         let (stamp, cell, crc) = match self.state.newest(at) {
             Newest::Dirty(block) => match &block.content {
@@ -272,11 +258,13 @@ impl Store {
                 }
                 Content::Direct { cell, crc } => (block.stamp, *cell, Some(*crc)),
                 Content::Zero => return (block.stamp, Fetch::State(BlockState::Zero)),
+                Content::Pass => return (block.stamp, Fetch::State(BlockState::Pass)),
                 Content::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
             },
             Newest::Indexed(found) => match found.place {
                 Place::Cell(cell) => (found.stamp, cell, None),
                 Place::Zero => return (found.stamp, Fetch::State(BlockState::Zero)),
+                Place::Pass => return (found.stamp, Fetch::State(BlockState::Pass)),
                 Place::Absent => return (Stamp::default(), Fetch::State(BlockState::Absent)),
             },
             Newest::Nothing => return (Stamp::default(), Fetch::State(BlockState::Absent)),
@@ -385,7 +373,7 @@ impl Store {
                 let reply = build_reply(read);
                 self.done(reply.0, Ok(reply.1));
             }
-            ReadMode::Allocation => unreachable!("an allocation lookup reads no cells"),
+
             ReadMode::Content | ReadMode::Versioned => {
                 self.count_bad(&read, block);
                 self.done(read.request.token, Err(StoreError::BadBlock { block }));
@@ -478,7 +466,8 @@ fn build_reply(read: Read) -> (u64, StoreReply) {
         let versioned = read.stamps.into_iter().zip(states);
         StoreReply::Versioned(versioned.map(|(s, state)| (s.version, s.epoch, state)).collect())
     } else {
-        StoreReply::Blocks(states.collect())
+        let content = |state| if state == BlockState::Pass { BlockState::Absent } else { state };
+        StoreReply::Blocks(states.map(content).collect())
     };
     (read.request.token, reply)
 }

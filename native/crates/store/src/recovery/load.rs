@@ -99,6 +99,7 @@ pub(super) async fn load_pages(
         dirty: Dirty::default(),
         unsettled: Unsettled::default(),
         layer_blocks: Default::default(),
+        overlays: Default::default(),
     };
     Ok(Replay::new(state, root.data))
 }

@@ -203,7 +203,7 @@ impl Replay {
                     let reserves = !matches!(place, Place::Cell(_));
                     self.state.dirty.set_reserves(key, bit, reserves);
                 }
-                Content::Zero | Content::Absent => {}
+                Content::Zero | Content::Pass | Content::Absent => {}
             }
         }
         Ok(())
@@ -220,6 +220,7 @@ fn content(run: &Run, inline: &Bytes, i: usize) -> Content {
         }
         RunBody::Direct { cell, crcs } => Content::Direct { cell: cell + i as u64, crc: crcs[i] },
         RunBody::Zero => Content::Zero,
+        RunBody::Pass => Content::Pass,
         RunBody::Absent => Content::Absent,
     }
 }

@@ -24,6 +24,7 @@ pub enum Content {
     Inline { data: Bytes, crc: u32 },
     Direct { cell: u64, crc: u32 },
     Zero,
+    Pass,
     Absent,
 }
 

@@ -5,6 +5,7 @@
 mod crc_overlay;
 pub mod crc_table;
 pub mod dirty;
+mod overlays;
 pub mod tables;
 pub mod unsettled;
 
@@ -16,6 +17,7 @@ use crate::index::{ChunkKey, Entry, Index, IndexedBlock, Place, Stamp};
 use crate::space::Space;
 use crate::state::crc_table::CrcTable;
 use crate::state::dirty::{Content, Dirty, DirtyBlock, DirtyKey};
+use crate::state::overlays::Overlays;
 use crate::state::tables::Tables;
 use crate::state::unsettled::Unsettled;
 
@@ -29,6 +31,7 @@ pub struct State {
     pub space: Space,
     pub dirty: Dirty,
     pub unsettled: Unsettled,
+    pub overlays: Overlays,
     /// Number of data cells in the index, per local layer number.
     pub layer_blocks: BTreeMap<u32, u64>,
 }
@@ -127,6 +130,7 @@ impl State {
             self.unsettled.insert(volume, at.pg, version, at.layer, at.block);
         }
         self.tables.raise_newest(volume, at.pg, version);
+        self.overlays.insert(volume, at.key());
         old
     }
 
@@ -152,8 +156,16 @@ impl State {
         self.set_entry(pg, &Entry::new(key));
     }
 
+    /// Removes a chunk of a deleted layer or a dropped PG from the map of overlays.
+    pub fn forget_overlay(&mut self, key: DirtyKey) {
+        if let Some(row) = self.tables.layer(key.chunk.layer) {
+            self.overlays.remove(row.volume, key);
+        }
+    }
+
     /// Drops the dirty blocks of deleted layers and dropped PGs.
     pub fn drop_dirty(&mut self, dead: Vec<DirtyKey>) {
+        dead.iter().for_each(|key| self.forget_overlay(*key));
         for (key, bit, block) in self.dirty.drain(dead) {
             if let Content::Direct { cell, .. } = block.content {
                 self.space.release(cell);

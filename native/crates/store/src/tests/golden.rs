@@ -61,6 +61,7 @@ fn data_records() -> Vec<DataRecord> {
         run(64, 3, RunBody::Direct { cell: 0xff_0000_0001, crcs: vec![1, 2, 3] }),
         run(100, 256, RunBody::Zero),
         run(1 << 36, 1, RunBody::Absent),
+        run(400, 7, RunBody::Pass),
         DataRecord::Volume { volume: VolumeId(12), epoch: HeadEpoch(13) },
         DataRecord::Pg { local: 4, pg: PgId::new(1, 2), epoch: PgEpoch(3) },
         DataRecord::Watermark { volume: VolumeId(12), pg: 4, watermark: Version::new(7, 98) },

@@ -78,11 +78,14 @@ impl PendingRead {
                 BlockState::Absent => None,
                 BlockState::Zero => Some(Value::Zero),
                 BlockState::Data { data, .. } => Some(Value::Data(seed_of(&data))),
-                BlockState::Lost { .. } => panic!("a read never returns `Lost`"),
+                BlockState::Lost { .. } | BlockState::Pass => panic!("a read returned {state:?}"),
             };
             let key = (self.layer, block);
             let mut then = moments.iter().map(|m| m.blocks.get(&key).map(|(_, h)| h.value));
-            assert!(then.any(|value| value == now), "{key:?} was never {now:?}");
+            assert!(
+                then.any(|value| value.filter(|value| *value != Value::Pass) == now),
+                "{key:?} was never {now:?}"
+            );
         }
     }
 }

@@ -131,7 +131,10 @@ impl Store {
         let max_pages = assign.zero_chunks().div_ceil(CHUNKS_PER_PAGE);
         let by_head = max_pages > 0 && !assign.forced;
         let (growth, share) = if by_head { (GROWTH_CELLS / 2, 31) } else { (0, WATERMARKS_SHARE) };
-        let pages_share = if by_head { ZEROS_SHARE } else { ZERO_COPIES_SHARE };
+        // `Pass` may have to undo zeros that were refused at their own limit.
+        let is_pass = assign.runs.iter().any(|run| matches!(run.body, PendingBody::Pass { .. }));
+        let growth = if is_pass && by_head { GROWTH_CELLS * 3 / 4 } else { growth };
+        let pages_share = if by_head && !is_pass { ZEROS_SHARE } else { ZERO_COPIES_SHARE };
         let full = max_pages > 0 && self.zeros_fill_index(pages_share);
         let free = if full { 0 } else { self.cells_left(growth) };
         let need = if max_pages <= free { max_pages } else { self.growth_of_zeros(assign) };

@@ -151,6 +151,7 @@ impl Store {
                 RunBody::Direct { cell, crcs: crcs[range].to_vec() }
             }
             PendingBody::Zero { .. } => RunBody::Zero,
+            PendingBody::Pass { .. } => RunBody::Pass,
             PendingBody::Absent { .. } => RunBody::Absent,
             PendingBody::Clear { .. } => unreachable!("`apply_clear` resolves a clear"),
         };
@@ -278,6 +279,7 @@ impl Store {
         }
         let local = tables.next_layer();
         tables.set_layer(local, LayerRow { layer, volume, deleted: false, forget: false });
+        self.state.overlays.add_layer(volume, local);
         draft.push(&DataRecord::NewLayer { local, layer, volume });
         Ok(())
     }
@@ -326,6 +328,7 @@ impl PendingRun {
                 Content::Direct { cell: cell + i as u64, crc: crcs[i] }
             }
             PendingBody::Zero { .. } => Content::Zero,
+            PendingBody::Pass { .. } => Content::Pass,
             PendingBody::Absent { .. } => Content::Absent,
             PendingBody::Clear { .. } => unreachable!("`apply_clear` resolves a clear"),
         }

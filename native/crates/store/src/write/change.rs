@@ -77,6 +77,9 @@ pub enum PendingBody {
     Zero {
         blocks: u32,
     },
+    Pass {
+        blocks: u32,
+    },
     Absent {
         blocks: u32,
     },
@@ -87,10 +90,16 @@ pub enum PendingBody {
 }
 
 impl PendingRun {
+    /// Returns whether the run creates index entries without cells.
+    pub fn is_marker(&self) -> bool {
+        matches!(self.body, PendingBody::Zero { .. } | PendingBody::Pass { .. })
+    }
+
     pub fn blocks(&self) -> u64 {
         match &self.body {
             PendingBody::Data { crcs, .. } | PendingBody::Direct { crcs, .. } => crcs.len() as u64,
             PendingBody::Zero { blocks }
+            | PendingBody::Pass { blocks }
             | PendingBody::Absent { blocks }
             | PendingBody::Clear { blocks } => u64::from(*blocks),
         }
@@ -115,7 +124,7 @@ impl Assign {
 
     /// Returns an upper bound of the number of chunks that receive zeros.
     pub fn zero_chunks(&self) -> u64 {
-        let zeros = self.runs.iter().filter(|r| matches!(r.body, PendingBody::Zero { .. }));
+        let zeros = self.runs.iter().filter(|run| run.is_marker());
         zeros.map(|r| (r.block + r.blocks() - 1) / CHUNK - r.block / CHUNK + 1).sum()
     }
 
@@ -182,7 +191,7 @@ pub fn prepare(op: StoreOp) -> Option<Result<Change, StoreError>> {
         | StoreOp::ReadVersioned { .. }
         | StoreOp::Describe { .. }
         | StoreOp::Checksums { .. }
-        | StoreOp::Allocation { .. }
+        | StoreOp::Resolve { .. }
         | StoreOp::Repair { .. }
         | StoreOp::Unsettled { .. }
         | StoreOp::Changed { .. }
@@ -203,6 +212,7 @@ fn write_run(
     let body = match body {
         Body::Zero { blocks } => PendingBody::Zero { blocks },
         Body::Clear { blocks } => PendingBody::Clear { blocks },
+        Body::Pass { blocks } => PendingBody::Pass { blocks },
         Body::Lost { crc } => lost_body(layer, block, crc),
         Body::Data { data, crcs, encoding } => {
             if encoding != Encoding::PLAIN || data.len() != crcs.len() * BLOCK_BYTES {
@@ -229,6 +239,7 @@ fn copy_run(layer: LayerId, item: CopyItem) -> Result<PendingRun, StoreError> {
     let body = match item.state {
         BlockState::Absent => PendingBody::Absent { blocks: 1 },
         BlockState::Zero => PendingBody::Zero { blocks: 1 },
+        BlockState::Pass => PendingBody::Pass { blocks: 1 },
         BlockState::Data { data, crc } => {
             if data.len() != BLOCK_BYTES {
                 return Err(StoreError::Unsupported);

@@ -64,7 +64,7 @@ impl Store {
         let Some(layer) = self.state.tables.live_layer(assign.layer) else { return 0 };
         let pg = self.state.tables.pg_number(assign.pg);
         let mut chunks = 0;
-        for run in assign.runs.iter().filter(|r| matches!(r.body, PendingBody::Zero { .. })) {
+        for run in assign.runs.iter().filter(|run| run.is_marker()) {
             let mut last = None;
             for block in run.block..run.block + run.blocks() {
                 let chunk = block / CHUNK;

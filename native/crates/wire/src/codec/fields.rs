@@ -32,6 +32,8 @@ pub const DATA: u8 = 2;
 pub const CLEAR: u8 = 3;
 /// A lost block, which no reachable replica can read. Only its checksum follows.
 pub const LOST: u8 = 4;
+/// A block that reads as the layer below.
+pub const PASS: u8 = 5;
 
 /// Appends the shared fields of replication messages.
 pub trait PutFields: Put {
@@ -81,6 +83,7 @@ pub trait PutFields: Put {
         self.put_u8(match entry.kind {
             EntryKind::Absent => ABSENT,
             EntryKind::Zero => ZERO,
+            EntryKind::Pass => PASS,
             EntryKind::Data => DATA,
         });
     }
@@ -97,6 +100,7 @@ pub trait PutFields: Put {
         match state {
             BlockState::Absent => self.put_u8(ABSENT),
             BlockState::Zero => self.put_u8(ZERO),
+            BlockState::Pass => self.put_u8(PASS),
             BlockState::Data { crc, .. } => {
                 self.put_u8(DATA);
                 self.put_encoding(Encoding::PLAIN);
@@ -191,6 +195,7 @@ impl Reader<'_> {
             kind: match self.u8()? {
                 ABSENT => EntryKind::Absent,
                 ZERO => EntryKind::Zero,
+                PASS => EntryKind::Pass,
                 DATA => EntryKind::Data,
                 value => return Err(Malformed::Value { field: "kind", value: value.into() }),
             },
@@ -211,6 +216,7 @@ impl Reader<'_> {
         match self.u8()? {
             ABSENT => Ok(BlockState::Absent),
             ZERO => Ok(BlockState::Zero),
+            PASS => Ok(BlockState::Pass),
             DATA => {
                 self.plain_encoding()?;
                 let crc = self.u32()?;

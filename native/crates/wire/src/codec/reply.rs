@@ -7,7 +7,7 @@ use shoal_types::message::{ChunkDigest, CopyBlock};
 use shoal_types::{BlockState, HeadEpoch, MapEpoch, PgEpoch, Refusal, Reply, Version, VolumeId};
 
 use super::fields::{COPY_ENTRY_BYTES, ENTRY_BYTES, PutFields, VERSION_BYTES};
-use super::{Blocks, CodecError};
+use super::{Blocks, CodecError, chain};
 use crate::cursor::{Malformed, Put, Reader};
 use crate::frame::Kind;
 
@@ -26,6 +26,7 @@ mod number {
     pub const PONG: u8 = 11;
     pub const REFUSED: u8 = 12;
     pub const EXTENTS: u8 = 13;
+    pub const CHAIN_BLOCKS: u8 = 17;
     pub const ALLOCATION: u8 = 14;
     pub const COMPARED: u8 = 15;
     pub const DIGEST: u8 = 16;
@@ -43,6 +44,7 @@ mod refusal {
     pub const FENCED: u8 = 9;
     pub const BAD_BLOCK: u8 = 10;
     pub const NOT_FOUND: u8 = 11;
+    pub const STALE_CHAIN: u8 = 12;
 }
 
 /// Passes a reply's block data to `push`, in the order that the meta section lists the blocks.
@@ -56,6 +58,7 @@ pub fn payload(reply: &Reply, mut push: impl FnMut(&Bytes)) {
     match reply {
         Reply::Blocks { blocks } => blocks.iter().for_each(state),
         Reply::Entry { state: block } => state(block),
+        Reply::ChainBlocks { blocks } => blocks.iter().for_each(|(_, block)| state(block)),
         Reply::CopyBlocks { blocks } => blocks.iter().for_each(|block| state(&block.state)),
         _ => (),
     }
@@ -78,10 +81,18 @@ pub fn encode(out: &mut Vec<u8>, reply: &Reply) {
             out.put_u8(number::ENTRY);
             out.put_state(state);
         }
-        Reply::Allocation { has_data } => {
+        Reply::ChainBlocks { blocks } => {
+            out.put_u8(number::CHAIN_BLOCKS);
+            out.put_count(blocks.len());
+            for (layer, state) in blocks {
+                out.put_u64(layer.0);
+                out.put_state(state);
+            }
+        }
+        Reply::Allocation { blocks } => {
             out.put_u8(number::ALLOCATION);
-            out.put_count(has_data.len());
-            has_data.iter().for_each(|flag| out.put_u8((*flag).into()));
+            out.put_count(blocks.len());
+            blocks.iter().for_each(|presence| chain::encode_presence(out, *presence));
         }
         Reply::Confirmed => out.put_u8(number::CONFIRMED),
         Reply::Settled => out.put_u8(number::SETTLED),
@@ -187,6 +198,7 @@ fn encode_refusal(out: &mut Vec<u8>, refusal: &Refusal) {
         Refusal::Fenced => (refusal::FENCED, 0),
         Refusal::BadBlock => (refusal::BAD_BLOCK, 0),
         Refusal::NotFound => (refusal::NOT_FOUND, 0),
+        Refusal::StaleChain => (refusal::STALE_CHAIN, 0),
     };
     out.put_u8(number);
     out.put_u32(epoch);
@@ -200,6 +212,11 @@ pub fn decode(meta: &[u8], payload: &Bytes) -> Result<Reply, CodecError> {
             let count = block_count(&mut reader, 1)?;
             let blocks = collect(count, || reader.state(&mut data))?;
             Reply::Blocks { blocks }
+        }
+        number::CHAIN_BLOCKS => {
+            let count = block_count(&mut reader, 8 + 1)?;
+            let blocks = collect(count, || Ok((reader.layer()?, reader.state(&mut data)?)))?;
+            Reply::ChainBlocks { blocks }
         }
         number::ENTRY => Reply::Entry { state: reader.state(&mut data)? },
         number::COPY_BLOCKS => {
@@ -256,7 +273,7 @@ fn decode_plain(number: u8, r: &mut Reader<'_>) -> Result<Reply, CodecError> {
             marks: r.list("marks", 32, |r| Ok((r.volume()?, r.version()?, r.version()?)))?,
         },
         number::ALLOCATION => {
-            Reply::Allocation { has_data: r.list("blocks", 1, |r| r.flag("has data"))? }
+            Reply::Allocation { blocks: r.list("blocks", 1, chain::decode_presence)? }
         }
         number::DIGEST => Reply::Digest(ChunkDigest { newest: r.version()?, content: r.u64()? }),
         number::COMPARED => Reply::Compared {
@@ -297,6 +314,7 @@ fn decode_refusal(r: &mut Reader<'_>) -> Result<Refusal, CodecError> {
         refusal::FENCED => Refusal::Fenced,
         refusal::BAD_BLOCK => Refusal::BadBlock,
         refusal::NOT_FOUND => Refusal::NotFound,
+        refusal::STALE_CHAIN => Refusal::StaleChain,
         value => return Err(Malformed::Value { field: "refusal", value: value.into() }.into()),
     };
     if epoch != 0 {

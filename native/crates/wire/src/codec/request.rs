@@ -4,10 +4,10 @@
 use bytes::Bytes;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
 use shoal_types::message::{ChunkDigest, WriteRequest};
-use shoal_types::{BLOCK_BYTES, Body, DiskId, Request};
+use shoal_types::{BLOCK_BYTES, Body, ChainEpoch, DiskId, Request};
 
-use super::fields::{CLEAR, DATA, LOST, PG_BYTES, PutFields, VERSION_BYTES, ZERO};
-use super::{Blocks, CodecError};
+use super::fields::{CLEAR, DATA, LOST, PASS, PG_BYTES, PutFields, VERSION_BYTES, ZERO};
+use super::{Blocks, CodecError, chain};
 use crate::cursor::{Malformed, Put, Reader};
 use crate::frame::Kind;
 
@@ -26,7 +26,7 @@ mod number {
     pub const PING: u8 = 11;
     pub const COPY_RECENT: u8 = 12;
     pub const EXTENTS: u8 = 13;
-    pub const ALLOCATION: u8 = 14;
+    pub const CHAIN: u8 = 14;
     pub const COMPARE: u8 = 15;
     pub const DIGEST: u8 = 16;
 }
@@ -46,10 +46,8 @@ pub fn payload(request: &Request) -> Option<&Bytes> {
 pub fn encode(out: &mut Vec<u8>, request: &Request) {
     match request {
         Request::Write(write) => encode_write(out, write),
-        Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch }
-        | Request::Allocation { volume, pg, layer, block, blocks, head_epoch, pg_epoch } => {
-            let is_read = matches!(request, Request::Read { .. });
-            out.put_u8(if is_read { number::READ } else { number::ALLOCATION });
+        Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch } => {
+            out.put_u8(number::READ);
             out.put_u64(volume.0);
             out.put_pg(*pg);
             out.put_u64(layer.0);
@@ -91,6 +89,10 @@ pub fn encode(out: &mut Vec<u8>, request: &Request) {
             out.put_u64(layer.0);
             out.put_u32(head_epoch.0);
         }
+        Request::Chain(request) => {
+            out.put_u8(number::CHAIN);
+            chain::encode_request(out, request);
+        }
         Request::Ping => out.put_u8(number::PING),
         _ => encode_resync(out, request),
     }
@@ -106,10 +108,12 @@ fn encode_write(out: &mut Vec<u8>, write: &WriteRequest) {
     out.put_version(write.version);
     out.put_u32(write.pg_epoch.0);
     out.put_version(write.watermark);
+    out.put_u32(write.chain_epoch.0);
     out.put_role(write.role);
     match &write.body {
         Body::Zero { .. } => out.put_u8(ZERO),
         Body::Clear { .. } => out.put_u8(CLEAR),
+        Body::Pass { .. } => out.put_u8(PASS),
         Body::Lost { crc } => {
             out.put_u8(LOST);
             out.put_u32(*crc);
@@ -232,6 +236,7 @@ fn decode_write(r: &mut Reader<'_>, data: &mut Blocks<'_>) -> Result<WriteReques
         version: r.version()?,
         pg_epoch: r.pg_epoch()?,
         watermark: r.version()?,
+        chain_epoch: ChainEpoch(r.u32()?),
         role: r.role()?,
         body: decode_body(blocks, r, data)?,
     })
@@ -245,6 +250,7 @@ fn decode_body(
     match reader.u8()? {
         ZERO => Ok(Body::Zero { blocks }),
         CLEAR => Ok(Body::Clear { blocks }),
+        PASS => Ok(Body::Pass { blocks }),
         LOST if blocks == 1 => Ok(Body::Lost { crc: reader.u32()? }),
         DATA => {
             if blocks > MESSAGE_BLOCKS_MAX {
@@ -267,12 +273,7 @@ fn decode_plain(number: u8, r: &mut Reader<'_>) -> Result<Request, CodecError> {
             let (head_epoch, pg_epoch) = (r.head_epoch()?, r.pg_epoch()?);
             Request::Read { volume, pg, layer, block, blocks, head_epoch, pg_epoch }
         }
-        number::ALLOCATION => {
-            let (volume, pg, layer) = (r.volume()?, r.pg()?, r.layer()?);
-            let (block, blocks) = r.run(MESSAGE_BLOCKS_MAX)?;
-            let (head_epoch, pg_epoch) = (r.head_epoch()?, r.pg_epoch()?);
-            Request::Allocation { volume, pg, layer, block, blocks, head_epoch, pg_epoch }
-        }
+        number::CHAIN => Request::Chain(chain::decode_request(r)?),
         number::EXTENTS => Request::Extents {
             volume: r.volume()?,
             pg: r.pg()?,

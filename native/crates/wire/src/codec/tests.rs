@@ -1,6 +1,7 @@
 //! Round-trip and fuzz tests of the message codec, and the random messages that other tests share.
 
 use bytes::Bytes;
+use shoal_types::chain::{Access, ChainQuery, ChainRequest};
 use shoal_types::message::{
     ChunkDigest, CopyBlock, CopyEntry, Encoding, EntryInfo, EntryKind, WriteRequest,
 };
@@ -50,19 +51,20 @@ fn list<T>(rng: &mut SeededRng, mut entry: impl FnMut(&mut SeededRng) -> T) -> V
 }
 
 fn entry(rng: &mut SeededRng) -> EntryInfo {
-    let kinds = [EntryKind::Data, EntryKind::Zero, EntryKind::Absent];
+    let kinds = [EntryKind::Data, EntryKind::Zero, EntryKind::Pass, EntryKind::Absent];
     EntryInfo {
         layer: LayerId(rng.wide()),
         block: rng.wide(),
         version: version(rng),
         stamp: epoch(rng),
-        kind: kinds[rng.below(3) as usize],
+        kind: kinds[rng.below(4) as usize],
     }
 }
 
 fn state(rng: &mut SeededRng) -> BlockState {
-    match rng.below(4) {
+    match rng.below(5) {
         0 => BlockState::Absent,
+        3 => BlockState::Pass,
         1 => BlockState::Zero,
         2 => BlockState::Lost { crc: rng.next_u64() as u32 },
         _ => {
@@ -75,8 +77,9 @@ fn state(rng: &mut SeededRng) -> BlockState {
 fn write(rng: &mut SeededRng) -> WriteRequest {
     let body = if rng.one_in(2) {
         let blocks = rng.below(1 << 31) as u32 + 1;
-        match rng.below(3) {
+        match rng.below(4) {
             0 => Body::Zero { blocks },
+            2 => Body::Pass { blocks },
             1 => Body::Clear { blocks },
             _ => Body::Lost { crc: rng.next_u64() as u32 },
         }
@@ -94,6 +97,7 @@ fn write(rng: &mut SeededRng) -> WriteRequest {
         version: version(rng),
         pg_epoch: epoch(rng),
         watermark: version(rng),
+        chain_epoch: ChainEpoch(rng.wide() as u32),
         role: role(rng),
         body,
     }
@@ -140,7 +144,18 @@ pub(crate) fn request(which: u64, rng: &mut SeededRng) -> Request {
             let (blocks_per_extent, after) = (blocks, cursor(rng));
             Request::Extents { volume, pg, layer, blocks_per_extent, head_epoch, pg_epoch, after }
         }
-        12 => Request::Allocation { volume, pg, layer, block, blocks, head_epoch, pg_epoch },
+        12 => {
+            let access =
+                [Access::Head(head_epoch), Access::Snapshot(ChainEpoch(rng.wide() as u32))]
+                    [rng.below(2) as usize];
+            let layers = LayerSet::select((1..9).map(|id| (LayerId(id), id == 4 || rng.one_in(2))));
+            let query = match rng.below(3) {
+                0 => ChainQuery::Read { block, blocks },
+                1 => ChainQuery::Allocation { block, blocks },
+                _ => ChainQuery::Extents { blocks_per_extent: blocks, after: cursor(rng) },
+            };
+            Request::Chain(ChainRequest { volume, pg, pg_epoch, access, layers, query })
+        }
         13 => Request::Compare { pg, pg_epoch, after: rng.one_in(2).then_some(volume) },
         14 => Request::Digest {
             pg,
@@ -176,11 +191,12 @@ fn refusal(which: u64, rng: &mut SeededRng) -> Refusal {
         7 => Refusal::NoSpace,
         8 => Refusal::Fenced,
         9 => Refusal::BadBlock,
+        10 => Refusal::StaleChain,
         _ => Refusal::NotFound,
     }
 }
 
-pub(crate) const REPLIES: u64 = 26;
+pub(crate) const REPLIES: u64 = 28;
 
 /// Returns a reply of type `which` (below `REPLIES`) with random fields.
 pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
@@ -214,7 +230,10 @@ pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
         9 => Reply::LayerOpened,
         10 => Reply::Pong { map_epoch: MapEpoch(rng.wide()) },
         11 => Reply::Extents { extents: list(rng, SeededRng::wide), after: cursor(rng) },
-        12 => Reply::Allocation { has_data: list(rng, |rng| rng.one_in(2)) },
+        12 => {
+            let kinds = [Presence::Absent, Presence::Zero, Presence::Data];
+            Reply::Allocation { blocks: list(rng, |rng| kinds[rng.below(3) as usize]) }
+        }
         13 => Reply::Compared {
             is_current: rng.one_in(2),
             more: rng.one_in(2),
@@ -222,7 +241,8 @@ pub(crate) fn reply(which: u64, rng: &mut SeededRng) -> Reply {
             marks: list(rng, |rng| (VolumeId(rng.wide()), version(rng), version(rng))),
         },
         14 => Reply::Digest(ChunkDigest { newest: version(rng), content: rng.wide() }),
-        _ => Reply::Refused(refusal(which - 15, rng)),
+        15 => Reply::ChainBlocks { blocks: list(rng, |rng| (LayerId(rng.wide()), state(rng))) },
+        _ => Reply::Refused(refusal(which - 16, rng)),
     }
 }
 

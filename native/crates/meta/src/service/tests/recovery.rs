@@ -337,7 +337,17 @@ fn committed_state_takes_precedence_over_a_longer_log() {
 fn report_replicas(cluster: &mut TestCluster, peer: u64) {
     let (disk, store) = (DiskId(peer), Hex::from_u128(peer.into()));
     let (log_position, lost_writes, replicas) = (1, false, vec![]);
-    cluster.ok(peer, Command::ReportReplicas { disk, store, log_position, lost_writes, replicas });
+    cluster.ok(
+        peer,
+        Command::ReportReplicas {
+            disk,
+            store,
+            log_position,
+            lost_writes,
+            replicas,
+            layers: Default::default(),
+        },
+    );
 }
 
 #[test]

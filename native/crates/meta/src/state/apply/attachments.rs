@@ -16,8 +16,7 @@ impl ClusterState {
         let Command::Attach { volume: id, peer, via, read_only, queues, takeover } = command else {
             unreachable!("dispatched by variant");
         };
-        let volume = self.active(*id)?;
-        self.peer(*peer)?;
+        let volume = self.attachable(*id, *peer)?;
         let generation = match volume.attachment {
             Some(held) if held.peer == *peer => held.generation,
             Some(held) => {
@@ -28,9 +27,17 @@ impl ClusterState {
         };
         let (via, read_only, queues) = (*via, *read_only, *queues);
         let volume = self.volume_mut(*id);
-        volume.generation = generation;
+        (volume.generation, volume.job) = (generation, None);
+        let read_only = read_only || volume.reader.is_some();
         volume.attachment = Some(Attachment { peer: *peer, generation, via, read_only, queues });
         Ok(Applied::Attached { generation })
+    }
+
+    fn attachable(&self, id: VolumeId, peer: PeerId) -> Result<&Volume, Rejection> {
+        let volume = self.active(id)?;
+        self.peer(peer)?;
+        let foreign = Rejection::Invalid { what: Kind::Attachment, fault: Fault::State };
+        if volume.reader.is_none_or(|reader| reader == peer) { Ok(volume) } else { Err(foreign) }
     }
 
     /// Fences the attachment `held` and returns the next generation. Its exports are deleted. Its
@@ -76,6 +83,11 @@ impl ClusterState {
         let volume = self.volume_mut(id);
         volume.attachment = None;
         volume.generation += 1;
+        if volume.reader.is_some() {
+            self.volumes.remove(&id);
+            self.clear_read_mode(id);
+        }
+        self.update_job(id);
     }
 
     /// Attaches the volume if necessary. Creating an identical export again returns the existing
@@ -87,8 +99,7 @@ impl ClusterState {
         kind: ExportKind,
         path: &str,
     ) -> Outcome {
-        let volume = self.active(id)?;
-        self.peer(peer)?;
+        let volume = self.attachable(id, peer)?;
         check_text(Kind::Export, path)?;
         if path.is_empty() {
             return Err(Rejection::Invalid { what: Kind::Export, fault: Fault::Text });
@@ -116,6 +127,7 @@ impl ClusterState {
     fn attach_for_export(&mut self, id: VolumeId, peer: PeerId) -> u64 {
         let volume = self.volume_mut(id);
         if volume.attachment.is_none() {
+            volume.job = None;
             volume.generation += 1;
             let generation = volume.generation;
             let (via, read_only, queues) = (Via::Export, false, 0);

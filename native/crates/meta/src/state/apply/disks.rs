@@ -175,22 +175,15 @@ impl ClusterState {
         for volume in self.volumes.values_mut() {
             let table = self.tables.get(&volume.policy);
             let is_member = table.is_some_and(|t| t.records().any(|r| r.member(id).is_some()));
-            if let VolumeState::Deleting { purge } = &mut volume.state
-                && is_member
-            {
-                purge.insert(id);
-            }
+            volume.update_purges(|purge| purge.extend(is_member.then_some(id)));
         }
     }
 
     /// Stops waiting for a removed disk to purge deleted volumes.
     fn forget_purges_of(&mut self, id: DiskId) {
-        self.volumes.retain(|_, volume| match &mut volume.state {
-            VolumeState::Active => true,
-            VolumeState::Deleting { purge } => {
-                purge.remove(&id);
-                !purge.is_empty()
-            }
+        self.volumes.retain(|_, volume| {
+            volume.update_purges(|purge| _ = purge.remove(&id));
+            !matches!(&volume.state, VolumeState::Deleting { purge } if purge.is_empty())
         });
     }
 

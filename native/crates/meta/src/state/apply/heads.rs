@@ -6,8 +6,8 @@ use shoal_types::{HeadEpoch, PeerId, VolumeId, mutant};
 use crate::hex::ProcessNonce;
 use crate::state::limits::LEASE_MS_MAX;
 use crate::state::{
-    Applied, Attachment, ClusterState, Command, Fault, HeadOwner, Kind, Outcome, ReadMode,
-    Rejection, Severity, TakeBasis, Volume,
+    Applied, ClusterState, Command, Fault, HeadOwner, Kind, Outcome, ReadMode, Rejection, Severity,
+    TakeBasis, Volume,
 };
 
 impl ClusterState {
@@ -20,8 +20,7 @@ impl ClusterState {
         };
         self.check_inventory_closed()?;
         let volume = self.active(*id)?;
-        let held = |a: &Attachment| a.peer == *peer && a.generation == *generation;
-        let held = volume.attachment.as_ref().is_some_and(held);
+        let held = volume.holder() == Some(*peer) && volume.generation == *generation;
         mutant!(GenerationUnchecked => let held = true);
         if !held {
             return Err(Rejection::NotAttached { volume: *id, generation: volume.generation });
@@ -39,6 +38,7 @@ impl ClusterState {
         head.owner = Some(owner);
         let head_epoch = head.epoch;
         self.fix_read_mode(*id);
+        self.abort_for_new_head(*id);
         if let Some(old) = fenced {
             let message =
                 format!("head of {name} moved from peer {} to peer {}", old.peer.0, peer.0);

@@ -20,7 +20,7 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn request_scrub(&mut self, volume: VolumeId) -> Outcome {
-        let name = &self.active(volume)?.name;
+        let name = &self.writable(volume)?.name;
         let message = format!("a scrub of every replica of volume {name} was requested");
         self.push_event(Severity::Info, "scrub_asked", message, format!("volume:{}", volume.0));
         let id = self.counters.event;
@@ -93,7 +93,7 @@ impl ClusterState {
         ranges: &[BlockRange],
         change: impl FnOnce(&mut Damage),
     ) -> Outcome {
-        let blocks = self.active(volume)?.size_bytes / VOLUME_ALIGN_BYTES;
+        let blocks = self.writable(volume)?.size_bytes / VOLUME_ALIGN_BYTES;
         let is_valid = ranges.iter().all(|range| range.count > 0 && range.end() <= blocks)
             && ranges.is_sorted_by(|one, next| one.end() <= next.first);
         if !is_valid {

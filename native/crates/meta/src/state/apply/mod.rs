@@ -13,6 +13,7 @@ mod peers;
 mod placement;
 mod policies;
 mod recovery;
+mod snapshots;
 mod table;
 mod tokens;
 mod volumes;
@@ -135,6 +136,9 @@ impl ClusterState {
         self.map_epoch = self.map_epoch.next();
         if touched.iter().any(|t| !matches!(t, Touched::Pg(_))) {
             self.topology_epoch = self.map_epoch;
+        }
+        if touched.iter().any(|t| matches!(t, Touched::Peer(_))) {
+            self.update_jobs();
         }
         self.derived.changes.record(self.map_epoch, touched);
         self.complete_scrubs();

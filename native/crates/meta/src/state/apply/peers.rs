@@ -79,6 +79,7 @@ impl ClusterState {
         self.history.remove(id, key);
         self.maintenance.forget_peer(id);
         self.restored.lost_peers.remove(&id);
+        self.volumes.retain(|_, volume| volume.reader != Some(id));
         for volume in self.volumes.values_mut() {
             volume.fenced.retain(|fenced| fenced.peer != id);
         }

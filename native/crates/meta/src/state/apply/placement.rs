@@ -206,7 +206,11 @@ impl ClusterState {
         if pg_count == current {
             return Ok(Applied::Done);
         }
-        for volume in self.volumes.values().filter(|v| v.policy == id && v.is_active()) {
+        for volume in self
+            .volumes
+            .values()
+            .filter(|v| v.policy == id && v.reader.is_none() && !v.is_tombstone())
+        {
             self.growth.volume_pg_counts.entry(volume.id).or_insert(current);
         }
         self.tables.get_mut(&id).expect("a policy has a table").grow(pg_count);

@@ -10,8 +10,8 @@ use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
 use super::disks::SAME_LOG_CELLS;
 use crate::hex::StoreUuid;
 use crate::state::{
-    Applied, ClusterState, DiskReport, Fault, Kind, MemberState, Outcome, Rejection, Severity,
-    Touched, check_text,
+    Applied, ClusterState, DiskReport, Fault, HeldLayers, Kind, MemberState, Outcome, Rejection,
+    Severity, Touched, check_text,
 };
 
 impl ClusterState {
@@ -22,11 +22,11 @@ impl ClusterState {
     /// that the disk was reformatted.
     pub(in crate::state) fn report_replicas(
         &mut self,
-        id: DiskId,
-        store: StoreUuid,
+        (id, store): (DiskId, StoreUuid),
         position: u64,
         lost_writes: bool,
         replicas: &[HeldReplica],
+        layers: &HeldLayers,
     ) -> Outcome {
         let disk = self.disk(id)?;
         if disk.store != store {
@@ -44,6 +44,8 @@ impl ClusterState {
             let waiting = inventory.waiting.clone();
             self.compare_replicas(waiting);
         }
+        self.adopt_layers(layers);
+        self.history.inventory.end_adoption();
         Ok(Applied::Done)
     }
 
@@ -52,6 +54,7 @@ impl ClusterState {
         if !std::mem::take(&mut self.history.inventory.is_open) {
             return Err(Rejection::Invalid { what: Kind::Cluster, fault: Fault::State });
         }
+        self.history.inventory.end_adoption();
         let records = self.tables.values().flat_map(|table| table.records());
         self.compare_replicas(records.map(|record| record.pg).collect());
         Ok(Applied::Done)
@@ -101,11 +104,11 @@ impl ClusterState {
 
     pub(in crate::state) fn return_disk(
         &mut self,
-        id: DiskId,
-        store: StoreUuid,
+        (id, store): (DiskId, StoreUuid),
         peer: PeerId,
         path: &str,
         epochs: &[(PgId, PgEpoch)],
+        layers: &HeldLayers,
     ) -> Outcome {
         let disk = self.disk(id)?;
         let is_back = disk.peer == peer && !self.restored.missing.contains(&id);
@@ -124,6 +127,7 @@ impl ClusterState {
         check_text(Kind::Disk, path)?;
         let mut changed = self.record_installed_epochs(id, epochs);
         self.restored.missing.remove(&id);
+        self.adopt_layers(layers);
         self.move_disk(id, peer, path);
         changed.extend(self.evict_stale_members());
         self.touch_pgs(changed.into_iter());
@@ -139,6 +143,7 @@ impl ClusterState {
     fn end_restore(&mut self) {
         let in_doubt = self.pgs_in_doubt();
         self.restored = Default::default();
+        self.history.inventory.end_adoption();
         let message = "all disks have returned".to_owned();
         self.push_event(Severity::Info, "disks_returned", message, "cluster".into());
         if in_doubt > 0 {

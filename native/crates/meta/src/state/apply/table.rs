@@ -8,7 +8,7 @@ use shoal_types::{DiskId, MapEpoch, PgId, PolicyId};
 
 use crate::state::{
     Applied, ClusterState, Disk, FailureDomain, Fault, Kind, MemberState, Outcome, PG_MEMBERS_MAX,
-    PgMembers, PgOutcome, PgResult, Policy, Rejection, TableDelta, Touched, Volume, VolumeState,
+    PgMembers, PgOutcome, PgResult, Policy, Rejection, TableDelta, Touched, Volume,
 };
 
 impl ClusterState {
@@ -154,20 +154,19 @@ impl ClusterState {
         Some(PgResult { pg, outcome: PgOutcome::Changed { epoch } })
     }
 
-    /// Makes deleted volumes wait for new members too, because those may copy blocks from a source
-    /// that has not purged them yet.
+    /// Makes deleted volumes and dropped layers wait for new members too, because those may copy
+    /// blocks from a source that has not purged them yet.
     fn await_purges_by_new_members(&mut self, policy: PolicyId) {
         let table = &self.tables[&policy];
-        let deleting = |v: &Volume| v.policy == policy && !v.is_active();
+        let deleting =
+            |v: &Volume| v.policy == policy && (v.is_tombstone() || !v.tree.dropped.is_empty());
         if !self.volumes.values().any(deleting) {
             return;
         }
         let members: BTreeSet<DiskId> =
             table.records().flat_map(|r| r.members.iter().map(|m| m.disk)).collect();
         for volume in self.volumes.values_mut().filter(|v| v.policy == policy) {
-            if let VolumeState::Deleting { purge } = &mut volume.state {
-                purge.extend(members.iter().copied());
-            }
+            volume.update_purges(|purge| purge.extend(&members));
         }
     }
 }

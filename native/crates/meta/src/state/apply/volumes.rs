@@ -1,14 +1,14 @@
 //! Applies the commands that create, resize, rename and delete volumes. A deleted volume remains as
 //! a tombstone until every disk has purged it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use shoal_types::{DiskId, LayerId, LineageId, PolicyId, VolumeId};
 
 use crate::state::limits::{LABELS_MAX, VOLUME_ALIGN_BYTES, VOLUME_BYTES_MAX, VOLUMES_MAX};
 use crate::state::{
-    Applied, ClusterState, Fault, Head, Kind, Outcome, Rejection, Volume, VolumeState, check_name,
-    check_text,
+    Applied, ClusterState, Fault, Head, Kind, LayerTree, Outcome, Rejection, Volume, VolumeState,
+    check_name, check_text,
 };
 
 impl ClusterState {
@@ -51,9 +51,27 @@ impl ClusterState {
             return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::BlockSize });
         }
         let policy = self.policy(policy)?.id;
-        if self.volumes.len() >= VOLUMES_MAX {
-            return Err(Rejection::Limit { what: Kind::Volume, max: VOLUMES_MAX as u64 });
+        self.check_room_for_volumes(1)?;
+        let volume = self.add_volume(name, size_bytes, block_size, policy);
+        volume.labels.clone_from(labels);
+        Ok(Applied::Volume { volume: volume.id, lineage: volume.lineage, layer: volume.tree.top })
+    }
+
+    pub(super) fn check_room_for_volumes(&self, count: usize) -> Result<(), Rejection> {
+        match self.volumes.len() + count <= VOLUMES_MAX {
+            true => Ok(()),
+            false => Err(Rejection::Limit { what: Kind::Volume, max: VOLUMES_MAX as u64 }),
         }
+    }
+
+    /// Adds an empty volume with a new lineage. The caller has validated the arguments.
+    pub(super) fn add_volume(
+        &mut self,
+        name: &str,
+        size_bytes: u64,
+        block_size: u32,
+        policy: PolicyId,
+    ) -> &mut Volume {
         self.counters.volume += 1;
         self.counters.lineage += 1;
         self.counters.layer += 1;
@@ -66,17 +84,21 @@ impl ClusterState {
             block_size,
             policy,
             lineage,
-            layers: vec![layer],
+            tree: LayerTree::new(layer),
+            parent: None,
+            reader: None,
+            job: None,
+            sweep: None,
+            schedules: Vec::new(),
             state: VolumeState::Active,
             created_ms: self.time_ms,
             head: Head::default(),
             generation: 0,
             attachment: None,
             fenced: Vec::new(),
-            labels: labels.clone(),
+            labels: BTreeMap::new(),
         };
-        self.volumes.insert(id, volume);
-        Ok(Applied::Volume { volume: id, lineage, layer })
+        self.volumes.entry(id).or_insert(volume)
     }
 
     pub(in crate::state) fn resize_volume(
@@ -85,7 +107,7 @@ impl ClusterState {
         size_bytes: u64,
         expected: u64,
     ) -> Outcome {
-        let current = self.active(id)?.size_bytes;
+        let current = self.writable(id)?.size_bytes;
         check_size(size_bytes)?;
         if current != expected {
             return Err(Rejection::Stale { what: Kind::Volume, expected, current });
@@ -98,9 +120,10 @@ impl ClusterState {
     }
 
     pub(in crate::state) fn rename_volume(&mut self, id: VolumeId, name: &str) -> Outcome {
-        if self.active(id)?.name != name {
+        if self.writable(id)?.name != name {
             self.check_volume_name(name)?;
             name.clone_into(&mut self.volume_mut(id).name);
+            self.rename_readers(id, name);
         }
         Ok(Applied::Done)
     }
@@ -111,17 +134,10 @@ impl ClusterState {
             let (peer, generation) = (attachment.peer, attachment.generation);
             return Err(Rejection::Attached { volume: id, peer, generation });
         }
-        let table = &self.tables[&volume.policy];
-        let purge: BTreeSet<DiskId> =
-            table.records().flat_map(|r| r.members.iter().map(|m| m.disk)).collect();
-        self.growth.volume_pg_counts.remove(&id);
+        self.delete_with_snapshots(id)?;
         self.integrity.forget_volume(id);
         self.clear_read_mode(id);
-        if purge.is_empty() {
-            self.volumes.remove(&id);
-        } else {
-            self.volume_mut(id).state = VolumeState::Deleting { purge };
-        }
+
         Ok(Applied::Done)
     }
 
@@ -139,7 +155,7 @@ impl ClusterState {
     }
 }
 
-fn check_volume_labels(labels: &BTreeMap<String, String>) -> Result<(), Rejection> {
+pub(super) fn check_volume_labels(labels: &BTreeMap<String, String>) -> Result<(), Rejection> {
     if labels.len() > LABELS_MAX {
         return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Count });
     }

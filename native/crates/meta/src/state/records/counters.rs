@@ -21,10 +21,12 @@ pub struct Counters {
     pub lineage: u64,
     /// The last layer ID.
     pub layer: u64,
+    /// The last snapshot ID.
+    pub snapshot: u64,
     /// The last export ID.
     pub export: u64,
     /// The last event ID. A requested scrub takes the ID of the event that records the request.
     pub event: u64,
 }
 
-codec_struct!(Counters { peer, disk, policy, volume, lineage, layer, export, event });
+codec_struct!(Counters { peer, disk, policy, volume, lineage, layer, snapshot, export, event });

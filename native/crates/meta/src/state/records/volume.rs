@@ -3,18 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use shoal_types::{DiskId, HeadEpoch, LayerId, LineageId, PeerId, PolicyId, VolumeId};
+use shoal_engine::head::SweepTask;
+use shoal_types::{DiskId, HeadEpoch, LineageId, PeerId, PolicyId, VolumeId};
 use ts_rs::TS;
 
 use crate::codec::{codec_enum, codec_struct};
 use crate::hex::ProcessNonce;
+use crate::state::{LayerTree, Parent, Schedule, SweepProgress};
 
-/// A volume, or the tombstone of a deleted one.
+/// A volume, the tombstone of a deleted one, or the reader of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
 pub struct Volume {
     /// Assigned at creation, and never reused.
     pub id: VolumeId,
-    /// Unique among active volumes.
+    /// Unique among active volumes. A reader is named `VOLUME@SNAPSHOT`, which is unique per peer.
     pub name: String,
     /// The virtual size, a multiple of 4 KiB.
     pub size_bytes: u64,
@@ -24,8 +26,19 @@ pub struct Volume {
     pub policy: PolicyId,
     /// Hashed with an extent's index to select the extent's PG.
     pub lineage: LineageId,
-    /// The layers, oldest first. Writes go to the last one.
-    pub layers: Vec<LayerId>,
+    /// The layers and snapshots.
+    pub tree: LayerTree,
+    /// The snapshot from which a clone or a reader takes the blocks that it lacks.
+    pub parent: Option<Parent>,
+    /// Set if the record only lets this peer attach the snapshot `parent`. It has no layers, rejects
+    /// writes, and is removed when its attachment ends.
+    pub reader: Option<PeerId>,
+    /// The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers.
+    pub job: Option<PeerId>,
+    /// The last reported progress of the current merge or flatten.
+    pub sweep: Option<SweepProgress>,
+    /// The snapshot schedules, by ascending interval.
+    pub schedules: Vec<Schedule>,
     /// Whether the volume is active or being deleted.
     pub state: VolumeState,
     /// When the volume was created, in ms of cluster time.
@@ -49,6 +62,8 @@ pub struct Volume {
 pub enum VolumeState {
     /// The volume can be used.
     Active,
+    /// The volume was deleted, but clones still depend on some of its snapshots.
+    Retained,
     /// The volume is a tombstone, which is kept until its data has been purged.
     Deleting {
         /// The disks that have yet to purge it.
@@ -154,9 +169,35 @@ impl Volume {
         self.state == VolumeState::Active
     }
 
-    /// Returns the layer that receives writes.
-    pub fn top_layer(&self) -> LayerId {
-        *self.layers.last().expect("a volume has a layer from its creation")
+    /// Returns whether the volume was deleted and nothing depends on it any more.
+    pub fn is_tombstone(&self) -> bool {
+        matches!(self.state, VolumeState::Deleting { .. })
+    }
+
+    /// Changes the disks that must purge the volume, or those of each dropped layer.
+    pub(in crate::state) fn update_purges(
+        &mut self,
+        mut change: impl FnMut(&mut BTreeSet<DiskId>),
+    ) {
+        match &mut self.state {
+            VolumeState::Deleting { purge } => change(purge),
+            VolumeState::Active | VolumeState::Retained => {
+                self.tree.update_purges(|_, purge| change(purge))
+            }
+        }
+    }
+
+    /// Returns the peer that may take the head under the current generation.
+    pub fn holder(&self) -> Option<PeerId> {
+        self.attachment.map(|attachment| attachment.peer).or(self.job)
+    }
+
+    /// Returns the background task that the volume's head has to run next.
+    pub fn next_sweep(&self) -> Option<SweepTask> {
+        if self.parent.is_some_and(|parent| parent.is_flattening) {
+            return Some(SweepTask::Flatten);
+        }
+        self.tree.next_merge().map(|(upper, lower)| SweepTask::Merge { upper, lower })
     }
 }
 
@@ -167,7 +208,12 @@ codec_struct!(Volume {
     block_size,
     policy,
     lineage,
-    layers,
+    tree,
+    parent,
+    reader,
+    job,
+    sweep,
+    schedules,
     state,
     created_ms,
     head,
@@ -176,7 +222,7 @@ codec_struct!(Volume {
     fenced,
     labels,
 });
-codec_enum!(VolumeState: u8 { 1 => Active, 2 => Deleting { purge } });
+codec_enum!(VolumeState: u8 { 1 => Active, 2 => Deleting { purge }, 3 => Retained });
 codec_struct!(Head { epoch, owner });
 codec_struct!(HeadOwner { peer, process, generation });
 codec_struct!(Attachment { peer, generation, via, read_only, queues });

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_engine::insync::ReplicaState;
 use shoal_types::pg::HeldReplica;
-use shoal_types::{DiskId, PgEpoch, PgId};
+use shoal_types::{DiskId, LayerId, PgEpoch, PgId};
 
 use crate::codec::codec_struct;
 
@@ -25,6 +25,8 @@ pub struct RecoveryInventory {
     pub reports: BTreeMap<DiskId, DiskReport>,
     /// PGs whose data can only be on disks that have not reported.
     pub waiting: BTreeSet<PgId>,
+    /// The highest layer ID that the survivor knew. The lost voters may have assigned higher ones.
+    pub newest_layer: LayerId,
 }
 
 /// The report of one disk.
@@ -57,9 +59,9 @@ impl DiskReport {
 
 impl RecoveryInventory {
     /// Starts an inventory of `disks`. It is closed from the start if there are none.
-    pub fn begin(disks: impl Iterator<Item = DiskId>) -> Self {
+    pub fn begin(disks: impl Iterator<Item = DiskId>, newest_layer: LayerId) -> Self {
         let unreported: BTreeSet<DiskId> = disks.collect();
-        Self { is_open: !unreported.is_empty(), unreported, ..Self::default() }
+        Self { is_open: !unreported.is_empty(), unreported, newest_layer, ..Self::default() }
     }
 
     /// Returns what `disk` has reported about its replica of `pg`.
@@ -68,6 +70,13 @@ impl RecoveryInventory {
             return ReplicaState::Unreported;
         }
         self.reports.get(&disk).map_or(ReplicaState::Invalid, |report| report.replica_state(pg))
+    }
+
+    /// Forgets the survivor's newest layer if no disk is left that could report a newer one.
+    pub fn end_adoption(&mut self) {
+        if !self.is_open && self.unreported.is_empty() {
+            self.newest_layer = LayerId::default();
+        }
     }
 
     /// Stops waiting for a disk that the operator removed.
@@ -89,4 +98,4 @@ impl RecoveryInventory {
 }
 
 codec_struct!(DiskReport { is_reset, replicas });
-codec_struct!(RecoveryInventory { is_open, unreported, reports, waiting });
+codec_struct!(RecoveryInventory { is_open, unreported, reports, waiting, newest_layer });

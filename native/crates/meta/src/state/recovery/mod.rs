@@ -10,7 +10,7 @@ pub(super) mod inventory;
 pub(super) mod restore;
 
 use shoal_engine::insync::RECOVERY_JUMP;
-use shoal_types::{HeadEpoch, MapEpoch, PeerId, mutant};
+use shoal_types::{HeadEpoch, LayerId, MapEpoch, PeerId, mutant};
 
 use crate::hex::PublicKey;
 use crate::state::{
@@ -44,11 +44,12 @@ impl ClusterState {
         self.index += JUMP;
         self.time_ms = self.time_ms.max(time_ms);
         self.history.branch = Branch::new(self.time_ms, survivor);
+        let newest_layer = self.newest_known_layer();
         // A restore from disks needs no inventory, because each disk reports its epochs when it
         // returns.
         self.history.inventory = match self.restored.missing.is_empty() {
-            true => RecoveryInventory::begin(self.disks.keys().copied()),
-            false => RecoveryInventory::default(),
+            true => RecoveryInventory::begin(self.disks.keys().copied(), newest_layer),
+            false => RecoveryInventory { newest_layer, ..Default::default() },
         };
         self.map_epoch = MapEpoch(self.map_epoch.0 + JUMP);
         self.topology_epoch = self.map_epoch;
@@ -61,6 +62,10 @@ impl ClusterState {
         if skip_ids {
             self.jump_ids();
         }
+        for group in self.snapshot_groups.keys().copied().collect::<Vec<_>>() {
+            self.abort_group(group);
+        }
+        self.update_jobs();
         self.jump_epochs();
         let name = &self.peers[&survivor].name;
         let message = format!(
@@ -73,12 +78,20 @@ impl ClusterState {
         self
     }
 
+    /// Returns the highest layer ID up to which this state is complete. An unfinished recovery has
+    /// already skipped IDs.
+    fn newest_known_layer(&self) -> LayerId {
+        let unfinished = self.history.inventory.newest_layer;
+        if unfinished == LayerId::default() { LayerId(self.counters.layer) } else { unfinished }
+    }
+
     fn jump_ids(&mut self) {
         let ids = &mut self.counters;
         let wide =
             [&mut ids.peer, &mut ids.disk, &mut ids.volume, &mut ids.lineage, &mut ids.layer];
         wide.into_iter().for_each(|id| *id += JUMP);
         ids.export += JUMP;
+        ids.snapshot += JUMP;
         ids.policy = ids.policy.checked_add(EPOCH_JUMP).expect("policy ids exhausted");
     }
 
@@ -88,6 +101,8 @@ impl ClusterState {
         }
         for volume in self.volumes.values_mut() {
             volume.generation += u64::from(EPOCH_JUMP);
+            volume.tree.epoch.0 =
+                volume.tree.epoch.0.checked_add(EPOCH_JUMP).expect("epochs exhausted");
             let jumped = volume.head.epoch.0.checked_add(EPOCH_JUMP);
             volume.head.epoch = HeadEpoch(jumped.expect("epochs exhausted"));
             if let Some(attachment) = &mut volume.attachment {

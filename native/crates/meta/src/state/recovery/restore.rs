@@ -106,6 +106,7 @@ impl ClusterState {
         if let Some(other) = self.peers.values().find(taken) {
             return Err(Rejection::Exists { what: Kind::Peer, id: other.id.0 });
         }
+        self.history.inventory.newest_layer = self.newest_known_layer();
         // Other peers may have joined after the state was saved, so their IDs must be skipped
         // first.
         self.jump_ids();
@@ -135,6 +136,8 @@ impl ClusterState {
     fn end_all_attachments(&mut self) {
         self.exports.clear();
         self.tokens.clear();
+        self.volumes.retain(|_, volume| volume.reader.is_none());
+        self.leases.confirmed.clear();
         for volume in self.volumes.values_mut() {
             volume.attachment = None;
             volume.fenced.clear();

@@ -192,7 +192,7 @@ fn in_sync_members_watch_the_lost_blocks() {
     for disk in (1..=4).map(DiskId) {
         for (pg, layer, block) in local::lost_blocks_on(&cluster.state, disk) {
             assert!(cluster.state.pg(pg).unwrap().is_in_sync(disk));
-            assert_eq!(layer, cluster.state.volumes()[&VOLUME].top_layer());
+            assert_eq!(layer, cluster.state.volumes()[&VOLUME].tree.top);
             assert!([4, 5000].contains(&block));
             watched += 1;
         }

@@ -39,7 +39,14 @@ fn report(disk: u64, log_position: u64, until: u32) -> Command {
     };
     let replicas = if until > 0 { (0..8).map(copy).collect() } else { vec![] };
     let (disk, store) = (DiskId(disk), Hex::from_u128(disk.into()));
-    Command::ReportReplicas { disk, store, log_position, lost_writes: false, replicas }
+    Command::ReportReplicas {
+        disk,
+        store,
+        log_position,
+        lost_writes: false,
+        replicas,
+        layers: Default::default(),
+    }
 }
 
 fn in_sync(cluster: &Cluster) -> Vec<u64> {

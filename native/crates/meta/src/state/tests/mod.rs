@@ -8,3 +8,4 @@ mod inventory;
 mod placement;
 mod properties;
 mod restore;
+mod snapshots;

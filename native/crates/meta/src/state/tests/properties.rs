@@ -5,11 +5,15 @@
 use std::collections::BTreeSet;
 
 use shoal_types::rng::SeededRng;
-use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, VolumeId};
+use shoal_types::{
+    DiskId, HeadEpoch, MapEpoch, PeerId, PgEpoch, PgId, PolicyId, SnapshotId, VolumeId,
+};
 
 use crate::codec::encode;
 use crate::hex::Hex;
-use crate::state::fixture::{Cluster, POLICY, genesis, key, new_disk, new_peer, new_policy};
+use crate::state::fixture::{
+    Cluster, POLICY, begin_snapshots, clone, genesis, key, new_disk, new_peer, new_policy,
+};
 use crate::state::*;
 
 #[rustfmt::skip] // One line per command, so that the match reads as a table.
@@ -26,6 +30,9 @@ fn random_command(random: &mut SeededRng, state: &ClusterState) -> Command {
     let process = Hex([random.below(2) as u8; 16]);
     if random.percent(15) {
         return random_maintenance(random, peer, disk, pg, expected);
+    }
+    if random.percent(25) {
+        return random_snapshot_command(random, state, peer, disk);
     }
     match random.below(30) {
         27 if random.percent(20) => random_growth(random, state),
@@ -71,6 +78,30 @@ fn random_command(random: &mut SeededRng, state: &ClusterState) -> Command {
             volume, peer, process, generation, expected: he,
             basis: *random.pick(&[TakeBasis::Free, TakeBasis::Own, TakeBasis::LeaseOver, TakeBasis::Confirmed]).unwrap(),
         },
+    }
+}
+
+#[rustfmt::skip] // One line per command, so that the match reads as a table.
+fn random_snapshot_command(random: &mut SeededRng, state: &ClusterState, peer: PeerId, disk: DiskId) -> Command {
+    let all: Vec<&Volume> = state.volumes().values().collect();
+    let Some(record) = random.pick(&all) else { return Command::FlattenVolume { volume: VolumeId(1) } };
+    let (volume, head_epoch, tree) = (record.id, record.head.epoch, &record.tree);
+    let snapshot = random.pick(&tree.snapshots).map_or(SnapshotId(0), |one| one.id);
+    let group = tree.pending().map_or(snapshot, |one| one.group);
+    let (upper, lower) = tree.next_merge().unwrap_or_default();
+    let reports = [LayerReport::Cut { group }, LayerReport::Held { group }, LayerReport::Merged { upper, lower }, LayerReport::Flattened];
+    let name = format!("v{}", random.below(6));
+    match random.below(14) {
+        0..=2 => begin_snapshots(&[volume], &name, random.percent(10).then_some(50)),
+        3 => begin_snapshots(&[volume, VolumeId(1)], &name, None),
+        4 => Command::AbortSnapshots { group },
+        5..=7 => Command::ReportLayers { volume, head_epoch, report: *random.pick(&reports).unwrap() },
+        8 => Command::DeleteSnapshots { snapshots: vec![(volume, snapshot)] },
+        9 => Command::RollbackVolume { volume, snapshot },
+        10 => clone(volume, snapshot, &name),
+        11 => Command::FlattenVolume { volume },
+        12 => Command::OpenSnapshot { volume, snapshot, peer },
+        _ => Command::LayerPurged { volume, layer: tree.dropped.first().map_or(upper, |layer| layer.id), disks: vec![disk] },
     }
 }
 
@@ -161,7 +192,20 @@ fn check_invariants(state: &ClusterState) {
     }
     let mut names = BTreeSet::new();
     for volume in state.volumes().values() {
-        assert!(!volume.is_active() || names.insert(&volume.name), "{} twice", volume.name);
+        let is_unique = !volume.is_active() || names.insert((&volume.name, volume.reader));
+        assert!(is_unique, "{} twice", volume.name);
+        assert!(volume.reader.is_some() || volume.tree.is_valid(), "{volume:?}");
+        assert!(
+            volume.is_tombstone() || crate::local::chain_of(state, volume).is_some(),
+            "{volume:?}"
+        );
+        assert!(volume.job.is_none_or(|peer| state.peers().contains_key(&peer) && volume.attachment.is_none()));
+        assert!(
+            volume
+                .tree
+                .pending()
+                .is_none_or(|one| state.snapshot_groups().contains_key(&one.group))
+        );
         assert!(state.policies().contains_key(&volume.policy));
         if let Some(attachment) = volume.attachment {
             assert_eq!(attachment.generation, volume.generation);

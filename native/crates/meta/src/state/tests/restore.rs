@@ -33,7 +33,14 @@ fn epochs(before: &Cluster, ahead: u32) -> Vec<(PgId, PgEpoch)> {
 fn returned(disk: u64, peer: PeerId, epochs: Vec<(PgId, PgEpoch)>) -> Command {
     let store = Hex::from_u128(u128::from(disk));
     let path = format!("/dev/returned{disk}");
-    Command::ReturnDisk { disk: DiskId(disk), store, peer, path, epochs }
+    Command::ReturnDisk {
+        disk: DiskId(disk),
+        store,
+        peer,
+        path,
+        epochs,
+        layers: HeldLayers::default(),
+    }
 }
 
 fn in_sync(cluster: &Cluster, index: u32) -> Vec<u64> {
@@ -283,4 +290,20 @@ fn a_disk_marked_out_by_the_operator_is_no_longer_missing() {
     let disk = DiskId(2);
     after.ok(crate::local::set_disk_state(disk, MemberState::Out));
     assert!(!after.state.restored().missing.contains(&disk), "it would otherwise never be evicted");
+}
+
+#[test]
+fn a_layer_that_the_restored_state_lacks_becomes_the_top() {
+    let (mut cluster, volume) = (Cluster::new(3), VolumeId(1));
+    let (mut after, me) = restored(&cluster);
+    let mut command = returned(1, me, epochs(&cluster, 0));
+    cluster.begin_snapshot(&[volume], "missed");
+    let tree = &cluster.state.volumes()[&volume].tree;
+    if let Command::ReturnDisk { layers, .. } = &mut command {
+        layers.live = tree.live().map(|layer| (volume, layer)).collect();
+    }
+    after.ok(command);
+    let adopted = &after.state.volumes()[&volume].tree;
+    assert_eq!((adopted.top, &adopted.layers), (tree.top, &tree.layers));
+    assert!(after.state.events().iter().any(|event| event.code == "snapshots_missed"));
 }

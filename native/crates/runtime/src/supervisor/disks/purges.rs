@@ -1,13 +1,15 @@
-//! Purges deleted volumes from this peer's stores. A store first deletes each layer and keeps a
-//! tombstone. [`Purges`] reports that to the cluster, which forgets the volume once all disks have
-//! done so. The stores then drop their tombstones.
+//! Purges deleted volumes and dropped layers from this peer's stores. A store first deletes each layer
+//! and keeps a tombstone. [`Purges`] reports that to the cluster, which forgets the layer once all
+//! disks have done so. The stores then drop their tombstones.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
+use std::sync::Arc;
 
+use shoal_engine::member::VolumeChains;
 use shoal_meta::local::{self, DeletedVolumes};
-use shoal_meta::state::{ClusterState, Command};
-use shoal_types::{DiskId, LayerId, VolumeId};
+use shoal_meta::state::ClusterState;
+use shoal_types::{DiskId, LayerId};
 
 use super::{DiskEvent, Stores};
 use crate::supervisor::Context;
@@ -19,7 +21,7 @@ const IN_FLIGHT_MAX: usize = 256;
 
 /// A report whose proposal has completed, successfully or not.
 pub struct PurgeResult {
-    volume: VolumeId,
+    layer: LayerId,
     disks: BTreeSet<DiskId>,
 }
 
@@ -52,19 +54,36 @@ impl Purges {
     /// Orders the stores to delete the layers of deleted volumes, and to drop obsolete tombstones.
     pub fn reconcile(&mut self, stores: &Stores) {
         self.by_store.retain(|disk, _| stores.get(*disk).is_some_and(|e| e.sender().is_some()));
+        let mut orders = Vec::new();
         for (&disk, store) in &mut self.by_store {
             let to_delete = |state: &ClusterState| {
                 let layers = local::layers_to_purge(state, disk);
                 layers.filter(|(_, layer)| store.begin_delete(*layer)).collect::<Vec<_>>()
             };
-            for (volume, layer) in self.context.meta.read(to_delete).unwrap_or_default() {
-                stores.send(disk, StoreMessage::DeleteLayer(volume, layer));
-            }
+            let layers = self.context.meta.read(to_delete).unwrap_or_default().into_iter();
+            orders.extend(
+                layers.map(|(volume, layer)| (disk, StoreMessage::DeleteLayer(volume, layer))),
+            );
         }
-        self.drop_tombstones(stores);
+        self.drop_tombstones(&mut orders);
+        // The chains are read after the orders and sent before them (docs/internals/snapshots.md, rule S8).
+        self.send_chains(stores);
+        orders.into_iter().for_each(|(disk, order)| stores.send(disk, order));
     }
 
-    fn drop_tombstones(&mut self, stores: &Stores) {
+    fn send_chains(&mut self, stores: &Stores) {
+        let Some(chains) = self.context.meta.read(local::volume_chains).map(Arc::new) else {
+            return;
+        };
+        for (&disk, store) in
+            self.by_store.iter_mut().filter(|(_, store)| store.chains.as_ref() != Some(&chains))
+        {
+            store.chains = Some(chains.clone());
+            stores.send(disk, StoreMessage::Chains(chains.clone()));
+        }
+    }
+
+    fn drop_tombstones(&mut self, orders: &mut Vec<(DiskId, StoreMessage)>) {
         let (mut contents, mut deleted) = (DeletedVolumes::default(), Vec::new());
         for store in self.by_store.values_mut() {
             contents.extend(std::mem::take(&mut store.unchecked));
@@ -75,64 +94,74 @@ impl Purges {
         let (layers, volumes) = obsolete.unwrap_or_default().into_parts();
         for (&disk, store) in &mut self.by_store {
             for &layer in &layers {
-                stores.send(disk, StoreMessage::ForgetLayer(layer));
+                orders.push((disk, StoreMessage::ForgetLayer(layer)));
                 store.forget(layer);
             }
-            volumes
-                .iter()
-                .for_each(|volume| stores.send(disk, StoreMessage::ForgetVolume(*volume)));
+            orders.extend(volumes.iter().map(|volume| (disk, StoreMessage::ForgetVolume(*volume))));
         }
     }
 
     pub fn on_layer_deleted(&mut self, disk: DiskId, layer: LayerId) {
-        let owner = self.context.meta.read(|state| local::owner_of_layer(state, layer));
-        if let Some(Some(volume)) = owner {
-            self.reports.push(volume, disk);
-        }
+        self.reports.push(layer, disk);
     }
 
     /// Proposes the queued reports, up to the limit.
     pub fn report(&mut self) {
-        for (volume, disks) in self.reports.take() {
-            let command = Command::PurgeDone { volume, disks: disks.iter().copied().collect() };
-            let result = PurgeResult { volume, disks };
-            self.context.propose(command, |_| DiskEvent::PurgeReported(result));
+        loop {
+            let due = self.reports.take();
+            if due.is_empty() {
+                return;
+            }
+            for (layer, disks) in due {
+                let command = self.context.meta.read(|state| {
+                    local::purge_report(state, layer, disks.iter().copied().collect())
+                });
+                match command.flatten() {
+                    Some(command) => {
+                        let result = PurgeResult { layer, disks };
+                        self.context.propose(command, |_| DiskEvent::PurgeReported(result));
+                    }
+                    None => self.reports.complete(layer, BTreeSet::new()),
+                }
+            }
         }
     }
 
     /// The cluster state, rather than the proposal's result, shows which disks were recorded.
     pub fn on_reported(&mut self, result: PurgeResult) {
-        let PurgeResult { volume, disks } = result;
+        let PurgeResult { layer, disks } = result;
         let read = |state: &ClusterState| {
-            let is_awaited = |disk: &DiskId| local::waits_for_purge(state, volume, *disk);
-            let layers = state.volumes().get(&volume).map(|v| v.layers.clone());
-            (disks.iter().copied().filter(is_awaited).collect(), layers.unwrap_or_default())
+            disks
+                .iter()
+                .copied()
+                .filter(|disk| local::must_purge_layer(state, *disk, layer))
+                .collect()
         };
-        let (unrecorded, layers): (BTreeSet<DiskId>, Vec<LayerId>) =
-            self.context.meta.read(read).unwrap_or_else(|| (disks.clone(), vec![]));
+        let unrecorded: BTreeSet<DiskId> =
+            self.context.meta.read(read).unwrap_or_else(|| disks.clone());
         for disk in disks.difference(&unrecorded) {
             if let Some(store) = self.by_store.get_mut(disk) {
-                layers.iter().for_each(|layer| store.on_recorded(*layer));
+                store.on_recorded(layer);
             }
         }
-        self.reports.complete(volume, unrecorded);
+        self.reports.complete(layer, unrecorded);
     }
 }
 
-/// The reports to the cluster. One report covers all disks that have purged the volume by then.
+/// The reports to the cluster. One report covers all disks that have purged the layer by then.
 #[derive(Default)]
 struct ReportQueue {
-    queued: BTreeMap<VolumeId, BTreeSet<DiskId>>,
+    queued: BTreeMap<LayerId, BTreeSet<DiskId>>,
     in_flight: usize,
 }
 
 impl ReportQueue {
-    fn push(&mut self, volume: VolumeId, disk: DiskId) {
-        self.queued.entry(volume).or_default().insert(disk);
+    fn push(&mut self, layer: LayerId, disk: DiskId) {
+        self.queued.entry(layer).or_default().insert(disk);
     }
 
     /// Removes as many reports as may be sent now.
-    fn take(&mut self) -> Vec<(VolumeId, BTreeSet<DiskId>)> {
+    fn take(&mut self) -> Vec<(LayerId, BTreeSet<DiskId>)> {
         let room = IN_FLIGHT_MAX - self.in_flight;
         let due: Vec<_> = std::iter::from_fn(|| self.queued.pop_first()).take(room).collect();
         self.in_flight += due.len();
@@ -140,13 +169,13 @@ impl ReportQueue {
     }
 
     /// Queues the `unrecorded` disks again, because a store reports each deletion only once.
-    fn complete(&mut self, volume: VolumeId, unrecorded: BTreeSet<DiskId>) {
+    fn complete(&mut self, layer: LayerId, unrecorded: BTreeSet<DiskId>) {
         self.in_flight -= 1;
-        unrecorded.into_iter().for_each(|disk| self.push(volume, disk));
+        unrecorded.into_iter().for_each(|disk| self.push(layer, disk));
     }
 }
 
-/// The layers of deleted volumes on one store.
+/// The deleted layers on one store.
 struct StorePurges {
     /// The store was ordered to delete these, and the cluster has not recorded that yet.
     deleting: HashSet<LayerId>,
@@ -154,11 +183,13 @@ struct StorePurges {
     deleted: HashSet<LayerId>,
     /// What the store held when it opened, until that has been compared with the cluster state.
     unchecked: DeletedVolumes,
+    /// The chain epochs that the store has received.
+    chains: Option<Arc<VolumeChains>>,
 }
 
 impl StorePurges {
     fn new(deleted: HashSet<LayerId>, unchecked: DeletedVolumes) -> Self {
-        Self { deleting: HashSet::new(), deleted, unchecked }
+        Self { deleting: HashSet::new(), deleted, unchecked, chains: None }
     }
 
     /// Returns `false` if the store has already been ordered to delete the layer.
@@ -191,16 +222,16 @@ mod tests {
     #[test]
     fn reports_in_flight_are_bounded_and_unrecorded_ones_are_repeated() {
         let mut queue = ReportQueue::default();
-        for (volume, disk) in (0..1_000).flat_map(|volume| [(volume, 1), (volume, 2)]) {
-            queue.push(VolumeId(volume), DiskId(disk));
+        for (layer, disk) in (0..1_000).flat_map(|layer| [(layer, 1), (layer, 2)]) {
+            queue.push(LayerId(layer), DiskId(disk));
         }
         let first = queue.take();
         assert_eq!((first.len(), queue.take().len()), (IN_FLIGHT_MAX, 0));
         assert!(first.iter().all(|(_, disks)| disks.len() == 2), "one command covers both disks");
-        queue.complete(VolumeId(0), BTreeSet::new());
-        queue.complete(VolumeId(1), [DiskId(2)].into());
+        queue.complete(LayerId(0), BTreeSet::new());
+        queue.complete(LayerId(1), [DiskId(2)].into());
         let next = queue.take();
-        assert_eq!(next[0], (VolumeId(1), [DiskId(2)].into()));
+        assert_eq!(next[0], (LayerId(1), [DiskId(2)].into()));
         assert_eq!(next.len(), 2);
     }
 

@@ -19,7 +19,7 @@ use std::sync::mpsc::{SyncSender, channel};
 
 use shoal_meta::hex::StoreUuid;
 use shoal_meta::local;
-use shoal_meta::state::{ClusterState, Command, Rejection, Severity};
+use shoal_meta::state::{ClusterState, Command, HeldLayers, Rejection, Severity};
 use shoal_store::MapOrder;
 use shoal_types::{DiskId, PgEpoch, PgId};
 use shoal_wire::hello::Purpose;
@@ -123,6 +123,7 @@ pub enum RegistrationEvent {
         candidate: Candidate,
         path: String,
         epochs: Vec<(PgId, PgEpoch)>,
+        layers: HeldLayers,
         backup: Option<MapOrder>,
     },
     /// Request: propose `command`, which lists the store's replicas after a cluster recovery.
@@ -193,11 +194,11 @@ pub(super) fn handle(
     use RegistrationEvent as E;
     let mut registrar = Registrar { context, stores };
     match event {
-        E::Verify { candidate, path, epochs, backup } => {
+        E::Verify { candidate, path, epochs, layers, backup } => {
             if backup.is_some_and(|backup| backups.is_newer_than_log(candidate.disk, backup)) {
                 return candidate.answer(Ok(Verdict::HasNewerState));
             }
-            registrar.verify(candidate, path, epochs);
+            registrar.verify(candidate, path, epochs, layers);
         }
         E::Returned { candidate, was_complete, result } => match result {
             Ok(Ok(_)) => registrar.query_position(candidate, was_complete),
@@ -247,14 +248,20 @@ struct Registrar<'a> {
 impl Registrar<'_> {
     /// If the cluster was restored from its disks without this one, the disk is returned first.
     /// Which replicas are valid depends on the epochs that this store had installed.
-    fn verify(&self, candidate: Candidate, path: String, epochs: Vec<(PgId, PgEpoch)>) {
+    fn verify(
+        &self,
+        candidate: Candidate,
+        path: String,
+        epochs: Vec<(PgId, PgEpoch)>,
+        layers: HeldLayers,
+    ) {
         let (disk, store) = (candidate.disk, candidate.uuid);
         if self.context.meta.read(|state| state.restored().missing.contains(&disk)) != Some(true) {
             return self.query_position(candidate, false);
         }
         let Some(peer) = self.context.peer_id() else { return };
         let was_complete = self.is_complete(disk);
-        let command = Command::ReturnDisk { disk, store, peer, path, epochs };
+        let command = Command::ReturnDisk { disk, store, peer, path, epochs, layers };
         self.context.propose(command, move |result| RegistrationEvent::Returned {
             candidate,
             was_complete,

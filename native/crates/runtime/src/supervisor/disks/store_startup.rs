@@ -13,7 +13,7 @@ use std::sync::mpsc::sync_channel;
 use shoal_engine::member::{Member, MemberConfig, Recovered};
 use shoal_meta::hex::Hex;
 use shoal_meta::local::DeletedVolumes;
-use shoal_meta::state::Command;
+use shoal_meta::state::{Command, HeldLayers};
 use shoal_store::{
     Budget, LayerState, Params, Probe, RecoveredStore, RecoveryError, RecoveryStats, Store,
 };
@@ -189,19 +189,29 @@ impl StoreStartup {
         let (disk, uuid, position) = (self.disk, found.identity().store_uuid, found.log_position());
         let lost_writes = self.log_marks.shows_loss(disk, &uuid, position);
         let store = Hex(uuid);
+        let held = member_state(found, vec![]);
         let verify = |reply| RegistrationEvent::Verify {
             candidate: Candidate { disk, uuid: store, position, lost_writes, reply },
             path: path.display().to_string(),
             epochs: replica_epochs(found),
+            layers: HeldLayers::of(&held),
             backup: found.saved_map(),
         };
         let verdict = self.call(verify)?;
         if !matches!(verdict, Verdict::NeedsInventory) {
             return Some(verdict);
         }
-        let replicas = member_state(found, vec![]).replicas(|pg| found.newest_stamp(pg));
-        let command =
-            Command::ReportReplicas { disk, store, log_position: position, lost_writes, replicas };
+
+        let (replicas, layers) =
+            (held.replicas(|pg| found.newest_stamp(pg)), HeldLayers::of(&held));
+        let command = Command::ReportReplicas {
+            disk,
+            store,
+            log_position: position,
+            lost_writes,
+            replicas,
+            layers,
+        };
         self.call(|reply| RegistrationEvent::ReportInventory { command, reply })?;
         self.call(verify)
     }

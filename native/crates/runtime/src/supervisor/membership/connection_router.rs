@@ -57,7 +57,9 @@ impl AcceptHandler for ConnectionRouter {
     fn admit(&self, greeting: &Greeting, from: IpAddr) -> Result<(), HelloRefusal> {
         let is_served = match greeting.purpose {
             Purpose::Replication(disk) => self.stores.get(disk).is_some(),
-            Purpose::Raft | Purpose::Meta | Purpose::Api | Purpose::Probe | Purpose::Identify => true,
+            Purpose::Raft | Purpose::Meta | Purpose::Api | Purpose::Probe | Purpose::Identify => {
+                true
+            }
             Purpose::Join => false,
         };
         if !is_served || self.meta.shared().duplicate().is_some() {

@@ -61,7 +61,10 @@ impl<'a> Reporter<'a> {
 
     /// Returns the bytes that each local disk stores of the volume.
     pub fn written_bytes(&self, volume: VolumeId) -> BTreeMap<DiskId, u64> {
-        let layers = self.context.meta.read(|s| s.volumes().get(&volume).map(|v| v.layers.clone()));
+        let layers = self
+            .context
+            .meta
+            .read(|s| s.volumes().get(&volume).map(|v| v.tree.live().collect::<Vec<_>>()));
         let mut disks = BTreeMap::new();
         let Some(Some(layers)) = layers else { return disks };
         for (disk, entry) in self.stores.iter() {
@@ -73,7 +76,7 @@ impl<'a> Reporter<'a> {
         disks
     }
 
-    /// Returns one status line per head.
+    /// Returns one status line per head that serves clients.
     pub fn head_lines(&self) -> Vec<ServedDevice> {
         let reports = self.heads.reports();
         let socket = &self.context.config.nbd_socket;
@@ -102,7 +105,7 @@ impl<'a> Reporter<'a> {
                 },
             }
         };
-        self.heads.iter().map(line).collect()
+        self.heads.iter().filter(|(_, entry)| !entry.is_job).map(line).collect()
     }
 
     /// Returns the joining members on this peer's disks.

@@ -117,7 +117,8 @@ pub fn describe(context: &Context, id: VolumeId) -> Option<shoal_nbd::Export> {
             description: String::new(),
             size: volume.size_bytes,
             blocks,
-            read_only: volume.attachment.is_some_and(|attachment| attachment.is_read_only()),
+            read_only: volume.reader.is_some()
+                || volume.attachment.is_some_and(|attachment| attachment.is_read_only()),
         })
     };
     context.meta.read(export).flatten()

@@ -12,7 +12,7 @@ use shoal_control::Event as ControlEvent;
 use shoal_control::reply::ServeState;
 use shoal_engine::head::{HeadEvent, HeadTiming, ReadMode};
 use shoal_meta::hex::Hex;
-use shoal_meta::local;
+use shoal_meta::local::{self, ChainTracker};
 use shoal_meta::state::{Applied, ClusterState, Command, Rejection, Volume};
 use shoal_types::{DiskId, HeadEpoch, PeerId, PgId, PgView, PolicyId, VolumeId};
 
@@ -104,6 +104,9 @@ pub struct HeadEntry {
     pub size_bytes: u64,
     pub state: HeadState,
     pub metrics: Arc<VolumeMetrics>,
+    /// Whether the volume is detached, so that the head only cuts snapshots and sweeps layers.
+    pub is_job: bool,
+    chain: ChainTracker,
     policy: PolicyId,
     min_in_sync: u8,
     /// The epoch that the cluster granted, until its release is proposed.
@@ -195,6 +198,7 @@ impl Heads {
                 if let Some(view) =
                     view.flatten().filter(|_| succeeded && self.has_key(volume, key))
                 {
+                    self.send_chain(volume);
                     self.send(volume, HeadEvent::ViewRefreshed { view, refresh_id });
                 }
             }
@@ -260,19 +264,22 @@ impl Heads {
     ) -> Option<HeadEntry> {
         let volume = state.volumes().get(&id).filter(|volume| volume.is_active())?;
         let policy = state.policies().get(&volume.policy)?;
-        let attachment = volume.attachment?;
+        volume.holder().filter(|holder| Some(*holder) == self.context.peer_id())?;
         let config =
             local::head_config(state, volume, local_disks.to_vec(), HeadTiming::default())?;
         let (key, metrics) = (self.next_key, Arc::new(VolumeMetrics::default()));
         let thread = self.context.io_thread_of(id);
         let name = volume.name.clone();
+        let chain = ChainTracker::new(volume, config.chain.clone());
         let head = NewHead { key, volume: id, name, config, metrics: metrics.clone() };
         self.context.io_threads[thread].send(IoMessage::AddHead(Box::new(head)));
         Some(HeadEntry {
             key,
             thread,
             name: volume.name.clone(),
-            generation: attachment.generation,
+            generation: volume.generation,
+            is_job: volume.job.is_some(),
+            chain,
             size_bytes: volume.size_bytes,
             state: HeadState::Acquiring,
             metrics,
@@ -345,10 +352,11 @@ impl Heads {
         } else {
             entry.state = HeadState::Granted { epoch: head_epoch, is_active: false };
         }
-        let policy = entry.policy;
-        let grant = self.context.meta.read(|state| {
-            (local::head_reads(state, volume, head_epoch), local::views_of(state, policy))
-        });
+        let grant = self
+            .context
+            .meta
+            .read(|state| (local::head_reads(state, volume, head_epoch), entry.chain.views(state)));
+        self.send_chain(volume);
         let (reads, views) = grant.unwrap_or((ReadMode::Confirmed, vec![]));
         self.send(volume, HeadEvent::Granted { head_epoch, reads, views });
         self.broadcast_state(volume);
@@ -460,7 +468,10 @@ impl Heads {
         generation: u64,
         observer: &mut impl HeadObserver,
     ) {
-        if self.get(volume).is_none_or(|head| head.generation == generation) {
+        // No operator detaches a job, so its head is replaced whenever it has ended.
+        let is_current =
+            |head: &HeadEntry| head.generation == generation && !(head.is_job && head.has_ended());
+        if self.get(volume).is_none_or(is_current) {
             return;
         }
         self.fence(volume, observer);
@@ -538,16 +549,35 @@ impl Heads {
         // The export goes first, so that a disconnected client cannot find this head again.
         self.context.exports.remove(entry.key);
         self.context.io_threads[entry.thread].send(IoMessage::RemoveHead { key: entry.key });
-        self.context
-            .broadcast(&ControlEvent::HeadChanged { volume: entry.name, state: ServeState::Gone });
+        if !entry.is_job {
+            self.context.broadcast(&ControlEvent::HeadChanged {
+                volume: entry.name,
+                state: ServeState::Gone,
+            });
+        }
     }
 
     // Updating running heads.
 
-    /// Sends each view to the heads whose policy it belongs to.
+    /// Sends each head the layers of the current cluster state. This must follow the reading of any
+    /// view, and precede its delivery (docs/internals/snapshots.md, rule S9).
+    pub fn send_chains(&mut self) {
+        self.volumes().into_iter().for_each(|volume| self.send_chain(volume));
+    }
+
+    fn send_chain(&mut self, volume: VolumeId) {
+        let Some(entry) = self.entries.get_mut(&volume) else { return };
+        if let Some(Some(event)) =
+            self.context.meta.read(|state| entry.chain.update(state, entry.granted))
+        {
+            self.send(volume, event);
+        }
+    }
+
+    /// Sends each view to the heads that use its policy.
     pub fn send_views(&self, views: &[PgView]) {
         for (volume, entry) in self.iter() {
-            for view in views.iter().filter(|view| view.pg.policy == entry.policy) {
+            for view in views.iter().filter(|view| entry.chain.uses(view.pg.policy)) {
                 self.send(volume, HeadEvent::View(view.clone()));
             }
         }
@@ -623,7 +653,7 @@ impl Heads {
     }
 
     fn broadcast_state(&self, volume: VolumeId) {
-        if let Some(entry) = self.get(volume) {
+        if let Some(entry) = self.get(volume).filter(|entry| !entry.is_job) {
             let (volume, state) = (entry.name.clone(), entry.state.serve_state());
             self.context.broadcast(&ControlEvent::HeadChanged { volume, state });
         }

@@ -86,7 +86,7 @@ pub struct HeadReport {
 }
 
 /// A head's command that needs the cluster (`ReportUnreachable`, `RefreshView`, `BadBlock`,
-/// `Active`, `Released` or `Fenced`), forwarded to the supervisor.
+/// `Report`, `Active`, `Released` or `Fenced`), forwarded to the supervisor.
 #[derive(Debug)]
 pub struct HeadNotice {
     pub key: HeadKey,

@@ -252,7 +252,7 @@ impl IoThread {
             HeadEvent::View(view) | HeadEvent::ViewRefreshed { view, .. } => {
                 std::slice::from_ref(view)
             }
-            HeadEvent::Granted { views, .. } => views,
+            HeadEvent::Granted { views, .. } | HeadEvent::Chain { views, .. } => views,
             _ => &[],
         };
         for disk in views.iter().flat_map(PgView::targets) {

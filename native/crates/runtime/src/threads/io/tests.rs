@@ -48,7 +48,7 @@ fn thread() -> IoThread {
     let config = HeadConfig {
         volume: VOLUME,
         lineage: LineageId(1),
-        layer: LayerId(1),
+        chain: shoal_engine::head::Chain::flat(LayerId(1)),
         size_bytes: SIZE_BYTES,
         policy: PolicyId(1),
         pg_count: 1,

@@ -91,7 +91,7 @@ pub fn read_parts(segments: Vec<Segment>) -> Vec<ReadPart> {
     let part = |segment| match segment {
         Segment::Data(data) => ReadPart::Data(data),
         Segment::Zeros(len) => ReadPart::Hole(len as u32),
-        Segment::Allocated(_) => unreachable!("a read returns its data"),
+        Segment::Allocated(_) | Segment::Unchanged(_) => unreachable!("a read returns its data"),
     };
     segments.into_iter().map(part).collect()
 }
@@ -111,6 +111,7 @@ pub fn errno(error: ClientError) -> Errno {
         ClientError::NoSpace => Errno::NoSpace,
         ClientError::OutOfRange => Errno::Invalid,
         ClientError::Closed => Errno::Shutdown,
+        ClientError::ReadOnly => Errno::NotPermitted,
         ClientError::BadBlock { .. } | ClientError::Fenced | ClientError::Deleted => Errno::Io,
     }
 }

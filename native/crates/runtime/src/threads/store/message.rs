@@ -2,10 +2,11 @@
 //! it sends to the supervisor.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
-use shoal_engine::member::{JoinFailure, ResyncNeeded};
+use shoal_engine::member::{JoinFailure, ResyncNeeded, VolumeChains};
 use shoal_meta::state::DiskClass;
 use shoal_store::{BadBlock, Budget, GrowError, MapOrder, MapRefused, Stats};
 use shoal_types::{DiskId, LayerId, PgEpoch, PgId, PgView, Request, StoreError, VolumeId};
@@ -45,6 +46,8 @@ pub enum StoreMessage {
     SaveMap { order: MapOrder, body: Bytes },
     /// Deletes a layer's data. [`StoreNotice::LayerDeleted`] follows.
     DeleteLayer(VolumeId, LayerId),
+    /// The chain epochs of all volumes, which must precede the deletions of the same cluster state.
+    Chains(Arc<VolumeChains>),
     /// The PG has moved off this disk as of `epoch`.
     PgMovedAway { pg: PgId, epoch: PgEpoch },
     /// Drops what the member still records about a deleted layer.
@@ -72,7 +75,7 @@ impl LocalStore for Sender<StoreMessage> {
 impl StoreMessage {
     /// Returns whether this is a client read from a head in this process.
     pub fn is_read(&self) -> bool {
-        matches!(self, Self::Request { request: Request::Read { .. }, .. })
+        matches!(self, Self::Request { request, .. } if request.is_read())
     }
 }
 

@@ -309,6 +309,7 @@ impl StoreThread {
                     self.notify(StoreNotice::MapRefused(refused));
                 }
             }
+            StoreMessage::Chains(chains) => self.member_events.push(MemberEvent::Chains(chains)),
             StoreMessage::DeleteLayer(volume, layer) => {
                 self.member_events.push(MemberEvent::DeleteLayer { volume, layer });
             }
@@ -393,10 +394,10 @@ impl StoreThread {
         if resync_throttle::copied_bytes(&request) > 0 {
             return self.source_throttle.push(to, request);
         }
-        let is_client_io = matches!(request, Request::Write(_) | Request::Read { .. });
+        let is_client_io = request.is_read() || matches!(request, Request::Write(_));
         if is_client_io && self.throttle.note_client(self.now_us) {
             self.source_throttle.note_client(self.now_us);
-            if matches!(request, Request::Read { .. }) {
+            if request.is_read() {
                 self.source_throttle.note_reader(self.now_us);
             }
         }

@@ -2,10 +2,11 @@
 //! then checks the histories and compares the replicas.
 
 use shoal_engine::member::{JoinPhase, MemberEvent};
-use shoal_types::{BlockState, DiskId, StoreError, VolumeId};
+use shoal_types::{BlockState, DiskId, LayerId, StoreError, VolumeId};
 
 use crate::check::is_linearizable;
 use crate::cluster::SimCluster;
+use crate::store::image::BlockKey;
 
 /// Interval between scrubs while corrupt blocks remain.
 const SCRUB_EVERY_US: u64 = 200_000;
@@ -43,7 +44,7 @@ impl SimCluster {
         if !self.clients.is_idle() || !self.is_in_sync() || !self.has_heads() {
             return false;
         }
-        if !self.is_recovered() {
+        if !self.is_recovered() || !self.are_snapshots_settled() {
             return false;
         }
         let volumes: Vec<VolumeId> = self.committed.volumes.keys().copied().collect();
@@ -70,7 +71,7 @@ impl SimCluster {
         let stray = |(id, disk): (&DiskId, &crate::cluster::DiskState)| {
             disk.member.as_ref()?;
             let known = disk.store.volumes().into_iter();
-            let deleted = known.filter(|volume| !self.committed.volumes.contains_key(volume));
+            let deleted = known.filter(|volume| !self.is_stored(*volume));
             deleted.map(|volume| (*id, volume)).next()
         };
         self.disks.iter().find_map(stray)
@@ -106,6 +107,7 @@ impl SimCluster {
         let is_settled = self.is_in_sync() && !self.disks.values().any(resyncs);
         let is_served = !self.has_services() || self.has_heads();
         let is_tidy = self.disks.keys().all(|disk| self.find_stray_block(*disk).is_none())
+            && self.are_snapshots_settled()
             && self.committed.deleted.all_forgotten()
             && self.find_deleted_volume_metadata().is_none();
         is_served && is_tidy && (self.plan.can_run_full() || is_settled)
@@ -114,7 +116,7 @@ impl SimCluster {
     fn has_heads(&self) -> bool {
         self.committed.volumes.iter().all(|(volume, record)| {
             let serves = |h: &crate::cluster::HeadProcess| {
-                h.volume == *volume && h.head_epoch == record.head_epoch && h.active
+                h.volume == *volume && h.head_epoch == record.head_epoch && h.active && !h.is_job
             };
             self.heads.values().any(serves)
         })
@@ -128,10 +130,11 @@ impl SimCluster {
             self.disks.values().filter_map(|d| d.member.as_ref()).map(|m| m.progress()).collect();
         format!(
             "oldest request {}, out of sync {records:?}, heads {status:?}, resyncs {progress:?}, \
-             metadata of deleted volumes {:?}{}",
+             metadata of deleted volumes {:?}{}{}",
             self.clients.oldest(),
             self.find_deleted_volume_metadata(),
-            self.describe_services()
+            self.describe_services(),
+            self.describe_snapshots()
         )
     }
 
@@ -162,8 +165,9 @@ impl SimCluster {
         for head in self.heads.keys().copied().collect::<Vec<_>>() {
             self.abort_requests_of(head);
         }
+        self.add_snapshots_to_histories();
         let histories = std::mem::take(&mut self.clients.histories);
-        for ((volume, sector), register) in &histories {
+        for (((volume, _), sector), register) in &histories {
             // A fenced head's write to an evicted replica may become visible after a recovery that
             // counts this replica as in sync and does not know of the newer head.
             let forgotten = |head| self.predates_risky_recovery(*volume, *sector, head);
@@ -181,20 +185,29 @@ impl SimCluster {
     }
 
     fn check_members_agree(&mut self) {
-        for volume in self.committed.volumes.keys().copied().collect::<Vec<_>>() {
-            for block in 0..self.volume_blocks(volume) {
-                self.check_block(volume, block);
+        for (volume, layer) in self.live_layers() {
+            for block in self.stored_blocks(volume) {
+                self.check_block(volume, layer, block);
             }
         }
     }
 
-    fn check_block(&mut self, volume: VolumeId, block: u64) {
-        let (pg, layer) = (self.pg_of(volume, block), self.plan.layer_of(volume));
+    /// Returns the blocks of the volume that the final checks read.
+    fn stored_blocks(&self, volume: VolumeId) -> impl Iterator<Item = u64> + use<> {
+        // With many layers, reading the blocks that no client uses would take most of a run's time.
+        let step = if self.plan.snapshots.is_some() { self.plan.stride } else { 1 };
+        (0..self.volume_blocks(volume)).step_by(step as usize)
+    }
+
+    fn check_block(&mut self, volume: VolumeId, layer: LayerId, block: u64) {
+        let pg = self.pg_of(volume, block);
+        let is_bottom = self.is_bottom(volume, layer);
         let mut first = None;
         for disk in self.committed.records[&pg].in_sync.clone() {
-            let content = match self.disk(disk).store.read_block(pg, layer, block) {
+            let content = match self.read_stored(disk, (pg, layer, block)) {
                 Ok(BlockState::Data { data, .. }) => Some(data),
-                Ok(BlockState::Zero | BlockState::Absent) => None,
+                Ok(BlockState::Zero) if !is_bottom => Some(bytes::Bytes::new()),
+                Ok(BlockState::Zero | BlockState::Absent | BlockState::Pass) => None,
                 Ok(state @ BlockState::Lost { .. }) => {
                     return self.fail(format!("{disk} returns {state:?} to a reader"));
                 }
@@ -211,26 +224,37 @@ impl SimCluster {
         }
     }
 
+    fn read_stored(
+        &mut self,
+        disk: DiskId,
+        (pg, layer, block): BlockKey,
+    ) -> Result<BlockState, StoreError> {
+        match self.disk(disk).store.read_block(pg, layer, block) {
+            // A member opens a layer only when it is needed.
+            Err(StoreError::NoLayer) if self.plan.snapshots.is_some() => Ok(BlockState::Absent),
+            read => read,
+        }
+    }
+
     /// Reads every block on every in-sync member and starts repairs. Returns `true` if all reads
     /// succeed.
     pub fn scrub(&mut self) -> bool {
         let mut clean = true;
         for disk in self.disks.keys().copied().collect::<Vec<_>>() {
-            for volume in self.committed.volumes.keys().copied().collect::<Vec<_>>() {
-                for block in 0..self.volume_blocks(volume) {
-                    clean &= self.scrub_block(disk, volume, block);
+            for (volume, layer) in self.live_layers() {
+                for block in self.stored_blocks(volume) {
+                    clean &= self.scrub_block(disk, (self.pg_of(volume, block), layer, block));
                 }
             }
         }
         clean
     }
 
-    fn scrub_block(&mut self, disk: DiskId, volume: VolumeId, block: u64) -> bool {
-        let (pg, layer) = (self.pg_of(volume, block), self.plan.layer_of(volume));
+    fn scrub_block(&mut self, disk: DiskId, (pg, layer, block): BlockKey) -> bool {
         if !self.committed.records[&pg].is_in_sync(disk) || self.disks[&disk].member.is_none() {
             return true;
         }
-        let read = self.disk(disk).store.read_block(pg, layer, block);
+        let read = self.read_stored(disk, (pg, layer, block));
         let Err(StoreError::BadBlock { .. }) = read else { return read.is_ok() };
         self.member_event(disk, MemberEvent::Repair { pg, layer, block });
         false

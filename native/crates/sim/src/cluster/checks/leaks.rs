@@ -14,6 +14,9 @@ const SUB_REQUESTS_PER_OP: u32 = 40;
 /// Maximum sub-requests of a head per PG, for the blocks that it rolls forward at once.
 const SUB_REQUESTS_PER_PG: u32 = 32;
 
+/// Maximum sub-requests of a head for a merge or a flatten.
+const SUB_REQUESTS_PER_SWEEP: u32 = 200;
+
 impl SimCluster {
     /// Checks that work in flight is bounded. This must hold under any faults.
     pub fn check_bounds(&mut self) {
@@ -26,7 +29,8 @@ impl SimCluster {
         for head in self.heads.values() {
             let status = head.head.status();
             let max = SUB_REQUESTS_PER_OP * status.ops_in_flight
-                + SUB_REQUESTS_PER_PG * self.plan.pg_count;
+                + SUB_REQUESTS_PER_PG * self.plan.pg_count
+                + self.plan.snapshots.map_or(0, |_| SUB_REQUESTS_PER_SWEEP);
             if status.sub_requests_in_flight > max {
                 return self.fail(format!("a head has too many sub-requests: {status:?}"));
             }
@@ -38,7 +42,9 @@ impl SimCluster {
     pub fn check_nothing_leaks(&mut self) {
         for head in self.heads.values() {
             let status = head.head.status();
-            if status.ops_in_flight + status.sub_requests_in_flight > 0 {
+            // On a full disk, a merge may retry forever.
+            let may_sweep = self.plan.snapshots.is_some() && self.plan.can_run_full();
+            if status.ops_in_flight > 0 || (status.sub_requests_in_flight > 0 && !may_sweep) {
                 return self.fail(format!("an idle head has requests in flight: {status:?}"));
             }
         }
@@ -61,8 +67,7 @@ impl SimCluster {
     }
 
     fn find_disk_leak(&mut self, id: DiskId) -> Option<String> {
-        let live: Vec<LayerId> =
-            self.committed.volumes.keys().map(|v| self.plan.layer_of(*v)).collect();
+        let live: Vec<LayerId> = self.live_layers().into_iter().map(|(_, layer)| layer).collect();
         let can_run_full = self.plan.can_run_full();
         let all_gone = self.committed.deleted.all_forgotten();
         if let Some(left) = self.find_stray_block(id) {
@@ -85,7 +90,7 @@ impl SimCluster {
             return Some(reason);
         }
         let known = disk.store.volumes();
-        let stray = known.into_iter().find(|volume| !self.committed.volumes.contains_key(volume));
+        let stray = known.into_iter().find(|volume| !self.is_stored(*volume));
         stray
             .filter(|_| all_gone)
             .map(|volume| format!("has metadata of {volume}, which was deleted"))

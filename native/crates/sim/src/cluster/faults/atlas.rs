@@ -6,7 +6,7 @@
 use shoal_engine::insync::PgRecord;
 use shoal_engine::member::Recovered;
 use shoal_types::placement_hash::pg_index;
-use shoal_types::{BlockState, DiskId, LineageId, PgId, VolumeId, mutant};
+use shoal_types::{BlockState, DiskId, LayerId, LineageId, PgId, VolumeId, mutant};
 
 use crate::check::value::{SECTOR_BYTES, SECTORS, value_of};
 use crate::cluster::SimCluster;
@@ -30,7 +30,8 @@ impl SimCluster {
         value: u64,
     ) {
         let Some(head_epoch) = self.heads.get(&head).map(|h| h.head_epoch) else { return };
-        if self.committed.deleted.has(volume) {
+        // With snapshots, a write may be in any layer. The histories check it instead.
+        if self.committed.deleted.has(volume) || self.plan.snapshots.is_some() {
             return;
         }
         for sector in from..from + count {
@@ -133,11 +134,18 @@ impl SimCluster {
     /// reverted so recently that a reply may still report it, or if only an out-of-sync member has
     /// the data. Otherwise some in-sync member always has a good replica.
     pub fn may_return_eio(&self, volume: VolumeId, block: u64) -> bool {
-        let key = (self.pg_of(volume, block), self.plan.layer_of(volume), block);
-        let lacks = |disk: &DiskId| self.disks[disk].store.is_block_lost(&key);
+        let is_lost = |(volume, layer): (VolumeId, LayerId)| {
+            let key = (self.pg_of(volume, block), layer, block);
+            let lacks = |disk: &DiskId| self.disks[disk].store.is_block_lost(&key);
+            self.last_replica_block == Some(key)
+                || self.committed.records[&key.0].in_sync.iter().all(lacks)
+        };
         self.eio_allowed_until_us > self.now_us
-            || self.last_replica_block == Some(key)
-            || self.committed.records[&key.0].in_sync.iter().all(lacks)
+            || match self.plan.snapshots {
+                None => is_lost((volume, self.plan.layer_of(volume))),
+                // A clone also reads the layers of other volumes.
+                Some(_) => self.live_layers().into_iter().any(is_lost),
+            }
     }
 
     /// Opens a store under the oracle, and reformats it if it is damaged or rolled back
@@ -234,7 +242,7 @@ pub const EIO_GRACE_US: u64 = 10_000_000;
 pub fn held_value(state: &BlockState, sector: u64) -> Option<u64> {
     match state {
         BlockState::Lost { .. } => None,
-        BlockState::Absent | BlockState::Zero => Some(0),
+        BlockState::Absent | BlockState::Zero | BlockState::Pass => Some(0),
         BlockState::Data { data, .. } => {
             let at = (sector % SECTORS) as usize * SECTOR_BYTES;
             value_of(&data[at..at + SECTOR_BYTES])

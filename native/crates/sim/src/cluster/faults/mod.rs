@@ -20,7 +20,7 @@ pub use peer_rollback::PeerRollback;
 /// Injects one fault. Returns `false` if there was no suitable target.
 type Apply = fn(&mut SimCluster) -> bool;
 
-fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 45] {
+fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 46] {
     let (w, extra) = (&plan.weights, &plan.scenario.weights);
     [
         (w.crash, "crash", SimCluster::fault_crash),
@@ -70,6 +70,11 @@ fn kinds(plan: &Plan) -> [(u64, &'static str, Apply); 45] {
         (extra.decommission, "decommissioned peer", SimCluster::fault_decommission),
         (extra.swapped_blocks, "swapped blocks", SimCluster::fault_swapped_blocks),
         (plan.peer_rollback_weight, "peer rolled back", SimCluster::fault_peer_rollback),
+        (
+            plan.snapshots.map_or(0, |plan| plan.stalled_supervisor_weight),
+            "stalled supervisor",
+            SimCluster::fault_stalled_supervisor,
+        ),
     ]
 }
 

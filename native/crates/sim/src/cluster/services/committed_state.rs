@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use shoal_engine::insync::PgRecord;
 use shoal_meta::local;
-use shoal_meta::state::{ClusterState, Volume, VolumeState};
+use shoal_meta::state::{ClusterState, Volume};
 use shoal_types::{DiskId, HeadEpoch, MapEpoch, PeerId, VolumeId};
 
 use super::number_of;
@@ -53,9 +53,10 @@ struct StateSummary {
 impl StateSummary {
     fn of(state: &ClusterState, known_epoch: Option<MapEpoch>) -> Self {
         let changed = local::changed_views(state, known_epoch);
-        let is_used = |v: &&Volume| v.is_active() && !v.name.starts_with(UNUSED);
+        let is_used =
+            |v: &&Volume| v.is_active() && v.reader.is_none() && !v.name.starts_with(UNUSED);
         let active = state.volumes().values().filter(is_used);
-        let deleting = |v: &&Volume| v.state != VolumeState::Active;
+        let deleting = |v: &&Volume| v.is_tombstone();
         let owner = |v: &Volume| v.head.owner.map(|o| number_of(o.peer));
         Self {
             index: state.index(),
@@ -110,6 +111,7 @@ impl SimCluster {
         }
         self.committed.positions.extend(summary.positions);
         summary.grants.into_iter().for_each(|grant| self.check_grant(grant));
+        self.observe_snapshots(peer);
         self.observe_volumes(&summary.volumes, &summary.deleting);
     }
 

@@ -114,6 +114,14 @@ impl SimCluster {
         }
     }
 
+    /// Keeps a peer from acting on new cluster states, while its heads and members continue.
+    pub fn fault_stalled_supervisor(&mut self) -> bool {
+        let (peer, until_us) =
+            (self.random_peer(), self.now_us + self.rng.range(100_000, 4_000_000));
+        self.process(peer).stalled_until_us = until_us;
+        true
+    }
+
     pub fn fault_wall_clock(&mut self) -> bool {
         let peer = self.random_peer();
         let by = self.rng.below(2 * WALL_JUMP_MS) as i64 - WALL_JUMP_MS as i64;

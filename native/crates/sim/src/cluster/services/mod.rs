@@ -15,6 +15,7 @@ mod faults;
 mod operator;
 mod recovery;
 mod sim_peer;
+mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,6 +78,7 @@ pub struct Services {
     guarantees: Guarantees,
     late_peers: Admissions,
     decommissions: Decommissions,
+    snapshots: snapshots::Snapshots,
 }
 
 /// The ID of every simulated cluster.
@@ -124,6 +126,7 @@ impl Services {
             guarantees: Guarantees::default(),
             late_peers: Admissions::new(plan.founders()),
             decommissions: Decommissions::default(),
+            snapshots: snapshots::Snapshots::default(),
         }
     }
 

@@ -55,6 +55,8 @@ pub struct Process {
     pub next_barrier: u64,
     pub notifications: VecDeque<Notification>,
     pub notifications_due: bool,
+    /// Until this time, notifications are not handled.
+    pub stalled_until_us: u64,
     pub heads: BTreeMap<VolumeId, Entry>,
     pub next_key: u64,
     /// Number of releases in flight for heads that this peer owns but does not run.
@@ -85,7 +87,7 @@ pub enum Continuation {
     PositionQueried { disk: DiskId, boot_id: u64 },
     Announced { disk: DiskId, boot_id: u64 },
     Unfit { disk: DiskId, boot_id: u64 },
-    Purged { disk: DiskId, volume: VolumeId, layer: LayerId },
+    Purged { disk: DiskId, layer: LayerId },
     Restarted { disk: DiskId, pg: PgId, join_at: PgEpoch },
     OrphanReleased,
     DiskStateSet { disk: DiskId },
@@ -159,6 +161,7 @@ impl Process {
             next_barrier: 1,
             notifications: VecDeque::new(),
             notifications_due: false,
+            stalled_until_us: 0,
             heads: BTreeMap::new(),
             next_key: 1,
             releases_in_flight: 0,

@@ -99,6 +99,7 @@ fn place_blocks(
     for (bit, block) in blocks {
         entry.places[*bit] = match &block.content {
             Content::Zero => Place::Zero,
+            Content::Pass => Place::Pass,
             Content::Absent => Place::Absent,
             Content::Direct { cell, crc } => {
                 crcs.push((*cell, *crc));

@@ -11,6 +11,8 @@ use super::workload::BLOCKS;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value {
     Zero,
+    /// Reads as the layer below.
+    Pass,
     Data(u64),
     /// A lost block with this checksum.
     Lost(u32),
@@ -71,6 +73,7 @@ impl Model {
                             continue;
                         }
                         BlockState::Zero => Value::Zero,
+                        BlockState::Pass => Value::Pass,
                         BlockState::Data { data, .. } => Value::Data(seed_of(data)),
                         BlockState::Lost { crc } => Value::Lost(*crc),
                     };
@@ -115,6 +118,7 @@ impl Model {
         for i in 0..u64::from(body.blocks()) {
             let value = match body {
                 Body::Zero { .. } | Body::Clear { .. } => Value::Zero,
+                Body::Pass { .. } => Value::Pass,
                 Body::Lost { crc } => Value::Lost(*crc),
                 Body::Data { data, .. } => Value::Data(seed_of(&data[i as usize * 4096..])),
             };

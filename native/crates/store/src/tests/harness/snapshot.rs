@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_types::message::{BlockState, EntryKind};
 use shoal_types::rng::SeededRng;
-use shoal_types::{LayerId, PgEpoch, PgId, StoreError, StoreOp, StoreReply, Version, VolumeId};
+use shoal_types::{
+    LayerId, LayerSet, PgEpoch, PgId, Presence, StoreError, StoreOp, StoreReply, Version, VolumeId,
+};
 
 use super::model::{Model, ModelBlock, Value, fill, seed_of};
 use super::rig::Rig;
@@ -46,6 +48,7 @@ impl Snapshot {
         for layer in all.layers.keys() {
             snapshot.read_layer(rig, *layer, &runs, rng)?;
         }
+        snapshot.check_chains(rig, all, &runs)?;
         let page = if all.far { 100 } else { 10 };
         for pg in pgs() {
             for volume in [VolumeId(1), VolumeId(2)] {
@@ -80,16 +83,12 @@ impl Snapshot {
                 Ok(StoreReply::Versioned(states)) => states,
                 other => panic!("{other:?}"),
             };
-            let has_data = |(.., state): &(_, _, BlockState)| {
-                !matches!(state, BlockState::Absent | BlockState::Zero)
-            };
-            let op = StoreOp::Allocation { pg: pg_of(block), layer, block, blocks };
-            let expected = StoreReply::Allocation(states.iter().map(has_data).collect());
-            assert_eq!(rig.read(op, &mut SeededRng::new(block))?, expected, "block {block}");
+
             for ((version, epoch, state), block) in states.into_iter().zip(block..) {
                 let value = match state {
                     BlockState::Absent => continue,
                     BlockState::Zero => Value::Zero,
+                    BlockState::Pass => Value::Pass,
                     BlockState::Data { data, .. } => {
                         let seed = seed_of(&data);
                         let right = !rng.one_in(8) || data[..] == fill(seed)[..];
@@ -102,6 +101,51 @@ impl Snapshot {
             }
         }
         Ok(())
+    }
+
+    /// Checks that every chain resolves each block to the highest layer in which it was read.
+    fn check_chains(
+        &self,
+        rig: &mut Rig,
+        all: &Model,
+        runs: &[(u64, u32)],
+    ) -> Result<(), StoreError> {
+        for (top, volume) in all.layers.iter().map(|(layer, volume)| (*layer, *volume)) {
+            let chain: Vec<LayerId> = all
+                .layers
+                .range(..=top)
+                .filter(|(_, of)| **of == volume)
+                .map(|(layer, _)| *layer)
+                .collect();
+            let layers = LayerSet::select(chain.iter().map(|layer| (*layer, true)));
+            for (block, blocks) in runs.iter().copied() {
+                let expected =
+                    (block..block + u64::from(blocks)).map(|at| self.resolve(&chain, at));
+                let op = StoreOp::Resolve {
+                    volume,
+                    pg: pg_of(block),
+                    layers: layers.clone(),
+                    block,
+                    blocks,
+                };
+                let reply = rig.read(op, &mut SeededRng::new(block))?;
+                assert_eq!(
+                    reply,
+                    StoreReply::Resolved(expected.collect()),
+                    "{chain:?} block {block}"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn resolve(&self, chain: &[LayerId], block: u64) -> (LayerId, Presence) {
+        let held = |layer: &LayerId| match self.blocks.get(&(*layer, block))?.value {
+            Value::Pass => None,
+            Value::Zero => Some((*layer, Presence::Zero)),
+            Value::Data(_) | Value::Lost(_) => Some((*layer, Presence::Data)),
+        };
+        chain.iter().rev().find_map(held).unwrap_or((LayerId::default(), Presence::Absent))
     }
 
     /// Collects the `Changed` list in pages of at most `page` entries.

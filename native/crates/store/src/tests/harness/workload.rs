@@ -156,8 +156,9 @@ impl Workload {
         let (block, blocks) = Self::run(rng);
         let version = self.version(rng);
         let blocks = blocks as u32;
-        let body = match version.seq.0 % 2 {
+        let body = match version.seq.0 % 3 {
             0 => Body::Zero { blocks },
+            1 => Body::Pass { blocks },
             _ => Body::Clear { blocks },
         };
         self.stamped(rng, volume, layer, block, version, body)
@@ -185,6 +186,7 @@ impl Workload {
             let version = Version::new(self.head, 1 + rng.below(self.next_seq + 1));
             let state = match rng.below(6) {
                 0 => BlockState::Absent,
+                1 if block.is_multiple_of(2) => BlockState::Pass,
                 1 => BlockState::Zero,
                 _ => {
                     let bytes = fill(self.seeds(1)[0]);

@@ -14,6 +14,8 @@ use crate::tests::harness::workload::{data, pg_of};
 
 const VOLUME: VolumeId = VolumeId(1);
 const LAYER: LayerId = LayerId(101);
+/// The layer on top of `LAYER`.
+const UPPER: LayerId = LayerId(102);
 
 #[derive(Clone, Copy, Debug)]
 enum Action {
@@ -25,6 +27,11 @@ enum Action {
     Fold,
     Checkpoint,
     Delete,
+    /// A write to the upper layer, over blocks that the lower one partly holds.
+    WriteUpper,
+    /// One step of a merge: the lower layer gets a block, and the upper one passes it through.
+    Merge,
+    DeleteUpper,
 }
 
 const ACTIONS: [Action; 6] = [
@@ -36,20 +43,25 @@ const ACTIONS: [Action; 6] = [
     Action::Delete,
 ];
 
+/// The actions on a volume with two layers.
+const LAYERED_ACTIONS: [Action; 5] =
+    [Action::WriteUpper, Action::Merge, Action::Fold, Action::Checkpoint, Action::DeleteUpper];
+
 impl Action {
     fn begin(self, rig: &mut Rig) {
         let seq = rig.ops.len() as u64;
         let blocks = |count: u64| (0..count).map(|i| 100 * seq + i).collect::<Vec<_>>();
-        let write = |block, body| StoreOp::Write {
+        let write_to = |layer, block, body| StoreOp::Write {
             volume: VOLUME,
             pg: pg_of(block),
-            layer: LAYER,
+            layer,
             block,
             version: Version::new(1, seq),
             stamp: PgEpoch(1),
             watermark: Some(Version::new(1, seq)),
             body,
         };
+        let write = |block, body| write_to(LAYER, block, body);
         match self {
             Self::Write => rig.submit(write(15, data(LAYER, 15, &blocks(2)))),
             Self::LongWrite => rig.submit(write(0, data(LAYER, 0, &blocks(16)))),
@@ -57,16 +69,31 @@ impl Action {
             Self::Fold => rig.store.fold(),
             Self::Checkpoint => rig.store.checkpoint(),
             Self::Delete => rig.submit(StoreOp::DeleteLayer { layer: LAYER }),
+            Self::WriteUpper => rig.submit(write_to(UPPER, 16, data(UPPER, 16, &blocks(2)))),
+            Self::Merge => {
+                rig.submit(write(16, data(LAYER, 16, &blocks(1))));
+                let mut pass = write_to(UPPER, 16, Body::Pass { blocks: 1 });
+                if let StoreOp::Write { version, .. } = &mut pass {
+                    *version = Version::new(1, seq + 1);
+                }
+                rig.submit(pass);
+            }
+            Self::DeleteUpper => rig.submit(StoreOp::DeleteLayer { layer: UPPER }),
         }
         rig.drain();
     }
 }
 
 /// Returns a store with folded blocks and newer ones in its log.
-fn prepared(rng: &mut SeededRng) -> Rig {
+fn prepared(is_layered: bool, rng: &mut SeededRng) -> Rig {
     let mut rig = Rig::fresh(rng);
     rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: LAYER });
-    for action in [Action::LongWrite, Action::Fold, Action::Write] {
+    let mut actions = vec![Action::LongWrite, Action::Fold, Action::Write];
+    if is_layered {
+        rig.submit(StoreOp::OpenLayer { volume: VOLUME, layer: UPPER });
+        actions.insert(1, Action::WriteUpper);
+    }
+    for action in actions {
         action.begin(&mut rig);
         rig.settle(rng);
     }
@@ -77,7 +104,10 @@ fn prepared(rng: &mut SeededRng) -> Rig {
 /// sequences cover the earlier actions.
 fn cut_everywhere(actions: &[Action], together: usize, parts_max: usize, crashes: &mut Crashes) {
     let (mut rng, mut check_rng) = (SeededRng::new(1), SeededRng::new(2));
-    let mut rig = prepared(&mut rng);
+    let is_layered = |action: &Action| {
+        matches!(action, Action::WriteUpper | Action::Merge | Action::DeleteUpper)
+    };
+    let mut rig = prepared(actions.iter().any(is_layered), &mut rng);
     let (earlier, last) = actions.split_at(actions.len() - together);
     for action in earlier {
         action.begin(&mut rig);
@@ -95,11 +125,11 @@ fn cut_everywhere(actions: &[Action], together: usize, parts_max: usize, crashes
 }
 
 /// Returns the number of crash states checked, or a description of the first failure.
-fn enumerate(actions_max: u32, parts_max: usize) -> Result<u64, String> {
+fn enumerate(all: &[Action], actions_max: u32, parts_max: usize) -> Result<u64, String> {
     let mut crashes = Crashes::default();
     for length in 1..=actions_max {
-        for number in 0..ACTIONS.len().pow(length) {
-            let action = |place| ACTIONS[number / ACTIONS.len().pow(place) % ACTIONS.len()];
+        for number in 0..all.len().pow(length) {
+            let action = |place| all[number / all.len().pow(place) % all.len()];
             let actions: Vec<Action> = (0..length).map(action).collect();
             for together in 1..=actions.len() {
                 cut_everywhere(&actions, together, parts_max, &mut crashes);
@@ -115,7 +145,15 @@ fn enumerate(actions_max: u32, parts_max: usize) -> Result<u64, String> {
 #[test]
 fn all_crash_states_of_short_sequences_keep_acknowledged_writes() {
     let (actions_max, parts_max) = if effort() > 1 { (3, 4) } else { (2, 2) };
-    let states = enumerate(actions_max, parts_max).unwrap_or_else(|why| panic!("{why}"));
+    let states = enumerate(&ACTIONS, actions_max, parts_max).unwrap_or_else(|why| panic!("{why}"));
+    eprintln!("{states} crash states");
+}
+
+#[test]
+fn all_crash_states_of_two_layers_resolve_to_acknowledged_writes() {
+    let (actions_max, parts_max) = if effort() > 1 { (3, 4) } else { (2, 2) };
+    let states =
+        enumerate(&LAYERED_ACTIONS, actions_max, parts_max).unwrap_or_else(|why| panic!("{why}"));
     eprintln!("{states} crash states");
 }
 
@@ -129,7 +167,7 @@ fn enumeration_catches_mutants() {
         Mutant::RootBeforePages,
     ] {
         enable(Some(mutant));
-        let outcome = std::panic::catch_unwind(|| enumerate(2, 3));
+        let outcome = std::panic::catch_unwind(|| enumerate(&ACTIONS, 2, 3));
         enable(None);
         assert!(!matches!(outcome, Ok(Ok(_))), "{mutant:?} was not caught");
     }

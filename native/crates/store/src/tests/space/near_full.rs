@@ -216,7 +216,7 @@ fn check(b: &mut FullStore) {
                 BlockState::Absent => None,
                 BlockState::Zero => Some(Value::Zero),
                 BlockState::Data { data, .. } => Some(Value::Data(seed_of(&data))),
-                BlockState::Lost { .. } => panic!("a read never returns `Lost`"),
+                BlockState::Lost { .. } | BlockState::Pass => panic!("a read returned {state:?}"),
             };
             let then = model.blocks.get(&(LAYER, block)).map(|(_, held)| held.value);
             assert_eq!(now, then, "block {block}");

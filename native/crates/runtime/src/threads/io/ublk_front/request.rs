@@ -77,7 +77,9 @@ fn pieces(segments: &[Segment]) -> Vec<IoSlice<'_>> {
     for segment in segments {
         match segment {
             Segment::Data(data) => pieces.push(IoSlice::new(data)),
-            Segment::Allocated(_) => unreachable!("a read returns its data"),
+            Segment::Allocated(_) | Segment::Unchanged(_) => {
+                unreachable!("a read returns its data")
+            }
             Segment::Zeros(len) => {
                 let mut left = *len;
                 while left > 0 {
@@ -106,6 +108,7 @@ pub fn errno(error: ClientError) -> i32 {
     match error {
         ClientError::NoSpace => libc::ENOSPC,
         ClientError::OutOfRange => libc::EINVAL,
+        ClientError::ReadOnly => libc::EROFS,
         ClientError::BadBlock { .. }
         | ClientError::Fenced
         | ClientError::Deleted

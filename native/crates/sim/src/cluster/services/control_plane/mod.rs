@@ -26,6 +26,9 @@ type Sessions = BTreeMap<PeerId, (SessionState, u64)>;
 /// Probability, in percent, that a pass moves one replica to another disk.
 const MOVES_PERCENT: u64 = 1;
 
+/// Probability, in percent, that a pass starts joins if disks can be full.
+const FULL_JOIN_PERCENT: u64 = 5;
+
 impl SimCluster {
     pub fn reconcile_services(&mut self) {
         for peer in 0..self.plan.peers {
@@ -66,7 +69,10 @@ impl SimCluster {
             commands.extend(evictions(&state, &presence));
             commands.extend(cancels(&state, &presence.serving));
             commands.extend(self.next_table(&state, &presence));
-            commands.extend(joins(&state, &presence.serving));
+            // As in production, a full disk retries its join rarely. No takeover could finish otherwise.
+            if !self.plan.can_run_full() || self.rng.percent(FULL_JOIN_PERCENT) {
+                commands.extend(joins(&state, &presence.serving));
+            }
             commands.extend(removals(&state, &presence));
         }
         for command in commands {

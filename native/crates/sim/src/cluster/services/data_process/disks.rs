@@ -5,7 +5,7 @@ use shoal_engine::insync::PgRecord;
 use shoal_engine::member::{Member, MemberConfig};
 use shoal_meta::local::{self, DeletedVolumes, StoreViewTracker};
 use shoal_meta::service::Unavailable;
-use shoal_meta::state::{ClusterState, Command, Outcome, Rejection};
+use shoal_meta::state::{ClusterState, Command, HeldLayers, Outcome, Rejection};
 use shoal_types::DiskId;
 
 use crate::cluster::SimCluster;
@@ -59,6 +59,7 @@ impl SimCluster {
             log_position: position,
             lost_writes,
             replicas: copies,
+            layers: HeldLayers::of(recovered),
         };
         self.propose(self.plan.peer_of(disk), command, continuation);
     }

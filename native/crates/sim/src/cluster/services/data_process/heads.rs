@@ -1,8 +1,8 @@
 //! Takes, starts, fences and releases the heads of the volumes that are attached to a peer, as the
 //! supervisor does. It also checks that heads never serve under an older attachment.
 
-use shoal_engine::head::{HeadEvent, HeadTiming};
-use shoal_meta::local;
+use shoal_engine::head::{Chain, HeadEvent, HeadTiming};
+use shoal_meta::local::{self, ChainTracker};
 use shoal_meta::service::Unavailable;
 use shoal_meta::state::{Applied, ClusterState, Outcome, Rejection};
 use shoal_types::{HeadEpoch, PolicyId, VolumeId, mutant};
@@ -25,6 +25,11 @@ pub struct Entry {
     pub state: EntryState,
     /// The running head, from its grant until it ends.
     pub head: Option<u64>,
+    /// The volume is detached, so the head only cuts snapshots and sweeps layers.
+    pub is_job: bool,
+    tracker: ChainTracker,
+    /// The chain with which the head starts, or `None` if it was revoked before its grant.
+    chain: Option<Chain>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,10 +50,16 @@ const RETRY_PER_LEASE: u64 = 8;
 
 impl SimCluster {
     pub fn want_head(&mut self, peer: u64, volume: VolumeId, generation: u64) {
-        let process = self.process(peer);
-        if process.heads.contains_key(&volume) {
+        if self.process(peer).heads.contains_key(&volume) {
             return;
         }
+        let start = |state: &ClusterState| {
+            let record = state.volumes().get(&volume)?;
+            let chain = local::chain_of(state, record)?;
+            Some((record.job.is_some(), ChainTracker::new(record, chain.clone()), Some(chain)))
+        };
+        let Some(Some((is_job, tracker, chain))) = self.read(peer, start) else { return };
+        let process = self.process(peer);
         let key = process.next_key;
         process.next_key += 1;
         let entry = Entry {
@@ -57,6 +68,9 @@ impl SimCluster {
             requested_generation: generation,
             state: EntryState::Taking,
             head: None,
+            is_job,
+            tracker,
+            chain,
         };
         process.heads.insert(volume, entry);
         self.take(peer, volume);
@@ -117,6 +131,7 @@ impl SimCluster {
 
     /// Starts a granted head. The views are read after the grant was applied locally (rule 12).
     fn on_granted(&mut self, peer: u64, volume: VolumeId, head_epoch: HeadEpoch) {
+        self.send_chains(peer);
         let local_disks = self.plan.disks_of(peer);
         let timing = HeadTiming {
             report_after_us: 400_000,
@@ -129,23 +144,50 @@ impl SimCluster {
             let reads = local::head_reads(state, volume, head_epoch);
             Some((config, reads, local::views_of(state, PolicyId(1))))
         });
-        let Some(Some((config, reads, views))) = settings else { return };
+        let Some(Some((mut config, reads, views))) = settings else { return };
         let valid_until_us = self.process(peer).lease_until_ms * 1000;
         let Some(entry) = self.process(peer).heads.get_mut(&volume) else { return };
-        if entry.state == EntryState::Fenced {
+        let Some(chain) = entry.chain.clone().filter(|_| entry.state != EntryState::Fenced) else {
+            entry.state = EntryState::Fenced;
             return self.send_to_cluster(peer, ToCluster::Released { volume, head_epoch });
-        }
+        };
+        config.chain = chain;
         entry.state = EntryState::Granted;
-        let (generation, old) = (entry.generation, entry.head);
+        let (generation, old, is_job) = (entry.generation, entry.head, entry.is_job);
         // Revoke this peer's previous head of the volume, if it still runs.
         if let Some(old) = old {
             self.head_event(old, HeadEvent::Revoked);
         }
         let used = self.used_blocks(config.size_bytes);
-        let launch = Launch { peer, generation, head_epoch, reads, views, used, valid_until_us };
+        let launch =
+            Launch { peer, generation, is_job, head_epoch, reads, views, used, valid_until_us };
         let head = self.launch_head(config, launch);
         if let Some(entry) = self.process(peer).heads.get_mut(&volume) {
             entry.head = Some(head);
+        }
+    }
+
+    /// Sends each head the layers of the peer's current state (`docs/internals/snapshots.md`, rule S9).
+    pub fn send_chains(&mut self, peer: u64) {
+        if self.plan.snapshots.is_none() {
+            return;
+        }
+        for volume in self.process(peer).heads.keys().copied().collect::<Vec<_>>() {
+            let services = self.meta.services_mut().expect("the run has metadata services");
+            let process = &mut services.sim_peers[peer as usize].process;
+            let state = process.service.as_ref().and_then(|service| service.state());
+            let (Some(state), Some(entry)) = (state, process.heads.get_mut(&volume)) else {
+                continue;
+            };
+            let granted = entry.head.and_then(|id| self.heads.get(&id)).map(|head| head.head_epoch);
+            match (entry.tracker.update(state, granted), entry.head) {
+                (None, _) => {}
+                (Some(event), Some(head)) => self.head_event(head, event),
+                (Some(HeadEvent::Chain { chain, .. }), None) => {
+                    entry.chain = entry.chain.as_ref().and(Some(*chain));
+                }
+                (Some(_), None) => entry.chain = None,
+            }
         }
     }
 
@@ -234,6 +276,6 @@ impl SimCluster {
     pub fn is_fenced_at(&self, peer: u64, volume: VolumeId) -> bool {
         let services = self.meta.services().expect("the run has metadata services");
         let entry = services.sim_peers[peer as usize].process.heads.get(&volume);
-        entry.is_some_and(|entry| entry.state == EntryState::Fenced)
+        entry.is_some_and(|entry| entry.state == EntryState::Fenced && !entry.is_job)
     }
 }

@@ -4,8 +4,8 @@
 use shoal_engine::head::HeadEvent;
 use shoal_meta::local;
 use shoal_meta::service::Unavailable;
-use shoal_meta::state::{Command, InSyncItem, Outcome};
-use shoal_types::{DiskId, LayerId, PgEpoch, PgId, VolumeId, mutant};
+use shoal_meta::state::{ClusterState, Command, InSyncItem, Outcome};
+use shoal_types::{DiskId, LayerId, PgEpoch, PgId, mutant};
 
 use crate::cluster::SimCluster;
 use crate::cluster::services::ServiceEvent;
@@ -13,6 +13,10 @@ use crate::cluster::services::sim_peer::{BarrierPurpose, Continuation, Notificat
 
 impl SimCluster {
     pub fn handle_notifications(&mut self, peer: u64) {
+        let stall_us = self.process(peer).stalled_until_us.saturating_sub(self.now_us);
+        if stall_us > 0 {
+            return self.schedule_service_event(peer, stall_us, ServiceEvent::Notifications);
+        }
         self.process(peer).notifications_due = false;
         let mut all = std::mem::take(&mut self.process(peer).notifications);
         while let Some(notification) = all.pop_front() {
@@ -51,9 +55,7 @@ impl SimCluster {
             Continuation::PositionQueried { disk, .. } => self.on_position_queried(disk, result),
             Continuation::Announced { disk, .. } => self.on_announced(disk, result),
             Continuation::Unfit { disk, .. } => self.on_unfit(disk, result),
-            Continuation::Purged { disk, volume, layer } => {
-                self.on_purged(peer, disk, volume, layer)
-            }
+            Continuation::Purged { disk, layer } => self.on_purged(peer, disk, layer),
             Continuation::OrphanReleased => {
                 self.process(peer).releases_in_flight -= 1;
                 self.release_orphaned_heads(peer);
@@ -88,6 +90,7 @@ impl SimCluster {
             BarrierPurpose::View { head, pg, refresh_id } => {
                 let view = self.read(peer, |state| state.pg(pg).map(|record| record.view()));
                 if let (true, Some(Some(view))) = (is_newest, view) {
+                    self.send_chains(peer);
                     self.head_event(head, HeadEvent::ViewRefreshed { view, refresh_id });
                 }
             }
@@ -124,12 +127,19 @@ impl SimCluster {
         }
     }
 
-    fn on_purged(&mut self, peer: u64, disk: DiskId, volume: VolumeId, layer: LayerId) {
-        if self.read(peer, |state| !state.volumes().contains_key(&volume)) == Some(true) {
+    fn on_purged(&mut self, peer: u64, disk: DiskId, layer: LayerId) {
+        let is_forgotten = |state: &ClusterState| {
+            state
+                .volumes()
+                .values()
+                .flat_map(|volume| volume.tree.stored())
+                .all(|other| other != layer)
+        };
+        if self.read(peer, is_forgotten) == Some(true) {
             self.forget_layer(peer, layer);
         } else if self.read(peer, |state| local::must_purge_layer(state, disk, layer)) == Some(true)
         {
-            self.purged(peer, disk, volume);
+            self.purged(peer, disk, layer);
         } else if self.process(peer).deleting.remove(&(disk, layer)) {
             // If the cluster waits for this disk again, the deletion and its confirmation are
             // repeated.

@@ -4,7 +4,7 @@
 use shoal_engine::head::ReportReason;
 use shoal_meta::local;
 use shoal_meta::state::{Command, InSyncItem};
-use shoal_types::{DiskId, LayerId, PgEpoch, PgId, VolumeId};
+use shoal_types::{DiskId, LayerId, PgEpoch, PgId};
 
 use crate::cluster::SimCluster;
 use crate::cluster::event::ToCluster;
@@ -47,7 +47,11 @@ impl SimCluster {
                     self.propose(peer, command, Continuation::Nothing);
                 }
             }
-            ToCluster::LayerPurged { disk, volume } => self.purged(peer, disk, volume),
+            ToCluster::LayerPurged { disk, layer } => self.purged(peer, disk, layer),
+            ToCluster::Chain { volume, head_epoch, report } => {
+                let command = Command::ReportLayers { volume, head_epoch, report: report.into() };
+                self.propose(peer, command, Continuation::Nothing);
+            }
             ToCluster::Released { volume, head_epoch } => {
                 let process = self.process(peer).nonce;
                 let peer_id = id_of(peer);
@@ -77,12 +81,10 @@ impl SimCluster {
         }
     }
 
-    pub fn purged(&mut self, peer: u64, disk: DiskId, volume: VolumeId) {
-        let layer = LayerId(volume.0);
-        let owner = self.read(peer, |state| local::owner_of_layer(state, layer));
-        if let Some(Some(volume)) = owner {
-            let command = Command::PurgeDone { volume, disks: vec![disk] };
-            self.propose(peer, command, Continuation::Purged { disk, volume, layer });
+    pub fn purged(&mut self, peer: u64, disk: DiskId, layer: LayerId) {
+        let report = self.read(peer, |state| local::purge_report(state, layer, vec![disk]));
+        if let Some(Some(command)) = report {
+            self.propose(peer, command, Continuation::Purged { disk, layer });
         }
     }
 

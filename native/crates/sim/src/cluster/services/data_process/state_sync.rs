@@ -56,6 +56,7 @@ impl SimCluster {
         let views =
             self.read(peer, |state| local::views_to_publish(state, published_epoch)).flatten();
         let Some(views) = views else { return false };
+        self.send_chains(peer);
         for disk in self.plan.disks_of(peer) {
             self.send_views_to_disk(peer, disk, &views);
         }
@@ -95,6 +96,7 @@ impl SimCluster {
         }
         let attached = self.read(peer, |s| local::attached_to(s, id_of(peer))).unwrap_or_default();
         for (volume, generation) in &attached {
+            self.retire_for_job(peer, *volume, *generation);
             self.want_head(peer, *volume, *generation);
             self.sync_head(peer, *volume, *generation);
         }
@@ -105,6 +107,21 @@ impl SimCluster {
         }
         self.release_orphaned_heads(peer);
         self.take_free_heads(peer);
+    }
+
+    /// Removes an ended head that no operator detaches: that of a job, or one that a job replaces.
+    fn retire_for_job(&mut self, peer: u64, volume: VolumeId, generation: u64) {
+        let needs_job =
+            self.read(peer, |s| s.volumes().get(&volume).is_some_and(|v| v.job.is_some()));
+        let Some(entry) = self.process(peer).heads.get(&volume) else { return };
+        let is_stale = entry.generation != generation || entry.state == EntryState::Fenced;
+        if is_stale && (entry.is_job || needs_job == Some(true)) {
+            self.on_fenced(peer, volume);
+            let heads = &mut self.process(peer).heads;
+            if heads.get(&volume).is_some_and(|entry| entry.head.is_none()) {
+                heads.remove(&volume);
+            }
+        }
     }
 
     /// Releases heads that the state assigns to this peer but that it does not run. It repeats
@@ -188,9 +205,17 @@ impl SimCluster {
     }
 
     pub fn sync_deletions(&mut self, peer: u64) {
+        let chains = self
+            .plan
+            .snapshots
+            .and_then(|_| self.read(peer, local::volume_chains))
+            .map(std::sync::Arc::new);
         for disk in self.plan.disks_of(peer) {
             if self.disks[&disk].member.is_none() {
                 continue;
+            }
+            if let Some(chains) = &chains {
+                self.member_event(disk, MemberEvent::Chains(chains.clone()));
             }
             let to_purge =
                 |state: &ClusterState| local::layers_to_purge(state, disk).collect::<Vec<_>>();

@@ -14,7 +14,7 @@ use crate::cluster::SimCluster;
 /// The state of a volume as the operator sees it.
 pub struct VolumeStatus {
     pub attachment: Option<Attachment>,
-    fenced: Vec<Fenced>,
+    pub fenced: Vec<Fenced>,
     size_bytes: u64,
 }
 
@@ -29,11 +29,12 @@ impl SimCluster {
         }
         self.advance_recovery();
         self.admit_next_peer();
+        self.operate_snapshots();
         for volume in self.committed.volumes.keys().copied().collect::<Vec<_>>() {
             let Some(status) = self.observe_volume(volume) else { continue };
             if self.services().to_delete.contains(&volume) {
                 self.advance_deletion(volume, &status);
-            } else {
+            } else if !self.advance_offline_action(volume, &status) {
                 self.keep_attached(volume, &status);
             }
         }
@@ -87,7 +88,7 @@ impl SimCluster {
             Some(held) => self.detach(volume, held.peer, held.generation),
             // Wait for its heads, or their writes would go to a layer that the cluster has
             // forgotten.
-            None if self.heads.values().any(|head| head.volume == volume) => {}
+            None if self.heads.values().any(|head| head.volume == volume && !head.is_job) => {}
             None => {
                 let peer = self.random_peer();
                 self.propose(peer, Command::DeleteVolume { volume }, Continuation::Nothing);
@@ -105,7 +106,7 @@ impl SimCluster {
         self.propose(by, command, Continuation::Nothing);
     }
 
-    fn detach(&mut self, volume: VolumeId, peer: PeerId, generation: u64) {
+    pub fn detach(&mut self, volume: VolumeId, peer: PeerId, generation: u64) {
         let by = if self.rng.percent(60) { number_of(peer) } else { self.random_peer() };
         self.propose(by, Command::Detach { volume, peer, generation }, Continuation::Nothing);
     }

@@ -236,6 +236,7 @@ impl SimCluster {
         self.check_epochs_are_new(&state);
         self.check_ids_are_new(&state);
         self.assess_recovery(&known, incarnation - 1);
+        self.distrust_snapshots();
         let mut log = DirLog::open(self.sim_peer(peer).dir.clone(), CLUSTER, survivor.0);
         if let Err(error) = bootstrap_recovered(&mut log, &state, term) {
             return self.fail(format!("failed to start the next incarnation: {error}"));

@@ -1,0 +1,137 @@
+//! What the cluster state orders a head to do with the layers of its volume, and what the head
+//! reports back. Rule numbers refer to `docs/internals/snapshots.md`.
+
+use shoal_types::{ChainEpoch, LayerId, LayerSet, LineageId, PolicyId, SnapshotId, VolumeId};
+
+/// The layers that a head serves, as of one cluster state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chain {
+    /// The volume's chain epoch, which every write carries (rule S8).
+    pub epoch: ChainEpoch,
+    /// The top layer and all layers below it. It is empty for the head of an attached snapshot,
+    /// which only reads its ancestors.
+    pub readable: LayerSet,
+    /// All layers of the volume in ascending order, including those of other branches. The first
+    /// is the root.
+    pub live: Vec<LayerId>,
+    /// The snapshots of other volumes that supply the blocks which this one lacks, nearest first.
+    pub ancestors: Vec<Ancestor>,
+    /// The snapshots that [`ClientOp::Changes`](crate::head::ClientOp::Changes) can compare with,
+    /// each with its highest layer.
+    pub bases: Vec<(SnapshotId, LayerId)>,
+    /// The snapshot that is being taken.
+    pub cut: Option<CutOrder>,
+    /// The next background task.
+    pub sweep: Option<SweepTask>,
+}
+
+impl Chain {
+    /// Returns the chain of a volume that has one layer and no parent.
+    pub fn flat(layer: LayerId) -> Self {
+        Self {
+            epoch: ChainEpoch::ZERO,
+            readable: LayerSet::single(layer),
+            live: vec![layer],
+            ancestors: Vec::new(),
+            bases: Vec::new(),
+            cut: None,
+            sweep: None,
+        }
+    }
+}
+
+/// A sealed snapshot that a head reads without being the head of its volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ancestor {
+    /// The volume that owns the snapshot.
+    pub volume: VolumeId,
+    /// That volume's chain epoch.
+    pub epoch: ChainEpoch,
+    /// The layers of the snapshot.
+    pub layers: LayerSet,
+    /// Where that volume's extents are stored.
+    pub placement: Placement,
+}
+
+/// The parameters that map a block of a volume to its PG.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Placement {
+    /// The lineage, which is hashed with an extent's index.
+    pub lineage: LineageId,
+    /// The policy that owns the PGs.
+    pub policy: PolicyId,
+    /// The number of PGs that the volume uses; a power of two.
+    pub pg_count: u32,
+    /// The size of an extent, in blocks.
+    pub blocks_per_extent: u32,
+}
+
+/// Orders a head to stop writing to a layer, so that it can become a snapshot (rules S5–S7).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CutOrder {
+    /// Identifies the snapshots that are taken together.
+    pub group: SnapshotId,
+    /// The layer to seal. It was on top before the snapshot began.
+    pub layer: LayerId,
+    /// What the head has to do now.
+    pub phase: CutPhase,
+}
+
+/// The steps of a [`CutOrder`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CutPhase {
+    /// Keep writing to the old layer, because detached volumes of the group are not ready.
+    Wait,
+    /// Switch to the top layer, and report when the writes to the old one have finished.
+    Cut,
+    /// Like `Cut`, but start no write until the phase is `Release`.
+    Hold,
+    /// All volumes of the group have cut, so writes may resume.
+    Release,
+}
+
+/// Background work that copies blocks between layers, without changing what any reader sees.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SweepTask {
+    /// Moves the blocks of `upper` into its base, which no snapshot names any more (rule S10).
+    Merge {
+        /// The layer to empty.
+        upper: LayerId,
+        /// Its base.
+        lower: LayerId,
+    },
+    /// Copies the ancestors' blocks into the holes of the root layer (rule S12).
+    Flatten,
+}
+
+/// A result that the caller must propose to the cluster. The head repeats all but `Progress` until
+/// its chain shows the effect, so the caller does not retry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChainReport {
+    /// No write to the sealed layer is in flight, and none will follow.
+    Cut(SnapshotId),
+    /// The head held its writes until all volumes of the group had cut.
+    Held(SnapshotId),
+    /// The head resumed its writes before all volumes had cut, so the group must be aborted.
+    Missed(SnapshotId),
+    /// The task is complete.
+    Swept(SweepTask),
+    /// The task is running.
+    Progress {
+        /// The share of the allocated extents that is done, from 0 to 99.
+        percent: u8,
+        /// Why some blocks have to be retried.
+        stall: Option<Stall>,
+    },
+}
+
+/// The reason why a [`SweepTask`] cannot finish yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stall {
+    /// A disk has no space for the blocks that the target layer lacks.
+    NoSpace,
+    /// A block is corrupt on every replica.
+    Unreadable,
+    /// A PG has too few in-sync members to accept writes.
+    Degraded,
+}

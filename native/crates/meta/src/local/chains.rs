@@ -1,0 +1,115 @@
+//! Derives from the cluster state the layers that each head serves, and what the stores must know
+//! about them. Rule numbers refer to `docs/internals/snapshots.md`.
+
+use std::collections::BTreeSet;
+
+use shoal_engine::head::{Ancestor, Chain, CutOrder, HeadEvent, Placement};
+use shoal_engine::member::VolumeChains;
+use shoal_types::{HeadEpoch, PgView, PolicyId, VolumeId};
+
+use super::views_of;
+use crate::state::{ClusterState, Parent, Volume};
+
+/// Returns the chain that the head of `volume` must serve, or `None` if a record is missing.
+pub fn chain_of(state: &ClusterState, volume: &Volume) -> Option<Chain> {
+    let tree = &volume.tree;
+    let ancestors: Vec<Ancestor> =
+        state.ancestors(volume).map(|parent| ancestor(state, parent)).collect::<Option<_>>()?;
+    let readable = tree.chain(tree.top);
+    let (source, layers) = match ancestors.first().filter(|_| volume.reader.is_some()) {
+        Some(snapshot) => (state.volumes().get(&snapshot.volume)?, &snapshot.layers),
+        None => (volume, &readable),
+    };
+    let bases = source.tree.sealed().filter(|one| layers.contains(one.layer));
+    let cut = tree.pending().and_then(|snapshot| {
+        let phase = state.snapshot_groups().get(&snapshot.group)?.phase(volume.id)?;
+        Some(CutOrder { group: snapshot.group, layer: snapshot.layer, phase })
+    });
+    Some(Chain {
+        bases: bases.map(|snapshot| (snapshot.id, snapshot.layer)).collect(),
+        epoch: tree.epoch,
+        live: tree.live().collect(),
+        sweep: volume.next_sweep(),
+        readable,
+        ancestors,
+        cut,
+    })
+}
+
+fn ancestor(state: &ClusterState, parent: Parent) -> Option<Ancestor> {
+    let volume = state.volumes().get(&parent.volume)?;
+    let policy = state.policies().get(&volume.policy)?;
+    Some(Ancestor {
+        volume: volume.id,
+        epoch: volume.tree.epoch,
+        layers: volume.tree.chain(volume.tree.snapshot(parent.snapshot)?.layer),
+        placement: Placement {
+            lineage: volume.lineage,
+            policy: policy.id,
+            pg_count: state.volume_pg_count(volume.id)?,
+            blocks_per_extent: policy.blocks_per_extent,
+        },
+    })
+}
+
+/// Returns the chain epochs that every store needs before it drops a layer (rule S8).
+pub fn volume_chains(state: &ClusterState) -> VolumeChains {
+    let readable = state.volumes().values().filter(|volume| !volume.is_tombstone());
+    let row = |volume: &Volume| Some((volume.id, (volume.tree.epoch, volume.tree.root()?)));
+    let newest = VolumeId(state.counters().volume);
+    VolumeChains { newest, volumes: readable.filter_map(row).collect() }
+}
+
+/// Keeps the chain of one head up to date.
+#[derive(Clone, Debug)]
+pub struct ChainTracker {
+    volume: VolumeId,
+    generation: u64,
+    /// The policies of the volume and of its ancestors.
+    policies: BTreeSet<PolicyId>,
+    sent: Chain,
+}
+
+impl ChainTracker {
+    /// Tracks a head that was created with `chain`, for the volume's current generation.
+    pub fn new(volume: &Volume, chain: Chain) -> Self {
+        let inherited = chain.ancestors.iter().map(|ancestor| ancestor.placement.policy);
+        let policies = inherited.chain([volume.policy]).collect();
+        Self { volume: volume.id, generation: volume.generation, policies, sent: chain }
+    }
+
+    /// Returns whether the head needs the views of this policy.
+    pub fn uses(&self, policy: PolicyId) -> bool {
+        self.policies.contains(&policy)
+    }
+
+    /// Returns the views of all PGs that the head may use.
+    pub fn views(&self, state: &ClusterState) -> Vec<PgView> {
+        self.policies.iter().flat_map(|policy| views_of(state, *policy)).collect()
+    }
+
+    /// Returns the event that brings the head up to date with `state`, if it needs one. The caller
+    /// must deliver it before any view or grant of this or an earlier state (rule S9).
+    ///
+    /// `granted` is the head's epoch, if it has one. A head that is no longer the current one never
+    /// gets other layers, which might be those of a rollback. It is revoked instead.
+    pub fn update(
+        &mut self,
+        state: &ClusterState,
+        granted: Option<HeadEpoch>,
+    ) -> Option<HeadEvent> {
+        let volume = state.volumes().get(&self.volume)?;
+        let chain = chain_of(state, volume).filter(|chain| *chain != self.sent)?;
+        let is_current = volume.generation == self.generation
+            && granted.is_none_or(|epoch| epoch == volume.head.epoch);
+        let old = std::mem::replace(&mut self.sent, chain.clone());
+        if !is_current {
+            let is_same = old.live == chain.live && old.ancestors == chain.ancestors;
+            return (!is_same).then_some(HeadEvent::Revoked);
+        }
+        // While a recovery withholds views, no head has been granted that could use an old one.
+        let needs_views = old.ancestors != chain.ancestors && !state.inventory().is_open;
+        let views = if needs_views { self.views(state) } else { Vec::new() };
+        Some(HeadEvent::Chain { chain: Box::new(chain), views })
+    }
+}

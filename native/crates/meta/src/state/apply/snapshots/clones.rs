@@ -1,0 +1,102 @@
+//! Derives volumes from snapshots: writable clones, and the read-only records through which a peer
+//! attaches a snapshot (rules S8, S12).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use shoal_types::{PeerId, PolicyId, SnapshotId, VolumeId};
+
+use crate::state::apply::volumes::check_volume_labels;
+use crate::state::limits::ANCESTORS_MAX;
+use crate::state::{
+    Applied, ClusterState, Fault, Kind, LayerTree, Outcome, Parent, Rejection, Volume, check_name,
+};
+
+impl ClusterState {
+    /// Iterates over the snapshots that a volume reads from, nearest first.
+    pub fn ancestors(&self, volume: &Volume) -> impl Iterator<Item = Parent> + '_ {
+        std::iter::successors(volume.parent, |parent| self.volumes.get(&parent.volume)?.parent)
+    }
+
+    pub(in crate::state) fn clone_snapshot(
+        &mut self,
+        (id, snapshot): (VolumeId, SnapshotId),
+        names: &[String],
+        policy: Option<PolicyId>,
+        labels: &BTreeMap<String, String>,
+    ) -> Outcome {
+        let size_bytes = self.sealed(id, snapshot)?.size_bytes;
+        let source = &self.volumes[&id];
+        if self.ancestors(source).count() >= ANCESTORS_MAX {
+            return Err(Rejection::Limit { what: Kind::Ancestor, max: ANCESTORS_MAX as u64 });
+        }
+        let (block_size, policy) = (source.block_size, policy.unwrap_or(source.policy));
+        self.policy(policy)?;
+        self.check_new_names(names)?;
+        check_volume_labels(labels)?;
+        let parent = Some(Parent { volume: id, snapshot, is_flattening: false });
+        let mut volumes = Vec::new();
+        for name in names {
+            let clone = self.add_volume(name, size_bytes, block_size, policy);
+            (clone.parent, clone.labels) = (parent, labels.clone());
+            volumes.push(clone.id);
+        }
+        Ok(Applied::Volumes { volumes })
+    }
+
+    fn check_new_names(&self, names: &[String]) -> Result<(), Rejection> {
+        names.iter().try_for_each(|name| check_name(Kind::Volume, name))?;
+        let distinct: BTreeSet<&String> = names.iter().collect();
+        if names.is_empty() || distinct.len() < names.len() {
+            return Err(Rejection::Invalid { what: Kind::Volume, fault: Fault::Count });
+        }
+        match self.volumes.values().find(|v| v.is_active() && distinct.contains(&v.name)) {
+            Some(other) => Err(Rejection::Exists { what: Kind::Volume, id: other.id.0 }),
+            None => self.check_room_for_volumes(names.len()),
+        }
+    }
+
+    pub(in crate::state) fn flatten(&mut self, id: VolumeId) -> Outcome {
+        self.writable(id)?;
+        let no_parent = Rejection::Invalid { what: Kind::Volume, fault: Fault::NoParent };
+        self.volume_mut(id).parent.as_mut().ok_or(no_parent)?.is_flattening = true;
+        self.update_job(id);
+        Ok(Applied::Done)
+    }
+
+    pub(super) fn finish_flatten(&mut self, id: VolumeId) {
+        let volume = self.volume_mut(id);
+        if let Some(parent) = volume.parent.take_if(|parent| parent.is_flattening) {
+            volume.sweep = None;
+            self.release_parent(parent);
+        }
+    }
+
+    /// Returns the peer's reader of the snapshot, and creates it if there is none.
+    pub(in crate::state) fn open_snapshot(
+        &mut self,
+        (id, snapshot): (VolumeId, SnapshotId),
+        peer: PeerId,
+    ) -> Outcome {
+        let found = self.sealed(id, snapshot)?;
+        self.peer(peer)?;
+        let (source, size_bytes) = (&self.volumes[&id], found.size_bytes);
+        let name = format!("{}@{}", source.name, found.name);
+        if let Some(existing) = self.volume_at(&name, peer) {
+            return Ok(Applied::Volumes { volumes: vec![existing.id] });
+        }
+        self.check_room_for_volumes(1)?;
+        let reader = self.add_volume(&name, size_bytes, source.block_size, source.policy);
+        reader.parent = Some(Parent { volume: id, snapshot, is_flattening: false });
+        (reader.reader, reader.tree) = (Some(peer), LayerTree::default());
+        Ok(Applied::Volumes { volumes: vec![reader.id] })
+    }
+
+    /// Updates the names of the readers of a volume's snapshots, after the volume was renamed.
+    pub(in crate::state::apply) fn rename_readers(&mut self, id: VolumeId, name: &str) {
+        let readers = self.volumes.values_mut().filter(|volume| volume.reader.is_some());
+        for reader in readers.filter(|reader| reader.parent.is_some_and(|p| p.volume == id)) {
+            let at = reader.name.find('@').unwrap_or_default();
+            reader.name.replace_range(..at, name);
+        }
+    }
+}

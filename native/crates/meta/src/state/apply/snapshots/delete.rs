@@ -1,0 +1,170 @@
+//! Deletes snapshots, rolls volumes back, and frees the layers that are no longer needed (rules S10,
+//! S13 and S14).
+
+use std::collections::BTreeSet;
+
+use shoal_types::{DiskId, LayerId, SnapshotId, VolumeId};
+
+use super::check_room_for_layer;
+use crate::state::{
+    Applied, ClusterState, Kind, Outcome, Parent, Rejection, Snapshot, SnapshotState, VolumeState,
+};
+
+impl ClusterState {
+    pub(in crate::state) fn delete_snapshots(&mut self, all: &[(VolumeId, SnapshotId)]) -> Outcome {
+        self.check_layers_known()?;
+        for &(volume, id) in all {
+            self.check_unlocked(self.sealed(volume, id)?)?;
+        }
+        let ids = all.iter().map(|(_, id)| *id).collect();
+        self.check_not_read(&ids)?;
+        self.mark_deleted(&ids);
+        let volumes: BTreeSet<VolumeId> = all.iter().map(|(volume, _)| *volume).collect();
+        volumes.into_iter().for_each(|volume| self.collect_snapshots(volume));
+        Ok(Applied::Done)
+    }
+
+    fn check_unlocked(&self, snapshot: &Snapshot) -> Result<(), Rejection> {
+        match snapshot.locked_until_ms.filter(|until_ms| *until_ms > self.time_ms) {
+            Some(until_ms) => Err(Rejection::Locked { snapshot: snapshot.id, until_ms }),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that no peer has one of the snapshots attached.
+    fn check_not_read(&self, ids: &BTreeSet<SnapshotId>) -> Result<(), Rejection> {
+        for reader in self.volumes.values().filter(|volume| volume.reader.is_some()) {
+            if let (Some(parent), Some(attachment)) = (reader.parent, reader.attachment)
+                && ids.contains(&parent.snapshot)
+            {
+                let (what, id, by) = (Kind::Snapshot, parent.snapshot.0, Kind::Peer);
+                return Err(Rejection::InUse { what, id, by, by_id: attachment.peer.0 });
+            }
+        }
+        Ok(())
+    }
+
+    /// Frees the names of the snapshots, and removes their readers, which are not attached.
+    fn mark_deleted(&mut self, ids: &BTreeSet<SnapshotId>) {
+        let is_deleted = |parent: Parent| ids.contains(&parent.snapshot);
+        self.volumes.retain(|_, v| v.reader.is_none() || !v.parent.is_some_and(is_deleted));
+        let snapshots = self.volumes.values_mut().flat_map(|volume| &mut volume.tree.snapshots);
+        let deleted = snapshots.filter(|snapshot| ids.contains(&snapshot.id));
+        deleted.for_each(|snapshot| snapshot.state = SnapshotState::Deleted);
+    }
+
+    /// Removes the volume's deleted snapshots that have no clone left. A retained volume becomes a
+    /// tombstone with its last snapshot.
+    pub(super) fn collect_snapshots(&mut self, id: VolumeId) {
+        let parents = self.volumes.values().filter_map(|volume| volume.parent);
+        let cloned: BTreeSet<SnapshotId> = parents.map(|parent| parent.snapshot).collect();
+        let purge = self.disks_of_volume(id);
+        let volume = self.volume_mut(id);
+        let (tree, before) = (&mut volume.tree, volume.state.clone());
+        let count = tree.snapshots.len();
+        tree.snapshots
+            .retain(|one| one.state != SnapshotState::Deleted || cloned.contains(&one.id));
+        let is_changed = tree.snapshots.len() < count;
+        match (before, tree.snapshots.last().map(|newest| newest.layer)) {
+            (VolumeState::Retained, None) => return self.make_tombstone(id, purge),
+            // The top of a retained volume is empty, and keeps alive only what the clones need.
+            (VolumeState::Retained, Some(newest)) => self.add_top_layer(id, newest),
+            _ if !is_changed => return,
+            _ => {}
+        }
+        self.volume_mut(id).tree.prune(&purge);
+        self.update_job(id);
+    }
+
+    /// Deletes the snapshots of a detached volume, and the volume itself unless clones need it.
+    pub(in crate::state::apply) fn delete_with_snapshots(
+        &mut self,
+        id: VolumeId,
+    ) -> Result<(), Rejection> {
+        let tree = &self.writable(id)?.tree;
+        tree.sealed().try_for_each(|snapshot| self.check_unlocked(snapshot))?;
+        let ids: BTreeSet<SnapshotId> = tree.sealed().map(|snapshot| snapshot.id).collect();
+        let volume_has_snapshots = !tree.snapshots.is_empty();
+        if volume_has_snapshots {
+            self.check_not_read(&ids)?;
+            self.abort_snapshots_of(id);
+            self.mark_deleted(&ids);
+        }
+        let volume = self.volume_mut(id);
+        (volume.state, volume.sweep, volume.schedules) = (VolumeState::Retained, None, Vec::new());
+        self.update_job(id);
+        match volume_has_snapshots {
+            true => self.collect_snapshots(id),
+            false => self.make_tombstone(id, self.disks_of_volume(id)),
+        }
+        Ok(())
+    }
+
+    fn make_tombstone(&mut self, id: VolumeId, purge: BTreeSet<DiskId>) {
+        self.growth.volume_pg_counts.remove(&id);
+        let parent = self.volume_mut(id).parent.take();
+        if purge.is_empty() {
+            self.volumes.remove(&id);
+        } else {
+            self.volume_mut(id).state = VolumeState::Deleting { purge };
+        }
+        parent.into_iter().for_each(|parent| self.release_parent(parent));
+    }
+
+    /// Frees a deleted snapshot that has just lost a clone, if that was its last one.
+    pub(super) fn release_parent(&mut self, parent: Parent) {
+        let snapshot = self.volumes[&parent.volume].tree.snapshot(parent.snapshot);
+        let is_parent = |other: Parent| other.snapshot == parent.snapshot;
+        if snapshot.is_some_and(|snapshot| snapshot.state == SnapshotState::Deleted)
+            && !self.volumes.values().any(|volume| volume.parent.is_some_and(is_parent))
+        {
+            self.collect_snapshots(parent.volume);
+        }
+    }
+
+    /// Replaces the top layer by an empty one on the snapshot. The volume keeps its size and its
+    /// later snapshots (rule S14).
+    pub(in crate::state) fn rollback(&mut self, id: VolumeId, snapshot: SnapshotId) -> Outcome {
+        self.check_layers_known()?;
+        let layer = self.sealed(id, snapshot)?.layer;
+        let volume = &self.volumes[&id];
+        if let Some(attachment) = volume.attachment {
+            let (peer, generation) = (attachment.peer, attachment.generation);
+            return Err(Rejection::Attached { volume: id, peer, generation });
+        }
+        check_room_for_layer(volume)?;
+        self.abort_snapshots_of(id);
+        self.add_top_layer(id, layer);
+        let purge = self.disks_of_volume(id);
+        let volume = self.volume_mut(id);
+        volume.tree.prune(&purge);
+        // A job head writes no client data, but its top layer is gone.
+        (volume.job, volume.sweep) = (None, None);
+        volume.generation += 1;
+        self.update_job(id);
+        Ok(Applied::Done)
+    }
+
+    pub(super) fn finish_merge(&mut self, id: VolumeId, upper: LayerId, lower: LayerId) {
+        let purge = self.disks_of_volume(id);
+        let volume = self.volume_mut(id);
+        if volume.tree.can_merge(upper, lower) {
+            volume.tree.merge(upper, lower, &purge);
+            volume.sweep = None;
+        }
+    }
+
+    /// Idempotent: it succeeds even if the layer or the whole volume was forgotten before.
+    pub(in crate::state) fn layer_purged(
+        &mut self,
+        id: VolumeId,
+        layer: LayerId,
+        disks: &[DiskId],
+    ) -> Outcome {
+        if let Some(volume) = self.volumes.get_mut(&id) {
+            let is_awaited = |of: LayerId, disk: &DiskId| of != layer || !disks.contains(disk);
+            volume.tree.update_purges(|of, purge| purge.retain(|disk| is_awaited(of, disk)));
+        }
+        Ok(Applied::Done)
+    }
+}

@@ -1,0 +1,101 @@
+//! The types that occur only as arguments of commands.
+
+use serde::{Deserialize, Serialize};
+use shoal_types::pg::HeldReplica;
+use shoal_types::{DiskId, PeerId, PgEpoch, PgId};
+use ts_rs::TS;
+
+use crate::codec::{codec_enum, codec_struct};
+
+/// The subject of an eviction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(rename_all = "snake_case")]
+#[ts(rename = "EvictionTarget")]
+pub enum Target {
+    /// One disk.
+    Disk(DiskId),
+    /// All disks of a peer.
+    Peer(PeerId),
+}
+
+/// The reason for an eviction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(rename_all = "snake_case")]
+pub enum RemovalReason {
+    /// The session of the disk's peer expired.
+    SessionLapsed,
+    /// The store was reported as fenced, stalled or otherwise unable to serve.
+    StoreOut,
+    /// Two peers independently reported the disk as unreachable.
+    IndependentReports,
+    /// The leader's own probe failed.
+    LeaderProbe,
+    /// The operator requested the eviction, directly or through the control plane.
+    Ordered,
+    /// The disk's peer is shutting down cleanly.
+    Leaves,
+    /// The store has restarted, and could not verify its replicas against the others.
+    Unverified,
+}
+
+/// The leader's reason to conclude that the previous head can no longer serve reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(rename_all = "snake_case")]
+pub enum TakeBasis {
+    /// The head has no owner.
+    Free,
+    /// The requesting peer already owns the head.
+    Own,
+    /// The owner's lease has expired by the leader's clock.
+    LeaseOver,
+    /// The previous head confirms each read with the members, so there is no lease to wait for.
+    Confirmed,
+}
+
+/// A request to start one resync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct JoinItem {
+    /// The PG to join.
+    pub pg: PgId,
+    /// A member of the PG that is not in sync.
+    pub disk: DiskId,
+    /// The current PG epoch, for compare-and-set.
+    pub expected: PgEpoch,
+}
+
+/// A report that one resync has finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct InSyncItem {
+    /// The PG that was joined.
+    pub pg: PgId,
+    /// The joining member.
+    pub disk: DiskId,
+    /// The joining epoch of the resync.
+    pub join_at: PgEpoch,
+    /// The member that the data was copied from, which must still be in sync.
+    pub source: DiskId,
+}
+
+impl From<shoal_engine::insync::RemovalReason> for RemovalReason {
+    fn from(reason: shoal_engine::insync::RemovalReason) -> Self {
+        use shoal_engine::insync::RemovalReason as Engine;
+        match reason {
+            Engine::SessionLapsed => Self::SessionLapsed,
+            Engine::StoreOut => Self::StoreOut,
+            Engine::IndependentReports => Self::IndependentReports,
+            Engine::LeaderProbe => Self::LeaderProbe,
+        }
+    }
+}
+
+codec_enum!(Target: u8 { 1 => Disk(disk), 2 => Peer(peer) });
+codec_enum!(RemovalReason: u8 {
+    1 => SessionLapsed, 2 => StoreOut, 3 => IndependentReports, 4 => LeaderProbe, 5 => Ordered,
+    6 => Leaves, 7 => Unverified,
+});
+codec_enum!(TakeBasis: u8 { 1 => Free, 2 => Own, 3 => LeaseOver, 4 => Confirmed });
+codec_struct!(JoinItem { pg, disk, expected });
+codec_struct!(HeldReplica { pg, until, newest, is_partial });
+codec_struct!(InSyncItem { pg, disk, join_at, source });

@@ -1,0 +1,60 @@
+//! The plans of the seeds in which the operator takes snapshots. Each is the plan of a scenario with
+//! metadata services, so that snapshots meet all of its faults.
+
+use shoal_types::rng::SeededRng;
+
+use super::Plan;
+
+/// The seeds from this one up to twice this one use snapshots.
+pub const FIRST_SNAPSHOT_SEED: u64 = 1_000_000_000;
+
+/// How the operator uses snapshots in one run.
+#[derive(Clone, Copy, Debug)]
+pub struct SnapshotPlan {
+    /// Probability, in percent, that the operator starts something in a reconciliation pass.
+    pub action_percent: u64,
+    /// The number of snapshots of one volume from which the operator only deletes them.
+    pub snapshots_max: usize,
+    /// Whether volumes are cloned, flattened and rolled back.
+    pub has_branches: bool,
+    /// Relative weight of the fault that delays a peer's reaction to the cluster state.
+    pub stalled_supervisor_weight: u64,
+}
+
+impl Plan {
+    pub(super) fn with_snapshots(seed: u64) -> Self {
+        let mut rng = SeededRng::new(seed ^ 0x736e_6170);
+        let mut plans = std::iter::repeat_with(|| Self::without_snapshots(rng.below(1 << 29)));
+        let mut plan = plans.find(|plan| plan.scenario.services).expect("the iterator is endless");
+        let is_static = plan.scenario.rebuild_after_us.is_none() && !plan.scenario.recovers;
+        plan.volumes = plan.volumes.max(rng.range(1, 3));
+        plan.blocks = plan.blocks.max(2);
+        plan.allocations = rng.percent(30);
+        plan.maps = rng.percent(30);
+        if is_static && !plan.production_store && rng.percent(25) {
+            plan = plan.with_little_space(&mut rng);
+        }
+        if plan.scenario.recovers {
+            // A merge ends at the size that the survivor knows (docs/internals/snapshots.md, "Limits").
+            plan.scenario.weights.resize = 0;
+        }
+        plan.snapshots = Some(SnapshotPlan {
+            action_percent: rng.range(3, 20),
+            snapshots_max: rng.range(1, 6) as usize,
+            // A recovery cannot tell on which snapshot a missed rollback was based.
+            has_branches: !plan.scenario.recovers && rng.percent(70),
+            stalled_supervisor_weight: rng.below(4),
+        });
+        plan
+    }
+
+    /// Leaves too little space for the volumes, so that writes and merges run into full disks.
+    fn with_little_space(mut self, rng: &mut SeededRng) -> Self {
+        self.blocks = rng.range(6, 12);
+        self.capacity = (self.blocks * self.volumes) as usize - 1;
+        // A full disk may never finish its resync, so no replica may be lost or needed for writes.
+        (self.min_in_sync, self.corruption, self.peer_rollback_weight) = (1, false, 0);
+        (self.weights.wipe, self.weights.old_image) = (0, 0);
+        self.normalize()
+    }
+}
