@@ -1,5 +1,5 @@
 //! The device record, which holds what a later process needs to recover or remove a device after
-//! its server has exited. It has 160 bytes (docs/internals/formats/ublk.md), and `DeviceDir` stores
+//! its server has exited. It has 224 bytes (docs/internals/formats/ublk.md), and `DeviceDir` stores
 //! it.
 
 use shoal_types::VolumeId;
@@ -9,11 +9,11 @@ use crate::device_info::{DeviceInfo, OwnerTag};
 use crate::device_spec::{DeviceSpec, SpecError};
 
 const MAGIC: &[u8; 8] = b"SHOALDEV";
-const VERSION: u16 = 1;
+const VERSION: u16 = 2;
 /// The size of an encoded record.
-pub const RECORD_BYTES: usize = 160;
-/// The maximum length of a volume name, in bytes.
-pub const NAME_BYTES_MAX: usize = 63;
+pub const RECORD_BYTES: usize = 224;
+/// The maximum length of a volume name or of `VOLUME@SNAPSHOT`, in bytes.
+pub const NAME_BYTES_MAX: usize = 127;
 
 const FLAG_READ_ONLY: u16 = 1;
 const FLAG_FENCED: u16 = 2;
@@ -27,7 +27,7 @@ pub struct DeviceRecord {
     pub device: u32,
     /// The attached volume.
     pub volume: VolumeId,
-    /// The volume's name, which must match `[a-z0-9][a-z0-9._-]{0,62}`.
+    /// The volume's name or `VOLUME@SNAPSHOT`, which must match `[a-z0-9][a-z0-9._@-]{0,126}`.
     pub name: String,
     /// The cluster incarnation at the time of the attach.
     pub incarnation: u64,
@@ -177,20 +177,20 @@ impl DeviceRecord {
 }
 
 fn name_in(bytes: &[u8; RECORD_BYTES]) -> Result<String, RecordError> {
-    let (text, rest) =
-        bytes[65..128].split_at_checked(usize::from(bytes[64])).ok_or(RecordError::Name)?;
+    let field = &bytes[65..65 + NAME_BYTES_MAX];
+    let (text, rest) = field.split_at_checked(usize::from(bytes[64])).ok_or(RecordError::Name)?;
     if !is_name(text) || rest.iter().any(|byte| *byte != 0) {
         return Err(RecordError::Name);
     }
     Ok(String::from_utf8(text.to_vec()).expect("names are ASCII"))
 }
 
-/// Returns whether `name` matches `[a-z0-9][a-z0-9._-]{0,62}`, which rules out paths.
+/// Returns whether `name` matches `[a-z0-9][a-z0-9._@-]{0,126}`, which rules out paths.
 fn is_name(name: &[u8]) -> bool {
     let plain = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     name.len() <= NAME_BYTES_MAX
         && name.first().is_some_and(plain)
-        && name.iter().all(|byte| plain(byte) || b"._-".contains(byte))
+        && name.iter().all(|byte| plain(byte) || b"._@-".contains(byte))
 }
 
 fn u16_at(bytes: &[u8; RECORD_BYTES], at: usize) -> u16 {

@@ -33,7 +33,8 @@ fn with_checksum(mut bytes: [u8; RECORD_BYTES]) -> [u8; RECORD_BYTES] {
 fn records_round_trip() {
     let longest = DeviceRecord { name: "a".repeat(NAME_BYTES_MAX), ..record() };
     let plain = DeviceRecord { fenced: false, read_only: true, ..record() };
-    for record in [record(), longest, plain] {
+    let snapshot = DeviceRecord { name: format!("{0}@{0}", "a".repeat(63)), ..record() };
+    for record in [record(), longest, plain, snapshot] {
         assert_eq!(DeviceRecord::parse(&record.encode()), Ok(record));
     }
 }
@@ -85,7 +86,7 @@ fn invalid_fields_are_rejected_despite_a_valid_checksum() {
         bytes[at] = byte;
         DeviceRecord::parse(&with_checksum(bytes)).unwrap_err()
     };
-    assert_eq!(with(8, 2), RecordError::Version(2));
+    assert_eq!(with(8, 3), RecordError::Version(3));
     assert_eq!(with(11, 0x80), RecordError::Flags(0x8000));
     assert_eq!(with(64, 0), RecordError::Name);
     assert_eq!(with(64, 8), RecordError::Name, "bytes beyond the name");
