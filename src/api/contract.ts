@@ -1,5 +1,6 @@
 // Collects all routes and derives their request and reply types. Clients import only the types, so
 // the CLI never loads the schemas.
+
 import type { EndpointName } from './endpoints.ts'
 import type { ContractOf } from './route.ts'
 import { accessRoutes } from './routes/access.ts'
@@ -12,6 +13,7 @@ import { doctorRoutes } from './routes/doctor.ts'
 import { placementRoutes } from './routes/placement.ts'
 import { policyRoutes } from './routes/policies.ts'
 import { scrubRoutes } from './routes/scrubs.ts'
+import { snapshotRoutes } from './routes/snapshots.ts'
 import { statsRoutes } from './routes/stats.ts'
 import { statusRoutes } from './routes/status.ts'
 import { taskRoutes } from './routes/tasks.ts'
@@ -25,6 +27,7 @@ export const routes = {
   ...placementRoutes,
   ...scrubRoutes,
   ...volumeRoutes,
+  ...snapshotRoutes,
   ...benchRoutes,
   ...deviceRoutes,
   ...statusRoutes,

@@ -31,6 +31,8 @@ export async function createServer(
 ): Promise<FastifyInstance> {
   const app: FastifyInstance = fastify({
     bodyLimit: bodyBytesMax,
+    // The default of 100 characters is too short for VOLUME@SNAPSHOT.
+    routerOptions: { maxParamLength: 255 },
     // Request logging would account for most of an idle peer's work.
     logController: new fastify.LogController({ disableRequestLogging: true }),
     forceCloseConnections: true,

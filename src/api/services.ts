@@ -23,6 +23,8 @@ import type { Devices } from '../ublk/devices.ts'
 import type { Bench } from '../volume/bench.ts'
 import type { Exports } from '../volume/exports.ts'
 import type { Scrubs } from '../volume/scrubs.ts'
+import type { Schedules } from '../volume/snapshots/schedules.ts'
+import type { Snapshots } from '../volume/snapshots/snapshots.ts'
 import type { Volumes } from '../volume/volumes.ts'
 
 /** Selects at most `limit` entries of the event log. */
@@ -42,6 +44,8 @@ export interface Services {
   capacity: Capacity
   stats: Stats
   volumes: Volumes
+  snapshots: Snapshots
+  schedules: Schedules
   scrubs: Scrubs
   bench: Bench
   devices: Devices

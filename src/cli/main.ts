@@ -64,12 +64,17 @@ function rejectUnknownCommand(config: Config, argv: string[]): void {
   )
   if (lastCommandWord >= 0) rejectExtraArgument(config, words, lastCommandWord + 1)
   if (words.length === 0 || lastCommandWord >= 0) return
-  const topic = config.topics.find(one => one.name === words[0])
-  if (topic && words.length === 1) return
-  const typed = words.slice(0, topic ? 2 : 1).join(' ')
+  const isTopic = (length: number) =>
+    config.topics.some(one => one.name === words.slice(0, length).join(':'))
+  if (isTopic(words.length)) return
+  const depth = words.findIndex((_, index) => !isTopic(index + 1))
+  const typed = words.slice(0, depth + 1).join(' ')
   const visible = config.commands.filter(one => !one.hidden).map(one => one.id.replace(/:/g, ' '))
   throw new ShoalError('usage', `unknown command "${typed}"`, {
-    next: suggestForUnknownCommand(words, visible),
+    next:
+      depth > 1
+        ? `shoal ${words.slice(0, depth).join(' ')} --help lists its commands`
+        : suggestForUnknownCommand(words, visible),
   })
 }
 

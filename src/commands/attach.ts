@@ -6,9 +6,12 @@ export default class Attach extends ShoalCommand {
   static override summary = 'Attach a volume as a block device on this peer'
   static override description =
     'The device appears as /dev/shoal/NAME. It is restored automatically after a restart of ' +
-    'the daemon or the machine, until the volume is detached.'
-  static override examples = ['<%= config.bin %> attach db0']
-  static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
+    'the daemon or the machine, until the volume is detached. A snapshot is attached ' +
+    'read-only, on any number of peers at once.'
+  static override examples = ['<%= config.bin %> attach db0', '<%= config.bin %> attach db0@monday']
+  static override args = {
+    volume: Args.string({ required: true, description: 'volume name, or VOLUME@SNAPSHOT' }),
+  }
   static override flags = {
     via: Flags.string({
       description: 'kernel driver that provides the device',

@@ -13,7 +13,10 @@ export default class Detach extends ShoalCommand {
     '<%= config.bin %> detach db0 --force',
   ]
   static override args = {
-    volume: Args.string({ required: true, description: 'volume name or device path' }),
+    volume: Args.string({
+      required: true,
+      description: 'volume name, VOLUME@SNAPSHOT or device path',
+    }),
   }
   static override flags = {
     force: Flags.boolean({

@@ -9,13 +9,14 @@ export default class Mount extends ShoalCommand {
   static override description =
     'The command needs root. A volume that holds any data is never formatted. An ext4 or XFS ' +
     'file system is grown to the size of the volume. If the mount fails, the volume is ' +
-    'detached again.'
+    'detached again. A snapshot is mounted read-only, without replaying its journal.'
   static override examples = [
     '<%= config.bin %> mount db0 /srv/db0 --mkfs xfs --persist',
     '<%= config.bin %> mount db0 /mnt -o ro',
+    '<%= config.bin %> mount db0@monday /mnt/monday',
   ]
   static override args = {
-    volume: Args.string({ required: true, description: 'volume name' }),
+    volume: Args.string({ required: true, description: 'volume name, or VOLUME@SNAPSHOT' }),
     dir: Args.string({ required: true, description: 'mount point; created if necessary' }),
   }
   static override flags = {
@@ -35,7 +36,8 @@ export default class Mount extends ShoalCommand {
       this.note(`warning: ${message}`),
     )
     const mounted = await mounter.mount(request)
-    if (flags.persist) await fstab.set({ ...mounted, options: request.options })
+    if (flags.persist)
+      await fstab.set({ ...mounted, options: await mounter.optionsFor(request, mounted.type) })
     const { volume, dir, type, formatted } = mounted
     const text = `mounted ${volume} at ${dir} (${formatted ? 'new ' : ''}${type})`
     this.print(flags.json, mounted, () => text)

@@ -7,14 +7,15 @@ const unitMs: Record<string, number> = {
   m: 60_000,
   h: 3_600_000,
   d: 86_400_000,
+  w: 604_800_000,
 }
 
 /**
- * Parses a duration into whole milliseconds. The units are ms, s, m, h and d.
+ * Parses a duration into whole milliseconds. The units are ms, s, m, h, d and w.
  * @throws ShoalError `usage` if the text is not a duration.
  */
 export function parseDuration(text: string): number {
-  const parts = [...text.trim().matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h|d)/g)]
+  const parts = [...text.trim().matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h|d|w)/g)]
   const isFullMatch = parts.map(part => part[0]).join('') === text.trim()
   if (parts.length === 0 || !isFullMatch) {
     throw new ShoalError('usage', `invalid duration "${text}"`, {
@@ -22,6 +23,19 @@ export function parseDuration(text: string): number {
     })
   }
   return Math.round(parts.reduce((sum, part) => sum + Number(part[1]) * unitMs[part[2]!]!, 0))
+}
+
+/** Like `parseDuration`, but also rejects zero. */
+export function parsePositiveDuration(text: string): number {
+  const ms = parseDuration(text)
+  if (ms > 0) return ms
+  throw new ShoalError('usage', `the duration "${text}" is zero`, { next: 'use at least 1s' })
+}
+
+/** Formats whole milliseconds exactly, in the largest unit that divides them: 90m, 1d, 2w. */
+export function formatInterval(ms: number): string {
+  const [unit, size] = Object.entries(unitMs).findLast(([, size]) => ms % size === 0)!
+  return `${ms / size}${unit}`
 }
 
 /** Formats milliseconds with at most two units: 4m12s, 1h0m, 850ms. */

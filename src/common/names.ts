@@ -1,4 +1,4 @@
-// The naming rule shared by volumes, policies, peers and clusters.
+// The naming rule shared by volumes, snapshots, policies, peers and clusters.
 import { ShoalError } from './errors.ts'
 
 const nameRule = /^[a-z0-9][a-z0-9._-]{0,62}$/
@@ -18,6 +18,25 @@ export function checkName(kind: string, text: string): string {
     why: 'a name has 1 to 63 characters from a-z 0-9 . _ - and starts with a letter or digit',
     next: suggestName(text),
   })
+}
+
+/** Whether `text` refers to a snapshot rather than to a volume. It may still be malformed. */
+export function isSnapshotName(text: string): boolean {
+  return text.includes('@')
+}
+
+/**
+ * Splits `VOLUME@SNAPSHOT` into its two names.
+ * @throws ShoalError `usage` if the text has another form, or if a name is invalid.
+ */
+export function parseSnapshotName(text: string): { volume: string; snapshot: string } {
+  const [volume, snapshot, ...rest] = text.split('@')
+  if (!volume || !snapshot || rest.length > 0) {
+    throw new ShoalError('usage', `invalid snapshot name "${text}"`, {
+      next: `use the form VOLUME@NAME, for example ${volume && isName(volume) ? volume : 'db0'}@monday`,
+    })
+  }
+  return { volume: checkName('volume', volume), snapshot: checkName('snapshot', snapshot) }
 }
 
 function suggestName(text: string): string | null {

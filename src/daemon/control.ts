@@ -1,6 +1,7 @@
 // The composition root of the control process. `Control` creates the API server, the link to the
 // data process, gossip and the reconciler, and starts and stops them in order. Everything that
 // safety depends on is in the data process, which keeps running if this process dies.
+
 import { accessSync, chmodSync, closeSync, constants } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { availableParallelism } from 'node:os'
@@ -37,6 +38,7 @@ import type { Gossip } from './gossip/port.ts'
 import { PeerState } from './peer-state.ts'
 import { LocalMaintenance } from './reconcile/local-maintenance.ts'
 import { ReconcileLoop } from './reconcile/loop.ts'
+import { SnapshotScheduler } from './reconcile/snapshot-scheduler.ts'
 import { tableLimits } from './reconcile/tables.ts'
 import { addressesOf, selfOf, watchAddresses } from './self.ts'
 
@@ -70,6 +72,7 @@ export class Control {
   #diskHealth: DiskHealthMonitor | undefined
   #devices: Devices | undefined
   #loop: ReconcileLoop | undefined
+  #scheduler: SnapshotScheduler | undefined
   #feed: GossipFeed | undefined
   #stopAddressWatch: () => void = () => undefined
 
@@ -118,6 +121,7 @@ export class Control {
     this.#devices = services.devices
     this.#grower = new Grower({ listDevices: () => services.devices.list(), clock, log })
     this.#loop = this.#makeLoop(cluster, services)
+    this.#scheduler = new SnapshotScheduler(cluster, { clock, log })
     this.#app = await createServer(services, programVersion(), log)
     await listen(this.#app, this.#apiSocket, group)
     writePidFile(paths.controlPid, process.pid)
@@ -132,6 +136,7 @@ export class Control {
     this.#diskHealth.start(log)
     this.peer.onChange(() => {
       this.#loop?.wake()
+      this.#scheduler?.wake()
       this.#feed?.wake()
       this.#remote?.wake()
     })
@@ -155,6 +160,7 @@ export class Control {
   /** Stops accepting requests, then lets the data process finish its in-flight I/O and exit. */
   async stop(): Promise<void> {
     this.#loop?.stop()
+    this.#scheduler?.stop()
     this.#feed?.stop()
     this.#grower?.stop()
     this.#stopAddressWatch()

@@ -60,6 +60,8 @@ export function releaseAdvice(state: ClusterState, volume: VolumeRecord): string
 
 function formatAdvice(volume: VolumeRecord, { holder, isDown, release }: Holder): string {
   if (!isDown) return `on ${holder}: ${release}`
+  if (volume.reader !== null)
+    return `${holder} is down; wait for it, or end the attachment and delete the snapshot: shoal snapshot delete ${volume.name} --force`
   return (
     `${holder} is down: take the volume over with shoal export create ${volume.name}, ` +
     `then release it: shoal export delete ${volume.name}`

@@ -7,7 +7,7 @@ import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
 import { poll } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
-import { checkName } from '../common/names.ts'
+import { checkName, isSnapshotName, parseSnapshotName } from '../common/names.ts'
 import { makeDir } from '../common/os/make-dir.ts'
 import * as fileSystems from './file-systems.ts'
 import { withLock } from './lock.ts'
@@ -18,6 +18,7 @@ type Volume = Reply<'volume.show'>
 
 /** Parameters of `Mounter.mount`. */
 export interface MountRequest {
+  /** A volume, or `VOLUME@SNAPSHOT`, which is mounted read-only. */
   volume: string
   /** The mount point, which is created if necessary. */
   dir: string
@@ -61,9 +62,10 @@ export class Mounter {
    *   mounted at the directory or the device is fenced; `refused` if there is no file system and
    *   none may be created; `no_space`, `unsupported` or `io` if a tool fails.
    */
-  async mount(request: MountRequest): Promise<MountView> {
-    return withLock(checkName('volume', request.volume), async () => {
-      const volume = await this.#api.call('volume.show', { params: { name: request.volume } })
+  async mount(wanted: MountRequest): Promise<MountView> {
+    const request = readOnlyIfSnapshot(wanted)
+    return withLock(checkMountable(request.volume), async () => {
+      const volume = await this.#describe(request.volume)
       const dir = await canonicalDir(request.dir)
       const [before, mounted] = [await this.deviceOf(volume.name), await mountAt(dir)]
       if (before?.state === 'fenced') throw fencedError(volume.name, dir)
@@ -87,13 +89,26 @@ export class Mounter {
    * @throws ShoalError `busy` if the mount or the device is in use.
    */
   async unmount(volume: string, dir: string, afterUnmount?: () => Promise<void>): Promise<void> {
-    await withLock(checkName('volume', volume), async () => {
+    await withLock(checkMountable(volume), async () => {
       const path = await canonicalDir(dir)
       if ((await this.volumeAt(path)) === volume)
         await retry('busy', () => fileSystems.unmount(path))
       await afterUnmount?.()
       await this.#detachUnused(volume)
     })
+  }
+
+  /** Returns the options with which `mount` mounts a file system of `type`. */
+  async optionsFor(request: MountRequest, type: string): Promise<string[]> {
+    return mountOptions(readOnlyIfSnapshot(request), await this.#describe(request.volume), type)
+  }
+
+  /** A snapshot is described by its volume, under its own name. */
+  async #describe(name: string): Promise<Volume> {
+    const params = { name }
+    if (!isSnapshotName(name)) return this.#api.call('volume.show', { params })
+    const { volume } = await this.#api.call('snapshot.show', { params })
+    return { ...(await this.#api.call('volume.show', { params: { name: volume } })), name }
   }
 
   /** Returns the name of the volume that is mounted at `dir`, or null if none is. */
@@ -124,10 +139,15 @@ export class Mounter {
     })
     const found = await fileSystems.probe(path)
     if (found && !found.isFileSystem) throw notFormattedError(volume.name, `${found.type} data`)
+    if (!found && isSnapshotName(volume.name)) {
+      throw new ShoalError('refused', `${volume.name} has no file system`, {
+        next: `inspect it: shoal attach ${volume.name}`,
+      })
+    }
     const type = found?.type ?? (await this.#format(volume, path, request.mkfs))
     makeMountPoint(request.dir)
     const dir = await canonicalDir(request.dir)
-    await fileSystems.mount(path, dir, type, options)
+    await fileSystems.mount(path, dir, type, mountOptions(request, volume, type))
     if (found && !read_only) {
       await fileSystems.grow(path, dir, type).catch((error: ShoalError) => {
         this.#warn(`the file system of ${volume.name} was not grown: ${error.why ?? error.message}`)
@@ -197,6 +217,33 @@ export function canonicalDir(dir: string): Promise<string> {
   const path = resolve(dir)
   // The root of an XFS file system that has shut down cannot be inspected, but its parent can.
   return realpath(dir).catch(async () => join(await canonicalDir(dirname(path)), basename(path)))
+}
+
+function checkMountable(name: string): string {
+  if (!isSnapshotName(name)) return checkName('volume', name)
+  parseSnapshotName(name)
+  return name
+}
+
+function readOnlyIfSnapshot(request: MountRequest): MountRequest {
+  const { volume, mkfs, options } = request
+  if (!isSnapshotName(volume)) return request
+  if (mkfs === null && !options.includes('rw'))
+    return { ...request, options: [...new Set([...options, 'ro'])] }
+  throw new ShoalError('refused', `${volume} is a snapshot, which cannot be written to`, {
+    next: `mount a clone of it instead: shoal volume clone ${volume} NEW`,
+  })
+}
+
+/**
+ * A read-only device cannot replay a journal. XFS also refuses a second file system with the UUID of
+ * a mounted one, which snapshots and clones share with their origin.
+ */
+function mountOptions({ options }: MountRequest, { name, parent }: Volume, type: string): string[] {
+  const all = new Set(options)
+  if (isSnapshotName(name) && ['ext3', 'ext4', 'xfs'].includes(type)) all.add('norecovery')
+  if ((isSnapshotName(name) || parent) && type === 'xfs') all.add('nouuid')
+  return [...all]
 }
 
 function makeMountPoint(dir: string): void {

@@ -1,6 +1,7 @@
 // Implements `shoal attach` and `shoal detach`, which expose volumes as local block devices. The
 // data process creates and serves the devices; this service loads the kernel driver, maintains the
 // links in /dev/shoal and explains refusals.
+
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import {
@@ -10,7 +11,8 @@ import {
   refuseIfPeerRemoved,
 } from '../data/held-elsewhere.ts'
 import type { ServedDevice } from '../data/protocol.ts'
-import { type ClusterState, isActive, type VolumeRecord } from '../data/state.ts'
+import { findAttachable, openAttachable } from '../data/readers.ts'
+import type { ClusterState, VolumeRecord } from '../data/state.ts'
 import { findHolders } from './holders.ts'
 import type { DeviceLinks } from './links.ts'
 
@@ -74,14 +76,15 @@ export class Devices {
   }
 
   /**
-   * Attaches a volume on this peer, and returns once the device serves I/O. Idempotent.
+   * Attaches a volume on this peer, and returns once the device serves I/O. A snapshot is always
+   * attached read-only. Idempotent.
    * @throws ShoalError `not_found`; `busy` if another peer holds the volume; `unsupported` without
    *   a kernel driver; `conflict` if another daemon owns the link or this peer is being removed.
    */
-  async attach(request: AttachRequest): Promise<DeviceView> {
-    const state = await this.#cluster.state()
-    const volume = findAttachable(state, request.volume)
-    refuseIfPeerRemoved(state, this.#selfId())
+  async attach(wanted: AttachRequest): Promise<DeviceView> {
+    refuseIfPeerRemoved(await this.#cluster.state(), this.#selfId())
+    const volume = await openAttachable(this.#cluster, wanted.volume, this.#selfId())
+    const request = { ...wanted, read_only: wanted.read_only || volume.reader !== null }
     await this.#refuseForeignLink(request.volume)
     await this.#loadDriver(request.via)
     const attached = await this.#cluster.data
@@ -111,7 +114,7 @@ export class Devices {
     if (!isAttachedElsewhere(thrown) && !hasNoDriver) throw thrown
     this.#cluster.invalidate()
     const state = await this.#cluster.state()
-    const volume = findAttachable(state, name)
+    const volume = findAttachable(state, name, this.#selfId())
     // Without a driver, the holder was never checked. Do not suggest an export that would be
     // refused as well.
     if (hasNoDriver && (takeover || !this.#isServedElsewhere(state, volume)))
@@ -141,8 +144,8 @@ export class Devices {
   /** A fenced device may be detached here, whichever peer holds the volume now. */
   async #refuseUnattached(name: string): Promise<void> {
     const state = await this.#cluster.state()
-    const volume = findAttachable(state, name)
     const self = this.#selfId()
+    const volume = findAttachable(state, name, self)
     if (volume.fenced.some(one => one.peer === self)) return
     if (volume.attachment?.peer !== self) refuseIfAttached(state, volume)
     refuseExported(state, volume)
@@ -259,14 +262,6 @@ async function deviceExists(path: string): Promise<boolean> {
     () => true,
     () => false,
   )
-}
-
-function findAttachable(state: ClusterState, name: string): VolumeRecord {
-  const volume = state.volumes.find(one => isActive(one) && one.name === name)
-  if (volume) return volume
-  throw new ShoalError('not_found', `volume ${name} does not exist`, {
-    next: 'list the volumes: shoal volume list',
-  })
 }
 
 /** A volume that is held only by exports has no device to detach. */

@@ -4,9 +4,9 @@ import { ShoalError } from '../common/errors.ts'
 import { isWriting, type Pattern } from '../common/io-pattern.ts'
 import type { DataClient } from '../data/client.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import { findVolume } from '../data/lookups.ts'
 import type { BenchResult, DataMethods } from '../data/protocol.ts'
 import { type ClusterState, peerName, type VolumeRecord } from '../data/state.ts'
-import { findVolume } from './volumes.ts'
 
 /** The load to generate. */
 export interface BenchRequest {

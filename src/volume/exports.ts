@@ -8,10 +8,10 @@ import {
   isAttachedElsewhere,
   refuseIfPeerRemoved,
 } from '../data/held-elsewhere.ts'
+import { findAttachable, openAttachable } from '../data/readers.ts'
 import { peerName } from '../data/state.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { type ExportView, exportView } from './volume-view.ts'
-import { findVolume } from './volumes.ts'
 
 /** Dependencies of `Exports`. */
 export interface ExportsInit {
@@ -37,15 +37,15 @@ export class Exports {
   }
 
   /**
-   * Exports a volume on this peer, and returns once it is being served. Idempotent.
+   * Exports a volume or a snapshot on this peer, and returns once it is being served. Idempotent.
    * @throws ShoalError `not_found`; `busy` if another peer holds the volume under a valid lease,
    *   unless `takeover` fences that peer; `conflict` if this peer is being removed.
    */
   async create(volumeName: string, takeover = false): Promise<ExportView> {
     const state = await this.#cluster.state()
-    const volume = findVolume(state, volumeName)
     const self = this.#init.selfId()
     refuseIfPeerRemoved(state, self)
+    const volume = await openAttachable(this.#cluster, volumeName, self)
     const here = state.exports.find(one => one.volume === volume.id && one.peer === self)
     let created: { export_id: number; socket: string }
     try {
@@ -74,10 +74,8 @@ export class Exports {
       if (!isAttachedElsewhere(thrown)) throw thrown
       this.#cluster.invalidate()
       const state = await this.#cluster.state()
-      throw (
-        attachedElsewhereError(state, findVolume(state, volume), `shoal export create ${volume}`) ??
-        thrown
-      )
+      const record = findAttachable(state, volume, this.#init.selfId())
+      throw attachedElsewhereError(state, record, `shoal export create ${volume}`) ?? thrown
     }
   }
 
@@ -110,7 +108,7 @@ export class Exports {
    */
   async deleteOfVolume(name: string, force: boolean): Promise<ExportView> {
     const state = await this.#cluster.state()
-    const { id } = findVolume(state, name)
+    const { id } = findAttachable(state, name, this.#init.selfId())
     const all = state.exports.filter(one => one.volume === id)
     const found = all.find(one => one.peer === this.#init.selfId()) ?? all[0]
     if (!found) {

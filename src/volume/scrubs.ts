@@ -4,10 +4,10 @@ import { type Damage, damageOf } from '../cluster/health/lost-blocks.ts'
 import type { RunningScrub } from '../cluster/tasks/scrub-tasks.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
+import { findVolume } from '../data/lookups.ts'
 import type { LocalDisk } from '../data/protocol.ts'
 import { type DiskRecord, peerName, type ScrubResult } from '../data/state.ts'
 import { type ScrubView, scrubOf } from './scrub-view.ts'
-import { findVolume } from './volumes.ts'
 
 /** The state of a disk check. `done` and `total` are bytes. */
 export interface CheckView {

@@ -17,37 +17,38 @@ export type MeasureVolumes = (
 ) => Promise<ReadonlyMap<number, Used>>
 
 /** Returns the usage by volume ID. A volume that could not be measured in time is absent. */
-export async function measureVolumes(
+export function measureVolumes(
   cluster: ClusterPort,
   clock: Clock,
   state: ClusterState,
   volumes: readonly VolumeRecord[],
 ): Promise<ReadonlyMap<number, Used>> {
-  const usage = new Map<number, Used>()
+  return measureEach(clock, volumes, async volume => {
+    const { written_bytes } = await cluster.data.request('volume.usage', { volume: volume.name })
+    return usedBytes(state, volume, written_bytes)
+  })
+}
+
+/** Returns the results of `measure` by volume ID, without those that failed or came too late. */
+export async function measureEach<T>(
+  clock: Clock,
+  volumes: readonly VolumeRecord[],
+  measure: (volume: VolumeRecord) => Promise<T | null>,
+): Promise<ReadonlyMap<number, T>> {
+  const results = new Map<number, T>()
   const endMs = clock.monotonicMs() + deadlineMs
   let next = 0
   const work = async () => {
     while (next < volumes.length && clock.monotonicMs() < endMs) {
       const volume = volumes[next++]!
-      const used = await measure(cluster, state, volume)
-      if (used) usage.set(volume.id, used)
+      const result = await measure(volume).catch(thrown => {
+        // The volume may have been renamed or deleted since the state was read.
+        if (thrown instanceof ShoalError) return null
+        throw thrown
+      })
+      if (result !== null) results.set(volume.id, result)
     }
   }
   await Promise.all(Array.from({ length: concurrency }, work))
-  return usage
-}
-
-async function measure(
-  cluster: ClusterPort,
-  state: ClusterState,
-  volume: VolumeRecord,
-): Promise<Used | null> {
-  try {
-    const { written_bytes } = await cluster.data.request('volume.usage', { volume: volume.name })
-    return usedBytes(state, volume, written_bytes)
-  } catch (thrown) {
-    // The volume may have been renamed or deleted since the state was read.
-    if (thrown instanceof ShoalError) return null
-    throw thrown
-  }
+  return results
 }

@@ -6,6 +6,7 @@ import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
 import type { PolicyState, PresenceOf } from '../cluster/views.ts'
 import type { Labels } from '../common/labels.ts'
+import { fullName, parentOf } from '../data/lookups.ts'
 import {
   type ClusterState,
   type ExportRecord,
@@ -14,16 +15,18 @@ import {
   peerName,
   pgsOf,
   policyName,
+  snapshotsOf,
   type VolumeRecord,
 } from '../data/state.ts'
 import { nbdUri } from './nbd-uri.ts'
+import { type ScheduleView, scheduleViews } from './snapshots/snapshot-view.ts'
 
 /** The output of `shoal volume show`. Sizes are bytes. */
 export interface VolumeView {
   name: string
   id: number
   size: number
-  /** Bytes written and not discarded, for one replica; null if it could not be measured. */
+  /** Bytes that the volume and its snapshots store, in one replica; null if not measured. */
   used: number | null
   /** `used` is approximate, because replicas are unavailable, being rebuilt or being moved. */
   used_is_estimate: boolean
@@ -35,6 +38,11 @@ export interface VolumeView {
   /** Peers whose device fails with EIO because another peer took the volume over. */
   fenced: string[]
   exports: ExportView[]
+  /** The snapshot that a clone depends on, as `VOLUME@SNAPSHOT`. */
+  parent: { snapshot: string; deleted: boolean; flattening: boolean } | null
+  /** The names of the volume's snapshots without the volume's, oldest first. */
+  snapshots: string[]
+  schedules: ScheduleView[]
   labels: Labels
   created_at: string
 }
@@ -95,6 +103,7 @@ function viewOf(
   stateOf: StateOf,
 ): VolumeView {
   const { attachment } = volume
+  const parent = parentOf(state, volume)
   return {
     name: volume.name,
     id: volume.id,
@@ -119,6 +128,13 @@ function viewOf(
     exports: state.exports
       .filter(one => one.volume === volume.id)
       .map(one => exportView(state, one)),
+    parent: parent && {
+      snapshot: fullName(parent),
+      deleted: parent.snapshot.state === 'deleted',
+      flattening: volume.parent!.is_flattening,
+    },
+    snapshots: snapshotsOf(volume).map(one => one.name),
+    schedules: scheduleViews(volume),
     labels: volume.labels,
     created_at: new Date(volume.created_ms).toISOString(),
   }
@@ -148,18 +164,29 @@ export function usedBytes(
   volume: VolumeRecord,
   writtenByDisk: Readonly<Record<string, number>>,
 ): Used | null {
+  const estimate = usageEstimator(state, volume, disk => writtenByDisk[disk] !== undefined)
+  return estimate?.(disk => writtenByDisk[disk]!) ?? null
+}
+
+/** Prepares `usedBytes` for many figures that the same disks have reported. */
+export function usageEstimator(
+  state: ClusterState,
+  volume: VolumeRecord,
+  hasReported: (disk: number) => boolean,
+): ((bytesOn: (disk: number) => number) => Used) | null {
   const pgs = pgsOf(state, volume.policy)
   const replicas = pgs.flatMap(pg => pg.in_sync)
-  const reported = replicas.filter(disk => writtenByDisk[disk] !== undefined)
+  const reported = replicas.filter(hasReported)
   if (reported.length === 0) return null
-  const written = [...new Set(reported)].reduce((sum, disk) => sum + writtenByDisk[disk]!, 0)
+  const disks = [...new Set(reported)]
   const [first] = pgs
   const isSettled = pgs.every(
     ({ members, in_sync }) =>
       in_sync.length === members.length && in_sync.length === first!.in_sync.length,
   )
-  return {
-    bytes: Math.round((written * pgs.length) / reported.length),
-    isEstimate: !isSettled || reported.length < replicas.length,
+  const isEstimate = !isSettled || reported.length < replicas.length
+  return bytesOn => {
+    const written = disks.reduce((sum, disk) => sum + bytesOn(disk), 0)
+    return { bytes: Math.round((written * pgs.length) / reported.length), isEstimate }
   }
 }

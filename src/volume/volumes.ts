@@ -11,10 +11,20 @@ import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { pgResults } from '../data/command.ts'
 import { refuseIfAttached } from '../data/held-elsewhere.ts'
+import { findSnapshot, findVolume } from '../data/lookups.ts'
 import { absentDisks, type Observations } from '../data/presence.ts'
-import { type ClusterState, isActive, peerName, pgsOf, type VolumeRecord } from '../data/state.ts'
+import {
+  type ClusterState,
+  isActive,
+  peerName,
+  pgsOf,
+  snapshotsOf,
+  type VolumeRecord,
+} from '../data/state.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
+import { refuseRepeated, refuseUndeletable } from './snapshots/guards.ts'
+import { readIndexUsage, refuseFullIndex } from './snapshots/space.ts'
 import type { MeasureVolumes } from './usage.ts'
 import { usedBytes, type VolumeView, volumeView, volumeViews } from './volume-view.ts'
 
@@ -28,6 +38,13 @@ export interface NewVolume {
   size: number
   policy: string | null
   block_size: 512 | 4096
+  labels?: Labels
+}
+
+/** Parameters of `shoal volume clone`. A null `policy` means that of the snapshot's volume. */
+export interface NewClones {
+  names: string[]
+  policy: string | null
   labels?: Labels
 }
 
@@ -73,10 +90,11 @@ export class Volumes {
 
   /**
    * Returns whether no block of the volume holds data. The answer stays true only for a caller
-   * that has the volume attached.
+   * that has the volume attached. A clone is never blank, because it inherits its parent's data.
    * @throws ShoalError `unavailable` unless an in-sync member of every PG responds.
    */
   async isBlank(name: string): Promise<boolean> {
+    if (findVolume(await this.#cluster.state(), name).parent) return false
     const usage = await this.#cluster.data.request('volume.usage', { volume: name })
     const written = usage.written_bytes
     const state = await this.#cluster.state()
@@ -138,6 +156,40 @@ export class Volumes {
   }
 
   /**
+   * Creates writable volumes from the snapshot `source`, all or none.
+   * @throws ShoalError `exists` if a name is taken; `no_space` if an index is too full.
+   */
+  async clone(source: string, { names, ...wanted }: NewClones): Promise<VolumeView[]> {
+    refuseRepeated(names)
+    const state = await this.#cluster.state()
+    const { volume, snapshot } = findSnapshot(state, source)
+    for (const name of names) refuseTaken(state, checkName('volume', name))
+    const policy = wanted.policy === null ? volume.policy : choosePolicy(state, wanted.policy).id
+    const labels = checkLabels(wanted.labels ?? {})
+    refuseFullIndex(state, policy, await readIndexUsage(this.#cluster))
+    const ids = { volume: volume.id, snapshot: snapshot.id, policy }
+    const applied = await this.#cluster.propose({ type: 'clone_snapshot', ...ids, names, labels })
+    const created = new Set(applied.type === 'volumes' ? applied.volumes : [])
+    const all = volumeViews(await this.#cluster.state(), this.#presenceOf)
+    return all.filter(one => created.has(one.id))
+  }
+
+  /**
+   * Starts copying the parent's data into a clone. Idempotent while the copy runs.
+   * @throws ShoalError `conflict` if the volume has no parent.
+   */
+  async flatten(name: string): Promise<VolumeView> {
+    const volume = findVolume(await this.#cluster.state(), name)
+    if (!volume.parent) {
+      throw new ShoalError('conflict', `${name} is not a clone, or has been flattened already`, {
+        next: 'list the clones of each snapshot: shoal snapshot list --all',
+      })
+    }
+    await this.#cluster.propose({ type: 'flatten_volume', volume: volume.id })
+    return this.#find(name)
+  }
+
+  /**
    * Grows a volume to `size` bytes.
    * @throws ShoalError `bad_request` for an invalid size; `refused` if the volume would shrink.
    */
@@ -175,13 +227,16 @@ export class Volumes {
   }
 
   /**
-   * Deletes a volume.
-   * @throws ShoalError `busy` if it is attached or exported.
+   * Deletes a volume with its snapshots. `nowMs` is the wall-clock time.
+   * @throws ShoalError `busy` if it or a snapshot is attached or exported; `refused` if a snapshot
+   *   is locked.
    */
-  async delete(name: string): Promise<void> {
+  async delete(name: string, nowMs: number): Promise<void> {
     const state = await this.#cluster.state()
     const volume = findVolume(state, name)
     refuseIfAttached(state, volume)
+    for (const snapshot of snapshotsOf(volume))
+      refuseUndeletable(state, { volume, snapshot }, { nowMs, force: false })
     await this.#cluster.propose({ type: 'delete_volume', volume: volume.id })
   }
 
@@ -189,18 +244,6 @@ export class Volumes {
     const state = await this.#cluster.state()
     return volumeView(state, findVolume(state, name), null, this.#presenceOf)
   }
-}
-
-/**
- * Looks up an active volume by name.
- * @throws ShoalError `not_found`.
- */
-export function findVolume(state: ClusterState, name: string): VolumeRecord {
-  const volume = state.volumes.find(one => isActive(one) && one.name === name)
-  if (volume) return volume
-  throw new ShoalError('not_found', `volume ${name} does not exist`, {
-    next: 'list the volumes: shoal volume list',
-  })
 }
 
 function refuseTaken(state: ClusterState, name: string): void {

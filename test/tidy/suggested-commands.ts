@@ -7,7 +7,7 @@ import type { SourceFile } from './sources.ts'
 /** Words that follow "shoal" in prose or in constants, rather than naming a command. */
 const otherWords = ['on', 'here', 'there', 'gossip', 'join', 'membership', 'token']
 /** A word of a command: an interpolation, or text up to the next space, quote or punctuation. */
-const word = String.raw`(?:\$?\{[^{}]*\}|[\w/=.-])+`
+const word = String.raw`(?:\$?\{[^{}]*\}|[\w/=.@-])+`
 const mention = new RegExp(String.raw`(: |next: ['\x60])?(?<![\w/.-])shoal((?: ${word})+)`, 'g')
 
 /** Describes each command in the strings of `file` that the command line would reject. */
@@ -25,7 +25,7 @@ export function invalidCommands(file: SourceFile, commands: Command.Loadable[]):
 
 /** `isComplete` means that the text offers the command to be run, and does not merely name it. */
 function findFault(words: string[], isComplete: boolean, commands: Command.Loadable[]) {
-  const command = commands.find(({ id }) => id === words[0] || id === words.slice(0, 2).join(':'))
+  const command = commands.find(({ id }) => `${words.join(':')}:`.startsWith(`${id}:`))
   if (!command) {
     const isOpenEnded = words.slice(0, 2).some(one => /^(\$?\{|--help)/.test(one))
     return isOpenEnded || otherWords.includes(words[0]!) ? undefined : 'unknown command'

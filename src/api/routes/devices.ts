@@ -37,7 +37,7 @@ export const deviceRoutes = {
     {
       endpoint: 'POST /v1/devices',
       role: 'operator',
-      summary: 'Attach a volume on this peer',
+      summary: 'Attach a volume, or VOLUME@SNAPSHOT read-only, on this peer',
       body: Type.Object({
         volume: Name,
         via: Default(Type.Enum(['auto', 'ublk', 'nbd']), defaults.via),
@@ -70,7 +70,7 @@ export const deviceRoutes = {
     {
       endpoint: 'POST /v1/exports',
       role: 'operator',
-      summary: 'Export a volume over NBD on a unix socket of this peer',
+      summary: 'Export a volume or VOLUME@SNAPSHOT over NBD on a unix socket of this peer',
       body: Type.Object({
         volume: Name,
         kind: Default(Type.Literal('nbd'), 'nbd'),

@@ -13,16 +13,27 @@ export const ExportSchema = Type.Object({
   uri: Type.String(),
 })
 
-const LabelsSchema = Type.Record(Type.String(), Type.String())
+/** A snapshot schedule of a volume. */
+export const ScheduleSchema = Type.Object({
+  volume: Type.String(),
+  every_ms: Type.Integer(),
+  keep: Type.Array(Type.Object({ period_ms: Type.Integer(), count: Type.Integer() }), {
+    description: 'each tier keeps the first snapshot of the latest `count` periods that have one',
+  }),
+})
 
-const VolumeSchema = Type.Object({
+/** The labels of a volume. */
+export const LabelsSchema = Type.Record(Type.String(), Type.String())
+
+/** A volume. */
+export const VolumeSchema = Type.Object({
   name: Type.String(),
   id: Type.Integer(),
   size: Type.Integer({ description: 'bytes' }),
   used: Nullable(
     Type.Integer({
       description:
-        'bytes written and not discarded, in one replica; null in lists, since it requires querying peers',
+        'bytes that the volume and its snapshots store, in one replica; null in lists, since it requires querying peers',
     }),
   ),
   used_is_estimate: Type.Boolean({
@@ -44,6 +55,15 @@ const VolumeSchema = Type.Object({
   ),
   fenced: Type.Array(Type.String()),
   exports: Type.Array(ExportSchema),
+  parent: Nullable(
+    Type.Object({
+      snapshot: Type.String({ description: 'the VOLUME@SNAPSHOT that this clone depends on' }),
+      deleted: Type.Boolean(),
+      flattening: Type.Boolean(),
+    }),
+  ),
+  snapshots: Type.Array(Type.String(), { description: 'their names after the @, oldest first' }),
+  schedules: Type.Array(ScheduleSchema),
   labels: LabelsSchema,
   created_at: Type.String(),
 })
@@ -191,11 +211,11 @@ export const volumeRoutes = {
     {
       endpoint: 'DELETE /v1/volumes/:name',
       role: 'operator',
-      summary: 'Delete a volume and its data',
+      summary: 'Delete a volume with its data and its snapshots',
       params: ByName,
     },
     async ({ services, params }) => {
-      await services.volumes.delete(params.name)
+      await services.volumes.delete(params.name, services.clock.nowMs())
       return null
     },
   ),

@@ -36,6 +36,7 @@ const generalHints: Record<ErrorCode, string> = {
 }
 
 const listVolumes = 'list the volumes: shoal volume list'
+const listSnapshots = 'list the snapshots: shoal snapshot list'
 const listPolicies = 'list the policies: shoal policy list'
 const scanDisks = 'check the path; to list the block devices of this peer: shoal disk scan'
 const checkJoin =
@@ -50,6 +51,7 @@ const specificHints: Record<string, Hints> = {
   export: { not_found: 'list the exports: shoal export list' },
   peer: { not_found: 'list the peers: shoal peer list' },
   policy: { not_found: listPolicies, exists: `choose another name; to ${listPolicies}` },
+  snapshot: { not_found: listSnapshots, exists: `choose another name; to ${listSnapshots}` },
   volume: { not_found: listVolumes, exists: `choose another name; to ${listVolumes}` },
   'cluster join': { unavailable: checkJoin, unreachable: checkJoin, timeout: checkJoin },
   'cluster recover': { exists: recoverHelp, refused: recoverHelp, not_found: scanDisks },

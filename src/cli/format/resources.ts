@@ -1,10 +1,12 @@
 // Formats volumes, disks, peers, policies, devices and exports. It defines the table columns of the
 // list commands and the fields of the show commands.
+
 import type { Reply } from '../../api/contract.ts'
 import { formatLabels } from '../../common/labels.ts'
 import { type Column, renderTable } from '../../common/text/table.ts'
 import { capacityFields } from './capacity.ts'
 import { formatSizeCell, renderFields } from './output.ts'
+import { abbreviate, formatSchedule } from './snapshots.ts'
 
 type Volume = Reply<'volume.show'>
 type Disk = Reply<'disk.show'>
@@ -26,6 +28,7 @@ export function volumeColumns(isExact: boolean): Column<Volume>[] {
     { header: 'block', value: row => String(row.block_size), align: 'right', isWide: true },
     { header: 'created', value: row => row.created_at, isWide: true },
     { header: 'labels', value: row => formatLabels(row.labels) || '-', isWide: true },
+    { header: 'parent', value: row => row.parent?.snapshot ?? '-', isWide: true },
   ]
 }
 
@@ -45,9 +48,21 @@ export function formatVolume(volume: Volume): string {
     ],
     ...(volume.fenced.length > 0 ? [['fenced', formatFenced(volume)] as const] : []),
     ...volume.exports.map(one => [`export ${one.id}`, `${one.peer}  ${one.uri}`] as const),
+    ...snapshotFields(volume),
     ...Object.entries(volume.labels).map(([key, value]) => ['label', `${key}=${value}`] as const),
     ['created', volume.created_at],
   ])
+}
+
+function snapshotFields({ parent, snapshots, schedules }: Volume): [string, string][] {
+  const fields: [string, string][] = []
+  if (parent) {
+    const notes = [parent.deleted ? ' (deleted)' : '', parent.flattening ? ', flattening' : '']
+    fields.push(['parent', `${parent.snapshot}${notes.join('')}`])
+  }
+  if (snapshots.length > 0) fields.push(['snapshots', abbreviate(snapshots.toReversed())])
+  for (const schedule of schedules) fields.push(['schedule', formatSchedule(schedule)])
+  return fields
 }
 
 function formatUsed({ used, used_is_estimate }: Volume): string {

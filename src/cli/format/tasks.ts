@@ -56,5 +56,6 @@ function formatEta(task: Task): string {
 }
 
 function formatAmount(value: number, unit: string): string {
+  if (unit === 'percent') return `${Math.round(value)} %`
   return unit === 'bytes' ? formatSize(Math.round(value)) : String(Math.round(value))
 }

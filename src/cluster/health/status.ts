@@ -1,6 +1,7 @@
 // Computes the output of `shoal status` as a pure function of what the local peer knows. It
 // collects the findings of the other modules in this folder and adds those about peers, disks and
 // policies. The daemon gathers the input.
+
 import { downDisks } from '../../data/presence.ts'
 import type { DataStatus, TaskProgress } from '../../data/protocol.ts'
 import type { Address } from '../../data/state.ts'
@@ -15,6 +16,7 @@ import {
 import { capacityView, type DiskCapacity, type PolicyCapacity } from '../capacity/capacity-view.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
 import { joinTasks } from '../tasks/join-tasks.ts'
+import { layerTasks } from '../tasks/layer-tasks.ts'
 import { bytesPerMember, rebuildId } from '../tasks/movement.ts'
 import { type RunningScrub, scrubTasks } from '../tasks/scrub-tasks.ts'
 import type { TaskView } from '../tasks/task-view.ts'
@@ -186,6 +188,7 @@ export function clusterStatus(input: StatusInput): StatusView {
       ...input.tasks.map(taskView),
       ...joinTasks(input.data, bytesPerMember(state, usedBytesOf(spaces))),
       ...scrubTasks(state, input.scrubs),
+      ...layerTasks(state),
     ],
   }
 }

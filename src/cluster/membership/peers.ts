@@ -1,5 +1,6 @@
 // Implements the `shoal peer` operations: listing, maintenance windows, the stop check and removal.
 // It refuses removals that would lose data or the last voter. The API routes call it.
+
 import { ShoalError } from '../../common/errors.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
 import { setDisk, updatePeer } from '../../data/command.ts'
@@ -11,6 +12,7 @@ import {
   lastReplicaAdvice,
   type Observations,
 } from '../../data/presence.ts'
+import { isStrandedReader, releaseReader } from '../../data/readers.ts'
 import { attachedOn, type ClusterState, type PeerRecord } from '../../data/state.ts'
 import { type PeerView, type PresenceOf, peerView } from '../views.ts'
 import { okToStop, type StopCheck } from './stop-check.ts'
@@ -71,6 +73,8 @@ export class Peers {
    */
   async remove(name: string, options: RemovalOptions): Promise<PeerView> {
     const { state, peer, disks } = await this.#removable(name, options)
+    // Only the snapshots of a peer that is down can still be attached. No other peer can take them over.
+    for (const reader of attachedOn(state, peer.id)) await releaseReader(this.#cluster, reader)
     for (const disk of disks) {
       await this.#cluster.propose(setDisk(disk.id, { state: 'out' }))
     }
@@ -184,7 +188,7 @@ function refuseLastVoter(state: ClusterState, peer: PeerRecord): void {
 }
 
 function refuseAttachedVolumes(state: ClusterState, peer: PeerRecord): void {
-  const held = attachedOn(state, peer.id)
+  const held = attachedOn(state, peer.id).filter(one => !isStrandedReader(state, one))
   if (held.length === 0) return
   throw new ShoalError('busy', `${peer.name} has volumes attached`, {
     why: held.map(volume => volume.name).join(', '),

@@ -60,6 +60,8 @@ export default class ClusterRecover extends ShoalCommand {
     const devices = (await api.call('volume.list')).flatMap(({ name, attached }) =>
       attached === null || attached.via === 'export' ? [] : [`${name} on ${attached.peer}`],
     )
+    for (const { name, attached } of await api.call('snapshot.list'))
+      for (const { peer, via } of attached) if (via !== 'export') devices.push(`${name} on ${peer}`)
     // This includes devices on other surviving peers, whose attachments belong to the old
     // incarnation.
     if (devices.length > 0)

@@ -7,11 +7,16 @@ export default class ExportCreate extends ShoalCommand {
     'Prints the URI for clients such as nbdinfo, nbdcopy and QEMU. If this peer already ' +
     'exports the volume, it prints the existing URI. If another peer holds the volume, the ' +
     "command is refused until that peer's lease expires, after which this peer takes the " +
-    'volume over.\n\n' +
+    'volume over. A snapshot is exported read-only, on any number of peers at once.\n\n' +
     'A virtual machine survives a restart of the peer if QEMU reconnects. To enable that, ' +
     'set reconnect-delay on the drive, for example to 600 seconds.'
-  static override examples = ['<%= config.bin %> export create db0 --nbd --json']
-  static override args = { volume: Args.string({ required: true, description: 'volume name' }) }
+  static override examples = [
+    '<%= config.bin %> export create db0 --nbd --json',
+    '<%= config.bin %> export create db0@monday --nbd',
+  ]
+  static override args = {
+    volume: Args.string({ required: true, description: 'volume name, or VOLUME@SNAPSHOT' }),
+  }
   static override flags = {
     takeover: Flags.boolean({
       description: 'take the volume over from another peer, whose clients then get I/O errors',

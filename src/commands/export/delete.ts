@@ -11,7 +11,10 @@ export default class ExportDelete extends ShoalCommand {
     '<%= config.bin %> export delete 1',
   ]
   static override args = {
-    volume: Args.string({ required: true, description: 'volume name or export ID' }),
+    volume: Args.string({
+      required: true,
+      description: 'volume name, VOLUME@SNAPSHOT or export ID',
+    }),
   }
   static override flags = {
     force: Flags.boolean({ description: 'delete the export even if clients are connected' }),

@@ -7,7 +7,7 @@ import { matchesLabels } from '../../common/labels.ts'
 export default class VolumeList extends ShoalCommand {
   static override summary = 'List volumes'
   static override description =
-    'USED is the data that was written and not discarded, without redundancy. It is approximate ' +
+    'USED is the data that a volume and its snapshots store, without redundancy. It is approximate ' +
     'while replicas are unavailable or being moved, and a dash if it was not measured within 3 s.'
   static override examples = [
     '<%= config.bin %> volume list',

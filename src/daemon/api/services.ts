@@ -16,6 +16,7 @@ import { PlacementService } from '../../cluster/planning/placement-service.ts'
 import { Policies } from '../../cluster/policies/policies.ts'
 import { Stats } from '../../cluster/stats/stats.ts'
 import { joinTasks } from '../../cluster/tasks/join-tasks.ts'
+import { layerTasks } from '../../cluster/tasks/layer-tasks.ts'
 import { Movement } from '../../cluster/tasks/movement.ts'
 import { type RunningScrub, runningScrubOf, scrubTasks } from '../../cluster/tasks/scrub-tasks.ts'
 import type { TaskView } from '../../cluster/tasks/task-view.ts'
@@ -34,6 +35,7 @@ import { DiskHealthMonitor } from '../../disk/health-monitor.ts'
 import { assessRemoval } from '../../disk/removal.ts'
 import { readSmart } from '../../disk/smartctl.ts'
 import { runDoctor } from '../../doctor/doctor.ts'
+import { whileFrozen } from '../../mount/freeze.ts'
 import { Forwarder } from '../../remote/forwarder.ts'
 import { RemoteApi } from '../../remote/remote-api.ts'
 import { ApiTokens } from '../../remote/tokens.ts'
@@ -43,6 +45,8 @@ import { DeviceLinks } from '../../ublk/links.ts'
 import { Bench } from '../../volume/bench.ts'
 import { Exports } from '../../volume/exports.ts'
 import { Scrubs } from '../../volume/scrubs.ts'
+import { Schedules } from '../../volume/snapshots/schedules.ts'
+import { Snapshots } from '../../volume/snapshots/snapshots.ts'
 import { type MeasureVolumes, measureVolumes } from '../../volume/usage.ts'
 import { Volumes } from '../../volume/volumes.ts'
 import { diskListFault, diskListFindings } from '../directory/disk-list.ts'
@@ -107,6 +111,8 @@ export function buildServices(init: ServicesInit): Services {
       measureRemote: (id, windowMs) => init.gossip.measureIo(id, windowMs),
     }),
     volumes: new Volumes(cluster, seen, presenceOf, usage),
+    snapshots: new Snapshots(cluster, { clock, selfId, whileFrozen }),
+    schedules: new Schedules(cluster),
     scrubs: new Scrubs(cluster, async () => {
       return runningScrubs(peer, await cluster.data.request('disk.list', {}))
     }),
@@ -302,14 +308,15 @@ async function allTasks(
 ): Promise<TaskView[]> {
   const own = peer.tasks.list().map(taskView)
   if (peer.peerId === null) return own
-  const [moving, data, scrubs] = await Promise.all([
+  const [moving, data, scrubs, layers] = await Promise.all([
     movement.tasks().catch(() => []),
     cluster.data.request('status.get', { elsewhere: true }).catch(() => ({ joins: [] })),
     allScrubTasks(cluster, peer).catch(() => []),
+    cluster.state().then(layerTasks, () => []),
   ])
   const needsEstimate = data.joins.some(join => join.lists_more)
   const memberBytes = needsEstimate ? await movement.memberBytes().catch(() => 0) : 0
-  return [...moving, ...joinTasks(data, memberBytes), ...own, ...scrubs]
+  return [...moving, ...joinTasks(data, memberBytes), ...own, ...scrubs, ...layers]
 }
 
 async function allScrubTasks(cluster: ClusterPort, peer: PeerState): Promise<TaskView[]> {

@@ -1,0 +1,172 @@
+// The API routes for snapshots, clones and schedules. The handlers delegate to src/volume.
+import { Type } from 'typebox'
+import { define } from '../route.ts'
+import { Flag, Name, Nullable, OrNull, Strict } from './schemas.ts'
+import { LabelsSchema, ScheduleSchema, VolumeSchema } from './volumes.ts'
+
+const centuryMs = 36_525 * 86_400_000
+
+const SnapshotName = Type.String({ minLength: 1, maxLength: 255, description: 'VOLUME@SNAPSHOT' })
+const SnapshotNames = Type.Array(SnapshotName, { minItems: 1, maxItems: 10_000 })
+const BySnapshot = Type.Object({ name: SnapshotName })
+const ByVolume = Type.Object({ name: Name })
+const DryRun = Flag('only check that the request would be accepted')
+
+function Milliseconds(description: string) {
+  return Type.Integer({ minimum: 1, maximum: centuryMs, description })
+}
+
+const SnapshotSchema = Type.Object({
+  name: Type.String({ description: 'VOLUME@SNAPSHOT' }),
+  volume: Type.String(),
+  id: Type.Integer(),
+  group: Type.Integer({ description: 'equal for the snapshots that were taken at one instant' }),
+  size: Type.Integer({ description: 'bytes' }),
+  used: Nullable(
+    Type.Integer({
+      description:
+        'bytes written since the previous snapshot, in one replica; null if not measured',
+    }),
+  ),
+  deleted: Type.Boolean({ description: 'it was deleted, and is kept only while it has clones' }),
+  created_at: Type.String(),
+  expires_at: Nullable(Type.String()),
+  locked_until: Nullable(Type.String()),
+  schedule_ms: Nullable(Type.Integer({ description: 'the interval of the schedule that took it' })),
+  clones: Type.Array(Type.String()),
+  attached: Type.Array(Type.Object({ peer: Type.String(), via: Type.String() })),
+})
+
+/** The `snapshot.*` and `schedule.*` routes, and those that create and flatten clones. */
+export const snapshotRoutes = {
+  'snapshot.list': define(
+    {
+      endpoint: 'GET /v1/snapshots',
+      summary: 'List snapshots, oldest first for each volume',
+      query: Type.Object({
+        volume: Type.Optional(Name),
+        all: Type.Optional(Type.Boolean({ description: 'include deleted ones that have clones' })),
+      }),
+      reply: Type.Array(SnapshotSchema),
+    },
+    ({ services, query }) => services.snapshots.list(query.volume ?? null, query.all === true),
+  ),
+  'snapshot.show': define(
+    {
+      endpoint: 'GET /v1/snapshots/:name',
+      summary: 'Show a snapshot',
+      params: BySnapshot,
+      reply: SnapshotSchema,
+    },
+    ({ services, params }) => services.snapshots.show(params.name),
+  ),
+  'snapshot.create': define(
+    {
+      endpoint: 'POST /v1/snapshots',
+      role: 'operator',
+      summary: 'Take snapshots of one or more volumes at one instant',
+      body: Type.Object({
+        snapshots: SnapshotNames,
+        keep_ms: OrNull(Milliseconds('delete them automatically after this time')),
+        lock_ms: OrNull(Milliseconds('forbid their deletion for this time, with no override')),
+        freeze: Flag('freeze the file systems, which must be mounted on this peer'),
+      }),
+      reply: Type.Array(SnapshotSchema),
+    },
+    ({ services, body, signal }) => services.snapshots.create(body, signal),
+  ),
+  'snapshot.delete': define(
+    {
+      endpoint: 'POST /v1/snapshots/delete',
+      role: 'operator',
+      summary: 'Delete snapshots, all or none',
+      body: Type.Object({
+        snapshots: SnapshotNames,
+        force: Flag('end their attachments on peers that are down'),
+        dry_run: DryRun,
+      }),
+      reply: Type.Array(SnapshotSchema),
+    },
+    ({ services, body }) => services.snapshots.delete(body.snapshots, body),
+  ),
+  'snapshot.rollback': define(
+    {
+      endpoint: 'POST /v1/snapshots/:name/rollback',
+      role: 'operator',
+      summary: 'Return a detached volume to the content of one of its snapshots',
+      params: BySnapshot,
+      body: Type.Object({ dry_run: DryRun }),
+    },
+    async ({ services, params, body }) => {
+      await services.snapshots.rollback(params.name, body.dry_run)
+      return null
+    },
+  ),
+  'volume.clone': define(
+    {
+      endpoint: 'POST /v1/snapshots/:name/clones',
+      role: 'operator',
+      summary: 'Create writable volumes from a snapshot, all or none',
+      params: BySnapshot,
+      body: Type.Object({
+        names: Type.Array(Type.String(), { minItems: 1, maxItems: 10_000 }),
+        policy: OrNull(Type.String({ description: "by default that of the snapshot's volume" })),
+        labels: Type.Optional(LabelsSchema),
+      }),
+      reply: Type.Array(VolumeSchema),
+    },
+    ({ services, params, body }) => services.volumes.clone(params.name, body),
+  ),
+  'volume.flatten': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/flatten',
+      role: 'operator',
+      summary: "Start copying the parent's data into a clone, which then has no parent",
+      params: ByVolume,
+      reply: VolumeSchema,
+    },
+    ({ services, params }) => services.volumes.flatten(params.name),
+  ),
+  'schedule.list': define(
+    {
+      endpoint: 'GET /v1/schedules',
+      summary: 'List snapshot schedules',
+      query: Type.Object({ volume: Type.Optional(Name) }),
+      reply: Type.Array(ScheduleSchema),
+    },
+    ({ services, query }) => services.schedules.list(query.volume ?? null),
+  ),
+  'schedule.add': define(
+    {
+      endpoint: 'POST /v1/volumes/:name/schedules',
+      role: 'operator',
+      summary: 'Take snapshots of a volume periodically',
+      params: ByVolume,
+      body: Type.Object({
+        every_ms: Milliseconds('the interval, in whole seconds'),
+        keep: Type.Array(
+          Strict({
+            period_ms: Milliseconds('keep the first snapshot of each such period'),
+            count: Type.Integer({ minimum: 1, description: 'the number of periods' }),
+          }),
+          { minItems: 1, maxItems: 8 },
+        ),
+      }),
+      reply: ScheduleSchema,
+    },
+    ({ services, params, body }) => services.schedules.add(params.name, body.every_ms, body.keep),
+  ),
+  'schedule.remove': define(
+    {
+      endpoint: 'DELETE /v1/volumes/:name/schedules',
+      role: 'operator',
+      summary: 'Remove snapshot schedules of a volume, and keep their snapshots',
+      params: ByVolume,
+      query: Type.Object({
+        every_ms: Type.Optional(Milliseconds('the interval of the schedule; by default all')),
+      }),
+      reply: Type.Array(ScheduleSchema),
+    },
+    ({ services, params, query }) => services.schedules.remove(params.name, query.every_ms ?? null),
+  ),
+}

@@ -1,0 +1,71 @@
+// Formats snapshots and their schedules for the `shoal snapshot` commands and `volume show`.
+import type { Reply } from '../../api/contract.ts'
+import { formatInterval } from '../../common/duration.ts'
+import type { Column } from '../../common/text/table.ts'
+import { formatSizeCell, renderFields } from './output.ts'
+
+type Snapshot = Reply<'snapshot.show'>
+type Schedule = Reply<'schedule.add'>
+
+/** Joins the first `max` names, and counts the others. */
+export function abbreviate(names: readonly string[], max = 5): string {
+  const more = names.length > max ? ` and ${names.length - max} more` : ''
+  return `${names.slice(0, max).join(', ')}${more}`
+}
+
+/** The columns of `snapshot list`. `isExact` prints sizes in bytes, and every clone. */
+export function snapshotColumns(isExact: boolean): Column<Snapshot>[] {
+  const clones = (names: string[]) => (isExact ? names.join(',') : abbreviate(names, 3))
+  return [
+    { header: 'name', value: row => (row.deleted ? `${row.name} (deleted)` : row.name) },
+    { header: 'created', value: row => formatTime(row.created_at) },
+    { header: 'size', value: row => formatSizeCell(row.size, isExact), align: 'right' },
+    { header: 'used', value: row => formatSizeCell(row.used, isExact), align: 'right' },
+    { header: 'expires', value: row => formatTime(row.expires_at) },
+    { header: 'locked until', value: row => formatTime(row.locked_until) },
+    { header: 'clones', value: row => clones(row.clones) || '-' },
+    {
+      header: 'attached',
+      value: row => row.attached.map(one => one.peer).join(',') || '-',
+      isWide: true,
+    },
+    { header: 'group', value: row => String(row.group), align: 'right', isWide: true },
+  ]
+}
+
+/** Formats the output of `snapshot show`. */
+export function formatSnapshot(snapshot: Snapshot): string {
+  const { schedule_ms } = snapshot
+  return renderFields([
+    ['name', snapshot.name],
+    ['size', formatSizeCell(snapshot.size, false)],
+    ['used', formatSizeCell(snapshot.used, false)],
+    ['created', snapshot.created_at],
+    ['expires', snapshot.expires_at],
+    ['locked until', snapshot.locked_until],
+    ['schedule', schedule_ms === null ? null : `every ${formatInterval(schedule_ms)}`],
+    ['group', String(snapshot.group)],
+    ['attached', snapshot.attached.map(({ peer, via }) => `${peer} (${via})`).join(', ')],
+    ['clones', snapshot.clones.join(', ')],
+  ])
+}
+
+/** The columns of `snapshot schedule list`. */
+export const scheduleColumns: Column<Schedule>[] = [
+  { header: 'volume', value: row => row.volume },
+  { header: 'every', value: row => formatInterval(row.every_ms) },
+  { header: 'keep', value: formatRetention },
+]
+
+/** Describes a schedule, as in `every 1h, keep 24 x 1h, 7 x 1d`. */
+export function formatSchedule(schedule: Schedule): string {
+  return `every ${formatInterval(schedule.every_ms)}, keep ${formatRetention(schedule)}`
+}
+
+function formatRetention({ keep }: Schedule): string {
+  return keep.map(({ count, period_ms }) => `${count} x ${formatInterval(period_ms)}`).join(', ')
+}
+
+function formatTime(iso: string | null): string {
+  return iso?.replace(/\.\d+Z$/, 'Z') ?? '-'
+}

@@ -1,0 +1,46 @@
+import { Args, Flags } from '@oclif/core'
+import { confirmFlags, ShoalCommand } from '../../cli/base-command.ts'
+import { abbreviate } from '../../cli/format/snapshots.ts'
+import { parseSnapshotName } from '../../common/names.ts'
+
+export default class SnapshotDelete extends ShoalCommand {
+  static override summary = 'Delete snapshots'
+  static override description =
+    'The snapshots are deleted at once, all or none, and a background task frees their space. ' +
+    'The command is refused if one of them is locked, attached or exported. Clones are not ' +
+    'affected: the data that they need stays until they are flattened or deleted.\n\n' +
+    'To confirm, give the name of the first snapshot, with or without its volume.'
+  static override examples = [
+    '<%= config.bin %> snapshot delete db0@monday --yes --confirm db0@monday',
+    '<%= config.bin %> snapshot delete data@nightly wal@nightly --yes --confirm nightly',
+  ]
+  static override strict = false
+  static override args = {
+    snapshot: Args.string({ required: true, description: 'VOLUME@NAME; may be repeated' }),
+  }
+  static override flags = {
+    ...confirmFlags,
+    force: Flags.boolean({
+      description: 'end attachments of the snapshots on peers that are down',
+      default: false,
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, argv, flags } = await this.parse(SnapshotDelete)
+    const api = this.client(flags)
+    const snapshots = argv as string[]
+    const remove = (dry_run: boolean) =>
+      api.call('snapshot.delete', { body: { snapshots, force: flags.force, dry_run } })
+    await remove(true)
+    const short = parseSnapshotName(args.snapshot).snapshot
+    const noun = snapshots.length === 1 ? 'snapshot' : 'snapshots'
+    const answer = flags.confirm === short ? short : args.snapshot
+    await this.confirmDestructive(`destroy ${noun} ${abbreviate(snapshots)}`, answer, flags)
+    for (const { name, clones } of (await remove(false)).filter(one => one.clones.length > 0))
+      this.note(`the data of ${name} stays until its clones are flattened: ${abbreviate(clones)}`)
+    this.print(flags.json, { deleted: snapshots }, () =>
+      snapshots.map(name => `deleted ${name}`).join('\n'),
+    )
+  }
+}

@@ -1,0 +1,47 @@
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+import { parseLabels } from '../../common/labels.ts'
+
+export default class VolumeClone extends ShoalCommand {
+  static override summary = 'Create writable volumes from a snapshot'
+  static override description =
+    'A clone is usable at once, and stores only its own changes. It reads all other data from ' +
+    'the snapshot, which keeps the policy of its volume, until the clone is flattened. Several ' +
+    'clones are created all or none.'
+  static override examples = [
+    '<%= config.bin %> volume clone db0@nightly staging',
+    '<%= config.bin %> volume clone image@v2 vm1 vm2 vm3 --policy fast',
+  ]
+  static override strict = false
+  static override args = {
+    snapshot: Args.string({ required: true, description: 'VOLUME@NAME' }),
+    name: Args.string({ required: true, description: 'name of the new volume; may be repeated' }),
+  }
+  static override flags = {
+    policy: Flags.string({
+      description: "policy that protects the clones (default: that of the snapshot's volume)",
+      helpValue: 'NAME',
+    }),
+    label: Flags.string({
+      description: 'metadata to store with each clone; may be repeated',
+      helpValue: 'KEY=VALUE',
+      multiple: true,
+      multipleNonGreedy: true,
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, argv, flags } = await this.parse(VolumeClone)
+    const clones = await this.client(flags).call('volume.clone', {
+      params: { name: args.snapshot },
+      body: {
+        names: argv.slice(1) as string[],
+        policy: flags.policy ?? null,
+        labels: parseLabels(flags.label ?? []),
+      },
+    })
+    this.print(flags.json, clones, () =>
+      clones.map(one => `created ${one.name} from ${args.snapshot}`).join('\n'),
+    )
+  }
+}

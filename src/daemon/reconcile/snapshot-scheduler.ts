@@ -1,0 +1,146 @@
+// Runs snapshot schedules and expiry on the leader. `planHousekeeping` decides; this loop proposes
+// the commands and reports failures. It is separate from `ReconcileLoop`, so that neither a long
+// placement plan nor many snapshots delay the other's work.
+import type { Clock } from '../../common/clock.ts'
+import { ShoalError } from '../../common/errors.ts'
+import type { Log } from '../../common/log.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import type { ClusterState, VolumeRecord } from '../../data/state.ts'
+import { describeDelay } from '../../volume/snapshots/cut.ts'
+import { type Housekeeping, planHousekeeping } from '../../volume/snapshots/housekeeping.ts'
+import { readIndexUsage, refuseFullIndex } from '../../volume/snapshots/space.ts'
+
+const passGapMsMin = 500
+/** Bounds the delay that a step of the wall clock can cause. */
+const passGapMsMax = 60_000
+/** Spreads the work of many volumes that are due at the same time. */
+const volumesPerPassMax = 16
+/** The pause before a volume whose snapshot was refused is tried again. */
+const retryMs = 30_000
+/** The event log receives one failure per volume in this time. */
+const reportGapMs = 3_600_000
+/** Maximum age of the cached cluster state. Events invalidate it earlier on any change. */
+const stateAgeMsMax = 10_000
+
+/** Owns the timer of the schedules, and remembers which volumes have recently failed. */
+export class SnapshotScheduler {
+  readonly #cluster: ClusterPort
+  readonly #clock: Clock
+  readonly #log: Log
+  /** The monotonic times of the last failure and of its last report, by volume ID. */
+  readonly #failures = new Map<number, { failedMs: number; reportedMs: number }>()
+  #cancel: () => void = () => undefined
+  #isRunning = false
+  #isStopped = false
+  #isWoken = false
+  #lastPassMs = Number.NEGATIVE_INFINITY
+
+  constructor(cluster: ClusterPort, { clock, log }: { clock: Clock; log: Log }) {
+    this.#cluster = cluster
+    this.#clock = clock
+    this.#log = log
+  }
+
+  /** Signals a change, and schedules a pass as soon as the rate limit allows. */
+  wake(): void {
+    this.#isWoken = true
+    if (!this.#isRunning) this.#schedule(0)
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#cancel()
+  }
+
+  #schedule(wantedMs: number): void {
+    this.#cancel()
+    if (this.#isStopped) return
+    const earliestMs = this.#lastPassMs + passGapMsMin - this.#clock.monotonicMs()
+    const ms = Math.max(0, earliestMs, Math.min(wantedMs, passGapMsMax))
+    this.#cancel = this.#clock.after(ms, () => void this.#runPass())
+  }
+
+  async #runPass(): Promise<void> {
+    this.#isRunning = true
+    this.#isWoken = false
+    let waitMs = retryMs
+    try {
+      waitMs = await this.#pass()
+    } catch (thrown) {
+      // This is expected while there is no cluster, no leader or no data process.
+      this.#log.debug({ err: thrown }, 'failed to run the snapshot schedules')
+    } finally {
+      this.#isRunning = false
+      this.#lastPassMs = this.#clock.monotonicMs()
+      this.#schedule(this.#isWoken ? 0 : waitMs)
+    }
+  }
+
+  /** Does the work that is due, and returns the time until the next pass if nothing changes. */
+  async #pass(): Promise<number> {
+    const state = await this.#cluster.state(stateAgeMsMax)
+    if (!state.is_leader) return passGapMsMax
+    for (const [volume, { failedMs }] of this.#failures)
+      if (this.#clock.monotonicMs() - failedMs > reportGapMs) this.#failures.delete(volume)
+    const plan = planHousekeeping(state, this.#clock.nowMs())
+    for (const group of plan.abort) await this.#cluster.propose({ type: 'abort_snapshots', group })
+    for (const one of plan.expire.slice(0, volumesPerPassMax)) await this.#expire(one)
+    await this.#take(state, plan.take)
+    for (const { volume, group } of plan.overdue)
+      await this.#report(volume, describeDelay(state, group))
+    return Math.min(plan.nextMs - this.#clock.nowMs(), plan.take.length > 0 ? retryMs : Infinity)
+  }
+
+  async #expire({ volume, snapshots: ids }: Housekeeping['expire'][number]): Promise<void> {
+    const snapshots = ids.map((id): [number, number] => [volume.id, id])
+    try {
+      await this.#cluster.propose({ type: 'delete_snapshots', snapshots })
+      this.#log.info({ volume: volume.name, snapshots: ids }, 'deleted expired snapshots')
+    } catch (thrown) {
+      if (!isRejection(thrown)) throw thrown
+      this.#log.info({ volume: volume.name, why: thrown.message }, 'expiry was rejected')
+    }
+  }
+
+  /** Only begins the snapshots. One that the cluster aborts is due again in the next pass. */
+  async #take(state: ClusterState, due: Housekeeping['take']): Promise<void> {
+    const retryFromMs = (id: number) => (this.#failures.get(id)?.failedMs ?? -Infinity) + retryMs
+    const ready = due.filter(one => retryFromMs(one.volume.id) <= this.#clock.monotonicMs())
+    if (ready.length === 0) return
+    const usages = await readIndexUsage(this.#cluster)
+    for (const { volume, name, every_ms } of ready.slice(0, volumesPerPassMax)) {
+      const snapshots = [{ volume: volume.id, name }]
+      const times = { keep_ms: null, lock_ms: null, schedule_ms: every_ms }
+      try {
+        refuseFullIndex(state, volume.policy, usages)
+        await this.#cluster.propose({ type: 'begin_snapshots', snapshots, ...times })
+      } catch (thrown) {
+        if (!(thrown instanceof ShoalError)) throw thrown
+        if (thrown.code === 'no_space' || thrown.data?.code === 'limit')
+          await this.#report(volume, `${thrown.message}; ${thrown.next}`)
+        // Any other rejection means that the plan was stale.
+        else if (!isRejection(thrown)) throw thrown
+      }
+    }
+    this.#isWoken ||= ready.length > volumesPerPassMax
+  }
+
+  async #report({ id, name }: VolumeRecord, why: string): Promise<void> {
+    const failedMs = this.#clock.monotonicMs()
+    const reportedMs = this.#failures.get(id)?.reportedMs ?? -Infinity
+    const isDue = failedMs - reportedMs >= reportGapMs
+    this.#failures.set(id, { failedMs, reportedMs: isDue ? failedMs : reportedMs })
+    if (!isDue) return
+    await this.#cluster.propose({
+      type: 'record_event',
+      severity: 'warn',
+      code: 'snapshot_schedule_failed',
+      subject: `volume:${id}`,
+      message: `a scheduled snapshot of ${name} could not be taken: ${why}`,
+    })
+  }
+}
+
+function isRejection(thrown: unknown): thrown is ShoalError {
+  return thrown instanceof ShoalError && thrown.data?.code !== undefined
+}

@@ -1,0 +1,61 @@
+// Finds volumes and snapshots by name, and explains a name that matches nothing. A peer attaches a
+// snapshot through a *reader*: a hidden, read-only volume record that is named `VOLUME@SNAPSHOT`.
+import { ShoalError } from '../common/errors.ts'
+import { isSnapshotName, parseSnapshotName } from '../common/names.ts'
+import {
+  type ClusterState,
+  isActive,
+  type SnapshotRecord,
+  snapshotsOf,
+  type VolumeRecord,
+} from './state.ts'
+
+/** A snapshot with the volume that owns it. */
+export interface OwnedSnapshot {
+  volume: VolumeRecord
+  snapshot: SnapshotRecord
+}
+
+/** Returns `VOLUME@SNAPSHOT`. */
+export function fullName({ volume, snapshot }: OwnedSnapshot): string {
+  return `${volume.name}@${snapshot.name}`
+}
+
+/**
+ * Looks up an active volume by name.
+ * @throws ShoalError `not_found`; `usage` for the name of a snapshot.
+ */
+export function findVolume(state: ClusterState, name: string): VolumeRecord {
+  const volume = state.volumes.find(one => isActive(one) && one.name === name)
+  if (volume) return volume
+  if (isSnapshotName(name)) {
+    throw new ShoalError('usage', `${name} names a snapshot, but a volume is required`, {
+      why: 'a snapshot never changes; shoal snapshot --help lists the commands for snapshots',
+      next: `for a writable volume with its data: shoal volume clone ${name} NEW`,
+    })
+  }
+  throw new ShoalError('not_found', `volume ${name} does not exist`, {
+    next: 'list the volumes: shoal volume list',
+  })
+}
+
+/**
+ * Looks up a sealed snapshot by its name `VOLUME@SNAPSHOT`.
+ * @throws ShoalError `not_found`; `usage` for a malformed name.
+ */
+export function findSnapshot(state: ClusterState, name: string): OwnedSnapshot {
+  const parts = parseSnapshotName(name)
+  const volume = findVolume(state, parts.volume)
+  const snapshot = snapshotsOf(volume).find(one => one.name === parts.snapshot)
+  if (snapshot) return { volume, snapshot }
+  throw new ShoalError('not_found', `snapshot ${name} does not exist`, {
+    next: `list the snapshots: shoal snapshot list ${volume.name}`,
+  })
+}
+
+/** Returns the snapshot that a clone or a reader depends on. It may have been deleted. */
+export function parentOf(state: ClusterState, { parent }: VolumeRecord): OwnedSnapshot | null {
+  const volume = parent && state.volumes.find(one => one.id === parent.volume)
+  const snapshot = volume?.tree.snapshots.find(one => one.id === parent?.snapshot)
+  return volume && snapshot ? { volume, snapshot } : null
+}

@@ -1,0 +1,68 @@
+// Opens and finds the readers through which peers attach and export snapshots. The device and export
+// services use it to treat `VOLUME@SNAPSHOT` like the name of a volume.
+import { ShoalError } from '../common/errors.ts'
+import { isSnapshotName } from '../common/names.ts'
+import type { ClusterPort } from './cluster-port.ts'
+import { releaseAdvice } from './held-elsewhere.ts'
+import { findSnapshot, findVolume } from './lookups.ts'
+import type { ClusterState, SnapshotRecord, VolumeRecord } from './state.ts'
+
+/** Returns the readers through which peers have attached or exported a snapshot. */
+export function readersOf(state: ClusterState, snapshot: SnapshotRecord): VolumeRecord[] {
+  return state.readers.filter(one => one.attachment && one.parent?.snapshot === snapshot.id)
+}
+
+/**
+ * Returns the record under which peer `self` serves `name`: a volume, or its reader of a snapshot.
+ * @throws ShoalError `not_found`; `conflict` if the peer has no reader of the snapshot.
+ */
+export function findAttachable(
+  state: ClusterState,
+  name: string,
+  self: number | null,
+): VolumeRecord {
+  if (!isSnapshotName(name)) return findVolume(state, name)
+  const own = ownReader(state, name, self)
+  if (own) return own
+  const [other] = readersOf(state, findSnapshot(state, name).snapshot)
+  throw new ShoalError('conflict', `${name} is neither attached nor exported here`, {
+    next: other ? releaseAdvice(state, other) : 'list the attached volumes: shoal device list',
+  })
+}
+
+/**
+ * Like `findAttachable`, but creates a missing reader. The cluster removes a reader when its
+ * attachment ends or its snapshot is deleted.
+ */
+export async function openAttachable(
+  cluster: ClusterPort,
+  name: string,
+  self: number | null,
+): Promise<VolumeRecord> {
+  const state = await cluster.state()
+  if (!isSnapshotName(name) || self === null || ownReader(state, name, self))
+    return findAttachable(state, name, self)
+  const { volume, snapshot } = findSnapshot(state, name)
+  const ids = { volume: volume.id, snapshot: snapshot.id, peer: self }
+  await cluster.propose({ type: 'open_snapshot', ...ids })
+  return findAttachable(await cluster.state(), name, self)
+}
+
+/** Whether the record is a reader on a peer that is down, which therefore cannot release it. */
+export function isStrandedReader(state: ClusterState, { reader }: VolumeRecord): boolean {
+  return state.peers.some(peer => peer.id === reader && peer.state === 'down')
+}
+
+/** Ends the exports and the attachment of a reader. If its peer returns, its clients get EIO. */
+export async function releaseReader(cluster: ClusterPort, reader: VolumeRecord): Promise<void> {
+  const { exports } = await cluster.state()
+  for (const { id } of exports.filter(one => one.volume === reader.id))
+    await cluster.propose({ type: 'delete_export', export: id })
+  if (!reader.attachment || reader.attachment.via === 'export') return
+  const { peer, generation } = reader.attachment
+  await cluster.propose({ type: 'detach', volume: reader.id, peer, generation })
+}
+
+function ownReader(state: ClusterState, name: string, self: number | null) {
+  return state.readers.find(one => one.name === name && one.reader === self)
+}

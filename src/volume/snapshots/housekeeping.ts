@@ -1,0 +1,99 @@
+// Decides which snapshots are due and which have expired, as a pure function of the cluster state
+// and the time. The leader's `SnapshotScheduler` proposes the result. A stale plan is harmless: the
+// cluster rejects a name that is taken, and the deletion of a locked or attached snapshot.
+import { formatInterval } from '../../common/duration.ts'
+import {
+  type ClusterState,
+  isActive,
+  type ScheduleRecord,
+  type SnapshotRecord,
+  snapshotsOf,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import { isLocked } from './guards.ts'
+
+/** A group of this age is overdue. No request waits for one that long. */
+const overdueMs = 60_000
+
+/** The work that is due. */
+export interface Housekeeping {
+  /** The scheduled snapshots to take; at most one per volume. */
+  take: { volume: VolumeRecord; name: string; every_ms: number }[]
+  /** The IDs of the snapshots to delete. */
+  expire: { volume: VolumeRecord; snapshots: number[] }[]
+  /** The IDs of the groups whose requester has gone. */
+  abort: number[]
+  /**
+   * The scheduled snapshots that wait for their head. They stay pending, because each new attempt
+   * would add a layer that nothing can merge until the head is back.
+   */
+  overdue: { volume: VolumeRecord; group: number }[]
+  /** The next wall-clock time at which work becomes due without a change of the state. */
+  nextMs: number
+}
+
+/** Returns the work that is due at the wall-clock time `nowMs`. */
+export function planHousekeeping(state: ClusterState, nowMs: number): Housekeeping {
+  const plan: Housekeeping = { take: [], expire: [], abort: [], overdue: [], nextMs: Infinity }
+  const attached = new Set(state.readers.filter(one => one.attachment).map(r => r.parent?.snapshot))
+  for (const volume of state.volumes.filter(isActive)) {
+    const pending = volume.tree.snapshots.find(one => one.state === 'pending')
+    if (!pending) plan.take.push(...dueSnapshots(volume, nowMs).slice(0, 1))
+    else if (nowMs >= pending.created_ms + overdueMs) {
+      if (pending.schedule_ms !== null) plan.overdue.push({ volume, group: pending.group })
+      else if (!plan.abort.includes(pending.group)) plan.abort.push(pending.group)
+    }
+    const expired = expiredSnapshots(volume, nowMs)
+    const snapshots = expired.filter(one => !isLocked(one, nowMs) && !attached.has(one.id))
+    if (snapshots.length > 0) plan.expire.push({ volume, snapshots: snapshots.map(one => one.id) })
+    plan.nextMs = Math.min(plan.nextMs, ...deadlines(volume, nowMs).filter(ms => ms > nowMs))
+  }
+  return plan
+}
+
+/** Only the current interval counts, so the intervals that an outage has skipped cause no burst. */
+function dueSnapshots(volume: VolumeRecord, nowMs: number): Housekeeping['take'] {
+  return volume.schedules
+    .map(({ every_ms }) => ({ volume, name: scheduledName(every_ms, nowMs), every_ms }))
+    .filter(({ name }) => !volume.tree.snapshots.some(one => one.name === name))
+}
+
+/** Names the interval by its start in UTC, as in `auto-1h-20300131-140000`. */
+function scheduledName(everyMs: number, nowMs: number): string {
+  const start = new Date(nowMs - (nowMs % everyMs)).toISOString().slice(0, 19)
+  return `auto-${formatInterval(everyMs)}-${start.replace(/[-:]/g, '').replace('T', '-')}`
+}
+
+function expiredSnapshots(volume: VolumeRecord, nowMs: number): SnapshotRecord[] {
+  const all = snapshotsOf(volume)
+  return [
+    ...all.filter(one => one.expires_ms !== null && one.expires_ms <= nowMs),
+    ...volume.schedules.flatMap(schedule => surplusOf(schedule, all)),
+  ]
+}
+
+/**
+ * Returns the snapshots of a schedule that no tier keeps. Periods without a snapshot do not count, so
+ * an outage does not age the existing ones out. The newest is always kept.
+ */
+function surplusOf({ every_ms, keep }: ScheduleRecord, all: SnapshotRecord[]): SnapshotRecord[] {
+  const own = all.filter(one => one.schedule_ms === every_ms)
+  const kept = new Set(
+    keep.flatMap(([periodMs, count]) => {
+      const periods = Map.groupBy(own, one => Math.floor(one.created_ms / periodMs))
+      return [...periods.values()].slice(-count).map(([first]) => first)
+    }),
+  )
+  return own.slice(0, -1).filter(one => !kept.has(one))
+}
+
+function deadlines({ schedules, tree }: VolumeRecord, nowMs: number): number[] {
+  return [
+    ...schedules.map(({ every_ms }) => nowMs - (nowMs % every_ms) + every_ms),
+    ...tree.snapshots.flatMap(one =>
+      one.state === 'pending'
+        ? [one.created_ms + overdueMs]
+        : [one.expires_ms ?? 0, one.locked_until_ms ?? 0],
+    ),
+  ]
+}

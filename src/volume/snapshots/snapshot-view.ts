@@ -1,0 +1,105 @@
+// Builds the API's representation of snapshots and schedules, and attributes the space of a volume's
+// layers to its snapshots. These are pure functions of the cluster state.
+import { fullName } from '../../data/lookups.ts'
+import { readersOf } from '../../data/readers.ts'
+import { type ClusterState, isActive, peerName, type VolumeRecord } from '../../data/state.ts'
+
+/** The output of `shoal snapshot show`. Sizes are bytes, and times are in ISO 8601. */
+export interface SnapshotView {
+  /** `VOLUME@SNAPSHOT`. */
+  name: string
+  volume: string
+  id: number
+  /** Snapshots that were taken at one instant have the same group. */
+  group: number
+  size: number
+  /** The data written since the previous snapshot, in one replica; null if it was not measured. */
+  used: number | null
+  /** The snapshot was deleted, and is kept only for its clones. */
+  deleted: boolean
+  created_at: string
+  expires_at: string | null
+  locked_until: string | null
+  /** The interval of the schedule that took it. */
+  schedule_ms: number | null
+  clones: string[]
+  attached: { peer: string; via: string }[]
+}
+
+/** Keeps the first snapshot of each of the latest `count` periods that have one. */
+export interface RetentionTier {
+  period_ms: number
+  count: number
+}
+
+/** A snapshot schedule of one volume. */
+export interface ScheduleView {
+  volume: string
+  every_ms: number
+  keep: RetentionTier[]
+}
+
+/**
+ * Builds the views of the snapshots of `volumes`, except for those that are still being taken. `used`
+ * holds bytes by snapshot ID.
+ */
+export function snapshotViews(
+  state: ClusterState,
+  volumes: readonly VolumeRecord[],
+  used: ReadonlyMap<number, number> = new Map(),
+): SnapshotView[] {
+  const clones = Map.groupBy(state.volumes, one => one.parent?.snapshot)
+  const cloneName = (one: VolumeRecord) => (isActive(one) ? one.name : `${one.name} (deleted)`)
+  return volumes.flatMap(volume =>
+    volume.tree.snapshots
+      .filter(snapshot => snapshot.state !== 'pending')
+      .map(snapshot => ({
+        name: fullName({ volume, snapshot }),
+        volume: volume.name,
+        id: snapshot.id,
+        group: snapshot.group,
+        size: snapshot.size_bytes,
+        used: used.get(snapshot.id) ?? null,
+        deleted: snapshot.state === 'deleted',
+        created_at: new Date(snapshot.created_ms).toISOString(),
+        expires_at: isoTime(snapshot.expires_ms),
+        locked_until: isoTime(snapshot.locked_until_ms),
+        schedule_ms: snapshot.schedule_ms,
+        clones: (clones.get(snapshot.id) ?? []).map(cloneName),
+        attached: readersOf(state, snapshot).map(({ attachment }) => ({
+          peer: peerName(state, attachment!.peer),
+          via: attachment!.via,
+        })),
+      })),
+  )
+}
+
+/** Builds the views of a volume's schedules. */
+export function scheduleViews({ name, schedules }: VolumeRecord): ScheduleView[] {
+  return schedules.map(({ every_ms, keep }) => ({
+    volume: name,
+    every_ms,
+    keep: keep.map(([period_ms, count]) => ({ period_ms, count })),
+  }))
+}
+
+/**
+ * Returns the IDs of the layers that count as each snapshot's own space, by snapshot ID. A layer
+ * belongs to the oldest snapshot that reads from it, so no space is counted twice.
+ */
+export function ownLayers({ tree }: VolumeRecord): Map<number, number[]> {
+  const unclaimed = new Map(tree.layers.map(layer => [layer.id, layer]))
+  const claimFrom = (top: number) => {
+    const own: number[] = []
+    for (let layer = unclaimed.get(top); layer; layer = unclaimed.get(layer.base ?? 0)) {
+      unclaimed.delete(layer.id)
+      own.push(layer.id)
+    }
+    return own
+  }
+  return new Map(tree.snapshots.map(snapshot => [snapshot.id, claimFrom(snapshot.layer)]))
+}
+
+function isoTime(ms: number | null): string | null {
+  return ms === null ? null : new Date(ms).toISOString()
+}

@@ -1,0 +1,198 @@
+// Implements the `shoal snapshot` operations. Each validates the request and proposes one cluster
+// command, however many snapshots it names. The API routes call this service.
+import type { Clock } from '../../common/clock.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { parseSnapshotName } from '../../common/names.ts'
+import type { ClusterPort } from '../../data/cluster-port.ts'
+import { refuseIfAttached } from '../../data/held-elsewhere.ts'
+import { findSnapshot, findVolume } from '../../data/lookups.ts'
+import { readersOf, releaseReader } from '../../data/readers.ts'
+import {
+  type ClusterState,
+  isActive,
+  peerName,
+  snapshotsOf,
+  type VolumeRecord,
+} from '../../data/state.ts'
+import { measureEach } from '../usage.ts'
+import { cutGroup } from './cut.ts'
+import { refuseRepeated, refuseUndeletable } from './guards.ts'
+import { type SnapshotView, snapshotViews } from './snapshot-view.ts'
+import { measureSnapshots, readIndexUsage, refuseFullIndex } from './space.ts'
+
+/** Long enough for a takeover, which a detached volume needs first. */
+const cutTimeoutMs = 30_000
+/** Applications wait while their file system is frozen. */
+const frozenTimeoutMs = 10_000
+
+/** Parameters of `shoal snapshot create`. */
+export interface NewSnapshots {
+  /** Each as `VOLUME@SNAPSHOT`. */
+  snapshots: string[]
+  /** The time after which they are deleted automatically. */
+  keep_ms: number | null
+  /** The time for which they cannot be deleted. */
+  lock_ms: number | null
+  freeze: boolean
+}
+
+/** Dependencies of `Snapshots`. */
+export interface SnapshotsInit {
+  clock: Clock
+  /** Returns the ID of the local peer, or null while it belongs to no cluster. */
+  selfId: () => number | null
+  /** Runs `work` while the file systems on these local block devices are frozen. */
+  whileFrozen: <T>(devices: string[], signal: AbortSignal, work: () => Promise<T>) => Promise<T>
+}
+
+/** The snapshot service. Methods throw `not_found` for an unknown volume or snapshot. */
+export class Snapshots {
+  readonly #cluster: ClusterPort
+  readonly #init: SnapshotsInit
+
+  constructor(cluster: ClusterPort, init: SnapshotsInit) {
+    this.#cluster = cluster
+    this.#init = init
+  }
+
+  /** Lists the snapshots of one volume or of all. `withDeleted` adds those that clones retain. */
+  async list(volume: string | null, withDeleted: boolean): Promise<SnapshotView[]> {
+    const state = await this.#cluster.state()
+    const volumes = volume === null ? state.volumes : [findVolume(state, volume)]
+    return (await this.#measured(state, volumes)).filter(one => withDeleted || !one.deleted)
+  }
+
+  async show(name: string): Promise<SnapshotView> {
+    const state = await this.#cluster.state()
+    const { volume, snapshot } = findSnapshot(state, name)
+    return (await this.#measured(state, [volume])).find(one => one.id === snapshot.id)!
+  }
+
+  /**
+   * Takes snapshots at one instant, all or none, and returns them once they are sealed. Aborting
+   * `signal` abandons them unless they are sealed already.
+   * @throws ShoalError `exists` if a name is taken; `no_space` if an index is too full; `unavailable`
+   *   if a volume cannot serve I/O; `conflict` if a file system cannot be frozen from this peer.
+   */
+  async create(
+    wanted: NewSnapshots,
+    signal: AbortSignal = new AbortController().signal,
+  ): Promise<SnapshotView[]> {
+    refuseRepeated(wanted.snapshots)
+    const state = await this.#cluster.state()
+    const targets = wanted.snapshots.map(name => checkNewSnapshot(state, name))
+    const volumes = [...new Set(targets.map(one => one.volume))]
+    const devices = wanted.freeze ? await this.#devicesToFreeze(state, volumes) : []
+    const usages = await readIndexUsage(this.#cluster)
+    for (const policy of new Set(volumes.map(one => one.policy)))
+      refuseFullIndex(state, policy, usages)
+    const { keep_ms, lock_ms } = wanted
+    const snapshots = targets.map(({ volume, name }) => ({ volume: volume.id, name }))
+    const timeoutMs = devices.length > 0 ? frozenTimeoutMs : cutTimeoutMs
+    const group = await this.#init.whileFrozen(devices, signal, () =>
+      cutGroup(
+        this.#cluster,
+        { type: 'begin_snapshots', snapshots, keep_ms, lock_ms, schedule_ms: null },
+        { clock: this.#init.clock, timeoutMs, signal },
+      ),
+    )
+    const after = await this.#cluster.state()
+    const owners = after.volumes.filter(one => one.tree.snapshots.some(s => s.group === group))
+    const views = snapshotViews(after, owners).filter(one => one.group === group)
+    return views.sort((a, b) => a.id - b.id)
+  }
+
+  /**
+   * Deletes snapshots, all or none, and returns them. Their layers are merged in the background.
+   * `force` first ends their attachments on peers that are down.
+   * @throws ShoalError `refused` if one is locked; `busy` if one is attached or exported.
+   */
+  async delete(
+    names: readonly string[],
+    { force, dry_run }: { force: boolean; dry_run: boolean },
+  ): Promise<SnapshotView[]> {
+    refuseRepeated(names)
+    const state = await this.#cluster.state()
+    const all = names.map(name => findSnapshot(state, name))
+    const nowMs = this.#init.clock.nowMs()
+    for (const one of all) refuseUndeletable(state, one, { nowMs, force })
+    const ids = new Set(all.map(one => one.snapshot.id))
+    const owners = [...new Set(all.map(one => one.volume))]
+    const views = snapshotViews(state, owners).filter(one => ids.has(one.id))
+    if (dry_run) return views
+    for (const reader of all.flatMap(one => readersOf(state, one.snapshot)))
+      await releaseReader(this.#cluster, reader)
+    await this.#cluster.propose({
+      type: 'delete_snapshots',
+      snapshots: all.map(({ volume, snapshot }) => [volume.id, snapshot.id]),
+    })
+    return views.map(one => ({ ...one, deleted: true, attached: [] }))
+  }
+
+  /**
+   * Returns a volume to the content of one of its snapshots. Later snapshots are kept.
+   * @throws ShoalError `busy` if the volume is attached or exported.
+   */
+  async rollback(name: string, isDryRun: boolean): Promise<void> {
+    const state = await this.#cluster.state()
+    const { volume, snapshot } = findSnapshot(state, name)
+    refuseIfAttached(state, volume)
+    if (isDryRun) return
+    const ids = { volume: volume.id, snapshot: snapshot.id }
+    await this.#cluster.propose({ type: 'rollback_volume', ...ids })
+  }
+
+  async #measured(state: ClusterState, volumes: readonly VolumeRecord[]): Promise<SnapshotView[]> {
+    const measurable = volumes.filter(one => isActive(one) && one.tree.snapshots.length > 0)
+    const measured = await measureEach(this.#init.clock, measurable, volume =>
+      measureSnapshots(this.#cluster, state, volume),
+    )
+    return snapshotViews(state, volumes, new Map([...measured.values()].flat()))
+  }
+
+  /** Returns the local devices of the volumes. A detached volume has nothing to freeze. */
+  async #devicesToFreeze(state: ClusterState, volumes: VolumeRecord[]): Promise<string[]> {
+    const served = await this.#cluster.data.request('device.list', {})
+    const attached = volumes.filter(one => one.attachment !== null)
+    return attached.map(volume => {
+      const device = served.find(one => one.volume_id === volume.id && one.state !== 'fenced')
+      const { peer, via } = volume.attachment!
+      if (peer === this.#init.selfId() && via !== 'export' && device?.path) return device.path
+      throw cannotFreeze(state, volume, attached, this.#init.selfId())
+    })
+  }
+}
+
+function checkNewSnapshot(state: ClusterState, fullName: string) {
+  const { volume: volumeName, snapshot: name } = parseSnapshotName(fullName)
+  const volume = findVolume(state, volumeName)
+  if (!snapshotsOf(volume).some(one => one.name === name)) return { volume, name }
+  throw new ShoalError('exists', `snapshot ${fullName} already exists`, {
+    next: `choose another name, or inspect it: shoal snapshot show ${fullName}`,
+  })
+}
+
+function cannotFreeze(
+  state: ClusterState,
+  { name, attachment }: VolumeRecord,
+  group: readonly VolumeRecord[],
+  self: number | null,
+): ShoalError {
+  const holder = peerName(state, attachment!.peer)
+  const refusal = (why: string, next: string) =>
+    new ShoalError('conflict', `cannot freeze ${name}`, { why, next, data: { holder } })
+  if (attachment!.via === 'export') {
+    return refusal(
+      `it is exported on ${holder}, so only its NBD client has access to the file system`,
+      'freeze it in the client, for example with the QEMU guest agent, and omit --freeze',
+    )
+  }
+  if (group.some(one => one.attachment!.peer !== attachment!.peer)) {
+    return refusal(
+      'the volumes are attached on several peers, and only those of one peer can be frozen together',
+      'omit --freeze: the snapshots are still of one instant, as after a power failure',
+    )
+  }
+  if (attachment!.peer === self) return refusal('its device is not ready', 'shoal device list')
+  return refusal(`it is attached on ${holder}`, `run the command there, or add --peer ${holder}`)
+}
