@@ -73,6 +73,7 @@ const requests: { [M in Exclude<MethodName, 'hello'>]: DataMethods[M]['params'] 
   'disk.resize': { disk_id: 3, size: 2 ** 32 },
   'net.check_mtu': {},
   shutdown: { deadline_ms: 30_000 },
+  'store.usage': { volume: 'v' },
 }
 
 const headerBytes = 4

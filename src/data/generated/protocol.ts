@@ -1,7 +1,7 @@
 // Methods and events of the control socket.
 // Generated from Rust by native/crates/control/tests/generated.rs. Do not edit: run `npm run fix`.
 import type { Command, Fault, Outcome, PgId, RejectionSubject } from './command.ts'
-import type { Address, ApiEndpointRecord, ApiTokenRecord, ClusterState, DamageRecord, DiskClass, DiskId, DiskRecord, DiskResult, Domains, DownDisk, DownPeer, EventRecord, ExportKind, ExportRecord, HeadEpoch, MapEpoch, MovementRecord, PeerId, PeerRecord, PgEpoch, PolicyId, PolicyRecord, ScrubRecord, SettingsRecord, Severity, SnapshotGroup, SnapshotId, TokenRecord, Via, VolumeId, VolumeRecord } from './state.ts'
+import type { Address, ApiEndpointRecord, ApiTokenRecord, ClusterState, DamageRecord, DiskClass, DiskId, DiskRecord, DiskResult, Domains, DownDisk, DownPeer, EventRecord, ExportKind, ExportRecord, HeadEpoch, LayerId, MapEpoch, MovementRecord, PeerId, PeerRecord, PgEpoch, PolicyId, PolicyRecord, ScrubRecord, SettingsRecord, Severity, SnapshotGroup, SnapshotId, TokenRecord, Via, VolumeId, VolumeRecord } from './state.ts'
 
 /** The parameters of `disk.add`. */
 export type AddDiskParams = { 
@@ -209,6 +209,11 @@ export type DataMethods = {
 'volume.scrub': { params: VolumeParams, result: StartedScrub }
 /** Returns the space that a volume uses on the disks of all peers that reply within a second. */
 'volume.usage': { params: VolumeParams, result: VolumeUsage }
+/**
+ * Returns the index size of each store and the space of a volume's layers, from all peers that
+ * reply within a second.
+ */
+'store.usage': { params: StoreUsageParams, result: StoreUsages }
 /** Exports a volume on this peer's NBD socket. */
 'export.create': { params: CreateExportParams, result: CreatedExport }
 /** Deletes an export. The last export of a volume without a device also ends its attachment. */
@@ -881,6 +886,8 @@ root_bytes_max: number,
 tables_full: number, 
 /** The memory of the index, in bytes. */
 memory_index: number, 
+/** The memory budget of the index, in bytes. */
+memory_index_max: number, 
 /** The memory of the dirty blocks, in bytes. */
 memory_dirty: number, 
 /** The memory of the checksums that are not checkpointed yet, in bytes. */
@@ -894,6 +901,25 @@ memory_tables: number, };
 
 /** The state of a store. Only an `open` store is fully in service. */
 export type StoreStatus = "opening" | "open" | "unfit" | "failed" | "stalled" | "slow" | "fenced";
+
+/** The space that one store uses for the layers of a volume, and the size of its whole index. */
+export type StoreUsage = { 
+/** The stored bytes, by layer. A layer without data on this disk is absent. */
+layer_bytes: { [key in LayerId]: number }, 
+/** The size of the index, for all volumes. */
+index_bytes: number, 
+/** The size of the index above which the store rejects new blocks. */
+index_bytes_max: number, };
+
+/** The parameters of `store.usage`. */
+export type StoreUsageParams = { 
+/** The volume whose layers are measured. Without one, every store reports only its index. */
+volume: string | null, };
+
+/** The use of the stores on the peers that replied. */
+export type StoreUsages = { 
+/** The running stores, by disk. */
+disks: { [key in DiskId]: StoreUsage }, };
 
 /** The progress of a long operation. */
 export type TaskProgress = { 

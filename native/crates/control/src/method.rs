@@ -93,6 +93,9 @@ methods! {
     "volume.scrub" => ScrubVolume(VolumeParams) -> StartedScrub;
     /// Returns the space that a volume uses on the disks of all peers that reply within a second.
     "volume.usage" => GetUsage(VolumeParams) -> VolumeUsage;
+    /// Returns the index size of each store and the space of a volume's layers, from all peers that
+    /// reply within a second.
+    "store.usage" => GetStoreUsage(StoreUsageParams) -> StoreUsages;
     /// Exports a volume on this peer's NBD socket.
     "export.create" => CreateExport(CreateExportParams) -> CreatedExport;
     /// Deletes an export. The last export of a volume without a device also ends its attachment.

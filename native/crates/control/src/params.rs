@@ -161,6 +161,14 @@ pub struct VolumeParams {
     pub volume: String,
 }
 
+/// The parameters of `store.usage`.
+#[derive(Clone, Debug, Deserialize, TS)]
+#[serde(deny_unknown_fields)]
+pub struct StoreUsageParams {
+    /// The volume whose layers are measured. Without one, every store reports only its index.
+    pub volume: Option<String>,
+}
+
 /// The parameters of `volume.attach`.
 #[derive(Clone, Debug, Deserialize, TS)]
 #[serde(deny_unknown_fields)]

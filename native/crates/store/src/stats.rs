@@ -56,6 +56,10 @@ pub struct Stats {
     pub root_bytes: u64,
     /// The root size above which new blocks are rejected.
     pub root_bytes_max: u64,
+    /// Current size of the index pages.
+    pub index_bytes: u64,
+    /// The index size above which new blocks are rejected.
+    pub index_bytes_max: u64,
     /// Whether the root or the index has reached its limit.
     pub tables_full: bool,
     /// Whether the store is fenced.

@@ -332,17 +332,28 @@ impl Store {
 
     /// Returns the number of data blocks in a layer, including dirty ones.
     pub fn layer_usage(&self, layer: LayerId) -> u64 {
-        let Some(number) = self.state.tables.live_layer(layer) else { return 0 };
-        let stored = self.state.layer_blocks.get(&number).copied().unwrap_or_default();
-        let chunks = self.state.dirty.chunks().filter(|(k, _)| k.chunk.layer == number);
-        chunks.fold(stored, |sum, (key, chunk)| {
-            let entry = self.state.index.entry(key.pg, key.chunk);
-            chunk.iter().fold(sum, |sum, (bit, block)| {
-                let had = entry.as_ref().is_some_and(|e| e.has_cell(bit));
-                let has = block.content.is_data();
-                sum + u64::from(has && !had) - u64::from(had && !has)
-            })
-        })
+        self.layer_usages(&[layer])[0].1
+    }
+
+    /// Returns [`Store::layer_usage`] for each layer, with one pass over the dirty blocks.
+    pub fn layer_usages(&self, layers: &[LayerId]) -> Vec<(LayerId, u64)> {
+        let state = &self.state;
+        let stored = |number| (number, state.layer_blocks.get(&number).copied().unwrap_or(0));
+        let mut counts: BTreeMap<u32, u64> =
+            layers.iter().filter_map(|layer| state.tables.live_layer(*layer)).map(stored).collect();
+        if !counts.is_empty() {
+            for (key, chunk) in state.dirty.chunks() {
+                let Some(count) = counts.get_mut(&key.chunk.layer) else { continue };
+                let entry = state.index.entry(key.pg, key.chunk);
+                *count = chunk.iter().fold(*count, |sum, (bit, block)| {
+                    let had = entry.as_ref().is_some_and(|e| e.has_cell(bit));
+                    let has = block.content.is_data();
+                    sum + u64::from(has && !had) - u64::from(had && !has)
+                });
+            }
+        }
+        let count = |layer| state.tables.live_layer(layer).map_or(0, |number| counts[&number]);
+        layers.iter().map(|layer| (*layer, count(*layer))).collect()
     }
 
     /// Returns the durable end of the data log, in cells. It increases with every start and every
@@ -378,6 +389,8 @@ impl Store {
             queued_ops: self.commits.queued() as u64,
             root_bytes: self.root_bytes(),
             root_bytes_max: self.root_bytes_max(),
+            index_bytes: state.index.page_count() * CELL_BYTES,
+            index_bytes_max: self.budget.index_bytes,
             tables_full: self.metadata_full(),
             fenced: self.fenced,
             memory: Memory {

@@ -1,10 +1,11 @@
 //! The results of the methods that concern the disks and stores of this peer.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use shoal_meta::hex::{ClusterId, StoreUuid};
-use shoal_types::DiskId;
+use shoal_types::{DiskId, LayerId};
 use ts_rs::TS;
 
 /// What a block device or file contains.
@@ -202,6 +203,8 @@ pub struct StoreStats {
     pub tables_full: u64,
     /// The memory of the index, in bytes.
     pub memory_index: u64,
+    /// The memory budget of the index, in bytes.
+    pub memory_index_max: u64,
     /// The memory of the dirty blocks, in bytes.
     pub memory_dirty: u64,
     /// The memory of the checksums that are not checkpointed yet, in bytes.
@@ -212,6 +215,24 @@ pub struct StoreStats {
     pub memory_free_map: u64,
     /// The memory of the tables, in bytes.
     pub memory_tables: u64,
+}
+
+/// The use of the stores on the peers that replied.
+#[derive(Clone, Debug, Serialize, TS)]
+pub struct StoreUsages {
+    /// The running stores, by disk.
+    pub disks: BTreeMap<DiskId, StoreUsage>,
+}
+
+/// The space that one store uses for the layers of a volume, and the size of its whole index.
+#[derive(Clone, Debug, Serialize, Deserialize, TS)]
+pub struct StoreUsage {
+    /// The stored bytes, by layer. A layer without data on this disk is absent.
+    pub layer_bytes: BTreeMap<LayerId, u64>,
+    /// The size of the index, for all volumes.
+    pub index_bytes: u64,
+    /// The size of the index above which the store rejects new blocks.
+    pub index_bytes_max: u64,
 }
 
 /// What a store read and replayed when it was opened.

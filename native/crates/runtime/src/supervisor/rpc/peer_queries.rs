@@ -1,6 +1,6 @@
-//! Queries to the data processes of other peers, for `volume.usage` and `status.get`. The replies
-//! are only shown to the operator, and nothing depends on them. A peer that does not reply in time
-//! is left out.
+//! Queries to the data processes of other peers, for `volume.usage`, `store.usage` and
+//! `status.get`. The replies only inform the control process, and the protocol does not depend on
+//! them. A peer that does not reply in time is left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -27,6 +27,8 @@ const PEERS_MAX: usize = 64;
 enum Query {
     /// The bytes that each disk stores of the volume with this ID.
     Usage(u64),
+    /// The index size of each store, and the space of each layer of the volume with this ID.
+    Stores(Option<VolumeId>),
     /// The progress of the resyncs of returning replicas.
     Joins,
 }
@@ -34,6 +36,7 @@ enum Query {
 /// A control request that waits for the replies to a query.
 enum Waiter {
     Usage(VolumeId, Responder<reply::VolumeUsage>),
+    Stores(Option<VolumeId>, Responder<reply::StoreUsages>),
     Status(Responder<reply::DataStatus>),
 }
 
@@ -63,6 +66,25 @@ impl PeerQueries {
         self.send(peers, Query::Usage(volume.0), Waiter::Usage(volume, responder), reporter);
     }
 
+    /// Handles `store.usage`, which covers the volume's in-sync disks, or else all disks.
+    pub fn stores(
+        &mut self,
+        request: &params::StoreUsageParams,
+        responder: Responder<reply::StoreUsages>,
+        reporter: &Reporter,
+    ) {
+        let found = request.volume.as_ref().map(|name| self.context.find_volume(name));
+        let volume = match found.transpose() {
+            Ok(volume) => volume,
+            Err(error) => return responder.answer(Err(error)),
+        };
+        let peers = self.owners(|state| match volume {
+            Some(volume) => in_sync_disks(state, volume),
+            None => state.disks().keys().copied().collect(),
+        });
+        self.send(peers, Query::Stores(volume), Waiter::Stores(volume, responder), reporter);
+    }
+
     /// Handles `status.get`. With `elsewhere`, it includes the resyncs on other peers. It leaves
     /// out their full rebuilds, which the cluster's data movement accounts for.
     pub fn status(
@@ -89,6 +111,9 @@ impl PeerQueries {
             Ok(Query::Usage(volume)) => {
                 PeerMessage::reply(message.id, &reporter.written_bytes(VolumeId(volume)))
             }
+            Ok(Query::Stores(volume)) => {
+                PeerMessage::reply(message.id, &reporter.store_usage(volume))
+            }
             Ok(Query::Joins) => PeerMessage::reply(message.id, &self.local_resyncs(reporter)),
             // The query comes from a later version.
             Err(_) => return,
@@ -104,6 +129,12 @@ impl PeerQueries {
                     let mut written_bytes = reporter.written_bytes(volume);
                     written_bytes.extend(parse_replies::<BTreeMap<DiskId, u64>>(replies).flatten());
                     responder.answer(Ok(reply::VolumeUsage { written_bytes }));
+                }
+                Waiter::Stores(volume, responder) => {
+                    let mut disks = reporter.store_usage(volume);
+                    let remote = parse_replies::<BTreeMap<DiskId, reply::StoreUsage>>(replies);
+                    disks.extend(remote.flatten());
+                    responder.answer(Ok(reply::StoreUsages { disks }));
                 }
                 Waiter::Status(responder) => {
                     let mut status = reporter.status();

@@ -61,19 +61,26 @@ impl<'a> Reporter<'a> {
 
     /// Returns the bytes that each local disk stores of the volume.
     pub fn written_bytes(&self, volume: VolumeId) -> BTreeMap<DiskId, u64> {
-        let layers = self
-            .context
-            .meta
-            .read(|s| s.volumes().get(&volume).map(|v| v.tree.live().collect::<Vec<_>>()));
-        let mut disks = BTreeMap::new();
-        let Some(Some(layers)) = layers else { return disks };
-        for (disk, entry) in self.stores.iter() {
-            if let Some(report) = query_store(entry, &layers) {
-                let blocks: u64 = report.usage.iter().map(|(_, blocks)| blocks).sum();
-                disks.insert(disk, blocks * 4096);
-            }
-        }
-        disks
+        let stores = self.store_usage(Some(volume)).into_iter();
+        stores.map(|(disk, usage)| (disk, usage.layer_bytes.values().sum())).collect()
+    }
+
+    /// Returns the index size of each local store, and the bytes that it stores of each layer of
+    /// `volume`. The result is empty if this peer does not know that volume.
+    pub fn store_usage(&self, volume: Option<VolumeId>) -> BTreeMap<DiskId, reply::StoreUsage> {
+        let layers = self.context.meta.read(|state| match volume {
+            Some(volume) => state.volumes().get(&volume).map(|v| v.tree.live().collect()),
+            None => Some(Vec::new()),
+        });
+        let Some(Some(layers)) = layers else { return BTreeMap::new() };
+        let usage = |(disk, entry): (DiskId, &StoreEntry)| {
+            let StoreReport { usage, stats, .. } = query_store(entry, &layers)?;
+            let used = usage.into_iter().filter(|(_, blocks)| *blocks > 0);
+            let layer_bytes = used.map(|(layer, blocks)| (layer, blocks * 4096)).collect();
+            let (index_bytes, index_bytes_max) = (stats.index_bytes, stats.index_bytes_max);
+            Some((disk, reply::StoreUsage { layer_bytes, index_bytes, index_bytes_max }))
+        };
+        self.stores.iter().filter_map(usage).collect()
     }
 
     /// Returns one status line per head that serves clients.
@@ -230,6 +237,7 @@ fn store_stats(report: &StoreReport) -> reply::StoreStats {
         root_bytes_max: stats.root_bytes_max,
         tables_full: u64::from(stats.tables_full),
         memory_index: memory.index,
+        memory_index_max: stats.index_bytes_max,
         memory_dirty: memory.dirty,
         memory_crc_overlay: memory.crc_overlay,
         memory_crc_cache: memory.crc_cache,

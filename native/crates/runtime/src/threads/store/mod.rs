@@ -554,7 +554,7 @@ impl StoreThread {
             stats: self.store.stats(),
             latency: self.latency.medians(clock::now_us()),
             free_blocks: self.store.free_blocks_soft(),
-            usage: layers.iter().map(|l| (*l, self.store.layer_usage(*l))).collect(),
+            usage: self.store.layer_usages(layers),
             joins: self.join_clock.running(self.member.progress(), clock::now_ms()),
             scrub: self.scrubs.progress(clock::now_us()),
             connections: self.conns.len(),
