@@ -13,7 +13,7 @@ export function TaskList({ tasks }: { tasks: readonly Task[] }) {
   if (tasks.length === 0) {
     return (
       <Empty icon="tasks" title="No tasks are running">
-        Resyncs, rebuilds, drains and scrubs appear here.
+        Resyncs, rebuilds, drains, scrubs and merges appear here.
       </Empty>
     )
   }
@@ -44,7 +44,7 @@ function shareOf({ done, total }: Task): number {
 function describeProgress({ done, total, unit, rate, eta_seconds }: Task): string {
   const amount = unit === 'bytes' ? show.size : show.count
   const parts = [
-    total > 0 && `${amount(done)} of ${amount(total)}`,
+    total > 0 && unit !== 'percent' && `${amount(done)} of ${amount(total)}`,
     rate && `${amount(rate)}/s`,
     eta_seconds && `${formatDuration(1000 * Math.ceil(eta_seconds))} left`,
   ]

@@ -6,7 +6,7 @@ import { checkName } from '../../common/names.ts'
 import { parseSize } from '../../common/units.ts'
 import { Callout, Message } from '../components/ui.tsx'
 import { useSession, useStatus } from '../data/hooks.ts'
-import { show } from '../data/text.ts'
+import { counted, show } from '../data/text.ts'
 import { Dialog, Select, SizeField, verbatimInput } from './dialog.tsx'
 
 /** The properties of a dialog that acts on an existing volume. */
@@ -94,6 +94,11 @@ export function DeleteVolumeDialog({ volume, onClose }: VolumeDialogProps) {
       onClose={onClose}
     >
       <p>This will destroy volume {name} and its data. It cannot be undone.</p>
+      {volume.snapshots.length > 0 && (
+        <Callout tone="warn">
+          This includes its {counted(volume.snapshots.length, 'snapshot')}.
+        </Callout>
+      )}
       {attached && (
         <Callout tone="warn">
           It is in use on {attached.peer}, and must first be detached or unexported there.

@@ -1,17 +1,20 @@
-// The page of one volume: its properties, its live I/O and the actions on it.
+// The page of one volume: its properties, its live I/O, its snapshots and the actions on it.
 import { useState } from 'preact/hooks'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { IoCharts } from '../components/io-charts.tsx'
+import { Snapshots } from '../components/snapshots.tsx'
 import { Card, Empty, Message, PageHeader, Pending, StateBadge } from '../components/ui.tsx'
 import { slowRefreshMs, useQuery, useSession } from '../data/hooks.ts'
 import { show } from '../data/text.ts'
+import { CreateSnapshotDialog } from '../dialogs/snapshot-dialogs.tsx'
 import { DeleteVolumeDialog, ResizeVolumeDialog } from '../dialogs/volume-dialogs.tsx'
 
 type Volume = Reply<'volume.show'>
 
 /** Each action is a button in the header, which opens a dialog that takes `VolumeDialogProps`. */
 const actions = [
+  { label: 'Take snapshot', Dialog: CreateSnapshotDialog },
   { label: 'Resize', Dialog: ResizeVolumeDialog },
   { label: 'Delete', Dialog: DeleteVolumeDialog, class: 'destructive' },
 ]
@@ -56,6 +59,7 @@ function Sections({ volume }: { volume: Volume }) {
           </Empty>
         </div>
       )}
+      <Snapshots key={volume.name} volume={volume.name} />
     </>
   )
 }
@@ -68,6 +72,7 @@ function Properties({ volume }: { volume: Volume }) {
     Size: show.size(volume.size),
     Used: used === null ? '–' : `${volume.used_is_estimate ? 'About ' : ''}${show.size(used)}`,
     Policy: volume.policy,
+    ...(volume.parent && { 'Clone of': volume.parent.snapshot }),
     'Block size': show.size(volume.block_size),
     'In use on': attached ? `${attached.peer} (${attached.via}${mode})` : '–',
     Created: new Date(volume.created_at).toLocaleDateString('en', { dateStyle: 'medium' }),

@@ -79,10 +79,11 @@ function VolumeTable({ volumes }: { volumes: Volume[] }) {
 
 function VolumeRow({ volume, io }: { volume: Volume; io: Io | undefined }) {
   const { name, state, attached } = volume
+  const isDeleted = state === 'deleting' || state === 'retained'
   const none = <span class="muted">–</span>
   return (
     <tr>
-      <th scope="row">{state === 'deleting' ? name : <a href={`#/volumes/${name}`}>{name}</a>}</th>
+      <th scope="row">{isDeleted ? name : <a href={`#/volumes/${name}`}>{name}</a>}</th>
       <td>
         <StateBadge state={state} />
       </td>

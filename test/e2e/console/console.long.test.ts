@@ -115,6 +115,25 @@ test('an operator creates, resizes and deletes a volume', async () => {
   assert.match(String(gone), 'does not exist')
 })
 
+test('an operator takes, clones and deletes a snapshot', async () => {
+  await page.getByRole('link', { name: 'demo', exact: true }).click()
+  await see('The volume has no snapshots')
+  await button('Take snapshot').click()
+  await page.getByRole('dialog').getByLabel('Name').fill('monday')
+  await button('Create').click()
+  await button('Clone demo@monday').click()
+  await page.getByLabel('Name of the new volume').fill('copy')
+  await button('Create').click()
+  await region('Snapshots').getByRole('cell', { name: 'copy' }).waitFor()
+  await button('Delete demo@monday').click()
+  await page.getByLabel('to continue').fill('demo@monday')
+  await button('Delete snapshot').click()
+  await see('The volume has no snapshots')
+  const { parent } = await api().call('volume.show', { params: { name: 'copy' } })
+  assert.equal(parent, { snapshot: 'demo@monday', deleted: true, flattening: false })
+  await open('Volumes')
+})
+
 test('markup in a label is shown as text', async () => {
   const label = 'note=<i>italic</i>'
   await demo.json('p1', 'volume', 'create', 'marked', '--size', '4MiB', '--label', label)
