@@ -5,6 +5,7 @@ import type { Clock } from '../common/clock.ts'
 import { ShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
 import { formatSize } from '../common/units.ts'
+import { findSnapshot, findVolume } from '../data/lookups.ts'
 import type { ClusterState } from '../data/state.ts'
 import { checkFormattable } from '../mount/file-systems.ts'
 import { Mounter } from '../mount/mounter.ts'
@@ -14,6 +15,7 @@ import {
   chooseVolumeName,
   type DockerVolume,
   defaultFs,
+  fromLabel,
   fsLabel,
   nameLabel,
   parseOptions,
@@ -87,34 +89,32 @@ export class VolumeDriver {
   }
 
   /**
-   * Creates a volume, which is formatted at its first mount. It succeeds if the volume exists and
-   * matches the options.
+   * Creates a clone, or a volume that is formatted at its first mount. It succeeds if the volume
+   * exists and matches the options.
    * @throws ShoalError for bad options, a missing mkfs tool, or an unreachable cluster.
    */
   async create(name: string, given: Readonly<Record<string, string>>): Promise<void> {
     checkEngineName(name)
     const options = parseOptions(given)
-    if (options.from !== null) return this.#clone(options.from)
     const state = await this.refresh()
-    const existing = this.#cached(name)
-    if (existing) return refuseMismatch(existing, options)
-    const [size, fs] = [options.size ?? this.#init.defaultSize, options.fs ?? defaultFs]
-    checkFormattable(fs, size)
-    const labels = { [nameLabel]: name, [fsLabel]: fs }
-    const volume = { name: chooseVolumeName(state, name), size, policy: options.policy, labels }
-    try {
-      await this.#init.api.call('volume.create', { body: { ...volume, block_size: 512 } })
-      await this.list()
-    } catch (thrown) {
-      // Another peer may have created it at the same time.
-      const created = (await this.list()).find(one => one.name === name)
-      if (!created) throw thrown
-      refuseMismatch(created, options)
+    if (!this.#cached(name)) {
+      try {
+        if (options.from === null) await this.#createEmpty(state, name, options)
+        else await this.#clone(state, name, options.from, options.policy)
+        await this.list()
+        return
+      } catch (thrown) {
+        // Another peer may have created it at the same time.
+        if (!(await this.list()).some(one => one.name === name)) throw thrown
+      }
     }
+    const existing = this.#cached(name)!
+    refuseMismatch(existing, options)
+    if (options.from !== null) refuseOtherSource(await this.refresh(), existing, options.from)
   }
 
   /**
-   * Deletes a volume and its data. It succeeds if the volume does not exist.
+   * Deletes a volume with its data and snapshots. It succeeds if the volume does not exist.
    * @throws ShoalError `busy` if a local container uses it or another peer has it attached.
    */
   async remove(name: string): Promise<void> {
@@ -126,12 +126,23 @@ export class VolumeDriver {
     await this.list()
   }
 
-  /** Handles the option `from=VOLUME@SNAPSHOT`. */
-  #clone(from: string): never {
-    throw new ShoalError('unsupported', `cannot create a volume from ${from}`, {
-      why: 'this version of Shoal has no snapshots',
-      next: 'create an empty volume and copy the files',
-    })
+  async #createEmpty(state: ClusterState, name: string, options: VolumeOptions): Promise<void> {
+    const [size, fs] = [options.size ?? this.#init.defaultSize, options.fs ?? defaultFs]
+    checkFormattable(fs, size)
+    const labels = { [nameLabel]: name, [fsLabel]: fs }
+    const volume = { name: chooseVolumeName(state, name), size, policy: options.policy, labels }
+    await this.#init.api.call('volume.create', { body: { ...volume, block_size: 512 } })
+  }
+
+  /** The volume in `from` may be given by the engine's name or by Shoal's. */
+  async #clone(state: ClusterState, name: string, from: string, policy: string | null) {
+    const at = from.lastIndexOf('@')
+    const known = at > 0 ? this.#cached(from.slice(0, at)) : undefined
+    const source = known ? `${known.volume}${from.slice(at)}` : from
+    const fs = findSnapshot(state, source).volume.labels[fsLabel] ?? defaultFs
+    const labels = { [nameLabel]: name, [fsLabel]: fs, [fromLabel]: from }
+    const body = { names: [chooseVolumeName(state, name)], policy, labels }
+    await this.#init.api.call('volume.clone', { params: { name: source }, body })
   }
 
   #cached(name: string): DockerVolume | undefined {
@@ -147,4 +158,15 @@ function refuseMismatch(found: DockerVolume, { size, fs, policy }: VolumeOptions
     why: `it has size=${formatSize(found.size)}, fs=${found.fs} and policy=${found.policy}`,
     next: 'omit the options, or choose another name',
   })
+}
+
+function refuseOtherSource(state: ClusterState, found: DockerVolume, from: string): void {
+  if (findVolume(state, found.volume).labels[fromLabel] === from) return
+  throw new ShoalError(
+    'exists',
+    `volume ${found.name} already exists, and is no clone of ${from}`,
+    {
+      next: 'remove it first, or choose another name',
+    },
+  )
 }

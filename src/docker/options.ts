@@ -13,6 +13,8 @@ import { type FileSystemType, fileSystemTypes, isFileSystemType } from '../mount
 export const nameLabel = 'docker.name'
 /** Holds the file system to create at the first mount. */
 export const fsLabel = 'docker.fs'
+/** Holds the option `from` of a clone. */
+export const fromLabel = 'docker.from'
 /** The file system of a volume that was created without the option `fs`. */
 export const defaultFs: FileSystemType = 'ext4'
 
@@ -65,6 +67,11 @@ export function parseOptions(options: Readonly<Record<string, string>>): VolumeO
   if (fs !== undefined && !isFileSystemType(fs)) {
     throw new ShoalError('usage', `unknown file system "${fs}"`, {
       next: `choose from ${fileSystemTypes.join(', ')}`,
+    })
+  }
+  if (from !== undefined && (size ?? fs) !== undefined) {
+    throw new ShoalError('usage', 'a clone has the size and the file system of its snapshot', {
+      next: 'omit the options size and fs',
     })
   }
   return {

@@ -227,6 +227,19 @@ plugin('any name works, and other volumes are neither listed nor removed', async
   assert.is(volumes.record('db').state, 'active')
 })
 
+plugin('the option from creates a clone, once', async () => {
+  await create('My DB')
+  const source = volumes.fixture.data.state!.volumes[0]!
+  const body = { snapshots: [`${source.name}@s`], keep_ms: null, lock_ms: null, freeze: false }
+  await volumes.fixture.api.call('snapshot.create', { body })
+  const Opts = { from: 'My DB@s' }
+  await ok('Create', { Name: 'db', Opts })
+  await ok('Create', { Name: 'db', Opts })
+  assert.is(volumes.record('db').parent?.volume, source.id)
+  assert.is((await ok('Get', { Name: 'db' })).Volume.Name, 'db')
+  assert.match(await refused('Create', { Name: 'My DB', Opts }), 'is no clone of My DB@s')
+})
+
 plugin('bad options get a clear message and create nothing', async () => {
   const cases: [object, string][] = [
     [{ szie: '1G' }, 'unknown option "szie"; did you mean size?'],
@@ -235,7 +248,9 @@ plugin('bad options get a clear message and create nothing', async () => {
     [{ size: 5 }, 'does not follow the volume plugin protocol'],
     [{ fs: 'ntfs' }, 'choose from ext4, xfs'],
     [{ policy: 'gold' }, 'policy gold does not exist'],
-    [{ from: 'a@b' }, 'has no snapshots'],
+    [{ from: 'a@b' }, 'volume a does not exist'],
+    [{ from: 'a' }, 'VOLUME@NAME'],
+    [{ from: 'a@b', size: '1G' }, 'omit the options size and fs'],
   ]
   for (const [Opts, text] of cases)
     assert.match(await refused('Create', { Name: 'db', Opts }), text)
