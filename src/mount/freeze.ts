@@ -34,7 +34,6 @@ export async function whileFrozen<T>(
   limitMs = frozenMsMax,
 ): Promise<T> {
   const dirs = (await Promise.all(devices.map(mountPointsOf))).flat()
-  signal.throwIfAborted()
   const guards = dirs.map(dir => startGuard(dir, limitMs))
   const release = () => {
     for (const guard of guards) guard.release()

@@ -45,7 +45,6 @@ const exceptions: Record<string, readonly string[]> = {
   'src/commands/daemon/run.ts': ['daemon'],
   'src/commands/detach.ts': ['ublk'],
   'src/commands/doctor.ts': ['doctor'],
-  'src/daemon/api/services.ts': ['mount/freeze'],
   'src/demo/down.ts': ['ublk'],
 }
 

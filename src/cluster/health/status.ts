@@ -183,13 +183,7 @@ export function clusterStatus(input: StatusInput): StatusView {
       })),
     },
     volumes: volumeCounts(input, availabilities),
-    tasks: [
-      ...input.movement,
-      ...input.tasks.map(taskView),
-      ...joinTasks(input.data, bytesPerMember(state, usedBytesOf(spaces))),
-      ...scrubTasks(state, input.scrubs),
-      ...layerTasks(state),
-    ],
+    tasks: allTasks(input, bytesPerMember(state, usedBytesOf(spaces))),
   }
 }
 
@@ -202,6 +196,16 @@ function allDiskFindings(input: StatusInput, capacities: readonly DiskCapacity[]
     ...reportedDiskFindings(input),
     ...nearlyFullFindings(state, capacities, input.fullness),
     ...enlargedDiskFindings(state, input.possibleSizes ?? new Map()),
+  ]
+}
+
+function allTasks(input: StatusInput, memberBytes: number): TaskView[] {
+  return [
+    ...input.movement,
+    ...input.tasks.map(taskView),
+    ...joinTasks(input.data, memberBytes),
+    ...scrubTasks(input.state, input.scrubs),
+    ...layerTasks(input.state),
   ]
 }
 
