@@ -1,5 +1,5 @@
 // Checks that a peer's NBD exports follow their volumes through a rename, and through a takeover
-// and return.
+// and return, and that snapshots and clones export the right data.
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
@@ -9,6 +9,7 @@ import { peerPaths } from '../../../src/common/paths.ts'
 import { DataClient } from '../../../src/data/client.ts'
 import type { Command } from '../../../src/data/command.ts'
 import { before } from '../../helpers/before.ts'
+import { apiOf, retry } from '../../helpers/cluster/api.ts'
 import { DemoCluster, tool } from '../../helpers/cluster/demo-cluster.ts'
 import { hangGuardMs } from '../../helpers/hang-guard.ts'
 
@@ -65,6 +66,46 @@ test('a volume is blank until its first write, and again after a discard', async
   assert.equal(await isBlank(), { blank: true })
 })
 
+test('a snapshot can be exported, cloned, rolled back to and merged away', async () => {
+  const [p1, p2] = [apiOf(demo.peer('p1').server), apiOf(demo.peer('p2').server)]
+  const serve = async (volume: string, api = p1) =>
+    (await api.call('export.create', { body: { volume, kind: 'nbd' } })).uri
+  const release = (name: string, api = p1) =>
+    retry(hangGuardMs, () => api.call('export.delete_of_volume', { params: { name } }))
+  const fill = (uri: string, byte: number) =>
+    tool('qemu-io', '-f', 'raw', '-c', `write -P ${byte} 0 1M`, uri)
+  const take = (name: string) =>
+    p2.call('snapshot.create', {
+      body: { snapshots: [name], keep_ms: null, lock_ms: null, freeze: false },
+    })
+  await p1.call('volume.create', {
+    body: { name: 'v', size: 2 ** 22, policy: null, block_size: 512 },
+  })
+  const uri = await serve('v')
+  await fill(uri, 1)
+  await take('v@one')
+  await fill(uri, 2)
+  const snapshot = await serve('v@one', p2)
+  await expectByte(snapshot, 1)
+  await tool('nbdinfo', '--is', 'read-only', snapshot)
+  await Promise.all([release('v@one', p2), release('v')])
+
+  await take('v@two')
+  await p1.call('volume.clone', { params: { name: 'v@two' }, body: { names: ['c'], policy: null } })
+  await p1.call('snapshot.rollback', { params: { name: 'v@one' }, body: { dry_run: false } })
+  await expectByte(await serve('v'), 1)
+  await fill(uri, 3)
+  const body = { snapshots: ['v@one', 'v@two'], force: false, dry_run: false }
+  await p1.call('snapshot.delete', { body })
+  await expectByte(await serve('c'), 2)
+  await release('c')
+  await p1.call('volume.delete', { params: { name: 'c' } })
+  const isMerged = async () =>
+    (await p1.call('volume.show', { params: { name: 'v' } })).used === 2 ** 20 || undefined
+  assert.ok(await poll(hangGuardMs, pollMs, isMerged), 'the space of the snapshots was not freed')
+  await expectByte(uri, 3)
+})
+
 /** Creates a volume and exports it at p1. */
 async function exportNew(volume: string): Promise<Exported> {
   await demo.json('p1', 'volume', 'create', volume, '--size', '16MiB')
@@ -76,7 +117,7 @@ function create(peer: string, volume: string, ...more: string[]): Promise<Export
 }
 
 async function expectByte(uri: string, byte: number): Promise<void> {
-  const read = await tool('qemu-io', '-f', 'raw', '-c', `read -P ${byte} 0 1M`, uri)
+  const read = await tool('qemu-io', '-r', '-f', 'raw', '-c', `read -P ${byte} 0 1M`, uri)
   assert.not.match(read, /verification failed/)
 }
 

@@ -169,4 +169,27 @@ mounting('fstab entries are added and removed without touching other lines', asy
   assert.equal(readFileSync(path), own)
 })
 
+mounting('a snapshot is mounted read-only and never formatted, and nor is a clone', async () => {
+  const { api } = volumes.fixture
+  const request = await create('origin')
+  await mounter.mount(request)
+  writeFileSync(join(request.dir, 'file'), 'kept')
+  await mounter.unmount('origin', request.dir)
+  const body = { snapshots: ['origin@s'], keep_ms: null, lock_ms: null, freeze: false }
+  await api.call('snapshot.create', { body })
+  const snapshot = { ...request, volume: 'origin@s', mkfs: null }
+  await mounter.mount(snapshot)
+  assert.is(readFileSync(join(request.dir, 'file'), 'utf8'), 'kept')
+  assert.throws(() => writeFileSync(join(request.dir, 'file'), ''), /EROFS/)
+  assert.is(await mounter.volumeAt(request.dir), 'origin@s')
+  await mounter.unmount('origin@s', request.dir)
+  assert.equal(volumes.fixture.data.state!.readers, [])
+  assert.equal(await mounter.optionsFor(snapshot, 'xfs'), ['ro', 'norecovery', 'nouuid'])
+  await failure(mounter.mount({ ...snapshot, mkfs: 'ext4' }), 'refused')
+  await failure(mounter.mount({ ...snapshot, options: ['rw'] }), 'refused')
+  const clones = { names: ['derived'], policy: null }
+  await api.call('volume.clone', { params: { name: 'origin@s' }, body: clones })
+  await failure(mounter.mount({ ...request, volume: 'derived' }), 'refused')
+})
+
 mounting.run()

@@ -1,0 +1,92 @@
+// Tests which snapshots schedules take and keep, and which ones expire.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { parseRetention } from '../../../src/cli/parse/retention.ts'
+import type { SnapshotRecord } from '../../../src/data/state.ts'
+import { planHousekeeping } from '../../../src/volume/snapshots/housekeeping.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+
+const hourMs = 3_600_000
+const dayMs = 24 * hourMs
+const startMs = Date.parse('2030-01-01T00:00:00Z')
+
+const test = suite('snapshot housekeeping')
+
+/** Returns a cluster with one volume, whose hourly schedule has the retention `keep`. */
+function world(keep?: string) {
+  const [state, volume] = [threePeers(), makeVolume(1, 'a')]
+  state.volumes.push(volume)
+  const tiers = keep ? parseRetention(keep, hourMs) : []
+  if (keep) volume.schedules = [{ every_ms: hourMs, keep: tiers.map(t => [t.period_ms, t.count]) }]
+  let id = 0
+  const add = (name: string, fields: Partial<SnapshotRecord> = {}) => {
+    const record = { id: ++id, group: id, name, layer: 1, size_bytes: 1, created_ms: startMs }
+    const times = { expires_ms: null, locked_until_ms: null, schedule_ms: null }
+    volume.tree.snapshots.push({ ...record, state: 'sealed', ...times, ...fields })
+  }
+  /** Executes plans until nothing is due, and returns the number of snapshots that were taken. */
+  const settle = (nowMs: number): number => {
+    const { take, expire } = planHousekeeping(state, nowMs)
+    const expired = expire.flatMap(one => one.snapshots)
+    volume.tree.snapshots = volume.tree.snapshots.filter(one => !expired.includes(one.id))
+    for (const one of take) add(one.name, { created_ms: nowMs, schedule_ms: one.every_ms })
+    return take.length + expire.length === 0 ? 0 : take.length + settle(nowMs)
+  }
+  return { state, add, settle, names: () => volume.tree.snapshots.map(one => one.name) }
+}
+
+test('the shortest retention keeps everything, and the others one snapshot per unit', () => {
+  const tiers = (text: string, everyMs: number) =>
+    parseRetention(text, everyMs).map(one => `${one.count}x${one.period_ms / hourMs}`)
+  assert.equal(tiers('24h,7d,4w', hourMs), ['24x1', '7x24', '4x168'])
+  assert.equal(tiers('4w,1d', hourMs / 4), ['96x0.25', '4x168'])
+  assert.equal(tiers('1h,36h', dayMs), ['1x24', '2x24'])
+  for (const text of ['', '24', '0h', '1.5d']) assert.throws(() => tiers(text, hourMs), /retention/)
+})
+
+test('a schedule thins out its own snapshots, and leaves the others alone', () => {
+  const { add, settle, names } = world('2h,3d')
+  add('manual')
+  for (let hour = 0; hour <= 4 * 24 + 5; hour++) assert.is(settle(startMs + hour * hourMs + 7), 1)
+  const kept = ['03-000000', '04-000000', '05-000000', '05-040000', '05-050000']
+  assert.equal(names(), ['manual', ...kept.map(time => `auto-1h-203001${time}`)])
+})
+
+test('an outage causes one snapshot, and does not age the others out', () => {
+  const { state, settle, names } = world('3h')
+  for (const hour of [0, 1]) settle(startMs + hour * hourMs)
+  assert.is(settle(startMs + 90 * dayMs + 1), 1)
+  assert.is(names().length, 3)
+  assert.is(planHousekeeping(state, startMs + 90 * dayMs + 2).nextMs, startMs + 90 * dayMs + hourMs)
+})
+
+test('an expired snapshot stays while it is locked or attached', () => {
+  const { state, add, settle, names } = world()
+  for (const name of ['attached', 'plain']) add(name, { expires_ms: startMs + 1 })
+  add('locked', { expires_ms: startMs + 1, locked_until_ms: startMs + 9 })
+  state.readers.push({
+    ...makeVolume(2, 'a@attached'),
+    parent: { volume: 1, snapshot: 1, is_flattening: false },
+    attachment: { peer: 1, generation: 1, via: 'export', read_only: false, queues: 0 },
+  })
+  const after = (ms: number) => [settle(startMs + ms), names()][1]
+  assert.equal(after(0), ['attached', 'plain', 'locked'])
+  assert.equal(after(8), ['attached', 'locked'])
+  assert.is(planHousekeeping(state, startMs + 8).nextMs, startMs + 9)
+  assert.equal(after(9), ['attached'])
+})
+
+test('an abandoned group is aborted, but a scheduled snapshot waits for its head', () => {
+  for (const schedule_ms of [null, hourMs]) {
+    const { state, add } = world('3h')
+    add('slow', { state: 'pending', schedule_ms })
+    const counts = (ms: number) => {
+      const { take, abort, overdue } = planHousekeeping(state, startMs + ms)
+      return [take.length, abort.length, overdue.length]
+    }
+    assert.equal(counts(30_000), [0, 0, 0])
+    assert.equal(counts(dayMs), schedule_ms === null ? [0, 1, 0] : [0, 0, 1])
+  }
+})
+
+test.run()

@@ -1,0 +1,209 @@
+// Tests the snapshot API against the real state machine. No head runs here, so only volumes that were
+// never attached can be sealed; test/e2e covers the data.
+import { suite } from 'uvu'
+import * as assert from 'uvu/assert'
+import { systemClock } from '../../../src/common/clock.ts'
+import { seededRandom } from '../../../src/common/random.ts'
+import { DataClient } from '../../../src/data/client.ts'
+import { ClusterPort } from '../../../src/data/cluster-port.ts'
+import { findVolume } from '../../../src/data/lookups.ts'
+import { cutGroup } from '../../../src/volume/snapshots/cut.ts'
+import { type ApiFixture, failure, startApi } from '../../helpers/fixtures/api-fixture.ts'
+import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+
+const test = suite('snapshots')
+let fixture: ApiFixture
+test.before.each(async () => {
+  fixture = await startApi(data => {
+    data.state = threePeers()
+    data.state.volumes = ['a', 'b'].map((name, index) => ({
+      ...makeVolume(index + 1, name),
+      head: { epoch: 0, owner: null },
+    }))
+    data.selfId = 1
+    data.hasKernel = true
+  })
+})
+test.after.each(() => fixture.close())
+
+const call: ApiFixture['api']['call'] = (name, input) => fixture.api.call(name, input)
+const named = (name: string) => ({ params: { name } })
+const record = (name: string) => findVolume(fixture.data.state!, name)
+const create = (snapshots: string[], more = {}) =>
+  call('snapshot.create', {
+    body: { snapshots, keep_ms: null, lock_ms: null, freeze: false, ...more },
+  })
+const remove = (snapshots: string[], force = false) =>
+  call('snapshot.delete', { body: { snapshots, force, dry_run: false } })
+const clone = (name: string, names: string[]) =>
+  call('volume.clone', { params: { name }, body: { names, policy: null } })
+const exportHere = (volume: string) => call('export.create', { body: { volume, kind: 'nbd' } })
+const listed = async () => (await call('snapshot.list')).map(one => one.name)
+
+test('1,000 snapshots, clones or deletions are one command each', async () => {
+  const names = Array.from({ length: 1_000 }, (_, index) => `n${index}`)
+  const snapshots = names.map((name, index) => `${'ab'[index % 2]}@${name}`)
+  const created = await create(snapshots)
+  assert.equal(
+    created.map(one => one.name),
+    snapshots,
+  )
+  assert.is(new Set(created.map(one => one.group)).size, 1)
+  assert.is((await clone('a@n0', names)).length, 1_000)
+  await remove(snapshots)
+  assert.is(fixture.data.proposals.length, 3)
+})
+
+test('bad names are refused with a next step, and change nothing', async () => {
+  const longest = `a@${'s'.repeat(63)}`
+  await create(['a@s', longest])
+  await call('volume.rename', { ...named('a'), body: { name: 'v'.repeat(63) } })
+  await call('snapshot.show', named(longest.replace('a', 'v'.repeat(63))))
+  await call('volume.rename', { ...named('v'.repeat(63)), body: { name: 'a' } })
+  const errors = [
+    await failure(create(['b@s', 'a@s']), 'exists'),
+    await failure(create(['b@s', 'b@s']), 'usage'),
+    await failure(create(['b']), 'usage'),
+    await failure(create(['b@Monday']), 'usage'),
+    await failure(create(['c@s']), 'not_found'),
+    await failure(remove(['a@s', 'a@t']), 'not_found'),
+    await failure(exportHere('a@t'), 'not_found'),
+    await failure(clone('a@s', ['c', 'b']), 'exists'),
+    await failure(call('volume.flatten', named('b')), 'conflict'),
+    await failure(call('volume.resize', { ...named('a@s'), body: { size: 2 ** 31 } }), 'usage'),
+  ]
+  assert.ok(errors.every(error => error.next))
+  assert.equal(await listed(), ['a@s', longest])
+  assert.is((await call('volume.list')).length, 2)
+})
+
+test('a locked or exported snapshot protects itself and its volume', async () => {
+  await fixture.mutate(state => Object.assign(state, { time_ms: Date.now() }))
+  await create(['a@s'], { lock_ms: 3_600_000 })
+  await create(['b@s'])
+  await exportHere('b@s')
+  for (const [volume, code, text] of [
+    ['a', 'refused', 'a@s is locked until'],
+    ['b', 'busy', 'b@s is exported on p1'],
+  ] as const) {
+    assert.match((await failure(remove([`${volume}@s`], true), code)).message, text)
+    assert.match((await failure(call('volume.delete', named(volume)), code)).message, text)
+  }
+  assert.is((await call('export.delete_of_volume', named('b@s'))).volume, 'b@s')
+  await call('volume.delete', named('b'))
+  assert.equal(await listed(), ['a@s'])
+})
+
+test('a snapshot that is attached on a dead peer can be deleted by force', async () => {
+  await create(['a@s'])
+  const body = { volume: 'a@s', via: 'auto', read_only: false, queues: 0 } as const
+  await call('device.attach', { body })
+  assert.is(fixture.data.calls.find(one => one.method === 'volume.attach')!.params.read_only, true)
+  await exportHere('a@s')
+  await fixture.mutate(state => Object.assign(state.peers[0]!, { state: 'down' }))
+  assert.match((await failure(remove(['a@s']), 'busy')).next!, 'snapshot delete a@s --force')
+  await remove(['a@s'], true)
+  assert.equal([fixture.data.state!.readers, await listed()], [[], []])
+})
+
+test('an attached volume is neither rolled back nor frozen from elsewhere', async () => {
+  await create(['a@s'])
+  await exportHere('a')
+  const how = { via: 'ublk', read_only: false, queues: 0, takeover: null } as const
+  fixture.data.apply({ type: 'attach', volume: 2, peer: 2, ...how })
+  await failure(call('snapshot.rollback', { ...named('a@s'), body: { dry_run: false } }), 'busy')
+  assert.match((await failure(create(['a@t'], { freeze: true }), 'conflict')).why!, 'exported')
+  assert.match((await failure(create(['b@t'], { freeze: true }), 'conflict')).next!, '--peer p2')
+})
+
+test('a clone is never blank, and retains its deleted parent', async () => {
+  fixture.data.overrides.set('volume.usage', () => ({ written_bytes: { 1: 0, 2: 0, 3: 0 } }))
+  await create(['a@s'])
+  await clone('a@s', ['c'])
+  assert.equal(await call('volume.blank', named('c')), { blank: false })
+  await call('volume.delete', named('a'))
+  const [parent, , child] = await call('volume.list')
+  assert.is(parent!.state, 'retained')
+  assert.equal(child!.parent, { snapshot: 'a@s', deleted: true, flattening: false })
+  assert.equal(await listed(), [])
+  assert.equal((await call('snapshot.list', { query: { all: true } }))[0]!.clones, ['c'])
+  await call('volume.flatten', named('c'))
+  assert.is((await call('task.show', { params: { id: 'flatten-c' } })).state, 'running')
+})
+
+test('a deleted snapshot passes its space on, and a stalled merge says why', async () => {
+  for (const name of ['a@1', 'a@2', 'a@3']) await create([name])
+  const sizes = record('a').tree.layers.map(({ id }, index) => [id, 4096 << index])
+  const usage = { layer_bytes: Object.fromEntries(sizes), index_bytes: 0, index_bytes_max: 1 }
+  fixture.data.overrides.set('store.usage', () => ({ disks: { 1: usage, 3: usage } }))
+  await remove(['a@2'])
+  assert.equal(
+    (await call('snapshot.list')).map(one => one.used),
+    [4096, 8192 + 16384],
+  )
+  await fixture.mutate(() =>
+    Object.assign(record('a'), { sweep: { percent: 40, stall: 'no_space' } }),
+  )
+  const task = await call('task.show', { params: { id: 'merge-a' } })
+  assert.equal([task.state, task.done], ['blocked', 40])
+  assert.match(task.message!, /1 layer .* a disk is full/)
+})
+
+test('snapshots and clones are refused above 75 % of an index, but deletions are not', async () => {
+  const fill = (index_bytes: number) => {
+    const disks = { 2: { layer_bytes: {}, index_bytes, index_bytes_max: 100 } }
+    fixture.data.overrides.set('store.usage', () => ({ disks }))
+  }
+  fill(75)
+  await create(['a@s'])
+  fill(76)
+  assert.match((await failure(create(['a@t']), 'no_space')).message, 'disk 2 on p2 is 76 % full')
+  await failure(clone('a@s', ['c']), 'no_space')
+  await remove(['a@s'])
+})
+
+test('an aborted group is begun again, and abandoned when its caller goes', async () => {
+  await exportHere('a')
+  const socketPath = `${fixture.dir}/run/data.sock`
+  const onEvent = () => cluster.invalidate()
+  const init = { socketPath, clock: systemClock, onEvent, onClose: () => undefined }
+  const { client } = await DataClient.connect(init)
+  const cluster = new ClusterPort(client, { clock: systemClock, random: seededRandom(2) })
+  const caller = new AbortController()
+  const seen: string[] = []
+  fixture.data.overrides.set('propose', ({ command }) => {
+    seen.push((command as { type: string }).type)
+    const outcome = fixture.data.apply(command as never)
+    const [group] = fixture.data.state!.snapshot_groups
+    if (seen.length === 1) fixture.data.apply({ type: 'abort_snapshots', group: group!.id })
+    else caller.abort()
+    return { outcome, index: 1 }
+  })
+  const times = { keep_ms: null, lock_ms: null, schedule_ms: null }
+  const cut = cutGroup(
+    cluster,
+    { type: 'begin_snapshots', snapshots: [{ volume: 1, name: 's' }], ...times },
+    { clock: systemClock, timeoutMs: 600_000, signal: caller.signal },
+  )
+  assert.match((await failure(cut, 'unavailable')).why!, 'the head of a on p1')
+  client.close()
+  assert.equal(seen, ['begin_snapshots', 'begin_snapshots', 'abort_snapshots'])
+  assert.equal(record('a').tree.snapshots, [])
+})
+
+test('a schedule is added once, and cannot be changed by accident', async () => {
+  const add = (count: number) =>
+    call('schedule.add', {
+      ...named('a'),
+      body: { every_ms: 60_000, keep: [{ period_ms: 60_000, count }] },
+    })
+  await failure(add(5_000), 'bad_request')
+  assert.equal([await add(3)], [await add(3)])
+  await failure(add(2), 'exists')
+  assert.equal((await call('volume.show', named('a'))).schedules, await call('schedule.list'))
+  await failure(call('schedule.remove', { ...named('a'), query: { every_ms: 1_000 } }), 'not_found')
+  assert.is((await call('schedule.remove', named('a'))).length, 1)
+  assert.equal(await call('schedule.list'), [])
+})
+
+test.run()
