@@ -113,6 +113,7 @@ fn export(size: &str, read_only: bool) -> Outcome<Export> {
         size: size.parse()?,
         blocks: BlockSizes::BYTES,
         read_only,
+        bitmaps: [].into(),
     })
 }
 

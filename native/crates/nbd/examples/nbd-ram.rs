@@ -37,5 +37,6 @@ fn export(name: &str, size: u64) -> Export {
         size,
         blocks: if kind == "4k" { BlockSizes::BLOCKS } else { BlockSizes::BYTES },
         read_only: kind == "ro",
+        bitmaps: [].into(),
     }
 }

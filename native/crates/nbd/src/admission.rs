@@ -2,6 +2,7 @@
 //! it to decide whether to accept a request, reply with an error or close.
 
 use crate::constants::{cmd, cmd_flag};
+use crate::context::MetaContext;
 use crate::error::{Errno, Violation};
 use crate::export::Export;
 use crate::limits::PAYLOAD_BYTES_MAX;
@@ -12,8 +13,8 @@ use crate::request::Header;
 pub struct Negotiated {
     pub export: Export,
     pub structured: bool,
-    /// Whether `base:allocation` was selected for this export.
-    pub block_status: bool,
+    /// The contexts that were selected for this export. Their IDs count from 1 in this order.
+    pub contexts: Vec<MetaContext>,
 }
 
 /// What to do with a request.
@@ -54,7 +55,9 @@ impl Negotiated {
             cmd::WRITE | cmd::TRIM | cmd::WRITE_ZEROES if self.export.read_only => {
                 Err(Errno::NotPermitted)
             }
-            cmd::BLOCK_STATUS if !self.block_status || header.length == 0 => Err(Errno::Invalid),
+            cmd::BLOCK_STATUS if self.contexts.is_empty() || header.length == 0 => {
+                Err(Errno::Invalid)
+            }
             _ => self.check_range(header),
         }
     }

@@ -85,7 +85,7 @@ impl Connection {
     /// Creates a connection for the kernel's nbd client, which is configured over netlink and does
     /// not negotiate. Requests arrive without an [`Event::Opened`].
     pub fn for_kernel(export: Export, limits: Limits, pool: BufferPool) -> Self {
-        let negotiated = Negotiated { export, structured: false, block_status: false };
+        let negotiated = Negotiated { export, structured: false, contexts: Vec::new() };
         Self::in_phase(Phase::Transmission(negotiated), Arc::new(NoExports), limits, pool)
     }
 

@@ -47,7 +47,7 @@ pub mod rep {
     pub const SERVER: u32 = 2;
     pub const INFO: u32 = 3;
     pub const META_CONTEXT: u32 = 4;
-    const ERROR: u32 = 1 << 31;
+    pub const ERROR: u32 = 1 << 31;
     pub const ERR_UNSUP: u32 = ERROR + 1;
     pub const ERR_POLICY: u32 = ERROR + 2;
     pub const ERR_INVALID: u32 = ERROR + 3;
@@ -96,8 +96,14 @@ pub mod chunk {
     pub const ERROR_OFFSET: u16 = (1 << 15) + 2;
 }
 
-/// The only supported metadata context, followed by its ID and its state bits.
+/// The allocation context, followed by its state bits.
 pub const BASE_ALLOCATION: &str = "base:allocation";
-pub const BASE_ALLOCATION_ID: u32 = 1;
 pub const STATE_HOLE: u32 = 1 << 0;
 pub const STATE_ZERO: u32 = 1 << 1;
+
+/// The prefix of QEMU's dirty bitmap contexts, followed by their state bit.
+pub const DIRTY_BITMAP: &str = "qemu:dirty-bitmap:";
+pub const STATE_DIRTY: u32 = 1 << 0;
+
+/// The prefix of Shoal's own contexts, which have both `STATE_DIRTY` and `STATE_ZERO`.
+pub const CHANGES: &str = "shoal:changes:";

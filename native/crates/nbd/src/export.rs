@@ -1,7 +1,10 @@
 //! The description of an export, and the lookup interface that the runtime implements for the
 //! negotiation.
 
+use std::sync::Arc;
+
 use crate::constants::flag;
+use crate::context::Bitmap;
 use crate::limits::PAYLOAD_BYTES_MAX;
 
 /// An export as its clients see it. It is fixed for the lifetime of a connection.
@@ -17,6 +20,8 @@ pub struct Export {
     pub blocks: BlockSizes,
     /// Whether requests that modify data fail with EPERM.
     pub read_only: bool,
+    /// The dirty bitmaps that a client can select, oldest first.
+    pub bitmaps: Arc<[Bitmap]>,
 }
 
 /// The block size constraints of an export, in bytes. Both are powers of two.

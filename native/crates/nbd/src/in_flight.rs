@@ -11,7 +11,7 @@ pub struct InFlight {
     pub flags: u16,
     pub offset: u64,
     pub length: u32,
-    /// The bytes of a read that have already been sent in chunks.
+    /// The bytes of a read, or the contexts of a block status query, that have already been sent.
     pub covered: u64,
     /// Whether an error chunk was sent, which fails the request regardless of later chunks.
     pub failed: bool,

@@ -8,6 +8,7 @@ mod admission;
 mod budget;
 mod connection;
 mod constants;
+mod context;
 mod error;
 mod export;
 mod in_flight;
@@ -22,6 +23,7 @@ mod request;
 
 pub use budget::MemoryBudget;
 pub use connection::Connection;
+pub use context::{Bitmap, MetaContext};
 pub use error::{CloseReason, Errno, Violation};
 pub use export::{BlockSizes, Export, ExportEntry, Exports, LookupError};
 pub use limits::Limits;

@@ -13,6 +13,8 @@ pub const NAME_BYTES_MAX: u32 = 4096;
 pub const INFO_REQUESTS_MAX: u16 = 64;
 /// The maximum number of queries in one LIST_META_CONTEXT or SET_META_CONTEXT.
 pub const META_QUERIES_MAX: u32 = 64;
+/// The maximum number of selected contexts. Each adds a chunk to every reply to BLOCK_STATUS.
+pub const CONTEXTS_MAX: usize = 16;
 /// The maximum number of exports in a reply to LIST.
 pub const LIST_EXPORTS_MAX: usize = 10_000;
 /// The size of the staging buffer, which holds one option or several hundred request headers.

@@ -4,12 +4,11 @@
 use bytes::{BufMut, BytesMut};
 
 use crate::admission::Negotiated;
-use crate::constants::{
-    BASE_ALLOCATION, BASE_ALLOCATION_ID, FLAG_C_NO_ZEROES, OPTION_REPLY_MAGIC, info, opt, rep,
-};
+use crate::constants::{FLAG_C_NO_ZEROES, OPTION_REPLY_MAGIC, info, opt, rep};
+use crate::context::MetaContext;
 use crate::error::Violation;
 use crate::export::{Export, Exports, LookupError};
-use crate::limits::LIST_EXPORTS_MAX;
+use crate::limits::{CONTEXTS_MAX, LIST_EXPORTS_MAX};
 use crate::option::{BadOption, InfoRequest, MetaRequest, parse_name};
 use crate::outbox::Outbox;
 
@@ -18,8 +17,8 @@ use crate::outbox::Outbox;
 pub struct Negotiation {
     no_zeroes: bool,
     structured: bool,
-    /// The canonical name of the export for which `base:allocation` is selected.
-    selected: Option<String>,
+    /// The canonical name of the export for which contexts are selected, and those contexts.
+    selected: Option<(String, Vec<MetaContext>)>,
     /// The number of options received so far.
     pub options: u32,
 }
@@ -181,28 +180,45 @@ impl Negotiation {
             Ok(export) => export,
             Err(error) => return refuse_lookup(out, option, error),
         };
-        let queries = &request.queries;
-        let found = if set {
-            queries.contains(&BASE_ALLOCATION)
-        } else {
-            queries.is_empty() || queries.iter().any(|&q| q == "base:" || q == BASE_ALLOCATION)
-        };
-        if found {
-            reply(out, option, rep::META_CONTEXT, 4 + BASE_ALLOCATION.len(), |buf| {
-                buf.put_u32(if set { BASE_ALLOCATION_ID } else { 0 });
-                buf.put_slice(BASE_ALLOCATION.as_bytes());
-            });
+        if set {
+            return self.select(export, &request.queries, out);
         }
-        if set && found {
-            self.selected = Some(export.name);
+        for name in MetaContext::list(&export, &request.queries) {
+            reply_context(out, option, 0, &name);
         }
         ack(out, option);
     }
 
-    fn finish(&mut self, export: Export) -> Negotiated {
-        let block_status = self.selected.take().is_some_and(|name| name == export.name);
-        Negotiated { export, structured: self.structured, block_status }
+    /// Selects the contexts that `queries` name. Unknown and repeated names are ignored.
+    fn select(&mut self, export: Export, queries: &[&str], out: &mut Outbox) {
+        let mut found: Vec<(&str, MetaContext)> = Vec::new();
+        for &name in queries {
+            if found.iter().all(|(other, _)| *other != name) {
+                found.extend(MetaContext::find(&export, name).map(|context| (name, context)));
+            }
+        }
+        if found.len() > CONTEXTS_MAX {
+            return refuse_bad(out, opt::SET_META_CONTEXT, BadOption::TooBig);
+        }
+        for (id, (name, _)) in (1..).zip(&found) {
+            reply_context(out, opt::SET_META_CONTEXT, id, name);
+        }
+        self.selected = Some((export.name, found.iter().map(|(_, context)| *context).collect()));
+        ack(out, opt::SET_META_CONTEXT);
     }
+
+    fn finish(&mut self, export: Export) -> Negotiated {
+        let selected = self.selected.take().filter(|(name, _)| *name == export.name);
+        let contexts = selected.map(|(_, contexts)| contexts).unwrap_or_default();
+        Negotiated { export, structured: self.structured, contexts }
+    }
+}
+
+fn reply_context(out: &mut Outbox, option: u32, id: u32, name: &str) {
+    reply(out, option, rep::META_CONTEXT, 4 + name.len(), |buf| {
+        buf.put_u32(id);
+        buf.put_slice(name.as_bytes());
+    });
 }
 
 /// Handles LIST with one reply per export:

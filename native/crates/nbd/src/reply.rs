@@ -3,9 +3,8 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::constants::{
-    BASE_ALLOCATION_ID, SIMPLE_REPLY_MAGIC, STATE_HOLE, STATE_ZERO, STRUCTURED_REPLY_MAGIC, chunk,
-};
+use crate::constants::{SIMPLE_REPLY_MAGIC, STRUCTURED_REPLY_MAGIC, chunk, cmd_flag};
+use crate::context::MetaContext;
 use crate::error::Errno;
 use crate::in_flight::InFlight;
 use crate::limits::{EXTENTS_MAX, HOLE_BYTES_MIN};
@@ -39,7 +38,7 @@ impl ReadPart {
     }
 }
 
-/// A range with a uniform allocation state, in the reply to a block status query.
+/// A range with a uniform state, in the reply to a block status query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
     /// The length in bytes.
@@ -48,14 +47,8 @@ pub struct Extent {
     pub hole: bool,
     /// Whether the range is known to read as zeros.
     pub zero: bool,
-}
-
-impl Extent {
-    fn state(self) -> u32 {
-        let hole = if self.hole { STATE_HOLE } else { 0 };
-        let zero = if self.zero { STATE_ZERO } else { 0 };
-        hole | zero
-    }
+    /// Whether the range was written or discarded since the snapshot of the queried context.
+    pub changed: bool,
 }
 
 /// Queues a simple reply:
@@ -187,19 +180,25 @@ fn push_part(out: &mut Outbox, part: ReadPart) {
     }
 }
 
-/// Queues a block status chunk: `u32 context`, then `u32 length, u32 state` per extent. Adjacent
-/// extents with the same state are merged, and the list is clipped to the request. With `one`,
-/// which the client's `REQ_ONE` flag requires, only the first extent is sent.
+/// Queues the block status chunk of the request's next context: `u32 context`, then
+/// `u32 length, u32 state` per extent. Adjacent extents with the same state are merged, and the
+/// list is clipped to the request. With the flag `REQ_ONE`, only the first extent is sent.
 ///
 /// # Panics
 /// Panics if `extents` covers no bytes of the request.
-pub fn block_status(out: &mut Outbox, pending: &InFlight, one: bool, extents: &[Extent]) {
-    let count_max = if one { 1 } else { EXTENTS_MAX };
-    let list = clip(extents, u64::from(pending.length), count_max);
+pub fn block_status(
+    out: &mut Outbox,
+    pending: &InFlight,
+    contexts: &[MetaContext],
+    extents: &[Extent],
+) {
+    let index = pending.covered as usize;
+    let count_max = if pending.flags & cmd_flag::REQ_ONE != 0 { 1 } else { EXTENTS_MAX };
+    let list = clip(extents, contexts[index], u64::from(pending.length), count_max);
     assert!(!list.is_empty(), "a reply needs at least one extent");
-    let length = 4 + 8 * list.len() as u64;
-    chunk(out, pending.cookie, (chunk::BLOCK_STATUS, true), length, |buf| {
-        buf.put_u32(BASE_ALLOCATION_ID);
+    let (length, done) = (4 + 8 * list.len() as u64, index + 1 == contexts.len());
+    chunk(out, pending.cookie, (chunk::BLOCK_STATUS, done), length, |buf| {
+        buf.put_u32(index as u32 + 1);
         for (length, state) in list {
             buf.put_u32(length);
             buf.put_u32(state);
@@ -207,12 +206,17 @@ pub fn block_status(out: &mut Outbox, pending: &InFlight, one: bool, extents: &[
     });
 }
 
-fn clip(extents: &[Extent], mut remaining: u64, count_max: usize) -> Vec<(u32, u32)> {
+fn clip(
+    extents: &[Extent],
+    context: MetaContext,
+    mut remaining: u64,
+    count_max: usize,
+) -> Vec<(u32, u32)> {
     let mut list: Vec<(u32, u32)> = Vec::new();
     for extent in extents {
         let length = extent.length.min(remaining) as u32;
         remaining -= u64::from(length);
-        let same = list.last().is_some_and(|(_, state)| *state == extent.state());
+        let same = list.last().is_some_and(|(_, state)| *state == context.state(extent));
         if length == 0 {
             continue;
         } else if same {
@@ -220,7 +224,7 @@ fn clip(extents: &[Extent], mut remaining: u64, count_max: usize) -> Vec<(u32, u
         } else if list.len() == count_max {
             break;
         } else {
-            list.push((length, extent.state()));
+            list.push((length, context.state(extent)));
         }
     }
     list

@@ -65,7 +65,7 @@ pub enum Command {
         /// Whether the client set force unit access.
         fua: bool,
     },
-    /// Queries the range's allocation. Reply with `Connection::reply_block_status`.
+    /// Queries the range's state. Reply with `Connection::reply_block_status` for each context.
     BlockStatus,
     /// A hint that the range will be read soon.
     Cache,

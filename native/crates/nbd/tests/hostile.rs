@@ -88,7 +88,14 @@ fn a_hundred_thousand_hostile_streams() {
 }
 
 fn export(name: &str, blocks: BlockSizes, read_only: bool) -> Export {
-    Export { name: name.into(), description: "x".into(), size: SIZE, blocks, read_only }
+    Export {
+        name: name.into(),
+        description: "x".into(),
+        size: SIZE,
+        blocks,
+        read_only,
+        bitmaps: [].into(),
+    }
 }
 
 struct Client<'a> {
@@ -199,7 +206,7 @@ impl<'a> Client<'a> {
                 connection.reply_read(tag, vec![ReadPart::Data(data)]);
             }
             Command::BlockStatus => {
-                let extent = Extent { length: 1 << 40, hole: true, zero: false };
+                let extent = Extent { length: 1 << 40, hole: true, zero: false, changed: false };
                 connection.reply_block_status(tag, &[extent]);
             }
             _ => connection.reply_ok(tag),

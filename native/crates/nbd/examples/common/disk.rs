@@ -52,6 +52,6 @@ impl Disk for FileDisk {
     }
 
     fn extents(&self, _: u64, length: u64) -> Vec<Extent> {
-        vec![Extent { length, hole: false, zero: false }]
+        vec![Extent { length, hole: false, zero: false, changed: false }]
     }
 }

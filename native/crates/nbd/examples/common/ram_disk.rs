@@ -67,7 +67,7 @@ impl Disk for RamDisk {
         let blocks = self.lock();
         let extent = |(index, from, to): (usize, usize, usize)| {
             let absent: bool = blocks[index].is_none();
-            Extent { length: (to - from) as u64, hole: absent, zero: absent }
+            Extent { length: (to - from) as u64, hole: absent, zero: absent, changed: false }
         };
         spans(offset, length).map(extent).collect()
     }

@@ -64,7 +64,8 @@ fn answer(connection: &mut Connection, disk: &dyn Disk, request: Request) {
             Err(error) => Err(error),
         },
         Command::BlockStatus => {
-            return connection.reply_block_status(tag, &disk.extents(offset, length));
+            connection.reply_block_status(tag, &disk.extents(offset, length));
+            return;
         }
         Command::Write { data, .. } => disk.write(offset, &data),
         Command::Trim { .. } | Command::WriteZeroes { .. } => disk.zero(offset, length),

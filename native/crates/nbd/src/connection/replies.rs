@@ -4,6 +4,7 @@
 
 use crate::connection::{Connection, Phase};
 use crate::constants::{cmd, cmd_flag};
+use crate::context::MetaContext;
 use crate::error::{CloseReason, Errno};
 use crate::reply::{self, Extent, ReadPart};
 use crate::request::{Header, Tag};
@@ -122,19 +123,34 @@ impl Connection {
         self.resume();
     }
 
-    /// Replies to a block status query. `extents` start at the request's offset and are clipped to
-    /// its end. If they end earlier, the client queries the rest.
+    /// Returns the context that each block status query must describe first, if any is selected.
+    pub fn first_context(&self) -> Option<MetaContext> {
+        self.phase.contexts().first().copied()
+    }
+
+    /// Replies to a block status query for one context. `extents` start at the request's offset and
+    /// are clipped to its end. If they end earlier, the client queries the rest.
+    ///
+    /// Returns the next context if the client has selected another. The request then stays in
+    /// flight, until it gets this reply for the last context or an error.
     ///
     /// # Panics
     /// If `tag` is not a block status query in flight, or `extents` cover no byte.
-    pub fn reply_block_status(&mut self, tag: Tag, extents: &[Extent]) {
-        let pending = self.requests.remove(tag);
+    pub fn reply_block_status(&mut self, tag: Tag, extents: &[Extent]) -> Option<MetaContext> {
+        let pending = *self.requests.get_mut(tag);
         assert_eq!(pending.command, cmd::BLOCK_STATUS, "{tag:?}");
+        let contexts = self.phase.contexts();
         if self.is_sending() {
-            let one = pending.flags & cmd_flag::REQ_ONE != 0;
-            reply::block_status(&mut self.out, &pending, one, extents);
+            reply::block_status(&mut self.out, &pending, contexts, extents);
         }
-        self.resume();
+        let next = contexts.get(pending.covered as usize + 1).copied();
+        if next.is_some() {
+            self.requests.get_mut(tag).covered += 1;
+        } else {
+            self.requests.remove(tag);
+            self.resume();
+        }
+        next
     }
 
     /// Replies to a request that is never passed to the owner.
@@ -166,6 +182,15 @@ impl Connection {
         match &self.phase {
             Phase::Transmission(negotiated) => negotiated.structured,
             Phase::ClientFlags | Phase::Options(_) => false,
+        }
+    }
+}
+
+impl Phase {
+    fn contexts(&self) -> &[MetaContext] {
+        match self {
+            Self::Transmission(negotiated) => &negotiated.contexts,
+            Self::ClientFlags | Self::Options(_) => &[],
         }
     }
 }

@@ -78,7 +78,14 @@ impl Drop for Server {
 }
 
 fn export(name: &str, size: u64, blocks: BlockSizes, read_only: bool) -> Export {
-    Export { name: name.into(), description: format!("about {name}"), size, blocks, read_only }
+    Export {
+        name: name.into(),
+        description: format!("about {name}"),
+        size,
+        blocks,
+        read_only,
+        bitmaps: [].into(),
+    }
 }
 
 /// Runs `program` from the Debian package `package`. A missing program fails the test rather than

@@ -131,7 +131,7 @@ fn reply(connection: &mut Connection, event: Event) -> Vec<u8> {
             connection.reply_read(request.tag, vec![ReadPart::Hole(request.length)]);
         }
         Command::BlockStatus => {
-            let extent = Extent { length: 1 << 20, hole: true, zero: true };
+            let extent = Extent { length: 1 << 20, hole: true, zero: true, changed: false };
             connection.reply_block_status(request.tag, &[extent]);
         }
         Command::Write { data, .. } => {

@@ -29,6 +29,7 @@ pub fn export(name: &str, read_only: bool) -> Export {
         size: SIZE,
         blocks: BlockSizes::BYTES,
         read_only,
+        bitmaps: [].into(),
     }
 }
 

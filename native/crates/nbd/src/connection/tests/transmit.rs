@@ -125,7 +125,7 @@ fn a_read_in_chunks_can_fail_in_part() {
 #[test]
 fn block_status_is_merged_and_clipped() {
     let mut connection = open("db0", true, Limits::default());
-    let extent = |length, hole| Extent { length, hole, zero: hole };
+    let extent = |length, hole| Extent { length, hole, zero: hole, changed: false };
     let extents =
         [extent(4096, true), extent(4096, true), extent(4096, false), extent(1 << 40, true)];
     connection.feed(&request(cmd::BLOCK_STATUS, 0, 1, 4096, 65_536));
@@ -256,7 +256,7 @@ fn huge_reads_overflow_and_huge_writes_close() {
     connection.phase = Phase::Transmission(Negotiated {
         export: Big.find("").unwrap(),
         structured: true,
-        block_status: true,
+        contexts: vec![crate::MetaContext::Allocation],
     });
     connection.feed(&request(cmd::READ, 0, 1, 0, (32 << 20) + 1));
     assert_eq!(error_of(&sent(&mut connection)), 75);

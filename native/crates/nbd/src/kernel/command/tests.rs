@@ -12,6 +12,7 @@ fn connect() -> Connect {
         size: 1 << 30,
         blocks: BlockSizes::BYTES,
         read_only: false,
+        bitmaps: [].into(),
     };
     Connect::new(&export, 512, "shoal:v", 7)
 }

@@ -1,9 +1,12 @@
 //! Creates and deletes the NBD exports of this peer on request of the control process. Exports are
 //! part of the cluster state, and [`Heads`] publishes them when it reconciles.
 
+use std::collections::HashSet;
+
 use shoal_control::{ControlError, Empty, ErrorCode, Responder, params, reply};
 use shoal_meta::state::{Applied, ClusterState, Command, Via, Volume};
-use shoal_types::VolumeId;
+use shoal_nbd::Bitmap;
+use shoal_types::{LayerId, VolumeId};
 
 use super::{Heads, generation_to_fence};
 use crate::supervisor::context::ProposalResult;
@@ -119,7 +122,22 @@ pub fn describe(context: &Context, id: VolumeId) -> Option<shoal_nbd::Export> {
             blocks,
             read_only: volume.reader.is_some()
                 || volume.attachment.is_some_and(|attachment| attachment.is_read_only()),
+            bitmaps: bitmaps(state, volume).unwrap_or_default().into(),
         })
     };
     context.meta.read(export).flatten()
+}
+
+/// Returns the snapshots with which the head of `volume` can compare it.
+fn bitmaps(state: &ClusterState, volume: &Volume) -> Option<Vec<Bitmap>> {
+    let (tree, top) = match volume.parent.filter(|_| volume.reader.is_some()) {
+        Some(parent) => {
+            let tree = &state.volumes().get(&parent.volume)?.tree;
+            (tree, tree.snapshot(parent.snapshot)?.layer)
+        }
+        None => (&volume.tree, volume.tree.top),
+    };
+    let chain: HashSet<LayerId> = tree.down_from(top).collect();
+    let bases = tree.sealed().filter(|one| chain.contains(&one.layer));
+    Some(bases.map(|one| Bitmap { name: one.name.clone(), snapshot: one.id }).collect())
 }

@@ -111,7 +111,8 @@ mod tests {
     fn target(name: &str, head: HeadKey) -> ExportTarget {
         let (name, description) = (name.to_owned(), String::new());
         let blocks = BlockSizes::BLOCKS;
-        let export = Export { name, description, size: 4096, blocks, read_only: false };
+        let export =
+            Export { name, description, size: 4096, blocks, read_only: false, bitmaps: [].into() };
         ExportTarget { export, thread: 0, head }
     }
 

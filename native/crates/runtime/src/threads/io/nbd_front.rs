@@ -59,6 +59,7 @@ impl Client {
 }
 
 /// A request that was submitted to a head.
+#[derive(Clone, Copy)]
 struct PendingOp {
     client: usize,
     tag: NbdTag,
@@ -246,7 +247,8 @@ impl NbdFront {
     }
 
     fn submit(&mut self, key: usize, request: Request, actions: &mut Vec<FrontAction>) {
-        let (kind, op) = match translate::client_op(&request) {
+        let context = self.clients[key].io.connection.first_context();
+        let (kind, op) = match translate::client_op(&request, context) {
             Ok(Some(submitted)) => submitted,
             nothing => {
                 let connection = &mut self.clients[key].io.connection;
@@ -290,8 +292,15 @@ impl NbdFront {
             Ok(ClientReply::Read(segments)) if op.kind == OpKind::Status => {
                 // The result may cover only a prefix of the range; the client then asks for the
                 // rest.
+                let next = connection.reply_block_status(op.tag, &translate::extents(&segments));
+                if let Some(context) = next {
+                    let query = translate::block_status(context, op.offset, op.length);
+                    let head = client.head.expect("the first context went to a head");
+                    client.ops += 1;
+                    let op_id = self.ops.insert(op) as u64;
+                    actions.push(FrontAction::Submit { head, op_id, op: query });
+                }
                 op.length = segments.iter().map(|segment| segment.len() as u64).sum();
-                connection.reply_block_status(op.tag, &translate::extents(&segments));
             }
             Ok(ClientReply::Read(segments)) => {
                 connection.reply_read(op.tag, translate::read_parts(segments));

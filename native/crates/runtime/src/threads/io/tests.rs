@@ -75,7 +75,7 @@ fn start(thread: &mut IoThread, writes: bool) -> Answer {
 
 fn export() -> Export {
     let (name, description, blocks) = ("a".to_owned(), String::new(), BlockSizes::BLOCKS);
-    Export { name, description, size: SIZE_BYTES, blocks, read_only: false }
+    Export { name, description, size: SIZE_BYTES, blocks, read_only: false, bitmaps: [].into() }
 }
 
 /// Connects the kernel's nbd client or an ordinary one, and returns the client's end.

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use shoal_engine::head::{ClientError, ClientOp, Segment};
-use shoal_nbd::{Command, Errno, Extent, ReadPart, Request};
+use shoal_nbd::{Command, Errno, Extent, MetaContext, ReadPart, Request};
 use shoal_types::BLOCK_BYTES;
 use shoal_types::buffer::AlignedBuf;
 use shoal_types::geometry::MESSAGE_BLOCKS_MAX;
@@ -40,11 +40,15 @@ impl OpKind {
 }
 
 /// Returns the head operation for an NBD request, or `None` if there is nothing to do. For
-/// `WRITE_ZEROES` with `NO_HOLE` it returns only the first piece.
+/// `WRITE_ZEROES` with `NO_HOLE` it returns only the first piece, and for a block status only the
+/// query for `context`.
 ///
 /// # Errors
 /// [`Errno::NotSupported`] if such a request also demands `FAST_ZERO`.
-pub fn client_op(request: &Request) -> Result<Option<(OpKind, ClientOp)>, Errno> {
+pub fn client_op(
+    request: &Request,
+    context: Option<MetaContext>,
+) -> Result<Option<(OpKind, ClientOp)>, Errno> {
     let (offset, len) = (request.offset, request.length);
     Ok(match &request.command {
         Command::Read => Some((OpKind::Read, ClientOp::Read { offset, len })),
@@ -62,10 +66,21 @@ pub fn client_op(request: &Request) -> Result<Option<(OpKind, ClientOp)>, Errno>
             Some((OpKind::Zero, ClientOp::Zero { offset, len: u64::from(len) }))
         }
         Command::BlockStatus => {
-            Some((OpKind::Status, ClientOp::Allocation { offset, len: u64::from(len) }))
+            let context = context.ok_or(Errno::Invalid)?;
+            Some((OpKind::Status, block_status(context, offset, u64::from(len))))
         }
         Command::Cache => None,
     })
+}
+
+/// Returns the query that yields the block status of a range in one context.
+pub fn block_status(context: MetaContext, offset: u64, len: u64) -> ClientOp {
+    match context {
+        MetaContext::Allocation => ClientOp::Allocation { offset, len },
+        MetaContext::Dirty(since) | MetaContext::Changes(since) => {
+            ClientOp::Changes { since, offset, len }
+        }
+    }
 }
 
 /// Returns a write for the first piece of a range of zeros that must occupy disk space.
@@ -96,11 +111,12 @@ pub fn read_parts(segments: Vec<Segment>) -> Vec<ReadPart> {
     segments.into_iter().map(part).collect()
 }
 
-/// Converts a block status into `base:allocation` extents. Unallocated ranges read as zeros.
+/// Converts a block status into NBD extents. Unallocated ranges read as zeros.
 pub fn extents(segments: &[Segment]) -> Vec<Extent> {
     let extent = |segment: &Segment| {
         let zero = matches!(segment, Segment::Zeros(_));
-        Extent { length: segment.len() as u64, hole: zero, zero }
+        let changed = !matches!(segment, Segment::Unchanged(_));
+        Extent { length: segment.len() as u64, hole: zero, zero, changed }
     };
     segments.iter().map(extent).collect()
 }

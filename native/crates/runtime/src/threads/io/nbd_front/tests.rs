@@ -81,7 +81,14 @@ impl Fixture {
 
 fn export() -> Export {
     let (name, description) = ("a".to_owned(), String::new());
-    Export { name, description, size: 4 << 20, blocks: BlockSizes::BLOCKS, read_only: false }
+    Export {
+        name,
+        description,
+        size: 4 << 20,
+        blocks: BlockSizes::BLOCKS,
+        read_only: false,
+        bitmaps: [].into(),
+    }
 }
 
 fn is_connected(client: &mut UnixStream) -> bool {
