@@ -3,10 +3,68 @@
 import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { ShoalError } from './common/errors.ts'
+import { type ErrorCode, ShoalError } from './common/errors.ts'
 import { programVersion } from './common/version.ts'
 
+/** An NBD export of this peer. */
+export interface TransferExport {
+  socket: string
+  name: string
+}
+
+/** A changed range of a volume, in bytes. */
+export interface ChangedRange {
+  offset: number
+  length: number
+  /** The range now reads as zeros. */
+  zero: boolean
+}
+
+/** The bytes of a stream's data records, and those that its zero records cover. */
+export interface StreamTotals {
+  data: number
+  zeros: number
+}
+
+/** The header of a stream. A full stream has no `from`. */
+export interface StreamHeader {
+  from?: string
+  to?: string
+  size: number
+}
+
+interface Failure {
+  code: ErrorCode
+  message: string
+}
+
+/** One comparison, send or receive. Its methods run on a worker thread; see `unwrap`. */
+export interface Transfer {
+  /** Lists the ranges that changed since the snapshot `base`, or else those that hold data. */
+  changes(
+    source: TransferExport,
+    base: string | null,
+    offset: number,
+    limit: number,
+  ): Promise<ChangedRange[] | Failure>
+  /** Writes the stream from the snapshot `from` to the exported snapshot `to`. */
+  send(
+    source: TransferExport,
+    from: string | null,
+    to: string,
+    fd: number,
+  ): Promise<StreamTotals | Failure>
+  /** Reads the header of a stream. `receive` continues with its records. */
+  readHeader(fd: number): Promise<StreamHeader | Failure>
+  receive(target: TransferExport): Promise<StreamTotals | Failure>
+  /** Returns the progress in bytes. The total is 0 until it is known. */
+  progress(): [done: number, total: number]
+  /** Closes the connections, which makes a running method fail. */
+  close(): void
+}
+
 interface Addon {
+  Transfer: new () => Transfer
   /** The version of the Rust workspace that the addon was built from. */
   version(): string
   /**
@@ -89,4 +147,22 @@ export function forceDetach(deviceDir: string, volume: string): string {
       next: 'run this as root, with --server or --dir of the peer that owns the device; or start its daemon: shoal daemon run',
     })
   }
+}
+
+const transferHints: Partial<Record<ErrorCode, string>> = {
+  bad_request: 'check the file or the command that produced the stream, and receive it again',
+  no_space: 'free space or add disks, which shoal df helps to plan, and run the command again',
+  denied: 'run this as root, or as a member of the group that api.group names',
+}
+
+/**
+ * Returns the result of a method of `Transfer`.
+ *
+ * @throws ShoalError `bad_request` for an invalid stream; `no_space`, `denied`, `unavailable` or
+ *   `io` if the stream or the export cannot be accessed.
+ */
+export function unwrap<T extends object>(result: T | Failure): T {
+  if (!('code' in result)) return result
+  const next = transferHints[result.code] ?? 'correct the cause, and run the command again'
+  throw new ShoalError(result.code, result.message, { next })
 }

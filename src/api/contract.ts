@@ -17,6 +17,7 @@ import { snapshotRoutes } from './routes/snapshots.ts'
 import { statsRoutes } from './routes/stats.ts'
 import { statusRoutes } from './routes/status.ts'
 import { taskRoutes } from './routes/tasks.ts'
+import { transferRoutes } from './routes/transfers.ts'
 import { volumeRoutes } from './routes/volumes.ts'
 
 /** The route of every endpoint, by endpoint name. */
@@ -28,6 +29,7 @@ export const routes = {
   ...scrubRoutes,
   ...volumeRoutes,
   ...snapshotRoutes,
+  ...transferRoutes,
   ...benchRoutes,
   ...deviceRoutes,
   ...statusRoutes,

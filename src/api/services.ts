@@ -25,6 +25,7 @@ import type { Exports } from '../volume/exports.ts'
 import type { Scrubs } from '../volume/scrubs.ts'
 import type { Schedules } from '../volume/snapshots/schedules.ts'
 import type { Snapshots } from '../volume/snapshots/snapshots.ts'
+import type { Transfers } from '../volume/transfers/transfers.ts'
 import type { Volumes } from '../volume/volumes.ts'
 
 /** Selects at most `limit` entries of the event log. */
@@ -46,6 +47,7 @@ export interface Services {
   volumes: Volumes
   snapshots: Snapshots
   schedules: Schedules
+  transfers: Transfers
   scrubs: Scrubs
   bench: Bench
   devices: Devices

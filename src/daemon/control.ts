@@ -216,7 +216,7 @@ export class Control {
       local: async () => {
         this.#grower?.wake()
         await this.#plugin?.refresh()
-        await maintenance.run()
+        await maintenance.run().finally(() => services.transfers.sessions.sweep())
       },
     })
   }

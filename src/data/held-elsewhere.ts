@@ -3,6 +3,7 @@
 // the volume.
 import { ShoalError } from '../common/errors.ts'
 import { type ClusterState, peerName, type VolumeRecord } from './state.ts'
+import { parseExport, transferAdvice } from './transfer-exports.ts'
 
 /**
  * Whether the cluster rejected a command because another peer, whose lease may be valid, holds the
@@ -80,9 +81,11 @@ function findHolder(state: ClusterState, { id, name, attachment }: VolumeRecord)
   if (!attachment) return null
   const holder = peerName(state, attachment.peer)
   const isDown = state.peers.some(one => one.id === attachment.peer && one.state === 'down')
-  const exported = state.exports.find(one => one.volume === id && one.peer === attachment.peer)
-  return attachment.via === 'export' && exported !== undefined
-    ? { holder, isDown, how: 'exported', release: `shoal export delete ${name}` }
+  const exports = state.exports.filter(one => one.volume === id && one.peer === attachment.peer)
+  const isTransfer = exports.every(one => parseExport(one).mark)
+  const release = isTransfer ? transferAdvice : `shoal export delete ${name}`
+  return attachment.via === 'export' && exports.length > 0
+    ? { holder, isDown, how: 'exported', release }
     : { holder, isDown, how: 'attached', release: `shoal detach ${name}` }
 }
 

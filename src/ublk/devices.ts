@@ -13,6 +13,7 @@ import {
 import type { ServedDevice } from '../data/protocol.ts'
 import { findAttachable, openAttachable } from '../data/readers.ts'
 import type { ClusterState, VolumeRecord } from '../data/state.ts'
+import { refuseIfReceiving } from '../data/transfer-exports.ts'
 import { findHolders } from './holders.ts'
 import type { DeviceLinks } from './links.ts'
 
@@ -85,6 +86,7 @@ export class Devices {
     refuseIfPeerRemoved(await this.#cluster.state(), this.#selfId())
     const volume = await openAttachable(this.#cluster, wanted.volume, this.#selfId())
     const request = { ...wanted, read_only: wanted.read_only || volume.reader !== null }
+    refuseIfReceiving(await this.#cluster.state(), volume)
     await this.#refuseForeignLink(request.volume)
     await this.#loadDriver(request.via)
     const attached = await this.#cluster.data

@@ -9,7 +9,8 @@ import {
   refuseIfPeerRemoved,
 } from '../data/held-elsewhere.ts'
 import { findAttachable, openAttachable } from '../data/readers.ts'
-import { peerName } from '../data/state.ts'
+import { type ClusterState, type ExportRecord, peerName } from '../data/state.ts'
+import { parseExport, refuseIfReceiving, transferAdvice } from '../data/transfer-exports.ts'
 import { nbdUri } from './nbd-uri.ts'
 import { type ExportView, exportView } from './volume-view.ts'
 
@@ -46,7 +47,8 @@ export class Exports {
     const self = this.#init.selfId()
     refuseIfPeerRemoved(state, self)
     const volume = await openAttachable(this.#cluster, volumeName, self)
-    const here = state.exports.find(one => one.volume === volume.id && one.peer === self)
+    refuseIfReceiving(state, volume)
+    const here = lastingExports(state, volume.id).find(one => one.peer === self)
     let created: { export_id: number; socket: string }
     try {
       created = await this.#request(volumeName, takeover)
@@ -81,7 +83,8 @@ export class Exports {
 
   /**
    * Deletes an export of this peer.
-   * @throws ShoalError `not_found`; `conflict` if another peer serves it.
+   * @throws ShoalError `not_found`; `conflict` if another peer serves it; `busy` if it belongs to a
+   *   transfer, which could then not be undone.
    */
   async delete(id: number, force: boolean): Promise<void> {
     const state = await this.#cluster.state()
@@ -91,6 +94,8 @@ export class Exports {
         next: 'list the exports: shoal export list',
       })
     }
+    if (parseExport(found).mark)
+      throw new ShoalError('busy', `export ${id} belongs to a transfer`, { next: transferAdvice })
     if (found.peer !== this.#init.selfId()) {
       const holder = peerName(state, found.peer)
       throw new ShoalError('conflict', `export ${id} is served by ${holder}`, {
@@ -109,7 +114,7 @@ export class Exports {
   async deleteOfVolume(name: string, force: boolean): Promise<ExportView> {
     const state = await this.#cluster.state()
     const { id } = findAttachable(state, name, this.#init.selfId())
-    const all = state.exports.filter(one => one.volume === id)
+    const all = lastingExports(state, id)
     const found = all.find(one => one.peer === this.#init.selfId()) ?? all[0]
     if (!found) {
       throw new ShoalError('not_found', `volume ${name} is not exported`, {
@@ -119,6 +124,11 @@ export class Exports {
     await this.delete(found.id, force)
     return exportView(state, found)
   }
+}
+
+/** Returns the exports of a volume, without the temporary ones of transfers. */
+function lastingExports(state: ClusterState, volume: number): ExportRecord[] {
+  return state.exports.filter(one => one.volume === volume && !parseExport(one).mark)
 }
 
 function isUnavailable(thrown: unknown): boolean {

@@ -2,6 +2,7 @@
 // out, so that `npm test` does not pay for their download.
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync } from 'node:fs'
+import { machine } from 'node:os'
 import { join } from 'node:path'
 import { packageRoot } from '../../src/common/version.ts'
 
@@ -12,16 +13,37 @@ const cache = join(packageRoot, '.cache/debian')
  * into `.cache` and not installed, because installing it could start a service.
  */
 export function unpackedProgram(debianPackage: string, path: string): string {
-  const tree = join(cache, debianPackage)
-  if (!existsSync(tree)) {
-    mkdirSync(cache, { recursive: true })
-    const work = mkdtempSync(`${tree}.`)
-    aptGet(['download', '-o', 'APT::Sandbox::User=root', debianPackage], work)
-    execFileSync('dpkg', ['-x', readdirSync(work)[0]!, 'tree'], { cwd: work })
-    renameSync(join(work, 'tree'), tree)
-    rmSync(work, { recursive: true })
-  }
+  const tree = unpack(debianPackage, () => [debianPackage])
   return join(tree, path)
+}
+
+/**
+ * Like `unpackedProgram`, but also unpacks the libraries that this machine lacks. Returns the
+ * arguments with which `env` runs the program.
+ */
+export function unpackedCommand(debianPackage: string, path: string): string[] {
+  const tree = unpack(debianPackage, () => {
+    const plan = aptGet(['install', '--simulate', '--no-install-recommends', debianPackage])
+    return [debianPackage, ...(plan.match(/(?<=^Inst )lib\S+/gm) ?? [])]
+  })
+  const triplet = `${machine()}-linux-gnu`
+  const dirs = [`usr/lib/${triplet}`, `lib/${triplet}`].map(dir => join(tree, dir))
+  const nested = dirs.filter(existsSync).flatMap(dir => readdirSync(dir, { withFileTypes: true }))
+  const more = nested.filter(one => one.isDirectory()).map(one => join(one.parentPath, one.name))
+  return [`LD_LIBRARY_PATH=${[...dirs, ...more].join(':')}`, join(tree, path)]
+}
+
+/** Returns the directory `name` of the cache, into which `packages` are unpacked on first use. */
+function unpack(name: string, packages: () => string[]): string {
+  const tree = join(cache, name)
+  if (existsSync(tree)) return tree
+  mkdirSync(cache, { recursive: true })
+  const work = mkdtempSync(`${tree}.`)
+  aptGet(['download', '-o', 'APT::Sandbox::User=root', ...packages()], work)
+  for (const file of readdirSync(work)) execFileSync('dpkg', ['-x', file, 'tree'], { cwd: work })
+  renameSync(join(work, 'tree'), tree)
+  rmSync(work, { recursive: true })
+  return tree
 }
 
 /** Returns `path` after installing its package if the file is missing, which needs root. */
@@ -31,13 +53,14 @@ export function installedProgram(debianPackage: string, path: string): string {
 }
 
 /** Runs apt-get. After a failure it updates the package lists, which needs root, and retries. */
-function aptGet(args: string[], cwd = packageRoot): void {
+function aptGet(args: string[], cwd = packageRoot): string {
   const env = { ...process.env, DEBIAN_FRONTEND: 'noninteractive' }
-  const run = (...words: string[]) => execFileSync('apt-get', ['-qq', ...words], { cwd, env })
+  const run = (...words: string[]) =>
+    execFileSync('apt-get', ['-qq', ...words], { cwd, env, encoding: 'utf8' })
   try {
-    run(...args)
+    return run(...args)
   } catch {
     run('update')
-    run(...args)
+    return run(...args)
   }
 }

@@ -28,8 +28,9 @@ export function reportError(thrown: unknown, isJson: boolean, command = ''): Exi
   const exited = thrown as { code?: string; oclif?: { exit?: number } }
   if (exited?.code === 'EEXIT') return (exited.oclif?.exit ?? 0) as ExitCode
   const error = withHint(fromParserError(thrown) ?? toShoalError(thrown), command)
-  if (isJson)
-    process.stdout.write(`${JSON.stringify({ schema_version: 1, error: toProblem(error) })}\n`)
+  // The standard output of a send is its stream, which no text may extend.
+  const output = command === 'snapshot send' ? process.stderr : process.stdout
+  if (isJson) output.write(`${JSON.stringify({ schema_version: 1, error: toProblem(error) })}\n`)
   // Erase an unfinished progress bar.
   const start = process.stderr.isTTY ? '\r\x1b[K' : ''
   process.stderr.write(`${start}${describe(error)}\n`)

@@ -24,6 +24,7 @@ import type { PresenceOf } from '../../cluster/views.ts'
 import type { Clock } from '../../common/clock.ts'
 import type { Config } from '../../common/config.ts'
 import type { PeerPaths } from '../../common/paths.ts'
+import { systemRandom } from '../../common/random.ts'
 import { programVersion } from '../../common/version.ts'
 import { DataClient } from '../../data/client.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -47,6 +48,7 @@ import { Exports } from '../../volume/exports.ts'
 import { Scrubs } from '../../volume/scrubs.ts'
 import { Schedules } from '../../volume/snapshots/schedules.ts'
 import { Snapshots } from '../../volume/snapshots/snapshots.ts'
+import { Transfers } from '../../volume/transfers/transfers.ts'
 import { type MeasureVolumes, measureVolumes } from '../../volume/usage.ts'
 import { Volumes } from '../../volume/volumes.ts'
 import { diskListFault, diskListFindings } from '../directory/disk-list.ts'
@@ -91,6 +93,8 @@ export function buildServices(init: ServicesInit): Services {
   const seen = () => readObservations(cluster, peer)
   const presenceOf: PresenceOf = id => peer.presenceOf(id)
   const versions = () => ({ control: version, data: peer.dataVersion, protocol: protocolMax })
+  const volumes = new Volumes(cluster, seen, presenceOf, usage)
+  const exportsInit = { socketPath: paths.nbdSocket, selfId }
   return {
     ...access,
     membership: new Membership(cluster, self, presenceOf, peer),
@@ -110,15 +114,16 @@ export function buildServices(init: ServicesInit): Services {
       selfId,
       measureRemote: (id, windowMs) => init.gossip.measureIo(id, windowMs),
     }),
-    volumes: new Volumes(cluster, seen, presenceOf, usage),
+    volumes,
     snapshots: new Snapshots(cluster, { clock, selfId, whileFrozen }),
     schedules: new Schedules(cluster),
+    transfers: new Transfers(cluster, { ...exportsInit, clock, random: systemRandom, volumes }),
     scrubs: new Scrubs(cluster, async () => {
       return runningScrubs(peer, await cluster.data.request('disk.list', {}))
     }),
     bench: new Bench(cluster, selfId, () => openConnection(paths.dataSocket, clock)),
     devices,
-    exports: new Exports(cluster, { socketPath: paths.nbdSocket, selfId }),
+    exports: new Exports(cluster, exportsInit),
     status,
     doctor: () => runDoctor({ cluster, dir: paths.dir, self, selfId, versions, status }),
     placement,

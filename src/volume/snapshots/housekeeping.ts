@@ -10,6 +10,7 @@ import {
   snapshotsOf,
   type VolumeRecord,
 } from '../../data/state.ts'
+import { parseExport } from '../../data/transfer-exports.ts'
 import { isLocked } from './guards.ts'
 
 /** A group of this age is overdue. No request waits for one that long. */
@@ -36,9 +37,12 @@ export interface Housekeeping {
 export function planHousekeeping(state: ClusterState, nowMs: number): Housekeeping {
   const plan: Housekeeping = { take: [], expire: [], abort: [], overdue: [], nextMs: Infinity }
   const attached = new Set(state.readers.filter(one => one.attachment).map(r => r.parent?.snapshot))
+  const receiving = new Set(state.exports.filter(one => parseExport(one).mark).map(e => e.volume))
   for (const volume of state.volumes.filter(isActive)) {
     const pending = volume.tree.snapshots.find(one => one.state === 'pending')
-    if (!pending) plan.take.push(...dueSnapshots(volume, nowMs).slice(0, 1))
+    // A volume that is receiving a stream holds only a part of it.
+    const due = receiving.has(volume.id) ? [] : dueSnapshots(volume, nowMs)
+    if (!pending) plan.take.push(...due.slice(0, 1))
     else if (nowMs >= pending.created_ms + overdueMs) {
       if (pending.schedule_ms !== null) plan.overdue.push({ volume, group: pending.group })
       else if (!plan.abort.includes(pending.group)) plan.abort.push(pending.group)

@@ -14,6 +14,7 @@ import {
   snapshotsOf,
   type VolumeRecord,
 } from '../../data/state.ts'
+import { refuseIfReceiving } from '../../data/transfer-exports.ts'
 import { measureEach } from '../usage.ts'
 import { cutGroup } from './cut.ts'
 import { refuseRepeated, refuseUndeletable } from './guards.ts'
@@ -166,6 +167,7 @@ export class Snapshots {
 function checkNewSnapshot(state: ClusterState, fullName: string) {
   const { volume: volumeName, snapshot: name } = parseSnapshotName(fullName)
   const volume = findVolume(state, volumeName)
+  refuseIfReceiving(state, volume)
   if (!snapshotsOf(volume).some(one => one.name === name)) return { volume, name }
   throw new ShoalError('exists', `snapshot ${fullName} already exists`, {
     next: `choose another name, or inspect it: shoal snapshot show ${fullName}`,

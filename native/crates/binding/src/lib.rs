@@ -1,12 +1,15 @@
 //! The Node-API addon through which TypeScript starts and runs the data plane. It exports a few
-//! plain functions and holds no state. `src/native.ts` is its only importer.
+//! plain functions and the class [`Transfer`]. `src/native.ts` is its only importer.
 
 #![warn(missing_docs)]
+
+mod transfer;
 
 use mimalloc::MiMalloc;
 use napi::bindgen_prelude::{Error, Result, spawn_blocking};
 use napi_derive::napi;
 use shoal_runtime::process;
+pub use transfer::Transfer;
 
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;

@@ -1,11 +1,12 @@
 //! The NBD front end (docs/internals/formats/nbd.md). [`Connection`] is the sans-IO server side of
 //! one connection, which the runtime's I/O threads drive. [`kernel`] configures the kernel's nbd
-//! client over netlink.
+//! client over netlink, and [`client`] is the client with which snapshots are sent and received.
 
 #![warn(missing_docs)]
 
 mod admission;
 mod budget;
+pub mod client;
 mod connection;
 mod constants;
 mod context;

@@ -1,0 +1,133 @@
+//! Applies a stream to an exported volume. Records may have any alignment and order, and take effect
+//! as if they were applied one by one. The control process undoes a transfer that fails.
+
+use std::io::Read;
+use std::ops::Range;
+
+use shoal_nbd::client::{Client, ClientError};
+
+use crate::stream::{Reader, Record};
+use crate::{DEPTH, Error, Export, Job, REQUEST_BYTES_MAX, Totals};
+
+/// The alignment that every export accepts.
+const BLOCK: u64 = 4096;
+/// The largest request that zeroes a range.
+const ZERO_BYTES_MAX: u64 = 256 << 20;
+
+/// Applies the records of `reader` to `export`, which must be at least as large as the stream's
+/// volume. The rest of a larger export is zeroed. All writes are durable on return.
+///
+/// Progress counts the bytes of the stream if `stream_bytes` gives their number, and otherwise the
+/// position in the volume.
+///
+/// # Errors
+/// Any [`Error`]. The export then holds a part of the stream.
+pub fn receive(
+    job: &Job,
+    export: &Export,
+    mut reader: Reader<impl Read>,
+    stream_bytes: Option<u64>,
+) -> Result<Totals, Error> {
+    let mut target = Target { client: job.open(export, None)?, written_end: 0 };
+    let (size, mut totals) = (reader.header().size, Totals::default());
+    let mut buffer = vec![0; REQUEST_BYTES_MAX as usize];
+    while let Some(Record { offset, length, is_zero }) = reader.next_record()? {
+        if is_zero {
+            target.zero(offset..offset + length)?;
+            totals.zero_bytes += length;
+            continue;
+        }
+        for piece in pieces(offset..offset + length, REQUEST_BYTES_MAX) {
+            let data = &mut buffer[..(piece.end - piece.start) as usize];
+            reader.fill(data)?;
+            target.write(piece.start, data)?;
+            match stream_bytes {
+                Some(total) => job.set_progress(reader.position(), total),
+                None => job.set_progress(piece.end, size),
+            }
+        }
+        totals.data_bytes += length;
+    }
+    // A volume cannot shrink. If the source grows again, it expects zeros here.
+    target.zero(size..target.client.size())?;
+    target.wait_until(0)?;
+    Ok(totals)
+}
+
+/// Splits a range into pieces that each either lie within one block, or consist of whole blocks and
+/// cross no multiple of `unit`.
+fn pieces(range: Range<u64>, unit: u64) -> impl Iterator<Item = Range<u64>> {
+    let Range { start: mut at, end } = range;
+    std::iter::from_fn(move || {
+        let start = Some(at).filter(|at| *at < end)?;
+        at = match start.is_multiple_of(BLOCK) && end - start >= BLOCK {
+            true => (end / BLOCK * BLOCK).min((start / unit + 1) * unit),
+            false => end.min((start / BLOCK + 1) * BLOCK),
+        };
+        Some(start..at)
+    })
+}
+
+struct Target {
+    client: Client,
+    /// No request in flight extends beyond this byte.
+    written_end: u64,
+}
+
+impl Target {
+    /// Writes one of [`pieces`].
+    fn write(&mut self, offset: u64, data: &[u8]) -> Result<(), ClientError> {
+        if data.len() as u64 >= BLOCK {
+            self.make_room(offset..offset + data.len() as u64)?;
+            return self.client.start_write(offset, data);
+        }
+        let (start, inside) = (offset / BLOCK * BLOCK, (offset % BLOCK) as usize);
+        self.wait_until(0)?;
+        self.client.start_read(start, BLOCK as u32)?;
+        let mut block = self.client.complete()?.expect("started above").data;
+        block[inside..inside + data.len()].copy_from_slice(data);
+        self.write(start, &block)
+    }
+
+    fn zero(&mut self, range: Range<u64>) -> Result<(), ClientError> {
+        for piece in pieces(range, ZERO_BYTES_MAX) {
+            let (offset, length) = (piece.start, piece.end - piece.start);
+            if length < BLOCK {
+                self.write(offset, &vec![0; length as usize])?;
+            } else {
+                self.make_room(piece)?;
+                self.client.start_zero(offset, length as u32)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until a request for `range` may start. NBD does not order requests that overlap.
+    fn make_room(&mut self, range: Range<u64>) -> Result<(), ClientError> {
+        self.wait_until(if range.start < self.written_end { 0 } else { DEPTH - 1 })?;
+        self.written_end = range.end;
+        Ok(())
+    }
+
+    fn wait_until(&mut self, in_flight: usize) -> Result<(), ClientError> {
+        while self.client.in_flight() > in_flight {
+            self.client.complete()?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partial_blocks_are_split_from_whole_ones() {
+        let ends = |range| pieces(range, 4 * BLOCK).map(|piece| piece.end).collect::<Vec<_>>();
+        assert!(ends(7..7).is_empty());
+        assert_eq!(ends(7..9), [9]);
+        assert_eq!(ends(0..BLOCK), [BLOCK]);
+        assert_eq!(ends(1..BLOCK + 1), [BLOCK, BLOCK + 1]);
+        assert_eq!(ends(512..6 * BLOCK + 5), [BLOCK, 4 * BLOCK, 6 * BLOCK, 6 * BLOCK + 5]);
+    }
+}

@@ -1,0 +1,96 @@
+// The API routes of `shoal snapshot diff`, `send` and `receive`. They carry no volume data: a client
+// on the peer moves it through the NBD export that they return.
+import { Type } from 'typebox'
+import { defaults } from '../../common/defaults.ts'
+import { define } from '../route.ts'
+import { Default, Name, Nullable, OrNull } from './schemas.ts'
+
+const rangesMax = 100_000
+
+const TransferSchema = Type.Object({
+  id: Type.String({ description: 'call transfer.hold with it within 30 s' }),
+  socket: Type.String({ description: 'path of the NBD socket on the peer' }),
+  export: Type.String({ description: 'name of the NBD export' }),
+})
+
+const DiffSchema = Type.Object({
+  size: Type.Integer({ description: 'size of the snapshot in bytes' }),
+  ranges: Type.Array(
+    Type.Object({
+      offset: Type.Integer(),
+      length: Type.Integer(),
+      zero: Type.Boolean({ description: 'the range now reads as zeros' }),
+    }),
+  ),
+  next: Nullable(Type.Integer({ description: 'offset of the next page; null after the last' })),
+})
+
+const ByTransfer = Type.Object({ id: Name })
+
+/** The `transfer.*` routes, and the comparison of snapshots. */
+export const transferRoutes = {
+  'snapshot.diff': define(
+    {
+      endpoint: 'GET /v1/volumes/:name/diff',
+      summary: 'List the ranges that changed between two snapshots, or that hold data in one',
+      params: Type.Object({ name: Name }),
+      query: Type.Object({
+        from: Type.Optional(Name),
+        to: Name,
+        offset: Type.Optional(Type.Integer({ minimum: 0, multipleOf: 4096 })),
+        limit: Type.Optional(Type.Integer({ minimum: 1, maximum: rangesMax })),
+      }),
+      reply: DiffSchema,
+    },
+    ({ services, params, query: { from = null, to, offset = 0, limit = rangesMax }, signal }) =>
+      services.transfers.diff({ volume: params.name, from, to }, { offset, limit }, signal),
+  ),
+  'transfer.send': define(
+    {
+      endpoint: 'POST /v1/transfers/send',
+      summary: 'Export a snapshot temporarily, to read a stream from it',
+      body: Type.Object({ volume: Name, from: OrNull(Name), to: Name }),
+      reply: TransferSchema,
+    },
+    ({ services, body, signal }) => services.transfers.send(body, signal),
+  ),
+  'transfer.receive': define(
+    {
+      endpoint: 'POST /v1/transfers/receive',
+      summary: 'Create or check a volume and export it temporarily, to apply a stream to it',
+      body: Type.Object({
+        volume: Name,
+        from: OrNull(Name),
+        to: Name,
+        size: Type.Integer({ minimum: 0, description: 'bytes' }),
+        policy: OrNull(Name),
+        block_size: Default(Type.Enum([512, 4096]), defaults.blockSize),
+      }),
+      reply: TransferSchema,
+    },
+    ({ services, body, signal }) => services.transfers.receive(body, signal),
+  ),
+  'transfer.hold': define(
+    {
+      endpoint: 'POST /v1/transfers/:id/hold',
+      summary: 'Wait until a transfer has ended; disconnecting aborts the transfer',
+      params: ByTransfer,
+    },
+    async ({ services, params, signal }) => {
+      await services.transfers.sessions.hold(params.id, signal)
+      return null
+    },
+  ),
+  'transfer.end': define(
+    {
+      endpoint: 'POST /v1/transfers/:id/end',
+      summary: 'End a transfer; a receive takes its snapshot if complete, and is undone otherwise',
+      params: ByTransfer,
+      body: Type.Object({ complete: Type.Boolean() }),
+    },
+    async ({ services, params, body }) => {
+      await services.transfers.sessions.end(params.id, body.complete)
+      return null
+    },
+  ),
+}

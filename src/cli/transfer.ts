@@ -1,0 +1,119 @@
+// Runs `shoal snapshot send` and `receive`. The daemon provides a temporary export, and the addon
+// moves the data between it and a file descriptor. The daemon cleans up when this process
+// disconnects, so that no signal needs a handler.
+import type { ApiClient } from '../api/client.ts'
+import type { Contract, Reply } from '../api/contract.ts'
+import { sleep } from '../common/clock.ts'
+import { ShoalError } from '../common/errors.ts'
+import { parseSnapshotName } from '../common/names.ts'
+import { Progress } from '../common/text/progress.ts'
+import { formatSize } from '../common/units.ts'
+import { native, type StreamHeader, type StreamTotals, type Transfer, unwrap } from '../native.ts'
+
+const redrawMs = 250
+const stdin = 0
+const stdout = 1
+
+/** The result of a send or receive. Sizes are bytes. */
+export interface TransferResult {
+  volume: string
+  /** The base snapshot; null for a full stream. */
+  from: string | null
+  to: string
+  data_bytes: number
+  zero_bytes: number
+}
+
+/**
+ * Returns the name of a base snapshot of `volume`, given as `NAME`, `@NAME` or `VOLUME@NAME`.
+ * @throws ShoalError `usage` if it names another volume.
+ */
+export function parseBase(volume: string, text: string): string {
+  if (text.lastIndexOf('@') <= 0) return text.replace('@', '')
+  const base = parseSnapshotName(text)
+  if (base.volume === volume) return base.snapshot
+  throw new ShoalError('usage', `${text} is not a snapshot of ${volume}`, {
+    next: 'name two snapshots of the same volume',
+  })
+}
+
+/** Writes a stream to standard output. */
+export async function sendStream(
+  api: ApiClient,
+  body: Contract['transfer.send']['body'],
+  showsProgress: boolean,
+): Promise<TransferResult> {
+  const { volume, from, to } = body
+  const transfer = new (native().Transfer)()
+  const session = await api.call('transfer.send', { body })
+  const source = { socket: session.socket, name: session.export }
+  const label = showsProgress ? `send of ${volume}@${to}` : null
+  const totals = await runSession(api, session, transfer, label, async () =>
+    unwrap(await transfer.send(source, from, to, stdout)),
+  )
+  return { volume, from, to, data_bytes: totals.data, zero_bytes: totals.zeros }
+}
+
+/** Applies the stream on standard input. `targetOf` chooses the target for the stream's header. */
+export async function receiveStream(
+  api: ApiClient,
+  targetOf: (header: StreamHeader) => Contract['transfer.receive']['body'],
+  showsProgress: boolean,
+): Promise<TransferResult & { size: number }> {
+  const transfer = new (native().Transfer)()
+  const body = targetOf(unwrap(await transfer.readHeader(stdin)))
+  const { volume, from, to, size } = body
+  const session = await api.call('transfer.receive', { body })
+  const label = showsProgress ? `receive of ${volume}@${to}` : null
+  const totals = await runSession(api, session, transfer, label, async () =>
+    unwrap(await transfer.receive({ socket: session.socket, name: session.export })),
+  )
+  return { volume, from, to, size, data_bytes: totals.data, zero_bytes: totals.zeros }
+}
+
+/** Describes a result, for example `db0@b since a: 4 MiB of data, 8 KiB zeroed`. */
+export function formatTransfer({ volume, from, to, data_bytes, zero_bytes }: TransferResult) {
+  const zeros = zero_bytes > 0 ? `, ${formatSize(zero_bytes)} zeroed` : ''
+  const since = from === null ? '' : ` since ${from}`
+  return `${volume}@${to}${since}: ${formatSize(data_bytes)} of data${zeros}`
+}
+
+async function runSession(
+  api: ApiClient,
+  { id }: Reply<'transfer.send'>,
+  transfer: Transfer,
+  label: string | null,
+  work: () => Promise<StreamTotals>,
+): Promise<StreamTotals> {
+  const params = { id }
+  let lost: unknown
+  const held = api.call('transfer.hold', { params }).catch(thrown => {
+    lost = thrown
+    transfer.close()
+  })
+  let totals: StreamTotals
+  try {
+    totals = await withProgress(work(), transfer, label).finally(() => transfer.close())
+  } catch (thrown) {
+    const cause = lost ?? thrown
+    await api.call('transfer.end', { params, body: { complete: false } }).catch(() => undefined)
+    throw cause
+  }
+  await api.call('transfer.end', { params, body: { complete: true } })
+  await held
+  return totals
+}
+
+async function withProgress<T>(work: Promise<T>, transfer: Transfer, label: string | null) {
+  if (label === null) return work
+  const progress = new Progress(label, 'bytes')
+  const ended = work.then(() => true)
+  for (let isDone = false; !isDone; ) {
+    const timer = new AbortController()
+    const redraw = sleep(redrawMs, timer.signal).then(() => false)
+    isDone = await Promise.race([ended, redraw]).finally(() => timer.abort())
+    const [done, total] = transfer.progress()
+    if (total > 0) progress.update(isDone ? total : Math.min(done, total - 1), total)
+  }
+  return work
+}

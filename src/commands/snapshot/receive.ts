@@ -1,0 +1,85 @@
+import { isatty } from 'node:tty'
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+import { formatTransfer, parseBase, receiveStream } from '../../cli/transfer.ts'
+import { defaults } from '../../common/defaults.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { isName, isSnapshotName, parseSnapshotName } from '../../common/names.ts'
+
+export default class SnapshotReceive extends ShoalCommand {
+  static override summary = 'Create a snapshot from a stream on standard input'
+  static override description =
+    'The stream comes from "shoal snapshot send" or "rbd export-diff". A full stream creates ' +
+    'the volume. An incremental stream needs a detached volume that has not changed since the ' +
+    'base snapshot, and grows it if necessary. The end snapshot is created only when the ' +
+    'stream is complete. After a failure or an interruption, the volume is rolled back to the ' +
+    'base, or deleted if the stream created it. The command must run on a peer.'
+  static override examples = [
+    '<%= config.bin %> snapshot receive db0 < db0-monday.diff',
+    '<%= config.bin %> snapshot receive db0@imported --policy fast < image.diff',
+  ]
+  static override args = {
+    volume: Args.string({
+      required: true,
+      description: 'target volume, or VOLUME@NAME to choose the name of the end snapshot',
+    }),
+  }
+  static override flags = {
+    from: Flags.string({
+      description: 'name of the base snapshot here, if it differs from that in the stream',
+      helpValue: 'NAME',
+    }),
+    policy: Flags.string({
+      description: 'policy of a new volume (default: the policy named default)',
+      helpValue: 'NAME',
+    }),
+    'block-size': Flags.string({
+      description: 'logical block size of a new volume, in bytes',
+      options: ['512', '4096'],
+      default: String(defaults.blockSize),
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(SnapshotReceive)
+    const { volume, snapshot } = isSnapshotName(args.volume)
+      ? parseSnapshotName(args.volume)
+      : { volume: args.volume, snapshot: undefined }
+    const base = flags.from === undefined ? undefined : parseBase(volume, flags.from)
+    if (isatty(0)) {
+      throw new ShoalError('usage', 'a stream is binary, and is not read from a terminal', {
+        next: 'redirect standard input from a file or a pipe',
+      })
+    }
+    const result = await receiveStream(
+      this.localClient(flags),
+      header => ({
+        volume,
+        from: chooseBase(header.from, base),
+        to: snapshot ?? checkStreamName(header.to, 'end', `name it: ${volume}@NAME`),
+        size: header.size,
+        policy: flags.policy ?? null,
+        block_size: flags['block-size'] === '4096' ? 4096 : 512,
+      }),
+      !flags.json,
+    )
+    this.print(flags.json, result, () => `received ${formatTransfer(result)}`)
+  }
+}
+
+function chooseBase(inStream: string | undefined, chosen: string | undefined): string | null {
+  if (inStream !== undefined)
+    return chosen ?? checkStreamName(inStream, 'base', 'give its name here with --from NAME')
+  if (chosen === undefined) return null
+  throw new ShoalError('usage', 'this is a full stream, which has no base', { next: 'omit --from' })
+}
+
+/** Ceph allows streams without an end snapshot, and names that Shoal does not. */
+function checkStreamName(name: string | undefined, which: string, next: string): string {
+  if (name !== undefined && isName(name)) return name
+  const message =
+    name === undefined
+      ? `the stream does not name its ${which} snapshot`
+      : `the stream's ${which} snapshot ${JSON.stringify(name)} has a name that Shoal does not allow`
+  throw new ShoalError('usage', message, { next })
+}

@@ -1,0 +1,42 @@
+import { isatty } from 'node:tty'
+import { Args, Flags } from '@oclif/core'
+import { ShoalCommand } from '../../cli/base-command.ts'
+import { renderJson } from '../../cli/format/output.ts'
+import { formatTransfer, parseBase, sendStream } from '../../cli/transfer.ts'
+import { ShoalError } from '../../common/errors.ts'
+import { parseSnapshotName } from '../../common/names.ts'
+
+export default class SnapshotSend extends ShoalCommand {
+  static override summary = 'Write a snapshot, or its changes, to standard output'
+  static override description =
+    'The stream has the format of "rbd export-diff", so both Shoal and Ceph can import it. A ' +
+    'full stream holds all data of the snapshot, including what a clone inherits. An ' +
+    'incremental stream holds only the blocks that changed since an earlier snapshot. The ' +
+    'command must run on a peer. Its summary goes to standard error, also with --json.'
+  static override examples = [
+    '<%= config.bin %> snapshot send db0@monday > db0-monday.diff',
+    '<%= config.bin %> snapshot send db0@tuesday --from monday > db0-tuesday.diff',
+  ]
+  static override args = {
+    snapshot: Args.string({ required: true, description: 'snapshot to send, as VOLUME@NAME' }),
+  }
+  static override flags = {
+    from: Flags.string({
+      description: 'send only the changes since this earlier snapshot',
+      helpValue: 'NAME',
+    }),
+  }
+
+  async run(): Promise<void> {
+    const { args, flags } = await this.parse(SnapshotSend)
+    const { volume, snapshot: to } = parseSnapshotName(args.snapshot)
+    const from = flags.from === undefined ? null : parseBase(volume, flags.from)
+    if (isatty(1)) {
+      throw new ShoalError('usage', 'a stream is binary, and is not written to a terminal', {
+        next: 'redirect standard output to a file or a pipe',
+      })
+    }
+    const result = await sendStream(this.localClient(flags), { volume, from, to }, !flags.json)
+    this.note(flags.json ? renderJson(result) : `sent ${formatTransfer(result)}`)
+  }
+}
