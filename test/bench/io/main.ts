@@ -1,6 +1,6 @@
 // `npm run bench`: measures a raw disk and a replicated volume with fio, and prints JSON. `--doc`
-// also updates docs/internals/performance.md. `--part ublk` or `--part io` measures and updates
-// only that part.
+// also updates docs/internals/performance.md. `--part io`, `--part ublk` or `--part snapshots`
+// measures and updates only that part.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -13,6 +13,7 @@ import { sleep } from '../../helpers/sleep.ts'
 import { dataMemoryPeak, readCosts } from './costs.ts'
 import { type Figures, measure, type Shape, shapes } from './fio-result.ts'
 import { causesHeading, performancePage, withKept } from './page.ts'
+import { measureSnapshots, snapshotHeading, withSnapshotSection } from './snapshots.ts'
 import { measureStore, type StoreReport } from './store-alone.ts'
 import { measureUblk, type UblkRow, ublkHeading, withUblkSection } from './ublk.ts'
 
@@ -128,7 +129,7 @@ async function measureVolume(
   }
 }
 
-async function bench(seconds: number, withUblk: boolean): Promise<Report> {
+async function bench(seconds: number): Promise<Omit<Report, 'ublk'>> {
   const raw = await measureRaw(seconds)
   progress('one store alone')
   const store = await measureStore(seconds)
@@ -165,7 +166,6 @@ async function bench(seconds: number, withUblk: boolean): Promise<Report> {
     rows,
     store,
     memory: { budget_bytes: budgetBytes, peak_bytes: peakBytes },
-    ublk: withUblk ? await measureUblk() : null,
   }
 }
 
@@ -173,20 +173,21 @@ const { values } = parseArgs({
   options: {
     seconds: { type: 'string', default: '10' },
     doc: { type: 'boolean', default: false },
-    /** `all`, `io` or `ublk`. The sections of a part that is not measured are preserved. */
+    /** `all`, `io`, `ublk` or `snapshots`. The sections of a part that is not measured are preserved. */
     part: { type: 'string', default: 'all' },
   },
 })
 const path = join(import.meta.dirname, '../../../docs/internals/performance.md')
-const isAll = values.part === 'all'
-const report =
-  values.part === 'ublk'
-    ? { ublk: await measureUblk() }
-    : await bench(Number(values.seconds), isAll)
-process.stdout.write(`${JSON.stringify(report, null, 2)}\n`)
+const seconds = Number(values.seconds)
+const wants = (part: string) => values.part === 'all' || values.part === part
+const io = wants('io') ? await bench(seconds) : undefined
+const snapshots = wants('snapshots') ? await measureSnapshots(seconds) : undefined
+const ublk = wants('ublk') ? await measureUblk() : undefined
+process.stdout.write(`${JSON.stringify({ ...io, snapshots, ublk }, null, 2)}\n`)
 if (values.doc) {
-  const before = readFileSync(path, 'utf8')
-  const kept = isAll ? [causesHeading] : [ublkHeading, causesHeading]
-  const page = 'rows' in report ? withKept(performancePage(report), before, kept) : before
-  writeFileSync(path, values.part === 'io' ? page : withUblkSection(page, report.ublk))
+  let page = readFileSync(path, 'utf8')
+  const kept = [snapshotHeading, ublkHeading, causesHeading]
+  if (io) page = withKept(performancePage({ ...io, ublk: null }), page, kept)
+  if (snapshots) page = withSnapshotSection(page, snapshots)
+  writeFileSync(path, ublk === undefined ? page : withUblkSection(page, ublk))
 }

@@ -130,3 +130,12 @@ export function withKept(page: string, before: string, headings: string[]): stri
   })
   return `${[page.trimEnd(), ...sections].join('\n\n')}\n`
 }
+
+/** Returns `page` with `section` in place of the one with this heading, or else appended. */
+export function withSection(page: string, heading: string, section: string): string {
+  const start = page.indexOf(heading)
+  const before = start < 0 ? `${page.trimEnd()}\n\n` : page.slice(0, start)
+  const next = start < 0 ? -1 : page.indexOf('\n## ', start)
+  const after = next < 0 ? '' : page.slice(next)
+  return `${before}${section}${after}`
+}

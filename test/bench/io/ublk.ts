@@ -5,6 +5,7 @@
 import { join } from 'node:path'
 import { tool } from '../../helpers/cluster/demo-cluster.ts'
 import { serverOf, whyNoGuest } from '../../vm/guest.ts'
+import { withSection } from './page.ts'
 
 export interface UblkRow {
   /** The server's backend and its method of transferring data. */
@@ -62,9 +63,5 @@ ${rows ? table.join('\n') : 'Not measured.'}
 
 /** Returns the page with its ublk section replaced, or appended if there is none. */
 export function withUblkSection(page: string, rows: UblkRow[] | null): string {
-  const start = page.indexOf(ublkHeading)
-  const before = start < 0 ? `${page.trimEnd()}\n\n` : page.slice(0, start)
-  const next = start < 0 ? -1 : page.indexOf('\n## ', start)
-  const after = next < 0 ? '' : page.slice(next)
-  return `${before}${ublkSection(rows)}${after}`
+  return withSection(page, ublkHeading, ublkSection(rows))
 }
