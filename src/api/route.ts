@@ -1,8 +1,9 @@
 // Defines API routes and registers them with Fastify. A route combines the schemas that validate
 // the request and serialize the reply with a handler whose types are derived from them.
 import type { ServerResponse } from 'node:http'
-import type { FastifyInstance } from 'fastify'
+import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { Static, TSchema } from 'typebox'
+import { ShoalError } from '../common/errors.ts'
 import type { Caller, Role } from '../common/roles.ts'
 import { audited } from './access/audit.ts'
 import { coerce } from './coerce.ts'
@@ -107,6 +108,7 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
       },
       preValidation: async request => {
         if (route.body) request.body ??= {}
+        if (method !== 'GET') rejectUndeclaredInput(route, request)
         coerce(route.params, request.params)
         coerce(route.query, request.query)
       },
@@ -120,6 +122,21 @@ export function register(app: FastifyInstance, table: RouteTable, services: Serv
       },
     })
   }
+}
+
+/**
+ * Rejects input that no schema of `route` would validate. Otherwise a deletion with `dry_run` would
+ * be carried out, and such input could suppress or crowd out the audit record.
+ */
+function rejectUndeclaredInput(route: Route, { query, body }: FastifyRequest): void {
+  const declared = (route.query as { properties?: object } | undefined)?.properties ?? {}
+  const parameter = Object.keys(query as object).find(key => !Object.hasOwn(declared, key))
+  const hasStrayBody = !route.body && Object.keys(body ?? {}).length > 0
+  if (parameter === undefined && !hasStrayBody) return
+  const message = hasStrayBody ? 'this route takes no body' : `unknown query parameter ${parameter}`
+  throw new ShoalError('bad_request', message, {
+    next: 'GET /v1/openapi.json describes the schema',
+  })
 }
 
 /**

@@ -105,6 +105,11 @@ function fromFastify(error: FastifyError): ShoalError {
   if (error instanceof ShoalError) return error
   if (error.code === 'FST_ERR_CTP_BODY_TOO_LARGE')
     return new ShoalError('too_large', `the request body exceeds ${bodyBytesMax} bytes`)
+  if (error.code === 'FST_ERR_CTP_INVALID_MEDIA_TYPE') {
+    return new ShoalError('bad_request', 'the request body is not declared as JSON', {
+      next: 'send the header "Content-Type: application/json"',
+    })
+  }
   if (error.validation || (error.statusCode !== undefined && error.statusCode < 500)) {
     const invalid = error.validation?.[0] && describeViolation(error.validation[0])
     return new ShoalError('bad_request', invalid?.message ?? error.message, {

@@ -92,6 +92,30 @@ test('a change is recorded with the name of its token, and secrets are not', asy
   for (const secret of [...Object.values(tokens), 'join-secret']) assert.not.match(kept, secret)
 })
 
+test('a change with input that its route does not declare is not carried out', async () => {
+  const headers = { ...bearer(tokens.operator), ...json, 'content-length': '16' }
+  const responses = [
+    await p1.send('DELETE /v1/volumes/db', headers, '{"dry_run":true}'),
+    await p1.send('DELETE /v1/volumes/db?dry_run=true', bearer(tokens.operator)),
+    await p1.send('DELETE /v1/devices/db?forse=true', bearer(tokens.operator)),
+  ]
+  assert.equal(
+    responses.map(({ status, body }) => `${status} ${JSON.parse(body)?.message}`),
+    [
+      '400 this route takes no body',
+      '400 unknown query parameter dry_run',
+      '400 unknown query parameter forse',
+    ],
+  )
+  assert.is.not((await p1.api.call('volume.show', { params: { name: 'db' } })).state, 'deleting')
+})
+
+test('a body in the default format of curl gets the missing header as its next step', async () => {
+  const headers = { ...bearer(tokens.admin), 'content-type': 'application/x-www-form-urlencoded' }
+  const { body } = await p1.send('POST /v1/volumes', headers, '{}')
+  assert.match(JSON.parse(body).hint, 'Content-Type: application/json')
+})
+
 test('malformed and oversized requests get a problem description', async () => {
   const headers = { ...bearer(tokens.admin), ...json }
   const oversized = { ...headers, 'content-length': String(2 ** 21) }
