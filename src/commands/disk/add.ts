@@ -7,7 +7,8 @@ import {
 } from '../../cli/add-disks.ts'
 import { type ClientValues, confirmFlags } from '../../cli/base-command.ts'
 import { type Change, ChangeCommand, changeFlags } from '../../cli/change-command.ts'
-import { ShoalError } from '../../common/errors.ts'
+import { ShoalError, toShoalError } from '../../common/errors.ts'
+import { shellQuote } from '../../common/text/shell-quote.ts'
 import { parseSize } from '../../common/units.ts'
 
 export default class DiskAdd extends ChangeCommand {
@@ -47,15 +48,18 @@ export default class DiskAdd extends ChangeCommand {
     if (flags['dry-run']) return this.preview(await this.#describeChange(args.path, flags), flags)
     if (!flags.wipe && flags.confirm !== undefined)
       throw new ShoalError('usage', '--confirm requires --wipe')
-    if (flags.wipe)
-      await this.confirmDestructive(`destroy the contents of ${args.path}`, args.path, flags)
     const api = this.client(flags)
+    const where = api.isLocal ? '' : ` on ${flags.peer ?? flags.server}`
+    const action = `destroy the contents of ${args.path}${where}`
+    if (flags.wipe) await this.confirmDestructive(action, args.path, flags)
     const disk = await addDisk(api, {
       path: args.path,
       size: flags.size === undefined ? null : parseSize(flags.size),
       class: (flags.class ?? null) as 'nvme' | 'ssd' | 'hdd' | null,
       wipe: flags.wipe,
       existing: flags.existing,
+    }).catch(thrown => {
+      throw api.isLocal ? thrown : withTargetFlags(toShoalError(thrown), flags)
     })
     this.print(flags.json, disk, () => formatAddedDisk(disk))
     await ensureDefaultPolicy(api, text => this.note(text))
@@ -73,6 +77,18 @@ export default class DiskAdd extends ChangeCommand {
     const diskClass = (flags.class ?? found?.class ?? 'ssd') as 'nvme' | 'ssd' | 'hdd'
     return { type: 'disk_add', peer: null, size, class: diskClass }
   }
+}
+
+/**
+ * Adds the flags that select the peer to the disk commands that an error suggests. Without them, a
+ * pasted `disk add --wipe` would destroy the device of the same name on another machine.
+ */
+function withTargetFlags({ code, message, why, next, data }: ShoalError, flags: ClientValues) {
+  const target = (['server', 'ca-file', 'token-file', 'peer'] as const)
+    .map(name => (flags[name] ? ` --${name} ${shellQuote(flags[name])}` : ''))
+    .join('')
+  const advice = next?.replace(/shoal disk (add|scan)/g, command => `${command}${target}`) ?? null
+  return new ShoalError(code, message, { why, next: advice, data })
 }
 
 interface DiskFlags extends ClientValues {

@@ -1,7 +1,9 @@
 // Tests the remote API over real TLS: roles, tokens, auditing, forwarding and bad input.
 import { X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
+import { truncateSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
+import { join } from 'node:path'
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { attemptsMax, FailedAttempts, windowMs } from '../../../src/api/access/failed-attempts.ts'
@@ -17,6 +19,7 @@ import { failure } from '../../helpers/fixtures/api-fixture.ts'
 import { threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 import { type RemoteFixture, startRemoteApi } from '../../helpers/fixtures/remote-fixture.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
+import { runShoal } from '../../helpers/run-shoal.ts'
 
 const test = suite('remote API')
 const json = { 'content-type': 'application/json' }
@@ -128,6 +131,20 @@ test('malformed and oversized requests get a problem description', async () => {
     responses.map(({ status, body }) => `${status} ${JSON.parse(body).code}`),
     ['400 bad_request', '400 bad_request', '413 too_large'],
   )
+})
+
+test('the advice and the prompt to wipe a remote disk name its peer', async () => {
+  const probe = { size: 2 ** 30, kind: 'raw', found: { type: 'ext4' }, refusal: 'it holds ext4' }
+  p1.data.overrides.set('disk.probe', () => probe)
+  const [path, caFile] = [join(p1.dir, 'disk'), peerPaths(p1.dir).caCertificate]
+  writeFileSync(path, '')
+  truncateSync(path, probe.size)
+  const target = ['--server', p1.url, '--ca-file', caFile, '--peer', 'p1']
+  const add = (...flags: string[]) =>
+    runShoal(['disk', 'add', ...target, path, ...flags], { env: { SHOAL_TOKEN: tokens.admin } })
+  const [refused, unconfirmed] = await Promise.all([add(), add('--wipe')])
+  assert.match(refused.stderr, `shoal disk add ${target.join(' ')} ${path} --wipe`)
+  assert.match(unconfirmed.stderr, `destroy the contents of ${path} on p1`)
 })
 
 test('a revoked token loses its event stream, and an expired one is rejected', async () => {
