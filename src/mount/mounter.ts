@@ -137,6 +137,7 @@ export class Mounter {
     const { device, path } = await this.#api.call('device.attach', {
       body: { volume: volume.name, via: 'auto', read_only, queues: 0, takeover },
     })
+    if (!read_only) await this.#refuseExported(volume.name)
     const found = await fileSystems.probe(path)
     if (found && !found.isFileSystem) throw notFormattedError(volume.name, `${found.type} data`)
     if (!found && isSnapshotName(volume.name)) {
@@ -170,11 +171,6 @@ export class Mounter {
       })
     }
     fileSystems.checkFormattable(type, volume.size)
-    if (volume.exports.length > 0) {
-      throw new ShoalError('busy', `${volume.name} is exported and cannot be formatted`, {
-        next: `shoal export delete ${volume.exports[0]!.id}`,
-      })
-    }
     try {
       await fileSystems.format(path, type)
     } catch (thrown) {
@@ -184,6 +180,15 @@ export class Mounter {
       throw noSpace ?? thrown
     }
     return type
+  }
+
+  /** A peer can serve both a device and exports. The attach has ended those of all other peers. */
+  async #refuseExported(volume: string): Promise<void> {
+    if (!(await this.#api.call('export.list')).some(one => one.volume === volume)) return
+    throw new ShoalError('busy', `${volume} is exported and cannot be mounted for writing`, {
+      why: 'an NBD client, such as a virtual machine, may be using its file system',
+      next: `stop the clients, then: shoal export delete ${volume}`,
+    })
   }
 
   /** Returns null unless a disk is full. By the time ENOSPC reaches mkfs, it may have become EIO. */

@@ -109,6 +109,17 @@ mounting('a volume that another peer holds is refused with the name of that peer
   assert.is(volumes.record('held').attachment?.peer, 2)
 })
 
+mounting('a file system that an NBD client may be using is only mounted read-only', async () => {
+  const request = await create('guest')
+  await mounter.mount(request)
+  await mounter.unmount('guest', request.dir)
+  const wanted = { volume: volumes.record('guest').id, peer: 1, path: '/run/nbd.sock' }
+  volumes.fixture.data.apply({ type: 'create_export', kind: 'nbd', ...wanted })
+  assert.match((await failure(mounter.mount(request), 'busy')).message, 'guest is exported')
+  assert.not(volumes.devices.has('guest'))
+  await mounter.mount({ ...request, options: ['ro'] })
+})
+
 mounting('shoal mount and shoal umount attach and detach the volume', async () => {
   const { dir } = await create('cli')
   const shoal = (...args: string[]) =>
