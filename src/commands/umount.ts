@@ -20,13 +20,16 @@ export default class Umount extends ShoalCommand {
     const mounter = new Mounter(this.localClient(flags), message =>
       this.note(`warning: ${message}`),
     )
-    const volume = (await mounter.volumeAt(dir)) ?? (await fstab.volumeAt(dir))
+    const persisted = await fstab.volumeAt(dir)
+    const volume = (await mounter.volumeAt(dir)) ?? persisted
     if (volume === null) {
       throw new ShoalError('not_found', `no volume is mounted at ${dir}`, {
         next: 'list the attached volumes: shoal device list',
       })
     }
     await mounter.unmount(volume, dir, () => fstab.remove(dir))
+    if (persisted !== null)
+      this.note(`removed ${dir} from /etc/fstab; shoal mount --persist adds it again`)
     this.print(flags.json, { volume, dir }, () => `unmounted ${volume} from ${dir}`)
   }
 }

@@ -4,7 +4,7 @@
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { readFile, realpath } from 'node:fs/promises'
-import { basename } from 'node:path'
+import { basename, dirname } from 'node:path'
 import { promisify } from 'node:util'
 import { ShoalError } from '../common/errors.ts'
 import { replaceFile } from '../common/os/replace-file.ts'
@@ -44,8 +44,17 @@ export class Fstab {
     })
   }
 
-  /** Adds the entry, or replaces Shoal's entry for the same directory. */
+  /**
+   * Adds the entry, or replaces Shoal's entry for the same directory.
+   * @throws ShoalError `conflict` if `device` is the kernel's node instead of the volume's link.
+   */
   async set({ device, dir, type, options }: FstabEntry): Promise<void> {
+    if (dirname(device) === '/dev') {
+      throw new ShoalError('conflict', `${dir} is mounted, but was not added to ${this.#path}`, {
+        why: `the volume has no link, and ${device} may be another volume after a reboot`,
+        next: 'make device.link_dir writable for the daemon, then mount it again',
+      })
+    }
     const fields = [device, dir, type, [...options, '_netdev', markerOption].join(','), '0', '0']
     await this.#replace(dir, [fields.map(escapeField).join(' ')])
   }

@@ -175,6 +175,7 @@ mounting('fstab entries are added and removed without touching other lines', asy
   const added = readFileSync(path).subarray(own.length).toString()
   assert.is(added, '/dev/shoal/db /srv/my\\040dät xfs noatime,_netdev,x-shoal 0 0\n')
   assert.is(await fstab.volumeAt(entry.dir), 'db')
+  await failure(fstab.set({ ...entry, device: '/dev/ublkb0' }), 'conflict')
   await failure(fstab.refuseForeignEntry('/srv/own'), 'conflict')
   for (const dir of [entry.dir, '/srv/own']) await fstab.remove(dir)
   assert.equal(readFileSync(path), own)
