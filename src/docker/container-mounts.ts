@@ -5,12 +5,12 @@
 import { rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../common/clock.ts'
-import { ShoalError } from '../common/errors.ts'
+import { ShoalError, toShoalError } from '../common/errors.ts'
 import type { Log } from '../common/log.ts'
 import { makeDir } from '../common/os/make-dir.ts'
 import * as fileSystems from '../mount/file-systems.ts'
 import { allMounts, type MountEntry, mountAt } from '../mount/mount-table.ts'
-import { canonicalDir, type Mounter } from '../mount/mounter.ts'
+import { canonicalDir, type Mounter, outageCodes } from '../mount/mounter.ts'
 import { type DockerVolume, hashedName } from './options.ts'
 import type { Claim, PluginFile } from './plugin-file.ts'
 
@@ -148,15 +148,19 @@ export class ContainerMounts {
     return false
   }
 
-  /** A refusal ends the claim, so that no sweep detaches a volume that the operator inspects. */
+  /** A clean failure ends the claim, so that no sweep detaches a volume that is being repaired. */
   async #mountClaimed({ name, volume, fs }: DockerVolume): Promise<void> {
     const { mounter, file, mountDir } = this.#init
     makeDir(mountDir, 0o700)
     try {
       const dir = this.#dirOf(name)
-      await mounter.mount({ volume, dir, mkfs: fs, options: [], takeover: false })
+      await mounter.mountWhenAvailable({ volume, dir, mkfs: fs, options: [], takeover: false })
     } catch (thrown) {
-      if (thrown instanceof ShoalError && thrown.code === 'refused') this.#claims.delete(name)
+      const { code } = toShoalError(thrown)
+      // After an outage, an attach may still take effect.
+      const isDetached =
+        !outageCodes.includes(code) && !(await mounter.deviceOf(volume).catch(() => true))
+      if (code === 'refused' || isDetached) this.#claims.delete(name)
       await file.save()
       throw thrown
     }

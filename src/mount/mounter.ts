@@ -6,7 +6,7 @@ import { basename, dirname, join, resolve } from 'node:path'
 import type { ApiClient } from '../api/client.ts'
 import type { Reply } from '../api/contract.ts'
 import { poll } from '../common/clock.ts'
-import { ShoalError } from '../common/errors.ts'
+import { type ErrorCode, ShoalError } from '../common/errors.ts'
 import { checkName, isSnapshotName, parseSnapshotName } from '../common/names.ts'
 import { makeDir } from '../common/os/make-dir.ts'
 import * as fileSystems from './file-systems.ts'
@@ -42,6 +42,12 @@ export interface MountView {
 /** How long to wait for a transient user, such as udev or a container that is exiting. */
 const settleMs = 5_000
 const retryMs = 200
+/** How long a container waits for the cluster. Docker gives up on a mount after 120 s. */
+const clusterWaitMs = 60_000
+const clusterRetryMs = 1_000
+
+/** The errors of a cluster that is still starting or has no quorum. */
+export const outageCodes: ErrorCode[] = ['unavailable', 'unreachable', 'not_leader', 'timeout']
 
 /** Mounts and unmounts the volumes of the local peer. All methods that change anything need root. */
 export class Mounter {
@@ -79,6 +85,14 @@ export class Mounter {
         throw thrown
       }
     })
+  }
+
+  /**
+   * Like `mount`, but waits up to a minute for the cluster. At boot, the daemon is ready before the
+   * other peers are, and container engines do not repeat a start that has failed.
+   */
+  mountWhenAvailable(request: MountRequest): Promise<MountView> {
+    return retry(outageCodes, () => this.mount(request), clusterWaitMs, clusterRetryMs)
   }
 
   /**
@@ -308,14 +322,19 @@ function notFormattedError(volume: string, contents: string): ShoalError {
   })
 }
 
-/** Repeats `call` for up to `settleMs` while it fails with `code`. */
-async function retry<T>(code: ShoalError['code'], call: () => Promise<T>): Promise<T> {
+/** Repeats `call` for up to `timeoutMs` while it fails with one of `codes`. */
+async function retry<T>(
+  codes: ErrorCode | ErrorCode[],
+  call: () => Promise<T>,
+  timeoutMs = settleMs,
+  intervalMs = retryMs,
+): Promise<T> {
   let last: unknown
-  const done = await poll(settleMs, retryMs, async () => {
+  const done = await poll(timeoutMs, intervalMs, async () => {
     try {
       return { result: await call() }
     } catch (thrown) {
-      if (!(thrown instanceof ShoalError) || thrown.code !== code) throw thrown
+      if (!(thrown instanceof ShoalError) || ![codes].flat().includes(thrown.code)) throw thrown
       last = thrown
       return undefined
     }

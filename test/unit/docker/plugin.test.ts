@@ -3,7 +3,15 @@
 // namespace.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  existsSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import type { FastifyInstance } from 'fastify'
 import { pino } from 'pino'
@@ -16,6 +24,7 @@ import { VolumeDriver } from '../../../src/docker/driver.ts'
 import { createPluginServer } from '../../../src/docker/server.ts'
 import { LoopVolumes, needLoopDevices } from '../../helpers/fixtures/loop-volumes.ts'
 import { SteppedClock } from '../../helpers/fixtures/stepped-clock.ts'
+import { PretendError } from '../../helpers/pretend-data.ts'
 
 needLoopDevices()
 const plugin = suite('volume plugin')
@@ -194,6 +203,32 @@ plugin('a volume that the operator has attached is not released', async () => {
   await unmount('a')
   await sweepTwice()
   assert.match(await refused('Remove', { Name: 'db' }), 'db is attached on p1')
+})
+
+plugin('a volume that failed to mount stays attached while the operator repairs it', async () => {
+  await create()
+  await mount('a')
+  await unmount('a')
+  // This erases the group descriptors and keeps the superblock.
+  const file = openSync(volumes.fileOf('db'), 'r+')
+  writeSync(file, Buffer.alloc(4096), 0, 4096, 4096)
+  closeSync(file)
+  assert.match(await refused('Mount', { Name: 'db', ID: 'a' }), 'mount failed')
+  const body = { volume: 'db', via: 'auto' as const, read_only: false, queues: 0 }
+  await volumes.fixture.api.call('device.attach', { body })
+  await sweepTwice()
+  assert.is(holder(), 1)
+})
+
+plugin('a container that starts before the cluster is available waits for it', async () => {
+  await create()
+  const { overrides } = volumes.fixture.data
+  const attach = overrides.get('volume.attach')!
+  overrides.set('volume.attach', () => {
+    overrides.set('volume.attach', attach)
+    throw new PretendError('unavailable', 'there is no leader')
+  })
+  assert.ok(existsSync(await mount('a')))
 })
 
 plugin('a volume on another peer is neither mounted nor removed, but can return', async () => {
