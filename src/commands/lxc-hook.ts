@@ -2,6 +2,7 @@ import { Args } from '@oclif/core'
 import { ShoalCommand } from '../cli/base-command.ts'
 import { mountFlags, mountRequest } from '../cli/parse/mount-flags.ts'
 import { ShoalError } from '../common/errors.ts'
+import { acquireMount, releaseMount } from '../mount/lxc-mounts.ts'
 import { Mounter } from '../mount/mounter.ts'
 
 export default class LxcHook extends ShoalCommand {
@@ -28,16 +29,14 @@ export default class LxcHook extends ShoalCommand {
     // With lxc.hook.version = 1, LXC passes the hook type in the environment.
     const hook = args.hook ?? process.env.LXC_HOOK_TYPE
     const { volume, dir } = args
-    if (hook === 'pre-start') await mounter.mount(mountRequest(args, flags))
+    const name = args.container ?? process.env.LXC_NAME ?? ''
+    const container = { name, monitorPid: process.ppid }
+    if (hook === 'pre-start') await acquireMount(mounter, mountRequest(args, flags), container)
     else if (hook !== 'post-stop') {
       throw new ShoalError('usage', 'this command must run as an LXC hook', {
         next: 'set it as lxc.hook.pre-start and lxc.hook.post-stop, or use shoal mount',
       })
-    } else if (process.env.LXC_TARGET !== 'reboot' && (await mounter.volumeAt(dir)) === volume) {
-      // LXC also runs this hook after a failed start, when the volume may be in use for another
-      // purpose.
-      await mounter.unmount(volume, dir)
-    }
+    } else if (process.env.LXC_TARGET !== 'reboot') await releaseMount(mounter, args, container)
     this.print(flags.json, { volume, dir, hook }, () => '')
   }
 }

@@ -1,5 +1,6 @@
 // Tests mounting with the real tools and the real kernel, on loop devices.
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import {
   existsSync,
   mkdirSync,
@@ -17,6 +18,7 @@ import { createLog } from '../../../src/common/log.ts'
 import type { LocalDisk } from '../../../src/data/protocol.ts'
 import { Fstab } from '../../../src/mount/fstab.ts'
 import { Grower } from '../../../src/mount/grower.ts'
+import { acquireMount, releaseMount } from '../../../src/mount/lxc-mounts.ts'
 import { Mounter, type MountRequest } from '../../../src/mount/mounter.ts'
 import { before } from '../../helpers/before.ts'
 import { failure } from '../../helpers/fixtures/api-fixture.ts'
@@ -139,8 +141,24 @@ mounting('the LXC hook mounts before the start and releases after the stop', asy
     return mounter.volumeAt(dir)
   }
   assert.is(await hook(['web', 'lxc', 'pre-start'], {}), 'root')
-  assert.is(await hook([], { LXC_HOOK_TYPE: 'post-stop', LXC_TARGET: 'stop' }), null)
+  const env = { LXC_NAME: 'web', LXC_HOOK_TYPE: 'post-stop', LXC_TARGET: 'stop' }
+  assert.is(await hook([], env), null)
   assert.is(volumes.record('root').attachment, null)
+})
+
+mounting('the last living LXC container releases a mount that several share', async () => {
+  const request = await create('shared')
+  const [first, second] = ['a', 'b'].map(name => ({ name, monitorPid: process.pid }))
+  const crashed = spawn('cat')
+  await acquireMount(mounter, request, { name: 'crashed', monitorPid: crashed.pid! })
+  crashed.kill()
+  await once(crashed, 'exit')
+  await acquireMount(mounter, request, first!)
+  await acquireMount(mounter, request, second!)
+  await releaseMount(mounter, request, first!)
+  assert.is(await mounter.volumeAt(request.dir), 'shared')
+  await releaseMount(mounter, request, second!)
+  assert.is(volumes.record('shared').attachment, null)
 })
 
 mounting('a file system that Shoal mounted grows with its device, and no other does', async () => {
