@@ -98,13 +98,7 @@ export function buildServices(init: ServicesInit): Services {
   return {
     ...access,
     membership: new Membership(cluster, self, presenceOf, peer),
-    peers: new Peers(cluster, {
-      assessRemoval: (state, disks, there) =>
-        assessRemoval(state, disks, there, maxReplicasWithout),
-      presenceOf,
-      seen,
-      nowMs: () => clock.nowMs(),
-    }),
+    peers: peerService(init),
     disks: diskService(init, diskHealth),
     diskHealth,
     policies: new Policies(cluster, presenceOf),
@@ -334,4 +328,13 @@ function runningScrubs(peer: PeerState, local: readonly LocalDisk[]): RunningScr
   const own = new Set(local.map(disk => disk.disk_id))
   const others = [...peer.remoteScrubs()].filter(scrub => !own.has(scrub.disk))
   return [...others, ...local.flatMap(runningScrubOf)]
+}
+
+function peerService({ cluster, peer, clock }: ServicesInit): Peers {
+  return new Peers(cluster, {
+    assessRemoval: (state, disks, there) => assessRemoval(state, disks, there, maxReplicasWithout),
+    presenceOf: id => peer.presenceOf(id),
+    seen: () => readObservations(cluster, peer),
+    nowMs: () => clock.nowMs(),
+  })
 }

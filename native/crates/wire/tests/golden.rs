@@ -153,17 +153,8 @@ fn requests() -> Vec<(&'static str, Request)> {
     ]
 }
 
-fn replies() -> Vec<(&'static str, Reply)> {
-    let (version, pg_epoch) = (Version::new(6, 7), PgEpoch(8));
-    let copy = CopyBlock { version, stamp: pg_epoch, state: state() };
-    let copy_entry = CopyEntry {
-        volume: VolumeId(1),
-        layer: LayerId(4),
-        block: 32,
-        mask: 0x0f0f,
-        stamp: pg_epoch,
-    };
-    let refusals = [
+fn refusals() -> Vec<(&'static str, Refusal)> {
+    vec![
         ("refused-stale-head", Refusal::StaleHead { installed: HeadEpoch(9) }),
         ("refused-stale-pg", Refusal::StalePg { seen: PgEpoch(9) }),
         ("refused-not-installed", Refusal::NotInstalled { installed: HeadEpoch(9) }),
@@ -176,7 +167,19 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ("refused-bad-block", Refusal::BadBlock),
         ("refused-not-found", Refusal::NotFound),
         ("refused-stale-chain", Refusal::StaleChain),
-    ];
+    ]
+}
+
+fn replies() -> Vec<(&'static str, Reply)> {
+    let (version, pg_epoch) = (Version::new(6, 7), PgEpoch(8));
+    let copy = CopyBlock { version, stamp: pg_epoch, state: state() };
+    let copy_entry = CopyEntry {
+        volume: VolumeId(1),
+        layer: LayerId(4),
+        block: 32,
+        mask: 0x0f0f,
+        stamp: pg_epoch,
+    };
     let mut replies = vec![
         ("written", Reply::Written { version, pg_epoch, free_blocks: 1000 }),
         ("blocks", Reply::Blocks { blocks: vec![BlockState::Absent, BlockState::Zero, state()] }),
@@ -229,7 +232,7 @@ fn replies() -> Vec<(&'static str, Reply)> {
         ),
         ("entry-pass", Reply::Entry { state: BlockState::Pass }),
     ];
-    replies.extend(refusals.map(|(name, refusal)| (name, Reply::Refused(refusal))));
+    replies.extend(refusals().into_iter().map(|(name, refusal)| (name, Reply::Refused(refusal))));
     replies
 }
 

@@ -310,39 +310,45 @@ impl SimCluster {
     }
 
     /// Checks the reply to a request and records it in the histories.
-    pub fn on_completed(
-        &mut self,
-        head: u64,
-        op_id: u64,
-        result: Result<ClientReply, ClientError>,
-    ) {
+    pub fn on_completed(&mut self, op_id: u64, result: Result<ClientReply, ClientError>) {
         let pending = self.clients.in_flight.remove(&op_id).expect("each request ends once");
         let end = self.clients.tick();
         self.trace.mix((op_id, result.is_ok()));
         let in_outage = result.is_ok() && pending.kind != OpKind::Flush && self.is_meta_outage();
         self.counts.ops_in_meta_outage += u64::from(in_outage);
         self.note(|| format!("op {op_id} ends: {:?}", result.as_ref().map(|_| ())));
+        self.check_result(&pending, end, result);
+        self.schedule_next_request(&pending);
+    }
+
+    fn check_result(
+        &mut self,
+        pending: &PendingOp,
+        end: u64,
+        result: Result<ClientReply, ClientError>,
+    ) {
+        let head = pending.head;
         match (pending.kind, result) {
             (OpKind::Flush, Ok(ClientReply::Flushed)) => {}
-            (kind, _) if self.clients.is_rolled_back(&pending) => match kind {
-                OpKind::Write(value) => self.end_unknown(&pending, value, false),
-                _ => self.on_read_failed(&pending),
+            (kind, _) if self.clients.is_rolled_back(pending) => match kind {
+                OpKind::Write(value) => self.end_unknown(pending, value, false),
+                _ => self.on_read_failed(pending),
             },
-            (OpKind::Write(_), Ok(_)) if self.is_fenced(&pending) => {
+            (OpKind::Write(_), Ok(_)) if self.is_fenced(pending) => {
                 self.fail(format!("{pending:?} was accepted after a newer head became active"));
             }
             (OpKind::Write(value), Ok(ClientReply::Written)) => {
-                self.clients.add(&pending, Some(end), |_| Action::Write(value));
+                self.clients.add(pending, Some(end), |_| Action::Write(value));
                 self.check_acknowledged(head, pending.volume, pending.from, pending.count, value);
             }
             (OpKind::Read, Ok(ClientReply::Read(segments))) => {
-                self.add_read(&pending, end, segments);
+                self.add_read(pending, end, segments);
                 if pending.client.is_none() {
                     self.clients.final_reads.insert(pending.volume, true);
                 }
             }
             (OpKind::Allocation, Ok(ClientReply::Read(segments))) => {
-                self.add_holes(&pending, end, segments);
+                self.add_holes(pending, end, segments);
             }
             (OpKind::Map, Ok(ClientReply::Read(segments))) => {
                 let covered: usize = segments.iter().map(Segment::len).sum();
@@ -355,32 +361,31 @@ impl SimCluster {
                 self.fail(format!("{pending:?} failed on a corrupt block despite a good replica"));
             }
             (OpKind::Write(_), Err(ClientError::OutOfRange))
-                if self.is_beyond_known_size(head, &pending) =>
+                if self.is_beyond_known_size(head, pending) =>
             {
                 self.counts.ops_failed += 1;
             }
             (OpKind::Write(value), Err(error)) => {
                 self.counts.ops_failed += 1;
                 self.counts.no_space += u64::from(error == ClientError::NoSpace);
-                self.end_unknown(&pending, value, error == ClientError::NoSpace);
+                self.end_unknown(pending, value, error == ClientError::NoSpace);
             }
             (_, Err(ClientError::Fenced | ClientError::Closed)) => self.counts.ops_failed += 1,
-            (_, Err(ClientError::Deleted)) if self.may_lack_its_layer(&pending) => {
+            (_, Err(ClientError::Deleted)) if self.may_lack_its_layer(pending) => {
                 self.counts.ops_failed += 1;
             }
             (OpKind::Read | OpKind::Map | OpKind::Allocation, Err(ClientError::OutOfRange))
-                if self.is_beyond_known_size(head, &pending) =>
+                if self.is_beyond_known_size(head, pending) =>
             {
-                self.on_read_failed(&pending);
+                self.on_read_failed(pending);
             }
             (OpKind::Read | OpKind::Map, Err(ClientError::BadBlock { offset }))
                 if self.may_return_eio(pending.volume, offset / BLOCK_BYTES as u64) =>
             {
-                self.on_read_failed(&pending);
+                self.on_read_failed(pending);
             }
             (kind, result) => self.fail(format!("{kind:?} was answered with {result:?}")),
         }
-        self.schedule_next_request(&pending);
     }
 
     /// Returns whether the volume was deleted, or a newer head may have merged the layer that the

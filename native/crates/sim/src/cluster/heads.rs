@@ -150,7 +150,7 @@ impl SimCluster {
             HeadCommand::Complete { op_id, result, .. } if self.is_snapshot_read(op_id) => {
                 self.on_snapshot_read(op_id, result)
             }
-            HeadCommand::Complete { op_id, result, .. } => self.on_completed(id, op_id, result),
+            HeadCommand::Complete { op_id, result, .. } => self.on_completed(op_id, result),
             HeadCommand::ReportUnreachable { disk, reason } => {
                 if reason == ReportReason::LostWrites {
                     self.fail(format!("{disk} was wrongly reported to have lost writes"));
