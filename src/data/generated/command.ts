@@ -1,899 +1,1274 @@
 // Cluster commands and their outcomes.
 // Generated from Rust by native/crates/control/tests/generated.rs. Do not edit: run `npm run fix`.
-import type { Address, CertificateRequest, DiskClass, DiskId, Domains, ExportKind, FailureDomain, HeadEpoch, LayerId, LineageId, Localize, MapEpoch, MemberState, PeerId, PgEpoch, PolicyId, ReadMode, Redundancy, Role, ScheduleRecord, ScrubResult, SettingsRecord, Severity, SnapshotId, SweepProgress, Via, VolumeId } from './state.ts'
+import type {
+  Address,
+  CertificateRequest,
+  DiskClass,
+  DiskId,
+  Domains,
+  ExportKind,
+  FailureDomain,
+  HeadEpoch,
+  LayerId,
+  LineageId,
+  Localize,
+  MapEpoch,
+  MemberState,
+  PeerId,
+  PgEpoch,
+  PolicyId,
+  ReadMode,
+  Redundancy,
+  Role,
+  ScheduleRecord,
+  ScrubResult,
+  SettingsRecord,
+  Severity,
+  SnapshotId,
+  SweepProgress,
+  Via,
+  VolumeId,
+} from './state.ts'
 
 /** The result of a successful command. */
-export type Applied = { "type": "done" } | { "type": "peer", 
-/** The ID of the peer. */
-peer: PeerId, } | { "type": "disk", 
-/** The ID of the new disk. */
-disk: DiskId, } | { "type": "policy", 
-/** The ID of the new policy. */
-policy: PolicyId, } | { "type": "volume", 
-/** The ID of the new volume. */
-volume: VolumeId, 
-/** Its lineage, which determines placement. */
-lineage: LineageId, 
-/** Its first layer. */
-layer: LayerId, } | { "type": "head", 
-/** The epoch of the new head. */
-head_epoch: HeadEpoch, } | { "type": "attached", 
-/** The generation of the attachment. */
-generation: number, } | { "type": "export", 
-/** The ID of the export. */
-export: number, 
-/** The generation of the attachment that serves it. */
-generation: number, } | { "type": "pgs", 
-/** One result per PG that was named or affected. */
-results: Array<PgResult>, } | { "type": "scrub", 
-/** The ID of the scrub. */
-scrub: number, } | { "type": "snapshots", 
-/** The ID of the first one, which identifies their group. The others follow consecutively. */
-group: SnapshotId, } | { "type": "volumes", 
-/** Their IDs, in the order of the request. */
-volumes: Array<VolumeId>, };
+export type Applied =
+  | { type: 'done' }
+  | {
+      type: 'peer'
+      /** The ID of the peer. */
+      peer: PeerId
+    }
+  | {
+      type: 'disk'
+      /** The ID of the new disk. */
+      disk: DiskId
+    }
+  | {
+      type: 'policy'
+      /** The ID of the new policy. */
+      policy: PolicyId
+    }
+  | {
+      type: 'volume'
+      /** The ID of the new volume. */
+      volume: VolumeId
+      /** Its lineage, which determines placement. */
+      lineage: LineageId
+      /** Its first layer. */
+      layer: LayerId
+    }
+  | {
+      type: 'head'
+      /** The epoch of the new head. */
+      head_epoch: HeadEpoch
+    }
+  | {
+      type: 'attached'
+      /** The generation of the attachment. */
+      generation: number
+    }
+  | {
+      type: 'export'
+      /** The ID of the export. */
+      export: number
+      /** The generation of the attachment that serves it. */
+      generation: number
+    }
+  | {
+      type: 'pgs'
+      /** One result per PG that was named or affected. */
+      results: Array<PgResult>
+    }
+  | {
+      type: 'scrub'
+      /** The ID of the scrub. */
+      scrub: number
+    }
+  | {
+      type: 'snapshots'
+      /** The ID of the first one, which identifies their group. The others follow consecutively. */
+      group: SnapshotId
+    }
+  | {
+      type: 'volumes'
+      /** Their IDs, in the order of the request. */
+      volumes: Array<VolumeId>
+    }
 
 /** Consecutive 4 KiB blocks of a volume. */
-export type BlockRange = { 
-/** The first block, counted from the start of the volume. */
-first: number, 
-/** The number of blocks. */
-count: number, };
+export type BlockRange = {
+  /** The first block, counted from the start of the volume. */
+  first: number
+  /** The number of blocks. */
+  count: number
+}
 
 /**
  * A new value for a policy's disk class. A plain optional could not distinguish "any class" from
  * "unchanged".
  */
-export type ClassRule = "any" | { "only": DiskClass };
+export type ClassRule = 'any' | { only: DiskClass }
 
 /** A change of the cluster state. In JSON, `type` holds the command's name in snake_case. */
-export type Command = {
-/**
- * Raises the cluster level after all peers have been upgraded. The leader rejects it with
- * `behind` while any peer does not support that level.
- */
-"type": "set_cluster_level", 
-/** The new level, which must be higher than the current one. */
-level: number, } | {
-/** Increments the incarnation, after a recovery or an import. */
-"type": "raise_incarnation", 
-/** The current incarnation, for compare-and-set. */
-expected: number, } | {
-/** Adds a peer and assigns its ID. The name and the key must be unused. */
-"type": "add_peer", 
-/** The peer to add. */
-peer: NewPeer, } | {
-/** Changes a peer. An absent field is left unchanged. */
-"type": "update_peer", 
-/** The peer to change. */
-peer: PeerId, 
-/** The new name, which must be unused. */
-name: string | null, 
-/** Replaces all addresses. */
-addresses: Array<Address> | null, 
-/** Replaces the rack and the zone. */
-domains: Domains | null, 
-/** The new state. */
-state: MemberState | null, 
-/** The end of a planned absence, in ms of cluster time; 0 clears it. */
-maintenance_until_ms: number | null, } | {
-/** Removes a peer. Rejected while the peer is a voter, owns disks or has volumes attached. */
-"type": "remove_peer", 
-/** The peer to remove. */
-peer: PeerId, } | {
-/** Adds a disk and assigns its ID. The store must not be registered yet. */
-"type": "add_disk", 
-/** The disk to add. */
-disk: NewDisk, } | {
-/** Changes a disk. An absent field is left unchanged. */
-"type": "set_disk", 
-/** The disk to change. */
-disk: DiskId, 
-/** The new state. */
-state: MemberState | null, 
-/** The new placement weight. */
-weight: number | null, 
-/** The new capacity. */
-size_bytes: number | null, 
-/** The new reserve, which must be less than the capacity. */
-reserve_bytes: number | null, 
-/** The new path on the owning peer. */
-path: string | null, 
-/** The new owner, if the disk was moved to another peer. */
-peer: PeerId | null, } | {
-/**
- * Records how far a store's data log has advanced. Rejected as stale unless the position grew;
- * a lower position shows that the store was rolled back.
- */
-"type": "announce_store", 
-/** The disk that holds the store. */
-disk: DiskId, 
-/** Must match the registered UUID. */
-store: string, 
-/** The end of the data log, in cells. */
-session: number, } | {
-/**
- * Marks a store that lost writes for a full rebuild, and evicts it from every PG that has
- * another available in-sync replica (rule 30).
- */
-"type": "mark_store_unfit", 
-/** The disk that holds the store. */
-disk: DiskId, } | {
-/** Removes a disk. Rejected while it is a member of any PG. */
-"type": "remove_disk", 
-/** The disk to remove. */
-disk: DiskId, } | {
-/**
- * Creates a policy whose PGs have no members yet. Erasure coding is reserved, and rejected as
- * unsupported.
- */
-"type": "create_policy", 
-/** The policy to create. */
-policy: NewPolicyRecord, } | {
-/**
- * Changes the settings of a policy that do not affect placement. An absent field is left
- * unchanged.
- */
-"type": "set_policy", 
-/** The policy to change. */
-policy: PolicyId, 
-/** The new name, which must be unused. */
-name: string | null, 
-/** The number of in-sync members that a write requires. */
-min_in_sync: number | null, 
-/** The read mode of heads that are taken from now on. */
-reads: ReadMode | null, } | {
-/** Deletes a policy. Rejected while a volume or a tombstone uses it. */
-"type": "delete_policy", 
-/** The policy to delete. */
-policy: PolicyId, } | {
-/**
- * Atomically applies changes to a PG table. Rejected if peers, disks, policies or this table
- * changed after the changes were planned.
- */
-"type": "set_pg_table", 
-/** The policy that owns the table. */
-policy: PolicyId, 
-/** The map epoch from which the changes were planned. */
-expected_map_epoch: MapEpoch, 
-/** The version of the placement algorithm, which must not decrease. */
-algorithm_version: number, 
-/** The rows that differ from the current table. */
-changes: TableDelta, } | {
-/**
- * Evicts a disk or peer from in-sync sets (rule 18). Only the leader may propose it, unless
- * the reason is `ordered` or `unverified` (rule 34).
- */
-"type": "pg_remove", 
-/** The disk or peer to evict. */
-target: EvictionTarget, 
-/** The evidence for the eviction. */
-reason: RemovalReason, 
-/**
- * Restricts the eviction to these PGs, each only if it is still at the given epoch. If
- * absent, the target is evicted from all its PGs.
- */
-only: Array<[PgId, PgEpoch]> | null, } | {
-/** Starts resyncs, each under a new joining epoch (rules 19 and 25). */
-"type": "pg_join", 
-/** The resyncs, which succeed or fail independently. */
-items: Array<JoinItem>, } | {
-/** Adds members that finished their resync to the in-sync set (rule 26). */
-"type": "pg_in_sync", 
-/** The finished resyncs, which succeed or fail independently. */
-items: Array<InSyncItem>, } | {
-/** Cancels a resync. */
-"type": "pg_cancel_join", 
-/** The PG that is being joined. */
-pg: PgId, 
-/** The joining member. */
-disk: DiskId, 
-/** The current PG epoch, for compare-and-set. */
-expected: PgEpoch, } | {
-/** Creates a thin-provisioned volume with a new lineage and one layer. */
-"type": "create_volume", 
-/** A name that no active volume has. */
-name: string, 
-/** A multiple of 4 KiB, at most 64 TiB. */
-size_bytes: number, 
-/** The logical block size in bytes: 512 or 4096. */
-block_size: number, 
-/** The policy that protects and places the volume. */
-policy: PolicyId, 
-/** At most 32 labels. A key is a valid name, and a value has at most 255 bytes. */
-labels: { [key in string]: string }, } | {
-/** Grows a volume. */
-"type": "resize_volume", 
-/** The volume to grow. */
-volume: VolumeId, 
-/** The new size, which must not be smaller than the current one. */
-size_bytes: number, 
-/** The current size in bytes, for compare-and-set. */
-expected: number, } | {
-/** Renames an active volume. */
-"type": "rename_volume", 
-/** The volume to rename. */
-volume: VolumeId, 
-/** A name that no other active volume has. */
-name: string, } | {
-/**
- * Deletes a detached volume with its snapshots. Rejected if one of those is locked or attached.
- * The name is free immediately. The record stays while clones depend on it, and then as a
- * tombstone until every member has purged its data.
- */
-"type": "delete_volume", 
-/** The volume to delete. */
-volume: VolumeId, } | {
-/**
- * Reports that disks have purged a deleted volume. Idempotent. The last disk removes the
- * tombstone.
- */
-"type": "purge_done", 
-/** The deleted volume. */
-volume: VolumeId, 
-/** The disks that no longer hold any of its data. */
-disks: Array<DiskId>, } | {
-/**
- * Grants a volume's head, always under a new head epoch (rule 11). Only the leader may propose
- * it.
- */
-"type": "take_head", 
-/** The volume whose head is requested. */
-volume: VolumeId, 
-/** The new owner, which must have the volume attached. */
-peer: PeerId, 
-/** The data process that will run the head. */
-process: string, 
-/** The current attachment generation. */
-generation: number, 
-/** The current head epoch, for compare-and-set. */
-expected: HeadEpoch, 
-/** The reason why the previous head can no longer serve reads. */
-basis: TakeBasis, } | {
-/** Releases a head. The owner must have stopped serving before it proposes this (rule 28). */
-"type": "release_head", 
-/** The volume whose head is released. */
-volume: VolumeId, 
-/** The current owner. */
-peer: PeerId, 
-/** The data process that took the head. */
-process: string, 
-/** The current head epoch, for compare-and-set. */
-head_epoch: HeadEpoch, } | {
-/**
- * Attaches a volume to a peer. Rejected if another peer has it attached, unless `takeover`
- * matches.
- */
-"type": "attach", 
-/** The volume to attach. */
-volume: VolumeId, 
-/** The peer that will expose it. */
-peer: PeerId, 
-/** The front end that exposes it. */
-via: Via, 
-/** Whether the device rejects writes. */
-read_only: boolean, 
-/** The number of device queues; 0 lets the peer choose. */
-queues: number, 
-/** Fences another peer's attachment if it has this generation. */
-takeover: number | null, } | {
-/** Ends an attachment, or deletes the record of a fenced one. */
-"type": "detach", 
-/** The volume to detach. */
-volume: VolumeId, 
-/** The peer that holds the attachment. */
-peer: PeerId, 
-/** The generation of the attachment. */
-generation: number, } | {
-/** Creates an export, and attaches the volume if it is not attached yet. */
-"type": "create_export", 
-/** The volume to export. */
-volume: VolumeId, 
-/** The peer that serves the export. */
-peer: PeerId, 
-/** The protocol. */
-kind: ExportKind, 
-/** The socket on which the export listens. */
-path: string, } | {
-/** Deletes an export. Deleting the last one detaches the volume unless it also has a device. */
-"type": "delete_export", 
-/** The ID of the export. */
-export: number, } | {
-/** Registers a join token. */
-"type": "create_token", 
-/** The SHA-256 of the token's secret. */
-hash: string, 
-/** The expiry, in ms of cluster time. */
-expires_ms: number, 
-/** Whether the token admits only a witness. */
-witness: boolean, } | {
-/**
- * Admits a peer and marks the token as used. Rejected if the token is unknown, used or
- * expired.
- */
-"type": "use_token", 
-/** The SHA-256 of the token's secret. */
-hash: string, 
-/** The peer to admit. */
-peer: NewPeer, } | {
-/** Deletes a join token. */
-"type": "revoke_token", 
-/** The SHA-256 of the token's secret. */
-hash: string, } | {
-/** Appends an event to the cluster's event log. */
-"type": "record_event", 
-/** How urgent the event is. */
-severity: Severity, 
-/** A stable, non-empty identifier of the kind of event. */
-code: string, 
-/** Text for the operator, at most 1,024 bytes. */
-message: string, 
-/** The object concerned, such as `peer 3`. */
-subject: string, } | {
-/** Sets the concurrency limits for rebalancing. An absent field is left unchanged. */
-"type": "set_movement", 
-/** Whether new moves are suspended. */
-paused: boolean | null, 
-/** The maximum number of concurrent moves to one disk. */
-per_disk: number | null, 
-/** The maximum number of concurrent moves to one peer. */
-per_peer: number | null, 
-/** The maximum number of concurrent moves in the cluster. */
-total: number | null, } | {
-/** Changes the settings of a policy that affect placement. An absent field is left unchanged. */
-"type": "set_policy_placement", 
-/** The policy to change. */
-policy: PolicyId, 
-/** The new number of replicas. */
-redundancy: Redundancy | null, 
-/** The number of in-sync members that a write requires. */
-min_in_sync: number | null, 
-/** The level at which the members of a PG are separated. */
-failure_domain: FailureDomain | null, 
-/** The class of disk that members must have. */
-class: ClassRule | null, 
-/** Replaces all additional placement rules. */
-rules: PlacementRules | null, } | {
-/** Replaces the labels of a disk. */
-"type": "set_disk_labels", 
-/** The disk to label. */
-disk: DiskId, 
-/** At most 32 labels, each a valid name. */
-labels: Array<string>, } | {
-/** Replaces the cluster-wide maintenance settings. */
-"type": "set_settings", 
-/** The new settings. */
-settings: SettingsRecord, } | {
-/**
- * Permanently bars a voter that lost its Raft log from voting under this ID. Only the leader
- * may propose it.
- */
-"type": "never_vote", 
-/** The voter that lost its log. */
-peer: PeerId, } | {
-/**
- * Records a clean shutdown. The peer's disks are first evicted from the PGs that have enough
- * other replicas, and the peer counts as down until it returns.
- */
-"type": "leave_peer", 
-/** The peer that is shutting down. */
-peer: PeerId, 
-/** The data process that is shutting down. */
-process: string, } | {
-/** Records that a new process of a cleanly stopped peer is serving. */
-"type": "return_peer", 
-/** The peer that has returned. */
-peer: PeerId, } | {
-/**
- * Marks disks out because they have been down too long, so that their data is rebuilt
- * elsewhere.
- */
-"type": "give_up_disks", 
-/** The disks to mark out. */
-disks: Array<DiskId>, } | {
-/**
- * Marks disks in again that were given up and have returned, whether or not their data was
- * rebuilt.
- */
-"type": "take_back_disks", 
-/** The disks that returned. Those that were not given up are ignored. */
-disks: Array<DiskId>, } | {
-/**
- * Makes an outdated member the only in-sync member of a PG, because all newer replicas are
- * permanently lost. This can lose acknowledged writes, so only the operator requests it. The
- * other members are then rebuilt. The leader rejects it with `served` while an in-sync member
- * may still be reachable.
- */
-"type": "pg_promote", 
-/** The PG to unblock. */
-pg: PgId, 
-/** The outdated member. */
-disk: DiskId, 
-/** The current PG epoch, for compare-and-set. */
-expected: PgEpoch, } | {
-/**
- * Corrects disk weights according to measured usage. Disks that are not listed keep their
- * factor.
- */
-"type": "set_fill_factors", 
-/** The factor of each disk in units of 1/1024, from 512 to 2048. */
-factors: Array<[DiskId, number]>, } | {
-/** Sets the bandwidth limits for rebalancing. An absent field is left unchanged. */
-"type": "set_move_rates", 
-/** Bytes per second into one disk; 0 means unlimited. */
-disk_rate: number | null, 
-/** Bytes per second into one peer; 0 means unlimited. */
-peer_rate: number | null, } | {
-/** Increases the PG count of a policy. Existing volumes keep using only the old PGs. */
-"type": "grow_policy", 
-/** The policy to grow. */
-policy: PolicyId, 
-/** The current PG count, for compare-and-set. */
-expected: number, 
-/** The new PG count, a power of two. */
-pg_count: number, } | {
-/**
- * Reports that a missing disk was found, after `cluster recover --from-disks`. Rejected if the
- * disk is not missing, or the peer is lost or a witness.
- */
-"type": "return_disk", 
-/** The disk that was found. */
-disk: DiskId, 
-/** Must match the registered UUID. */
-store: string, 
-/** The peer that now owns the disk. */
-peer: PeerId, 
-/** The path on that peer. */
-path: string, 
-/** The newest epoch that the store has installed for each PG. */
-epochs: Array<[PgId, PgEpoch]>, } | {
-/** Turns automatic growth of a policy's PG count on or off. */
-"type": "set_policy_growth", 
-/** The policy to change. */
-policy: PolicyId, 
-/** Whether the leader grows the PG count with the number of disks. */
-follows_disks: boolean, } | {
-/** Sets the upper bound on lease lengths. Only the leader may propose it. */
-"type": "set_longest_lease", 
-/** The new bound, from 1 to 60,000. */
-lease_ms: number, 
-/** The current bound in ms, for compare-and-set. */
-expected: number, } | {
-/**
- * Reports the replicas on a disk. After a cluster recovery, each disk must do so before it
- * serves (rule 32). Until then, `announce_store` is rejected with `hearing`.
- */
-"type": "hear_disk", 
-/** The reporting disk. */
-disk: DiskId, 
-/** Must match the registered UUID. */
-store: string, 
-/** The end of the store's data log, in cells. */
-position: number, 
-/** Whether the owning peer has detected that the store lost writes. */
-lost_writes: boolean, 
-/** The replicas that the store holds. */
-copies: Array<HeldReplica>, 
-/** The layers that the store holds. */
-layers: HeldLayers, } | {
-/**
- * Closes the recovery inventory once every available disk has reported. Only the leader may
- * propose it. Each PG then continues from its best replicas. Until then, `take_head`,
- * `pg_join` and `set_pg_table` are rejected with `hearing`.
- */
-"type": "end_hearing", } | {
-/**
- * Requests a scrub of every replica of a volume and assigns its ID. The owner of each disk runs
- * the scrub and reports with `record_scrub_result`.
- */
-"type": "request_scrub", 
-/** The volume to scrub. */
-volume: VolumeId, } | {
-/**
- * Records what a scrub found on one disk. The result that completes a volume scrub clears the
- * lost blocks that were not reported again since the request, so a peer reports its losses first.
- */
-"type": "record_scrub_result", 
-/** The ID of a volume scrub, 0 for a background scrub, or 2^48 and above for a disk check. */
-scrub: number, 
-/** The disk that was read. */
-disk: DiskId, 
-/** What the scrub found. It replaces an earlier result of the same scrub and disk. */
-result: ScrubResult, } | {
-/**
- * Records blocks of a volume that have no good replica. Ranges beyond the limits are only
- * counted.
- */
-"type": "record_lost_blocks", 
-/** The damaged volume. */
-volume: VolumeId, 
-/** The lost blocks, in ascending order and without overlap. */
-ranges: Array<BlockRange>, 
-/** The number of further lost blocks that the disk found but did not list. */
-unlisted_blocks: number, } | {
-/** Records that blocks are readable again, because they were overwritten, discarded or repaired. */
-"type": "clear_lost_blocks", 
-/** The damaged volume. */
-volume: VolumeId, 
-/** The readable blocks, in ascending order and without overlap. */
-ranges: Array<BlockRange>, } | {
-/** Registers a token for the remote API. */
-"type": "create_api_token", 
-/** The name of the token, which must be unused. */
-name: string, 
-/** The SHA-256 of the token. */
-hash: string, 
-/** What the token's holder may do. */
-role: Role, 
-/** The lifetime in ms, counted from the current cluster time. */
-ttl_ms: number, } | {
-/** Deletes a token of the remote API. */
-"type": "revoke_api_token", 
-/** The name of the token. */
-name: string, } | {
-/** Registers where a peer serves the remote API. A changed request drops the peer's certificate. */
-"type": "set_api_endpoint", 
-/** The serving peer. */
-peer: PeerId, 
-/** Absent if the peer no longer serves the remote API. */
-request: CertificateRequest | null, } | {
-/** Publishes the certificate authority of the remote API. Rejected if there already is one. */
-"type": "set_api_ca", 
-/** The self-signed certificate, in PEM format. */
-certificate: string, } | {
-/** Publishes a peer's certificate for the remote API. */
-"type": "set_api_certificate", 
-/** The serving peer. */
-peer: PeerId, 
-/** The peer's current request, for compare-and-set. */
-request: CertificateRequest, 
-/** The certificate, in PEM format. */
-certificate: string, } | {
-/** Selects the policy whose number of replicas the leader raises as peers are added. */
-"type": "set_automatic_policy", 
-/** Absent if no policy is adjusted. */
-policy: PolicyId | null, } | {
-/**
- * Begins snapshots at one instant (`docs/internals/snapshots.md`, rule S5). They stay `pending`
- * until their heads have cut, and vanish if the group is aborted. Rejected with `in_use` while
- * one of the volumes has a pending snapshot.
- */
-"type": "begin_snapshots", 
-/** The snapshots to take. A volume may appear several times. */
-snapshots: Array<NewSnapshot>, 
-/** The time after which they are deleted automatically. */
-keep_ms: number | null, 
-/** The time for which they cannot be deleted. */
-lock_ms: number | null, 
-/** The interval of the schedule that takes them. */
-schedule_ms: number | null, } | {
-/** Aborts a group of snapshots. It changes nothing if the group is already sealed or aborted. */
-"type": "abort_snapshots", 
-/** The ID of the group. */
-group: SnapshotId, } | {
-/** Records a head's progress with a snapshot, a merge or a flatten. */
-"type": "report_layers", 
-/** The volume of the head. */
-volume: VolumeId, 
-/** The epoch of the head, which must be the newest. */
-head_epoch: HeadEpoch, 
-/** What the head has done. */
-report: LayerReport, } | {
-/**
- * Deletes snapshots, all or none. Rejected if one is locked or attached. Their names are free
- * immediately, and their space once their layers have been merged.
- */
-"type": "delete_snapshots", 
-/** Each snapshot with its volume. */
-snapshots: Array<[VolumeId, SnapshotId]>, } | {
-/**
- * Discards the changes of a detached volume since its last snapshot, and continues from the
- * given one. Later snapshots stay.
- */
-"type": "rollback_volume", 
-/** The volume to roll back. */
-volume: VolumeId, 
-/** One of its snapshots. */
-snapshot: SnapshotId, } | {
-/** Creates writable volumes from a snapshot, all or none. */
-"type": "clone_snapshot", 
-/** The volume that owns the snapshot. */
-volume: VolumeId, 
-/** The snapshot to clone. */
-snapshot: SnapshotId, 
-/** The name of each clone, which no active volume has. */
-names: Array<string>, 
-/** The policy of the clones; by default that of `volume`. */
-policy: PolicyId | null, 
-/** The labels of each clone. */
-labels: { [key in string]: string }, } | {
-/** Starts copying the parent's blocks into a clone, which then has no parent. Idempotent. */
-"type": "flatten_volume", 
-/** The clone. */
-volume: VolumeId, } | {
-/** Creates the reader through which a peer attaches or exports a snapshot. Idempotent. */
-"type": "open_snapshot", 
-/** The volume that owns the snapshot. */
-volume: VolumeId, 
-/** The snapshot to read. */
-snapshot: SnapshotId, 
-/** The peer that will attach it. */
-peer: PeerId, } | {
-/** Reports that disks have purged a dropped layer. Idempotent. */
-"type": "layer_purged", 
-/** The volume that dropped the layer. */
-volume: VolumeId, 
-/** The dropped layer. */
-layer: LayerId, 
-/** The disks that no longer hold any of its blocks. */
-disks: Array<DiskId>, } | {
-/** Replaces the snapshot schedules of a volume. */
-"type": "set_schedules", 
-/** The volume to take snapshots of. */
-volume: VolumeId, 
-/** At most 8 schedules, by ascending interval. */
-schedules: Array<ScheduleRecord>, };
+export type Command =
+  | {
+      /**
+       * Raises the cluster level after all peers have been upgraded. The leader rejects it with
+       * `behind` while any peer does not support that level.
+       */
+      type: 'set_cluster_level'
+      /** The new level, which must be higher than the current one. */
+      level: number
+    }
+  | {
+      /** Increments the incarnation, after a recovery or an import. */
+      type: 'raise_incarnation'
+      /** The current incarnation, for compare-and-set. */
+      expected: number
+    }
+  | {
+      /** Adds a peer and assigns its ID. The name and the key must be unused. */
+      type: 'add_peer'
+      /** The peer to add. */
+      peer: NewPeer
+    }
+  | {
+      /** Changes a peer. An absent field is left unchanged. */
+      type: 'update_peer'
+      /** The peer to change. */
+      peer: PeerId
+      /** The new name, which must be unused. */
+      name: string | null
+      /** Replaces all addresses. */
+      addresses: Array<Address> | null
+      /** Replaces the rack and the zone. */
+      domains: Domains | null
+      /** The new state. */
+      state: MemberState | null
+      /** The end of a planned absence, in ms of cluster time; 0 clears it. */
+      maintenance_until_ms: number | null
+    }
+  | {
+      /** Removes a peer. Rejected while the peer is a voter, owns disks or has volumes attached. */
+      type: 'remove_peer'
+      /** The peer to remove. */
+      peer: PeerId
+    }
+  | {
+      /** Adds a disk and assigns its ID. The store must not be registered yet. */
+      type: 'add_disk'
+      /** The disk to add. */
+      disk: NewDisk
+    }
+  | {
+      /** Changes a disk. An absent field is left unchanged. */
+      type: 'set_disk'
+      /** The disk to change. */
+      disk: DiskId
+      /** The new state. */
+      state: MemberState | null
+      /** The new placement weight. */
+      weight: number | null
+      /** The new capacity. */
+      size_bytes: number | null
+      /** The new reserve, which must be less than the capacity. */
+      reserve_bytes: number | null
+      /** The new path on the owning peer. */
+      path: string | null
+      /** The new owner, if the disk was moved to another peer. */
+      peer: PeerId | null
+    }
+  | {
+      /**
+       * Records how far a store's data log has advanced. Rejected as stale unless the position grew;
+       * a lower position shows that the store was rolled back.
+       */
+      type: 'announce_store'
+      /** The disk that holds the store. */
+      disk: DiskId
+      /** Must match the registered UUID. */
+      store: string
+      /** The end of the data log, in cells. */
+      session: number
+    }
+  | {
+      /**
+       * Marks a store that lost writes for a full rebuild, and evicts it from every PG that has
+       * another available in-sync replica (rule 30).
+       */
+      type: 'mark_store_unfit'
+      /** The disk that holds the store. */
+      disk: DiskId
+    }
+  | {
+      /** Removes a disk. Rejected while it is a member of any PG. */
+      type: 'remove_disk'
+      /** The disk to remove. */
+      disk: DiskId
+    }
+  | {
+      /**
+       * Creates a policy whose PGs have no members yet. Erasure coding is reserved, and rejected as
+       * unsupported.
+       */
+      type: 'create_policy'
+      /** The policy to create. */
+      policy: NewPolicyRecord
+    }
+  | {
+      /**
+       * Changes the settings of a policy that do not affect placement. An absent field is left
+       * unchanged.
+       */
+      type: 'set_policy'
+      /** The policy to change. */
+      policy: PolicyId
+      /** The new name, which must be unused. */
+      name: string | null
+      /** The number of in-sync members that a write requires. */
+      min_in_sync: number | null
+      /** The read mode of heads that are taken from now on. */
+      reads: ReadMode | null
+    }
+  | {
+      /** Deletes a policy. Rejected while a volume or a tombstone uses it. */
+      type: 'delete_policy'
+      /** The policy to delete. */
+      policy: PolicyId
+    }
+  | {
+      /**
+       * Atomically applies changes to a PG table. Rejected if peers, disks, policies or this table
+       * changed after the changes were planned.
+       */
+      type: 'set_pg_table'
+      /** The policy that owns the table. */
+      policy: PolicyId
+      /** The map epoch from which the changes were planned. */
+      expected_map_epoch: MapEpoch
+      /** The version of the placement algorithm, which must not decrease. */
+      algorithm_version: number
+      /** The rows that differ from the current table. */
+      changes: TableDelta
+    }
+  | {
+      /**
+       * Evicts a disk or peer from in-sync sets (rule 18). Only the leader may propose it, unless
+       * the reason is `ordered` or `unverified` (rule 34).
+       */
+      type: 'pg_remove'
+      /** The disk or peer to evict. */
+      target: EvictionTarget
+      /** The evidence for the eviction. */
+      reason: RemovalReason
+      /**
+       * Restricts the eviction to these PGs, each only if it is still at the given epoch. If
+       * absent, the target is evicted from all its PGs.
+       */
+      only: Array<[PgId, PgEpoch]> | null
+    }
+  | {
+      /** Starts resyncs, each under a new joining epoch (rules 19 and 25). */
+      type: 'pg_join'
+      /** The resyncs, which succeed or fail independently. */
+      items: Array<JoinItem>
+    }
+  | {
+      /** Adds members that finished their resync to the in-sync set (rule 26). */
+      type: 'pg_in_sync'
+      /** The finished resyncs, which succeed or fail independently. */
+      items: Array<InSyncItem>
+    }
+  | {
+      /** Cancels a resync. */
+      type: 'pg_cancel_join'
+      /** The PG that is being joined. */
+      pg: PgId
+      /** The joining member. */
+      disk: DiskId
+      /** The current PG epoch, for compare-and-set. */
+      expected: PgEpoch
+    }
+  | {
+      /** Creates a thin-provisioned volume with a new lineage and one layer. */
+      type: 'create_volume'
+      /** A name that no active volume has. */
+      name: string
+      /** A multiple of 4 KiB, at most 64 TiB. */
+      size_bytes: number
+      /** The logical block size in bytes: 512 or 4096. */
+      block_size: number
+      /** The policy that protects and places the volume. */
+      policy: PolicyId
+      /** At most 32 labels. A key is a valid name, and a value has at most 255 bytes. */
+      labels: { [key in string]: string }
+    }
+  | {
+      /** Grows a volume. */
+      type: 'resize_volume'
+      /** The volume to grow. */
+      volume: VolumeId
+      /** The new size, which must not be smaller than the current one. */
+      size_bytes: number
+      /** The current size in bytes, for compare-and-set. */
+      expected: number
+    }
+  | {
+      /** Renames an active volume. */
+      type: 'rename_volume'
+      /** The volume to rename. */
+      volume: VolumeId
+      /** A name that no other active volume has. */
+      name: string
+    }
+  | {
+      /**
+       * Deletes a detached volume with its snapshots. Rejected if one of those is locked or attached.
+       * The name is free immediately. The record stays while clones depend on it, and then as a
+       * tombstone until every member has purged its data.
+       */
+      type: 'delete_volume'
+      /** The volume to delete. */
+      volume: VolumeId
+    }
+  | {
+      /**
+       * Reports that disks have purged a deleted volume. Idempotent. The last disk removes the
+       * tombstone.
+       */
+      type: 'purge_done'
+      /** The deleted volume. */
+      volume: VolumeId
+      /** The disks that no longer hold any of its data. */
+      disks: Array<DiskId>
+    }
+  | {
+      /**
+       * Grants a volume's head, always under a new head epoch (rule 11). Only the leader may propose
+       * it.
+       */
+      type: 'take_head'
+      /** The volume whose head is requested. */
+      volume: VolumeId
+      /** The new owner, which must have the volume attached. */
+      peer: PeerId
+      /** The data process that will run the head. */
+      process: string
+      /** The current attachment generation. */
+      generation: number
+      /** The current head epoch, for compare-and-set. */
+      expected: HeadEpoch
+      /** The reason why the previous head can no longer serve reads. */
+      basis: TakeBasis
+    }
+  | {
+      /** Releases a head. The owner must have stopped serving before it proposes this (rule 28). */
+      type: 'release_head'
+      /** The volume whose head is released. */
+      volume: VolumeId
+      /** The current owner. */
+      peer: PeerId
+      /** The data process that took the head. */
+      process: string
+      /** The current head epoch, for compare-and-set. */
+      head_epoch: HeadEpoch
+    }
+  | {
+      /**
+       * Attaches a volume to a peer. Rejected if another peer has it attached, unless `takeover`
+       * matches.
+       */
+      type: 'attach'
+      /** The volume to attach. */
+      volume: VolumeId
+      /** The peer that will expose it. */
+      peer: PeerId
+      /** The front end that exposes it. */
+      via: Via
+      /** Whether the device rejects writes. */
+      read_only: boolean
+      /** The number of device queues; 0 lets the peer choose. */
+      queues: number
+      /** Fences another peer's attachment if it has this generation. */
+      takeover: number | null
+    }
+  | {
+      /** Ends an attachment, or deletes the record of a fenced one. */
+      type: 'detach'
+      /** The volume to detach. */
+      volume: VolumeId
+      /** The peer that holds the attachment. */
+      peer: PeerId
+      /** The generation of the attachment. */
+      generation: number
+    }
+  | {
+      /** Creates an export, and attaches the volume if it is not attached yet. */
+      type: 'create_export'
+      /** The volume to export. */
+      volume: VolumeId
+      /** The peer that serves the export. */
+      peer: PeerId
+      /** The protocol. */
+      kind: ExportKind
+      /** The socket on which the export listens. */
+      path: string
+    }
+  | {
+      /** Deletes an export. Deleting the last one detaches the volume unless it also has a device. */
+      type: 'delete_export'
+      /** The ID of the export. */
+      export: number
+    }
+  | {
+      /** Registers a join token. */
+      type: 'create_token'
+      /** The SHA-256 of the token's secret. */
+      hash: string
+      /** The expiry, in ms of cluster time. */
+      expires_ms: number
+      /** Whether the token admits only a witness. */
+      witness: boolean
+    }
+  | {
+      /**
+       * Admits a peer and marks the token as used. Rejected if the token is unknown, used or
+       * expired.
+       */
+      type: 'use_token'
+      /** The SHA-256 of the token's secret. */
+      hash: string
+      /** The peer to admit. */
+      peer: NewPeer
+    }
+  | {
+      /** Deletes a join token. */
+      type: 'revoke_token'
+      /** The SHA-256 of the token's secret. */
+      hash: string
+    }
+  | {
+      /** Appends an event to the cluster's event log. */
+      type: 'record_event'
+      /** How urgent the event is. */
+      severity: Severity
+      /** A stable, non-empty identifier of the kind of event. */
+      code: string
+      /** Text for the operator, at most 1,024 bytes. */
+      message: string
+      /** The object concerned, such as `peer 3`. */
+      subject: string
+    }
+  | {
+      /** Sets the concurrency limits for rebalancing. An absent field is left unchanged. */
+      type: 'set_movement'
+      /** Whether new moves are suspended. */
+      paused: boolean | null
+      /** The maximum number of concurrent moves to one disk. */
+      per_disk: number | null
+      /** The maximum number of concurrent moves to one peer. */
+      per_peer: number | null
+      /** The maximum number of concurrent moves in the cluster. */
+      total: number | null
+    }
+  | {
+      /** Changes the settings of a policy that affect placement. An absent field is left unchanged. */
+      type: 'set_policy_placement'
+      /** The policy to change. */
+      policy: PolicyId
+      /** The new number of replicas. */
+      redundancy: Redundancy | null
+      /** The number of in-sync members that a write requires. */
+      min_in_sync: number | null
+      /** The level at which the members of a PG are separated. */
+      failure_domain: FailureDomain | null
+      /** The class of disk that members must have. */
+      class: ClassRule | null
+      /** Replaces all additional placement rules. */
+      rules: PlacementRules | null
+    }
+  | {
+      /** Replaces the labels of a disk. */
+      type: 'set_disk_labels'
+      /** The disk to label. */
+      disk: DiskId
+      /** At most 32 labels, each a valid name. */
+      labels: Array<string>
+    }
+  | {
+      /** Replaces the cluster-wide maintenance settings. */
+      type: 'set_settings'
+      /** The new settings. */
+      settings: SettingsRecord
+    }
+  | {
+      /**
+       * Permanently bars a voter that lost its Raft log from voting under this ID. Only the leader
+       * may propose it.
+       */
+      type: 'never_vote'
+      /** The voter that lost its log. */
+      peer: PeerId
+    }
+  | {
+      /**
+       * Records a clean shutdown. The peer's disks are first evicted from the PGs that have enough
+       * other replicas, and the peer counts as down until it returns.
+       */
+      type: 'leave_peer'
+      /** The peer that is shutting down. */
+      peer: PeerId
+      /** The data process that is shutting down. */
+      process: string
+    }
+  | {
+      /** Records that a new process of a cleanly stopped peer is serving. */
+      type: 'return_peer'
+      /** The peer that has returned. */
+      peer: PeerId
+    }
+  | {
+      /**
+       * Marks disks out because they have been down too long, so that their data is rebuilt
+       * elsewhere.
+       */
+      type: 'give_up_disks'
+      /** The disks to mark out. */
+      disks: Array<DiskId>
+    }
+  | {
+      /**
+       * Marks disks in again that were given up and have returned, whether or not their data was
+       * rebuilt.
+       */
+      type: 'take_back_disks'
+      /** The disks that returned. Those that were not given up are ignored. */
+      disks: Array<DiskId>
+    }
+  | {
+      /**
+       * Makes an outdated member the only in-sync member of a PG, because all newer replicas are
+       * permanently lost. This can lose acknowledged writes, so only the operator requests it. The
+       * other members are then rebuilt. The leader rejects it with `served` while an in-sync member
+       * may still be reachable.
+       */
+      type: 'pg_promote'
+      /** The PG to unblock. */
+      pg: PgId
+      /** The outdated member. */
+      disk: DiskId
+      /** The current PG epoch, for compare-and-set. */
+      expected: PgEpoch
+    }
+  | {
+      /**
+       * Corrects disk weights according to measured usage. Disks that are not listed keep their
+       * factor.
+       */
+      type: 'set_fill_factors'
+      /** The factor of each disk in units of 1/1024, from 512 to 2048. */
+      factors: Array<[DiskId, number]>
+    }
+  | {
+      /** Sets the bandwidth limits for rebalancing. An absent field is left unchanged. */
+      type: 'set_move_rates'
+      /** Bytes per second into one disk; 0 means unlimited. */
+      disk_rate: number | null
+      /** Bytes per second into one peer; 0 means unlimited. */
+      peer_rate: number | null
+    }
+  | {
+      /** Increases the PG count of a policy. Existing volumes keep using only the old PGs. */
+      type: 'grow_policy'
+      /** The policy to grow. */
+      policy: PolicyId
+      /** The current PG count, for compare-and-set. */
+      expected: number
+      /** The new PG count, a power of two. */
+      pg_count: number
+    }
+  | {
+      /**
+       * Reports that a missing disk was found, after `cluster recover --from-disks`. Rejected if the
+       * disk is not missing, or the peer is lost or a witness.
+       */
+      type: 'return_disk'
+      /** The disk that was found. */
+      disk: DiskId
+      /** Must match the registered UUID. */
+      store: string
+      /** The peer that now owns the disk. */
+      peer: PeerId
+      /** The path on that peer. */
+      path: string
+      /** The newest epoch that the store has installed for each PG. */
+      epochs: Array<[PgId, PgEpoch]>
+      /** The layers that the store holds. */
+      layers: HeldLayers
+    }
+  | {
+      /** Turns automatic growth of a policy's PG count on or off. */
+      type: 'set_policy_growth'
+      /** The policy to change. */
+      policy: PolicyId
+      /** Whether the leader grows the PG count with the number of disks. */
+      follows_disks: boolean
+    }
+  | {
+      /** Sets the upper bound on lease lengths. Only the leader may propose it. */
+      type: 'set_longest_lease'
+      /** The new bound, from 1 to 60,000. */
+      lease_ms: number
+      /** The current bound in ms, for compare-and-set. */
+      expected: number
+    }
+  | {
+      /**
+       * Reports the replicas on a disk. After a cluster recovery, each disk must do so before it
+       * serves (rule 32). Until then, `announce_store` is rejected with `hearing`.
+       */
+      type: 'hear_disk'
+      /** The reporting disk. */
+      disk: DiskId
+      /** Must match the registered UUID. */
+      store: string
+      /** The end of the store's data log, in cells. */
+      position: number
+      /** Whether the owning peer has detected that the store lost writes. */
+      lost_writes: boolean
+      /** The replicas that the store holds. */
+      copies: Array<HeldReplica>
+      /** The layers that the store holds. */
+      layers: HeldLayers
+    }
+  | {
+      /**
+       * Closes the recovery inventory once every available disk has reported. Only the leader may
+       * propose it. Each PG then continues from its best replicas. Until then, `take_head`,
+       * `pg_join` and `set_pg_table` are rejected with `hearing`.
+       */
+      type: 'end_hearing'
+    }
+  | {
+      /**
+       * Requests a scrub of every replica of a volume and assigns its ID. The owner of each disk runs
+       * the scrub and reports with `record_scrub_result`.
+       */
+      type: 'request_scrub'
+      /** The volume to scrub. */
+      volume: VolumeId
+    }
+  | {
+      /**
+       * Records what a scrub found on one disk. The result that completes a volume scrub clears the
+       * lost blocks that were not reported again since the request, so a peer reports its losses first.
+       */
+      type: 'record_scrub_result'
+      /** The ID of a volume scrub, 0 for a background scrub, or 2^48 and above for a disk check. */
+      scrub: number
+      /** The disk that was read. */
+      disk: DiskId
+      /** What the scrub found. It replaces an earlier result of the same scrub and disk. */
+      result: ScrubResult
+    }
+  | {
+      /**
+       * Records blocks of a volume that have no good replica. Ranges beyond the limits are only
+       * counted.
+       */
+      type: 'record_lost_blocks'
+      /** The damaged volume. */
+      volume: VolumeId
+      /** The lost blocks, in ascending order and without overlap. */
+      ranges: Array<BlockRange>
+      /** The number of further lost blocks that the disk found but did not list. */
+      unlisted_blocks: number
+    }
+  | {
+      /** Records that blocks are readable again, because they were overwritten, discarded or repaired. */
+      type: 'clear_lost_blocks'
+      /** The damaged volume. */
+      volume: VolumeId
+      /** The readable blocks, in ascending order and without overlap. */
+      ranges: Array<BlockRange>
+    }
+  | {
+      /** Registers a token for the remote API. */
+      type: 'create_api_token'
+      /** The name of the token, which must be unused. */
+      name: string
+      /** The SHA-256 of the token. */
+      hash: string
+      /** What the token's holder may do. */
+      role: Role
+      /** The lifetime in ms, counted from the current cluster time. */
+      ttl_ms: number
+    }
+  | {
+      /** Deletes a token of the remote API. */
+      type: 'revoke_api_token'
+      /** The name of the token. */
+      name: string
+    }
+  | {
+      /** Registers where a peer serves the remote API. A changed request drops the peer's certificate. */
+      type: 'set_api_endpoint'
+      /** The serving peer. */
+      peer: PeerId
+      /** Absent if the peer no longer serves the remote API. */
+      request: CertificateRequest | null
+    }
+  | {
+      /** Publishes the certificate authority of the remote API. Rejected if there already is one. */
+      type: 'set_api_ca'
+      /** The self-signed certificate, in PEM format. */
+      certificate: string
+    }
+  | {
+      /** Publishes a peer's certificate for the remote API. */
+      type: 'set_api_certificate'
+      /** The serving peer. */
+      peer: PeerId
+      /** The peer's current request, for compare-and-set. */
+      request: CertificateRequest
+      /** The certificate, in PEM format. */
+      certificate: string
+    }
+  | {
+      /** Selects the policy whose number of replicas the leader raises as peers are added. */
+      type: 'set_automatic_policy'
+      /** Absent if no policy is adjusted. */
+      policy: PolicyId | null
+    }
+  | {
+      /**
+       * Records a `min_in_sync` that the leader sets once that blocks no writes. It is forgotten when
+       * `set_policy` reaches it.
+       */
+      type: 'defer_min_in_sync'
+      /** The policy to change. */
+      policy: PolicyId
+      /** From 1 to the number of replicas. An absent value cancels the earlier one. */
+      min_in_sync: number | null
+    }
+  | {
+      /**
+       * Begins snapshots at one instant (`docs/internals/snapshots.md`, rule S5). They stay `pending`
+       * until their heads have cut, and vanish if the group is aborted. Rejected with `in_use` while
+       * one of the volumes has a pending snapshot.
+       */
+      type: 'begin_snapshots'
+      /** The snapshots to take. A volume may appear several times. */
+      snapshots: Array<NewSnapshot>
+      /** The time after which they are deleted automatically. */
+      keep_ms: number | null
+      /** The time for which they cannot be deleted. */
+      lock_ms: number | null
+      /** The interval of the schedule that takes them. */
+      schedule_ms: number | null
+    }
+  | {
+      /** Aborts a group of snapshots. It changes nothing if the group is already sealed or aborted. */
+      type: 'abort_snapshots'
+      /** The ID of the group. */
+      group: SnapshotId
+    }
+  | {
+      /** Records a head's progress with a snapshot, a merge or a flatten. */
+      type: 'report_layers'
+      /** The volume of the head. */
+      volume: VolumeId
+      /** The epoch of the head, which must be the newest. */
+      head_epoch: HeadEpoch
+      /** What the head has done. */
+      report: LayerReport
+    }
+  | {
+      /**
+       * Deletes snapshots, all or none. Rejected if one is locked or attached. Their names are free
+       * immediately, and their space once their layers have been merged.
+       */
+      type: 'delete_snapshots'
+      /** Each snapshot with its volume. */
+      snapshots: Array<[VolumeId, SnapshotId]>
+    }
+  | {
+      /**
+       * Discards the changes of a detached volume since its last snapshot, and continues from the
+       * given one. Later snapshots stay.
+       */
+      type: 'rollback_volume'
+      /** The volume to roll back. */
+      volume: VolumeId
+      /** One of its snapshots. */
+      snapshot: SnapshotId
+    }
+  | {
+      /** Creates writable volumes from a snapshot, all or none. */
+      type: 'clone_snapshot'
+      /** The volume that owns the snapshot. */
+      volume: VolumeId
+      /** The snapshot to clone. */
+      snapshot: SnapshotId
+      /** The name of each clone, which no active volume has. */
+      names: Array<string>
+      /** The policy of the clones; by default that of `volume`. */
+      policy: PolicyId | null
+      /** The labels of each clone. */
+      labels: { [key in string]: string }
+    }
+  | {
+      /** Starts copying the parent's blocks into a clone, which then has no parent. Idempotent. */
+      type: 'flatten_volume'
+      /** The clone. */
+      volume: VolumeId
+    }
+  | {
+      /** Creates the reader through which a peer attaches or exports a snapshot. Idempotent. */
+      type: 'open_snapshot'
+      /** The volume that owns the snapshot. */
+      volume: VolumeId
+      /** The snapshot to read. */
+      snapshot: SnapshotId
+      /** The peer that will attach it. */
+      peer: PeerId
+    }
+  | {
+      /** Reports that disks have purged a dropped layer. Idempotent. */
+      type: 'layer_purged'
+      /** The volume that dropped the layer. */
+      volume: VolumeId
+      /** The dropped layer. */
+      layer: LayerId
+      /** The disks that no longer hold any of its blocks. */
+      disks: Array<DiskId>
+    }
+  | {
+      /** Replaces the snapshot schedules of a volume. */
+      type: 'set_schedules'
+      /** The volume to take snapshots of. */
+      volume: VolumeId
+      /** At most 8 schedules, by ascending interval. */
+      schedules: Array<ScheduleRecord>
+    }
 
 /** The subject of an eviction. */
-export type EvictionTarget = { "disk": DiskId } | { "peer": PeerId };
+export type EvictionTarget = { disk: DiskId } | { peer: PeerId }
 
 /** The validation rule that a command violates. */
-export type Fault = "name" | "text" | "address" | "size" | "block_size" | "shrink" | "weight" | "redundancy" | "min_in_sync" | "pg_count" | "extent_blocks" | "count" | "duplicate" | "unknown_disk" | "disk_out" | "wrong_class" | "wrong_label" | "same_domain" | "loses_in_sync" | "algorithm" | "order" | "basis" | "deleting" | "state" | "unsupported" | "witness" | "lease" | "ranges" | "read_only" | "no_parent" | "schedule";
+export type Fault =
+  | 'name'
+  | 'text'
+  | 'address'
+  | 'size'
+  | 'block_size'
+  | 'shrink'
+  | 'weight'
+  | 'redundancy'
+  | 'min_in_sync'
+  | 'pg_count'
+  | 'extent_blocks'
+  | 'count'
+  | 'duplicate'
+  | 'unknown_disk'
+  | 'disk_out'
+  | 'wrong_class'
+  | 'wrong_label'
+  | 'same_domain'
+  | 'loses_in_sync'
+  | 'algorithm'
+  | 'order'
+  | 'basis'
+  | 'deleting'
+  | 'state'
+  | 'unsupported'
+  | 'witness'
+  | 'lease'
+  | 'ranges'
+  | 'read_only'
+  | 'no_parent'
+  | 'schedule'
 
 /** The layers on one disk, each with its volume, as it reports them after a cluster recovery. */
-export type HeldLayers = { 
-/** The layers that are open. */
-live: Array<[VolumeId, LayerId]>, 
-/** The layers that were deleted, but not yet forgotten. */
-deleted: Array<[VolumeId, LayerId]>, };
+export type HeldLayers = {
+  /** The layers that are open. */
+  live: Array<[VolumeId, LayerId]>
+  /** The layers that were deleted, but not yet forgotten. */
+  deleted: Array<[VolumeId, LayerId]>
+}
 
 /**
  * A store's report on its replica of one PG. After a cluster recovery, each store sends these
  * before it serves I/O (docs/internals/protocol.md, rule 32).
  */
-export type HeldReplica = { 
-/** The PG that the replica belongs to. */
-pg: PgId, 
-/**
- * The newest epoch in which the replica was used as in sync. It holds every write acknowledged
- * in that epoch or earlier.
- */
-until: PgEpoch, 
-/** The newest stamp of any block in the replica; `PgEpoch::ZERO` if it is empty. */
-newest: PgEpoch, 
-/** A resync into the replica was interrupted, so it holds a mix of old and new blocks. */
-is_part: boolean, };
+export type HeldReplica = {
+  /** The PG that the replica belongs to. */
+  pg: PgId
+  /**
+   * The newest epoch in which the replica was used as in sync. It holds every write acknowledged
+   * in that epoch or earlier.
+   */
+  until: PgEpoch
+  /** The newest stamp of any block in the replica; `PgEpoch::ZERO` if it is empty. */
+  newest: PgEpoch
+  /** A resync into the replica was interrupted, so it holds a mix of old and new blocks. */
+  is_part: boolean
+}
 
 /** A report that one resync has finished. */
-export type InSyncItem = { 
-/** The PG that was joined. */
-pg: PgId, 
-/** The joining member. */
-disk: DiskId, 
-/** The joining epoch of the resync. */
-join_at: PgEpoch, 
-/** The member that the data was copied from, which must still be in sync. */
-source: DiskId, };
+export type InSyncItem = {
+  /** The PG that was joined. */
+  pg: PgId
+  /** The joining member. */
+  disk: DiskId
+  /** The joining epoch of the resync. */
+  join_at: PgEpoch
+  /** The member that the data was copied from, which must still be in sync. */
+  source: DiskId
+}
 
 /** A request to start one resync. */
-export type JoinItem = { 
-/** The PG to join. */
-pg: PgId, 
-/** A member of the PG that is not in sync. */
-disk: DiskId, 
-/** The current PG epoch, for compare-and-set. */
-expected: PgEpoch, };
+export type JoinItem = {
+  /** The PG to join. */
+  pg: PgId
+  /** A member of the PG that is not in sync. */
+  disk: DiskId
+  /** The current PG epoch, for compare-and-set. */
+  expected: PgEpoch
+}
 
 /** A head's report about the layers of its volume. */
-export type LayerReport = { "kind": "cut", 
-/** The group of the snapshot. */
-group: SnapshotId, } | { "kind": "held", 
-/** The group of the snapshot. */
-group: SnapshotId, } | { "kind": "missed", 
-/** The group of the snapshot. */
-group: SnapshotId, } | { "kind": "merged", 
-/** The layer that is now empty. */
-upper: LayerId, 
-/** Its base. */
-lower: LayerId, } | { "kind": "flattened" } | { "kind": "progress", 
-/** How far it has come. */
-progress: SweepProgress, };
+export type LayerReport =
+  | {
+      kind: 'cut'
+      /** The group of the snapshot. */
+      group: SnapshotId
+    }
+  | {
+      kind: 'held'
+      /** The group of the snapshot. */
+      group: SnapshotId
+    }
+  | {
+      kind: 'missed'
+      /** The group of the snapshot. */
+      group: SnapshotId
+    }
+  | {
+      kind: 'merged'
+      /** The layer that is now empty. */
+      upper: LayerId
+      /** Its base. */
+      lower: LayerId
+    }
+  | { kind: 'flattened' }
+  | {
+      kind: 'progress'
+      /** How far it has come. */
+      progress: SweepProgress
+    }
 
 /** A disk that is about to be added. */
-export type NewDisk = { 
-/** The owning peer, which must not be a witness. */
-peer: PeerId, 
-/** The UUID in the store's superblock. */
-store: string, 
-/** The path on the owning peer. */
-path: string, 
-/** The capacity, which must be greater than the reserve. */
-size_bytes: number, 
-/** The type of storage. */
-class: DiskClass, 
-/** The relative share of data, at most 2^31. Nothing is placed on a disk of weight 0. */
-weight: number, 
-/** Space that is kept free for deletes, folds and metadata. */
-reserve_bytes: number, };
+export type NewDisk = {
+  /** The owning peer, which must not be a witness. */
+  peer: PeerId
+  /** The UUID in the store's superblock. */
+  store: string
+  /** The path on the owning peer. */
+  path: string
+  /** The capacity, which must be greater than the reserve. */
+  size_bytes: number
+  /** The type of storage. */
+  class: DiskClass
+  /** The relative share of data, at most 2^31. Nothing is placed on a disk of weight 0. */
+  weight: number
+  /** Space that is kept free for deletes, folds and metadata. */
+  reserve_bytes: number
+}
 
 /** A peer that is about to be admitted. */
-export type NewPeer = { 
-/** Must be unique within the cluster. */
-name: string, 
-/** The peer's Ed25519 identity, which must be unique within the cluster. */
-public_key: string, 
-/** Between 1 and 16 addresses. */
-addresses: Array<Address>, 
-/** Its rack and zone. */
-domains: Domains, 
-/** Whether the peer is a witness, which may vote but has no disks. */
-witness: boolean, };
+export type NewPeer = {
+  /** Must be unique within the cluster. */
+  name: string
+  /** The peer's Ed25519 identity, which must be unique within the cluster. */
+  public_key: string
+  /** Between 1 and 16 addresses. */
+  addresses: Array<Address>
+  /** Its rack and zone. */
+  domains: Domains
+  /** Whether the peer is a witness, which may vote but has no disks. */
+  witness: boolean
+}
 
 /** A policy that is about to be created. */
-export type NewPolicyRecord = { 
-/** Must be unique within the cluster. */
-name: string, 
-/** The number of replicas. */
-redundancy: Redundancy, 
-/** The level at which the members of a PG are separated. */
-failure_domain: FailureDomain, 
-/** If set, only disks of this class may be members. */
-class: DiskClass | null, 
-/** The number of in-sync members that a write requires, from 1 to the number of replicas. */
-min_in_sync: number, 
-/** The read mode of heads. */
-reads: ReadMode, 
-/** The extent size in 4 KiB blocks: a multiple of 32, at most 65,536. */
-blocks_per_extent: number, 
-/** The number of PGs: a power of two, at most 262,144. */
-pg_count: number, 
-/** The version of the placement algorithm. */
-algorithm_version: number, };
+export type NewPolicyRecord = {
+  /** Must be unique within the cluster. */
+  name: string
+  /** The number of replicas. */
+  redundancy: Redundancy
+  /** The level at which the members of a PG are separated. */
+  failure_domain: FailureDomain
+  /** If set, only disks of this class may be members. */
+  class: DiskClass | null
+  /** The number of in-sync members that a write requires, from 1 to the number of replicas. */
+  min_in_sync: number
+  /** The read mode of heads. */
+  reads: ReadMode
+  /** The extent size in 4 KiB blocks: a multiple of 32, at most 65,536. */
+  blocks_per_extent: number
+  /** The number of PGs: a power of two, at most 262,144. */
+  pg_count: number
+  /** The version of the placement algorithm. */
+  algorithm_version: number
+}
 
 /** A snapshot to take. */
-export type NewSnapshot = { 
-/** An active volume. */
-volume: VolumeId, 
-/** A name that none of the volume's snapshots has. */
-name: string, };
+export type NewSnapshot = {
+  /** An active volume. */
+  volume: VolumeId
+  /** A name that none of the volume's snapshots has. */
+  name: string
+}
 
 /** The outcome of a command, in the form that the control process receives. */
-export type Outcome = { "applied": Applied } | { "rejected": Rejection };
+export type Outcome = { applied: Applied } | { rejected: Rejection }
 
 /** Identifies a placement group (PG): the extents of one policy that share an ordered member list. */
-export type PgId = { 
-/** The policy that the PG belongs to. */
-policy: PolicyId, 
-/** Position in the policy's PG table. */
-index: number, };
+export type PgId = {
+  /** The policy that the PG belongs to. */
+  policy: PolicyId
+  /** Position in the policy's PG table. */
+  index: number
+}
 
 /** The new member list of one PG. */
-export type PgMembers = { 
-/** The index of the PG within its policy. */
-index: number, 
-/** The members that the PG should have. */
-members: Array<DiskId>, 
-/**
- * Current members that keep serving until their replacements are in sync. A later change drops
- * them.
- */
-leaving: Array<DiskId>, };
+export type PgMembers = {
+  /** The index of the PG within its policy. */
+  index: number
+  /** The members that the PG should have. */
+  members: Array<DiskId>
+  /**
+   * Current members that keep serving until their replacements are in sync. A later change drops
+   * them.
+   */
+  leaving: Array<DiskId>
+}
 
 /** The reason why a change of one PG was refused. */
-export type PgRefused = { "reason": "unknown" } | { "reason": "stale", 
-/** The current PG epoch. */
-current: PgEpoch, } | { "reason": "not_member" } | { "reason": "not_in_sync" } | { "reason": "last_in_sync" } | { "reason": "already_in_sync" } | { "reason": "busy", 
-/** The current joiner. */
-disk: DiskId, } | { "reason": "no_session" } | { "reason": "bad_source" } | { "reason": "bad_members" };
+export type PgRefused =
+  | { reason: 'unknown' }
+  | {
+      reason: 'stale'
+      /** The current PG epoch. */
+      current: PgEpoch
+    }
+  | { reason: 'not_member' }
+  | { reason: 'not_in_sync' }
+  | { reason: 'last_in_sync' }
+  | { reason: 'already_in_sync' }
+  | {
+      reason: 'busy'
+      /** The current joiner. */
+      disk: DiskId
+    }
+  | { reason: 'no_session' }
+  | { reason: 'bad_source' }
+  | { reason: 'bad_members' }
 
 /** The result of a command for one PG. */
-export type PgResult = { 
-/** The PG concerned. */
-pg: PgId, } & ({ "result": "changed", 
-/** The new PG epoch. */
-epoch: PgEpoch, } | { "result": "refused", 
-/** The precondition that failed. */
-reason: PgRefused, });
+export type PgResult = {
+  /** The PG concerned. */
+  pg: PgId
+} & (
+  | {
+      result: 'changed'
+      /** The new PG epoch. */
+      epoch: PgEpoch
+    }
+  | {
+      result: 'refused'
+      /** The precondition that failed. */
+      reason: PgRefused
+    }
+)
 
 /** Placement rules that apply in addition to a policy's failure domain and disk class. */
-export type PlacementRules = { 
-/**
- * The maximum number of members of one PG per domain of each kind. An entry for the policy's
- * failure domain overrides its default of 1.
- */
-max_per: { [key in FailureDomain]?: number }, 
-/** A member must have all of these labels. */
-labels: Array<string>, 
-/** A location that should hold one member of every PG. */
-localize: Localize | null, };
+export type PlacementRules = {
+  /**
+   * The maximum number of members of one PG per domain of each kind. An entry for the policy's
+   * failure domain overrides its default of 1.
+   */
+  max_per: { [key in FailureDomain]?: number }
+  /** A member must have all of these labels. */
+  labels: Array<string>
+  /** A location that should hold one member of every PG. */
+  localize: Localize | null
+}
 
 /** The reason why a command was rejected, with a message for the operator. */
-export type Rejection = { 
-/** The reason in words. */
-message: string, } & ({ "code": "not_found", 
-/** The kind of object. */
-what: RejectionSubject, 
-/** The requested ID; 0 for a token. */
-id: number, } | { "code": "exists", 
-/** The kind of object. */
-what: RejectionSubject, 
-/** The object that has it; 0 for a token. */
-id: number, } | { "code": "stale", 
-/** The kind of object. */
-what: RejectionSubject, 
-/** The value in the command. */
-expected: number, 
-/** The value in the state. */
-current: number, } | { "code": "in_use", 
-/** The kind of the object to remove. */
-what: RejectionSubject, 
-/** The ID of the object to remove. */
-id: number, 
-/** The kind of the dependent object. */
-by: RejectionSubject, 
-/** The ID of the dependent object. */
-by_id: number, } | { "code": "invalid", 
-/** The kind of object. */
-what: RejectionSubject, 
-/** The rule that was violated. */
-fault: Fault, } | { "code": "limit", 
-/** The kind of object. */
-what: RejectionSubject, 
-/** The maximum number. */
-max: number, } | { "code": "attached", 
-/** The requested volume. */
-volume: VolumeId, 
-/** The peer that has it attached. */
-peer: PeerId, 
-/** The generation of that attachment. */
-generation: number, } | { "code": "not_attached", 
-/** The requested volume. */
-volume: VolumeId, 
-/** The current generation. */
-generation: number, } | { "code": "head_held", 
-/** The requested volume. */
-volume: VolumeId, 
-/** The current owner. */
-peer: PeerId, 
-/** The current head epoch. */
-head_epoch: HeadEpoch, } | { "code": "token_used", 
-/** The peer that it admitted. */
-peer: PeerId, } | { "code": "token_expired", 
-/** The expiry, in ms of cluster time. */
-expires_ms: number, } | { "code": "level", 
-/** The level that the command requires. */
-needed: number, 
-/** The current level. */
-level: number, } | { "code": "placement", 
-/** The first invalid PG. */
-pg: PgId, 
-/** The rule that was violated. */
-fault: Fault, } | { "code": "served", 
-/** The requested PG. */
-pg: PgId, 
-/** The disk with the in-sync replica. */
-disk: DiskId, 
-/** The peer that owns the disk. */
-peer: PeerId, } | { "code": "hearing", 
-/** The number of disks that have not reported. */
-disks: number, } | { "code": "behind", 
-/** The requested level. */
-level: number, 
-/** The peers that block the upgrade. */
-peers: Array<PeerId>, } | { "code": "locked", 
-/** The locked snapshot. */
-snapshot: SnapshotId, 
-/** When the lock ends, in ms of cluster time. */
-until_ms: number, });
+export type Rejection = {
+  /** The reason in words. */
+  message: string
+} & (
+  | {
+      code: 'not_found'
+      /** The kind of object. */
+      what: RejectionSubject
+      /** The requested ID; 0 for a token. */
+      id: number
+    }
+  | {
+      code: 'exists'
+      /** The kind of object. */
+      what: RejectionSubject
+      /** The object that has it; 0 for a token. */
+      id: number
+    }
+  | {
+      code: 'stale'
+      /** The kind of object. */
+      what: RejectionSubject
+      /** The value in the command. */
+      expected: number
+      /** The value in the state. */
+      current: number
+    }
+  | {
+      code: 'in_use'
+      /** The kind of the object to remove. */
+      what: RejectionSubject
+      /** The ID of the object to remove. */
+      id: number
+      /** The kind of the dependent object. */
+      by: RejectionSubject
+      /** The ID of the dependent object. */
+      by_id: number
+    }
+  | {
+      code: 'invalid'
+      /** The kind of object. */
+      what: RejectionSubject
+      /** The rule that was violated. */
+      fault: Fault
+    }
+  | {
+      code: 'limit'
+      /** The kind of object. */
+      what: RejectionSubject
+      /** The maximum number. */
+      max: number
+    }
+  | {
+      code: 'attached'
+      /** The requested volume. */
+      volume: VolumeId
+      /** The peer that has it attached. */
+      peer: PeerId
+      /** The generation of that attachment. */
+      generation: number
+    }
+  | {
+      code: 'not_attached'
+      /** The requested volume. */
+      volume: VolumeId
+      /** The current generation. */
+      generation: number
+    }
+  | {
+      code: 'head_held'
+      /** The requested volume. */
+      volume: VolumeId
+      /** The current owner. */
+      peer: PeerId
+      /** The current head epoch. */
+      head_epoch: HeadEpoch
+    }
+  | {
+      code: 'token_used'
+      /** The peer that it admitted. */
+      peer: PeerId
+    }
+  | {
+      code: 'token_expired'
+      /** The expiry, in ms of cluster time. */
+      expires_ms: number
+    }
+  | {
+      code: 'level'
+      /** The level that the command requires. */
+      needed: number
+      /** The current level. */
+      level: number
+    }
+  | {
+      code: 'placement'
+      /** The first invalid PG. */
+      pg: PgId
+      /** The rule that was violated. */
+      fault: Fault
+    }
+  | {
+      code: 'served'
+      /** The requested PG. */
+      pg: PgId
+      /** The disk with the in-sync replica. */
+      disk: DiskId
+      /** The peer that owns the disk. */
+      peer: PeerId
+    }
+  | {
+      code: 'hearing'
+      /** The number of disks that have not reported. */
+      disks: number
+    }
+  | {
+      code: 'behind'
+      /** The requested level. */
+      level: number
+      /** The peers that block the upgrade. */
+      peers: Array<PeerId>
+    }
+  | {
+      code: 'locked'
+      /** The locked snapshot. */
+      snapshot: SnapshotId
+      /** When the lock ends, in ms of cluster time. */
+      until_ms: number
+    }
+)
 
 /** The kind of object that a rejection refers to. */
-export type RejectionSubject = "cluster" | "peer" | "disk" | "policy" | "pg" | "volume" | "head" | "attachment" | "export" | "token" | "voter" | "map" | "event" | "scrub" | "snapshot" | "layer" | "ancestor";
+export type RejectionSubject =
+  | 'cluster'
+  | 'peer'
+  | 'disk'
+  | 'policy'
+  | 'pg'
+  | 'volume'
+  | 'head'
+  | 'attachment'
+  | 'export'
+  | 'token'
+  | 'voter'
+  | 'map'
+  | 'event'
+  | 'scrub'
+  | 'snapshot'
+  | 'layer'
+  | 'ancestor'
 
 /** The reason for an eviction. */
-export type RemovalReason = "session_lapsed" | "store_out" | "independent_reports" | "leader_probe" | "ordered" | "leaves" | "unverified";
+export type RemovalReason =
+  | 'session_lapsed'
+  | 'store_out'
+  | 'independent_reports'
+  | 'leader_probe'
+  | 'ordered'
+  | 'leaves'
+  | 'unverified'
 
 /** The changed rows of a PG table, in ascending order of PG index. */
-export type TableDelta = Array<PgMembers>;
+export type TableDelta = Array<PgMembers>
 
 /** The leader's reason to conclude that the previous head can no longer serve reads. */
-export type TakeBasis = "free" | "own" | "lease_over" | "confirmed";
+export type TakeBasis = 'free' | 'own' | 'lease_over' | 'confirmed'

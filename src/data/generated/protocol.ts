@@ -1,962 +1,1190 @@
 // Methods and events of the control socket.
 // Generated from Rust by native/crates/control/tests/generated.rs. Do not edit: run `npm run fix`.
 import type { Command, Fault, Outcome, PgId, RejectionSubject } from './command.ts'
-import type { Address, ApiEndpointRecord, ApiTokenRecord, ClusterState, DamageRecord, DiskClass, DiskId, DiskRecord, DiskResult, Domains, DownDisk, DownPeer, EventRecord, ExportKind, ExportRecord, HeadEpoch, LayerId, MapEpoch, MovementRecord, PeerId, PeerRecord, PgEpoch, PolicyId, PolicyRecord, ScrubRecord, SettingsRecord, Severity, SnapshotGroup, SnapshotId, TokenRecord, Via, VolumeId, VolumeRecord } from './state.ts'
+import type {
+  Address,
+  ApiEndpointRecord,
+  ApiTokenRecord,
+  ClusterState,
+  DamageRecord,
+  DiskClass,
+  DiskId,
+  DiskRecord,
+  DiskResult,
+  Domains,
+  DownDisk,
+  DownPeer,
+  EventRecord,
+  ExportKind,
+  ExportRecord,
+  HeadEpoch,
+  LayerId,
+  MapEpoch,
+  MovementRecord,
+  PeerId,
+  PeerRecord,
+  PgEpoch,
+  PolicyId,
+  PolicyRecord,
+  ScrubRecord,
+  SettingsRecord,
+  Severity,
+  SnapshotGroup,
+  SnapshotId,
+  TokenRecord,
+  Via,
+  VolumeId,
+  VolumeRecord,
+} from './state.ts'
 
 /** The parameters of `disk.add`. */
-export type AddDiskParams = { 
-/** The path of a block device or file. */
-path: string, 
-/** The size to give a file, in bytes. */
-size: number | null, 
-/** The class by which policies select the disk. */
-class: DiskClass, 
-/** Whether to overwrite a disk that is not empty. */
-wipe: boolean, 
-/** Whether the disk holds a store of this cluster, which is adopted with its data. */
-existing: boolean, 
-/** Whether most of a new file is only allocated instead of written. */
-reserve?: boolean, };
+export type AddDiskParams = {
+  /** The path of a block device or file. */
+  path: string
+  /** The size to give a file, in bytes. */
+  size: number | null
+  /** The class by which policies select the disk. */
+  class: DiskClass
+  /** Whether to overwrite a disk that is not empty. */
+  wipe: boolean
+  /** Whether the disk holds a store of this cluster, which is adopted with its data. */
+  existing: boolean
+  /** Whether most of a new file is only allocated instead of written. */
+  reserve?: boolean
+}
 
 /** A disk that was registered and opened. */
-export type AddedDisk = { 
-/** The ID that the cluster assigned. */
-disk_id: DiskId, 
-/** The UUID of the store. */
-store_uuid: string, 
-/** The size in bytes. */
-size: number, };
+export type AddedDisk = {
+  /** The ID that the cluster assigned. */
+  disk_id: DiskId
+  /** The UUID of the store. */
+  store_uuid: string
+  /** The size in bytes. */
+  size: number
+}
 
 /** The parameters of `volume.attach`. */
-export type AttachParams = { 
-/** The name of the volume. */
-volume: string, 
-/** The kernel driver to use. */
-via: AttachVia, 
-/** Whether the device rejects writes. */
-read_only: boolean, 
-/** The number of queues of the device. If unset, the data process chooses it. */
-queues: number | null, 
-/** Whether to fence the attachment of another peer whose lease is still valid. */
-takeover: boolean, };
+export type AttachParams = {
+  /** The name of the volume. */
+  volume: string
+  /** The kernel driver to use. */
+  via: AttachVia
+  /** Whether the device rejects writes. */
+  read_only: boolean
+  /** The number of queues of the device. If unset, the data process chooses it. */
+  queues: number | null
+  /** Whether to fence the attachment of another peer whose lease is still valid. */
+  takeover: boolean
+}
 
 /** The kernel driver that an attach request asks for. */
-export type AttachVia = "auto" | "ublk" | "nbd";
+export type AttachVia = 'auto' | 'ublk' | 'nbd'
 
 /** A block device that serves I/O. */
-export type AttachedDevice = { 
-/** The path of the device, such as `/dev/ublkb0`. A successful reply always has one. */
-device: string, 
-/** The kernel driver; never `export`. */
-kind: Via, 
-/** The attachment generation. */
-generation: number, };
+export type AttachedDevice = {
+  /** The path of the device, such as `/dev/ublkb0`. A successful reply always has one. */
+  device: string
+  /** The kernel driver; never `export`. */
+  kind: Via
+  /** The attachment generation. */
+  generation: number
+}
 
 /** The parameters of `volume.bench`. */
-export type BenchParams = { 
-/** The name of the volume. */
-volume: string, 
-/** Whether to write instead of read. Writing destroys the content of the volume. */
-writes: boolean, 
-/** Whether the offsets are random instead of sequential. */
-random: boolean, 
-/** The size of each request, in bytes. */
-block_bytes: number, 
-/** The number of requests in flight. */
-depth: number, 
-/** The duration of the benchmark. */
-seconds: number, };
+export type BenchParams = {
+  /** The name of the volume. */
+  volume: string
+  /** Whether to write instead of read. Writing destroys the content of the volume. */
+  writes: boolean
+  /** Whether the offsets are random instead of sequential. */
+  random: boolean
+  /** The size of each request, in bytes. */
+  block_bytes: number
+  /** The number of requests in flight. */
+  depth: number
+  /** The duration of the benchmark. */
+  seconds: number
+}
 
 /** The result of a benchmark. All times are in microseconds. */
-export type BenchResult = { 
-/** The number of completed requests. */
-requests: number, 
-/** The duration of the benchmark. */
-elapsed_us: number, 
-/** The median latency. */
-p50_us: number, 
-/** The 99th percentile of the latency. */
-p99_us: number, 
-/** The 99.9th percentile of the latency. */
-p999_us: number, 
-/** The highest latency. */
-max_us: number, };
+export type BenchResult = {
+  /** The number of completed requests. */
+  requests: number
+  /** The duration of the benchmark. */
+  elapsed_us: number
+  /** The median latency. */
+  p50_us: number
+  /** The 99th percentile of the latency. */
+  p99_us: number
+  /** The 99.9th percentile of the latency. */
+  p999_us: number
+  /** The highest latency. */
+  max_us: number
+}
 
 /** The reason why a request failed. */
-export type ControlError = { 
-/** The class of the error, for programs. */
-code: ControlErrorCode, 
-/** The description for the operator. */
-message: string, 
-/** Details in machine-readable form. */
-data: ErrorData | null, };
+export type ControlError = {
+  /** The class of the error, for programs. */
+  code: ControlErrorCode
+  /** The description for the operator. */
+  message: string
+  /** Details in machine-readable form. */
+  data: ErrorData | null
+}
 
 /** The class of a failed request. */
-export type ControlErrorCode = "bad_request" | "not_found" | "exists" | "conflict" | "busy" | "no_space" | "unavailable" | "not_leader" | "refused" | "io" | "timeout" | "unsupported" | "internal";
+export type ControlErrorCode =
+  | 'bad_request'
+  | 'not_found'
+  | 'exists'
+  | 'conflict'
+  | 'busy'
+  | 'no_space'
+  | 'unavailable'
+  | 'not_leader'
+  | 'refused'
+  | 'io'
+  | 'timeout'
+  | 'unsupported'
+  | 'internal'
 
 /** The parameters of `export.create`. */
-export type CreateExportParams = { 
-/** The name of the volume. */
-volume: string, 
-/** The protocol of the export. */
-kind: ExportKind, 
-/** If set, it must be the path of this peer's NBD socket. */
-socket: string | null, 
-/** Whether to fence the attachment of another peer whose lease is still valid. */
-takeover: boolean, };
+export type CreateExportParams = {
+  /** The name of the volume. */
+  volume: string
+  /** The protocol of the export. */
+  kind: ExportKind
+  /** If set, it must be the path of this peer's NBD socket. */
+  socket: string | null
+  /** Whether to fence the attachment of another peer whose lease is still valid. */
+  takeover: boolean
+}
 
 /** The parameters of `cluster.token`. */
-export type CreateTokenParams = { 
-/** How long the token is valid, in milliseconds. */
-ttl_ms: number, 
-/** The addresses of this peer, which the joining peer may contact. */
-addresses: Array<Address>, };
+export type CreateTokenParams = {
+  /** How long the token is valid, in milliseconds. */
+  ttl_ms: number
+  /** The addresses of this peer, which the joining peer may contact. */
+  addresses: Array<Address>
+}
 
 /** A new NBD export. */
-export type CreatedExport = { 
-/** The ID of the export. */
-export_id: number, 
-/** The path of the NBD socket. */
-socket: string, };
+export type CreatedExport = {
+  /** The ID of the export. */
+  export_id: number
+  /** The path of the NBD socket. */
+  socket: string
+}
 
 /** A new join token. */
-export type CreatedToken = { 
-/** The token, which contains a secret. */
-token: string, 
-/** The expiry time, in milliseconds since the Unix epoch. */
-expires_at_ms: number, };
+export type CreatedToken = {
+  /** The token, which contains a secret. */
+  token: string
+  /** The expiry time, in milliseconds since the Unix epoch. */
+  expires_at_ms: number
+}
 
 /** The content of `run/data.json`. It has no defaults: the control process fills in every field. */
-export type DataConfig = { 
-/** The peer directory, which holds the identity, the cluster state and the list of disks. */
-dir: string, 
-/** The path of the control socket. */
-control_socket: string, 
-/** The path of the socket that NBD clients connect to. */
-nbd_socket: string, 
-/** The file mode of the NBD socket, such as 0o660. */
-nbd_socket_mode: number, 
-/** The directory of the device files (docs/internals/formats/ublk.md). */
-device_dir: string, 
-/** The `host:port` on which to listen for other peers. Port 0 selects a free port. */
-listen: string, 
-/** Fallback `host:port` addresses, tried for a peer that does not respond at its recorded one. */
-seek: Array<string>, 
-/** The number of threads that run heads and serve their clients, 1 to 64. */
-io_threads: number, 
-/** The memory budget of all stores of this peer, in bytes. If unset, it depends on the disks. */
-memory_budget_bytes: number | null, 
-/** The length of the session lease, in milliseconds. */
-lease_ms: number, };
+export type DataConfig = {
+  /** The peer directory, which holds the identity, the cluster state and the list of disks. */
+  dir: string
+  /** The path of the control socket. */
+  control_socket: string
+  /** The path of the socket that NBD clients connect to. */
+  nbd_socket: string
+  /** The file mode of the NBD socket, such as 0o660. */
+  nbd_socket_mode: number
+  /** The directory of the device files (docs/internals/formats/ublk.md). */
+  device_dir: string
+  /** The `host:port` on which to listen for other peers. Port 0 selects a free port. */
+  listen: string
+  /** Fallback `host:port` addresses, tried for a peer that does not respond at its recorded one. */
+  seek: Array<string>
+  /** The number of threads that run heads and serve their clients, 1 to 64. */
+  io_threads: number
+  /** The memory budget of all stores of this peer, in bytes. If unset, it depends on the disks. */
+  memory_budget_bytes: number | null
+  /** The length of the session lease, in milliseconds. */
+  lease_ms: number
+}
 
 /** An event and its payload, as they appear on the socket. */
-export type DataEvent = { "event": "state.changed", "data": { 
-/** The log index of the last applied entry. */
-index: number, 
-/** The epoch of the topology map. */
-map_epoch: MapEpoch, } } | { "event": "sessions.changed", "data": Empty } | { "event": "task", "data": TaskProgress } | { "event": "head.changed", "data": { 
-/** The name of the volume. */
-volume: string, 
-/** The new state. */
-state: ServeState, } } | { "event": "store.changed", "data": StoreChange } | { "event": "event", "data": OperatorEvent };
+export type DataEvent =
+  | {
+      event: 'state.changed'
+      data: {
+        /** The log index of the last applied entry. */
+        index: number
+        /** The epoch of the topology map. */
+        map_epoch: MapEpoch
+      }
+    }
+  | { event: 'sessions.changed'; data: Empty }
+  | { event: 'task'; data: TaskProgress }
+  | {
+      event: 'head.changed'
+      data: {
+        /** The name of the volume. */
+        volume: string
+        /** The new state. */
+        state: ServeState
+      }
+    }
+  | { event: 'store.changed'; data: StoreChange }
+  | { event: 'event'; data: OperatorEvent }
 
 /** The parameters and the result of each control method. */
 export type DataMethods = {
-/**
- * Negotiates the protocol version. It is the first request on a connection, and the heartbeat
- * of an idle control process.
- */
-'hello': { params: HelloParams, result: Hello }
-/** Creates a cluster and its authority key, with this peer as the first voter. */
-'cluster.init': { params: InitClusterParams, result: Membership }
-/** Creates a single-use join token. */
-'cluster.token': { params: CreateTokenParams, result: CreatedToken }
-/** Verifies a cluster against the fingerprint in a token, and joins it. */
-'cluster.join': { params: JoinClusterParams, result: Membership }
-/** Makes this peer forget the cluster that has removed it. */
-'cluster.leave': { params: Empty, result: Empty }
-/**
- * Makes this peer the only voter of the cluster's next incarnation; the data process then exits
- * to be restarted. Refused while a majority of the voters is reachable.
- */
-'cluster.recover': { params: RecoverClusterParams, result: RecoveredCluster }
-/** Restores a cluster from the state backups on its disks. */
-'cluster.recover_from_disks': { params: RestoreClusterParams, result: RestoredCluster }
-/** Returns the cluster state as this peer has applied it. */
-'state.get': { params: GetStateParams, result: StateReply }
-/** Proposes a command, and replies after this peer has applied it. */
-'propose': { params: ProposeParams, result: Proposed }
-/** Reports what a block device or file contains, without changing it. */
-'disk.probe': { params: ProbeDiskParams, result: DiskProbe }
-/** Formats, registers and opens a disk. Sends `task` events while it writes a file. */
-'disk.add': { params: AddDiskParams, result: AddedDisk }
-/** Lists the disks of this peer. */
-'disk.list': { params: Empty, result: Array<LocalDisk> }
-/** Starts a scrub of everything on one disk of this peer. */
-'disk.check': { params: DiskParams, result: StartedScrub }
-/** Closes a store and erases its superblock. */
-'disk.remove': { params: DiskParams, result: Empty }
-/** Attaches a volume as a block device, and replies when the device serves I/O. */
-'volume.attach': { params: AttachParams, result: AttachedDevice }
-/** Removes a volume's block device and ends its attachment. */
-'volume.detach': { params: DetachParams, result: Empty }
-/**
- * Benchmarks a volume with requests that are generated in its head on this peer. The benchmark
- * stops when the connection closes.
- */
-'volume.bench': { params: BenchParams, result: BenchResult }
-/** Requests a scrub of every replica of a volume. */
-'volume.scrub': { params: VolumeParams, result: StartedScrub }
-/** Returns the space that a volume uses on the disks of all peers that reply within a second. */
-'volume.usage': { params: VolumeParams, result: VolumeUsage }
-/**
- * Returns the index size of each store and the space of a volume's layers, from all peers that
- * reply within a second.
- */
-'store.usage': { params: StoreUsageParams, result: StoreUsages }
-/** Exports a volume on this peer's NBD socket. */
-'export.create': { params: CreateExportParams, result: CreatedExport }
-/** Deletes an export. The last export of a volume without a device also ends its attachment. */
-'export.delete': { params: DeleteExportParams, result: Empty }
-/** Lists the devices and exports of this peer. A volume that is both appears twice. */
-'device.list': { params: Empty, result: Array<ServedDevice> }
-/** Returns the status of this peer's stores, heads and joining members. */
-'status.get': { params: GetStatusParams, result: DataStatus }
-/** Returns the metrics of the data process. */
-'metrics.get': { params: Empty, result: Metrics }
-/** Lists the slowest recent operations, slowest first. */
-'slow.list': { params: ListSlowParams, result: Array<SlowOperation> }
-/**
- * Drains I/O, releases heads, leaves the PGs and hands over leadership. The data process exits
- * with code 0 after the reply.
- */
-'shutdown': { params: ShutdownParams, result: Empty }
+  /**
+   * Negotiates the protocol version. It is the first request on a connection, and the heartbeat
+   * of an idle control process.
+   */
+  hello: { params: HelloParams; result: Hello }
+  /** Creates a cluster and its authority key, with this peer as the first voter. */
+  'cluster.init': { params: InitClusterParams; result: Membership }
+  /** Creates a single-use join token. */
+  'cluster.token': { params: CreateTokenParams; result: CreatedToken }
+  /** Verifies a cluster against the fingerprint in a token, and joins it. */
+  'cluster.join': { params: JoinClusterParams; result: Membership }
+  /** Makes this peer forget the cluster that has removed it. */
+  'cluster.leave': { params: Empty; result: Empty }
+  /**
+   * Makes this peer the only voter of the cluster's next incarnation; the data process then exits
+   * to be restarted. Refused while a majority of the voters is reachable.
+   */
+  'cluster.recover': { params: RecoverClusterParams; result: RecoveredCluster }
+  /** Restores a cluster from the state backups on its disks. */
+  'cluster.recover_from_disks': { params: RestoreClusterParams; result: RestoredCluster }
+  /** Returns the cluster state as this peer has applied it. */
+  'state.get': { params: GetStateParams; result: StateReply }
+  /** Proposes a command, and replies after this peer has applied it. */
+  propose: { params: ProposeParams; result: Proposed }
+  /** Reports what a block device or file contains, without changing it. */
+  'disk.probe': { params: ProbeDiskParams; result: DiskProbe }
+  /** Formats, registers and opens a disk. Sends `task` events while it writes a file. */
+  'disk.add': { params: AddDiskParams; result: AddedDisk }
+  /** Lists the disks of this peer. */
+  'disk.list': { params: Empty; result: Array<LocalDisk> }
+  /** Starts a scrub of everything on one disk of this peer. */
+  'disk.check': { params: DiskParams; result: StartedScrub }
+  /** Grows a running store into its enlarged disk. Sends `task` events while it extends a file. */
+  'disk.resize': { params: ResizeDiskParams; result: ResizedDisk }
+  /** Closes a store and erases its superblock. */
+  'disk.remove': { params: DiskParams; result: Empty }
+  /** Attaches a volume as a block device, and replies when the device serves I/O. */
+  'volume.attach': { params: AttachParams; result: AttachedDevice }
+  /** Removes a volume's block device and ends its attachment. */
+  'volume.detach': { params: DetachParams; result: Empty }
+  /**
+   * Benchmarks a volume with requests that are generated in its head on this peer. The benchmark
+   * stops when the connection closes.
+   */
+  'volume.bench': { params: BenchParams; result: BenchResult }
+  /** Requests a scrub of every replica of a volume. */
+  'volume.scrub': { params: VolumeParams; result: StartedScrub }
+  /** Returns the space that a volume uses on the disks of all peers that reply within a second. */
+  'volume.usage': { params: VolumeParams; result: VolumeUsage }
+  /**
+   * Returns the index size of each store and the space of a volume's layers, from all peers that
+   * reply within a second.
+   */
+  'store.usage': { params: StoreUsageParams; result: StoreUsages }
+  /** Exports a volume on this peer's NBD socket. */
+  'export.create': { params: CreateExportParams; result: CreatedExport }
+  /** Deletes an export. The last export of a volume without a device also ends its attachment. */
+  'export.delete': { params: DeleteExportParams; result: Empty }
+  /** Lists the devices and exports of this peer. A volume that is both appears twice. */
+  'device.list': { params: Empty; result: Array<ServedDevice> }
+  /** Returns the status of this peer's stores, heads and joining members. */
+  'status.get': { params: GetStatusParams; result: DataStatus }
+  /** Exchanges frames of data size with the other peers, and lists the paths that drop them. */
+  'net.check_mtu': { params: Empty; result: Array<NarrowPath> }
+  /** Returns the metrics of the data process. */
+  'metrics.get': { params: Empty; result: Metrics }
+  /** Lists the slowest recent operations, slowest first. */
+  'slow.list': { params: ListSlowParams; result: Array<SlowOperation> }
+  /**
+   * Drains I/O, releases heads, leaves the PGs and hands over leadership. The data process exits
+   * with code 0 after the reply.
+   */
+  shutdown: { params: ShutdownParams; result: Empty }
 }
 
 /** The status of the data process. */
-export type DataStatus = { 
-/** The disks of this peer. */
-stores: Array<LocalDisk>, 
-/** The heads on this peer, each described as an export. */
-heads: Array<ServedDevice>, 
-/** The lease sessions of all peers. Only the leader has them. */
-sessions: Array<PeerSession> | null, 
-/** The joining members on this peer and, if requested, the resyncs on other peers. */
-joins: Array<JoinProgress>, 
-/** The memory budget of the stores. */
-budget: MemoryBudget, };
+export type DataStatus = {
+  /** The disks of this peer. */
+  stores: Array<LocalDisk>
+  /** The heads on this peer, each described as an export. */
+  heads: Array<ServedDevice>
+  /** The lease sessions of all peers. Only the leader has them. */
+  sessions: Array<PeerSession> | null
+  /** The joining members on this peer and, if requested, the resyncs on other peers. */
+  joins: Array<JoinProgress>
+  /** The memory budget of the stores. */
+  budget: MemoryBudget
+}
 
 /** The parameters of `export.delete`. */
-export type DeleteExportParams = { 
-/** The export to delete. */
-export_id: number, 
-/** Whether to delete it even while NBD clients are connected. */
-force: boolean, };
+export type DeleteExportParams = {
+  /** The export to delete. */
+  export_id: number
+  /** Whether to delete it even while NBD clients are connected. */
+  force: boolean
+}
 
 /** The parameters of `volume.detach`. */
-export type DetachParams = { 
-/** The name of the volume, or the path of its device. */
-volume: string, 
-/** Whether to remove the device even while it is open. */
-force: boolean, };
+export type DetachParams = {
+  /** The name of the volume, or the path of its device. */
+  volume: string
+  /** Whether to remove the device even while it is open. */
+  force: boolean
+}
 
 /** The content that a probe recognized. The IDs are present only for a Shoal store. */
-export type DiskContent = { 
-/** What the disk holds, such as the name of a file system. */
-type: string, 
-/** The cluster of the store. */
-cluster_id?: string, 
-/** The disk ID in the superblock. */
-disk_id?: DiskId, 
-/** The UUID in the superblock. */
-store_uuid?: string, };
+export type DiskContent = {
+  /** What the disk holds, such as the name of a file system. */
+  type: string
+  /** The cluster of the store. */
+  cluster_id?: string
+  /** The disk ID in the superblock. */
+  disk_id?: DiskId
+  /** The UUID in the superblock. */
+  store_uuid?: string
+}
 
 /** What backs a disk. */
-export type DiskKind = "raw" | "file";
+export type DiskKind = 'raw' | 'file'
 
 /** The parameters of the methods that take only a disk. */
-export type DiskParams = { 
-/** A disk of this peer. */
-disk_id: DiskId, };
+export type DiskParams = {
+  /** A disk of this peer. */
+  disk_id: DiskId
+}
 
 /** What a block device or file contains. */
-export type DiskProbe = { 
-/** The size in bytes. */
-size: number, 
-/** Whether it is a block device or a file. */
-kind: DiskKind, 
-/** The content, unless the disk is empty. */
-found: DiskContent | null, 
-/** Why `disk.add` would refuse the disk without `wipe`. */
-refusal: string | null, };
+export type DiskProbe = {
+  /** The size in bytes. */
+  size: number
+  /** Whether it is a block device or a file. */
+  kind: DiskKind
+  /** The content, unless the disk is empty. */
+  found: DiskContent | null
+  /** Why `disk.add` would refuse the disk without `wipe`. */
+  refusal: string | null
+}
 
 /** A command, and the state to apply it to. */
-export type DryRun = { 
-/** The state before the command. */
-state: StateView, 
-/** The command to apply. */
-command: Command, };
+export type DryRun = {
+  /** The state before the command. */
+  state: StateView
+  /** The command to apply. */
+  command: Command
+}
 
 /** The result of a dry run. */
-export type DryRunResult = { 
-/** The state after the command. */
-state: StateView, 
-/** Whether the command was applied or rejected. */
-outcome: Outcome, };
+export type DryRunResult = {
+  /** The state after the command. */
+  state: StateView
+  /** Whether the command was applied or rejected. */
+  outcome: Outcome
+}
 
 /** The parameters, result or event payload that has no fields: `{}`. */
-export type Empty = Record<symbol, never>;
+export type Empty = Record<symbol, never>
 
 /** The details of a failed request. */
-export type ErrorData = { 
-/** What the operator should do next, usually a command. */
-next: string, } | { 
-/** What the disk contains. */
-found: string, } | RejectionReason;
+export type ErrorData =
+  | {
+      /** What the operator should do next, usually a command. */
+      next: string
+    }
+  | {
+      /** What the disk contains. */
+      found: string
+    }
+  | RejectionReason
 
 /** The parameters of `state.get`. */
-export type GetStateParams = { 
-/** The `tag` of the state that the client already has. */
-known?: string, };
+export type GetStateParams = {
+  /** The `tag` of the state that the client already has. */
+  known?: string
+}
 
 /** The parameters of `status.get`. */
-export type GetStatusParams = { 
-/** Whether to include the resyncs on other peers. Querying them takes up to a second. */
-elsewhere?: boolean, };
+export type GetStatusParams = {
+  /** Whether to include the resyncs on other peers. Querying them takes up to a second. */
+  elsewhere?: boolean
+}
 
 /** The identity of the data process. */
-export type Hello = { 
-/** The protocol version of this connection. */
-protocol: number, 
-/** The version of the program. */
-version: string, 
-/** The process ID. */
-pid: number, 
-/** The start time of the process, in milliseconds since the Unix epoch. */
-started_at_ms: number, 
-/** The ID of this peer, if it is in a cluster. */
-peer_id: PeerId | null, 
-/** The ID of the cluster, if this peer is in one. */
-cluster_id: string | null, };
+export type Hello = {
+  /** The protocol version of this connection. */
+  protocol: number
+  /** The version of the program. */
+  version: string
+  /** The process ID. */
+  pid: number
+  /** The start time of the process, in milliseconds since the Unix epoch. */
+  started_at_ms: number
+  /** The ID of this peer, if it is in a cluster. */
+  peer_id: PeerId | null
+  /** The ID of the cluster, if this peer is in one. */
+  cluster_id: string | null
+}
 
 /** The parameters of `hello`. */
-export type HelloParams = { 
-/** The lowest protocol version that the client speaks. */
-protocol_min: number, 
-/** The highest protocol version that the client speaks. */
-protocol_max: number, 
-/** The name of the client, for debugging. */
-client: string, };
+export type HelloParams = {
+  /** The lowest protocol version that the client speaks. */
+  protocol_min: number
+  /** The highest protocol version that the client speaks. */
+  protocol_max: number
+  /** The name of the client, for debugging. */
+  client: string
+}
 
 /** The parameters of `cluster.init`. */
-export type InitClusterParams = { 
-/** The name of the new cluster. */
-name: string, 
-/** The name of this peer. */
-peer_name: string, 
-/** The addresses at which other peers reach this one. */
-addresses: Array<Address>, 
-/** The rack and zone of this peer. */
-domains: Domains, };
+export type InitClusterParams = {
+  /** The name of the new cluster. */
+  name: string
+  /** The name of this peer. */
+  peer_name: string
+  /** The addresses at which other peers reach this one. */
+  addresses: Array<Address>
+  /** The rack and zone of this peer. */
+  domains: Domains
+}
 
 /** The parameters of `cluster.join`. */
-export type JoinClusterParams = { 
-/** A token from `cluster.token`. */
-token: string, 
-/** Whether this peer joins as a diskless voter. */
-witness: boolean, 
-/** The name of this peer. */
-peer_name: string, 
-/** The addresses at which other peers reach this one. */
-addresses: Array<Address>, 
-/** The rack and zone of this peer. */
-domains: Domains, };
+export type JoinClusterParams = {
+  /** A token from `cluster.token`. */
+  token: string
+  /** Whether this peer joins as a diskless voter. */
+  witness: boolean
+  /** The name of this peer. */
+  peer_name: string
+  /** The addresses at which other peers reach this one. */
+  addresses: Array<Address>
+  /** The rack and zone of this peer. */
+  domains: Domains
+}
 
 /** The progress of a resync, rebuild or rebalance into one member of a PG. */
-export type JoinProgress = { 
-/** The policy of the PG. */
-policy: PolicyId, 
-/** The index of the PG. */
-index: number, 
-/** The joining member. */
-disk: DiskId, 
-/** The in-sync member that it copies from. */
-source: DiskId, 
-/** The PG epoch at which the join began. */
-join_at: PgEpoch, 
-/** The current step. */
-phase: JoinStage, 
-/** The bytes copied so far. */
-done: number, 
-/** The bytes that are known to need copying. */
-total: number, 
-/** Whether the source is still listing blocks, so that `total` may grow. */
-lists_more: boolean, 
-/** The time since the data process learned of the join, in milliseconds. */
-running_ms: number, };
+export type JoinProgress = {
+  /** The policy of the PG. */
+  policy: PolicyId
+  /** The index of the PG. */
+  index: number
+  /** The joining member. */
+  disk: DiskId
+  /** The in-sync member that it copies from. */
+  source: DiskId
+  /** The PG epoch at which the join began. */
+  join_at: PgEpoch
+  /** The current step. */
+  phase: JoinStage
+  /** The bytes copied so far. */
+  done: number
+  /** The bytes that are known to need copying. */
+  total: number
+  /** Whether the source is still listing blocks, so that `total` may grow. */
+  lists_more: boolean
+  /** The time since the data process learned of the join, in milliseconds. */
+  running_ms: number
+}
 
 /** The step that a join has reached (docs/internals/protocol.md, rules 20 to 23). */
-export type JoinStage = "opening" | "listing" | "cleaning" | "copying" | "done";
+export type JoinStage = 'opening' | 'listing' | 'cleaning' | 'copying' | 'done'
 
 /** The parameters of `slow.list`. */
-export type ListSlowParams = { 
-/** The maximum number of operations to return. */
-limit: number, };
+export type ListSlowParams = {
+  /** The maximum number of operations to return. */
+  limit: number
+}
 
 /** A disk of this peer and the status of its store. */
-export type LocalDisk = { 
-/** The ID of the disk. */
-disk_id: DiskId, 
-/** The path of the block device or file. */
-path: string, 
-/** Whether the store serves I/O. */
-state: StoreStatus, 
-/** Why the store failed to open. */
-reason: string | null, 
-/** The store's counters. The JSON is `{}` if its thread did not report in time. */
-stats: Partial<StoreStats>, 
-/** The scrub that is running. */
-scrub: ScrubProgress | null, 
-/** The IDs of the requested disk checks whose results the cluster has not recorded yet. */
-checks: Array<number>, 
-/** What the store read when it was opened. */
-recovery: StartupStats | null, };
+export type LocalDisk = {
+  /** The ID of the disk. */
+  disk_id: DiskId
+  /** The path of the block device or file. */
+  path: string
+  /** Whether the store serves I/O. */
+  state: StoreStatus
+  /** Why the store failed to open. */
+  reason: string | null
+  /** The size in bytes to which `disk.resize` would grow the store, if its disk was enlarged. */
+  enlarged_size?: number
+  /** The store's counters. The JSON is `{}` if its thread did not report in time. */
+  stats: Partial<StoreStats>
+  /** The scrub that is running. */
+  scrub: ScrubProgress | null
+  /** The IDs of the requested disk checks whose results the cluster has not recorded yet. */
+  checks: Array<number>
+  /** What the store read when it was opened. */
+  recovery: StartupStats | null
+}
 
 /** The place of this peer in the cluster that it created or joined. */
-export type Membership = { 
-/** The ID of the cluster. */
-cluster_id: string, 
-/** The ID that the cluster assigned to this peer. */
-peer_id: PeerId, };
+export type Membership = {
+  /** The ID of the cluster. */
+  cluster_id: string
+  /** The ID that the cluster assigned to this peer. */
+  peer_id: PeerId
+}
 
 /** The memory of all stores of a peer. */
-export type MemoryBudget = { 
-/** The budget that is in effect. */
-bytes: number, 
-/** The budget that the size of the disks calls for. */
-wanted_bytes: number, };
+export type MemoryBudget = {
+  /** The budget that is in effect. */
+  bytes: number
+  /** The budget that the size of the disks calls for. */
+  wanted_bytes: number
+}
 
 /** The metrics of the data process. */
-export type Metrics = { 
-/** The metrics in the Prometheus text format. */
-text: string, };
+export type Metrics = {
+  /** The metrics in the Prometheus text format. */
+  text: string
+}
+
+/** A network path that drops the packets that TCP sends on it, but passes smaller ones. */
+export type NarrowPath = {
+  /** The peer at the other end. */
+  peer: PeerId
+  /** A packet size that passes, in bytes. */
+  mtu: number
+}
 
 /** A message for the operator. Programs must not parse `message` or `subject`. */
-export type OperatorEvent = { 
-/** How urgent the event is. */
-severity: Severity, 
-/** The stable identifier of this kind of event, such as `store_fenced`. */
-code: string, 
-/** The description. */
-message: string, 
-/** The object concerned, such as `disk:3`. */
-subject: string, };
+export type OperatorEvent = {
+  /** How urgent the event is. */
+  severity: Severity
+  /** The stable identifier of this kind of event, such as `store_fenced`. */
+  code: string
+  /** The description. */
+  message: string
+  /** The object concerned, such as `disk:3`. */
+  subject: string
+}
 
 /** The lease session of a peer, as the leader sees it. */
-export type PeerSession = { 
-/** The ID of the peer. */
-peer: PeerId, 
-/** Whether the lease is valid. */
-state: SessionState, 
-/** The remaining time of the lease, in milliseconds. */
-left_ms: number, };
+export type PeerSession = {
+  /** The ID of the peer. */
+  peer: PeerId
+  /** Whether the lease is valid. */
+  state: SessionState
+  /** The remaining time of the lease, in milliseconds. */
+  left_ms: number
+}
 
 /** The parameters of `disk.probe`. */
-export type ProbeDiskParams = { 
-/** The path of a block device or file. */
-path: string, };
+export type ProbeDiskParams = {
+  /** The path of a block device or file. */
+  path: string
+}
 
 /** The parameters of `propose`. */
-export type ProposeParams = { 
-/** The command to commit. */
-command: Command, 
-/** A random ID. A retry with the same ID is applied only once. */
-proposal_id: string, };
+export type ProposeParams = {
+  /** The command to commit. */
+  command: Command
+  /** A random ID. A retry with the same ID is applied only once. */
+  proposal_id: string
+}
 
 /** The result of `propose`. */
-export type Proposed = { 
-/** Whether the state machine applied or rejected the command. */
-outcome: Outcome, 
-/** The log index at which this peer has applied the command. */
-index: number, };
+export type Proposed = {
+  /** Whether the state machine applied or rejected the command. */
+  outcome: Outcome
+  /** The log index at which this peer has applied the command. */
+  index: number
+}
 
 /** The parameters of `cluster.recover`. */
-export type RecoverClusterParams = { 
-/** The name of the cluster, which guards against recovering the wrong one. */
-name: string, };
+export type RecoverClusterParams = {
+  /** The name of the cluster, which guards against recovering the wrong one. */
+  name: string
+}
 
 /** The result of `cluster.recover`. */
-export type RecoveredCluster = { 
-/** The new incarnation of the cluster. */
-incarnation: number, };
+export type RecoveredCluster = {
+  /** The new incarnation of the cluster. */
+  incarnation: number
+}
 
 /** The reason why a command was rejected. A rejected command changes nothing. */
-export type RejectionReason = { "code": "not_found", 
-/** The kind of object. */
-what: RejectionSubject, 
-/** The requested ID; 0 for a token. */
-id: number, } | { "code": "exists", 
-/** The kind of object. */
-what: RejectionSubject, 
-/** The object that has it; 0 for a token. */
-id: number, } | { "code": "stale", 
-/** The kind of object. */
-what: RejectionSubject, 
-/** The value in the command. */
-expected: number, 
-/** The value in the state. */
-current: number, } | { "code": "in_use", 
-/** The kind of the object to remove. */
-what: RejectionSubject, 
-/** The ID of the object to remove. */
-id: number, 
-/** The kind of the dependent object. */
-by: RejectionSubject, 
-/** The ID of the dependent object. */
-by_id: number, } | { "code": "invalid", 
-/** The kind of object. */
-what: RejectionSubject, 
-/** The rule that was violated. */
-fault: Fault, } | { "code": "limit", 
-/** The kind of object. */
-what: RejectionSubject, 
-/** The maximum number. */
-max: number, } | { "code": "attached", 
-/** The requested volume. */
-volume: VolumeId, 
-/** The peer that has it attached. */
-peer: PeerId, 
-/** The generation of that attachment. */
-generation: number, } | { "code": "not_attached", 
-/** The requested volume. */
-volume: VolumeId, 
-/** The current generation. */
-generation: number, } | { "code": "head_held", 
-/** The requested volume. */
-volume: VolumeId, 
-/** The current owner. */
-peer: PeerId, 
-/** The current head epoch. */
-head_epoch: HeadEpoch, } | { "code": "token_used", 
-/** The peer that it admitted. */
-peer: PeerId, } | { "code": "token_expired", 
-/** The expiry, in ms of cluster time. */
-expires_ms: number, } | { "code": "level", 
-/** The level that the command requires. */
-needed: number, 
-/** The current level. */
-level: number, } | { "code": "placement", 
-/** The first invalid PG. */
-pg: PgId, 
-/** The rule that was violated. */
-fault: Fault, } | { "code": "served", 
-/** The requested PG. */
-pg: PgId, 
-/** The disk with the in-sync replica. */
-disk: DiskId, 
-/** The peer that owns the disk. */
-peer: PeerId, } | { "code": "hearing", 
-/** The number of disks that have not reported. */
-disks: number, } | { "code": "behind", 
-/** The requested level. */
-level: number, 
-/** The peers that block the upgrade. */
-peers: Array<PeerId>, } | { "code": "locked", 
-/** The locked snapshot. */
-snapshot: SnapshotId, 
-/** When the lock ends, in ms of cluster time. */
-until_ms: number, };
+export type RejectionReason =
+  | {
+      code: 'not_found'
+      /** The kind of object. */
+      what: RejectionSubject
+      /** The requested ID; 0 for a token. */
+      id: number
+    }
+  | {
+      code: 'exists'
+      /** The kind of object. */
+      what: RejectionSubject
+      /** The object that has it; 0 for a token. */
+      id: number
+    }
+  | {
+      code: 'stale'
+      /** The kind of object. */
+      what: RejectionSubject
+      /** The value in the command. */
+      expected: number
+      /** The value in the state. */
+      current: number
+    }
+  | {
+      code: 'in_use'
+      /** The kind of the object to remove. */
+      what: RejectionSubject
+      /** The ID of the object to remove. */
+      id: number
+      /** The kind of the dependent object. */
+      by: RejectionSubject
+      /** The ID of the dependent object. */
+      by_id: number
+    }
+  | {
+      code: 'invalid'
+      /** The kind of object. */
+      what: RejectionSubject
+      /** The rule that was violated. */
+      fault: Fault
+    }
+  | {
+      code: 'limit'
+      /** The kind of object. */
+      what: RejectionSubject
+      /** The maximum number. */
+      max: number
+    }
+  | {
+      code: 'attached'
+      /** The requested volume. */
+      volume: VolumeId
+      /** The peer that has it attached. */
+      peer: PeerId
+      /** The generation of that attachment. */
+      generation: number
+    }
+  | {
+      code: 'not_attached'
+      /** The requested volume. */
+      volume: VolumeId
+      /** The current generation. */
+      generation: number
+    }
+  | {
+      code: 'head_held'
+      /** The requested volume. */
+      volume: VolumeId
+      /** The current owner. */
+      peer: PeerId
+      /** The current head epoch. */
+      head_epoch: HeadEpoch
+    }
+  | {
+      code: 'token_used'
+      /** The peer that it admitted. */
+      peer: PeerId
+    }
+  | {
+      code: 'token_expired'
+      /** The expiry, in ms of cluster time. */
+      expires_ms: number
+    }
+  | {
+      code: 'level'
+      /** The level that the command requires. */
+      needed: number
+      /** The current level. */
+      level: number
+    }
+  | {
+      code: 'placement'
+      /** The first invalid PG. */
+      pg: PgId
+      /** The rule that was violated. */
+      fault: Fault
+    }
+  | {
+      code: 'served'
+      /** The requested PG. */
+      pg: PgId
+      /** The disk with the in-sync replica. */
+      disk: DiskId
+      /** The peer that owns the disk. */
+      peer: PeerId
+    }
+  | {
+      code: 'hearing'
+      /** The number of disks that have not reported. */
+      disks: number
+    }
+  | {
+      code: 'behind'
+      /** The requested level. */
+      level: number
+      /** The peers that block the upgrade. */
+      peers: Array<PeerId>
+    }
+  | {
+      code: 'locked'
+      /** The locked snapshot. */
+      snapshot: SnapshotId
+      /** When the lock ends, in ms of cluster time. */
+      until_ms: number
+    }
+
+/** The parameters of `disk.resize`. */
+export type ResizeDiskParams = {
+  /** A disk of this peer. */
+  disk_id: DiskId
+  /** For a file only: the size in bytes to extend it to first. */
+  size: number | null
+}
+
+/** The result of `disk.resize`. Both sizes are equal if there was no space to grow into. */
+export type ResizedDisk = {
+  /** The previous size of the store in bytes. */
+  previous_size: number
+  /** Its size now. */
+  size: number
+}
 
 /** The parameters of `cluster.recover_from_disks`. */
-export type RestoreClusterParams = { 
-/** The paths of the disks to read. */
-disks: Array<string>, 
-/** The name of the cluster, as a confirmation. A dry run does not need it. */
-name: string | null, 
-/** Whether to report what the disks hold without restoring the cluster. */
-dry_run: boolean, 
-/** The name of this peer. */
-peer_name: string, 
-/** The addresses at which other peers reach this one. */
-addresses: Array<Address>, 
-/** The rack and zone of this peer. */
-domains: Domains, };
+export type RestoreClusterParams = {
+  /** The paths of the disks to read. */
+  disks: Array<string>
+  /** The name of the cluster, as a confirmation. A dry run does not need it. */
+  name: string | null
+  /** Whether to report what the disks hold without restoring the cluster. */
+  dry_run: boolean
+  /** The name of this peer. */
+  peer_name: string
+  /** The addresses at which other peers reach this one. */
+  addresses: Array<Address>
+  /** The rack and zone of this peer. */
+  domains: Domains
+}
 
 /** The newest state backup that `cluster.recover_from_disks` found, and the disks that it read. */
-export type RestoredCluster = { 
-/** The name of the cluster. */
-name: string, 
-/** The ID of the cluster. */
-cluster_id: string, 
-/** The incarnation of the backup in a dry run, otherwise the new incarnation. */
-incarnation: number, 
-/** The map epoch of the backup. */
-map_epoch: MapEpoch, 
-/** The log index of the backup. */
-index: number, 
-/** The cluster time of the backup, in milliseconds since the Unix epoch. */
-time_ms: number, 
-/** The number of active volumes. */
-volumes: number, 
-/** Every disk that the backup lists. */
-disks: Array<RestoredDisk>, 
-/** The paths of the disks that do not hold the newest backup. */
-older: Array<string>, 
-/** The paths of the disks whose stores the backup does not list. */
-unknown: Array<string>, 
-/** The disks that could not be read, each with the reason. */
-unreadable: Array<string>, 
-/** The new ID of this peer. Absent in a dry run. */
-peer_id?: PeerId, };
+export type RestoredCluster = {
+  /** The name of the cluster. */
+  name: string
+  /** The ID of the cluster. */
+  cluster_id: string
+  /** The incarnation of the backup in a dry run, otherwise the new incarnation. */
+  incarnation: number
+  /** The map epoch of the backup. */
+  map_epoch: MapEpoch
+  /** The log index of the backup. */
+  index: number
+  /** The cluster time of the backup, in milliseconds since the Unix epoch. */
+  time_ms: number
+  /** The number of active volumes. */
+  volumes: number
+  /** Every disk that the backup lists. */
+  disks: Array<RestoredDisk>
+  /** The paths of the disks that do not hold the newest backup. */
+  older: Array<string>
+  /** The paths of the disks whose stores the backup does not list. */
+  unknown: Array<string>
+  /** The disks that could not be read, each with the reason. */
+  unreadable: Array<string>
+  /** The new ID of this peer. Absent in a dry run. */
+  peer_id?: PeerId
+}
 
 /** A disk that a state backup lists. */
-export type RestoredDisk = { 
-/** The ID of the disk. */
-disk: DiskId, 
-/** The name of the peer that owned it. */
-peer: string, 
-/** Its path on that peer. */
-was_at: string, 
-/** Its path on this peer, if it is among the disks that were read. */
-found_at: string | null, };
+export type RestoredDisk = {
+  /** The ID of the disk. */
+  disk: DiskId
+  /** The name of the peer that owned it. */
+  peer: string
+  /** Its path on that peer. */
+  was_at: string
+  /** Its path on this peer, if it is among the disks that were read. */
+  found_at: string | null
+}
 
 /** The progress of a scrub on one disk. */
-export type ScrubProgress = { 
-/** The ID of the scrub; 0 for a background scrub. */
-order: number, 
-/** The bytes read so far. */
-done: number, 
-/** The bytes to read in total. */
-total: number, 
-/** The number of corrupt blocks found so far. */
-bad_blocks: number, 
-/** The estimated remaining time, in seconds. */
-eta_s: number | null, };
+export type ScrubProgress = {
+  /** The ID of the scrub; 0 for a background scrub. */
+  order: number
+  /** The bytes read so far. */
+  done: number
+  /** The bytes to read in total. */
+  total: number
+  /** The number of corrupt blocks found so far. */
+  bad_blocks: number
+  /** The estimated remaining time, in seconds. */
+  eta_s: number | null
+}
 
 /** The state of a head or a device. `device` and `gone` occur only in `head.changed` events. */
-export type ServeState = "active" | "collecting" | "waiting" | "closing" | "fenced" | "starting" | "recovering" | "failed" | "detaching" | "device" | "gone";
+export type ServeState =
+  | 'active'
+  | 'collecting'
+  | 'waiting'
+  | 'closing'
+  | 'fenced'
+  | 'starting'
+  | 'recovering'
+  | 'failed'
+  | 'detaching'
+  | 'device'
+  | 'gone'
 
 /** A device or an export of this peer. */
-export type ServedDevice = { 
-/** The ID of the volume. */
-volume_id: VolumeId, 
-/** The name of the volume. */
-volume: string, 
-/** The path of the device, once it exists, or of the NBD socket. */
-path: string | null, 
-/** The kernel driver, or `export`. */
-kind: Via, 
-/** Whether NBD clients can connect to the volume. */
-exported: boolean, 
-/** Whether the volume is served. */
-state: ServeState, 
-/** Why it is not served. */
-reason: string | null, 
-/** The epoch of the head, if one runs and reported in time. */
-head_epoch: HeadEpoch | null, 
-/** The attachment generation. */
-generation: number, 
-/** The number of NBD connections. */
-clients: number, 
-/** Whether the device rejects writes. Absent for an export. */
-read_only?: boolean, 
-/** The number of PGs that the head has used. */
-pgs?: number | null, 
-/** The number of these PGs that accept writes. */
-pgs_active?: number | null, 
-/** The number of these PGs that have fewer than `min_in_sync` replicas in sync. */
-pgs_below_min?: number | null, 
-/** The number of client operations that wait for a reply. */
-ops_in_flight?: number | null, };
+export type ServedDevice = {
+  /** The ID of the volume. */
+  volume_id: VolumeId
+  /** The name of the volume. */
+  volume: string
+  /** The path of the device, once it exists, or of the NBD socket. */
+  path: string | null
+  /** The kernel driver, or `export`. */
+  kind: Via
+  /** Whether NBD clients can connect to the volume. */
+  exported: boolean
+  /** Whether the volume is served. */
+  state: ServeState
+  /** Why it is not served. */
+  reason: string | null
+  /** The epoch of the head, if one runs and reported in time. */
+  head_epoch: HeadEpoch | null
+  /** The attachment generation. */
+  generation: number
+  /** The number of NBD connections. */
+  clients: number
+  /** Whether the device rejects writes. Absent for an export. */
+  read_only?: boolean
+  /** The capacity of the device. Absent for an export, and until the device is up. */
+  size_bytes?: number
+  /** Why the device has not grown with its volume. */
+  resize_error?: string
+  /** The number of PGs that the head has used. */
+  pgs?: number | null
+  /** The number of these PGs that accept writes. */
+  pgs_active?: number | null
+  /** The number of these PGs that have fewer than `min_in_sync` replicas in sync. */
+  pgs_below_min?: number | null
+  /** The number of client operations that wait for a reply. */
+  ops_in_flight?: number | null
+}
 
 /** The state of a peer's session, as the leader sees it. */
-export type SessionState = "live" | "unheard" | "lapsed" | "gone";
+export type SessionState = 'live' | 'unheard' | 'lapsed' | 'gone'
 
 /** The parameters of `shutdown`. */
-export type ShutdownParams = { 
-/** The time allowed for the shutdown, in milliseconds from now. */
-deadline_ms: number, };
+export type ShutdownParams = {
+  /** The time allowed for the shutdown, in milliseconds from now. */
+  deadline_ms: number
+}
 
 /** A slow client operation, with the time that each stage took. Durations are in microseconds. */
-export type SlowOperation = { 
-/** The name of the volume. */
-volume: string, 
-/** The kind of operation, such as `read` or `write`. */
-op: string, 
-/** The offset in the volume, in bytes. */
-offset: number, 
-/** The length in bytes. */
-length: number, 
-/** The completion time, in milliseconds since the Unix epoch. */
-at_ms: number, 
-/** The total latency. */
-total_us: number, 
-/** The wait for overlapping writes, PG views or space, until the last sub-request was sent. */
-queued_us: number, 
-/** The time from then to the first reply. */
-first_ack_us: number, 
-/** The time from the first reply to the last. */
-last_ack_us: number, 
-/** The disk that replied last. */
-last_disk: number, 
-/** The PG for which that disk replied. */
-last_pg: string, 
-/**
- * The disk that the head waited for longest, even if it never replied. Unset if no wait
- * reached a millisecond.
- */
-waited_disk: number | null, 
-/** The length of that wait. */
-waited_us: number, 
-/** The number of times that a sub-request was sent again. */
-resends: number, };
+export type SlowOperation = {
+  /** The name of the volume. */
+  volume: string
+  /** The kind of operation, such as `read` or `write`. */
+  op: string
+  /** The offset in the volume, in bytes. */
+  offset: number
+  /** The length in bytes. */
+  length: number
+  /** The completion time, in milliseconds since the Unix epoch. */
+  at_ms: number
+  /** The total latency. */
+  total_us: number
+  /** The wait for overlapping writes, PG views or space, until the last sub-request was sent. */
+  queued_us: number
+  /** The time from then to the first reply. */
+  first_ack_us: number
+  /** The time from the first reply to the last. */
+  last_ack_us: number
+  /** The disk that replied last. */
+  last_disk: number
+  /** The PG for which that disk replied. */
+  last_pg: string
+  /**
+   * The disk that the head waited for longest, even if it never replied. Unset if no wait
+   * reached a millisecond.
+   */
+  waited_disk: number | null
+  /** The length of that wait. */
+  waited_us: number
+  /** The number of times that a sub-request was sent again. */
+  resends: number
+}
 
 /** A scrub or disk check that was requested. */
-export type StartedScrub = { 
-/** The ID under which the cluster state records the results. */
-scrub: number, };
+export type StartedScrub = {
+  /** The ID under which the cluster state records the results. */
+  scrub: number
+}
 
 /** What a store read and replayed when it was opened. */
-export type StartupStats = { 
-/** The size of the checkpoint root. */
-root_bytes: number, 
-/** The size of the index pages. */
-index_bytes: number, 
-/** The bytes read from the metadata log. */
-meta_log_bytes: number, 
-/** The bytes read from the data log. */
-data_log_bytes: number, 
-/** The number of index entries. */
-index_entries: number, 
-/** The number of log batches that were replayed. */
-replayed_batches: number, 
-/** The number of blocks that were in the log but not folded yet. */
-dirty_blocks: number, };
+export type StartupStats = {
+  /** The size of the checkpoint root. */
+  root_bytes: number
+  /** The size of the index pages. */
+  index_bytes: number
+  /** The bytes read from the metadata log. */
+  meta_log_bytes: number
+  /** The bytes read from the data log. */
+  data_log_bytes: number
+  /** The number of index entries. */
+  index_entries: number
+  /** The number of log batches that were replayed. */
+  replayed_batches: number
+  /** The number of blocks that were in the log but not folded yet. */
+  dirty_blocks: number
+}
 
 /** The result of `state.get`. */
-export type StateReply = ClusterState | UnchangedState;
+export type StateReply = ClusterState | UnchangedState
 
 /** A copy of the cluster state. Lists are sorted by ID, and times are in ms of cluster time. */
-export type StateView = { 
-/** The permanent ID of the cluster. */
-cluster_id: string, 
-/** The name of the cluster. */
-name: string, 
-/** The key whose fingerprint join tokens carry. */
-authority_key: string, 
-/** Incremented by each cluster recovery. */
-incarnation: number, 
-/** The cluster level, which determines the commands that may be committed. */
-level: number, 
-/** The log index of the last applied entry. */
-index: number, 
-/** The cluster time: the latest wall-clock time of any proposal, in ms since the Unix epoch. */
-time_ms: number, 
-/** The epoch of the topology map. */
-map_epoch: MapEpoch, 
-/** The last map epoch that changed a peer, a disk or a policy. */
-topology_epoch: MapEpoch, 
-/** The peers that vote. */
-voters: Array<PeerId>, 
-/** The peers that replicate the log in order to become voters. */
-learners: Array<PeerId>, 
-/** All peers. */
-peers: Array<PeerRecord>, 
-/** All disks. */
-disks: Array<DiskRecord>, 
-/** All policies, with their PG tables. */
-policies: Array<PolicyRecord>, 
-/** The active volumes and the tombstones of deleted ones. */
-volumes: Array<VolumeRecord>, 
-/** The records through which peers attach snapshots. */
-readers: Array<VolumeRecord>, 
-/** The groups of snapshots that are being taken. */
-snapshot_groups: Array<SnapshotGroup>, 
-/** All exports. */
-exports: Array<ExportRecord>, 
-/** The join tokens, by hash. */
-tokens: Array<TokenRecord>, 
-/** The tokens of the remote API, by name. */
-api_tokens: Array<ApiTokenRecord>, 
-/**
- * The certificate of the authority that signs the certificates of the remote API, in PEM
- * format.
- */
-api_ca: string | null, 
-/** The peers that serve the remote API. */
-api_endpoints: Array<ApiEndpointRecord>, 
-/** The policy whose number of replicas the leader raises as peers are added. */
-automatic_policy: PolicyId | null, 
-/** The limits for rebalancing. */
-movement: MovementRecord, 
-/** The timeouts of automatic maintenance. */
-settings: SettingsRecord, 
-/** The peers that are down. */
-peers_down: Array<DownPeer>, 
-/** The disks that are down although their peer is up. */
-disks_down: Array<DownDisk>, 
-/** The peers that shut down cleanly and have not returned. */
-left: Array<PeerId>, 
-/** The disks that were marked out automatically because they were down too long. */
-given_up: Array<DiskId>, 
-/** The peers that lost their consensus log and must never vote again. */
-never_vote: Array<PeerId>, 
-/** The disks that have not returned since the cluster was restored from its disks. */
-missing: Array<DiskId>, 
-/**
- * While the inventory after a cluster recovery is open, the disks that have not reported their
- * replicas.
- */
-unheard: Array<DiskId> | null, 
-/** The most recent events, oldest first. */
-events: Array<EventRecord>, 
-/** The most recent scrubs of active volumes, oldest first. */
-scrubs: Array<ScrubRecord>, 
-/** The most recent results of disk checks and of background scrubs that found errors. */
-disk_checks: Array<DiskResult>, 
-/** The active volumes that have lost blocks. */
-damage: Array<DamageRecord>, };
+export type StateView = {
+  /** The permanent ID of the cluster. */
+  cluster_id: string
+  /** The name of the cluster. */
+  name: string
+  /** The key whose fingerprint join tokens carry. */
+  authority_key: string
+  /** Incremented by each cluster recovery. */
+  incarnation: number
+  /** The cluster level, which determines the commands that may be committed. */
+  level: number
+  /** The log index of the last applied entry. */
+  index: number
+  /** The cluster time: the latest wall-clock time of any proposal, in ms since the Unix epoch. */
+  time_ms: number
+  /** The epoch of the topology map. */
+  map_epoch: MapEpoch
+  /** The last map epoch that changed a peer, a disk or a policy. */
+  topology_epoch: MapEpoch
+  /** The peers that vote. */
+  voters: Array<PeerId>
+  /** The peers that replicate the log in order to become voters. */
+  learners: Array<PeerId>
+  /** All peers. */
+  peers: Array<PeerRecord>
+  /** All disks. */
+  disks: Array<DiskRecord>
+  /** All policies, with their PG tables. */
+  policies: Array<PolicyRecord>
+  /** The active volumes and the tombstones of deleted ones. */
+  volumes: Array<VolumeRecord>
+  /** The records through which peers attach snapshots. */
+  readers: Array<VolumeRecord>
+  /** The groups of snapshots that are being taken. */
+  snapshot_groups: Array<SnapshotGroup>
+  /** All exports. */
+  exports: Array<ExportRecord>
+  /** The join tokens, by hash. */
+  tokens: Array<TokenRecord>
+  /** The tokens of the remote API, by name. */
+  api_tokens: Array<ApiTokenRecord>
+  /**
+   * The certificate of the authority that signs the certificates of the remote API, in PEM
+   * format.
+   */
+  api_ca: string | null
+  /** The peers that serve the remote API. */
+  api_endpoints: Array<ApiEndpointRecord>
+  /** The policy whose number of replicas the leader raises as peers are added. */
+  automatic_policy: PolicyId | null
+  /** The limits for rebalancing. */
+  movement: MovementRecord
+  /** The timeouts of automatic maintenance. */
+  settings: SettingsRecord
+  /** The peers that are down. */
+  peers_down: Array<DownPeer>
+  /** The disks that are down although their peer is up. */
+  disks_down: Array<DownDisk>
+  /** The peers that shut down cleanly and have not returned. */
+  left: Array<PeerId>
+  /** The disks that were marked out automatically because they were down too long. */
+  given_up: Array<DiskId>
+  /** The peers that lost their consensus log and must never vote again. */
+  never_vote: Array<PeerId>
+  /** The disks that have not returned since the cluster was restored from its disks. */
+  missing: Array<DiskId>
+  /**
+   * While the inventory after a cluster recovery is open, the disks that have not reported their
+   * replicas.
+   */
+  unheard: Array<DiskId> | null
+  /** The most recent events, oldest first. */
+  events: Array<EventRecord>
+  /** The most recent scrubs of active volumes, oldest first. */
+  scrubs: Array<ScrubRecord>
+  /** The most recent results of disk checks and of background scrubs that found errors. */
+  disk_checks: Array<DiskResult>
+  /** The active volumes that have lost blocks. */
+  damage: Array<DamageRecord>
+}
 
 /** The payload of `store.changed`. */
-export type StoreChange = { 
-/** The disk of the store. */
-disk_id: DiskId, 
-/** The new state. */
-state: StoreStatus, 
-/** Why the store failed or was fenced. */
-reason?: string, };
+export type StoreChange = {
+  /** The disk of the store. */
+  disk_id: DiskId
+  /** The new state. */
+  state: StoreStatus
+  /** Why the store failed or was fenced. */
+  reason?: string
+}
 
 /** The gauges and counters of a store. Counters start at zero when the store is opened. */
-export type StoreStats = { 
-/** The number of 4 KiB cells. */
-cells_total: number, 
-/** The number of cells that can be allocated. */
-cells_free: number, 
-/** The space for new blocks. */
-free_bytes: number, 
-/** The size of the stored blocks. */
-used_bytes: number, 
-/** The space that clients may still write. */
-writable_bytes: number, 
-/** The space that is reserved for rebuilds and for the index. */
-kept_free_bytes: number, 
-/** The median latency of a small read, in microseconds. */
-read_us: number, 
-/** The median latency of a small write, in microseconds. */
-write_us: number, 
-/** The size of the data log. */
-data_log_bytes: number, 
-/** The bytes of the data log that are not folded yet. */
-data_log_used: number, 
-/** The size of the metadata log. */
-meta_log_bytes: number, 
-/** The bytes of the metadata log that no checkpoint covers yet. */
-meta_log_used: number, 
-/** The number of mutations that wait for a commit, log space or a fold. */
-queued_ops: number, 
-/** The number of group commits. */
-commits: number, 
-/** The bytes written to the logs. */
-committed_bytes: number, 
-/** The number of folds. */
-folds: number, 
-/** The bytes written by folds. */
-fold_bytes: number, 
-/** The number of checkpoints. */
-checkpoints: number, 
-/** The bytes written by checkpoints. */
-checkpoint_bytes: number, 
-/** The bytes written directly to cells, bypassing the log. */
-direct_bytes: number, 
-/** The number of blocks that failed their checksum. */
-bad_blocks: number, 
-/** The number of corrupt metadata pages and superblocks. */
-bad_metadata: number, 
-/** The number of cells that the disk could not read. */
-read_errors: number, 
-/** The number of blocks that were rewritten from another replica. */
-repaired_blocks: number, 
-/** The number of writes that were rejected for lack of space. */
-refused_no_space: number, 
-/** The size of the index and the tables in the checkpoint root. */
-root_bytes: number, 
-/** The limit of `root_bytes`, at which writes that would exceed it are rejected. */
-root_bytes_max: number, 
-/** 1 if the tables are at their limit, otherwise 0. */
-tables_full: number, 
-/** The memory of the index, in bytes. */
-memory_index: number, 
-/** The memory budget of the index, in bytes. */
-memory_index_max: number, 
-/** The memory of the dirty blocks, in bytes. */
-memory_dirty: number, 
-/** The memory of the checksums that are not checkpointed yet, in bytes. */
-memory_crc_overlay: number, 
-/** The memory of the checksum cache, in bytes. */
-memory_crc_cache: number, 
-/** The memory of the free space map, in bytes. */
-memory_free_map: number, 
-/** The memory of the tables, in bytes. */
-memory_tables: number, };
+export type StoreStats = {
+  /** The number of 4 KiB cells. */
+  cells_total: number
+  /** The number of cells that can be allocated. */
+  cells_free: number
+  /** The space for new blocks. */
+  free_bytes: number
+  /** The size of the stored blocks. */
+  used_bytes: number
+  /** The space that clients may still write. */
+  writable_bytes: number
+  /** The space that is reserved for rebuilds and for the index. */
+  kept_free_bytes: number
+  /** The median latency of a small read, in microseconds. */
+  read_us: number
+  /** The median latency of a small write, in microseconds. */
+  write_us: number
+  /** The size of the data log. */
+  data_log_bytes: number
+  /** The bytes of the data log that are not folded yet. */
+  data_log_used: number
+  /** The size of the metadata log. */
+  meta_log_bytes: number
+  /** The bytes of the metadata log that no checkpoint covers yet. */
+  meta_log_used: number
+  /** The number of mutations that wait for a commit, log space or a fold. */
+  queued_ops: number
+  /** The number of group commits. */
+  commits: number
+  /** The bytes written to the logs. */
+  committed_bytes: number
+  /** The number of folds. */
+  folds: number
+  /** The bytes written by folds. */
+  fold_bytes: number
+  /** The number of checkpoints. */
+  checkpoints: number
+  /** The bytes written by checkpoints. */
+  checkpoint_bytes: number
+  /** The bytes written directly to cells, bypassing the log. */
+  direct_bytes: number
+  /** The number of blocks that failed their checksum. */
+  bad_blocks: number
+  /** The number of corrupt metadata pages and superblocks. */
+  bad_metadata: number
+  /** The number of cells that the disk could not read. */
+  read_errors: number
+  /** The number of blocks that were rewritten from another replica. */
+  repaired_blocks: number
+  /** The number of writes that were rejected for lack of space. */
+  refused_no_space: number
+  /** The size of the index and the tables in the checkpoint root. */
+  root_bytes: number
+  /** The limit of `root_bytes`, at which writes that would exceed it are rejected. */
+  root_bytes_max: number
+  /** 1 if the tables are at their limit, otherwise 0. */
+  tables_full: number
+  /** The memory of the index, in bytes. */
+  memory_index: number
+  /** The memory budget of the index, in bytes. */
+  memory_index_max: number
+  /** The memory of the dirty blocks, in bytes. */
+  memory_dirty: number
+  /** The memory of the checksums that are not checkpointed yet, in bytes. */
+  memory_crc_overlay: number
+  /** The memory of the checksum cache, in bytes. */
+  memory_crc_cache: number
+  /** The memory of the free space map, in bytes. */
+  memory_free_map: number
+  /** The memory of the tables, in bytes. */
+  memory_tables: number
+}
 
 /** The state of a store. Only an `open` store is fully in service. */
-export type StoreStatus = "opening" | "open" | "unfit" | "failed" | "stalled" | "slow" | "fenced";
+export type StoreStatus =
+  | 'opening'
+  | 'open'
+  | 'unfit'
+  | 'failed'
+  | 'stalled'
+  | 'slow'
+  | 'no_space'
+  | 'fenced'
 
 /** The space that one store uses for the layers of a volume, and the size of its whole index. */
-export type StoreUsage = { 
-/** The stored bytes, by layer. A layer without data on this disk is absent. */
-layer_bytes: { [key in LayerId]: number }, 
-/** The size of the index, for all volumes. */
-index_bytes: number, 
-/** The size of the index above which the store rejects new blocks. */
-index_bytes_max: number, };
+export type StoreUsage = {
+  /** The stored bytes, by layer. A layer without data on this disk is absent. */
+  layer_bytes: { [key in LayerId]: number }
+  /** The size of the index, for all volumes. */
+  index_bytes: number
+  /** The size of the index above which the store rejects new blocks. */
+  index_bytes_max: number
+}
 
 /** The parameters of `store.usage`. */
-export type StoreUsageParams = { 
-/** The volume whose layers are measured. Without one, every store reports only its index. */
-volume: string | null, };
+export type StoreUsageParams = {
+  /** The volume whose layers are measured. Without one, every store reports only its index. */
+  volume: string | null
+}
 
 /** The use of the stores on the peers that replied. */
-export type StoreUsages = { 
-/** The running stores, by disk. */
-disks: { [key in DiskId]: StoreUsage }, };
+export type StoreUsages = {
+  /** The running stores, by disk. */
+  disks: { [key in DiskId]: StoreUsage }
+}
 
 /** The progress of a long operation. */
-export type TaskProgress = { 
-/** Identifies the task across its events. */
-id: string, 
-/** The kind of operation, such as `disk_prepare`. */
-kind: string, 
-/** The amount of finished work, in `unit`. */
-done: number, 
-/** The total amount of work, in `unit`. */
-total: number, 
-/** The unit of `done` and `total`. */
-unit: TaskUnit, 
-/** Whether the task is still running. */
-state: TaskState, 
-/** A remark for the operator. */
-message: string | null, };
+export type TaskProgress = {
+  /** Identifies the task across its events. */
+  id: string
+  /** The kind of operation, such as `disk_prepare`. */
+  kind: string
+  /** The amount of finished work, in `unit`. */
+  done: number
+  /** The total amount of work, in `unit`. */
+  total: number
+  /** The unit of `done` and `total`. */
+  unit: TaskUnit
+  /** Whether the task is still running. */
+  state: TaskState
+  /** A remark for the operator. */
+  message: string | null
+}
 
 /** The state of a task. */
-export type TaskState = "running" | "done" | "failed";
+export type TaskState = 'running' | 'done' | 'failed'
 
 /** The unit in which a task counts its work. */
-export type TaskUnit = "bytes" | "items";
+export type TaskUnit = 'bytes' | 'items'
 
 /** The reply to a client that already has the current state. */
-export type UnchangedState = { 
-/** The tag that the client sent. */
-tag: string, 
-/** Distinguishes this reply from a state. */
-unchanged: true, };
+export type UnchangedState = {
+  /** The tag that the client sent. */
+  tag: string
+  /** Distinguishes this reply from a state. */
+  unchanged: true
+}
 
 /** The parameters of the methods that take only a volume. */
-export type VolumeParams = { 
-/** The name of the volume. */
-volume: string, };
+export type VolumeParams = {
+  /** The name of the volume. */
+  volume: string
+}
 
 /** The space that a volume uses. */
-export type VolumeUsage = { 
-/** The stored bytes, by disk. */
-written_bytes: { [key in DiskId]: number }, };
+export type VolumeUsage = {
+  /** The stored bytes, by disk. */
+  written_bytes: { [key in DiskId]: number }
+}

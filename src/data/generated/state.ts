@@ -2,715 +2,780 @@
 // Generated from Rust by native/crates/control/tests/generated.rs. Do not edit: run `npm run fix`.
 
 /** A network address of a peer. */
-export type Address = { 
-/** The service that listens there. */
-role: AddressRole, 
-/** `host:port`, or a multiaddr for gossip. */
-address: string, };
+export type Address = {
+  /** The service that listens there. */
+  role: AddressRole
+  /** `host:port`, or a multiaddr for gossip. */
+  address: string
+}
 
 /** The service behind an address. */
-export type AddressRole = "data" | "control" | "gossip";
+export type AddressRole = 'data' | 'control' | 'gossip'
 
 /** Where a peer serves the remote API, and with which certificate. */
-export type ApiEndpointRecord = { 
-/** The peer that serves it. */
-peer: PeerId, 
-/** What the peer registered. */
-request: CertificateRequest, 
-/** The certificate for `request` in PEM format, once the leader has issued it. */
-certificate: string | null, };
+export type ApiEndpointRecord = {
+  /** The peer that serves it. */
+  peer: PeerId
+  /** What the peer registered. */
+  request: CertificateRequest
+  /** The certificate for `request` in PEM format, once the leader has issued it. */
+  certificate: string | null
+}
 
 /** A bearer token for the remote API. Only its hash is stored. */
-export type ApiTokenRecord = { 
-/** Unique within the cluster. */
-name: string, 
-/** The SHA-256 of the token. */
-hash: string, 
-/** What the token's holder may do. */
-role: Role, 
-/** When the token was created, in ms of cluster time. */
-created_ms: number, 
-/** The expiry, in ms of cluster time. */
-expires_ms: number, };
+export type ApiTokenRecord = {
+  /** Unique within the cluster. */
+  name: string
+  /** The SHA-256 of the token. */
+  hash: string
+  /** What the token's holder may do. */
+  role: Role
+  /** When the token was created, in ms of cluster time. */
+  created_ms: number
+  /** The expiry, in ms of cluster time. */
+  expires_ms: number
+}
 
 /** A peer's exclusive use of a volume. */
-export type AttachmentRecord = { 
-/** The peer that exposes the volume. */
-peer: PeerId, 
-/** Identifies this attachment among those of the volume. */
-generation: number, 
-/** The front end that exposes the volume. */
-via: Via, 
-/** Whether the device rejects writes. It is ignored if there is no device. */
-read_only: boolean, 
-/** The number of device queues; 0 lets the peer choose. */
-queues: number, };
+export type AttachmentRecord = {
+  /** The peer that exposes the volume. */
+  peer: PeerId
+  /** Identifies this attachment among those of the volume. */
+  generation: number
+  /** The front end that exposes the volume. */
+  via: Via
+  /** Whether the device rejects writes. It is ignored if there is no device. */
+  read_only: boolean
+  /** The number of device queues; 0 lets the peer choose. */
+  queues: number
+}
 
 /** The key and the names for which a peer needs a certificate. */
-export type CertificateRequest = { 
-/** The addresses at which other peers reach the API, as `host:port`. */
-addresses: Array<string>, 
-/** The host names and IP addresses that the certificate covers. */
-hosts: Array<string>, 
-/** The public key, as a base64-encoded SubjectPublicKeyInfo. */
-public_key: string, };
+export type CertificateRequest = {
+  /** The addresses at which other peers reach the API, as `host:port`. */
+  addresses: Array<string>
+  /** The host names and IP addresses that the certificate covers. */
+  hosts: Array<string>
+  /** The public key, as a base64-encoded SubjectPublicKeyInfo. */
+  public_key: string
+}
 
 /**
  * Epoch of a volume's layers (`ce`). It increases whenever a snapshot is removed or a layer is
  * dropped (docs/internals/snapshots.md, rule S8).
  */
-export type ChainEpoch = number;
+export type ChainEpoch = number
 
 /** The cluster state as this peer has applied it, and this peer's view of the consensus group. */
-export type ClusterState = { 
-/** An opaque value that changes whenever any other field does. */
-tag: string, 
-/** The leader, if this peer knows of one. */
-leader: PeerId | null, 
-/** Whether this peer is the leader. */
-is_leader: boolean, 
-/** Whether this peer is in contact with a leader. */
-reachable: boolean, 
-/** The error that prevents this peer from writing its consensus log, and thus from voting. */
-log_fault: string | null, 
-/** Whether this peer has voted and its consensus log was since lost or rolled back. */
-lost_log: boolean, 
-/** A peer that continues from a different recovery of the cluster. */
-rival: RivalPeer | null, 
-/** Whether the cluster has removed this peer. The state is then the last one that it received. */
-removed: boolean, 
-/** The highest cluster level that this peer supports. */
-level_newest: number, 
-/** The permanent ID of the cluster. */
-cluster_id: string, 
-/** The name of the cluster. */
-name: string, 
-/** The key whose fingerprint join tokens carry. */
-authority_key: string, 
-/** Incremented by each cluster recovery. */
-incarnation: number, 
-/** The cluster level, which determines the commands that may be committed. */
-level: number, 
-/** The log index of the last applied entry. */
-index: number, 
-/** The cluster time: the latest wall-clock time of any proposal, in ms since the Unix epoch. */
-time_ms: number, 
-/** The epoch of the topology map. */
-map_epoch: MapEpoch, 
-/** The last map epoch that changed a peer, a disk or a policy. */
-topology_epoch: MapEpoch, 
-/** The peers that vote. */
-voters: Array<PeerId>, 
-/** The peers that replicate the log in order to become voters. */
-learners: Array<PeerId>, 
-/** All peers. */
-peers: Array<PeerRecord>, 
-/** All disks. */
-disks: Array<DiskRecord>, 
-/** All policies, with their PG tables. */
-policies: Array<PolicyRecord>, 
-/** The active volumes and the tombstones of deleted ones. */
-volumes: Array<VolumeRecord>, 
-/** The records through which peers attach snapshots. */
-readers: Array<VolumeRecord>, 
-/** The groups of snapshots that are being taken. */
-snapshot_groups: Array<SnapshotGroup>, 
-/** All exports. */
-exports: Array<ExportRecord>, 
-/** The join tokens, by hash. */
-tokens: Array<TokenRecord>, 
-/** The tokens of the remote API, by name. */
-api_tokens: Array<ApiTokenRecord>, 
-/**
- * The certificate of the authority that signs the certificates of the remote API, in PEM
- * format.
- */
-api_ca: string | null, 
-/** The peers that serve the remote API. */
-api_endpoints: Array<ApiEndpointRecord>, 
-/** The policy whose number of replicas the leader raises as peers are added. */
-automatic_policy: PolicyId | null, 
-/** The limits for rebalancing. */
-movement: MovementRecord, 
-/** The timeouts of automatic maintenance. */
-settings: SettingsRecord, 
-/** The peers that are down. */
-peers_down: Array<DownPeer>, 
-/** The disks that are down although their peer is up. */
-disks_down: Array<DownDisk>, 
-/** The peers that shut down cleanly and have not returned. */
-left: Array<PeerId>, 
-/** The disks that were marked out automatically because they were down too long. */
-given_up: Array<DiskId>, 
-/** The peers that lost their consensus log and must never vote again. */
-never_vote: Array<PeerId>, 
-/** The disks that have not returned since the cluster was restored from its disks. */
-missing: Array<DiskId>, 
-/**
- * While the inventory after a cluster recovery is open, the disks that have not reported their
- * replicas.
- */
-unheard: Array<DiskId> | null, 
-/** The most recent events, oldest first. */
-events: Array<EventRecord>, 
-/** The most recent scrubs of active volumes, oldest first. */
-scrubs: Array<ScrubRecord>, 
-/** The most recent results of disk checks and of background scrubs that found errors. */
-disk_checks: Array<DiskResult>, 
-/** The active volumes that have lost blocks. */
-damage: Array<DamageRecord>, };
+export type ClusterState = {
+  /** An opaque value that changes whenever any other field does. */
+  tag: string
+  /** The leader, if this peer knows of one. */
+  leader: PeerId | null
+  /** Whether this peer is the leader. */
+  is_leader: boolean
+  /** Whether this peer is in contact with a leader. */
+  reachable: boolean
+  /** The error that prevents this peer from writing its consensus log, and thus from voting. */
+  log_fault: string | null
+  /** Whether this peer has voted and its consensus log was since lost or rolled back. */
+  lost_log: boolean
+  /** A peer that continues from a different recovery of the cluster. */
+  rival: RivalPeer | null
+  /** Whether the cluster has removed this peer. The state is then the last one that it received. */
+  removed: boolean
+  /** Set if this process was refused as a clone of a running peer. It then serves nothing. */
+  duplicate: DuplicatePeer | null
+  /** The highest cluster level that this peer supports. */
+  level_newest: number
+  /** The permanent ID of the cluster. */
+  cluster_id: string
+  /** The name of the cluster. */
+  name: string
+  /** The key whose fingerprint join tokens carry. */
+  authority_key: string
+  /** Incremented by each cluster recovery. */
+  incarnation: number
+  /** The cluster level, which determines the commands that may be committed. */
+  level: number
+  /** The log index of the last applied entry. */
+  index: number
+  /** The cluster time: the latest wall-clock time of any proposal, in ms since the Unix epoch. */
+  time_ms: number
+  /** The epoch of the topology map. */
+  map_epoch: MapEpoch
+  /** The last map epoch that changed a peer, a disk or a policy. */
+  topology_epoch: MapEpoch
+  /** The peers that vote. */
+  voters: Array<PeerId>
+  /** The peers that replicate the log in order to become voters. */
+  learners: Array<PeerId>
+  /** All peers. */
+  peers: Array<PeerRecord>
+  /** All disks. */
+  disks: Array<DiskRecord>
+  /** All policies, with their PG tables. */
+  policies: Array<PolicyRecord>
+  /** The active volumes and the tombstones of deleted ones. */
+  volumes: Array<VolumeRecord>
+  /** The records through which peers attach snapshots. */
+  readers: Array<VolumeRecord>
+  /** The groups of snapshots that are being taken. */
+  snapshot_groups: Array<SnapshotGroup>
+  /** All exports. */
+  exports: Array<ExportRecord>
+  /** The join tokens, by hash. */
+  tokens: Array<TokenRecord>
+  /** The tokens of the remote API, by name. */
+  api_tokens: Array<ApiTokenRecord>
+  /**
+   * The certificate of the authority that signs the certificates of the remote API, in PEM
+   * format.
+   */
+  api_ca: string | null
+  /** The peers that serve the remote API. */
+  api_endpoints: Array<ApiEndpointRecord>
+  /** The policy whose number of replicas the leader raises as peers are added. */
+  automatic_policy: PolicyId | null
+  /** The limits for rebalancing. */
+  movement: MovementRecord
+  /** The timeouts of automatic maintenance. */
+  settings: SettingsRecord
+  /** The peers that are down. */
+  peers_down: Array<DownPeer>
+  /** The disks that are down although their peer is up. */
+  disks_down: Array<DownDisk>
+  /** The peers that shut down cleanly and have not returned. */
+  left: Array<PeerId>
+  /** The disks that were marked out automatically because they were down too long. */
+  given_up: Array<DiskId>
+  /** The peers that lost their consensus log and must never vote again. */
+  never_vote: Array<PeerId>
+  /** The disks that have not returned since the cluster was restored from its disks. */
+  missing: Array<DiskId>
+  /**
+   * While the inventory after a cluster recovery is open, the disks that have not reported their
+   * replicas.
+   */
+  unheard: Array<DiskId> | null
+  /** The most recent events, oldest first. */
+  events: Array<EventRecord>
+  /** The most recent scrubs of active volumes, oldest first. */
+  scrubs: Array<ScrubRecord>
+  /** The most recent results of disk checks and of background scrubs that found errors. */
+  disk_checks: Array<DiskResult>
+  /** The active volumes that have lost blocks. */
+  damage: Array<DamageRecord>
+}
 
 /** The progress of one [`GroupMember`]. The group is sealed when all of them are `Done`. */
-export type CutStep = "writing" | "holding" | "done";
+export type CutStep = 'writing' | 'holding' | 'done'
 
 /** The lost blocks of a volume. A volume without any has no record. */
-export type DamageRecord = { 
-/** The damaged volume. */
-volume: VolumeId, 
-/** The lost blocks whose position is known, in ascending order and without overlap. */
-ranges: Array<LostRange>, 
-/**
- * A lower bound on the number of further lost blocks, which did not fit into a report or into
- * `ranges`.
- */
-unlisted_blocks: number, 
-/**
- * The volume's newest scrub when `unlisted_blocks` was set, or 0. The completion of a later
- * scrub clears the count.
- */
-unlisted_scrub: number, };
+export type DamageRecord = {
+  /** The damaged volume. */
+  volume: VolumeId
+  /** The lost blocks whose position is known, in ascending order and without overlap. */
+  ranges: Array<LostRange>
+  /**
+   * A lower bound on the number of further lost blocks, which did not fit into a report or into
+   * `ranges`.
+   */
+  unlisted_blocks: number
+  /**
+   * The volume's newest scrub when `unlisted_blocks` was set, or 0. The completion of a later
+   * scrub clears the count.
+   */
+  unlisted_scrub: number
+}
 
 /** The type of storage behind a disk. */
-export type DiskClass = "nvme" | "ssd" | "hdd";
+export type DiskClass = 'nvme' | 'ssd' | 'hdd'
 
 /** Identifies a disk and the store on it. The members of a PG are disks. */
-export type DiskId = number;
+export type DiskId = number
 
 /** A disk with its labels and fill factor. */
-export type DiskRecord = { 
-/** The labels by which policies select the disk. */
-labels: Array<string>, 
-/** The correction of the disk's weight by measured usage, in units of 1/1024. */
-fill_factor: number, 
-/** Assigned when the disk is added, and never reused. */
-id: DiskId, 
-/** The peer that owns the disk. */
-peer: PeerId, 
-/** The UUID in the store's superblock. A disk with a different store is a different disk. */
-store: string, 
-/** The path on the owning peer, for display. */
-path: string, 
-/** The capacity of the disk. */
-size_bytes: number, 
-/** The type of storage, by which policies can select disks. */
-class: DiskClass, 
-/** The relative share of data that placement assigns. It defaults to the size in GiB. */
-weight: number, 
-/** Whether the disk takes part in placement, and whether it is down. */
-state: MemberState, 
-/** Space that is kept free for deletes, folds and metadata. */
-reserve_bytes: number, 
-/** The cluster incarnation in which the store was formatted. */
-incarnation: number, 
-/**
- * The last announced end of the store's data log, in cells. A store that starts with a lower
- * position was rolled back and needs a full rebuild (`docs/internals/protocol.md`, rule 30).
- */
-store_session: number, };
+export type DiskRecord = {
+  /** The labels by which policies select the disk. */
+  labels: Array<string>
+  /** The correction of the disk's weight by measured usage, in units of 1/1024. */
+  fill_factor: number
+  /** Assigned when the disk is added, and never reused. */
+  id: DiskId
+  /** The peer that owns the disk. */
+  peer: PeerId
+  /** The UUID in the store's superblock. A disk with a different store is a different disk. */
+  store: string
+  /** The path on the owning peer, for display. */
+  path: string
+  /** The capacity of the disk. */
+  size_bytes: number
+  /** The type of storage, by which policies can select disks. */
+  class: DiskClass
+  /** The relative share of data that placement assigns. It defaults to the size in GiB. */
+  weight: number
+  /** Whether the disk takes part in placement, and whether it is down. */
+  state: MemberState
+  /** Space that is kept free for deletes, folds and metadata. */
+  reserve_bytes: number
+  /** The cluster incarnation in which the store was formatted. */
+  incarnation: number
+  /**
+   * The last announced end of the store's data log, in cells. A store that starts with a lower
+   * position was rolled back and needs a full rebuild (`docs/internals/protocol.md`, rule 30).
+   */
+  store_session: number
+}
 
 /** The result that one disk reported for a scrub. */
-export type DiskResult = { 
-/** The ID of the scrub. */
-scrub: number, 
-/** The disk that was read. */
-disk: DiskId, 
-/** What the scrub found there. */
-result: ScrubResult, };
+export type DiskResult = {
+  /** The ID of the scrub. */
+  scrub: number
+  /** The disk that was read. */
+  disk: DiskId
+  /** What the scrub found there. */
+  result: ScrubResult
+}
 
 /**
  * The failure domains that contain a peer. If a name is empty, the peer forms a domain of its own
  * at that level.
  */
-export type Domains = { 
-/** The name of the rack, which is scoped to the zone. */
-rack: string, 
-/** The name of the zone. */
-zone: string, };
+export type Domains = {
+  /** The name of the rack, which is scoped to the zone. */
+  rack: string
+  /** The name of the zone. */
+  zone: string
+}
 
 /** A disk that is down. */
-export type DownDisk = { 
-/** The ID of the disk. */
-disk: DiskId, 
-/** The cluster time at which it went down. */
-since_ms: number, };
+export type DownDisk = {
+  /** The ID of the disk. */
+  disk: DiskId
+  /** The cluster time at which it went down. */
+  since_ms: number
+}
 
 /** A peer that is down. */
-export type DownPeer = { 
-/** The ID of the peer. */
-peer: PeerId, 
-/** The cluster time at which it went down. */
-since_ms: number, };
+export type DownPeer = {
+  /** The ID of the peer. */
+  peer: PeerId
+  /** The cluster time at which it went down. */
+  since_ms: number
+}
 
 /** A layer whose blocks are being freed. */
-export type DroppedLayer = { 
-/** The ID of the layer. */
-id: LayerId, 
-/** The disks that have yet to purge it. */
-purge: Array<DiskId>, };
+export type DroppedLayer = {
+  /** The ID of the layer. */
+  id: LayerId
+  /** The disks that have yet to purge it. */
+  purge: Array<DiskId>
+}
+
+/** The addresses of two processes with this peer's identity, as the refusing peer saw them. */
+export type DuplicatePeer = {
+  /** The `HOST:PORT` of the process that keeps the identity. */
+  running: string
+  /** The IP address of this process. */
+  refused: string
+}
 
 /** An entry of the event log. The cluster retains the latest 1,000. */
-export type EventRecord = { 
-/** A sequence number, starting at 1. */
-id: number, 
-/** When the event was recorded, in ms of cluster time. */
-time_ms: number, 
-/** How urgent the event is. */
-severity: Severity, 
-/** A stable identifier of the kind of event, such as `peer_added`. */
-code: string, 
-/** Text for the operator. */
-message: string, 
-/** The object concerned, such as `peer 3` or `volume 7`. */
-subject: string, };
+export type EventRecord = {
+  /** A sequence number, starting at 1. */
+  id: number
+  /** When the event was recorded, in ms of cluster time. */
+  time_ms: number
+  /** How urgent the event is. */
+  severity: Severity
+  /** A stable identifier of the kind of event, such as `peer_added`. */
+  code: string
+  /** Text for the operator. */
+  message: string
+  /** The object concerned, such as `peer 3` or `volume 7`. */
+  subject: string
+}
 
 /** The protocol of an export. */
-export type ExportKind = "nbd";
+export type ExportKind = 'nbd'
 
 /** A socket on which a peer serves a volume to clients. */
-export type ExportRecord = { 
-/** Assigned at creation, and never reused. */
-id: number, 
-/** The exported volume. */
-volume: VolumeId, 
-/** The peer that serves the export and has the volume attached. */
-peer: PeerId, 
-/** The protocol. */
-kind: ExportKind, 
-/** The socket on which the export listens. */
-path: string, };
+export type ExportRecord = {
+  /** Assigned at creation, and never reused. */
+  id: number
+  /** The exported volume. */
+  volume: VolumeId
+  /** The peer that serves the export and has the volume attached. */
+  peer: PeerId
+  /** The protocol. */
+  kind: ExportKind
+  /** The socket on which the export listens. */
+  path: string
+}
 
 /** A unit that can fail as a whole, and therefore holds at most one member of a PG by default. */
-export type FailureDomain = "disk" | "peer" | "rack" | "zone";
+export type FailureDomain = 'disk' | 'peer' | 'rack' | 'zone'
 
 /** An attachment that was taken over and whose device has not been detached yet. */
-export type FencedAttachment = { 
-/** The peer that has the device. */
-peer: PeerId, 
-/** The generation of the old attachment. */
-generation: number, };
+export type FencedAttachment = {
+  /** The peer that has the device. */
+  peer: PeerId
+  /** The generation of the old attachment. */
+  generation: number
+}
 
 /** One volume of a [`SnapshotGroup`]. */
-export type GroupMember = { 
-/** The volume. */
-volume: VolumeId, 
-/** Whether it had no attachment when the group began, so that no client writes to it. */
-is_detached: boolean, 
-/** How far its head has come. */
-step: CutStep, };
+export type GroupMember = {
+  /** The volume. */
+  volume: VolumeId
+  /** Whether it had no attachment when the group began, so that no client writes to it. */
+  is_detached: boolean
+  /** How far its head has come. */
+  step: CutStep
+}
 
 /**
  * Epoch of a volume's head (`he`). It increases at every takeover, even by the same process
  * (docs/internals/protocol.md, rule 11).
  */
-export type HeadEpoch = number;
+export type HeadEpoch = number
 
 /** The process that was granted a head. */
-export type HeadOwner = { 
-/** The peer that runs the head. */
-peer: PeerId, 
-/** The data process that took it. */
-process: string, 
-/** The attachment generation under which it was taken. */
-generation: number, };
+export type HeadOwner = {
+  /** The peer that runs the head. */
+  peer: PeerId
+  /** The data process that took it. */
+  process: string
+  /** The attachment generation under which it was taken. */
+  generation: number
+}
 
 /** The record of a volume's head, which orders its I/O (`docs/internals/protocol.md`, rule 1). */
-export type HeadRecord = { 
-/**
- * Incremented each time the head is taken. It is kept after a release, so no epoch is used
- * twice.
- */
-epoch: HeadEpoch, 
-/** The current owner, unless the head was released or never taken. */
-owner: HeadOwner | null, };
+export type HeadRecord = {
+  /**
+   * Incremented each time the head is taken. It is kept after a release, so no epoch is used
+   * twice.
+   */
+  epoch: HeadEpoch
+  /** The current owner, unless the head was released or never taken. */
+  owner: HeadOwner | null
+}
 
 /** A resync in progress. */
-export type JoiningMember = { 
-/** The joining member. */
-disk: DiskId, 
-/** The PG epoch at which the resync started. */
-join_at: PgEpoch, };
+export type JoiningMember = {
+  /** The joining member. */
+  disk: DiskId
+  /** The PG epoch at which the resync started. */
+  join_at: PgEpoch
+}
 
 /** The blocks that were written between two snapshots. */
-export type Layer = { 
-/** Higher than the ID of the base. */
-id: LayerId, 
-/** The layer that supplies the blocks which this one lacks; absent for the root. */
-base: LayerId | null, };
+export type Layer = {
+  /** Higher than the ID of the base. */
+  id: LayerId
+  /** The layer that supplies the blocks which this one lacks; absent for the root. */
+  base: LayerId | null
+}
 
 /**
  * Identifies a layer: the blocks written between two snapshots. The index, block checksums and
  * the wire protocol address blocks by layer rather than by volume.
  */
-export type LayerId = number;
+export type LayerId = number
 
 /** The layers of a volume, and the snapshots that name them. */
-export type LayerTree = { 
-/** The layers by ascending ID, beginning with the root. A snapshot reader has none. */
-layers: Array<Layer>, 
-/** The layer that receives writes. */
-top: LayerId, 
-/** Incremented whenever a snapshot is removed or a layer is dropped (rule S8). */
-epoch: ChainEpoch, 
-/** The snapshots by ascending ID. */
-snapshots: Array<SnapshotRecord>, 
-/** The layers that are no longer used, until every disk has purged them. */
-dropped: Array<DroppedLayer>, };
+export type LayerTree = {
+  /** The layers by ascending ID, beginning with the root. A snapshot reader has none. */
+  layers: Array<Layer>
+  /** The layer that receives writes. */
+  top: LayerId
+  /** Incremented whenever a snapshot is removed or a layer is dropped (rule S8). */
+  epoch: ChainEpoch
+  /** The snapshots by ascending ID. */
+  snapshots: Array<SnapshotRecord>
+  /** The layers that are no longer used, until every disk has purged them. */
+  dropped: Array<DroppedLayer>
+}
 
 /**
  * Identifies a lineage: the layers of one volume. Placement hashes this ID, so a clone, which
  * starts a new lineage, is placed independently of its parent.
  */
-export type LineageId = number;
+export type LineageId = number
 
 /** A location that holds one member of every PG, as far as the topology allows. */
-export type Localize = { "peer": PeerId } | { "zone": string };
+export type Localize = { peer: PeerId } | { zone: string }
 
 /** Consecutive 4 KiB blocks of a volume that have no good replica. */
-export type LostRange = { 
-/** The first block, counted from the start of the volume. */
-first: number, 
-/** The number of blocks. */
-count: number, 
-/**
- * The volume's newest scrub when the loss was last reported, or 0. The completion of a later
- * scrub clears the range.
- */
-scrub: number, };
+export type LostRange = {
+  /** The first block, counted from the start of the volume. */
+  first: number
+  /** The number of blocks. */
+  count: number
+  /**
+   * The volume's newest scrub when the loss was last reported, or 0. The completion of a later
+   * scrub clears the range.
+   */
+  scrub: number
+}
 
 /** Epoch of the topology map. */
-export type MapEpoch = number;
+export type MapEpoch = number
 
 /** The state of a peer or disk in the cluster. */
-export type MemberState = "in" | "draining" | "out" | "down";
+export type MemberState = 'in' | 'draining' | 'out' | 'down'
 
 /** The limits for rebalancing. They do not apply to rebuilds. */
-export type MovementRecord = { 
-/** Whether new moves are suspended. Moves in progress still finish. */
-paused: boolean, 
-/** The maximum number of concurrent moves to one disk. */
-per_disk: number, 
-/** The maximum number of concurrent moves to one peer. */
-per_peer: number, 
-/** The maximum number of concurrent moves in the cluster. */
-total: number, 
-/** Bytes per second into one disk; 0 means unlimited. */
-disk_rate: number, 
-/** Bytes per second into all disks of one peer; 0 means unlimited. */
-peer_rate: number, };
+export type MovementRecord = {
+  /** Whether new moves are suspended. Moves in progress still finish. */
+  paused: boolean
+  /** The maximum number of concurrent moves to one disk. */
+  per_disk: number
+  /** The maximum number of concurrent moves to one peer. */
+  per_peer: number
+  /** The maximum number of concurrent moves in the cluster. */
+  total: number
+  /** Bytes per second into one disk; 0 means unlimited. */
+  disk_rate: number
+  /** Bytes per second into all disks of one peer; 0 means unlimited. */
+  peer_rate: number
+}
 
 /** A member whose replica is outdated or invalid. */
-export type OutMember = { 
-/** The member concerned. */
-disk: DiskId, 
-/** The last PG epoch in which it was in sync. */
-out_at: PgEpoch, 
-/** Whether its data is invalid, so that it needs a full rebuild. */
-full: boolean, };
+export type OutMember = {
+  /** The member concerned. */
+  disk: DiskId
+  /** The last PG epoch in which it was in sync. */
+  out_at: PgEpoch
+  /** Whether its data is invalid, so that it needs a full rebuild. */
+  full: boolean
+}
 
 /** The snapshot from which a volume reads the blocks that it lacks. */
-export type ParentRecord = { 
-/** The volume that owns the snapshot. */
-volume: VolumeId, 
-/** The snapshot. */
-snapshot: SnapshotId, 
-/** Whether its blocks are being copied, after which the volume has no parent. */
-is_flattening: boolean, };
+export type ParentRecord = {
+  /** The volume that owns the snapshot. */
+  volume: VolumeId
+  /** The snapshot. */
+  snapshot: SnapshotId
+  /** Whether its blocks are being copied, after which the volume has no parent. */
+  is_flattening: boolean
+}
 
 /** Identifies a peer: one running daemon. */
-export type PeerId = number;
+export type PeerId = number
 
 /** A peer that has been admitted to the cluster. */
-export type PeerRecord = { 
-/** Assigned at admission, and never reused. */
-id: PeerId, 
-/** Unique within the cluster. */
-name: string, 
-/** The peer's Ed25519 identity. A connection that cannot prove it is rejected. */
-public_key: string, 
-/** The addresses at which other peers reach it. */
-addresses: Array<Address>, 
-/** Its rack and zone. */
-domains: Domains, 
-/** Whether the peer takes part in placement, and whether it is down. */
-state: MemberState, 
-/** Whether the peer is a witness, which may vote but has no disks. */
-witness: boolean, 
-/** When the peer was admitted, in ms of cluster time. */
-joined_ms: number, 
-/**
- * The end of a planned absence, in ms of cluster time, or 0 if there is none. No rebuild
- * starts because of the absence until then.
- */
-maintenance_until_ms: number, };
+export type PeerRecord = {
+  /** Assigned at admission, and never reused. */
+  id: PeerId
+  /** Unique within the cluster. */
+  name: string
+  /** The peer's Ed25519 identity. A connection that cannot prove it is rejected. */
+  public_key: string
+  /** The addresses at which other peers reach it. */
+  addresses: Array<Address>
+  /** Its rack and zone. */
+  domains: Domains
+  /** Whether the peer takes part in placement, and whether it is down. */
+  state: MemberState
+  /** Whether the peer is a witness, which may vote but has no disks. */
+  witness: boolean
+  /** When the peer was admitted, in ms of cluster time. */
+  joined_ms: number
+  /**
+   * The end of a planned absence, in ms of cluster time, or 0 if there is none. No rebuild
+   * starts because of the absence until then.
+   */
+  maintenance_until_ms: number
+}
 
 /**
  * Epoch of a PG (`pe`). It increases whenever the in-sync set or the joiner changes
  * (docs/internals/protocol.md, rule 1).
  */
-export type PgEpoch = number;
+export type PgEpoch = number
 
 /** A placement group (PG), as the control plane sees it. */
-export type PgRecord = { 
-/** The index within the policy. */
-index: number, 
-/** Incremented by every change of the PG. */
-epoch: PgEpoch, 
-/** All members, including those that are leaving. */
-members: Array<DiskId>, 
-/** The members that hold every acknowledged write. */
-in_sync: Array<DiskId>, 
-/** The resync in progress, if any. */
-joining: JoiningMember | null, 
-/** The members that are not in sync or are marked for a full rebuild. */
-out: Array<OutMember>, };
+export type PgRecord = {
+  /** The index within the policy. */
+  index: number
+  /** Incremented by every change of the PG. */
+  epoch: PgEpoch
+  /** All members, including those that are leaving. */
+  members: Array<DiskId>
+  /** The members that hold every acknowledged write. */
+  in_sync: Array<DiskId>
+  /** The resync in progress, if any. */
+  joining: JoiningMember | null
+  /** The members that are not in sync or are marked for a full rebuild. */
+  out: Array<OutMember>
+}
 
 /** Identifies a policy, which defines the redundancy and placement of volumes. */
-export type PolicyId = number;
+export type PolicyId = number
 
 /** A policy with its rules and its PG table. */
-export type PolicyRecord = { 
-/** Whether the leader grows `pg_count` with the number of disks. */
-follows_disks: boolean, 
-/** The PGs that have members, in order of their index. */
-pgs: Array<PgRecord>, 
-/** Assigned at creation, and never reused. */
-id: PolicyId, 
-/** Unique within the cluster. */
-name: string, 
-/** The number of replicas. */
-redundancy: Redundancy, 
-/** The level at which the members of a PG are separated. */
-failure_domain: FailureDomain, 
-/** If set, only disks of this class may be members. */
-class: DiskClass | null, 
-/** Writes wait while a PG has fewer in-sync members than this. */
-min_in_sync: number, 
-/** The read mode of newly taken heads. */
-reads: ReadMode, 
-/**
- * The extent size in 4 KiB blocks. It is fixed at creation, because it determines the PG of
- * every block.
- */
-blocks_per_extent: number, 
-/** The number of PGs, a power of two that can only grow. */
-pg_count: number, 
-/** The version of the placement algorithm that planned the PG table. */
-algorithm_version: number, 
-/** The map epoch at which the members of a PG last changed. */
-table_epoch: MapEpoch, 
-/**
- * The maximum number of members of one PG per domain of each kind. An entry for the policy's
- * failure domain overrides its default of 1.
- */
-max_per: { [key in FailureDomain]?: number }, 
-/** A member must have all of these labels. */
-labels: Array<string>, 
-/** A location that should hold one member of every PG. */
-localize: Localize | null, };
+export type PolicyRecord = {
+  /** Whether the leader grows `pg_count` with the number of disks. */
+  follows_disks: boolean
+  /** The value to which the leader raises `min_in_sync` once enough replicas are in sync. */
+  deferred_min_in_sync?: number
+  /** The PGs that have members, in order of their index. */
+  pgs: Array<PgRecord>
+  /** Assigned at creation, and never reused. */
+  id: PolicyId
+  /** Unique within the cluster. */
+  name: string
+  /** The number of replicas. */
+  redundancy: Redundancy
+  /** The level at which the members of a PG are separated. */
+  failure_domain: FailureDomain
+  /** If set, only disks of this class may be members. */
+  class: DiskClass | null
+  /** Writes wait while a PG has fewer in-sync members than this. */
+  min_in_sync: number
+  /** The read mode of newly taken heads. */
+  reads: ReadMode
+  /**
+   * The extent size in 4 KiB blocks. It is fixed at creation, because it determines the PG of
+   * every block.
+   */
+  blocks_per_extent: number
+  /** The number of PGs, a power of two that can only grow. */
+  pg_count: number
+  /** The version of the placement algorithm that planned the PG table. */
+  algorithm_version: number
+  /** The map epoch at which the members of a PG last changed. */
+  table_epoch: MapEpoch
+  /**
+   * The maximum number of members of one PG per domain of each kind. An entry for the policy's
+   * failure domain overrides its default of 1.
+   */
+  max_per: { [key in FailureDomain]?: number }
+  /** A member must have all of these labels. */
+  labels: Array<string>
+  /** A location that should hold one member of every PG. */
+  localize: Localize | null
+}
 
 /**
  * How a head keeps reads linearizable across a takeover (`docs/internals/protocol.md`, rules 28
  * and 29).
  */
-export type ReadMode = "lease" | "confirmed";
+export type ReadMode = 'lease' | 'confirmed'
 
 /** The scheme that protects data against the loss of disks. */
-export type Redundancy = { "replicas": { 
-/** The number of replicas, from 1 to 7. */
-copies: number, } } | { "erasure": { 
-/** The number of data shards per stripe. */
-data: number, 
-/** The number of parity shards per stripe. */
-parity: number, } };
+export type Redundancy =
+  | {
+      replicas: {
+        /** The number of replicas, from 1 to 7. */
+        copies: number
+      }
+    }
+  | {
+      erasure: {
+        /** The number of data shards per stripe. */
+        data: number
+        /** The number of parity shards per stripe. */
+        parity: number
+      }
+    }
 
 /** A peer that continues from a different recovery of the cluster than this one. */
-export type RivalPeer = { 
-/** The ID of that peer. */
-peer: PeerId, 
-/** Whether this peer has stopped serving in favor of the other recovery. */
-gives_way: boolean, };
+export type RivalPeer = {
+  /** The ID of that peer. */
+  peer: PeerId
+  /** Whether this peer has stopped serving in favor of the other recovery. */
+  gives_way: boolean
+}
 
 /** A set of permitted API operations. Each role includes the ones before it. */
-export type Role = "viewer" | "operator" | "admin";
+export type Role = 'viewer' | 'operator' | 'admin'
 
 /** Takes snapshots of a volume periodically, and thins them out. The control plane runs it. */
-export type ScheduleRecord = { 
-/** The interval between two snapshots, which also identifies the schedule. */
-every_ms: number, 
-/**
- * The retention tiers, as (period in ms, count): one snapshot is kept for each of the latest
- * `count` periods.
- */
-keep: Array<[number, number]>, };
+export type ScheduleRecord = {
+  /** The interval between two snapshots, which also identifies the schedule. */
+  every_ms: number
+  /**
+   * The retention tiers, as (period in ms, count): one snapshot is kept for each of the latest
+   * `count` periods.
+   */
+  keep: Array<[number, number]>
+}
 
 /** A requested scrub of all replicas of a volume. */
-export type ScrubRecord = { 
-/** The ID of the scrub, which is that of its `scrub_asked` event. */
-id: number, 
-/** The volume to scrub. */
-volume: VolumeId, 
-/** The cluster time of the request. */
-requested_ms: number, 
-/** The highest disk ID at the time of the request. */
-newest_disk: DiskId, 
-/** Set once every in-sync member of the volume's policy has reported, and never cleared. */
-is_complete: boolean, 
-/** The results so far, at most one per disk. */
-results: Array<DiskResult>, };
+export type ScrubRecord = {
+  /** The ID of the scrub, which is that of its `scrub_asked` event. */
+  id: number
+  /** The volume to scrub. */
+  volume: VolumeId
+  /** The cluster time of the request. */
+  requested_ms: number
+  /** The highest disk ID at the time of the request. */
+  newest_disk: DiskId
+  /** Set once every in-sync member of the volume's policy has reported, and never cleared. */
+  is_complete: boolean
+  /** The results so far, at most one per disk. */
+  results: Array<DiskResult>
+}
 
 /** What one scrub found on one disk. All counts but `metadata` are in 4 KiB blocks. */
-export type ScrubResult = { 
-/** The blocks that were read and verified. */
-blocks: number, 
-/** The corrupt blocks. */
-bad: number, 
-/** The blocks that were rewritten from another replica. */
-repaired: number, 
-/** The blocks that have no good replica. */
-lost: number, 
-/** The corrupt blocks that could not be repaired yet. The next scrub retries them. */
-postponed: number, 
-/** The corrupt metadata pages, which were rewritten. */
-metadata: number, };
+export type ScrubResult = {
+  /** The blocks that were read and verified. */
+  blocks: number
+  /** The corrupt blocks. */
+  bad: number
+  /** The blocks that were rewritten from another replica. */
+  repaired: number
+  /** The blocks that have no good replica. */
+  lost: number
+  /** The corrupt blocks that could not be repaired yet. The next scrub retries them. */
+  postponed: number
+  /** The corrupt metadata pages, which were rewritten. */
+  metadata: number
+}
 
 /** The cluster-wide timeouts of automatic maintenance. */
-export type SettingsRecord = { 
-/** After a peer or disk has been down for this long, its data is rebuilt elsewhere. */
-rebuild_after_ms: number, 
-/** After a voter has been down for this long, it is replaced if another peer is eligible. */
-replace_voter_after_ms: number, };
+export type SettingsRecord = {
+  /** After a peer or disk has been down for this long, its data is rebuilt elsewhere. */
+  rebuild_after_ms: number
+  /** After a voter has been down for this long, it is replaced if another peer is eligible. */
+  replace_voter_after_ms: number
+}
 
 /** The urgency of an event. */
-export type Severity = "info" | "warn" | "error";
+export type Severity = 'info' | 'warn' | 'error'
 
 /** Snapshots that are being taken at one instant (rules S5–S7). */
-export type SnapshotGroup = { 
-/** The ID of its first snapshot. */
-id: SnapshotId, 
-/** When it was requested, in ms of cluster time. */
-begun_ms: number, 
-/** Its volumes, by ascending ID. */
-members: Array<GroupMember>, };
+export type SnapshotGroup = {
+  /** The ID of its first snapshot. */
+  id: SnapshotId
+  /** When it was requested, in ms of cluster time. */
+  begun_ms: number
+  /** Its volumes, by ascending ID. */
+  members: Array<GroupMember>
+}
 
 /** Identifies a snapshot. */
-export type SnapshotId = number;
+export type SnapshotId = number
 
 /** The content of a volume at one instant. */
-export type SnapshotRecord = { 
-/** Assigned at creation, and never reused. */
-id: SnapshotId, 
-/** Unique among the volume's snapshots that are not deleted. */
-name: string, 
-/** The highest layer of the snapshot. A merge replaces it by its base. */
-layer: LayerId, 
-/** The size that the volume had. */
-size_bytes: number, 
-/** When the snapshot was requested, in ms of cluster time. */
-created_ms: number, 
-/** The ID of the first snapshot that was taken at the same instant. */
-group: SnapshotId, 
-/** Whether the snapshot can be used. */
-state: SnapshotState, 
-/** When the snapshot is deleted automatically, in ms of cluster time. */
-expires_ms: number | null, 
-/** Until this cluster time, in ms, neither the snapshot nor its volume can be deleted. */
-locked_until_ms: number | null, 
-/** The interval of the schedule that took the snapshot and will delete it. */
-schedule_ms: number | null, };
+export type SnapshotRecord = {
+  /** Assigned at creation, and never reused. */
+  id: SnapshotId
+  /** Unique among the volume's snapshots that are not deleted. */
+  name: string
+  /** The highest layer of the snapshot. A merge replaces it by its base. */
+  layer: LayerId
+  /** The size that the volume had. */
+  size_bytes: number
+  /** When the snapshot was requested, in ms of cluster time. */
+  created_ms: number
+  /** The ID of the first snapshot that was taken at the same instant. */
+  group: SnapshotId
+  /** Whether the snapshot can be used. */
+  state: SnapshotState
+  /** When the snapshot is deleted automatically, in ms of cluster time. */
+  expires_ms: number | null
+  /** Until this cluster time, in ms, neither the snapshot nor its volume can be deleted. */
+  locked_until_ms: number | null
+  /** The interval of the schedule that took the snapshot and will delete it. */
+  schedule_ms: number | null
+}
 
 /** The life cycle state of a snapshot. */
-export type SnapshotState = "pending" | "sealed" | "deleted";
+export type SnapshotState = 'pending' | 'sealed' | 'deleted'
 
 /** The progress of a volume's current merge or flatten. */
-export type SweepProgress = { 
-/** The share that is done, from 0 to 99. */
-percent: number, 
-/** Why it cannot finish yet. */
-stall: SweepStall | null, };
+export type SweepProgress = {
+  /** The share that is done, from 0 to 99. */
+  percent: number
+  /** Why it cannot finish yet. */
+  stall: SweepStall | null
+}
 
 /** The reason why a merge or a flatten has to retry some blocks. */
-export type SweepStall = "no_space" | "unreadable" | "degraded";
+export type SweepStall = 'no_space' | 'unreadable' | 'degraded'
 
 /** A join token. Only its hash is stored, so a stolen copy of the state cannot be used to join. */
-export type TokenRecord = { 
-/** The SHA-256 of the token's secret. */
-hash: string, 
-/** The expiry, in ms of cluster time. */
-expires_ms: number, 
-/**
- * The peer that used the token. A used token is kept until it expires, to distinguish it from
- * an unknown one.
- */
-used_by: PeerId | null, 
-/** Whether the token admits only a witness. */
-witness: boolean, };
+export type TokenRecord = {
+  /** The SHA-256 of the token's secret. */
+  hash: string
+  /** The expiry, in ms of cluster time. */
+  expires_ms: number
+  /**
+   * The peer that used the token. A used token is kept until it expires, to distinguish it from
+   * an unknown one.
+   */
+  used_by: PeerId | null
+  /** Whether the token admits only a witness. */
+  witness: boolean
+}
 
 /** The kind of device through which a peer exposes a volume, in addition to any exports. */
-export type Via = "ublk" | "nbd" | "export";
+export type Via = 'ublk' | 'nbd' | 'export'
 
 /** Identifies a volume. */
-export type VolumeId = number;
+export type VolumeId = number
 
 /** A volume, or the tombstone of a deleted one. */
-export type VolumeRecord = { 
-/** The number of PGs over which the volume is spread. Its policy may have grown since. */
-pg_count: number, 
-/** Assigned at creation, and never reused. */
-id: VolumeId, 
-/** Unique among active volumes. A reader is named `VOLUME@SNAPSHOT`, which is unique per peer. */
-name: string, 
-/** The virtual size, a multiple of 4 KiB. */
-size_bytes: number, 
-/** The logical block size in bytes that every front end advertises: 512 or 4096. */
-block_size: number, 
-/** The policy that protects and places the volume. */
-policy: PolicyId, 
-/** Hashed with an extent's index to select the extent's PG. */
-lineage: LineageId, 
-/** The layers and snapshots. */
-tree: LayerTree, 
-/** The snapshot from which a clone or a reader takes the blocks that it lacks. */
-parent: ParentRecord | null, 
-/**
- * Set if the record only lets this peer attach the snapshot `parent`. It has no layers, rejects
- * writes, and is removed when its attachment ends.
- */
-reader: PeerId | null, 
-/** The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers. */
-job: PeerId | null, 
-/** The last reported progress of the current merge or flatten. */
-sweep: SweepProgress | null, 
-/** The snapshot schedules, by ascending interval. */
-schedules: Array<ScheduleRecord>, 
-/** Whether the volume is active or being deleted. */
-state: VolumeState, 
-/** When the volume was created, in ms of cluster time. */
-created_ms: number, 
-/** The epoch and owner of the volume's head. */
-head: HeadRecord, 
-/**
- * The attachment generation, which grows with each attach and detach. A head can be taken only
- * under the current value.
- */
-generation: number, 
-/** The current attachment, if any. */
-attachment: AttachmentRecord | null, 
-/** Attachments that were taken over. Their devices return EIO until their peers detach them. */
-fenced: Array<FencedAttachment>, 
-/** Metadata by key, set at creation by the operator or a volume driver. */
-labels: { [key in string]: string }, };
+export type VolumeRecord = {
+  /** The number of PGs over which the volume is spread. Its policy may have grown since. */
+  pg_count: number
+  /** Assigned at creation, and never reused. */
+  id: VolumeId
+  /** Unique among active volumes. A reader is named `VOLUME@SNAPSHOT`, which is unique per peer. */
+  name: string
+  /** The virtual size, a multiple of 4 KiB. */
+  size_bytes: number
+  /** The logical block size in bytes that every front end advertises: 512 or 4096. */
+  block_size: number
+  /** The policy that protects and places the volume. */
+  policy: PolicyId
+  /** Hashed with an extent's index to select the extent's PG. */
+  lineage: LineageId
+  /** The layers and snapshots. */
+  tree: LayerTree
+  /** The snapshot from which a clone or a reader takes the blocks that it lacks. */
+  parent: ParentRecord | null
+  /**
+   * Set if the record only lets this peer attach the snapshot `parent`. It has no layers, rejects
+   * writes, and is removed when its attachment ends.
+   */
+  reader: PeerId | null
+  /** The peer that runs the head of a detached volume, to cut a snapshot or to sweep layers. */
+  job: PeerId | null
+  /** The last reported progress of the current merge or flatten. */
+  sweep: SweepProgress | null
+  /** The snapshot schedules, by ascending interval. */
+  schedules: Array<ScheduleRecord>
+  /** Whether the volume is active or being deleted. */
+  state: VolumeState
+  /** When the volume was created, in ms of cluster time. */
+  created_ms: number
+  /** The epoch and owner of the volume's head. */
+  head: HeadRecord
+  /**
+   * The attachment generation, which grows with each attach and detach. A head can be taken only
+   * under the current value.
+   */
+  generation: number
+  /** The current attachment, if any. */
+  attachment: AttachmentRecord | null
+  /** Attachments that were taken over. Their devices return EIO until their peers detach them. */
+  fenced: Array<FencedAttachment>
+  /** Metadata by key, set at creation by the operator or a volume driver. */
+  labels: { [key in string]: string }
+}
 
 /** The life cycle state of a volume. */
-export type VolumeState = "active" | "retained" | { "deleting": { 
-/** The disks that have yet to purge it. */
-purge: Array<DiskId>, } };
+export type VolumeState =
+  | 'active'
+  | 'retained'
+  | {
+      deleting: {
+        /** The disks that have yet to purge it. */
+        purge: Array<DiskId>
+      }
+    }
