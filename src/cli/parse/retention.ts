@@ -7,7 +7,7 @@ import { parseNames } from './lists.ts'
 /**
  * Returns one tier per duration. The shortest duration keeps every snapshot; each longer one keeps a
  * snapshot per unit, so `7d` is one for each of seven days.
- * @throws ShoalError `usage`.
+ * @throws ShoalError `usage`, also for minutes that were probably meant as months.
  */
 export function parseRetention(text: string, everyMs: number): Reply<'schedule.add'>['keep'] {
   const parts = parseNames(text).map(part => /^([1-9]\d*)([smhdw])$/.exec(part))
@@ -16,11 +16,17 @@ export function parseRetention(text: string, everyMs: number): Reply<'schedule.a
       next: 'use whole numbers with the units s, m, h, d or w, for example --keep 24h,7d,4w',
     })
   }
-  return parts
-    .map(part => ({ spanMs: parseDuration(part![0]), unitMs: parseDuration(`1${part![2]}`) }))
-    .sort((a, b) => a.spanMs - b.spanMs)
-    .map(({ spanMs, unitMs }, index) => {
-      const period_ms = index === 0 ? everyMs : Math.max(everyMs, unitMs)
-      return { period_ms, count: Math.ceil(spanMs / period_ms) }
-    })
+  const spansMs = parts.map(part => parseDuration(part![0]))
+  return parts.map((part, index) => {
+    const spanMs = spansMs[index]!
+    if (spanMs < (spansMs[index - 1] ?? everyMs)) {
+      const limit = index === 0 ? 'the interval' : parts[index - 1]![0]
+      throw new ShoalError('usage', `the retention ${part![0]} is shorter than ${limit}`, {
+        ...(part![2] === 'm' && { why: 'm means minutes; give months in weeks, as in 52w' }),
+        next: 'list the times in ascending order, for example --every 1h --keep 24h,7d,4w',
+      })
+    }
+    const period_ms = index === 0 ? everyMs : Math.max(everyMs, parseDuration(`1${part![2]}`))
+    return { period_ms, count: Math.ceil(spanMs / period_ms) }
+  })
 }

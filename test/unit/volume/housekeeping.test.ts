@@ -39,8 +39,10 @@ test('the shortest retention keeps everything, and the others one snapshot per u
   const tiers = (text: string, everyMs: number) =>
     parseRetention(text, everyMs).map(one => `${one.count}x${one.period_ms / hourMs}`)
   assert.equal(tiers('24h,7d,4w', hourMs), ['24x1', '7x24', '4x168'])
-  assert.equal(tiers('4w,1d', hourMs / 4), ['96x0.25', '4x168'])
-  assert.equal(tiers('1h,36h', dayMs), ['1x24', '2x24'])
+  assert.equal(tiers('1d,4w', hourMs / 4), ['96x0.25', '4x168'])
+  assert.equal(tiers('24h,36h', dayMs), ['1x24', '2x24'])
+  assert.throws(() => tiers('12m', dayMs), /12m is shorter than the interval/)
+  assert.throws(() => tiers('24h,7d,4w,12m', 60_000), /12m is shorter than 4w/)
   for (const text of ['', '24', '0h', '1.5d']) assert.throws(() => tiers(text, hourMs), /retention/)
 })
 
