@@ -15,6 +15,8 @@ import { isLocked } from './guards.ts'
 
 /** A group of this age is overdue. No request waits for one that long. */
 const overdueMs = 60_000
+/** A scheduled snapshot that is at least this late is named by its own time. */
+const lateMs = 60_000
 
 /** The work that is due. */
 export interface Housekeeping {
@@ -55,17 +57,29 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
   return plan
 }
 
-/** Only the current interval counts, so the intervals that an outage has skipped cause no burst. */
+/**
+ * Only the current interval counts, so the intervals that an outage has skipped cause no burst. The
+ * replacement of a deleted snapshot must get another name, because streams identify their base by it.
+ */
 function dueSnapshots(volume: VolumeRecord, nowMs: number): Housekeeping['take'] {
-  return volume.schedules
-    .map(({ every_ms }) => ({ volume, name: scheduledName(every_ms, nowMs), every_ms }))
-    .filter(({ name }) => !volume.tree.snapshots.some(one => one.name === name))
+  return volume.schedules.flatMap(({ every_ms }) => {
+    const startMs = nowMs - (nowMs % every_ms)
+    const [first, end] = [startMs, startMs + every_ms].map(ms => scheduledName(every_ms, ms))
+    if (volume.tree.snapshots.some(({ name }) => name >= first! && name < end!)) return []
+    const name = scheduledName(every_ms, nowMs - startMs < lateMs ? startMs : nowMs)
+    return [{ volume, name, every_ms }]
+  })
 }
 
-/** Names the interval by its start in UTC, as in `auto-1h-20300131-140000`. */
-function scheduledName(everyMs: number, nowMs: number): string {
-  const start = new Date(nowMs - (nowMs % everyMs)).toISOString().slice(0, 19)
-  return `auto-${formatInterval(everyMs)}-${start.replace(/[-:]/g, '').replace('T', '-')}`
+/** Returns the text with which the names of a schedule's snapshots begin. */
+export function scheduledPrefix(everyMs: number): string {
+  return `auto-${formatInterval(everyMs)}-`
+}
+
+/** Returns a name with the time in UTC, as in `auto-1h-20300131-140000`. Names sort by time. */
+function scheduledName(everyMs: number, timeMs: number): string {
+  const time = new Date(timeMs).toISOString().slice(0, 19)
+  return `${scheduledPrefix(everyMs)}${time.replace(/[-:]/g, '').replace('T', '-')}`
 }
 
 function expiredSnapshots(volume: VolumeRecord, nowMs: number): SnapshotRecord[] {

@@ -62,6 +62,16 @@ test('an outage causes one snapshot, and does not age the others out', () => {
   assert.is(planHousekeeping(state, startMs + 90 * dayMs + 2).nextMs, startMs + 90 * dayMs + hourMs)
 })
 
+test('the replacement of a deleted scheduled snapshot has another name', () => {
+  const { state, settle, names } = world('3h')
+  settle(startMs + 2_000)
+  assert.equal(names(), ['auto-1h-20300101-000000'])
+  state.volumes[0]!.tree.snapshots = []
+  assert.equal([settle(startMs + hourMs / 2), settle(startMs + hourMs - 1)], [1, 0])
+  settle(startMs + hourMs)
+  assert.equal(names(), ['auto-1h-20300101-003000', 'auto-1h-20300101-010000'])
+})
+
 test('an expired snapshot stays while it is locked or attached', () => {
   const { state, add, settle, names } = world()
   for (const name of ['attached', 'plain']) add(name, { expires_ms: startMs + 1 })
