@@ -1,5 +1,6 @@
 // Implements the daemon's side of `shoal snapshot diff`, `send` and `receive`. It validates each
 // request and prepares temporary exports. The command itself moves the data through them.
+import { formatInterval } from '../../common/duration.ts'
 import { ShoalError } from '../../common/errors.ts'
 import { checkName } from '../../common/names.ts'
 import type { ClusterPort } from '../../data/cluster-port.ts'
@@ -15,6 +16,7 @@ import {
 import { parseExport, refuseIfReceiving } from '../../data/transfer-exports.ts'
 import { type ChangedRange, native, unwrap } from '../../native.ts'
 import { cutGroup } from '../snapshots/cut.ts'
+import { scheduledPrefix } from '../snapshots/housekeeping.ts'
 import { readIndexUsage, refuseFullIndex } from '../snapshots/space.ts'
 import type { Volumes } from '../volumes.ts'
 import { endedError, Sessions, type SessionsInit } from './sessions.ts'
@@ -240,6 +242,7 @@ function findTarget(state: ClusterState, target: Target, from: string): VolumeRe
       next: 'receive the full stream first',
     })
   }
+  refuseScheduledName(volume, target.to)
   if (snapshotsOf(volume).some(one => one.name === target.to)) {
     throw new ShoalError('exists', `snapshot ${volume.name}@${target.to} already exists`, {
       next: 'continue with the next stream, or give the end snapshot another name with VOLUME@NAME',
@@ -256,6 +259,24 @@ function findTarget(state: ClusterState, target: Target, from: string): VolumeRe
   refuseIfAttached(state, volume)
   if (!chainOf(volume, volume.tree.top).includes(base)) throw changedError(volume.name, from)
   return volume
+}
+
+/** A snapshot that the target's own schedule took would pass for the base of the next stream. */
+function refuseScheduledName(volume: VolumeRecord, to: string): void {
+  const { name, schedules } = volume
+  const why = "it would be mistaken for the sender's snapshot of that name, which has other content"
+  const schedule = schedules.find(one => to.startsWith(scheduledPrefix(one.every_ms)))
+  if (schedule) {
+    throw new ShoalError('conflict', `a schedule of ${name} also takes a snapshot named ${to}`, {
+      why,
+      next: `shoal snapshot schedule remove ${name} --every ${formatInterval(schedule.every_ms)}`,
+    })
+  }
+  if (!snapshotsOf(volume).some(one => one.name === to && one.schedule_ms !== null)) return
+  throw new ShoalError('conflict', `${name}@${to} was taken by a schedule, and not received`, {
+    why,
+    next: `unless the stream was sent from this volume: shoal snapshot delete ${name}@${to}`,
+  })
 }
 
 function changedError(volume: string, base: string): ShoalError {

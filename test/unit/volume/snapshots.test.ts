@@ -206,4 +206,18 @@ test('a schedule is added once, and cannot be changed by accident', async () => 
   assert.equal(await call('schedule.list'), [])
 })
 
+test("a snapshot of the target's own schedule does not pass for a received one", async () => {
+  const [every_ms, to] = [3_600_000, 'auto-1h-20300101-000000']
+  const body = { volume: 'a', from: 's', to, size: 4096, policy: null, block_size: 512 } as const
+  const refusal = () => failure(call('transfer.receive', { body }), 'conflict')
+  await create(['a@s'])
+  const keep = [{ period_ms: every_ms, count: 3 }]
+  await call('schedule.add', { ...named('a'), body: { every_ms, keep } })
+  assert.match((await refusal()).next!, 'schedule remove a --every 1h')
+  const times = { keep_ms: null, lock_ms: null, schedule_ms: every_ms }
+  fixture.data.apply({ type: 'begin_snapshots', snapshots: [{ volume: 1, name: to }], ...times })
+  await call('schedule.remove', named('a'))
+  assert.match((await refusal()).message, 'taken by a schedule')
+})
+
 test.run()
