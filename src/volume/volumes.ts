@@ -10,7 +10,7 @@ import { checkName } from '../common/names.ts'
 import { formatSize } from '../common/units.ts'
 import type { ClusterPort } from '../data/cluster-port.ts'
 import { pgResults } from '../data/command.ts'
-import { refuseIfAttached } from '../data/held-elsewhere.ts'
+import { refuseIfAttached, releaseAdvice } from '../data/held-elsewhere.ts'
 import { findSnapshot, findVolume } from '../data/lookups.ts'
 import { absentDisks, type Observations } from '../data/presence.ts'
 import {
@@ -21,6 +21,7 @@ import {
   snapshotsOf,
   type VolumeRecord,
 } from '../data/state.ts'
+import { refuseIfReceiving } from '../data/transfer-exports.ts'
 import { layoutOf, type VolumeLayout } from './layout.ts'
 import { planRecovery, type RecoveryPlan } from './recovery.ts'
 import { refuseRepeated, refuseUndeletable } from './snapshots/guards.ts'
@@ -213,8 +214,8 @@ export class Volumes {
 
   /**
    * Renames a volume.
-   * @throws ShoalError `exists` if the name is taken; `busy` if the volume is attached or exported,
-   *   unless `force` is set.
+   * @throws ShoalError `exists` if the name is taken; `busy` if the volume or one of its snapshots
+   *   is attached or exported, unless `force` is set.
    */
   async rename(name: string, wanted: string, force: boolean): Promise<VolumeView> {
     const state = await this.#cluster.state()
@@ -261,6 +262,14 @@ function refuseTaken(state: ClusterState, name: string): void {
 function refuseInUse(state: ClusterState, volume: VolumeRecord, to: string): void {
   const { id, name, attachment } = volume
   const forceCommand = `shoal volume rename ${name} ${to} --force`
+  refuseIfReceiving(state, volume)
+  const reader = state.readers.find(one => one.attachment && one.parent?.volume === id)
+  if (reader && !attachment) {
+    throw new ShoalError('busy', `${reader.name} is in use on ${peerName(state, reader.reader)}`, {
+      why: 'its clients refer to it by name, and would fail or get the snapshot of a new volume',
+      next: `${releaseAdvice(state, reader)}; or, if nothing refers to it by that name: ${forceCommand}`,
+    })
+  }
   if (attachment && attachment.via !== 'export') {
     const holder = peerName(state, attachment.peer)
     throw new ShoalError('busy', `${name} is attached on ${holder}`, {

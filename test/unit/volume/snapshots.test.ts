@@ -89,6 +89,8 @@ test('a locked or exported snapshot protects itself and its volume', async () =>
     assert.match((await failure(remove([`${volume}@s`], true), code)).message, text)
     assert.match((await failure(call('volume.delete', named(volume)), code)).message, text)
   }
+  const rename = call('volume.rename', { ...named('b'), body: { name: 'c' } })
+  assert.match((await failure(rename, 'busy')).next!, 'shoal export delete b@s')
   assert.is((await call('export.delete_of_volume', named('b@s'))).volume, 'b@s')
   await call('volume.delete', named('b'))
   assert.equal(await listed(), ['a@s'])
