@@ -71,6 +71,11 @@ export interface PolicyView {
 /** Availability of a policy's volumes. `empty` means that no PG has members yet. */
 export type PolicyState = 'ok' | 'degraded' | 'blocked' | 'empty'
 
+/** Returns the worst of the states. A clone is only as available as each policy that it reads. */
+export function worstState(states: readonly PolicyState[]): PolicyState {
+  return (['empty', 'blocked', 'degraded'] as const).find(one => states.includes(one)) ?? 'ok'
+}
+
 /**
  * Combines a peer's committed state with its gossip presence. While there is a leader, a peer that
  * is `in` is at worst `suspect`: the leader would have marked it down if its data process had

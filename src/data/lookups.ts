@@ -59,3 +59,9 @@ export function parentOf(state: ClusterState, { parent }: VolumeRecord): OwnedSn
   const snapshot = volume?.tree.snapshots.find(one => one.id === parent?.snapshot)
   return volume && snapshot ? { volume, snapshot } : null
 }
+
+/** Returns the IDs of the policies from which a volume reads: its own, and those of its ancestors. */
+export function policiesReadBy(state: ClusterState, volume: VolumeRecord): number[] {
+  const parent = volume.parent && state.volumes.find(one => one.id === volume.parent!.volume)
+  return [volume.policy, ...(parent ? policiesReadBy(state, parent) : [])]
+}

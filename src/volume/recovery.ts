@@ -2,6 +2,7 @@
 // permanently lost. The plan shows which ranges may revert to older data. `Volumes.recover`
 // executes it once the operator has accepted it.
 import { createHash } from 'node:crypto'
+import { policiesReadBy } from '../data/lookups.ts'
 import { closedDisks, noObservations, type Observations } from '../data/presence.ts'
 import {
   type ClusterState,
@@ -78,7 +79,10 @@ export function planRecovery(
     promotions,
     hopeless: dead.filter(pg => isOwn(pg.index)).length - indexes.size,
     ...rangesIn(state, volume, indexes),
-    others: indexes.size === 0 ? [] : others.map(one => one.name),
+    others: state.volumes
+      .filter(one => isActive(one) && promotions.length > 0)
+      .filter(one => inheritsFrom(state, one, volume.policy) || (indexes.size > 0 && others.includes(one)))
+      .map(one => one.name),
     newer: [...new Set(newer)].sort((a, b) => a - b),
   }
 }
@@ -88,6 +92,11 @@ function siblingVolumes(state: ClusterState, volume: VolumeRecord): VolumeRecord
   return state.volumes.filter(
     one => isActive(one) && one.id !== volume.id && one.policy === volume.policy,
   )
+}
+
+/** Whether `volume` is a clone that inherits data from the policy, in PGs other than its own. */
+function inheritsFrom(state: ClusterState, volume: VolumeRecord, policy: number): boolean {
+  return policiesReadBy(state, volume).includes(policy, 1)
 }
 
 function pgsUsedByAll(state: ClusterState, volumes: readonly VolumeRecord[]): ReadonlySet<number> {

@@ -4,9 +4,9 @@
 
 import { effectivePolicyState } from '../cluster/health/blocked-io.ts'
 import { cutOffVolumes } from '../cluster/health/cut-off-peers.ts'
-import type { PolicyState, PresenceOf } from '../cluster/views.ts'
+import { type PolicyState, type PresenceOf, worstState } from '../cluster/views.ts'
 import type { Labels } from '../common/labels.ts'
-import { fullName, parentOf } from '../data/lookups.ts'
+import { fullName, parentOf, policiesReadBy } from '../data/lookups.ts'
 import {
   type ClusterState,
   type ExportRecord,
@@ -83,7 +83,7 @@ export function volumeView(
   used: Used | null,
   presenceOf: PresenceOf,
 ): VolumeView {
-  const policies = state.policies.filter(one => one.id === volume.policy)
+  const policies = state.policies.filter(one => policiesReadBy(state, volume).includes(one.id))
   return viewOf(state, volume, used, statesOf(state, policies, presenceOf))
 }
 
@@ -94,7 +94,10 @@ function statesOf(state: ClusterState, policies: PolicyRecord[], presenceOf: Pre
     policies.map(one => [one.id, effectivePolicyState(state, one, presenceOf)]),
   )
   const cutOff = cutOffVolumes(state)
-  return ({ id, policy }) => (cutOff.has(id) ? 'blocked' : (states.get(policy) ?? 'empty'))
+  return volume =>
+    cutOff.has(volume.id)
+      ? 'blocked'
+      : worstState(policiesReadBy(state, volume).map(id => states.get(id) ?? 'empty'))
 }
 
 function viewOf(

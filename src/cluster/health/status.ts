@@ -16,6 +16,7 @@ import {
 import { capacityView, type DiskCapacity, type PolicyCapacity } from '../capacity/capacity-view.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
 import { joinTasks } from '../tasks/join-tasks.ts'
+import { policiesReadBy } from '../../data/lookups.ts'
 import { layerTasks } from '../tasks/layer-tasks.ts'
 import { bytesPerMember, rebuildId } from '../tasks/movement.ts'
 import { type RunningScrub, scrubTasks } from '../tasks/scrub-tasks.ts'
@@ -28,6 +29,7 @@ import {
   type PresenceOf,
   volumesOf,
   volumesText,
+  worstState,
 } from '../views.ts'
 import { blockedIoFindings, blockingPeers, effectivePolicyState } from './blocked-io.ts'
 import { cutOffFindings, cutOffVolumes } from './cut-off-peers.ts'
@@ -214,10 +216,19 @@ function volumeCounts(
   availabilities: Availability[],
 ): StatusView['volumes'] {
   const cutOff = cutOffVolumes(state)
-  const states = state.policies.flatMap((policy, i) => {
-    const usual = effectivePolicyState(state, policy, presenceOf, availabilities[i]!.state)
-    return volumesOf(state, policy.id).map(({ id }) => (cutOff.has(id) ? 'blocked' : usual))
-  })
+  const ofPolicy = new Map(
+    state.policies.map((policy, i) => [
+      policy.id,
+      effectivePolicyState(state, policy, presenceOf, availabilities[i]!.state),
+    ]),
+  )
+  const states = state.policies
+    .flatMap(policy => volumesOf(state, policy.id))
+    .map(volume =>
+      cutOff.has(volume.id)
+        ? 'blocked'
+        : worstState(policiesReadBy(state, volume).map(id => ofPolicy.get(id)!)),
+    )
   const count = (...wanted: PolicyState[]) => states.filter(one => wanted.includes(one)).length
   return { total: states.length, degraded: count('degraded'), blocked: count('blocked', 'empty') }
 }

@@ -3,7 +3,8 @@ import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
 import { absentDisks, type Observations } from '../../../src/data/presence.ts'
 import { planRecovery } from '../../../src/volume/recovery.ts'
-import { makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import { volumeView } from '../../../src/volume/volume-view.ts'
+import { makePg, makePolicy, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
 
 const recovery = suite('volume recovery')
 const extent = 1024 * 4096
@@ -37,6 +38,19 @@ recovery('promotes the newest stale member when every in-sync replica is lost', 
   const ends = plan.ranges.map(range => range.offset + range.length)
   assert.ok(ends.every((end, at) => end < (plan.ranges[at + 1]?.offset ?? Infinity)))
   assert.ok(ends.at(-1)! <= volume.size_bytes)
+})
+
+recovery('a clone shares the state and the risk of the policy of its deleted parent', () => {
+  const { state, volume } = setUp([3], out)
+  state.peers[2]!.state = 'down'
+  state.volumes[1]!.state = 'retained'
+  state.policies.push({ ...makePolicy(2, 'pair'), pgs: [makePg(0, [1, 2])] })
+  const parent = { volume: 2, snapshot: 1, is_flattening: false }
+  const clone = { ...makeVolume(3, 'clone', 2), parent }
+  state.volumes.push(clone)
+  assert.equal(planRecovery(state, volume, new Set([3])).others, ['clone'])
+  assert.is(volumeView(state, clone, null, () => 'up').state, 'blocked')
+  assert.is.not(volumeView(state, { ...clone, parent: null }, null, () => 'up').state, 'blocked')
 })
 
 recovery('lists the absent disks that have newer replicas', () => {
