@@ -49,10 +49,12 @@ export class Capacity {
       this.#sources.usage(state, volumes.flat()),
     ])
     const view = capacityView(state, spaces, seen)
-    const measured = policies.map(({ name }, i) => {
+    const measured = policies.map(({ id, name }, i) => {
       const estimated = view.policies.find(one => one.name === name)!
       const found = volumes[i]!.flatMap(volume => usage.get(volume.id) ?? [])
-      if (found.length < volumes[i]!.length) return estimated
+      // A deleted volume that clones retain has no name by which to measure it.
+      const hasRetained = state.volumes.some(one => one.policy === id && one.state === 'retained')
+      if (hasRetained || found.length < volumes[i]!.length) return estimated
       const used = found.reduce((sum, one) => sum + one.bytes, 0)
       return { ...estimated, used, used_is_estimate: found.some(one => one.isEstimate) }
     })

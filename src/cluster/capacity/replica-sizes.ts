@@ -23,6 +23,9 @@ export class ReplicaSizes {
     const held = state.policies.map(policy => this.#provisionedByDisk(policy))
     const totals = new Map<number, number>()
     for (const byDisk of held) for (const [disk, bytes] of byDisk) addTo(totals, disk, bytes)
+    const layered = new Set(
+      state.volumes.filter(one => one.tree.snapshots.length > 0).map(one => one.policy),
+    )
     state.policies.forEach((policy, i) => {
       let [used, provisioned] = [0, 0]
       for (const [disk, bytes] of held[i]!) {
@@ -31,8 +34,9 @@ export class ReplicaSizes {
         used += (space.used * bytes) / totals.get(disk)!
         provisioned += bytes
       }
-      // Usage beyond the provisioned size is data that has yet to be purged.
-      this.#density.set(policy.id, provisioned === 0 ? 0 : Math.min(1, used / provisioned))
+      // Without snapshots, usage beyond the provisioned size is data that has yet to be purged.
+      const densityMax = layered.has(policy.id) ? Infinity : 1
+      this.#density.set(policy.id, provisioned === 0 ? 0 : Math.min(densityMax, used / provisioned))
     })
   }
 

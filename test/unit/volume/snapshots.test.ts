@@ -2,6 +2,7 @@
 // never attached can be sealed; test/e2e covers the data.
 import { suite } from 'uvu'
 import * as assert from 'uvu/assert'
+import { ReplicaSizes } from '../../../src/cluster/capacity/replica-sizes.ts'
 import { systemClock } from '../../../src/common/clock.ts'
 import { seededRandom } from '../../../src/common/random.ts'
 import { DataClient } from '../../../src/data/client.ts'
@@ -131,6 +132,20 @@ test('a clone is never blank, and retains its deleted parent', async () => {
   assert.equal((await call('snapshot.list', { query: { all: true } }))[0]!.clones, ['c'])
   await call('volume.flatten', named('c'))
   assert.is((await call('task.show', { params: { id: 'flatten-c' } })).state, 'running')
+})
+
+test('capacity figures include snapshots, and volumes that only clones retain', async () => {
+  await create(['a@s'])
+  const state = fixture.data.state!
+  const used = 8 * 2 ** 30
+  const spaces = new Map([1, 2, 3].map(disk => [disk, { used, free: used }]))
+  assert.is(new ReplicaSizes(state, spaces).totalOf(state.policies[0]!), used)
+  fixture.data.overrides.set('volume.usage', () => ({ written_bytes: { 1: 0, 2: 0, 3: 0 } }))
+  const isEstimate = async () => (await call('capacity.show')).policies[0]!.used_is_estimate
+  await clone('a@s', ['c'])
+  assert.not(await isEstimate())
+  await call('volume.delete', named('a'))
+  assert.ok(await isEstimate())
 })
 
 test('a deleted snapshot passes its space on, and a stalled merge says why', async () => {
