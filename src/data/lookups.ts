@@ -60,7 +60,7 @@ export function parentOf(state: ClusterState, { parent }: VolumeRecord): OwnedSn
   return volume && snapshot ? { volume, snapshot } : null
 }
 
-/** Returns the IDs of the policies from which a volume reads: its own, and those of its ancestors. */
+/** Returns the IDs of the policies that a volume reads from: its own, then its ancestors'. */
 export function policiesReadBy(state: ClusterState, volume: VolumeRecord): number[] {
   const parent = volume.parent && state.volumes.find(one => one.id === volume.parent!.volume)
   return [volume.policy, ...(parent ? policiesReadBy(state, parent) : [])]

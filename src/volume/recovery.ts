@@ -81,7 +81,10 @@ export function planRecovery(
     ...rangesIn(state, volume, indexes),
     others: state.volumes
       .filter(one => isActive(one) && promotions.length > 0)
-      .filter(one => inheritsFrom(state, one, volume.policy) || (indexes.size > 0 && others.includes(one)))
+      .filter(
+        one =>
+          inheritsFrom(state, one, volume.policy) || (indexes.size > 0 && others.includes(one)),
+      )
       .map(one => one.name),
     newer: [...new Set(newer)].sort((a, b) => a - b),
   }

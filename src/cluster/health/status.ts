@@ -2,6 +2,7 @@
 // collects the findings of the other modules in this folder and adds those about peers, disks and
 // policies. The daemon gathers the input.
 
+import { policiesReadBy } from '../../data/lookups.ts'
 import { downDisks } from '../../data/presence.ts'
 import type { DataStatus, TaskProgress } from '../../data/protocol.ts'
 import type { Address } from '../../data/state.ts'
@@ -16,7 +17,6 @@ import {
 import { capacityView, type DiskCapacity, type PolicyCapacity } from '../capacity/capacity-view.ts'
 import { type DiskSpaces, usedBytesOf } from '../capacity/disk-space.ts'
 import { joinTasks } from '../tasks/join-tasks.ts'
-import { policiesReadBy } from '../../data/lookups.ts'
 import { layerTasks } from '../tasks/layer-tasks.ts'
 import { bytesPerMember, rebuildId } from '../tasks/movement.ts'
 import { type RunningScrub, scrubTasks } from '../tasks/scrub-tasks.ts'

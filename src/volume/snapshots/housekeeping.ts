@@ -59,7 +59,7 @@ export function planHousekeeping(state: ClusterState, nowMs: number): Housekeepi
 
 /**
  * Only the current interval counts, so the intervals that an outage has skipped cause no burst. The
- * replacement of a deleted snapshot must get another name, because streams identify their base by it.
+ * replacement of a deleted snapshot needs another name, because streams identify a base by name.
  */
 function dueSnapshots(volume: VolumeRecord, nowMs: number): Housekeeping['take'] {
   return volume.schedules.flatMap(({ every_ms }) => {

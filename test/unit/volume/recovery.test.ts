@@ -4,7 +4,12 @@ import * as assert from 'uvu/assert'
 import { absentDisks, type Observations } from '../../../src/data/presence.ts'
 import { planRecovery } from '../../../src/volume/recovery.ts'
 import { volumeView } from '../../../src/volume/volume-view.ts'
-import { makePg, makePolicy, makeVolume, threePeers } from '../../helpers/fixtures/cluster-fixture.ts'
+import {
+  makePg,
+  makePolicy,
+  makeVolume,
+  threePeers,
+} from '../../helpers/fixtures/cluster-fixture.ts'
 
 const recovery = suite('volume recovery')
 const extent = 1024 * 4096
