@@ -35,6 +35,10 @@ export interface DeviceView {
   state: string
   /** Why the device is not serving I/O, if that is known. */
   reason: string | null
+  /** The capacity in bytes; null for an export, and until the device is up. */
+  size: number | null
+  /** Why the device has not grown with its volume. */
+  resize_error: string | null
   generation: number
   clients: number
 }
@@ -205,6 +209,8 @@ export class Devices {
       kind: served.kind,
       state: served.state,
       reason: served.reason ?? null,
+      size: served.size_bytes ?? null,
+      resize_error: served.resize_error ?? null,
       generation: served.generation,
       clients: served.clients,
     }

@@ -59,6 +59,10 @@ export function serverOf(
 export interface GuestOptions {
   limitSeconds?: number
   memoryMib?: number
+  /** One CPU is cheaper to emulate than the default of two. */
+  cpus?: number
+  /** Print the output as it arrives, instead of returning it. */
+  isVerbose?: boolean
   /** Use one CPU whose clock advances by a nanosecond per instruction. */
   countsInstructions?: boolean
   /** Options for QEMU that add devices. */
@@ -73,14 +77,22 @@ export function runInGuest(
   env: Record<string, string>,
   options: GuestOptions = {},
 ): string {
-  const { limitSeconds = guestLimitSeconds, memoryMib = 2048, args = [] } = options
+  const { limitSeconds = guestLimitSeconds, memoryMib = 2048, cpus = 2, args = [] } = options
   const pairs = Object.entries(env).flatMap(([name, value]) => ['--env', `${name}=${value}`])
-  const sizes = ['--limit', String(limitSeconds), '--memory', String(memoryMib)]
+  const sizes = [
+    '--limit',
+    String(limitSeconds),
+    '--memory',
+    String(memoryMib),
+    '--cpus',
+    String(cpus),
+  ]
   const clock = options.countsInstructions ? ['--icount'] : []
   const devices = (options.devices ?? []).flatMap(device => ['--qemu', device])
   const command = [script, ...sizes, ...clock, ...devices, ...pairs, '--', ...args]
-  const result = spawnSync(join(root, 'test', 'vm', 'run'), command, { encoding: 'utf8' })
-  const output = `${result.stdout}${result.stderr}`
+  const stdio = options.isVerbose ? 'inherit' : 'pipe'
+  const result = spawnSync(join(root, 'test', 'vm', 'run'), command, { encoding: 'utf8', stdio })
+  const output = `${result.stdout ?? ''}${result.stderr ?? ''}`
   if (result.status !== 0) throw new Error(`${script} ended with ${result.status}\n${output}`)
   return output
 }

@@ -12,6 +12,11 @@ const DeviceSchema = Type.Object({
   kind: Type.String(),
   state: Type.String(),
   reason: Type.Union([Type.String(), Type.Null()]),
+  size: Type.Union([Type.Integer({ description: 'bytes; null for an export' }), Type.Null()]),
+  resize_error: Type.Union([
+    Type.String({ description: 'why the device has not grown with its volume' }),
+    Type.Null(),
+  ]),
   generation: Type.Integer(),
   clients: Type.Integer(),
 })

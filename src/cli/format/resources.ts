@@ -237,15 +237,18 @@ function formatDomainLimits(limits: Policy['max_per']): string {
 }
 
 /** The columns of `device list`. */
-export const deviceColumns: Column<Device>[] = [
-  { header: 'volume', value: row => row.volume },
-  { header: 'device', value: row => row.device },
-  { header: 'kind', value: row => row.kind },
-  { header: 'state', value: row => row.state },
-  { header: 'clients', value: row => String(row.clients), align: 'right' },
-  { header: 'reason', value: row => row.reason ?? '' },
-  { header: 'path', value: row => row.path, isWide: true },
-]
+export function deviceColumns(isExact: boolean): Column<Device>[] {
+  return [
+    { header: 'volume', value: row => row.volume },
+    { header: 'device', value: row => row.device },
+    { header: 'size', value: row => formatSizeCell(row.size, isExact), align: 'right' },
+    { header: 'kind', value: row => row.kind },
+    { header: 'state', value: row => row.state },
+    { header: 'clients', value: row => String(row.clients), align: 'right' },
+    { header: 'reason', value: row => row.reason ?? '' },
+    { header: 'path', value: row => row.path, isWide: true },
+  ]
+}
 
 /** The columns of `export list`. */
 export const exportColumns: Column<Export>[] = [

@@ -11,6 +11,7 @@ export default class DeviceList extends ShoalCommand {
     const { flags } = await this.parse(DeviceList)
     const devices = await this.client(flags).call('device.list')
     const options = this.listOptions(flags)
-    this.print(false, devices, () => renderList(devices, deviceColumns, one => one.device, options))
+    const columns = deviceColumns(flags.parsable)
+    this.print(false, devices, () => renderList(devices, columns, one => one.device, options))
   }
 }

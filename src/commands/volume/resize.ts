@@ -2,15 +2,11 @@ import { Args } from '@oclif/core'
 import type { ApiClient } from '../../api/client.ts'
 import type { Reply } from '../../api/contract.ts'
 import { ShoalCommand } from '../../cli/base-command.ts'
+import { awaitDeviceGrowth } from '../../cli/device-growth.ts'
 import { formatVolume } from '../../cli/format/resources.ts'
-import { poll } from '../../common/clock.ts'
 import type { ShoalError } from '../../common/errors.ts'
 import { parseSize } from '../../common/units.ts'
 import { growableMount, growMounted } from '../../mount/grower.ts'
-import { deviceBytes } from '../../mount/mount-table.ts'
-
-const deviceTimeoutMs = 5_000
-const pollMs = 100
 
 export default class VolumeResize extends ShoalCommand {
   static override summary = 'Grow a volume, even while it is attached'
@@ -35,10 +31,12 @@ export default class VolumeResize extends ShoalCommand {
     const bytes = parseSize(isIncrement ? args.size.slice(1) : args.size)
     const size = isIncrement ? (await api.call('volume.show', { params })).size + bytes : bytes
     const volume = await api.call('volume.resize', { params, body: { size } })
+    const notes = await awaitDeviceGrowth(volume, () => api.call('device.list'))
     await this.#growFileSystem(api, volume).catch(({ message, why }: ShoalError) => {
       this.note(`warning: the file system of ${volume.name} was not grown: ${why ?? message}`)
     })
     this.print(flags.json, volume, () => formatVolume(volume))
+    for (const note of notes) this.note(note)
   }
 
   /** The daemon would grow it too, but the next command of a script may already need the space. */
@@ -48,8 +46,7 @@ export default class VolumeResize extends ShoalCommand {
     const device = devices.find(one => one.volume === volume.name && one.state !== 'fenced')
     const mounted = device && (await growableMount(device))
     if (!mounted) return
-    const hasGrown = async () => ((await deviceBytes(device.path)) ?? 0) >= volume.size || undefined
-    if (await poll(deviceTimeoutMs, pollMs, hasGrown)) await growMounted(device)
+    if ((device.size ?? 0) >= volume.size) await growMounted(device)
     else this.note(`warning: the device has not grown; ${mounted.dir} grows at its next mount`)
   }
 }

@@ -816,6 +816,10 @@ export type ServedDevice = {
   clients: number
   /** Whether the device rejects writes. Absent for an export. */
   read_only?: boolean
+  /** The capacity of the device. Absent for an export, and until the device is up. */
+  size_bytes?: number
+  /** Why the device has not grown with its volume. */
+  resize_error?: string
   /** The number of PGs that the head has used. */
   pgs?: number | null
   /** The number of these PGs that accept writes. */

@@ -89,6 +89,14 @@ impl Connection {
         Self::in_phase(Phase::Transmission(negotiated), Arc::new(NoExports), limits, pool)
     }
 
+    /// Accepts requests up to `size` bytes from now on. Only the kernel's client can learn of a new
+    /// size while it is connected. The size never decreases.
+    pub fn grow(&mut self, size: u64) {
+        if let Phase::Transmission(Negotiated { export, .. }) = &mut self.phase {
+            export.size = export.size.max(size);
+        }
+    }
+
     /// Subjects the connection to a shared budget, in addition to its own [`Limits`].
     pub fn with_budget(self, budget: Arc<MemoryBudget>) -> Self {
         Self { reservation: Some(Reservation::new(budget)), ..self }

@@ -59,6 +59,7 @@ mod tests {
         assert_eq!(sys::UBLK_U_CMD_END_USER_RECOVERY, 0xc020_7511);
         assert_eq!(sys::UBLK_U_CMD_GET_FEATURES, 0x8020_7513);
         assert_eq!(sys::UBLK_U_CMD_DEL_DEV_ASYNC, 0x8020_7514);
+        assert_eq!(sys::UBLK_U_CMD_UPDATE_SIZE, 0xc020_7515);
         assert_eq!(sys::UBLK_U_CMD_TRY_STOP_DEV, 0xc020_7517);
         assert_eq!(sys::UBLK_U_IO_FETCH_REQ, 0xc010_7520);
         assert_eq!(sys::UBLK_U_IO_COMMIT_AND_FETCH_REQ, 0xc010_7521);

@@ -14,6 +14,7 @@ use io_uring::squeue::Entry128;
 use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{IoUring, cqueue, opcode};
 
+use crate::abi::SECTOR_BYTES;
 use crate::device_info::{DeviceInfo, Features};
 use crate::device_spec::DeviceSpec;
 use crate::limit;
@@ -107,6 +108,12 @@ impl Control {
     /// requires [`Features::SAFE_STOP`].
     pub fn try_stop(&self, device: u32) -> Result<(), ControlError> {
         self.call("TRY_STOP_DEV", sys::UBLK_U_CMD_TRY_STOP_DEV, device, 0)
+    }
+
+    /// Changes the capacity of a device that has [`Features::UPDATE_SIZE`] (UPDATE_SIZE). The caller
+    /// must ensure that the device has been started and is not stopped meanwhile.
+    pub fn update_size(&self, device: u32, size_bytes: u64) -> Result<(), ControlError> {
+        self.call("UPDATE_SIZE", sys::UBLK_U_CMD_UPDATE_SIZE, device, size_bytes / SECTOR_BYTES)
     }
 
     /// Removes `/dev/ublkcN`, and waits until neither it nor the block device is open or mapped

@@ -24,6 +24,17 @@ impl Features {
     /// The driver supports TRY_STOP_DEV, which fails while the device is open.
     pub const SAFE_STOP: Self = Self(sys::UBLK_F_SAFE_STOP_DEV as u64);
 
+    /// The driver supports UPDATE_SIZE (Linux 6.16).
+    pub const UPDATE_SIZE: Self = Self(sys::UBLK_F_UPDATE_SIZE as u64);
+
+    /// The features that every device requests, but works without.
+    pub const OPTIONAL: Self = Self::UPDATE_SIZE;
+
+    /// Returns whether `self` has all features of `wanted`.
+    pub fn has(self, wanted: Self) -> bool {
+        self.missing(wanted).is_empty()
+    }
+
     /// Returns the features of `wanted` that `self` lacks.
     pub fn missing(self, wanted: Self) -> Self {
         Self(wanted.0 & !self.0)

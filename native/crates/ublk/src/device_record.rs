@@ -34,7 +34,7 @@ pub struct DeviceRecord {
     /// The attachment generation. A head is reacquired only if both it and the incarnation still
     /// match.
     pub generation: u64,
-    /// The device's capacity.
+    /// The device's capacity when it was created. It may have grown since.
     pub size_bytes: u64,
     /// The logical block size: 512 or 4096.
     pub logical_block_bytes: u32,

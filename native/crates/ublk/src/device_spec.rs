@@ -126,7 +126,7 @@ impl DeviceSpec {
             max_io_buf_bytes: self.max_io_bytes,
             dev_id: u32::MAX, // The driver picks the number.
             ublksrv_pid: -1,
-            flags: self.features().0,
+            flags: self.features().0 | Features::OPTIONAL.0,
             ublksrv_flags: self.owner.to_bits(),
             ..Default::default()
         }

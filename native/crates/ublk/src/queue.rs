@@ -14,7 +14,7 @@ use io_uring::{opcode, squeue};
 use libublk_rs_sys::{self as sys, ublksrv_io_cmd};
 
 use crate::device::Device;
-use crate::request::Request;
+use crate::request::{Limits, Request};
 
 mod aligned_buffer;
 mod data;
@@ -33,6 +33,7 @@ pub struct Queue {
     /// The number of tags that the kernel has not aborted or failed.
     open: u16,
     buffers: Option<TagBuffers>,
+    limits: Limits,
     fenced: bool,
 }
 
@@ -88,7 +89,8 @@ impl Queue {
             false => Some(TagBuffers::new(depth, info.max_io_bytes)?),
         };
         let tags = vec![Tag::Unused; usize::from(depth)].into_boxed_slice();
-        Ok(Self { device, index, descriptors: None, tags, open: depth, buffers, fenced: false })
+        let (limits, open) = (*device.limits(), depth);
+        Ok(Self { device, index, descriptors: None, tags, open, buffers, limits, fenced: false })
     }
 
     /// Returns the initial fetch entry of each tag.
@@ -145,10 +147,15 @@ impl Queue {
             return Event::Refuse { tag, errno: libc::EIO };
         }
         let descriptors = self.descriptors.as_ref().expect("a request comes after the mapping");
-        match Request::decode(tag, &descriptors.read(tag), self.device.limits()) {
+        match Request::decode(tag, &descriptors.read(tag), &self.limits) {
             Ok(request) => Event::Request(request),
             Err(errno) => Event::Refuse { tag, errno },
         }
+    }
+
+    /// Accepts requests up to `size_bytes` from now on. The limit never decreases.
+    pub fn grow(&mut self, size_bytes: u64) {
+        self.limits.size_bytes = self.limits.size_bytes.max(size_bytes);
     }
 
     /// Returns the entry that completes a held request and fetches the next. `result` is the number

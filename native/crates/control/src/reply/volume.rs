@@ -56,6 +56,14 @@ pub struct ServedDevice {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[ts(optional)]
     pub read_only: Option<bool>,
+    /// The capacity of the device. Absent for an export, and until the device is up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub size_bytes: Option<u64>,
+    /// Why the device has not grown with its volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[ts(optional)]
+    pub resize_error: Option<String>,
     /// The gauges of the head.
     #[serde(flatten)]
     pub head: HeadStats,

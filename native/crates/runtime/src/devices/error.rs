@@ -24,6 +24,9 @@ pub enum DeviceError {
     /// The kernel has not detached the previous server from the ublk device with this number.
     #[error("ublk device {0} is still held by its previous server")]
     UblkStillHeld(u32),
+    /// The ublk driver lacks UPDATE_SIZE.
+    #[error("a ublk device can grow only on Linux 6.16 or newer")]
+    UblkCannotGrow,
     /// The nbd module is not loaded.
     #[error("the nbd kernel module is not loaded; try modprobe nbd")]
     NbdMissing,

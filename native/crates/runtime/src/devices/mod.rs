@@ -95,6 +95,14 @@ fn retry_while_in_use<T>(
     step()
 }
 
+/// Returns the capacity of the block device at `path` in bytes, or `None` if it does not exist. It
+/// reads sysfs and never blocks.
+pub fn size_of_device(path: &Path) -> Option<u64> {
+    let file = Path::new(BLOCK_CLASS_DIR).join(path.file_name()?).join("size");
+    let sectors: u64 = std::fs::read_to_string(file).ok()?.trim_end().parse().ok()?;
+    Some(sectors * 512)
+}
+
 /// Returns the path `/dev/ublkbN`.
 pub fn ublk_path(number: u32) -> PathBuf {
     Path::new(DEV_DIR).join(format!("ublkb{number}"))

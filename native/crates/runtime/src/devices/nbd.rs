@@ -175,6 +175,16 @@ pub fn reconnect(device: &NbdDevice, socket: &OwnedFd) -> Result<(), DeviceError
     Err(DeviceError::NbdStillConnected)
 }
 
+/// Sets the capacity of a device, whose connection must already accept the new size. The kernel
+/// waits for the requests in flight, and accepts no other nbd command meanwhile.
+///
+/// # Errors
+/// The driver's error.
+pub fn grow(device: &NbdDevice, size_bytes: u64) -> Result<(), DeviceError> {
+    let (index, backend, size) = (device.index, device.backend(), Some(size_bytes));
+    Ok(control()?.reconfigure(&Reconfigure { index, socket: None, backend, size })?)
+}
+
 /// Disconnects a device. Does nothing if its index now belongs to another device.
 ///
 /// # Errors

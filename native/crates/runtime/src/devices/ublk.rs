@@ -159,6 +159,18 @@ fn add_partitions(path: &Path) {
     let _ = ended.recv_timeout(PARTX_TIMEOUT);
 }
 
+/// Sets the capacity of a started device, whose queues must already accept the new size.
+///
+/// # Errors
+/// [`DeviceError::UblkCannotGrow`], or the driver's error.
+pub fn grow(number: u32, size_bytes: u64) -> Result<(), DeviceError> {
+    let control = control()?;
+    if !control.info(number)?.features.has(Features::UPDATE_SIZE) {
+        return Err(DeviceError::UblkCannotGrow);
+    }
+    Ok(control.update_size(number, size_bytes)?)
+}
+
 /// Replaces a device's record, after a rename or a fence.
 ///
 /// # Errors

@@ -179,6 +179,14 @@ fn a_trim_need_not_be_aligned_to_the_minimum_block_size() {
 }
 
 #[test]
+fn a_grown_connection_accepts_requests_beyond_its_former_end() {
+    let mut connection = open("blocks", true, Limits::default());
+    connection.grow(1 << 50);
+    connection.feed(&request(cmd::READ, 0, 1, (1 << 50) - 4096, 4096));
+    assert_eq!(next_request(&mut connection).offset, (1 << 50) - 4096);
+}
+
+#[test]
 fn refusals_by_request() {
     let end = SIZE;
     let cases = [

@@ -18,7 +18,7 @@ use shoal_control::{ControlError, ErrorCode, Event as ControlEvent};
 use shoal_meta::state::Via;
 use shoal_nbd::{Connection, Limits};
 use shoal_types::VolumeId;
-use shoal_ublk::Device;
+use shoal_ublk::{Device, DeviceRecord};
 use tracing::{info, warn};
 
 use super::attach::answer_attached;
@@ -31,9 +31,10 @@ use crate::supervisor::volumes::{HeadState, Heads, exports};
 use crate::threads::io::{IoMessage, MovedClient, NewDevice};
 
 impl Devices {
-    /// Starts the bring-up if the device is waiting and its head is ready.
+    /// Starts the bring-up if the device is waiting and its head is ready, or grows the device.
     pub(super) fn advance(&mut self, volume: VolumeId, heads: &mut Heads) {
         self.detect_lost_nbd_connection(volume, heads);
+        self.grow_if_due(volume, heads);
         if self.is_shutting_down || !self.is_ready(volume, heads) {
             return;
         }
@@ -43,7 +44,9 @@ impl Devices {
         match (&entry.kernel, entry.via) {
             (_, Via::Nbd) => self.connect_nbd(volume, heads),
             (Some(KernelDevice::Ublk(record)), _) => {
-                let record = record.clone();
+                // The device may have grown since its record was written.
+                let size_bytes = record.size_bytes.max(entry.spec.size_bytes);
+                let record = DeviceRecord { size_bytes, ..record.clone() };
                 self.run_step(volume, move || {
                     let device = ublk::recover(&dir, &record)?;
                     Ok(DeviceEvent::UblkReclaimed { volume, device })
@@ -175,6 +178,7 @@ impl Devices {
     }
 
     pub(super) fn on_up(&mut self, volume: VolumeId) {
+        self.measure(volume);
         let Some(entry) = self.entries.get_mut(&volume) else { return };
         entry.phase = Phase::Active;
         entry.was_started = true;

@@ -9,6 +9,7 @@ use shoal_types::VolumeId;
 
 use super::attach::{UNIDENTIFIED_HINT, detach_in_progress};
 use super::entry::{DeviceEntry, Phase};
+use super::grow::Growth;
 use super::leftovers::ScanState;
 use super::{DeviceEvent, Devices, THREAD_NAME};
 use crate::devices::{TakeDownError, ublk};
@@ -87,6 +88,10 @@ impl Devices {
                 let message = format!("{} is being brought up; try again", entry.spec.name);
                 return detach.fail(ControlError::new(ErrorCode::Busy, message));
             }
+            _ if entry.growth.is_running => {
+                let message = format!("{} is being resized; try again", entry.spec.name);
+                return detach.fail(ControlError::new(ErrorCode::Busy, message));
+            }
             _ => {}
         }
         entry.phase = Phase::Detaching { was_active: matches!(entry.phase, Phase::Active) };
@@ -131,6 +136,7 @@ impl Devices {
         let (error, is_stopping) = match result {
             Ok(()) => {
                 (entry.kernel, entry.was_started) = (None, false);
+                entry.growth = Growth::default();
                 let generation = entry.spec.generation;
                 return self.end_attachment(detach, Some(generation), heads);
             }

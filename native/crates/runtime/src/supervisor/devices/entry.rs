@@ -9,8 +9,9 @@ use shoal_control::{ControlError, Responder, reply};
 use shoal_meta::state::Via;
 use shoal_ublk::DeviceRecord;
 
+use super::grow::Growth;
 use crate::devices::nbd::{self, NbdDevice};
-use crate::devices::{DeviceRequest, TakeDownError, ublk, ublk_path};
+use crate::devices::{DeviceError, DeviceRequest, TakeDownError, ublk, ublk_path};
 use crate::threads::io::HeadKey;
 
 pub struct DeviceEntry {
@@ -24,6 +25,7 @@ pub struct DeviceEntry {
     pub was_started: bool,
     /// Another attachment took over, so the device fails I/O with EIO until it is detached.
     pub is_fenced: bool,
+    pub growth: Growth,
     /// The attach requests that wait for the device, with their deadlines in milliseconds.
     pub waiters: Vec<(u64, Responder<reply::AttachedDevice>)>,
 }
@@ -44,6 +46,14 @@ impl KernelDevice {
         match self {
             Self::Ublk(record) => ublk_path(record.device),
             Self::Nbd { device, .. } => device.path(),
+        }
+    }
+
+    /// Sets the capacity of a started device. Blocks.
+    pub fn grow(&self, size_bytes: u64) -> Result<(), DeviceError> {
+        match self {
+            Self::Ublk(record) => ublk::grow(record.device, size_bytes),
+            Self::Nbd { device, .. } => nbd::grow(device, size_bytes),
         }
     }
 
@@ -95,8 +105,9 @@ pub enum Phase {
 
 impl DeviceEntry {
     pub fn new(spec: DeviceRequest, via: Via) -> Self {
-        let (phase, waiters) = (Phase::Waiting, Vec::new());
-        Self { spec, via, kernel: None, phase, was_started: false, is_fenced: false, waiters }
+        let (phase, growth, waiters) = (Phase::Waiting, Growth::default(), Vec::new());
+        let (was_started, is_fenced) = (false, false);
+        Self { spec, via, kernel: None, phase, was_started, is_fenced, growth, waiters }
     }
 
     /// Creates the entry for a device of an earlier process.
@@ -107,8 +118,8 @@ impl DeviceEntry {
                 (Via::Nbd, nbd_spec(device), device.is_force_detached)
             }
         };
-        let (phase, waiters) = (Phase::Verifying, Vec::new());
-        Self { spec, via, kernel: Some(kernel), phase, was_started: true, is_fenced, waiters }
+        let (kernel, phase) = (Some(kernel), Phase::Verifying);
+        Self { kernel, phase, was_started: true, is_fenced, ..Self::new(spec, via) }
     }
 
     pub fn answer_waiters(&mut self, reply: &Result<reply::AttachedDevice, ControlError>) {

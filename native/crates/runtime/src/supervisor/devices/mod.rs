@@ -10,6 +10,7 @@ mod attach;
 mod bring_up;
 mod detach;
 mod entry;
+mod grow;
 mod leftovers;
 
 use std::collections::{HashMap, HashSet};
@@ -33,7 +34,7 @@ use super::membership::StartupSync;
 use super::volumes::{HeadObserver, Heads};
 use super::{Context, Followup};
 use crate::devices::nbd::NbdDevice;
-use crate::devices::{DeviceRequest, TakeDownError, ublk};
+use crate::devices::{DeviceError, DeviceRequest, TakeDownError, ublk};
 use crate::os::clock;
 use crate::threads::io::IoMessage;
 use crate::threads::meta::MetaError;
@@ -70,6 +71,11 @@ pub enum DeviceEvent {
     NbdConnected { volume: VolumeId, device: NbdDevice, connection: KernelConnection },
     /// Bring-up: a step failed.
     BringUpFailed { volume: VolumeId, error: StepError },
+
+    /// Growth: the I/O thread accepts requests up to the new size.
+    FrontGrown { volume: VolumeId, size_bytes: u64, is_responsive: bool },
+    /// Growth: the attempt to change the capacity in the kernel has completed.
+    Grown { volume: VolumeId, size_bytes: u64, result: Result<(), DeviceError> },
 
     /// Forced detach: the device record was marked as fenced.
     RecordFenced { detach: Detach, result: io::Result<()> },
@@ -164,6 +170,13 @@ impl Devices {
             }
             DeviceEvent::BringUpFailed { volume, error } => {
                 self.on_bring_up_failed(volume, error.to_string(), heads);
+            }
+
+            DeviceEvent::FrontGrown { volume, size_bytes, is_responsive } => {
+                self.on_front_grown(volume, size_bytes, is_responsive);
+            }
+            DeviceEvent::Grown { volume, size_bytes, result } => {
+                self.on_grown(volume, size_bytes, result);
             }
 
             DeviceEvent::RecordFenced { detach, result } => {
@@ -399,6 +412,8 @@ fn device_line(volume: VolumeId, entry: &DeviceEntry, head: Option<&ServedDevice
         generation: entry.spec.generation,
         clients: head.map_or(0, |head| head.clients),
         read_only: Some(entry.spec.read_only),
+        size_bytes: entry.growth.size_bytes,
+        resize_error: entry.growth.error().map(str::to_owned),
         head: head.map(|head| head.head).unwrap_or_default(),
     }
 }

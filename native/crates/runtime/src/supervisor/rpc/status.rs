@@ -91,6 +91,8 @@ impl<'a> Reporter<'a> {
                 reason: entry.state.reason().map(str::to_owned),
                 clients: report.map_or(0, |r| r.nbd_clients),
                 read_only: None,
+                size_bytes: None,
+                resize_error: None,
                 head: reply::HeadStats {
                     pgs: Some(report.map(|r| r.status.pgs)),
                     pgs_active: Some(report.map(|r| r.status.pgs_active)),

@@ -11,6 +11,9 @@ use super::{HeadKey, OpKind};
 use crate::metrics::{SlowLog, VolumeMetrics, slow_operation};
 use crate::os::clock;
 
+/// A head is not responsive while one of its requests is older than this.
+const RESPONSIVE_US_MAX: u64 = 1_000_000;
+
 /// One entry of the [`HeadTable`](super::head_table::HeadTable).
 pub struct HostedHead {
     pub volume: VolumeId,
@@ -41,6 +44,14 @@ impl HostedHead {
     /// Returns the head's status for the supervisor.
     pub fn report(&self, key: HeadKey, nbd_clients: u32) -> HeadReport {
         HeadReport { key, volume: self.volume, status: self.head.status(), nbd_clients }
+    }
+
+    /// Returns whether all PGs accept writes and no request in flight is slow.
+    pub fn is_responsive(&self, now_us: u64) -> bool {
+        let status = self.head.status();
+        let waited_us = now_us.saturating_sub(status.oldest_arrived_us);
+        let is_slow = status.ops_in_flight > 0 && waited_us > RESPONSIVE_US_MAX;
+        status.pgs_active == status.pgs && status.pgs_below_min == 0 && !is_slow
     }
 
     /// Records a completed operation in the metrics and, if it was slow, in the slow log.

@@ -43,6 +43,9 @@ pub enum IoMessage {
     AddDevice(Box<NewDevice>),
     /// Makes the volume's ublk device fail all requests with EIO, and then calls `done`.
     FenceDevice { volume: VolumeId, done: Box<dyn FnOnce() + Send> },
+    /// Lets the device of head `key` accept requests up to `size_bytes`. Then calls `done` with
+    /// whether the head currently completes its requests without delay.
+    GrowDevice { key: HeadKey, size_bytes: u64, done: Box<dyn FnOnce(bool) + Send> },
     /// Runs a benchmark load on a head of this thread.
     Load(Box<LoadRequest>),
     /// Requests the status of every head on this thread.

@@ -206,6 +206,11 @@ impl IoThread {
                 self.ublk.fence(volume, &mut self.reactor);
                 done();
             }
+            IoMessage::GrowDevice { key, size_bytes, done } => {
+                self.ublk.grow(key, size_bytes);
+                self.nbd.grow_kernel_client(key, size_bytes);
+                done(self.heads.get(key).is_some_and(|head| head.is_responsive(self.now_us)));
+            }
             IoMessage::Load(request) => self.start_load(*request),
             IoMessage::Status(answer) => {
                 let report =

@@ -374,6 +374,12 @@ impl NbdFront {
         self.each(|client| client.head == Some(head) && !client.is_kernel, Client::disconnect);
     }
 
+    /// Lets the kernel's client of a head access `size_bytes`.
+    pub fn grow_kernel_client(&mut self, head: HeadKey, size_bytes: u64) {
+        let grow = |client: &mut Client| client.io.connection.grow(size_bytes);
+        self.each(|client| client.head == Some(head) && client.is_kernel, grow);
+    }
+
     fn each(&mut self, matches: impl Fn(&Client) -> bool, end: impl Fn(&mut Client)) {
         for (key, client) in self.clients.iter_mut().filter(|(_, client)| matches(client)) {
             end(client);

@@ -219,6 +219,15 @@ impl UblkFront {
         keys.into_iter().for_each(|key| self.fence_device(key, reactor));
     }
 
+    /// Lets the device of a head accept requests up to `size_bytes`.
+    pub fn grow(&mut self, head: HeadKey, size_bytes: u64) {
+        for (_, slot) in &mut self.queues {
+            if self.devices[slot.device].head == Some(head) {
+                slot.queue.grow(size_bytes);
+            }
+        }
+    }
+
     fn fence_device(&mut self, key: usize, reactor: &mut Reactor<Tag>) {
         for queue in self.devices[key].queues.clone() {
             self.queues[queue].queue.fence();

@@ -1,0 +1,21 @@
+// Grows attached ublk and nbd devices (scripts/shoal-grow.sh). The default kernel cannot grow a ublk
+// device; set SHOAL_VM_KERNEL to Linux 6.16 or newer to cover that too.
+import { suite } from 'uvu'
+import { makeCluster } from './cluster.ts'
+import { requireGuest, runInGuest, serverOf } from './guest.ts'
+
+requireGuest()
+const SHOAL_VM_PEER = serverOf('SHOAL_VM_PEER', 'shoal-runtime', 'data-peer')
+const test = suite('growth of devices')
+
+test('a device grows with its volume or reports why not, and adds no iowait', async () => {
+  const cluster = await makeCluster({ peers: 1, disks: 1, volumeSize: '64MiB' })
+  try {
+    const env = { SHOAL_VM_PEER, SHOAL_VM_CLUSTER: cluster.dir }
+    runInGuest('shoal-grow', env, { limitSeconds: 900, cpus: 1, isVerbose: true })
+  } finally {
+    cluster.remove()
+  }
+})
+
+test.run()
