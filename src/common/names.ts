@@ -20,6 +20,18 @@ export function checkName(kind: string, text: string): string {
   })
 }
 
+/**
+ * Returns `text` if a volume may be given this name.
+ * @throws ShoalError `usage` if it is invalid, or could be the link to a partition of another volume.
+ */
+export function checkNewVolumeName(text: string): string {
+  if (!/-part\d+$/.test(checkName('volume', text))) return text
+  throw new ShoalError('usage', `invalid volume name "${text}"`, {
+    why: 'names that end in -part and a number are reserved for the partitions of volumes',
+    next: `try ${text.replace(/-part(\d+)$/, '_part$1')}`,
+  })
+}
+
 function suggestName(text: string): string | null {
   const repaired = text
     .toLowerCase()

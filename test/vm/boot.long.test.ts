@@ -1,32 +1,38 @@
-// Reboots a systemd machine that has file systems mounted on volumes (scripts/shoal-boot.sh).
+// Reboots a systemd machine that has file systems and LVM on volumes (scripts/shoal-boot.sh).
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { suite } from 'uvu'
 import { before } from '../helpers/before.ts'
-import { requireGuest, runInGuest } from './guest.ts'
+import { preparePackages, requireGuest, runInGuest } from './guest.ts'
 import { type GuestProgram, makeProgram } from './program.ts'
 
 requireGuest()
 const test = suite('boot')
 const packages = mkdtempSync(join(tmpdir(), 'shoal-packages-'))
+/** They are unpacked only in the guest, so that udev and LVM never run on the host. */
+const guestPackages = [
+  ...['udev', 'lvm2', 'dmsetup', 'dmeventd', 'libdevmapper1.02.1', 'libdevmapper-event1.02.1'],
+  ...['libaio1', 'libedit2', 'fdisk', 'libfdisk1'],
+]
 let program: GuestProgram
 before(test, () => {
   program = makeProgram()
-  // The package is unpacked only in the guest, so the host does not need udev.
-  const download = ['download', '-o', 'APT::Sandbox::User=root', 'udev']
-  execFileSync('apt-get', download, { cwd: packages, stdio: 'pipe' })
+  preparePackages('curl')
+  const options = { cwd: packages, stdio: 'pipe' } as const
+  execFileSync('apt-get', ['download', '-o', 'APT::Sandbox::User=root', ...guestPackages], options)
+  for (const name of readdirSync(packages)) execFileSync('dpkg', ['-x', name, 'root'], options)
+  execFileSync('tar', ['-C', 'root', '--exclude=./usr/share', '-cf', 'root.tar', '.'], options)
 })
 test.after(() => {
   program.remove()
   rmSync(packages, { recursive: true })
 })
 
-test('file systems are unmounted in time and remounted after a reboot, without data loss', () => {
-  const udev = join(packages, readdirSync(packages)[0]!)
-  const env = { SHOAL_VM_PROGRAM: program.dir, SHOAL_VM_UDEV: udev }
-  runInGuest('shoal-boot', env, { limitSeconds: 3_000, memoryMib: 3072 })
+test('a shutdown does not hang, and file systems, partitions and LVM return after it', () => {
+  const env = { SHOAL_VM_PROGRAM: program.dir, SHOAL_VM_PACKAGES: join(packages, 'root.tar') }
+  runInGuest('shoal-boot', env, { limitSeconds: 3_000, memoryMib: 3072, cpus: 1, isVerbose: true })
 })
 
 test.run()

@@ -88,6 +88,23 @@ fn prepare_child() -> io::Result<()> {
 /// # Errors
 /// If capget(2) or capset(2) fails.
 pub fn drop_admin() -> io::Result<()> {
+    set_admin(false)
+}
+
+/// Runs `step` with `CAP_SYS_ADMIN`, if the process may have it, and then drops the capability.
+///
+/// # Panics
+/// If the capability cannot be dropped.
+pub(crate) fn with_admin<T>(step: impl FnOnce() -> T) -> T {
+    if let Err(error) = set_admin(true) {
+        tracing::warn!(%error, "failed to raise CAP_SYS_ADMIN");
+    }
+    let result = step();
+    drop_admin().expect("dropping a capability cannot fail");
+    result
+}
+
+fn set_admin(is_effective: bool) -> io::Result<()> {
     let mut header = CapabilityHeader { version: CAPABILITY_VERSION, thread: 0 };
     let mut sets = [CapabilitySet::default(); 2];
     // SAFETY: both structures have the kernel's layout for this version.
@@ -96,6 +113,9 @@ pub fn drop_admin() -> io::Result<()> {
         return Err(io::Error::last_os_error());
     }
     sets[0].effective &= !(1 << CAP_SYS_ADMIN);
+    if is_effective {
+        sets[0].effective |= sets[0].permitted & (1 << CAP_SYS_ADMIN);
+    }
     // SAFETY: as above.
     let set = unsafe { libc::syscall(libc::SYS_capset, &raw mut header, sets.as_ptr()) };
     if set == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }

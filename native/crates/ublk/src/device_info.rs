@@ -27,8 +27,11 @@ impl Features {
     /// The driver supports UPDATE_SIZE (Linux 6.16).
     pub const UPDATE_SIZE: Self = Self(sys::UBLK_F_UPDATE_SIZE as u64);
 
+    /// START_DEV does not read the partition table, but later requests to do so work (Linux 7.0).
+    pub const NO_AUTO_PART_SCAN: Self = Self(sys::UBLK_F_NO_AUTO_PART_SCAN as u64);
+
     /// The features that every device requests, but works without.
-    pub const OPTIONAL: Self = Self::UPDATE_SIZE;
+    pub const OPTIONAL: Self = Self(Self::UPDATE_SIZE.0 | Self::NO_AUTO_PART_SCAN.0);
 
     /// Returns whether `self` has all features of `wanted`.
     pub fn has(self, wanted: Self) -> bool {

@@ -4,9 +4,10 @@
 use std::io;
 
 use shoal_types::VolumeId;
-use shoal_ublk::Queue;
+use shoal_ublk::{Features, Queue};
 
 use super::{NewDevice, ServedDevice, Slot, UblkFront};
+use crate::process;
 use crate::ring::Reactor;
 use crate::ring::Tag;
 use crate::threads::io::HeadKey;
@@ -49,7 +50,11 @@ impl UblkFront {
             entries.extend(fetches.map(|(tag, entry)| (entry, Tag::Ublk { queue: key, tag })));
         }
         // SAFETY: with user copy, the entries contain no pointers.
-        let taken = unsafe { reactor.submit_together(entries.into_iter()) };
+        let submit = || unsafe { reactor.submit_together(entries.into_iter()) };
+        // An unprivileged fetch disables partition scans permanently. That is needed only if the
+        // driver would otherwise scan during START_DEV.
+        let may_scan = new.device.info().features.has(Features::NO_AUTO_PART_SCAN);
+        let taken = if may_scan { process::with_admin(submit) } else { submit() };
         if !matches!(taken, Ok(true)) {
             self.forget(device);
             return taken;
