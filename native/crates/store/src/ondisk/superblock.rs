@@ -14,7 +14,7 @@ pub const MAGIC: [u8; 8] = *b"SHOAL\x01SB";
 /// The marker in cell 0 while a format is in progress. It declares the rest of the disk invalid.
 pub const FORMATTING: [u8; 8] = *b"SHOAL\x01FM";
 pub const FORMAT_MAJOR: u16 = 1;
-pub const FORMAT_MINOR: u16 = 2;
+pub const FORMAT_MINOR: u16 = 3;
 /// The oldest supported minor version. Versions 1.0 and 1.1 were never released.
 const FORMAT_MINOR_MIN: u16 = 2;
 /// Blocks per chunk. This version supports only 32, the width of its block masks.
@@ -30,6 +30,8 @@ const READ_ONLY_KNOWN: u64 = 0;
 /// Compatible feature: the disk has slots for the cluster state.
 const COMPAT_MAP: u64 = 1;
 const CRC_AT: usize = 8;
+/// The offset of the partition table in a master boot record.
+const MBR_TABLE_AT: usize = 446;
 
 /// The decoded superblock of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +100,7 @@ impl Superblock {
         out.put_bytes(0, 16);
         out.put_u64_le(self.layout.map.first);
         out.put_u64_le(self.layout.map.cells);
+        put_protective_mbr(&mut out);
         out.resize(CELL_BYTES as usize, 0);
         let crc = crc32c(&out);
         out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
@@ -128,6 +131,20 @@ impl Superblock {
         }
         parse_fields(&cell[CRC_AT + 4..]).unwrap_or(Parsed::Damaged)
     }
+}
+
+/// Completes the first sector as a protective MBR (UEFI specification, section 5.2.3). Tools that do
+/// not know Shoal then treat the disk as used, and the kernel creates no partition for it.
+fn put_protective_mbr(out: &mut Vec<u8>) {
+    assert!(out.len() <= MBR_TABLE_AT, "the fields overlap the partition table");
+    out.resize(MBR_TABLE_AT, 0);
+    // Not bootable, the first sector as CHS, the protective type, and the last sector as CHS.
+    out.put_slice(&[0, 0, 2, 0, 0xee, 0xff, 0xff, 0xff]);
+    // The first sector and the number of sectors.
+    out.put_u32_le(1);
+    out.put_u32_le(u32::MAX);
+    out.put_bytes(0, 3 * 16);
+    out.put_slice(&[0x55, 0xaa]);
 }
 
 fn parse_fields(bytes: &[u8]) -> Option<Parsed> {
