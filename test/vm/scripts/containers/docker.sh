@@ -1,5 +1,5 @@
 # Debian's Docker engine with the volume plugin. Each peer has an engine of its own, one at a time.
-# all.sh runs this.
+# all.sh runs this last, because it ends with the failure of a peer.
 . "$SHOAL_ROOT/test/vm/scripts/containers/lib.sh"
 
 docker() { /usr/bin/docker "$@"; }
@@ -25,6 +25,13 @@ expect_writing() {
   lines=$(cat "$data/log" 2>/dev/null | wc -l)
   until_true 300 has_more_lines $((lines + 1)) || die "the container does not write"
 }
+
+# Sends a request for PgData to the plugin of p2, as its engine would.
+on_p2() {
+  curl -sS --fail-with-body --unix-socket "$(plugin_of p2)" -d '{"Name":"PgData","ID":"x"}' \
+    "http://plugin/VolumeDriver.$1" >/run/plugin.log || die "$1 failed on p2"
+}
+is_p2_down() { api p1 /v1/peers/p2 | grep -q '"state":"down"'; }
 
 mkdir -p /var/lib/docker
 mount -t tmpfs tmpfs /var/lib/docker
@@ -71,3 +78,24 @@ docker import /run/image.tar bb
 expect copied run --rm bb cat /d/copied
 expect_released "$volume"
 no_io_errors
+
+step "a volume in use on another peer is refused until that peer has died"
+on_p2 Mount
+echo acknowledged >"$data/last"
+sync -f "$data/last"
+refused_with 'is attached on p2' run --rm bb cat /d/last
+refused_with 'is attached on p2' docker volume rm PgData
+await_peer p1
+kill_process p2 control
+kill_process p2 data
+until_true 300 is_p2_down || die "the lease of p2 does not expire"
+expect acknowledged run --rm bb sh -c 'cat /d/last; echo moved >/d/last'
+
+step "the volume returns to the fenced peer"
+start_control p2
+await_peer p2
+on_p2 Mount
+expect moved cat "$data/last"
+on_p2 Unmount
+docker volume rm PgData
+refused api p1 "/v1/volumes/$volume"
