@@ -27,7 +27,7 @@ export const unknownHealth: DiskHealth = {
 }
 
 const hourMs = 3_600_000
-/** A projection beyond 100 years says nothing, and may not fit in a date. */
+/** A projection beyond 100 years is meaningless, and may not fit in a date. */
 const hoursLeftMax = 100 * 8_760
 
 /**

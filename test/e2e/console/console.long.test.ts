@@ -1,5 +1,5 @@
 // Drives the web console of a real demo cluster with Debian's Chromium. The cases share one page,
-// which is never reloaded unless a case says so.
+// which is reloaded only by the cases that test a reload.
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { type Browser, chromium, type Page } from 'playwright-core'

@@ -148,7 +148,7 @@ test('capacity figures include snapshots, and volumes that only clones retain', 
   assert.ok(await isEstimate())
 })
 
-test('a deleted snapshot passes its space on, and a stalled merge says why', async () => {
+test('a deleted snapshot passes its space on, and a stalled merge shows why', async () => {
   for (const name of ['a@1', 'a@2', 'a@3']) await create([name])
   const sizes = record('a').tree.layers.map(({ id }, index) => [id, 4096 << index])
   const usage = { layer_bytes: Object.fromEntries(sizes), index_bytes: 0, index_bytes_max: 1 }

@@ -1,7 +1,7 @@
 //! Verifies each replica against the other in-sync members after a start (rule 34).
 //!
 //! A store that was restored together with its machine looks exactly like one that crashed, so only
-//! other members can tell whether it still has every write that it acknowledged. Until they have,
+//! other members can verify that it still has every write that it acknowledged. Until they have,
 //! the member serves nothing in the PG. This module also answers the comparisons of other members.
 
 use std::collections::{BTreeMap, BTreeSet};

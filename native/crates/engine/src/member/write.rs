@@ -118,7 +118,7 @@ impl Member {
     }
 }
 
-/// Returns whether a client may be told that this body was not written. Zeros count, because they can
+/// Returns whether this body may be reported to a client as not written. Zeros count, because they can
 /// hide the data of a lower layer.
 fn stays_refused(body: &Body) -> bool {
     !matches!(body, Body::Clear { .. } | Body::Pass { .. })

@@ -41,7 +41,7 @@ impl Plan {
         plan.snapshots = Some(SnapshotPlan {
             action_percent: rng.range(3, 20),
             snapshots_max: rng.range(1, 6) as usize,
-            // A recovery cannot tell on which snapshot a missed rollback was based.
+            // A recovery cannot determine on which snapshot a missed rollback was based.
             has_branches: !plan.scenario.recovers && rng.percent(70),
             stalled_supervisor_weight: rng.below(4),
         });
